@@ -1,9 +1,9 @@
-//! Builds what is written in C: a function for Lua, and the allocator, jemalloc, from the sources in the package
-//! `tikv-jemalloc-sys`.
+//! Builds what is written in C: Lua with a function for it, and the allocator, jemalloc, from the sources in the packages `lua-src`
+//! and `tikv-jemalloc-sys`.
 //!
-//! That package has a build script of its own, which takes the distance of size classes from the environment: `cargo install`
-//! sets none, and keys would take 8 bytes more. It also compiles everything twice. So the package is only downloaded
-//! (jemalloc/Cargo.toml names it), and configured and compiled here.
+//! These packages have build scripts of their own, which take settings from the environment. `cargo install` sets none: keys would
+//! take 8 bytes more, and scripts a tenth more time. So the packages are only downloaded (c-sources/Cargo.toml names them), and
+//! compiled here.
 
 use std::env;
 use std::ffi::OsString;
@@ -13,24 +13,26 @@ use std::process::{Command, Stdio};
 /// Size classes are 2^3 bytes apart: an entry of 56 bytes takes 56, not 64. `storage/alloc.rs` asks for every alignment above 8
 /// explicitly, which makes this safe.
 const LG_QUANTUM: &str = "3";
-const PACKAGE: &str = "tikv-jemalloc-sys";
 const NUMBERS: &str = "src/storage/numbers.c";
 
 fn main() {
     write_numbers();
-    for path in ["build.rs", "jemalloc", NUMBERS] {
+    for path in ["build.rs", "c-sources", NUMBERS] {
         println!("cargo::rerun-if-changed={path}");
     }
     for name in ["CC", "CFLAGS"] {
         println!("cargo::rerun-if-env-changed={name}");
     }
     let out = PathBuf::from(variable("OUT_DIR"));
-    let (sources, version) = sources();
+    let packages = packages();
+    compile_lua(&find(&packages, "lua-src").0.join("lua-5.1.5"), &out);
+    let (sources, version) = find(&packages, "tikv-jemalloc-sys");
+    let version = version.split_once('+').expect("jemalloc's version").1;
     let build = out.join("jemalloc");
     // What an interrupted build left would be taken for whole.
     let _ = std::fs::remove_dir_all(&build);
     std::fs::create_dir_all(&build).expect("a folder for the build");
-    configure(&sources, &version, &build);
+    configure(&sources, version, &build);
     make(&build);
     println!("cargo::rustc-link-search=native={}", build.join("lib").display());
     println!("cargo::rustc-link-lib=static=jemalloc_pic");
@@ -44,32 +46,59 @@ fn write_numbers() {
     println!("cargo::rustc-link-lib=static:+whole-archive=russet_numbers");
 }
 
+/// Compiles Lua as one unit, so that its small functions are inlined across its files.
+fn compile_lua(sources: &Path, out: &Path) {
+    let files = std::fs::read_dir(sources).expect("the sources of Lua").map(|file| file.expect("a file").file_name());
+    let mut names: Vec<String> =
+        files.filter_map(|name| name.into_string().ok()).filter(|name| name.ends_with(".c")).collect();
+    names.sort();
+    let unit = out.join("lua.c");
+    let includes: String = names.iter().map(|name| format!("#include \"{name}\"\n")).collect();
+    // Lua has a macro `getline`, which must not meet the function in stdio.h.
+    std::fs::write(&unit, format!("#include <stdio.h>\n{includes}")).expect("a file");
+    let mut build = cc::Build::new();
+    build
+        .file(unit)
+        .include(sources)
+        .define("luaall_c", None)
+        .define("LUA_USE_POSIX", None)
+        .flag("-fvisibility=hidden");
+    // `unpack` looks for an overflow after it has happened, which an optimizer may otherwise take for impossible. Tests get the
+    // same code as releases.
+    build.flag("-fwrapv").opt_level(3).warnings(false).cargo_metadata(false).compile("russet_lua");
+    println!("cargo::rustc-link-lib=static:+whole-archive=russet_lua");
+}
+
 fn variable(name: &str) -> OsString {
     env::var_os(name).unwrap_or_else(|| panic!("cargo sets {name}"))
 }
 
-/// Where the sources are, and the version of jemalloc.
-fn sources() -> (PathBuf, String) {
+/// Cargo's description of the packages with the sources.
+fn packages() -> String {
     let metadata = |more: &[&str]| {
         let mut cargo = Command::new(variable("CARGO"));
         cargo
-            .args(["metadata", "--format-version", "1", "--locked", "--manifest-path", "jemalloc/Cargo.toml"])
+            .args(["metadata", "--format-version", "1", "--locked", "--manifest-path", "c-sources/Cargo.toml"])
             .args(more);
         cargo.stderr(Stdio::inherit()).output().expect("cargo runs")
     };
-    // Most often the package is there already.
+    // Most often the packages are there already.
     let mut output = metadata(&["--offline", "--quiet"]);
     if !output.status.success() {
         output = metadata(&[]);
     }
-    assert!(output.status.success(), "{PACKAGE}, which holds the sources of jemalloc, cannot be downloaded");
-    let text = String::from_utf8(output.stdout).expect("cargo writes UTF-8");
+    assert!(output.status.success(), "the packages that c-sources/Cargo.toml names cannot be downloaded");
+    String::from_utf8(output.stdout).expect("cargo writes UTF-8")
+}
+
+/// The folder and the version of a package.
+fn find<'a>(packages: &'a str, name: &str) -> (PathBuf, &'a str) {
     // Of the package's description two fields are needed; neither holds a character that JSON would write otherwise.
-    let description = text.split_once(&format!("{{\"name\":\"{PACKAGE}\",\"version\"")).expect("the package").1;
+    let description = packages.split_once(&format!("{{\"name\":\"{name}\",\"version\"")).expect("the package").1;
     let field = |start: &str| description.split_once(start).and_then(|(_, rest)| rest.split('"').next());
-    let version = field("+").expect("jemalloc's version");
+    let version = field(":\"").expect("its version");
     let manifest = Path::new(field("\"manifest_path\":\"").expect("where the package is"));
-    (manifest.with_file_name(""), version.to_owned())
+    (manifest.with_file_name(""), version)
 }
 
 fn configure(sources: &Path, version: &str, build: &Path) {

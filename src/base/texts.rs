@@ -10,6 +10,16 @@ pub struct Texts {
 }
 
 impl Texts {
+    /// A copy of these, in as little memory as they need.
+    pub fn of(texts: &[&[u8]]) -> Texts {
+        let mut end = 0;
+        let ends = texts.iter().map(|text| {
+            end += text.len();
+            end
+        });
+        Texts { bytes: texts.concat(), ends: ends.collect() }
+    }
+
     /// Appends one.
     #[inline]
     pub fn push(&mut self, text: &[u8]) {

@@ -241,12 +241,17 @@ function real.load(...)
     bad_argument(1, "function", ...)
   end
   local is_first = true
-  local is_binary = false
+  local is_binary, is_empty = false, false
   local f, why = load(function()
-    if is_binary then
+    if is_binary or is_empty then
       return nil
     end
     local piece = reader()
+    if is_first and (piece == nil or piece == "") then
+      -- After an end at once Lua would read again while nothing holds the chunk's name, which the reader could have collected.
+      is_empty = true
+      return " "
+    end
     if type(piece) == "string" and piece ~= "" and is_first then
       is_first = false
       if piece:byte() == 27 then

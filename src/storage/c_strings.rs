@@ -53,8 +53,9 @@ unsafe extern "C" fn strcoll(left: *const c_char, right: *const c_char) -> c_int
 /// There is room for 16 bytes.
 #[unsafe(no_mangle)]
 unsafe extern "C" fn russet_write_whole(out: *mut c_char, number: c_double) -> c_int {
-    let is_usual =
-        number.abs() < WHOLE_MAX && number.trunc() == number && !(number == 0.0 && number.is_sign_negative());
+    let is_usual = number.abs() < WHOLE_MAX
+        && number as i64 as c_double == number
+        && !(number == 0.0 && number.is_sign_negative());
     if !is_usual {
         return 0;
     }
@@ -81,8 +82,14 @@ unsafe extern "C" fn strtod(text: *const c_char, end: *mut *mut c_char) -> c_dou
     }
     // SAFETY: by the contract of this function; the locale "C" is there as long as the process.
     unsafe {
-        if libc::strnlen(text, NUMBER_BYTES) == NUMBER_BYTES && note_work(libc::strlen(text).saturating_mul(DIGIT_WORK))
-        {
+        let len = libc::strnlen(text, NUMBER_BYTES);
+        if let Some(number) = short_decimal(std::slice::from_raw_parts(text.cast(), len)) {
+            if !end.is_null() {
+                *end = text.add(len).cast_mut();
+            }
+            return number;
+        }
+        if len == NUMBER_BYTES && note_work(libc::strlen(text).saturating_mul(DIGIT_WORK)) {
             if !end.is_null() {
                 *end = text.cast_mut();
             }
@@ -90,6 +97,24 @@ unsafe extern "C" fn strtod(text: *const c_char, end: *mut *mut c_char) -> c_dou
         }
         strtod_l(text, end, c_locale())
     }
+}
+
+/// The value of up to 15 digits with perhaps a point among them. A double holds the digits and the power of ten exactly, so their
+/// quotient is the nearest one.
+#[cfg(any(target_env = "gnu", target_vendor = "apple"))]
+fn short_decimal(text: &[u8]) -> Option<c_double> {
+    if text.len() > 15 || !text.first()?.is_ascii_digit() {
+        return None;
+    }
+    let (mut digits, mut scale) = (0, 0);
+    for byte in text {
+        match byte {
+            b'0'..=b'9' => (digits, scale) = (digits * 10 + i64::from(byte - b'0'), scale * 10),
+            b'.' if scale == 0 => scale = 1i64,
+            _ => return None,
+        }
+    }
+    Some(digits as c_double / scale.max(1) as c_double)
 }
 
 #[cfg(any(target_env = "gnu", target_vendor = "apple"))]
@@ -120,6 +145,22 @@ mod tests {
         let (left, right) = (CString::new(left).expect("no zero"), CString::new(right).expect("no zero"));
         // SAFETY: both end with a zero byte.
         unsafe { strcoll(left.as_ptr(), right.as_ptr()) }.signum()
+    }
+
+    #[test]
+    #[cfg(target_env = "gnu")]
+    fn short_decimals_are_read_exactly() {
+        let mut rng = crate::base::rng::Rng::new(3);
+        for _ in 0..20_000 {
+            let digits = 1 + rng.below(14) as u32;
+            let mut text = rng.below(10u64.pow(digits)).to_string();
+            assert_eq!(short_decimal(text.as_bytes()), text.parse().ok());
+            text.insert(1 + rng.below(text.len() as u64) as usize, '.');
+            assert_eq!(short_decimal(text.as_bytes()), text.parse().ok());
+        }
+        for other in ["", ".", "1.2.3", "1e3", "0x10", "1 ", "-1", "9007199254740993"] {
+            assert_eq!(short_decimal(other.as_bytes()), None, "{other}");
+        }
     }
 
     #[test]

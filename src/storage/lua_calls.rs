@@ -10,7 +10,7 @@ use mlua::{Function, Lua, Result, Table, Value, ffi};
 
 use super::lua_lists::{self, List};
 use super::machine::{self, Exchange};
-use crate::base::number::parse_i64;
+use crate::base::number::{format_shortest, parse_i64};
 use crate::base::texts::Texts;
 
 /// Bytes of arguments up to which a call is the usual case.
@@ -52,10 +52,13 @@ impl Exchange {
                     }
                     ffi::LUA_TNUMBER => {
                         let number = ffi::lua_tonumber(state, index);
-                        if number.abs() > WHOLE_MAX || number.trunc() != number {
+                        if number.is_nan() {
                             return false;
+                        } else if number.abs() <= WHOLE_MAX && number as i64 as f64 == number {
+                            argv.push(digits.format(number as i64).as_bytes());
+                        } else {
+                            argv.push(format_shortest(number).as_bytes());
                         }
-                        argv.push(digits.format(number as i64).as_bytes());
                     }
                     _ => return false,
                 }
@@ -166,7 +169,8 @@ unsafe fn serve(state: *mut ffi::lua_State, kept: *mut Kept) -> Option<*const [u
 /// # Safety
 /// There must be room for four more values on the stack.
 unsafe fn push_reply(state: *mut ffi::lua_State, reply: &[u8], depth: usize) -> &[u8] {
-    let end = memchr::memchr(b'\r', reply).unwrap_or(reply.len());
+    // Most lines have two or three bytes.
+    let end = reply.iter().position(|byte| *byte == b'\r').unwrap_or(reply.len());
     let (line, rest) = (reply.get(1..end).unwrap_or_default(), reply.get(end + 2..).unwrap_or_default());
     let push_text = |text: &[u8]| {
         // SAFETY: by the contract.

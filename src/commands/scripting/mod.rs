@@ -127,7 +127,7 @@ fn split_keys(argv: &[&[u8]], count: i64) -> Result<KeysAndArgs, CommandError> {
     let Some((keys, args)) = rest.split_at_checked(count) else {
         return Err(CommandError::err("Number of keys can't be greater than number of args"));
     };
-    Ok((keys.iter().copied().collect(), args.iter().copied().collect()))
+    Ok((Texts::of(keys), Texts::of(args)))
 }
 
 /// The digest of a script that is compiled, by now or before.

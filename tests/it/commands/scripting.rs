@@ -1080,3 +1080,18 @@ fn functions_with_little_to_do_answer_as_those_with_much() {
     let endless = "EVAL \"return #string.rep('',2^31-1)..string.rep('x',-1e15)..'.'\" 0";
     assert_eq!(TestNode::new(&[]).ask(endless), "0.");
 }
+
+#[test]
+fn unpack_and_load_stay_within_the_memory_of_lua() {
+    check(
+        r#"
+        !reference ends: some versions of Redis crash at these
+        > EVAL "return {pcall(unpack, {1}, -2147483648, 2147483647)}" 0
+        [(nil) "too many results to unpack"]
+        > EVAL "return {pcall(unpack, {1}, 0, 2147483647)}" 0
+        [(nil) "too many results to unpack"]
+        > EVAL "local reads = 0 load(function() reads = reads + 1 collectgarbage() end)() return reads" 0
+        (int) 1
+        "#,
+    );
+}
