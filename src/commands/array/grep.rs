@@ -11,7 +11,6 @@ use crate::resp::CommandError;
 use crate::server::context::Args;
 use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::spec::*;
-use crate::storage::array::INDEX_MAX;
 
 use super::read::{parse_limit, range, reply_item};
 use super::{ARRAY, READ, index, lookup, reply_index};
@@ -172,20 +171,23 @@ fn check_length(pattern: &[u8]) -> Result<&[u8], CommandError> {
 }
 
 /// One end of the range: an index, or `-` for the first and `+` for the last element.
-fn end(arg: &[u8]) -> Result<u64, CommandError> {
+fn end(arg: &[u8]) -> Result<Option<u64>, CommandError> {
     match arg {
-        b"-" => Ok(0),
-        b"+" => Ok(INDEX_MAX),
-        _ => index(arg),
+        b"-" => Ok(Some(0)),
+        // The last index of the array.
+        b"+" => Ok(None),
+        _ => index(arg).map(Some),
     }
 }
 
 fn argrep(cx: &mut DataContext<'_>) -> CommandResult {
-    let (indexes, order) = range(end(cx.argv[2])?, end(cx.argv[3])?);
+    let ends = [end(cx.argv[2])?, end(cx.argv[3])?];
     let query = Query::parse(cx.argv, 4)?;
     let (array, reply) = (lookup(&mut cx.db, cx.argv[1])?, &mut cx.reply);
     let (mark, mut found, mut digits) = (reply.mark(), 0, itoa::Buffer::new());
     if let Some(array) = array {
+        let [from, to] = ends.map(|end| end.unwrap_or(array.len().saturating_sub(1)));
+        let (indexes, order) = range(from, to);
         array.visit(indexes, order, |index, item| {
             if query.holds(&item.text_in(&mut digits)) {
                 if query.with_values {

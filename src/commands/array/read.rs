@@ -195,8 +195,9 @@ pub(super) fn range(start: u64, end: u64) -> (RangeInclusive<u64>, Order) {
 }
 
 fn arget(cx: &mut DataContext<'_>) -> CommandResult {
+    let array = lookup(&mut cx.db, cx.argv[1])?;
     let index = index(cx.argv[2])?;
-    let item = lookup(&mut cx.db, cx.argv[1])?.and_then(|array| array.get(index));
+    let item = array.and_then(|array| array.get(index));
     reply_found(&mut cx.reply, item);
     Ok(Outcome::Done)
 }
@@ -214,10 +215,10 @@ fn armget(cx: &mut DataContext<'_>) -> CommandResult {
 fn argetrange(cx: &mut DataContext<'_>) -> CommandResult {
     let (start, end) = (index(cx.argv[2])?, index(cx.argv[3])?);
     let (indexes, order) = range(start, end);
+    let array = lookup(&mut cx.db, cx.argv[1])?;
     if indexes.end() - indexes.start() >= RANGE_MAX {
         return Err(CommandError::err(format!("range exceeds maximum of {RANGE_MAX} items")));
     }
-    let array = lookup(&mut cx.db, cx.argv[1])?;
     let (mut left, reply) = (indexes.end() - indexes.start() + 1, &mut cx.reply);
     reply.array(left as usize);
     if let Some(array) = array {
@@ -237,6 +238,7 @@ fn argetrange(cx: &mut DataContext<'_>) -> CommandResult {
 fn arlastitems(cx: &mut DataContext<'_>) -> CommandResult {
     let count = parse_i64(cx.argv[2]).ok_or(CommandError::err("invalid COUNT"))?;
     let is_latest_first = match &cx.argv[3..] {
+        _ if count <= 0 => false,
         [] => false,
         [word] if word.eq_ignore_ascii_case(b"REV") => true,
         [_] => return Err(CommandError::Syntax),

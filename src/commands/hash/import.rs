@@ -114,15 +114,16 @@ fn set(cx: &mut ServerContext<'_>) -> CommandResult {
     let (key, name, values) = (cx.argv[2], cx.argv[3], &cx.argv[4..]);
     let client = cx.client();
     let fieldset = client.fieldsets.as_ref().and_then(|fieldsets| fieldsets.get(name)).cloned();
-    let (index, fieldset) = (client.db, fieldset.ok_or(CommandError::err("no such fieldset"))?);
-    if fieldset.len() != values.len() {
-        return Err(CommandError::err("value count does not match fieldset field count"));
-    }
+    let index = client.db;
     let config = &cx.server.config;
     let limits = Limits::new(config.hash_max_listpack_entries, config.hash_max_listpack_value);
     let mut db = cx.server.keyspace.db(index);
     if db.lookup_before_write(key).is_some_and(|entry| entry.type_() != Type::Hash) {
         return Err(CommandError::WrongType);
+    }
+    let fieldset = fieldset.ok_or(CommandError::err("no such fieldset"))?;
+    if fieldset.len() != values.len() {
+        return Err(CommandError::err("value count does not match fieldset field count"));
     }
     let seed = db.keyspace().hash_seed();
     let pairs = fieldset.pairs(values);
