@@ -9,7 +9,7 @@ use crate::server::context::BigArg;
 use crate::server::hotkeys;
 use crate::server::scripting::CallBefore;
 use crate::server::slot_stats::{self, Usage};
-use crate::server::wake::{wait_for_freeing, wait_for_nodes_conf, wait_for_orders, work_long, write_timeout};
+use crate::server::wake::{prepare, wait_for_freeing, wait_for_nodes_conf, wait_for_orders, work_long, write_timeout};
 use crate::server::{
     ClientFlags, CommandId, DataContext, Handler, Outcome, Server, ServerContext, TimeoutReply, messages, tracking,
 };
@@ -37,6 +37,8 @@ pub(super) enum Called {
     Done,
     /// The client must wait.
     Block(Box<Block>),
+    /// The request is to be offered again when another thread has prepared it.
+    Again,
     /// The command was EXEC: the queued commands must run.
     RunQueued,
     /// The command's script is parked. The command ends when the script ends.
@@ -83,6 +85,7 @@ pub(super) fn call(
                 deny_blocking,
                 reads_every_key,
                 debug: &server.debug,
+                prepared: &mut client.prepared,
                 propagation: &mut server.propagation,
                 bigs,
             })
@@ -146,14 +149,14 @@ pub(super) fn call(
     let argv = if shown.is_empty() { argv } else { &shown };
     if !server.monitors.is_empty() {
         // `run_script` shows requests that run a script, and the end of the transaction shows EXEC.
-        let is_shown = mode != Mode::Unblocked && !has_script && !matches!(called, Called::RunQueued);
+        let is_shown = mode != Mode::Unblocked && !has_script && !matches!(called, Called::RunQueued | Called::Again);
         if is_shown && !command.info.flags.has(Flags::ADMIN) {
             let writes = command.info.flags.has(Flags::WRITE);
             let after = if writes { server.persistence.aof.epoch } else { messages::known_to(server, place) };
             deliver::feed_monitors(server, place, argv, after);
         }
     }
-    if matches!(called, Called::Block(_)) {
+    if matches!(called, Called::Block(_) | Called::Again) {
         // A command that has to wait may have changed data already: XREADGROUP creates its consumer.
         if server.keyspace.dirty != dirty_before {
             deliver::propagate(server, db, request, false);
@@ -328,6 +331,7 @@ pub(super) fn replay(server: &mut Server, place: u32, id: CommandId, argv: &[&[u
             deny_blocking: true,
             reads_every_key: true,
             debug: &server.debug,
+            prepared: &mut client.prepared,
             propagation: &mut server.propagation,
             bigs: &[],
         }),
@@ -366,6 +370,7 @@ fn finish(server: &mut Server, place: u32, result: Result<Outcome, CommandError>
     const SKIPS: ClientFlags = ClientFlags::REPLY_SKIP.or(ClientFlags::REPLY_SKIP_NEXT);
     if let Some(client) = server.clients.at(place)
         && client.flags.has(SKIPS)
+        && !matches!(called, Called::Again)
     {
         let skips_next = client.flags.has(ClientFlags::REPLY_SKIP_NEXT);
         let flags = client.flags.without(SKIPS);
@@ -396,6 +401,10 @@ fn finish_otherwise(
         Outcome::Block(block) => called = Called::Block(block),
         Outcome::WhenFreed => wait_for_freeing(server, place),
         Outcome::Later(work) => work_long(server, place, work, deny_blocking),
+        Outcome::Prepare(work) => {
+            prepare(server, place, work);
+            called = Called::Again;
+        }
         Outcome::WhenCarriedOut(_) if deny_blocking => write_timeout(server, place, TimeoutReply::CarriedOut),
         Outcome::WhenCarriedOut(orders) => wait_for_orders(server, place, orders),
         Outcome::WhenNodesSaved if deny_blocking => write_timeout(server, place, TimeoutReply::NodesSaved),

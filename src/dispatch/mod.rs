@@ -111,6 +111,7 @@ fn execute(server: &mut Server, place: u32, argv: &[&[u8]], bigs: &[BigArg]) -> 
             flow_of(server, place)
         }
         call::Called::Parked => Flow::Stop,
+        call::Called::Again => Flow::Postpone,
         call::Called::Block(block) => {
             unblock::block_client(server, place, *block, argv);
             Flow::Stop

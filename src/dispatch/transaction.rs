@@ -52,7 +52,7 @@ fn run_commands(server: &mut Server, place: u32, queue: &mut std::collections::V
             continue;
         }
         match call::call(server, place, queued.id, &argv, &[], call::Mode::Transaction) {
-            Called::Done | Called::Block(_) => {}
+            Called::Done | Called::Block(_) | Called::Again => {}
             Called::Parked => return false,
             Called::RunQueued => write_error(server, place, "ERR Command not allowed inside a transaction"),
         }

@@ -331,7 +331,8 @@ impl Node {
 
     fn mark_paused(&mut self, place: u32) {
         if let Some(client) = self.server.clients.at(place) {
-            client.flags = client.flags.or(ClientFlags::PAUSED);
+            // The request has not used up an ASKING before it.
+            client.flags = client.flags.or(ClientFlags::PAUSED).without(ClientFlags::ASKED);
         }
     }
 

@@ -11,6 +11,7 @@ use crate::storage::{Incoming, Shared};
 
 use super::blocking::Blocked;
 use super::fieldset::Fieldsets;
+use super::long_work::Prepared;
 use super::table::CommandId;
 use super::tracking::TrackingOptions;
 use super::watch::WatchedKey;
@@ -125,6 +126,8 @@ pub struct Client {
     pub tracking: Option<Box<TrackingOptions>>,
     /// Field names that HIMPORT PREPARE has stated.
     pub fieldsets: Option<Box<Fieldsets>>,
+    /// The result of the work that another thread does for the request in hand.
+    pub prepared: Option<Prepared>,
     /// Has the client ever used CLIENT TRACKING?
     pub has_tracked: bool,
     pub name: Vec<u8>,

@@ -23,6 +23,9 @@ pub enum Outcome {
     WhenFreed,
     /// Nothing is written: another thread writes the reply. In MULTI and scripts it is written at once.
     Later(LongWork),
+    /// Nothing is written or changed: another thread fills `DataContext::prepared`, and the request then passes the gates and runs
+    /// once more. Never where the command may not wait.
+    Prepare(LongWork),
     /// Nothing is written: the reply is OK once the append-only file's job has carried out this many orders. In MULTI
     /// the reply comes at once.
     WhenCarriedOut(u64),

@@ -8,6 +8,7 @@ use crate::resp::{CommandError, Reply};
 use crate::storage::Shared;
 
 use super::client::{Client, ClientId};
+use super::long_work::Prepared;
 use super::propagation::Propagation;
 use super::table::CommandId;
 use super::{DebugSwitches, Server};
@@ -33,6 +34,8 @@ pub struct DataContext<'a> {
     pub reads_every_key: bool,
     /// Switches of DEBUG.
     pub debug: &'a DebugSwitches,
+    /// Kept from one run of the request to the next: see `Outcome::Prepare`.
+    pub prepared: &'a mut Option<Prepared>,
     pub(crate) propagation: &'a mut Propagation,
     pub(crate) bigs: &'a [BigArg],
 }

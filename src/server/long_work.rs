@@ -4,16 +4,21 @@
 use std::fmt;
 use std::io;
 use std::sync::mpsc::{Receiver, Sender, channel};
+use std::sync::{Arc, OnceLock};
 
 use crate::base::host::Host;
 use crate::base::job::{Job, Progress, Received, Wait, Wake, receive};
 use crate::resp::{Output, Proto, Reply};
 use crate::storage::alloc;
+use crate::storage::vectors::Site;
 
 use super::client::ClientId;
 
 /// The most threads.
 const WORKERS_MAX: usize = 8;
+
+/// The place where a thread leaves its result for the second run of a request (`Outcome::Prepare`).
+pub type Prepared = Arc<OnceLock<Site>>;
 
 /// Writes a reply, on any thread.
 pub struct LongWork(pub Box<dyn FnOnce(&mut Reply<'_>) + Send>);
@@ -39,7 +44,7 @@ pub struct Found {
     pub number: u64,
     /// The bytes to send.
     pub reply: Vec<u8>,
-    worker: usize,
+    worker: Option<usize>,
 }
 
 struct Worker {
@@ -82,6 +87,14 @@ impl LongWorks {
         Ok(number)
     }
 
+    /// Lets `poll` tell of a work without a reply that no thread has taken.
+    pub fn skip(&mut self, client: ClientId) {
+        self.begun += 1;
+        let found = Found { client, number: self.begun, reply: Vec::new(), worker: None };
+        // The receiver lies beside the sender.
+        let _ = self.found.get_or_insert_with(channel).0.send(found);
+    }
+
     fn add_worker(&mut self, host: &mut dyn Host) -> io::Result<()> {
         let (orders, receiver) = channel();
         let (found, _) = self.found.get_or_insert_with(channel);
@@ -101,7 +114,9 @@ impl LongWorks {
         let (_, found) = self.found.as_ref().filter(|_| self.is_busy())?;
         let found = found.try_recv().ok()?;
         self.done += 1;
-        self.workers[found.worker].pending -= 1;
+        if let Some(worker) = found.worker {
+            self.workers[worker].pending -= 1;
+        }
         Some(found)
     }
 }
@@ -122,7 +137,7 @@ impl Job for Working {
                     (work.0)(&mut Reply::new(&mut out, proto));
                     alloc::publish_thread();
                     // A node that is gone needs no reply.
-                    let _ = self.found.send(Found { client, number, reply: out.into_vec(), worker: self.worker });
+                    let _ = self.found.send(Found { client, number, reply: out.into_vec(), worker: Some(self.worker) });
                     (self.wake)();
                 }
                 Received::Empty => return Progress::Idle,

@@ -174,11 +174,23 @@ pub fn work_long(server: &mut Server, place: u32, work: LongWork, deny_blocking:
     }
 }
 
+/// Lets another thread prepare the second run of a client's request. Without a thread that run comes at once.
+pub fn prepare(server: &mut Server, place: u32, work: LongWork) {
+    let Some(client) = server.clients.at(place) else { return };
+    if server.long_works.begin(&mut *server.host, client.id, client.proto, work).is_err() {
+        server.long_works.skip(client.id);
+    }
+}
+
 /// Sends what other threads have found to those who wait for it.
 pub fn wake_found(server: &mut Server) {
     while let Some(found) = server.long_works.poll() {
         let reply = TimeoutReply::Found { number: found.number };
         let Some(client) = server.clients.get_mut(found.client) else { continue };
+        if client.prepared.is_some() && client.flags.has(ClientFlags::PAUSED) {
+            client.flags = client.flags.without(ClientFlags::PAUSED);
+            server.unblocked.push(client.id);
+        }
         let Some(blocked) = client.blocked.take_if(|blocked| blocked.block.timeout_reply == reply) else { continue };
         client.flags = client.flags.without(ClientFlags::BLOCKED);
         Reply::new(&mut client.out, client.proto).raw(&found.reply);

@@ -151,7 +151,7 @@ fn mix_vectors(digest: &mut Digest, entry: EntryRef<'_>) {
     for id in 0..set.len() as u32 {
         let mut element = Digest::default();
         element.chain(set.name(id));
-        element.chain(set.stored(id).raw(set.shape().quantization).0);
+        element.chain(&set.stored(id).raw(set.shape().quantization).0);
         if let Some(attributes) = set.attributes(id) {
             element.chain(attributes);
         }

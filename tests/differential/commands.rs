@@ -17,6 +17,10 @@ pub enum Compare {
     UnorderedPairs,
     /// The content depends on chance.
     Shape,
+    /// Numbers may differ by rounding.
+    Near,
+    /// Elements with their scores: those with equal scores have no order.
+    Ranked,
 }
 
 use Compare::{Exact, Shape, Unordered, UnorderedPairs};
@@ -407,6 +411,24 @@ impl Generator {
             "geo" => key("g", 3),
             "hll" => key("p", 4),
             "stream" => key("m", 4),
+            "array" => key("a", 4),
+            // Near each other, at the borders of slices, and far out.
+            "place" => (self.pick(&[0, 0, 0, 4080, 8_388_590, u64::MAX - 39]) + n % 40).to_string().into_bytes(),
+            "component" => format!("{:.4}", (n % 200_001) as f64 / 10_000.0 - 10.0).into_bytes(),
+            "attributes" => format!(r#"{{"n":{},"s":"m{}","l":[1,{}]}}"#, n % 6, n % 7, n % 5).into_bytes(),
+            "filter" => {
+                let terms = [
+                    ".n > 2",
+                    ".n % 2 == 0",
+                    ".s == 'm3'",
+                    ".n in [1, 4]",
+                    "3 in .l",
+                    "not (.n ** 2 < 9)",
+                    ".none",
+                    ".n +",
+                ];
+                format!("{} {} {}", self.pick(&terms), self.pick(&["and", "or"]), self.pick(&terms)).into_bytes()
+            }
             "nextid" => {
                 self.next_id += 1;
                 format!("{}-{}", self.next_id / 3, self.next_id % 3 + 1).into_bytes()

@@ -5,6 +5,7 @@
 
 mod commands;
 mod lua;
+mod newest;
 mod scripts;
 #[path = "../support/server.rs"]
 mod server;
@@ -21,6 +22,11 @@ use wire::{Conn, Reply};
 type Allowance = (&'static str, fn(&[Vec<u8>], &Reply, &Reply) -> bool, &'static str);
 
 const ALLOWED: &[Allowance] = &[
+    (
+        "HPEXPIREAT",
+        |_, got, wanted| got.show().contains("`numfields`") && wanted.show().starts_with("-ERR unknown argument"),
+        "a surplus field is refused in the words of Redis 8.2",
+    ),
     (
         "SORT",
         |_, got, wanted| [got, wanted].iter().any(|reply| reply.texts().iter().any(|text| text.contains('\0'))),
@@ -74,6 +80,12 @@ fn random_commands_are_answered_alike() {
     let theirs = Server::start(&oracle_program(), &[]);
     let (mut us, mut them) = (Conn::new(ours.connect()), Conn::new(theirs.connect()));
     let mut generator = Generator::new(Rng::new(seed), &mut them);
+    compare_replies(&mut generator, [&mut us, &mut them], total, seed);
+    compare_state(&mut us, &mut them, seed);
+}
+
+/// Sends so many commands to both servers.
+fn compare_replies(generator: &mut Generator, [us, them]: [&mut Conn; 2], total: u64, seed: u64) {
     let (mut differences, mut history) = (Vec::new(), Vec::new());
     let mut done = 0;
     while done < total && differences.len() < 20 {
@@ -95,7 +107,6 @@ fn random_commands_are_answered_alike() {
         }
     }
     assert!(differences.is_empty(), "seed {seed}, after {done} commands:\n{}", differences.join("\n"));
-    compare_state(&mut us, &mut them, seed);
     println!("{done} commands answered alike (seed {seed})");
 }
 
@@ -114,6 +125,8 @@ fn is_same(compare: Compare, got: &Reply, wanted: &Reply) -> bool {
         Compare::Unordered => got.sorted(1) == wanted.sorted(1),
         Compare::UnorderedPairs => got.sorted(2) == wanted.sorted(2),
         Compare::Shape => got.shape() == wanted.shape(),
+        Compare::Near => newest::is_near(got, wanted),
+        Compare::Ranked => newest::is_ranked_alike(got, wanted),
     }
 }
 
@@ -140,11 +153,15 @@ fn compare_state(us: &mut wire::Conn, them: &mut wire::Conn, seed: u64) {
                 "zset" => conn.ask(&["ZRANGE", key, "0", "-1", "WITHSCORES"]),
                 "hash" => conn.ask(&["HGETALL", key]).sorted(2),
                 "stream" => conn.ask(&["XRANGE", key, "-", "+"]),
+                "array" => newest::read_array(conn, key),
+                "vectorset" => newest::read_vectors(conn, key),
                 other => panic!("seed {seed}: {key} is a {other}"),
             };
             (kind, content)
         };
-        assert_eq!(read(us), read(them), "seed {seed}: the key {key} differs");
+        let (ours, theirs) = (read(us), read(them));
+        let is_near = ours.0 == "+vectorset" && newest::is_near(&ours.1, &theirs.1);
+        assert!(ours == theirs || is_near, "seed {seed}: {key} is {}, not {}", ours.1.show(), theirs.1.show());
         let expiry = |conn: &mut Conn| match conn.ask(&["PEXPIRETIME", key]) {
             Reply::Int(at) => at,
             other => panic!("seed {seed}: PEXPIRETIME {key} answers {}", other.show()),

@@ -3,6 +3,7 @@
 use crate::base::number::parse_i64;
 use crate::commands::elements::fork_rng;
 use crate::resp::CommandError;
+use crate::server::long_work::LongWork;
 use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::spec::*;
 use crate::storage::Type;
@@ -14,6 +15,8 @@ use super::{GivenVector, MODULE, change, dim_mismatch, invalid_vector, projectio
 const EF_DEFAULT: usize = 200;
 /// A larger `EF` counts as this one: the neighbours that it would find are no better, and other clients wait meanwhile.
 const EF_USEFUL: usize = 1000;
+/// With CAS, a search for neighbours that takes more microseconds than this is another thread's.
+const SHORT_US: usize = 100;
 const M_DEFAULT: usize = 16;
 /// Numbers that a projection's matrix has at most: files hold it in one string.
 const MATRIX_MAX: usize = 1 << 27;
@@ -48,12 +51,14 @@ struct Options<'a> {
     m: usize,
     /// Empty: none from now on.
     attributes: Option<&'a [u8]>,
+    /// Where CAS stands, counted from the last argument. With it another thread may look for the neighbours.
+    cas: Vec<usize>,
 }
 
 impl<'a> Options<'a> {
     fn parse(args: &[&'a [u8]]) -> Result<Options<'a>, CommandError> {
         let (quantization, ef, m) = (Quantization::Int8, EF_DEFAULT, M_DEFAULT);
-        let mut options = Options { quantization, ef, m, attributes: None };
+        let mut options = Options { quantization, ef, m, attributes: None, cas: Vec::new() };
         let number = |arg: &[u8], least, most, wrong: &'static str| {
             let number = parse_i64(arg).and_then(|number| usize::try_from(number).ok());
             number.filter(|number| (least..=most).contains(number)).ok_or(CommandError::err(wrong))
@@ -61,8 +66,7 @@ impl<'a> Options<'a> {
         let mut args = args.iter();
         while let Some(arg) = args.next() {
             match (&arg.to_ascii_uppercase()[..], args.as_slice().first()) {
-                // What takes long is done elsewhere for any client, asked or not.
-                (b"CAS", _) => continue,
+                (b"CAS", _) => options.cas.push(args.len()),
                 (b"NOQUANT", _) => options.quantization = Quantization::F32,
                 (b"BIN", _) => options.quantization = Quantization::Binary,
                 (b"Q8", _) => options.quantization = Quantization::Int8,
@@ -103,6 +107,7 @@ impl<'a> Options<'a> {
 }
 
 fn vadd(cx: &mut DataContext<'_>) -> CommandResult {
+    let prepared = cx.prepared.take();
     let (key, mut at, mut reduce) = (cx.argv[1], 2, None);
     if cx.argv[at].eq_ignore_ascii_case(b"REDUCE") {
         let dim = parse_i64(cx.argv[at + 1]).and_then(|dim| usize::try_from(dim).ok());
@@ -126,6 +131,7 @@ fn vadd(cx: &mut DataContext<'_>) -> CommandResult {
         set.insert(element, &stored, attributes, options.ef, &mut rng);
         cx.db.add(key, Type::VectorSet, vectors::new_value(set), None);
         cx.db.modified(key);
+        propagate(cx, &options);
         cx.reply.bool(true);
         return Ok(Outcome::Done);
     };
@@ -135,8 +141,20 @@ fn vadd(cx: &mut DataContext<'_>) -> CommandResult {
     if found.is_none() && set.is_full() {
         return Err(CommandError::err("the vector set has as many elements as it can"));
     }
+    let may_wait = !options.cas.is_empty() && !cx.deny_blocking && !cx.config.vset_force_single_threaded_execution;
+    let is_long = set.compared(options.ef) * set.compare_ns() > SHORT_US * 1000;
+    if may_wait && is_long && found.is_none() && prepared.is_none() {
+        let (set, ef, site) = (set.clone(), options.ef, cx.prepared.get_or_insert_default().clone());
+        return Ok(Outcome::Prepare(LongWork(Box::new(move |_| {
+            site.get_or_init(|| set.find_site(stored, ef, &mut rng));
+        }))));
+    }
+    let site = prepared.as_ref().and_then(|site| site.get()).filter(|site| set.fits(site, &stored));
     change(&mut cx.db, key, |set| match found {
-        None => set.insert(element, &stored, attributes, options.ef, &mut rng),
+        None => match site {
+            Some(site) => set.insert_at(element, attributes, site),
+            None => set.insert(element, &stored, attributes, options.ef, &mut rng),
+        },
         Some(id) => {
             if options.attributes.is_some() {
                 set.set_attributes(id, attributes);
@@ -148,6 +166,20 @@ fn vadd(cx: &mut DataContext<'_>) -> CommandResult {
             }
         }
     });
+    propagate(cx, &options);
     cx.reply.bool(found.is_none());
     Ok(Outcome::Done)
+}
+
+/// Propagates the request without CAS, at which Redis ends its process when it loads an append-only file.
+fn propagate(cx: &mut DataContext<'_>, options: &Options<'_>) {
+    if options.cas.is_empty() || !cx.propagates() {
+        return;
+    }
+    let (mut argv, mut left, mut cas) = (cx.argv.to_vec(), cx.argv.len(), options.cas.iter().peekable());
+    argv.retain(|_| {
+        left -= 1;
+        cas.next_if_eq(&&left).is_none()
+    });
+    cx.propagate_as(&argv);
 }

@@ -294,7 +294,7 @@ fn vemb(cx: &mut DataContext<'_>) -> CommandResult {
     let (raw, greatest) = stored.raw(shape.quantization);
     cx.reply.array(3 + usize::from(greatest.is_some()));
     cx.reply.simple(quantization_name(shape.quantization));
-    cx.reply.bulk(raw);
+    cx.reply.bulk(&raw);
     reply_double(&mut cx.reply, f64::from(stored.length()));
     if let Some(greatest) = greatest {
         reply_double(&mut cx.reply, f64::from(greatest));
@@ -416,24 +416,26 @@ fn vrandmember(cx: &mut DataContext<'_>) -> CommandResult {
 }
 
 /// One end of VRANGE: `[name`, `(name`, or `edge`, the sign for no bound on this side.
-fn range_end<'a>(arg: &'a [u8], edge: &[u8], wrong: &'static str) -> Result<Bound<&'a [u8]>, CommandError> {
+fn range_end<'a>(arg: &'a [u8], wrong: &'static str) -> Result<Bound<&'a [u8]>, CommandError> {
     match arg {
         [b'[', name @ ..] if !name.is_empty() => Ok(Bound::Included(name)),
         [b'(', name @ ..] if !name.is_empty() => Ok(Bound::Excluded(name)),
-        _ if arg == edge => Ok(Bound::Unbounded),
-        b"-" | b"+" => Err(CommandError::err("'-' can only be used as first argument, '+' only as second")),
+        b"-" | b"+" => Ok(Bound::Unbounded),
         _ => Err(CommandError::err(wrong)),
     }
 }
 
 fn vrange(cx: &mut DataContext<'_>) -> CommandResult {
-    let from = range_end(cx.argv[2], b"-", "invalid start range format")?;
-    let to = range_end(cx.argv[3], b"+", "invalid end range format")?;
     let count = match &cx.argv[4..] {
         [] => -1,
         [count] => parse_i64(count).ok_or(CommandError::err("invalid COUNT value"))?,
         _ => return Err(too_many("VRANGE")),
     };
+    let from = range_end(cx.argv[2], "invalid start range format")?;
+    let to = range_end(cx.argv[3], "invalid end range format")?;
+    if cx.argv[2] == b"+" || cx.argv[3] == b"-" {
+        return Err(CommandError::err("'-' can only be used as first argument, '+' only as second"));
+    }
     let count = usize::try_from(count).unwrap_or(usize::MAX);
     let Some(set) = lookup(&mut cx.db, cx.argv[1])? else {
         cx.reply.array(0);

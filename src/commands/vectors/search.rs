@@ -152,10 +152,8 @@ impl Query {
 
     /// About how long the search takes on a usual processor.
     fn estimated_us(&self, set: &VectorSet) -> usize {
-        let shape = set.shape();
-        let compared =
-            if self.is_truth { set.len() } else { set.len().min(self.ef.max(self.count).saturating_mul(24)) };
-        let compare_ns = 20 + shape.quantization.bytes(shape.dim) / 16;
+        let compared = if self.is_truth { set.len() } else { set.compared(self.ef.max(self.count)) };
+        let compare_ns = set.compare_ns();
         let Some(filter) = &self.filter else { return compared.saturating_mul(compare_ns) / 1000 };
         // A search goes on until the filter was asked about as many elements as it may be, or has taken enough.
         let effort = if self.is_truth { usize::MAX } else { self.effort() };

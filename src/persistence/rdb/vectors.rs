@@ -71,7 +71,7 @@ fn write_set(out: &mut impl Out, set: &VectorSet, compression: Compression) {
         let stored = set.stored(id);
         let (raw, greatest) = stored.raw(shape.quantization);
         // These bytes do not get shorter.
-        text(out, raw, Compression::None);
+        text(out, &raw, Compression::None);
         let level = set.level(id);
         parameters.clear();
         parameters.extend([u64::from(id) + 1, level as u64]);

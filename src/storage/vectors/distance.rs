@@ -1,11 +1,13 @@
 //! How alike two stored vectors are. Each function has a plain form and one of AVX2 instructions, chosen when the server runs.
 //! The compiler turns the plain forms into the vector instructions that every processor of a kind has: SSE2, NEON.
 
+use super::halves;
+
 /// How the components of vectors are kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Quantization {
-    /// Four bytes each.
+    /// Four bytes each, in two halves.
     F32 = 0,
     /// One byte each: 127ths of the greatest of the vector.
     Int8 = 1,
@@ -15,6 +17,10 @@ pub enum Quantization {
 
 /// The product of two stored vectors: of floats the dot product, of bytes that of their numbers, of bits how many differ.
 pub(super) type Product = fn(&[u8], &[u8]) -> f32;
+
+/// Whether a product of floats reads the lower halves of the second vector.
+const EXACT: bool = true;
+const ROUGH: bool = false;
 
 impl Quantization {
     /// Bytes of a vector of so many components.
@@ -29,9 +35,9 @@ impl Quantization {
     /// The fastest function for this processor.
     pub(super) fn product(self) -> Product {
         #[cfg(target_arch = "x86_64")]
-        if is_x86_feature_detected!("avx2") && is_x86_feature_detected!("fma") && is_x86_feature_detected!("popcnt") {
+        if avx2::is_there() {
             return match self {
-                Quantization::F32 => avx2::f32s,
+                Quantization::F32 => avx2::f32s::<EXACT>,
                 Quantization::Int8 => avx2::int8s,
                 Quantization::Binary => avx2::bits,
             };
@@ -39,28 +45,48 @@ impl Quantization {
         self.plain_product()
     }
 
+    /// A function that reads half of the second vector, and is off by `halves::ROUGH_ERROR` at most. Only floats have one.
+    pub(super) fn rough_product(self) -> Option<Product> {
+        if self != Quantization::F32 {
+            return None;
+        }
+        #[cfg(target_arch = "x86_64")]
+        if avx2::is_there() {
+            return Some(avx2::f32s::<ROUGH>);
+        }
+        Some(f32s::<ROUGH>)
+    }
+
     fn plain_product(self) -> Product {
         match self {
-            Quantization::F32 => f32s,
+            Quantization::F32 => f32s::<EXACT>,
             Quantization::Int8 => int8s,
             Quantization::Binary => bits,
         }
     }
 }
 
-fn f32s(a: &[u8], b: &[u8]) -> f32 {
+fn f32s<const IS_EXACT: bool>(a: &[u8], b: &[u8]) -> f32 {
+    f32s_from::<IS_EXACT>(a, b, 0)
+}
+
+/// The product of the components from `first` on.
+fn f32s_from<const IS_EXACT: bool>(a: &[u8], b: &[u8], first: usize) -> f32 {
     const LANES: usize = 8;
-    let number = |bytes: &[u8; 4]| f32::from_le_bytes(*bytes);
-    let (a, b) = (a.as_chunks::<4>().0, b.as_chunks::<4>().0);
-    let (a_runs, a_rest) = a.as_chunks::<LANES>();
-    let (b_runs, b_rest) = b.as_chunks::<LANES>();
+    let (a, b) = (halves::of(a), halves::of(b));
+    let parts = [a.0, a.1, b.0, b.1].map(|part| part[first..].as_chunks::<LANES>());
+    let product = |[a_upper, a_lower, b_upper, b_lower]: [[u8; 2]; 4]| {
+        let b_lower = if IS_EXACT { b_lower } else { halves::MIDDLE.to_le_bytes() };
+        halves::join(a_upper, a_lower) * halves::join(b_upper, b_lower)
+    };
     let mut sums = [0.0; LANES];
-    for (a, b) in a_runs.iter().zip(b_runs) {
-        for lane in 0..LANES {
-            sums[lane] += number(&a[lane]) * number(&b[lane]);
+    for run in 0..parts[0].0.len() {
+        let runs = parts.map(|(runs, _)| &runs[run]);
+        for (lane, sum) in sums.iter_mut().enumerate() {
+            *sum += product(runs.map(|run| run[lane]));
         }
     }
-    let rest: f32 = a_rest.iter().zip(b_rest).map(|(a, b)| number(a) * number(b)).sum();
+    let rest: f32 = (0..parts[0].1.len()).map(|at| product(parts.map(|(_, rest)| rest[at]))).sum();
     sums.iter().sum::<f32>() + rest
 }
 
@@ -78,9 +104,15 @@ fn bits(a: &[u8], b: &[u8]) -> f32 {
 mod avx2 {
     use std::arch::x86_64::*;
 
-    pub fn f32s(a: &[u8], b: &[u8]) -> f32 {
-        // SAFETY: `Quantization::product` names this function only where the processor has AVX2 and FMA.
-        unsafe { f32s_avx2(a, b) }
+    use super::halves;
+
+    pub fn is_there() -> bool {
+        is_x86_feature_detected!("avx2") && is_x86_feature_detected!("fma") && is_x86_feature_detected!("popcnt")
+    }
+
+    pub fn f32s<const IS_EXACT: bool>(a: &[u8], b: &[u8]) -> f32 {
+        // SAFETY: `Quantization` names this function only where the processor has AVX2 and FMA.
+        unsafe { f32s_avx2::<IS_EXACT>(a, b) }
     }
 
     pub fn int8s(a: &[u8], b: &[u8]) -> f32 {
@@ -94,26 +126,32 @@ mod avx2 {
     }
 
     #[target_feature(enable = "avx2,fma")]
-    fn f32s_avx2(a: &[u8], b: &[u8]) -> f32 {
+    fn f32s_avx2<const IS_EXACT: bool>(a: &[u8], b: &[u8]) -> f32 {
         const STEP: usize = 32;
         let mut sums = [_mm256_setzero_ps(); 4];
-        let (a_runs, a_rest) = a.as_chunks::<{ STEP * 4 }>();
-        let (b_runs, b_rest) = b.as_chunks::<{ STEP * 4 }>();
-        for (a, b) in a_runs.iter().zip(b_runs) {
-            for (lane, sum) in sums.iter_mut().enumerate() {
-                // SAFETY: lane is below 4, so 32 bytes from there on lie in the run of 128.
-                let (a, b) = unsafe {
-                    let at = lane * STEP;
-                    (_mm256_loadu_ps(a.as_ptr().add(at).cast()), _mm256_loadu_ps(b.as_ptr().add(at).cast()))
-                };
-                *sum = _mm256_fmadd_ps(a, b, *sum);
+        let ((a_uppers, a_lowers), (b_uppers, b_lowers)) = (halves::of(a), halves::of(b));
+        let a_runs = a_uppers.as_chunks::<STEP>().0.iter().zip(a_lowers.as_chunks::<STEP>().0);
+        let b_runs = b_uppers.as_chunks::<STEP>().0.iter().zip(b_lowers.as_chunks::<STEP>().0);
+        for (a, b) in a_runs.zip(b_runs) {
+            for (part, [front, back]) in sums.as_chunks_mut().0.iter_mut().enumerate() {
+                // SAFETY: `part` is 0 or 1, and a run has twice 32 bytes.
+                let load =
+                    |run: &[[u8; 2]; STEP]| unsafe { _mm256_loadu_si256(run.as_ptr().cast::<__m256i>().add(part)) };
+                let (a_upper, a_lower, b_upper) = (load(a.0), load(a.1), load(b.0));
+                let b_lower = if IS_EXACT { load(b.1) } else { _mm256_set1_epi16(halves::MIDDLE as i16) };
+                let add = |a, b, sum| _mm256_fmadd_ps(_mm256_castsi256_ps(a), _mm256_castsi256_ps(b), sum);
+                *front = add(_mm256_unpacklo_epi16(a_lower, a_upper), _mm256_unpacklo_epi16(b_lower, b_upper), *front);
+                *back = add(_mm256_unpackhi_epi16(a_lower, a_upper), _mm256_unpackhi_epi16(b_lower, b_upper), *back);
             }
         }
         let sum = _mm256_add_ps(_mm256_add_ps(sums[0], sums[1]), _mm256_add_ps(sums[2], sums[3]));
         let half = _mm_add_ps(_mm256_castps256_ps128(sum), _mm256_extractf128_ps::<1>(sum));
         let pair = _mm_add_ps(half, _mm_movehl_ps(half, half));
         let one = _mm_cvtss_f32(_mm_add_ss(pair, _mm_shuffle_ps::<1>(pair, pair)));
-        one + super::f32s(a_rest, b_rest)
+        match a_uppers.len() % STEP {
+            0 => one,
+            rest => one + super::f32s_from::<IS_EXACT>(a, b, a_uppers.len() - rest),
+        }
     }
 
     /// Sums of pairs of products fit into 16 bits, since no stored number is -128.
@@ -149,13 +187,28 @@ mod tests {
     use crate::base::rng::Rng;
 
     #[test]
+    fn a_rough_product_is_off_by_its_bound_at_most() {
+        // A power of two is as far from the middle of its upper half as a float can be.
+        for dim in [1, 4, 16, 64, 1024, 65536] {
+            let vector = halves::split(std::iter::repeat_n(1.0 / (dim as f32).sqrt(), dim));
+            for rough in [Quantization::F32.rough_product().expect("floats have one"), f32s::<ROUGH>] {
+                let error = rough(&vector, &vector) - 1.0;
+                assert!((halves::ROUGH_ERROR * 0.9..=halves::ROUGH_ERROR).contains(&error), "{dim}: {error}");
+            }
+        }
+    }
+
+    #[test]
     fn vector_instructions_and_the_plain_form_agree() {
         let mut rng = Rng::new(5);
         for dim in (1..300).chain([512, 768, 1000, 65536]) {
             for quantization in [Quantization::F32, Quantization::Int8, Quantization::Binary] {
                 let mut vector = || -> Vec<u8> {
                     match quantization {
-                        Quantization::F32 => (0..dim).flat_map(|_| ((rng.unit() - 0.5) as f32).to_le_bytes()).collect(),
+                        Quantization::F32 => {
+                            let components: Vec<f32> = (0..dim).map(|_| (rng.unit() - 0.5) as f32).collect();
+                            halves::split(components.into_iter())
+                        }
                         Quantization::Int8 => {
                             let extremes = [127, -127, 0];
                             (0..dim).map(|_| extremes[rng.below(3) as usize] as i8 as u8).collect()

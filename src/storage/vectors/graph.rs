@@ -7,13 +7,15 @@
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
-use super::VectorSet;
+use super::halves::ROUGH_ERROR;
+use super::{Stored, VectorSet};
+use crate::base::rng::Rng;
 use crate::storage::prefetch::prefetch;
 
 /// Marks the end of a list of links.
 pub(super) const NONE: u32 = u32::MAX;
 /// No element stands on a higher level.
-pub(super) const LEVEL_MAX: usize = 15;
+const LEVEL_MAX: usize = 15;
 /// An element chooses its neighbours among at most so many.
 const CHOICES: usize = 512;
 /// Distances from its candidates to their neighbours that are computed for a new element on each level, at most.
@@ -42,6 +44,18 @@ impl Near {
     pub fn distance(self) -> f32 {
         f32::from_bits((self.0 >> 32) as u32)
     }
+}
+
+/// Where in the graph a new element belongs. Finding it is most of the work of adding the element, and changes nothing: another
+/// thread can do that in a clone of the set.
+#[derive(Debug)]
+pub struct Site {
+    pub(super) vector: Stored,
+    /// The highest level that the element is to stand on.
+    pub(super) level: usize,
+    /// The candidates for its neighbours on each level that has elements, the lowest first.
+    near: Vec<Vec<Near>>,
+    numbering: (u64, u64),
 }
 
 /// Which elements a walk has met.
@@ -126,9 +140,10 @@ impl VectorSet {
                         continue;
                     }
                 }
-                found.push(near);
-                if found.len() > ef {
-                    found.pop();
+                if found.len() < ef {
+                    found.push(near);
+                } else if let Some(mut farthest) = found.peek_mut() {
+                    *farthest = near;
                 }
             }
             let Some(Reverse(next)) = to_expand.pop() else { break };
@@ -136,23 +151,29 @@ impl VectorSet {
                 break;
             }
             batch.clear();
-            for &id in self.neighbours(next.id(), level) {
-                if visited.insert(id) {
-                    self.fetch(id);
-                    batch.push(id);
-                }
+            batch.extend(self.neighbours(next.id(), level).iter().filter(|&&id| visited.insert(id)));
+            batch.iter().for_each(|&id| fetch(self.vectors.get(id)));
+            if let Some(Reverse(after)) = to_expand.peek() {
+                self.links(after.id(), level).chunks(16).take(4).for_each(|line| prefetch(line.as_ptr().cast()));
+            }
+            if let Some(farthest) = found.peek().filter(|_| found.len() >= ef) {
+                self.drop_farther(vector, farthest.distance(), &mut batch);
             }
         }
         found.into_sorted_vec()
     }
 
-    /// Asks the processor for the vector of an element.
-    #[inline]
-    fn fetch(&self, id: u32) {
-        let vector = self.vectors.get(id);
-        for line in vector[..vector.len().min(FETCHED_BYTES)].chunks(64) {
-            prefetch(line.as_ptr());
-        }
+    /// Takes the elements out of a batch whose upper halves show them to be farther than `distance`.
+    fn drop_farther(&self, vector: &[u8], distance: f32, batch: &mut Vec<u32>) {
+        let Some(rough_product) = self.rough_product else { return };
+        batch.retain(|&id| {
+            let other = self.vectors.get(id);
+            let may_be_nearer = 1.0 - rough_product(vector, other) - ROUGH_ERROR <= distance;
+            if may_be_nearer {
+                fetch(&other[other.len() / 2..]);
+            }
+            may_be_nearer
+        });
     }
 
     /// Where a search on `level` begins: the element that a walk down the levels above leads to.
@@ -169,21 +190,45 @@ impl VectorSet {
         vec![nearest]
     }
 
-    /// Links an element that has no links yet to those near to it.
-    pub(super) fn connect(&mut self, id: u32, ef: usize) {
-        let level = self.level(id);
-        let Some(entry) = self.entry else {
-            self.entry = Some(id);
-            return;
-        };
-        let top = self.level(entry);
-        let vector = self.vectors.get(id).to_vec();
-        let mut near = self.descend(&vector, level);
-        for level in (0..=level.min(top)).rev() {
-            near = self.search_level(&vector, &near, ef, level, None);
-            self.choose_neighbours(id, &near, level);
+    /// Chooses the level of a new element, and finds about `ef` elements near to it on each level up to that.
+    pub fn find_site(&self, vector: Stored, ef: usize, rng: &mut Rng) -> Site {
+        // The share of elements that stand on a level is 1/m of those one below.
+        let level = ((-(1.0 - rng.unit()).ln() / (self.m as f64).ln()) as usize).min(LEVEL_MAX);
+        let (first, mut near) = (self.descend(&vector.bytes, level), Vec::<Vec<Near>>::new());
+        for level in (0..self.levels_up_to(level)).rev() {
+            near.push(self.search_level(&vector.bytes, near.last().unwrap_or(&first), ef, level, None));
         }
-        if level > top {
+        near.reverse();
+        Site { vector, level, near, numbering: self.numbering() }
+    }
+
+    /// Can an element with this vector be added at a site that was found a while ago? Elements added since do no harm.
+    pub fn fits(&self, site: &Site, vector: &Stored) -> bool {
+        // A copy of the set has the same numbering, and may have other elements.
+        let is_there =
+            |near: &Near, level| (near.id() as usize) < self.len() && (level == 0 || self.level(near.id()) >= level);
+        site.vector == *vector
+            && site.numbering == self.numbering()
+            && site.near.len() == self.levels_up_to(site.level)
+            && site.near.iter().enumerate().all(|(level, near)| near.iter().all(|near| is_there(near, level)))
+    }
+
+    /// Changes when elements may have got other numbers.
+    fn numbering(&self) -> (u64, u64) {
+        (self.uid, self.added.wrapping_sub(self.len() as u64))
+    }
+
+    /// How many levels up to this one have elements.
+    fn levels_up_to(&self, level: usize) -> usize {
+        self.entry.map_or(0, |entry| level.min(self.level(entry)) + 1)
+    }
+
+    /// Links an element that has no links yet to those near to it.
+    pub(super) fn connect(&mut self, id: u32, site: &Site) {
+        for (level, near) in site.near.iter().enumerate() {
+            self.choose_neighbours(id, near, level);
+        }
+        if site.level >= site.near.len() {
             self.entry = Some(id);
         }
     }
@@ -326,4 +371,10 @@ impl VectorSet {
             self.entry = Some(new);
         }
     }
+}
+
+/// Asks the processor for the beginning of a vector.
+#[inline]
+fn fetch(vector: &[u8]) {
+    vector[..vector.len().min(FETCHED_BYTES)].chunks(64).for_each(|line| prefetch(line.as_ptr()));
 }

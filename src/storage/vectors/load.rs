@@ -1,7 +1,7 @@
 //! A vector set out of a file: elements come with the links that they had, by numbers of the file's own.
 
 use super::graph::NONE;
-use super::{Quantization, Shape, Stored, VectorSet};
+use super::{Quantization, Shape, Stored, VectorSet, halves};
 
 /// No element of a file stands on a higher level.
 pub const LOADED_LEVEL_MAX: usize = 16;
@@ -137,9 +137,10 @@ impl Shape {
         let mut bytes = raw.to_vec();
         match self.quantization {
             Quantization::F32 => {
-                let is_sound = raw.as_chunks().0.iter().all(|number| f32::from_le_bytes(*number).abs() <= 2.0);
-                if !is_sound {
-                    bytes.fill(0);
+                let components = raw.as_chunks().0.iter().map(|number| f32::from_le_bytes(*number));
+                match components.clone().all(|component| component.abs() <= 2.0) {
+                    true => bytes = halves::split(components),
+                    false => bytes.fill(0),
                 }
             }
             Quantization::Int8 => {

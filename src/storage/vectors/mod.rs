@@ -5,12 +5,14 @@
 
 mod distance;
 mod graph;
+mod halves;
 mod load;
 mod projection;
 mod records;
 #[cfg(test)]
 mod tests;
 
+use std::borrow::Cow;
 use std::collections::BinaryHeap;
 use std::ops::Bound;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -22,8 +24,8 @@ use crate::base::rng::Rng;
 
 use distance::Product;
 pub use distance::Quantization;
-pub use graph::{Filter, Near};
-use graph::{LEVEL_MAX, NONE};
+use graph::NONE;
+pub use graph::{Filter, Near, Site};
 pub use load::{LOADED_LEVEL_MAX, Loader};
 pub use projection::Projection;
 use records::{RECORDS_MAX, Records};
@@ -47,7 +49,7 @@ pub struct Shape {
 }
 
 /// A vector as it is stored: the direction by itself, and the length.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq)]
 pub struct Stored {
     /// Components as `Quantization` has them; behind those of `Int8` the greatest as a float.
     bytes: Vec<u8>,
@@ -70,6 +72,7 @@ pub struct VectorSet {
     shape: Shape,
     m: usize,
     product: Product,
+    rough_product: Option<Product>,
     vectors: Records<u8>,
     links: Records<u32>,
     items: Records<Item>,
@@ -90,6 +93,7 @@ impl VectorSet {
         VectorSet {
             m: shape.m,
             product: shape.quantization.product(),
+            rough_product: shape.quantization.rough_product(),
             vectors: Records::new(shape.quantization.bytes(shape.dim) + trailer),
             links: Records::new(shape.m * 2),
             items: Records::new(1),
@@ -207,7 +211,7 @@ impl VectorSet {
             }
             Quantization::Binary => (self.product)(vector, other) * 2.0 / self.shape.dim as f32,
         };
-        distance.max(0.0)
+        if distance > 2.0 { 2.0 } else { distance.max(0.0) }
     }
 
     /// How far an element's vector is from this one.
@@ -217,10 +221,24 @@ impl VectorSet {
 
     /// Adds an element under a new name, linked to its neighbours among about `ef` that are near.
     pub fn insert(&mut self, name: &[u8], vector: &Stored, attributes: Option<&[u8]>, ef: usize, rng: &mut Rng) {
-        // The share of elements that stand on a level is 1/m of those one below.
-        let level = (-(1.0 - rng.unit()).ln() / (self.m as f64).ln()) as usize;
-        let id = self.push(name, vector, attributes, level.min(LEVEL_MAX));
-        self.connect(id, ef);
+        let site = self.find_site(vector.clone(), ef, rng);
+        self.insert_at(name, attributes, &site);
+    }
+
+    /// Adds an element under a new name at a site that `fits`.
+    pub fn insert_at(&mut self, name: &[u8], attributes: Option<&[u8]>, site: &Site) {
+        let id = self.push(name, &site.vector, attributes, site.level);
+        self.connect(id, site);
+    }
+
+    /// About how many nanoseconds one comparison of vectors takes on a usual processor.
+    pub fn compare_ns(&self) -> usize {
+        20 + self.shape.quantization.bytes(self.shape.dim) / 16
+    }
+
+    /// About how many elements a search compares that keeps `ef` in hand.
+    pub fn compared(&self, ef: usize) -> usize {
+        self.len().min(ef.saturating_mul(24))
     }
 
     /// Adds an element without links.
@@ -358,7 +376,7 @@ impl Shape {
         let unit = |component: &f32| if is_sound { component / length } else { 0.0 };
         let units = vector.iter().map(unit);
         let bytes = match self.quantization {
-            Quantization::F32 => units.flat_map(f32::to_le_bytes).collect(),
+            Quantization::F32 => halves::split(units),
             Quantization::Int8 => {
                 let greatest = units.clone().fold(0.0, |greatest: f32, unit| greatest.max(unit.abs()));
                 let scale = if greatest > 0.0 { 127.0 / greatest } else { 0.0 };
@@ -380,9 +398,7 @@ impl Shape {
     pub fn components(&self, stored: &Stored) -> Vec<f32> {
         let length = stored.length;
         match self.quantization {
-            Quantization::F32 => {
-                stored.bytes.as_chunks().0.iter().map(|bytes| f32::from_le_bytes(*bytes) * length).collect()
-            }
+            Quantization::F32 => halves::joined(&stored.bytes).map(|unit| unit * length).collect(),
             Quantization::Int8 => {
                 let (numbers, greatest) = split_greatest(&stored.bytes);
                 numbers.iter().map(|&number| f32::from(number as i8) * greatest / 127.0 * length).collect()
@@ -397,13 +413,14 @@ impl Shape {
 
 impl Stored {
     /// The components by themselves, and the greatest if they are bytes.
-    pub fn raw(&self, quantization: Quantization) -> (&[u8], Option<f32>) {
+    pub fn raw(&self, quantization: Quantization) -> (Cow<'_, [u8]>, Option<f32>) {
         match quantization {
             Quantization::Int8 => {
                 let (numbers, greatest) = split_greatest(&self.bytes);
-                (numbers, Some(greatest))
+                (numbers.into(), Some(greatest))
             }
-            _ => (&self.bytes, None),
+            Quantization::F32 => (halves::joined(&self.bytes).flat_map(f32::to_le_bytes).collect(), None),
+            Quantization::Binary => (self.bytes.as_slice().into(), None),
         }
     }
 

@@ -28,7 +28,7 @@ fn reloaded(set: &VectorSet, is_reversed: bool) -> VectorSet {
         let neighbours: Vec<Vec<u64>> = (0..=set.level(id)).map(numbers).collect();
         let stored = set.stored(id);
         let (raw, greatest) = stored.raw(set.shape().quantization);
-        let stored = set.shape().stored_of(raw, stored.length(), greatest.unwrap_or(0.0)).expect("as many bytes");
+        let stored = set.shape().stored_of(&raw, stored.length(), greatest.unwrap_or(0.0)).expect("as many bytes");
         assert!(loader.push(u64::from(id) * 3 + 7, set.name(id), &stored, set.attributes(id), &neighbours));
     }
     let loaded = loader.finish(7).expect("each number once");
@@ -163,4 +163,44 @@ fn vectors_come_back_as_far_as_they_are_kept() {
     assert_eq!(set.shape().components(&set.store(&given)), [1.0, -1.0, -1.0, 1.0]);
     let zero = set.shape().store(&[f32::INFINITY, 0.0, 1.0, f32::NAN]);
     assert_eq!((zero.length(), zero.bytes), (1.0, vec![0; 8]));
+}
+
+#[test]
+fn upper_halves_change_no_answer_even_among_vectors_that_are_nearly_equal() {
+    for spread in [1.0, 0.01] {
+        let mut rng = Rng::new(8);
+        let mut set = VectorSet::new(shape(40, Quantization::F32, 8));
+        let draw = |rng: &mut Rng| -> Vec<f32> { vector(rng, 40).iter().map(|noise| 0.1 + noise * spread).collect() };
+        for n in 0..if cfg!(miri) { 40 } else { 1000 } {
+            let stored = set.store(&draw(&mut rng));
+            set.insert(&n.to_string().into_bytes(), &stored, None, 20, &mut rng);
+        }
+        let exact = VectorSet { rough_product: None, ..set.clone() };
+        for _ in 0..50 {
+            let query = set.store(&draw(&mut rng));
+            assert_eq!(set.search(&query, 10, 10, None), exact.search(&query, 10, 10, None));
+        }
+    }
+}
+
+#[test]
+fn a_site_fits_until_an_element_is_removed() {
+    let mut rng = Rng::new(9);
+    let mut set = VectorSet::new(shape(8, Quantization::Int8, 4));
+    let mut fitted = 0;
+    for round in 0..if cfg!(miri) { 10 } else { 100 } {
+        let sites: Vec<Site> = (0..4).map(|_| set.find_site(set.store(&vector(&mut rng, 8)), 20, &mut rng)).collect();
+        assert!(!set.fits(&sites[0], &sites[1].vector));
+        for (at, site) in sites.iter().enumerate() {
+            if set.fits(site, &site.vector) {
+                set.insert_at(&[round, at as u8], None, site);
+                fitted += usize::from(at > 0);
+            }
+        }
+        if round % 3 == 2 {
+            assert!(set.remove(&[round, 0]) && !set.fits(&sites[3], &sites[3].vector));
+        }
+        set.check_invariants();
+    }
+    assert!(fitted > set.len() / 2, "{fitted}");
 }

@@ -1,4 +1,6 @@
-use crate::runner::{check, check_with, check3};
+use russet::base::rng::Rng;
+
+use crate::runner::{TestNode, check, check_with, check3, encode};
 
 #[test]
 fn elements_are_added_read_and_removed() {
@@ -392,4 +394,36 @@ fn vector_sets_are_dumped_copied_and_restored_whole() {
         (error) ERR ...
         "#,
     );
+}
+
+#[test]
+fn with_cas_another_thread_finds_the_neighbours_and_the_request_passes_the_gates_again() {
+    let vadd = |name: &str, seed: u64, options: &str| {
+        let mut rng = Rng::new(seed);
+        let vector = (0..4096).flat_map(|_| (rng.unit() as f32 - 0.5).to_le_bytes()).collect();
+        let words = |text: &str| text.split(' ').map(Vec::from).collect::<Vec<_>>();
+        encode(&[words("VADD v FP32"), vec![vector], words(&format!("{name} NOQUANT {options}"))].concat())
+    };
+    let mut node = TestNode::new(&[]);
+    (0..120).for_each(|number| node.send("filler", &vadd(&number.to_string(), number, "EF 4")));
+    let cases = [
+        ("PING", "(int) 1", "(int) 1"),
+        ("VREM v 3", "(int) 1", "(int) 1"),
+        ("REPLICAOF 127.0.0.1 1", "(error) READONLY You can't write against a read only replica.", "(int) 0"),
+    ];
+    for (number, (meanwhile, reply, is_member)) in cases.into_iter().enumerate() {
+        let name = format!("new{number}");
+        node.host.holds_jobs.set(true);
+        node.send("adder", &[vadd(&name, 7, "CAS"), b"PING\r\n".to_vec()].concat());
+        assert_eq!(node.ask(&format!("VISMEMBER v {name}")), "(int) 0");
+        node.ask(meanwhile);
+        assert_eq!(node.read("adder"), None);
+        node.host.holds_jobs.set(false);
+        node.host.run_jobs();
+        node.advance_ms(1);
+        assert_eq!([node.read("adder"), node.read("adder")], [reply, "PONG"].map(|text| Some(text.to_owned())));
+        assert_eq!(node.ask(&format!("VISMEMBER v {name}")), is_member);
+    }
+    assert!(node.ask("VLINKS v 7").contains("new0"));
+    assert!(node.ask("INFO commandstats").to_lowercase().contains("cmdstat_vadd:calls=122,"));
 }

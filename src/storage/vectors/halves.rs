@@ -1,0 +1,38 @@
+//! Floats kept in two halves, so that a search reads half of each vector that it passes over.
+//!
+//! ```text
+//! | upper 16 bits of each component | lower 16 bits of each component |
+//! ```
+//!
+//! The upper halves have sign, exponent and 7 bits of the fraction. With `MIDDLE` in place of its lower half a component is off by
+//! 2^-8 of itself at most, and so is the product of two vectors of length 1 (Cauchy and Schwarz). A search waits for memory, not
+//! for arithmetic, and most vectors that it meets are too far by more than that.
+
+/// The lower half that is nearest to all others.
+pub(super) const MIDDLE: u16 = 0x8000;
+/// By how much a product from upper halves alone is off at most, with room for rounding.
+pub(super) const ROUGH_ERROR: f32 = 1.05 / 256.0;
+
+/// The bytes that keep these components.
+pub(super) fn split(components: impl Iterator<Item = f32> + Clone) -> Vec<u8> {
+    let halves = |shift: u32| components.clone().flat_map(move |one| ((one.to_bits() >> shift) as u16).to_le_bytes());
+    halves(16).chain(halves(0)).collect()
+}
+
+/// The components that these bytes keep.
+pub(super) fn joined(bytes: &[u8]) -> impl Iterator<Item = f32> {
+    let (uppers, lowers) = of(bytes);
+    uppers.iter().zip(lowers).map(|(upper, lower)| join(*upper, *lower))
+}
+
+/// The upper and the lower halves of a vector.
+#[inline]
+pub(super) fn of(bytes: &[u8]) -> (&[[u8; 2]], &[[u8; 2]]) {
+    let halves = bytes.as_chunks().0;
+    halves.split_at(halves.len() / 2)
+}
+
+#[inline]
+pub(super) fn join(upper: [u8; 2], lower: [u8; 2]) -> f32 {
+    f32::from_bits(u32::from(u16::from_le_bytes(upper)) << 16 | u32::from(u16::from_le_bytes(lower)))
+}
