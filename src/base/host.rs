@@ -111,6 +111,9 @@ pub trait Host {
     /// its last save takes.
     fn set_ending(&mut self, _is_ending: bool) {}
 
+    /// Stops the process until somebody lets it continue, for tests.
+    fn stop_process(&mut self) {}
+
     /// The monotonic clock, for measuring how long a command takes.
     fn mono_us(&self) -> u64;
 }

@@ -64,6 +64,7 @@ impl Cluster {
             self.ban(id, self.settings.blacklist_ttl_s);
         }
         self.remove_node(key);
+        self.save_later(SaveNeed::Synced);
         // Others hear of it at once.
         let nodes = self.linked_nodes();
         self.send_pongs(&nodes);
@@ -93,6 +94,18 @@ impl Cluster {
         }
         self.settle();
         Ok(())
+    }
+
+    /// CLUSTER REPLICATE NO ONE: this replica becomes a master without slots, in a shard of its own. The caller deletes its keys.
+    pub fn leave_shard(&mut self, now: Now) {
+        self.now = now;
+        self.become_master();
+        let myself = self.nodes.myself_mut();
+        myself.shard_id = NodeId::random(&mut self.rng);
+        self.migrating.clear();
+        self.importing.clear();
+        self.has_news = true;
+        self.settle();
     }
 
     /// CLUSTER RESET: forgets everybody, and with `is_hard` also who this node is. A replica's keys are to be deleted by the
@@ -228,11 +241,14 @@ impl Cluster {
     pub fn set_slot(&mut self, now: Now, slot: Slot, action: SlotAction, has_keys: bool) -> Result<(), CommandError> {
         self.check_slot(slot, action, has_keys)?;
         self.now = now;
+        let owned = self.nodes.myself().slot_count;
         match action {
             SlotAction::Node(to) => self.settle_slot(slot, to, has_keys),
             note => self.note(slot, note),
         }
-        self.touch(SaveNeed::Synced);
+        // A source that forgot an open slot would make keys anew that have left.
+        let is_urgent = self.nodes.myself().slot_count != owned || matches!(action, SlotAction::Migrating(_));
+        self.touch(if is_urgent { SaveNeed::Synced } else { SaveNeed::Lazy });
         self.settle();
         Ok(())
     }
@@ -342,7 +358,7 @@ impl Cluster {
             Failover::Force => log::warning("Forced failover user request accepted."),
             Failover::Takeover => {
                 log::warning("Taking over the master (user request).");
-                self.current_epoch += 1;
+                self.current_epoch += super::election::EPOCHS_AHEAD;
                 self.take_over(self.current_epoch);
                 self.settle();
                 return Ok(());

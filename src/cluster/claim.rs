@@ -13,7 +13,7 @@ impl Cluster {
     /// Without it no slots may be claimed: the claim's new epoch would make this master the owner of all slots that it believes to
     /// have, also of those that its successor serves by now.
     pub(super) fn hears_majority(&self, now: Now) -> bool {
-        let lately_us = self.settings.node_timeout_us() * 3 / 4;
+        let lately_us = self.settings.contact_us() / 4 * 3;
         let answered = |key: NodeKey, node: &Node| {
             key == MYSELF || node.pong_received.is_some_and(|pong| now.mono.since(pong.mono) < lately_us)
         };

@@ -20,6 +20,9 @@ const DELAY_US_MAX: u64 = 500_000;
 const STAGGER_US: u64 = 30_000;
 /// How long the first attempt waits for votes. Each further one waits twice as long, up to four node timeouts.
 const FIRST_PATIENCE_US: u64 = 1_000_000;
+/// Epochs by which a replica goes ahead to replace a master that has not agreed. A master takes one or two epochs without votes when
+/// it claims slots, and may crash or be cut off before anybody hears of that. Its return must not win against the successor.
+pub(super) const EPOCHS_AHEAD: u64 = 8;
 
 /// Whose data a replica holds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -178,7 +181,7 @@ impl Cluster {
     }
 
     fn ask_for_votes(&mut self, master: NodeKey, is_manual: bool) {
-        self.current_epoch += 1;
+        self.current_epoch += if self.manual.is_agreed() { 1 } else { EPOCHS_AHEAD };
         let epoch = self.current_epoch;
         let longest_us = self.settings.node_timeout_us().saturating_mul(4).max(FIRST_PATIENCE_US);
         let patience_us = (FIRST_PATIENCE_US << self.election.attempts.min(10)).min(longest_us);

@@ -3,8 +3,9 @@
 //! A master's header is a **claim** to its slots, and its `configEpoch` the claim's version: the higher one wins. Whoever
 //! sees a claim that is out of date answers with an UPDATE about the present owner.
 //!
-//! When the pong of a node was last heard by others is not taken from them, as Redis does to send fewer pings: their clocks
-//! may differ.
+//! Masters with slots ping each other twice in a node timeout, and so do the nodes of a shard: failovers rest on these pings
+//! alone. Any other ping is put off while the node is heard, here or by others. Gossip tells that by another machine's clock, so
+//! it counts for `PINGS_SKIPPED_MAX` pings at most.
 
 use std::sync::Arc;
 
@@ -15,11 +16,13 @@ use super::{Cluster, Event, SaveNeed};
 use crate::base::link::LinkId;
 use crate::base::log;
 use crate::base::slot::Slot;
-use crate::base::time::Now;
+use crate::base::time::{MonoTime, Now};
 use crate::config::{check_hostname, check_human_nodename};
 
 /// Microseconds between two pings to nodes chosen by chance.
 const RANDOM_PING_US: u64 = 1_000_000;
+/// Pings in a row that are left out since a node is known to be well.
+const PINGS_SKIPPED_MAX: u64 = 7;
 /// For how long every message tells of a node that has moved. Others find it by that.
 const MOVED_US: u64 = 10_000_000;
 /// Nodes that wait for a first answer, at most. Each MEET from a stranger adds one.
@@ -79,12 +82,23 @@ impl Cluster {
             }
             // Of a node that was lost it is to be known soon that it is back.
             let interval_us = if node.is_suspect() { interval_us.min(RANDOM_PING_US) } else { interval_us };
-            let is_due = node.pong_received.is_none_or(|pong| now.since(pong.mono) > interval_us);
+            let skipped = if self.is_known_to_be_well(node, interval_us) { PINGS_SKIPPED_MAX } else { 0 };
+            let is_due =
+                node.pong_received.is_none_or(|pong| now.since(pong.mono) > interval_us.saturating_mul(1 + skipped));
             if node.ping_sent.is_none() && (is_due || paused_for == Some(key)) {
                 self.send_heartbeat(key, Kind::Ping);
             }
         }
         self.random_ping();
+    }
+
+    /// Was this node heard so lately that it needs no ping? `cluster-ping-interval` asks for all pings.
+    fn is_known_to_be_well(&self, node: &Node, interval_us: u64) -> bool {
+        let myself = self.nodes.myself();
+        let is_watched = myself.is_voter() && node.is_voter() || myself.shard_id == node.shard_id;
+        let is_in_doubt = node.is_suspect() || !node.failure_reports.is_empty();
+        let is_heard = self.now.mono.since(node.data_received.max(node.answered_others)) <= interval_us;
+        is_heard && !is_watched && !is_in_doubt && self.state.is_ok && self.settings.ping_interval_ms == 0
     }
 
     /// Once a second, pings the one of five nodes from which nothing came for the longest time.
@@ -601,7 +615,8 @@ impl Cluster {
             self.nodes.assign(slot, Some(claimer));
             self.migrating.remove(&slot);
         }
-        self.touch(SaveNeed::Synced);
+        // A master that comes back must not serve slots that it has lost.
+        self.touch(if is_mine && my_master == Some(MYSELF) { SaveNeed::Synced } else { SaveNeed::Lazy });
         let Some((master, claimer_node)) = my_master.and_then(|key| self.nodes.get(key)).zip(self.nodes.get(claimer))
         else {
             return;
@@ -652,7 +667,12 @@ impl Cluster {
         }
         // A node that does not answer here, but does elsewhere, may have another address.
         let is_well_there = !entry.flags.has(NodeFlags::PFAIL.or(NodeFlags::FAIL).or(NodeFlags::NOADDR));
-        let Some(node) = self.nodes.get(key) else { return };
+        let Some(node) = self.nodes.get_mut(key) else { return };
+        // An answer in the future is that of a clock which is ahead.
+        let age_us = u64::try_from(self.now.unix_us - i64::from(entry.pong_received) * 1_000_000);
+        if let (Ok(age_us), true) = (age_us, is_well_there && entry.ping_sent == 0) {
+            node.answered_others = node.answered_others.max(MonoTime(self.now.mono.0.saturating_sub(age_us)));
+        }
         let is_lost = node.is_suspect() || node.flags.has(NodeFlags::NOADDR) || self.is_missed(key, entry);
         if is_lost && is_well_there && is_sound_ip(&entry.ip) {
             let address = self.address_of(entry.ip.clone(), entry.port, entry.other_port, entry.bus_port);

@@ -72,6 +72,11 @@ impl ManualFailover {
         self.as_replica.is_some_and(|replica| replica.can_start)
     }
 
+    /// Does this replica's master stand still for it?
+    pub(super) fn is_agreed(&self) -> bool {
+        self.as_replica.is_some_and(|replica| replica.master_offset.is_some())
+    }
+
     /// Holds this master writes back for a replica?
     pub(super) fn is_master_paused(&self) -> bool {
         self.as_master.is_some()
@@ -98,6 +103,11 @@ impl Cluster {
     pub fn hand_over(&mut self, now: Now) -> bool {
         self.now = now;
         self.nodes.myself().is_voter() && self.has_linked_majority() && self.ask_successor(BTreeSet::new())
+    }
+
+    /// Does this master stand still for a replica? Its slots must stay as they are then: the replica claims those that it knows.
+    pub fn is_failing_over(&self) -> bool {
+        self.manual.is_master_paused()
     }
 
     /// Is a replica about to take over from this node?
@@ -160,7 +170,7 @@ impl Cluster {
 
     /// This replica's master is about to end, and asks it to take over.
     fn succeed(&mut self, master: NodeKey) {
-        if self.local.is_master_link_up && self.manual.as_replica.is_none() {
+        if self.local.is_master_link_up && !self.settings.replica_no_failover && self.manual.as_replica.is_none() {
             log::notice("My master is about to end: taking over from it.");
             self.begin_manual_failover(master, false);
         }

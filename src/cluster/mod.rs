@@ -53,7 +53,7 @@ pub struct LocalState {
     pub is_master_link_up: bool,
     /// Since when the link to the master is down, if it was up before.
     pub master_link_down_since: Option<MonoTime>,
-    /// Are writes held back, so that `repl_offset` stands still?
+    /// Are writes held back and no slots about to change hands, so that `repl_offset` and the claim stand still?
     pub is_paused: bool,
 }
 
@@ -172,8 +172,10 @@ pub struct Cluster {
     save_need: SaveNeed,
     /// Does anything that `settle` derives need a new look?
     has_changed: bool,
-    /// Has this node's role changed, so that all others are to hear of it without waiting for their next ping?
+    /// Has this node's role or description changed, so that all others are to hear of it without waiting for their next ping?
     has_news: bool,
+    /// Was this node a replica without data at the last cron?
+    was_loading: bool,
     told_role: Role,
     /// The slots of this shard that the server was last told of.
     told_slots: SlotSet,
@@ -182,6 +184,7 @@ pub struct Cluster {
     /// The same for reads of connections in READONLY.
     served_reads: SlotSet,
     next_cron: MonoTime,
+    next_lazy_save: MonoTime,
     next_random_ping: MonoTime,
     /// When to look again before the next cron.
     alarm: Option<MonoTime>,
@@ -249,11 +252,13 @@ impl Cluster {
             save_need: SaveNeed::None,
             has_changed: true,
             has_news: false,
+            was_loading: false,
             told_role: Role::Master,
             told_slots: SlotSet::default(),
             served: SlotSet::default(),
             served_reads: SlotSet::default(),
             next_cron: now.mono,
+            next_lazy_save: now.mono,
             next_random_ping: now.mono,
             alarm: None,
             has_new_answers: false,
@@ -268,6 +273,7 @@ impl Cluster {
         if settings != self.settings {
             self.settings = settings;
             self.describe_myself();
+            self.has_news = true;
             self.touch(SaveNeed::Lazy);
         }
         self.settle();
@@ -296,6 +302,8 @@ impl Cluster {
         if now.mono >= self.next_cron {
             self.next_cron = now.mono.plus_us(CRON_US);
             self.has_new_answers = true;
+            let is_loading = self.is_loading(MYSELF);
+            self.has_news |= std::mem::replace(&mut self.was_loading, is_loading) != is_loading;
             self.heartbeat_cron();
             self.failure_cron();
             self.migration_cron();
@@ -328,6 +336,7 @@ impl Cluster {
             let text = self.nodes_conf();
             self.outputs.push_back(Output::Save { text, sync: self.save_need == SaveNeed::Synced });
             self.save_need = SaveNeed::None;
+            self.next_lazy_save = self.now.mono.plus_us(CRON_US);
         }
     }
 
@@ -345,7 +354,10 @@ impl Cluster {
             self.update_served();
             self.has_new_answers = true;
         }
-        self.save_first();
+        // While slots move one by one, each is news to every node: the disk gets that once in a cron.
+        if self.save_need == SaveNeed::Synced || self.now.mono >= self.next_lazy_save {
+            self.save_first();
+        }
         if std::mem::take(&mut self.has_news) {
             let nodes = self.linked_nodes();
             self.send_pongs(&nodes);
@@ -425,6 +437,12 @@ impl Cluster {
     /// Does the cluster serve keys?
     pub fn is_ok(&self) -> bool {
         self.state.is_ok
+    }
+
+    /// Is this a replica that does not have the data of its shard yet?
+    pub fn is_loading(&self, key: NodeKey) -> bool {
+        let offset = |node: &Node| if key == MYSELF { self.my_offset() } else { node.repl_offset };
+        self.nodes.get(key).is_some_and(|node| node.is_replica() && offset(node) == 0)
     }
 
     /// The highest epoch that this node knows of.

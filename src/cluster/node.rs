@@ -197,6 +197,8 @@ pub struct Node {
     pub pong_received: Option<Now>,
     /// When the node last sent anything.
     pub data_received: MonoTime,
+    /// When the node last answered another node, as far as gossip tells.
+    pub answered_others: MonoTime,
     /// When the flag `FAIL` was set.
     pub failed_at: MonoTime,
     /// Masters that say that this node fails, and when they last said so.
@@ -262,6 +264,7 @@ impl Node {
             ping_sent: None,
             pong_received: None,
             data_received: now,
+            answered_others: MonoTime(0),
             failed_at: now,
             failure_reports: BTreeMap::new(),
             link: None,

@@ -64,11 +64,17 @@ impl Cluster {
         let assigned: usize = self.nodes.iter().map(|(_, node)| node.slot_count).sum();
         let (pfail, fail) = (slots_of(NodeFlags::PFAIL), slots_of(NodeFlags::FAIL));
         let claim = self.nodes.my_master().and_then(|master| self.nodes.get(master));
-        let fields: [(&str, u64); 8] = [
+        let with = |flag: NodeFlags| self.nodes.iter().map(|(_, node)| node).filter(move |node| node.flags.has(flag));
+        let voters_with = |flag| with(flag).filter(|node| node.is_voter()).count() as u64;
+        let fields = [
             ("cluster_slots_assigned", assigned as u64),
             ("cluster_slots_ok", (assigned - pfail - fail) as u64),
             ("cluster_slots_pfail", pfail as u64),
             ("cluster_slots_fail", fail as u64),
+            ("cluster_nodes_pfail", with(NodeFlags::PFAIL).count() as u64),
+            ("cluster_nodes_fail", with(NodeFlags::FAIL).count() as u64),
+            ("cluster_voting_nodes_pfail", voters_with(NodeFlags::PFAIL)),
+            ("cluster_voting_nodes_fail", voters_with(NodeFlags::FAIL)),
             ("cluster_known_nodes", self.nodes.len() as u64),
             ("cluster_size", self.nodes.size() as u64),
             ("cluster_current_epoch", self.current_epoch),

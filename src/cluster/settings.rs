@@ -90,4 +90,10 @@ impl Settings {
     pub(super) fn node_timeout_us(&self) -> u64 {
         self.node_timeout_ms.saturating_mul(1000)
     }
+
+    /// The time within which a master hears from each other master that is well. Pings leave once in a cron at most, however
+    /// short the node timeout is.
+    pub(super) fn contact_us(&self) -> u64 {
+        self.node_timeout_us().max(5 * super::CRON_US)
+    }
 }

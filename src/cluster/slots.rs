@@ -49,32 +49,29 @@ impl SlotSet {
 
     /// How many slots are in the set?
     pub fn len(&self) -> usize {
-        self.bits.iter().map(|byte| byte.count_ones() as usize).sum()
+        self.words().map(|word| word.count_ones() as usize).sum()
     }
 
     /// Is no slot in the set?
     pub fn is_empty(&self) -> bool {
-        self.bits.iter().all(|byte| *byte == 0)
+        self.words().all(|word| word == 0)
     }
 
     /// The slots in order.
     pub fn iter(&self) -> impl Iterator<Item = Slot> + '_ {
-        let bytes = self.bits.iter().enumerate().filter(|(_, byte)| **byte != 0);
-        bytes.flat_map(|(index, byte)| {
-            (0..8).filter(move |bit| byte >> bit & 1 != 0).filter_map(move |bit| Slot::new((index * 8 + bit) as u64))
-        })
+        ones(self.words()).filter_map(|index| Slot::new(index as u64))
     }
 
     /// The slots as ranges, in order, each as long as can be.
     pub fn ranges(&self) -> Vec<RangeInclusive<usize>> {
-        let mut ranges: Vec<RangeInclusive<usize>> = Vec::new();
-        for slot in self.iter() {
-            match ranges.last_mut() {
-                Some(last) if *last.end() + 1 == slot.index() => *last = *last.start()..=slot.index(),
-                _ => ranges.push(slot.index()..=slot.index()),
-            }
-        }
-        ranges
+        // A range begins or ends where a bit differs from the one before it.
+        let mut carry = 0;
+        let mut edges = ones(self.words().map(|word| word ^ (word << 1 | std::mem::replace(&mut carry, word >> 63))));
+        std::iter::from_fn(|| Some(edges.next()?..=edges.next().unwrap_or(SLOTS) - 1)).collect()
+    }
+
+    fn words(&self) -> impl Iterator<Item = u64> + '_ {
+        self.bits.as_chunks().0.iter().map(|bytes| u64::from_le_bytes(*bytes))
     }
 
     /// The slots that are in this set and not in `other`.
@@ -83,6 +80,19 @@ impl SlotSet {
         left.bits.iter_mut().zip(&other.bits).for_each(|(bits, others)| *bits &= !others);
         left
     }
+}
+
+/// The positions of the bits that are set.
+fn ones(mut words: impl Iterator<Item = u64>) -> impl Iterator<Item = usize> {
+    let (mut word, mut end) = (0u64, 0);
+    std::iter::from_fn(move || {
+        while word == 0 {
+            (word, end) = (words.next()?, end + 64);
+        }
+        let position = end - 64 + word.trailing_zeros() as usize;
+        word &= word - 1;
+        Some(position)
+    })
 }
 
 impl FromIterator<Slot> for SlotSet {
@@ -130,6 +140,7 @@ mod tests {
         slots.remove(set(&[8]).iter().next().expect("a slot"));
         assert_eq!(slots.to_string(), "0-2 7 9 100 16383");
         assert_eq!(slots.without(&set(&[0, 7, 100, 5])).to_string(), "1-2 9 16383");
+        assert_eq!(set(&[63, 127, 128, 192]).to_string(), "63 127-128 192");
         assert!(SlotSet::default().is_empty() && !slots.is_empty());
         assert_eq!(Slot::all().collect::<SlotSet>().to_string(), "0-16383");
     }

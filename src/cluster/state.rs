@@ -23,7 +23,7 @@ impl Cluster {
     /// Has this master heard nothing from a majority for the node timeout? Others replace it no sooner, since they miss the answer
     /// to a ping that they sent after that: what it refuses from here on is not lost.
     pub(super) fn is_cut_off(&self) -> bool {
-        let (now, timeout_us) = (self.now.mono, self.settings.node_timeout_us());
+        let (now, timeout_us) = (self.now.mono, self.settings.contact_us());
         let is_heard = |key: NodeKey, node: &Node| key == MYSELF || now.since(node.data_received) < timeout_us;
         let heard = self.nodes.iter().filter(|(key, node)| node.is_voter() && is_heard(*key, node)).count();
         self.nodes.myself().is_voter() && heard < self.nodes.quorum()

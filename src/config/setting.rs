@@ -333,7 +333,11 @@ pub(super) mod check {
         Ok(())
     }
 
+    /// An address that nodes.conf can hold.
     pub fn announced_ip(word: &[u8]) -> Result<(), &'static str> {
+        if word.iter().any(|byte| !byte.is_ascii_graphic() || b",=@\"'\\".contains(byte)) {
+            return Err("Announced IP contained invalid character");
+        }
         if word.len() >= 46 { Err("Announced IP is too long") } else { Ok(()) }
     }
 

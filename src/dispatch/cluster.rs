@@ -27,8 +27,8 @@ pub fn handle_event(server: &mut Server, event: &Event) {
             redirect_blocked(server);
         }
         Event::Replicate { .. } => {
-            exporting::give_all_up(server, "I was demoted to a replica");
-            importing::give_all_up(server, "I was demoted to a replica");
+            exporting::demoted(server);
+            importing::give_all_up(server, importing::FAILED_OVER);
             redirect_blocked(server);
         }
         Event::StateChanged { .. } => redirect_blocked(server),

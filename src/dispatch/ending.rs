@@ -205,6 +205,13 @@ fn prepare_append_only_file(server: &mut Server, request: ShutdownRequest) -> bo
 /// Does what is necessary before the server may end. False if it may not end; the log tells why. Otherwise no more
 /// requests are executed, because their writes would be in no file.
 fn prepare(server: &mut Server, request: ShutdownRequest) -> bool {
+    if request.safe
+        && !request.force
+        && server.cluster.as_ref().is_some_and(|cluster| cluster.nodes().myself().is_voter())
+    {
+        log::warning("This master still has slots, so it does not end (SAFE).");
+        return false;
+    }
     server.host.set_ending(true);
     let is_ready = server.persistence.loading.is_some() || save_for_the_last_time(server, request);
     if is_ready {

@@ -24,7 +24,7 @@ use crate::server::slot_moves::{Export, MoveState, Puller, SlotMove};
 use crate::server::{Action, Client, ClientFlags, ClientId, CommandId, KeyPlace, Server, wake};
 use crate::spec::{CommandInfo, Flags};
 
-use super::{appending, deliver, exporting_redis, gates, importing, importing_redis, lookup_command};
+use super::{appending, deliver, exporting_redis, gates, import_tasks, importing, importing_redis, lookup_command};
 
 /// Microseconds of walking in one turn.
 const SLICE_US: u64 = 200;
@@ -101,13 +101,15 @@ pub(super) fn describe(
         state: MoveState::Connecting,
         message: String::new(),
         pause_us: 0,
+        retries: None,
+        ended_at: MonoTime(0),
     }
 }
 
 /// Notes how a move ended.
 pub(super) fn note_end(server: &mut Server, mut about: SlotMove, state: MoveState, message: &str) {
     (about.updated, about.ended) = (server.now.unix().0, server.now.unix().0);
-    (about.state, about.message) = (state, message.to_owned());
+    (about.state, about.message, about.ended_at) = (state, message.to_owned(), server.now.mono);
     let (what, with) = if about.is_import { ("Import", about.source) } else { ("Export", about.target) };
     let (name, slots, state) = (&about.name, &about.slots, state.name());
     let why = if message.is_empty() { String::new() } else { format!(": {}", log::user_data(message.trim_end())) };
@@ -172,7 +174,7 @@ pub(super) fn start(server: &mut Server, number: u64, about: SlotMove, puller: O
 
 /// A link is there.
 pub fn link_opened(server: &mut Server, number: u64) {
-    let Some(export) = server.slot_moves.exports.get(&number) else { return importing::pull_opened(server, number) };
+    let Some(export) = server.slot_moves.exports.get(&number) else { return import_tasks::pull_opened(server, number) };
     let about = &export.about;
     let (source, name) = (about.source.to_string(), about.name.clone());
     let mut words = vec![b"CLUSTER".to_vec(), b"SYNCSLOTS".to_vec(), b"ESTABLISH".to_vec(), b"SOURCE".to_vec()];
@@ -202,7 +204,7 @@ pub fn link_sent(server: &mut Server, number: u64, bytes: usize) {
 /// A link broke, or could not be made.
 pub fn link_closed(server: &mut Server, number: u64, end: LinkEnd) {
     let Some(export) = server.slot_moves.exports.get(&number) else {
-        return importing::pull_closed(server, number, end);
+        return import_tasks::pull_closed(server, number, end);
     };
     match (export.about.state, end) {
         // The target closes the link when it takes the slots, which the bus tells.
@@ -236,7 +238,7 @@ pub(super) fn take_replies(line: &mut Vec<u8>, due: &mut usize, forgiven: usize)
 pub fn link_received(server: &mut Server, number: u64, bytes: &[u8]) {
     let now = server.now;
     let Some(export) = server.slot_moves.exports.get_mut(&number) else {
-        return importing::pull_received(server, number, bytes);
+        return import_tasks::pull_received(server, number, bytes);
     };
     export.heard_at = now.mono;
     export.about.acknowledged = now.unix().0;
@@ -389,7 +391,7 @@ pub fn work(server: &mut Server) {
     if server.slot_moves.is_quiet() {
         return;
     }
-    if server.slot_moves.has_leftovers {
+    if may_delete(server) {
         delete_leftovers(server, DELETE_US);
     }
     follow_flushes(server);
@@ -406,9 +408,14 @@ pub fn work(server: &mut Server) {
 
 /// Does a walk wait for nothing but time?
 pub fn wants_slice(server: &Server) -> bool {
-    server.slot_moves.has_leftovers
+    may_delete(server)
         || server.slot_moves.exports.values().any(|export| may_walk(server, export))
         || importing_redis::has_more(server)
+}
+
+/// Deletions are writes: they wait while writes are paused.
+fn may_delete(server: &Server) -> bool {
+    server.slot_moves.has_leftovers && server.pause.until.is_none()
 }
 
 fn may_walk(server: &Server, export: &Export) -> bool {
@@ -514,7 +521,10 @@ fn pause_if_ready(server: &mut Server, number: u64) {
     let now = server.now.mono;
     // Two masters that hand slots to each other at once would claim them with the same epoch.
     let is_taking_over = server.slot_moves.is_taking_over();
-    let prevent = server.slot_moves.prevent_pause || server.scripting.parked.is_some() || is_taking_over;
+    let prevent = server.slot_moves.prevent_pause
+        || server.scripting.parked.is_some()
+        || is_taking_over
+        || is_failing_over(server);
     let config = &server.config;
     let (most, later) =
         (config.slot_migration_max_failover_repl_bytes, config.cluster_slot_migration_handoff_max_lag_bytes);
@@ -528,12 +538,18 @@ fn pause_if_ready(server: &mut Server, number: u64) {
     }
     (export.paused_at, export.about.state) = (Some(now), MoveState::Paused);
     export.about.updated = server.now.unix().0;
+    log::notice(&format!("Pausing writes to slots {} for their hand-over", export.about.slots));
     let is_pulled = export.puller.is_some();
     if is_pulled {
         (export.granted_at, export.about.state) = (Some(now), MoveState::Granted);
     }
     server.follow_role();
     tell(server, number, &[if is_pulled { b"STREAM-EOF" } else { b"PAUSED" }]);
+}
+
+/// Is a replica about to take over from this master? No slots begin to change hands then.
+pub(super) fn is_failing_over(server: &Server) -> bool {
+    server.cluster.as_ref().is_some_and(|cluster| cluster.is_failing_over())
 }
 
 /// Must this request wait, because it may write to a slot that is being handed over? Scripts without keys may write anywhere, and so
@@ -601,8 +617,8 @@ pub fn cancel(server: &mut Server, name: Option<&str>) -> usize {
     meant.len()
 }
 
-/// Ends all moves to others, since this server is no master any more.
-pub(super) fn give_all_up(server: &mut Server, message: &str) {
+/// Ends all moves to others.
+fn give_all_up(server: &mut Server, message: &str) {
     let numbers: Vec<u64> = server.slot_moves.exports.keys().copied().collect();
     numbers.into_iter().for_each(|number| give_up(server, number, message));
 }
@@ -612,21 +628,30 @@ pub(super) fn slots_lost(server: &mut Server, slots: &SlotSet, delete_keys: bool
     let is_touched = |export: &Export| export.about.slots.iter().any(|slot| slots.has(slot));
     let touched = server.slot_moves.exports.iter().filter(|(_, export)| is_touched(export));
     for number in touched.map(|(number, _)| *number).collect::<Vec<_>>() {
-        let Some((cluster, export)) = server.cluster.as_ref().zip(server.slot_moves.exports.get(&number)) else {
-            return;
-        };
-        let nodes = cluster.nodes();
-        let target = nodes.find(&export.about.target);
-        let has_all = target.is_some() && export.about.slots.iter().all(|slot| nodes.owner(slot) == target);
-        match has_all && export.about.state == MoveState::Granted {
-            true => end(server, number, MoveState::Success, ""),
-            false => give_up(server, number, "Slots are no longer owned by myself"),
-        }
+        end_without_slots(server, number);
     }
     if delete_keys {
         slots.iter().for_each(|slot| server.slot_moves.leftovers.insert(slot));
         begin_trim(server);
         delete_leftovers(server, SLICE_US);
+    }
+}
+
+/// This master has become a replica: that of its successor, or of the target that has got its last slots.
+pub(super) fn demoted(server: &mut Server) {
+    let numbers: Vec<u64> = server.slot_moves.exports.keys().copied().collect();
+    numbers.into_iter().for_each(|number| end_without_slots(server, number));
+}
+
+/// Ends a move whose slots this node does not own any more. It has succeeded if the target has them.
+fn end_without_slots(server: &mut Server, number: u64) {
+    let Some((cluster, export)) = server.cluster.as_ref().zip(server.slot_moves.exports.get(&number)) else { return };
+    let nodes = cluster.nodes();
+    let target = nodes.find(&export.about.target);
+    let has_all = target.is_some() && export.about.slots.iter().all(|slot| nodes.owner(slot) == target);
+    match has_all && export.about.state == MoveState::Granted {
+        true => end(server, number, MoveState::Success, ""),
+        false => give_up(server, number, "Slots are no longer owned by myself"),
     }
 }
 
@@ -705,6 +730,7 @@ pub(super) fn follow_flushes(server: &mut Server) {
 /// What is due from time to time: signs of life, and the end of moves whose other side has none.
 pub fn cron(server: &mut Server) {
     importing::cron(server);
+    import_tasks::cron(server);
     let now = server.now.mono;
     let silence_max = server.config.repl_timeout.max(1) as u64 * SECOND_US;
     let pause_max = server.config.cluster_slot_migration_write_pause_timeout.max(1) as u64 * 1000;

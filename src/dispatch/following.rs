@@ -18,6 +18,7 @@ use crate::server::wake::unblock_client;
 use crate::server::{Action, Client, ClientFlags, ClientId, Server, VALKEY_VERSION};
 use crate::spec::CommandInfo;
 
+use super::redirect::Refusal;
 use super::{appending, deliver, failing_over, gates, importing, receiving, replicating};
 
 /// Microseconds of the master's stream in one turn.
@@ -39,24 +40,32 @@ pub fn follow(server: &mut Server, host: &str, port: u16) {
     // What was written before belongs to the history that the master is asked about.
     appending::write_now(server);
     if server.replication.master.is_none() {
-        let waiting = |client: &&Client| {
-            let blocked = client.blocked.as_ref();
-            blocked.is_some_and(|blocked| !blocked.block.timeout_reply.is_afterwards())
-        };
-        let ids: Vec<ClientId> = server.clients.iter().filter(waiting).map(|client| client.id).collect();
-        for id in ids {
-            unblock_client(server, id, Some(UNBLOCKED));
-        }
+        end_waits(server, host, port);
         log::notice("Before turning into a replica, using my own master parameters to synthesize a cached master.");
     }
     // A master that goes on with the same history does not select the database again.
-    let db = replicating::selected_db(server).map_or(server.replication.left_db, |db| db.0);
+    let db = replicating::selected_db(server).map(|db| db.0).or(server.replication.restored_db).unwrap_or(0);
     leave_master(server);
     let mut master = Master::new(host.to_owned(), port, server.now.mono);
     master.db = db;
     server.replication.master = Some(Box::new(master));
     server.follow_role();
     appending::follow(server);
+}
+
+/// Answers the clients that wait at a master which becomes a replica. In a cluster `redirect` answers those that wait for keys.
+fn end_waits(server: &mut Server, host: &str, port: u16) {
+    let redirect = Refusal::to_master(host, port).error().to_string();
+    for id in server.clients.ids() {
+        let Some(client) = server.clients.get(id) else { continue };
+        let Some(block) = client.blocked.as_ref().map(|blocked| &blocked.block) else { continue };
+        let awaits_keys = !block.keys.is_empty();
+        if block.timeout_reply.is_afterwards() || awaits_keys && server.cluster.is_some() {
+            continue;
+        }
+        let error = if awaits_keys && client.capa_redirect { &redirect } else { UNBLOCKED };
+        unblock_client(server, id, Some(error));
+    }
 }
 
 /// Follows the same master at another address. What it lost is refused there, too.
@@ -96,6 +105,7 @@ pub(super) fn restore_history(server: &mut Server, report: &LoadReport) {
     match &mut server.replication.master {
         Some(master) => (master.db, master.is_trusted_with_data) = (db, true),
         None => {
+            server.replication.restored_db = Some(db);
             server.replication.shift_replid(&mut server.rng);
             server.replication.alone_since = Some(server.now.mono);
             appending::follow(server);
@@ -117,9 +127,10 @@ fn stream_db(server: &Server, report: &LoadReport) -> u16 {
 
 /// Makes this server a master. Its data go on under a new name.
 pub fn promote(server: &mut Server) {
-    let Some(master) = &server.replication.master else { return };
-    // Its master may be followed again, whose stream has this database selected.
-    server.replication.left_db = master.db;
+    if !server.is_replica() {
+        return;
+    }
+    server.replication.restored_db = None;
     leave_master(server);
     if std::mem::replace(&mut server.replication.has_history, true) {
         server.replication.shift_replid(&mut server.rng);
@@ -146,6 +157,16 @@ pub fn promote(server: &mut Server) {
     appending::follow_directive(server);
 }
 
+/// Deletes the keys of a replica that leaves its shard, also from the append-only file. Nobody may go on from its offset.
+pub fn drop_copy(server: &mut Server) {
+    give_up(server);
+    importing::forget_replicated(server);
+    server.keyspace.dirty += server.keyspace.flush(None, true) as u64;
+    server.replication.has_history = false;
+    promote(server);
+    server.propagation.instead(DbIndex(0), &[b"FLUSHALL"]);
+}
+
 fn leave_master(server: &mut Server) {
     // A master deletes them like any other; what is loaded from another one has none.
     server.replication.own_expiring.clear();
@@ -169,16 +190,17 @@ fn forget_client(server: &mut Server) {
     }
 }
 
-/// The name by which a master is asked for the stream: the former one, as long as nothing was added under the present one.
+/// The name by which a master is asked for the stream: after a restart the name in the files, as long as nothing was added under
+/// the present one. Not after REPLICAOF NO ONE, by which operators get a full sync.
 fn known_replid(replication: &Replication) -> &str {
     let is_unused = replication.log.end() as i64 + 1 == replication.second_repl_offset;
-    if is_unused { &replication.replid2 } else { &replication.replid }
+    if is_unused && replication.restored_db.is_some() { &replication.replid2 } else { &replication.replid }
 }
 
 fn greeting(server: &Server) -> Greeting {
     let config = &server.config;
     let is_failover = matches!(server.replication.failover, Failover::InProgress { .. });
-    let can_have_two = !is_failover && server.replication.master.as_ref().is_some_and(|master| !master.avoids_second);
+    let can_have_two = !is_failover && server.replication.master.as_ref().is_some_and(|master| master.may_try_second());
     let own_port = if config.tls_replication { config.tls_port } else { config.port };
     Greeting {
         user: config.masteruser.to_vec(),
@@ -328,6 +350,9 @@ fn carry_out(server: &mut Server, link: LinkId, step: Step) {
     match step {
         Step::Send(bytes) => server.actions.push(Action::Send { link, bytes }),
         Step::SendForStream(bytes) => {
+            if std::mem::take(&mut server.debug.pause_before_stream) {
+                server.host.stop_process();
+            }
             let first = server.replication.master.as_ref().and_then(|master| master.early.link.or(master.link));
             server.actions.extend(first.map(|link| Action::Send { link, bytes }));
         }

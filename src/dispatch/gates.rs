@@ -3,6 +3,7 @@
 use crate::acl::Context;
 use crate::base::log;
 use crate::config::ProtectedFrom;
+use crate::replication::failover::Failover;
 use crate::resp::{CommandError, Proto};
 use crate::scripting::Kind;
 use crate::server::{Client, ClientFlags, CommandId, Server, permission, tracking};
@@ -107,11 +108,18 @@ fn check_each(server: &mut Server, place: u32, id: CommandId, argv: &[&[u8]]) ->
     }
     if server.cluster.is_some() {
         redirect::end_asking(server, place);
-        let refusal = redirect::check(server, place, id, argv);
+        let verdict = match in_multi {
+            true => redirect::check(server, place, id, argv).map_or(Verdict::Pass, Verdict::Redirect),
+            false => check_slots(server, place, id, argv),
+        };
         redirect::follow_asking(server, place, info);
-        if let Some(refusal) = refusal {
-            return Verdict::Redirect(refusal);
+        if matches!(verdict, Verdict::Redirect(_)) {
+            return verdict;
         }
+    } else if server.is_replica()
+        && let Some(verdict) = send_to_master(server, place, id, argv)
+    {
+        return verdict;
     }
     // Nothing is evicted while a script is parked: the script, or the transaction around it, may have seen the keys.
     if server.config.maxmemory > 0 && server.scripting.parked.is_none() {
@@ -172,6 +180,22 @@ fn check_each(server: &mut Server, place: u32, id: CommandId, argv: &[&[u8]]) ->
         return Verdict::Queue;
     }
     Verdict::Pass
+}
+
+/// Sends a client that follows redirections to this replica's master: with writes, and with reads unless it is in READONLY.
+fn send_to_master(server: &mut Server, place: u32, id: CommandId, argv: &[&[u8]]) -> Option<Verdict> {
+    let flags = server.clients.at(place).filter(|client| client.capa_redirect)?.flags;
+    let reads = Flags::READONLY.or(Flags::SCRIPT_RUNNER);
+    let kinds = if flags.has(ClientFlags::READONLY) { Flags::WRITE } else { Flags::WRITE.or(reads) };
+    if !is_of_kind(server, place, id, argv, kinds) {
+        return None;
+    }
+    let master = server.replication.master.as_ref()?;
+    Some(match server.replication.failover {
+        // The successor would send the client back.
+        Failover::InProgress { .. } => Verdict::Postpone,
+        _ => Verdict::Redirect(redirect::Refusal::to_master(&master.host, master.port)),
+    })
 }
 
 /// Disconnects a replica that sends a command: it would take the reply for a part of the replication stream.

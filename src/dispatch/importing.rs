@@ -4,10 +4,9 @@
 //! The append-only file and replicas get the same commands between ESTABLISH and FINISH. So a replica that takes over, or a server that
 //! starts again, never shows a part of what was on its way.
 
-use crate::base::link::LinkEnd;
 use crate::base::log;
 use crate::base::slot::Slot;
-use crate::cluster::node::{MYSELF, Node, NodeId, NodeKey};
+use crate::cluster::node::{MYSELF, NodeId};
 use crate::cluster::slots::SlotSet;
 use crate::keyspace::{DbIndex, OnDue};
 use crate::replication::master::write_request;
@@ -15,7 +14,7 @@ use crate::replication::replicas::Replica;
 use crate::resp::CommandError;
 use crate::server::messages::note_output;
 use crate::server::slot_moves::{Import, MoveState, Pull, SlotMove};
-use crate::server::{Action, ClientFlags, ClientId, CommandId, Server};
+use crate::server::{ClientFlags, ClientId, CommandId, Server};
 use crate::spec::Flags;
 
 use super::{call, deliver, exporting, exporting_redis, importing_redis, memory};
@@ -34,6 +33,7 @@ const LAG_US_MAX: u64 = SECOND_US;
 /// Keys that one command deletes at replicas after a failure.
 const UNDONE_KEYS: usize = 64;
 
+pub(super) const FAILED_OVER: &str = "A failover occurred during slot import";
 const TOO_SLOW: &str = "The replicas or the disk of the target are too slow";
 const ALONE: &str = "The target has lost touch with the majority of masters";
 const LOST_SOURCE: &str =
@@ -168,7 +168,9 @@ pub(super) fn begin_as(server: &mut Server, number: u64, proposal: Proposal, cli
     let is_it = |pull: &Pull| pull.about.source == source && pull.about.slots == about.slots;
     if let Some(number) = server.slot_moves.pulls.iter().find(|(_, pull)| is_it(pull)).map(|(number, _)| *number) {
         exporting::close(server, number);
-        about.task = server.slot_moves.pulls.remove(&number).map_or_else(String::new, |pull| pull.about.name);
+        if let Some(pull) = server.slot_moves.pulls.remove(&number) {
+            (about.task, about.retries) = (pull.about.name, pull.about.retries);
+        }
     }
     let now = server.now.mono;
     server.keyspace.begin_arrival(number, about.slots.iter().collect());
@@ -261,7 +263,9 @@ pub(super) fn ask_when_safe(server: &mut Server) {
         // Two masters that hand slots to each other at once would claim them with the same epoch.
         let is_synced = !server.keyspace.unsynced.is_active() || server.persistence.aof.is_released(epoch);
         let is_backed = server.cluster.as_ref().is_some_and(|cluster| cluster.is_up_to_date(server.now));
-        if is_safe && is_synced && is_backed && !server.slot_moves.is_handing_over() {
+        if exporting::is_failing_over(server) {
+            give_up(server, number, FAILED_OVER);
+        } else if is_safe && is_synced && is_backed && !server.slot_moves.is_handing_over() {
             if let Some(import) = server.slot_moves.imports.get_mut(&number) {
                 import.about.state = MoveState::AskingForSlots;
                 import.about.updated = unix_ms;
@@ -412,7 +416,7 @@ fn claim(server: &mut Server, number: u64) {
 }
 
 /// Ends a move, and lets replicas know.
-fn finish(server: &mut Server, number: u64, state: MoveState, message: &str) {
+pub(super) fn finish(server: &mut Server, number: u64, state: MoveState, message: &str) {
     let Some(import) = server.slot_moves.imports.get(&number) else { return };
     let (name, client, is_fetched) = (import.about.name.clone(), import.client, import.fetch.is_some());
     let word = match state {
@@ -548,7 +552,7 @@ pub fn settle_imports(server: &mut Server) {
         };
         match exporting::owns_all(server, &slots) {
             true => finish(server, number, MoveState::Success, ""),
-            false => give_up(server, number, "The target failed over during the migration"),
+            false => give_up(server, number, FAILED_OVER),
         }
     }
 }
@@ -570,98 +574,10 @@ pub(super) fn follow_owners(server: &mut Server) {
     }
 }
 
-/// Asks the master of these slots to move them here (CLUSTER MIGRATION IMPORT). Returns the name of the task.
-pub fn pull(server: &mut Server, slots: SlotSet, from: NodeKey) -> String {
-    let Some(cluster) = &server.cluster else { return String::new() };
-    let nodes = cluster.nodes();
-    let (myself, source) = (nodes.myself().id, nodes.get(from).map_or(NodeId::ZERO, |node| node.id));
-    let about = exporting::describe(server, true, slots, source, myself);
-    let name = about.name.clone();
-    if server.cluster.as_ref().and_then(|cluster| cluster.nodes().get(from)).is_some_and(Node::is_redis_8) {
-        exporting::end_leftovers(server);
-        exporting::follow_flushes(server);
-        if !importing_redis::begin(server, from, &name, about.slots.clone()) {
-            exporting::note_end(server, about, MoveState::Failed, "The address of the source is not known");
-        }
-        return name;
-    }
-    let begun_at = server.now.mono;
-    match exporting::connect(server, from) {
-        Some(number) => {
-            let pull = Pull { about, replies_due: 0, line: Vec::new(), begun_at };
-            server.slot_moves.pulls.insert(number, pull);
-        }
-        None => exporting::note_end(server, about, MoveState::Failed, "The address of the source is not known"),
-    }
-    name
-}
-
-pub(super) fn pull_opened(server: &mut Server, number: u64) {
-    let Some(pull) = server.slot_moves.pulls.get(&number) else {
-        return importing_redis::link_opened(server, number);
-    };
-    let mut words = vec![b"CLUSTER".to_vec(), b"MIGRATESLOTS".to_vec()];
-    words.extend(exporting::ranges_as_words(&pull.about.slots));
-    words.extend([b"NODE".to_vec(), pull.about.target.to_string().into_bytes()]);
-    let words: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
-    // Valkey's nodes refuse to hear how the task is called here, and give the move a name of their own.
-    let task = pull.about.name.clone();
-    let naming: [&[u8]; 5] = [b"CLUSTER", b"SYNCSLOTS", b"CONF", b"TASK-ID", task.as_bytes()];
-    let replies_due = exporting::greet(server, number, &naming) + 1;
-    let mut bytes = Vec::new();
-    write_request(&mut bytes, &words);
-    server.actions.push(Action::Send { link: exporting::link(number), bytes });
-    if let Some(pull) = server.slot_moves.pulls.get_mut(&number) {
-        (pull.replies_due, pull.about.state) = (replies_due, MoveState::AwaitingAnswer);
-    }
-}
-
-pub(super) fn pull_received(server: &mut Server, number: u64, bytes: &[u8]) {
-    let Some(pull) = server.slot_moves.pulls.get_mut(&number) else {
-        return importing_redis::link_received(server, number, bytes);
-    };
-    pull.line.extend_from_slice(bytes);
-    if let Err(text) = exporting::take_replies(&mut pull.line, &mut pull.replies_due, 2) {
-        end_pull(server, number, MoveState::Failed, &text);
-    }
-}
-
-pub(super) fn pull_closed(server: &mut Server, number: u64, end: LinkEnd) {
-    if !server.slot_moves.pulls.contains_key(&number) {
-        return importing_redis::link_closed(server, number, end);
-    }
-    let text = if end == LinkEnd::Refused { "Connection refused" } else { "Connection lost to source" };
-    end_pull(server, number, MoveState::Failed, text);
-}
-
-fn end_pull(server: &mut Server, number: u64, state: MoveState, message: &str) {
-    if let Some(pull) = server.slot_moves.pulls.remove(&number) {
-        exporting::close(server, number);
-        exporting::note_end(server, pull.about, state, message);
-    }
-}
-
-/// CLUSTER MIGRATION CANCEL: ends the moves to this server that are meant, but those that are being finished. Returns how many
-/// there were.
-pub fn cancel(server: &mut Server, name: Option<&str>) -> usize {
-    let is_meant = |about: &SlotMove| name.is_none_or(|name| about.is_named(name)) && about.state != MoveState::Granted;
-    let imports = server.slot_moves.imports.iter().filter(|(_, import)| is_meant(&import.about));
-    let imports: Vec<u64> = imports.map(|(number, _)| *number).collect();
-    let pulls = server.slot_moves.pulls.iter().filter(|(_, pull)| is_meant(&pull.about));
-    let pulls: Vec<u64> = pulls.map(|(number, _)| *number).collect();
-    imports.iter().for_each(|number| finish(server, *number, MoveState::Cancelled, ""));
-    pulls.iter().for_each(|number| end_pull(server, *number, MoveState::Cancelled, ""));
-    imports.len() + pulls.len()
-}
-
 pub(super) fn cron(server: &mut Server) {
     follow_owners(server);
     let now = server.now.mono;
     let silence_max = server.config.repl_timeout.max(1) as u64 * SECOND_US;
-    let late = server.slot_moves.pulls.iter().filter(|(_, pull)| now.since(pull.begun_at) >= silence_max);
-    for number in late.map(|(number, _)| *number).collect::<Vec<_>>() {
-        end_pull(server, number, MoveState::Failed, exporting::SILENT);
-    }
     let numbers: Vec<u64> = server.slot_moves.imports.keys().copied().collect();
     for number in numbers {
         let Some(import) = server.slot_moves.imports.get(&number) else { continue };

@@ -14,6 +14,7 @@ pub mod exporting_redis;
 pub mod failing_over;
 pub mod following;
 pub mod gates;
+pub mod import_tasks;
 pub mod importing;
 pub mod importing_redis;
 pub mod loading;

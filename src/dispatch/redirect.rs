@@ -1,10 +1,13 @@
 //! Which node of a cluster serves a request: this node, or another to which the client is redirected. The slots of the
 //! request's keys decide; any node serves a request without keys.
 
+use smallvec::SmallVec;
+
 use crate::base::slot::Slot;
 use crate::cluster::Cluster;
 use crate::cluster::node::{MYSELF, Node};
 use crate::resp::CommandError;
+use crate::server::client::QueuedCommand;
 use crate::server::wake::unblock_client;
 use crate::server::{Client, ClientFlags, CommandId, KeyPlace, Server};
 use crate::spec::{CommandInfo, Flags, KeyFlags};
@@ -26,9 +29,15 @@ pub(super) enum Refusal {
     Ask(Slot, String),
     /// Another node owns the slot.
     Moved(Slot, String),
+    /// This is a replica outside a cluster, with its master at this address.
+    ToMaster(String),
 }
 
 impl Refusal {
+    pub(super) fn to_master(host: &str, port: u16) -> Refusal {
+        Refusal::ToMaster(format!("{host}:{port}"))
+    }
+
     /// The line that the client reads.
     pub(super) fn error(&self) -> CommandError {
         let line = match self {
@@ -39,6 +48,7 @@ impl Refusal {
             Refusal::TryAgain => "TRYAGAIN Multiple keys request during rehashing of slot",
             Refusal::Ask(slot, endpoint) => return CommandError::coded(format!("ASK {slot} {endpoint}")),
             Refusal::Moved(slot, endpoint) => return CommandError::coded(format!("MOVED {slot} {endpoint}")),
+            Refusal::ToMaster(endpoint) => return CommandError::coded(format!("REDIRECT {endpoint}")),
         };
         CommandError::coded(line)
     }
@@ -46,10 +56,10 @@ impl Refusal {
 
 /// The use that a request makes of its keys.
 #[derive(Clone, Debug, Default)]
-struct Wish {
+struct Wish<'a> {
     slot: Option<Slot>,
     /// The keys, without shard channels.
-    keys: Vec<Vec<u8>>,
+    keys: SmallVec<[&'a [u8]; 16]>,
     is_cross_slot: bool,
     writes: bool,
     /// Does the request name shard channels, which are no keys?
@@ -58,8 +68,8 @@ struct Wish {
     is_migrate: bool,
 }
 
-impl Wish {
-    fn add(&mut self, info: &CommandInfo, flags: Flags, argv: &[&[u8]]) {
+impl<'a> Wish<'a> {
+    fn add(&mut self, info: &CommandInfo, flags: Flags, argv: &[&'a [u8]]) {
         // SUNSUBSCRIBE works on any node, so its channels need no check.
         if info.name == "sunsubscribe" {
             return;
@@ -70,8 +80,8 @@ impl Wish {
             self.is_cross_slot |= *self.slot.get_or_insert(slot) != slot;
             if key_flags.has(KeyFlags::NOT_KEY) {
                 self.is_of_channels = true;
-            } else if !self.keys.iter().any(|known| known == key) {
-                self.keys.push(key.to_vec());
+            } else {
+                self.keys.push(key);
             }
         }
         self.writes |= flags.has(Flags::WRITE);
@@ -100,22 +110,28 @@ pub(super) fn is_served_at_sight(server: &mut Server, place: u32, id: CommandId,
 pub(super) fn check(server: &mut Server, place: u32, id: CommandId, argv: &[&[u8]]) -> Option<Refusal> {
     server.cluster.as_ref()?;
     let info = server.commands.entry(id).info();
-    let mut wish = Wish::default();
     if info.name == "exec" {
         let multi = server.clients.at(place)?.multi.take()?;
-        for queued in &multi.queue {
-            let argv: Vec<&[u8]> = queued.argv.iter().map(Vec::as_slice).collect();
-            let info = server.commands.entry(queued.id).info();
-            wish.add(info, script::admission_flags(server, info, &argv), &argv);
-        }
+        let refusal = check_queued(server, place, &multi.queue);
         server.clients.at(place)?.multi = Some(multi);
-    } else {
-        wish.add(info, script::admission_flags(server, info, argv), argv);
+        return refusal;
     }
+    let mut wish = Wish::default();
+    wish.add(info, script::admission_flags(server, info, argv), argv);
     decide(server, place, &wish, info.flags.has(Flags::ASKING))
 }
 
-fn decide(server: &mut Server, place: u32, wish: &Wish, is_asking: bool) -> Option<Refusal> {
+fn check_queued(server: &mut Server, place: u32, queue: &[QueuedCommand]) -> Option<Refusal> {
+    let mut wish = Wish::default();
+    for queued in queue {
+        let argv: Vec<&[u8]> = queued.argv.iter().map(Vec::as_slice).collect();
+        let info = server.commands.entry(queued.id).info();
+        wish.add(info, script::admission_flags(server, info, &argv), &argv);
+    }
+    decide(server, place, &wish, false)
+}
+
+fn decide(server: &mut Server, place: u32, wish: &Wish<'_>, is_asking: bool) -> Option<Refusal> {
     let slot = wish.slot?;
     if wish.is_cross_slot {
         return Some(Refusal::CrossSlot);
@@ -151,7 +167,7 @@ fn decide(server: &mut Server, place: u32, wish: &Wish, is_asking: bool) -> Opti
         };
     }
     if comes_from.is_some() && (is_asking || flags.has(ClientFlags::ASKING)) {
-        let is_torn = wish.keys.len() > 1 && count_missing() > 0;
+        let is_torn = wish.keys.windows(2).any(|pair| pair[0] != pair[1]) && count_missing() > 0;
         return is_torn.then_some(Refusal::TryAgain);
     }
     if is_here {

@@ -182,6 +182,9 @@ pub fn begin_old_sync(server: &mut Server, place: u32) {
 
 fn await_snapshot(server: &mut Server, client: u64) {
     server.replication.syncs[0] += 1;
+    if server.sharing.is_some() {
+        log::notice("Current BGSAVE has socket target. Waiting for next BGSAVE for SYNC");
+    }
     let replica = server.replication.replicas.of(client, server.now.mono);
     (replica.stage, replica.ack_at) = (Stage::Waiting, server.now.mono);
 }
@@ -330,6 +333,7 @@ fn spill(server: &mut Server) {
 
 /// Lets all replicas be written to that have something to read.
 pub fn wake_replicas(server: &mut Server) {
+    server.replication.trim(server.config.repl_backlog_size as u64);
     spill(server);
     let (end, asks) = (server.replication.log.end(), server.replication.master.is_none());
     let has_more = |replica: &Replica| match replica.stage {
@@ -452,6 +456,10 @@ pub fn acknowledge(server: &mut Server, client: ClientId, offset: u64, fsynced: 
     if is_ready {
         log::notice(&format!("Synchronization with replica {} succeeded", name_of(server, client.0)));
         open_slots::tell_all(server);
+    }
+    if asks && server.cluster.is_some() && server.replication.offset() == 0 {
+        // Other nodes take a replica at offset 0 for one that loads, and send it no clients.
+        server.propagation.tell_replicas(&[b"ping"]);
     }
     wake_waiting(server);
     open_slots::wake(server);
@@ -631,7 +639,9 @@ pub fn begin_snapshot(server: &mut Server) {
     let all: Vec<&Replica> = server.replication.replicas.iter().map(|(_, replica)| replica).filter(waiting).collect();
     let Some(first) = all.iter().map(|replica| replica.ack_at).min() else { return };
     let config = &server.config;
-    let delay = if config.repl_diskless_sync { config.repl_diskless_sync_delay.max(0) as u64 * SECOND_US } else { 0 };
+    // Tools that need the snapshot's length get it at once, as from Redis.
+    let waits = config.repl_diskless_sync && all.iter().all(|replica| replica.capa_eof);
+    let delay = if waits { config.repl_diskless_sync_delay.max(0) as u64 * SECOND_US } else { 0 };
     let enough = config.repl_diskless_sync_max_replicas;
     let is_due = server.now.mono.since(first) >= delay || (enough > 0 && all.len() >= enough as usize);
     if !is_due || !saving::is_free(server) {

@@ -59,7 +59,7 @@ impl Node {
 
     /// The cluster's state machine, after telling it the current state of this server.
     pub(super) fn cluster_of_now(&mut self) -> Option<&mut Cluster> {
-        let Server { cluster, replication, pause, .. } = &mut self.server;
+        let Server { cluster, replication, pause, slot_moves, .. } = &mut self.server;
         let cluster = cluster.as_deref_mut()?;
         let master = replication.master.as_ref();
         cluster.local = LocalState {
@@ -67,7 +67,7 @@ impl Node {
             is_incomplete: replication.is_incomplete,
             is_master_link_up: master.is_some_and(|master| master.is_up()),
             master_link_down_since: master.and_then(|master| master.down_since),
-            is_paused: pause.until.is_some(),
+            is_paused: pause.until.is_some() && !slot_moves.is_handing_over() && !slot_moves.is_taking_over(),
         };
         Some(cluster)
     }

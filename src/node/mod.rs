@@ -420,6 +420,7 @@ impl Node {
             now: flags.contains(ShutdownFlags::NOW),
             force: flags.contains(ShutdownFlags::FORCE),
             failover: flags.contains(ShutdownFlags::FAILOVER) || config.cluster_failover_on_shutdown,
+            safe: flags.contains(ShutdownFlags::SAFE),
             abort: false,
         };
         if self.server.persistence.loading.as_ref().is_some_and(|loading| !loading.serves()) {

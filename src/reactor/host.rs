@@ -336,6 +336,12 @@ impl Host for RealHost {
         receiver.recv_timeout(Duration::from_secs(1)).ok().flatten()
     }
 
+    fn stop_process(&mut self) {
+        if let Err(error) = signal_hook::low_level::raise(signal_hook::consts::SIGSTOP) {
+            crate::base::log::warning(&format!("The process cannot stop itself: {error}"));
+        }
+    }
+
     fn set_ending(&mut self, is_ending: bool) {
         self.deputy.set_ending(is_ending);
     }

@@ -123,8 +123,8 @@ pub struct Master {
     pub stream: Stream,
     /// What comes of the stream before the snapshot is loaded.
     pub early: Early,
-    /// Did the last full sync over two connections fail? Then the next one does with one.
-    pub avoids_second: bool,
+    /// Full syncs over two connections that have failed in a row.
+    failures_with_second: u8,
     /// The database that the stream selected.
     pub db: u16,
     /// The client as which the stream is executed.
@@ -169,7 +169,7 @@ impl Master {
             up_since: None,
             stream: Stream::default(),
             early: Early::default(),
-            avoids_second: false,
+            failures_with_second: 0,
             db: 0,
             client: None,
             is_trusted_with_data: false,
@@ -182,6 +182,11 @@ impl Master {
     /// Is the stream coming?
     pub fn is_up(&self) -> bool {
         self.phase == Phase::Connected
+    }
+
+    /// Is a second connection offered for the next full sync? A master that twice did not serve two may serve one.
+    pub fn may_try_second(&self) -> bool {
+        self.failures_with_second < 2
     }
 
     /// Is a snapshot on its way, or being loaded?
@@ -253,8 +258,8 @@ impl Master {
             // What the master did since is unknown, even if nobody noticed that the link was silent.
             self.down_since = Some(self.last_io);
         }
-        // A master that does not serve a second connection may serve one.
-        self.avoids_second = self.early.way.is_some() && !self.is_up() && self.phase != Phase::Loading;
+        let has_failed = self.early.way.is_some() && !self.is_up() && self.phase != Phase::Loading;
+        self.failures_with_second = if has_failed { self.failures_with_second.saturating_add(1) } else { 0 };
         (self.phase, self.link, self.has_ended) = (Phase::Connect, None, false);
         self.rest.clear();
         self.stream.clear();

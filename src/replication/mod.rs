@@ -92,8 +92,9 @@ pub struct Replication {
     pub links_made: u64,
     /// The offset of the stream at which propagation's offset was zero: writes of clients are told by the latter.
     pub base: i64,
-    /// The database that the stream of the last master had selected, until this server selects one.
-    pub left_db: u16,
+    /// Of a server that began as a master with the history of its files: the database that their stream had selected. None once the
+    /// server was made a master.
+    pub restored_db: Option<u16>,
     /// Since when no replica is connected.
     pub alone_since: Option<MonoTime>,
     /// When replicas were last pinged.
@@ -140,7 +141,7 @@ impl Replication {
             has_diverged: false,
             links_made: 0,
             base: 0,
-            left_db: 0,
+            restored_db: None,
             alone_since: None,
             last_ping: MonoTime(0),
             spill_again_at: MonoTime(0),

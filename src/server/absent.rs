@@ -5,4 +5,4 @@
 use crate::spec::Categories as C;
 
 /// Full names of the absent commands, grouped by category.
-pub(super) const ABSENT: [(C, &[&str]); 1] = [(C::CONNECTION.or(C::SLOW), &["client|capa", "client|import-source"])];
+pub(super) const ABSENT: [(C, &[&str]); 1] = [(C::CONNECTION.or(C::SLOW), &["client|import-source"])];

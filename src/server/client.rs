@@ -128,6 +128,8 @@ pub struct Client {
     pub fieldsets: Option<Box<Fieldsets>>,
     /// The result of the work that another thread does for the request in hand.
     pub prepared: Option<Prepared>,
+    /// Does the client follow a replica's REDIRECT to the master (CLIENT CAPA)?
+    pub capa_redirect: bool,
     /// Has the client ever used CLIENT TRACKING?
     pub has_tracked: bool,
     pub name: Vec<u8>,

@@ -107,6 +107,8 @@ pub struct ShutdownRequest {
     pub now: bool,
     pub force: bool,
     pub failover: bool,
+    /// The server stays if it still has slots.
+    pub safe: bool,
     pub abort: bool,
 }
 
@@ -155,6 +157,8 @@ pub struct Eviction {
 pub struct DebugSwitches {
     pub active_expire: bool,
     pub pause_cron: bool,
+    /// Does this replica stop its process before it asks for the stream behind a snapshot on a second connection?
+    pub pause_before_stream: bool,
     pub skip_checksum_validation: bool,
     pub quicklist_packed_threshold: usize,
     pub disable_deny_scripts: bool,
@@ -170,6 +174,7 @@ impl Default for DebugSwitches {
         DebugSwitches {
             active_expire: true,
             pause_cron: false,
+            pause_before_stream: false,
             skip_checksum_validation: false,
             quicklist_packed_threshold: 0,
             disable_deny_scripts: false,

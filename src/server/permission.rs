@@ -61,7 +61,9 @@ pub fn request_of<'a>(
         "select" => request.dbs.extend(number(1)),
         "move" => request.dbs.extend(number(2)),
         "swapdb" => request.dbs.extend([number(1), number(2)].into_iter().flatten()),
-        "flushall" => request.all_dbs = true,
+        "flushall" | "cluster|flushslot" | "cluster|migrateslots" | "cluster|cancelslotmigrations" | "trimslots" => {
+            request.all_dbs = true
+        }
         "copy" => {
             // The last DB option counts, but the user must be allowed to use the database of each.
             let words = (3..argv.len()).filter(|&at| argv[at].eq_ignore_ascii_case(b"db"));

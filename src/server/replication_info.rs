@@ -6,6 +6,7 @@ use crate::base::time::MonoTime;
 use crate::persistence::aof::AofState;
 use crate::replication::master::Master;
 use crate::replication::places::Absent;
+use crate::replication::replicas::Stage;
 
 use super::info::fields;
 use super::{ClientId, Server};
@@ -92,13 +93,15 @@ fn write_master(server: &Server, master: &Master, now: MonoTime, out: &mut Strin
 
 fn write_replicas(server: &Server, now: MonoTime, out: &mut String) {
     let replicas = &server.replication.replicas;
-    let listed = || replicas.iter().filter(|(_, replica)| replica.is_listed());
-    fields! { out; "connected_slaves": listed().count(); }
+    let mut listed: Vec<_> = replicas.iter().filter(|(_, replica)| replica.is_listed()).collect();
+    // Of two connections Valkey lists that of the snapshot first.
+    listed.sort_by_key(|(_, replica)| matches!(replica.stage, Stage::Parallel) && replica.version.is_some());
+    fields! { out; "connected_slaves": listed.len(); }
     if server.config.min_replicas_to_write > 0 && server.config.min_replicas_max_lag > 0 {
         let good = replicas.count_good(now, server.config.min_replicas_max_lag as u64);
         fields! { out; "min_slaves_good_slaves": good; }
     }
-    for (index, (client, replica)) in listed().enumerate() {
+    for (index, (client, replica)) in listed.into_iter().enumerate() {
         let ip = server.replica_ip(ClientId(client));
         let lag = if replica.is_online() { replica.lag(now) } else { 0 };
         let (port, state, offset) = (replica.port, replica.state_name(), replica.ack_offset);

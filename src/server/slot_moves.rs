@@ -104,9 +104,18 @@ pub struct SlotMove {
     pub message: String,
     /// Microseconds for which writes were held back.
     pub pause_us: u64,
+    /// Where CLUSTER MIGRATION IMPORT was sent to this server: how often the task was begun anew.
+    pub retries: Option<u32>,
+    /// `ended` by the monotonic clock.
+    pub ended_at: MonoTime,
 }
 
 impl SlotMove {
+    /// Is this a task that waits to be begun anew?
+    pub fn is_failed_task(&self) -> bool {
+        self.state == MoveState::Failed && self.retries.is_some()
+    }
+
     /// Is it this one?
     pub fn is_named(&self, name: &str) -> bool {
         self.name == name || !self.task.is_empty() && self.task == name

@@ -6,11 +6,14 @@ mod crate_redis;
 mod mixed;
 mod moves;
 mod namespaces;
+mod redis_cli;
 mod rolling;
 mod six;
 
 #[path = "../support/scripts.rs"]
 mod scripts;
+#[path = "../support/server.rs"]
+mod server;
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::process::{Child, Command, Stdio};
@@ -41,7 +44,7 @@ fn clients_go_on_while_a_slot_moves_and_a_master_is_killed_and_comes_back() {
 
     six.kill(0);
     six.until("a replica takes over", |six| six.is_master(3));
-    scripts.iter_mut().for_each(Script::tell_of_failover);
+    scripts.iter_mut().for_each(Script::tell);
     crate_redis.tell_of_failover();
     six.restart(0);
     six.until("the killed node is a replica", |six| six.is_replica_in_step(0));
@@ -54,8 +57,8 @@ fn clients_go_on_while_a_slot_moves_and_a_master_is_killed_and_comes_back() {
     }
 }
 
-/// A client in another language. It writes `writing` when each master has taken values, reads a line once a replica has taken
-/// over, and ends when each master has taken values after that, with a count of its checks.
+/// A client in another language. It writes `writing` when each master has taken values, reads a line once the cluster has
+/// changed, and ends when each master has taken values after that, with a count of its checks.
 struct Script {
     name: &'static str,
     child: Child,
@@ -80,9 +83,9 @@ impl Script {
         assert_eq!(line, "writing\n", "{}", self.name);
     }
 
-    fn tell_of_failover(&mut self) {
+    fn tell(&mut self) {
         let input = self.child.stdin.as_mut().expect("its input is a pipe");
-        input.write_all(b"failover\n").unwrap_or_else(|error| panic!("{} reads no more: {error}", self.name));
+        input.write_all(b"done\n").unwrap_or_else(|error| panic!("{} reads no more: {error}", self.name));
     }
 
     fn finish(mut self) {

@@ -18,6 +18,6 @@ fn clients_see_no_error_while_every_node_is_restarted() {
         six.restart(index);
         six.until("the node is back", |six| six.is_replica_in_step(index));
     }
-    load.tell_of_failover();
+    load.tell();
     load.finish();
 }

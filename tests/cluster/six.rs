@@ -163,11 +163,17 @@ impl Six {
         info.lines().find(|line| line.starts_with("cluster_current_epoch:")).expect("an epoch").to_owned()
     }
 
-    /// Moves a slot with its keys to another master, as `redis-cli --cluster reshard` does it.
-    pub fn move_slot(&mut self, slot: u16, from: usize, to: usize) {
+    /// Lets a slot begin to move key by key.
+    pub fn open_slot(&mut self, slot: u16, from: usize, to: usize) {
         let [source, target] = [from, to].map(|index| self.ask::<String>(index, "CLUSTER MYID"));
         self.ask::<()>(to, &format!("CLUSTER SETSLOT {slot} IMPORTING {source}"));
         self.ask::<()>(from, &format!("CLUSTER SETSLOT {slot} MIGRATING {target}"));
+    }
+
+    /// Moves a slot with its keys to another master, as `redis-cli --cluster reshard` does it.
+    pub fn move_slot(&mut self, slot: u16, from: usize, to: usize) {
+        self.open_slot(slot, from, to);
+        let target: String = self.ask(to, "CLUSTER MYID");
         let port = self.nodes[to].port;
         loop {
             let keys: Vec<String> = self.ask(from, &format!("CLUSTER GETKEYSINSLOT {slot} 10"));
@@ -254,15 +260,15 @@ impl Six {
         self.try_ask(index, "INFO replication").unwrap_or_default()
     }
 
-    fn cluster_info(&mut self, index: usize) -> String {
+    pub fn cluster_info(&mut self, index: usize) -> String {
         self.ask(index, "CLUSTER INFO")
     }
 
-    fn ask<T: FromRedisValue>(&mut self, index: usize, request: &str) -> T {
+    pub fn ask<T: FromRedisValue>(&mut self, index: usize, request: &str) -> T {
         self.try_ask(index, request).unwrap_or_else(|error| panic!("node {index}, {request}: {error}"))
     }
 
-    fn try_ask<T: FromRedisValue>(&mut self, index: usize, request: &str) -> RedisResult<T> {
+    pub fn try_ask<T: FromRedisValue>(&mut self, index: usize, request: &str) -> RedisResult<T> {
         let node = &mut self.nodes[index];
         let mut conn = match node.conn.take() {
             Some(conn) => conn,

@@ -4,7 +4,7 @@
 
 use crate::checks::{self, Offsets};
 use crate::world::World;
-use crate::{ask, number_of};
+use crate::{ask, each_seed};
 
 const NODES: usize = 4;
 const CONFIG: &[(&str, &str)] = &[
@@ -184,6 +184,5 @@ fn run(seed: u64) {
 
 #[test]
 fn masters_hand_over_without_losing_a_write() {
-    let first = number_of("RUSSET_SIM_SEED", 1);
-    (first..first + number_of("RUSSET_SIM_SEEDS", 10)).for_each(run);
+    each_seed(run);
 }

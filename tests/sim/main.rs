@@ -94,6 +94,10 @@ fn make_cluster(world: &mut World) {
         assert_eq!(answer.as_deref(), Some("+OK"), "node {index} replicates");
     }
     assert!(world.run_until(30_000, is_whole), "the cluster is whole");
+    world.watchers.push(Box::new(|world| {
+        check_owners(world);
+        true
+    }));
 }
 
 fn known_nodes(world: &mut World, index: usize) -> usize {
@@ -112,7 +116,7 @@ fn is_whole(world: &mut World) -> bool {
             let is_in_step = server.replication.master.as_ref().is_none_or(|master| master.is_up());
             server.cluster.as_ref().is_some_and(|cluster| {
                 let myself = cluster.nodes().myself();
-                let own = if myself.is_master() { myself.slots.len() } else { 0 };
+                let own = if myself.is_master() { myself.slot_count } else { 0 };
                 served += own;
                 cluster.is_ok() && is_in_step && (own > 0 || !myself.is_master())
             })
@@ -135,17 +139,22 @@ fn describe(world: &mut World) -> String {
 }
 
 /// No two nodes may own a slot in one epoch.
-fn check_owners(world: &mut World, seed: u64) {
-    let mut owners: BTreeMap<(u64, usize), usize> = BTreeMap::new();
-    for index in 0..world.nodes() {
-        let Some(cluster) = world.node(index).and_then(|node| node.server.cluster.as_ref()) else { continue };
-        let myself = cluster.nodes().myself();
-        for slot in [Slot::new(0), Slot::new(5461), Slot::new(16383)].into_iter().flatten() {
-            if myself.is_master() && myself.slots.has(slot) {
-                let other = owners.insert((myself.config_epoch, slot.index()), index);
-                assert_eq!(other, None, "seed {seed}: nodes {other:?} and {index} own slot {slot} in one epoch");
+fn check_owners(world: &World) {
+    let masters = || {
+        let all = (0..world.nodes()).filter_map(|index| Some((index, world.cluster(index)?.nodes().myself())));
+        all.filter(|(_, myself)| myself.is_voter())
+    };
+    // This runs after each event, and epochs are nearly always different.
+    let mut epochs = 0u64;
+    for (index, one) in masters() {
+        let bit = 1 << (one.config_epoch % 64);
+        if epochs & bit != 0 {
+            for (earlier, other) in masters().take_while(|(earlier, _)| *earlier < index) {
+                let is_apart = one.config_epoch != other.config_epoch || one.slots.without(&other.slots) == one.slots;
+                assert!(is_apart, "nodes {earlier} and {index} own the same slots in epoch {}", one.config_epoch);
             }
         }
+        epochs |= bit;
     }
 }
 
@@ -281,6 +290,8 @@ enum Fault {
     Slow,
     /// Its date is set.
     Skew,
+    /// It is told to take over from its master.
+    Failover,
 }
 
 const FAULTS: [Fault; 8] =
@@ -288,7 +299,14 @@ const FAULTS: [Fault; 8] =
 
 fn put_in(world: &mut World, fault: Fault, victim: usize) {
     let others = (0..world.nodes()).filter(|&other| other != victim);
+    russet::base::log::notice(&format!("The test puts in: {fault:?} of node {victim}"));
     match fault {
+        Fault::Failover => {
+            if let Some(client) = world.connect(victim) {
+                world.send(client, &request(&["CLUSTER", "FAILOVER"]));
+                world.leave(client);
+            }
+        }
         Fault::Crash => world.crash(victim),
         Fault::Cut => others.for_each(|other| {
             world.cut(victim, other);
@@ -323,7 +341,6 @@ fn heal(world: &mut World, fault: Fault, victim: usize, seed: u64) {
         assert!(heals, "seed {seed}: the cluster heals after {fault:?} of node {victim}\n{}", describe(world));
         world.run_for(3000);
     }
-    check_owners(world, seed);
 }
 
 /// One history: faults one after the other, each healed before the next.
@@ -339,7 +356,6 @@ fn live(seed: u64) -> u64 {
         for _ in 0..12 {
             number += 1;
             acknowledged.write(&mut world, number);
-            check_owners(&mut world, seed);
             let pause = world.rng.below(800);
             world.run_for(pause);
         }
@@ -372,13 +388,26 @@ fn number_of(name: &str, usual: u64) -> u64 {
     std::env::var(name).ok().and_then(|text| text.parse().ok()).unwrap_or(usual)
 }
 
+/// Runs the histories that the environment asks for, also those after one that fails, and returns their results.
+fn each_seed<T>(history: fn(u64) -> T) -> Vec<T> {
+    let first = number_of("RUSSET_SIM_SEED", 1);
+    let (mut results, mut failed) = (Vec::new(), Vec::new());
+    for seed in first..first + number_of("RUSSET_SIM_SEEDS", 10) {
+        match std::panic::catch_unwind(|| history(seed)) {
+            Ok(result) => results.push(result),
+            Err(_) => {
+                println!("seed {seed} fails");
+                failed.push(seed);
+            }
+        }
+    }
+    assert!(failed.is_empty(), "these seeds fail: {failed:?}");
+    results
+}
+
 #[test]
 fn what_was_acknowledged_survives_and_the_cluster_heals() {
-    let first = number_of("RUSSET_SIM_SEED", 1);
-    let mut virtual_us = 0;
-    for seed in first..first + number_of("RUSSET_SIM_SEEDS", 10) {
-        virtual_us += live(seed);
-    }
+    let virtual_us: u64 = each_seed(live).into_iter().sum();
     println!("{} virtual seconds", virtual_us / 1_000_000);
 }
 
@@ -387,6 +416,10 @@ fn a_replica_that_loads_its_masters_data_takes_over_only_with_all_of_them() {
     const KEYS: usize = 20_000;
     let mut world = World::new(3, 6, &[CONFIG, &[("repl-backlog-size", "16kb")]].concat());
     make_cluster(&mut world);
+    let lists_all = |world: &mut World| {
+        ask(world, 1, &["CLUSTER", "SLOTS"]).is_some_and(|slots| slots.matches("10.0.0.").count() == 6)
+    };
+    assert!(world.run_until(300, lists_all), "replicas of empty masters are listed at once");
     let tags = ["a", "b", "c", "d", "e", "f", "g", "h"];
     let is_served = |tag: &&str| ask(&mut world, 0, &["SET", &format!("{{{tag}}}"), "1"]).as_deref() == Some("+OK");
     let tag = tags.into_iter().find(is_served).expect("a slot of the first node");
@@ -406,6 +439,9 @@ fn a_replica_that_loads_its_masters_data_takes_over_only_with_all_of_them() {
     }
     world.heal();
     stop_amid_full_sync(&mut world, 3);
+    let is_listed =
+        |world: &mut World| ask(world, 1, &["CLUSTER", "SLOTS"]).is_some_and(|slots| slots.contains("10.0.0.4"));
+    assert!(world.run_until(300, |world| !is_listed(world)), "clients are sent to a replica that loads");
     world.crash(0);
     world.run_for(10_000);
     let info = ask(&mut world, 3, &["INFO", "replication"]).unwrap_or_default();
@@ -437,6 +473,45 @@ fn a_replica_that_refuses_an_empty_master_takes_its_place_by_force() {
 }
 
 #[test]
+fn a_replica_that_has_left_its_master_keeps_no_keys_and_gets_all_when_it_returns() {
+    for leave in [&["CLUSTER", "RESET"][..], &["CLUSTER", "REPLICATE", "NO", "ONE"]] {
+        for restarts in [false, true] {
+            let mut world = World::new(5, 6, CONFIG);
+            make_cluster(&mut world);
+            assert!(write(&mut world, &[&["SET", "b", "1"]]));
+            world.run_for(1000);
+            assert_eq!(ask(&mut world, 3, leave).as_deref(), Some("+OK"));
+            world.run_for(100);
+            if restarts {
+                world.crash(3);
+                world.start(3);
+                world.run_for(100);
+            }
+            assert_eq!(ask(&mut world, 3, &["DBSIZE"]).as_deref(), Some(":0"), "{leave:?}");
+            let id = ask(&mut world, 0, &["CLUSTER", "MYID"]).expect("an id");
+            ask(&mut world, 3, &["CLUSTER", "MEET", "10.0.0.1", "6379"]);
+            assert!(
+                world.run_until(5000, |world| ask(world, 3, &["CLUSTER", "REPLICATE", &id]).as_deref() == Some("+OK"))
+            );
+            assert!(world.run_until(30_000, is_whole));
+            check_copies(&mut world, 5);
+        }
+    }
+}
+
+#[test]
+fn a_client_that_waits_for_a_key_is_sent_to_the_successor() {
+    let mut world = World::new(6, 6, CONFIG);
+    make_cluster(&mut world);
+    let client = world.connect(0).expect("the master runs");
+    world.send(client, &request(&["BLPOP", "b", "0"]));
+    world.run_for(100);
+    put_in(&mut world, Fault::Failover, 3);
+    world.run_for(1000);
+    assert_eq!(String::from_utf8_lossy(&world.inboxes[&client]), "-MOVED 3300 10.0.0.4:6379\r\n");
+}
+
+#[test]
 fn a_master_in_a_minority_refuses_writes_before_it_is_replaced() {
     for seed in 0..10 {
         let mut world = World::new(seed, 6, CONFIG);
@@ -465,7 +540,6 @@ fn a_master_in_a_minority_refuses_writes_before_it_is_replaced() {
         world.heal();
         assert!(world.run_until(60_000, is_whole), "{}", describe(&mut world));
         world.run_for(3000);
-        check_owners(&mut world, seed);
         check_copies(&mut world, seed);
     }
 }

@@ -714,9 +714,23 @@ fn a_replica_that_was_a_master_for_a_moment_keeps_the_selected_database() {
     assert!(answers(&mut world, 1, &["INFO", "replication"], "master_link_status:up"));
     exchange(&mut world, 0, &[&["SELECT", "3"], &["SET", "first", "1"]]);
     assert!(answers(&mut world, 1, &["INFO", "keyspace"], "db3:keys=1"));
-    ask(&mut world, 1, &["REPLICAOF", "NO", "ONE"]);
+    // Its configuration names no master.
+    ask(&mut world, 1, &["SAVE"]);
+    world.crash(1);
+    world.start(1);
+    assert!(answers(&mut world, 1, &["PING"], "PONG"));
     ask(&mut world, 1, &["REPLICAOF", "10.0.0.1", "6379"]);
     assert!(answers(&mut world, 1, &["INFO", "replication"], "master_link_status:up"));
     exchange(&mut world, 0, &[&["SELECT", "3"], &["SET", "second", "2"]]);
     assert!(answers(&mut world, 1, &["INFO", "keyspace"], "db3:keys=2"));
+    assert!(answers(&mut world, 0, &["INFO", "stats"], "sync_full:1"));
+}
+
+#[test]
+fn a_replica_that_was_told_to_be_a_master_takes_all_data_anew() {
+    let mut world = World::new(11, 2, &[CONFIG, &[("replica-read-only", "no")]].concat());
+    ask(&mut world, 1, &["REPLICAOF", "10.0.0.1", "6379"]);
+    assert!(answers(&mut world, 1, &["INFO", "replication"], "master_link_status:up"));
+    exchange(&mut world, 1, &[&["SET", "own", "1"], &["REPLICAOF", "NO", "ONE"], &["REPLICAOF", "10.0.0.1", "6379"]]);
+    assert!(answers(&mut world, 1, &["DBSIZE"], ":0"));
 }

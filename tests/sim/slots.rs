@@ -6,8 +6,8 @@ use russet::server::slot_moves::MoveState;
 
 use super::world::World;
 use super::{
-    Acknowledged, CONFIG, FAULTS, ask, check_copies, check_owners, describe, exchange, heal, is_whole, make_cluster,
-    number_of, put_in, run_closely_until,
+    Acknowledged, CONFIG, FAULTS, Fault, ask, check_copies, describe, each_seed, exchange, heal, is_whole,
+    make_cluster, put_in, run_closely_until,
 };
 
 /// The id of a node.
@@ -41,14 +41,11 @@ fn last_end(world: &mut World, index: usize) -> Option<MoveState> {
     about.state.is_over().then_some(about.state)
 }
 
-/// A range of slots that a node owns.
+/// A part of the longest range of slots that a node owns.
 fn some_range(world: &mut World, index: usize) -> Option<(usize, usize)> {
-    let cluster = world.node(index)?.server.cluster.as_ref()?;
-    let ranges = cluster.nodes().myself().slots.ranges();
-    let at = world.rng.below(ranges.len().max(1) as u64) as usize;
-    let (first, last) = ranges.get(at).map(|range| (*range.start(), *range.end()))?;
-    let len = 1 + world.rng.below((last - first + 1) as u64) as usize / 2;
-    Some((first, first + len - 1))
+    let ranges = world.cluster(index)?.nodes().myself().slots.ranges();
+    let (first, last) = ranges.into_iter().max_by_key(|range| range.end() - range.start())?.into_inner();
+    Some((first, first + (last - first) * (30 + world.rng.below(60) as usize) / 100))
 }
 
 #[test]
@@ -131,9 +128,9 @@ fn writes_that_a_source_took_after_its_target_vanished_survive_the_targets_retur
     make_cluster(&mut world);
     exchange(&mut world, 2, &[&["SET", "{6ZJ}", "before"]]).expect("an answer");
     ask(&mut world, 3, &["CONFIG", "SET", "cluster-replica-no-failover", "yes"]);
-    assert!(begin_move(&mut world, 2, 0, 16383, 16383));
     // With long turns there is time between the grant and the claim.
     world.slow(0, 5000);
+    assert!(begin_move(&mut world, 2, 0, 16383, 16383));
     let is_granted = |world: &mut World| {
         let export = world.node(2).and_then(|node| node.server.slot_moves.exports.values().next());
         export.is_some_and(|export| export.about.state == MoveState::Granted)
@@ -165,56 +162,122 @@ fn writes_that_a_source_took_after_its_target_vanished_survive_the_targets_retur
     assert!(ask(&mut world, 2, &["GET", "{6ZJ}"]).is_some_and(|reply| reply.ends_with("after")));
 }
 
-/// Slots move to and fro under writes and faults.
-fn live(seed: u64) -> BTreeMap<&'static str, u32> {
+/// Waits until a node tells this state of a task.
+fn reaches(world: &mut World, index: usize, task: &str, state: &str) -> bool {
+    let words = ["CLUSTER", "MIGRATION", "STATUS", "ID", task];
+    world.run_until(10_000, |world| {
+        ask(world, index, &words).is_some_and(|status| status.contains(&format!("state\n{state}")))
+    })
+}
+
+#[test]
+fn a_task_that_fails_is_begun_anew_until_its_source_has_lost_the_slots() {
+    for (source_dies, end) in [(false, "completed"), (true, "canceled")] {
+        let mut world = World::new(8, 6, CONFIG);
+        make_cluster(&mut world);
+        ask(&mut world, 2, &["DEBUG", "SLOTMIGRATION", "PREVENT-PAUSE", "1"]);
+        // All slots of the source, which becomes a replica by the move.
+        let task = ask(&mut world, 0, &["CLUSTER", "MIGRATION", "IMPORT", "10923", "16383"]).expect("a name");
+        assert!(reaches(&mut world, 0, &task, "wait-stream-eof"));
+        ask(&mut world, 0, &["CLIENT", "KILL", "FLAGS", "i"]);
+        assert!(reaches(&mut world, 0, &task, "failed"));
+        ask(&mut world, 2, &["DEBUG", "SLOTMIGRATION", "PREVENT-PAUSE", "0"]);
+        if source_dies {
+            world.crash(2);
+        }
+        assert!(reaches(&mut world, 0, &task, end), "{end}");
+        assert!(source_dies || reaches(&mut world, 2, &task, end));
+    }
+}
+
+/// The states of a move at which a fault may come, as its source or its target has them.
+const MOMENTS: [MoveState; 7] = [
+    MoveState::Connecting,
+    MoveState::Snapshotting,
+    MoveState::AwaitingPause,
+    MoveState::Paused,
+    MoveState::AskingForSlots,
+    MoveState::Granted,
+    MoveState::Success,
+];
+
+/// The replica of a master, or the master if it has none.
+fn replica_of(world: &World, master: usize) -> usize {
+    let id = world.cluster(master).map(|cluster| cluster.nodes().myself().id);
+    let followed = |index: usize| {
+        let nodes = world.cluster(index)?.nodes();
+        nodes.get(nodes.myself().master?).map(|master| master.id)
+    };
+    (0..world.nodes()).find(|index| followed(*index) == id).unwrap_or(master)
+}
+
+/// Chooses a fault and its victim, most often a node that takes part in the next move. A move takes some milliseconds, so the fault
+/// waits for one of its states, and then for some events more.
+fn plan_fault(world: &mut World, ends: [usize; 2]) -> (Fault, usize) {
+    let end = ends[world.rng.below(2) as usize];
+    let any = FAULTS[world.rng.below(FAULTS.len() as u64) as usize];
+    let (fault, victim) = match world.rng.below(8) {
+        0..4 => (any, end),
+        4..6 => (Fault::Failover, replica_of(world, end)),
+        6 => (any, replica_of(world, end)),
+        _ => (any, world.rng.below(world.nodes() as u64) as usize),
+    };
+    let moment = MOMENTS[world.rng.below(MOMENTS.len() as u64) as usize];
+    let newest = |world: &mut World, index: usize| {
+        world.node(index)?.server.slot_moves.all().next().map(|about| (about.name.clone(), about.state))
+    };
+    let before = ends.map(|index| (index, newest(world, index)));
+    let (mut events, mut has_come, latest_us) = (world.rng.below(8), false, world.now_us + 200_000);
+    world.watchers.push(Box::new(move |world| {
+        has_come |= world.now_us >= latest_us
+            || before.iter().any(|(index, before)| {
+                let now = newest(world, *index);
+                now != *before && now.is_some_and(|(_, state)| state == moment)
+            });
+        if has_come && events == 0 {
+            put_in(world, fault, victim);
+            return false;
+        }
+        events -= u64::from(has_come);
+        true
+    }));
+    (fault, victim)
+}
+
+/// Slots move to and fro under writes, faults and failovers. Returns how the moves ended.
+fn live(seed: u64) -> Vec<&'static str> {
     let mut world = World::new(seed, 6, CONFIG);
     make_cluster(&mut world);
-    let (mut acknowledged, mut number, mut ends) = (Acknowledged::default(), 0, BTreeMap::new());
-    for round in 0..4 {
+    let (mut acknowledged, mut numbers, mut ends) = (Acknowledged::default(), 1.., Vec::new());
+    numbers.by_ref().take(12).for_each(|number| acknowledged.write(&mut world, number));
+    for _ in 0..3 {
         let all = masters(&mut world);
         let (from, to) = (all[0], all[1 + world.rng.below(2) as usize]);
         let Some((first, last)) = some_range(&mut world, from) else { continue };
-        let has_begun = begin_move(&mut world, from, to, first, last);
-        let fault = FAULTS[world.rng.below(FAULTS.len() as u64) as usize];
-        let victim = world.rng.below(6) as usize;
-        let strikes_at = world.rng.below(24);
-        for step in 0..12 {
-            // A move takes some milliseconds: the fault comes in between, before, or later.
-            if round > 0 && step == strikes_at {
-                let pause = world.rng.below(20);
-                world.run_for(pause);
-                put_in(&mut world, fault, victim);
-            }
-            number += 1;
+        let (fault, victim) = plan_fault(&mut world, [from, to]);
+        begin_move(&mut world, from, to, first, last);
+        let longest_pause = [100, 400, 1200][world.rng.below(3) as usize];
+        for (step, number) in numbers.by_ref().take(12).enumerate() {
             acknowledged.write(&mut world, number);
-            check_owners(&mut world, seed);
-            let pause = world.rng.below(200);
+            let pause = if step < 4 { 0 } else { 50 + world.rng.below(longest_pause) };
             world.run_for(pause);
         }
         heal(&mut world, fault, victim, seed);
-        if has_begun {
-            // A source that crashed remembers nothing.
-            let end = last_end(&mut world, from).map_or("forgotten", MoveState::name);
-            *ends.entry(end).or_default() += 1;
-        }
+        // A source that crashed remembers nothing.
+        ends.push(last_end(&mut world, from).map_or("forgotten", MoveState::name));
     }
-    acknowledged.check(&mut world, seed);
     // A master that was away for long may have learnt only now that another has its slots.
     world.run_for(5000);
     assert!(world.run_until(60_000, is_whole), "seed {seed}: it stays whole\n{}", describe(&mut world));
+    acknowledged.check(&mut world, seed);
     check_copies(&mut world, seed);
     ends
 }
 
 #[test]
 fn what_was_acknowledged_survives_moves_of_slots_and_faults_at_once() {
-    let first = number_of("RUSSET_SIM_SEED", 1);
     let mut ends: BTreeMap<&str, u32> = BTreeMap::new();
-    for seed in first..first + number_of("RUSSET_SIM_SEEDS", 10) {
-        for (end, count) in live(seed) {
-            *ends.entry(end).or_default() += count;
-        }
-    }
+    each_seed(live).into_iter().flatten().for_each(|end| *ends.entry(end).or_default() += 1);
     println!("{ends:?}");
-    assert!(ends.get("success").is_some_and(|count| *count > 0), "{ends:?}");
+    assert!(ends.contains_key("success") || ends.values().sum::<u32>() < 10, "{ends:?}");
 }

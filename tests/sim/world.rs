@@ -14,11 +14,13 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::sync::Once;
+use std::sync::atomic::Ordering;
 
 use russet::base::disk::{self, MemoryDisk};
 use russet::base::link::{LinkEnd, LinkId};
 use russet::base::rng::Rng;
 use russet::base::time::{MonoTime, Now};
+use russet::cluster::Cluster;
 use russet::config::file::{self, ConfigFiles, Role, Sources};
 use russet::dispatch::replicating;
 use russet::node::{LinkAddresses, NewConnection, Node, Turn, TurnStep};
@@ -39,6 +41,9 @@ const FILE: &str = "/node.conf";
 
 /// What happens to a node at the beginning of a turn.
 type Input<'a> = Box<dyn FnOnce(&mut Node) + 'a>;
+
+/// Looks at the world after each event, and may act on it. False: it is not to be called again.
+pub type Watcher = Box<dyn FnMut(&mut World) -> bool>;
 
 /// One end of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -92,8 +97,8 @@ struct Machine {
 }
 
 thread_local! {
-    /// The node that has its turn, for the log.
-    static SPEAKER: Cell<usize> = const { Cell::new(0) };
+    /// The node that has its turn and the time, for the log.
+    static SPEAKER: Cell<(usize, u64)> = const { Cell::new((0, 0)) };
     /// What sentinels said of the world since somebody looked.
     static SAID: RefCell<Vec<String>> = const { RefCell::new(Vec::new()) };
 }
@@ -105,7 +110,8 @@ fn listen_to_logs() {
         let is_shown = std::env::var_os("RUSSET_SIM_LOG").is_some();
         let sink = move |_, text: &str| {
             if is_shown {
-                println!("{}: {text}", SPEAKER.get());
+                let (node, us) = SPEAKER.get();
+                println!("{}.{:06} {node}: {text}", us / 1_000_000, us % 1_000_000);
             }
             if text.starts_with(['+', '-']) {
                 SAID.with_borrow_mut(|said| said.push(text.to_owned()));
@@ -151,6 +157,7 @@ pub struct World {
     pub hung_up: BTreeSet<u64>,
     /// The events of sentinels: when, by which node, name and text.
     pub said: Vec<(u64, usize, String)>,
+    pub watchers: Vec<Watcher>,
     outside: u64,
     seed: u64,
 }
@@ -187,6 +194,7 @@ impl World {
             inboxes: BTreeMap::new(),
             hung_up: BTreeSet::new(),
             said: Vec::new(),
+            watchers: Vec::new(),
             outside: 0,
             seed,
         };
@@ -219,11 +227,16 @@ impl World {
         self.machines[index].running.as_mut().map(|(node, _)| node)
     }
 
+    /// A node's part in the cluster, if it runs.
+    pub fn cluster(&self, index: usize) -> Option<&Cluster> {
+        self.machines[index].running.as_ref()?.0.server.cluster.as_deref()
+    }
+
     /// Starts a node with what its disk holds.
     pub fn start(&mut self, index: usize) {
         let now_us = self.now_us;
         let machine = &mut self.machines[index];
-        SPEAKER.set(index);
+        SPEAKER.set((index, self.now_us));
         alloc::count_from(0);
         machine.starts += 1;
         let sources = Sources { path: Some(FILE.as_bytes()), ..Sources::default() };
@@ -262,13 +275,16 @@ impl World {
             Event::Connect { from, .. } => from.node() == Some(index),
             Event::Wake(..) => false,
         };
-        self.events.retain(|Reverse((_, _, event))| !is_lost(event));
-        // Nobody sends again what a cut kept back of the crashed machine's words.
-        let is_from_it = |event: &Event| match event {
-            Event::Bytes(to, _) => self.pipes.get(to).is_some_and(|(from, _)| from.node() == Some(index)),
+        // Nobody sends again what a cut keeps back of the crashed machine's words. Later ones must not arrive without them.
+        let is_kept_back = |event: &Event| match event {
+            Event::Bytes(to, _) => {
+                self.pipes.get(to).is_some_and(|(from, _)| from.node() == Some(index))
+                    && to.node().is_some_and(|to| self.cut.contains(&(index, to)))
+            }
             _ => false,
         };
-        self.waiting.retain(|(_, event)| !is_lost(event) && !is_from_it(event));
+        self.events.retain(|Reverse((_, _, event))| !is_lost(event) && !is_kept_back(event));
+        self.waiting.retain(|(_, event)| !is_lost(event) && !is_kept_back(event));
         self.sockets.retain(|end, _| end.node() != Some(index));
         let ends: Vec<End> = self.pipes.keys().filter(|end| end.node() == Some(index)).copied().collect();
         for end in ends {
@@ -385,6 +401,9 @@ impl World {
         let until = self.now_us + ms * 1000;
         while self.events.peek().is_some_and(|Reverse((at, ..))| *at <= until) {
             self.step();
+            let mut watchers = std::mem::take(&mut self.watchers);
+            watchers.retain_mut(|watcher| watcher(self));
+            self.watchers = watchers;
         }
         self.now_us = until;
     }
@@ -507,7 +526,7 @@ impl World {
         let machine = &mut self.machines[index];
         let (mono_us, skew_us) = (machine.mono_us(self.now_us), machine.skew_us);
         let Some((node, host)) = &mut machine.running else { return };
-        SPEAKER.set(index);
+        SPEAKER.set((index, self.now_us));
         alloc::count_from(machine.memory);
         *host.clock_us.borrow_mut() = mono_us;
         let now = Now { mono: MonoTime(mono_us), unix_us: EPOCH_US + self.now_us as i64 - 1_000_000 + skew_us };
@@ -520,18 +539,19 @@ impl World {
         while let Some(step) = turn.next(node) {
             match step {
                 TurnStep::Write => sent.extend(take_output(node, index)),
-                TurnStep::Act => actions.extend(node.take_actions()),
+                TurnStep::Act => take_actions(node, &mut actions),
                 TurnStep::Ended(_) => {}
             }
         }
         host.run_jobs();
         node.work_on_files();
         sent.extend(take_output(node, index));
-        actions.extend(node.take_actions());
+        take_actions(node, &mut actions);
         let done = node.server.keyspace.garbage.counter();
         node.take_garbage().into_iter().for_each(|waste| waste.free(&done));
         let persistence = &node.server.persistence;
-        let works = persistence.running.is_some()
+        let works = host.is_woken.swap(false, Ordering::Relaxed)
+            || persistence.running.is_some()
             || persistence.loading.is_some()
             || node.server.sharing.is_some()
             || !node.server.held.is_empty()
@@ -604,4 +624,14 @@ fn take_output(node: &mut Node, index: usize) -> Vec<(End, Vec<u8>)> {
         }
     }
     sent
+}
+
+/// Takes a node's actions. The network has room for all that is sent.
+fn take_actions(node: &mut Node, actions: &mut Vec<Action>) {
+    for action in node.take_actions() {
+        if let Action::Send { link, bytes } = &action {
+            node.link_sent(*link, bytes.len());
+        }
+        actions.push(action);
+    }
 }

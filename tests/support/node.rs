@@ -6,6 +6,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use russet::base::disk::{self, Disk, MemoryDisk};
 use russet::base::host::{Host, ProcessFacts, ProgramEnd};
@@ -37,6 +38,8 @@ pub struct TestHost {
     pub programs: Rc<RefCell<Vec<u64>>>,
     /// Do jobs get done what there is to do while a turn waits for them for a moment, even where they stand still otherwise?
     pub quick_jobs: Rc<Cell<bool>>,
+    /// Has a job asked for a turn?
+    pub is_woken: Arc<AtomicBool>,
 }
 
 impl TestHost {
@@ -87,7 +90,8 @@ impl Host for TestHost {
     }
 
     fn wake(&self) -> Wake {
-        Arc::new(|| {})
+        let is_woken = self.is_woken.clone();
+        Arc::new(move || is_woken.store(true, Ordering::Relaxed))
     }
 
     fn sleep(&self) -> Sleep {

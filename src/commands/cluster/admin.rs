@@ -6,6 +6,7 @@ use super::{check_count, cluster_of, done};
 use crate::base::number::parse_i64;
 use crate::base::shown::shown;
 use crate::cluster::{BUS_PORT_DISTANCE, Failover};
+use crate::dispatch::following;
 use crate::resp::CommandError;
 use crate::server::context;
 use crate::server::{Command, CommandResult, Handler, Outcome, ServerContext};
@@ -143,7 +144,7 @@ fn meet(cx: &mut ServerContext<'_>) -> CommandResult {
 pub(super) const CLUSTER_REPLICATE: Command = Command {
     info: CommandInfo {
         name: "replicate",
-        arity: Arity::Exactly(3),
+        arity: Arity::AtLeast(3),
         since: "3.0.0",
         group: Group::Cluster,
         complexity: "O(1)",
@@ -157,7 +158,16 @@ pub(super) const CLUSTER_REPLICATE: Command = Command {
 fn replicate(cx: &mut ServerContext<'_>) -> CommandResult {
     let (now, id) = (cx.now, cx.argv[2]);
     let has_keys = cx.server.keyspace.total_keys() > 0;
-    cluster_of(cx)?.replicate(now, id, has_keys)?;
+    match &cx.argv[3..] {
+        [] => cluster_of(cx)?.replicate(now, id, has_keys)?,
+        [one] if id.eq_ignore_ascii_case(b"no") && one.eq_ignore_ascii_case(b"one") => {
+            if cluster_of(cx)?.nodes().myself().is_replica() {
+                cluster_of(cx)?.leave_shard(now);
+                following::drop_copy(cx.server);
+            }
+        }
+        _ => return Err(CommandError::Arity("cluster|replicate".into())),
+    }
     done(cx)
 }
 
@@ -188,8 +198,8 @@ fn reset(cx: &mut ServerContext<'_>) -> CommandResult {
     let cluster = cluster_of(cx)?;
     let was_replica = cluster.nodes().myself().is_replica();
     cluster.reset(now, is_hard, has_keys)?;
-    if was_replica && has_keys {
-        cx.server.keyspace.flush(None, true);
+    if was_replica {
+        following::drop_copy(cx.server);
     }
     done(cx)
 }

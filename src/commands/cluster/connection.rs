@@ -1,7 +1,8 @@
 //! ASKING, READONLY, READWRITE: what a connection may do where it would be redirected.
 
-use super::{cluster_of, done};
-use crate::server::{ClientFlags, Command, CommandResult, Handler, ServerContext};
+use super::cluster_of;
+use crate::resp::CommandError;
+use crate::server::{ClientFlags, Command, CommandResult, Handler, Outcome, ServerContext};
 use crate::spec::*;
 
 pub(super) const ASKING: Command = Command {
@@ -22,7 +23,8 @@ fn asking(cx: &mut ServerContext<'_>) -> CommandResult {
     cluster_of(cx)?;
     let client = cx.client();
     client.flags = client.flags.without(ClientFlags::ASKED).or(ClientFlags::ASKING);
-    done(cx)
+    cx.reply.ok();
+    Ok(Outcome::Done)
 }
 
 pub(super) const READONLY: Command = Command {
@@ -40,10 +42,11 @@ pub(super) const READONLY: Command = Command {
     handler: Handler::Server(readonly),
 };
 fn readonly(cx: &mut ServerContext<'_>) -> CommandResult {
-    cluster_of(cx)?;
+    check_redirects(cx)?;
     let client = cx.client();
     client.flags = client.flags.or(ClientFlags::READONLY);
-    done(cx)
+    cx.reply.ok();
+    Ok(Outcome::Done)
 }
 
 pub(super) const READWRITE: Command = Command {
@@ -61,8 +64,14 @@ pub(super) const READWRITE: Command = Command {
     handler: Handler::Server(readwrite),
 };
 fn readwrite(cx: &mut ServerContext<'_>) -> CommandResult {
-    cluster_of(cx)?;
+    check_redirects(cx)?;
     let client = cx.client();
     client.flags = client.flags.without(ClientFlags::READONLY);
-    done(cx)
+    cx.reply.ok();
+    Ok(Outcome::Done)
+}
+
+/// Outside a cluster only a client that has asked for it is redirected.
+fn check_redirects(cx: &mut ServerContext<'_>) -> Result<(), CommandError> {
+    if cx.client().capa_redirect { Ok(()) } else { cluster_of(cx).map(drop) }
 }

@@ -31,6 +31,7 @@ fn help(cx: &mut ServerContext<'_>) -> CommandResult {
             ("ADDSLOTS <slot> [<slot> ...]", &["Gives slots without an owner to this node."]),
             ("ADDSLOTSRANGE <first slot> <last slot> [...]", &["Gives ranges of slots without an owner to this node."]),
             ("BUMPEPOCH", &["Makes this master's claim to its slots the newest."]),
+            ("CANCELSLOTMIGRATIONS", &["Ends the moves of slots from this master."]),
             ("COUNT-FAILURE-REPORTS <node-id>", &["How many masters say that a node fails."]),
             ("COUNTKEYSINSLOT <slot>", &["How many keys lie in a slot."]),
             ("DELSLOTS <slot> [<slot> ...]", &["Forgets who owns slots."]),
@@ -40,10 +41,16 @@ fn help(cx: &mut ServerContext<'_>) -> CommandResult {
             ("FLUSHSLOTS", &["Gives up all slots of this node."]),
             ("FORGET <node-id>", &["Removes a node from the cluster."]),
             ("GETKEYSINSLOT <slot> <count>", &["Keys in a slot, so many at most."]),
+            ("GETSLOTMIGRATIONS", &["The moves of slots in which this node takes part."]),
             ("INFO", &["The state of the cluster."]),
             ("KEYSLOT <key>", &["The slot of a key."]),
             ("LINKS", &["The connections between this node and others."]),
             ("MEET <ip> <port> [<bus-port>]", &["Makes this node and another one members of one cluster."]),
+            ("MIGRATESLOTS SLOTSRANGE <first slot> <last slot> [...] NODE <node-id>", &["Moves slots to a master."]),
+            (
+                "MIGRATION (IMPORT <first slot> <last slot> [...]|(STATUS|CANCEL) (ID <task>|ALL))",
+                &["Moves slots to this master, tells of moves, or ends them."],
+            ),
             ("MYID", &["The id of this node."]),
             ("MYSHARDID", &["The id of this node's shard."]),
             (
@@ -54,7 +61,7 @@ fn help(cx: &mut ServerContext<'_>) -> CommandResult {
                 ],
             ),
             ("REPLICAS <node-id>", &["The replicas of a master, as NODES shows them."]),
-            ("REPLICATE <node-id>", &["Makes this node a replica of a master."]),
+            ("REPLICATE (<node-id>|NO ONE)", &["Makes this node a replica of a master, or an empty master."]),
             ("RESET [HARD|SOFT]", &["Lets this node forget the cluster (default: soft)."]),
             ("SAVECONFIG", &["Writes what this node knows of the cluster to its file."]),
             ("SET-CONFIG-EPOCH <epoch>", &["Gives a new node its first epoch."]),
@@ -298,7 +305,7 @@ fn write_member(reply: &mut Reply<'_>, cluster: &Cluster, key: NodeKey, node: &N
     let offset = if key == MYSELF { cluster.local.repl_offset } else { node.repl_offset };
     let health = if node.flags.has(NodeFlags::FAIL) {
         "fail"
-    } else if node.is_replica() && offset == 0 {
+    } else if cluster.is_loading(key) {
         "loading"
     } else {
         "online"
@@ -370,8 +377,8 @@ fn slots(cx: &mut ServerContext<'_>) -> CommandResult {
     ranges.sort_by_key(|(first, ..)| *first);
     reply.array(ranges.len());
     for (first, last, key, master) in ranges {
-        let replicas = replicas_by_id(cluster, key).into_iter().map(|(_, node)| node);
-        let replicas = replicas.filter(|node| !node.flags.has(NodeFlags::FAIL));
+        let replicas = replicas_by_id(cluster, key).into_iter().filter(|(key, _)| !cluster.is_loading(*key));
+        let replicas = replicas.map(|(_, node)| node).filter(|node| !node.flags.has(NodeFlags::FAIL));
         let nodes: Vec<&Node> = std::iter::once(master).chain(replicas).collect();
         reply.array(2 + nodes.len());
         reply.int(first as i64);

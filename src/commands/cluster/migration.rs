@@ -5,7 +5,7 @@ use super::{check_count, cluster_of};
 use crate::cluster::node::{MYSELF, NodeId, NodeKey};
 use crate::cluster::slots::SlotSet;
 use crate::dispatch::importing::Proposal;
-use crate::dispatch::{exporting, exporting_redis, importing};
+use crate::dispatch::{exporting, exporting_redis, import_tasks, importing};
 use crate::resp::CommandError;
 use crate::server::slot_moves::SlotMove;
 use crate::server::{ClientFlags, Command, CommandResult, Handler, Outcome, ServerContext};
@@ -220,7 +220,8 @@ fn migration(cx: &mut ServerContext<'_>) -> CommandResult {
         b"STATUS" => status(cx, which(argv)?.as_deref()),
         b"CANCEL" => {
             let name = which(argv)?;
-            let count = importing::cancel(cx.server, name.as_deref()) + exporting::cancel(cx.server, name.as_deref());
+            let count =
+                import_tasks::cancel(cx.server, name.as_deref()) + exporting::cancel(cx.server, name.as_deref());
             cx.reply.int(count as i64);
         }
         _ => return Err(CommandError::err("unknown argument")),
@@ -267,7 +268,7 @@ fn import(cx: &mut ServerContext<'_>) -> Result<(), CommandError> {
             return Err(CommandError::err(format!("overlapping import exists for slot range: {first}-{last}")));
         }
     }
-    let name = importing::pull(cx.server, slots, owner);
+    let name = import_tasks::pull(cx.server, slots, owner);
     cx.reply.bulk(name.as_bytes());
     Ok(())
 }
@@ -275,7 +276,10 @@ fn import(cx: &mut ServerContext<'_>) -> Result<(), CommandError> {
 fn status(cx: &mut ServerContext<'_>, name: Option<&str>) {
     let moves = &cx.server.slot_moves;
     let all = moves.pulls.values().map(|pull| &pull.about).chain(moves.all());
-    let all: Vec<SlotMove> = all.filter(|about| name.is_none_or(|name| about.is_named(name))).cloned().collect();
+    // A source knows each attempt of a task by the same name: the newest counts.
+    let most = if name.is_some() { 1 } else { usize::MAX };
+    let all: Vec<SlotMove> =
+        all.filter(|about| name.is_none_or(|name| about.is_named(name))).take(most).cloned().collect();
     cx.reply.array(all.len());
     for about in all {
         let is_failure = !about.message.is_empty();
@@ -297,7 +301,7 @@ fn status(cx: &mut ServerContext<'_>, name: Option<&str>) {
             reply.bulk(value.as_bytes());
         }
         for (name, value) in [
-            ("retries", 0),
+            ("retries", about.retries.map_or(0, i64::from)),
             ("create_time", about.created),
             ("start_time", about.created),
             ("end_time", about.ended),

@@ -25,6 +25,7 @@ pub(super) const CLIENT: Command = Command {
     handler: Handler::Container(&[
         CLIENT_GETNAME,
         tracking::CLIENT_CACHING,
+        CLIENT_CAPA,
         tracking::CLIENT_GETREDIR,
         CLIENT_HELP,
         CLIENT_ID,
@@ -43,6 +44,27 @@ pub(super) const CLIENT: Command = Command {
         CLIENT_UNPAUSE,
     ]),
 };
+
+const CLIENT_CAPA: Command = Command {
+    info: CommandInfo {
+        name: "capa",
+        arity: Arity::AtLeast(3),
+        since: "8.0.0",
+        group: Group::Connection,
+        complexity: "O(1)",
+        summary: "Tells the server what the client can do. Capabilities that the server does not know have no effect.",
+        flags: Flags::ALLOW_BUSY.or(Flags::LOADING).or(Flags::NOSCRIPT).or(Flags::STALE),
+        categories: Categories::CONNECTION,
+        arguments: &[string("capability").multiple()],
+        ..INFO
+    },
+    handler: Handler::Server(client_capa),
+};
+fn client_capa(cx: &mut ServerContext<'_>) -> CommandResult {
+    cx.client().capa_redirect |= cx.argv[2..].iter().any(|word| word.eq_ignore_ascii_case(b"redirect"));
+    cx.reply.ok();
+    Ok(Outcome::Done)
+}
 
 const CLIENT_GETNAME: Command = Command {
     info: CommandInfo {
@@ -90,6 +112,7 @@ fn client_help(cx: &mut ServerContext<'_>) -> CommandResult {
         &[
             ("GETNAME", &["The name of this connection."]),
             ("CACHING (YES|NO)", &["Says whether what the next command reads is tracked."]),
+            ("CAPA <capability> [...]", &["With REDIRECT a replica sends this connection to its master."]),
             ("GETREDIR", &["The client to which invalidation messages go, if any."]),
             ("ID", &["The number of this connection."]),
             ("INFO", &["The line of CLIENT LIST about this connection."]),

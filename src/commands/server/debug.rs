@@ -173,6 +173,7 @@ fn switch(cx: &mut ServerContext<'_>, name: &[u8], value: &[u8]) -> Result<(), C
         b"aof-flush-sleep" => {
             cx.server.debug.aof_flush_sleep_us = crate::base::number::parse_u64(value).unwrap_or(0);
         }
+        b"pause-after-fork" => cx.server.debug.pause_before_stream = on,
         b"pause-cron" => cx.server.debug.pause_cron = on,
         b"set-skip-checksum-validation" => cx.server.debug.skip_checksum_validation = on,
         b"set-disable-deny-scripts" => cx.server.debug.disable_deny_scripts = on,
@@ -216,6 +217,10 @@ fn write_help(cx: &mut ServerContext<'_>) {
             ("LOADAOF", &["Forgets all data and loads the append-only file."]),
             ("LOG <line>", &["Writes a line to the log."]),
             ("OBJECT <key>", &["About how a value is stored."]),
+            (
+                "PAUSE-AFTER-FORK <0|1>",
+                &["Whether this replica stops its process once, between the two connections of a full sync."],
+            ),
             ("PAUSE-CRON <0|1>", &["Whether periodic work rests."]),
             ("POPULATE <count> [<prefix>] [<size>]", &["Adds string keys <prefix>:<number>."]),
             ("PROTOCOL <type>", &["Answers with a reply of this type."]),

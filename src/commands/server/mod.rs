@@ -58,8 +58,10 @@ const INFO_COMMAND: Command = Command {
     handler: Handler::Server(info),
 };
 fn info(cx: &mut ServerContext<'_>) -> CommandResult {
-    let text = text::text(cx.server, &cx.argv[1..]);
-    cx.reply.verbatim(b"txt", text.as_bytes());
+    // The codes of errors are bytes that scripts chose.
+    let mut bytes = Vec::new();
+    crate::base::shown::write_shown(&text::text(cx.server, &cx.argv[1..]), &mut bytes);
+    cx.reply.verbatim(b"txt", &bytes);
     Ok(Outcome::Done)
 }
 
@@ -168,12 +170,13 @@ fn shutdown(cx: &mut ServerContext<'_>) -> CommandResult {
             b"now" => &mut request.now,
             b"force" => &mut request.force,
             b"failover" => &mut request.failover,
+            b"safe" => &mut request.safe,
             b"abort" => &mut request.abort,
             _ => return Err(CommandError::Syntax),
         };
         *field = true;
     }
-    let others = request.nosave || request.save || request.now || request.force || request.failover;
+    let others = request.nosave || request.save || request.now || request.force || request.failover || request.safe;
     if (request.nosave && request.save) || (request.abort && others) {
         return Err(CommandError::Syntax);
     }

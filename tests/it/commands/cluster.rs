@@ -435,11 +435,11 @@ fn replicas_are_listed_in_the_order_of_their_ids() {
     );
     disk.put(Path::new("nodes.conf"), text.as_bytes());
     let mut node = TestNode::start_on(disk, CLUSTER);
-    for request in ["CLUSTER SLOTS", "CLUSTER SHARDS"] {
-        let reply = node.ask(request);
-        let places: Vec<_> = ["a", "b", "c", "d"].iter().map(|digit| reply.find(&digit.repeat(40))).collect();
-        assert!(places.iter().all(Option::is_some) && places.is_sorted(), "{request}: {reply}");
-    }
+    let reply = node.ask("CLUSTER SHARDS");
+    let places: Vec<_> = ["a", "b", "c", "d"].iter().map(|digit| reply.find(&digit.repeat(40))).collect();
+    assert!(places.iter().all(Option::is_some) && places.is_sorted(), "{reply}");
+    // None of them has told that it has data.
+    assert_eq!(node.ask("CLUSTER SLOTS").matches("127.0.0.1").count(), 1);
 }
 
 #[test]

@@ -294,3 +294,40 @@ fn a_failover_and_a_shutdown_count_on_replicas_that_answer_with_the_offset_befor
         assert!(is_over(&node), "{command}");
     }
 }
+
+#[test]
+fn a_replica_sends_a_client_that_asks_for_it_to_the_master() {
+    check(
+        r#"
+        !reference ends: Redis has no CLIENT CAPA
+        > CLIENT CAPA unknown redirect
+        OK
+        > SET k v
+        OK
+        > REPLICAOF 127.0.0.1 1
+        OK
+        > GET k
+        (error) REDIRECT 127.0.0.1:1
+        > PING
+        PONG
+        > READONLY
+        OK
+        > GET k
+        v
+        > MULTI
+        OK
+        > SET k w
+        (error) REDIRECT 127.0.0.1:1
+        > EXEC
+        (error) EXECABORT Transaction discarded because of previous errors.
+        > RESET
+        RESET
+        > GET k
+        (error) REDIRECT 127.0.0.1:1
+        > REPLICAOF NO ONE
+        OK
+        > GET k
+        v
+        "#,
+    );
+}

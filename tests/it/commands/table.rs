@@ -102,8 +102,7 @@ const GROUPS: [&str; 18] = [
 ];
 
 /// Commands of these groups that are not there, subcommands with their container, and what they wait for.
-const MISSING: [(&str, &str); 2] =
-    [("client|capa", "redirections to the master"), ("client|import-source", "import mode")];
+const MISSING: [(&str, &str); 1] = [("client|import-source", "import mode")];
 
 fn facts() -> BTreeMap<&'static str, &'static str> {
     let lines = FACTS.lines().filter(|line| !line.starts_with('#'));
