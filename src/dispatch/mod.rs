@@ -49,7 +49,7 @@ pub enum Flow {
     Next,
     /// Takes no further request for now: it waits for keys, or is closing.
     Stop,
-    /// The request was not executed (the server is paused) and must be offered again later.
+    /// The request was not executed (the server is paused, or a thread prepares it) and must be offered again later.
     Postpone,
 }
 
@@ -217,12 +217,17 @@ pub(crate) fn reject(server: &mut Server, place: u32, id: Option<CommandId>, err
             return write_error(server, place, &format!("EXECABORT Transaction discarded because of: {why}"));
         }
     }
-    if let Some(client) = server.clients.at(place)
-        && client.flags.has(ClientFlags::MULTI)
-    {
+    note_refusal(server, place);
+    write_error(server, place, &error.to_string());
+}
+
+/// A request that does not run spoils its transaction, and needs nothing that was prepared for it.
+fn note_refusal(server: &mut Server, place: u32) {
+    let Some(client) = server.clients.at(place) else { return };
+    client.prepared = None;
+    if client.flags.has(ClientFlags::MULTI) {
         client.flags = client.flags.or(ClientFlags::DIRTY_EXEC);
     }
-    write_error(server, place, &error.to_string());
 }
 
 fn queue(server: &mut Server, place: u32, id: CommandId, argv: &[&[u8]]) -> Flow {

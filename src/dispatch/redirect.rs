@@ -264,10 +264,8 @@ pub(super) fn answer(server: &mut Server, place: u32, id: CommandId, refusal: &R
     let is_exec = entry.info().name == "exec";
     if is_exec {
         super::transaction::discard(server, place);
-    } else if let Some(client) = server.clients.at(place)
-        && client.flags.has(ClientFlags::MULTI)
-    {
-        client.flags = client.flags.or(ClientFlags::DIRTY_EXEC);
+    } else {
+        super::note_refusal(server, place);
     }
     super::write_error(server, place, &refusal.error().to_string());
 }

@@ -203,8 +203,8 @@ fn arget(cx: &mut DataContext<'_>) -> CommandResult {
 }
 
 fn armget(cx: &mut DataContext<'_>) -> CommandResult {
-    let indexes: Vec<u64> = cx.argv[2..].iter().map(|arg| index(arg)).collect::<Result<_, _>>()?;
     let array = lookup(&mut cx.db, cx.argv[1])?;
+    let indexes: Vec<u64> = cx.argv[2..].iter().map(|arg| index(arg)).collect::<Result<_, _>>()?;
     cx.reply.array(indexes.len());
     for index in indexes {
         reply_found(&mut cx.reply, array.and_then(|array| array.get(index)));

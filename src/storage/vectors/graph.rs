@@ -56,6 +56,8 @@ pub struct Site {
     /// The candidates for its neighbours on each level that has elements, the lowest first.
     near: Vec<Vec<Near>>,
     numbering: (u64, u64),
+    /// How many elements the set had.
+    len: usize,
 }
 
 /// Which elements a walk has met.
@@ -199,10 +201,10 @@ impl VectorSet {
             near.push(self.search_level(&vector.bytes, near.last().unwrap_or(&first), ef, level, None));
         }
         near.reverse();
-        Site { vector, level, near, numbering: self.numbering() }
+        Site { vector, level, near, numbering: self.numbering(), len: self.len() }
     }
 
-    /// Can an element with this vector be added at a site that was found a while ago? Elements added since do no harm.
+    /// Can an element with this vector be added at a site that was found a while ago?
     pub fn fits(&self, site: &Site, vector: &Stored) -> bool {
         // A copy of the set has the same numbering, and may have other elements.
         let is_there =
@@ -225,8 +227,14 @@ impl VectorSet {
 
     /// Links an element that has no links yet to those near to it.
     pub(super) fn connect(&mut self, id: u32, site: &Site) {
+        // Elements that came since the site was found are often of the same batch, and the most similar of all.
+        let newer = (site.len as u32..id).rev().take(CHOICES);
         for (level, near) in site.near.iter().enumerate() {
-            self.choose_neighbours(id, near, level);
+            let newer = newer.clone().filter(|&other| self.level(other) >= level);
+            let mut near = near.clone();
+            near.extend(newer.map(|other| Near::new(self.distance_to(&site.vector.bytes, other), other)));
+            near.sort();
+            self.choose_neighbours(id, &near, level);
         }
         if site.level >= site.near.len() {
             self.entry = Some(id);

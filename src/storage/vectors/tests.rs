@@ -204,3 +204,19 @@ fn a_site_fits_until_an_element_is_removed() {
     }
     assert!(fitted > set.len() / 2, "{fitted}");
 }
+
+#[test]
+fn elements_whose_sites_were_found_together_are_linked_to_each_other() {
+    let mut rng = Rng::new(10);
+    let mut set = VectorSet::new(shape(8, Quantization::Int8, 16));
+    for name in 0..20 {
+        set.insert(&[name], &set.store(&vector(&mut rng, 8)), None, 20, &mut rng);
+    }
+    let twin = set.store(&vector(&mut rng, 8));
+    let sites = [b"first", b"other"].map(|name| (name, set.find_site(twin.clone(), 20, &mut rng)));
+    for (name, site) in &sites {
+        assert!(set.fits(site, &twin));
+        set.insert_at(*name, None, site);
+    }
+    assert!(set.neighbours(21, 0).contains(&20));
+}
