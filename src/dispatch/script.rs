@@ -378,14 +378,17 @@ fn may_execute(
     if running.is_read_only && gates::leaves_something(server, info, argv) {
         return refuse("Write commands are not allowed from read-only scripts.");
     }
+    // A script that has written is not torn in two by a replica or a disk that fails while it is parked.
     if info.flags.has(Flags::WRITE)
         && server.limits_writes
+        && (!running.has_written || server.is_replica())
         && let Some(error) = gates::not_writable(server)
     {
         return Err((Some(id), error));
     }
     if info.flags.has(Flags::WRITE)
         && server.persistence.is_failing()
+        && !running.has_written
         && let Some(error) = gates::disk_refusal(server)
     {
         return Err((Some(id), error));

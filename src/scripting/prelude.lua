@@ -248,7 +248,7 @@ function real.load(...)
     end
     local piece = reader()
     if is_first and (piece == nil or piece == "") then
-      -- After an end at once Lua would read again while nothing holds the chunk's name, which the reader could have collected.
+      -- With empty input Lua calls the reader again before it anchors the chunk's name: a collection there would free the name.
       is_empty = true
       return " "
     end

@@ -164,6 +164,27 @@ fn a_replica_that_takes_nothing_of_its_snapshot_does_not_keep_others_from_theirs
 }
 
 #[test]
+fn a_script_that_has_written_goes_on_when_the_last_replica_is_lost() {
+    let mut node = TestNode::new(&[("repl-diskless-sync-delay", "0"), ("busy-reply-threshold", "10")]);
+    send(&mut node, "r", &["REPLCONF", "capa", "eof", "capa", "psync2"]);
+    send(&mut node, "r", &["PSYNC", "?", "-1"]);
+    node.settle();
+    text(&mut node, "r");
+    send(&mut node, "r", &["REPLCONF", "ACK", "0"]);
+    assert_eq!(node.ask("CONFIG SET min-replicas-to-write 1"), "OK");
+    node.host.tick_us.set(1000);
+    let script = "redis.call('INCR', 'n') \
+                  repeat until redis.call('INFO', 'replication'):find('good_slaves:0') \
+                  return redis.call('INCR', 'n')";
+    send(&mut node, "s", &["EVAL", script, "0"]);
+    let (replica, _) = node.stop_reading("r");
+    node.node.disconnect(replica);
+    assert!((0..100).any(|_| node.ask("PING") == "PONG"));
+    assert_eq!(text(&mut node, "s"), ":2 ");
+    assert!(node.ask("INCR n").contains("NOREPLICAS"));
+}
+
+#[test]
 fn without_enough_replicas_nothing_is_written() {
     let mut node = TestNode::new(&[("min-replicas-to-write", "1")]);
     run(
