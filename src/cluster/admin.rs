@@ -241,14 +241,16 @@ impl Cluster {
     pub fn set_slot(&mut self, now: Now, slot: Slot, action: SlotAction, has_keys: bool) -> Result<(), CommandError> {
         self.check_slot(slot, action, has_keys)?;
         self.now = now;
-        let owned = self.nodes.myself().slot_count;
+        let own_part = |cluster: &Cluster| {
+            let marks = (cluster.migrating.get(&slot).copied(), cluster.importing.get(&slot).copied());
+            (cluster.nodes.myself().slot_count, marks)
+        };
+        let before = own_part(self);
         match action {
             SlotAction::Node(to) => self.settle_slot(slot, to, has_keys),
             note => self.note(slot, note),
         }
-        // A source that forgot an open slot would make keys anew that have left.
-        let is_urgent = self.nodes.myself().slot_count != owned || matches!(action, SlotAction::Migrating(_));
-        self.touch(if is_urgent { SaveNeed::Synced } else { SaveNeed::Lazy });
+        self.touch(if own_part(self) == before { SaveNeed::Gathered } else { SaveNeed::Synced });
         self.settle();
         Ok(())
     }
@@ -359,6 +361,7 @@ impl Cluster {
             Failover::Takeover => {
                 log::warning("Taking over the master (user request).");
                 self.current_epoch += super::election::EPOCHS_AHEAD;
+                self.trust_gossip_for_skipped_pings();
                 self.take_over(self.current_epoch);
                 self.settle();
                 return Ok(());

@@ -23,7 +23,7 @@ impl Cluster {
     /// Looks for nodes that keep silent.
     pub(super) fn failure_cron(&mut self) {
         let now = self.now.mono;
-        let timeout_us = self.settings.node_timeout_us();
+        let timeout_us = self.settings.contact_us();
         for key in self.nodes.other_keys() {
             let Some(node) = self.nodes.get(key) else { continue };
             // A node without an address is silent like any other.

@@ -3,8 +3,8 @@
 //! A master's header is a **claim** to its slots, and its `configEpoch` the claim's version: the higher one wins. Whoever
 //! sees a claim that is out of date answers with an UPDATE about the present owner.
 //!
-//! Masters with slots ping each other twice in a node timeout, and so do the nodes of a shard: failovers rest on these pings
-//! alone. Any other ping is put off while the node is heard, here or by others. Gossip tells that by another machine's clock, so
+//! Masters ping those with slots twice in a node timeout, and so do the nodes of a shard each other: failovers and claims rest on
+//! that. Any other ping is put off while the node is heard, here or by others. Gossip tells that by another machine's clock, so
 //! it counts for `PINGS_SKIPPED_MAX` pings at most.
 
 use std::sync::Arc;
@@ -95,10 +95,19 @@ impl Cluster {
     /// Was this node heard so lately that it needs no ping? `cluster-ping-interval` asks for all pings.
     fn is_known_to_be_well(&self, node: &Node, interval_us: u64) -> bool {
         let myself = self.nodes.myself();
-        let is_watched = myself.is_voter() && node.is_voter() || myself.shard_id == node.shard_id;
+        let is_watched = myself.is_master() && node.is_voter() || myself.shard_id == node.shard_id;
         let is_in_doubt = node.is_suspect() || !node.failure_reports.is_empty();
         let is_heard = self.now.mono.since(node.data_received.max(node.answered_others)) <= interval_us;
         is_heard && !is_watched && !is_in_doubt && self.state.is_ok && self.settings.ping_interval_ms == 0
+    }
+
+    /// Keeps a replica that takes over without votes from counting itself cut off from the masters that it did not ping.
+    pub(super) fn trust_gossip_for_skipped_pings(&mut self) {
+        for key in self.nodes.other_keys() {
+            if let Some(node) = self.nodes.get_mut(key).filter(|node| node.ping_sent.is_none()) {
+                node.data_received = node.data_received.max(node.answered_others);
+            }
+        }
     }
 
     /// Once a second, pings the one of five nodes from which nothing came for the longest time.
@@ -616,7 +625,7 @@ impl Cluster {
             self.migrating.remove(&slot);
         }
         // A master that comes back must not serve slots that it has lost.
-        self.touch(if is_mine && my_master == Some(MYSELF) { SaveNeed::Synced } else { SaveNeed::Lazy });
+        self.touch(if is_mine && my_master == Some(MYSELF) { SaveNeed::Synced } else { SaveNeed::Gathered });
         let Some((master, claimer_node)) = my_master.and_then(|key| self.nodes.get(key)).zip(self.nodes.get(claimer))
         else {
             return;

@@ -112,6 +112,8 @@ pub enum Event {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum SaveNeed {
     None,
+    /// Once in a cron. For slots that others serve: while they move one by one, each is news to every node, and gossip repeats it.
+    Gathered,
     Lazy,
     Synced,
 }
@@ -184,7 +186,7 @@ pub struct Cluster {
     /// The same for reads of connections in READONLY.
     served_reads: SlotSet,
     next_cron: MonoTime,
-    next_lazy_save: MonoTime,
+    next_gathered_save: MonoTime,
     next_random_ping: MonoTime,
     /// When to look again before the next cron.
     alarm: Option<MonoTime>,
@@ -258,7 +260,7 @@ impl Cluster {
             served: SlotSet::default(),
             served_reads: SlotSet::default(),
             next_cron: now.mono,
-            next_lazy_save: now.mono,
+            next_gathered_save: now.mono,
             next_random_ping: now.mono,
             alarm: None,
             has_new_answers: false,
@@ -336,7 +338,7 @@ impl Cluster {
             let text = self.nodes_conf();
             self.outputs.push_back(Output::Save { text, sync: self.save_need == SaveNeed::Synced });
             self.save_need = SaveNeed::None;
-            self.next_lazy_save = self.now.mono.plus_us(CRON_US);
+            self.next_gathered_save = self.now.mono.plus_us(CRON_US);
         }
     }
 
@@ -354,8 +356,7 @@ impl Cluster {
             self.update_served();
             self.has_new_answers = true;
         }
-        // While slots move one by one, each is news to every node: the disk gets that once in a cron.
-        if self.save_need == SaveNeed::Synced || self.now.mono >= self.next_lazy_save {
+        if self.save_need > SaveNeed::Gathered || self.now.mono >= self.next_gathered_save {
             self.save_first();
         }
         if std::mem::take(&mut self.has_news) {

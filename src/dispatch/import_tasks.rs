@@ -5,6 +5,7 @@ use crate::base::link::LinkEnd;
 use crate::cluster::node::{Node, NodeId, NodeKey};
 use crate::cluster::slots::SlotSet;
 use crate::replication::master::write_request;
+use crate::resp::CommandError;
 use crate::server::slot_moves::{MoveState, Pull, SlotMove};
 use crate::server::{Action, Server};
 
@@ -13,6 +14,7 @@ use super::{exporting, importing, importing_redis};
 const SECOND_US: u64 = 1_000_000;
 /// How often a task is begun anew: a second after its first failure, and twice as late after each further one.
 const RETRIES_MAX: u32 = 6;
+const CALLED_OFF: &str = "The task was cancelled at its source";
 
 /// Asks the master of these slots to move them here (CLUSTER MIGRATION IMPORT). Returns the name of the task.
 pub fn pull(server: &mut Server, slots: SlotSet, from: NodeKey) -> String {
@@ -111,6 +113,19 @@ pub fn cancel(server: &mut Server, name: Option<&str>) -> usize {
     count
 }
 
+/// The source's answer to a target that asks for a task.
+///
+/// # Errors
+/// If a user has ended this task here before.
+pub fn check_not_called_off(server: &Server, task: NodeId) -> Result<(), CommandError> {
+    let name = task.to_string();
+    let is_called_off = |about: &SlotMove| about.state == MoveState::Cancelled || about.message == exporting::FLUSHED;
+    match server.slot_moves.ended.iter().any(|about| about.is_named(&name) && is_called_off(about)) {
+        true => Err(CommandError::err(CALLED_OFF)),
+        false => Ok(()),
+    }
+}
+
 /// Gives up on sources that do not answer, and goes on with tasks that have failed.
 pub(super) fn cron(server: &mut Server) {
     let now = server.now.mono;
@@ -134,11 +149,11 @@ fn retry(server: &mut Server, at: usize) {
     let failed = &moves.ended[at];
     let running =
         moves.imports.values().map(|import| &import.about).chain(moves.pulls.values().map(|pull| &pull.about));
-    // Moves that have ended since stand before it.
+    // `ended` is sorted newest first.
     let mut later = running.chain(moves.ended.range(..at).filter(|about| about.retries.is_some()));
     let is_replaced = later.any(|other| failed.slots.without(&other.slots) != failed.slots);
-    let is_wanted =
-        may_begin && !is_replaced && failed.message != exporting::FLUSHED && failed.retries < Some(RETRIES_MAX);
+    let is_called_off = failed.message == exporting::FLUSHED || failed.message.contains(CALLED_OFF);
+    let is_wanted = may_begin && !is_replaced && !is_called_off && failed.retries < Some(RETRIES_MAX);
     let has_all = |source: &NodeKey| failed.slots.iter().all(|slot| nodes.owner(slot) == Some(*source));
     let Some(source) = nodes.find(&failed.source).filter(|source| is_wanted && has_all(source)) else {
         server.slot_moves.ended[at].state = MoveState::Cancelled;

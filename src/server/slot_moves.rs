@@ -353,8 +353,9 @@ impl SlotMoves {
     /// The lines of CLUSTER INFO about moves.
     pub fn info_text(&self) -> String {
         let trim = if self.has_leftovers { self.trim } else { Trim { keys: 0, trimmed: 0, ..self.trim } };
+        let failed = self.ended.iter().filter(|about| about.is_failed_task()).count();
         let lines = [
-            ("active_tasks", (self.exports.len() + self.imports.len() + self.pulls.len()) as u64),
+            ("active_tasks", (self.exports.len() + self.imports.len() + self.pulls.len() + failed) as u64),
             ("active_trim_running", u64::from(self.has_leftovers)),
             ("active_trim_current_job_keys", trim.keys),
             ("active_trim_current_job_trimmed", trim.trimmed),
@@ -379,9 +380,10 @@ impl SlotMoves {
         running.into_iter().map(|(_, about)| about).chain(&self.ended)
     }
 
-    /// Notes a move that has ended, and forgets the oldest beyond so many.
+    /// Notes a move that has ended, and forgets the oldest beyond so many, except tasks that will be tried again.
     pub fn note_ended(&mut self, about: SlotMove, most: usize) {
         self.ended.push_front(about);
-        self.ended.truncate(most);
+        let older = self.ended.split_off(most.min(self.ended.len()));
+        self.ended.extend(older.into_iter().filter(SlotMove::is_failed_task));
     }
 }

@@ -174,3 +174,20 @@ fn tests_can_cut_links_and_drop_messages() {
         assert_eq!(published(&network), count);
     }
 }
+
+#[test]
+fn pings_that_are_left_out_keep_no_master_from_claiming_or_serving() {
+    let mut network = Network::create(20, 1, 3, |_| {});
+    let (empty, replica) = (20, 21);
+    network.ask(empty, |cluster, now| cluster.leave_shard(now));
+    network.run(5000);
+    for _ in 0..30 {
+        network.run(700);
+        assert!(network.ask(empty, |cluster, now| cluster.is_up_to_date(now)));
+    }
+    network.ask(replica, |cluster, now| cluster.failover(now, Failover::Takeover)).expect("a replica");
+    for _ in 0..30 {
+        assert!(network.cluster(replica).is_ok());
+        network.run(10);
+    }
+}

@@ -198,3 +198,14 @@ fn what_cannot_be_loaded_to_its_end_is_served_to_nobody() {
         assert!(files(&disk) == before, "{kind:?}");
     }
 }
+
+#[test]
+fn shutdown_safe_ends_no_master_that_has_slots() {
+    let mut node = TestNode::start_on(MemoryDisk::default(), &[("cluster-enabled", "yes")]);
+    node.ask("CLUSTER ADDSLOTS 1");
+    assert!(node.ask("SHUTDOWN SAFE NOSAVE").contains("Errors trying to SHUTDOWN"));
+    assert!(node.node.server.shutdown.is_none());
+    node.ask("CLUSTER DELSLOTS 1");
+    node.send("a", &request("SHUTDOWN SAFE NOSAVE"));
+    assert!(node.node.server.shutdown.is_some());
+}

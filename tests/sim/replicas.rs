@@ -539,6 +539,33 @@ fn a_replica_that_was_lost_goes_on_where_it_was_however_much_was_written() {
 }
 
 #[test]
+fn a_thousand_disconnections_under_writes_cost_no_second_full_sync() {
+    let config = [("repl-diskless-sync-delay", "0"), ("repl-backlog-size", "32kb")];
+    let mut world = World::new(32, 2, &config);
+    ask(&mut world, 1, &["REPLICAOF", "10.0.0.1", "6379"]);
+    assert!(answers(&mut world, 1, &["INFO", "replication"], "master_link_status:up"));
+    let (long, mut count) = ("v".repeat(30_000), 0);
+    for _ in 0..1000 {
+        cut_off(&mut world, 0, 1);
+        let away_ms = world.rng.below(30_000);
+        for _ in 0..5 {
+            exchange(&mut world, 0, &[&["SET", "long", &long], &["INCR", "count"]]);
+            count += 1;
+            world.run_for(away_ms / 5);
+        }
+        world.heal();
+        // Half of the links break again before the replica has caught up.
+        assert!(answers(&mut world, 0, &["INFO", "replication"], "connected_slaves:1"));
+        if world.rng.below(2) == 0 {
+            assert!(answers(&mut world, 1, &["GET", "count"], &count.to_string()));
+        }
+    }
+    assert!(answers(&mut world, 1, &["GET", "count"], "5000"));
+    let stats = ask(&mut world, 0, &["INFO", "stats"]).unwrap_or_default();
+    assert!(stats.contains("sync_full:1\n") && stats.contains("sync_partial_ok:1000\n"), "{stats}");
+}
+
+#[test]
 fn the_log_keeps_nothing_for_a_replica_that_stays_away() {
     let config = [("repl-diskless-sync-delay", "0"), ("repl-backlog-size", "100kb"), ("repl-lost-replica-ttl", "20")];
     let mut world = World::new(29, 2, &config);

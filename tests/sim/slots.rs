@@ -190,6 +190,18 @@ fn a_task_that_fails_is_begun_anew_until_its_source_has_lost_the_slots() {
     }
 }
 
+#[test]
+fn a_task_that_is_cancelled_at_its_source_stays_so() {
+    let mut world = World::new(8, 6, CONFIG);
+    make_cluster(&mut world);
+    ask(&mut world, 2, &["DEBUG", "SLOTMIGRATION", "PREVENT-PAUSE", "1"]);
+    let task = ask(&mut world, 0, &["CLUSTER", "MIGRATION", "IMPORT", "16000", "16383"]).expect("a name");
+    assert!(reaches(&mut world, 0, &task, "wait-stream-eof"));
+    ask(&mut world, 2, &["CLUSTER", "CANCELSLOTMIGRATIONS"]);
+    ask(&mut world, 2, &["DEBUG", "SLOTMIGRATION", "PREVENT-PAUSE", "0"]);
+    assert!(reaches(&mut world, 0, &task, "canceled"));
+}
+
 /// The states of a move at which a fault may come, as its source or its target has them.
 const MOMENTS: [MoveState; 7] = [
     MoveState::Connecting,

@@ -151,6 +151,9 @@ fn migrateslots(cx: &mut ServerContext<'_>) -> CommandResult {
     }
     let mut task =
         cx.server.slot_moves.next_name.take().filter(|(client, _)| *client == cx.client).map(|(_, task)| task);
+    if let Some(task) = task {
+        import_tasks::check_not_called_off(cx.server, task)?;
+    }
     // The last that begins is listed first.
     for (slots, target) in groups.into_iter().rev() {
         exporting::begin(cx.server, slots, target, task.take());
