@@ -396,6 +396,7 @@ pub fn work(server: &mut Server) {
     }
     follow_flushes(server);
     importing_redis::work(server);
+    importing::ask_for_pause(server);
     importing::ask_when_safe(server);
     let numbers: Vec<u64> = server.slot_moves.exports.keys().copied().collect();
     for &number in &numbers {

@@ -6,6 +6,7 @@
 
 use crate::base::log;
 use crate::base::slot::Slot;
+use crate::base::time::MonoTime;
 use crate::cluster::node::{MYSELF, NodeId};
 use crate::cluster::slots::SlotSet;
 use crate::keyspace::{DbIndex, OnDue};
@@ -29,6 +30,8 @@ const MERGE_US: u64 = 500;
 
 /// Microseconds that replicas of the target have for its last keys, while the source holds writes back.
 const LAG_US_MAX: u64 = SECOND_US;
+/// Microseconds that they have for the snapshot before that, while the source serves writes.
+const CATCH_UP_US_MAX: u64 = 10 * SECOND_US;
 
 /// Keys that one command deletes at replicas after a failure.
 const UNDONE_KEYS: usize = 64;
@@ -174,7 +177,16 @@ pub(super) fn begin_as(server: &mut Server, number: u64, proposal: Proposal, cli
     }
     let now = server.now.mono;
     server.keyspace.begin_arrival(number, about.slots.iter().collect());
-    let import = Import { about, client, heard_at: now, told_at: now, complete: None, asked_at: None, fetch: None };
+    let import = Import {
+        about,
+        client,
+        heard_at: now,
+        told_at: now,
+        loaded: None,
+        complete: None,
+        asked_at: None,
+        fetch: None,
+    };
     server.slot_moves.imports.insert(number, import);
 }
 
@@ -231,9 +243,9 @@ fn take_word(server: &mut Server, number: u64, word: &[u8]) {
     }
     match (word, import.about.state) {
         (b"ACK", _) => {}
-        (b"SNAPSHOT-EOF", MoveState::ReceivingSnapshot) => {
-            import.about.state = MoveState::AwaitingPause;
-            tell(server, number, b"REQUEST-PAUSE");
+        (b"SNAPSHOT-EOF", MoveState::ReceivingSnapshot) if import.loaded.is_none() => {
+            import.loaded = Some((now, offset));
+            server.replication.wants_ack = true;
         }
         (b"PAUSED", MoveState::AwaitingPause) if import.complete.is_none() => {
             import.complete = Some((now, epoch, offset));
@@ -247,6 +259,28 @@ fn take_word(server: &mut Server, number: u64, word: &[u8]) {
     }
 }
 
+/// Do the replicas have all up to this offset of propagation, for which they were asked at `since`?
+fn is_replicated(server: &Server, offset: u64, since: MonoTime) -> bool {
+    let replicas = &server.replication.replicas;
+    let online = replicas.iter().filter(|(_, replica)| replica.is_online()).count();
+    let have_all = replicas.count_acknowledged(server.replication.offset_of(offset));
+    // A replica that stands still holds the others up for a moment only.
+    have_all == online || server.now.mono.since(since) >= LAG_US_MAX && have_all > 0
+}
+
+/// Asks sources to hold writes back once the replicas have their snapshots: no writer is to wait while a replica catches up.
+pub(super) fn ask_for_pause(server: &mut Server) {
+    let is_due =
+        |(since, offset)| is_replicated(server, offset, since) || server.now.mono.since(since) >= CATCH_UP_US_MAX;
+    let due = server.slot_moves.imports.iter().filter(|(_, import)| import.loaded.is_some_and(is_due));
+    for number in due.map(|(number, _)| *number).collect::<Vec<_>>() {
+        if let Some(import) = server.slot_moves.imports.get_mut(&number) {
+            (import.loaded, import.about.state) = (None, MoveState::AwaitingPause);
+        }
+        tell(server, number, b"REQUEST-PAUSE");
+    }
+}
+
 /// Asks for slots whose keys are all here, and as safe as the writes that the source acknowledged: on the disk with `appendfsync
 /// always`, and at the replicas that are in step.
 pub(super) fn ask_when_safe(server: &mut Server) {
@@ -254,12 +288,7 @@ pub(super) fn ask_when_safe(server: &mut Server) {
     let waiting = server.slot_moves.imports.iter().filter(|(_, import)| import.about.state == MoveState::AwaitingPause);
     let waiting: Vec<_> = waiting.filter_map(|(number, import)| Some((*number, import.complete?))).collect();
     for (number, (since, epoch, offset)) in waiting {
-        let replicas = &server.replication.replicas;
-        let online = replicas.iter().filter(|(_, replica)| replica.is_online()).count();
-        let have_all = replicas.count_acknowledged(server.replication.offset_of(offset));
-        // A replica that stands still holds the others up for a moment only.
-        let is_late = now.since(since) >= LAG_US_MAX;
-        let is_safe = have_all == online || is_late && have_all > 0;
+        let is_safe = is_replicated(server, offset, since);
         // Two masters that hand slots to each other at once would claim them with the same epoch.
         let is_synced = !server.keyspace.unsynced.is_active() || server.persistence.aof.is_released(epoch);
         let is_backed = server.cluster.as_ref().is_some_and(|cluster| cluster.is_up_to_date(server.now));

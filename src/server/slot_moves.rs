@@ -224,6 +224,8 @@ pub struct Import {
     pub client: Option<ClientId>,
     pub heard_at: MonoTime,
     pub told_at: MonoTime,
+    /// Since when the snapshot is here, and the offset of propagation by which a replica has it too.
+    pub loaded: Option<(MonoTime, u64)>,
     /// Since when all keys are here, with the epoch of the append-only file and the offset of propagation by which they are safe.
     pub complete: Option<(MonoTime, u64, u64)>,
     /// When the source was asked for the slots.

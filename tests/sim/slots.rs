@@ -162,6 +162,20 @@ fn writes_that_a_source_took_after_its_target_vanished_survive_the_targets_retur
     assert!(ask(&mut world, 2, &["GET", "{6ZJ}"]).is_some_and(|reply| reply.ends_with("after")));
 }
 
+#[test]
+fn no_write_waits_while_the_targets_replica_catches_up() {
+    let mut world = World::new(9, 6, CONFIG);
+    make_cluster(&mut world);
+    ask(&mut world, 2, &["SET", "{6ZJ}", "1"]);
+    world.pause(3, 3000);
+    assert!(begin_move(&mut world, 2, 0, 16000, 16383));
+    let is_paused = |world: &mut World| {
+        world.node(2).is_some_and(|node| node.server.slot_moves.all().any(|about| about.state == MoveState::Paused))
+    };
+    assert!(!world.run_until(2500, is_paused));
+    assert!(world.run_until(5000, |world| last_end(world, 2) == Some(MoveState::Success)));
+}
+
 /// Waits until a node tells this state of a task.
 fn reaches(world: &mut World, index: usize, task: &str, state: &str) -> bool {
     let words = ["CLUSTER", "MIGRATION", "STATUS", "ID", task];
