@@ -3,13 +3,14 @@
 use crate::world::World;
 use crate::{ask, exchange};
 
-/// A node's process and how many links to masters it made, its history, and how far that goes.
-type Seen = ((String, u64), String, u64);
+/// A node's process, how many links to masters it made and whether the last is up; its history; and how far that goes.
+type Seen = ((String, u64, bool), String, u64);
 
 fn look(world: &mut World, node: usize) -> Option<Seen> {
     let server = &world.node(node)?.server;
     let (replid, offset, _) = server.replication.position()?;
-    let run = (server.identity.run_id.clone(), server.replication.links_made);
+    let is_up = server.replication.master.as_ref().is_some_and(|master| master.is_up());
+    let run = (server.identity.run_id.clone(), server.replication.links_made, is_up);
     Some((run, replid.to_owned(), offset))
 }
 
