@@ -92,7 +92,7 @@ pub struct Replication {
     pub links_made: u64,
     /// The offset of the stream at which propagation's offset was zero: writes of clients are told by the latter.
     pub base: i64,
-    /// Of a server that began as a master with the history of its files: the database that their stream had selected. None once the
+    /// The database that the stream in the files had selected, if this server began as a master with their history. None once the
     /// server was made a master.
     pub restored_db: Option<u16>,
     /// Since when no replica is connected.

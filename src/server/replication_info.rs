@@ -94,7 +94,7 @@ fn write_master(server: &Server, master: &Master, now: MonoTime, out: &mut Strin
 fn write_replicas(server: &Server, now: MonoTime, out: &mut String) {
     let replicas = &server.replication.replicas;
     let mut listed: Vec<_> = replicas.iter().filter(|(_, replica)| replica.is_listed()).collect();
-    // Of two connections Valkey lists that of the snapshot first.
+    // Valkey lists the connection of the snapshot first.
     listed.sort_by_key(|(_, replica)| matches!(replica.stage, Stage::Parallel) && replica.version.is_some());
     fields! { out; "connected_slaves": listed.len(); }
     if server.config.min_replicas_to_write > 0 && server.config.min_replicas_max_lag > 0 {

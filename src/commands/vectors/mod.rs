@@ -415,7 +415,7 @@ fn vrandmember(cx: &mut DataContext<'_>) -> CommandResult {
     Ok(Outcome::Done)
 }
 
-/// One end of VRANGE: `[name`, `(name`, or `-` or `+` for no bound.
+/// A bound of VRANGE: `[name`, `(name`, or `-` or `+` for none.
 fn range_end<'a>(arg: &'a [u8], wrong: &'static str) -> Result<Bound<&'a [u8]>, CommandError> {
     match arg {
         [b'[', name @ ..] if !name.is_empty() => Ok(Bound::Included(name)),
