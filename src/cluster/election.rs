@@ -129,6 +129,11 @@ impl Cluster {
         self.election.won_early_at.is_some()
     }
 
+    /// The time of an early promotion, until the node timeout would have led to the same result.
+    pub(crate) fn recent_early_promotion(&self) -> Option<MonoTime> {
+        self.election.won_early_at.filter(|at| self.now.mono.since(*at) < self.settings.node_timeout_us())
+    }
+
     fn delay_us(&self) -> u64 {
         DELAY_US_MAX.min(self.settings.node_timeout_us() / 30)
     }

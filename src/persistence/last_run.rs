@@ -2,7 +2,7 @@
 //! and whether its data files were replaced in between. A missing or unreadable record only disables that distinction.
 //!
 //! ```text
-//! <running|stopped> <size and last bytes of the snapshot> <bytes of the incremental AOFs> <replid>
+//! <running|replica|stopped> <size and last bytes of the snapshot> <bytes of the incremental AOFs> <replid>
 //! ```
 
 use std::io::{self, Read};
@@ -22,7 +22,7 @@ pub(crate) enum LastRun {
     #[default]
     Stopped,
     /// It crashed while its history had this name, and left the files that are here now.
-    Crashed { replid: String },
+    Crashed { replid: String, state: RunState },
     /// The data files are not the ones that it left.
     FilesReplaced,
 }
@@ -40,7 +40,17 @@ pub(crate) struct RunFiles {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RunState {
     Running,
+    /// Running with a replica's RDB file, which may be much older than its master's. An early promotion keeps this state
+    /// until the next save.
+    Replica,
     Stopped,
+}
+
+impl LastRun {
+    /// For a node that starts as a master: did it crash before its first save in that role?
+    pub(crate) fn has_replica_snapshot(&self) -> bool {
+        matches!(self, LastRun::Crashed { state: RunState::Replica, .. })
+    }
 }
 
 impl RunFiles {
@@ -53,14 +63,19 @@ impl RunFiles {
         match text.split_ascii_whitespace().collect::<Vec<_>>()[..] {
             [_, snapshot, _, _] if snapshot != self.fingerprint(disk) => LastRun::FilesReplaced,
             ["stopped", _, bytes, _] if bytes.parse() != Ok(self.incremental_bytes(disk)) => LastRun::FilesReplaced,
-            ["running", _, _, replid] => LastRun::Crashed { replid: replid.to_owned() },
+            ["running", _, _, replid] => LastRun::Crashed { replid: replid.to_owned(), state: RunState::Running },
+            ["replica", _, _, replid] => LastRun::Crashed { replid: replid.to_owned(), state: RunState::Replica },
             _ => LastRun::Stopped,
         }
     }
 
     /// Replaces the record. If that fails it is removed, since it would describe earlier files.
     pub(crate) fn write(&self, disk: &dyn Disk, state: RunState, replid: &str) {
-        let state = if state == RunState::Running { "running" } else { "stopped" };
+        let state = match state {
+            RunState::Running => "running",
+            RunState::Replica => "replica",
+            RunState::Stopped => "stopped",
+        };
         let text = format!("{state} {} {} {replid}\n", self.fingerprint(disk), self.incremental_bytes(disk));
         let write = || -> io::Result<()> {
             let file = disk.create(&self.record)?;
@@ -100,7 +115,7 @@ mod tests {
         disk.put(&files.snapshot, b"one");
         files.write(&disk, RunState::Running, "id");
         disk.put(&files.incremental[0], b"grows");
-        assert_eq!(files.read(&disk), LastRun::Crashed { replid: "id".to_owned() });
+        assert_eq!(files.read(&disk), LastRun::Crashed { replid: "id".to_owned(), state: RunState::Running });
         for replaced in [&files.snapshot, &files.incremental[0]] {
             files.write(&disk, RunState::Stopped, "id");
             assert_eq!(files.read(&disk), LastRun::Stopped);

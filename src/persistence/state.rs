@@ -11,7 +11,7 @@ use super::aof::reader::CommandBatch;
 use super::aof::{Aof, Trust};
 use super::backup::Backup;
 use super::claims::Claims;
-use super::last_run::{LastRun, RunFiles};
+use super::last_run::{LastRun, RunFiles, RunState};
 use super::load::Loading;
 use super::pace::Pace;
 use super::snapshot::Snapshot;
@@ -116,7 +116,7 @@ pub struct Persistence {
     /// How the previous process of this cluster node ended, until this one serves or syncs.
     pub(crate) last_run: LastRun,
     /// What the record of this run was last written for: files, replid, the time of the last save and that of the last sync.
-    pub(crate) recorded_run: Option<(RunFiles, String, MonoTime, Option<MonoTime>)>,
+    pub(crate) recorded_run: Option<(RunFiles, RunState, String, MonoTime, Option<MonoTime>)>,
     /// How much of the time the cut which goes on gets.
     pub pace: Pace,
     /// The loading that goes on.

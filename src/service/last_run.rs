@@ -3,9 +3,11 @@
 use std::path::Path;
 
 use crate::base::log;
+use crate::cluster::wire::Durability;
 use crate::persistence::last_run::{LastRun, RunFiles, RunState};
 use crate::server::Server;
 
+use super::cluster::durability;
 use super::load;
 use super::replication::master;
 
@@ -30,8 +32,13 @@ pub(crate) fn cron(server: &mut Server) {
     }
     server.persistence.last_run = LastRun::Stopped;
     let (files, replid) = (files(server), server.replication.replid.clone());
+    let is_unsaved = |at| server.persistence.rdb_scheduled || server.persistence.last_save_at < at;
+    let has_replica_snapshot = durability(&server.config) == Durability::Rdb
+        && (master.is_some() || cluster.recent_early_promotion().is_some_and(is_unsaved));
+    let state = if has_replica_snapshot { RunState::Replica } else { RunState::Running };
     let version = Some((
         files.clone(),
+        state,
         replid.clone(),
         server.persistence.last_save_at,
         master.and_then(|master| master.up_since),
@@ -41,7 +48,7 @@ pub(crate) fn cron(server: &mut Server) {
     {
         server.persistence.recorded_run = version;
         let disk = server.host.disk();
-        queue.push(move || files.write(&*disk, RunState::Running, &replid));
+        queue.push(move || files.write(&*disk, state, &replid));
     }
 }
 

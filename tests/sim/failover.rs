@@ -114,6 +114,7 @@ fn a_demoted_master_is_not_elected_before_it_has_synced() {
     for down_ms in [500, 40_000] {
         let mut scene = Scene::new(Files::Rdb);
         scene.kill_for(A, 2000);
+        isolate(&mut scene.world, A, Verdict::Drop, Some(PORT));
         scene.run(1000);
         scene.terminate(&[B]);
         scene.run(down_ms);
@@ -368,8 +369,8 @@ fn forcing_a_failover_that_has_just_happened_is_no_error() {
 
 #[test]
 fn a_successors_old_rdb_file_does_not_overwrite_what_its_master_saved() {
-    // Either the successor saves at once, or its former master is back in time to be elected.
-    for (held_job, late_ms) in [(None, 5000), (Some("snapshot"), 0)] {
+    // Either the successor saves at once, or it waits for its former master and has it elected.
+    for (held_job, late_ms) in [(None, 5000), (Some("snapshot"), 0), (Some("snapshot"), 60_000)] {
         let mut scene = Scene::new(Files::Rdb);
         scene.ask(A, "SET {b}saved 1");
         scene.world.hold_job(B, held_job);
@@ -409,7 +410,8 @@ fn a_replica_with_weaker_persistence_does_not_take_over_early() {
 #[test]
 fn a_master_without_persistence_waits_for_a_full_sync_before_it_shuts_down() {
     let mut scene = Scene::new(Files::None);
-    scene.kill_for(A, 2000);
+    // Late enough for `repl-diskless-sync-delay` to apply.
+    scene.kill_for(A, 16_000);
     scene.run(1000);
     scene.terminate(&[B]);
     scene.world.start(B);
@@ -426,4 +428,27 @@ fn a_running_copy_of_a_masters_directory_stays_ignored_when_the_master_dies() {
     scene.run(8000);
     assert!(serves(&scene.world, B) && !serves(&scene.world, copy));
     scene.history.assert_nothing_lost(&mut scene.world);
+}
+
+#[test]
+fn a_restarted_master_can_replace_its_successor_a_second_later() {
+    for files in ALL_FILES {
+        let mut scene = Scene::new(files);
+        scene.kill_for(A, 2000);
+        scene.run(1000);
+        scene.world.kill(B);
+        scene.wait(20_000, |world| serves(world, A));
+        scene.history.assert_nothing_lost(&mut scene.world);
+    }
+}
+
+#[test]
+fn a_successor_that_crashed_before_its_first_save_waits_a_bounded_time() {
+    let mut scene = Scene::new(Files::Rdb);
+    scene.world.hold_job(B, Some("snapshot"));
+    scene.terminate(&[A]);
+    scene.kill_for(B, 0);
+    scene.run(140_000);
+    assert!(!serves(&scene.world, B));
+    scene.wait(20_000, |world| serves(world, B));
 }

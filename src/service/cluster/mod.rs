@@ -30,6 +30,7 @@ pub(crate) fn readiness(server: &Server) -> Readiness {
         is_loading_files: persistence.loading.is_some() && !persistence.has_started,
         has_no_data: replication.began_empty,
         may_have_lost_data: replication.began_empty || matches!(persistence.last_run, LastRun::Crashed { .. }),
+        has_replica_snapshot: persistence.last_run.has_replica_snapshot(),
         is_shutting_down: server.shutdown_asap.is_some() || server.shutdown_wait.is_some(),
         durability: durability(&server.config),
         is_not_durable: persistence.is_failing() || persistence.aof.state == AofState::WaitRewrite,

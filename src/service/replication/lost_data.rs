@@ -55,9 +55,13 @@ pub(crate) fn check_psync(
 
 /// Does a replica at this position have everything that this master loaded after a crash, and more?
 fn is_ahead(server: &Server, offers: Offers, replid: &str, offset: Option<u64>) -> bool {
-    let (LastRun::Crashed { replid: last }, Some(offset)) = (&server.persistence.last_run, offset) else {
+    let (LastRun::Crashed { replid: last, .. }, Some(offset)) = (&server.persistence.last_run, offset) else {
         return false;
     };
+    if server.persistence.last_run.has_replica_snapshot() {
+        // The history may have been renamed any number of times since that snapshot, but offsets continue.
+        return offset as i64 >= server.replication.second_repl_offset;
+    }
     // The history gets a new name at a promotion or a restart.
     let is_rdb_from_before_rename = *last != server.replication.replid2 && !server.config.appendonly;
     // A restored copy of the whole directory looks like a crash too, but its RDB file was normally saved for that copy.

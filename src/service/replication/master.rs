@@ -670,7 +670,9 @@ pub fn begin_snapshot(server: &mut Server) {
     // Tools that need the snapshot's length get it at once, as from Redis.
     let waits =
         config.repl_diskless_sync && server.shutdown_wait.is_none() && all.iter().all(|replica| replica.capa_eof);
-    let delay = if waits { config.repl_diskless_sync_delay.max(0) as u64 * SECOND_US } else { 0 };
+    // After an early failover the shard has no candidate until the former master has synced.
+    let is_urgent = server.cluster.as_ref().is_some_and(|cluster| cluster.recent_early_promotion().is_some());
+    let delay = if waits && !is_urgent { config.repl_diskless_sync_delay.max(0) as u64 * SECOND_US } else { 0 };
     let enough = config.repl_diskless_sync_max_replicas;
     let is_due = server.now.mono.since(first) >= delay || (enough > 0 && all.len() >= enough as usize);
     if !is_due || !snapshot::is_free(server) {
