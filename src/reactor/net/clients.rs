@@ -1,0 +1,269 @@
+//! Reading, writing and closing the client connections that the main thread serves.
+
+use std::io;
+
+use mio::Token;
+use mio::event::Event;
+
+use super::connection::Connection;
+use super::{MainLoop, SLICES, WRITTEN_PER_TURN};
+use crate::server::{ClientFlags, ClientId};
+use crate::service::replication::{in_sync, master};
+
+/// How many output buffers are kept for the next turn, the largest capacity of a kept buffer, and the capacity of a new
+/// one.
+const POOL_MAX: usize = 256;
+const POOL_BUFFER_MAX: usize = 64 * 1024;
+const POOL_BUFFER_FIRST: usize = 1024;
+
+impl MainLoop {
+    pub(super) fn handle_event(&mut self, place: usize, event: &Event) {
+        let ended = event.is_read_closed() || event.is_error();
+        if ended && let Some(Some(connection)) = self.connections.get_mut(place) {
+            connection.ended = true;
+        }
+        // The output may hold replies to this turn's writes, which the AOF and the replicas must get first.
+        if event.is_writable()
+            && let Some(client) = self.node.server.clients.at(place as u32)
+            && !std::mem::replace(&mut client.pending_write, true)
+        {
+            self.node.server.pending_writes.push(place as u32);
+        }
+        let was_read = |connection: &Connection| connection.read_on_in == self.turns;
+        if ended || event.is_readable() && !self.connections.get(place).and_then(Option::as_ref).is_some_and(was_read) {
+            // Closing connections takes time that `seems_turn_spent` does not see, so the clock is read then.
+            let is_spent = if ended { self.node.is_turn_spent() } else { self.node.seems_turn_spent() };
+            if is_spent {
+                self.read_later(place);
+            } else {
+                self.read(place);
+            }
+        }
+    }
+
+    /// Reads each connection in `unread` once, as far as the turn's time allows.
+    pub(super) fn read_on(&mut self) {
+        for _ in 0..self.unread.len() {
+            let Some((place, client)) = self.unread.pop_front() else { return };
+            if let Some(Some(connection)) = self.connections.get_mut(place)
+                && connection.client == client
+            {
+                connection.more_to_read = false;
+                connection.read_on_in = self.turns;
+                self.read(place);
+            }
+            if self.node.is_turn_spent() {
+                return;
+            }
+        }
+    }
+
+    /// Adds a connection to `unread`, so that it is read without a new event.
+    pub(super) fn read_later(&mut self, place: usize) {
+        if let Some(Some(connection)) = self.connections.get_mut(place)
+            && !connection.more_to_read
+        {
+            connection.more_to_read = true;
+            self.unread.push_back((place, connection.client));
+        }
+    }
+
+    /// Reads a connection's bytes and lets the node execute the requests.
+    fn read(&mut self, place: usize) {
+        if self.node.has_input_left(place as u32) {
+            return self.read_later(place);
+        }
+        let Some(Some(connection)) = self.connections.get_mut(place) else { return };
+        if connection.closing || connection.more_to_read {
+            return;
+        }
+        let (client, ended) = (connection.client, connection.ended);
+        if connection.socket.is_handshaking() && !self.shake_hands(place) {
+            return;
+        }
+        let Some(Some(connection)) = self.connections.get_mut(place) else { return };
+        if let Some(client) = self.node.server.clients.at(place as u32)
+            && client.out.tail().capacity() == 0
+        {
+            let pooled = self.pool.pop();
+            self.node.server.pooled_bytes -= pooled.as_ref().map_or(0, Vec::capacity);
+            client.out.lend(pooled.unwrap_or_else(|| Vec::with_capacity(POOL_BUFFER_FIRST)));
+        }
+        let mut room = 0;
+        let socket = &mut connection.socket;
+        let in_place = self.node.fill_big(place as u32, |space| {
+            room = space.len();
+            socket.read(space)
+        });
+        let result = match in_place {
+            Some(result) => result,
+            None => {
+                room = self.read_buffer.len();
+                let result = connection.socket.read(&mut self.read_buffer);
+                if let Ok(count @ 1..) = result {
+                    self.node.receive(place as u32, &self.read_buffer[..count]);
+                }
+                result
+            }
+        };
+        let may_hold_more = ended || connection.socket.may_hold_more();
+        if connection.socket.wants_write() {
+            self.watch_own_bytes(place);
+        }
+        match result {
+            Ok(0) => {
+                if self.node.end_input(client) {
+                    self.close(place, client);
+                }
+            }
+            Ok(count) if count < room && !may_hold_more => self.reclaim(place),
+            Ok(_) => self.read_later(place),
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => self.reclaim(place),
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => self.read_later(place),
+            Err(_) => self.close(place, client),
+        }
+    }
+
+    /// If the TLS session has bytes of its own to send, makes the poll report when the socket can take more.
+    pub(super) fn watch_own_bytes(&mut self, place: usize) {
+        if let Some(Some(connection)) = self.connections.get_mut(place)
+            && connection.socket.wants_write()
+            && connection.watch_write(self.poll.registry(), Token(place), true).is_err()
+        {
+            let id = connection.client;
+            self.close(place, id);
+        }
+    }
+
+    /// Takes back the output buffer of a client that has nothing to send.
+    pub(super) fn reclaim(&mut self, place: usize) {
+        let Some(client) = self.node.server.clients.at(place as u32) else { return };
+        if let Some(buffer) = client.out.reclaim()
+            && self.pool.len() < POOL_MAX
+            && buffer.capacity() <= POOL_BUFFER_MAX
+        {
+            self.node.server.pooled_bytes += buffer.capacity();
+            self.pool.push(buffer);
+        }
+    }
+
+    /// Writes to the cluster replicas among `pending` ahead of all clients, and keeps their proof of being in sync true.
+    fn write_tracked_replicas(&mut self, pending: &mut Vec<u32>) {
+        // Backwards, since a failed write removes the replica from the list.
+        for index in (0..self.node.server.replication.replicas.tracked.len()).rev() {
+            let Some(id) = in_sync::tracked(&self.node.server, index) else { continue };
+            let Some(place) = self.node.server.clients.place(id) else { continue };
+            if let Some(at) = pending.iter().rposition(|other| *other == place) {
+                pending.swap_remove(at);
+                self.node.server.clients.at(place).into_iter().for_each(|client| client.pending_write = false);
+                self.write(place as usize);
+            }
+            if let Some(Some(connection)) = self.connections.get_mut(place as usize) {
+                let has_all = in_sync::check(&mut self.node.server, id) && !connection.socket.wants_write();
+                connection.set_reset_on_close(!has_all);
+            }
+        }
+    }
+
+    pub(super) fn write_pending(&mut self) {
+        let mut places = std::mem::take(&mut self.node.server.pending_writes);
+        self.write_tracked_replicas(&mut places);
+        for &place in &places {
+            if let Some(client) = self.node.server.clients.at(place) {
+                client.pending_write = false;
+            }
+            self.write(place as usize);
+        }
+        if self.node.server.pending_writes.is_empty() {
+            // Keep the allocation.
+            self.node.server.pending_writes = places;
+            self.node.server.pending_writes.clear();
+        }
+    }
+
+    /// Writes a client's output until the socket takes no more or the turn's limit is reached. True if the socket would
+    /// take more.
+    pub(super) fn write(&mut self, place: usize) -> bool {
+        let Some(Some(connection)) = self.connections.get_mut(place) else { return false };
+        let Some(client) = self.node.server.clients.at(place as u32) else { return false };
+        let id = connection.client;
+        let is_replica = client.flags.has(ClientFlags::REPLICA);
+        if is_replica {
+            master::feed(&mut self.node.server, place as u32);
+        }
+        let Some(client) = self.node.server.clients.at(place as u32) else { return false };
+        let (mut failed, mut is_blocked) = (false, false);
+        let mut written = 0;
+        client.out.write_on();
+        if let Err(error) = connection.socket.flush() {
+            is_blocked = true;
+            failed = error.kind() != io::ErrorKind::WouldBlock;
+        }
+        // The limit per turn keeps one fast reader of large replies from holding up the other clients.
+        while !is_blocked && written < WRITTEN_PER_TURN {
+            let (slices, count) = client.out.slices::<SLICES>(client.sendable().min(WRITTEN_PER_TURN - written));
+            if count == 0 {
+                break;
+            }
+            let offered: usize = slices[..count].iter().map(|slice| slice.len()).sum();
+            match connection.socket.write_vectored(&slices[..count]) {
+                Ok(0) => is_blocked = true,
+                Ok(sent) => {
+                    written += sent;
+                    client.out.advance(sent);
+                    is_blocked = sent < offered && connection.socket.is_blocked();
+                }
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => is_blocked = true,
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                Err(_) => {
+                    failed = true;
+                    break;
+                }
+            }
+        }
+        client.net_output_bytes += written as u64;
+        // Output that is held back waits for the disk, so the poll need not watch the socket for it.
+        let (mut waits, is_empty) = (client.sendable() > 0, client.out.is_empty());
+        if is_replica {
+            self.node.server.stats.total_net_repl_output_bytes += written as u64;
+            waits |= master::has_more(&mut self.node.server, place as u32);
+        }
+        let Some(client) = self.node.server.clients.at(place as u32) else { return false };
+        // The next slice of a long reply, and output above the turn's limit, are written in the next turn without an
+        // event of the socket.
+        let goes_on = !failed && (client.out.awaits_writing() || (waits && !is_blocked));
+        if goes_on && !client.pending_write {
+            client.pending_write = true;
+            self.node.server.pending_writes.push(place as u32);
+        }
+        self.node.server.stats.total_net_output_bytes += written as u64;
+        self.node.server.stats.total_writes_processed += 1;
+        let (closing, owes) = (connection.closing, connection.socket.wants_write());
+        let asks = owes || (waits && !goes_on);
+        if failed
+            || (closing && is_empty && !owes)
+            || connection.watch_write(self.poll.registry(), Token(place), asks).is_err()
+        {
+            self.close(place, id);
+            return false;
+        }
+        if is_empty {
+            self.reclaim(place);
+        }
+        goes_on
+    }
+
+    pub(super) fn close(&mut self, place: usize, id: ClientId) {
+        let Some(slot) = self.connections.get_mut(place) else { return };
+        if slot.as_ref().is_none_or(|connection| connection.client != id) {
+            return;
+        }
+        if let Some(mut connection) = slot.take() {
+            connection.set_reset_on_close(self.node.server.replication.replicas.tracked.contains(&id.0));
+            connection.say_goodbye();
+            // Closing the socket deregisters it in any case.
+            let _ = self.poll.registry().deregister(connection.socket.source());
+        }
+        self.node.disconnect(id);
+    }
+}
