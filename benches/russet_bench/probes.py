@@ -12,14 +12,19 @@ class CommandRate:
     """Commands that a server has processed per second since this object was created."""
 
     def __init__(self, server: Server) -> None:
-        self._client = server.client
-        self._first, self._start = self._count(), time.monotonic()
+        self._server = server
+        self._first, self._start = commands_processed(self._server), time.monotonic()
 
     def read(self) -> float:
-        return (self._count() - self._first) / (time.monotonic() - self._start)
+        return (commands_processed(self._server) - self._first) / (time.monotonic() - self._start)
 
-    def _count(self) -> int:
-        return int(self._client.info("stats")["total_commands_processed"])
+
+def commands_processed(server: Server) -> int:
+    return int(server.client.info("stats")["total_commands_processed"])
+
+
+def main_thread_cpu_seconds(server: Server) -> float:
+    return int(Path(f"/proc/{server.process.pid}/schedstat").read_text().split()[0]) / 1e9
 
 
 def cpu_seconds(server: Server) -> float:
