@@ -1,9 +1,7 @@
-//! Builds what is written in C: Lua with a function for it, and the allocator, jemalloc, from the sources in the packages `lua-src`
-//! and `tikv-jemalloc-sys`.
+//! Compiles Lua and jemalloc from the sources in the build dependencies `lua-src` and `tikv-jemalloc-sys`.
 //!
-//! These packages have build scripts of their own, which take settings from the environment. `cargo install` sets none: keys would
-//! take 8 bytes more, and scripts a tenth more time. So the packages are only downloaded (c-sources/Cargo.toml names them), and
-//! compiled here.
+//! Their own builds do not fit: `lua-src` cannot apply patches, and `tikv-jemalloc-sys` takes its size classes only from
+//! the environment, which a package cannot set for `cargo install`. See docs/design/packages.md.
 
 #[path = "c-sources/lua_patches.rs"]
 mod lua_patches;
@@ -11,44 +9,80 @@ mod lua_patches;
 use std::env;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Command;
 
 /// Size classes are 2^3 bytes apart: an entry of 56 bytes takes 56, not 64. `storage/alloc.rs` asks for every alignment above 8
 /// explicitly, which makes this safe.
 const LG_QUANTUM: &str = "3";
-const NUMBERS: &str = "src/scripting/ffi/numbers.c";
+/// The version of `tikv-jemalloc-sys` that Cargo.toml pins, and of the jemalloc in it.
+const JEMALLOC_CRATE_VERSION: &str = "0.7.1";
+const JEMALLOC_VERSION: &str = "5.3.1-0-g81034ce1f1373e37dc865038e1bc8eeecf559ce8";
+/// Names the directory of `tikv-jemalloc-sys` if it is not next to that of `lua-src`.
+const JEMALLOC_DIR: &str = "RUSSET_JEMALLOC_CRATE_DIR";
 
 fn main() {
-    write_numbers();
-    for path in ["build.rs", "c-sources", NUMBERS] {
+    for path in ["build.rs", "c-sources"] {
         println!("cargo::rerun-if-changed={path}");
     }
-    for name in ["CC", "CFLAGS"] {
+    for name in ["CC", "CFLAGS", JEMALLOC_DIR] {
         println!("cargo::rerun-if-env-changed={name}");
     }
     let out = PathBuf::from(variable("OUT_DIR"));
-    let packages = packages();
+    let lua_sources = locate_lua(&out.join("lua-probe"));
     let lua = out.join("lua");
-    patch_lua(&find(&packages, "lua-src").0.join("lua-5.1.5"), &lua);
+    patch_lua(&lua_sources, &lua);
     compile_lua(&lua, &out);
-    let (sources, version) = find(&packages, "tikv-jemalloc-sys");
-    let version = version.split_once('+').expect("jemalloc's version").1;
     let build = out.join("jemalloc");
     // What an interrupted build left would be taken for whole.
     let _ = std::fs::remove_dir_all(&build);
     std::fs::create_dir_all(&build).expect("a folder for the build");
-    configure(&sources, version, &build);
+    configure(&locate_jemalloc(&lua_sources), &build);
     make(&build);
     println!("cargo::rustc-link-search=native={}", build.join("lib").display());
     println!("cargo::rustc-link-lib=static=jemalloc_pic");
     println!("cargo::rustc-link-arg=-pthread");
 }
 
-/// Compiles the `sprintf` that Lua is to use. All of it is linked, since nothing of Rust's refers to it.
-fn write_numbers() {
-    cc::Build::new().file(NUMBERS).flag("-fno-builtin").cargo_metadata(false).compile("russet_numbers");
-    println!("cargo::rustc-link-search=native={}", variable("OUT_DIR").to_string_lossy());
-    println!("cargo::rustc-link-lib=static:+whole-archive=russet_numbers");
+/// The directory of Lua's sources. Neither Cargo nor `lua-src` reports it, so this runs the crate's build, unoptimized,
+/// and reads the path from a dependency file that the compiler writes.
+fn locate_lua(scratch: &Path) -> PathBuf {
+    let _ = std::fs::remove_dir_all(scratch);
+    let user_flags = env::var_os("CFLAGS");
+    let mut flags = user_flags.clone().unwrap_or_default();
+    flags.push(" -O0 -g0 -MMD");
+    set_cflags(Some(flags));
+    let probe = lua_src::Build::new().out_dir(scratch).debug(false).build(lua_src::Lua51);
+    set_cflags(user_flags);
+
+    let files = std::fs::read_dir(probe.lib_dir()).expect("the output of lua-src");
+    let mut paths = files.map(|file| file.expect("a file").path());
+    let rule = paths.find(|path| path.extension() == Some("d".as_ref())).expect("the C compiler supports -MMD");
+    // The file holds a Make rule, `object: source headers`, with Make's escapes.
+    let rule = std::fs::read_to_string(rule).expect("a dependency file").replace("\\ ", "\0");
+    let source = rule.split_ascii_whitespace().find(|word| word.ends_with(".c")).expect("a source file in the rule");
+    PathBuf::from(source.replace('\0', " ").replace("\\#", "#").replace("$$", "$")).with_file_name("")
+}
+
+fn set_cflags(flags: Option<OsString>) {
+    // SAFETY: no other thread is running.
+    unsafe {
+        match flags {
+            Some(flags) => env::set_var("CFLAGS", flags),
+            None => env::remove_var("CFLAGS"),
+        }
+    }
+}
+
+/// The directory of `tikv-jemalloc-sys`. Cargo unpacks a registry's crates side by side, and so does `cargo vendor`,
+/// which may omit the version.
+fn locate_jemalloc(lua_sources: &Path) -> PathBuf {
+    if let Some(directory) = env::var_os(JEMALLOC_DIR) {
+        return std::path::absolute(directory).expect("a directory name");
+    }
+    let crates = lua_sources.ancestors().nth(2).expect("the directory that contains lua-src");
+    let versioned = format!("tikv-jemalloc-sys-{JEMALLOC_CRATE_VERSION}+{JEMALLOC_VERSION}");
+    let found = [crates.join(&versioned), crates.join("tikv-jemalloc-sys")].into_iter().find(|path| path.is_dir());
+    found.unwrap_or_else(|| panic!("{versioned} is not in {}; set {JEMALLOC_DIR} to its directory", crates.display()))
 }
 
 /// Copies Lua's sources to the directory `patched` and applies the patches there.
@@ -91,6 +125,7 @@ fn compile_lua(sources: &Path, out: &Path) {
     // `unpack` looks for an overflow after it has happened, which an optimizer may otherwise take for impossible. Tests get the
     // same code as releases.
     build.flag("-fwrapv").opt_level(3).warnings(false).cargo_metadata(false).compile("russet_lua");
+    println!("cargo::rustc-link-search=native={}", out.display());
     println!("cargo::rustc-link-lib=static:+whole-archive=russet_lua");
 }
 
@@ -98,47 +133,25 @@ fn variable(name: &str) -> OsString {
     env::var_os(name).unwrap_or_else(|| panic!("cargo sets {name}"))
 }
 
-/// Cargo's description of the packages with the sources.
-fn packages() -> String {
-    let metadata = |more: &[&str]| {
-        let mut cargo = Command::new(variable("CARGO"));
-        cargo
-            .args(["metadata", "--format-version", "1", "--locked", "--manifest-path", "c-sources/Cargo.toml"])
-            .args(more);
-        cargo.stderr(Stdio::inherit()).output().expect("cargo runs")
-    };
-    // Most often the packages are there already.
-    let mut output = metadata(&["--offline", "--quiet"]);
-    if !output.status.success() {
-        output = metadata(&[]);
-    }
-    assert!(output.status.success(), "the packages that c-sources/Cargo.toml names cannot be downloaded");
-    String::from_utf8(output.stdout).expect("cargo writes UTF-8")
-}
-
-/// The folder and the version of a package.
-fn find<'a>(packages: &'a str, name: &str) -> (PathBuf, &'a str) {
-    // Of the package's description two fields are needed; neither holds a character that JSON would write otherwise.
-    let description = packages.split_once(&format!("{{\"name\":\"{name}\",\"version\"")).expect("the package").1;
-    let field = |start: &str| description.split_once(start).and_then(|(_, rest)| rest.split('"').next());
-    let version = field(":\"").expect("its version");
-    let manifest = Path::new(field("\"manifest_path\":\"").expect("where the package is"));
-    (manifest.with_file_name(""), version)
-}
-
-fn configure(sources: &Path, version: &str, build: &Path) {
+fn configure(sources: &Path, build: &Path) {
     let mut command = Command::new("sh");
     command.current_dir(build).arg(sources.join("configure/configure"));
     command.arg(format!("--srcdir={}", sources.join("jemalloc").display()));
-    command.arg(format!("--with-version={version}")).arg(format!("--with-lg-quantum={LG_QUANTUM}"));
+    command.arg(format!("--with-version={JEMALLOC_VERSION}")).arg(format!("--with-lg-quantum={LG_QUANTUM}"));
     command.args(["--with-jemalloc-prefix=_rjem_", "--with-private-namespace=_rjem_", "--enable-stats"]);
     command.args(["--disable-cxx", "--enable-doc=no", "--enable-shared=no"]);
     for (option, name) in [("--host", "TARGET"), ("--build", "HOST")] {
         command.arg(format!("{option}={}", variable(name).to_string_lossy()));
     }
-    if env::var_os("CFLAGS").is_none() {
-        command.env("CFLAGS", "-O3 -g1 -fPIC -ffunction-sections -fdata-sections");
-    }
+    // `cc` resolves CC, CFLAGS, AR and their per-target variants. The user's flags come last and take precedence.
+    let mut tools = cc::Build::new();
+    let compiler = tools.opt_level(3).debug(false).flag("-g1").warnings(false).get_compiler();
+    // This is empty unless CC includes a wrapper such as ccache.
+    let wrapped = compiler.cc_env();
+    command.env("CC", if wrapped.is_empty() { compiler.path().as_os_str() } else { &wrapped });
+    // The feature tests of `configure` depend on warnings.
+    let flags: Vec<_> = compiler.args().iter().filter(|flag| *flag != "-w").cloned().collect();
+    command.env("CFLAGS", flags.join(" ".as_ref())).env("AR", tools.get_archiver().get_program());
     run(&mut command);
 }
 
@@ -147,7 +160,8 @@ fn make(build: &Path) {
     // make would compile every file once more. Empty, and older than nothing, it is left as it is.
     let names = "include/jemalloc/internal/private_namespace.gen.h";
     std::fs::write(build.join(names), "").expect("a header");
-    let mut command = Command::new("make");
+    let is_bsd = env::consts::OS.ends_with("bsd") || env::consts::OS == "dragonfly";
+    let mut command = Command::new(if is_bsd { "gmake" } else { "make" });
     // Only the archive that is linked; cargo's own limit of jobs counts.
     command.current_dir(build).args(["-o", names, "lib/libjemalloc_pic.a"]);
     match env::var_os("CARGO_MAKEFLAGS") {

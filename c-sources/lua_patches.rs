@@ -9,6 +9,15 @@ pub struct Patch {
 }
 
 pub const PATCHES: &[Patch] = &[
+    // Lua formats numbers, parses numbers and compares strings through functions that are faster or can yield.
+    Patch {
+        file: "luaconf.h",
+        old: "sprintf((s), LUA_NUMBER_FMT, (n))",
+        new: "russet_lua_number2str((s), (n))\n#include \"lua_overrides.h\"",
+        count: 1,
+    },
+    Patch { file: "luaconf.h", old: "strtod(", new: "russet_lua_strtod(", count: 1 },
+    Patch { file: "lvm.c", old: "strcoll(", new: "russet_lua_strcoll(", count: 1 },
     // Lua hashes at most 32 bytes of a string, so similar long strings collide and interning them takes quadratic time.
     // Hash every byte. Short strings keep Lua's formula, with which tables iterate in the same order as on Redis.
     Patch {

@@ -80,7 +80,7 @@ fn word_value(word: &str) -> Option<String> {
         "yes" => "true".to_owned(),
         "no" => "false".to_owned(),
         _ if is_number => word.to_owned(),
-        _ => toml::Value::from(word).to_string(),
+        _ => toml_writer::ToTomlValue::to_toml_value(word),
     })
 }
 

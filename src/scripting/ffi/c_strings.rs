@@ -1,6 +1,6 @@
 //! Replacements for C library functions. Lua compares strings by `strcoll` and parses numbers by `strtod` within one VM
 //! instruction, however long the strings are. These versions can yield, and otherwise behave as libc's do in the "C"
-//! locale.
+//! locale. Only Lua calls them (c-sources/lua_overrides.h).
 //!
 //! They are called in the middle of an instruction: only Lua's hook may be touched before they return.
 
@@ -22,7 +22,7 @@ const DIGIT_WORK: usize = 8;
 ///
 /// # Safety
 /// Both end with a zero byte.
-#[unsafe(no_mangle)]
+#[unsafe(export_name = "russet_lua_strcoll")]
 unsafe extern "C" fn strcoll(left: *const c_char, right: *const c_char) -> c_int {
     let mut at = 0;
     loop {
@@ -46,7 +46,7 @@ unsafe extern "C" fn strcoll(left: *const c_char, right: *const c_char) -> c_int
 
 /// Writes a number as `%.14g` does, if it is whole. Returns the length, or 0 if nothing was written.
 ///
-/// `sprintf` in `numbers.c` calls this: Lua writes every number by that, and a whole one takes C's library 150 ns.
+/// Lua tries this before `sprintf`, which takes 150 ns for a whole number.
 ///
 /// # Safety
 /// There is room for 16 bytes.
@@ -72,14 +72,9 @@ unsafe extern "C" fn russet_write_whole(out: *mut c_char, number: c_double) -> c
 ///
 /// # Safety
 /// The text ends with a zero byte, and `end` is null or can be written to.
-// What stands for `strtod_l` in musl is `strtod` itself.
-#[cfg(any(target_env = "gnu", target_vendor = "apple"))]
-#[unsafe(no_mangle)]
+#[unsafe(export_name = "russet_lua_strtod")]
 unsafe extern "C" fn strtod(text: *const c_char, end: *mut *mut c_char) -> c_double {
-    unsafe extern "C" {
-        fn strtod_l(text: *const c_char, end: *mut *mut c_char, locale: libc::locale_t) -> c_double;
-    }
-    // SAFETY: by the contract of this function; the locale "C" is there as long as the process.
+    // SAFETY: by the contract of this function.
     unsafe {
         let len = libc::strnlen(text, NUMBER_BYTES);
         if let Some(number) = short_decimal(std::slice::from_raw_parts(text.cast(), len)) {
@@ -94,13 +89,13 @@ unsafe extern "C" fn strtod(text: *const c_char, end: *mut *mut c_char) -> c_dou
             }
             return 0.0;
         }
-        strtod_l(text, end, c_locale())
+        // Russet never calls `setlocale`, so the locale is "C".
+        libc::strtod(text, end)
     }
 }
 
 /// The value of up to 15 digits with perhaps a point among them. A double holds the digits and the power of ten exactly, so their
 /// quotient is the nearest one.
-#[cfg(any(target_env = "gnu", target_vendor = "apple"))]
 fn short_decimal(text: &[u8]) -> Option<c_double> {
     if text.len() > 15 || !text.first()?.is_ascii_digit() {
         return None;
@@ -114,20 +109,6 @@ fn short_decimal(text: &[u8]) -> Option<c_double> {
         }
     }
     Some(digits as c_double / scale.max(1) as c_double)
-}
-
-#[cfg(any(target_env = "gnu", target_vendor = "apple"))]
-#[inline(never)]
-fn c_locale() -> libc::locale_t {
-    thread_local! {
-        static LOCALE: libc::locale_t = {
-            // SAFETY: the name ends with a zero byte, and there is no locale that this one is to be made from.
-            let locale = unsafe { libc::newlocale(libc::LC_ALL_MASK, c"C".as_ptr(), std::ptr::null_mut()) };
-            assert!(!locale.is_null(), "the locale \"C\" is there");
-            locale
-        };
-    }
-    LOCALE.with(|locale| *locale)
 }
 
 #[cfg(test)]
@@ -147,7 +128,6 @@ mod tests {
     }
 
     #[test]
-    #[cfg(target_env = "gnu")]
     fn short_decimals_are_read_exactly() {
         let mut rng = crate::base::rng::Rng::new(3);
         for _ in 0..20_000 {

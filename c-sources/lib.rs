@@ -1,1 +1,0 @@
-//! Nothing: a package must have something to build.
