@@ -1,94 +1,71 @@
 //! The fields of a certificate (X.509) that rustls does not return: names, serial number, validity, the right to sign.
-//! Every length is checked; a malformed field counts as missing.
+//! The `x509-cert` and `der` crates decode them. A malformed field grants nothing.
 
-const BOOLEAN: u8 = 0x01;
-const INTEGER: u8 = 0x02;
-const BIT_STRING: u8 = 0x03;
-const OCTET_STRING: u8 = 0x04;
-const OBJECT_ID: u8 = 0x06;
-/// Times with two and with four digits for the year.
-const UTC_TIME: u8 = 0x17;
-const GENERALIZED_TIME: u8 = 0x18;
-const SEQUENCE: u8 = 0x30;
-const SET: u8 = 0x31;
-/// `[0]`, the version, which a certificate of version 1 lacks.
-const VERSION: u8 = 0xa0;
-/// `[3]`, the extensions.
-const EXTENSIONS: u8 = 0xa3;
-/// A DNS name among the alternative names.
-const DNS_NAME: u8 = 0x82;
-/// A URI among the alternative names.
-const URI: u8 = 0x86;
-/// Strings whose bytes are the text: UTF-8, printable, teletex and IA5.
-const STRINGS: [u8; 4] = [0x0c, 0x13, 0x14, 0x16];
+use der::asn1::{AnyRef, BitStringRef, GeneralizedTime, OctetStringRef, UtcTime};
+use der::oid::AssociatedOid;
+use der::oid::db::rfc4519::COMMON_NAME;
+use der::{Decode, Sequence, Tag, Tagged};
+use x509_cert::Version;
+use x509_cert::ext::pkix::name::GeneralName;
+use x509_cert::ext::pkix::{BasicConstraints, KeyUsage, SubjectAltName};
+use x509_cert::name::Name;
 
-/// 2.5.4.3
-const COMMON_NAME: &[u8] = &[0x55, 0x04, 0x03];
-/// 2.5.29.17
-const ALTERNATIVE_NAMES: &[u8] = &[0x55, 0x1d, 0x11];
-/// 2.5.29.19
-const BASIC_CONSTRAINTS: &[u8] = &[0x55, 0x1d, 0x13];
-/// 2.5.29.15
-const KEY_USAGE: &[u8] = &[0x55, 0x1d, 0x0f];
-/// The sixth bit of the key usage: the key may sign certificates.
-const MAY_SIGN: u8 = 0x04;
+/// String types whose bytes are the text.
+const STRINGS: [Tag; 4] = [Tag::Utf8String, Tag::PrintableString, Tag::TeletexString, Tag::Ia5String];
 
 /// The first common name of the subject.
 pub(crate) fn common_name(certificate: &[u8]) -> Option<Vec<u8>> {
-    let names = Fields(parse(certificate)?.subject);
-    names.filter(|&(tag, _)| tag == SET).find_map(|(_, set)| {
-        Fields(set).filter(|&(tag, _)| tag == SEQUENCE).find_map(|(_, pair)| {
-            let mut pair = Fields(pair);
-            let (OBJECT_ID, COMMON_NAME) = pair.next()? else { return None };
-            let (tag, text) = pair.next()?;
-            STRINGS.contains(&tag).then(|| text.to_vec())
-        })
-    })
+    let subject: Name = parse(certificate)?.subject.decode_as().ok()?;
+    let name = subject.iter().find(|name| name.oid == COMMON_NAME && STRINGS.contains(&name.value.tag()))?;
+    Some(name.value.value().to_vec())
 }
 
 /// The URIs among the alternative names of the subject.
 pub(crate) fn uris(certificate: &[u8]) -> Vec<Vec<u8>> {
-    alternative_names(certificate).filter(|&(tag, _)| tag == URI).map(|(_, uri)| uri.to_vec()).collect()
+    let uri = |name| match name {
+        GeneralName::UniformResourceIdentifier(uri) => Some(uri.as_bytes().to_vec()),
+        _ => None,
+    };
+    alternative_names(certificate).unwrap_or_default().into_iter().filter_map(uri).collect()
 }
 
-/// Is a DNS name among the alternative names of the subject?
+/// Is a DNS name among the alternative names of the subject? Also true if they are malformed, so that the common name
+/// cannot replace them.
 pub(crate) fn has_dns_names(certificate: &[u8]) -> bool {
-    alternative_names(certificate).any(|(tag, _)| tag == DNS_NAME)
+    alternative_names(certificate).is_none_or(|names| names.iter().any(|name| matches!(name, GeneralName::DnsName(_))))
 }
 
-fn alternative_names(certificate: &[u8]) -> Fields<'_> {
-    let names = parse(certificate).and_then(|parts| parts.extension(ALTERNATIVE_NAMES)).map(|(_, names)| names);
-    Fields(names.unwrap_or_default())
+fn alternative_names(certificate: &[u8]) -> Option<Vec<GeneralName>> {
+    Some(parse(certificate)?.extension::<SubjectAltName>().ok()?.unwrap_or_default().0)
 }
 
 /// Does the certificate say that its owner may sign other certificates? A certificate of version 1 has no field for
 /// that; it counts as an authority if it is issued by its own subject.
 pub(crate) fn is_authority(certificate: &[u8]) -> bool {
-    let Some(parts) = parse(certificate) else { return false };
-    let may_sign = |usage: &[u8]| usage.get(1).is_some_and(|bits| bits & MAY_SIGN != 0);
-    if matches!(parts.extension(KEY_USAGE), Some((tag, usage)) if tag != BIT_STRING || !may_sign(usage)) {
+    let Some(fields) = parse(certificate) else { return false };
+    if !fields.extension::<KeyUsage>().is_ok_and(|usage| usage.is_none_or(|usage| usage.key_cert_sign())) {
         return false;
     }
-    match parts.extension(BASIC_CONSTRAINTS) {
-        Some((SEQUENCE, constraints)) => matches!(Fields(constraints).next(), Some((BOOLEAN, [value])) if *value != 0),
-        Some(_) => false,
-        None => parts.is_first_version && parts.issuer == parts.subject,
+    match fields.extension::<BasicConstraints>() {
+        Ok(Some(constraints)) => constraints.ca,
+        Ok(None) => fields.version.is_none() && fields.issuer == fields.subject,
+        Err(_) => false,
     }
 }
 
 /// Are the subject and the issuer of the certificate the same?
 pub(crate) fn is_self_issued(certificate: &[u8]) -> bool {
-    parse(certificate).is_some_and(|parts| parts.issuer == parts.subject)
+    parse(certificate).is_some_and(|fields| fields.issuer == fields.subject)
 }
 
 /// The public key (SubjectPublicKeyInfo) without its outermost tag and length.
 pub(crate) fn public_key(certificate: &[u8]) -> Option<&[u8]> {
-    parse(certificate).map(|parts| parts.public_key)
+    parse(certificate).map(|fields| fields.public_key.value())
 }
 
 /// The serial number, in hexadecimal digits.
 pub(crate) fn serial(certificate: &[u8]) -> Option<String> {
-    let serial = parse(certificate)?.serial;
+    let serial = parse(certificate)?.serial.value();
     // A number whose first bit is set is stored with a zero byte in front.
     let digits = serial.strip_prefix(&[0]).filter(|rest| !rest.is_empty()).unwrap_or(serial);
     Some(digits.iter().map(|byte| format!("{byte:02X}")).collect())
@@ -96,116 +73,78 @@ pub(crate) fn serial(certificate: &[u8]) -> Option<String> {
 
 /// The first second in which the certificate is valid, in seconds since 1970.
 pub(crate) fn not_before(certificate: &[u8]) -> Option<i64> {
-    seconds(Fields(parse(certificate)?.validity).next()?)
+    seconds(parse(certificate)?.validity.not_before)
 }
 
 /// The last second in which the certificate is valid, in seconds since 1970.
 pub(crate) fn not_after(certificate: &[u8]) -> Option<i64> {
-    seconds(Fields(parse(certificate)?.validity).nth(1)?)
+    seconds(parse(certificate)?.validity.not_after)
 }
 
-fn seconds((tag, text): (u8, &[u8])) -> Option<i64> {
-    let text = std::str::from_utf8(text).ok()?.strip_suffix('Z')?;
-    let digits_of_year = match tag {
-        UTC_TIME => 2,
-        GENERALIZED_TIME => 4,
-        _ => return None,
+/// `der` rejects times before 1970, such as the year 1 that Go writes by default. They count as zero.
+fn seconds(time: AnyRef<'_>) -> Option<i64> {
+    let since_1970 = match (time.tag(), time.value()) {
+        (Tag::UtcTime, [b'5' | b'6', ..]) => return Some(0),
+        (Tag::GeneralizedTime, text) if text < b"1970".as_slice() => return Some(0),
+        (Tag::UtcTime, _) => time.decode_as::<UtcTime>().ok()?.to_unix_duration(),
+        _ => time.decode_as::<GeneralizedTime>().ok()?.to_unix_duration(),
     };
-    let (year, rest) = text.split_at_checked(digits_of_year)?;
-    let number =
-        |text: &str| text.bytes().all(|byte| byte.is_ascii_digit()).then(|| text.parse::<i64>().ok()).flatten();
-    let year = match (tag, number(year)?) {
-        (UTC_TIME, year @ ..50) => 2000 + year,
-        (UTC_TIME, year) => 1900 + year,
-        (_, year) => year,
-    };
-    let mut parts = [0; 5];
-    for (at, part) in parts.iter_mut().enumerate() {
-        *part = number(rest.get(2 * at..2 * at + 2)?)?;
-    }
-    let [month, day, hour, minute, second] = parts;
-    if rest.len() != 10 || !(1..=12).contains(&month) {
-        return None;
-    }
-    Some((days(year, month, day) * 24 + hour) * 3600 + minute * 60 + second)
-}
-
-/// Days from 1970 to a date. Years begin in March here, so that the leap day is the last day of a year.
-fn days(year: i64, month: i64, day: i64) -> i64 {
-    let (year, month) = if month > 2 { (year, month - 3) } else { (year - 1, month + 9) };
-    let of_year = (153 * month + 2) / 5 + day - 1;
-    365 * year + year.div_euclid(4) - year.div_euclid(100) + year.div_euclid(400) + of_year - 719_468
+    since_1970.as_secs().try_into().ok()
 }
 
 /// The content of the outermost element of some DER.
 pub(crate) fn content(der: &[u8]) -> Option<&[u8]> {
-    Fields(der).next().map(|(_, content)| content)
+    AnyRef::from_der(der).ok().map(AnyRef::value)
 }
 
-struct Parts<'a> {
-    /// Is the certificate of version 1, which has no extensions?
-    is_first_version: bool,
-    serial: &'a [u8],
-    issuer: &'a [u8],
-    validity: &'a [u8],
-    subject: &'a [u8],
-    public_key: &'a [u8],
-    extensions: Option<&'a [u8]>,
+fn parse(certificate: &[u8]) -> Option<TbsCertificate<'_>> {
+    Some(Certificate::from_der(certificate).ok()?.signed)
 }
 
-impl<'a> Parts<'a> {
-    /// Tag and content of the value of an extension.
-    fn extension(&self, id: &[u8]) -> Option<(u8, &'a [u8])> {
-        let (SEQUENCE, extensions) = Fields(self.extensions?).next()? else { return None };
-        Fields(extensions).find_map(|(_, extension)| {
-            let mut fields = Fields(extension);
-            fields.next().filter(|&field| field == (OBJECT_ID, id))?;
-            let (_, wrapped) = fields.find(|&(tag, _)| tag == OCTET_STRING)?;
-            Fields(wrapped).next()
-        })
-    }
+#[derive(Sequence)]
+struct Certificate<'a> {
+    signed: TbsCertificate<'a>,
+    algorithm: AnyRef<'a>,
+    signature: AnyRef<'a>,
 }
 
-fn parse(certificate: &[u8]) -> Option<Parts<'_>> {
-    let (SEQUENCE, signed) = Fields(content(certificate)?).next()? else { return None };
-    let mut fields = Fields(signed);
-    let mut serial = fields.next()?;
-    let is_first_version = serial.0 != VERSION;
-    if !is_first_version {
-        serial = fields.next()?;
-    }
-    if serial.0 != INTEGER {
-        return None;
-    }
-    // The algorithm of the signature precedes the issuer.
-    let (_, issuer) = fields.nth(1)?;
-    let (_, validity) = fields.next()?;
-    let (_, subject) = fields.next()?;
-    let (_, public_key) = fields.next()?;
-    let extensions = fields.find(|&(tag, _)| tag == EXTENSIONS).map(|(_, extensions)| extensions);
-    Some(Parts { is_first_version, serial: serial.1, issuer, validity, subject, public_key, extensions })
+/// RFC 5280, section 4.1, with fields decoded on demand. `x509_cert::Certificate` rejects a whole certificate for one
+/// field that it cannot represent, such as a long serial number, although OpenSSL and rustls accept it.
+#[derive(Sequence)]
+struct TbsCertificate<'a> {
+    #[asn1(context_specific = "0", optional = "true")]
+    version: Option<Version>,
+    serial: AnyRef<'a>,
+    algorithm: AnyRef<'a>,
+    issuer: AnyRef<'a>,
+    validity: Validity<'a>,
+    subject: AnyRef<'a>,
+    public_key: AnyRef<'a>,
+    #[asn1(context_specific = "1", tag_mode = "IMPLICIT", optional = "true")]
+    issuer_id: Option<BitStringRef<'a>>,
+    #[asn1(context_specific = "2", tag_mode = "IMPLICIT", optional = "true")]
+    subject_id: Option<BitStringRef<'a>>,
+    #[asn1(context_specific = "3", optional = "true")]
+    extensions: Option<Vec<Extension<'a>>>,
 }
 
-/// Consecutive DER elements as tag and content, up to the first malformed element.
-struct Fields<'a>(&'a [u8]);
+#[derive(Sequence)]
+struct Validity<'a> {
+    not_before: AnyRef<'a>,
+    not_after: AnyRef<'a>,
+}
 
-impl<'a> Iterator for Fields<'a> {
-    type Item = (u8, &'a [u8]);
+#[derive(Sequence)]
+struct Extension<'a> {
+    id: AnyRef<'a>,
+    critical: Option<bool>,
+    value: &'a OctetStringRef,
+}
 
-    fn next(&mut self) -> Option<Self::Item> {
-        let (&tag, rest) = self.0.split_first()?;
-        let (&first, rest) = rest.split_first()?;
-        let (len, rest) = match first {
-            0..=0x7f => (usize::from(first), rest),
-            0x81..=0x84 => {
-                let (bytes, rest) = rest.split_at_checked(usize::from(first - 0x80))?;
-                (bytes.iter().fold(0, |len, &byte| len << 8 | usize::from(byte)), rest)
-            }
-            _ => return None,
-        };
-        let (content, rest) = rest.split_at_checked(len)?;
-        self.0 = rest;
-        Some((tag, content))
+impl<'a> TbsCertificate<'a> {
+    fn extension<T: Decode<'a> + AssociatedOid>(&self) -> Result<Option<T>, T::Error> {
+        let found = self.extensions.iter().flatten().find(|extension| extension.id.value() == T::OID.as_bytes());
+        found.map(|extension| T::from_der(extension.value.as_bytes())).transpose()
     }
 }
 
@@ -248,6 +187,22 @@ mod tests {
             let certificate = params.self_signed(&key).expect("a certificate");
             assert_eq!(not_after(certificate.der()), Some(wanted), "{year}-{month}-{day}");
             assert_eq!(serial(certificate.der()).as_deref(), Some("826F0114"));
+        }
+    }
+
+    #[test]
+    fn unusual_fields_do_not_invalidate_an_authority() {
+        let mut params = rcgen::CertificateParams::default();
+        params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
+        params.serial_number = Some(vec![0x11; 32].into());
+        params.custom_extensions.push(rcgen::CustomExtension::from_oid_content(&[2, 25, u64::MAX], vec![5, 0]));
+        let key = rcgen::KeyPair::generate().expect("a key");
+        for year in [1, 1969] {
+            params.not_before = rcgen::date_time_ymd(year, 1, 1);
+            let certificate = params.self_signed(&key).expect("a certificate");
+            assert!(is_authority(certificate.der()));
+            assert_eq!(not_before(certificate.der()), Some(0));
+            assert_eq!(serial(certificate.der()), Some("11".repeat(32)));
         }
     }
 
