@@ -128,9 +128,27 @@ fn forbid(words: &[&str], allowed: impl Fn(&str) -> bool, why: &str) {
 }
 
 #[test]
+fn linux_only_calls_stay_in_platform() {
+    let words = [
+        "\"/proc",
+        "\"/sys/",
+        "os::linux",
+        "cfg(target_os",
+        "libc::syscall",
+        "libc::prctl",
+        "libc::sched_",
+        "libc::epoll_",
+        "libc::eventfd",
+    ];
+    forbid(&words, |name| name == "src/reactor/platform.rs", "Linux-only calls without a portable fallback");
+}
+
+#[test]
 fn unsafe_code_stays_in_storage_ffi_and_sys() {
     let allowed = |name: &str| {
-        name.starts_with("src/storage/") || name.starts_with("src/scripting/ffi/") || name == "src/reactor/sys.rs"
+        name.starts_with("src/storage/")
+            || name.starts_with("src/scripting/ffi/")
+            || matches!(name, "src/reactor/sys.rs" | "src/reactor/platform.rs")
     };
     forbid(&["unsafe {", "unsafe fn", "unsafe impl", "allow(unsafe_code)"], allowed, "unsafe code");
 }

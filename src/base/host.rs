@@ -37,6 +37,11 @@ pub trait Host {
     /// As the system's.
     fn read_file(&mut self, path: &Path) -> io::Result<Vec<u8>>;
 
+    /// Does a process have this id? None if the host cannot tell.
+    fn process_exists(&self, _id: u32) -> Option<bool> {
+        None
+    }
+
     /// Replaces a file's content so that either the old or the new one is there after a crash.
     ///
     /// # Errors

@@ -69,7 +69,7 @@ fn handle_panic(panic: &PanicHookInfo<'_>) {
         };
         emergency(format_args!("Thread '{name}' panicked at {file}:{line}: {}", message.escape_debug()));
     };
-    if sys::thread_id() != std::process::id() {
+    if !sys::is_main_thread() {
         return write_report(log_cause);
     }
     write_fatal_report(log_cause);

@@ -260,15 +260,11 @@ impl Host for RealHost {
     }
 
     fn process_facts(&mut self) -> ProcessFacts {
-        let statm = fs::read_to_string("/proc/self/statm").unwrap_or_default();
-        let pages: usize = statm.split(' ').nth(1).and_then(|word| word.parse().ok()).unwrap_or(0);
-        let meminfo = fs::read_to_string("/proc/meminfo").unwrap_or_default();
-        let total = meminfo.lines().next().and_then(|line| line.split_whitespace().nth(1)?.parse::<usize>().ok());
-        ProcessFacts {
-            rss: pages * sys::page_bytes(),
-            total_memory: total.unwrap_or(0) * 1024,
-            cpu: sys::cpu_seconds(),
-        }
+        ProcessFacts { rss: sys::resident_bytes(), total_memory: sys::physical_bytes(), cpu: sys::cpu_seconds() }
+    }
+
+    fn process_exists(&self, id: u32) -> Option<bool> {
+        Some(sys::process_exists(id))
     }
 
     fn sleep_us(&mut self, us: u64) {
@@ -399,9 +395,7 @@ pub(super) fn set_background_thread(config: &Config) {
 /// Sets the process's score for the kernel's out-of-memory killer. Restores the earlier score when the operator turns
 /// the directive off.
 pub(super) fn set_oom_score(config: &Config, is_replica: bool) -> Result<(), String> {
-    let path = "/proc/self/oom_score_adj";
     let mut before = OOM_SCORE_BEFORE.lock().unwrap_or_else(PoisonError::into_inner);
-    let read = || fs::read_to_string(path).ok().and_then(|text| text.trim().parse().ok()).unwrap_or(0);
     let ours = config.oom_score_adj_values.0[usize::from(is_replica)];
     let score = match config.oom_score_adj {
         OomScoreAdj::No => match before.take() {
@@ -409,12 +403,12 @@ pub(super) fn set_oom_score(config: &Config, is_replica: bool) -> Result<(), Str
             None => return Ok(()),
         },
         OomScoreAdj::Absolute => {
-            before.get_or_insert_with(read);
+            before.get_or_insert_with(sys::oom_score);
             ours
         }
-        OomScoreAdj::Relative | OomScoreAdj::Yes => *before.get_or_insert_with(read) + ours,
+        OomScoreAdj::Relative | OomScoreAdj::Yes => *before.get_or_insert_with(sys::oom_score) + ours,
     };
-    fs::write(path, score.clamp(-1000, 1000).to_string()).map_err(|error| {
+    sys::set_oom_score(score.clamp(-1000, 1000)).map_err(|error| {
         log::warning(&format!("Unable to write oom_score_adj: {}", reason(&error)));
         "Failed to set current oom_score_adj. Check server logs.".to_owned()
     })

@@ -13,6 +13,7 @@ pub(crate) mod host;
 mod jobs;
 mod logging;
 mod net;
+mod platform;
 pub(crate) mod start;
 mod supervisor;
 pub(crate) mod sys;

@@ -200,7 +200,7 @@ fn start(
         config_file,
         supervised: supervisor.name(),
         started: clock.now().mono,
-        os: operating_system(),
+        os: sys::operating_system(),
         monotonic_clock: clock.describe(),
     };
     let changes = Rc::new(RefCell::new(Changes { listeners, has_new_listeners: true, tls }));
@@ -434,9 +434,4 @@ pub(crate) fn random_seed() -> [u8; 16] {
         seed.copy_from_slice(&(time.as_nanos() as u64).to_le_bytes().repeat(2));
     }
     seed
-}
-
-fn operating_system() -> String {
-    let read = |name: &str| std::fs::read_to_string(format!("/proc/sys/kernel/{name}")).unwrap_or_default();
-    format!("{} {} {}", read("ostype").trim(), read("osrelease").trim(), std::env::consts::ARCH)
 }

@@ -90,8 +90,7 @@ impl Supervisor {
 fn send(address: &[u8], text: &str) -> io::Result<()> {
     use std::os::unix::net::SocketAddr;
     let address = match address {
-        #[cfg(target_os = "linux")]
-        [b'@', name @ ..] => <SocketAddr as std::os::linux::net::SocketAddrExt>::from_abstract_name(name)?,
+        [b'@', name @ ..] => sys::abstract_address(name)?,
         path => SocketAddr::from_pathname(std::ffi::OsStr::from_bytes(path))?,
     };
     UnixDatagram::unbound()?.send_to_addr(text.as_bytes(), &address).map(drop)
@@ -115,6 +114,7 @@ mod tests {
     }
 
     #[test]
+    #[cfg(all(target_os = "linux", not(russet_portable)))]
     fn systemd_hears_by_an_abstract_socket() {
         use std::os::linux::net::SocketAddrExt;
         let name = format!("russet-supervisor-{}", std::process::id());

@@ -1,8 +1,10 @@
-//! System calls that std lacks. The only unsafe code outside storage.
+//! System calls that std lacks. Those that not every Unix has are in `platform`, and re-exported here.
 #![allow(unsafe_code)]
 
 use std::ffi::{CStr, CString};
 use std::sync::OnceLock;
+
+pub(crate) use super::platform::*;
 
 /// A time in the local time zone: year, month (0-11), day, hour, minute, second; and the offset from UTC in seconds.
 pub fn local_time(unix_seconds: i64) -> ([i32; 6], i64) {
@@ -27,7 +29,12 @@ pub fn free_bytes(dir: &std::path::Path) -> Option<u64> {
 }
 
 /// Raises the limit of open files to `wanted` if it is lower. Returns the limit in force.
+#[allow(clippy::unnecessary_cast, reason = "rlim_t is signed on FreeBSD")]
 pub fn raise_open_files(wanted: u64) -> u64 {
+    raise_nofile(wanted as libc::rlim_t) as u64
+}
+
+fn raise_nofile(wanted: libc::rlim_t) -> libc::rlim_t {
     let mut limit = libc::rlimit { rlim_cur: 0, rlim_max: 0 };
     // SAFETY: the pointer is to a live rlimit.
     if unsafe { libc::getrlimit(libc::RLIMIT_NOFILE, &mut limit) } != 0 {
@@ -46,45 +53,10 @@ pub fn raise_open_files(wanted: u64) -> u64 {
     if unsafe { libc::setrlimit(libc::RLIMIT_NOFILE, &most) } == 0 { most.rlim_cur } else { limit.rlim_cur }
 }
 
-/// Bytes of a page of memory, the unit of /proc/self/statm.
+/// Bytes of a page of memory.
 pub fn page_bytes() -> usize {
     // SAFETY: sysconf takes a number and touches no memory of ours.
     usize::try_from(unsafe { libc::sysconf(libc::_SC_PAGESIZE) }).unwrap_or(4096)
-}
-
-/// Lowers this thread's share of a processor that other threads want too. When the thread becomes ready, it does not
-/// interrupt the thread that is running.
-pub(super) fn lower_priority(niceness: i32) {
-    // SAFETY: a plain call; zero names the calling thread. To ask for less is always allowed; without it, no harm is done.
-    unsafe { libc::setpriority(libc::PRIO_PROCESS, 0, libc::getpriority(libc::PRIO_PROCESS, 0) + niceness) };
-    #[cfg(target_os = "linux")]
-    {
-        let parameters = libc::sched_param { sched_priority: 0 };
-        // SAFETY: the pointer is to live parameters; zero names the calling thread. As above.
-        unsafe { libc::sched_setscheduler(0, libc::SCHED_BATCH, &parameters) };
-    }
-}
-
-/// Asks for short time slices of `us` microseconds. In return the thread gets a processor sooner when threads with
-/// longer slices compete for it. Systems without such slices (Linux before 6.12 among them) ignore the request.
-/// <https://docs.kernel.org/scheduler/sched-eevdf.html>
-pub(super) fn shorten_slice(us: u64) {
-    #[cfg(target_os = "linux")]
-    {
-        // SAFETY: the attributes are plain data for which zeros are valid.
-        let mut attributes: libc::sched_attr = unsafe { std::mem::zeroed() };
-        let size = size_of::<libc::sched_attr>() as u32;
-        // SAFETY: the pointer is to live attributes of the size given; the first zero is this thread, the last no flags.
-        let told = unsafe { libc::syscall(libc::SYS_sched_getattr, 0, &mut attributes, size, 0) } == 0;
-        // A kernel without such slices reports zero.
-        if told && attributes.sched_runtime > 0 {
-            attributes.sched_runtime = us * 1000;
-            // SAFETY: as above. If it is refused, nothing changes.
-            unsafe { libc::syscall(libc::SYS_sched_setattr, 0, &attributes, 0) };
-        }
-    }
-    #[cfg(not(target_os = "linux"))]
-    let _ = us;
 }
 
 /// The processor time that this thread has used, in microseconds; None if the system does not tell.
@@ -95,45 +67,41 @@ pub fn thread_cpu_us() -> Option<u64> {
     told.then_some(time.tv_sec as u64 * 1_000_000 + time.tv_nsec as u64 / 1000)
 }
 
-/// The processor on which this thread is running; None if the system does not tell.
-pub fn current_cpu() -> Option<usize> {
-    #[cfg(target_os = "linux")]
-    {
-        // SAFETY: no arguments, no effects.
-        usize::try_from(unsafe { libc::sched_getcpu() }).ok()
-    }
-    #[cfg(not(target_os = "linux"))]
-    None
-}
-
-/// Makes the kernel start writing a file's changed pages, so that a later sync has little to do.
-pub fn start_sync(file: &std::fs::File) {
-    #[cfg(target_os = "linux")]
-    {
-        use std::os::fd::AsRawFd;
-        // SAFETY: the descriptor is open for as long as `file` is borrowed. Failure costs nothing but time later.
-        unsafe { libc::sync_file_range(file.as_raw_fd(), 0, 0, libc::SYNC_FILE_RANGE_WRITE) };
-    }
-    #[cfg(not(target_os = "linux"))]
-    let _ = file;
-}
-
 /// CPU seconds of the process, this thread, and ended children: kernel and user mode of each.
 pub fn cpu_seconds() -> [f64; 6] {
-    let mut all = [0.0; 6];
-    let whos = [libc::RUSAGE_SELF, libc::RUSAGE_THREAD, libc::RUSAGE_CHILDREN];
-    for (index, who) in whos.into_iter().enumerate() {
-        // SAFETY: rusage is plain data for which zeros are valid; the pointer is to a live one.
-        let usage = unsafe {
-            let mut usage: libc::rusage = std::mem::zeroed();
-            libc::getrusage(who, &mut usage);
-            usage
-        };
-        let seconds = |time: libc::timeval| time.tv_sec as f64 + time.tv_usec as f64 / 1e6;
-        all[index * 2] = seconds(usage.ru_stime);
-        all[index * 2 + 1] = seconds(usage.ru_utime);
-    }
-    all
+    let (process, thread, children) =
+        (rusage_seconds(libc::RUSAGE_SELF), thread_cpu_seconds(), rusage_seconds(libc::RUSAGE_CHILDREN));
+    [process[0], process[1], thread[0], thread[1], children[0], children[1]]
+}
+
+/// CPU seconds in kernel and user mode, from getrusage(2).
+pub(super) fn rusage_seconds(who: i32) -> [f64; 2] {
+    // SAFETY: rusage is plain data for which zeros are valid; the pointer is to a live one.
+    let usage = unsafe {
+        let mut usage: libc::rusage = std::mem::zeroed();
+        libc::getrusage(who, &mut usage);
+        usage
+    };
+    [usage.ru_stime, usage.ru_utime].map(|time| time.tv_sec as f64 + time.tv_usec as f64 / 1e6)
+}
+
+/// The kernel's name and release, and the CPU architecture.
+pub(super) fn operating_system() -> String {
+    // SAFETY: utsname is plain data for which zeros are valid; its strings are NUL-terminated even if the call fails.
+    let [name, release] = unsafe {
+        let mut system: libc::utsname = std::mem::zeroed();
+        libc::uname(&mut system);
+        [&system.sysname, &system.release].map(|text| CStr::from_ptr(text.as_ptr()).to_string_lossy().into_owned())
+    };
+    format!("{name} {release} {}", std::env::consts::ARCH)
+}
+
+/// Does a process of any user have this id?
+pub(super) fn process_exists(id: u32) -> bool {
+    let Ok(id @ 1..) = libc::pid_t::try_from(id) else { return false };
+    // SAFETY: signal 0 only checks for the process.
+    let is_found = unsafe { libc::kill(id, 0) } == 0;
+    is_found || std::io::Error::last_os_error().raw_os_error() != Some(libc::ESRCH)
 }
 
 /// Detaches from the terminal: forks, ends the parent, starts a session, points the standard streams to /dev/null.
@@ -167,29 +135,6 @@ pub fn daemonize() -> std::io::Result<()> {
 pub fn stop_self() {
     // SAFETY: raise takes a number and touches no memory of ours.
     unsafe { libc::raise(libc::SIGSTOP) };
-}
-
-/// Lets the calling thread run on these processors only.
-///
-/// # Errors
-/// As sched_setaffinity's; unsupported where there is no such call.
-pub fn bind_thread_to(processors: &[usize]) -> std::io::Result<()> {
-    #[cfg(target_os = "linux")]
-    {
-        // SAFETY: the set is plain data for which zeros are valid.
-        let mut set: libc::cpu_set_t = unsafe { std::mem::zeroed() };
-        for &processor in processors.iter().filter(|&&processor| processor < libc::CPU_SETSIZE as usize) {
-            // SAFETY: the number lies within the set.
-            unsafe { libc::CPU_SET(processor, &mut set) };
-        }
-        // SAFETY: the pointer is to a live set of the size given; 0 is this thread.
-        match unsafe { libc::sched_setaffinity(0, size_of::<libc::cpu_set_t>(), &set) } {
-            0 => Ok(()),
-            _ => Err(std::io::Error::last_os_error()),
-        }
-    }
-    #[cfg(not(target_os = "linux"))]
-    Err(std::io::Error::other(format!("cannot bind a thread to {} CPUs", processors.len())))
 }
 
 /// The size of the buffer for a line of the group file: the line of a group with many members is long.
@@ -228,19 +173,6 @@ pub fn open_syslog(ident: &str, facility: i32) {
     }
 }
 
-/// Keeps transparent huge pages away from this process.
-pub fn disable_thp() {
-    // SAFETY: prctl with these constants takes plain integers.
-    unsafe { libc::prctl(libc::PR_SET_THP_DISABLE, 1, 0, 0, 0) };
-}
-
-/// Does the processor count cycles at one rate, whatever its frequency and idle states?
-pub fn has_steady_cycles() -> bool {
-    cfg!(target_arch = "x86_64")
-        && std::fs::read_to_string("/proc/cpuinfo")
-            .is_ok_and(|text| text.contains(" constant_tsc") && text.contains(" nonstop_tsc"))
-}
-
 /// The processor's cycle counter; zero where there is none.
 #[inline]
 pub fn cycles() -> u64 {
@@ -267,13 +199,9 @@ pub struct TitleArea {
 
 impl TitleArea {
     /// Takes the area for the title: the arguments' bytes and, behind them, the environment's, whose strings move to the
-    /// heap. Must be called before any thread is started. None where there is no /proc.
+    /// heap. Must be called before any thread is started. None if the system does not report the area.
     pub fn claim() -> Option<TitleArea> {
-        let stat = std::fs::read_to_string("/proc/self/stat").ok()?;
-        let fields: Vec<&str> = stat.rsplit_once(')')?.1.split_whitespace().collect();
-        // Fields 48 to 51 of proc(5): arg_start, arg_end, env_start, env_end; the third field is the first here.
-        let at = |number: usize| fields.get(number - 3)?.parse::<usize>().ok();
-        let (start, arg_end, env_start, env_end) = (at(48)?, at(49)?, at(50)?, at(51)?);
+        let [start, arg_end, env_start, env_end] = argument_bounds()?;
         let adjoins = arg_end == env_start && env_end > env_start;
         if adjoins {
             // Strings without a valid variable name, such as `=x=1`, are left out: `set_var` would panic.
@@ -336,7 +264,7 @@ pub(super) fn handle_fatal_signals(signals: &[i32], handler: fn(&FatalSignal) ->
         // SAFETY: with SA_SIGINFO the kernel passes an initialized siginfo_t, whose union holds only plain numbers.
         let (code, pid, address) = unsafe { ((*info).si_code, (*info).si_pid(), (*info).si_addr().addr()) };
         if let Some(handler) = HANDLER.get() {
-            handler(&FatalSignal { number, code, sender: (code <= 0).then_some(pid as u32), address });
+            handler(&FatalSignal { number, code, sender: is_sent_by_process(code).then_some(pid as u32), address });
         }
     }
     HANDLER.get_or_init(|| handler);
@@ -375,12 +303,6 @@ pub(super) fn terminate_after(seconds: u32) {
     }
 }
 
-/// The kernel's id of this thread. That of the main thread equals the process id.
-pub(super) fn thread_id() -> u32 {
-    // SAFETY: no arguments, no effects.
-    unsafe { libc::syscall(libc::SYS_gettid) as u32 }
-}
-
 /// Fills `frames` with this thread's return addresses, innermost first, and returns their count. Does not allocate.
 pub(super) fn return_addresses(frames: &mut [usize]) -> usize {
     type Slots<'a> = std::slice::IterMut<'a, usize>;
@@ -405,15 +327,6 @@ pub(super) fn return_addresses(frames: &mut [usize]) -> usize {
     capacity - slots.len()
 }
 
-/// The address at which the executable is mapped.
-pub(super) fn executable_start() -> usize {
-    unsafe extern "C" {
-        /// Defined by the linker.
-        static __executable_start: u8;
-    }
-    (&raw const __executable_start).addr()
-}
-
 /// Writes to a standard stream without the lock and buffer of `std::io`. Errors are ignored.
 pub(super) fn write_unbuffered(descriptor: i32, bytes: &[u8]) {
     // SAFETY: the pointer and the length are those of a live slice.
@@ -429,24 +342,5 @@ pub(super) fn write_to_protected_page() {
         if page != libc::MAP_FAILED {
             page.cast::<u8>().write_volatile(0);
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_thread_of_low_priority_stays_behind_those_of_a_process_that_gives_way_itself() {
-        // SAFETY: a plain call; zero names the calling thread.
-        let niceness = || unsafe { libc::getpriority(libc::PRIO_PROCESS, 0) };
-        let thread = std::thread::spawn(move || {
-            let before = niceness();
-            lower_priority(3);
-            lower_priority(2);
-            (before, niceness())
-        });
-        let (before, after) = thread.join().expect("the thread ends");
-        assert_eq!(after, (before + 5).min(19));
     }
 }

@@ -15,12 +15,6 @@ use crate::config::Config;
 
 use crate::reactor::sys;
 
-/// Multipath TCP, if the system has it.
-#[cfg(target_os = "linux")]
-const MPTCP: Protocol = Protocol::MPTCP;
-#[cfg(not(target_os = "linux"))]
-const MPTCP: Protocol = Protocol::TCP;
-
 /// The protocol of a listener's connections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
@@ -149,7 +143,7 @@ fn listen_on(name: &str, port: u16, config: &Config) -> io::Result<TcpListener> 
         "::*" => SocketAddr::new(IpAddr::V6(Ipv6Addr::UNSPECIFIED), port),
         _ => address_of(name, port)?,
     };
-    let protocol = if config.mptcp { MPTCP } else { Protocol::TCP };
+    let protocol = if config.mptcp { sys::MPTCP } else { Protocol::TCP };
     let socket = Socket::new(Domain::for_address(addr), Type::STREAM, Some(protocol))?;
     if addr.is_ipv6() {
         socket.set_only_v6(true)?;
@@ -168,11 +162,7 @@ fn mark(socket: &Socket, id: u32) {
     if id == 0 {
         return;
     }
-    #[cfg(target_os = "linux")]
-    let marked = socket.set_mark(id);
-    #[cfg(not(target_os = "linux"))]
-    let marked: io::Result<()> = Err(io::ErrorKind::Unsupported.into());
-    if let Err(error) = marked {
+    if let Err(error) = sys::mark_socket(socket, id) {
         log::warning(&format!("Could not set socket-mark-id {id}: {}", reason(&error)));
     }
 }

@@ -415,10 +415,7 @@ pub(crate) fn remove_leftovers(server: &mut Server) {
         name.to_str()?.strip_prefix(TEMP_PREFIX)?.strip_suffix(TEMP_SUFFIX)?.parse().ok()
     };
     for (name, process) in found.iter().filter_map(|name| Some((name, process(name)?))) {
-        let mut is_running =
-            |process: &str| server.host.read_file(&Path::new("/proc").join(process).join("stat")).is_ok();
-        // Without /proc nobody knows.
-        if !is_running("self") || process != server.identity.process_id && is_running(&process.to_string()) {
+        if server.host.process_exists(process).is_none_or(|exists| exists && process != server.identity.process_id) {
             continue;
         }
         log::notice(&format!("Removing stale temporary file {}", name.display()));

@@ -1,0 +1,304 @@
+//! Everything that is specific to Linux, and its fallbacks for macOS and BSD. Both modules have the same interface,
+//! which the reactor calls through `sys`. On Linux, `--cfg russet_portable` selects the fallbacks, and unit tests always
+//! compile them.
+#![allow(unsafe_code)]
+
+#[cfg(all(target_os = "linux", not(russet_portable)))]
+pub(crate) use linux::*;
+#[cfg(any(not(target_os = "linux"), russet_portable))]
+pub(crate) use portable::*;
+
+#[cfg(all(target_os = "linux", not(russet_portable)))]
+mod linux {
+    use std::os::linux::net::SocketAddrExt;
+    use std::os::unix::net::SocketAddr;
+    use std::{fs, io};
+
+    use socket2::{Protocol, Socket};
+
+    use crate::reactor::sys;
+
+    /// Multipath TCP.
+    pub(crate) const MPTCP: Protocol = Protocol::MPTCP;
+    const OOM_SCORE_PATH: &str = "/proc/self/oom_score_adj";
+
+    /// Lowers this thread's share of a processor that other threads want too. When the thread becomes ready, it does not
+    /// interrupt the thread that is running.
+    pub(crate) fn lower_priority(niceness: i32) {
+        // SAFETY: a plain call; zero names the calling thread. To ask for less is always allowed; without it, no harm is done.
+        unsafe { libc::setpriority(libc::PRIO_PROCESS, 0, libc::getpriority(libc::PRIO_PROCESS, 0) + niceness) };
+        let parameters = libc::sched_param { sched_priority: 0 };
+        // SAFETY: the pointer is to live parameters; zero names the calling thread. As above.
+        unsafe { libc::sched_setscheduler(0, libc::SCHED_BATCH, &parameters) };
+    }
+
+    /// Asks for short time slices of `us` microseconds. In return the thread gets a processor sooner when threads with
+    /// longer slices compete for it. Systems without such slices (Linux before 6.12 among them) ignore the request.
+    /// <https://docs.kernel.org/scheduler/sched-eevdf.html>
+    pub(crate) fn shorten_slice(us: u64) {
+        // SAFETY: the attributes are plain data for which zeros are valid.
+        let mut attributes: libc::sched_attr = unsafe { std::mem::zeroed() };
+        let size = size_of::<libc::sched_attr>() as u32;
+        // SAFETY: the pointer is to live attributes of the size given; the first zero is this thread, the last no flags.
+        let told = unsafe { libc::syscall(libc::SYS_sched_getattr, 0, &mut attributes, size, 0) } == 0;
+        // A kernel without such slices reports zero.
+        if told && attributes.sched_runtime > 0 {
+            attributes.sched_runtime = us * 1000;
+            // SAFETY: as above. If it is refused, nothing changes.
+            unsafe { libc::syscall(libc::SYS_sched_setattr, 0, &attributes, 0) };
+        }
+    }
+
+    /// The processor on which this thread is running; None if the system does not tell.
+    pub(crate) fn current_cpu() -> Option<usize> {
+        // SAFETY: no arguments, no effects.
+        usize::try_from(unsafe { libc::sched_getcpu() }).ok()
+    }
+
+    /// Lets the calling thread run on these processors only.
+    ///
+    /// # Errors
+    /// As sched_setaffinity's; unsupported where there is no such call.
+    pub(crate) fn bind_thread_to(processors: &[usize]) -> io::Result<()> {
+        // SAFETY: the set is plain data for which zeros are valid.
+        let mut set: libc::cpu_set_t = unsafe { std::mem::zeroed() };
+        for &processor in processors.iter().filter(|&&processor| processor < libc::CPU_SETSIZE as usize) {
+            // SAFETY: the number lies within the set.
+            unsafe { libc::CPU_SET(processor, &mut set) };
+        }
+        // SAFETY: the pointer is to a live set of the size given; 0 is this thread.
+        match unsafe { libc::sched_setaffinity(0, size_of::<libc::cpu_set_t>(), &set) } {
+            0 => Ok(()),
+            _ => Err(io::Error::last_os_error()),
+        }
+    }
+
+    /// Makes the kernel start writing a file's changed pages, so that a later sync has little to do.
+    pub(crate) fn start_sync(file: &fs::File) {
+        use std::os::fd::AsRawFd;
+        // SAFETY: the descriptor is open for as long as `file` is borrowed. Failure costs nothing but time later.
+        unsafe { libc::sync_file_range(file.as_raw_fd(), 0, 0, libc::SYNC_FILE_RANGE_WRITE) };
+    }
+
+    /// Keeps transparent huge pages away from this process.
+    pub(crate) fn disable_thp() {
+        // SAFETY: prctl with these constants takes plain integers.
+        unsafe { libc::prctl(libc::PR_SET_THP_DISABLE, 1, 0, 0, 0) };
+    }
+
+    /// Does the processor count cycles at one rate, whatever its frequency and idle states?
+    pub(crate) fn has_steady_cycles() -> bool {
+        cfg!(target_arch = "x86_64")
+            && fs::read_to_string("/proc/cpuinfo")
+                .is_ok_and(|text| text.contains(" constant_tsc") && text.contains(" nonstop_tsc"))
+    }
+
+    /// The kernel's id of this thread. That of the main thread equals the process id.
+    pub(crate) fn thread_id() -> u32 {
+        // SAFETY: no arguments, no effects.
+        unsafe { libc::syscall(libc::SYS_gettid) as u32 }
+    }
+
+    /// The address at which the executable is mapped.
+    pub(crate) fn executable_start() -> usize {
+        unsafe extern "C" {
+            /// Defined by the linker.
+            static __executable_start: u8;
+        }
+        (&raw const __executable_start).addr()
+    }
+
+    /// Is this the thread that runs `main`?
+    pub(crate) fn is_main_thread() -> bool {
+        thread_id() == std::process::id()
+    }
+
+    /// Does a signal's `si_code` mean that a process sent it?
+    pub(crate) fn is_sent_by_process(code: i32) -> bool {
+        code <= 0
+    }
+
+    /// This thread's CPU seconds in kernel and user mode.
+    pub(crate) fn thread_cpu_seconds() -> [f64; 2] {
+        sys::rusage_seconds(libc::RUSAGE_THREAD)
+    }
+
+    /// The resident set size; zero if unknown.
+    pub(crate) fn resident_bytes() -> usize {
+        second_field("/proc/self/statm").unwrap_or(0) * sys::page_bytes()
+    }
+
+    /// The machine's memory; zero if unknown.
+    pub(crate) fn physical_bytes() -> usize {
+        second_field("/proc/meminfo").unwrap_or(0) * 1024
+    }
+
+    fn second_field(path: &str) -> Option<usize> {
+        fs::read_to_string(path).ok()?.split_whitespace().nth(1)?.parse().ok()
+    }
+
+    /// The process's adjustment for the out-of-memory killer.
+    pub(crate) fn oom_score() -> i32 {
+        fs::read_to_string(OOM_SCORE_PATH).ok().and_then(|text| text.trim().parse().ok()).unwrap_or(0)
+    }
+
+    pub(crate) fn set_oom_score(score: i32) -> io::Result<()> {
+        fs::write(OOM_SCORE_PATH, score.to_string())
+    }
+
+    /// The start and end addresses of the process's arguments, then those of its environment.
+    pub(crate) fn argument_bounds() -> Option<[usize; 4]> {
+        let stat = fs::read_to_string("/proc/self/stat").ok()?;
+        let fields: Vec<&str> = stat.rsplit_once(')')?.1.split_whitespace().collect();
+        // Fields 48 to 51 of proc(5): arg_start, arg_end, env_start, env_end; the third field is the first here.
+        let at = |number: usize| fields.get(number - 3)?.parse::<usize>().ok();
+        Some([at(48)?, at(49)?, at(50)?, at(51)?])
+    }
+
+    /// Marks a socket for packet filters.
+    pub(crate) fn mark_socket(socket: &Socket, id: u32) -> io::Result<()> {
+        socket.set_mark(id)
+    }
+
+    /// The address of a Unix socket in the abstract namespace.
+    pub(crate) fn abstract_address(name: &[u8]) -> io::Result<SocketAddr> {
+        SocketAddr::from_abstract_name(name)
+    }
+
+    #[cfg(test)]
+    mod tests {
+        use super::*;
+
+        #[test]
+        fn a_thread_of_low_priority_stays_behind_those_of_a_process_that_gives_way_itself() {
+            // SAFETY: a plain call; zero names the calling thread.
+            let niceness = || unsafe { libc::getpriority(libc::PRIO_PROCESS, 0) };
+            let thread = std::thread::spawn(move || {
+                let before = niceness();
+                lower_priority(3);
+                lower_priority(2);
+                (before, niceness())
+            });
+            let (before, after) = thread.join().expect("the thread ends");
+            assert_eq!(after, (before + 5).min(19));
+        }
+    }
+}
+
+/// Performance hints do nothing, and features that an operator must request fail as unsupported.
+#[cfg(any(not(target_os = "linux"), russet_portable, test))]
+#[cfg_attr(test, allow(dead_code))]
+mod portable {
+    use std::os::unix::net::SocketAddr;
+    use std::sync::atomic::{AtomicU32, Ordering};
+    use std::{fs, io};
+
+    use socket2::{Protocol, Socket};
+
+    use crate::reactor::sys;
+    use crate::storage::alloc;
+
+    pub(crate) const MPTCP: Protocol = Protocol::TCP;
+
+    /// POSIX's `setpriority` would apply to the whole process.
+    pub(crate) fn lower_priority(_niceness: i32) {}
+
+    pub(crate) fn shorten_slice(_us: u64) {}
+
+    pub(crate) fn current_cpu() -> Option<usize> {
+        None
+    }
+
+    pub(crate) fn bind_thread_to(_processors: &[usize]) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
+    pub(crate) fn start_sync(_file: &fs::File) {}
+
+    pub(crate) fn disable_thp() {}
+
+    pub(crate) fn has_steady_cycles() -> bool {
+        false
+    }
+
+    /// Numbers the threads from 1, in the order of their first call.
+    pub(crate) fn thread_id() -> u32 {
+        static NEXT: AtomicU32 = AtomicU32::new(1);
+        thread_local!(static ID: u32 = NEXT.fetch_add(1, Ordering::Relaxed));
+        ID.with(|id| *id)
+    }
+
+    pub(crate) fn executable_start() -> usize {
+        // SAFETY: Dl_info is plain data for which zeros are valid; dladdr only writes to it.
+        unsafe {
+            let mut info: libc::Dl_info = std::mem::zeroed();
+            libc::dladdr(executable_start as *const libc::c_void, &mut info);
+            info.dli_fbase.addr()
+        }
+    }
+
+    pub(crate) fn is_main_thread() -> bool {
+        std::thread::current().name() == Some("main")
+    }
+
+    /// Hardware faults have small positive codes. `SI_USER` is 0x10001 on macOS and FreeBSD, and 0 elsewhere.
+    pub(crate) fn is_sent_by_process(code: i32) -> bool {
+        !(1..=0x10000).contains(&code)
+    }
+
+    /// All time counts as user mode.
+    pub(crate) fn thread_cpu_seconds() -> [f64; 2] {
+        [0.0, sys::thread_cpu_us().unwrap_or(0) as f64 / 1e6]
+    }
+
+    /// The allocator's estimate.
+    pub(crate) fn resident_bytes() -> usize {
+        alloc::allocator_stats().resident
+    }
+
+    pub(crate) fn physical_bytes() -> usize {
+        // SAFETY: sysconf only takes a number.
+        usize::try_from(unsafe { libc::sysconf(libc::_SC_PHYS_PAGES) }).unwrap_or(0).saturating_mul(sys::page_bytes())
+    }
+
+    pub(crate) fn oom_score() -> i32 {
+        0
+    }
+
+    pub(crate) fn set_oom_score(_score: i32) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
+    pub(crate) fn argument_bounds() -> Option<[usize; 4]> {
+        None
+    }
+
+    pub(crate) fn mark_socket(_socket: &Socket, _id: u32) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
+    pub(crate) fn abstract_address(_name: &[u8]) -> io::Result<SocketAddr> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+}
+
+#[cfg(all(test, not(miri)))]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn fallbacks_describe_the_process() {
+        assert_eq!(portable::executable_start(), executable_start());
+        assert!((1..portable::physical_bytes()).contains(&portable::resident_bytes()));
+    }
+
+    #[test]
+    fn fallbacks_distinguish_threads() {
+        let id = portable::thread_id();
+        let other = std::thread::spawn(|| (portable::thread_id(), portable::is_main_thread()));
+        let (other_id, is_main) = other.join().expect("the thread exits");
+        assert_ne!(other_id, id);
+        assert!(!is_main);
+        assert_eq!(portable::thread_id(), id);
+    }
+}
