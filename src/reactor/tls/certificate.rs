@@ -1,13 +1,14 @@
 //! The fields of a certificate (X.509) that rustls does not return: names, serial number, validity, the right to sign.
 //! The `x509-cert` and `der` crates decode them. A malformed field grants nothing.
 
-use der::asn1::{AnyRef, BitStringRef, GeneralizedTime, OctetStringRef, UtcTime};
-use der::oid::AssociatedOid;
+use der::asn1::{AnyRef, BitStringRef, GeneralizedTime, OctetStringRef, UintRef, UtcTime};
 use der::oid::db::rfc4519::COMMON_NAME;
+use der::oid::db::rfc5280::ID_CE_BASIC_CONSTRAINTS;
+use der::oid::{AssociatedOid, ObjectIdentifier};
 use der::{Decode, Sequence, Tag, Tagged};
 use x509_cert::Version;
 use x509_cert::ext::pkix::name::GeneralName;
-use x509_cert::ext::pkix::{BasicConstraints, KeyUsage, SubjectAltName};
+use x509_cert::ext::pkix::{KeyUsage, SubjectAltName};
 use x509_cert::name::Name;
 
 /// String types whose bytes are the text.
@@ -46,8 +47,8 @@ pub(crate) fn is_authority(certificate: &[u8]) -> bool {
     if !fields.extension::<KeyUsage>().is_ok_and(|usage| usage.is_none_or(|usage| usage.key_cert_sign())) {
         return false;
     }
-    match fields.extension::<BasicConstraints>() {
-        Ok(Some(constraints)) => constraints.ca,
+    match fields.extension::<BasicConstraints<'_>>() {
+        Ok(Some(constraints)) => constraints.ca == Some(true),
         Ok(None) => fields.version.is_none() && fields.issuer == fields.subject,
         Err(_) => false,
     }
@@ -141,6 +142,17 @@ struct Extension<'a> {
     value: &'a OctetStringRef,
 }
 
+/// The type in `x509-cert` rejects path lengths above 255, which some tools write to mean unlimited.
+#[derive(Sequence)]
+struct BasicConstraints<'a> {
+    ca: Option<bool>,
+    path_length: Option<UintRef<'a>>,
+}
+
+impl AssociatedOid for BasicConstraints<'_> {
+    const OID: ObjectIdentifier = ID_CE_BASIC_CONSTRAINTS;
+}
+
 impl<'a> TbsCertificate<'a> {
     fn extension<T: Decode<'a> + AssociatedOid>(&self) -> Result<Option<T>, T::Error> {
         let found = self.extensions.iter().flatten().find(|extension| extension.id.value() == T::OID.as_bytes());
@@ -193,7 +205,9 @@ mod tests {
     #[test]
     fn unusual_fields_do_not_invalidate_an_authority() {
         let mut params = rcgen::CertificateParams::default();
-        params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
+        // CA:TRUE, pathlen:2147483647
+        let constraints = vec![0x30, 9, 1, 1, 0xff, 2, 4, 0x7f, 0xff, 0xff, 0xff];
+        params.custom_extensions.push(rcgen::CustomExtension::from_oid_content(&[2, 5, 29, 19], constraints));
         params.serial_number = Some(vec![0x11; 32].into());
         params.custom_extensions.push(rcgen::CustomExtension::from_oid_content(&[2, 25, u64::MAX], vec![5, 0]));
         let key = rcgen::KeyPair::generate().expect("a key");
