@@ -8,6 +8,7 @@ use crate::base::hash::HashSeed;
 use crate::storage::listpack::Element;
 use crate::storage::packed::{self, Item};
 use crate::storage::zset::Zset;
+use crate::storage::zset::builder::ZsetBuilder;
 use crate::storage::{ByteRegion, Encoding, EntryMut, EntryRef, NewValue, Object, Type, Value};
 
 use super::{Limits, PACKED_BYTES_MAX};
@@ -285,8 +286,11 @@ pub fn store_sorted<M: AsRef<[u8]>, R>(
         }
         return store(NewValue::Bytes(Encoding::Packed, &bytes));
     }
-    let mut zset = Zset::new(seed);
-    for (score, member) in members {
+    let mut builder = ZsetBuilder::new(seed);
+    let built = members.iter().take_while(|(score, member)| builder.push(*score, member.as_ref())).count();
+    let (mut zset, rest) =
+        builder.finish().map_or_else(|| (Zset::new(seed), members), |zset| (zset, &members[built..]));
+    for (score, member) in rest {
         zset.insert(member.as_ref(), *score);
     }
     store(NewValue::Object(Encoding::Tree, Box::new(Object::Zset(Box::new(zset)))))

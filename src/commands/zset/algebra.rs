@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use smallvec::SmallVec;
+
 use crate::base::number;
 use crate::commands::elements::reply_double;
 use crate::keyspace::Db;
@@ -370,10 +372,12 @@ fn look_at(db: &mut Db<'_>, keys: &[&[u8]]) -> Result<(), CommandError> {
     Ok(())
 }
 
-type Scored = (f64, Vec<u8>);
+/// A short member needs no allocation.
+type Member = SmallVec<[u8; 16]>;
+type Scored = (f64, Member);
 
 fn unite(sources: &[(Option<Source<'_>>, f64)], aggregate: Aggregate) -> Vec<Scored> {
-    let mut scores: BTreeMap<Vec<u8>, f64> = BTreeMap::new();
+    let mut scores: BTreeMap<Member, f64> = BTreeMap::new();
     // The smallest first, as in Redis: sums are rounded, so their order shows.
     let mut sources: Vec<(Source<'_>, f64)> =
         sources.iter().filter_map(|(source, weight)| Some(((*source)?, *weight))).collect();
@@ -383,7 +387,7 @@ fn unite(sources: &[(Option<Source<'_>>, f64)], aggregate: Aggregate) -> Vec<Sco
             let score = or_zero(aggregate.weigh(score, weight));
             match scores.get_mut(member) {
                 Some(sum) => *sum = aggregate.join(*sum, score),
-                None => _ = scores.insert(member.to_vec(), score),
+                None => _ = scores.insert(Member::from_slice(member), score),
             }
             true
         });
@@ -416,13 +420,13 @@ fn subtract(sources: &[(Option<Source<'_>>, f64)]) -> Vec<Scored> {
     if first.len().saturating_mul(others.len()) / 2 <= first.len() + all {
         first.each(|member, score| {
             if !others.iter().any(|source| source.score(member).is_some()) {
-                result.push((score, member.to_vec()));
+                result.push((score, Member::from_slice(member)));
             }
             true
         });
     } else {
-        let mut left: BTreeMap<Vec<u8>, f64> = BTreeMap::new();
-        first.each(|member, score| left.insert(member.to_vec(), score).is_none());
+        let mut left: BTreeMap<Member, f64> = BTreeMap::new();
+        first.each(|member, score| left.insert(Member::from_slice(member), score).is_none());
         for source in others {
             source.each(|member, _| {
                 left.remove(member);
@@ -460,7 +464,7 @@ fn run(cx: &mut DataContext<'_>, name: &'static str, operation: Operation, use_:
         Operation::Inter => {
             let mut members = Vec::new();
             intersect(&sources, request.aggregate, |member, score| {
-                members.push((score, member.to_vec()));
+                members.push((score, Member::from_slice(member)));
                 true
             });
             sorted(members)

@@ -12,6 +12,7 @@ use crate::storage::quicklist::{NodeLimits, Quicklist};
 use crate::storage::stream::Stream;
 use crate::storage::template::Template;
 use crate::storage::zset::Change;
+use crate::storage::zset::builder::ZsetBuilder;
 use crate::storage::{Encoding, NewValue, Object, Shared, Type, Value, listpack};
 use crate::types::array;
 use crate::types::hash::{self, FieldTtl};
@@ -200,6 +201,42 @@ impl<'l> Building<'l> {
     /// The entry.
     pub fn finish(self) -> OwnedEntry {
         self.entry
+    }
+}
+
+/// A sorted set that grows. A large one is built bottom-up for as long as its members arrive in order.
+pub(super) struct BuildingZset<'l> {
+    building: Building<'l>,
+    run: Option<ZsetBuilder>,
+}
+
+impl<'l> BuildingZset<'l> {
+    /// A sorted set that will have `count` members.
+    pub(super) fn new(limits: &'l BuildLimits, head: Head<'_>, count: usize) -> BuildingZset<'l> {
+        let run = (count > limits.zset.entries).then(|| ZsetBuilder::new(limits.seed));
+        BuildingZset { building: Building::new(limits, head, Type::Zset, count, b""), run }
+    }
+
+    /// Adds a member. A duplicate may be reported by a later call, or by `finish`.
+    pub(super) fn scored(&mut self, member: &[u8], score: f64) -> Result<(), Duplicate> {
+        if self.run.as_mut().is_some_and(|run| run.push(score, member)) {
+            return Ok(());
+        }
+        self.end_run()?;
+        self.building.scored(member, score)
+    }
+
+    pub(super) fn finish(mut self) -> Result<OwnedEntry, Duplicate> {
+        self.end_run()?;
+        Ok(self.building.finish())
+    }
+
+    fn end_run(&mut self) -> Result<(), Duplicate> {
+        if let Some(run) = self.run.take() {
+            let zset = Object::Zset(Box::new(run.finish().ok_or(Duplicate)?));
+            self.building.entry.edit().set_value(Type::Zset, NewValue::Object(Encoding::Tree, Box::new(zset)));
+        }
+        Ok(())
     }
 }
 

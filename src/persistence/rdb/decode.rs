@@ -12,7 +12,7 @@ use crate::storage::array::{Array, INDEX_MAX, Item, TEXT_BYTES_MAX};
 use crate::storage::listpack::{self, Element};
 use crate::storage::{Type, intset};
 
-use super::build::{self, BuildLimits, Building, Duplicate, Head};
+use super::build::{self, BuildLimits, Building, BuildingZset, Duplicate, Head};
 use super::reader::Reader;
 use super::{BadFormat, VERSION_MAX, VERSION_VALKEY, code, element, legacy, module, stream};
 
@@ -445,7 +445,7 @@ impl Decoder {
         count: usize,
         form: Score,
     ) -> Result<Option<OwnedEntry>, BadFormat> {
-        let mut building = Building::new(&self.limits, head, Type::Zset, count, b"");
+        let mut building = BuildingZset::new(&self.limits, head, count);
         for _ in 0..count {
             self.blob.clear();
             reader.string_to(&mut self.blob)?;
@@ -458,7 +458,8 @@ impl Decoder {
             }
             building.scored(&self.blob, score).map_err(|Duplicate| reader.bad("duplicate sorted set member"))?;
         }
-        Ok((count > 0).then(|| building.finish()))
+        let entry = building.finish().map_err(|Duplicate| reader.bad("duplicate sorted set member"))?;
+        Ok((count > 0).then_some(entry))
     }
 
     fn hash_of_pairs(&mut self, reader: &Reader<'_>, head: Head<'_>) -> Result<Option<OwnedEntry>, BadFormat> {

@@ -31,6 +31,26 @@ impl ScoreIndex {
         ScoreIndex { directory: Directory::new(IndexSegment::of(&[], 0)) }
     }
 
+    /// An index of these hashes and scores, which are sorted by hash.
+    pub(super) fn from_sorted(entries: &[(u64, f64)]) -> ScoreIndex {
+        let mut index = ScoreIndex::new();
+        index.fill(entries, 0);
+        index
+    }
+
+    /// Fills the empty segment of this depth that covers all of `entries`, splitting it first as needed.
+    fn fill(&mut self, entries: &[(u64, f64)], depth: u32) {
+        let Some(&(hash, _)) = entries.first() else { return };
+        if entries.len() > ENTRIES_MAX && self.directory.split(hash, IndexSegment::part) {
+            let (low, high) = entries.split_at(entries.partition_point(|entry| !bit(entry.0, depth)));
+            self.fill(low, depth + 1);
+            return self.fill(high, depth + 1);
+        }
+        let entries: Vec<(u32, f64)> = entries.iter().map(|&(hash, score)| ((hash >> 32) as u32, score)).collect();
+        *self.directory.segment_mut(hash) = IndexSegment::of(&entries, 0);
+        self.directory.adjust(hash, entries.len() as i64);
+    }
+
     /// Number of entries.
     pub fn len(&self) -> u64 {
         self.directory.element_count()

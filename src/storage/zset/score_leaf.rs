@@ -67,6 +67,23 @@ impl ScoreLeaf {
         ScoreLeaf::with_room(0, 0, 4)
     }
 
+    /// A leaf of as many of these ascending members as fit.
+    pub(super) fn from_prefix(members: &[(f64, &[u8])]) -> ScoreLeaf {
+        let (mut count, mut bytes, mut width) = (0, 0, 4);
+        for &(score, member) in members {
+            let member_bytes = if member.len() > INLINE_MAX { LARGE_POINTER_BYTES } else { member.len() };
+            if is_full(count, bytes + member_bytes) {
+                break;
+            }
+            (count, bytes, width) = (count + 1, bytes + member_bytes, if is_narrow(score) { width } else { 8 });
+        }
+        let mut leaf = ScoreLeaf::with_room(count, bytes, width);
+        for (index, &(score, member)) in members[..count].iter().enumerate() {
+            assert!(leaf.insert(index, score, member), "the leaf was sized for these members");
+        }
+        leaf
+    }
+
     fn with_room(count: usize, members_bytes: usize, width: usize) -> ScoreLeaf {
         let slots_min = count.max(1);
         let per_slot = width + 2;
@@ -168,7 +185,7 @@ impl ScoreLeaf {
         let member_bytes = if is_large { LARGE_POINTER_BYTES } else { member.len() };
         let view = self.view();
         let (count, end) = (view.count(), view.end());
-        if count == MEMBERS_MAX || (count > 0 && HEAD + 10 * (count + 1) + end + member_bytes > BYTES_MAX) {
+        if is_full(count, end + member_bytes) {
             return false;
         }
         let is_wide = view.width() == 4 && !is_narrow(score);
@@ -303,6 +320,12 @@ impl Default for ScoreLeaf {
     fn default() -> ScoreLeaf {
         ScoreLeaf::new()
     }
+}
+
+/// Must a leaf of `count` members refuse another, with which the members would take `bytes`?
+#[inline]
+fn is_full(count: usize, bytes: usize) -> bool {
+    count == MEMBERS_MAX || (count > 0 && HEAD + 10 * (count + 1) + bytes > BYTES_MAX)
 }
 
 /// A new leaf of these pieces, with room for so much more; `width` is the least width wanted. The references of

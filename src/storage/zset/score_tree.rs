@@ -72,6 +72,25 @@ impl ScoreTree {
         ScoreTree { root: Node::Leaf(ScoreLeaf::new()), len: 0 }
     }
 
+    /// A tree of these leaves, which are ascending and not empty.
+    pub(super) fn from_leaves(leaves: Vec<ScoreLeaf>) -> ScoreTree {
+        let mut separators: Vec<Separator> = leaves.windows(2).map(|two| separator_between(&two[0], &two[1])).collect();
+        let mut level: Vec<Node> = leaves.into_iter().map(Node::Leaf).collect();
+        while level.len() > 1 {
+            let mut nodes = std::mem::take(&mut level).into_iter();
+            let mut between = std::mem::take(&mut separators).into_iter();
+            for parents_left in (1..=nodes.len().div_ceil(CHILDREN_MAX)).rev() {
+                let count = nodes.len() / parents_left;
+                let children: Vec<Node> = nodes.by_ref().take(count).collect();
+                let counts = children.iter().map(Node::count).collect();
+                let (scores, members) = between.by_ref().take(count - 1).unzip();
+                level.push(Node::Inner(Shared::new(Inner { children, counts, scores, members })));
+                separators.extend(between.next());
+            }
+        }
+        level.pop().map_or_else(ScoreTree::new, |root| ScoreTree { len: root.count(), root })
+    }
+
     /// Number of members.
     pub fn len(&self) -> u64 {
         self.len
