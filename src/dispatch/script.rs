@@ -335,8 +335,26 @@ fn call_command(server: &mut Server, place: u32, running: &mut Running, call: &m
     server.keyspace.for_script = false;
     server.propagation.listeners = Listeners::All;
     if let Some(client) = server.clients.at(place) {
-        *reply = std::mem::take(&mut client.out).into_vec();
+        let out = std::mem::take(&mut client.out);
+        *reply = if out.piece_count() == 0 { out.into_vec() } else { flatten(server, out) };
     }
+}
+
+/// The bytes of a reply with shared values, or with a long reply, which may be practically endless.
+#[cold]
+fn flatten(server: &mut Server, mut out: Output) -> Vec<u8> {
+    const LONG_REPLY_BYTES_MAX: u64 = 1 << 30;
+    let mut bytes = Vec::with_capacity(out.len());
+    while !out.is_empty() {
+        if out.awaits_writing() && out.unwritten_bytes_min().saturating_add(bytes.len() as u64) > LONG_REPLY_BYTES_MAX {
+            return refused(server, &CommandError::err("reply is too large for a script"));
+        }
+        out.write_on();
+        let (before, (slices, count)) = (bytes.len(), out.slices::<8>(usize::MAX));
+        slices[..count].iter().for_each(|slice| bytes.extend_from_slice(slice));
+        out.advance(bytes.len() - before);
+    }
+    bytes
 }
 
 type Refusal = (Option<CommandId>, CommandError);
