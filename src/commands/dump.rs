@@ -1,13 +1,17 @@
 //! DUMP and RESTORE: a value as bytes, and back.
 
+use std::rc::Rc;
+
 use crate::keyspace::Notify;
 use crate::keyspace::lru::AccessNotes;
 use crate::persistence::rdb::build::{BuildLimits, Head};
-use crate::persistence::rdb::{decode, encode};
+use crate::persistence::rdb::{decode, encode, sliced_dump};
 use crate::resp::CommandError;
 use crate::server::context::{self, Args};
+use crate::server::sliced::{Header, SLICED_ELEMENTS_MIN, SlicedReply, Step};
 use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::spec::*;
+use crate::storage::{EntryRef, Object, OwnedEntry, Value};
 
 /// The family.
 pub const COMMANDS: &[Command] = &[DUMP, RESTORE, RESTORE_ASKING];
@@ -83,10 +87,51 @@ const RESTORE_ASKING: Command = Command {
 
 fn dump(cx: &mut DataContext<'_>) -> CommandResult {
     match cx.db.lookup_read(cx.argv[1]) {
-        Some(entry) => cx.reply.bulk(&encode::dump(entry)),
+        Some(entry) => {
+            if let Value::Object(object) = entry.value()
+                && is_large(object)
+                && let Some(sliced) = dump_sliced(entry)
+            {
+                return Ok(sliced);
+            }
+            cx.reply.bulk(&encode::dump(entry));
+        }
         None => cx.reply.null(),
     }
     Ok(Outcome::Done)
+}
+
+/// Has the value enough elements to be serialized in slices?
+fn is_large(object: &Object) -> bool {
+    let elements = match object {
+        Object::Blob(_) => 1,
+        Object::List(list) => list.len(),
+        Object::Dict(dict) => dict.len(),
+        Object::Zset(zset) => zset.len() as usize,
+        Object::Stream(stream) => stream.len() as usize,
+        Object::Array(array) => array.count() as usize,
+        Object::Module(value) => value.free_effort(),
+    };
+    elements >= SLICED_ELEMENTS_MIN
+}
+
+/// None if the encoder's stack cannot be allocated.
+#[cold]
+fn dump_sliced(entry: EntryRef<'_>) -> Option<Outcome> {
+    let snapshot = Rc::new(OwnedEntry::snapshot_of(entry));
+    let Value::Object(object) = snapshot.read().value() else { return None };
+    let snapshot_bytes = object.memory_bytes();
+    let (mut chunks, mut len) = (sliced_dump::chunks(snapshot.clone()).ok()?, 0);
+    Some(SlicedReply::outcome(Some(snapshot), move |_, reply| {
+        let Some(chunk) = chunks.next() else {
+            reply.raw(b"\r\n");
+            return Step::Done(Header::Bulk(len));
+        };
+        reply.raw(&chunk);
+        len += chunk.len();
+        // The client is charged for the snapshot or the payload, whichever is larger.
+        Step::Counting { memory_bytes: snapshot_bytes.saturating_sub(len) }
+    }))
 }
 
 /// The options of RESTORE.

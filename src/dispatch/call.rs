@@ -18,7 +18,7 @@ use crate::server::{
 };
 use crate::spec::{CommandInfo, Flags};
 
-use super::{deliver, script, unsynced, write_error};
+use super::{deliver, script, sliced, unsynced, write_error};
 
 /// The origin of a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -135,7 +135,7 @@ pub(super) fn call(
     }
     server.clock_us = server.host.mono_us();
     let us = server.clock_us - start_us;
-    let mut called = finish(server, place, result, deny_blocking);
+    let mut called = finish(server, place, result, deny_blocking, argv, us);
     let mut refused = false;
     if server.keyspace.unsynced.is_active() {
         if command.info.keys.is_empty() && command.info.flags.has(Flags::READONLY) {
@@ -310,7 +310,7 @@ pub(super) fn end_script(server: &mut Server, place: u32, before: &CallBefore, m
         client.last_command = Some(before.id);
         muted = client.flags.has(ClientFlags::REPLY_OFF.or(ClientFlags::REPLY_SKIP));
     }
-    finish(server, place, Ok(Outcome::Done), false);
+    finish(server, place, Ok(Outcome::Done), false, &argv, us);
     let is_active = server.keyspace.unsynced.is_active();
     let is_refusable = is_active && !muted && server.persistence.aof.refusal().is_some();
     let changed = server.propagation.offset() != before.offset || server.keyspace.events.has_vanished();
@@ -377,10 +377,17 @@ fn shown_argv<'a>(server: &mut Server, argv: &[&'a [u8]]) -> Vec<&'a [u8]> {
 }
 
 #[inline]
-fn finish(server: &mut Server, place: u32, result: Result<Outcome, CommandError>, deny_blocking: bool) -> Called {
+fn finish(
+    server: &mut Server,
+    place: u32,
+    result: Result<Outcome, CommandError>,
+    deny_blocking: bool,
+    argv: &[&[u8]],
+    us: u64,
+) -> Called {
     let called = match result {
         Ok(Outcome::Done) => Called::Done,
-        other => finish_otherwise(server, place, other, deny_blocking),
+        other => finish_otherwise(server, place, other, deny_blocking, argv, us),
     };
     // CLIENT REPLY SKIP mutes the reply of the next command, once.
     const SKIPS: ClientFlags = ClientFlags::REPLY_SKIP.or(ClientFlags::REPLY_SKIP_NEXT);
@@ -402,6 +409,8 @@ fn finish_otherwise(
     place: u32,
     result: Result<Outcome, CommandError>,
     deny_blocking: bool,
+    argv: &[&[u8]],
+    us: u64,
 ) -> Called {
     let outcome = match result {
         Ok(outcome) => outcome,
@@ -417,6 +426,7 @@ fn finish_otherwise(
         Outcome::Block(block) => called = Called::Block(block),
         Outcome::WhenFreed => wait_for_freeing(server, place),
         Outcome::Later(work) => work_long(server, place, work, deny_blocking),
+        Outcome::Sliced(reply) => sliced::begin(server, place, *reply, argv, us),
         Outcome::Prepare(work) => {
             prepare(server, place, work);
             called = Called::Again;
@@ -477,12 +487,13 @@ fn count(server: &mut Server, place: u32, id: CommandId, argv: &[&[u8]], us: u64
     let is_long = config.commandlog_request_larger_than >= 0
         && request_bytes as u64 >= config.commandlog_request_larger_than as u64;
     if is_slow || is_large || is_long {
-        log_command(server, place, argv, [us, request_bytes as u64, reply_bytes as u64]);
+        log_command(server, place, argv, [us, request_bytes as u64, reply_bytes as u64].map(Some));
     }
 }
 
+/// Adds a command to each log whose threshold it reaches: by its duration, request bytes and reply bytes.
 #[cold]
-fn log_command(server: &mut Server, place: u32, argv: &[&[u8]], values: [u64; 3]) {
+pub(super) fn log_command(server: &mut Server, place: u32, argv: &[&[u8]], values: [Option<u64>; 3]) {
     let Some(client) = server.clients.at(place) else { return };
     let (addr, name) = (client.addr.clone(), client.name.clone());
     let time = server.now.unix().seconds();
@@ -495,6 +506,7 @@ fn log_command(server: &mut Server, place: u32, argv: &[&[u8]], values: [u64; 3]
     let args_max = config.slowlog_entry_max_argc.max(1) as usize;
     let arg_bytes_max = usize::try_from(config.slowlog_entry_max_string_len).unwrap_or(0);
     for ((kind, threshold, len_max), value) in kinds.into_iter().zip(values) {
+        let Some(value) = value else { continue };
         server.metrics.commandlog.of(kind).add_if_over(threshold, len_max.max(0) as usize, value, || LogEntry {
             id: 0,
             time,

@@ -9,6 +9,7 @@ mod migration_gates;
 pub mod redirect;
 pub mod script;
 pub mod script_libraries;
+pub(crate) mod sliced;
 pub mod transaction;
 pub mod unblock;
 mod unsynced;

@@ -14,6 +14,7 @@ pub mod event;
 pub mod evict;
 pub mod expire;
 pub mod fields;
+mod key_scan;
 pub mod lazyfree;
 pub mod load;
 pub mod lru;
@@ -125,7 +126,7 @@ pub struct Keyspace {
     queues: s3fifo::Queues,
     /// The progress of moving entries out of nearly empty pages.
     pub defrag: defrag::Defrag,
-    /// The running cut, or the walk through a slot. Boxed, so that each change tests only one word.
+    /// The running cut, slot walk and key scans. Boxed, so that each change tests only one word.
     cut: Option<Box<snapshot::Cut>>,
     /// The memory of complete pieces that are not dropped yet.
     cut_in_flight: Arc<snapshot::InFlight>,
@@ -280,6 +281,7 @@ impl Keyspace {
     /// Removes all keys of one database (or of all) and returns how many there were. With `lazy` another thread frees
     /// them.
     pub fn flush(&mut self, which: Option<DbIndex>, lazy: bool) -> usize {
+        self.complete_key_scans(which);
         let mut removed = 0;
         self.flushes += 1;
         if which.is_none() {

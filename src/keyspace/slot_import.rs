@@ -86,6 +86,7 @@ impl Keyspace {
     /// These slots belong to this server from here on, and their keys are seen.
     pub fn take_arrival(&mut self, number: u64) {
         self.end_cut_of_arrival(number);
+        self.complete_key_scans(None);
         let Some(arrival) = self.arrivals.all.remove(&number) else { return };
         self.arrivals.by_slot.retain(|_, of| *of != number);
         // Where this server had the slots before, a crash may have left some of their keys.

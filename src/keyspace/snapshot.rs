@@ -6,7 +6,7 @@
 //! flushed meanwhile is kept until it has been copied. After SWAPDB the two database numbers refer to each other's part
 //! of the snapshot.
 //!
-//! The snapshot of a single slot (`slot_export`) uses the same hook, and may run at the same time.
+//! The snapshot of a single slot (`slot_export`) and KEYS (`key_scan`) use the same hook, and may run at the same time.
 //!
 //! Deliberately absent: time slices, threads, and writing the pieces.
 
@@ -15,6 +15,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use crate::storage::{EntryCopies, EntryCopy, EntryRef};
 
+use super::key_scan::KeyScans;
 use super::slot_export::SlotWalk;
 use super::state::Keys;
 use super::{DbIndex, DbState, Keyspace};
@@ -171,10 +172,11 @@ pub(crate) struct Cut {
     in_flight: Arc<InFlight>,
     /// The rest of the cut is not wanted: the walk goes on, but copies nothing.
     discarding: bool,
-    /// Does a cut go on? Otherwise this is here for the walk through a slot alone.
+    /// Does a cut go on? Otherwise this is here only for a slot walk or key scans.
     is_cut: bool,
     /// The walk through a single slot.
     pub(super) slot: Option<SlotWalk>,
+    pub(super) key_scans: KeyScans,
     /// The arrival whose databases have taken the place of all others for a moment.
     pub(super) within: Option<u64>,
 }
@@ -190,13 +192,14 @@ impl Cut {
             discarding: false,
             is_cut: false,
             slot: None,
+            key_scans: KeyScans::default(),
             within: None,
         }
     }
 
     /// Is it of no use any more?
     pub(super) fn is_idle(&self) -> bool {
-        !self.is_cut && self.slot.is_none()
+        !self.is_cut && self.slot.is_none() && self.key_scans.is_empty()
     }
 
     fn part_at(&mut self, db: DbIndex) -> Option<&mut Part> {
@@ -213,6 +216,9 @@ impl Cut {
     pub(super) fn take_before_change(&mut self, keys: &mut Keys<'_>, db: DbIndex, hash: u64) {
         if let Some(walk) = self.slot.as_mut().filter(|_| self.within.is_none()) {
             walk.take_before_change(keys, db, hash);
+        }
+        if !self.key_scans.is_empty() && self.within.is_none() {
+            self.key_scans.before_change(keys, db, hash);
         }
         let Some(Part { db: number, .. }) = self.part_at(db) else { return };
         let number = *number;
@@ -407,6 +413,9 @@ impl Keyspace {
 
     /// Exchanges two databases in the cut (SWAPDB).
     pub(super) fn swap_in_cut(&mut self, a: DbIndex, b: DbIndex) {
+        if let Some(cut) = self.cut.as_ref().filter(|cut| cut.within.is_none()) {
+            cut.key_scans.swap(a, b);
+        }
         for part in self.cut.iter_mut().flat_map(|cut| &mut cut.parts) {
             if let Place::At(at) = &mut part.place {
                 *at = if *at == a {

@@ -58,7 +58,7 @@ impl Node {
         let server = &self.server;
         // A client that waited for the disk and was answered since continues in the next turn.
         let has_more = !self.input_left.is_empty() || !server.pending_writes.is_empty() || !server.unblocked.is_empty();
-        if has_more || self.is_script_parked() || replica::has_more(server) {
+        if has_more || self.is_script_parked() || replica::has_more(server) || server.sliced_replies.runnable() > 0 {
             return 0;
         }
         let mut wait = self.cron.last.map_or(0, |last| (last.0 + self.cron_period_us()).saturating_sub(now.0));

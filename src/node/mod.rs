@@ -140,6 +140,7 @@ impl Node {
             unblocked: Vec::new(),
             awaiting_freed: Default::default(),
             long_works: Default::default(),
+            sliced_replies: Default::default(),
             awaiting_nodes_conf: Default::default(),
             held: Vec::new(),
             pooled_bytes: 0,

@@ -1,6 +1,8 @@
 //! The order of a turn after its requests are read. The owner of the node (the reactor, a test, the simulator) walks
 //! through the steps and does the work that needs sockets.
 
+use crate::dispatch::sliced;
+
 use super::Node;
 
 /// The name in `INFO stalls` of a phase whose subsystem is idle. The thread was most likely preempted there.
@@ -45,6 +47,10 @@ impl Turn {
             }
             // Replies are sent after the writes that they reveal are in the append-only file.
             4 => {
+                if node.server.sliced_replies.runnable() > 0 {
+                    sliced::run(&mut node.server);
+                    ended("large-reply");
+                }
                 let name = if node.server.slot_moves.is_quiet() { OTHER } else { "slot-migration" };
                 node.propagate_timed(ended);
                 TurnStep::Ended(name)

@@ -3,7 +3,7 @@
 use crate::base::shown::write_shown;
 use crate::storage::Shared;
 
-use super::output::{LongReply, Mark, Output, SHARE_MIN};
+use super::output::{LongReply, Mark, Output, SHARE_MIN, SLICE_BYTES};
 
 /// The protocol version of a connection.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -49,6 +49,18 @@ impl<'a> Reply<'a> {
     /// Has nothing been written?
     pub fn is_empty(&self) -> bool {
         self.out.is_empty()
+    }
+
+    /// For the writer of one slice of a large reply: is the slice long enough?
+    #[inline]
+    pub(crate) fn is_slice_full(&self) -> bool {
+        self.len() >= SLICE_BYTES
+    }
+
+    /// Takes back what was written since `len` returned `start`. None of it may be a shared value.
+    pub(crate) fn split_off(&mut self, start: usize) -> Vec<u8> {
+        let (bytes, tail) = (self.len() - start, self.out.tail());
+        tail.split_off(tail.len() - bytes)
     }
 
     /// Bytes that already are RESP.

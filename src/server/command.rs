@@ -7,6 +7,7 @@ use super::ShutdownRequest;
 use super::client::blocking::Block;
 use super::context::{DataContext, ServerContext};
 use super::scripting::ScriptRequest;
+use super::sliced::SlicedReply;
 use super::workers::LongWork;
 
 /// What a handler answers: what dispatch does next, or the refusal that the client reads.
@@ -23,6 +24,8 @@ pub enum Outcome {
     WhenFreed,
     /// Nothing is written: another thread writes the reply. In MULTI and scripts it is written at once.
     Later(LongWork),
+    /// The command has executed. The rest of its reply is serialized from a snapshot, in slices.
+    Sliced(Box<SlicedReply>),
     /// Nothing is written or changed: another thread fills `DataContext::prepared`, and the request then passes the gates and runs
     /// once more. Never where the command may not wait.
     Prepare(LongWork),

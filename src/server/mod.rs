@@ -13,6 +13,7 @@ pub mod migrate;
 pub mod permission;
 pub mod propagation;
 pub mod scripting;
+pub(crate) mod sliced;
 pub mod slot_migration;
 pub mod table;
 pub mod workers;
@@ -249,6 +250,8 @@ pub struct Server {
     pub awaiting_freed: VecDeque<(u64, ClientId)>,
     /// Replies that other threads find.
     pub long_works: workers::LongWorks,
+    /// Large replies that are being serialized.
+    pub(crate) sliced_replies: sliced::SlicedReplies,
     /// Clients whose changes of the cluster are on their way to nodes.conf, in order. The number says which text of the file
     /// holds the change; None until the text is written.
     pub awaiting_nodes_conf: VecDeque<(Option<u64>, ClientId)>,

@@ -26,6 +26,13 @@ impl OwnedEntry {
         copy
     }
 
+    /// A copy of the value for serialization: see `Object::clone_for_cut`.
+    pub(crate) fn snapshot_of(entry: EntryRef<'_>) -> OwnedEntry {
+        let Value::Object(object) = entry.value() else { return OwnedEntry::copy_of(entry) };
+        let value = NewValue::Object(entry.encoding(), Box::new(object.clone_for_cut()));
+        OwnedEntry::new(b"", value, entry.type_(), None, 0)
+    }
+
     /// Read access.
     pub fn read(&self) -> EntryRef<'_> {
         // SAFETY: owned and live.

@@ -11,6 +11,7 @@ mod ending;
 mod environment;
 mod hits;
 mod keyspace;
+mod large_replies;
 mod lua;
 mod migrating;
 #[path = "../support/node.rs"]

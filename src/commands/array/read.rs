@@ -7,6 +7,7 @@ use crate::base::number::parse_i64;
 use crate::commands::elements::reply_double;
 use crate::resp::{CommandError, Reply};
 use crate::server::context::integer as parse_integer;
+use crate::server::sliced::{Header, SLICED_ELEMENTS_MIN, SlicedReply, Step};
 use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::spec::*;
 use crate::storage::array::{Array, Item, Order};
@@ -222,6 +223,9 @@ fn argetrange(cx: &mut DataContext<'_>) -> CommandResult {
     let (mut left, reply) = (indexes.end() - indexes.start() + 1, &mut cx.reply);
     reply.array(left as usize);
     if let Some(array) = array {
+        if left >= SLICED_ELEMENTS_MIN as u64 {
+            return Ok(argetrange_sliced(cx, start, end));
+        }
         array.visit(indexes, order, |index, item| {
             // Missing elements come between the last one shown and this one.
             let behind = index.abs_diff(end);
@@ -233,6 +237,28 @@ fn argetrange(cx: &mut DataContext<'_>) -> CommandResult {
     }
     (0..left).for_each(|_| reply.null());
     Ok(Outcome::Done)
+}
+
+#[cold]
+fn argetrange_sliced(cx: &DataContext<'_>, start: u64, end: u64) -> Outcome {
+    let (total, mut done) = (start.abs_diff(end) + 1, 0);
+    let nth = move |offset: u64| if start <= end { start + offset } else { start - offset };
+    SlicedReply::of_key(&cx.db, cx.argv[1], move |entry, reply| {
+        // This bounds the nulls of a slice.
+        let until = total.min(done + 4 * SLICED_ELEMENTS_MIN as u64);
+        let (indexes, order) = range(nth(done), nth(until - 1));
+        array::read(entry)?.visit(indexes, order, |index, item| {
+            (done..index.abs_diff(start)).for_each(|_| reply.null());
+            reply_item(reply, item);
+            done = index.abs_diff(start) + 1;
+            if reply.is_slice_full() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+        });
+        if !reply.is_slice_full() {
+            (done..until).for_each(|_| reply.null());
+            done = until;
+        }
+        Some(Step::after(done as usize, total as usize))
+    })
 }
 
 fn arlastitems(cx: &mut DataContext<'_>) -> CommandResult {
@@ -263,26 +289,59 @@ fn arlastitems(cx: &mut DataContext<'_>) -> CommandResult {
 
 fn arscan(cx: &mut DataContext<'_>) -> CommandResult {
     let (start, end) = (index(cx.argv[2])?, index(cx.argv[3])?);
-    let mut left = match &cx.argv[4..] {
+    let limit = match &cx.argv[4..] {
         [] => u64::MAX,
         [word, limit] if word.eq_ignore_ascii_case(b"LIMIT") => parse_limit(limit)?,
         [_, _] => return Err(CommandError::Syntax),
         _ => return Err(CommandError::Arity("arscan".into())),
     };
     let (array, reply) = (lookup(&mut cx.db, cx.argv[1])?, &mut cx.reply);
-    let (mark, mut count) = (reply.mark(), 0);
-    let (indexes, order) = range(start, end);
+    let (mark, len_before) = (reply.mark(), reply.len());
+    let mut scan = Scan { next: array.map(|_| start), end, count: 0, limit };
     if let Some(array) = array {
+        scan.write(array, reply, |_| false);
+    }
+    if scan.next.is_none() {
+        reply.array_at(mark, scan.count as usize);
+        return Ok(Outcome::Done);
+    }
+    let mut written = reply.split_off(len_before);
+    Ok(SlicedReply::of_key(&cx.db, cx.argv[1], move |entry, reply| {
+        reply.raw(&std::mem::take(&mut written));
+        scan.write(array::read(entry)?, reply, |reply| reply.is_slice_full());
+        Some(scan.next.map_or(Step::Done(Header::Array(scan.count as usize)), |_| Step::Counting { memory_bytes: 0 }))
+    }))
+}
+
+/// The progress of ARSCAN.
+struct Scan {
+    /// The index to continue from; none at the end.
+    next: Option<u64>,
+    end: u64,
+    count: u64,
+    limit: u64,
+}
+
+impl Scan {
+    /// Writes up to `SLICED_ELEMENTS_MIN` elements, until the reply `is_full`.
+    fn write(&mut self, array: &Array, reply: &mut Reply<'_>, is_full: impl Fn(&Reply<'_>) -> bool) {
+        let Some(start) = self.next.take() else { return };
+        let (indexes, order) = range(start, self.end);
+        let count_max = self.limit.min(self.count + SLICED_ELEMENTS_MIN as u64);
         array.visit(indexes, order, |index, item| {
             reply.array(2);
             reply_index(reply, index);
             reply_item(reply, item);
-            (count, left) = (count + 1, left - 1);
-            if left == 0 { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+            self.count += 1;
+            if self.count < count_max && !is_full(reply) {
+                return ControlFlow::Continue(());
+            }
+            if self.count < self.limit && index != self.end {
+                self.next = Some(if order == Order::Forward { index + 1 } else { index - 1 });
+            }
+            ControlFlow::Break(())
         });
     }
-    reply.array_at(mark, count);
-    Ok(Outcome::Done)
 }
 
 /// How many elements an option LIMIT asks for.

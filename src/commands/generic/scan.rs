@@ -3,10 +3,11 @@
 use crate::base::glob::{self, Case};
 use crate::base::number::parse_u64;
 use crate::base::time::UnixMillis;
-use crate::keyspace::Db;
+use crate::keyspace::{Db, DbIndex};
 use crate::resp::{CommandError, Reply};
 use crate::server::Propagation;
 use crate::server::context::Args;
+use crate::server::sliced::{Header, SLICED_ELEMENTS_MIN, SlicedReply, Step};
 use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::spec::*;
 
@@ -68,6 +69,9 @@ pub(super) const SCAN: Command = Command {
 
 fn keys(cx: &mut DataContext<'_>) -> CommandResult {
     let pattern = cx.argv[1];
+    if cx.db.len() >= SLICED_ELEMENTS_MIN {
+        return Ok(keys_sliced(cx.db.index(), pattern.to_vec()));
+    }
     let all = pattern == b"*";
     let now = cx.now.0;
     let mark = cx.reply.mark();
@@ -82,6 +86,17 @@ fn keys(cx: &mut DataContext<'_>) -> CommandResult {
     });
     reply.array_at(mark, count);
     Ok(Outcome::Done)
+}
+
+fn keys_sliced(db: DbIndex, mut pattern: Vec<u8>) -> Outcome {
+    let (mut scan, mut count) = (None, 0);
+    SlicedReply::outcome(None, move |keyspace, reply| {
+        let scan = scan.get_or_insert_with(|| keyspace.begin_key_scan(db, std::mem::take(&mut pattern)));
+        let Some(names) = scan.next_batch(keyspace) else { return Step::Done(Header::Array(count)) };
+        names.iter().for_each(|name| reply.bulk(name));
+        count += names.len();
+        Step::Counting { memory_bytes: scan.memory_bytes() }
+    })
 }
 
 fn randomkey(cx: &mut DataContext<'_>) -> CommandResult {

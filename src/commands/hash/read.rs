@@ -6,8 +6,10 @@ use crate::commands::elements::{
 };
 use crate::keyspace::Db;
 use crate::resp::{CommandError, Reply};
+use crate::server::sliced::{Header, SLICED_ELEMENTS_MIN, SlicedReply, Step};
 use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::spec::*;
+use crate::storage::dict::DictCursor;
 use crate::storage::listpack::Element;
 use crate::storage::{EntryRef, OwnedEntry};
 use crate::types::hash::{self, Field, HashRef};
@@ -299,6 +301,9 @@ fn hgetall(cx: &mut DataContext<'_>) -> CommandResult {
         cx.reply.map(0);
         return Ok(Outcome::Done);
     };
+    if is_large(hash) {
+        return Ok(reply_sliced(cx, Parts::Both));
+    }
     let (count, fields) = alive(hash, clock);
     cx.reply.map(count);
     for field in fields {
@@ -309,25 +314,74 @@ fn hgetall(cx: &mut DataContext<'_>) -> CommandResult {
 }
 
 fn hkeys(cx: &mut DataContext<'_>) -> CommandResult {
-    reply_each(cx, |field| field.name)
+    reply_each(cx, Parts::Names, |field| field.name)
 }
 
 fn hvals(cx: &mut DataContext<'_>) -> CommandResult {
-    reply_each(cx, |field| field.value)
+    reply_each(cx, Parts::Values, |field| field.value)
 }
 
-fn reply_each(cx: &mut DataContext<'_>, part: impl Fn(Field<'_>) -> Element<'_>) -> CommandResult {
+fn reply_each(cx: &mut DataContext<'_>, parts: Parts, part: impl Fn(Field<'_>) -> Element<'_>) -> CommandResult {
     let clock = cx.db.field_clock();
     let Some(hash) = lookup(&mut cx.db, cx.argv[1])? else {
         cx.reply.array(0);
         return Ok(Outcome::Done);
     };
+    if is_large(hash) {
+        return Ok(reply_sliced(cx, parts));
+    }
     let (count, fields) = alive(hash, clock);
     cx.reply.array(count);
     for field in fields {
         reply_element(&mut cx.reply, part(field));
     }
     Ok(Outcome::Done)
+}
+
+/// What a reply contains of each field.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Parts {
+    Names,
+    Values,
+    Both,
+}
+
+fn is_large(hash: HashRef<'_>) -> bool {
+    matches!(hash, HashRef::Dict(dict) if dict.len() >= SLICED_ELEMENTS_MIN)
+}
+
+#[cold]
+fn reply_sliced(cx: &mut DataContext<'_>, parts: Parts) -> Outcome {
+    let clock = cx.db.field_clock();
+    let (mut cursor, mut visited, mut count) = (DictCursor::default(), 0, 0);
+    SlicedReply::of_key(&cx.db, cx.argv[1], move |entry, reply| {
+        let hash @ HashRef::Dict(dict) = HashRef::of(entry)? else { return None };
+        // With expired fields, the number of the others is known only at the end.
+        let is_counting = has_due(hash, clock);
+        if visited == 0 && !is_counting {
+            if parts == Parts::Both { reply.map(dict.len()) } else { reply.array(dict.len()) }
+        }
+        let visited_max = visited + 2 * SLICED_ELEMENTS_MIN;
+        dict.visit_from(&mut cursor, |field| {
+            visited += 1;
+            if !is_due(&Field::from(field), clock) {
+                count += 1;
+                if parts != Parts::Values {
+                    reply.bulk(field.field);
+                }
+                if parts != Parts::Names {
+                    reply.bulk(field.value);
+                }
+            }
+            !reply.is_slice_full() && visited < visited_max
+        });
+        Some(match parts {
+            _ if !is_counting => Step::after(visited, dict.len()),
+            _ if visited < dict.len() => Step::Counting { memory_bytes: 0 },
+            Parts::Both => Step::Done(Header::Map(count)),
+            Parts::Names | Parts::Values => Step::Done(Header::Array(count)),
+        })
+    })
 }
 
 fn hrandfield(cx: &mut DataContext<'_>) -> CommandResult {

@@ -7,6 +7,7 @@ mod transfer;
 use crate::keyspace::{Db, Notify};
 use crate::resp::{CommandError, Reply};
 use crate::server::context::{Args, integer as parse_integer};
+use crate::server::sliced::{SLICED_ELEMENTS_MIN, SlicedReply, Step};
 use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::spec::*;
 use crate::storage::listpack::{Needle, Order};
@@ -399,8 +400,26 @@ fn lrange(cx: &mut DataContext<'_>) -> CommandResult {
     };
     let (start, count) = clip(start, end, list.len());
     cx.reply.array(count);
+    if count >= SLICED_ELEMENTS_MIN {
+        return Ok(lrange_sliced(cx, start, count));
+    }
     list.for_range(start, count, |entry| reply_entry(&mut cx.reply, entry));
     Ok(Outcome::Done)
+}
+
+#[cold]
+fn lrange_sliced(cx: &DataContext<'_>, start: usize, count: usize) -> Outcome {
+    let mut done = 0;
+    SlicedReply::of_key(&cx.db, cx.argv[1], move |entry, reply| {
+        for element in ListRef::of(entry)?.iter_from(start + done, Order::Forward).take(count - done) {
+            reply_entry(reply, element);
+            done += 1;
+            if reply.is_slice_full() {
+                break;
+            }
+        }
+        Some(Step::after(done, count))
+    })
 }
 
 fn lset(cx: &mut DataContext<'_>) -> CommandResult {

@@ -8,8 +8,10 @@ use crate::commands::elements::{
 use crate::keyspace::{Db, Notify};
 use crate::resp::CommandError;
 use crate::server::context;
+use crate::server::sliced::{SLICED_ELEMENTS_MIN, SlicedReply, Step};
 use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::spec::*;
+use crate::storage::dict::DictCursor;
 use crate::storage::listpack::Element;
 use crate::storage::{EntryMut, Object, OwnedEntry, Type};
 use crate::types::Limits;
@@ -357,9 +359,27 @@ fn smembers(cx: &mut DataContext<'_>) -> CommandResult {
         cx.reply.set(0);
         return Ok(Outcome::Done);
     };
-    cx.reply.set(set.len());
+    let count = set.len();
+    cx.reply.set(count);
+    if count >= SLICED_ELEMENTS_MIN && matches!(set, SetRef::Dict(_)) {
+        return Ok(smembers_sliced(cx));
+    }
     set.iter().for_each(|member| reply_element(&mut cx.reply, member));
     Ok(Outcome::Done)
+}
+
+#[cold]
+fn smembers_sliced(cx: &DataContext<'_>) -> Outcome {
+    let (mut cursor, mut done) = (DictCursor::default(), 0);
+    SlicedReply::of_key(&cx.db, cx.argv[1], move |entry, reply| {
+        let SetRef::Dict(dict) = SetRef::of(entry)? else { return None };
+        dict.visit_from(&mut cursor, |member| {
+            reply.bulk(member.field);
+            done += 1;
+            !reply.is_slice_full()
+        });
+        Some(Step::after(done, dict.len()))
+    })
 }
 
 fn spop(cx: &mut DataContext<'_>) -> CommandResult {

@@ -1,11 +1,14 @@
 //! Reading entries by their IDs.
 
-use crate::resp::CommandError;
+use crate::resp::{CommandError, Reply};
 use crate::server::context::Args;
+use crate::server::sliced::{Header, SLICED_ELEMENTS_MIN, SlicedReply, Step};
 use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::spec::*;
+use crate::storage::stream::{Entry, StreamId};
+use crate::types::stream;
 
-use super::{end, read_stream, reply_entries, start};
+use super::{end, read_stream, reply_entry, start};
 
 pub(super) const XLEN: Command = Command {
     info: CommandInfo {
@@ -72,8 +75,10 @@ fn xrange(cx: &mut DataContext<'_>) -> CommandResult {
         cx.reply.null_array();
         return Ok(Outcome::Done);
     }
-    reply_entries(&mut cx.reply, stream.range(from, to).take(count.unwrap_or(usize::MAX)));
-    Ok(Outcome::Done)
+    let Some(mut rest) = reply_first(&mut cx.reply, stream.range(from, to), count) else { return Ok(Outcome::Done) };
+    Ok(SlicedReply::of_key(&cx.db, cx.argv[1], move |entry, reply| {
+        Some(rest.write(reply, stream::read(entry)?.range(rest.next, to)))
+    }))
 }
 
 fn xrevrange(cx: &mut DataContext<'_>) -> CommandResult {
@@ -84,8 +89,59 @@ fn xrevrange(cx: &mut DataContext<'_>) -> CommandResult {
         cx.reply.null_array();
         return Ok(Outcome::Done);
     }
-    reply_entries(&mut cx.reply, stream.range_back(from, to).take(count.unwrap_or(usize::MAX)));
-    Ok(Outcome::Done)
+    let Some(mut rest) = reply_first(&mut cx.reply, stream.range_back(from, to), count) else {
+        return Ok(Outcome::Done);
+    };
+    Ok(SlicedReply::of_key(&cx.db, cx.argv[1], move |entry, reply| {
+        Some(rest.write(reply, stream::read(entry)?.range_back(from, rest.next)))
+    }))
+}
+
+/// Replies with up to `limit` entries. If they turn out to be many, returns what is needed to continue in slices.
+fn reply_first<'a>(
+    reply: &mut Reply<'_>,
+    entries: impl Iterator<Item = Entry<'a>>,
+    limit: Option<usize>,
+) -> Option<Rest> {
+    let (mark, len_before, limit) = (reply.mark(), reply.len(), limit.unwrap_or(usize::MAX));
+    let mut count = 0;
+    for entry in entries {
+        if count == SLICED_ELEMENTS_MIN {
+            return Some(Rest { written: reply.split_off(len_before), next: entry.id, count, limit });
+        }
+        reply_entry(reply, entry);
+        count += 1;
+        if count == limit {
+            break;
+        }
+    }
+    reply.array_at(mark, count);
+    None
+}
+
+/// The progress of a large range.
+struct Rest {
+    /// The first entries, until they become part of a slice.
+    written: Vec<u8>,
+    next: StreamId,
+    count: usize,
+    limit: usize,
+}
+
+impl Rest {
+    /// Writes a slice of `entries`, which begin at `next`.
+    fn write<'a>(&mut self, reply: &mut Reply<'_>, entries: impl Iterator<Item = Entry<'a>>) -> Step {
+        reply.raw(&std::mem::take(&mut self.written));
+        for entry in entries.take(self.limit - self.count) {
+            if reply.is_slice_full() {
+                self.next = entry.id;
+                return Step::Counting { memory_bytes: 0 };
+            }
+            reply_entry(reply, entry);
+            self.count += 1;
+        }
+        Step::Done(Header::Array(self.count))
+    }
 }
 
 fn empty(cx: &mut DataContext<'_>) -> CommandResult {

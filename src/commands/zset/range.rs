@@ -8,6 +8,7 @@ use crate::commands::store_nothing;
 use crate::keyspace::{KeepTtl, Notify};
 use crate::resp::CommandError;
 use crate::server::context::{self, Args};
+use crate::server::sliced::{SLICED_ELEMENTS_MIN, SlicedReply, Step};
 use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::spec::*;
 use crate::storage::Type;
@@ -412,6 +413,9 @@ fn reply_range(cx: &mut DataContext<'_>, defaults: Defaults) -> CommandResult {
     let ranks = request.ranks(zset);
     let is_nested = request.with_scores && cx.reply.is_resp3();
     cx.reply.array(if request.with_scores && !is_nested { ranks.len() * 2 } else { ranks.len() });
+    if ranks.len() >= SLICED_ELEMENTS_MIN {
+        return Ok(reply_range_sliced(cx, &request, ranks));
+    }
     for (member, score) in zset.range(ranks, request.direction) {
         if is_nested {
             cx.reply.array(2);
@@ -422,6 +426,31 @@ fn reply_range(cx: &mut DataContext<'_>, defaults: Defaults) -> CommandResult {
         }
     }
     Ok(Outcome::Done)
+}
+
+#[cold]
+fn reply_range_sliced(cx: &DataContext<'_>, request: &RangeRequest<'_>, ranks: Range<usize>) -> Outcome {
+    let (direction, with_scores, mut done) = (request.direction, request.with_scores, 0);
+    SlicedReply::of_key(&cx.db, cx.argv[1], move |entry, reply| {
+        let rest = match direction {
+            Direction::Forward => ranks.start + done..ranks.end,
+            Direction::Backward => ranks.start..ranks.end - done,
+        };
+        for (member, score) in ZsetRef::of(entry)?.range(rest, direction) {
+            if with_scores && reply.is_resp3() {
+                reply.array(2);
+            }
+            reply_element(reply, member);
+            if with_scores {
+                reply_double(reply, score);
+            }
+            done += 1;
+            if reply.is_slice_full() {
+                break;
+            }
+        }
+        Some(Step::after(done, ranks.len()))
+    })
 }
 
 fn zrange(cx: &mut DataContext<'_>) -> CommandResult {

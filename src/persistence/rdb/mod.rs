@@ -11,6 +11,7 @@ pub mod load;
 mod module;
 pub mod reader;
 pub mod save;
+pub(crate) mod sliced_dump;
 mod stream;
 pub mod writer;
 

@@ -34,6 +34,7 @@ pub fn describe(server: &Server, client: &Client) -> String {
     let text = String::from_utf8_lossy;
     let list_bytes = client.out.limited_bytes();
     let buffer = client.out.len() - list_bytes;
+    let list_bytes = client.out.unwritten_bytes_min().saturating_add(list_bytes as u64);
     let list = if list_bytes > 0 { client.out.piece_count() + 1 } else { 0 };
     let queued =
         client.flags.has(ClientFlags::MULTI).then(|| client.multi.as_ref().map_or(0, |multi| multi.queue.len()));

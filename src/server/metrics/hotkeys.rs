@@ -269,6 +269,19 @@ pub fn note(server: &mut Server, id: CommandId, db: DbIndex, argv: &[&[u8]], us:
     }
 }
 
+/// Adds the cost of a reply that was serialized after its request. Such replies are rare, so INFO counts each of them.
+pub(crate) fn note_sliced(server: &mut Server, db: DbIndex, key: &[u8], cost @ [_, bytes]: Cost) {
+    let (now, hash) = (server.now.mono, server.keyspace.hash_seed().hash(key));
+    let hotkeys = &mut server.metrics.hotkeys;
+    if let Some(session) = hotkeys.session.as_mut().filter(|session| session.end(now).is_none()) {
+        session.note(&[(hash, db, key)], cost);
+    }
+    if server.config.hotkeys_tracking && bytes > 0 {
+        hotkeys.turn_periods(now);
+        hotkeys.periods[0].add(hash, db, key, [0, bytes]);
+    }
+}
+
 /// Begins a session.
 pub fn start(server: &mut Server, options: SessionOptions) {
     let cpu = cpu_ms(server);

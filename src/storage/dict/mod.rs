@@ -8,7 +8,7 @@
 pub mod entry;
 pub mod segment;
 
-use super::directory::{Directory, end_of};
+use super::directory::{Directory, Segment, end_of};
 use super::mover::{Mover, NodePlace};
 use super::zset::score_tree::ScoreTree;
 use crate::base::hash::HashSeed;
@@ -30,6 +30,14 @@ pub struct Dict {
     seed: HashSeed,
     /// (expiry, hash) of each field that expires.
     due: Option<Box<ScoreTree>>,
+}
+
+/// A position in the order of `Dict::iter`, valid while the dictionary does not change. The default is the start.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct DictCursor {
+    /// The first hash of a segment, and an index in it.
+    hash: u64,
+    index: usize,
 }
 
 impl Dict {
@@ -123,6 +131,26 @@ impl Dict {
     /// All fields in order of their hashes' leading bits.
     pub fn iter(&self) -> impl Iterator<Item = FieldRef<'_>> {
         self.directory.segments_from(0).flat_map(DictSegment::iter)
+    }
+
+    /// Visits fields and advances `cursor` past them, until `visit` returns false or none is left.
+    pub(crate) fn visit_from(&self, cursor: &mut DictCursor, mut visit: impl FnMut(FieldRef<'_>) -> bool) {
+        let mut current = self.directory.covering(cursor.hash);
+        loop {
+            let (segment, depth) = current;
+            let next = end_of(cursor.hash, depth).map(|hash| (hash, self.directory.covering(hash)));
+            if let Some((_, (segment, _))) = next {
+                segment.prefetch_refs();
+            }
+            for field in segment.iter().skip(cursor.index) {
+                cursor.index += 1;
+                if !visit(field) {
+                    return;
+                }
+            }
+            let Some((hash, next)) = next else { return };
+            (*cursor, current) = (DictCursor { hash, index: 0 }, next);
+        }
     }
 
     /// Shows all fields and lets go of them on the way: see `Directory::consume`.

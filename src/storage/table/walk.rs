@@ -1,6 +1,8 @@
 //! Ways through a table: scans, samples, random entries, slots, and emptying it in slices. Buckets stand in the order of hashes, and
 //! a cursor is a position in that order.
 
+use std::ops::RangeInclusive;
+
 use super::super::entry::EntryRef;
 use super::super::owned::OwnedEntry;
 use super::super::prefetch::prefetch;
@@ -20,6 +22,40 @@ impl Table {
                 return;
             }
         }
+    }
+
+    /// The hashes that share a segment with `hash`.
+    pub(crate) fn segment_hashes(&self, hash: u64) -> RangeInclusive<u64> {
+        let low_bits = u64::MAX >> self.places.find(hash).1;
+        hash & !low_bits..=hash | low_bits
+    }
+
+    /// Visits the entries in the segment of `hash`, in no order. Returns the first hash of the next segment, if any.
+    pub(crate) fn for_each_in_segment(&self, hash: u64, mut visit: impl FnMut(EntryRef<'_>)) -> Option<u64> {
+        /// How many entries ahead are prefetched.
+        const AHEAD: usize = 24;
+        let (segment, depth) = self.places.find(hash);
+        // Compacting without branches avoids a misprediction at each empty slot.
+        let (mut entries, mut count) = ([None; 64 * SLOTS], 0);
+        for index in 0..usize::from(segment.buckets()) {
+            // SAFETY: buckets of a directory's segment are live, and `&self` excludes writers.
+            for slot in unsafe { &*segment.bucket(index) }.slots {
+                entries[count] = slot;
+                count += usize::from(slot.is_some());
+            }
+        }
+        let entries = &entries[..count];
+        entries.iter().take(AHEAD).flatten().for_each(|raw| prefetch(raw.as_ptr()));
+        for (index, raw) in entries.iter().flatten().enumerate() {
+            if let Some(Some(ahead)) = entries.get(index + AHEAD) {
+                prefetch(ahead.as_ptr());
+                // The key may continue in the next cache line.
+                prefetch(ahead.as_ptr().wrapping_add(24));
+            }
+            // SAFETY: entries in slots are live.
+            visit(unsafe { EntryRef::from_raw(*raw) });
+        }
+        self.places.skip_vacant(hash_after(hash, depth)?)
     }
 
     /// Visits the entries of one bucket, the one that holds the cursor, and returns the cursor of the next (0 at the

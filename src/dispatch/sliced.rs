@@ -1,0 +1,105 @@
+//! Schedules the serialization of large replies (`server::sliced`), and charges its cost to their commands.
+
+use crate::base::slot::Slot;
+use crate::base::texts::Texts;
+use crate::server::metrics::hotkeys;
+use crate::server::metrics::slot_stats::{self, Usage};
+use crate::server::sliced::{Call, SlicedReply, Task, WINDOW_BYTES};
+use crate::server::{ClientFlags, Server};
+
+use super::{call, deliver, memory};
+
+/// Microseconds of serialization in one turn, for all clients together.
+const TURN_US: u64 = 250;
+/// A reply of up to this many bytes is completed within its command.
+const INLINE_BYTES_MAX: usize = 256 * 1024;
+/// So is a reply of unknown length that ends within this many slices.
+const INLINE_SLICES_MAX: usize = 3;
+/// With this many runnable tasks, or pieces in the client's output, a reply is completed within its command.
+const QUEUED_MAX: usize = 1024;
+/// How much of a paced reply is serialized in the last turn before a shutdown: about what a socket accepts.
+const SHUTDOWN_WINDOW_BYTES: usize = 4 * 1024 * 1024;
+
+/// Starts the reply that a handler returned after `handler_us`.
+#[cold]
+pub(super) fn begin(server: &mut Server, place: u32, reply: SlicedReply, argv: &[&[u8]], handler_us: u64) {
+    let Some(client) = server.clients.at(place) else { return };
+    let is_muted = client.flags.has(ClientFlags::REPLY_OFF.or(ClientFlags::REPLY_SKIP));
+    let Some(command) = client.last_command.filter(|_| !is_muted) else { return };
+    let must_complete = server.keyspace.for_script
+        || client.flags.has(ClientFlags::PEER)
+        || client.out.piece_count().max(server.sliced_replies.runnable()) >= QUEUED_MAX;
+    let call = Call { client: client.id, command, db: client.db, argv: Texts::of(argv), handler_us, sliced_us: 0 };
+    let mut task = Task::new(reply, client.proto, call);
+    for slices in 1.. {
+        task.produce(&mut server.keyspace);
+        let is_short = task.estimated_bytes().map_or(slices < INLINE_SLICES_MAX, |bytes| bytes <= INLINE_BYTES_MAX);
+        if task.is_finished() || !(is_short || must_complete) {
+            break;
+        }
+    }
+    let start_us = std::mem::replace(&mut server.clock_us, server.host.mono_us());
+    task.call.sliced_us = server.clock_us - start_us;
+    if task.is_finished() {
+        // The key still shares every node, so dropping the snapshot frees nothing large.
+        task.release(&mut server.keyspace);
+        task.append_to(&mut client.out);
+        charge(server, &task.call, 0);
+    } else {
+        server.sliced_replies.add(task, &mut client.out);
+    }
+}
+
+/// Serializes slices of the queued replies in turn, until the time budget is spent.
+#[cold]
+pub(crate) fn run(server: &mut Server) {
+    let mut now_us = server.host.mono_us();
+    let (end_us, window_bytes) =
+        if server.is_over { (u64::MAX, SHUTDOWN_WINDOW_BYTES) } else { (now_us + TURN_US, WINDOW_BYTES) };
+    while now_us < end_us
+        && let Some(shared) = server.sliced_replies.pop()
+    {
+        let mut task = shared.borrow_mut();
+        task.produce(&mut server.keyspace);
+        let start_us = std::mem::replace(&mut now_us, server.host.mono_us());
+        task.call.sliced_us += now_us - start_us;
+        if task.is_finished() {
+            if let Some(snapshot) = task.release(&mut server.keyspace) {
+                server.keyspace.garbage.push_other(snapshot, 0);
+            }
+            charge(server, &task.call, task.total_bytes as u64);
+        }
+        let (client, must_pause) = (task.call.client, task.is_ahead_by(window_bytes));
+        drop(task);
+        if !must_pause {
+            server.sliced_replies.push(&shared);
+        }
+        if let Some(place) = server.clients.place(client) {
+            deliver::check_output_limit(server, place);
+            memory::count_sender(server, place);
+        }
+    }
+}
+
+/// Adds the time of a call's slices, and the reply bytes that `call` has not counted, to statistics and logs.
+fn charge(server: &mut Server, call: &Call, reply_bytes: u64) {
+    let argv: Vec<&[u8]> = call.argv.iter().collect();
+    let entry = server.commands.entry_mut(call.command);
+    entry.stats.usec += call.sliced_us;
+    server.stats.eventloop_duration_cmd_sum_us += call.sliced_us;
+    // A script is charged for its commands as a whole.
+    let key = argv.get(1).filter(|_| !entry.info().keys.is_empty() && !server.keyspace.for_script);
+    if let Some(key) = key {
+        hotkeys::note_sliced(server, call.db, key, [call.sliced_us, reply_bytes]);
+        if slot_stats::is_on(server) {
+            let usage = Usage { cpu_us: call.sliced_us, bytes_in: 0, bytes_out: reply_bytes };
+            server.metrics.slot_stats.add(Slot::of_key(key), usage);
+        }
+    }
+    let Some(place) = server.clients.place(call.client) else { return };
+    // `call` logs a command that reaches a threshold without its slices.
+    let config = &server.config;
+    let us = (config.slowlog_log_slower_than > call.handler_us as i64).then_some(call.handler_us + call.sliced_us);
+    let reply_bytes = (config.commandlog_reply_larger_than > 0).then_some(reply_bytes);
+    call::log_command(server, place, &argv, [us, None, reply_bytes]);
+}

@@ -1,0 +1,167 @@
+//! KEYS in steps: the names that matched a pattern at one instant, collected while commands continue.
+//!
+//! A scan visits the table in hash order. Before a command changes a key that the scan has not reached, the scan
+//! examines that key and records its hash, which it later skips. It marks nothing in the table, so it is independent of
+//! snapshots and other scans. A change that bypasses `before_change`, such as a flush, completes the scan first.
+
+use std::cell::RefCell;
+use std::collections::{BTreeSet, VecDeque};
+use std::rc::{Rc, Weak};
+
+use crate::base::glob::{self, Case};
+use crate::base::texts::Texts;
+use crate::storage::{EntryRef, Table};
+
+use super::db::is_due;
+use super::snapshot::Cut;
+use super::state::Keys;
+use super::{DbIndex, Keyspace};
+
+/// Every write visits every running scan. A scan beyond this number is completed when it begins.
+const SCANS_MAX: usize = 64;
+/// A step ends with the segment in which it has examined this many keys. A segment counts as one more.
+const STEP_KEYS: usize = 512;
+/// A batch of names is full at this many bytes.
+const BATCH_BYTES: usize = 16 * 1024;
+
+/// A scan. After dropping it, call `Keyspace::remove_dropped_key_scans`.
+pub(crate) struct KeyScan(Rc<RefCell<State>>);
+
+/// The running scans.
+#[derive(Default)]
+pub(super) struct KeyScans(Vec<Weak<RefCell<State>>>);
+
+struct State {
+    db: DbIndex,
+    /// The first hash that has not been visited; none at the end.
+    next: Option<u64>,
+    /// Hashes from `next` on whose keys were examined early, or did not exist.
+    examined: BTreeSet<u64>,
+    matches: Matches,
+}
+
+struct Matches {
+    pattern: Vec<u8>,
+    now: i64,
+    batches: VecDeque<Texts>,
+    bytes: usize,
+}
+
+impl Keyspace {
+    /// Begins a scan for the unexpired keys that match `pattern` now.
+    pub(crate) fn begin_key_scan(&mut self, db: DbIndex, pattern: Vec<u8>) -> KeyScan {
+        let matches = Matches { pattern, now: self.now.0, batches: VecDeque::new(), bytes: 0 };
+        let state = Rc::new(RefCell::new(State { db, next: Some(0), examined: BTreeSet::new(), matches }));
+        let scans = &mut self.cut.get_or_insert_with(|| Box::new(Cut::idle(&self.cut_in_flight))).key_scans;
+        if scans.0.len() < SCANS_MAX {
+            scans.0.push(Rc::downgrade(&state));
+        } else {
+            state.borrow_mut().advance(self.dbs[usize::from(db.0)].table(), usize::MAX);
+        }
+        KeyScan(state)
+    }
+
+    /// Stops reporting changes to scans that were dropped.
+    pub(crate) fn remove_dropped_key_scans(&mut self) {
+        let Some(cut) = &mut self.cut else { return };
+        cut.key_scans.0.retain(|scan| scan.strong_count() > 0);
+        if cut.is_idle() {
+            self.cut = None;
+        }
+    }
+
+    /// Completes the scans of one database, or of all.
+    pub(super) fn complete_key_scans(&mut self, which: Option<DbIndex>) {
+        let Some(cut) = self.cut.as_ref().filter(|cut| cut.within.is_none()) else { return };
+        cut.key_scans.for_each(|scan| {
+            if which.is_none_or(|db| db == scan.db) {
+                scan.advance(self.dbs[usize::from(scan.db.0)].table(), usize::MAX);
+            }
+        });
+    }
+}
+
+impl KeyScan {
+    /// The next names, possibly none. Returns `None` at the end.
+    pub(crate) fn next_batch(&self, keyspace: &Keyspace) -> Option<Texts> {
+        let scan = &mut *self.0.borrow_mut();
+        if scan.matches.batches.len() <= 1 {
+            scan.advance(keyspace.dbs[usize::from(scan.db.0)].table(), STEP_KEYS);
+        }
+        let batch = scan.matches.batches.pop_front().or_else(|| scan.next.map(|_| Texts::default()))?;
+        scan.matches.bytes -= batch.total_bytes();
+        Some(batch)
+    }
+
+    /// Approximate bytes of memory.
+    pub(crate) fn memory_bytes(&self) -> usize {
+        let scan = self.0.borrow();
+        scan.matches.pattern.len() + scan.matches.bytes + 2 * size_of::<u64>() * scan.examined.len()
+    }
+}
+
+impl KeyScans {
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Lets each scan examine the key of this hash before it changes.
+    pub(super) fn before_change(&self, keys: &Keys<'_>, db: DbIndex, hash: u64) {
+        self.for_each(|scan| {
+            if scan.db == db && scan.next.is_some_and(|next| hash >= next) && scan.examined.insert(hash) {
+                keys.visit_hash(hash, |entry| scan.matches.examine(entry));
+            }
+        });
+    }
+
+    /// Follows SWAPDB.
+    pub(super) fn swap(&self, a: DbIndex, b: DbIndex) {
+        self.for_each(|scan| {
+            if scan.db == a || scan.db == b {
+                scan.db = if scan.db == a { b } else { a };
+            }
+        });
+    }
+
+    fn for_each(&self, mut visit: impl FnMut(&mut State)) {
+        self.0.iter().filter_map(Weak::upgrade).for_each(|scan| visit(&mut scan.borrow_mut()));
+    }
+}
+
+impl State {
+    fn advance(&mut self, table: &Table, keys_max: usize) {
+        let (mut count, mut skipped) = (0, Vec::new());
+        while let Some(from) = self.next.filter(|_| count < keys_max) {
+            let hashes = table.segment_hashes(from);
+            skipped.clear();
+            while self.examined.first().is_some_and(|first| first <= hashes.end()) {
+                skipped.extend(self.examined.pop_first());
+            }
+            // After a merge, the segment also holds keys that were visited.
+            let is_whole = *hashes.start() == from && skipped.is_empty();
+            let is_new = |hash: u64| hash >= from && skipped.binary_search(&hash).is_err();
+            count += 1;
+            self.next = table.for_each_in_segment(from, |entry| {
+                count += 1;
+                if is_whole || is_new(table.hash(entry.key())) {
+                    self.matches.examine(entry);
+                }
+            });
+        }
+    }
+}
+
+impl Matches {
+    #[inline]
+    fn examine(&mut self, entry: EntryRef<'_>) {
+        let key = entry.key();
+        if !glob::is_match(&self.pattern, key, Case::Sensitive) || is_due(entry.expire_at(), self.now) {
+            return;
+        }
+        self.bytes += key.len();
+        match self.batches.back_mut() {
+            Some(batch) if batch.total_bytes() < BATCH_BYTES => batch.push(key),
+            _ => self.batches.push_back(Texts::of(&[key])),
+        }
+    }
+}
