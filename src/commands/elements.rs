@@ -29,6 +29,9 @@ pub(super) fn reply_double(reply: &mut Reply<'_>, number: f64) {
     if number == 0.0 && number.is_sign_negative() {
         return reply.double_text(b"-0");
     }
+    if f64::from(number as i32) == number {
+        return reply.double_text(itoa::Buffer::new().format(number as i32).as_bytes());
+    }
     reply.double_text(number::format_f64(number).as_bytes());
 }
 

@@ -385,6 +385,33 @@ fn restore_accepts_any_member_order_and_rejects_duplicates() {
 }
 
 #[test]
+fn large_intersections_aggregate_every_source() {
+    let mut node = TestNode::new(&[]);
+    // The first two are joined, and the remaining members are looked up in the third.
+    for (key, step) in [("threes", 3), ("twos", 2)] {
+        node.ask(&format!("ZADD {key} {}", each((0..15_000).step_by(step), |n| format!("{n} m{n}"))));
+    }
+    node.ask(&format!("SADD most {}", each(60..15_000, |n| format!("m{n}"))));
+    assert_eq!(node.ask("ZINTERSTORE result 3 most twos threes WEIGHTS 7 2 1"), "(int) 2490");
+    let expected = each((60..15_000).step_by(6), |n| format!("m{n} {}", 3 * n + 7));
+    assert!(ask(&mut node, "ZRANGE result 0 -1 WITHSCORES") == format!("[{expected}]"));
+    assert_eq!(node.ask("ZINTER 3 twos threes missing"), "[]");
+}
+
+#[test]
+fn replies_are_complete_when_the_queues_are_full() {
+    let mut node = TestNode::new(&[]);
+    node.ask(&format!("MSET {}", each(0..2500, |n| format!("k{n} 1"))));
+    // More key scans than can run at once, and then more output pieces than a client may queue.
+    node.ask("SETRANGE blob 40000 x");
+    let keys = request("KEYS k7").repeat(70);
+    node.send("b", &[&keys[..], &request("GET blob").repeat(512), &keys, &request("DEL k7")].concat());
+    run_until_idle(&mut node);
+    let (replies, keys) = (node.read_raw("b"), request("k7").repeat(70));
+    assert!(replies.starts_with(&keys) && replies.ends_with(&[&keys[..], b":1\r\n"].concat()));
+}
+
+#[test]
 fn replies_arrive_whole_after_a_half_close() {
     for fsync in ["no", "always"] {
         let options = ["--appendonly", "yes", "--appendfsync", fsync];

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use smallvec::SmallVec;
 
+use crate::base::hash::HashSeed;
 use crate::base::number;
 use crate::commands::elements::reply_double;
 use crate::keyspace::Db;
@@ -411,6 +412,73 @@ fn intersect(sources: &[(Option<Source<'_>>, f64)], aggregate: Aggregate, mut sh
     });
 }
 
+/// The members that all sources have, with their aggregated scores, in no order.
+fn intersection(sources: &[(Option<Source<'_>>, f64)], aggregate: Aggregate, seed: HashSeed) -> Vec<Scored> {
+    /// Sizes of the smallest source at which a join is considered. The upper bound limits its temporary memory.
+    const JOINED: std::ops::Range<usize> = 1 << 12..1 << 22;
+    let mut members = Vec::new();
+    let mut add = |member: &[u8], score| {
+        members.push((score, Member::from_slice(member)));
+        true
+    };
+    let smallest_len = sources.iter().map(|(source, _)| source.map_or(0, Source::len)).min();
+    if !smallest_len.is_some_and(|len| JOINED.contains(&len)) {
+        intersect(sources, aggregate, add);
+        return members;
+    }
+    let mut sources: Vec<_> = sources.iter().filter_map(|&(source, weight)| Some((source?, weight))).collect();
+    sources.sort_by_key(|(source, _)| source.len());
+    let (smallest, weight) = sources[0];
+    smallest.each(|member, score| add(member, or_zero(aggregate.weigh(score, weight))));
+    for &(source, weight) in &sources[1..] {
+        let merge = |sum: &mut f64, score| *sum = aggregate.join(*sum, aggregate.weigh(score, weight));
+        if source.len() <= 3 * members.len() {
+            hash_join(&mut members, source, seed, merge);
+        } else {
+            members.retain_mut(|(sum, member)| source.score(member).inspect(|&score| merge(sum, score)).is_some());
+        }
+    }
+    members
+}
+
+/// Retains the members that `source` has, and merges its scores into theirs. Reading a source sequentially causes far
+/// fewer cache misses than looking each member up in it.
+fn hash_join(members: &mut Vec<Scored>, source: Source<'_>, seed: HashSeed, merge: impl Fn(&mut f64, f64)) {
+    // Linear probing. A slot holds an index in its low bits and hash bits above them. The table is at most half full,
+    // so no index has all its bits set.
+    const EMPTY: u32 = u32::MAX;
+    let mut slots = vec![EMPTY; (2 * members.len()).next_power_of_two()];
+    let mask = slots.len() - 1;
+    let home_and_tag = |member: &[u8]| {
+        let hash = seed.hash(member);
+        (hash as usize & mask, hash as u32 & !(mask as u32))
+    };
+    for (index, (_, member)) in members.iter().enumerate() {
+        let (mut at, tag) = home_and_tag(member);
+        while slots[at] != EMPTY {
+            at = (at + 1) & mask;
+        }
+        slots[at] = tag | index as u32;
+    }
+    let mut is_found = vec![false; members.len()];
+    source.each(|member, score| {
+        let (mut at, tag) = home_and_tag(member);
+        while slots[at] != EMPTY {
+            // With another tag, the index is out of range.
+            let index = (slots[at] ^ tag) as usize;
+            if let Some((sum, _)) = members.get_mut(index).filter(|candidate| *candidate.1 == *member) {
+                merge(sum, score);
+                is_found[index] = true;
+                break;
+            }
+            at = (at + 1) & mask;
+        }
+        true
+    });
+    let mut is_found = is_found.into_iter();
+    members.retain(|_| is_found.next() == Some(true));
+}
+
 fn subtract(sources: &[(Option<Source<'_>>, f64)]) -> Vec<Scored> {
     let Some(((Some(first), _), others)) = sources.split_first() else { return Vec::new() };
     let others: Vec<Source<'_>> = others.iter().filter_map(|(source, _)| *source).collect();
@@ -446,6 +514,7 @@ fn sorted(mut members: Vec<Scored>) -> Vec<Scored> {
 fn run(cx: &mut DataContext<'_>, name: &'static str, operation: Operation, use_: Use) -> CommandResult {
     let at = if matches!(use_, Use::Store(_)) { 2 } else { 1 };
     let request = Request::parse(cx, at, operation, use_, name)?;
+    let seed = cx.db.keyspace().hash_seed();
     let db = &cx.db;
     let views = request.keys.iter().map(|key| db.view(key).and_then(Source::of));
     let sources: Vec<(Option<Source<'_>>, f64)> = views.zip(request.weights.iter().copied()).collect();
@@ -461,14 +530,7 @@ fn run(cx: &mut DataContext<'_>, name: &'static str, operation: Operation, use_:
     let members = match operation {
         Operation::Union => unite(&sources, request.aggregate),
         Operation::Diff => subtract(&sources),
-        Operation::Inter => {
-            let mut members = Vec::new();
-            intersect(&sources, request.aggregate, |member, score| {
-                members.push((score, Member::from_slice(member)));
-                true
-            });
-            sorted(members)
-        }
+        Operation::Inter => sorted(intersection(&sources, request.aggregate, seed)),
     };
     if let Use::Store(event) = use_ {
         store_sorted(cx, cx.argv[1], &members, event);
