@@ -65,6 +65,20 @@ class Client:
             for reply in self.pipeline(batch):
                 checked(reply)
 
+    def discard_reply(self, encoded: bytes) -> None:
+        """Runs one command and receives its reply without parsing it. Raises an error reply."""
+        marker = b"end of the discarded reply"
+        self.send(encoded)
+        self.send(encode(("ECHO", marker)))
+        if self._reader.peek(1).startswith(b"-"):
+            error, _ = self.read(), self.read()
+            checked(error)
+        tail = b""
+        while not tail.endswith(marker + b"\r\n"):
+            if not (chunk := self._reader.read1(1 << 16)):
+                raise ConnectionError("the server closed the connection within a reply")
+            tail = tail[-64:] + chunk[-64:]
+
     def send(self, encoded: bytes) -> None:
         self._socket.sendall(encoded)
 

@@ -10,6 +10,7 @@ DOCUMENTED = [
     "defrag --binary p --megabytes 9 --kind hash --load --option hz=9",
     "full-sync --server a=p --keys 9 --readers 2 --preload l",
     "hits a=p b=q --policies allkeys-lru --shapes zipf,once --requests 1000",
+    "large-commands a=p b=q --elements 9 --pin --preload l",
     "many-nodes --nodes 6 --kill 1 --timeout 900 p q",
     "move --other q --binary p --megabytes 9 --writers 2 --preload l",
     "queues a=p --jobs 9 --workers 2 --concurrency 2 --preload l",

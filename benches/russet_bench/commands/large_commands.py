@@ -1,0 +1,94 @@
+"""Large commands.
+
+One client runs each command once on a million keys or elements (`--elements`) and discards the reply unparsed. The
+duration lasts until the reply's last byte. Meanwhile, another process sends PING every millisecond. Scores are
+scattered, and the two inputs of ZINTERSTORE have the same members. Valkey has no arrays.
+"""
+
+import os
+import time
+from argparse import ArgumentParser, Namespace
+from collections.abc import Callable
+from contextlib import ExitStack, suppress
+
+from .. import BenchError, options
+from ..client import Client, ReplyError, Request, encode
+from ..launcher import LOAD_CORE, Server, launch
+from ..pinger import pinging
+from ..report import Metric, Report, Sample, labelled
+
+ELEMENTS_PER_REQUEST = 1000
+ARGETRANGE_MAX = 1_000_000
+LONGEST_PING = Metric("PING maximum (ms)")
+
+
+def add_arguments(parser: ArgumentParser) -> None:
+    options.add_servers(parser)
+    options.add_rounds(parser)
+    options.add_preload(parser)
+    options.add_pin(parser)
+    parser.add_argument("--elements", type=options.at_least(1), default=1_000_000)
+
+
+def run(args: Namespace) -> None:
+    programs = options.with_preload(args.servers, args.preload)
+    report = Report(__doc__, programs, args.rounds)
+    with ExitStack() as stack:
+        servers = [stack.enter_context(launch(program, pin=args.pin)) for program in programs]
+        if args.pin:
+            cores = sorted(os.sched_getaffinity(0))
+            stack.callback(os.sched_setaffinity, 0, cores)
+            os.sched_setaffinity(0, [cores[LOAD_CORE % len(cores)]])
+        cases = [prepare(server.client, args.elements) for server in servers]
+        for _ in report.rounds():
+            for name in max(cases, key=len):
+                for column, (server, requests) in enumerate(zip(servers, cases, strict=True)):
+                    if name in requests:
+                        report.add(column, labelled(name, measure(server, requests[name])))
+    print(report)
+
+
+def prepare(client: Client, count: int) -> dict[str, Request]:
+    """Creates the data, and returns the requests that this server supports."""
+
+    def fill(command: str, element: Callable[[int], Request]) -> None:
+        for start in range(0, count, ELEMENTS_PER_REQUEST):
+            numbers = range(start, min(start + ELEMENTS_PER_REQUEST, count))
+            client.call(*command.split(), *(word for number in numbers for word in element(number)))
+
+    # Otherwise Valkey frees a result during the next measurement.
+    client.call("CONFIG", "SET", "lazyfree-lazy-user-del", "no")
+    fill("MSET", lambda n: (f"key:{n}", "value"))
+    fill("SADD set", lambda n: (f"member:{n}",))
+    fill("HSET hash", lambda n: (f"field:{n}", f"value:{n}"))
+    fill("RPUSH list", lambda n: (f"element:{n}",))
+    fill("ZADD zset", lambda n: (n * 7919 % count, f"member:{n}"))
+    fill("ZADD other", lambda n: (n * 104_729 % count, f"member:{n}"))
+    requests: dict[str, Request] = {
+        "`KEYS nomatch*`": ("KEYS", "nomatch*"),
+        "`KEYS *`": ("KEYS", "*"),
+        "SMEMBERS": ("SMEMBERS", "set"),
+        "HGETALL": ("HGETALL", "hash"),
+        "LRANGE": ("LRANGE", "list", 0, -1),
+        "ZRANGE WITHSCORES": ("ZRANGE", "zset", 0, -1, "WITHSCORES"),
+    }
+    with suppress(ReplyError):
+        fill("ARINSERT array", lambda n: (f"element:{n}",))
+        requests["ARGETRANGE"] = ("ARGETRANGE", "array", 0, min(count, ARGETRANGE_MAX) - 1)
+    payload = client.call("DUMP", "zset")
+    if not isinstance(payload, bytes):
+        raise BenchError("DUMP returned no payload")
+    requests["DUMP of a sorted set"] = ("DUMP", "zset")
+    requests["RESTORE of a sorted set"] = ("RESTORE", "result", 0, payload)
+    requests["ZINTERSTORE"] = ("ZINTERSTORE", "result", 2, "zset", "other")
+    return requests
+
+
+def measure(server: Server, request: Request) -> Sample:
+    encoded = encode(request)
+    with pinging(server) as pings:
+        start = time.perf_counter()
+        server.client.discard_reply(encoded)
+        seconds = time.perf_counter() - start
+    server.client.call("DEL", "result")
+    return {Metric("duration (ms)", 1): seconds * 1000, LONGEST_PING: pings[LONGEST_PING]}
