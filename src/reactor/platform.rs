@@ -187,7 +187,6 @@ mod linux {
 
 /// Performance hints do nothing, and features that an operator must request fail as unsupported.
 #[cfg(any(not(target_os = "linux"), russet_portable, test))]
-#[cfg_attr(test, allow(dead_code))]
 mod portable {
     use std::os::unix::net::SocketAddr;
     use std::sync::atomic::{AtomicU32, Ordering};
@@ -285,6 +284,16 @@ mod portable {
 #[cfg(all(test, not(miri)))]
 mod tests {
     use super::*;
+
+    // Compiles only if each fallback has the type of its Linux counterpart.
+    macro_rules! same_types {
+        ($($name:ident)*) => { const _: () = { $(let _ = [$name, portable::$name];)* }; };
+    }
+    same_types! {
+        MPTCP lower_priority shorten_slice current_cpu bind_thread_to start_sync disable_thp has_steady_cycles
+        thread_id executable_start is_main_thread is_sent_by_process thread_cpu_seconds resident_bytes
+        physical_bytes oom_score set_oom_score argument_bounds mark_socket abstract_address
+    }
 
     #[test]
     fn fallbacks_describe_the_process() {
