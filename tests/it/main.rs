@@ -1,19 +1,18 @@
 //! Tests of the server as clients see it. The modules mirror `src`.
 
-mod appending;
+mod aof;
 mod backup;
 mod bounds;
 mod clock;
 mod cluster;
 mod commands;
-mod ending;
 #[path = "../support/environment.rs"]
 mod environment;
 mod hits;
 mod keyspace;
 mod large_replies;
 mod lua;
-mod migrating;
+mod migrate;
 #[path = "../support/node.rs"]
 mod node;
 mod pipelines;
@@ -24,6 +23,7 @@ mod runner;
 mod scan;
 #[path = "../support/server.rs"]
 mod server;
+mod shutdown;
 mod stalls;
 mod turns;
 mod unsynced;
