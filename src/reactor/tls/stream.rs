@@ -77,7 +77,7 @@ impl TlsStream {
 
     /// Are encrypted bytes left to send?
     pub(crate) fn wants_write(&self) -> bool {
-        self.session.wants_write()
+        self.session.wants_write() && !self.is_foreign
     }
 
     /// Continues the handshake as far as the socket allows. Ok means that it is complete.
@@ -87,7 +87,7 @@ impl TlsStream {
     pub fn handshake(&mut self) -> io::Result<()> {
         self.flush()?;
         while self.session.is_handshaking() {
-            if self.take_in()? == 0 {
+            if self.take_in()?.0 == 0 {
                 return Err(ErrorKind::UnexpectedEof.into());
             }
         }
@@ -101,7 +101,7 @@ impl TlsStream {
     /// (`Interrupted`).
     pub fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
         self.is_drained = false;
-        let (mut filled, mut taken) = (0, 0);
+        let (mut filled, mut taken, mut was_short) = (0, 0, false);
         while filled < buf.len() {
             match self.session.reader().read(&mut buf[filled..]) {
                 Ok(0) => break,
@@ -113,12 +113,17 @@ impl TlsStream {
                 Err(error) if error.kind() != ErrorKind::WouldBlock => return Err(error),
                 Err(_) => {}
             }
+            // A short read has emptied the socket. Reading until `WouldBlock` would cost every request a system call.
+            if was_short && filled > 0 {
+                self.is_drained = true;
+                break;
+            }
             if taken >= TAKEN_MAX {
                 return if filled > 0 { Ok(filled) } else { Err(ErrorKind::Interrupted.into()) };
             }
             match self.take_in() {
-                Ok(0) => break,
-                Ok(count) => taken += count,
+                Ok((0, _)) => break,
+                Ok((count, offered)) => (taken, was_short) = (taken + count, count < offered),
                 Err(error) if filled == 0 => return Err(error),
                 // An error that ends the connection occurs again at the next read.
                 Err(_) => break,
@@ -127,10 +132,12 @@ impl TlsStream {
         Ok(filled)
     }
 
-    /// Reads encrypted bytes from the socket into the session, and sends the session's answers to them.
-    fn take_in(&mut self) -> io::Result<usize> {
-        let count = match self.session.read_tls(&mut self.stream) {
-            Ok(count) => count,
+    /// Reads encrypted bytes from the socket into the session, and sends the session's answers to them. Returns the number
+    /// of bytes, and the size of the buffer that was offered for them.
+    fn take_in(&mut self) -> io::Result<(usize, usize)> {
+        let mut reader = Offering { stream: &mut self.stream, offered: 0 };
+        let counts = match self.session.read_tls(&mut reader) {
+            Ok(count) => (count, reader.offered),
             Err(error) => {
                 self.is_drained = error.kind() == ErrorKind::WouldBlock;
                 return Err(error);
@@ -150,7 +157,7 @@ impl TlsStream {
         }
         match flushed {
             Err(error) if error.kind() != ErrorKind::WouldBlock => Err(error),
-            _ => Ok(count),
+            _ => Ok(counts),
         }
     }
 
@@ -171,7 +178,7 @@ impl TlsStream {
     /// Sends the encrypted bytes that wait in the session.
     pub(crate) fn flush(&mut self) -> io::Result<()> {
         self.is_blocked = false;
-        while self.session.wants_write() {
+        while self.wants_write() {
             match self.session.write_tls(&mut self.stream) {
                 Ok(0) => return Err(ErrorKind::WriteZero.into()),
                 Ok(_) => {}
@@ -192,5 +199,18 @@ impl TlsStream {
         }
         self.session.send_close_notify();
         let _ = self.flush();
+    }
+}
+
+/// Records the size of the buffer that the session reads into.
+struct Offering<'a> {
+    stream: &'a mut TcpStream,
+    offered: usize,
+}
+
+impl Read for Offering<'_> {
+    fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
+        self.offered = buf.len();
+        self.stream.read(buf)
     }
 }
