@@ -270,7 +270,8 @@ fn used_memory_is_told_without_what_the_telling_takes() {
 
 #[test]
 fn a_client_that_sends_too_much_is_gone_for_whoever_asks_next() {
-    let server = ours();
+    // Only a single thread reads different connections in the order of their arrival.
+    let server = Server::start(env!("CARGO_BIN_EXE_russet"), &["--enable-debug-command", "yes", "--io-threads", "1"]);
     let mut conn = BufReader::new(server.connect());
     assert_eq!(ask(&mut conn, "CONFIG SET maxmemory-clients 400000"), "+OK");
     for _ in 0..20 {
@@ -551,7 +552,8 @@ fn room_for_arguments_that_never_come_is_no_used_memory_before_nor_after_their_c
 fn a_long_reply_takes_many_turns_however_fast_it_is_read() {
     const LEN: u64 = 32 << 20;
     const WRITTEN_PER_TURN: u64 = 256 << 10;
-    let server = ours();
+    // An I/O thread gets the whole value at once, and INFO counts that as one write.
+    let server = Server::start(env!("CARGO_BIN_EXE_russet"), &["--io-threads", "1"]);
     let mut conn = BufReader::new(server.connect());
     assert_eq!(ask(&mut conn, &format!("SETRANGE key {} x", LEN - 1)), format!(":{LEN}"));
     let before = told(&ask(&mut conn, "INFO stats"), "total_writes_processed");

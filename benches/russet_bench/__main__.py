@@ -12,6 +12,7 @@ from .commands import (
     defrag,
     full_sync,
     hits,
+    io_threads,
     large_commands,
     many_nodes,
     move,
@@ -19,6 +20,7 @@ from .commands import (
     saves,
     slot_moves,
     stalls,
+    values,
     vectors,
 )
 
@@ -30,6 +32,7 @@ COMMANDS = {
         defrag,
         full_sync,
         hits,
+        io_threads,
         large_commands,
         many_nodes,
         move,
@@ -37,6 +40,7 @@ COMMANDS = {
         saves,
         slot_moves,
         stalls,
+        values,
         vectors,
     )
 }

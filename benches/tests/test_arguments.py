@@ -10,6 +10,7 @@ DOCUMENTED = [
     "defrag --binary p --megabytes 9 --kind hash --load --option hz=9",
     "full-sync --server a=p --keys 9 --readers 2 --preload l",
     "hits a=p b=q --policies allkeys-lru --shapes zipf,once --requests 1000",
+    "io-threads --threads 8 --load-threads 4 --requests 1000 --program p --also q",
     "large-commands a=p b=q --elements 9 --pin --preload l",
     "many-nodes --nodes 6 --kill 1 --timeout 900 p q",
     "move --other q --binary p --megabytes 9 --writers 2 --preload l",
@@ -17,6 +18,7 @@ DOCUMENTED = [
     "saves --server a=p --keys 9 --elements 9 --shapes keys,list --pin",
     "slot-moves --moves 2 --rate 2000 --keys 9 p q",
     "stalls --binary p --keys 9 --realtime",
+    "values --threads 2 --sizes 10,512 --scale 0.5 --program p",
     "vectors a=p --dims 8,16 --elements 99 --quantizations Q8 --port 0",
 ]
 

@@ -429,3 +429,46 @@ impl Setting for MemoryOrPercent {
         vec![Line { words, is_forced: self != default }]
     }
 }
+
+/// The value of `io-threads`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ThreadCount {
+    /// Chosen by the number of CPUs.
+    Auto,
+    /// Including the main thread.
+    Fixed(u16),
+}
+
+impl ThreadCount {
+    /// The number of threads for a process that may use this many CPUs. `Auto` leaves one CPU to background threads and
+    /// the kernel. Beyond 16 threads the main thread is the limit.
+    pub(crate) fn count(self, cpus: usize) -> usize {
+        match self {
+            ThreadCount::Auto if cpus < 4 => 1,
+            ThreadCount::Auto => (cpus - 1).min(16),
+            ThreadCount::Fixed(count) => count.into(),
+        }
+    }
+}
+
+impl Setting for ThreadCount {
+    const SHAPE: Shape = u16::SHAPE;
+
+    fn read(&mut self, words: &[&[u8]], shape: &Shape, origin: Origin) -> Result<(), String> {
+        *self = if only_word(words)?.eq_ignore_ascii_case(b"auto") {
+            ThreadCount::Auto
+        } else {
+            let mut count = 0;
+            u16::read(&mut count, words, shape, origin)?;
+            ThreadCount::Fixed(count)
+        };
+        Ok(())
+    }
+
+    fn show(&self, shape: &Shape) -> Vec<u8> {
+        match self {
+            ThreadCount::Auto => b"auto".to_vec(),
+            ThreadCount::Fixed(count) => count.show(shape),
+        }
+    }
+}

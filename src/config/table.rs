@@ -577,9 +577,9 @@ directives! {
         "dynamic-hz" => dynamic_hz: bool = true, UNUSED;
         /// Rehash tables incrementally in the background.
         "activerehashing" => activerehashing: bool = true, UNUSED;
-        /// Number of socket I/O threads.
-        "io-threads" => io_threads: i32 = 1, IMMUTABLE.or(UNUSED), int(1, 256);
-        /// Use I/O threads for reads as well as writes.
+        /// Number of threads, including the main thread. The others read, parse and write for the clients. `auto` chooses by the available CPUs.
+        "io-threads" => io_threads: ThreadCount = ThreadCount::Fixed(1), IMMUTABLE, int(1, 256);
+        /// Use I/O threads for reads as well as writes; they always do both.
         "io-threads-do-reads" => io_threads_do_reads: bool = false, IMMUTABLE.or(HIDDEN).or(UNUSED);
         /// Keep I/O threads active regardless of load.
         "io-threads-always-active" => io_threads_always_active: bool = false, HIDDEN.or(UNUSED);
@@ -589,8 +589,8 @@ directives! {
         "min-string-size-avoid-copy-reply" => min_string_size_avoid_copy_reply: i32 = 16_384, HIDDEN.or(UNUSED), int(0, INT_MAX);
         /// Minimum string size for zero-copy replies with I/O threads.
         "min-string-size-avoid-copy-reply-threaded" => min_string_size_avoid_copy_reply_threaded: i32 = 65_536, HIDDEN.or(UNUSED), int(0, INT_MAX);
-        /// Maximum number of keys prefetched in one batch.
-        "prefetch-batch-max-size" => prefetch_batch_max_size: i32 = 16, UNUSED, int(0, 128);
+        /// Maximum number of keys prefetched together, across clients (0 disables this).
+        "prefetch-batch-max-size" => prefetch_batch_max_size: i32 = 16, MODIFIABLE, int(0, 128);
         /// Number of pipelined requests parsed ahead.
         "lookahead" => lookahead: i32 = 16, UNUSED, int(1, INT_MAX);
         /// CPU affinity of the main thread.

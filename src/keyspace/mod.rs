@@ -359,6 +359,12 @@ impl Keyspace {
         hash
     }
 
+    /// As `prefetch_bucket`, for a key that has been hashed already.
+    #[inline]
+    pub(crate) fn prefetch_bucket_of_hash(&self, db: DbIndex, hash: u64) {
+        self.dbs[usize::from(db.0)].table().prefetch_bucket(hash);
+    }
+
     /// Prefetches the entry of a key after `prefetch_bucket`.
     #[inline]
     pub fn prefetch_entry(&self, db: DbIndex, hash: u64) {

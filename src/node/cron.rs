@@ -184,6 +184,7 @@ impl Node {
         stats.output_rate.sample(stats.total_net_output_bytes, now.mono);
         stats.cycle_rate.sample(stats.eventloop_cycles, now.mono);
         stats.busy_rate.sample(stats.eventloop_duration_sum_us, now.mono);
+        stats.io_threads.iter_mut().for_each(|thread| thread.busy_rate.sample(thread.busy_us, now.mono));
         let used = server.used_memory();
         server.stats.peak_memory = server.stats.peak_memory.max(used);
         if server.config.maxmemory > 0 {
@@ -219,7 +220,7 @@ impl Node {
             memory::count_client(server, place);
             let Some(client) = server.clients.at(place) else { continue };
             let spared = ClientFlags::BLOCKED.or(ClientFlags::MONITOR).or(ClientFlags::CLOSING).or(ClientFlags::PEER);
-            let output = client.out.len();
+            let output = client.out.len() + client.detached_bytes();
             let reset_ms = server.debug.replybuffer_peak_reset_ms;
             if server.debug.replybuffer_resizing
                 && reset_ms >= 0

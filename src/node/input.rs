@@ -14,6 +14,7 @@ use crate::service::shutdown;
 use crate::service::slot_migration::import;
 use crate::storage::{Incoming, Shared};
 
+use super::read_batch::{Read, ReadBatch, first_key, widen};
 use super::{Node, log_closing};
 
 /// Requests parsed before the first of them is executed.
@@ -61,14 +62,6 @@ struct Request {
     key: usize,
 }
 
-/// The argument that is the first key of a request whose name begins with E or F, as those that run scripts do. A wrong guess costs a
-/// little time.
-#[cold]
-fn first_key(name: &[u8]) -> usize {
-    const RUNNERS: [&[u8]; 6] = [b"eval", b"evalsha", b"fcall", b"eval_ro", b"evalsha_ro", b"fcall_ro"];
-    if RUNNERS.iter().any(|runner| name.eq_ignore_ascii_case(runner)) { 3 } else { 1 }
-}
-
 /// How much of a buffer was executed, and why it stopped there.
 enum Used {
     /// This many bytes are executed; an unfinished request follows.
@@ -102,6 +95,88 @@ impl Node {
             client.partial.get_or_insert_default().buf.extend_from_slice(bytes);
             self.resume(place);
         }
+    }
+
+    /// As `receive`, for one read of a batch.
+    pub(crate) fn receive_parsed(&mut self, batch: &mut ReadBatch, read: &Read) {
+        let (place, bytes) = (read.index, widen(&read.bytes));
+        let Some(client) = self.server.clients.at(place) else { return };
+        if client.partial.is_some() || client.flags.has(stopped()) || !client.is_authenticated() {
+            return self.receive_unparsed(place, &batch.bytes[bytes]);
+        }
+        client.net_input_bytes += bytes.len() as u64;
+        client.last_interaction = self.server.now.mono;
+        self.server.stats.total_net_input_bytes += bytes.len() as u64;
+        self.server.stats.total_reads_processed += 1;
+        self.begin_slice(bytes.len() > SHORT_PIPELINE_BYTES_MAX);
+        match self.execute_parsed(batch, read) {
+            Used::Until(done) if done == bytes.end => {}
+            mut used => {
+                let (buf, mut parser) = (&batch.bytes[..bytes.end], std::mem::take(&mut self.batch.parser));
+                parser.reset();
+                if let Used::Until(done) = used {
+                    used = self.execute_all(place, buf, done, &mut parser);
+                }
+                self.keep_rest(place, buf, parser, used);
+            }
+        }
+        self.finish_input(place);
+    }
+
+    /// As `receive`, for bytes that may have been read before the client's long argument was discovered.
+    fn receive_unparsed(&mut self, place: u32, mut bytes: &[u8]) {
+        while !bytes.is_empty() {
+            match self.fill_big(place, |space| std::io::Read::read(&mut bytes, space)) {
+                Some(Ok(1..)) => {}
+                // The argument is complete but was not executed: the client is over its limit and is being closed.
+                Some(_) => return,
+                None => return self.receive(place, bytes),
+            }
+        }
+    }
+
+    /// Executes the requests that were parsed ahead. The offsets in the result refer to the whole batch.
+    fn execute_parsed(&mut self, batch: &mut ReadBatch, read: &Read) -> Used {
+        let mut done = read.bytes.start as usize;
+        let mut argv: SmallVec<[&[u8]; 24]> = SmallVec::new();
+        let buf = &batch.bytes[..read.bytes.end as usize];
+        for index in widen(&read.requests) {
+            if index >= batch.prefetched {
+                batch.prefetched = self.prefetch_parsed(batch, index);
+            }
+            let request = &batch.requests[index];
+            argv.clear();
+            argv.extend(batch.args[widen(&request.args)].iter().map(|range| &buf[widen(range)]));
+            if let Some(key) = argv.get(request.key as usize) {
+                self.server.keyspace.know_key(key, request.hash);
+            }
+            if let Some(used) = self.execute_one(read.index, &argv, buf, done, request.end as usize) {
+                return used;
+            }
+            done = request.end as usize;
+        }
+        Used::Until(done)
+    }
+
+    /// Prefetches the keys of the next requests, whichever clients sent them. Returns the index after the last one.
+    fn prefetch_parsed(&mut self, batch: &ReadBatch, first: usize) -> usize {
+        let Server { clients, keyspace, config, stats, .. } = &mut self.server;
+        let end = batch.requests.len().min(first + config.prefetch_batch_max_size as usize);
+        let requests = &batch.requests[first..end];
+        if requests.len() < 2 {
+            return end;
+        }
+        let runs = requests.chunk_by(|one, next| one.client_index == next.client_index);
+        let runs: SmallVec<[_; 16]> = runs.filter_map(|run| Some((clients.at(run[0].client_index)?.db, run))).collect();
+        for &(db, run) in &runs {
+            run.iter().for_each(|request| keyspace.prefetch_bucket_of_hash(db, request.hash));
+        }
+        for &(db, run) in &runs {
+            run.iter().for_each(|request| keyspace.prefetch_entry(db, request.hash));
+        }
+        stats.prefetch_batches += 1;
+        stats.prefetch_entries += requests.len() as u64;
+        end
     }
 
     /// Continues with clients whose input was more than a slice, after all other clients had their turn. Serves one
@@ -313,28 +388,34 @@ impl Node {
             if let (Some(key), Some(&hash)) = (argv.get(request.key), self.batch.hashes.get(index)) {
                 self.server.keyspace.know_key(key, hash);
             }
-            match execute_request(&mut self.server, place, &argv, &[]) {
-                Flow::Next => {}
-                Flow::Stop => return Some(Used::Stopped(request.end)),
-                Flow::Postpone => {
-                    self.mark_paused(place);
-                    return Some(Used::Stopped(request.start));
-                }
-            }
-            if let Some(client) = self.server.clients.at(place)
-                && client.out.len() > OUTPUT_WATCH
-            {
-                deliver::check_output_limit(&mut self.server, place);
-                if self.server.clients.at(place).is_none_or(|client| client.flags.has(ClientFlags::CLOSING)) {
-                    return Some(Used::Stopped(request.end));
-                }
-            }
-            if self.server.clock_us >= self.batch.slice_end_us && self.end_slice(&buf[request.end..]) {
+            if let Some(used) = self.execute_one(place, &argv, buf, request.start, request.end) {
                 self.batch.executed = index + 1;
-                return Some(Used::Later(request.end));
+                return Some(used);
             }
         }
         None
+    }
+
+    /// Executes the request in `buf[start..end]`. Some if the client must stop, or if its slice is used up.
+    #[inline(always)]
+    fn execute_one(&mut self, place: u32, argv: &[&[u8]], buf: &[u8], start: usize, end: usize) -> Option<Used> {
+        match execute_request(&mut self.server, place, argv, &[]) {
+            Flow::Next => {}
+            Flow::Stop => return Some(Used::Stopped(end)),
+            Flow::Postpone => {
+                self.mark_paused(place);
+                return Some(Used::Stopped(start));
+            }
+        }
+        if let Some(client) = self.server.clients.at(place)
+            && client.out.len() > OUTPUT_WATCH
+        {
+            deliver::check_output_limit(&mut self.server, place);
+            if self.server.clients.at(place).is_none_or(|client| client.flags.has(ClientFlags::CLOSING)) {
+                return Some(Used::Stopped(end));
+            }
+        }
+        (self.server.clock_us >= self.batch.slice_end_us && self.end_slice(&buf[end..])).then_some(Used::Later(end))
     }
 
     /// Prefetches the buckets, then the entries, of the keys that the batch will look up.
@@ -373,12 +454,12 @@ impl Node {
             self.batch.parser = parser;
             return;
         }
-        let rest = Box::new(Partial { buf: buf[done..].to_vec(), parser, ..Partial::default() });
-        let used = match used {
-            Used::Big { start, data, len } => Used::Big { start: 0, data: data - start, len },
-            Used::Later(_) => Used::Later(0),
-            _ => Used::Until(0),
+        let (end, big) = match used {
+            Used::Big { data, len, .. } => (data, Some(Incoming::new(&buf[data..], len + 2))),
+            _ => (buf.len(), None),
         };
+        let rest = Box::new(Partial { buf: buf[done..end].to_vec(), parser, big, ..Partial::default() });
+        let used = if let Used::Later(_) = used { Used::Later(0) } else { Used::Until(0) };
         self.keep_rest_of(place, rest, used);
     }
 
@@ -425,9 +506,25 @@ impl Node {
         place: u32,
         read: impl FnOnce(&mut [u8]) -> Result<usize, E>,
     ) -> Option<Result<usize, E>> {
-        let client = self.server.clients.at(place)?;
-        let result = client.partial.as_mut()?.big.as_mut()?.read(read);
-        let count = *result.as_ref().unwrap_or(&0);
+        let mut argument = self.lend_argument(place)?;
+        let result = argument.read(read);
+        self.return_argument(place, argument);
+        Some(result)
+    }
+
+    /// Takes the long argument that the client is sending, to read into it. The client must get no other input before
+    /// `return_argument`.
+    #[inline]
+    pub(crate) fn lend_argument(&mut self, place: u32) -> Option<Incoming> {
+        self.server.clients.at(place)?.partial.as_mut()?.big.as_mut().map(Incoming::lend)
+    }
+
+    /// Takes a long argument back, and continues with its request if it is complete.
+    pub(crate) fn return_argument(&mut self, place: u32, argument: Incoming) {
+        let Some(client) = self.server.clients.at(place) else { return };
+        let Some(placeholder) = client.partial.as_mut().and_then(|partial| partial.big.as_mut()) else { return };
+        let count = argument.len() - placeholder.len();
+        *placeholder = argument;
         client.net_input_bytes += count as u64;
         client.last_interaction = self.server.now.mono;
         self.server.stats.total_net_input_bytes += count as u64;
@@ -435,7 +532,6 @@ impl Node {
             self.big_complete(place);
             self.finish_input(place);
         }
-        Some(result)
     }
 
     /// If the long argument is complete, continues with its request.
@@ -443,10 +539,7 @@ impl Node {
         let Some(client) = self.server.clients.at(place) else { return };
         let Some(partial) = client.partial.as_mut() else { return };
         let Some(big) = partial.big.take_if(|big| big.missing() == 0) else { return };
-        // The first read of the argument may have brought bytes beyond its end.
-        let (mut bytes, rest) = big.into_bytes();
-        bytes.truncate(bytes.len() - 2);
-        bytes.shrink_to_fit();
+        let (bytes, rest) = big.into_bytes();
         partial.bigs.push(Shared::new(bytes));
         partial.parser.big_done();
         partial.buf.extend_from_slice(&rest);

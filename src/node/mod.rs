@@ -8,10 +8,12 @@ mod cluster;
 mod cron;
 mod input;
 mod links;
+mod read_batch;
 mod sentinel;
 mod turn;
 
 pub use links::LinkAddresses;
+pub(crate) use read_batch::{READ_BYTES_MAX, Read, ReadBatch};
 pub use turn::{Turn, TurnStep};
 
 use std::collections::VecDeque;
@@ -242,7 +244,7 @@ impl Node {
         let Some(client) = self.server.clients.get_mut(id) else { return true };
         let awaits_keys = client.blocked.as_ref().is_some_and(|blocked| !blocked.block.keys.is_empty());
         let is_awaited = client.flags.has(WAITS) && !awaits_keys;
-        if client.out.is_empty() && !is_awaited {
+        if client.out.is_empty() && client.bytes_in_flight == 0 && !is_awaited {
             return !client.flags.has(ClientFlags::CLOSING);
         }
         if is_awaited {

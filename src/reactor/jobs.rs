@@ -58,6 +58,11 @@ impl Jobs {
         Jobs { waker: Arc::new(waker), woken: Arc::default(), places: Arc::default() }
     }
 
+    /// The waker of the main poll.
+    pub(super) fn waker(&self) -> Arc<mio::Waker> {
+        self.waker.clone()
+    }
+
     pub(super) fn wake(&self) -> Wake {
         let (waker, woken) = (self.waker.clone(), self.woken.clone());
         Arc::new(move || {

@@ -206,11 +206,13 @@ fn start(
     let changes = Rc::new(RefCell::new(Changes { listeners, has_new_listeners: true, tls }));
     let poll = mio::Poll::new().map_err(|error| reason(&error))?;
     let waker = mio::Waker::new(poll.registry(), JOBS).map_err(|error| reason(&error))?;
+    let jobs = Jobs::new(waker);
+    let waker = jobs.waker();
     let deputy = Arc::new(Deputy::default());
     let host = Box::new(RealHost {
         clock: clock.clone(),
         changes: changes.clone(),
-        jobs: Jobs::new(waker),
+        jobs,
         title,
         deputy: deputy.clone(),
         programs: Vec::new(),
@@ -244,6 +246,7 @@ fn start(
     log::notice("Server initialized");
     // The other threads are running by now, with their own lists of processors.
     affinity::bind_thread("server-cpulist", &main_loop.config().server_cpulist.display());
+    main_loop.start_io_threads(&waker).map_err(|error| format!("Cannot start the I/O threads: {}", reason(&error)))?;
     main_loop.load();
     let code = main_loop.run(&supervisor);
     supervisor.stopping();

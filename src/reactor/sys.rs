@@ -344,3 +344,24 @@ pub(super) fn write_to_protected_page() {
         }
     }
 }
+
+/// Reads up to `count` bytes into the spare capacity of `bytes`, without clearing it first, and further bytes into `rest`.
+/// Returns the total.
+pub(super) fn read_appending(
+    socket: std::os::fd::BorrowedFd<'_>,
+    bytes: &mut Vec<u8>,
+    count: usize,
+    rest: &mut [u8],
+) -> std::io::Result<usize> {
+    use std::os::fd::AsRawFd;
+    let parts = [
+        libc::iovec { iov_base: bytes.spare_capacity_mut()[..count].as_mut_ptr().cast(), iov_len: count },
+        libc::iovec { iov_base: rest.as_mut_ptr().cast(), iov_len: rest.len() },
+    ];
+    // SAFETY: both parts describe writable memory that is borrowed exclusively for this call.
+    let result = unsafe { libc::readv(socket.as_raw_fd(), parts.as_ptr(), 2) };
+    let total = usize::try_from(result).map_err(|_| std::io::Error::last_os_error())?;
+    // SAFETY: readv fills the parts in order, so it has initialized this much of the spare capacity.
+    unsafe { bytes.set_len(bytes.len() + total.min(count)) };
+    Ok(total)
+}

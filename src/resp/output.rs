@@ -1,6 +1,10 @@
 //! What waits to be sent to one client: bytes, long values that are sent from where they lie, and replies without end that
 //! are written as the client takes them.
 
+mod detached;
+
+pub(crate) use detached::{Chunk, Detached};
+
 use std::collections::VecDeque;
 use std::fmt::Debug;
 use std::io::IoSlice;
@@ -14,8 +18,10 @@ const LENT_MAX: usize = 16 * 1024;
 /// When more of the tail than this is sent and something is left, the tail becomes a piece, which goes once it is sent whole:
 /// nothing that waits is ever moved.
 const SENT_MAX: usize = 64 * 1024;
+/// Up to this many bytes before a shared value are copied into a piece of their own.
+const HEADER_MAX: usize = 256;
 /// From this size on a value is shared with its key instead of copied.
-pub const SHARE_MIN: usize = 32 * 1024;
+pub const SHARE_MIN: usize = 4 * 1024;
 
 /// A part of a reply that may be too long to be held, or to be written in one turn: it is written in slices, each when
 /// everything before it is sent.
@@ -145,7 +151,7 @@ impl Output {
     /// Bytes that wait beyond a buffer of usual size: what output limits bound.
     #[inline]
     pub fn limited_bytes(&self) -> usize {
-        if self.pieces.is_empty() && self.len() <= LENT_MAX { 0 } else { self.len() }
+        if self.long_replies == 0 && self.len() <= LENT_MAX { 0 } else { self.len() }
     }
 
     /// Lends an empty buffer, if this output has none, so that idle clients hold none.
@@ -168,6 +174,12 @@ impl Output {
 
     /// Appends a long value without copying it.
     pub fn push_blob(&mut self, blob: Shared<Vec<u8>>) {
+        if (1..=HEADER_MAX).contains(&self.tail.len()) {
+            // The tail's buffer stays for what follows, and returns to the pool.
+            self.queued += self.tail.len();
+            self.pieces.push_back(Piece::Bytes(self.tail.clone()));
+            self.tail.clear();
+        }
         self.seal();
         self.queued += blob.len();
         self.pieces.push_back(Piece::Blob(blob));
@@ -319,7 +331,8 @@ impl Output {
 
     /// All waiting bytes in one piece, for tests and for queued replies.
     pub fn to_vec(&self) -> Vec<u8> {
-        let mut all: Vec<u8> = self.pieces.iter().flat_map(|piece| piece.bytes().iter().copied()).collect();
+        let mut all = Vec::with_capacity(self.queued + self.tail.len());
+        self.pieces.iter().for_each(|piece| all.extend_from_slice(piece.bytes()));
         all.extend_from_slice(&self.tail);
         all.drain(..self.sent);
         all

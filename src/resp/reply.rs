@@ -147,6 +147,11 @@ impl<'a> Reply<'a> {
         self.raw(b"\r\n");
     }
 
+    /// Bytes that already are RESP, shared instead of copied if they are long.
+    pub(crate) fn raw_shared(&mut self, bytes: &Shared<Vec<u8>>) {
+        if bytes.len() < SHARE_MIN { self.raw(bytes) } else { self.out.push_blob(bytes.clone()) }
+    }
+
     /// Elements that are written while they are sent.
     pub fn long(&mut self, long: Box<dyn LongReply>) {
         self.out.push_long(long);

@@ -325,6 +325,13 @@ impl Server {
         }
     }
 
+    /// Lists a client for the next write step.
+    pub(crate) fn schedule_write(&mut self, place: u32) {
+        if self.clients.at(place).is_some_and(|client| !std::mem::replace(&mut client.pending_write, true)) {
+            self.pending_writes.push(place);
+        }
+    }
+
     /// Holds back a client's output from `position` on until `epoch` is released.
     pub fn hold_output(&mut self, place: u32, position: u64, epoch: u64) {
         let Some(client) = self.clients.at(place) else { return };

@@ -1,36 +1,45 @@
-//! `Incoming`: the one allocation into which a long argument is read. It begins small; once so many bytes have come
-//! that the sender is in earnest, the rest of the room is taken at a stroke, so that nothing large is ever copied while it
-//! grows. Room that holds no bytes yet has no pages either, so it is no used memory.
+//! `Incoming`: the allocation into which a long argument is read, and which then becomes the value. A very long one is
+//! allocated in full only after its first megabyte has arrived. Capacity that holds no bytes yet has no pages either, so it
+//! does not count as used memory.
 
 use super::alloc;
 
-/// What the allocation begins with; it doubles up to `EARNEST`.
-const FIRST: usize = 256 * 1024;
-/// From so many bytes on, the whole length is asked for.
-const EARNEST: usize = 1 << 20;
+/// The first allocation of a longer argument.
+const FIRST_MAX: usize = 1 << 20;
 /// The most that is offered to one read.
-const SPACE_MAX: usize = 256 * 1024;
+const SPACE_MAX: usize = 512 * 1024;
+/// Bytes after the argument that its last read may take: the line end, and usually the rest of the request.
+const TRAILER_MAX: usize = 512;
+const LINE_END: usize = 2;
 
-/// Bytes on their way into one allocation.
+/// A long argument that is being received.
 #[derive(Debug)]
 pub struct Incoming {
-    /// What has come, and behind it room that is cleared once, however little each read brings.
+    /// The argument so far. `read` leaves zeroed space behind it, so that it is cleared only once.
     bytes: Vec<u8>,
+    /// What followed the argument, kept apart so that the value's allocation has the exact size.
+    trailer: Vec<u8>,
+    /// Bytes received, including the trailer.
     filled: usize,
-    total: usize,
-    /// Room without bytes that is not counted as used.
+    argument_len: usize,
+    /// Capacity that is not counted as used.
     aside: usize,
 }
 
 impl Incoming {
-    /// Begins with the bytes that are there of `total`; there may be more than `total`.
+    /// Begins with the bytes that have arrived of `total`, which includes the line end. There may be more than `total`.
     pub fn new(beginning: &[u8], total: usize) -> Incoming {
-        let mut bytes = Vec::with_capacity(total.min(FIRST).max(beginning.len()));
-        bytes.extend_from_slice(beginning);
-        Incoming { bytes, filled: beginning.len(), total, aside: 0 }
+        let argument_len = total.saturating_sub(LINE_END);
+        let (argument, trailer) = beginning.split_at(beginning.len().min(argument_len));
+        let mut bytes = Vec::with_capacity(argument_len.min(FIRST_MAX).max(argument.len()));
+        bytes.extend_from_slice(argument);
+        let mut incoming =
+            Incoming { bytes, trailer: trailer.to_vec(), filled: beginning.len(), argument_len, aside: 0 };
+        incoming.count_aside();
+        incoming
     }
 
-    /// Bytes that are there.
+    /// Bytes that have arrived.
     #[allow(clippy::len_without_is_empty, reason = "whether it is complete is what matters")]
     pub fn len(&self) -> usize {
         self.filled
@@ -38,47 +47,68 @@ impl Incoming {
 
     /// Bytes still to come.
     pub fn missing(&self) -> usize {
-        self.total.saturating_sub(self.filled)
+        (self.argument_len + LINE_END).saturating_sub(self.filled)
     }
 
-    /// Lets `read` write into the next part of the room, which is not empty unless all is there. Returns what `read` returned, which is how many
-    /// bytes it wrote, from the beginning.
+    /// Moves the bytes out. What remains serves only for `len` and `missing`, until it is replaced.
+    pub(crate) fn lend(&mut self) -> Incoming {
+        let placeholder = Incoming { bytes: Vec::new(), trailer: Vec::new(), aside: 0, ..*self };
+        std::mem::replace(self, placeholder)
+    }
+
+    /// Lets `read` write the next bytes into a buffer, which is empty only if nothing is missing. Returns the result of `read`:
+    /// the number of bytes that it wrote.
     pub fn read<E>(&mut self, read: impl FnOnce(&mut [u8]) -> Result<usize, E>) -> Result<usize, E> {
-        let filled = self.filled;
-        if filled == self.bytes.capacity() {
-            self.grow();
-        }
-        let space = self.missing().min(SPACE_MAX).min(self.bytes.capacity() - filled);
-        if self.bytes.len() < filled + space {
-            self.bytes.resize(filled + space, 0);
-        }
-        let result = read(&mut self.bytes[filled..filled + space]);
-        self.filled += result.as_ref().map_or(0, |count| (*count).min(space));
-        self.count_aside();
-        result
+        let (filled, space) = (self.filled, self.reserve());
+        let count = if space == 0 {
+            let line_end = &mut [0; LINE_END][..self.missing()];
+            read(line_end).inspect(|&count| self.trailer.extend_from_slice(&line_end[..count]))?
+        } else {
+            self.bytes.resize(self.bytes.len().max(filled + space), 0);
+            self.count_aside();
+            read(&mut self.bytes[filled..filled + space])?.min(space)
+        };
+        self.filled += count;
+        Ok(count)
     }
 
-    fn grow(&mut self) {
-        let missing = self.missing();
-        // Without memory for the whole, it goes on by doubling: perhaps the rest never comes.
-        if self.bytes.len() < EARNEST || self.bytes.try_reserve_exact(missing).is_err() {
-            self.bytes.reserve_exact(missing.min(self.bytes.len().max(FIRST)));
+    /// As `read`, without clearing memory first. `read` appends up to the given number of bytes to the vector, within its
+    /// capacity, writes any further ones to the slice, and returns the total.
+    pub(crate) fn append<E>(
+        &mut self,
+        read: impl FnOnce(&mut Vec<u8>, usize, &mut [u8]) -> Result<usize, E>,
+    ) -> Result<usize, E> {
+        self.bytes.truncate(self.filled);
+        let space = self.reserve();
+        let trailer = &mut [0; TRAILER_MAX][..if self.filled + space >= self.argument_len { TRAILER_MAX } else { 0 }];
+        let result = read(&mut self.bytes, space, trailer);
+        self.count_aside();
+        let count = result?;
+        self.trailer.extend_from_slice(&trailer[..count.saturating_sub(space)]);
+        self.filled += count;
+        Ok(count)
+    }
+
+    /// Ensures capacity for the next read of the argument, and returns its size.
+    fn reserve(&mut self) -> usize {
+        let missing = self.argument_len.saturating_sub(self.filled);
+        // Without memory for the whole, it doubles: the rest may never come.
+        if self.filled == self.bytes.capacity() && self.bytes.try_reserve_exact(missing).is_err() {
+            self.bytes.reserve_exact(missing.min(self.filled));
         }
+        missing.min(SPACE_MAX).min(self.bytes.capacity().saturating_sub(self.filled))
     }
 
     fn count_aside(&mut self) {
-        let capacity = self.bytes.capacity();
-        let now = if capacity > EARNEST { capacity - self.bytes.len() } else { 0 };
+        let now = self.bytes.capacity() - self.bytes.len();
         alloc::set_aside(now as i64 - self.aside as i64);
         self.aside = now;
     }
 
-    /// The bytes, and those that came behind them.
+    /// The complete argument, and the bytes that followed its line end.
     pub fn into_bytes(mut self) -> (Vec<u8>, Vec<u8>) {
-        let mut bytes = std::mem::take(&mut self.bytes);
-        bytes.truncate(self.filled);
-        let rest = bytes.split_off(self.total.min(bytes.len()));
-        (bytes, rest)
+        assert_eq!(self.missing(), 0);
+        (std::mem::take(&mut self.bytes), self.trailer.split_off(LINE_END))
     }
 }
 
@@ -112,13 +142,13 @@ mod tests {
             }
             if cfg!(not(any(miri, fuzzing))) {
                 let counted = alloc::thread_balance() as usize - before - incoming.aside;
-                assert!(counted <= incoming.len() + EARNEST, "{counted} bytes for {}", incoming.len());
+                assert!(counted <= incoming.len() + FIRST_MAX, "{counted} bytes for {}", incoming.len());
             }
         }
         assert!(moves <= 3 && moved <= 3 << 20, "{moves} moves, {moved} bytes");
         assert!(matches!(incoming.read(|space| Err(space.len())), Err(0)));
         let (bytes, rest) = incoming.into_bytes();
-        assert!(bytes.starts_with(b"abcx") && bytes.len() == TOTAL && rest.is_empty());
+        assert!(bytes.starts_with(b"abcx") && bytes.capacity() == TOTAL - 2 && rest.is_empty());
     }
 
     #[test]
@@ -135,21 +165,21 @@ mod tests {
             Ok::<_, ()>(0)
         });
         assert_eq!((incoming.len(), incoming.missing()), (5, 99_995));
-        assert_eq!(incoming.into_bytes(), (b"abxxx".to_vec(), Vec::new()));
+        assert!(incoming.bytes.starts_with(b"abxxx"));
     }
 
     #[test]
     fn what_came_behind_is_given_back() {
         let incoming = Incoming::new(b"hello\r\nPING", 7);
         assert_eq!(incoming.missing(), 0);
-        assert_eq!(incoming.into_bytes(), (b"hello\r\n".to_vec(), b"PING".to_vec()));
+        assert_eq!(incoming.into_bytes(), (b"hello".to_vec(), b"PING".to_vec()));
     }
 
     #[test]
     fn memory_set_aside_comes_back_when_nothing_more_is_read() {
-        let mut incoming = Incoming::new(&[b'x'; EARNEST], 100 << 20);
+        let mut incoming = Incoming::new(&[b'x'; FIRST_MAX], 100 << 20);
         let _ = incoming.read(|_| Err::<usize, ()>(()));
-        assert!(incoming.aside >= (99 << 20) - SPACE_MAX && incoming.len() == EARNEST);
+        assert!(incoming.aside >= (99 << 20) - SPACE_MAX - 2 && incoming.len() == FIRST_MAX);
         drop(incoming);
     }
 }

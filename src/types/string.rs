@@ -5,8 +5,8 @@ use std::borrow::Cow;
 use crate::base::number::{decimal_len, parse_i64};
 use crate::storage::{Encoding, EntryRef, NewValue, Object, Shared, Value};
 
-/// Strings up to this length lie in their entry.
-pub const INLINE_MAX: usize = 16 * 1024;
+/// Strings up to this length lie in their entry. Replies share longer ones instead of copying them.
+pub const INLINE_MAX: usize = 4 * 1024 - 1;
 /// Up to this length OBJECT ENCODING says `embstr`.
 const EMBSTR_MAX: usize = 44;
 

@@ -328,6 +328,7 @@ impl Node {
             .args(["--save", "", "--appendonly", "yes", "--repl-diskless-sync-delay", "0"])
             .args(["--enable-debug-command", "yes", "--logfile", "log", "--dir"])
             .arg(dir)
+            .args(crate::server::io_threads_option(program))
             .args(options)
             .stdout(Stdio::null())
             .stderr(Stdio::null())

@@ -26,6 +26,7 @@ impl Server {
                 .args(file)
                 .args(["--port", &port.to_string(), "--save", "", "--appendonly", "no"])
                 .args(["--dir", &dir.display().to_string()])
+                .args(io_threads_option(program))
                 .args(options.iter().map(|word| word.replace("{port}", &port.to_string())))
                 .stdout(Stdio::null())
                 .stderr(Stdio::null())
@@ -70,6 +71,12 @@ impl Drop for Server {
         let _ = self.child.wait();
         let _ = std::fs::remove_dir_all(&self.dir);
     }
+}
+
+/// The option that `RUSSET_TEST_IO_THREADS` asks for, if the program is Russet.
+pub fn io_threads_option(program: &str) -> Vec<String> {
+    let count = std::env::var("RUSSET_TEST_IO_THREADS").ok().filter(|_| program == env!("CARGO_BIN_EXE_russet"));
+    count.map(|count| vec!["--io-threads".to_owned(), count]).unwrap_or_default()
 }
 
 /// The ports that servers listen at. Those of their cluster buses lie 10,000 above: no server finds another's bus at its port, and

@@ -110,8 +110,11 @@ pub fn string_entry(head: Head<'_>, bytes: &[u8]) -> OwnedEntry {
 
 /// A string of whose bytes the caller has no further use.
 pub fn owned_string_entry(head: Head<'_>, bytes: Vec<u8>) -> OwnedEntry {
-    let shared = (bytes.len() > string::INLINE_MAX).then(|| Shared::new(bytes.clone()));
-    head.entry(Type::String, string::new_value(&bytes, shared))
+    if bytes.len() <= string::INLINE_MAX || bytes.capacity() > bytes.len() {
+        return head.entry(Type::String, string::new_value(&bytes, None));
+    }
+    let shared = Shared::new(bytes);
+    head.entry(Type::String, string::new_value(&shared, Some(shared.clone())))
 }
 
 /// A collection that grows.

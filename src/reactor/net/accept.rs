@@ -1,13 +1,12 @@
 //! New client connections: accepting them, their TLS handshakes and their admission.
 
 use std::io;
-use std::net::SocketAddr;
 use std::time::Duration;
 
 use mio::{Interest, Token};
 
 use super::MainLoop;
-use super::connection::{Connection, Socket};
+use super::connection::{Connection, Peer, Socket, is_loopback};
 use super::listener::{Kind, Stream};
 use crate::base::disk::reason;
 use crate::base::log;
@@ -121,32 +120,30 @@ impl MainLoop {
             }
         };
         let place = place as usize;
-        if let Err(error) = self.poll.registry().register(socket.source(), Token(place), Interest::READABLE) {
-            log::warning(&format!("Error registering fd event for the new client: {}", reason(&error)));
-            self.node.disconnect(client);
-            return;
+        if self.io.is_active() {
+            self.add_remote(place, Connection::new(socket, client));
+        } else {
+            self.add_local(place, Connection::new(socket, client));
         }
-        if self.connections.len() <= place {
-            self.connections.resize_with(place + 1, || None);
-        }
-        let connection = Connection {
-            socket,
-            client,
-            wants_write: false,
-            closing: false,
-            more_to_read: false,
-            ended: false,
-            read_on_in: 0,
-            resets_on_close: false,
-        };
-        self.connections[place] = Some(connection);
         if is_tls {
             self.handshakes.push_back((self.node.server.now.mono.0 + HANDSHAKE_US, place, client));
         }
     }
 
-    /// Continues a TLS handshake. True if it is complete; the client is then logged in as the user that its certificate
-    /// names.
+    /// Serves a connection on the main thread.
+    pub(super) fn add_local(&mut self, place: usize, mut connection: Connection) {
+        if let Err(error) = self.poll.registry().register(connection.socket.source(), Token(place), Interest::READABLE)
+        {
+            log::warning(&format!("Error registering fd event for the new client: {}", reason(&error)));
+            return self.node.disconnect(connection.client);
+        }
+        if self.connections.len() <= place {
+            self.connections.resize_with(place + 1, || None);
+        }
+        self.connections[place] = Some(connection);
+    }
+
+    /// Continues a TLS handshake. True if it is complete and the client is admitted.
     #[cold]
     pub(super) fn shake_hands(&mut self, place: usize) -> bool {
         if self.handshakes_left == 0 {
@@ -155,28 +152,33 @@ impl MainLoop {
         }
         self.handshakes_left -= 1;
         let Some(Some(connection)) = self.connections.get_mut(place) else { return false };
-        let Socket::Tls(stream) = &mut connection.socket else { return true };
-        let (id, result) = (connection.client, stream.handshake());
-        match result {
-            Ok(()) => {
-                // If the peer's address is unknown, the connection is closed already.
-                let is_local = stream.stream().peer_addr().is_ok_and(is_loopback);
-                if let Err(line) = self.node.admit(is_local) {
-                    let _ = stream.write_vectored(&[io::IoSlice::new(line.as_bytes())]);
-                    self.close(place, id);
-                    return false;
+        let id = connection.client;
+        match connection.socket.handshake() {
+            Ok(peer) => {
+                let Err(line) = self.admit_tls_client(id, &peer) else { return true };
+                if let Some(connection) = &mut self.connections[place] {
+                    let _ = connection.socket.write_vectored(&[io::IoSlice::new(line.as_bytes())]);
                 }
-                let field = self.node.server.config.tls_auth_clients_user;
-                if let Some(names) = stream.certificate().and_then(|shown| tls::user_names(field, shown)) {
-                    permission::log_in_by_certificate(&mut self.node.server, id, &names);
-                }
-                return true;
+                self.close(place, id);
             }
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => self.watch_own_bytes(place),
             Err(error) if error.kind() == io::ErrorKind::Interrupted => self.read_later(place),
             Err(error) => self.give_up_handshake(place, id, &error.to_string()),
         }
         false
+    }
+
+    /// Applies protected mode, and logs the client in as the user that its certificate names.
+    ///
+    /// # Errors
+    /// The line to send before closing the connection.
+    pub(super) fn admit_tls_client(&mut self, id: ClientId, peer: &Peer) -> Result<(), String> {
+        self.node.admit(peer.is_local)?;
+        let field = self.node.server.config.tls_auth_clients_user;
+        if let Some(names) = peer.certificate.as_ref().and_then(|certificate| tls::user_names(field, certificate)) {
+            permission::log_in_by_certificate(&mut self.node.server, id, &names);
+        }
+        Ok(())
     }
 
     pub(super) fn give_up_handshake(&mut self, place: usize, id: ClientId, why: &str) {
@@ -193,7 +195,7 @@ impl MainLoop {
             let of_same = |connection: &&Connection| connection.client == id;
             let socket =
                 self.connections.get(place).and_then(Option::as_ref).filter(of_same).map(|found| &found.socket);
-            let goes_on = matches!(socket, Some(Socket::Tls(stream)) if stream.is_handshaking());
+            let goes_on = socket.is_some_and(Socket::is_handshaking) || self.io.is_handshaking(place, id);
             if goes_on && now < deadline {
                 return;
             }
@@ -203,9 +205,4 @@ impl MainLoop {
             }
         }
     }
-}
-
-/// Is this a loopback address?
-fn is_loopback(addr: SocketAddr) -> bool {
-    addr.ip().to_canonical().is_loopback()
 }

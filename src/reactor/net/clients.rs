@@ -5,8 +5,9 @@ use std::io;
 use mio::Token;
 use mio::event::Event;
 
-use super::connection::Connection;
+use super::connection::{Connection, ReadEnd};
 use super::{MainLoop, SLICES, WRITTEN_PER_TURN};
+use crate::node::{Read, ReadBatch};
 use crate::server::{ClientFlags, ClientId};
 use crate::service::replication::{in_sync, master};
 
@@ -23,11 +24,8 @@ impl MainLoop {
             connection.ended = true;
         }
         // The output may hold replies to this turn's writes, which the AOF and the replicas must get first.
-        if event.is_writable()
-            && let Some(client) = self.node.server.clients.at(place as u32)
-            && !std::mem::replace(&mut client.pending_write, true)
-        {
-            self.node.server.pending_writes.push(place as u32);
+        if event.is_writable() {
+            self.node.server.schedule_write(place as u32);
         }
         let was_read = |connection: &Connection| connection.read_on_in == self.turns;
         if ended || event.is_readable() && !self.connections.get(place).and_then(Option::as_ref).is_some_and(was_read) {
@@ -43,6 +41,9 @@ impl MainLoop {
 
     /// Reads each connection in `unread` once, as far as the turn's time allows.
     pub(super) fn read_on(&mut self) {
+        if !self.execute_gathered() {
+            return;
+        }
         for _ in 0..self.unread.len() {
             let Some((place, client)) = self.unread.pop_front() else { return };
             if let Some(Some(connection)) = self.connections.get_mut(place)
@@ -68,60 +69,83 @@ impl MainLoop {
         }
     }
 
-    /// Reads a connection's bytes and lets the node execute the requests.
+    /// Reads a connection. Short reads are gathered before they are executed, so that their keys are prefetched together.
     fn read(&mut self, place: usize) {
-        if self.node.has_input_left(place as u32) {
-            return self.read_later(place);
-        }
-        let Some(Some(connection)) = self.connections.get_mut(place) else { return };
+        let Some(client) = self.node.server.clients.at(place as u32) else { return };
+        let Some(Some(connection)) = self.connections.get(place) else { return };
         if connection.closing || connection.more_to_read {
             return;
         }
-        let (client, ended) = (connection.client, connection.ended);
-        if connection.socket.is_handshaking() && !self.shake_hands(place) {
+        let (id, is_handshaking) = (connection.client, connection.socket.is_handshaking());
+        let is_full = self.gathered.as_ref().is_some_and(|batch| batch.is_full());
+        let must_execute_first = is_full || connection.ended || client.partial.is_some();
+        if must_execute_first && (!self.execute_gathered() || self.node.has_input_left(place as u32)) {
+            return self.read_later(place);
+        }
+        if is_handshaking && !self.shake_hands(place) {
             return;
         }
-        let Some(Some(connection)) = self.connections.get_mut(place) else { return };
-        if let Some(client) = self.node.server.clients.at(place as u32)
-            && client.out.tail().capacity() == 0
-        {
-            let pooled = self.pool.pop();
-            self.node.server.pooled_bytes -= pooled.as_ref().map_or(0, Vec::capacity);
-            client.out.lend(pooled.unwrap_or_else(|| Vec::with_capacity(POOL_BUFFER_FIRST)));
-        }
-        let mut room = 0;
-        let socket = &mut connection.socket;
-        let in_place = self.node.fill_big(place as u32, |space| {
-            room = space.len();
-            socket.read(space)
-        });
-        let result = match in_place {
-            Some(result) => result,
-            None => {
-                room = self.read_buffer.len();
-                let result = connection.socket.read(&mut self.read_buffer);
-                if let Ok(count @ 1..) = result {
-                    self.node.receive(place as u32, &self.read_buffer[..count]);
-                }
-                result
+        let (Some(connection), Some(batch)) = (&mut self.connections[place], &mut self.gathered) else { return };
+        let end = if let Some(mut argument) = self.node.lend_argument(place as u32) {
+            let (_, end) = connection.read_argument(&mut argument);
+            self.node.return_argument(place as u32, argument);
+            end
+        } else {
+            let (count, end) = connection.read(batch.buffer());
+            if count > 0 {
+                batch.push(place as u32, id, count, self.node.server.keyspace.key_hasher());
             }
+            end
         };
-        let may_hold_more = ended || connection.socket.may_hold_more();
+        let is_ready =
+            batch.is_full() || batch.request_count() >= self.node.server.config.prefetch_batch_max_size as usize;
         if connection.socket.wants_write() {
             self.watch_own_bytes(place);
         }
-        match result {
-            Ok(0) => {
-                if self.node.end_input(client) {
-                    self.close(place, client);
+        match end {
+            ReadEnd::Drained if !is_ready => {}
+            ReadEnd::Drained => _ = self.execute_gathered(),
+            ReadEnd::More => {
+                self.execute_gathered();
+                self.read_later(place);
+            }
+            ReadEnd::Eof | ReadEnd::Failed => {
+                while !self.execute_gathered() {}
+                if end == ReadEnd::Failed || self.node.end_input(id) {
+                    self.close(place, id);
                 }
             }
-            Ok(count) if count < room && !may_hold_more => self.reclaim(place),
-            Ok(_) => self.read_later(place),
-            Err(error) if error.kind() == io::ErrorKind::WouldBlock => self.reclaim(place),
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => self.read_later(place),
-            Err(_) => self.close(place, client),
         }
+    }
+
+    /// Executes the gathered reads, at least one, as far as the turn's time allows. True if none is left.
+    pub(super) fn execute_gathered(&mut self) -> bool {
+        let Some(mut batch) = self.gathered.take_if(|batch| !batch.is_done()) else { return true };
+        while let Some(read) = batch.take() {
+            self.execute_read(&mut batch, &read);
+            if self.node.seems_turn_spent() {
+                break;
+            }
+        }
+        let is_done = batch.is_done();
+        if is_done {
+            batch.clear();
+        }
+        self.gathered = Some(batch);
+        is_done
+    }
+
+    /// Executes one read of a batch, with a reply buffer from the pool.
+    pub(super) fn execute_read(&mut self, batch: &mut ReadBatch, read: &Read) {
+        let server = &mut self.node.server;
+        let Some(client) = server.clients.at(read.index).filter(|client| client.id == read.client) else { return };
+        if client.out.tail().capacity() == 0 {
+            let pooled = self.pool.pop();
+            server.pooled_bytes -= pooled.as_ref().map_or(0, Vec::capacity);
+            client.out.lend(pooled.unwrap_or_else(|| Vec::with_capacity(POOL_BUFFER_FIRST)));
+        }
+        self.node.receive_parsed(batch, read);
+        self.reclaim(read.index as usize);
     }
 
     /// If the TLS session has bytes of its own to send, makes the poll report when the socket can take more.
@@ -138,10 +162,15 @@ impl MainLoop {
     /// Takes back the output buffer of a client that has nothing to send.
     pub(super) fn reclaim(&mut self, place: usize) {
         let Some(client) = self.node.server.clients.at(place as u32) else { return };
-        if let Some(buffer) = client.out.reclaim()
-            && self.pool.len() < POOL_MAX
-            && buffer.capacity() <= POOL_BUFFER_MAX
-        {
+        if let Some(buffer) = client.out.reclaim() {
+            self.keep_buffer(buffer);
+        }
+    }
+
+    /// Puts an output buffer into the pool, if it fits there.
+    pub(super) fn keep_buffer(&mut self, mut buffer: Vec<u8>) {
+        if self.pool.len() < POOL_MAX && buffer.capacity() <= POOL_BUFFER_MAX {
+            buffer.clear();
             self.node.server.pooled_bytes += buffer.capacity();
             self.pool.push(buffer);
         }
@@ -184,7 +213,7 @@ impl MainLoop {
     /// Writes a client's output until the socket takes no more or the turn's limit is reached. True if the socket would
     /// take more.
     pub(super) fn write(&mut self, place: usize) -> bool {
-        let Some(Some(connection)) = self.connections.get_mut(place) else { return false };
+        let Some(Some(connection)) = self.connections.get_mut(place) else { return self.write_remote(place) };
         let Some(client) = self.node.server.clients.at(place as u32) else { return false };
         let id = connection.client;
         let is_replica = client.flags.has(ClientFlags::REPLICA);
@@ -254,16 +283,14 @@ impl MainLoop {
     }
 
     pub(super) fn close(&mut self, place: usize, id: ClientId) {
-        let Some(slot) = self.connections.get_mut(place) else { return };
-        if slot.as_ref().is_none_or(|connection| connection.client != id) {
-            return;
-        }
-        if let Some(mut connection) = slot.take() {
-            connection.set_reset_on_close(self.node.server.replication.replicas.tracked.contains(&id.0));
-            connection.say_goodbye();
-            // Closing the socket deregisters it in any case.
-            let _ = self.poll.registry().deregister(connection.socket.source());
-        }
+        let slot = self.connections.get_mut(place);
+        let Some(mut connection) = slot.and_then(|slot| slot.take_if(|connection| connection.client == id)) else {
+            return self.close_remote(place, id);
+        };
+        connection.set_reset_on_close(self.node.server.replication.replicas.tracked.contains(&id.0));
+        connection.say_goodbye();
+        // Closing the socket deregisters it in any case.
+        let _ = self.poll.registry().deregister(connection.socket.source());
         self.node.disconnect(id);
     }
 }

@@ -1,21 +1,40 @@
 //! One connection: a socket, and the state of reading and writing it.
 
 use std::io::{self, IoSlice, Read, Write};
+use std::net::SocketAddr;
+use std::os::fd::AsFd;
 use std::time::Duration;
 
 use mio::event::Source;
 use mio::net::{TcpStream, UnixStream};
 use mio::{Interest, Registry, Token};
 
-use crate::server::ClientId;
-
+use crate::reactor::sys;
 use crate::reactor::tls::stream::TlsStream;
+use crate::server::ClientId;
+use crate::storage::Incoming;
 
 /// A socket of any kind.
 pub(crate) enum Socket {
     Tcp(TcpStream),
     Tls(Box<TlsStream>),
     Unix(UnixStream),
+}
+
+/// The other end of a finished TLS handshake.
+pub(crate) struct Peer {
+    pub(crate) is_local: bool,
+    pub(crate) certificate: Option<Vec<u8>>,
+}
+
+/// The state of a socket after a read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ReadEnd {
+    /// It must be read again without a new event.
+    More,
+    Drained,
+    Eof,
+    Failed,
 }
 
 impl Socket {
@@ -67,6 +86,15 @@ impl Socket {
     #[inline]
     pub(crate) fn is_handshaking(&self) -> bool {
         matches!(self, Socket::Tls(stream) if stream.is_handshaking())
+    }
+
+    /// Continues the TLS handshake; `WouldBlock` until it is complete.
+    pub(crate) fn handshake(&mut self) -> io::Result<Peer> {
+        let Socket::Tls(stream) = self else { return Err(io::ErrorKind::Unsupported.into()) };
+        stream.handshake()?;
+        // If the peer's address is unknown, the connection is closed already.
+        let is_local = stream.stream().peer_addr().is_ok_and(is_loopback);
+        Ok(Peer { is_local, certificate: stream.certificate().map(<[u8]>::to_vec) })
     }
 
     /// Does the TLS session have bytes of its own to send, besides the client's output?
@@ -126,6 +154,59 @@ pub(crate) struct Connection {
 }
 
 impl Connection {
+    pub(crate) fn new(socket: Socket, client: ClientId) -> Connection {
+        Connection {
+            socket,
+            client,
+            wants_write: false,
+            closing: false,
+            more_to_read: false,
+            ended: false,
+            read_on_in: 0,
+            resets_on_close: false,
+        }
+    }
+
+    /// Reads once, and returns the number of bytes.
+    #[inline]
+    pub(crate) fn read(&mut self, buffer: &mut [u8]) -> (usize, ReadEnd) {
+        let result = self.socket.read(buffer);
+        self.classify(result, buffer.len())
+    }
+
+    /// Reads once, directly into a long argument.
+    pub(crate) fn read_argument(&mut self, argument: &mut Incoming) -> (usize, ReadEnd) {
+        let mut offered = 0;
+        let descriptor = match &mut self.socket {
+            Socket::Tcp(stream) => (*stream).as_fd(),
+            Socket::Unix(stream) => (*stream).as_fd(),
+            Socket::Tls(stream) => {
+                let result = argument.read(|space| {
+                    offered = space.len();
+                    stream.read(space)
+                });
+                return self.classify(result, offered);
+            }
+        };
+        let result = argument.append(|bytes, count, trailer| {
+            offered = count + trailer.len();
+            sys::read_appending(descriptor, bytes, count, trailer)
+        });
+        self.classify(result, offered)
+    }
+
+    #[inline]
+    fn classify(&self, result: io::Result<usize>, offered: usize) -> (usize, ReadEnd) {
+        match result {
+            Ok(0) => (0, ReadEnd::Eof),
+            Ok(count) if count < offered && !self.ended && !self.socket.may_hold_more() => (count, ReadEnd::Drained),
+            Ok(count) => (count, ReadEnd::More),
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => (0, ReadEnd::Drained),
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => (0, ReadEnd::More),
+            Err(_) => (0, ReadEnd::Failed),
+        }
+    }
+
     pub(crate) fn set_reset_on_close(&mut self, resets: bool) {
         if std::mem::replace(&mut self.resets_on_close, resets) != resets
             && let Some(stream) = self.socket.tcp()
@@ -151,4 +232,8 @@ impl Connection {
         let interest = if on { Interest::READABLE.add(Interest::WRITABLE) } else { Interest::READABLE };
         registry.reregister(self.socket.source(), token, interest)
     }
+}
+
+pub(super) fn is_loopback(addr: SocketAddr) -> bool {
+    addr.ip().to_canonical().is_loopback()
 }

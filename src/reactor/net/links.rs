@@ -14,7 +14,7 @@ use socket2::{Domain, Protocol, Type};
 use crate::base::disk::reason;
 use crate::base::link::{LinkEnd, LinkId, LinkOwner};
 use crate::base::log;
-use crate::node::LinkAddresses;
+use crate::node::{LinkAddresses, READ_BYTES_MAX};
 
 use super::MainLoop;
 use super::connection::Socket;
@@ -341,6 +341,7 @@ impl MainLoop {
             return false;
         }
         let Some(link) = self.links.at(place) else { return false };
+        self.read_buffer.resize(READ_BYTES_MAX, 0);
         let mut line = link.line.lock();
         if line.socket.is_handshaking()
             && let Socket::Tls(stream) = &mut line.socket

@@ -5,6 +5,7 @@ mod accept;
 mod bus_auth;
 mod clients;
 pub(super) mod connection;
+mod io_threads;
 mod line;
 mod links;
 pub(super) mod listener;
@@ -26,7 +27,7 @@ use rustls::{ClientConfig, ServerConfig};
 use crate::base::disk::reason;
 use crate::base::log;
 use crate::config::Config;
-use crate::node::{Node, Turn, TurnStep};
+use crate::node::{Node, ReadBatch, Turn, TurnStep};
 use crate::server::{Action, Client, ClientId};
 
 use super::deputy::Deputy;
@@ -36,11 +37,12 @@ use super::supervisor::Supervisor;
 use super::sys;
 use super::tls;
 use connection::Connection;
+use io_threads::IoThreads;
 use links::{FIRST_LINK, Links};
 use listener::Listener;
 
-/// The most bytes of one read from a connection.
-const READ_BUFFER: usize = 64 * 1024;
+/// Reads are gathered until they exceed this many bytes. Longer ones are executed while they are still in the CPU cache.
+const GATHERED_BYTES: usize = 8 * 1024;
 /// The most slices in one vectored write.
 const SLICES: usize = 64;
 /// The most bytes written to a client in one turn: a socket on the same machine would take megabytes at a time.
@@ -83,7 +85,11 @@ pub(super) struct MainLoop {
     reload: Reload,
     signals: UnixStream,
     freeing: Freeing,
-    read_buffer: Box<[u8]>,
+    /// For links; empty until the first is read.
+    read_buffer: Vec<u8>,
+    /// Reads of clients that have not been executed yet. None only during their execution.
+    gathered: Option<Box<ReadBatch>>,
+    io: IoThreads,
     /// Connections that have more to read than fitted the buffer, or than could be executed in one turn.
     unread: VecDeque<(usize, ClientId)>,
     turns: u64,
@@ -127,7 +133,9 @@ impl MainLoop {
             reload: Reload::default(),
             signals,
             freeing,
-            read_buffer: vec![0; READ_BUFFER].into_boxed_slice(),
+            read_buffer: Vec::new(),
+            gathered: Some(Box::new(ReadBatch::new(GATHERED_BYTES))),
+            io: IoThreads::default(),
             unread: VecDeque::new(),
             turns: 0,
             unaccepted: false,
@@ -159,6 +167,7 @@ impl MainLoop {
         let mut is_ready = false;
         loop {
             if let Some(code) = self.exit_code {
+                self.finish_io_threads();
                 return code;
             }
             if !is_ready && self.node.server.persistence.loading.is_none() && !self.node.server.is_over {
@@ -167,7 +176,8 @@ impl MainLoop {
             }
             self.meet_deputy();
             let now = self.clock.now();
-            let must_go_on = !self.unread.is_empty() || self.unaccepted || self.has_links_to_read();
+            let has_input = self.io.has_input() || self.gathered.as_ref().is_some_and(|batch| !batch.is_done());
+            let must_go_on = has_input || !self.unread.is_empty() || self.unaccepted || self.has_links_to_read();
             let wait = if must_go_on { 0 } else { self.node.sleep_us(now.mono) };
             // epoll counts in milliseconds: mio rounds up, so a wait is never cut short to a busy loop.
             if let Err(error) = self.poll.poll(&mut events, Some(Duration::from_micros(wait)))
@@ -203,12 +213,19 @@ impl MainLoop {
                 Token(place) => self.handle_event(place, event),
             }
         }
+        if !self.node.seems_turn_spent() {
+            self.execute_gathered();
+        }
+        self.receive_from_io_threads();
         self.take_resolved();
         self.read_links();
         let mut turn = Turn::default();
         while let Some(step) = turn.next_timed(&mut self.node, &mut |name| phases.end(name)) {
             match step {
-                TurnStep::Write => self.write_pending(),
+                TurnStep::Write => {
+                    self.write_pending();
+                    self.submit_to_io_threads();
+                }
                 TurnStep::Act => self.carry_out_actions(),
                 TurnStep::Ended(name) => {
                     phases.end(name);
@@ -238,6 +255,7 @@ impl MainLoop {
         if self.node.server.cluster.is_some() {
             self.apply_bus_policy(start.mono.0);
         }
+        self.submit_to_io_threads();
         self.finish_turn(start.mono.0, phases);
     }
 
@@ -268,6 +286,9 @@ impl MainLoop {
                 Action::Close { client, flush } => {
                     let Some(place) = self.node.server.clients.place(client) else { continue };
                     let place = place as usize;
+                    if flush && self.flush_and_close_remote(place, client) {
+                        continue;
+                    }
                     let has_output = |client: &mut Client| !client.out.is_empty();
                     let owes = |connection: &Connection| connection.socket.wants_write();
                     let waits = self.node.server.clients.at(place as u32).is_some_and(has_output)
@@ -366,7 +387,8 @@ impl MainLoop {
         }
         self.write_pending();
         // Replies that are already written are sent, as far as the sockets take them.
-        for place in 0..self.connections.len() {
+        for id in self.node.server.clients.ids() {
+            let Some(place) = self.node.server.clients.place(id).map(|place| place as usize) else { continue };
             let mut left = WRITES_AT_END;
             while left > 0 && self.write(place) {
                 left -= 1;

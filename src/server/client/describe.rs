@@ -34,7 +34,7 @@ pub fn describe(server: &Server, client: &Client) -> String {
     let text = String::from_utf8_lossy;
     let list_bytes = client.out.limited_bytes();
     let buffer = client.out.len() - list_bytes;
-    let list_bytes = client.out.unwritten_bytes_min().saturating_add(list_bytes as u64);
+    let list_bytes = client.out.unwritten_bytes_min().saturating_add((list_bytes + client.detached_bytes()) as u64);
     let list = if list_bytes > 0 { client.out.piece_count() + 1 } else { 0 };
     let queued =
         client.flags.has(ClientFlags::MULTI).then(|| client.multi.as_ref().map_or(0, |multi| multi.queue.len()));
@@ -44,7 +44,7 @@ pub fn describe(server: &Server, client: &Client) -> String {
         "id={} addr={} laddr={} fd={} name={} age={} idle={} flags={} db={} sub={channels} psub={patterns} \
          ssub={shard_channels} multi={} watch={} qbuf={query} qbuf-free={} argv-mem={} multi-mem={} rbs={} rbp={} \
          obl={buffer} oll={list} omem={list_bytes} tot-mem={} events={} cmd={command} user={} redir={} resp={} \
-         lib-name={} lib-ver={} io-thread=0 tot-net-in={} tot-net-out={} tot-cmds={}",
+         lib-name={} lib-ver={} io-thread={} tot-net-in={} tot-net-out={} tot-cmds={}",
         client.id.0,
         client.addr,
         client.laddr,
@@ -68,6 +68,7 @@ pub fn describe(server: &Server, client: &Client) -> String {
         if client.proto == Proto::Resp3 { 3 } else { 2 },
         text(&client.lib_name),
         text(&client.lib_ver),
+        client.io_thread,
         client.net_input_bytes,
         client.net_output_bytes,
         client.commands_processed,

@@ -2,8 +2,9 @@
 
 pub use crate::base::quote::quoted;
 use crate::base::slot::Slot;
-use crate::pubsub::Kind;
-use crate::resp::Reply;
+use crate::pubsub::{Kind, Listener};
+use crate::resp::{Output, Proto, Reply};
+use crate::storage::Shared;
 
 use crate::server::metrics::slot_stats::{self, Usage};
 use crate::server::{ClientFlags, ClientId, Server};
@@ -45,14 +46,7 @@ pub fn publish(server: &mut Server, kind: Kind, channel: &[u8], message: &[u8], 
     }
     let mut receivers = 0;
     let label: &[u8] = if kind == Kind::Shard { b"smessage" } else { b"message" };
-    for listener in server.pubsub.listeners(kind, channel) {
-        receivers += usize::from(send(server, ClientId(listener), epoch, |reply| {
-            reply.push(3);
-            reply.bulk(label);
-            reply.bulk(channel);
-            reply.bulk(message);
-        }));
-    }
+    receivers += send_to_all(server, &server.pubsub.listeners(kind, channel), epoch, &[label, channel, message]);
     if kind == Kind::Shard {
         if receivers > 0 && slot_stats::is_on(server) {
             let bytes = slot_stats::request_bytes(&[label, channel, message]) * receivers;
@@ -61,35 +55,42 @@ pub fn publish(server: &mut Server, kind: Kind, channel: &[u8], message: &[u8], 
         return receivers;
     }
     for (pattern, listeners) in server.pubsub.matching(channel) {
-        for listener in listeners {
-            receivers += usize::from(send(server, ClientId(listener), epoch, |reply| {
-                reply.push(4);
-                reply.bulk(b"pmessage");
-                reply.bulk(&pattern);
-                reply.bulk(channel);
-                reply.bulk(message);
-            }));
-        }
+        receivers += send_to_all(server, &listeners, epoch, &[b"pmessage", &pattern, channel, message]);
     }
     receivers
+}
+
+/// Sends one push message to several clients, and returns how many got it. It is encoded once, and shared if it is long.
+fn send_to_all(server: &mut Server, listeners: &[Listener], epoch: u64, elements: &[&[u8]]) -> usize {
+    if listeners.is_empty() {
+        return 0;
+    }
+    let mut encoded = Output::default();
+    encoded.lend(Vec::with_capacity(elements.iter().map(|element| element.len() + 26).sum()));
+    elements.iter().for_each(|element| Reply::new(&mut encoded, Proto::Resp2).bulk(element));
+    let encoded = Shared::new(encoded.into_vec());
+    let write = |reply: &mut Reply<'_>| {
+        reply.push(elements.len());
+        reply.raw_shared(&encoded);
+    };
+    listeners.iter().filter(|&&listener| send(server, ClientId(listener), epoch, write)).count()
 }
 
 /// Sends a message to any client: at once, or after the reply of EXEC if the client's transaction is running. The
 /// message waits until `epoch` is released. False if the client is gone.
 pub fn send(server: &mut Server, id: ClientId, epoch: u64, write: impl FnOnce(&mut Reply<'_>)) -> bool {
-    match server.clients.get_mut(id) {
+    let Some(place) = server.clients.place(id) else { return false };
+    match server.clients.at(place) {
         Some(client) if client.flags.has(ClientFlags::CLOSING) => false,
         Some(client) if client.flags.has(ClientFlags::DENY_BLOCKING) => {
             let proto = client.message_proto();
             let deferred = client.deferred.get_or_insert_default();
             write(&mut Reply::new(deferred, proto));
             let deferred_bytes = deferred.limited_bytes();
-            if let Some(place) = server.clients.place(id) {
-                check_limit(server, place, deferred_bytes);
-            }
+            check_limit(server, place, deferred_bytes);
             true
         }
-        Some(_) => send_now(server, id, epoch, write),
+        Some(_) => send_now_at(server, place, epoch, write),
         None => false,
     }
 }
@@ -97,20 +98,22 @@ pub fn send(server: &mut Server, id: ClientId, epoch: u64, write: impl FnOnce(&m
 /// Sends a message to any client at once, between its replies. The message waits until `epoch` is released. False if
 /// the client is gone.
 pub fn send_now(server: &mut Server, id: ClientId, epoch: u64, write: impl FnOnce(&mut Reply<'_>)) -> bool {
-    let Some(client) = server.clients.get_mut(id) else { return false };
+    server.clients.place(id).is_some_and(|place| send_now_at(server, place, epoch, write))
+}
+
+fn send_now_at(server: &mut Server, place: u32, epoch: u64, write: impl FnOnce(&mut Reply<'_>)) -> bool {
+    let Some(client) = server.clients.at(place) else { return false };
     if client.flags.has(ClientFlags::CLOSING) {
         return false;
     }
     if epoch > 0 && server.keyspace.unsynced.is_active() {
         let position = client.out.position();
-        if let Some(place) = server.clients.place(id) {
-            server.hold_output(place, position, epoch);
-        }
+        server.hold_output(place, position, epoch);
     }
-    let Some(client) = server.clients.get_mut(id) else { return false };
+    let Some(client) = server.clients.at(place) else { return false };
     // CLIENT REPLY mutes replies, not messages.
     write(&mut Reply::new(&mut client.out, client.proto));
-    note_output(server, id);
+    note_output_at(server, place);
     true
 }
 
@@ -152,7 +155,7 @@ fn check_limit(server: &mut Server, place: u32, deferred_bytes: usize) {
     }
     // A long reply counts with its full length, though parts of it are written later: Redis would hold all of it at
     // once.
-    let bytes = (client.out.limited_bytes() + deferred_bytes) as u64;
+    let bytes = (client.out.limited_bytes() + client.detached_bytes() + deferred_bytes) as u64;
     let bytes = bytes.saturating_add(client.out.unwritten_bytes_min());
     let limits = &server.config.client_output_buffer_limit;
     let limit = if client.is_subscriber() { &limits.pubsub } else { &limits.normal };

@@ -28,6 +28,9 @@ use fieldset::Fieldsets;
 use tracking::TrackingOptions;
 use watch::WatchedKey;
 
+/// An I/O thread reports a client's written bytes only when they exceed this, so that short replies need no report.
+pub(crate) const UNREPORTED_BYTES_MAX: usize = 16 * 1024;
+
 /// The number of a client. A process never uses a number twice.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ClientId(pub u64);
@@ -173,6 +176,10 @@ pub struct Client {
     pub write_offset: u64,
     /// Is it in the list of clients whose output is to be written?
     pub pending_write: bool,
+    /// The I/O thread that serves its socket; 0 is the main thread.
+    pub io_thread: u16,
+    /// Output that was passed to that thread and has not been reported as written.
+    pub bytes_in_flight: usize,
     /// The most bytes that waited to be sent since `buf_peak_since`.
     pub buf_peak: usize,
     /// When the measurement of `buf_peak` began.
@@ -196,6 +203,12 @@ impl Client {
     #[inline]
     pub fn sendable(&self) -> usize {
         self.holds.front().map_or(self.out.len(), |&(position, _)| self.out.len_before(position))
+    }
+
+    /// Output that its I/O thread still holds, as far as limits count it.
+    #[inline]
+    pub(crate) fn detached_bytes(&self) -> usize {
+        if self.bytes_in_flight > UNREPORTED_BYTES_MAX { self.bytes_in_flight } else { 0 }
     }
 
     /// Bytes of requests that are read but not executed.
@@ -238,6 +251,7 @@ impl Client {
             + self.query_capacity()
             + announced
             + self.out.memory_bytes()
+            + self.detached_bytes()
             + multi
             + watched
             + subscribed

@@ -9,6 +9,7 @@ use crate::persistence::state::{LoadingState, Purpose};
 use crate::pubsub::Kind;
 use crate::storage::alloc::{self, AllocatorStats};
 
+use super::stats::IoThreadStats;
 use super::stats::Stall;
 use super::{hotkeys, replication_info};
 use crate::server::certificates::Certificates;
@@ -142,7 +143,7 @@ fn write_server(server: &mut Server, out: &mut String) {
         "executable": identity.executable;
         "config_file": identity.config_file;
         "availability_zone": config.availability_zone.display();
-        "io_threads_active": 0;
+        "io_threads_active": u8::from(!server.stats.io_threads.is_empty());
     }
     if let Some(wait) = &server.shutdown_wait {
         fields! { out; "shutdown_in_milliseconds": wait.until.since(server.now.mono) / 1000; }
@@ -412,10 +413,20 @@ fn write_persistence(server: &mut Server, out: &mut String) {
 
 fn write_threads(server: &mut Server, out: &mut String) {
     let stats = &server.stats;
-    fields! { out;
-        "io_thread_0": format_args!(
-            "clients={},reads={},writes={}",
-            server.clients.len(), stats.total_reads_processed, stats.total_writes_processed
+    let others = |count: fn(&IoThreadStats) -> u64| stats.io_threads.iter().map(count).sum::<u64>();
+    let main = IoThreadStats {
+        clients: server.clients.len() - others(|thread| thread.clients as u64) as usize,
+        reads: stats.total_reads_processed.saturating_sub(others(|thread| thread.reads)),
+        writes: stats.total_writes_processed.saturating_sub(others(|thread| thread.writes)),
+        busy_us: stats.eventloop_duration_sum_us,
+        busy_rate: stats.busy_rate.clone(),
+    };
+    for (number, thread) in [&main].into_iter().chain(&stats.io_threads).enumerate() {
+        let IoThreadStats { clients, reads, writes, busy_us, busy_rate } = thread;
+        let load = (busy_rate.per_second() as f64 / 1e6).min(1.0);
+        let _ = write!(
+            out,
+            "io_thread_{number}:clients={clients},reads={reads},writes={writes},busy_usec={busy_us},load={load:.2}\r\n"
         );
     }
 }
@@ -477,8 +488,10 @@ fn write_stats(server: &mut Server, out: &mut String) {
         "dump_payload_sanitizations": 0;
         "total_reads_processed": stats.total_reads_processed;
         "total_writes_processed": stats.total_writes_processed;
-        "io_threaded_reads_processed": 0;
-        "io_threaded_writes_processed": 0;
+        "io_threaded_reads_processed": stats.io_threads.iter().map(|thread| thread.reads).sum::<u64>();
+        "io_threaded_writes_processed": stats.io_threads.iter().map(|thread| thread.writes).sum::<u64>();
+        "io_threaded_total_prefetch_batches": stats.prefetch_batches;
+        "io_threaded_total_prefetch_entries": stats.prefetch_entries;
         "client_query_buffer_limit_disconnections": stats.client_query_buffer_limit_disconnections;
         "client_output_buffer_limit_disconnections": stats.client_output_buffer_limit_disconnections;
         "reply_buffer_shrinks": 0;

@@ -84,6 +84,17 @@ pub struct Denials {
     pub database: u64,
 }
 
+/// The work of one I/O thread.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct IoThreadStats {
+    pub(crate) clients: usize,
+    pub(crate) reads: u64,
+    pub(crate) writes: u64,
+    /// Time outside its poll.
+    pub(crate) busy_us: u64,
+    pub(crate) busy_rate: Rate,
+}
+
 /// The counters.
 #[derive(Clone, Debug, Default)]
 #[allow(missing_docs)]
@@ -110,6 +121,10 @@ pub struct Stats {
     pub unexpected_error_replies: u64,
     pub total_reads_processed: u64,
     pub total_writes_processed: u64,
+    /// One for each I/O thread, without the main thread.
+    pub(crate) io_threads: Vec<IoThreadStats>,
+    pub(crate) prefetch_batches: u64,
+    pub(crate) prefetch_entries: u64,
     pub acl_access_denied: Denials,
     pub eventloop_cycles: u64,
     pub eventloop_duration_sum_us: u64,
@@ -134,7 +149,9 @@ pub struct Stats {
 impl Stats {
     /// Resets the counters. The peak of memory stays, since it counts no events.
     pub fn reset(&mut self) {
-        *self = Stats { peak_memory: self.peak_memory, ..Stats::default() };
+        let cleared = |thread: &IoThreadStats| IoThreadStats { clients: thread.clients, ..IoThreadStats::default() };
+        let io_threads = self.io_threads.iter().map(cleared).collect();
+        *self = Stats { peak_memory: self.peak_memory, io_threads, ..Stats::default() };
     }
 
     /// The mean duration of the latest turns, in microseconds.

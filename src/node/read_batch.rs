@@ -1,0 +1,154 @@
+//! The bytes of several clients' reads, parsed ahead of their execution, so that keys can be prefetched across clients and
+//! an I/O thread can do the parsing. `input` executes a batch.
+//!
+//! Parsing is speculative: it assumes that each read starts with a request of an authenticated client. If that turns out to
+//! be wrong, the parsed requests are ignored and the bytes take the ordinary path.
+
+use std::ops::Range;
+
+use crate::base::hash::KeyHasher;
+use crate::resp::Parser;
+use crate::resp::parser::{ArgAt, RequestLimits, Status};
+use crate::server::ClientId;
+
+/// The most bytes of one read from a connection.
+pub(crate) const READ_BYTES_MAX: usize = 64 * 1024;
+/// Requests of one read that are parsed ahead. More would not fit in a client's share of a turn.
+const REQUESTS_PER_READ_MAX: usize = 256;
+/// Memory for this many arguments is kept from one batch to the next.
+const ARGS_KEPT: usize = 4096;
+/// Stricter than any `proto-max-bulk-len`.
+const LIMITS: RequestLimits = RequestLimits { bulk_max: READ_BYTES_MAX as i64, authenticated: true };
+
+/// Reads in the order in which they are executed.
+#[derive(Debug)]
+pub(crate) struct ReadBatch {
+    pub(super) bytes: Box<[u8]>,
+    pub(crate) reads: Vec<Read>,
+    pub(super) requests: Vec<Request>,
+    /// Where each argument lies in `bytes`.
+    pub(super) args: Vec<Range<u32>>,
+    /// The number of reads that have been taken for execution.
+    taken: usize,
+    /// The number of requests whose keys have been prefetched or passed.
+    pub(super) prefetched: usize,
+    parser: Parser,
+}
+
+/// The result of one read from a client's socket.
+#[derive(Clone, Debug)]
+pub(crate) struct Read {
+    pub(crate) index: u32,
+    pub(crate) client: ClientId,
+    pub(super) bytes: Range<u32>,
+    /// The complete requests at the start of `bytes`.
+    pub(super) requests: Range<u32>,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Request {
+    pub(super) client_index: u32,
+    /// The offset after its last byte.
+    pub(super) end: u32,
+    pub(super) args: Range<u32>,
+    /// The argument that is probably its first key, and the hash of that argument if it exists.
+    pub(super) key: u32,
+    pub(super) hash: u64,
+}
+
+impl ReadBatch {
+    /// A batch that takes further reads until it holds more than `bytes`.
+    pub(crate) fn new(bytes: usize) -> ReadBatch {
+        ReadBatch {
+            bytes: vec![0; bytes + READ_BYTES_MAX].into_boxed_slice(),
+            reads: Vec::new(),
+            requests: Vec::new(),
+            args: Vec::new(),
+            taken: 0,
+            prefetched: 0,
+            parser: Parser::default(),
+        }
+    }
+
+    pub(crate) fn is_full(&self) -> bool {
+        self.filled() + READ_BYTES_MAX > self.bytes.len()
+    }
+
+    pub(crate) fn request_count(&self) -> usize {
+        self.requests.len()
+    }
+
+    fn filled(&self) -> usize {
+        self.reads.last().map_or(0, |read| read.bytes.end as usize)
+    }
+
+    /// The buffer for the next read. The batch must not be full.
+    pub(crate) fn buffer(&mut self) -> &mut [u8] {
+        let filled = self.filled();
+        &mut self.bytes[filled..filled + READ_BYTES_MAX]
+    }
+
+    /// Adds the first `count` bytes of `buffer` as a read of this client, and parses them.
+    pub(crate) fn push(&mut self, index: u32, client: ClientId, count: usize, hasher: KeyHasher) {
+        let (start, first_request) = (self.filled(), self.requests.len());
+        let (mut offset, end) = (start, start + count);
+        while offset < end && self.requests.len() - first_request < REQUESTS_PER_READ_MAX {
+            self.parser.reset();
+            let Ok(Status::Complete { consumed }) = self.parser.parse(&self.bytes[offset..end], LIMITS) else { break };
+            let first_arg = self.args.len();
+            for arg in &self.parser.args {
+                if let ArgAt::Buffer { start, len } = *arg {
+                    self.args.push((offset + start) as u32..(offset + start + len) as u32);
+                }
+            }
+            offset += consumed;
+            let arg = |number: usize| self.args.get(first_arg + number).map(|range| &self.bytes[widen(range)]);
+            let key = match arg(0) {
+                Some(name @ [b'e' | b'E' | b'f' | b'F', ..]) => first_key(name),
+                _ => 1,
+            };
+            self.requests.push(Request {
+                client_index: index,
+                end: offset as u32,
+                args: first_arg as u32..self.args.len() as u32,
+                key: key as u32,
+                hash: arg(key).map_or(0, |key| hasher.hash(key)),
+            });
+        }
+        let requests = first_request as u32..self.requests.len() as u32;
+        self.reads.push(Read { index, client, bytes: start as u32..end as u32, requests });
+    }
+
+    /// The next read to execute.
+    pub(crate) fn take(&mut self) -> Option<Read> {
+        self.reads.get(self.taken).cloned().inspect(|_| self.taken += 1)
+    }
+
+    /// Has every read been taken?
+    pub(crate) fn is_done(&self) -> bool {
+        self.taken == self.reads.len()
+    }
+
+    pub(crate) fn clear(&mut self) {
+        if self.args.capacity() > ARGS_KEPT {
+            (self.args, self.requests) = (Vec::new(), Vec::new());
+        }
+        self.reads.clear();
+        self.requests.clear();
+        self.args.clear();
+        (self.taken, self.prefetched) = (0, 0);
+    }
+}
+
+#[inline]
+pub(super) fn widen(range: &Range<u32>) -> Range<usize> {
+    range.start as usize..range.end as usize
+}
+
+/// The argument that is the first key of a request whose name begins with E or F, as those that run scripts do. A wrong
+/// guess only wastes a prefetch.
+#[cold]
+pub(super) fn first_key(name: &[u8]) -> usize {
+    const RUNNERS: [&[u8]; 6] = [b"eval", b"evalsha", b"fcall", b"eval_ro", b"evalsha_ro", b"fcall_ro"];
+    if RUNNERS.iter().any(|runner| name.eq_ignore_ascii_case(runner)) { 3 } else { 1 }
+}

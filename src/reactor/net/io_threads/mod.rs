@@ -1,0 +1,202 @@
+//! I/O threads: they own the sockets of ordinary clients, and do the reads, TLS, parsing and writes. This file starts them
+//! and carries batches to and from them. Deliberately absent: any access to the node from those threads. Called by the main
+//! loop; docs/design/io-threads.md describes the protocol.
+
+mod messages;
+mod remote;
+mod unsent;
+mod worker;
+
+use std::collections::VecDeque;
+use std::io;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
+use std::time::{Duration, Instant};
+
+use mio::{Poll, Waker};
+
+use super::MainLoop;
+use crate::base::hash::KeyHasher;
+use crate::base::log;
+use crate::reactor::logging::emergency;
+use crate::reactor::threads;
+use crate::resp::output::Chunk;
+use messages::{Address, INBOUND_BATCHES, Inbound, Message, OUTBOUND_BATCHES, Order, Outbound};
+use remote::Remote;
+use worker::Worker;
+
+/// A queue can hold every batch, so a send never blocks.
+const QUEUE_MAX: usize = INBOUND_BATCHES + OUTBOUND_BATCHES;
+/// The capacity that an outbound batch keeps for its next use.
+const COPIED_BYTES_KEPT: usize = 256 * 1024;
+const ORDERS_KEPT: usize = 512;
+/// How long the exit waits for the threads to write the last replies.
+const FINISH_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The main thread's state for all I/O threads. Empty with `io-threads 1`.
+#[derive(Default)]
+pub(super) struct IoThreads {
+    threads: Vec<Thread>,
+    /// By client index.
+    remotes: Vec<Option<Remote>>,
+    /// Batches to execute, oldest first, each with the index of its thread.
+    received: VecDeque<(usize, Box<Inbound>)>,
+    /// Clients whose sockets are not read until the rest of their pipeline has been executed.
+    paused: Vec<Address>,
+}
+
+struct Thread {
+    to_thread: SyncSender<Message>,
+    from_thread: Receiver<Message>,
+    waker: Waker,
+    /// The batch that collects orders. It keeps growing while `spare` is empty, by at most a window for each client.
+    next: Box<Outbound>,
+    spare: VecDeque<Box<Outbound>>,
+    /// Has a message been sent since the last wake-up?
+    needs_wake: bool,
+}
+
+impl IoThreads {
+    pub(super) fn is_active(&self) -> bool {
+        !self.threads.is_empty()
+    }
+
+    /// Did the last turn run out of time before it had executed all input?
+    pub(super) fn has_input(&self) -> bool {
+        !self.received.is_empty()
+    }
+
+    fn order(&mut self, thread: usize, address: Address, order: Order) {
+        self.threads[thread].next.orders.push((address, order));
+    }
+}
+
+impl Thread {
+    fn start(number: usize, main: Arc<Waker>, hasher: KeyHasher) -> io::Result<Thread> {
+        let poll = Poll::new()?;
+        let waker = Waker::new(poll.registry(), worker::WAKE)?;
+        let ((to_thread, from_main), (to_main, from_thread)) = (sync_channel(QUEUE_MAX), sync_channel(QUEUE_MAX));
+        let mut worker = Worker::new(poll, from_main, to_main, main, hasher);
+        threads::spawn(&format!("io_thd_{number}"), move || {
+            // The panic hook has reported a panic already. Without this thread its clients would hang.
+            if let Ok(error) = catch_unwind(AssertUnwindSafe(|| worker.run())) {
+                emergency(format_args!("I/O thread {number} cannot poll its sockets: {error}"));
+            }
+            std::process::abort();
+        })?;
+        let spare = (0..OUTBOUND_BATCHES).map(|_| Box::default()).collect();
+        Ok(Thread { to_thread, from_thread, waker, next: Box::default(), spare, needs_wake: false })
+    }
+
+    fn send(&mut self, message: Message) {
+        assert!(self.to_thread.try_send(message).is_ok(), "an I/O thread's queue has space for every batch");
+        self.needs_wake = true;
+    }
+
+    /// Sends the collected orders if a batch is free.
+    fn submit(&mut self, pooled_bytes: &mut usize) {
+        if (!self.next.orders.is_empty() || self.next.is_last)
+            && let Some(spare) = self.spare.pop_back()
+        {
+            let mut outbound = std::mem::replace(&mut self.next, spare);
+            outbound.is_awaited = self.spare.is_empty();
+            outbound.count_as_pooled(pooled_bytes);
+            self.send(Message::Outbound(outbound));
+        }
+        if std::mem::take(&mut self.needs_wake) {
+            wake(&self.waker);
+        }
+    }
+}
+
+impl Outbound {
+    /// Like the pool of reply buffers, the reusable part of the copy buffer does not count as used memory.
+    fn count_as_pooled(&mut self, pooled_bytes: &mut usize) {
+        let kept = self.output.copied.capacity().min(COPIED_BYTES_KEPT);
+        *pooled_bytes = *pooled_bytes + kept - std::mem::replace(&mut self.pooled_bytes, kept);
+    }
+}
+
+impl MainLoop {
+    /// Starts the threads that `io-threads` asks for. They inherit the CPU affinity of the calling thread.
+    pub(in crate::reactor) fn start_io_threads(&mut self, waker: &Arc<Waker>) -> io::Result<()> {
+        let server = &mut self.node.server;
+        let count = server.config.io_threads.count(std::thread::available_parallelism().map_or(1, usize::from));
+        for number in 1..count {
+            self.io.threads.push(Thread::start(number, waker.clone(), server.keyspace.key_hasher())?);
+            server.stats.io_threads.push(Default::default());
+            server.pooled_bytes += worker::BUFFER_BYTES;
+        }
+        if count > 1 {
+            log::notice(&format!("Threaded I/O is enabled: {count} threads, including the main thread"));
+        }
+        Ok(())
+    }
+
+    /// Takes what the threads have sent, and executes their input as far as the turn's time allows.
+    pub(super) fn receive_from_io_threads(&mut self) {
+        for thread in 0..self.io.threads.len() {
+            while let Ok(message) = self.io.threads[thread].from_thread.try_recv() {
+                self.handle_message(thread, message);
+            }
+        }
+        while let Some((thread, mut inbound)) = self.io.received.pop_front() {
+            if !self.execute_inbound(thread, &mut inbound) {
+                return self.io.received.push_front((thread, inbound));
+            }
+            self.io.threads[thread].send(Message::Inbound(inbound));
+            if self.node.seems_turn_spent() {
+                return;
+            }
+        }
+    }
+
+    fn handle_message(&mut self, thread: usize, message: Message) {
+        match message {
+            Message::Inbound(mut inbound) => {
+                self.apply_progress(thread, &mut inbound.progress);
+                self.io.received.push_back((thread, inbound));
+            }
+            Message::Outbound(mut outbound) => {
+                self.apply_progress(thread, &mut outbound.progress);
+                let output = &mut outbound.output;
+                output.chunks.drain(..).filter_map(Chunk::into_buffer).for_each(|buffer| self.keep_buffer(buffer));
+                output.copied.clear();
+                output.copied.shrink_to(COPIED_BYTES_KEPT);
+                output.chunks.shrink_to(ORDERS_KEPT);
+                outbound.orders.shrink_to(ORDERS_KEPT);
+                self.io.threads[thread].spare.push_back(outbound);
+            }
+        }
+    }
+
+    /// Sends the orders of this turn.
+    pub(super) fn submit_to_io_threads(&mut self) {
+        for address in std::mem::take(&mut self.io.paused) {
+            self.resume_remote(address);
+        }
+        self.io.threads.iter_mut().for_each(|thread| thread.submit(&mut self.node.server.pooled_bytes));
+    }
+
+    /// Before the exit: waits until the threads have written the replies that the sockets take.
+    pub(super) fn finish_io_threads(&mut self) {
+        let deadline = Instant::now() + FINISH_TIMEOUT;
+        for thread in &mut self.io.threads {
+            thread.next.is_last = true;
+            loop {
+                thread.submit(&mut self.node.server.pooled_bytes);
+                match thread.from_thread.recv_timeout(deadline.saturating_duration_since(Instant::now())) {
+                    Ok(Message::Outbound(outbound)) if !outbound.is_last => thread.spare.push_back(outbound),
+                    Ok(Message::Inbound(_)) => {}
+                    Ok(Message::Outbound(_)) | Err(_) => break,
+                }
+            }
+        }
+    }
+}
+
+fn wake(waker: &Waker) {
+    // This fails only while the process exits, when the other side's poll is gone.
+    let _ = waker.wake();
+}

@@ -1,0 +1,229 @@
+//! The main thread's side of a connection that an I/O thread serves.
+
+use super::IoThreads;
+use super::messages::{Address, Inbound, Order, Progress, Report};
+use crate::reactor::net::connection::{Connection, Peer};
+use crate::reactor::net::{MainLoop, WRITES_AT_END, WRITTEN_PER_TURN};
+use crate::server::{ClientFlags, ClientId};
+
+/// No further output is passed to a thread while it holds this much of a client's.
+const WINDOW_BYTES: usize = 2 * WRITTEN_PER_TURN;
+
+#[derive(Clone, Copy)]
+pub(super) struct Remote {
+    client: ClientId,
+    thread: u16,
+    phase: Phase,
+    /// Close once everything is written.
+    is_closing: bool,
+    /// Has `Order::Flush` been sent since the last progress report?
+    awaits_progress: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Phase {
+    Handshake,
+    Open,
+    /// The client has sent its last byte.
+    Eof,
+    /// `Order::Return` has been sent.
+    Returning,
+}
+
+impl IoThreads {
+    fn remote(&mut self, address: Address) -> Option<&mut Remote> {
+        self.remotes.get_mut(address.index as usize)?.as_mut().filter(|remote| remote.client == address.client)
+    }
+
+    pub(in crate::reactor::net) fn is_handshaking(&mut self, index: usize, client: ClientId) -> bool {
+        self.remote(Address { index: index as u32, client }).is_some_and(|remote| remote.phase == Phase::Handshake)
+    }
+}
+
+impl MainLoop {
+    /// Gives a new connection to the thread with the fewest clients.
+    pub(in crate::reactor::net) fn add_remote(&mut self, index: usize, connection: Connection) {
+        let server = &mut self.node.server;
+        let least_used = server.stats.io_threads.iter_mut().enumerate().min_by_key(|(_, stats)| stats.clients);
+        let (Some((thread, stats)), Some(client)) = (least_used, server.clients.at(index as u32)) else { return };
+        stats.clients += 1;
+        client.io_thread = thread as u16 + 1;
+        if self.io.remotes.len() <= index {
+            self.io.remotes.resize(index + 1, None);
+        }
+        let phase = if connection.socket.is_handshaking() { Phase::Handshake } else { Phase::Open };
+        let client = client.id;
+        self.io.remotes[index] =
+            Some(Remote { client, thread: thread as u16, phase, is_closing: false, awaits_progress: false });
+        self.io.order(thread, Address { index: index as u32, client }, Order::Adopt(Box::new(connection)));
+    }
+
+    /// Executes at least one read of a batch. True if the batch is finished.
+    pub(super) fn execute_inbound(&mut self, thread: usize, inbound: &mut Inbound) -> bool {
+        while let Some(read) = inbound.batch.take() {
+            let address = Address { index: read.index, client: read.client };
+            if self.io.remote(address).is_some_and(|remote| !remote.is_closing) {
+                self.node.server.stats.io_threads[thread].reads += 1;
+                self.execute_read(&mut inbound.batch, &read);
+            }
+            let special = ClientFlags::PEER.or(ClientFlags::CLOSING);
+            let client = self.node.server.clients.at(read.index);
+            if client.is_some_and(|client| client.partial.is_some() || client.flags.has(special)) {
+                inbound.paused.push(address);
+                self.resume_remote(address);
+            }
+            if self.node.seems_turn_spent() && !inbound.batch.is_done() {
+                return false;
+            }
+        }
+        for (address, report) in inbound.reports.drain(..) {
+            self.handle_report(address, report);
+        }
+        true
+    }
+
+    fn handle_report(&mut self, address: Address, report: Report) {
+        let Some(remote) = self.io.remote(address) else { return };
+        let (index, id) = (address.index as usize, address.client);
+        match report {
+            Report::Handshake(Ok(peer)) => {
+                remote.phase = Phase::Open;
+                self.admit_remote(address, &peer);
+            }
+            Report::Handshake(Err(why)) => self.give_up_handshake(index, id, &why),
+            Report::Argument(argument) => self.node.return_argument(address.index, *argument),
+            // The main thread will find the EOF again.
+            Report::Eof if remote.phase == Phase::Returning => {}
+            Report::Eof => {
+                remote.phase = Phase::Eof;
+                if self.node.end_input(id) {
+                    self.close(index, id);
+                }
+            }
+            Report::Failed => self.close(index, id),
+            Report::Returned(connection) => {
+                let closing = remote.is_closing;
+                self.forget_remote(address);
+                self.add_local(index, Connection { closing, ..Connection::new(connection.socket, id) });
+                self.read_later(index);
+                self.node.server.schedule_write(address.index);
+            }
+        }
+        self.resume_remote(address);
+    }
+
+    fn admit_remote(&mut self, address: Address, peer: &Peer) {
+        let Err(line) = self.admit_tls_client(address.client, peer) else { return };
+        if let Some(client) = self.node.server.clients.at(address.index) {
+            client.out.tail().extend_from_slice(line.as_bytes());
+        }
+        self.node.server.close_client(address.client, true);
+    }
+
+    /// Lets the thread read a paused connection again, now or when the node is ready for more input.
+    pub(super) fn resume_remote(&mut self, address: Address) {
+        let Some(&mut remote) = self.io.remote(address) else { return };
+        let Some(flags) = self.node.server.clients.at(address.index).map(|client| client.flags) else { return };
+        if flags.has(ClientFlags::PEER) {
+            self.node.server.schedule_write(address.index);
+        } else if flags.has(ClientFlags::INPUT_LEFT) {
+            self.io.paused.push(address);
+        } else if !remote.is_closing {
+            let argument = if remote.phase == Phase::Open { self.node.lend_argument(address.index) } else { None };
+            self.io.order(remote.thread.into(), address, Order::Resume(argument.map(Box::new)));
+        }
+    }
+
+    pub(super) fn apply_progress(&mut self, thread: usize, progress: &mut Progress) {
+        let server = &mut self.node.server;
+        server.stats.io_threads[thread].busy_us += std::mem::take(&mut progress.busy_us);
+        for (address, bytes) in progress.written.drain(..) {
+            let (Some(remote), Some(client)) = (self.io.remote(address), server.clients.at(address.index)) else {
+                continue;
+            };
+            client.bytes_in_flight -= bytes;
+            if std::mem::take(&mut remote.awaits_progress) {
+                server.schedule_write(address.index);
+            }
+        }
+    }
+
+    /// Passes a client's sendable output to its thread, as far as the window allows. True if more can follow at once.
+    pub(in crate::reactor::net) fn write_remote(&mut self, index: usize) -> bool {
+        let server = &mut self.node.server;
+        let (Some(Some(remote)), Some(client)) = (self.io.remotes.get_mut(index), server.clients.at(index as u32))
+        else {
+            return false;
+        };
+        let address = Address { index: index as u32, client: remote.client };
+        let outbound = &mut *self.io.threads[usize::from(remote.thread)].next;
+        if client.flags.has(ClientFlags::PEER) || remote.phase == Phase::Returning {
+            // A replica must get each write before any client gets the reply, which only the main thread can ensure.
+            if client.bytes_in_flight > 0 {
+                remote.await_progress(address, &mut outbound.orders);
+            } else if std::mem::replace(&mut remote.phase, Phase::Returning) != Phase::Returning {
+                outbound.orders.push((address, Order::Return));
+            }
+            return false;
+        }
+        let window = if server.is_over { WRITES_AT_END as usize * WRITTEN_PER_TURN } else { WINDOW_BYTES };
+        if client.bytes_in_flight < window {
+            client.out.write_on();
+            let first = outbound.output.chunks.len() as u32;
+            let bytes = client.out.detach(client.sendable(), window - client.bytes_in_flight, &mut outbound.output);
+            if bytes > 0 {
+                outbound.orders.push((address, Order::Write(first..outbound.output.chunks.len() as u32)));
+                client.bytes_in_flight += bytes;
+                client.net_output_bytes += bytes as u64;
+                server.stats.total_net_output_bytes += bytes as u64;
+                server.stats.total_writes_processed += 1;
+                server.stats.io_threads[usize::from(remote.thread)].writes += 1;
+            }
+        }
+        let is_empty = client.out.is_empty();
+        if is_empty && !remote.is_closing {
+            self.reclaim(index);
+        } else if is_empty && client.bytes_in_flight == 0 {
+            self.close(index, address.client);
+        } else if is_empty || client.bytes_in_flight >= window {
+            remote.await_progress(address, &mut outbound.orders);
+        } else if client.out.awaits_writing() {
+            server.schedule_write(address.index);
+            return true;
+        }
+        false
+    }
+
+    /// Closes the connection once its output is written. False if no I/O thread serves it.
+    pub(in crate::reactor::net) fn flush_and_close_remote(&mut self, index: usize, client: ClientId) -> bool {
+        let Some(remote) = self.io.remote(Address { index: index as u32, client }) else { return false };
+        remote.is_closing = true;
+        self.write_remote(index);
+        true
+    }
+
+    pub(in crate::reactor::net) fn close_remote(&mut self, index: usize, client: ClientId) {
+        let address = Address { index: index as u32, client };
+        if let Some(thread) = self.forget_remote(address) {
+            self.io.order(thread, address, Order::Close);
+            self.node.disconnect(client);
+        }
+    }
+
+    /// Returns the thread that served the connection.
+    fn forget_remote(&mut self, address: Address) -> Option<usize> {
+        let thread = usize::from(self.io.remote(address)?.thread);
+        self.io.remotes[address.index as usize] = None;
+        self.node.server.stats.io_threads[thread].clients -= 1;
+        self.node.server.clients.at(address.index).into_iter().for_each(|client| client.io_thread = 0);
+        Some(thread)
+    }
+}
+
+impl Remote {
+    fn await_progress(&mut self, address: Address, orders: &mut Vec<(Address, Order)>) {
+        if !std::mem::replace(&mut self.awaits_progress, true) {
+            orders.push((address, Order::Flush));
+        }
+    }
+}

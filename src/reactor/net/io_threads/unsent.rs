@@ -1,0 +1,104 @@
+//! An I/O thread's side of one client's output: the bytes that the socket has not taken, and the progress that the main
+//! thread does not know yet.
+
+use std::io::{ErrorKind, IoSlice};
+
+use smallvec::SmallVec;
+
+use crate::reactor::net::connection::Socket;
+use crate::reactor::net::{SLICES, WRITTEN_PER_TURN};
+use crate::resp::output::Chunk;
+use crate::server::client::UNREPORTED_BYTES_MAX;
+
+#[derive(Default)]
+pub(super) struct Unsent {
+    /// Bounded by the main thread's window.
+    queue: Vec<Chunk>,
+    unreported_bytes: usize,
+    is_report_requested: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Written {
+    All,
+    /// The limit of one turn was reached.
+    Partly,
+    /// The socket is full.
+    Blocked,
+    Failed,
+}
+
+impl Unsent {
+    /// Writes chunks of a batch and queues the rest. None if they have to wait for earlier output.
+    pub(super) fn write_new(&mut self, socket: &mut Socket, chunks: &mut [Chunk], copied: &[u8]) -> Option<Written> {
+        let written = self.queue.is_empty().then(|| write(socket, chunks, copied, &mut self.unreported_bytes));
+        self.queue.extend(chunks.iter_mut().filter(|chunk| !chunk.is_empty()).map(|chunk| chunk.take(copied)));
+        written
+    }
+
+    pub(super) fn write_queued(&mut self, socket: &mut Socket) -> Written {
+        let written = write(socket, &mut self.queue, &[], &mut self.unreported_bytes);
+        self.queue.retain(|chunk| !chunk.is_empty());
+        if self.queue.is_empty() {
+            self.queue = Vec::new();
+        }
+        written
+    }
+
+    pub(super) fn request_report(&mut self) {
+        self.is_report_requested = true;
+    }
+
+    /// True once after `request_report`, when everything has been written.
+    pub(super) fn take_requested_report(&mut self, socket: &Socket) -> bool {
+        self.queue.is_empty() && !socket.wants_write() && std::mem::take(&mut self.is_report_requested)
+    }
+
+    pub(super) fn is_report_due(&self) -> bool {
+        self.unreported_bytes > UNREPORTED_BYTES_MAX
+    }
+
+    /// The bytes written since the last call. While a TLS session still buffers records, the last byte counts as unwritten,
+    /// so that the main thread keeps the connection open.
+    pub(super) fn take_unreported(&mut self, socket: &Socket) -> usize {
+        let reported = self.unreported_bytes.saturating_sub(usize::from(socket.wants_write()));
+        self.unreported_bytes -= reported;
+        reported
+    }
+}
+
+/// Writes up to a turn's limit, advances the chunks and adds the bytes to `total`.
+fn write(socket: &mut Socket, mut chunks: &mut [Chunk], copied: &[u8], total: &mut usize) -> Written {
+    let mut budget = WRITTEN_PER_TURN;
+    loop {
+        let done = chunks.iter().take_while(|chunk| chunk.is_empty()).count();
+        chunks = &mut chunks[done..];
+        let mut offered = 0;
+        let result = if chunks.is_empty() {
+            socket.flush().map(|()| 0)
+        } else if budget == 0 {
+            return Written::Partly;
+        } else {
+            let slices = chunks.iter().take(SLICES).map(|chunk| {
+                let bytes = chunk.bytes(copied);
+                let count = bytes.len().min(budget - offered);
+                offered += count;
+                IoSlice::new(&bytes[..count])
+            });
+            socket.write_vectored(&slices.collect::<SmallVec<[IoSlice<'_>; SLICES]>>())
+        };
+        match result {
+            Ok(_) if chunks.is_empty() => return Written::All,
+            Ok(count) => {
+                chunks.iter_mut().take(SLICES).fold(count, |left, chunk| chunk.advance(left));
+                (*total, budget) = (*total + count, budget - count);
+                if count == 0 || count < offered && socket.is_blocked() {
+                    return Written::Blocked;
+                }
+            }
+            Err(error) if error.kind() == ErrorKind::WouldBlock => return Written::Blocked,
+            Err(error) if error.kind() == ErrorKind::Interrupted => {}
+            Err(_) => return Written::Failed,
+        }
+    }
+}

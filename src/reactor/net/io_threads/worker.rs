@@ -1,0 +1,366 @@
+//! The event loop of an I/O thread. It sleeps without a timeout, and closes a connection only when ordered to.
+
+use std::collections::VecDeque;
+use std::io::{self, ErrorKind};
+use std::sync::Arc;
+use std::sync::mpsc::{Receiver, SyncSender};
+use std::time::{Duration, Instant};
+
+use mio::{Events, Interest, Poll, Token, Waker};
+
+use super::messages::{Address, INBOUND_BATCHES, Inbound, Message, Order, Outbound, Progress, Report};
+use super::unsent::{Unsent, Written};
+use crate::base::hash::KeyHasher;
+use crate::node::{READ_BYTES_MAX, ReadBatch};
+use crate::reactor::net::connection::{Connection, ReadEnd};
+use crate::reactor::net::{HANDSHAKES_PER_TURN, WRITES_AT_END};
+use crate::resp::output::Chunk;
+use crate::storage::{Incoming, alloc};
+
+pub(super) const WAKE: Token = Token(usize::MAX);
+/// The memory of a thread's read buffers.
+pub(super) const BUFFER_BYTES: usize = INBOUND_BATCHES * (BATCH_BYTES + READ_BYTES_MAX);
+/// A batch is full with this many bytes, reads or reports.
+const BATCH_BYTES: usize = 192 * 1024;
+const BATCH_READS_MAX: usize = 128;
+const BATCH_REPORTS_MAX: usize = 8;
+/// How long a batch keeps growing while further sockets are ready. Each batch costs the main thread a wake-up.
+const GATHER: Duration = Duration::from_micros(300);
+
+pub(super) struct Worker {
+    poll: Poll,
+    from_main: Receiver<Message>,
+    to_main: SyncSender<Message>,
+    main: Arc<Waker>,
+    hasher: KeyHasher,
+    /// By client index.
+    sockets: Vec<Option<Box<Owned>>>,
+    /// Connections that can be read, and connections that can be written, without a new event.
+    readable: VecDeque<Address>,
+    writable: Vec<Address>,
+    /// The batches that the main thread does not hold. The first is being filled.
+    free: VecDeque<Box<Inbound>>,
+    gathering_since: Option<Instant>,
+    reports: Vec<(Address, Report)>,
+    progress: Progress,
+    /// Does the main thread wait for `progress`?
+    is_progress_awaited: bool,
+}
+
+/// A connection that this thread serves.
+struct Owned {
+    connection: Connection,
+    /// May a read find something?
+    is_readable: bool,
+    /// Has the main thread yet to ask for more input?
+    is_paused: bool,
+    has_failed: bool,
+    is_in_writable: bool,
+    argument: Option<Box<Incoming>>,
+    unsent: Unsent,
+}
+
+impl Worker {
+    pub(super) fn new(
+        poll: Poll,
+        from_main: Receiver<Message>,
+        to_main: SyncSender<Message>,
+        main: Arc<Waker>,
+        hasher: KeyHasher,
+    ) -> Worker {
+        let inbound = |_| {
+            let (reports, progress, paused) = Default::default();
+            Box::new(Inbound { batch: ReadBatch::new(BATCH_BYTES), reports, progress, paused })
+        };
+        Worker {
+            poll,
+            from_main,
+            to_main,
+            main,
+            hasher,
+            sockets: Vec::new(),
+            readable: VecDeque::new(),
+            writable: Vec::new(),
+            free: (0..INBOUND_BATCHES).map(inbound).collect(),
+            gathering_since: None,
+            reports: Vec::new(),
+            progress: Progress::default(),
+            is_progress_awaited: false,
+        }
+    }
+
+    /// Serves connections until the process exits, or the poll fails.
+    pub(super) fn run(&mut self) -> io::Error {
+        let mut events = Events::with_capacity(256);
+        loop {
+            let can_read = !self.readable.is_empty() && !self.free.is_empty();
+            let has_work = can_read || self.gathering_since.is_some() || !self.writable.is_empty();
+            if !has_work {
+                alloc::publish_thread();
+            }
+            match self.poll.poll(&mut events, has_work.then_some(Duration::ZERO)) {
+                Err(error) if error.kind() != ErrorKind::Interrupted => return error,
+                _ => self.turn(&events),
+            }
+        }
+    }
+
+    fn turn(&mut self, events: &Events) {
+        let start = Instant::now();
+        for event in events {
+            let Some(Some(owned)) = self.sockets.get_mut(event.token().0) else { continue };
+            let address = Address { index: event.token().0 as u32, client: owned.connection.client };
+            owned.connection.ended |= event.is_read_closed() || event.is_error();
+            if event.is_readable() || owned.connection.ended || owned.connection.socket.is_handshaking() {
+                owned.is_readable = true;
+                owned.queue_read(address, &mut self.readable);
+            }
+            if event.is_writable() || event.is_error() {
+                owned.queue_write(address, &mut self.writable);
+            }
+        }
+        // Bounded, so that a main thread that keeps sending does not starve the reads.
+        for _ in 0..super::QUEUE_MAX {
+            match self.from_main.try_recv() {
+                Ok(Message::Inbound(inbound)) => self.recycle(inbound),
+                Ok(Message::Outbound(outbound)) => self.carry_out(outbound),
+                Err(_) => break,
+            }
+        }
+        self.write_unsent();
+        self.read_batch();
+        self.progress.busy_us += start.elapsed().as_micros() as u64;
+    }
+
+    fn recycle(&mut self, mut inbound: Box<Inbound>) {
+        let addresses = inbound.batch.reads.iter().map(|read| Address { index: read.index, client: read.client });
+        addresses.filter(|address| !inbound.paused.contains(address)).for_each(|address| self.resume(address, None));
+        inbound.batch.clear();
+        inbound.paused.clear();
+        self.free.push_back(inbound);
+    }
+
+    fn resume(&mut self, address: Address, argument: Option<Box<Incoming>>) {
+        if let Some(owned) = find(&mut self.sockets, address) {
+            (owned.is_paused, owned.argument) = (false, argument);
+            owned.queue_read(address, &mut self.readable);
+        }
+    }
+
+    fn carry_out(&mut self, mut outbound: Box<Outbound>) {
+        let Outbound { orders, output, .. } = &mut *outbound;
+        for (address, order) in orders.drain(..) {
+            match order {
+                Order::Write(chunks) => {
+                    self.write(address, &mut output.chunks[chunks.start as usize..chunks.end as usize], &output.copied);
+                }
+                Order::Flush => {
+                    find(&mut self.sockets, address).into_iter().for_each(|owned| owned.unsent.request_report());
+                    self.note_written(address);
+                }
+                Order::Resume(argument) => self.resume(address, argument),
+                Order::Adopt(connection) => self.adopt(address, *connection),
+                Order::Return => {
+                    let returned = self.remove(address).map(|connection| Report::Returned(Box::new(connection)));
+                    self.reports.extend(returned.map(|report| (address, report)));
+                }
+                Order::Close => self.remove(address).iter_mut().for_each(Connection::say_goodbye),
+            }
+        }
+        if outbound.is_last {
+            self.finish(outbound);
+        }
+        std::mem::swap(&mut outbound.progress, &mut self.progress);
+        let is_awaited = std::mem::take(&mut self.is_progress_awaited) || outbound.is_awaited;
+        self.send(Message::Outbound(outbound));
+        if is_awaited {
+            super::wake(&self.main);
+        }
+    }
+
+    /// Writes what the sockets still take. They stay open until the process exits, as those of the main thread do.
+    fn finish(&mut self, outbound: Box<Outbound>) -> ! {
+        (0..WRITES_AT_END).for_each(|_| self.write_unsent());
+        self.sockets.iter_mut().flatten().for_each(|owned| owned.connection.say_goodbye());
+        self.send(Message::Outbound(outbound));
+        loop {
+            std::thread::park();
+        }
+    }
+
+    fn adopt(&mut self, address: Address, mut connection: Connection) {
+        let index = address.index as usize;
+        let registered = self.poll.registry().register(connection.socket.source(), Token(index), Interest::READABLE);
+        if self.sockets.len() <= index {
+            self.sockets.resize_with(index + 1, || None);
+        }
+        self.sockets[index] = Some(Box::new(Owned {
+            connection,
+            is_readable: false,
+            is_paused: false,
+            has_failed: false,
+            is_in_writable: false,
+            argument: None,
+            unsent: Unsent::default(),
+        }));
+        if registered.is_err() {
+            self.fail(address);
+        }
+    }
+
+    fn remove(&mut self, address: Address) -> Option<Connection> {
+        let slot = self.sockets.get_mut(address.index as usize)?;
+        let mut connection = slot.take_if(|owned| owned.connection.client == address.client)?.connection;
+        // This fails only if the socket was never registered.
+        let _ = self.poll.registry().deregister(connection.socket.source());
+        Some(connection)
+    }
+
+    fn fail(&mut self, address: Address) {
+        if let Some(owned) = find(&mut self.sockets, address) {
+            owned.has_failed = true;
+            self.reports.push((address, Report::Failed));
+        }
+    }
+
+    fn write(&mut self, address: Address, chunks: &mut [Chunk], copied: &[u8]) {
+        let Some(owned) = find(&mut self.sockets, address) else { return };
+        if let Some(written) = owned.unsent.write_new(&mut owned.connection.socket, chunks, copied) {
+            self.after_write(address, written);
+        }
+    }
+
+    fn write_unsent(&mut self) {
+        for address in std::mem::take(&mut self.writable) {
+            let Some(owned) = find(&mut self.sockets, address) else { continue };
+            owned.is_in_writable = false;
+            let written = owned.unsent.write_queued(&mut owned.connection.socket);
+            self.after_write(address, written);
+        }
+    }
+
+    fn after_write(&mut self, address: Address, written: Written) {
+        let Some(owned) = find(&mut self.sockets, address) else { return };
+        if written == Written::Partly {
+            owned.queue_write(address, &mut self.writable);
+        }
+        let (registry, token) = (self.poll.registry(), Token(address.index as usize));
+        if written == Written::Failed
+            || owned.connection.watch_write(registry, token, written == Written::Blocked).is_err()
+        {
+            return self.fail(address);
+        }
+        self.note_written(address);
+    }
+
+    fn note_written(&mut self, address: Address) {
+        let Some(owned) = find(&mut self.sockets, address) else { return };
+        let is_flushed = owned.unsent.take_requested_report(&owned.connection.socket);
+        if is_flushed || owned.unsent.is_report_due() {
+            self.progress.written.push((address, owned.unsent.take_unreported(&owned.connection.socket)));
+            self.is_progress_awaited |= is_flushed;
+        }
+    }
+
+    /// Reads the ready connections into the current batch. Sends it once no further input is ready.
+    fn read_batch(&mut self) {
+        let Some(mut inbound) = self.free.pop_front() else { return };
+        let (reads_before, mut handshakes_left) = (inbound.batch.reads.len(), HANDSHAKES_PER_TURN);
+        let mut is_full = false;
+        for _ in 0..self.readable.len() {
+            let Some(address) = self.readable.pop_front() else { break };
+            self.read(address, &mut inbound.batch, &mut handshakes_left);
+            is_full = inbound.batch.is_full()
+                || inbound.batch.reads.len() >= BATCH_READS_MAX
+                || self.reports.len() >= BATCH_REPORTS_MAX;
+            if is_full {
+                break;
+            }
+        }
+        let is_growing = !is_full
+            && inbound.batch.reads.len() > reads_before
+            && self.gathering_since.get_or_insert_with(Instant::now).elapsed() < GATHER;
+        if is_growing || inbound.batch.reads.is_empty() && self.reports.is_empty() && self.progress.written.is_empty() {
+            return self.free.push_front(inbound);
+        }
+        (self.gathering_since, self.is_progress_awaited) = (None, false);
+        std::mem::swap(&mut inbound.reports, &mut self.reports);
+        std::mem::swap(&mut inbound.progress, &mut self.progress);
+        self.send(Message::Inbound(inbound));
+        super::wake(&self.main);
+    }
+
+    fn read(&mut self, address: Address, batch: &mut ReadBatch, handshakes_left: &mut u32) {
+        let Some(owned) = find(&mut self.sockets, address) else { return };
+        let connection = &mut owned.connection;
+        connection.more_to_read = false;
+        let mut report = None;
+        let end = if connection.socket.is_handshaking() {
+            let Some(left) = handshakes_left.checked_sub(1) else {
+                return owned.queue_read(address, &mut self.readable);
+            };
+            *handshakes_left = left;
+            match connection.socket.handshake() {
+                Err(error) if error.kind() == ErrorKind::WouldBlock => ReadEnd::Drained,
+                Err(error) if error.kind() == ErrorKind::Interrupted => ReadEnd::More,
+                result => {
+                    report = Some(Report::Handshake(result.map_err(|error| error.to_string())));
+                    ReadEnd::More
+                }
+            }
+        } else if let Some(argument) = &mut owned.argument {
+            let (count, end) = connection.read_argument(argument);
+            report = owned.argument.take_if(|_| count > 0).map(Report::Argument);
+            end
+        } else {
+            let (count, end) = connection.read(batch.buffer());
+            if count > 0 {
+                batch.push(address.index, address.client, count, self.hasher);
+                owned.is_paused = true;
+            }
+            end
+        };
+        match end {
+            ReadEnd::More | ReadEnd::Drained => {}
+            ReadEnd::Eof => {
+                // The main thread closes the connection at once if it knows that nothing is left to write.
+                self.progress.written.push((address, owned.unsent.take_unreported(&owned.connection.socket)));
+                report = Some(Report::Eof);
+            }
+            ReadEnd::Failed => return self.fail(address),
+        }
+        owned.is_readable = end == ReadEnd::More;
+        owned.is_paused |= report.is_some();
+        self.reports.extend(report.map(|report| (address, report)));
+        owned.queue_read(address, &mut self.readable);
+        if owned.connection.socket.wants_write() {
+            owned.queue_write(address, &mut self.writable);
+        }
+    }
+
+    fn send(&self, message: Message) {
+        alloc::publish_thread();
+        // The queue has space for every batch. The receiver is gone only while the process exits.
+        let _ = self.to_main.send(message);
+    }
+}
+
+impl Owned {
+    fn queue_read(&mut self, address: Address, readable: &mut VecDeque<Address>) {
+        if self.is_readable && !self.is_paused && !std::mem::replace(&mut self.connection.more_to_read, true) {
+            readable.push_back(address);
+        }
+    }
+
+    fn queue_write(&mut self, address: Address, writable: &mut Vec<Address>) {
+        if !std::mem::replace(&mut self.is_in_writable, true) {
+            writable.push(address);
+        }
+    }
+}
+
+/// The connection, unless it has been closed or has failed.
+fn find(sockets: &mut [Option<Box<Owned>>], address: Address) -> Option<&mut Owned> {
+    let owned = sockets.get_mut(address.index as usize)?.as_deref_mut()?;
+    (owned.connection.client == address.client && !owned.has_failed).then_some(owned)
+}
