@@ -170,6 +170,8 @@ pub fn new_at(disk: MemoryDisk, lines: &[(&str, &str)], seed: u64, mono_us: u64)
 
 /// As `new_at`, with a configuration that was read already.
 pub fn of_config(disk: MemoryDisk, config: Config, seed: u64, mono_us: u64) -> (Node, TestHost) {
+    // Jobs run on the test's thread. Their memory must not count for the nodes of other tests.
+    russet::storage::alloc::count_from(russet::storage::alloc::counted());
     let host = TestHost { disk, ..TestHost::default() };
     *host.clock_us.borrow_mut() = mono_us;
     let identity = Identity { run_id: format!("{seed:040x}"), started: MonoTime(mono_us), ..Identity::default() };
