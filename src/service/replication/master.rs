@@ -672,7 +672,11 @@ pub fn begin_snapshot(server: &mut Server) {
         config.repl_diskless_sync && server.shutdown_wait.is_none() && all.iter().all(|replica| replica.capa_eof);
     // After an early failover the shard has no candidate until the former master has synced.
     let is_urgent = server.cluster.as_ref().is_some_and(|cluster| cluster.recent_early_promotion().is_some());
-    let delay = if waits && !is_urgent { config.repl_diskless_sync_delay.max(0) as u64 * SECOND_US } else { 0 };
+    // `russet cluster backup` has no peers to share a snapshot with, and must retry if slots arrive while it waits.
+    let is_backup =
+        all.iter().any(|replica| replica.rdb_only && replica.capa_russet && replica.channel == Channel::Both);
+    let delay =
+        if waits && !is_urgent && !is_backup { config.repl_diskless_sync_delay.max(0) as u64 * SECOND_US } else { 0 };
     let enough = config.repl_diskless_sync_max_replicas;
     let is_due = server.now.mono.since(first) >= delay || (enough > 0 && all.len() >= enough as usize);
     if !is_due || !snapshot::is_free(server) {
