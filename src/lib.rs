@@ -3,6 +3,7 @@
 #![deny(unsafe_code)]
 
 pub mod acl;
+mod admin;
 pub mod base;
 pub mod cli;
 pub mod cluster;

@@ -17,7 +17,7 @@ const LINES: &[&[&str]] = &[
     &["dispatch"],
     &["service"],
     &["commands"],
-    &["node"],
+    &["node", "admin"],
     &["reactor"],
     &["cli"],
 ];
@@ -140,7 +140,8 @@ fn linux_only_calls_stay_in_platform() {
         "libc::epoll_",
         "libc::eventfd",
     ];
-    forbid(&words, |name| name == "src/reactor/platform.rs", "Linux-only calls without a portable fallback");
+    let has_fallback = |name: &str| matches!(name, "src/reactor/platform.rs" | "src/cli/local/process.rs");
+    forbid(&words, has_fallback, "Linux-only calls without a portable fallback");
 }
 
 #[test]
@@ -175,7 +176,7 @@ fn every_unsafe_block_says_why_it_is_sound() {
 
 #[test]
 fn only_the_reactor_reads_clocks_and_draws_entropy() {
-    let allowed = |name: &str| name.starts_with("src/reactor/") || name.starts_with("src/cli/");
+    let allowed = |name: &str| ["src/reactor/", "src/cli/", "src/admin/"].iter().any(|dir| name.starts_with(dir));
     let words =
         ["Instant::now", "SystemTime::now", "thread_rng", "getrandom", "/dev/urandom", "thread::spawn", "std::fs"];
     forbid(&words, allowed, "clocks, entropy, threads or files outside the reactor");

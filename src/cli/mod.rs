@@ -1,7 +1,16 @@
-//! The command line: chooses between the server, a sentinel and the file tools. Deliberately absent: the server's
+//! The command line: chooses between the server, a sentinel and the tools. Deliberately absent: the server's
 //! options, which keep Redis's syntax (`config`). Called by `main`.
 
 mod check;
+mod check_config;
+mod cluster;
+mod config_file;
+mod dialer;
+mod local;
+mod output;
+mod ping;
+mod session;
+mod subcommands;
 mod tools;
 
 use std::ffi::OsString;
@@ -18,6 +27,10 @@ use crate::server::{REDIS_VERSION, VALKEY_VERSION};
 const USAGE: &str = "\
 Usage: russet [CONFIG] [--DIRECTIVE VALUE]...
        russet --sentinel CONFIG [--DIRECTIVE VALUE]...
+       russet cluster COMMAND [OPTIONS]
+       russet sentinel local start|status|stop|destroy
+       russet ping [ADDR] [--live | --ready]
+       russet check-config FILE
        russet check-rdb FILE
        russet check-aof [--fix | --truncate-to-timestamp SECONDS] FILE
        russet convert IN OUT [--to redis|valkey|redis-7.0|aof]
@@ -28,11 +41,19 @@ A Redis-compatible clustered cache server. CONFIG is a redis.conf file, a .toml
 file, or - for standard input. Options override the directives in CONFIG.
 
 Tools:
-  check-rdb   Verify an RDB file
-  check-aof   Verify, repair or truncate an AOF (a manifest or a single file)
-  convert     Convert an RDB file or an AOF for another server
+  cluster       Create, inspect, scale, back up and restore a cluster
+  sentinel      Run a Sentinel deployment on this machine
+  ping          Probe a server
+  check-config  Validate a configuration file
+  check-rdb     Verify an RDB file
+  check-aof     Verify, repair or truncate an AOF (a manifest or a single file)
+  convert       Convert an RDB file or an AOF for another server
+  completions   Print a shell completion script
+  man           Write the man pages to a directory
 
 Examples:
+  russet cluster local start                Run a six-node cluster on this machine
+  russet cluster --help                     List the cluster commands
   russet                                    Listen on port 6379
   russet /etc/redis/redis.conf              Load a configuration file
   russet --port 7777 --maxmemory 700mb      Set directives as options
@@ -58,6 +79,9 @@ pub fn main() -> ExitCode {
     }
     if name.ends_with("check-aof") {
         return check::aof(&arguments[1..]);
+    }
+    if subcommands::is_subcommand(&words) {
+        return subcommands::run(arguments);
     }
     match arguments.get(1).map(|word| word.as_bytes()) {
         Some(b"check-aof") => return check::aof(&arguments[2..]),

@@ -5,8 +5,7 @@ use std::path::Path;
 use std::process::ExitCode;
 use std::sync::Arc;
 
-use indicatif::{ProgressBar, ProgressStyle};
-
+use super::output::bar;
 use crate::base::disk::{Disk, reason};
 use crate::base::hash::HashSeed;
 use crate::base::log::{self, Level};
@@ -191,13 +190,4 @@ fn convert_files(input: &Path, output: &Path, form: Option<Form>, seed: u64) -> 
     bar.finish_and_clear();
     written.map_err(|error| format!("Cannot write {}: {}", output.display(), reason(&error)))?;
     Ok(keys)
-}
-
-/// A progress bar on the terminal, if there is one.
-fn bar(what: &'static str, total: u64, amount: &str) -> ProgressBar {
-    let bar = ProgressBar::new(total).with_message(what);
-    match ProgressStyle::with_template(&format!("{{msg}} [{{bar:40}}] {amount}, {{eta}} left")) {
-        Ok(style) => bar.with_style(style),
-        Err(_) => bar,
-    }
 }

@@ -53,7 +53,7 @@ pub(crate) fn run(called: &str, arguments: &[OsString], role: Role, usage: &str)
 }
 
 /// Why the server did not start.
-enum StartError {
+pub(crate) enum StartError {
     /// The text is still to be shown to the operator.
     Unsaid(String),
     /// The text is in the log already.
@@ -75,7 +75,7 @@ impl StartError {
 }
 
 /// The file system, for reading configuration files.
-struct RealFiles;
+pub(crate) struct RealFiles;
 
 impl ConfigFiles for RealFiles {
     fn read(&mut self, path: &[u8]) -> io::Result<Vec<u8>> {
@@ -163,15 +163,7 @@ fn start(
         log::notice(&format!("These directives are set but have no effect in Russet: {}", ignored.join(", ")));
     }
     warn_of_shutdown_flags(&config, &["shutdown-on-sigint", "shutdown-on-sigterm"]);
-    if let Some(module) = load_modules.first().and_then(|entry| entry.words.get(1)) {
-        let path = String::from_utf8_lossy(module);
-        return Err(StartError::logged(&format!("Can't load module from {path}: server aborting")));
-    }
-    if !module_settings.is_empty() {
-        return Err(StartError::logged(
-            "Module Configuration detected without loadmodule directive or no ApplyConfig call: aborting",
-        ));
-    }
+    refuse_modules(&load_modules, &module_settings)?;
     crate::storage::alloc::track_other_threads();
     adjust_open_files(&mut config);
     if config.disable_thp {
@@ -221,20 +213,7 @@ fn start(
     let seed = u128::from_le_bytes(seed);
     let mut node = Node::new(config, seed as u64, clock.now(), identity, host);
     node.reseed((seed >> 64) as u64);
-    if role == Role::Sentinel {
-        let lines: Vec<_> = sentinel.iter().map(|entry| entry.words[1..].to_vec()).collect();
-        let opened = node.open_sentinel(&lines);
-        opened.map_err(|(place, why)| sentinel[place].error(why).report(PRODUCT))?;
-    }
-    for entry in &rename_commands {
-        let renamed = match entry.words.as_slice() {
-            [_, name, to] => node.server.commands.rename(name, to),
-            _ => false,
-        };
-        if !renamed {
-            return Err(entry.error("No such command in rename-command").report(PRODUCT).into());
-        }
-    }
+    set_up_commands(&mut node, role, &sentinel, &rename_commands)?;
     load_users(&mut node, &users)?;
     node.open_cluster().map_err(|why| StartError::logged(&why))?;
     if node.server.cluster.is_some() {
@@ -251,6 +230,62 @@ fn start(
     let code = main_loop.run(&supervisor);
     supervisor.stopping();
     Ok(code)
+}
+
+/// Runs the start-up checks that neither listen nor write a file.
+pub(crate) fn validate(loaded: &Loaded, role: Role) -> Result<(), StartError> {
+    let config = &loaded.config;
+    refuse_modules(&loaded.load_modules, &loaded.module_settings)?;
+    tls::configure(config).map_err(|()| StartError::Logged)?;
+    if config.unixsocket.is_empty() && (config.bind.0.is_empty() || (config.port, config.tls_port) == (0, 0)) {
+        return Err(StartError::logged("No port, tls-port or unixsocket to listen on"));
+    }
+    let clock = Clock::new();
+    let (now, host) = (clock.now(), RealHost::without_sockets(clock).map_err(|error| reason(&error))?);
+    let mut node = Node::new(config.clone(), 0, now, Identity::default(), Box::new(host));
+    set_up_commands(&mut node, role, &loaded.sentinel, &loaded.rename_commands)?;
+    load_users(&mut node, &loaded.users)?;
+    if config.cluster_enabled && role == Role::Server {
+        warn_of_open_bus(&node);
+    }
+    Ok(())
+}
+
+fn refuse_modules(load_modules: &[Entry], module_settings: &[Entry]) -> Result<(), StartError> {
+    if let Some(module) = load_modules.first().and_then(|entry| entry.words.get(1)) {
+        let path = String::from_utf8_lossy(module);
+        return Err(StartError::logged(&format!("Can't load module from {path}: server aborting")));
+    }
+    if !module_settings.is_empty() {
+        return Err(StartError::logged(
+            "Module Configuration detected without loadmodule directive or no ApplyConfig call: aborting",
+        ));
+    }
+    Ok(())
+}
+
+/// Applies the `sentinel` and `rename-command` lines.
+fn set_up_commands(
+    node: &mut Node,
+    role: Role,
+    sentinel: &[Entry],
+    rename_commands: &[Entry],
+) -> Result<(), StartError> {
+    if role == Role::Sentinel {
+        let lines: Vec<_> = sentinel.iter().map(|entry| entry.words[1..].to_vec()).collect();
+        let opened = node.open_sentinel(&lines);
+        opened.map_err(|(place, why)| sentinel[place].error(why).report(PRODUCT))?;
+    }
+    for entry in rename_commands {
+        let renamed = match entry.words.as_slice() {
+            [_, name, to] => node.server.commands.rename(name, to),
+            _ => false,
+        };
+        if !renamed {
+            return Err(entry.error("No such command in rename-command").report(PRODUCT).into());
+        }
+    }
+    Ok(())
 }
 
 fn warn_of_open_bus(node: &Node) {

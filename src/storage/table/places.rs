@@ -255,7 +255,7 @@ impl Places {
                     Part::One(_) => 0,
                     Part::Many(directory) => directory.bytes(),
                 });
-                assert_eq!(slots.directory_bytes, bytes.sum());
+                assert_eq!(slots.directory_bytes, bytes.sum::<usize>());
             }
         }
     }

@@ -1,0 +1,353 @@
+//! Finds problems in a cluster, each with its remedy. Findings never contain secrets or password hashes.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use futures_util::future::join_all;
+use serde::Serialize;
+
+use super::Result;
+use super::client::{Client, Fields};
+use super::connection::FrameExt;
+use super::survey::{Node, Survey};
+use super::topology::abbreviate;
+use Severity::{Critical, Notice, Warning};
+
+/// The stable names of all findings.
+pub(crate) const CODES: [&str; 20] = [
+    "unreachable",
+    "cluster-down",
+    "uncovered-slots",
+    "open-slots",
+    "disagreement",
+    "suspected",
+    "loading",
+    "few-masters",
+    "empty-master",
+    "no-replica",
+    "replica-down",
+    "replica-lag",
+    "single-host",
+    "persistence",
+    "memory",
+    "mixed-versions",
+    "config-differs",
+    "acl-differs",
+    "open-bus",
+    "not-checked",
+];
+
+/// Directives that change what clients see after a failover or a slot migration if they differ between nodes.
+const SHARED_DIRECTIVES: &[&str] = &[
+    "appendfsync",
+    "appendonly",
+    "cluster-allow-reads-when-down",
+    "cluster-bus-require-auth",
+    "cluster-databases",
+    "cluster-node-timeout",
+    "cluster-require-full-coverage",
+    "maxmemory",
+    "maxmemory-policy",
+    "min-replicas-max-lag",
+    "min-replicas-to-write",
+    "notify-keyspace-events",
+    "proto-max-bulk-len",
+    "save",
+    "timeout",
+    "tls-cluster",
+    "tls-replication",
+];
+const SHARED_SECRETS: &[&str] = &["cluster-bus-secret", "masterauth", "masteruser"];
+
+const LAG_BYTES_MAX: u64 = 16 << 20;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Severity {
+    /// Requests fail now.
+    Critical,
+    /// Redundancy or security is reduced.
+    Warning,
+    Notice,
+}
+
+#[derive(Debug, Serialize)]
+pub(crate) struct Finding {
+    pub(crate) severity: Severity,
+    pub(crate) code: &'static str,
+    pub(crate) message: String,
+    pub(crate) remedy: String,
+}
+
+/// Reads each node's configuration and users, and returns all findings, the most severe first.
+pub(crate) async fn check(client: &Client, survey: &Survey) -> Vec<Finding> {
+    let queries: Vec<_> = survey.reachable().map(|node| Settings::fetch(client, node)).collect();
+    let results = join_all(queries).await;
+    let mut checker = Checker { survey, findings: Vec::new() };
+    checker.cluster();
+    survey.nodes.iter().for_each(|node| checker.node(node));
+    survey.masters().for_each(|master| checker.shard(master));
+    if let Some(Err(error)) = results.iter().find(|result| result.is_err()) {
+        let message = format!("configuration and users were not checked on every node: {error}");
+        checker.add(Notice, "not-checked", message, "Grant +config|get and +acl|list to this user.");
+    }
+    let settings: Vec<&Settings<'_>> = results.iter().flatten().collect();
+    checker.directives(&settings);
+    checker.users(&settings);
+    checker.bus(&settings);
+    checker.findings.sort_by_key(|finding| finding.severity);
+    checker.findings
+}
+
+struct Settings<'a> {
+    node: &'a Node,
+    config: Fields,
+    /// The rules of each ACL user.
+    users: Fields,
+}
+
+impl<'a> Settings<'a> {
+    async fn fetch(client: &Client, node: &'a Node) -> Result<Settings<'a>> {
+        let command = [&["CONFIG", "GET", "bind"], SHARED_DIRECTIVES, SHARED_SECRETS].concat();
+        let config = client.fields(&node.address, &command).await?;
+        let mut users = Fields::default();
+        for line in client.call(&node.address, &["ACL", "LIST"]).await?.elements().iter().map(FrameExt::text) {
+            // Servers differ in which defaults they list, and the order of passwords has no meaning.
+            let mut words = line.split(' ').skip(1);
+            let name = words.next().unwrap_or_default();
+            let mut rules: Vec<&str> = words.filter(|word| !matches!(*word, "sanitize-payload" | "alldbs")).collect();
+            rules.sort_by_key(|rule| rule.strip_prefix('#'));
+            users.0.insert(name.to_owned(), rules.join(" "));
+        }
+        Ok(Settings { node, config, users })
+    }
+}
+
+struct Checker<'a> {
+    survey: &'a Survey,
+    findings: Vec<Finding>,
+}
+
+impl Checker<'_> {
+    /// `ADDR` in the remedy stands for a reachable node.
+    fn add(&mut self, severity: Severity, code: &'static str, message: String, remedy: &str) {
+        debug_assert!(CODES.contains(&code));
+        let seed = self.survey.reachable().next().map_or("ADDR".to_owned(), |node| node.address.to_string());
+        self.findings.push(Finding { severity, code, message, remedy: remedy.replace("ADDR", &seed) });
+    }
+
+    fn cluster(&mut self) {
+        let survey = self.survey;
+        let uncovered = survey.uncovered_slots();
+        if !uncovered.is_empty() {
+            let remedy = match survey.owners().count() {
+                0 => "Form a cluster with `russet cluster create`, or join one with `russet cluster add-node`.",
+                _ => "Assign them with `russet cluster fix ADDR`.",
+            };
+            self.add(Critical, "uncovered-slots", format!("no master owns slots {}", abbreviate(&uncovered)), remedy);
+        }
+        let down: Vec<&Node> = survey.reachable().filter(|node| !node.is_cluster_up()).collect();
+        if !down.is_empty() {
+            let remedy = "Every slot needs a running master, and every node must reach a majority of the masters.";
+            self.add(Critical, "cluster-down", format!("requests fail with CLUSTERDOWN on {}", list(&down)), remedy);
+        }
+        if (1..3).contains(&survey.owners().count()) {
+            let message = "automatic failover needs at least three masters".to_owned();
+            self.add(Warning, "few-masters", message, "Add masters with `russet cluster add-node ADDR NEW`.");
+        }
+        if survey.nodes.iter().all(|node| node.address.is_loopback()) {
+            self.add(
+                Notice,
+                "single-host",
+                "all nodes run on this machine".to_owned(),
+                "In production, spread each shard over several hosts.",
+            );
+        }
+        let products: BTreeSet<_> = survey.reachable().map(Node::product).collect();
+        if products.len() > 1 {
+            let names: Vec<String> = products.iter().map(|(name, version)| format!("{name} {version}")).collect();
+            self.add(Notice, "mixed-versions", format!("the nodes run {}", names.join(", ")), "Complete the upgrade.");
+        }
+    }
+
+    fn node(&mut self, node: &Node) {
+        let (survey, address, info) = (self.survey, &node.address, &node.info);
+        let impact = if node.member.slots.is_empty() { Warning } else { Critical };
+        if let Some(error) = &node.error {
+            let remedy = match survey.replicas_of(node).find(|replica| replica.error.is_none()) {
+                _ if impact == Warning => {
+                    format!("Restart the node, or run `russet cluster remove-node ADDR {}`.", node.id())
+                }
+                Some(replica) => format!(
+                    "Restart the master. If it is lost, run `russet cluster failover {} --force`.",
+                    replica.address
+                ),
+                None => "Restart the master: it has no reachable replica.".to_owned(),
+            };
+            return self.add(impact, "unreachable", error.to_string(), &remedy);
+        }
+        self.membership(node);
+        let open = node.member.open_slots();
+        if !open.is_empty() {
+            let message = format!("{address} has slots in a key-by-key migration: {}", abbreviate(&open));
+            self.add(
+                Warning,
+                "open-slots",
+                message,
+                "If it was interrupted, complete it with `russet cluster fix ADDR`.",
+            );
+        }
+        if node.is_loading() {
+            self.add(
+                impact,
+                "loading",
+                format!("{address} is loading data"),
+                "Wait. If this repeats, read the node's log.",
+            );
+        } else if !node.member.is_master() && !node.is_link_up() {
+            let cause = info.0.get("master_link_down_reason").map(|cause| format!(" ({cause})")).unwrap_or_default();
+            let message = format!("replica {address} is disconnected from its master{cause}");
+            self.add(
+                Warning,
+                "replica-down",
+                message,
+                "Read its log; check masterauth, tls-replication and free disk space.",
+            );
+        } else if let Some(lag @ LAG_BYTES_MAX..) = survey.lag_bytes(node) {
+            let message = format!("replica {address} is {} MiB behind its master", lag >> 20);
+            self.add(
+                Warning,
+                "replica-lag",
+                message,
+                "Check its CPU load, disk and network, and whether it is paused.",
+            );
+        }
+        let statuses = ["aof_last_write_status", "rdb_last_bgsave_status", "aof_last_bgrewrite_status"];
+        if let Some(field) = statuses.into_iter().find(|field| info.text(field) == "err") {
+            let remedy = "Read its log; check the free space and permissions of its directory.";
+            self.add(impact, "persistence", format!("{address} reports {field}:err"), remedy);
+        }
+        if info.text("maxmemory_policy") == "noeviction"
+            && let Some(percent @ 90..) =
+                info.number("used_memory").saturating_mul(100).checked_div(info.number("maxmemory"))
+        {
+            let message = format!("{address} uses {percent} % of maxmemory and cannot evict");
+            self.add(Warning, "memory", message, "Raise maxmemory, set maxmemory-policy, or add a shard.");
+        }
+    }
+
+    fn membership(&mut self, node: &Node) {
+        let (survey, address) = (self.survey, &node.address);
+        let remedy = "If this persists, check that the nodes reach each other's bus ports.";
+        if let Some(message) = survey.disagreement(node) {
+            self.add(Warning, "disagreement", message, remedy);
+        } else if let Some(extra) = node.view.iter().find(|member| survey.node(&member.id).is_none()) {
+            let message = format!("{address} knows node {} at {}, but other nodes do not", extra.id, extra.address);
+            self.add(Warning, "disagreement", message, remedy);
+        }
+        let suspects = |observer: &&Node| {
+            observer.view.iter().any(|seen| seen.id == node.id() && (seen.has_flag("fail") || seen.has_flag("fail?")))
+        };
+        let observers: Vec<&Node> = survey.reachable().filter(suspects).collect();
+        if !observers.is_empty() {
+            self.add(
+                Warning,
+                "suspected",
+                format!("{address} replies, but is considered failed by {}", list(&observers)),
+                remedy,
+            );
+        }
+    }
+
+    fn shard(&mut self, master: &Node) {
+        let address = &master.address;
+        let replicas: Vec<&Node> = self.survey.replicas_of(master).collect();
+        let add_replica =
+            format!("Start a node on another host, and run `russet cluster add-node ADDR NEW --replica-of {address}`.");
+        if master.member.slots.is_empty() {
+            if master.error.is_none() && self.survey.owners().count() > 0 {
+                let remedy = "Move slots to it with `russet cluster rebalance ADDR`.";
+                self.add(Notice, "empty-master", format!("master {address} owns no slots"), remedy);
+            }
+        } else if replicas.is_empty() {
+            self.add(Warning, "no-replica", format!("master {address} has no replica"), &add_replica);
+        } else if !address.is_loopback() && replicas.iter().all(|replica| replica.address.host == address.host) {
+            self.add(
+                Warning,
+                "single-host",
+                format!("master {address} and all its replicas share one host"),
+                &add_replica,
+            );
+        }
+    }
+
+    fn directives(&mut self, all: &[&Settings<'_>]) {
+        for name in SHARED_DIRECTIVES.iter().chain(SHARED_SECRETS) {
+            let groups = group_by(all, &|settings| settings.config.0.get(*name).cloned());
+            if groups.len() > 1 {
+                let describe = |(value, nodes): (&String, &Vec<&Node>)| match SHARED_SECRETS.contains(name) {
+                    true => format!("one value on {}", list(nodes)),
+                    false => format!("{value:?} on {}", list(nodes)),
+                };
+                let values: Vec<String> = groups.iter().map(describe).collect();
+                let remedy = format!("Run `russet cluster call ADDR CONFIG SET {name} VALUE`, and update the files.");
+                self.add(Warning, "config-differs", format!("{name} differs: {}", values.join("; ")), &remedy);
+            }
+        }
+    }
+
+    fn users(&mut self, all: &[&Settings<'_>]) {
+        let names: BTreeSet<&String> = all.iter().flat_map(|settings| settings.users.0.keys()).collect();
+        for name in names {
+            let groups = group_by(all, &|settings| Some(settings.users.text(name).to_owned()));
+            if let Some(minority) = groups.values().min_by_key(|nodes| nodes.len()).filter(|_| groups.len() > 1) {
+                let message = format!("user {name:?} differs between {} and the other nodes", list(minority));
+                let remedy = "Users are not replicated. Compare them with `russet cluster call ADDR ACL LIST`.";
+                self.add(Warning, "acl-differs", message, remedy);
+            }
+        }
+    }
+
+    fn bus(&mut self, all: &[&Settings<'_>]) {
+        let (mut open, mut severity) = (Vec::new(), Notice);
+        for Settings { node, config, .. } in all {
+            if config.text("tls-cluster") != "yes" && config.text("cluster-bus-require-auth") != "yes" {
+                open.push(*node);
+                let is_loopback =
+                    |bind: &str| bind.trim_start_matches('-').parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
+                if !config.text("bind").split(' ').all(is_loopback) {
+                    severity = Warning;
+                }
+            }
+        }
+        if !open.is_empty() {
+            let remedy = "Set cluster-bus-secret on all nodes and then cluster-bus-require-auth, or use tls-cluster.";
+            self.add(severity, "open-bus", format!("the cluster bus is not authenticated on {}", list(&open)), remedy);
+        }
+    }
+}
+
+fn group_by<'a>(
+    all: &[&Settings<'a>],
+    value_of: &dyn Fn(&Settings<'a>) -> Option<String>,
+) -> BTreeMap<String, Vec<&'a Node>> {
+    let mut groups: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for settings in all {
+        if let Some(value) = value_of(settings) {
+            groups.entry(value).or_default().push(settings.node);
+        }
+    }
+    groups
+}
+
+fn list(nodes: &[&Node]) -> String {
+    match nodes {
+        [first, _, _, _, ..] => format!("{} and {} other nodes", first.address, nodes.len() - 1),
+        _ => nodes.iter().map(|node| node.address.to_string()).collect::<Vec<_>>().join(", "),
+    }
+}
+
+/// HTTP handlers and `tokio::spawn` require `Send`.
+const _: fn(&Client, &super::address::Address) = |client, seed| {
+    let _: &dyn Send = &async { Some(check(client, &Survey::take(client, seed).await.ok()?).await) };
+};

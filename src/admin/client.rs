@@ -1,0 +1,106 @@
+//! Sends commands to any node, and keeps one idle connection per address.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use futures_util::future::BoxFuture;
+
+use super::address::Address;
+use super::connection::{Connection, Frame, FrameExt};
+use super::{Error, ErrorKind, Result};
+
+/// A connection that was idle for longer is tested before use, since commands are never sent twice.
+const IDLE_UNTESTED_MAX: Duration = Duration::from_millis(500);
+/// Further connections are closed after use.
+const IDLE_COUNT_MAX: usize = 512;
+
+/// Opens authenticated connections. Addresses come from `CLUSTER NODES`: the implementation decides which of them may
+/// be contacted and receive credentials.
+pub(crate) trait Connector: Send + Sync {
+    fn connect<'a>(&'a self, address: &'a Address) -> BoxFuture<'a, Result<Connection>>;
+}
+
+pub(crate) struct Client {
+    connector: Box<dyn Connector>,
+    idle: Mutex<BTreeMap<Address, (Connection, Instant)>>,
+}
+
+impl Client {
+    pub(crate) fn new(connector: Box<dyn Connector>) -> Client {
+        Client { connector, idle: Mutex::default() }
+    }
+
+    /// Opens a dedicated connection, for pipelines and for commands that change the connection's state.
+    pub(crate) async fn connect(&self, address: &Address) -> Result<Connection> {
+        self.connector.connect(address).await
+    }
+
+    /// Runs a command. An error reply is an error.
+    pub(crate) fn call<'a>(&'a self, address: &'a Address, words: &'a [&'a str]) -> BoxFuture<'a, Result<Frame>> {
+        // Boxing keeps the futures of the many callers small.
+        Box::pin(async move {
+            let mut connection = self.reuse_or_connect(address).await?;
+            let reply = connection.call(words).await;
+            let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
+            if !is_broken(&reply) && idle.len() < IDLE_COUNT_MAX {
+                idle.insert(address.clone(), (connection, Instant::now()));
+            }
+            reply
+        })
+    }
+
+    /// Runs a command such as INFO or CONFIG GET.
+    pub(crate) async fn fields(&self, address: &Address, words: &[&str]) -> Result<Fields> {
+        Ok(Fields::parse(&self.call(address, words).await?))
+    }
+
+    async fn reuse_or_connect(&self, address: &Address) -> Result<Connection> {
+        let idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner).remove(address);
+        if let Some((mut connection, since)) = idle
+            && (since.elapsed() < IDLE_UNTESTED_MAX || !is_broken(&connection.call(&["PING"]).await))
+        {
+            return Ok(connection);
+        }
+        self.connect(address).await
+    }
+}
+
+fn is_broken(reply: &Result<Frame>) -> bool {
+    matches!(reply, Err(Error { kind: ErrorKind::Connection, .. }))
+}
+
+/// Named values, from `name:value` lines or from an array of names and values.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Fields(pub(crate) BTreeMap<String, String>);
+
+impl Fields {
+    pub(crate) fn parse(reply: &Frame) -> Fields {
+        let text = reply.text();
+        let lines =
+            text.lines().filter_map(|line| line.split_once(':')).map(|(name, value)| (name.into(), value.into()));
+        let pairs = reply.elements().as_chunks().0.iter().map(|[name, value]| (name.text(), value.text()));
+        Fields(lines.chain(pairs).collect())
+    }
+
+    /// Empty if the field is missing.
+    pub(crate) fn text(&self, name: &str) -> &str {
+        self.0.get(name).map_or("", String::as_str)
+    }
+
+    /// Zero if the field is missing.
+    pub(crate) fn number(&self, name: &str) -> u64 {
+        self.text(name).parse().unwrap_or(0)
+    }
+
+    /// The index and key count of each non-empty database in INFO.
+    pub(crate) fn databases(&self) -> impl Iterator<Item = (&str, u64)> {
+        self.0.iter().filter_map(|(name, value)| {
+            Some((name.strip_prefix("db")?, value.strip_prefix("keys=")?.split(',').next()?.parse().ok()?))
+        })
+    }
+
+    pub(crate) fn key_count(&self) -> u64 {
+        self.databases().fold(0, |sum, (_, keys)| sum.saturating_add(keys))
+    }
+}

@@ -1,0 +1,224 @@
+//! One RESP2 connection. Replies are bounded in size and depth, and every read and write has a timeout.
+
+use std::io;
+use std::time::Duration;
+
+use bytes::{Buf, BytesMut};
+use redis_protocol::resp2::decode::decode_bytes;
+pub(crate) use redis_protocol::resp2::types::BytesFrame as Frame;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::time::timeout;
+
+use super::address::Address;
+use super::{Error, ErrorKind, Result};
+use crate::base::disk::reason;
+use crate::base::number::parse_i64;
+use crate::resp::client::write_request;
+
+const REPLY_BYTES_MAX: usize = 64 << 20;
+const ELEMENTS_MAX: usize = 1 << 20;
+const DEPTH_MAX: usize = 16;
+const LINE_BYTES_MAX: usize = 64 << 10;
+const CHUNK_BYTES: usize = 64 << 10;
+
+/// A byte stream to a node: TCP, TLS or an in-process pipe.
+pub(crate) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
+
+/// After an error of the kind `Connection`, or a cancelled call, the connection must be dropped.
+pub(crate) struct Connection {
+    stream: Box<dyn Stream>,
+    pub(crate) address: Address,
+    /// Bytes that were received and not yet consumed.
+    pub(crate) input: BytesMut,
+    /// How long the node may make no progress.
+    pub(crate) timeout: Duration,
+    has_received: bool,
+}
+
+impl Connection {
+    pub(crate) fn new(address: Address, stream: Box<dyn Stream>, timeout: Duration) -> Connection {
+        Connection { stream, address, input: BytesMut::new(), timeout, has_received: false }
+    }
+
+    /// Runs a command. An error reply is an error.
+    pub(crate) async fn call(&mut self, words: &[&str]) -> Result<Frame> {
+        let words: Vec<&[u8]> = words.iter().map(|word| word.as_bytes()).collect();
+        self.call_bytes(&words).await
+    }
+
+    pub(crate) async fn call_bytes(&mut self, words: &[&[u8]]) -> Result<Frame> {
+        let mut request = Vec::new();
+        write_request(&mut request, words);
+        self.send(&request).await?;
+        self.reply().await
+    }
+
+    /// Sends encoded requests. Their replies must fit into the node's output buffer.
+    pub(crate) async fn send(&mut self, requests: &[u8]) -> Result<()> {
+        for chunk in requests.chunks(16 * CHUNK_BYTES) {
+            let written = timeout(self.timeout, self.stream.write_all(chunk)).await;
+            written.map_err(|_| self.timed_out())?.map_err(|error| self.io_error(&error))?;
+        }
+        let flushed = timeout(self.timeout, self.stream.flush()).await;
+        flushed.map_err(|_| self.timed_out())?.map_err(|error| self.io_error(&error))
+    }
+
+    /// Reads the next reply. An error reply is an error.
+    pub(crate) async fn reply(&mut self) -> Result<Frame> {
+        let length = self.buffer_reply().await?;
+        let bytes = self.input.split_to(length).freeze();
+        // The decoder rejects error replies that quote binary arguments.
+        if let Some(message) = bytes.strip_prefix(b"-") {
+            return Err(self.error_reply(String::from_utf8_lossy(message).trim_end()));
+        }
+        match decode_bytes(&bytes) {
+            Ok(Some((frame, _))) => Ok(frame),
+            _ => Err(self.failure("invalid reply")),
+        }
+    }
+
+    /// Buffers one complete reply and returns its length. The decoder is recursive and has no limits of its own.
+    async fn buffer_reply(&mut self) -> Result<usize> {
+        let (mut offset, mut elements) = (0, 0);
+        let mut remaining_by_depth = vec![1];
+        while let Some(remaining) = remaining_by_depth.pop() {
+            if remaining == 0 {
+                continue;
+            }
+            remaining_by_depth.push(remaining - 1);
+            let end = self.buffer_line(offset).await?;
+            let (kind, number) = (self.input[offset], parse_i64(self.input[offset + 1..end].trim_ascii_end()));
+            (offset, elements) = (end, elements + 1);
+            match (kind, number) {
+                (b'+' | b'-' | b':', _) | (b'$' | b'*', Some(-1)) => {}
+                (b'$', Some(length @ 0..)) => offset += length.min(REPLY_BYTES_MAX as i64) as usize + 2,
+                (b'*', Some(count @ 0..)) => remaining_by_depth.push(count),
+                _ => return Err(self.failure("invalid reply; is this a client port?")),
+            }
+            if offset > REPLY_BYTES_MAX || elements > ELEMENTS_MAX || remaining_by_depth.len() > DEPTH_MAX {
+                return Err(self.failure("the reply is too large"));
+            }
+            while self.input.len() < offset {
+                self.fill().await?;
+            }
+        }
+        Ok(offset)
+    }
+
+    /// Reads a line, without its terminator.
+    pub(crate) async fn line(&mut self) -> Result<String> {
+        let end = self.buffer_line(0).await?;
+        let line = String::from_utf8_lossy(self.input[..end].trim_ascii_end()).into_owned();
+        self.input.advance(end);
+        Ok(line)
+    }
+
+    /// Buffers the line that starts at `offset`, and returns the offset after it.
+    async fn buffer_line(&mut self, offset: usize) -> Result<usize> {
+        loop {
+            match memchr::memchr(b'\n', &self.input[offset..]) {
+                Some(index) => return Ok(offset + index + 1),
+                None if self.input.len() - offset > LINE_BYTES_MAX => return Err(self.failure("invalid reply")),
+                None => self.fill().await?,
+            }
+        }
+    }
+
+    /// Appends at least one byte to `input`.
+    pub(crate) async fn fill(&mut self) -> Result<()> {
+        self.input.reserve(CHUNK_BYTES);
+        match timeout(self.timeout, self.stream.read_buf(&mut self.input)).await {
+            Ok(Ok(0)) if !self.has_received => Err(self.failure("closed without a reply; does this port require TLS?")),
+            Ok(Ok(0)) => Err(self.failure("the node closed the connection")),
+            Ok(Ok(_)) => {
+                self.has_received = true;
+                Ok(())
+            }
+            Ok(Err(error)) => Err(self.io_error(&error)),
+            Err(_) => Err(self.timed_out()),
+        }
+    }
+
+    pub(crate) fn error_reply(&self, message: &str) -> Error {
+        let kind = match message.split(' ').next() {
+            Some("NOAUTH" | "WRONGPASS" | "NOPERM" | "DENIED") => ErrorKind::Denied,
+            _ => ErrorKind::Reply,
+        };
+        Error { kind, ..self.failure(message) }
+    }
+
+    pub(crate) fn failure(&self, cause: &str) -> Error {
+        Error { kind: ErrorKind::Connection, message: format!("{}: {cause}", self.address) }
+    }
+
+    fn io_error(&self, error: &io::Error) -> Error {
+        self.failure(&reason(error))
+    }
+
+    fn timed_out(&self) -> Error {
+        self.failure(&format!("no reply within {} s", self.timeout.as_secs_f64()))
+    }
+}
+
+/// Lenient accessors: a reply of another type reads as empty.
+pub(crate) trait FrameExt {
+    fn bytes(&self) -> &[u8];
+    fn text(&self) -> String;
+    fn count(&self) -> u64;
+    fn elements(&self) -> &[Frame];
+}
+
+impl FrameExt for Frame {
+    fn bytes(&self) -> &[u8] {
+        if let Frame::SimpleString(bytes) | Frame::BulkString(bytes) = self { bytes } else { &[] }
+    }
+
+    fn text(&self) -> String {
+        String::from_utf8_lossy(self.bytes()).into_owned()
+    }
+
+    fn count(&self) -> u64 {
+        if let Frame::Integer(number @ 0..) = self { *number as u64 } else { 0 }
+    }
+
+    fn elements(&self) -> &[Frame] {
+        if let Frame::Array(elements) = self { elements } else { &[] }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Reads a reply that arrives one byte at a time.
+    fn receive(bytes: &[u8]) -> Result<Frame> {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().expect("a runtime");
+        let ((near, mut far), bytes) = (tokio::io::duplex(1), bytes.to_vec());
+        runtime.spawn(async move { far.write_all(&bytes).await });
+        runtime.block_on(Connection::new(Address::loopback(1), Box::new(near), Duration::from_secs(60)).reply())
+    }
+
+    #[test]
+    fn a_reply_is_read_completely_or_fails() {
+        let bytes = b"*3\r\n*0\r\n*2\r\n:7\r\n$-1\r\n$2\r\n\r\n\r\n";
+        let reply = receive(bytes).expect("a reply");
+        assert_eq!((reply.elements()[1].elements()[0].count(), reply.elements()[2].bytes()), (7, &b"\r\n"[..]));
+        assert!((0..bytes.len()).all(|length| receive(&bytes[..length]).is_err()));
+    }
+
+    #[test]
+    fn bad_replies_name_their_cause() {
+        for (bytes, cause) in [
+            (&b"*1\r\n".repeat(100)[..], "too large"),
+            (b"$9223372036854775807\r\n", "too large"),
+            (b"$-2\r\n", "invalid"),
+            (b"\n", "invalid"),
+            (b"HTTP/1.1 400\r\n", "client port"),
+            (b"-ERR \xff\r\n", "ERR"),
+        ] {
+            assert!(receive(bytes).expect_err(cause).message.contains(cause), "{cause}");
+        }
+    }
+}

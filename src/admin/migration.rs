@@ -1,0 +1,49 @@
+//! The atomic slot migrations that a node reports.
+
+use serde::Serialize;
+
+use super::Result;
+use super::address::Address;
+use super::client::{Client, Fields};
+use super::connection::FrameExt;
+
+/// The family of migration commands. Russet implements both.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Dialect {
+    Valkey,
+    Redis,
+}
+
+#[derive(Clone, Debug, Serialize)]
+pub(crate) struct Migration {
+    pub(crate) source_id: String,
+    pub(crate) target_id: String,
+    pub(crate) slots: String,
+    pub(crate) state: String,
+    /// The cause of a failure.
+    pub(crate) message: String,
+}
+
+impl Migration {
+    /// Running and finished migrations, the newest first.
+    pub(crate) async fn list(client: &Client, address: &Address, dialect: Dialect) -> Result<Vec<Migration>> {
+        let (command, names): (&[&str], _) = match dialect {
+            Dialect::Valkey => {
+                (&["CLUSTER", "GETSLOTMIGRATIONS"], ["source_node", "target_node", "slot_ranges", "state", "message"])
+            }
+            Dialect::Redis => {
+                (&["CLUSTER", "MIGRATION", "STATUS", "ALL"], ["source", "dest", "slots", "state", "last_error"])
+            }
+        };
+        let reply = client.call(address, command).await?;
+        let migrations = reply.elements().iter().map(Fields::parse).map(|fields| {
+            let [source_id, target_id, slots, state, message] = names.map(|name| fields.text(name).to_owned());
+            Migration { source_id, target_id, slots, state, message }
+        });
+        Ok(migrations.collect())
+    }
+
+    pub(crate) fn is_running(&self) -> bool {
+        !matches!(self.state.as_str(), "success" | "completed" | "failed" | "cancelled" | "canceled")
+    }
+}

@@ -1,0 +1,66 @@
+//! Inspects a cluster as an ordinary client: connections, a survey of all nodes, and the status and findings derived from
+//! it. Runs on a tokio runtime, and all futures are `Send`. Deliberately absent: printing, changes to the cluster, and how
+//! a connection is opened, which the caller supplies as a [`client::Connector`]. Called by `cli`.
+
+pub(crate) mod address;
+pub(crate) mod check;
+pub(crate) mod client;
+pub(crate) mod connection;
+pub(crate) mod migration;
+pub(crate) mod status;
+pub(crate) mod survey;
+pub(crate) mod topology;
+
+use std::fmt;
+
+pub(crate) type Result<T> = std::result::Result<T, Error>;
+
+/// A failure, with a message for the operator. The message may quote a node's reply.
+#[derive(Clone, Debug)]
+pub(crate) struct Error {
+    pub(crate) kind: ErrorKind,
+    pub(crate) message: String,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ErrorKind {
+    /// The connection failed, timed out or carried an invalid reply.
+    Connection,
+    /// The credentials are missing, wrong or insufficient.
+    Denied,
+    /// The node sent any other error reply.
+    Reply,
+    Other,
+}
+
+impl Error {
+    /// Can the same request succeed later, without action by the operator?
+    pub(crate) fn is_transient(&self) -> bool {
+        matches!(self.kind, ErrorKind::Connection | ErrorKind::Reply)
+    }
+
+    /// Appends a line with the consequence or the remedy.
+    pub(crate) fn with_hint(self, hint: &str) -> Error {
+        Error { message: format!("{}\n{hint}", self.message), ..self }
+    }
+}
+
+impl From<String> for Error {
+    fn from(message: String) -> Error {
+        Error { kind: ErrorKind::Other, message }
+    }
+}
+
+impl fmt::Display for Error {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.message)
+    }
+}
+
+/// Returns an error with a formatted message.
+macro_rules! bail {
+    ($($argument:tt)*) => {
+        return Err($crate::admin::Error::from(format!($($argument)*)))
+    };
+}
+pub(crate) use bail;

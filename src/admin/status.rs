@@ -1,0 +1,104 @@
+//! A survey as a serializable summary. The field names are the output of `russet cluster status --json`.
+
+use serde::Serialize;
+
+use super::address::Address;
+use super::migration::Migration;
+use super::survey::{Node, Survey};
+
+#[derive(Debug, Serialize)]
+pub(crate) struct Status {
+    /// `ok`; `degraded` if a node has another state; `down` if some slots are not served.
+    pub(crate) state: &'static str,
+    pub(crate) keys: u64,
+    pub(crate) uncovered_slots: usize,
+    pub(crate) shards: Vec<Shard>,
+    pub(crate) migrations: Vec<Migration>,
+}
+
+#[derive(Debug, Serialize)]
+pub(crate) struct Shard {
+    pub(crate) slot_count: usize,
+    /// Inclusive ranges.
+    pub(crate) slots: Vec<(usize, usize)>,
+    /// The master comes first. A replica whose master is unknown forms its own shard.
+    pub(crate) nodes: Vec<NodeStatus>,
+}
+
+#[derive(Debug, Serialize)]
+pub(crate) struct NodeStatus {
+    pub(crate) id: String,
+    pub(crate) address: Address,
+    pub(crate) role: &'static str,
+    /// `ok`, `unreachable`, `loading`, `link-down` or `cluster-down`.
+    pub(crate) state: &'static str,
+    pub(crate) error: Option<String>,
+    pub(crate) version: Option<String>,
+    pub(crate) keys: Option<u64>,
+    pub(crate) used_memory: Option<u64>,
+    pub(crate) maxmemory: Option<u64>,
+    pub(crate) ops_per_sec: Option<u64>,
+    pub(crate) lag_bytes: Option<u64>,
+}
+
+impl Status {
+    pub(crate) fn of(survey: &Survey) -> Status {
+        let shard = |head: &Node| {
+            let replicas = survey.replicas_of(head).filter(|_| head.member.is_master());
+            Shard {
+                slot_count: head.member.slots.len(),
+                slots: head.member.slots.ranges().into_iter().map(|range| range.into_inner()).collect(),
+                nodes: [head].into_iter().chain(replicas).map(|node| NodeStatus::of(survey, node)).collect(),
+            }
+        };
+        let uncovered_slots = survey.uncovered_slots().len();
+        let state = if uncovered_slots > 0 || survey.owners().any(|node| state_of(node) != "ok") {
+            "down"
+        } else if survey.nodes.iter().any(|node| state_of(node) != "ok") {
+            "degraded"
+        } else {
+            "ok"
+        };
+        let exports = survey
+            .masters()
+            .flat_map(|node| node.migrations.iter().filter(|migration| migration.source_id == node.id()));
+        Status {
+            state,
+            keys: survey.masters().fold(0, |sum, node| sum.saturating_add(node.info.key_count())),
+            uncovered_slots,
+            shards: survey.nodes.iter().filter(|node| survey.master_of(node).is_none()).map(shard).collect(),
+            migrations: exports.cloned().collect(),
+        }
+    }
+}
+
+impl NodeStatus {
+    fn of(survey: &Survey, node: &Node) -> NodeStatus {
+        let info = node.error.is_none().then_some(&node.info);
+        let number = |name| info.map(|info| info.number(name));
+        let (product, version) = node.product();
+        NodeStatus {
+            id: node.id().to_owned(),
+            address: node.address.clone(),
+            role: if node.member.is_master() { "master" } else { "replica" },
+            state: state_of(node),
+            error: node.error.as_ref().map(ToString::to_string),
+            version: info.map(|_| format!("{product} {version}")),
+            keys: info.map(|info| info.key_count()),
+            used_memory: number("used_memory"),
+            maxmemory: number("maxmemory"),
+            ops_per_sec: number("instantaneous_ops_per_sec"),
+            lag_bytes: survey.lag_bytes(node),
+        }
+    }
+}
+
+fn state_of(node: &Node) -> &'static str {
+    match node {
+        _ if node.error.is_some() => "unreachable",
+        _ if node.is_loading() => "loading",
+        _ if !node.member.is_master() && !node.is_link_up() => "link-down",
+        _ if !node.is_cluster_up() => "cluster-down",
+        _ => "ok",
+    }
+}

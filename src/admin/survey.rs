@@ -1,0 +1,184 @@
+//! Queries every node of a cluster. A node is the authority on its own role and slots; for an unreachable node, the seed
+//! node's view is used. The nodes reply at slightly different times.
+
+use futures_util::future::join_all;
+
+use super::address::Address;
+use super::client::{Client, Fields};
+use super::migration::{Dialect, Migration};
+use super::topology::{Member, View, all_slots};
+use super::{Error, ErrorKind, Result, bail};
+use crate::base::slot::Slot;
+use crate::cluster::slots::SlotSet;
+
+pub(crate) struct Survey {
+    /// Sorted by address.
+    pub(crate) nodes: Vec<Node>,
+}
+
+pub(crate) struct Node {
+    /// Where the node was contacted.
+    pub(crate) address: Address,
+    pub(crate) member: Member,
+    /// Why the node could not be queried. The following fields are then empty.
+    pub(crate) error: Option<Error>,
+    /// INFO and CLUSTER INFO.
+    pub(crate) info: Fields,
+    /// The nodes that this node knows, itself included.
+    pub(crate) view: Vec<Member>,
+    /// Running atomic slot migrations.
+    pub(crate) migrations: Vec<Migration>,
+}
+
+impl Survey {
+    /// Fails only if the seed node cannot list the cluster's members.
+    pub(crate) async fn take(client: &Client, seed: &Address) -> Result<Survey> {
+        let mut queries = Vec::new();
+        for member in View::fetch(client, seed).await?.members {
+            queries.push(Node::of_member(client, seed, member));
+        }
+        let mut nodes = join_all(queries).await;
+        nodes.sort_by(|one, other| one.address.cmp(&other.address));
+        Ok(Survey { nodes })
+    }
+
+    pub(crate) fn node(&self, id: &str) -> Option<&Node> {
+        self.nodes.iter().find(|node| node.id() == id)
+    }
+
+    pub(crate) fn reachable(&self) -> impl Iterator<Item = &Node> {
+        self.nodes.iter().filter(|node| node.error.is_none())
+    }
+
+    pub(crate) fn masters(&self) -> impl Iterator<Item = &Node> {
+        self.nodes.iter().filter(|node| node.member.is_master())
+    }
+
+    /// The masters that own slots.
+    pub(crate) fn owners(&self) -> impl Iterator<Item = &Node> {
+        self.masters().filter(|node| !node.member.slots.is_empty())
+    }
+
+    pub(crate) fn owner_of(&self, slot: Slot) -> Option<&Node> {
+        self.masters().filter(|node| node.member.slots.has(slot)).max_by_key(|node| node.member.config_epoch)
+    }
+
+    pub(crate) fn master_of(&self, replica: &Node) -> Option<&Node> {
+        self.node(replica.member.master_id.as_ref()?).filter(|node| node.member.is_master())
+    }
+
+    pub(crate) fn replicas_of<'a>(&'a self, master: &'a Node) -> impl Iterator<Item = &'a Node> {
+        self.nodes.iter().filter(|node| node.member.master_id.as_deref() == Some(master.id()))
+    }
+
+    pub(crate) fn uncovered_slots(&self) -> SlotSet {
+        self.masters().fold(all_slots(), |slots, node| slots.without(&node.member.slots))
+    }
+
+    /// How far a connected replica is behind its master.
+    pub(crate) fn lag_bytes(&self, replica: &Node) -> Option<u64> {
+        let master = self.master_of(replica).filter(|master| master.error.is_none() && replica.is_link_up())?;
+        Some(master.info.number("master_repl_offset").saturating_sub(replica.info.number("slave_repl_offset")))
+    }
+
+    /// Describes the first difference between a node's view and what the other nodes report about themselves.
+    pub(crate) fn disagreement(&self, observer: &Node) -> Option<String> {
+        self.nodes.iter().find_map(|node| {
+            let difference = match observer.view.iter().find(|member| member.id == node.id()) {
+                None => "does not know",
+                Some(seen) if seen.slots != node.member.slots => "disagrees about the slots of",
+                Some(seen) if node.error.is_none() && seen.master_id != node.member.master_id => {
+                    "disagrees about the role of"
+                }
+                Some(_) => return None,
+            };
+            Some(format!("{} {difference} {}", observer.address, node.address))
+        })
+    }
+}
+
+impl Node {
+    /// Queries one node, which need not belong to a cluster yet.
+    pub(crate) async fn query(client: &Client, address: &Address) -> Result<Node> {
+        let View { myself: member, members: view } = View::fetch(client, address).await?;
+        let mut info = client.fields(address, &["INFO"]).await?;
+        info.0.append(&mut client.fields(address, &["CLUSTER", "INFO"]).await?.0);
+        let mut node = Node { address: address.clone(), member, error: None, info, view, migrations: Vec::new() };
+        if let Some(dialect) = node.dialect()
+            && node.info.text("cluster_slot_migration_active_tasks") != "0"
+        {
+            // A monitoring user may lack the permission.
+            node.migrations = Migration::list(client, address, dialect).await.unwrap_or_default();
+            node.migrations.retain(Migration::is_running);
+        }
+        Ok(node)
+    }
+
+    async fn of_member(client: &Client, seed: &Address, member: Member) -> Node {
+        let mut result = Node::query_expecting(client, &member.address, &member.id).await;
+        // The seed address is only the fallback, because it may belong to a load balancer.
+        if result.is_err() && member.has_flag("myself") && *seed != member.address {
+            result = Node::query_expecting(client, seed, &member.id).await;
+        }
+        result.unwrap_or_else(|error| Node {
+            address: member.address.clone(),
+            member,
+            error: Some(error),
+            info: Fields::default(),
+            view: Vec::new(),
+            migrations: Vec::new(),
+        })
+    }
+
+    async fn query_expecting(client: &Client, address: &Address, id: &str) -> Result<Node> {
+        if address.host.is_empty() || address.port == 0 {
+            return Err(Error { kind: ErrorKind::Connection, message: format!("node {id} has no known address") });
+        }
+        let node = Node::query(client, address).await?;
+        if node.id() != id {
+            bail!("{address}: node {} has replaced node {id} at this address", node.id());
+        }
+        Ok(node)
+    }
+
+    pub(crate) fn id(&self) -> &str {
+        &self.member.id
+    }
+
+    pub(crate) fn require_reachable(&self) -> Result<()> {
+        self.error.clone().map_or(Ok(()), Err)
+    }
+
+    pub(crate) fn is_link_up(&self) -> bool {
+        self.info.text("master_link_status") == "up"
+    }
+
+    /// Is the node loading a file or receiving a full sync?
+    pub(crate) fn is_loading(&self) -> bool {
+        self.info.number("loading") == 1 || self.info.number("master_sync_in_progress") == 1
+    }
+
+    pub(crate) fn is_cluster_up(&self) -> bool {
+        self.info.text("cluster_state") == "ok"
+    }
+
+    /// The server's name and version.
+    pub(crate) fn product(&self) -> (&'static str, &str) {
+        let products = [("Russet", "russet_version"), ("Valkey", "valkey_version"), ("Redis", "redis_version")];
+        products
+            .into_iter()
+            .find_map(|(name, field)| Some((name, self.info.0.get(field)?.as_str())))
+            .unwrap_or_default()
+    }
+
+    /// None if the server lacks atomic slot migration.
+    pub(crate) fn dialect(&self) -> Option<Dialect> {
+        let (name, version) = self.product();
+        let version: Vec<u32> = version.split('.').map_while(|part| part.parse().ok()).collect();
+        match (name, version.as_slice()) {
+            ("Russet", _) | ("Valkey", [(9..), ..]) => Some(Dialect::Valkey),
+            ("Redis", [8, (4..), ..] | [(9..), ..]) => Some(Dialect::Redis),
+            _ => None,
+        }
+    }
+}

@@ -1,0 +1,142 @@
+//! One node's view of the cluster: the reply to `CLUSTER NODES`. Unlike in nodes.conf, unknown flags are ignored, because
+//! the node may run a newer version.
+
+use super::address::Address;
+use super::client::Client;
+use super::connection::FrameExt;
+use super::{Result, bail};
+use crate::base::slot::Slot;
+use crate::cluster::slots::SlotSet;
+
+const MEMBERS_MAX: usize = 4096;
+
+/// A line of `CLUSTER NODES`.
+#[derive(Clone, Debug)]
+pub(crate) struct Member {
+    pub(crate) id: String,
+    pub(crate) address: Address,
+    pub(crate) bus_port: u16,
+    flags: String,
+    pub(crate) master_id: Option<String>,
+    pub(crate) config_epoch: u64,
+    pub(crate) slots: Box<SlotSet>,
+    /// Slots in a key-by-key migration, with the other node's ID. A node reports only its own.
+    pub(crate) migrating: Vec<(Slot, String)>,
+    pub(crate) importing: Vec<(Slot, String)>,
+}
+
+impl Member {
+    pub(crate) fn has_flag(&self, flag: &str) -> bool {
+        self.flags.split(',').any(|name| name == flag)
+    }
+
+    pub(crate) fn is_master(&self) -> bool {
+        self.has_flag("master")
+    }
+
+    pub(crate) fn open_slots(&self) -> SlotSet {
+        self.migrating.iter().chain(&self.importing).map(|(slot, _)| *slot).collect()
+    }
+
+    fn parse(line: &str) -> Option<Member> {
+        let words: Vec<&str> = line.split_ascii_whitespace().collect();
+        let [id, address, flags, master, _, _, epoch, _, slots @ ..] = words.as_slice() else { return None };
+        let (address, bus_port) = address.split(',').next()?.split_once('@')?;
+        let (host, port) = address.rsplit_once(':')?;
+        let mut member = Member {
+            id: id.to_string(),
+            address: Address { host: host.to_owned(), port: port.parse().ok()? },
+            bus_port: bus_port.parse().ok()?,
+            flags: flags.to_string(),
+            master_id: (*master != "-").then(|| master.to_string()),
+            config_epoch: epoch.parse().ok()?,
+            slots: Box::default(),
+            migrating: Vec::new(),
+            importing: Vec::new(),
+        };
+        for word in slots.iter().map(|word| word.trim_matches(['[', ']'])) {
+            if let Some((slot, target)) = word.split_once("->-") {
+                member.migrating.push((parse_slot(slot)?, target.to_owned()));
+            } else if let Some((slot, source)) = word.split_once("-<-") {
+                member.importing.push((parse_slot(slot)?, source.to_owned()));
+            } else {
+                insert_range(&mut member.slots, word)?;
+            }
+        }
+        Some(member)
+    }
+}
+
+/// The nodes that one node knows, itself included. Unfinished handshakes are omitted.
+pub(crate) struct View {
+    pub(crate) myself: Member,
+    pub(crate) members: Vec<Member>,
+}
+
+impl View {
+    pub(crate) async fn fetch(client: &Client, address: &Address) -> Result<View> {
+        let text = client.call(address, &["CLUSTER", "NODES"]).await?.text();
+        let Some(view) = View::parse(&text) else { bail!("{address}: invalid reply to CLUSTER NODES") };
+        Ok(view)
+    }
+
+    fn parse(text: &str) -> Option<View> {
+        if text.lines().count() > MEMBERS_MAX {
+            return None;
+        }
+        let mut members: Vec<Member> = text.lines().map(Member::parse).collect::<Option<_>>()?;
+        members.retain(|member| !member.has_flag("handshake"));
+        Some(View { myself: members.iter().find(|member| member.has_flag("myself"))?.clone(), members })
+    }
+}
+
+/// Parses ranges such as `0-5460 9000`.
+pub(crate) fn parse_slots(text: &str) -> Option<SlotSet> {
+    let mut slots = SlotSet::default();
+    text.split_ascii_whitespace().try_for_each(|range| insert_range(&mut slots, range))?;
+    Some(slots)
+}
+
+pub(crate) fn all_slots() -> SlotSet {
+    SlotSet::from_bytes(&[0xff; _])
+}
+
+pub(crate) fn common_slots(one: &SlotSet, other: &SlotSet) -> SlotSet {
+    one.without(&one.without(other))
+}
+
+/// The first few ranges, for messages.
+pub(crate) fn abbreviate(slots: &SlotSet) -> String {
+    let text = slots.to_string();
+    text.match_indices(' ').nth(2).map_or_else(|| text.clone(), |(end, _)| format!("{} ...", &text[..end]))
+}
+
+fn insert_range(slots: &mut SlotSet, range: &str) -> Option<()> {
+    let (first, last) = range.split_once('-').unwrap_or((range, range));
+    let (first, last) = (parse_slot(first)?.index() as u64, parse_slot(last)?.index() as u64);
+    (first..last + 1).for_each(|index| slots.insert(Slot::of_bits(index)));
+    (first <= last).then_some(())
+}
+
+fn parse_slot(text: &str) -> Option<Slot> {
+    Slot::new(text.parse().ok()?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_view_has_addresses_slots_and_open_slots() {
+        let text = "a ::1:7000@17000,host myself,master,newflag - 0 0 3 connected 0-9 16383 [5->-b] [77-<-b]\n\
+                    b :0@0 slave,noaddr a 0 0 0 disconnected\n\
+                    c 10.0.0.1:1@2 handshake - 0 0 0 connected\n";
+        let View { myself, members } = View::parse(text).expect("a view");
+        assert_eq!(myself.address, "[::1]:7000".parse().expect("an address"));
+        assert_eq!([myself.slots.to_string(), myself.open_slots().to_string()], ["0-9 16383", "5 77"]);
+        assert_eq!((members.len(), members[1].master_id.as_deref()), (2, Some("a")));
+        for (valid, invalid) in [("16383", "16384"), ("0-9", "9-0"), ("myself,", ""), ("@17000", "")] {
+            assert!(View::parse(&text.replace(valid, invalid)).is_none(), "{invalid}");
+        }
+    }
+}

@@ -1,0 +1,115 @@
+//! `russet cluster call`.
+
+use clap::Args;
+use futures_util::future::join_all;
+use serde_json::{Value, json};
+
+use super::Seed;
+use crate::admin::connection::{Frame, FrameExt};
+use crate::admin::survey::Node;
+use crate::admin::{Result, bail};
+use crate::cli::output::Outcome;
+use crate::cli::session::Session;
+
+/// Commands without the `write` flag that need confirmation too.
+const DISRUPTIVE: [&str; 6] = [
+    "shutdown",
+    "cluster|reset",
+    "cluster|flushslots",
+    "cluster|delslots",
+    "cluster|delslotsrange",
+    "cluster|failover",
+];
+
+#[derive(Args)]
+pub(in crate::cli) struct Arguments {
+    #[command(flatten)]
+    seed: Seed,
+    /// The command; put -- before it if an argument starts with a dash
+    #[arg(required = true, allow_negative_numbers = true)]
+    command: Vec<String>,
+    /// Only on masters; the default for write commands
+    #[arg(long, conflicts_with = "replicas")]
+    masters: bool,
+    /// Only on replicas
+    #[arg(long)]
+    replicas: bool,
+}
+
+pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<Outcome> {
+    let (client, seed) = (&session.client, &arguments.seed.address);
+    let survey = session.survey(seed).await?;
+    let words: Vec<&str> = arguments.command.iter().map(String::as_str).collect();
+    let (name, subcommand) = (words[0].to_lowercase(), words[..words.len().min(2)].join("|").to_lowercase());
+    let info = client.call(seed, &["COMMAND", "INFO", &name, &subcommand]).await?;
+    let mut flags = info.elements().iter().filter_map(|command| command.elements().get(2)).flat_map(Frame::elements);
+    let is_write = flags.any(|flag| flag.bytes() == b"write");
+    let is_selected = |node: &&Node| match node.member.is_master() {
+        true => !arguments.replicas,
+        false => arguments.replicas || !(arguments.masters || is_write),
+    };
+    let nodes: Vec<&Node> = survey.nodes.iter().filter(is_selected).collect();
+    if nodes.is_empty() {
+        bail!("no node has the selected role");
+    }
+    if is_write || session.options.dry_run || DISRUPTIVE.iter().any(|known| *known == name || *known == subcommand) {
+        let mut plan = vec![format!("run `{}` on", words.join(" "))];
+        plan.extend(nodes.iter().map(|node| format!("  {}", node.address)));
+        if let Some(dry_run) = session.options.confirm(&plan)? {
+            return Ok(dry_run);
+        }
+    }
+    let replies = join_all(nodes.iter().map(async |node| {
+        node.require_reachable()?;
+        match client.call(&node.address, &words).await {
+            // A successful SHUTDOWN has no reply.
+            Err(error) if name == "shutdown" && error.message.ends_with("closed the connection") => {
+                Ok(Frame::SimpleString("OK".into()))
+            }
+            reply => reply,
+        }
+    }));
+    let (mut text, mut results, mut exit_code) = (String::new(), Vec::new(), 0);
+    for (node, reply) in nodes.iter().zip(replies.await) {
+        match reply {
+            Ok(reply) => {
+                let body = to_text(&reply).replace('\n', "\n  ");
+                text += &format!("{}:{}{body}\n", node.address, if body.contains('\n') { "\n  " } else { " " });
+                results.push(json!({ "address": node.address, "reply": to_json(&reply) }));
+            }
+            Err(error) => {
+                text += &format!("{error}\n");
+                results.push(json!({ "address": node.address, "error": error.message }));
+                exit_code = 1;
+            }
+        }
+    }
+    Ok(Outcome { text, json: json!({ "nodes": results }), exit_code })
+}
+
+fn to_text(reply: &Frame) -> String {
+    match reply {
+        Frame::Null => "(nil)".to_owned(),
+        Frame::Integer(number) => number.to_string(),
+        Frame::Error(message) => format!("(error) {message}"),
+        Frame::Array(elements) if elements.is_empty() => "(empty array)".to_owned(),
+        Frame::Array(elements) => elements.iter().map(to_text).collect::<Vec<_>>().join("\n"),
+        Frame::SimpleString(bytes) | Frame::BulkString(bytes) => {
+            escape_binary(bytes).trim_end_matches(['\r', '\n']).to_owned()
+        }
+    }
+}
+
+fn to_json(reply: &Frame) -> Value {
+    match reply {
+        Frame::Null => Value::Null,
+        Frame::Integer(number) => json!(number),
+        Frame::Error(message) => json!({ "error": message.to_string() }),
+        Frame::Array(elements) => elements.iter().map(to_json).collect(),
+        Frame::SimpleString(bytes) | Frame::BulkString(bytes) => escape_binary(bytes).into(),
+    }
+}
+
+fn escape_binary(bytes: &[u8]) -> String {
+    str::from_utf8(bytes).map_or_else(|_| bytes.escape_ascii().to_string(), str::to_owned)
+}

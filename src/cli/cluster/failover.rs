@@ -1,0 +1,86 @@
+//! `russet cluster failover`.
+
+use clap::Args;
+
+use crate::admin::address::Address;
+use crate::admin::survey::Survey;
+use crate::admin::topology::View;
+use crate::admin::{Result, bail};
+use crate::cli::output::Outcome;
+use crate::cli::session::{Deadline, Session};
+
+/// Nodes abandon a manual failover after 5 s by default. Each attempt pauses the master's writes.
+const ATTEMPT_SECONDS: u32 = 7;
+const ATTEMPTS_MAX: u32 = 3;
+
+#[derive(Args)]
+pub(in crate::cli) struct Arguments {
+    /// The replica to promote, or a master to replace with its most up-to-date replica
+    #[arg(value_name = "ADDR")]
+    address: Address,
+    /// Do nothing if ADDR already is a master, so that the command can be repeated
+    #[arg(long)]
+    promote: bool,
+    /// Do not wait for an unreachable master; writes that the replica lacks are lost
+    #[arg(long)]
+    force: bool,
+}
+
+pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<Outcome> {
+    let (client, address) = (&session.client, &arguments.address);
+    let survey = session.survey(address).await?;
+    let Some(node) = session.find(&survey, &address.to_string()).await? else {
+        bail!("{address} has left the cluster")
+    };
+    let replica = if !node.member.is_master() {
+        node
+    } else if arguments.promote || arguments.force {
+        return Ok(Outcome::message(format!("{address} already is a master.")).with("master", address.to_string()));
+    } else {
+        let connected = survey.replicas_of(node).filter(|replica| replica.is_link_up());
+        let best = connected.min_by_key(|replica| (replica.member.has_flag("nofailover"), survey.lag_bytes(replica)));
+        best.ok_or_else(|| format!("{address} has no connected replica"))?
+    };
+    let Some(master) = survey.master_of(replica).filter(|master| !master.member.slots.is_empty()) else {
+        bail!("the master of {} owns no slots", replica.address);
+    };
+    let mut plan = vec![format!("promote {}, and make {} its replica", replica.address, master.address)];
+    let mut command = vec!["CLUSTER", "FAILOVER"];
+    if master.error.is_some() || !replica.is_link_up() {
+        if !arguments.force {
+            bail!(
+                "{} is not in sync with a reachable master; --force promotes it anyway, and may lose writes",
+                replica.address
+            );
+        }
+        plan.push(format!(
+            "warning: writes that it has not received are lost; its key count is {}",
+            replica.info.key_count()
+        ));
+        command.push("FORCE");
+    }
+    if let Some(dry_run) = session.options.confirm(&plan)? {
+        return Ok(dry_run);
+    }
+    let (mut attempts, mut deadline) = (0, Deadline::after(0));
+    while !View::fetch(client, &replica.address).await?.myself.is_master() {
+        if deadline.pause("not elected").await.is_err() {
+            if attempts == ATTEMPTS_MAX {
+                bail!(
+                    "{} was not elected; it needs votes from a majority of the masters. See its log",
+                    replica.address
+                );
+            }
+            client.call(&replica.address, &command).await?;
+            (attempts, deadline) = (attempts + 1, Deadline::after(ATTEMPT_SECONDS));
+        }
+    }
+    let obstacle = |survey: &Survey| {
+        let syncing = survey.reachable().find(|node| node.id() == master.id() && !node.is_link_up());
+        let syncing = syncing.map(|node| format!("{} has not synced with its new master", node.address));
+        Ok(syncing.or_else(|| survey.reachable().find_map(|node| survey.disagreement(node))))
+    };
+    let text = format!("{} is now the master.", replica.address);
+    session.survey_until(&replica.address, &obstacle).await.map_err(|error| error.with_hint(&text))?;
+    Ok(Outcome::message(text).with("master", replica.address.to_string()))
+}

@@ -1,0 +1,170 @@
+//! `russet cluster fix`. An open slot is always completed forward, with both marks in place: clients then find each key on
+//! exactly one node throughout. Clearing a mark first would let a write recreate a key that has already moved.
+
+use super::migrate::{count_keys, settled};
+use crate::admin::address::Address;
+use crate::admin::connection::FrameExt;
+use crate::admin::survey::{Node, Survey};
+use crate::admin::topology::abbreviate;
+use crate::admin::{Result, bail};
+use crate::base::slot::{SLOTS, Slot};
+use crate::cli::output::{Outcome, bar, counted};
+use crate::cli::session::Session;
+use crate::cluster::slots::SlotSet;
+
+const KEYS_PER_MIGRATE: &str = "100";
+const MIGRATE_TIMEOUT_MS: &[u8] = b"60000";
+
+struct Repair<'a> {
+    slot: Slot,
+    owner: &'a Node,
+    target: Option<&'a Node>,
+    /// Nodes whose marks are only cleared.
+    stale: Vec<&'a Node>,
+}
+
+pub(super) async fn run(session: &Session<'_>, seed: &Address) -> Result<Outcome> {
+    let obstacle = |survey: &Survey| {
+        survey.masters().try_for_each(|node| {
+            node.require_reachable().map_err(|error| error.with_hint("Every master must be reachable."))
+        })?;
+        let claims: usize = survey.owners().map(|node| node.member.slots.len()).sum();
+        let is_changing = claims + survey.uncovered_slots().len() != SLOTS
+            || survey.masters().any(|node| !node.migrations.is_empty());
+        Ok(is_changing.then(|| "slots are changing owners".to_owned()))
+    };
+    let survey = session.survey_until(seed, &obstacle).await?;
+    let Some(smallest) = survey.owners().min_by_key(|node| node.member.slots.len()) else {
+        bail!("{seed} has not joined a cluster")
+    };
+    let uncovered = survey.uncovered_slots();
+    let open: SlotSet = survey.masters().flat_map(|node| node.member.open_slots().iter().collect::<Vec<_>>()).collect();
+    let affected: SlotSet = open.iter().chain(uncovered.iter()).collect();
+    if affected.is_empty() {
+        return Ok(Outcome::message("No slot is open or uncovered.".to_owned()).with("fixed_slots", 0));
+    }
+    let mut key_counts = Vec::new();
+    for node in survey.masters() {
+        let mut counts = vec![0; SLOTS];
+        count_keys(session, node, &affected, &mut counts).await?;
+        key_counts.push((node, counts));
+    }
+    let (mut assignments, mut repairs) = (Vec::<(&Node, SlotSet)>::new(), Vec::new());
+    for slot in affected.iter() {
+        let holders: Vec<&Node> =
+            key_counts.iter().filter(|(_, counts)| counts[slot.index()] > 0).map(|(node, _)| *node).collect();
+        let owner = match (survey.owner_of(slot), holders.as_slice()) {
+            (Some(owner), _) | (None, &[owner]) => owner,
+            (None, []) => survey.masters().find(|node| node.member.open_slots().has(slot)).unwrap_or(smallest),
+            (None, _) => {
+                bail!("several masters have keys of the uncovered slot {slot}; choose one with CLUSTER ADDSLOTS")
+            }
+        };
+        if !uncovered.has(slot) {
+            repairs.push(Repair::plan(&survey, slot, owner, &holders)?);
+        } else if let Some((_, slots)) = assignments.iter_mut().find(|(node, _)| node.id() == owner.id()) {
+            slots.insert(slot);
+        } else {
+            assignments.push((owner, [slot].into_iter().collect()));
+        }
+    }
+    let assigning = assignments
+        .iter()
+        .map(|(node, slots)| format!("assign the uncovered slots {} to {}", abbreviate(slots), node.address));
+    if let Some(dry_run) =
+        session.options.confirm(&assigning.chain(repairs.iter().map(Repair::describe)).collect::<Vec<_>>())?
+    {
+        return Ok(dry_run);
+    }
+    let current = session.survey(seed).await?;
+    if !current
+        .owners()
+        .map(|node| (node.id(), &node.member.slots))
+        .eq(survey.owners().map(|node| (node.id(), &node.member.slots)))
+    {
+        bail!("slots have changed owners meanwhile; stop any running resharding, and repeat the command");
+    }
+    let bar = bar("fixing", affected.len() as u64, "{pos} of {len} slots");
+    for (node, slots) in &assignments {
+        for slot in slots.iter() {
+            // Unlike ADDSLOTS, this works while the node still attributes the slot to a former owner.
+            session.client.call(&node.address, &["CLUSTER", "SETSLOT", &slot.to_string(), "NODE", node.id()]).await?;
+            bar.inc(1);
+        }
+        session.client.call(&node.address, &["CLUSTER", "BUMPEPOCH"]).await?;
+    }
+    for repair in &repairs {
+        repair.apply(session).await?;
+        bar.inc(1);
+    }
+    let is_known = |survey: &Survey| Ok(survey.owners().find_map(|node| survey.disagreement(node)));
+    session.survey_until(seed, &is_known).await?;
+    settled(session, seed).await?;
+    Ok(Outcome::message(format!("Fixed {}.", counted(affected.len(), "slot"))).with("fixed_slots", affected.len()))
+}
+
+impl<'a> Repair<'a> {
+    /// `holders` are the masters that have keys of the slot.
+    fn plan(survey: &'a Survey, slot: Slot, owner: &'a Node, holders: &[&'a Node]) -> Result<Repair<'a>> {
+        let is_other = |node: &&Node| node.id() != owner.id();
+        let marked = owner.member.migrating.iter().find(|(open, _)| *open == slot).and_then(|(_, id)| survey.node(id));
+        // The marked target may have failed over.
+        let marked = marked.map(|node| survey.master_of(node).unwrap_or(node)).filter(is_other);
+        let target = marked.or(holders.iter().copied().find(is_other));
+        let is_party = |node: &Node| target.is_some_and(|target| [owner.id(), target.id()].contains(&node.id()));
+        if let Some(third) = holders.iter().copied().filter(is_other).find(|node| !is_party(node)) {
+            bail!(
+                "{} has keys of slot {slot}, but is neither its source nor its target; move them with MIGRATE",
+                third.address
+            );
+        }
+        let stale = survey.masters().filter(|node| node.member.open_slots().has(slot) && !is_party(node)).collect();
+        Ok(Repair { slot, owner, target, stale })
+    }
+
+    fn describe(&self) -> String {
+        match self.target {
+            Some(target) => format!(
+                "complete the migration of slot {} from {} to {}",
+                self.slot, self.owner.address, target.address
+            ),
+            None => format!("close slot {}, whose keys are all on {}", self.slot, self.owner.address),
+        }
+    }
+
+    async fn apply(&self, session: &Session<'_>) -> Result<()> {
+        let (client, owner, slot) = (&session.client, self.owner, &self.slot.to_string());
+        for node in &self.stale {
+            client.call(&node.address, &["CLUSTER", "SETSLOT", slot, "STABLE"]).await?;
+        }
+        let Some(target) = self.target else { return Ok(()) };
+        client.call(&target.address, &["CLUSTER", "SETSLOT", slot, "IMPORTING", owner.id()]).await?;
+        client.call(&owner.address, &["CLUSTER", "SETSLOT", slot, "MIGRATING", target.id()]).await?;
+        let mut connection = session.transfer_connection(&owner.address).await?;
+        let (host, port) = (target.address.host.as_bytes(), target.address.port.to_string());
+        for (db, _) in client.fields(&owner.address, &["INFO", "keyspace"]).await?.databases() {
+            connection.call(&["SELECT", db]).await?;
+            loop {
+                let keys = connection.call(&["CLUSTER", "GETKEYSINSLOT", slot, KEYS_PER_MIGRATE]).await?;
+                if keys.elements().is_empty() {
+                    break;
+                }
+                // If both nodes have a key, clients have been using the owner's copy.
+                let mut command: Vec<&[u8]> =
+                    vec![b"MIGRATE", host, port.as_bytes(), b"", db.as_bytes(), MIGRATE_TIMEOUT_MS, b"REPLACE"];
+                if let Some((user, password)) = &session.dialer.credentials {
+                    command.extend([&b"AUTH2"[..], user, password]);
+                }
+                command.push(b"KEYS");
+                command.extend(keys.elements().iter().map(FrameExt::bytes));
+                connection.call_bytes(&command).await?;
+            }
+        }
+        client.call(&target.address, &["CLUSTER", "SETSLOT", slot, "NODE", target.id()]).await?;
+        match client.call(&owner.address, &["CLUSTER", "SETSLOT", slot, "NODE", target.id()]).await {
+            // An owner that lost its last slot has become a replica.
+            Err(error) if !error.message.contains("only with") => Err(error),
+            _ => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,147 @@
+//! The steps that `create` and `add-node` share: inspecting new nodes, introducing them, and attaching replicas.
+
+use tokio::net::TcpStream;
+
+use super::placement::{Location, place};
+use crate::admin::address::Address;
+use crate::admin::client::Fields;
+use crate::admin::survey::{Node, Survey};
+use crate::admin::{ErrorKind, Result, bail};
+use crate::cli::output::counted;
+use crate::cli::session::Session;
+
+/// A new node meets this many nodes directly, and learns of the rest by gossip, which is slower.
+const MEETINGS_MAX: usize = 16;
+
+/// Queries new nodes. In the result, `member.address` has the IP address at which other nodes can meet the node.
+pub(super) async fn inspect(session: &Session<'_>, addresses: &[Address]) -> Result<Vec<Node>> {
+    let (mut nodes, deadline) = (Vec::<Node>::new(), session.options.explicit_deadline());
+    for address in addresses {
+        let mut node = loop {
+            match Node::query(&session.client, address).await {
+                Ok(node) if node.info.number("loading") == 1 && node.member.is_master() => {
+                    deadline.pause(&format!("{address} is loading data")).await?
+                }
+                Ok(node) => break node,
+                Err(error) if error.kind == ErrorKind::Connection => deadline.retry(error).await?,
+                Err(error) => return Err(error),
+            }
+        };
+        if let Some(other) = nodes.iter().find(|other| other.id() == node.id()) {
+            bail!("{} and {address} have the same node ID", other.address);
+        }
+        node.member.address.host = ip_of(&node).await?;
+        nodes.push(node);
+    }
+    Ok(nodes)
+}
+
+/// A node that has no peers yet does not know its own IP address.
+async fn ip_of(node: &Node) -> Result<String> {
+    if !node.member.address.host.is_empty() {
+        return Ok(node.member.address.host.clone());
+    }
+    let stream = TcpStream::connect((node.address.host.as_str(), node.address.port)).await;
+    let peer = stream.and_then(|stream| stream.peer_addr()).map_err(|error| format!("{}: {error}", node.address))?;
+    Ok(peer.ip().to_string())
+}
+
+/// Splits new nodes into shards. Returns the index of each node's master; a master has its own index.
+pub(super) fn form_shards(nodes: &[Node], replicas: u16) -> Result<Vec<usize>> {
+    let shard_size = usize::from(replicas) + 1;
+    if nodes.len() < shard_size {
+        bail!("a master with {} needs {shard_size} nodes", counted(replicas, "replica"));
+    }
+    let location = |node: &Node| Location {
+        host: node.member.address.host.clone(),
+        zone: node.info.text("availability_zone").to_owned(),
+    };
+    Ok(place(&nodes.iter().map(location).collect::<Vec<_>>(), nodes.len() / shard_size))
+}
+
+pub(super) fn describe_replica(replica: &Node, master: &Node) -> String {
+    let remark = if replica.member.address.host == master.member.address.host { " (on the same host)" } else { "" };
+    format!("make {} a replica of {}{remark}", replica.address, master.address)
+}
+
+/// Detects settings that would make joining time out. Nodes that deny CONFIG GET are not checked.
+pub(super) async fn check_settings(session: &Session<'_>, nodes: &[&Node], replicas: &[(&Node, &Node)]) -> Result<()> {
+    const SECRETS: [&str; 2] = ["cluster-bus-secret", "cluster-bus-previous-secret"];
+    let mut configs: Vec<(&Node, Fields)> = Vec::new();
+    for node in nodes {
+        if node.member.address.is_loopback()
+            && let Some(remote) =
+                nodes.iter().find(|other| !other.member.address.host.is_empty() && !other.member.address.is_loopback())
+            && node.view.len() == 1
+        {
+            bail!(
+                "{} could not reach {} at a loopback address; give its network address",
+                remote.address,
+                node.address
+            );
+        }
+        let command = ["CONFIG", "GET", "requirepass", "masterauth", "tls-cluster", "cluster-bus-*"];
+        let Ok(config) = session.client.fields(&node.address, &command).await else { continue };
+        if let Some((first, reference)) = configs.first() {
+            let mut secrets = SECRETS.iter().map(|name| config.text(name)).filter(|secret| !secret.is_empty());
+            let shares_secret = secrets.any(|secret| SECRETS.iter().any(|name| reference.text(name) == secret));
+            if !shares_secret
+                && [&config, reference].iter().any(|config| config.text("cluster-bus-require-auth") == "yes")
+            {
+                bail!("{} and {} need the same cluster-bus-secret", first.address, node.address);
+            }
+            if (config.text("tls-cluster") == "yes") != (reference.text("tls-cluster") == "yes") {
+                bail!("{} and {} need the same setting of tls-cluster", first.address, node.address);
+            }
+        }
+        configs.push((node, config));
+    }
+    let is_set = |node: &Node, name| {
+        configs.iter().find(|(other, _)| other.id() == node.id()).map(|(_, config)| !config.text(name).is_empty())
+    };
+    for (replica, master) in replicas {
+        if is_set(master, "requirepass") == Some(true) && is_set(replica, "masterauth") == Some(false) {
+            bail!("{} needs masterauth, because its master {} has a password", replica.address, master.address);
+        }
+    }
+    Ok(())
+}
+
+/// Introduces the nodes from index `first_new` on to the earlier ones, attaches each replica to its master, and waits
+/// until all agree.
+pub(super) async fn join(
+    session: &Session<'_>,
+    nodes: &[&Node],
+    first_new: usize,
+    replicas: &[(&Node, &Node)],
+) -> Result<Survey> {
+    let (client, seed) = (&session.client, &nodes[0].address);
+    for (index, node) in nodes.iter().enumerate().skip(first_new) {
+        for peer in nodes[..index].iter().take(MEETINGS_MAX) {
+            let (ip, port, bus_port) =
+                (ip_of(peer).await?, peer.member.address.port.to_string(), peer.member.bus_port.to_string());
+            client.call(&node.address, &["CLUSTER", "MEET", &ip, &port, &bus_port]).await?;
+        }
+    }
+    let deadline = session.options.deadline();
+    for (replica, master) in replicas {
+        let attached = deadline.call(client, &replica.address, &["CLUSTER", "REPLICATE", master.id()]).await;
+        attached.map_err(|error| error.with_hint("Check that the nodes reach each other's bus ports."))?;
+    }
+    let obstacle = |survey: &Survey| {
+        Ok(nodes.iter().enumerate().find_map(|(index, expected)| {
+            let address = &expected.address;
+            match survey.node(expected.id()) {
+                None => Some(format!("{address} has not joined; are the bus ports reachable?")),
+                Some(Node { error: Some(error), .. }) => Some(error.to_string()),
+                Some(node) if index >= first_new && !node.member.is_master() && !node.is_link_up() => {
+                    Some(format!("replica {address} has not synced"))
+                }
+                Some(node) if !node.is_cluster_up() => Some(format!("{address} does not serve yet")),
+                // New nodes learn nothing reliable about unreachable ones.
+                Some(node) => survey.disagreement(node).filter(|_| survey.reachable().count() == survey.nodes.len()),
+            }
+        }))
+    };
+    session.survey_until(seed, &obstacle).await
+}

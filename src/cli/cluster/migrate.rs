@@ -1,0 +1,263 @@
+//! Plans and runs atomic slot migrations. The nodes complete or roll back each batch on their own, so killing the tool
+//! never leaves a slot open.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::time::Duration;
+
+use clap::{Args, ValueEnum};
+use indicatif::HumanBytes;
+
+pub(super) use super::balance::Scope;
+use super::balance::balance;
+use crate::admin::address::Address;
+use crate::admin::connection::FrameExt;
+use crate::admin::migration::{Dialect, Migration};
+use crate::admin::survey::{Node, Survey};
+use crate::admin::topology::{View, abbreviate};
+use crate::admin::{Error, ErrorKind, Result, bail};
+use crate::base::slot::{SLOTS, Slot};
+use crate::cli::output::{bar, counted, note};
+use crate::cli::session::{Deadline, Session};
+use crate::cluster::slots::SlotSet;
+use crate::resp::client::write_request;
+
+const BATCH_SLOTS: usize = 1024;
+const ATTEMPTS_MAX: u64 = 4;
+/// Added to each slot's key count, so that empty slots are spread too.
+const EMPTY_SLOT_LOAD: f64 = 0.001;
+
+#[derive(Args)]
+pub(super) struct MigrationOptions {
+    /// What to distribute evenly
+    #[arg(long, value_name = "UNIT", default_value = "slots")]
+    by: Unit,
+    /// Continue even if a receiving master exceeds maxmemory and evicts keys
+    #[arg(long)]
+    allow_eviction: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, ValueEnum)]
+enum Unit {
+    Slots,
+    Keys,
+}
+
+pub(super) struct Move<'a> {
+    source: &'a Node,
+    target: &'a Node,
+    slots: SlotSet,
+    keys: u64,
+}
+
+impl fmt::Display for Move<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (slots, keys) = (counted(self.slots.len(), "slot"), counted(self.keys, "key"));
+        write!(
+            f,
+            "move {slots} ({}; {keys}) from {} to {}",
+            abbreviate(&self.slots),
+            self.source.address,
+            self.target.address
+        )
+    }
+}
+
+/// Waits until no migration runs and the masters agree on the owner of every slot. Fails at once if waiting cannot help.
+pub(super) async fn settled(session: &Session<'_>, seed: &Address) -> Result<Survey> {
+    let obstacle = |survey: &Survey| {
+        if survey.owners().count() == 0 {
+            bail!("{seed} has not joined a cluster; the first address must be a node of the existing cluster");
+        }
+        for node in survey.masters() {
+            if !node.member.slots.is_empty() {
+                node.require_reachable().map_err(|error| {
+                    error.with_hint("This master owns slots. Restart it, or fail over to its replica.")
+                })?;
+            }
+            if !node.member.open_slots().is_empty() {
+                bail!(
+                    "{} has slots in a key-by-key migration; complete it with `russet cluster fix {seed}`",
+                    node.address
+                );
+            }
+            if !node.migrations.is_empty() {
+                return Ok(Some(format!("a slot migration is running on {}", node.address)));
+            }
+        }
+        if survey.owners().all(|node| node.info.number("cluster_slots_assigned") < SLOTS as u64) {
+            bail!("some slots have no master; assign them with `russet cluster fix {seed}`");
+        }
+        if survey.owners().map(|node| node.member.slots.len()).sum::<usize>() != SLOTS {
+            return Ok(Some("the masters disagree about the owners of slots".to_owned()));
+        }
+        Ok(survey.owners().find_map(|node| {
+            let is_current =
+                |owner: &Node| node.view.iter().any(|seen| seen.id == owner.id() && seen.slots == owner.member.slots);
+            (!node.is_cluster_up() || !survey.owners().all(is_current))
+                .then(|| format!("{} is down or has an outdated slot map", node.address))
+        }))
+    };
+    session.survey_until(seed, &obstacle).await
+}
+
+/// Plans the moves that give each master its weighted share, and checks that they are possible.
+pub(super) async fn plan<'a>(
+    session: &Session<'_>,
+    masters: &[(&'a Node, f64)],
+    scope: Scope,
+    options: &MigrationOptions,
+) -> Result<Vec<Move<'a>>> {
+    if masters.iter().all(|(_, weight)| *weight == 0.0) {
+        bail!("at least one master must keep slots");
+    }
+    let mut keys = vec![0; SLOTS];
+    for (node, _) in masters {
+        count_keys(session, node, &node.member.slots, &mut keys).await?;
+    }
+    let loads: Vec<f64> =
+        keys.iter().map(|keys| if options.by == Unit::Keys { *keys as f64 + EMPTY_SLOT_LOAD } else { 1.0 }).collect();
+    let shares: Vec<(&SlotSet, f64)> = masters.iter().map(|(node, weight)| (&*node.member.slots, *weight)).collect();
+    let (mut moves, mut expected_memory) = (Vec::new(), BTreeMap::new());
+    for ((source, target), slots) in balance(&shares, &loads, scope) {
+        let (source, target) = (masters[source].0, masters[target].0);
+        if let Some(node) = [source, target].into_iter().find(|node| node.dialect().is_none()) {
+            let (product, version) = node.product();
+            bail!(
+                "{} runs {product} {version}, which lacks atomic slot migration; use `redis-cli --cluster`",
+                node.address
+            );
+        }
+        let keys: u64 = slots.iter().map(|slot| keys[slot.index()]).sum();
+        let expected = expected_memory.entry(target.id()).or_insert(target.info.number("used_memory"));
+        *expected += keys * (source.info.number("used_memory_dataset") / source.info.key_count().max(1));
+        if !options.allow_eviction {
+            require_memory(target, *expected)?;
+        }
+        moves.push(Move { source, target, slots, keys });
+    }
+    Ok(moves)
+}
+
+/// Adds the node's key count in each of these slots, over all databases, to `counts`.
+pub(super) async fn count_keys(session: &Session<'_>, node: &Node, slots: &SlotSet, counts: &mut [u64]) -> Result<()> {
+    for (db, _) in node.info.databases() {
+        let mut connection = session.client.connect(&node.address).await?;
+        connection.call(&["SELECT", db]).await?;
+        let mut requests = Vec::new();
+        slots.iter().for_each(|slot| {
+            write_request(&mut requests, &[b"CLUSTER", b"COUNTKEYSINSLOT", slot.to_string().as_bytes()])
+        });
+        connection.send(&requests).await?;
+        for slot in slots.iter() {
+            counts[slot.index()] += connection.reply().await?.count();
+        }
+    }
+    Ok(())
+}
+
+pub(super) fn require_memory(node: &Node, expected: u64) -> Result<()> {
+    let maxmemory = node.info.number("maxmemory");
+    if (1..expected).contains(&maxmemory) {
+        let (address, expected, maxmemory) = (&node.address, HumanBytes(expected), HumanBytes(maxmemory));
+        bail!(
+            "{address} would need about {expected}, but its maxmemory is {maxmemory}; raise it, or pass --allow-eviction"
+        );
+    }
+    Ok(())
+}
+
+/// Fails if the node has evicted keys since it was surveyed.
+pub(super) async fn require_no_eviction(session: &Session<'_>, node: &Node) -> Result<()> {
+    let stats = session.client.fields(&node.address, &["INFO", "stats"]).await?;
+    match stats.number("evicted_keys").saturating_sub(node.info.number("evicted_keys")) {
+        0 => Ok(()),
+        count => bail!(
+            "{} has evicted {}; raise its maxmemory, or pass --allow-eviction",
+            node.address,
+            counted(count, "key")
+        ),
+    }
+}
+
+/// Runs one batch at a time. Returns the number of moved slots.
+pub(super) async fn apply(session: &Session<'_>, moves: &[Move<'_>], options: &MigrationOptions) -> Result<usize> {
+    let Some(first) = moves.first() else { return Ok(0) };
+    let total: usize = moves.iter().map(|step| step.slots.len()).sum();
+    let bar = bar("migrating", total as u64, "{pos} of {len} slots");
+    let with_progress = |error: Error| {
+        error.with_hint(&format!("Moved {} of {total} slots. Repeat the command to continue.", bar.position()))
+    };
+    bar.tick();
+    for step in moves {
+        for batch in step.slots.iter().collect::<Vec<Slot>>().rchunks(BATCH_SLOTS) {
+            let slots: SlotSet = batch.iter().copied().collect();
+            for attempt in 1.. {
+                match migrate(session, step.source, step.target, &slots).await {
+                    Ok(()) => break,
+                    Err(error) if error.kind == ErrorKind::Reply && attempt < ATTEMPTS_MAX => {
+                        bar.suspend(|| note(&format!("Retrying: {error}")));
+                        tokio::time::sleep(Duration::from_millis(500 * attempt)).await;
+                    }
+                    Err(error) => return Err(with_progress(error)),
+                }
+            }
+            bar.inc(batch.len() as u64);
+            if !options.allow_eviction {
+                require_no_eviction(session, step.target).await.map_err(with_progress)?;
+            }
+        }
+    }
+    settled(session, &first.target.address).await?;
+    Ok(total)
+}
+
+async fn migrate(session: &Session<'_>, source: &Node, target: &Node, slots: &SlotSet) -> Result<()> {
+    let client = &session.client;
+    // The target of a failed migration may briefly claim the slots too, so the source must agree.
+    let is_done = async || -> Result<bool> {
+        for node in [source, target] {
+            let view = View::fetch(client, &node.address).await?;
+            if !view.members.iter().any(|member| member.id == target.id() && slots.without(&member.slots).is_empty()) {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    };
+    if is_done().await? {
+        return Ok(());
+    }
+    let bounds: Vec<String> =
+        slots.ranges().iter().flat_map(|range| [range.start(), range.end()]).map(usize::to_string).collect();
+    let bounds: Vec<&str> = bounds.iter().map(String::as_str).collect();
+    let (driver, dialect, command) = if [source, target].iter().any(|node| node.dialect() == Some(Dialect::Redis)) {
+        (target, Dialect::Redis, [&["CLUSTER", "MIGRATION", "IMPORT"], &bounds[..]].concat())
+    } else {
+        (
+            source,
+            Dialect::Valkey,
+            [&["CLUSTER", "MIGRATESLOTS", "SLOTSRANGE"], &bounds[..], &["NODE", target.id()]].concat(),
+        )
+    };
+    client.call(&driver.address, &command).await?;
+    // The nodes abort a stalled migration after repl-timeout, so only the time after its end is limited.
+    let mut deadline = Deadline::after(1);
+    loop {
+        let mut migrations = Migration::list(client, &driver.address, dialect).await?;
+        migrations.retain(|migration| migration.source_id == source.id() && migration.target_id == target.id());
+        if migrations.iter().any(Migration::is_running) {
+            deadline.extend();
+        } else if is_done().await? {
+            return Ok(());
+        }
+        if deadline.pause("the slots did not move").await.is_err() {
+            let (state, cause) =
+                migrations.first().map_or(("failed", "see their logs"), |last| (&last.state, &last.message));
+            let kind = if state.starts_with("cancel") { ErrorKind::Other } else { ErrorKind::Reply };
+            return Err(Error {
+                kind,
+                message: format!("migration from {} to {}: {state}: {cause}", source.address, target.address),
+            });
+        }
+    }
+}

@@ -1,0 +1,91 @@
+//! `russet cluster`: one file per command. Each command derives its plan from the cluster's current state and keeps no
+//! state of its own, so it can be repeated after an interruption. Deliberately absent: the client and the checks (`admin`).
+
+mod add_node;
+mod backup;
+mod balance;
+mod call;
+mod check;
+pub(super) mod create;
+mod failover;
+mod fix;
+mod join;
+mod manifest;
+mod migrate;
+mod placement;
+mod rdb_file;
+mod rebalance;
+mod remove_node;
+mod restore;
+pub(super) mod status;
+
+use clap::{Args, Subcommand};
+use futures_util::future::LocalBoxFuture;
+
+use super::local;
+use super::output::Outcome;
+use super::session::{Options, Session};
+use crate::admin::Result;
+use crate::admin::address::Address;
+pub(super) use check::UNKNOWN;
+
+#[derive(Subcommand)]
+pub(super) enum Command {
+    /// Run a cluster on this machine
+    Local(local::ClusterArguments),
+    /// Form a cluster from running, empty nodes
+    Create(create::Arguments),
+    /// Show shards, roles, slots, keys, memory, lag and versions
+    Status(Seed),
+    /// Find problems and print their remedies
+    #[command(after_help = "Exit code: 0 healthy, 1 warning, 2 critical, 3 the check could not run.")]
+    Check(check::Arguments),
+    /// Add masters and move slots to them, or add replicas
+    AddNode(add_node::Arguments),
+    /// Move all slots off nodes, then remove the nodes
+    RemoveNode(remove_node::Arguments),
+    /// Distribute slots or keys evenly among the masters
+    Rebalance(rebalance::Arguments),
+    /// Promote a replica without losing writes
+    Failover(failover::Arguments),
+    /// Complete interrupted key-by-key migrations, and assign uncovered slots
+    Fix(Seed),
+    /// Run a command on every node
+    Call(call::Arguments),
+    /// Save an RDB file per shard, and a manifest with checksums
+    Backup(backup::Arguments),
+    /// Load a backup or RDB files into a running cluster of any size
+    Restore(restore::Arguments),
+}
+
+#[derive(Args)]
+pub(super) struct Seed {
+    /// Any node of the cluster: HOST:PORT, or a port of this machine
+    #[arg(value_name = "ADDR")]
+    address: Address,
+}
+
+pub(super) async fn run(command: &Command, options: &Options) -> Result<Outcome> {
+    if let Command::Local(arguments) = command {
+        return local::cluster(arguments, options).await;
+    }
+    let session = &Session::new(options, &options.connection.server_config()?)?;
+    let work: LocalBoxFuture<'_, Result<Outcome>> = match command {
+        Command::Local(_) => unreachable!("a local cluster has its own credentials"),
+        Command::Create(arguments) => Box::pin(create::run(session, arguments)),
+        Command::Status(seed) => Box::pin(status::run(session, &seed.address)),
+        Command::Check(arguments) => Box::pin(check::run(session, arguments)),
+        Command::AddNode(arguments) => Box::pin(add_node::run(session, arguments)),
+        Command::RemoveNode(arguments) => Box::pin(remove_node::run(session, arguments)),
+        Command::Rebalance(arguments) => Box::pin(rebalance::run(session, arguments)),
+        Command::Failover(arguments) => Box::pin(failover::run(session, arguments)),
+        Command::Fix(seed) => Box::pin(fix::run(session, &seed.address)),
+        Command::Call(arguments) => Box::pin(call::run(session, arguments)),
+        Command::Backup(arguments) => Box::pin(backup::run(session, arguments)),
+        Command::Restore(arguments) => Box::pin(restore::run(session, arguments)),
+    };
+    work.await.map_err(|error| match error.message.contains(": NOAUTH") {
+        true => error.with_hint("Set RUSSET_PASSWORD, or pass --password-file or --config."),
+        false => error,
+    })
+}

@@ -1,0 +1,55 @@
+//! `russet cluster rebalance`.
+
+use std::collections::BTreeMap;
+
+use clap::Args;
+
+use super::Seed;
+use super::migrate::{self, MigrationOptions, Scope};
+use crate::admin::Result;
+use crate::cli::output::{Outcome, counted};
+use crate::cli::session::Session;
+
+#[derive(Args)]
+pub(in crate::cli) struct Arguments {
+    #[command(flatten)]
+    seed: Seed,
+    /// A master's relative share; the default is 1, and 0 drains it. May be repeated
+    #[arg(long, value_name = "NODE=WEIGHT", value_parser = parse_weight)]
+    weight: Vec<(String, f64)>,
+    /// Do nothing if every master is this close to its share
+    #[arg(long, value_name = "PERCENT", default_value_t = 1)]
+    threshold: u8,
+    #[command(flatten)]
+    migration: MigrationOptions,
+}
+
+pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<Outcome> {
+    let survey = migrate::settled(session, &arguments.seed.address).await?;
+    let mut given = BTreeMap::new();
+    for (name, weight) in &arguments.weight {
+        // A drained master becomes a replica, and a repeated command still names it.
+        if *weight > 0.0 || session.find(&survey, name).await?.is_none_or(|node| node.member.is_master()) {
+            given.insert(session.find_master(&survey, name).await?.id(), *weight);
+        }
+    }
+    let masters = survey.masters().filter(|node| node.is_cluster_up());
+    let weights: Vec<_> = masters.map(|node| (node, given.get(node.id()).copied().unwrap_or(1.0))).collect();
+    let scope = Scope::All { threshold: f64::from(arguments.threshold) / 100.0 };
+    let moves = migrate::plan(session, &weights, scope, &arguments.migration).await?;
+    if moves.is_empty() {
+        return Ok(Outcome::message("The cluster is balanced.".to_owned()).with("moved_slots", 0));
+    }
+    if let Some(dry_run) = session.options.confirm(&moves.iter().map(ToString::to_string).collect::<Vec<_>>())? {
+        return Ok(dry_run);
+    }
+    let moved = migrate::apply(session, &moves, &arguments.migration).await?;
+    Ok(Outcome::message(format!("Moved {}.", counted(moved, "slot"))).with("moved_slots", moved))
+}
+
+fn parse_weight(text: &str) -> std::result::Result<(String, f64), &'static str> {
+    match text.split_once('=').map(|(node, weight)| (node, weight.parse())) {
+        Some((node, Ok(weight @ 0.0..=1e6))) => Ok((node.to_owned(), weight)),
+        _ => Err("expected NODE=WEIGHT, with a weight from 0 to 1000000"),
+    }
+}

@@ -1,0 +1,138 @@
+//! `russet cluster remove-node`: drain, reset, forget. In this order, an interrupted removal leaves the node listed, so
+//! that the next run finds it. `CLUSTER RESET` itself rejects a master that has keys.
+
+use std::time::Duration;
+
+use clap::Args;
+
+use super::add_node::neediest_master;
+use super::migrate::{self, MigrationOptions, Scope};
+use super::{Seed, join};
+use crate::admin::address::Address;
+use crate::admin::survey::{Node, Survey};
+use crate::admin::{ErrorKind, Result, bail};
+use crate::cli::output::{Outcome, counted};
+use crate::cli::session::Session;
+
+/// How long a drained node keeps redirecting, so that active clients update their slot maps.
+const REDIRECT_PERIOD: Duration = Duration::from_secs(2);
+
+#[derive(Args)]
+pub(in crate::cli) struct Arguments {
+    #[command(flatten)]
+    seed: Seed,
+    /// Addresses or IDs. Replicas of a removed master that are not listed move to other masters
+    #[arg(value_name = "NODE", required = true)]
+    nodes: Vec<String>,
+    /// Shut the nodes down afterwards
+    #[arg(long)]
+    shutdown: bool,
+    #[command(flatten)]
+    migration: MigrationOptions,
+}
+
+pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<Outcome> {
+    let initial = session.survey(&arguments.seed.address).await?;
+    let mut leaving = Vec::new();
+    for name in &arguments.nodes {
+        match session.find(&initial, name).await? {
+            Some(node) if !leaving.contains(&node.id()) => leaving.push(node.id()),
+            Some(_) => {}
+            None => crate::cli::output::note(&format!("{name} is not a member of this cluster.")),
+        }
+    }
+    if leaving.is_empty() {
+        return Ok(Outcome::message("Nothing to remove.".to_owned()).with("moved_slots", 0));
+    }
+    let stays = |node: &&Node| !leaving.contains(&node.id());
+    for node in initial.nodes.iter().filter(stays) {
+        node.require_reachable()
+            .map_err(|error| error.with_hint("Restart that node, or remove it in the same command."))?;
+    }
+    let Some(seed) = initial.owners().find(stays).map(|node| &node.address) else {
+        bail!("no master with slots would remain in the cluster of {}", arguments.seed.address);
+    };
+    let survey = migrate::settled(session, seed).await?;
+    let weights: Vec<(&Node, f64)> = survey.owners().map(|node| (node, f64::from(stays(&node)))).collect();
+    let moves = migrate::plan(session, &weights, Scope::Drain, &arguments.migration).await?;
+    let mut orphans = Vec::new();
+    for node in
+        survey.nodes.iter().filter(stays).filter(|node| survey.master_of(node).is_some_and(|master| !stays(&master)))
+    {
+        orphans.push((node, neediest_master(&survey, node, &orphans, &leaving)?));
+    }
+    let mut plan: Vec<String> = moves.iter().map(ToString::to_string).collect();
+    plan.extend(describe(&survey, &leaving, &orphans, arguments));
+    if let Some(dry_run) = session.options.confirm(&plan)? {
+        return Ok(dry_run);
+    }
+
+    let moved = migrate::apply(session, &moves, &arguments.migration).await?;
+    tokio::time::sleep(REDIRECT_PERIOD).await;
+    // A failover since the plan may have given slots to a leaving node.
+    let survey = migrate::settled(session, seed).await?;
+    if let Some(node) = survey.owners().find(|node| !stays(node)) {
+        bail!("{} owns slots again, so no node was removed; repeat the command", node.address);
+    }
+    for (replica, master) in orphans {
+        session.client.call(&replica.address, &["CLUSTER", "REPLICATE", master.id()]).await?;
+    }
+    detach(session, &survey, &leaving, &arguments.seed.address).await?;
+    for node in survey.reachable().filter(|node| arguments.shutdown && !stays(node)) {
+        match session.client.call(&node.address, &["SHUTDOWN"]).await {
+            Err(error) if error.kind != ErrorKind::Connection => return Err(error.with_hint("The nodes were removed.")),
+            _ => {}
+        }
+    }
+    let text = format!("Moved {} and removed {}.", counted(moved, "slot"), counted(leaving.len(), "node"));
+    Ok(Outcome::message(text).with("moved_slots", moved))
+}
+
+fn describe(survey: &Survey, leaving: &[&str], orphans: &[(&Node, &Node)], arguments: &Arguments) -> Vec<String> {
+    let stays = |node: &Node| !leaving.contains(&node.id());
+    let mut plan: Vec<String> =
+        orphans.iter().map(|(replica, master)| join::describe_replica(replica, master)).collect();
+    for node in survey.nodes.iter().filter(|node| !stays(node)) {
+        plan.push(match &node.error {
+            Some(error) => format!("forget node {} ({error})", node.id()),
+            None if arguments.shutdown => format!("remove {}, reset it and shut it down", node.address),
+            None => format!("remove {} and reset it to an empty node", node.address),
+        });
+    }
+    let masters: Vec<&Node> = survey.owners().filter(|node| stays(node)).collect();
+    for master in masters.iter().filter(|master| survey.replicas_of(master).count() > 0) {
+        if !survey.replicas_of(master).any(stays) && orphans.iter().all(|(_, other)| other.id() != master.id()) {
+            plan.push(format!("warning: {} will have no replica", master.address));
+        }
+    }
+    if masters.len() < 3 {
+        plan.push("warning: automatic failover needs at least three masters".to_owned());
+    }
+    plan
+}
+
+async fn detach(session: &Session<'_>, survey: &Survey, leaving: &[&str], seed: &Address) -> Result<()> {
+    let client = &session.client;
+    let (mut removed, mut remaining): (Vec<&Node>, Vec<&Node>) =
+        survey.reachable().partition(|node| leaving.contains(&node.id()));
+    removed.sort_by_key(|node| node.member.is_master());
+    for node in &removed {
+        // A drained master may still be deleting the migrated keys.
+        session.options.deadline().call(client, &node.address, &["CLUSTER", "RESET", "SOFT"]).await?;
+    }
+    // The seed forgets last, because a repeated command starts from its view.
+    remaining.sort_by_key(|node| node.address == *seed);
+    for node in remaining {
+        for id in leaving {
+            match client.call(&node.address, &["CLUSTER", "FORGET", id]).await {
+                Err(error) if !error.message.contains("Unknown node") => return Err(error),
+                _ => {}
+            }
+        }
+    }
+    // The old IDs are banned for a minute. With new ones, the nodes can be added again at once.
+    for node in removed {
+        client.call(&node.address, &["CLUSTER", "RESET", "HARD"]).await?;
+    }
+    Ok(())
+}

@@ -1,0 +1,242 @@
+//! `russet cluster restore`: verifies the files and the cluster, then writes every key with RESTORE. Deliberately absent:
+//! following redirections. After a failover, acknowledged keys may be missing, so the restore fails and must be repeated.
+
+mod source;
+mod writer;
+
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use clap::Args;
+use indicatif::HumanBytes;
+
+use super::Seed;
+use super::migrate::{require_memory, require_no_eviction, settled};
+use super::rdb_file::RdbFile;
+use crate::admin::connection::FrameExt;
+use crate::admin::survey::{Node, Survey};
+use crate::admin::{ErrorKind, Result, bail};
+use crate::base::slot::{SLOTS, Slot};
+use crate::cli::output::{BYTES, Outcome, bar, counted};
+use crate::cli::session::Session;
+use source::Source;
+use writer::{Writer, encode_payload};
+
+/// This key exists while a restore is incomplete, and holds the fingerprint of its files. It lets the same restore run again
+/// although the cluster has keys.
+const MARKER: &str = "russet:restore-in-progress";
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+/// An allowance for the rest of a RESTORE request, and for pipelined requests in the query buffer.
+const REQUEST_OVERHEAD_BYTES: u64 = 256 << 10;
+
+#[derive(Args)]
+pub(in crate::cli) struct Arguments {
+    #[command(flatten)]
+    seed: Seed,
+    /// A backup directory, RDB files, or a directory of RDB files
+    #[arg(value_name = "PATH", required = true)]
+    paths: Vec<PathBuf>,
+    /// Delete all keys of the cluster first
+    #[arg(long, conflicts_with = "merge")]
+    flush: bool,
+    /// Keep the cluster's keys, but overwrite those with the same name
+    #[arg(long)]
+    merge: bool,
+    /// Continue even if a master exceeds maxmemory and evicts keys
+    #[arg(long)]
+    allow_eviction: bool,
+}
+
+pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<Outcome> {
+    let seed = &arguments.seed.address;
+    let survey = settled(session, seed).await?;
+    let now_us = survey.owners().map(|node| node.info.number("server_time_usec")).min().unwrap_or(0);
+    let source = Source::verify(&arguments.paths, (now_us / 1000) as i64)
+        .map_err(|error| error.with_hint("Nothing was written."))?;
+    if let Some(dry_run) = session.options.confirm(&plan(session, &survey, &source, arguments).await?)? {
+        return Ok(dry_run);
+    }
+    // Verification and the prompt may have taken a long time.
+    let survey = settled(session, seed).await?;
+    plan(session, &survey, &source, arguments).await?;
+    let written = write(session, &survey, &source, arguments).await;
+    written.map_err(|error| error.with_hint("The restore is incomplete. Repeat the command to complete it."))?;
+    let text = format!("Restored {} into {}.", counted(source.keys, "key"), counted(survey.owners().count(), "shard"));
+    Ok(Outcome::message(text)
+        .with("keys", source.keys)
+        .with("expired_keys", source.expired_keys)
+        .with("libraries", source.libraries.len()))
+}
+
+/// Checks everything that is known to make the restore fail, and describes it.
+async fn plan(session: &Session<'_>, survey: &Survey, source: &Source, arguments: &Arguments) -> Result<Vec<String>> {
+    if let Some(path) = source.overlapping.as_ref().filter(|_| !arguments.merge) {
+        bail!(
+            "{} shares slots with an earlier file; with --merge, later files overwrite keys of the same name",
+            path.display()
+        );
+    }
+    let existing: u64 = survey.owners().map(|node| node.info.key_count()).sum();
+    let is_repeat =
+        session.client.call(&marker_owner(survey)?.address, &["GET", MARKER]).await?.text() == source.fingerprint;
+    let mut plan = Vec::new();
+    match counted(existing, "key") {
+        keys if arguments.flush => plan.push(format!("DELETE all keys of the cluster ({keys})")),
+        _ if existing == 0 => {}
+        keys if arguments.merge => {
+            plan.push(format!("keep the cluster's {keys}, but overwrite those with the same name"))
+        }
+        _ if is_repeat => plan.push("repeat an interrupted restore, overwriting keys with the same name".to_owned()),
+        keys => bail!("the cluster has {keys}; pass --flush to delete them first, or --merge to keep them"),
+    }
+    for master in survey.owners() {
+        check_master(session, master, source).await?;
+        let is_replaced = arguments.flush || (is_repeat && !arguments.merge);
+        let freed = if is_replaced { master.info.number("used_memory_dataset") } else { 0 };
+        let added: u64 = master.member.slots.iter().map(|slot| source.memory_by_slot[slot.index()]).sum();
+        if !arguments.allow_eviction {
+            require_memory(master, master.info.number("used_memory").saturating_sub(freed) + added)?;
+        }
+    }
+    let (keys, files) = (counted(source.keys, "key"), counted(source.files.len(), "verified file"));
+    plan.push(format!(
+        "restore {keys} from {files} ({}) into {}",
+        HumanBytes(source.bytes),
+        counted(survey.owners().count(), "shard")
+    ));
+    if source.expired_keys > 0 {
+        plan.push(format!("skip {}", counted(source.expired_keys, "expired key")));
+    }
+    if !source.libraries.is_empty() {
+        plan.push(format!(
+            "load the function libraries ({}), replacing those with the same name",
+            source.libraries.len()
+        ));
+    }
+    if source.has_library_conflict {
+        plan.push("warning: the files have different versions of a library; the last file's is used".to_owned());
+    }
+    Ok(plan)
+}
+
+async fn check_master(session: &Session<'_>, master: &Node, source: &Source) -> Result<()> {
+    let (address, (product, _)) = (&master.address, master.product());
+    if product != "Russet" {
+        bail!("{address} runs {product}; restoring requires Russet on every master");
+    }
+    let config = session
+        .client
+        .fields(address, &["CONFIG", "GET", "proto-max-bulk-len", "client-query-buffer-limit"])
+        .await
+        .unwrap_or_default();
+    let needed = source.largest.0 + REQUEST_OVERHEAD_BYTES;
+    if let Some(name) = config.0.keys().find(|name| config.number(name) < needed) {
+        let (key, needed_mb) = (source.largest.1.escape_ascii(), needed.div_ceil(1 << 20));
+        bail!(
+            "key \"{key}\" exceeds {name}; run `russet cluster call {address} CONFIG SET {name} {needed_mb}mb` first"
+        );
+    }
+    let mut connection = session.client.connect(address).await?;
+    // The empty payload is invalid, so this only tests whether the master accepts the command.
+    let key = format!("{{{}}}{MARKER}", master.member.slots.iter().next().unwrap_or_default().tag());
+    if let Err(error) = connection.call(&["RESTORE", &key, "0", ""]).await
+        && !["DUMP payload", ": OOM"].iter().any(|expected| error.message.contains(expected))
+    {
+        return Err(error);
+    }
+    match connection.call(&["SELECT", &source.highest_db.to_string()]).await {
+        Err(error) if error.kind == ErrorKind::Reply => {
+            bail!("the files use database {}; raise cluster-databases on every node", source.highest_db)
+        }
+        result => result.map(drop),
+    }
+}
+
+fn marker_owner(survey: &Survey) -> Result<&Node> {
+    survey.owner_of(Slot::of_key(MARKER.as_bytes())).ok_or_else(|| "some slots have no master".to_owned().into())
+}
+
+async fn write(session: &Session<'_>, survey: &Survey, source: &Source, arguments: &Arguments) -> Result<()> {
+    let client = &session.client;
+    let masters = || survey.masters().filter(|node| node.is_cluster_up());
+    // A library that does not load must stop the restore before any key is deleted.
+    for master in masters() {
+        match load_libraries(session, master, source).await {
+            Err(error) if arguments.flush && error.message.contains(": OOM") => {}
+            result => result?,
+        }
+    }
+    for master in masters().filter(|_| arguments.flush) {
+        session.transfer_connection(&master.address).await?.call(&["FLUSHALL", "SYNC"]).await?;
+        load_libraries(session, master, source).await?;
+    }
+    let marker_address = &marker_owner(survey)?.address;
+    client.call(marker_address, &["SET", MARKER, &source.fingerprint]).await?;
+    if let Err(error) = write_keys(session, survey, source, arguments).await {
+        // The marker itself may have been evicted.
+        let _ = client.call(marker_address, &["SET", MARKER, &source.fingerprint]).await;
+        return Err(error);
+    }
+    for master in survey.owners() {
+        let current = Node::query(client, &master.address).await?;
+        if current.info.text("run_id") != master.info.text("run_id")
+            || current.member.slots != master.member.slots
+            || !current.is_cluster_up()
+        {
+            bail!("{} has restarted, failed over or migrated slots during the restore", master.address);
+        }
+    }
+    client.call(marker_address, &["DEL", MARKER]).await.map(drop)
+}
+
+async fn load_libraries(session: &Session<'_>, master: &Node, source: &Source) -> Result<()> {
+    let mut connection = session.client.connect(&master.address).await?;
+    for code in source.libraries.values() {
+        connection.call_bytes(&[b"FUNCTION", b"LOAD", b"REPLACE", code]).await?;
+    }
+    Ok(())
+}
+
+async fn write_keys(session: &Session<'_>, survey: &Survey, source: &Source, arguments: &Arguments) -> Result<()> {
+    let (mut writers, mut writer_by_slot) = (Vec::new(), vec![0; SLOTS]);
+    for master in survey.owners() {
+        master.member.slots.iter().for_each(|slot| writer_by_slot[slot.index()] = writers.len());
+        writers.push(Writer::open(session, master).await?);
+    }
+    let check_eviction =
+        async |master| if arguments.allow_eviction { Ok(()) } else { require_no_eviction(session, master).await };
+    let (bar, mut payload, mut checked_at, mut keys) =
+        (bar("restoring", source.bytes, BYTES), Vec::new(), Instant::now(), 0);
+    for file in &source.files {
+        let mut rdb = RdbFile::open(&file.path, &file.slots, &bar)?;
+        while let Some((slot, key)) = rdb.next_key()? {
+            let entry = key.entry.read();
+            if source.includes(entry) {
+                encode_payload(&mut payload, entry);
+                writers[writer_by_slot[slot.index()]].restore(key.db.0, entry, &payload).await?;
+                keys += 1;
+            }
+            if checked_at.elapsed() > CHECK_INTERVAL {
+                for writer in &mut writers {
+                    writer.keep_alive().await?;
+                    check_eviction(writer.master).await?;
+                }
+                checked_at = Instant::now();
+            }
+        }
+    }
+    if keys != source.keys {
+        bail!("the files have changed since they were verified");
+    }
+    for writer in &mut writers {
+        writer.drain().await?;
+    }
+    for writer in &mut writers {
+        let (master, deadline) = (writer.master, session.options.deadline());
+        while !writer.is_replicated(survey.replicas_of(master).filter(|replica| replica.is_link_up()).count()).await? {
+            deadline.pause(&format!("the replicas of {} have not received all keys", master.address)).await?;
+        }
+        check_eviction(master).await?;
+    }
+    Ok(())
+}

@@ -1,0 +1,57 @@
+//! `russet cluster status`.
+
+use indicatif::HumanBytes;
+use serde_json::json;
+
+use crate::admin::Result;
+use crate::admin::address::Address;
+use crate::admin::status::{NodeStatus, Shard, Status};
+use crate::cli::output::{Outcome, counted, table};
+use crate::cli::session::Session;
+
+pub(in crate::cli) async fn run(session: &Session<'_>, seed: &Address) -> Result<Outcome> {
+    let survey = session.survey(seed).await?;
+    let status = Status::of(&survey);
+    let rows = status.shards.iter().flat_map(|shard| shard.nodes.iter().map(move |node| row(shard, node)));
+    let mut text = format!(
+        "Cluster {}: {}, {}, {}\n\n{}\n",
+        status.state,
+        counted(status.shards.len(), "shard"),
+        counted(survey.nodes.len(), "node"),
+        counted(status.keys, "key"),
+        table("NODE ID ROLE STATE SLOTS KEYS MEMORY OPS/S LAG VERSION", rows.collect())
+    );
+    for migration in &status.migrations {
+        let [source, target] = [&migration.source_id, &migration.target_id]
+            .map(|id| survey.node(id).map_or(id.clone(), |node| node.address.to_string()));
+        text += &format!("Migrating slots {} from {source} to {target}: {}\n", migration.slots, migration.state);
+    }
+    for error in survey.nodes.iter().filter_map(|node| node.error.as_ref()) {
+        text += &format!("{error}\n");
+    }
+    if status.state != "ok" {
+        text += &format!("Run `russet cluster check {seed}` for causes and remedies.\n");
+    }
+    Ok(Outcome::new(text, json!(status)))
+}
+
+fn row(shard: &Shard, node: &NodeStatus) -> Vec<String> {
+    let is_master = node.role == "master";
+    let memory = node.used_memory.map(|used| match used.saturating_mul(100).checked_div(node.maxmemory.unwrap_or(0)) {
+        Some(percent) => format!("{} ({percent}%)", HumanBytes(used)),
+        None => HumanBytes(used).to_string(),
+    });
+    let cells = [
+        Some(format!("{}{}", if is_master { "" } else { "  " }, node.address)),
+        Some(node.id.chars().take(8).collect()),
+        Some(node.role.to_owned()),
+        Some(node.state.to_owned()),
+        is_master.then(|| shard.slot_count.to_string()),
+        node.keys.map(|keys| keys.to_string()),
+        memory,
+        node.ops_per_sec.map(|rate| rate.to_string()),
+        node.lag_bytes.map(|lag| HumanBytes(lag).to_string()),
+        node.version.clone(),
+    ];
+    cells.into_iter().map(|cell| cell.unwrap_or_else(|| "-".to_owned())).collect()
+}

@@ -1,0 +1,183 @@
+//! Connection options, and the connector that applies them.
+
+use std::os::unix::ffi::{OsStrExt, OsStringExt};
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::{Args, value_parser};
+use futures_util::future::BoxFuture;
+use rustls::pki_types::ServerName;
+use tokio::net::{TcpStream, UnixStream};
+use tokio_rustls::TlsConnector;
+
+use super::config_file;
+use super::output::PathContext;
+use crate::admin::address::Address;
+use crate::admin::client::Connector;
+use crate::admin::connection::{Connection, Stream};
+use crate::admin::{Error, ErrorKind, Result, bail};
+use crate::base::disk::reason;
+use crate::config::file::Role;
+use crate::config::{Config, Text};
+use crate::reactor::TlsSettings;
+
+#[derive(Args)]
+#[command(next_help_heading = "Connection options")]
+pub(super) struct ConnectionOptions {
+    /// ACL user
+    #[arg(long, global = true, env = "RUSSET_USER", hide_env_values = true)]
+    pub(super) user: Option<String>,
+    /// Password; REDISCLI_AUTH is read too
+    #[arg(
+        long,
+        short = 'a',
+        global = true,
+        env = "RUSSET_PASSWORD",
+        hide_env_values = true,
+        allow_hyphen_values = true
+    )]
+    password: Option<String>,
+    /// Read the password from a file
+    #[arg(long, global = true, value_name = "FILE")]
+    password_file: Option<PathBuf>,
+    /// A server's configuration file, which supplies the password and TLS settings
+    #[arg(long, global = true, value_name = "FILE")]
+    pub(super) config: Option<PathBuf>,
+    /// Use TLS; implied by the other TLS options
+    #[arg(long, global = true)]
+    tls: bool,
+    /// CA certificate that signed the nodes' certificates
+    #[arg(long, global = true, value_name = "FILE")]
+    cacert: Option<PathBuf>,
+    /// Certificate to present
+    #[arg(long, global = true, value_name = "FILE")]
+    cert: Option<PathBuf>,
+    /// Private key of that certificate
+    #[arg(long, global = true, value_name = "FILE")]
+    key: Option<PathBuf>,
+    /// Require this name in the nodes' certificates
+    #[arg(long, global = true, value_name = "NAME")]
+    peer_name: Option<String>,
+    /// Time limit for connecting and for each reply
+    #[arg(long, global = true, value_name = "SECONDS", default_value_t = 5, value_parser = value_parser!(u32).range(1..))]
+    timeout: u32,
+}
+
+impl ConnectionOptions {
+    /// The file of `--config`, or the defaults.
+    pub(super) fn server_config(&self) -> Result<Config> {
+        let load = |role| config_file::load(self.config.as_deref(), b"", role);
+        Ok(load(Role::Server).or_else(|error| load(Role::Sentinel).map_err(|_| error))?.config)
+    }
+
+    /// The password from an option or from `RUSSET_PASSWORD`.
+    pub(super) fn password(&self) -> Result<Option<Vec<u8>>> {
+        let Some(path) = &self.password_file else {
+            return Ok(self.password.clone().filter(|password| !password.is_empty()).map(String::into_bytes));
+        };
+        let mut password = std::fs::read(path).at(path)?;
+        while password.pop_if(|byte| matches!(byte, b'\r' | b'\n')).is_some() {}
+        if password.is_empty() {
+            bail!("{}: the password file is empty", path.display());
+        }
+        Ok(Some(password))
+    }
+
+    pub(super) fn uses_tls(&self, config: &Config) -> bool {
+        let is_requested = self.tls || self.cacert.is_some() || self.cert.is_some() || self.peer_name.is_some();
+        is_requested || config.tls_cluster || (config.port == 0 && config.tls_port != 0)
+    }
+
+    /// Overrides TLS directives with the options.
+    pub(super) fn apply_tls(&self, config: &mut Config) -> Result<()> {
+        if self.cert.is_some() != self.key.is_some() {
+            bail!("--cert and --key must be given together");
+        }
+        if self.cert.is_some() {
+            (config.tls_client_cert_file, config.tls_client_key_file) = Default::default();
+        }
+        let directives = [&mut config.tls_ca_cert_file, &mut config.tls_cert_file, &mut config.tls_key_file];
+        for (directive, path) in directives.into_iter().zip([&self.cacert, &self.cert, &self.key]) {
+            if let Some(path) = path {
+                *directive = Text(std::path::absolute(path).at(path)?.into_os_string().into_vec());
+            }
+        }
+        if let Some(name) = &self.peer_name {
+            config.tls_expected_peer_name = Text::from(name.as_str());
+        }
+        Ok(())
+    }
+
+    /// Options take precedence over `config`, which takes precedence over `REDISCLI_AUTH`.
+    pub(super) fn dialer(&self, config: &Config) -> Result<Dialer> {
+        let default_user = || b"default".to_vec();
+        let user = self.user.clone().map_or_else(default_user, String::into_bytes);
+        let masteruser = if config.masteruser.is_empty() { default_user() } else { config.masteruser.to_vec() };
+        let credentials = match self.password()? {
+            Some(password) => Some((user, password)),
+            None if user == b"default" && !config.requirepass.is_empty() => Some((user, config.requirepass.to_vec())),
+            None if (self.user.is_none() || user == masteruser) && !config.masterauth.is_empty() => {
+                Some((masteruser, config.masterauth.to_vec()))
+            }
+            None => match std::env::var_os("REDISCLI_AUTH") {
+                Some(password) => Some((user, password.as_bytes().to_vec())),
+                None => self.user.is_some().then_some((user, Vec::new())),
+            },
+        };
+        let (mut config, mut tls) = (config.clone(), None);
+        self.apply_tls(&mut config)?;
+        if self.uses_tls(&config) {
+            if config.tls_ca_cert_file.is_empty() && config.tls_ca_cert_dir.is_empty() {
+                bail!("TLS requires --cacert, the certificate that signed the nodes' certificates");
+            }
+            tls = Some(TlsConnector::from(TlsSettings::read(&config)?.client()?));
+        }
+        Ok(Dialer { credentials, tls, unix_socket: None, timeout: Duration::from_secs(self.timeout.into()) })
+    }
+}
+
+#[derive(Clone)]
+pub(super) struct Dialer {
+    /// User and password.
+    pub(super) credentials: Option<(Vec<u8>, Vec<u8>)>,
+    tls: Option<TlsConnector>,
+    /// Replaces every address.
+    pub(super) unix_socket: Option<PathBuf>,
+    pub(super) timeout: Duration,
+}
+
+impl Dialer {
+    async fn open(&self, address: &Address) -> std::io::Result<Box<dyn Stream>> {
+        if let Some(path) = &self.unix_socket {
+            return Ok(Box::new(UnixStream::connect(path).await?));
+        }
+        let stream = TcpStream::connect((address.host.as_str(), address.port)).await?;
+        stream.set_nodelay(true)?;
+        let Some(tls) = &self.tls else { return Ok(Box::new(stream)) };
+        Ok(Box::new(tls.connect(ServerName::from(stream.peer_addr()?.ip()), stream).await?))
+    }
+}
+
+impl Connector for Dialer {
+    fn connect<'a>(&'a self, address: &'a Address) -> BoxFuture<'a, Result<Connection>> {
+        Box::pin(async move {
+            let opened = tokio::time::timeout(self.timeout, self.open(address)).await;
+            let stream = opened.unwrap_or_else(|elapsed| Err(elapsed.into())).map_err(|error| {
+                let target = self.unix_socket.as_ref().map_or(address.to_string(), |path| path.display().to_string());
+                let transport = if self.tls.is_some() { " with TLS" } else { "" };
+                // rustls reports a rejected certificate as invalid data.
+                let kind = if error.kind() == std::io::ErrorKind::InvalidData {
+                    ErrorKind::Other
+                } else {
+                    ErrorKind::Connection
+                };
+                Error { kind, message: format!("cannot connect to {target}{transport}: {}", reason(&error)) }
+            })?;
+            let mut connection = Connection::new(address.clone(), stream, self.timeout);
+            if let Some((user, password)) = &self.credentials {
+                connection.call_bytes(&[b"AUTH", user, password]).await?;
+            }
+            Ok(connection)
+        })
+    }
+}

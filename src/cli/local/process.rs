@@ -1,0 +1,97 @@
+//! Starts, finds and stops node processes. A pid file can be stale or missing, so no signal is sent on its evidence: a node is
+//! the process that runs in the node's directory and has that directory's `output` file as its standard output.
+//! It also inherits a lock on that file, which proves that it runs where its process cannot be inspected.
+
+use std::fs::{self, File};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+
+use rustix::process::{Pid, Signal, kill_process};
+
+use super::deployment::write_private;
+use crate::admin::Result;
+use crate::cli::output::PathContext;
+use crate::cli::session::Deadline;
+use crate::config::file::Role;
+
+pub(super) const CONFIG: &str = "node.conf";
+pub(super) const LOG: &str = "log";
+const OUTPUT: &str = "output";
+const PID: &str = "pid";
+/// Absent on macOS and BSD, where `find` relies on the lock and the pid file.
+const PROCESSES_DIR: &str = "/proc";
+
+pub(super) fn is_node_dir(dir: &Path) -> bool {
+    dir.join(OUTPUT).is_file()
+}
+
+pub(super) fn spawn(dir: &Path, config: &[u8], role: Role) -> Result<Child> {
+    fs::create_dir_all(dir).at(dir)?;
+    let output = File::create(dir.join(OUTPUT)).at(dir)?;
+    output.try_lock().map_err(|error| format!("{}: {error}", dir.display()))?;
+    write_private(&dir.join(CONFIG), config)?;
+    let program = std::env::current_exe().at(Path::new("russet"))?;
+    let mut command = Command::new(&program);
+    command.arg(CONFIG).args((role == Role::Sentinel).then_some("--sentinel")).current_dir(dir);
+    let child = command.stdin(Stdio::null()).stderr(output.try_clone().at(dir)?).stdout(output).spawn().at(&program)?;
+    fs::write(dir.join(PID), format!("{}\n", child.id())).at(dir)?;
+    Ok(child)
+}
+
+/// The end of what a node has printed and logged.
+pub(super) fn last_lines(dir: &Path) -> String {
+    let bytes = [LOG, OUTPUT].map(|name| fs::read(dir.join(name)).unwrap_or_default()).concat();
+    let text = String::from_utf8_lossy(&bytes);
+    let lines: Vec<&str> = text.lines().collect();
+    lines[lines.len().saturating_sub(4)..].join("\n")
+}
+
+pub(super) fn find(dir: &Path) -> Option<i32> {
+    if !Path::new(PROCESSES_DIR).join("self/fd").exists() {
+        return fs::read_to_string(dir.join(PID)).ok()?.trim().parse().ok().filter(|pid| *pid > 1 && is_locked(dir));
+    }
+    processes_in(dir).into_iter().find(|pid| is_node(*pid))
+}
+
+/// Describes a process that uses the directory and that `stop` would miss, such as a server that was started manually.
+pub(super) fn find_other_user(dir: &Path) -> Option<String> {
+    let other = processes_in(dir).into_iter().find(|pid| !is_node(*pid)).map(|pid| format!("process {pid}"));
+    other.or_else(|| {
+        (find(dir).is_none() && is_locked(dir)).then(|| "a process of another user or container".to_owned())
+    })
+}
+
+fn is_locked(dir: &Path) -> bool {
+    File::open(dir.join(OUTPUT)).is_ok_and(|file| file.try_lock_shared().is_err())
+}
+
+/// Signals all nodes together, which preserves their roles, and waits for them to exit. Returns their number.
+pub(super) async fn stop(dirs: &[PathBuf], signal: Signal, deadline: &Deadline) -> Result<usize> {
+    let nodes: Vec<(&PathBuf, i32)> = dirs.iter().filter_map(|dir| Some((dir, find(dir)?))).collect();
+    for pid in nodes.iter().filter_map(|(_, pid)| Pid::from_raw(*pid)) {
+        // The node may have just exited, or be suspended. Any other failure ends in the timeout below.
+        let _ = kill_process(pid, signal).and_then(|()| kill_process(pid, Signal::CONT));
+    }
+    for (dir, pid) in &nodes {
+        while is_node(*pid) || is_locked(dir) {
+            deadline.pause(&format!("process {pid} is still running; see {}", dir.join(LOG).display())).await?;
+        }
+        let _ = fs::remove_file(dir.join(PID));
+    }
+    Ok(nodes.len())
+}
+
+fn processes_in(dir: &Path) -> Vec<i32> {
+    let (Ok(dir), Ok(entries)) = (dir.canonicalize(), fs::read_dir(PROCESSES_DIR)) else { return Vec::new() };
+    let pids = entries.flatten().filter_map(|entry| entry.file_name().to_str()?.parse().ok());
+    pids.filter(|pid| link(*pid, "cwd").is_ok_and(|cwd| cwd == dir)).collect()
+}
+
+fn is_node(pid: i32) -> bool {
+    matches!((link(pid, "cwd"), link(pid, "fd/1")), (Ok(cwd), Ok(stdout)) if stdout == cwd.join(OUTPUT))
+}
+
+fn link(pid: i32, name: &str) -> io::Result<PathBuf> {
+    fs::read_link(format!("{PROCESSES_DIR}/{pid}/{name}"))
+}

@@ -1,0 +1,107 @@
+//! What subcommands print. Results go to standard output; progress and errors go to standard error.
+
+use std::io::{self, Write};
+use std::path::Path;
+use std::process::ExitCode;
+
+use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
+use serde_json::{Value, json};
+
+use crate::admin::Result;
+use crate::base::disk::reason;
+
+pub(super) const BYTES: &str = "{bytes} of {total_bytes}";
+
+/// The result of a subcommand, in both formats.
+pub(super) struct Outcome {
+    pub(super) text: String,
+    pub(super) json: Value,
+    pub(super) exit_code: u8,
+}
+
+impl Outcome {
+    pub(super) fn new(text: String, json: Value) -> Outcome {
+        Outcome { text, json, exit_code: 0 }
+    }
+
+    pub(super) fn message(text: String) -> Outcome {
+        Outcome { json: json!({ "message": text }), text, exit_code: 0 }
+    }
+
+    /// Adds a field to the JSON object.
+    pub(super) fn with(mut self, name: &str, value: impl Into<Value>) -> Outcome {
+        self.json[name] = value.into();
+        self
+    }
+}
+
+pub(super) fn finish(result: Result<Outcome>, json: bool, failure_code: u8) -> ExitCode {
+    let outcome = match result {
+        Ok(outcome) => outcome,
+        Err(error) => {
+            note(&format!("error: {error}"));
+            Outcome { text: String::new(), json: json!({ "error": error.message }), exit_code: failure_code }
+        }
+    };
+    let text = if json { format!("{:#}", outcome.json) } else { printable(outcome.text.trim_end()) };
+    if !text.is_empty()
+        && let Err(error) = writeln!(io::stdout(), "{text}")
+        && error.kind() != io::ErrorKind::BrokenPipe
+    {
+        note(&format!("error: cannot write the result: {}", reason(&error)));
+        return ExitCode::from(failure_code);
+    }
+    ExitCode::from(outcome.exit_code)
+}
+
+pub(super) fn note(text: &str) {
+    // The work continues if nobody reads the progress.
+    let _ = writeln!(io::stderr(), "{}", printable(text));
+}
+
+/// Escapes control characters, so that a reply or a key cannot control the terminal.
+fn printable(text: &str) -> String {
+    let mut out = String::with_capacity(text.len());
+    for c in text.replace("\r\n", "\n").chars() {
+        if c.is_control() && !matches!(c, '\n' | '\t') { out.extend(c.escape_default()) } else { out.push(c) }
+    }
+    out
+}
+
+/// Aligns rows under a header of space-separated titles.
+pub(super) fn table(header: &str, mut rows: Vec<Vec<String>>) -> String {
+    rows.insert(0, header.split(' ').map(str::to_owned).collect());
+    let width = |column| rows.iter().filter_map(|row| row.get(column)).map(String::len).max().unwrap_or(0).min(200);
+    let widths: Vec<usize> = (0..rows[0].len()).map(width).collect();
+    let line = |row: &Vec<String>| {
+        let cells: Vec<String> = row.iter().zip(&widths).map(|(cell, width)| format!("{cell:width$}")).collect();
+        format!("{}\n", cells.join("  ").trim_end())
+    };
+    rows.iter().map(line).collect()
+}
+
+/// `1 key`, `2 keys`.
+pub(super) fn counted(count: impl ToString, noun: &str) -> String {
+    let count = count.to_string();
+    format!("{count} {noun}{}", if count == "1" { "" } else { "s" })
+}
+
+/// A progress bar on the terminal, if there is one. It disappears when it is dropped.
+pub(super) fn bar(what: &'static str, total: u64, amount: &str) -> ProgressBar {
+    let bar = ProgressBar::new(total).with_message(what).with_finish(ProgressFinish::AndClear);
+    match ProgressStyle::with_template(&format!("{{msg}} [{{bar:40}}] {amount}, {{eta}} left")) {
+        Ok(style) => bar.with_style(style),
+        Err(_) => bar,
+    }
+}
+
+pub(super) trait PathContext<T> {
+    /// Names the file in the error.
+    fn at(self, path: &Path) -> Result<T>;
+}
+
+impl<T> PathContext<T> for io::Result<T> {
+    fn at(self, path: &Path) -> Result<T> {
+        self.map_err(|error| format!("{}: {}", path.display(), reason(&error)).into())
+    }
+}

@@ -1,0 +1,192 @@
+//! What all cluster commands share: options, the client, confirmation of plans, and bounded waits.
+
+use std::io::{self, IsTerminal, Write};
+use std::time::{Duration, Instant};
+
+use clap::Args;
+use futures_util::future::LocalBoxFuture;
+use serde_json::json;
+
+use super::dialer::{ConnectionOptions, Dialer};
+use super::output::{Outcome, note};
+use crate::admin::address::Address;
+use crate::admin::client::Client;
+use crate::admin::connection::{Connection, FrameExt};
+use crate::admin::survey::{Node, Survey};
+use crate::admin::{Error, ErrorKind, Result, bail};
+use crate::config::Config;
+
+const DEFAULT_WAIT_SECONDS: u32 = 60;
+/// The minimum timeout of transfers, which may wait for a large key or a slow disk.
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(120);
+/// A shorter argument is a port rather than the prefix of a node ID.
+const ID_PREFIX_MIN: usize = 6;
+
+#[derive(Args)]
+#[command(next_help_heading = "General options")]
+pub(super) struct Options {
+    /// Print the result as JSON
+    #[arg(long, global = true)]
+    pub(super) json: bool,
+    /// Apply changes without asking
+    #[arg(long, short, global = true)]
+    yes: bool,
+    /// Print the plan and change nothing
+    #[arg(long, global = true)]
+    pub(super) dry_run: bool,
+    /// How long the nodes may take to agree [default: 60]. If given, create and add-node also wait for new nodes to
+    /// start, and check waits for a healthy cluster
+    #[arg(long, global = true, value_name = "SECONDS")]
+    wait: Option<u32>,
+    #[command(flatten)]
+    pub(super) connection: ConnectionOptions,
+}
+
+impl Options {
+    /// Prints the plan and asks for confirmation. Returns the command's outcome if this is a dry run.
+    pub(super) fn confirm(&self, plan: &[String]) -> Result<Option<Outcome>> {
+        let text = format!("Plan:\n  {}", plan.join("\n  "));
+        if self.dry_run {
+            return Ok(Some(Outcome::new(
+                format!("{text}\nDry run: nothing was changed."),
+                json!({ "dry_run": true, "plan": plan }),
+            )));
+        }
+        note(&text);
+        if self.yes {
+            return Ok(None);
+        }
+        if !io::stdin().is_terminal() {
+            bail!("standard input is not a terminal; pass --yes to apply this plan");
+        }
+        let mut answer = String::new();
+        // An unreadable answer is a refusal.
+        let _ = write!(io::stderr(), "Apply this plan? [y/N] ").and_then(|()| io::stdin().read_line(&mut answer));
+        if !matches!(answer.trim().to_lowercase().as_str(), "y" | "yes") {
+            bail!("cancelled; nothing was changed");
+        }
+        Ok(None)
+    }
+
+    pub(super) fn deadline(&self) -> Deadline {
+        Deadline::after(self.wait.unwrap_or(DEFAULT_WAIT_SECONDS))
+    }
+
+    /// Expires at once unless `--wait` is given.
+    pub(super) fn explicit_deadline(&self) -> Deadline {
+        Deadline::after(self.wait.unwrap_or(0))
+    }
+}
+
+pub(super) struct Session<'a> {
+    pub(super) options: &'a Options,
+    pub(super) dialer: Dialer,
+    pub(super) client: Client,
+}
+
+impl Session<'_> {
+    pub(super) fn new<'a>(options: &'a Options, config: &Config) -> Result<Session<'a>> {
+        let dialer = options.connection.dialer(config)?;
+        Ok(Session { options, client: Client::new(Box::new(dialer.clone())), dialer })
+    }
+
+    pub(super) fn survey<'a>(&'a self, seed: &'a Address) -> LocalBoxFuture<'a, Result<Survey>> {
+        Box::pin(Survey::take(&self.client, seed))
+    }
+
+    /// Surveys the cluster until `obstacle` finds nothing to wait for. The time limit is suspended while a node loads data
+    /// or migrates slots.
+    pub(super) async fn survey_until(
+        &self,
+        seed: &Address,
+        obstacle: &dyn Fn(&Survey) -> Result<Option<String>>,
+    ) -> Result<Survey> {
+        let (mut deadline, mut reported_at) = (self.options.deadline(), Instant::now());
+        loop {
+            let survey = self.survey(seed).await?;
+            let Some(cause) = obstacle(&survey)? else { return Ok(survey) };
+            if reported_at.elapsed() > Duration::from_secs(5) {
+                note(&format!("Waiting: {cause}"));
+                reported_at = Instant::now();
+            }
+            if survey.nodes.iter().any(|node| node.is_loading() || !node.migrations.is_empty()) {
+                deadline.extend();
+            }
+            deadline.pause(&cause).await?;
+        }
+    }
+
+    pub(super) async fn transfer_connection(&self, address: &Address) -> Result<Connection> {
+        let mut connection = self.client.connect(address).await?;
+        connection.timeout = connection.timeout.max(TRANSFER_TIMEOUT);
+        Ok(connection)
+    }
+
+    /// Finds a node by its address or by a prefix of its ID. None if the address belongs to a node outside the cluster.
+    pub(super) async fn find<'s>(&self, survey: &'s Survey, name: &str) -> Result<Option<&'s Node>> {
+        let address = name.parse::<Address>().ok();
+        let mut matches = survey.nodes.iter().filter(|node| {
+            Some(&node.address) == address.as_ref() || (name.len() >= ID_PREFIX_MIN && node.id().starts_with(name))
+        });
+        match (matches.next(), matches.next(), &address) {
+            (Some(node), None, _) => Ok(Some(node)),
+            (Some(_), Some(_), _) => bail!("{name} matches several nodes; use the full node ID"),
+            (None, _, Some(address)) => Ok(survey.node(&self.client.call(address, &["CLUSTER", "MYID"]).await?.text())),
+            (None, _, None) => bail!("{name} is neither the address nor the ID of a node in this cluster"),
+        }
+    }
+
+    pub(super) async fn find_master<'s>(&self, survey: &'s Survey, name: &str) -> Result<&'s Node> {
+        let master = self.find(survey, name).await?.filter(|node| node.member.is_master());
+        master.ok_or_else(|| format!("{name} is not a master of this cluster").into())
+    }
+}
+
+/// Bounds a polling loop. The interval grows with the time spent waiting.
+pub(super) struct Deadline {
+    started: Instant,
+    extended: Instant,
+    limit: Duration,
+}
+
+impl Deadline {
+    pub(super) fn after(seconds: u32) -> Deadline {
+        Deadline { started: Instant::now(), extended: Instant::now(), limit: Duration::from_secs(seconds.into()) }
+    }
+
+    /// Restarts the time limit, because there was progress.
+    pub(super) fn extend(&mut self) {
+        self.extended = Instant::now();
+    }
+
+    /// Sleeps until the next attempt, or fails with `cause`.
+    pub(super) async fn pause(&self, cause: &str) -> Result<()> {
+        if self.limit.is_zero() {
+            bail!("{cause}");
+        }
+        if self.extended.elapsed() >= self.limit {
+            bail!("timed out after {} s: {cause}", self.limit.as_secs());
+        }
+        tokio::time::sleep((self.started.elapsed() / 10).clamp(Duration::from_millis(10), Duration::from_millis(500)))
+            .await;
+        Ok(())
+    }
+
+    /// Like `pause`, but fails at once if another attempt cannot succeed.
+    pub(super) async fn retry(&self, error: Error) -> Result<()> {
+        if !error.is_transient() {
+            return Err(error);
+        }
+        self.pause(&error.message).await
+    }
+
+    /// Repeats an idempotent command while the node rejects it.
+    pub(super) async fn call(&self, client: &Client, address: &Address, words: &[&str]) -> Result<()> {
+        loop {
+            match client.call(address, words).await {
+                Err(error) if error.kind == ErrorKind::Reply => self.pause(&error.message).await?,
+                result => return result.map(drop),
+            }
+        }
+    }
+}

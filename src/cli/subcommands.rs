@@ -1,0 +1,140 @@
+//! The subcommands that clap parses. Completions and man pages are generated from the same definitions.
+
+use std::ffi::OsString;
+use std::os::unix::fs::PermissionsExt;
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::sync::Arc;
+
+use clap::{Command, CommandFactory, Parser, Subcommand, arg, value_parser};
+use futures_util::future::LocalBoxFuture;
+
+use super::output::{self, Outcome, PathContext};
+use super::session::Options;
+use super::{check_config, cluster, local, ping};
+use crate::admin::Result;
+
+const DESCRIPTION: &str = "\
+Russet serves clients of Redis and Valkey. Without a subcommand it starts a server. CONFIG is a redis.conf file, a .toml \
+file, or - for standard input. Any directive can be given as --DIRECTIVE VALUE, which overrides the file.
+
+Under the names redis-server, redis-sentinel, redis-check-rdb and redis-check-aof, it behaves like those programs.
+
+The systemd service reads /etc/russet/russet.conf, which lists every directive, and keeps its data in /var/lib/russet.";
+
+/// Redis-compatible clustered cache server
+#[derive(Parser)]
+#[command(name = "russet", bin_name = "russet", long_about = DESCRIPTION, max_term_width = 110)]
+enum Tool {
+    /// Create, inspect, scale, back up and restore a cluster
+    #[command(arg_required_else_help = true)]
+    Cluster {
+        #[command(subcommand)]
+        command: cluster::Command,
+        #[command(flatten)]
+        options: Options,
+    },
+    /// Run a Sentinel deployment on this machine
+    #[command(arg_required_else_help = true)]
+    Sentinel {
+        #[command(subcommand)]
+        command: SentinelCommand,
+        #[command(flatten)]
+        options: Options,
+    },
+    /// Probe a server; exit with 0 if it passes, otherwise with 1
+    Ping(ping::Arguments),
+    /// Validate a configuration file without starting a server
+    CheckConfig(check_config::Arguments),
+    /// Print a shell completion script
+    Completions { shell: clap_complete::Shell },
+    /// Write the man pages to a directory
+    Man { dir: PathBuf },
+}
+
+#[derive(Subcommand)]
+enum SentinelCommand {
+    /// Run three sentinels, a master and its replicas on this machine
+    Local(local::SentinelArguments),
+}
+
+/// Do the arguments after the program name start with a subcommand? `russet cluster --port 7000` still starts a server if
+/// `cluster` is a configuration file.
+pub(super) fn is_subcommand(words: &[String]) -> bool {
+    let words = if words.first().is_some_and(|first| first == "help") { &words[1..] } else { words };
+    let Some(first) = words.first().filter(|first| Tool::has_subcommand(first)) else { return false };
+    let is_config = std::fs::metadata(first).is_ok_and(|file| file.is_file() && file.permissions().mode() & 0o111 == 0);
+    !is_config || words.get(1).is_some_and(|second| !second.starts_with('-'))
+}
+
+pub(super) fn run(arguments: Vec<OsString>) -> ExitCode {
+    // A closed pipe or a file size limit must fail the write, not kill a command in the middle of a change.
+    for signal in [libc::SIGPIPE, libc::SIGXFSZ] {
+        let _ = signal_hook::flag::register(signal, Arc::default());
+    }
+    let is_check = arguments.get(1..3).is_some_and(|words| words == ["cluster", "check"]);
+    let tool = match Tool::try_parse_from(local::separate_directives(arguments, Tool::command())) {
+        Ok(tool) => tool,
+        Err(error) => {
+            let _ = error.print();
+            return ExitCode::from(if is_check && error.use_stderr() {
+                cluster::UNKNOWN
+            } else {
+                error.exit_code() as u8
+            });
+        }
+    };
+    let failure_code =
+        if matches!(tool, Tool::Cluster { command: cluster::Command::Check(_), .. }) { cluster::UNKNOWN } else { 1 };
+    let (result, json) = match &tool {
+        Tool::Cluster { command, options } => (block_on(Box::pin(cluster::run(command, options))), options.json),
+        Tool::Sentinel { command: SentinelCommand::Local(arguments), options } => {
+            (block_on(Box::pin(local::sentinel(arguments, options))), options.json)
+        }
+        Tool::Ping(arguments) => (block_on(Box::pin(ping::run(arguments))), arguments.json),
+        Tool::CheckConfig(arguments) => (check_config::run(arguments), arguments.json),
+        Tool::Completions { shell } => {
+            let mut script = Vec::new();
+            clap_complete::generate(*shell, &mut documented(), "russet", &mut script);
+            (Ok(Outcome::message(String::from_utf8_lossy(&script).into_owned())), false)
+        }
+        Tool::Man { dir } => {
+            let written = std::fs::create_dir_all(dir).and_then(|()| clap_mangen::generate_to(documented(), dir));
+            (written.at(dir).map(|()| Outcome::message(format!("Wrote the man pages to {}.", dir.display()))), false)
+        }
+    };
+    output::finish(result, json, failure_code)
+}
+
+fn block_on(work: LocalBoxFuture<'_, Result<Outcome>>) -> Result<Outcome> {
+    let runtime =
+        tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(|error| error.to_string())?;
+    let result = runtime.block_on(work);
+    // A DNS lookup that timed out may still be running.
+    runtime.shutdown_background();
+    result
+}
+
+/// The whole command line, including the parts that keep Redis's syntax and have their own parsers.
+fn documented() -> Command {
+    let path = |argument: clap::Arg| argument.value_parser(value_parser!(PathBuf));
+    let check_aof = Command::new("check-aof").about("Verify, repair or truncate an AOF").args([
+        arg!(--fix "Truncate a corrupt tail"),
+        arg!(--"truncate-to-timestamp" <SECONDS> "Discard everything after a Unix time"),
+        path(arg!(<FILE> "A manifest or a single file")),
+    ]);
+    let convert = Command::new("convert").about("Convert an RDB file or an AOF for another server").args([
+        path(arg!(<IN> "An RDB file, an AOF, or an AOF directory")),
+        path(arg!(<OUT> "The file to write")),
+        arg!(--to <FORMAT> "The target format").value_parser(["redis", "valkey", "redis-7.0", "aof"]),
+    ]);
+    Tool::command()
+        .subcommand_required(false)
+        .arg(path(arg!(--sentinel <CONFIG> "Run as a sentinel, which stores its state in this file")))
+        .arg(arg!(-v --version "Print the version"))
+        .subcommands([
+            Command::new("check-rdb").about("Verify an RDB file").arg(path(arg!(<FILE>))),
+            check_aof,
+            convert,
+        ])
+}

@@ -1,0 +1,115 @@
+//! Local deployments, and the scripts that wrap them.
+
+use std::fs;
+use std::net::TcpListener;
+use std::process::{Command, Stdio};
+
+use crate::harness::{Lab, RUSSET, expect, kill, wait_until};
+
+#[test]
+fn a_cluster_with_a_password_and_tls_keeps_its_settings_and_data() {
+    let lab = Lab::new();
+    let identity = rcgen::generate_simple_self_signed(["node".to_owned()]).expect("a certificate");
+    for (name, content) in [
+        ("tls.crt", identity.cert.pem().as_str()),
+        ("tls.key", &identity.signing_key.serialize_pem()),
+        ("password", "a \"quoted\" pass\n"),
+        ("base.conf", "port 1\ndaemonize yes\ndir /nonexistent\nappendonly yes\nuser shop on nopass\n"),
+    ] {
+        fs::write(lab.dir.join(name), content).expect("a file");
+    }
+    let tls = "--cacert tls.crt --cert tls.crt --key tls.key";
+    lab.ok(&format!("cluster local start --maxmemory 1gb --port @0 --config base.conf --password-file password {tls}"));
+    lab.fails("cluster status @0", "TLS");
+    lab.fails(&format!("cluster status @0 {tls}"), "RUSSET_PASSWORD");
+    lab.fails(&format!("cluster status @0 {tls} -a wrong"), "WRONGPASS");
+    lab.fails(&format!("cluster status @0 {tls} --peer-name other"), "certificate");
+    for variable in ["RUSSET_PASSWORD", "REDISCLI_AUTH"] {
+        expect(lab.tool(&format!("ping @5 --ready {tls}")).env(variable, "a \"quoted\" pass"), 0, "PONG");
+    }
+    let config = "--config .cluster/@0.conf";
+    assert!(!lab.ok(&format!("cluster check @0 {config}")).contains("open-bus"));
+    lab.ok(&format!("cluster restore @0 {}/tests/data/cluster-backup-v1 {config} --yes", env!("CARGO_MANIFEST_DIR")));
+    lab.ok(&format!("cluster rebalance @0 --weight @0=1.1 {config} --yes"));
+    lab.fails("cluster local start -a other", "stop the running nodes");
+    lab.fails("cluster local start --masters 4", "already contains");
+    assert_eq!(lab.json("cluster local stop")["stopped"], 6);
+    lab.ok("cluster local start");
+    lab.ok("ping --ready --config .cluster/@3/node.conf");
+    assert_eq!(lab.json(&format!("cluster status @0 {config}"))["shards"][0]["nodes"][0]["maxmemory"], 1 << 30);
+    assert_eq!(lab.json(&format!("cluster backup @0 backup {config}"))["keys"], 10);
+    lab.fails("cluster local destroy", "pass --yes");
+    assert_eq!(lab.json("cluster local destroy --yes")["stopped"], 6);
+    assert!(!lab.dir.join(".cluster").exists());
+}
+
+#[test]
+fn only_the_deployments_own_processes_and_files_are_touched() {
+    let lab = Lab::new();
+    let path = |name: &str| lab.dir.join(".cluster").join(&lab.words(name)[0]);
+    let start = "cluster local start --port @0 --replicas 0";
+    lab.fails(&format!("{start} --maxmemory much"), "maxmemory");
+    let occupied = TcpListener::bind(("127.0.0.1", lab.port(8))).expect("a listener");
+    lab.fails("cluster local start --port @7 --replicas 0", "cannot listen");
+    drop(occupied);
+    fs::create_dir_all(path("@1")).and_then(|()| fs::write(path("@1/dump.rdb"), "foreign")).expect("a foreign file");
+    lab.fails(start, "not created by this command");
+    lab.ok("cluster local destroy --port @0 --yes");
+    fs::rename(path("@1"), path("foreign")).expect("the foreign directory still exists");
+    lab.ok(start);
+
+    let bystander = Command::new("cat").current_dir(path("@0")).stdin(Stdio::piped()).spawn().expect("a process");
+    fs::write(path("@0/pid"), bystander.id().to_string())
+        .and_then(|()| fs::remove_file(path("@1/pid")))
+        .expect("stale pid files");
+    lab.fails("cluster local destroy --yes", "Nothing was deleted");
+    assert_eq!(lab.json("cluster local stop")["stopped"], 3);
+    kill(bystander);
+    fs::write(path("@2/nodes.conf"), "corrupt").expect("damage");
+    lab.fails(start, "corrupted cluster config");
+    assert_eq!(lab.json("cluster local destroy --yes")["stopped"], 0);
+    assert!(path("foreign/dump.rdb").exists() && !path("@0").exists());
+}
+
+fn script(lab: &Lab, name: &str, line: &str) -> Command {
+    let (mut command, prefix) = (
+        Command::new(format!("{}/scripts/{name}", env!("CARGO_MANIFEST_DIR"))),
+        format!("RUSSET_{}", name.to_uppercase()),
+    );
+    command
+        .args(lab.words(line))
+        .env("RUSSET_BIN", RUSSET)
+        .env(format!("{prefix}_DIR"), lab.dir.join(format!(".{name}")));
+    command
+        .env(format!("{prefix}_PORT"), lab.port(0).to_string())
+        .env("RUSSET_SENTINEL_SERVER_PORT", lab.port(3).to_string());
+    command
+}
+
+#[test]
+fn the_cluster_script_works_with_a_password() {
+    let lab = Lab::new();
+    expect(&mut script(&lab, "cluster", "nosuch"), 2, "scripts/cluster start");
+    expect(&mut script(&lab, "cluster", "status"), 0, "not running");
+    expect(&mut script(&lab, "cluster", "start --requirepass secret --timeout 100"), 0, "link up");
+    expect(script(&lab, "cluster", "join").env("RUSSET_PASSWORD", "secret"), 0, "already form");
+    assert!(lab.ok("cluster call @0 -a secret CONFIG GET timeout").contains("100"));
+    expect(&mut script(&lab, "cluster", "destroy"), 0, "Stopped 6 nodes");
+    lab.fails("ping @0 --live", "Connection refused");
+}
+
+#[test]
+fn local_sentinels_fail_over_and_keep_the_roles() {
+    let lab = Lab::new();
+    expect(&mut script(&lab, "sentinel", "start --requirepass secret"), 0, "slaves=2,sentinels=3");
+    let nodes = || lab.json("sentinel local status")["nodes"].clone();
+    expect(Command::new("sh").args(["-c", &format!("kill -9 {}", nodes()[3]["pid"])]), 0, "");
+    wait_until(|| {
+        std::thread::sleep(std::time::Duration::from_millis(200));
+        !nodes().to_string().contains(&format!("127.0.0.1:{},", lab.port(3)))
+    });
+    expect(&mut script(&lab, "sentinel", "stop"), 0, "Stopped 5 nodes");
+    lab.ok("sentinel local start");
+    assert_eq!(nodes()[3]["role"], "replica");
+    expect(&mut script(&lab, "sentinel", "destroy"), 0, "Stopped 6 nodes");
+}
