@@ -54,7 +54,7 @@ services:
   cluster:
     <<: *node
     depends_on: [node-7000, node-7001, node-7002, node-7003, node-7004, node-7005]
-    entrypoint: [russet-cluster, join]
+    command: [cluster, create, "7000", "7001", "7002", "7003", "7004", "7005", --replicas=1, --wait=60, --yes]
     healthcheck: { disable: true }
     restart: on-failure
 volumes:

@@ -64,11 +64,16 @@ spec:
             - /etc/russet/node/russet.conf
             - --cluster-announce-hostname
             - $(POD_NAME).russet-nodes.$(POD_NAMESPACE).svc
+            # Lets `russet cluster create` place a master and its replica on different machines.
+            - --availability-zone
+            - $(NODE_NAME)
           env:
             - name: POD_NAME
               valueFrom: { fieldRef: { fieldPath: metadata.name } }
             - name: POD_NAMESPACE
               valueFrom: { fieldRef: { fieldPath: metadata.namespace } }
+            - name: NODE_NAME
+              valueFrom: { fieldRef: { fieldPath: spec.nodeName } }
           ports:
             - { name: clients, containerPort: 6379 }
             - { name: bus, containerPort: 16379 }
@@ -85,9 +90,9 @@ spec:
             timeoutSeconds: 6
             periodSeconds: 30
             failureThreshold: 10
-          # Ready is a master, or a replica in step with its master. A rolling update waits for it before it ends the next node.
+          # A ready node has loaded its data, sees its cluster up, and is in sync if it is a replica.
           readinessProbe:
-            exec: { command: [bash, /etc/russet/node/ready] }
+            exec: { command: [russet, ping, --ready, --config=/etc/russet/secret/password.conf] }
             timeoutSeconds: 6
             periodSeconds: 5
             failureThreshold: 6

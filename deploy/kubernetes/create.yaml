@@ -18,8 +18,13 @@ spec:
         - name: create
           image: russet
           command:
-            - bash
-            - /etc/russet/node/create
+            - russet
+            - cluster
+            - create
+            - --config=/etc/russet/node/russet.conf
+            - --replicas=1
+            - --wait=300
+            - --yes
             - russet-0.russet-nodes:6379
             - russet-1.russet-nodes:6379
             - russet-2.russet-nodes:6379

@@ -1,0 +1,32 @@
+{{- $name := include "russet.name" . }}
+{{- $status := (lookup "apps/v1" "StatefulSet" .Release.Namespace $name).status | default dict }}
+{{- if not $status.readyReplicas }}
+# Creates the cluster unless it exists. As a hook it would never run: `helm install --wait` first waits for ready pods.
+apiVersion: batch/v1
+kind: Job
+metadata:
+  name: {{ include "russet.name" . }}-create-{{ .Release.Revision }}
+  labels: {{- include "russet.labels" . | nindent 4 }}
+spec:
+  backoffLimit: 20
+  template:
+    spec:
+      {{- include "russet.pod" . | nindent 6 }}
+      restartPolicy: OnFailure
+      containers:
+        - name: create
+          {{- include "russet.container" . | nindent 10 }}
+          command:
+            - russet
+            - cluster
+            - create
+            - --config=/etc/russet/node/russet.conf
+            - --replicas={{ .Values.replicasPerShard }}
+            - --wait=300
+            - --yes
+            {{- range until (include "russet.podCount" . | int) }}
+            - {{ $name }}-{{ . }}.{{ $name }}-nodes:6379
+            {{- end }}
+          resources:
+            requests: { cpu: 50m, memory: 32Mi }
+{{- end }}

@@ -1,0 +1,19 @@
+{{- if .Values.networkPolicy.enabled }}
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: {{ include "russet.name" . }}
+  labels: {{- include "russet.labels" . | nindent 4 }}
+spec:
+  podSelector:
+    matchLabels: {{- include "russet.selector" . | nindent 6 }}
+  policyTypes: [Ingress]
+  ingress:
+    - from:
+        - podSelector:
+            matchLabels: {{- include "russet.selector" . | nindent 14 }}
+      ports:
+        - { port: 16379, protocol: TCP }
+    - ports:
+        - { port: 6379, protocol: TCP }
+{{- end }}
