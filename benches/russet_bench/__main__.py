@@ -8,6 +8,7 @@ import sys
 from . import BenchError
 from .commands import (
     always,
+    backup,
     compare,
     defrag,
     full_sync,
@@ -17,6 +18,7 @@ from .commands import (
     many_nodes,
     move,
     queues,
+    rebalance,
     saves,
     slot_moves,
     stalls,
@@ -29,6 +31,7 @@ COMMANDS = {
     for module in (
         compare,
         always,
+        backup,
         defrag,
         full_sync,
         hits,
@@ -37,6 +40,7 @@ COMMANDS = {
         many_nodes,
         move,
         queues,
+        rebalance,
         saves,
         slot_moves,
         stalls,

@@ -7,6 +7,7 @@ from russet_bench.__main__ import COMMANDS, parse_arguments
 DOCUMENTED = [
     "--scale 0.5 --cases GET;SET --only speed --all --no-write --together --program p",
     "always --server a=p --server b=q --clients 5 --reads 9 --dir d --pin",
+    "backup --binary p --megabytes 9",
     "defrag --binary p --megabytes 9 --kind hash --load --option hz=9",
     "full-sync --server a=p --keys 9 --readers 2 --preload l",
     "hits a=p b=q --policies allkeys-lru --shapes zipf,once --requests 1000",
@@ -15,6 +16,7 @@ DOCUMENTED = [
     "many-nodes --nodes 6 --kill 1 --timeout 900 p q",
     "move --other q --binary p --megabytes 9 --writers 2 --preload l",
     "queues a=p --jobs 9 --workers 2 --concurrency 2 --preload l",
+    "rebalance a=p b=q --megabytes 9 --cli c",
     "saves --server a=p --keys 9 --elements 9 --shapes keys,list --pin",
     "slot-moves --moves 2 --rate 2000 --keys 9 p q",
     "stalls --binary p --keys 9 --realtime",
