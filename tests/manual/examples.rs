@@ -4,15 +4,15 @@
 //! Ports 6379 and 7000 to 7006 are replaced by free ones, and `russet` is the binary under test.
 
 use std::fs::{self, File};
-use std::os::unix::fs::{PermissionsExt, symlink};
+use std::os::unix::fs::PermissionsExt;
 use std::os::unix::process::CommandExt;
 use std::process::{Command, Stdio};
 
 use crate::server::free_port;
 use crate::{ROOT, RUSSET};
 
-/// Commands that are not run: they need Kubernetes, or would run this test again.
-const EXCLUDED: [&str; 2] = ["kubectl ", "scripts/test"];
+/// Commands that are not run: they need Kubernetes, would install Russet, or would run this test again.
+const EXCLUDED: [&str; 4] = ["kubectl ", "helm ", "cargo install ", "scripts/test"];
 const PORTS: [u16; 8] = [7000, 7001, 7002, 7003, 7004, 7005, 7006, 6379];
 
 const PRELUDE: &str = r#"
@@ -20,13 +20,12 @@ set -eux
 type -P redis-cli || { echo 'redis-cli is missing: apt install redis-tools'; exit 1; }
 redis-cli() { command redis-cli -e -p "$DEFAULT_PORT" "$@"; }
 prints() { until [ "$(eval "$2")" = "$1" ]; do sleep 0.2; done; }
-cargo() { [ "$*" = 'run --release' ]; russet & prints PONG 'redis-cli PING'; }
 "#;
 
 /// The `russet` on the script's PATH. It listens on loopback, and never on the real default port.
 const WRAPPER: &str = r#"#!/bin/sh
 case "$*" in
-  check-*) exec "$TEST_BINARY" "$@" ;;
+  check-* | cluster* | ping*) exec "$TEST_BINARY" "$@" ;;
   *--port*) exec "$TEST_BINARY" "$@" --bind 127.0.0.1 ;;
   *) exec "$TEST_BINARY" "$@" --bind 127.0.0.1 --port "$DEFAULT_PORT" ;;
 esac
@@ -55,7 +54,6 @@ fn run(page: &str) {
     fs::create_dir_all(format!("{dir}/bin")).expect("a private directory");
     fs::write(&wrapper, WRAPPER).expect("the wrapper");
     fs::set_permissions(&wrapper, fs::Permissions::from_mode(0o755)).expect("an executable wrapper");
-    symlink(format!("{ROOT}/scripts"), format!("{dir}/scripts")).expect("a link to the scripts");
     let output = File::create(&trace).expect("the trace file");
     let mut shell = Command::new("timeout")
         .args(["240", "bash", "-c", &script])
@@ -63,10 +61,11 @@ fn run(page: &str) {
         .env("PATH", format!("{dir}/bin:{}", std::env::var("PATH").expect("PATH")))
         .env("TEST_BINARY", RUSSET)
         .env("DEFAULT_PORT", replace_ports("6379", first_port))
-        .env("RUSSET_BIN", &wrapper)
         .env("RUSSET_CLUSTER_PORT", first_port.to_string())
         .env("RUSSET_CLUSTER_DIR", format!("{dir}/.cluster"))
         .env_remove("REDISCLI_AUTH")
+        .env_remove("RUSSET_PASSWORD")
+        .env_remove("RUSSET_USER")
         .stdin(Stdio::null())
         .stdout(output.try_clone().expect("a second descriptor"))
         .stderr(output)
