@@ -88,6 +88,13 @@ impl ReadBatch {
         &mut self.bytes[filled..filled + READ_BYTES_MAX]
     }
 
+    /// Do the first `count` bytes of `buffer` end within a long argument of their first request?
+    pub(crate) fn starts_long_argument(&mut self, count: usize) -> bool {
+        let (start, limits) = (self.filled(), RequestLimits { bulk_max: i64::from(i32::MAX), ..LIMITS });
+        self.parser.reset();
+        matches!(self.parser.parse(&self.bytes[start..start + count], limits), Ok(Status::Big { .. }))
+    }
+
     /// Adds the first `count` bytes of `buffer` as a read of this client, and parses them.
     pub(crate) fn push(&mut self, index: u32, client: ClientId, count: usize, hasher: KeyHasher) {
         let (start, first_request) = (self.filled(), self.requests.len());

@@ -11,6 +11,7 @@ import threading
 from argparse import ArgumentParser, Namespace
 from contextlib import ExitStack
 from functools import partial
+from statistics import fmean
 
 from .. import BenchError, options, probes
 from ..client import HOST
@@ -22,6 +23,7 @@ SIZES_KB = ["1", "4", "10", "16", "64", "256", "512", "1024"]
 PIPELINED_KB = (10, 16)
 DATASET_KB = 64 * 1024
 SUBSCRIBERS = 100
+PARTS_PER_ROUND = 4
 
 
 def add_arguments(parser: ArgumentParser) -> None:
@@ -38,7 +40,7 @@ def run(args: Namespace) -> None:
     for size in args.sizes:
         with ExitStack() as stack:
             # The servers stay up, so that the measurements of one round follow each other closely.
-            servers = {program: start(stack, program, args) for program in programs}
+            servers = [start(stack, program, args) for program in programs]
             measure_size(report, servers, int(size), args.scale)
     report.measure(partial(measure_publish, args=args))
     print(report)
@@ -48,17 +50,20 @@ def start(stack: ExitStack, program: Program, args: Namespace) -> Server:
     return stack.enter_context(launch(program, ["--io-threads", str(args.threads)], pin=args.threads == 1))
 
 
-def measure_size(report: Report, servers: dict[Program, Server], size_kb: int, scale: float) -> None:
-    keys, requests = DATASET_KB // size_kb, max(100, int(scale * 1_000_000 / (size_kb + 30)))
+def measure_size(report: Report, servers: list[Server], size_kb: int, scale: float) -> None:
+    keys, requests = DATASET_KB // size_kb, max(100, int(scale * 1_000_000 / (size_kb + 30) / PARTS_PER_ROUND))
     values = f"-c 50 -d {size_kb * 1024} -r {keys}"
-    for server in servers.values():
+    for server in servers:
         server.load(f"-t set -n {5 * keys} -P {max(1, 32 // size_kb)} {values}")
     for pipeline in (1, 4) if size_kb in PIPELINED_KB else (1,):
         for command in ("GET", "SET"):
             metric = Metric(f"{command} {size_kb:,} KB" + (f", pipeline {pipeline}" if pipeline > 1 else ""), 1)
+            load = f"-t {command} -P {pipeline} {values}"
             for _ in report.rounds(metric.label):
-                for column, server in enumerate(servers.values()):
-                    report.add(column, {metric: cpu_us(server, requests, f"-t {command} -P {pipeline} {values}")})
+                # The servers alternate within a round too, because a machine's speed can change within a second.
+                parts = [[cpu_us(server, requests, load) for server in servers] for _ in range(PARTS_PER_ROUND)]
+                for column, results in enumerate(zip(*parts, strict=True)):
+                    report.add(column, {metric: fmean(results)})
 
 
 def cpu_us(server: Server, requests: int, load: str) -> float:

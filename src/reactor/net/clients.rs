@@ -16,6 +16,12 @@ use crate::service::replication::{in_sync, master};
 const POOL_MAX: usize = 256;
 const POOL_BUFFER_MAX: usize = 64 * 1024;
 const POOL_BUFFER_FIRST: usize = 1024;
+/// One client per turn may get this much in one write if that is all its output: a value of 1 MiB and its header.
+const WHOLE_OUTPUT_MAX: usize = 1024 * 1024 + REMAINDER_MAX;
+/// So few bytes beyond a turn's limit are not worth a write of their own.
+pub(super) const REMAINDER_MAX: usize = 4096;
+/// With this many clients to write to, replies go before published messages.
+const FAN_OUT_MIN: usize = 32;
 
 impl MainLoop {
     pub(super) fn handle_event(&mut self, place: usize, event: &Event) {
@@ -91,7 +97,7 @@ impl MainLoop {
             self.node.return_argument(place as u32, argument);
             end
         } else {
-            let (count, end) = connection.read(batch.buffer());
+            let (count, end) = connection.read(batch);
             if count > 0 {
                 batch.push(place as u32, id, count, self.node.server.keyspace.key_hasher());
             }
@@ -197,6 +203,12 @@ impl MainLoop {
     pub(super) fn write_pending(&mut self) {
         let mut places = std::mem::take(&mut self.node.server.pending_writes);
         self.write_tracked_replicas(&mut places);
+        if places.len() >= FAN_OUT_MIN && !self.node.server.pubsub.is_empty() {
+            // Publishers then send their next messages during the fan-out, and one write carries several of them.
+            places.sort_by_cached_key(|&place| {
+                self.node.server.clients.at(place).is_some_and(|client| client.is_subscriber())
+            });
+        }
         for &place in &places {
             if let Some(client) = self.node.server.clients.at(place) {
                 client.pending_write = false;
@@ -229,8 +241,16 @@ impl MainLoop {
             failed = error.kind() != io::ErrorKind::WouldBlock;
         }
         // The limit per turn keeps one fast reader of large replies from holding up the other clients.
-        while !is_blocked && written < WRITTEN_PER_TURN {
-            let (slices, count) = client.out.slices::<SLICES>(client.sendable().min(WRITTEN_PER_TURN - written));
+        let limit = match client.sendable() {
+            all if all <= WRITTEN_PER_TURN + REMAINDER_MAX => all,
+            all if all <= WHOLE_OUTPUT_MAX && !connection.has_backlog && self.last_long_write_turn != self.turns => {
+                self.last_long_write_turn = self.turns;
+                all
+            }
+            _ => WRITTEN_PER_TURN,
+        };
+        while !is_blocked && written < limit {
+            let (slices, count) = client.out.slices::<SLICES>(limit - written);
             if count == 0 {
                 break;
             }
@@ -253,6 +273,7 @@ impl MainLoop {
         client.net_output_bytes += written as u64;
         // Output that is held back waits for the disk, so the poll need not watch the socket for it.
         let (mut waits, is_empty) = (client.sendable() > 0, client.out.is_empty());
+        connection.has_backlog = waits;
         if is_replica {
             self.node.server.stats.total_net_repl_output_bytes += written as u64;
             waits |= master::has_more(&mut self.node.server, place as u32);

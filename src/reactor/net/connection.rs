@@ -9,10 +9,14 @@ use mio::event::Source;
 use mio::net::{TcpStream, UnixStream};
 use mio::{Interest, Registry, Token};
 
+use crate::node::{READ_BYTES_MAX, ReadBatch};
 use crate::reactor::sys;
 use crate::reactor::tls::stream::TlsStream;
 use crate::server::ClientId;
 use crate::storage::Incoming;
+
+/// Enough for a command and its key.
+const HEAD_BYTES: usize = 512;
 
 /// A socket of any kind.
 pub(crate) enum Socket {
@@ -51,7 +55,8 @@ impl Socket {
     pub(crate) fn write_vectored(&mut self, slices: &[IoSlice<'_>]) -> io::Result<usize> {
         match (self, slices) {
             (Socket::Tcp(stream), [one]) => stream.write(one),
-            (Socket::Tcp(stream), _) => stream.write_vectored(slices),
+            // sendmsg skips the file layer that writev passes.
+            (Socket::Tcp(stream), _) => socket2::SockRef::from(&*stream).send_vectored(slices),
             (Socket::Tls(stream), _) => stream.write_vectored(slices),
             (Socket::Unix(stream), _) => stream.write_vectored(slices),
         }
@@ -151,6 +156,10 @@ pub(crate) struct Connection {
     pub(crate) read_on_in: u64,
     /// Does closing the socket send a reset, also when the process is killed?
     pub(crate) resets_on_close: bool,
+    /// Did the last request have an argument that exceeds one read?
+    pub(crate) sent_long_argument: bool,
+    /// Did the last write leave output behind?
+    pub(crate) has_backlog: bool,
 }
 
 impl Connection {
@@ -164,18 +173,38 @@ impl Connection {
             ended: false,
             read_on_in: 0,
             resets_on_close: false,
+            sent_long_argument: false,
+            has_backlog: false,
         }
     }
 
-    /// Reads once, and returns the number of bytes.
+    /// Reads into the batch's buffer, and returns the number of bytes.
     #[inline]
-    pub(crate) fn read(&mut self, buffer: &mut [u8]) -> (usize, ReadEnd) {
-        let result = self.socket.read(buffer);
-        self.classify(result, buffer.len())
+    pub(crate) fn read(&mut self, batch: &mut ReadBatch) -> (usize, ReadEnd) {
+        if self.sent_long_argument {
+            return self.read_head(batch);
+        }
+        let result = self.socket.read(batch.buffer());
+        self.classify(result, READ_BYTES_MAX)
+    }
+
+    /// As `read`, but stops early if another long argument follows, which would have to be copied out of the buffer.
+    fn read_head(&mut self, batch: &mut ReadBatch) -> (usize, ReadEnd) {
+        let result = self.socket.read(&mut batch.buffer()[..HEAD_BYTES]);
+        let (count, end) = self.classify(result, HEAD_BYTES);
+        self.sent_long_argument = count == 0;
+        if count < HEAD_BYTES || batch.starts_long_argument(count) {
+            return (count, end);
+        }
+        let result = self.socket.read(&mut batch.buffer()[count..]);
+        // The next read finds an EOF or an error again.
+        let (more, end) = self.classify(result, READ_BYTES_MAX - count);
+        (count + more, if end == ReadEnd::Drained { end } else { ReadEnd::More })
     }
 
     /// Reads once, directly into a long argument.
     pub(crate) fn read_argument(&mut self, argument: &mut Incoming) -> (usize, ReadEnd) {
+        self.sent_long_argument = argument.len() + argument.missing() > READ_BYTES_MAX;
         let mut offered = 0;
         let descriptor = match &mut self.socket {
             Socket::Tcp(stream) => (*stream).as_fd(),

@@ -93,6 +93,8 @@ pub(super) struct MainLoop {
     /// Connections that have more to read than fitted the buffer, or than could be executed in one turn.
     unread: VecDeque<(usize, ClientId)>,
     turns: u64,
+    /// The last turn in which a client got more than `WRITTEN_PER_TURN`.
+    last_long_write_turn: u64,
     /// Are there listeners with waiting connections that exceeded the limit of accepted connections per turn?
     unaccepted: bool,
     /// When accepting a waiting connection last failed, for example because no descriptors were left.
@@ -138,6 +140,7 @@ impl MainLoop {
             io: IoThreads::default(),
             unread: VecDeque::new(),
             turns: 0,
+            last_long_write_turn: 0,
             unaccepted: false,
             accept_failed: None,
             pool: Vec::new(),

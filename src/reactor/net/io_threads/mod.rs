@@ -2,6 +2,7 @@
 //! and carries batches to and from them. Deliberately absent: any access to the node from those threads. Called by the main
 //! loop; docs/design/io-threads.md describes the protocol.
 
+mod activity;
 mod messages;
 mod remote;
 mod unsent;

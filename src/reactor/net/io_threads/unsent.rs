@@ -5,6 +5,7 @@ use std::io::{ErrorKind, IoSlice};
 
 use smallvec::SmallVec;
 
+use crate::reactor::net::clients::REMAINDER_MAX;
 use crate::reactor::net::connection::Socket;
 use crate::reactor::net::{SLICES, WRITTEN_PER_TURN};
 use crate::resp::output::Chunk;
@@ -69,7 +70,7 @@ impl Unsent {
 
 /// Writes up to a turn's limit, advances the chunks and adds the bytes to `total`.
 fn write(socket: &mut Socket, mut chunks: &mut [Chunk], copied: &[u8], total: &mut usize) -> Written {
-    let mut budget = WRITTEN_PER_TURN;
+    let mut budget = WRITTEN_PER_TURN + REMAINDER_MAX;
     loop {
         let done = chunks.iter().take_while(|chunk| chunk.is_empty()).count();
         chunks = &mut chunks[done..];

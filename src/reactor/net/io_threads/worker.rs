@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use mio::{Events, Interest, Poll, Token, Waker};
 
+use super::activity::Activity;
 use super::messages::{Address, INBOUND_BATCHES, Inbound, Message, Order, Outbound, Progress, Report};
 use super::unsent::{Unsent, Written};
 use crate::base::hash::KeyHasher;
@@ -26,6 +27,8 @@ const BATCH_READS_MAX: usize = 128;
 const BATCH_REPORTS_MAX: usize = 8;
 /// How long a batch keeps growing while further sockets are ready. Each batch costs the main thread a wake-up.
 const GATHER: Duration = Duration::from_micros(300);
+/// A busy thread also waits that long for a batch with fewer requests than this.
+const BUSY_BATCH_REQUESTS: usize = 32;
 
 pub(super) struct Worker {
     poll: Poll,
@@ -41,6 +44,7 @@ pub(super) struct Worker {
     /// The batches that the main thread does not hold. The first is being filled.
     free: VecDeque<Box<Inbound>>,
     gathering_since: Option<Instant>,
+    activity: Activity,
     reports: Vec<(Address, Report)>,
     progress: Progress,
     /// Does the main thread wait for `progress`?
@@ -56,6 +60,8 @@ struct Owned {
     is_paused: bool,
     has_failed: bool,
     is_in_writable: bool,
+    /// For `Activity`.
+    last_window: u64,
     argument: Option<Box<Incoming>>,
     unsent: Unsent,
 }
@@ -83,6 +89,7 @@ impl Worker {
             writable: Vec::new(),
             free: (0..INBOUND_BATCHES).map(inbound).collect(),
             gathering_since: None,
+            activity: Activity::new(Instant::now()),
             reports: Vec::new(),
             progress: Progress::default(),
             is_progress_awaited: false,
@@ -94,7 +101,7 @@ impl Worker {
         let mut events = Events::with_capacity(256);
         loop {
             let can_read = !self.readable.is_empty() && !self.free.is_empty();
-            let has_work = can_read || self.gathering_since.is_some() || !self.writable.is_empty();
+            let has_work = can_read || !self.writable.is_empty() || self.gather();
             if !has_work {
                 alloc::publish_thread();
             }
@@ -105,8 +112,27 @@ impl Worker {
         }
     }
 
+    /// Lets the current batch grow, if there is one. True if the next poll must not block.
+    fn gather(&self) -> bool {
+        let (Some(since), Some(inbound)) = (self.gathering_since, self.free.front()) else { return false };
+        if self.is_too_small(&inbound.batch) {
+            if self.free.len() < INBOUND_BATCHES {
+                // The main thread is still executing the previous batch, and wakes this thread with its replies.
+                return false;
+            }
+            // One sleep is cheaper than a wake-up for each request, and the poll cannot wait for less than a millisecond.
+            std::thread::sleep(GATHER.saturating_sub(since.elapsed()));
+        }
+        true
+    }
+
+    fn is_too_small(&self, batch: &ReadBatch) -> bool {
+        self.activity.is_busy() && (1..BUSY_BATCH_REQUESTS).contains(&batch.request_count())
+    }
+
     fn turn(&mut self, events: &Events) {
         let start = Instant::now();
+        self.activity.advance(start);
         for event in events {
             let Some(Some(owned)) = self.sockets.get_mut(event.token().0) else { continue };
             let address = Address { index: event.token().0 as u32, client: owned.connection.client };
@@ -200,6 +226,7 @@ impl Worker {
             is_paused: false,
             has_failed: false,
             is_in_writable: false,
+            last_window: 0,
             argument: None,
             unsent: Unsent::default(),
         }));
@@ -278,7 +305,7 @@ impl Worker {
             }
         }
         let is_growing = !is_full
-            && inbound.batch.reads.len() > reads_before
+            && (inbound.batch.reads.len() > reads_before || self.is_too_small(&inbound.batch))
             && self.gathering_since.get_or_insert_with(Instant::now).elapsed() < GATHER;
         if is_growing || inbound.batch.reads.is_empty() && self.reports.is_empty() && self.progress.written.is_empty() {
             return self.free.push_front(inbound);
@@ -313,10 +340,11 @@ impl Worker {
             report = owned.argument.take_if(|_| count > 0).map(Report::Argument);
             end
         } else {
-            let (count, end) = connection.read(batch.buffer());
+            let (count, end) = connection.read(batch);
             if count > 0 {
                 batch.push(address.index, address.client, count, self.hasher);
                 owned.is_paused = true;
+                self.activity.note_read(&mut owned.last_window);
             }
             end
         };
