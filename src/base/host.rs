@@ -37,9 +37,10 @@ pub trait Host {
     /// As the system's.
     fn read_file(&mut self, path: &Path) -> io::Result<Vec<u8>>;
 
-    /// Does a process have this id? None if the host cannot tell.
-    fn process_exists(&self, _id: u32) -> Option<bool> {
-        None
+    /// Does a process have this id? None if the host cannot tell. By default it asks procfs, if there is one.
+    fn process_exists(&mut self, id: u32) -> Option<bool> {
+        self.read_file(Path::new("/proc/self/stat")).ok()?;
+        Some(self.read_file(Path::new(&format!("/proc/{id}/stat"))).is_ok())
     }
 
     /// Replaces a file's content so that either the old or the new one is there after a crash.

@@ -263,7 +263,7 @@ impl Host for RealHost {
         ProcessFacts { rss: sys::resident_bytes(), total_memory: sys::physical_bytes(), cpu: sys::cpu_seconds() }
     }
 
-    fn process_exists(&self, id: u32) -> Option<bool> {
+    fn process_exists(&mut self, id: u32) -> Option<bool> {
         Some(sys::process_exists(id))
     }
 
