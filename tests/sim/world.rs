@@ -648,6 +648,7 @@ fn write_output(node: &mut Node, index: usize, network: &mut Network, now_us: u6
             master::feed(&mut node.server, place);
             let Some(client) = node.server.clients.at(place) else { break };
             client.pending_write = false;
+            client.out.write_on();
             let before = bytes.len();
             if client.sendable() == 0 || network.room(end) == before {
                 break;
