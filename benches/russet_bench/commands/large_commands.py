@@ -8,7 +8,6 @@ scattered, and the two inputs of ZINTERSTORE have the same members. Valkey has n
 import os
 import time
 from argparse import ArgumentParser, Namespace
-from collections.abc import Callable
 from contextlib import ExitStack, suppress
 
 from .. import BenchError, options
@@ -17,7 +16,7 @@ from ..launcher import LOAD_CORE, Server, launch
 from ..pinger import pinging
 from ..report import Metric, Report, Sample, labelled
 
-ELEMENTS_PER_REQUEST = 1000
+ELEMENTS_PER_REQUEST = 50_000
 ARGETRANGE_MAX = 1_000_000
 LONGEST_PING = Metric("PING maximum (ms)")
 
@@ -51,19 +50,19 @@ def run(args: Namespace) -> None:
 def prepare(client: Client, count: int) -> dict[str, Request]:
     """Creates the data, and returns the requests that this server supports."""
 
-    def fill(command: str, element: Callable[[int], Request]) -> None:
+    def fill(arguments: str) -> None:
+        script = f"for n = tonumber(ARGV[1]), ARGV[2] - 1 do redis.call({arguments}) end"
         for start in range(0, count, ELEMENTS_PER_REQUEST):
-            numbers = range(start, min(start + ELEMENTS_PER_REQUEST, count))
-            client.call(*command.split(), *(word for number in numbers for word in element(number)))
+            client.call("EVAL", script, 0, start, min(start + ELEMENTS_PER_REQUEST, count))
 
     # Otherwise Valkey frees a result during the next measurement.
     client.call("CONFIG", "SET", "lazyfree-lazy-user-del", "no")
-    fill("MSET", lambda n: (f"key:{n}", "value"))
-    fill("SADD set", lambda n: (f"member:{n}",))
-    fill("HSET hash", lambda n: (f"field:{n}", f"value:{n}"))
-    fill("RPUSH list", lambda n: (f"element:{n}",))
-    fill("ZADD zset", lambda n: (n * 7919 % count, f"member:{n}"))
-    fill("ZADD other", lambda n: (n * 104_729 % count, f"member:{n}"))
+    fill("'SET', 'key:' .. n, 'value'")
+    fill("'SADD', 'set', 'member:' .. n")
+    fill("'HSET', 'hash', 'field:' .. n, 'value:' .. n")
+    fill("'RPUSH', 'list', 'element:' .. n")
+    fill(f"'ZADD', 'zset', n * 7919 % {count}, 'member:' .. n")
+    fill(f"'ZADD', 'other', n * 104729 % {count}, 'member:' .. n")
     requests: dict[str, Request] = {
         "`KEYS nomatch*`": ("KEYS", "nomatch*"),
         "`KEYS *`": ("KEYS", "*"),
@@ -73,7 +72,7 @@ def prepare(client: Client, count: int) -> dict[str, Request]:
         "ZRANGE WITHSCORES": ("ZRANGE", "zset", 0, -1, "WITHSCORES"),
     }
     with suppress(ReplyError):
-        fill("ARINSERT array", lambda n: (f"element:{n}",))
+        fill("'ARSET', 'array', n, 'element:' .. n")
         requests["ARGETRANGE"] = ("ARGETRANGE", "array", 0, min(count, ARGETRANGE_MAX) - 1)
     payload = client.call("DUMP", "zset")
     if not isinstance(payload, bytes):
