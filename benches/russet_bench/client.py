@@ -1,5 +1,6 @@
 """A blocking RESP2 client for servers on the loopback interface."""
 
+import io
 import itertools
 import socket
 from collections.abc import Iterable, Sequence
@@ -23,7 +24,7 @@ class Client:
     def __init__(self, port: int) -> None:
         self._socket = socket.create_connection((HOST, port), timeout=120)
         self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        self._reader = self._socket.makefile("rb", 1 << 16)
+        self._reader = io.BufferedReader(self._socket.makefile("rb", 0), 1 << 16)
 
     def close(self) -> None:
         self._reader.close()
