@@ -15,7 +15,7 @@ use std::process::{Command, ExitCode};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use russet::node::{NewConnection, Node};
+use russet::node::{NewConnection, Node, ReadBatch};
 use russet::resp::Proto;
 use russet::resp::output::Output;
 use russet::resp::parser::{Parser, RequestLimits, Status};
@@ -306,7 +306,7 @@ fn serve_wide(rounds: usize, times: usize, request_of: fn(usize) -> Vec<u8>) {
 
 fn serve_by(mut node: Node, rounds: usize, pipeline: usize, request_of: fn(usize) -> Vec<u8>) {
     let connection = NewConnection { is_loopback: true, ..NewConnection::default() };
-    let (_, place) = node.accept(connection).expect("room for a client");
+    let (id, place) = node.accept(connection).expect("room for a client");
     for n in 0..KEYS {
         let fields: Vec<String> = (0..10).flat_map(|field| [format!("field:{field}"), value(field)]).collect();
         let key = hash(n);
@@ -317,13 +317,26 @@ fn serve_by(mut node: Node, rounds: usize, pipeline: usize, request_of: fn(usize
     let turns: Vec<Vec<u8>> = (0..2 * ROUND / pipeline)
         .map(|turn| (0..pipeline).flat_map(|at| request_of(turn * pipeline + at)).collect())
         .collect();
-    turns[..rounds * ROUND / pipeline].iter().for_each(|bytes| turn(&mut node, place, bytes));
+    let (mut batch, hasher) = (ReadBatch::new(0), node.server.keyspace.key_hasher());
+    for bytes in &turns[..rounds * ROUND / pipeline] {
+        node.begin_turn(node.server.now);
+        batch.buffer()[..bytes.len()].copy_from_slice(bytes);
+        batch.push(place, id, bytes.len(), hasher);
+        let read = batch.take().expect("the read");
+        node.receive_parsed(&mut batch, &read);
+        batch.clear();
+        end_turn(&mut node, place);
+    }
 }
 
 /// One turn of a node: bytes in, replies out.
 fn turn(node: &mut Node, place: u32, bytes: &[u8]) {
     node.begin_turn(node.server.now);
     node.receive(place, bytes);
+    end_turn(node, place);
+}
+
+fn end_turn(node: &mut Node, place: u32) {
     node.end_turn();
     node.server.pending_writes.clear();
     let client = node.server.clients.at(place).expect("the client is still there");

@@ -98,7 +98,7 @@ impl Node {
     }
 
     /// As `receive`, for one read of a batch.
-    pub(crate) fn receive_parsed(&mut self, batch: &mut ReadBatch, read: &Read) {
+    pub fn receive_parsed(&mut self, batch: &mut ReadBatch, read: &Read) {
         let (place, bytes) = (read.index, widen(&read.bytes));
         let Some(client) = self.server.clients.at(place) else { return };
         if client.partial.is_some() || client.flags.has(stopped()) || !client.is_authenticated() {
@@ -124,6 +124,7 @@ impl Node {
     }
 
     /// As `receive`, for bytes that may have been read before the client's long argument was discovered.
+    #[inline(never)]
     fn receive_unparsed(&mut self, place: u32, mut bytes: &[u8]) {
         while !bytes.is_empty() {
             match self.fill_big(place, |space| std::io::Read::read(&mut bytes, space)) {
@@ -141,12 +142,14 @@ impl Node {
         let mut argv: SmallVec<[&[u8]; 24]> = SmallVec::new();
         let buf = &batch.bytes[..read.bytes.end as usize];
         for index in widen(&read.requests) {
-            if index >= batch.prefetched {
+            if index >= batch.prefetched && index + 1 < batch.requests.len() {
                 batch.prefetched = self.prefetch_parsed(batch, index);
             }
             let request = &batch.requests[index];
             argv.clear();
-            argv.extend(batch.args[widen(&request.args)].iter().map(|range| &buf[widen(range)]));
+            for range in &batch.args[widen(&request.args)] {
+                argv.push(&buf[widen(range)]);
+            }
             if let Some(key) = argv.get(request.key as usize) {
                 self.server.keyspace.know_key(key, request.hash);
             }
@@ -159,6 +162,7 @@ impl Node {
     }
 
     /// Prefetches the keys of the next requests, whichever clients sent them. Returns the index after the last one.
+    #[inline(never)]
     fn prefetch_parsed(&mut self, batch: &ReadBatch, first: usize) -> usize {
         let Server { clients, keyspace, config, stats, .. } = &mut self.server;
         let end = batch.requests.len().min(first + config.prefetch_batch_max_size as usize);
@@ -292,9 +296,6 @@ impl Node {
         loop {
             self.batch.requests.clear();
             self.batch.args.clear();
-            if self.batch.args.capacity() > BATCH_ARGS_KEPT {
-                self.batch.args = Vec::new();
-            }
             let limits = self.limits(place);
             let begin = pos;
             let mut ending = None;
@@ -333,6 +334,9 @@ impl Node {
             }
             if !self.batch.requests.is_empty() {
                 let used = self.execute_batch(place, buf);
+                if self.batch.args.capacity() > BATCH_ARGS_KEPT {
+                    self.batch.args = Vec::new();
+                }
                 // Requests that are left for the next slice are parsed again there.
                 let fits = if let Some(Used::Later(_)) = used { self.batch.executed } else { limit * 2 };
                 self.batch.limit = fits.clamp(1, BATCH_MAX);

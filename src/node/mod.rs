@@ -13,7 +13,8 @@ mod sentinel;
 mod turn;
 
 pub use links::LinkAddresses;
-pub(crate) use read_batch::{READ_BYTES_MAX, Read, ReadBatch};
+pub(crate) use read_batch::READ_BYTES_MAX;
+pub use read_batch::{Read, ReadBatch};
 pub use turn::{Turn, TurnStep};
 
 use std::collections::VecDeque;

@@ -22,7 +22,7 @@ const LIMITS: RequestLimits = RequestLimits { bulk_max: READ_BYTES_MAX as i64, a
 
 /// Reads in the order in which they are executed.
 #[derive(Debug)]
-pub(crate) struct ReadBatch {
+pub struct ReadBatch {
     pub(super) bytes: Box<[u8]>,
     pub(crate) reads: Vec<Read>,
     pub(super) requests: Vec<Request>,
@@ -37,7 +37,7 @@ pub(crate) struct ReadBatch {
 
 /// The result of one read from a client's socket.
 #[derive(Clone, Debug)]
-pub(crate) struct Read {
+pub struct Read {
     pub(crate) index: u32,
     pub(crate) client: ClientId,
     pub(super) bytes: Range<u32>,
@@ -58,7 +58,7 @@ pub(super) struct Request {
 
 impl ReadBatch {
     /// A batch that takes further reads until it holds more than `bytes`.
-    pub(crate) fn new(bytes: usize) -> ReadBatch {
+    pub fn new(bytes: usize) -> ReadBatch {
         ReadBatch {
             bytes: vec![0; bytes + READ_BYTES_MAX].into_boxed_slice(),
             reads: Vec::new(),
@@ -70,20 +70,24 @@ impl ReadBatch {
         }
     }
 
+    #[inline]
     pub(crate) fn is_full(&self) -> bool {
         self.filled() + READ_BYTES_MAX > self.bytes.len()
     }
 
+    #[inline]
     pub(crate) fn request_count(&self) -> usize {
         self.requests.len()
     }
 
+    #[inline]
     fn filled(&self) -> usize {
         self.reads.last().map_or(0, |read| read.bytes.end as usize)
     }
 
     /// The buffer for the next read. The batch must not be full.
-    pub(crate) fn buffer(&mut self) -> &mut [u8] {
+    #[inline]
+    pub fn buffer(&mut self) -> &mut [u8] {
         let filled = self.filled();
         &mut self.bytes[filled..filled + READ_BYTES_MAX]
     }
@@ -96,7 +100,7 @@ impl ReadBatch {
     }
 
     /// Adds the first `count` bytes of `buffer` as a read of this client, and parses them.
-    pub(crate) fn push(&mut self, index: u32, client: ClientId, count: usize, hasher: KeyHasher) {
+    pub fn push(&mut self, index: u32, client: ClientId, count: usize, hasher: KeyHasher) {
         let (start, first_request) = (self.filled(), self.requests.len());
         let (mut offset, end) = (start, start + count);
         while offset < end && self.requests.len() - first_request < REQUESTS_PER_READ_MAX {
@@ -127,16 +131,20 @@ impl ReadBatch {
     }
 
     /// The next read to execute.
-    pub(crate) fn take(&mut self) -> Option<Read> {
+    #[inline]
+    pub fn take(&mut self) -> Option<Read> {
         self.reads.get(self.taken).cloned().inspect(|_| self.taken += 1)
     }
 
     /// Has every read been taken?
+    #[inline]
     pub(crate) fn is_done(&self) -> bool {
         self.taken == self.reads.len()
     }
 
-    pub(crate) fn clear(&mut self) {
+    /// Empties the batch for its next use.
+    #[inline]
+    pub fn clear(&mut self) {
         if self.args.capacity() > ARGS_KEPT {
             (self.args, self.requests) = (Vec::new(), Vec::new());
         }

@@ -52,6 +52,16 @@ fn wait_for(server: &Server, line: &str, text: &str) {
     }
 }
 
+fn used_memory(server: &Server) -> i64 {
+    String::from_utf8(read_all(&send(server, [request(&[b"INFO", b"memory"]), request(&[b"QUIT"])].concat())))
+        .unwrap()
+        .lines()
+        .find_map(|line| line.strip_prefix("used_memory:"))
+        .unwrap()
+        .parse()
+        .unwrap()
+}
+
 /// Random requests of one client, and the replies to them.
 fn conversation(rng: &mut Rng, key: &[u8]) -> (Vec<u8>, Vec<u8>) {
     let (mut requests, mut replies) = (Vec::new(), Vec::new());
@@ -151,14 +161,7 @@ fn written_output_does_not_count_toward_limits() {
 #[test]
 fn killed_clients_leave_no_memory_behind() {
     with_each_count(&[], |server| {
-        let used = || -> i64 {
-            ask(server, "INFO memory")
-                .lines()
-                .find_map(|line| line.strip_prefix("used_memory:"))
-                .unwrap()
-                .parse()
-                .unwrap()
-        };
+        let used = || used_memory(server);
         let before = used();
         ask(server, "SETRANGE big 30000000 x");
         let mut reader = send(server, "GETDEL big\r\n");
@@ -172,6 +175,16 @@ fn killed_clients_leave_no_memory_behind() {
         while (used() - before).abs() > 300_000 {
             assert!(Instant::now() < deadline, "{}", used() - before);
         }
+    });
+}
+
+#[test]
+fn a_request_with_many_arguments_leaves_no_memory_behind() {
+    with_each_count(&[], |server| {
+        let before = used_memory(server);
+        let mut stream = send(server, request(&vec![&b"EXISTS"[..]; 100_000]));
+        stream.read_exact(&mut [0; 4]).unwrap();
+        assert!(used_memory(server) - before < 500_000);
     });
 }
 

@@ -5,9 +5,10 @@ use std::io;
 use mio::Token;
 use mio::event::Event;
 
-use super::connection::{Connection, ReadEnd};
+use super::connection::{Connection, ReadEnd, Socket};
 use super::{MainLoop, SLICES, WRITTEN_PER_TURN};
 use crate::node::{Read, ReadBatch};
+use crate::resp::Output;
 use crate::server::{ClientFlags, ClientId};
 use crate::service::replication::{in_sync, master};
 
@@ -125,8 +126,12 @@ impl MainLoop {
     }
 
     /// Executes the gathered reads, at least one, as far as the turn's time allows. True if none is left.
+    #[inline]
     pub(super) fn execute_gathered(&mut self) -> bool {
-        let Some(mut batch) = self.gathered.take_if(|batch| !batch.is_done()) else { return true };
+        self.gathered.take_if(|batch| !batch.is_done()).is_none_or(|batch| self.execute_and_put_back(batch))
+    }
+
+    fn execute_and_put_back(&mut self, mut batch: Box<ReadBatch>) -> bool {
         while let Some(read) = batch.take() {
             self.execute_read(&mut batch, &read);
             if self.node.seems_turn_spent() {
@@ -166,6 +171,7 @@ impl MainLoop {
     }
 
     /// Takes back the output buffer of a client that has nothing to send.
+    #[inline]
     pub(super) fn reclaim(&mut self, place: usize) {
         let Some(client) = self.node.server.clients.at(place as u32) else { return };
         if let Some(buffer) = client.out.reclaim() {
@@ -250,12 +256,9 @@ impl MainLoop {
             _ => WRITTEN_PER_TURN,
         };
         while !is_blocked && written < limit {
-            let (slices, count) = client.out.slices::<SLICES>(limit - written);
-            if count == 0 {
-                break;
-            }
-            let offered: usize = slices[..count].iter().map(|slice| slice.len()).sum();
-            match connection.socket.write_vectored(&slices[..count]) {
+            let write = if client.out.piece_count() == 0 { write_slices::<1> } else { write_slices::<SLICES> };
+            let Some((offered, result)) = write(&mut connection.socket, &client.out, limit - written) else { break };
+            match result {
                 Ok(0) => is_blocked = true,
                 Ok(sent) => {
                     written += sent;
@@ -314,4 +317,15 @@ impl MainLoop {
         let _ = self.poll.registry().deregister(connection.socket.source());
         self.node.disconnect(id);
     }
+}
+
+/// Offers up to `N` pieces and `bytes_max` bytes to a socket. Returns their length and the result, unless there are none.
+fn write_slices<const N: usize>(
+    socket: &mut Socket,
+    out: &Output,
+    bytes_max: usize,
+) -> Option<(usize, io::Result<usize>)> {
+    let (slices, count) = out.slices::<N>(bytes_max);
+    let slices = &slices[..count];
+    (count > 0).then(|| (slices.iter().map(|slice| slice.len()).sum(), socket.write_vectored(slices)))
 }

@@ -173,7 +173,14 @@ impl MainLoop {
     }
 
     /// Sends the orders of this turn.
+    #[inline]
     pub(super) fn submit_to_io_threads(&mut self) {
+        if self.io.is_active() {
+            self.submit_orders();
+        }
+    }
+
+    fn submit_orders(&mut self) {
         for address in std::mem::take(&mut self.io.paused) {
             self.resume_remote(address);
         }
