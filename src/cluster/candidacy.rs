@@ -90,7 +90,7 @@ impl Cluster {
         reason.filter(|_| obstacle.is_none())
     }
 
-    pub(super) fn master_node(&self) -> Option<&Node> {
+    pub(crate) fn master_node(&self) -> Option<&Node> {
         self.nodes.get(self.nodes.myself().master?)
     }
 

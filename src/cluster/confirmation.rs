@@ -146,12 +146,14 @@ impl Cluster {
         let now = self.now.mono;
         let Some(waiting) = &mut self.confirmation else { return };
         // Redis would not have failed over, and would wait for the former master and its newer file.
-        let factor = if self.readiness.has_replica_snapshot { self.settings.replica_validity_factor } else { 0 };
+        let former_master = self.readiness.former_master.and_then(|id| self.nodes.find(&id));
+        let is_pending = former_master.is_some_and(|key| !waiting.compared.contains(&key));
+        let factor = if is_pending { self.settings.replica_validity_factor } else { 0 };
         let former_master_us = self.settings.node_timeout_us().saturating_mul(factor);
         if waiting.loaded_at.is_none() && former_master_us > 0 {
             log::warning(&format!(
-                "This master crashed before its first save. It waits up to {} seconds for its replicas, which may have \
-                 newer data. CONFIG SET cluster-replica-validity-factor 0 stops the wait",
+                "This master crashed before its first save. It waits up to {} seconds for its former master, which may \
+                 have newer data. CONFIG SET cluster-replica-validity-factor 0 stops the wait",
                 former_master_us / 1_000_000
             ));
         }
@@ -161,10 +163,12 @@ impl Cluster {
         let is_awaited = |(key, node): (NodeKey, &Node)| {
             let is_live = node.inbound.is_some() && node.process.status.run.is_some() && can_take_over(node);
             let patience_us = if is_live && self.readiness.has_no_data { YIELD_US } else { START_US };
-            waited_us < patience_us.max(former_master_us) && !waiting.compared.contains(&key)
+            waited_us < patience_us && !waiting.compared.contains(&key)
         };
-        let awaits_replica =
-            waiting.is_restart && self.readiness.may_have_lost_data && self.nodes.replicas_of(MYSELF).any(is_awaited);
+        let awaits_replica = waited_us < former_master_us
+            || waiting.is_restart
+                && self.readiness.may_have_lost_data
+                && self.nodes.replicas_of(MYSELF).any(is_awaited);
         // A slot migration changes the owner without votes, so the nodes outside the majority get some time to object.
         let is_unanimous = self.nodes.iter().all(|(key, _)| has_confirmed(key));
         if voters < self.nodes.quorum() || awaits_replica || !is_unanimous && now.since(self.started) < START_US {

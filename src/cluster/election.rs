@@ -124,14 +124,14 @@ impl Cluster {
         self.send_pongs(&siblings);
     }
 
-    /// Was this node promoted in a situation in which Redis would have kept its master?
-    pub(crate) fn was_promoted_early(&self) -> bool {
-        self.election.won_early_at.is_some()
+    /// When this node was promoted, if Redis would have kept its master in that situation.
+    pub(crate) fn promoted_early_at(&self) -> Option<MonoTime> {
+        self.election.won_early_at
     }
 
-    /// The time of an early promotion, until the node timeout would have led to the same result.
-    pub(crate) fn recent_early_promotion(&self) -> Option<MonoTime> {
-        self.election.won_early_at.filter(|at| self.now.mono.since(*at) < self.settings.node_timeout_us())
+    /// Is an early promotion so recent that the node timeout would not have led to the same result yet?
+    pub(crate) fn was_just_promoted_early(&self) -> bool {
+        self.election.won_early_at.is_some_and(|at| self.now.mono.since(at) < self.settings.node_timeout_us())
     }
 
     fn delay_us(&self) -> u64 {

@@ -71,8 +71,8 @@ pub struct Readiness {
     pub has_no_data: bool,
     /// Did it start without data, or after a crash?
     pub may_have_lost_data: bool,
-    /// Did it crash after its promotion, with the RDB file that it had saved as a replica?
-    pub has_replica_snapshot: bool,
+    /// The master that it replaced, if it then crashed with the RDB file that it had saved as a replica.
+    pub former_master: Option<NodeId>,
     /// Has a shutdown been requested?
     pub is_shutting_down: bool,
     /// Its configured persistence.

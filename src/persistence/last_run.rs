@@ -2,7 +2,7 @@
 //! and whether its data files were replaced in between. A missing or unreadable record only disables that distinction.
 //!
 //! ```text
-//! <running|replica|stopped> <size and last bytes of the snapshot> <bytes of the incremental AOFs> <replid>
+//! <running|replica:<master's id>|stopped> <size and last bytes of the snapshot> <bytes of the incremental AOFs> <replid>
 //! ```
 
 use std::io::{self, Read};
@@ -37,19 +37,19 @@ pub(crate) struct RunFiles {
 }
 
 /// The state of the process that writes a record.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum RunState {
     Running,
-    /// Running with a replica's RDB file, which may be much older than its master's. An early promotion keeps this state
+    /// Running with an RDB file that may be much older than that of this master (a node id). An early promotion keeps this state
     /// until the next save.
-    Replica,
+    Replica(String),
     Stopped,
 }
 
 impl LastRun {
-    /// For a node that starts as a master: did it crash before its first save in that role?
-    pub(crate) fn has_replica_snapshot(&self) -> bool {
-        matches!(self, LastRun::Crashed { state: RunState::Replica, .. })
+    /// For a node that starts as a master: the master that it replaced, if it crashed before its first save in that role.
+    pub(crate) fn former_master(&self) -> Option<&str> {
+        if let LastRun::Crashed { state: RunState::Replica(id), .. } = self { Some(id) } else { None }
     }
 }
 
@@ -64,7 +64,9 @@ impl RunFiles {
             [_, snapshot, _, _] if snapshot != self.fingerprint(disk) => LastRun::FilesReplaced,
             ["stopped", _, bytes, _] if bytes.parse() != Ok(self.incremental_bytes(disk)) => LastRun::FilesReplaced,
             ["running", _, _, replid] => LastRun::Crashed { replid: replid.to_owned(), state: RunState::Running },
-            ["replica", _, _, replid] => LastRun::Crashed { replid: replid.to_owned(), state: RunState::Replica },
+            [state, _, _, replid] if let Some(id) = state.strip_prefix("replica:") => {
+                LastRun::Crashed { replid: replid.to_owned(), state: RunState::Replica(id.to_owned()) }
+            }
             _ => LastRun::Stopped,
         }
     }
@@ -73,7 +75,7 @@ impl RunFiles {
     pub(crate) fn write(&self, disk: &dyn Disk, state: RunState, replid: &str) {
         let state = match state {
             RunState::Running => "running",
-            RunState::Replica => "replica",
+            RunState::Replica(id) => &format!("replica:{id}"),
             RunState::Stopped => "stopped",
         };
         let text = format!("{state} {} {} {replid}\n", self.fingerprint(disk), self.incremental_bytes(disk));

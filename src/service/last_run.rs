@@ -3,8 +3,10 @@
 use std::path::Path;
 
 use crate::base::log;
+use crate::cluster::Cluster;
 use crate::cluster::wire::Durability;
 use crate::persistence::last_run::{LastRun, RunFiles, RunState};
+use crate::persistence::state::Purpose;
 use crate::server::Server;
 
 use super::cluster::durability;
@@ -32,13 +34,10 @@ pub(crate) fn cron(server: &mut Server) {
     }
     server.persistence.last_run = LastRun::Stopped;
     let (files, replid) = (files(server), server.replication.replid.clone());
-    let is_unsaved = |at| server.persistence.rdb_scheduled || server.persistence.last_save_at < at;
-    let has_replica_snapshot = durability(&server.config) == Durability::Rdb
-        && (master.is_some() || cluster.recent_early_promotion().is_some_and(is_unsaved));
-    let state = if has_replica_snapshot { RunState::Replica } else { RunState::Running };
+    let state = run_state(server, cluster);
     let version = Some((
         files.clone(),
-        state,
+        state.clone(),
         replid.clone(),
         server.persistence.last_save_at,
         master.and_then(|master| master.up_since),
@@ -52,11 +51,32 @@ pub(crate) fn cron(server: &mut Server) {
     }
 }
 
+fn run_state(server: &Server, cluster: &Cluster) -> RunState {
+    if durability(&server.config) != Durability::Rdb {
+        return RunState::Running;
+    }
+    if let Some(master) = cluster.master_node() {
+        return RunState::Replica(master.id.to_string());
+    }
+    let persistence = &server.persistence;
+    let is_unsaved =
+        |at| persistence.rdb_scheduled || persistence.is_running(Purpose::Rdb) || persistence.last_save_at < at;
+    match &persistence.recorded_run {
+        Some((_, state, ..)) if cluster.promoted_early_at().is_some_and(is_unsaved) => state.clone(),
+        _ => RunState::Running,
+    }
+}
+
 /// Records a shutdown, after the last write to the data files.
 pub(super) fn note_shutdown(server: &Server) {
-    if server.cluster.is_some() && server.persistence.last_run != LastRun::FilesReplaced {
-        files(server).write(&*server.host.disk(), RunState::Stopped, &server.replication.replid);
-    }
+    let state = match &server.persistence.last_run {
+        _ if server.cluster.is_none() => return,
+        LastRun::FilesReplaced => return,
+        // The next process must continue to wait for the former master.
+        LastRun::Crashed { state: state @ RunState::Replica(_), .. } if !server.is_replica() => state.clone(),
+        LastRun::Crashed { .. } | LastRun::Stopped => RunState::Stopped,
+    };
+    files(server).write(&*server.host.disk(), state, &server.replication.replid);
 }
 
 fn files(server: &Server) -> RunFiles {

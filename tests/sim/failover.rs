@@ -452,3 +452,26 @@ fn a_successor_that_crashed_before_its_first_save_waits_a_bounded_time() {
     assert!(!serves(&scene.world, B));
     scene.wait(20_000, |world| serves(world, B));
 }
+
+#[test]
+fn a_successor_that_crashed_before_its_first_save_keeps_waiting_for_its_killed_master() {
+    for (saving_ms, restarts_again) in [(1000, false), (1000, true), (20_000, false)] {
+        let mut scene = Scene::new(Files::Rdb);
+        scene.ask(A, "SET {b}saved 1");
+        scene.ask(A, "SAVE");
+        scene.run(500);
+        scene.world.hold_job(B, Some("snapshot"));
+        scene.world.kill(A);
+        scene.run(saving_ms);
+        scene.kill_for(B, 0);
+        scene.run(5000);
+        if restarts_again {
+            scene.terminate(&[B]);
+            scene.world.start(B);
+            scene.run(5000);
+        }
+        scene.world.start(A);
+        scene.settle();
+        assert_eq!(scene.ask(A, "GET {b}saved"), "1");
+    }
+}

@@ -7,6 +7,7 @@ pub mod setslot;
 
 use crate::base::log;
 use crate::base::slot::Slot;
+use crate::cluster::node::NodeId;
 use crate::cluster::slots::SlotSet;
 use crate::cluster::wire::Durability;
 use crate::cluster::{Event, Readiness};
@@ -30,7 +31,7 @@ pub(crate) fn readiness(server: &Server) -> Readiness {
         is_loading_files: persistence.loading.is_some() && !persistence.has_started,
         has_no_data: replication.began_empty,
         may_have_lost_data: replication.began_empty || matches!(persistence.last_run, LastRun::Crashed { .. }),
-        has_replica_snapshot: persistence.last_run.has_replica_snapshot(),
+        former_master: persistence.last_run.former_master().and_then(|id| NodeId::parse(id.as_bytes())),
         is_shutting_down: server.shutdown_asap.is_some() || server.shutdown_wait.is_some(),
         durability: durability(&server.config),
         is_not_durable: persistence.is_failing() || persistence.aof.state == AofState::WaitRewrite,
@@ -63,7 +64,7 @@ pub fn handle_event(server: &mut Server, event: &Event) {
         }
         Event::Promoted => {
             // This node's RDB file may be much older than the one that the former master has saved.
-            let is_early = server.cluster.as_ref().is_some_and(|cluster| cluster.was_promoted_early());
+            let is_early = server.cluster.as_ref().is_some_and(|cluster| cluster.promoted_early_at().is_some());
             server.persistence.rdb_scheduled |= is_early && durability(&server.config) == Durability::Rdb;
             import::settle_imports(server);
             export::find_leftovers(server);

@@ -58,7 +58,7 @@ fn is_ahead(server: &Server, offers: Offers, replid: &str, offset: Option<u64>) 
     let (LastRun::Crashed { replid: last, .. }, Some(offset)) = (&server.persistence.last_run, offset) else {
         return false;
     };
-    if server.persistence.last_run.has_replica_snapshot() {
+    if server.persistence.last_run.former_master().is_some() {
         // The history may have been renamed any number of times since that snapshot, but offsets continue.
         return offset as i64 >= server.replication.second_repl_offset;
     }

@@ -671,7 +671,7 @@ pub fn begin_snapshot(server: &mut Server) {
     let waits =
         config.repl_diskless_sync && server.shutdown_wait.is_none() && all.iter().all(|replica| replica.capa_eof);
     // After an early failover the shard has no candidate until the former master has synced.
-    let is_urgent = server.cluster.as_ref().is_some_and(|cluster| cluster.recent_early_promotion().is_some());
+    let is_urgent = server.cluster.as_ref().is_some_and(|cluster| cluster.was_just_promoted_early());
     // `russet cluster backup` has no peers to share a snapshot with, and must retry if slots arrive while it waits.
     let is_backup =
         all.iter().any(|replica| replica.rdb_only && replica.capa_russet && replica.channel == Channel::Both);
