@@ -2,12 +2,15 @@
 
 use std::ops::Range;
 
+use crate::storage::alloc::good_size;
 use crate::storage::{ByteRegion, Encoding, EntryMut, NewValue, Object, Shared, Type, Value};
 
 use super::string::INLINE_MAX;
 
 /// Room for growth beyond a string's length is at most so many bytes.
 const SPARE_MAX: usize = 1 << 20;
+/// Up to this length a string grows only from one size class of the allocator to the next.
+const SPARE_FROM: usize = 16 * 1024;
 
 /// What the bounds of a range count.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -57,7 +60,7 @@ pub fn change_bytes<R>(entry: &mut EntryMut<'_>, len_min: usize, edit: impl FnOn
 /// is spare counts as used memory. A new one has just its length.
 fn grow(bytes: &mut Vec<u8>, len: usize) {
     if bytes.capacity() < len {
-        let spare = if bytes.is_empty() { 0 } else { len.min(SPARE_MAX) };
+        let spare = if bytes.is_empty() || len <= SPARE_FROM { good_size(len) - len } else { len.min(SPARE_MAX) };
         bytes.reserve_exact(len - bytes.len() + spare);
     }
     bytes.resize(len, 0);
