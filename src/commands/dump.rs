@@ -119,8 +119,6 @@ fn is_large(object: &Object) -> bool {
 #[cold]
 fn dump_sliced(entry: EntryRef<'_>) -> Option<Outcome> {
     let snapshot = Rc::new(OwnedEntry::snapshot_of(entry));
-    let Value::Object(object) = snapshot.read().value() else { return None };
-    let snapshot_bytes = object.memory_bytes();
     let (mut chunks, mut len) = (sliced_dump::chunks(snapshot.clone()).ok()?, 0);
     Some(SlicedReply::outcome(Some(snapshot), move |_, reply| {
         let Some(chunk) = chunks.next() else {
@@ -129,8 +127,7 @@ fn dump_sliced(entry: EntryRef<'_>) -> Option<Outcome> {
         };
         reply.raw(&chunk);
         len += chunk.len();
-        // The client is charged for the snapshot or the payload, whichever is larger.
-        Step::Counting { memory_bytes: snapshot_bytes.saturating_sub(len) }
+        Step::Counting { memory_bytes: 0 }
     }))
 }
 

@@ -46,7 +46,16 @@ pub(super) fn begin(server: &mut Server, place: u32, reply: SlicedReply, argv: &
         task.append_to(&mut client.out);
         charge(server, &task.call, 0);
     } else {
-        server.sliced_replies.add(task, &mut client.out);
+        // Near a limit the reply is buffered instead, so that only its real length can disconnect the client.
+        let (config, own_bytes) = (&server.config, client.memory_bytes());
+        let limits = &config.client_output_buffer_limit;
+        let limit = if client.is_subscriber() { &limits.pubsub } else { &limits.normal };
+        let left =
+            |limit: u64, used: usize| if limit == 0 { usize::MAX } else { (limit as usize / 2).saturating_sub(used) };
+        let pinned_bytes_max = left(config.maxmemory_clients.bytes(config.maxmemory), server.client_memory + own_bytes)
+            .min(left(limit.hard_bytes, own_bytes))
+            .min(left(limit.soft_bytes, own_bytes));
+        server.sliced_replies.add(task, &mut client.out, pinned_bytes_max);
     }
 }
 

@@ -20,6 +20,8 @@ const LENT_MAX: usize = 16 * 1024;
 const SENT_MAX: usize = 64 * 1024;
 /// Up to this many bytes before a shared value are copied into a piece of their own.
 const HEADER_MAX: usize = 256;
+/// The memory of more pieces than this is taken to be their length, which is known without visiting them.
+const MEASURED_PIECES_MAX: usize = 64;
 /// From this size on a value is shared with its key instead of copied.
 pub const SHARE_MIN: usize = 4 * 1024;
 
@@ -116,8 +118,14 @@ impl Output {
 
     #[cold]
     fn long_bytes_min(&self) -> u64 {
-        let left = |piece: &Piece| if let Piece::Long(long) = piece { long.left_bytes_min() } else { 0 };
-        self.pieces.iter().map(left).fold(0, u64::saturating_add)
+        self.long_pieces().map(|long| long.left_bytes_min()).fold(0, u64::saturating_add)
+    }
+
+    /// Stops at the last long reply, which a long pipeline may follow.
+    fn long_pieces(&self) -> impl Iterator<Item = &dyn LongReply> {
+        let all =
+            self.pieces.iter().filter_map(|piece| if let Piece::Long(long) = piece { Some(&**long) } else { None });
+        all.take(self.long_replies)
     }
 
     #[cold]
@@ -134,8 +142,12 @@ impl Output {
     /// Bytes of memory this output holds on to; shared values count, as each keeps its key's old content alive. A buffer
     /// of usual size does not: it goes from client to client.
     pub fn memory_bytes(&self) -> usize {
-        self.tail.capacity().saturating_sub(LENT_MAX)
-            + self.pieces.iter().map(|piece| 32 + piece.memory_bytes()).sum::<usize>()
+        let pieces: usize = if self.pieces.len() <= MEASURED_PIECES_MAX {
+            self.pieces.iter().map(Piece::memory_bytes).sum()
+        } else {
+            self.queued + self.long_pieces().map(LongReply::memory_bytes).sum::<usize>()
+        };
+        self.tail.capacity().saturating_sub(LENT_MAX) + 32 * self.pieces.len() + pieces
     }
 
     /// As `memory_bytes`, including a buffer borrowed from the pool.

@@ -136,14 +136,14 @@ impl SlicedReplies {
         self.0.borrow().len()
     }
 
-    /// Queues a task, whose reply comes next in `out`.
-    pub(crate) fn add(&self, mut task: Task, out: &mut Output) {
+    /// Queues a task, whose reply comes next in `out`. A snapshot above `pinned_bytes_max` is not kept for a slow client.
+    pub(crate) fn add(&self, mut task: Task, out: &mut Output, pinned_bytes_max: usize) {
         if let Some(reply_bytes) = task.estimated_bytes() {
             // A slow client must not pin a value that is much larger than its reply. Such a reply is buffered without
             // pausing, so that the snapshot is short-lived.
             let snapshot_bytes = task.source.as_ref().map_or(0, SlicedReply::snapshot_bytes);
-            task.is_paced = snapshot_bytes <= reply_bytes.saturating_add(reply_bytes / 2);
-            task.snapshot_bytes = if task.is_paced { snapshot_bytes } else { reply_bytes };
+            task.is_paced = snapshot_bytes <= reply_bytes.saturating_add(reply_bytes / 2).min(pinned_bytes_max);
+            task.snapshot_bytes = if task.is_paced { snapshot_bytes } else { 0 };
         }
         let task = Rc::new(RefCell::new(task));
         self.push(&task);
@@ -272,8 +272,7 @@ impl LongReply for Placeholder {
         let task = self.task.borrow();
         match task.step {
             Step::Counting { memory_bytes } => task.buffered_bytes + memory_bytes,
-            _ if task.is_paced => task.buffered_bytes + task.snapshot_bytes,
-            _ => task.buffered_bytes + task.snapshot_bytes.saturating_sub(task.total_bytes),
+            _ => task.buffered_bytes + task.snapshot_bytes,
         }
     }
 }

@@ -343,7 +343,7 @@ fn snapshots_count_toward_client_limits() {
     (0..9).for_each(|_| _ = node.ask(&format!("RPUSH list {}", each(0..COUNT, name))));
     for setting in ["client-output-buffer-limit 'normal {} 0 0'", "maxmemory-clients {}"] {
         assert_eq!(node.ask(&format!("CONFIG SET {}", setting.replace("{}", "500000"))), "OK");
-        for line in ["SMEMBERS set", "LRANGE list 0 -1", "DUMP hash", "KEYS *", "XRANGE stream - +"] {
+        for line in ["SMEMBERS set", "LRANGE list 0 -1", "KEYS *", "XRANGE stream - +"] {
             start(&mut node, "b", line);
             let (id, _) = node.stop_reading("b");
             run_until_idle(&mut node);
@@ -352,6 +352,28 @@ fn snapshots_count_toward_client_limits() {
         // A range is not charged for the rest of its collection.
         assert!(ask(&mut node, "LRANGE list 0 1499") == format!("[{}]", each(0..1500, name)));
         node.ask(&format!("CONFIG SET {}", setting.replace("{}", "0")));
+    }
+}
+
+#[test]
+fn only_a_snapshot_that_is_kept_for_the_client_counts_toward_its_limit() {
+    let mut node = filled(&[("client-output-buffer-limit", "normal 1000000 0 0")]);
+    (0..9).for_each(|_| _ = node.ask(&format!("RPUSH list {}", each(0..COUNT, name))));
+    // The first slice suggests a reply as long as the whole list.
+    node.ask(&format!("LPUSH list {}", "x".repeat(40_000)));
+    for (limit, line, is_kept) in [
+        (1_000_000, "LRANGE list 0 1499", true),
+        (1_000_000, "DUMP list", true),
+        (1000, "DUMP list", false),
+        (0, "LRANGE list 0 -1", false),
+    ] {
+        node.ask(&format!("CONFIG SET client-output-buffer-limit 'normal {limit} 0 0'"));
+        let (id, place) = node.stop_reading("b");
+        node.node.receive(place, format!("{line}\r\n").as_bytes());
+        run_until_idle(&mut node);
+        node.ask("CONFIG SET client-output-buffer-limit 'normal 1000000 0 0'");
+        node.advance_ms(1000);
+        assert_eq!(node.node.server.clients.get(id).is_some(), is_kept, "{line}");
     }
 }
 

@@ -379,7 +379,7 @@ pub struct Range<'a> {
 impl<'a> Iterator for Range<'a> {
     type Item = Entry<'a>;
 
-    #[inline]
+    #[inline(always)]
     fn next(&mut self) -> Option<Entry<'a>> {
         loop {
             for entry in self.entries.iter_mut().flatten() {
