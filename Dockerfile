@@ -5,6 +5,7 @@ WORKDIR /src
 COPY Cargo.toml Cargo.lock build.rs ./
 COPY .cargo .cargo
 COPY c-sources c-sources
+COPY console/app console/app
 COPY src src
 COPY benches benches
 RUN cargo build --profile tuned --locked --bin russet && strip --strip-debug target/tuned/russet

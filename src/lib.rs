@@ -10,6 +10,7 @@ pub mod cluster;
 pub mod commands;
 pub mod config;
 pub mod dispatch;
+mod http;
 pub mod keyspace;
 pub mod node;
 pub mod persistence;

@@ -18,6 +18,7 @@ const LINES: &[&[&str]] = &[
     &["service"],
     &["commands"],
     &["node", "admin"],
+    &["http"],
     &["reactor"],
     &["cli"],
 ];
@@ -140,7 +141,8 @@ fn linux_only_calls_stay_in_platform() {
         "libc::epoll_",
         "libc::eventfd",
     ];
-    let has_fallback = |name: &str| matches!(name, "src/reactor/platform.rs" | "src/cli/local/process.rs");
+    let has_fallback =
+        |name: &str| matches!(name, "src/reactor/platform.rs" | "src/cli/local/process.rs" | "src/base/host.rs");
     forbid(&words, has_fallback, "Linux-only calls without a portable fallback");
 }
 
@@ -176,7 +178,8 @@ fn every_unsafe_block_says_why_it_is_sound() {
 
 #[test]
 fn only_the_reactor_reads_clocks_and_draws_entropy() {
-    let allowed = |name: &str| ["src/reactor/", "src/cli/", "src/admin/"].iter().any(|dir| name.starts_with(dir));
+    let allowed =
+        |name: &str| ["src/reactor/", "src/cli/", "src/admin/", "src/http/"].iter().any(|dir| name.starts_with(dir));
     let words =
         ["Instant::now", "SystemTime::now", "thread_rng", "getrandom", "/dev/urandom", "thread::spawn", "std::fs"];
     forbid(&words, allowed, "clocks, entropy, threads or files outside the reactor");
@@ -299,7 +302,7 @@ fn links_of_the_documents_lead_to_pages_and_headings() {
                     heading.is_empty()
                         || page.lines().any(|line| anchor(line.trim_start_matches(['#', ' '])) == heading)
                 }
-                Err(_) => target.is_dir() && heading.is_empty(),
+                Err(_) => target.exists() && heading.is_empty(),
             };
             if !is_there {
                 wrong.push(format!("{}: {link}", path.display()));

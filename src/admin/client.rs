@@ -42,9 +42,8 @@ impl Client {
         Box::pin(async move {
             let mut connection = self.reuse_or_connect(address).await?;
             let reply = connection.call(words).await;
-            let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
-            if !is_broken(&reply) && idle.len() < IDLE_COUNT_MAX {
-                idle.insert(address.clone(), (connection, Instant::now()));
+            if !is_broken(&reply) {
+                self.keep(connection);
             }
             reply
         })
@@ -55,7 +54,20 @@ impl Client {
         Ok(Fields::parse(&self.call(address, words).await?))
     }
 
-    async fn reuse_or_connect(&self, address: &Address) -> Result<Connection> {
+    /// Keeps a connection for reuse. It must be in its initial state, with no reply outstanding.
+    pub(crate) fn keep(&self, mut connection: Connection) {
+        let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
+        // The buffer has the size of the largest reply.
+        if std::mem::take(&mut connection.input).is_empty() && idle.len() < IDLE_COUNT_MAX {
+            idle.insert(connection.address.clone(), (connection, Instant::now()));
+        }
+    }
+
+    pub(crate) fn close_idle(&self) {
+        self.idle.lock().unwrap_or_else(PoisonError::into_inner).clear();
+    }
+
+    pub(crate) async fn reuse_or_connect(&self, address: &Address) -> Result<Connection> {
         let idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner).remove(address);
         if let Some((mut connection, since)) = idle
             && (since.elapsed() < IDLE_UNTESTED_MAX || !is_broken(&connection.call(&["PING"]).await))

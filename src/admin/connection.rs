@@ -1,6 +1,7 @@
 //! One RESP2 connection. Replies are bounded in size and depth, and every read and write has a timeout.
 
 use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
@@ -16,7 +17,8 @@ use crate::base::number::parse_i64;
 use crate::resp::client::write_request;
 
 const REPLY_BYTES_MAX: usize = 64 << 20;
-const ELEMENTS_MAX: usize = 1 << 20;
+/// The memory that is assumed for a decoded element.
+const ELEMENT_BYTES: usize = 64;
 const DEPTH_MAX: usize = 16;
 const LINE_BYTES_MAX: usize = 64 << 10;
 const CHUNK_BYTES: usize = 64 << 10;
@@ -34,12 +36,23 @@ pub(crate) struct Connection {
     pub(crate) input: BytesMut,
     /// How long the node may make no progress.
     pub(crate) timeout: Duration,
+    pub(crate) reply_bytes_max: usize,
+    /// Dropped with the connection, so that a connector can count the open ones.
+    pub(crate) reservation: Option<Arc<()>>,
     has_received: bool,
 }
 
 impl Connection {
     pub(crate) fn new(address: Address, stream: Box<dyn Stream>, timeout: Duration) -> Connection {
-        Connection { stream, address, input: BytesMut::new(), timeout, has_received: false }
+        Connection {
+            stream,
+            address,
+            input: BytesMut::new(),
+            timeout,
+            reply_bytes_max: REPLY_BYTES_MAX,
+            reservation: None,
+            has_received: false,
+        }
     }
 
     /// Runs a command. An error reply is an error.
@@ -97,7 +110,7 @@ impl Connection {
                 (b'*', Some(count @ 0..)) => remaining_by_depth.push(count),
                 _ => return Err(self.failure("invalid reply; is this a client port?")),
             }
-            if offset > REPLY_BYTES_MAX || elements > ELEMENTS_MAX || remaining_by_depth.len() > DEPTH_MAX {
+            if offset.max(elements * ELEMENT_BYTES) > self.reply_bytes_max || remaining_by_depth.len() > DEPTH_MAX {
                 return Err(self.failure("the reply is too large"));
             }
             while self.input.len() < offset {

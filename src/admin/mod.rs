@@ -1,6 +1,6 @@
 //! Inspects a cluster as an ordinary client: connections, a survey of all nodes, and the status and findings derived from
 //! it. Runs on a tokio runtime, and all futures are `Send`. Deliberately absent: printing, changes to the cluster, and how
-//! a connection is opened, which the caller supplies as a [`client::Connector`]. Called by `cli`.
+//! a connection is opened, which the caller supplies as a [`client::Connector`]. Called by `cli` and `http`.
 
 pub(crate) mod address;
 pub(crate) mod check;

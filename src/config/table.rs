@@ -126,6 +126,20 @@ directives! {
         /// Lifetime of a cached TLS session, in seconds.
         "tls-session-cache-timeout" => tls_session_cache_timeout: i32 = 300, MODIFIABLE, int(0, INT_MAX);
     }
+    section "HTTP" {
+        /// TCP port for Prometheus metrics, health probes and the web console (0 disables).
+        "http-port" => http_port: u16 = 0, MODIFIABLE, int(0, 65_535);
+        /// Addresses on which http-port listens.
+        "http-bind" => http_bind: Addresses = Addresses::new("127.0.0.1 -::1"), MODIFIABLE;
+        /// Serve HTTPS, with tls-cert-file and tls-key-file.
+        "http-tls" => http_tls: bool = false, MODIFIABLE;
+        /// Which browsers may use the web console: none, all, or those on loopback.
+        "http-console" => http_console: ProtectedFrom = ProtectedFrom::Local, MODIFIABLE;
+        /// Host names for the console's URL besides localhost and IP addresses, as one space-separated string.
+        "http-allowed-hosts" => http_allowed_hosts: Text = Text::default(), MODIFIABLE;
+        /// Require basic authentication for /metrics, as an ACL user who may run INFO.
+        "http-metrics-auth" => http_metrics_auth: bool = false, MODIFIABLE;
+    }
     section "General" {
         /// Run as a daemon.
         "daemonize" => daemonize: bool = false, IMMUTABLE;

@@ -5,6 +5,7 @@ use crate::base::time::{MonoTime, Now};
 use crate::dispatch::memory;
 use crate::keyspace::OnDue;
 use crate::server::client::tracking;
+use crate::server::metrics::history;
 use crate::server::{ClientFlags, ClientId, Server};
 use crate::service::aof::backup;
 use crate::service::cluster::migrate;
@@ -191,6 +192,7 @@ impl Node {
             memory::make_room(server);
             settle(server);
         }
+        history::cron(server);
         self.clients_cron();
         tracking::forget_beyond_limit(&mut self.server);
         snapshot::cron(&mut self.server);

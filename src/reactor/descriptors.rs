@@ -33,6 +33,7 @@ fn fits(server: &Server, sockets: usize) -> bool {
     let spill_files = if server.replication.is_active { spill_budget::FILES_MAX } else { 0 };
     // A poll and a waker each.
     let io_threads = 2 * server.stats.io_threads.len();
-    let needed = (server.clients.len() + sockets + spill_files + io_threads) as u64 + RESERVED_FILES;
+    let http = crate::http::descriptors_max(server);
+    let needed = (server.clients.len() + sockets + spill_files + io_threads + http) as u64 + RESERVED_FILES;
     sys::raise_open_files(needed + HEADROOM) >= needed
 }

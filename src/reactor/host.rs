@@ -21,6 +21,7 @@ use crate::base::job::{Breathe, Job, Sleep, Wake};
 use crate::base::log;
 use crate::base::time::{MonoTime, Now};
 use crate::config::{Config, OomScoreAdj};
+use crate::http::Endpoint;
 use crate::storage::alloc;
 
 use super::deputy::Deputy;
@@ -123,6 +124,8 @@ pub(super) struct Changes {
     pub(super) has_new_listeners: bool,
     /// A new TLS configuration for new connections.
     pub(super) tls: Option<Configured>,
+    /// Present once `http-port` has been set.
+    pub(super) http: Option<Endpoint>,
 }
 
 /// The machine that the program runs on.
@@ -235,6 +238,14 @@ impl Host for RealHost {
                     let refusal = |_| "Failed to bind to specified addresses.".to_owned();
                     self.listen(Kind::Tcp, config).map_err(refusal)?;
                     self.listen(Kind::Tls, config).map_err(refusal)?;
+                }
+                "http-port" | "http-bind" | "http-tls" => {
+                    if name == "http-tls" {
+                        self.configure_tls(config)?;
+                    }
+                    let listening =
+                        super::net::http::listen(&mut self.changes.borrow_mut().http, config, self.jobs.wake());
+                    listening.map_err(|_| CANNOT_LISTEN.to_owned())?;
                 }
                 name if name.starts_with("tls-") => self.configure_tls(config)?,
                 "maxclients" => {

@@ -28,7 +28,7 @@ use super::host::{Changes, Clock, RealHost, set_background_thread, set_oom_score
 use super::jobs::Jobs;
 use super::net::listener;
 use super::net::listener::Kind;
-use super::net::{JOBS, MainLoop};
+use super::net::{JOBS, MainLoop, http};
 use super::supervisor::Supervisor;
 use super::title::Title;
 use super::{affinity, crash, logging, sys, tls};
@@ -195,11 +195,13 @@ fn start(
         os: sys::operating_system(),
         monotonic_clock: clock.describe(),
     };
-    let changes = Rc::new(RefCell::new(Changes { listeners, has_new_listeners: true, tls }));
+    let changes = Rc::new(RefCell::new(Changes { listeners, has_new_listeners: true, tls, http: None }));
     let poll = mio::Poll::new().map_err(|error| reason(&error))?;
     let waker = mio::Waker::new(poll.registry(), JOBS).map_err(|error| reason(&error))?;
     let jobs = Jobs::new(waker);
     let waker = jobs.waker();
+    http::listen(&mut changes.borrow_mut().http, &config, jobs.wake())
+        .map_err(|_| StartError::logged(&format!("Failed listening on port {} (http), aborting.", config.http_port)))?;
     let deputy = Arc::new(Deputy::default());
     let host = Box::new(RealHost {
         clock: clock.clone(),

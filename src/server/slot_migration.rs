@@ -312,6 +312,8 @@ pub struct SlotMoves {
     pub pullers: BTreeMap<ClientId, NodeId>,
     /// Moves that have ended, the newest first.
     pub ended: VecDeque<SlotMove>,
+    /// The number of finished exports, by the name of their final state.
+    pub(crate) ended_exports: BTreeMap<&'static str, u64>,
     /// The database that the stream of writes has selected, while there are exports.
     pub selected: DbIndex,
     /// Slots of others whose keys are still to be deleted here.
@@ -384,6 +386,7 @@ impl SlotMoves {
 
     /// Notes a move that has ended, and forgets the oldest beyond so many, except tasks that will be tried again.
     pub fn note_ended(&mut self, about: SlotMove, most: usize) {
+        *self.ended_exports.entry(about.state.name()).or_default() += u64::from(!about.is_import);
         self.ended.push_front(about);
         let older = self.ended.split_off(most.min(self.ended.len()));
         self.ended.extend(older.into_iter().filter(SlotMove::is_failed_task));

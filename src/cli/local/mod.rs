@@ -2,6 +2,7 @@
 //! absent: supervision. A node that exits stays down until the next `start`.
 
 mod deployment;
+mod http;
 mod process;
 mod settings;
 mod start;
@@ -148,11 +149,18 @@ async fn status(deployment: &Deployment, options: &Options) -> Result<Outcome> {
                 Err(error) => ("unreachable", error.message),
             },
         };
-        nodes.push(json!({ "port": port, "pid": pid, "role": role, "detail": detail }));
-        rows.push(vec![port.to_string(), role.to_owned(), detail, pid.map(|pid| pid.to_string()).unwrap_or_default()]);
+        let url = pid.and(http::url(deployment, &config, port));
+        nodes.push(json!({ "port": port, "pid": pid, "role": role, "detail": detail, "url": url }));
+        rows.push(vec![
+            port.to_string(),
+            role.to_owned(),
+            detail,
+            pid.map(|pid| pid.to_string()).unwrap_or_default(),
+            url.unwrap_or_default(),
+        ]);
     }
     Ok(Outcome::new(
-        table("PORT ROLE STATE PID", rows),
+        table("PORT ROLE STATE PID HTTP", rows),
         json!({ "dir": deployment.dir.to_string_lossy(), "nodes": nodes }),
     ))
 }

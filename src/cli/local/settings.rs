@@ -77,6 +77,13 @@ pub(super) fn resolve(deployment: &Deployment, directives: &[OsString], options:
     let uses_tls = options.uses_tls(config) || config.tls_port != 0;
     (config.tls_cluster, config.tls_replication) = (uses_tls, uses_tls);
     (config.port, config.tls_port) = if uses_tls { (0, layout.server_port) } else { (layout.server_port, 0) };
+    config.http_tls |= uses_tls && !is_given("http-tls");
+    // In the stored file, `http-port 0` stands for automatic ports, and an empty `http-bind` for none.
+    if is_given("http-port") && config.http_port == 0 {
+        config.http_bind.0.clear();
+    } else if is_given("http-port") && config.http_bind.0.is_empty() {
+        config.http_bind = default.http_bind;
+    }
     check_config::validate(&loaded, Role::Server)?;
     Ok(loaded)
 }
@@ -109,11 +116,21 @@ pub(super) fn shared(loaded: &Loaded) -> Vec<u8> {
 }
 
 /// A node's file. Of its previous file, only the lines in which servers and sentinels record roles are kept.
-pub(super) fn for_node(deployment: &Deployment, loaded: &Loaded, port: u16, role: Role) -> Result<Vec<u8>> {
+pub(super) fn for_node(
+    deployment: &Deployment,
+    loaded: &Loaded,
+    port: u16,
+    http_port: u16,
+    role: Role,
+) -> Result<Vec<u8>> {
     let (config, layout) = (&loaded.config, &deployment.layout);
-    let is_for_sentinels =
-        |name: &str| name.starts_with("tls-") || ["bind", "logfile", "requirepass", "user", "aclfile"].contains(&name);
-    let mut text = render(loaded, &|name| role == Role::Server || is_for_sentinels(name));
+    let is_for_sentinels = |name: &str| {
+        name.starts_with("tls-")
+            || name.starts_with("http-")
+            || ["bind", "logfile", "requirepass", "user", "aclfile"].contains(&name)
+    };
+    let mut text = render(loaded, &|name| name != "http-port" && (role == Role::Server || is_for_sentinels(name)));
+    text.extend(format!("http-port {http_port}\n").bytes());
     text.extend(
         if config.tls_cluster { format!("port 0\ntls-port {port}\n") } else { format!("port {port}\n") }.bytes(),
     );

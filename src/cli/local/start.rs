@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use rustix::process::Signal;
 
 use super::deployment::{Deployment, Layout, write_private};
-use super::{process, settings};
+use super::{http, process, settings};
 use crate::admin::address::Address;
 use crate::admin::{Result, bail};
 use crate::base::disk::reason;
@@ -17,8 +17,8 @@ use crate::cli::output::{Outcome, PathContext, note};
 use crate::cli::ping::{own_address, require_ready};
 use crate::cli::session::{Deadline, Options, Session};
 use crate::cluster::BUS_PORT_DISTANCE;
-use crate::config::Config;
 use crate::config::file::{Loaded, Role};
+use crate::config::{Config, ProtectedFrom};
 
 pub(super) async fn run(deployment: &Deployment, directives: &[OsString], options: &Options) -> Result<Outcome> {
     let (dir, layout) = (&deployment.dir, deployment.layout);
@@ -50,9 +50,10 @@ pub(super) async fn run(deployment: &Deployment, directives: &[OsString], option
         }
         note("Nodes that are running keep their configuration until they are restarted.");
     }
+    let http_ports = http::choose_ports(deployment, config, &stopped)?;
     deployment.save(layout)?;
     write_private(&deployment.config_path(), &settings::shared(&loaded))?;
-    let launcher = Launcher { session, deployment, loaded: &loaded, stopped };
+    let launcher = Launcher { session, deployment, loaded: &loaded, stopped, http_ports };
     if let Err(error) = launcher.start().await {
         let started: Vec<PathBuf> = launcher.stopped.iter().map(|port| deployment.node_dir(*port)).collect();
         let stopped = process::stop(&started, Signal::TERM, &options.deadline()).await;
@@ -96,6 +97,8 @@ struct Launcher<'a> {
     loaded: &'a Loaded,
     /// The ports of the nodes to start.
     stopped: Vec<u16>,
+    /// The HTTP ports of the same nodes.
+    http_ports: Vec<u16>,
 }
 
 impl Launcher<'_> {
@@ -134,8 +137,9 @@ impl Launcher<'_> {
     /// Starts those of the nodes that are stopped, and waits until they have loaded their data.
     async fn launch(&self, addresses: &[Address], role: Role) -> Result<()> {
         let mut children = Vec::new();
-        for address in addresses.iter().filter(|address| self.stopped.contains(&address.port)) {
-            let config = settings::for_node(self.deployment, self.loaded, address.port, role)?;
+        for address in addresses {
+            let Some(index) = self.stopped.iter().position(|port| *port == address.port) else { continue };
+            let config = settings::for_node(self.deployment, self.loaded, address.port, self.http_ports[index], role)?;
             children.push((address, process::spawn(&self.deployment.node_dir(address.port), &config, role)?));
         }
         let mut deadline = self.session.options.deadline();
@@ -180,6 +184,8 @@ fn next_steps(deployment: &Deployment, config: &Config) -> String {
     let layout = &deployment.layout;
     let (address, tool) =
         (own_address(config, layout.first_port()), if layout.is_cluster() { "cluster" } else { "sentinel" });
+    let url = http::url(deployment, config, layout.first_port()).filter(|_| config.http_console != ProtectedFrom::No);
+    let console = url.map(|url| format!("Console:  {url}\n")).unwrap_or_default();
     let needs_config = config.tls_cluster || !config.masterauth.is_empty();
     let config = if needs_config { format!(" --config {}", deployment.config_path().display()) } else { String::new() };
     let dir = deployment.dir.display().to_string();
@@ -190,5 +196,5 @@ fn next_steps(deployment: &Deployment, config: &Config) -> String {
         }
         false => format!("Connect:  any Sentinel client, at {address}, with the master name {}", settings::MASTER_NAME),
     };
-    format!("{usage}\nStop:     russet {tool} local stop{dir}\nDelete:   russet {tool} local destroy{dir}\n")
+    format!("{usage}\n{console}Stop:     russet {tool} local stop{dir}\nDelete:   russet {tool} local destroy{dir}\n")
 }

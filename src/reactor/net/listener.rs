@@ -11,7 +11,7 @@ use socket2::{Domain, Protocol, Socket, Type};
 
 use crate::base::disk::reason;
 use crate::base::log;
-use crate::config::Config;
+use crate::config::{Config, Text};
 
 use crate::reactor::sys;
 
@@ -93,14 +93,23 @@ pub(crate) fn listen(kind: Kind, config: &Config) -> io::Result<Vec<Listener>> {
     }
 }
 
-/// Listens at every address of `bind`. An address that begins with `-` may be missing on this machine. An address of a
+fn listen_everywhere(config: &Config, port: u16, wrap: fn(TcpListener) -> Listener) -> io::Result<Vec<Listener>> {
+    listen_at(&config.bind.0, config, port, wrap)
+}
+
+/// Listens at every address. An address that begins with `-` may be missing on this machine. An address of a
 /// family that the kernel does not support may always be missing, so that `127.0.0.1 ::1` works without IPv6.
-fn listen_everywhere(config: &Config, port: u16, kind: fn(TcpListener) -> Listener) -> io::Result<Vec<Listener>> {
+pub(super) fn listen_at<T>(
+    addresses: &[Text],
+    config: &Config,
+    port: u16,
+    kind: fn(TcpListener) -> T,
+) -> io::Result<Vec<T>> {
     if port == 0 {
         return Ok(Vec::new());
     }
     let mut listeners = Vec::new();
-    for address in &config.bind.0 {
+    for address in addresses {
         let text = address.display();
         let (optional, name) = match text.strip_prefix('-') {
             Some(rest) => (true, rest),

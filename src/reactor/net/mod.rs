@@ -5,6 +5,7 @@ mod accept;
 mod bus_auth;
 mod clients;
 pub(super) mod connection;
+pub(super) mod http;
 mod io_threads;
 mod line;
 mod links;
@@ -75,6 +76,7 @@ pub(super) struct MainLoop {
     tls_client: Option<Arc<ClientConfig>>,
     /// For incoming links of the cluster bus.
     tls_bus: Option<Arc<ServerConfig>>,
+    tls_http: Option<Arc<ServerConfig>>,
     bus_auth: bus_auth::BusAuth,
     links: Links,
     deputy: Arc<Deputy>,
@@ -128,6 +130,7 @@ impl MainLoop {
             tls: None,
             tls_client: None,
             tls_bus: None,
+            tls_http: None,
             links: Links::default(),
             deputy,
             handshakes: VecDeque::new(),
@@ -252,6 +255,10 @@ impl MainLoop {
             self.freeing.send(garbage);
         }
         self.take_over_changes();
+        if self.changes.borrow().http.is_some() {
+            self.serve_http();
+            phases.end("http");
+        }
         self.end_late_handshakes(start.mono.0);
         self.end_late_links(start.mono.0);
         self.reload_tls(start.mono.0);
@@ -318,6 +325,7 @@ impl MainLoop {
             self.tls = Some(made.server);
             self.tls_client = Some(made.client);
             self.tls_bus = Some(made.bus);
+            self.tls_http = Some(made.http);
             self.node.server.certificates = made.certificates;
             self.reload.times = made.times;
         }
@@ -353,6 +361,7 @@ impl MainLoop {
                 self.tls = Some(made.server);
                 self.tls_client = Some(made.client);
                 self.tls_bus = Some(made.bus);
+                self.tls_http = Some(made.http);
                 self.node.server.certificates = made.certificates;
                 log::notice("TLS files changed; reloaded them.");
             }

@@ -84,7 +84,7 @@ impl<'a> TlsSettings<'a> {
     /// # Errors
     /// What is wrong, for the log.
     pub fn server(&self) -> Result<Arc<ServerConfig>, String> {
-        self.server_with(self.server_identity()?)
+        self.server_with(self.server_identity()?, self.config.tls_auth_clients)
     }
 
     /// The configuration for connections to other servers: masters, nodes of the cluster, and servers that a sentinel
@@ -107,8 +107,17 @@ impl<'a> TlsSettings<'a> {
             ca: self.trusted.authorities().filter_map(|trusted| facts(trusted)).min_by_key(|facts| facts.not_after),
         };
         let bus = self.bus_with(server.clone())?;
+        // Probes have no certificate. The console checks for one where clients need it.
+        let http_auth = match self.config.tls_auth_clients {
+            TlsAuthClients::Yes => TlsAuthClients::Optional,
+            _ => TlsAuthClients::No,
+        };
+        if !self.config.tls_dh_params_file.is_empty() {
+            log::warning("tls-dh-params-file has no effect: key exchange is by elliptic curves only.");
+        }
         Ok(Configured {
-            server: self.server_with(server)?,
+            http: self.server_with(server.clone(), http_auth)?,
+            server: self.server_with(server, self.config.tls_auth_clients)?,
             client: self.client_with(client)?,
             bus,
             certificates,
@@ -186,15 +195,12 @@ impl<'a> TlsSettings<'a> {
         Ok(Arc::new(bus))
     }
 
-    fn server_with(&self, identity: CertifiedKey) -> Result<Arc<ServerConfig>, String> {
+    fn server_with(&self, identity: CertifiedKey, auth_clients: TlsAuthClients) -> Result<Arc<ServerConfig>, String> {
         let config = self.config;
-        if !config.tls_dh_params_file.is_empty() {
-            log::warning("tls-dh-params-file has no effect: key exchange is by elliptic curves only.");
-        }
         let builder = ServerConfig::builder_with_provider(self.provider.clone())
             .with_protocol_versions(&self.versions)
             .map_err(|error| format!("Failed to configure ciphers: {error}"))?;
-        let builder = match config.tls_auth_clients {
+        let builder = match auth_clients {
             TlsAuthClients::No => builder.with_no_client_auth(),
             asked => {
                 if self.trusted.is_empty() {
@@ -223,7 +229,7 @@ impl<'a> TlsSettings<'a> {
 
 /// Does any directive ask for TLS?
 pub(super) fn is_wanted(config: &Config) -> bool {
-    config.tls_port != 0 || config.tls_replication || config.tls_cluster
+    config.tls_port != 0 || config.tls_replication || config.tls_cluster || config.http_tls
 }
 
 /// The configurations for both directions, the certificates for INFO, and the modification times of the files.
@@ -231,6 +237,7 @@ pub(super) struct Configured {
     pub(super) server: Arc<ServerConfig>,
     pub(super) client: Arc<ClientConfig>,
     pub(super) bus: Arc<ServerConfig>,
+    pub(super) http: Arc<ServerConfig>,
     pub(super) certificates: Certificates,
     pub(super) times: Vec<Option<SystemTime>>,
 }

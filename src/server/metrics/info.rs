@@ -11,10 +11,10 @@ use crate::storage::alloc::{self, AllocatorStats};
 
 use super::stats::IoThreadStats;
 use super::stats::Stall;
-use super::{hotkeys, replication_info};
+use super::{history, hotkeys, replication_info};
 use crate::server::certificates::Certificates;
 use crate::server::client::Client;
-use crate::server::{ClientFlags, Server};
+use crate::server::{ClientFlags, ClientId, Server};
 
 /// A section: the name by which clients ask for it, its heading, which other requests show it, and the function that
 /// writes its text.
@@ -50,6 +50,8 @@ const SECTIONS: &[Section] = &[
     ("cluster", "Cluster", Shown::Default, write_cluster),
     ("sentinel", "Sentinel", Shown::Default, write_sentinel),
     ("keyspace", "Keyspace", Shown::Default, write_keyspace),
+    ("history_5m", "History_5m", Shown::Named, history::write_minutes),
+    ("history_1h", "History_1h", Shown::Named, history::write_hour),
     ("debug", "Debug", Shown::Named, write_debug),
 ];
 
@@ -175,22 +177,27 @@ fn write_tls(server: &mut Server, out: &mut String) {
     }
 }
 
-fn count_clients(server: &Server, which: impl Fn(&Client) -> bool) -> usize {
-    server.clients.iter().filter(|client| which(client)).count()
-}
-
 fn write_clients(server: &mut Server, out: &mut String) {
-    let waiting = ClientFlags::BLOCKED.or(ClientFlags::PAUSED);
+    let (mut connected, mut blocked, mut subscribed) = (0, 0, 0);
+    for flags in server.clients.iter().map(|client| client.flags) {
+        connected += usize::from(!flags.has(ClientFlags::CLOSING.or(ClientFlags::REPLICA)));
+        blocked += usize::from(flags.has(ClientFlags::BLOCKED.or(ClientFlags::PAUSED)));
+        subscribed += usize::from(flags.has(ClientFlags::PUBSUB));
+    }
+    let watching = match server.watches.len() {
+        0 => 0,
+        _ => server.clients.iter().filter(|client| !client.watched.is_empty()).count(),
+    };
     fields! { out;
-        "connected_clients": count_clients(server, |client| !client.flags.has(ClientFlags::CLOSING.or(ClientFlags::REPLICA)));
+        "connected_clients": connected;
         "cluster_connections": server.cluster.as_ref().map_or(0, |cluster| 2 * (cluster.nodes().len() - 1));
         "maxclients": server.config.maxclients;
         "client_recent_max_input_buffer": server.stats.client_recent_max_input_buffer;
         "client_recent_max_output_buffer": server.stats.client_recent_max_output_buffer;
-        "blocked_clients": count_clients(server, |client| client.flags.has(waiting));
+        "blocked_clients": blocked;
         "tracking_clients": server.tracking.clients;
-        "pubsub_clients": count_clients(server, |client| client.flags.has(ClientFlags::PUBSUB));
-        "watching_clients": count_clients(server, |client| !client.watched.is_empty());
+        "pubsub_clients": subscribed;
+        "watching_clients": watching;
         "clients_in_timeout_table": server.blocking.deadline_count();
         "total_watched_keys": server.watches.len();
         "total_blocking_keys": server.blocking.key_count();
@@ -233,8 +240,7 @@ impl MemoryUse {
     pub fn of(server: &mut Server, answer_bytes: usize) -> MemoryUse {
         let used = server.used_memory().saturating_sub(answer_bytes);
         let process = server.host.process_facts();
-        let normal = server.clients.iter().filter(|client| !client.flags.has(crate::server::ClientFlags::REPLICA));
-        let clients_normal: usize = normal.map(Client::memory_bytes).sum();
+        let clients_normal = mem_clients_normal(server);
         let startup = server.startup_memory;
         let replication = server.mem_replication_backlog() + server.mem_clients_slaves();
         let overhead = startup + clients_normal + replication + server.keyspace.overhead_bytes();
@@ -262,6 +268,17 @@ impl MemoryUse {
     pub fn peak_percent(&self) -> f64 {
         ratio(self.used, self.peak) * 100.0
     }
+}
+
+/// Measuring many clients would stall the event loop; the sum that cron refreshes every second is used instead.
+fn mem_clients_normal(server: &Server) -> usize {
+    const MEASURED_CLIENTS_MAX: usize = 1000;
+    let is_replica = |client: &&Client| client.flags.has(ClientFlags::REPLICA);
+    if server.clients.len() <= MEASURED_CLIENTS_MAX {
+        return server.clients.iter().filter(|client| !is_replica(client)).map(Client::memory_bytes).sum();
+    }
+    let replicas = server.replication.replicas.iter().filter_map(|(id, _)| server.clients.get(ClientId(id)));
+    server.client_memory.saturating_sub(replicas.filter(is_replica).map(|client| client.counted_memory).sum())
 }
 
 /// `part` divided by `whole`; 0 if `whole` is 0.
@@ -518,7 +535,7 @@ fn write_stalls(server: &mut Server, out: &mut String) {
         "stall_worst_usec": stalls.worst_us;
         "stall_worst_cause": stalls.worst_cause;
     }
-    for (cause, Stall { count, worst_us, worst_cpu_us }) in &stalls.by_cause {
+    for (cause, Stall { count, worst_us, worst_cpu_us, .. }) in &stalls.by_cause {
         let _ = write!(out, "stall_{cause}:count={count},worst_usec={worst_us}");
         if let Some(us) = worst_cpu_us {
             let _ = write!(out, ",worst_cpu_usec={us}");

@@ -38,6 +38,18 @@ impl Histogram {
         self.count += 1;
     }
 
+    pub(super) fn merge(&mut self, other: &Histogram) {
+        self.buckets.iter_mut().zip(&other.buckets).for_each(|(own, other)| *own += other);
+        self.count += other.count;
+    }
+
+    /// The durations that were added after `earlier` was copied, or all if there was a reset in between.
+    pub(super) fn since(&self, earlier: &Histogram) -> Histogram {
+        let added: Option<Vec<u64>> =
+            self.buckets.iter().zip(&earlier.buckets).map(|(now, then)| now.checked_sub(*then)).collect();
+        added.map_or_else(|| self.clone(), |buckets| Histogram { count: buckets.iter().sum(), buckets })
+    }
+
     /// Number of durations.
     pub fn count(&self) -> u64 {
         self.count

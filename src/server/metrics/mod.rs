@@ -2,6 +2,7 @@
 //! them. Updated by `dispatch`, `service` and the reactor.
 
 pub mod commandlog;
+pub(crate) mod history;
 pub mod hotkeys;
 pub mod info;
 pub mod latency;
@@ -15,6 +16,7 @@ use crate::config::Config;
 /// What is recorded about commands and events, beyond the plain counters in `stats`.
 pub(crate) struct Metrics {
     pub(crate) commandlog: commandlog::CommandLog,
+    pub(crate) history: Option<Box<history::History>>,
     pub(crate) latency: latency::Latency,
     /// Which keys are in much use.
     pub(crate) hotkeys: hotkeys::HotKeys,
@@ -26,6 +28,7 @@ impl Metrics {
     pub(crate) fn new(seed: u64) -> Metrics {
         Metrics {
             commandlog: Default::default(),
+            history: None,
             latency: Default::default(),
             hotkeys: hotkeys::HotKeys::new(seed),
             slot_stats: Default::default(),

@@ -49,6 +49,8 @@ pub struct Stalls {
 pub struct Stall {
     /// Number of turns.
     pub count: u64,
+    /// Microseconds of all these turns.
+    pub total_us: u64,
     /// Microseconds of the longest turn.
     pub worst_us: u64,
     /// CPU time of the longest turn, in microseconds, if a snapshot was running: it is measured only then. The rest of
@@ -66,6 +68,7 @@ impl Stalls {
         }
         let stall = self.by_cause.entry(cause).or_default();
         stall.count += 1;
+        stall.total_us += us;
         if us > stall.worst_us {
             (stall.worst_us, stall.worst_cpu_us) = (us, cpu_us.map(|cpu_us| cpu_us.min(us)));
         }

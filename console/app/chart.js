@@ -1,0 +1,102 @@
+// A time series in a card. The readout shows the newest values, or those under the pointer.
+
+import { fill, h, styled } from "./dom.js";
+import { size, time } from "./format.js";
+import { card } from "./widgets.js";
+
+/**
+ * @typedef {import("./history.js").Sample} Sample
+ * @typedef {{label?: string, color: number, value: (sample: Sample) => number}} Line
+ * @typedef {{title: string, note: string, format: import("./format.js").Format, max?: number, lines: Line[]}} ChartSpec
+ */
+
+const HEIGHT = 170;
+const POWERS_OF_TWO = Array.from({ length: 50 }, (_, power) => 2 ** power);
+
+/** @param {ChartSpec} spec @param {AbortSignal} signal */
+export function chart({ title, note, format, max, lines }, signal) {
+  const caption = h("span", {}, note);
+  const values = lines.map(() => h("strong", {}, "–"));
+  const swatches = lines.map(({ label, color }) => styled(h("span", {}, label), { color: `var(--series-${color})` }));
+  const area = h("div", { className: "plot", role: "img", ariaLabel: `${title} over time` });
+  const element = card(
+    title,
+    caption,
+    h(
+      "div",
+      "readout",
+      lines.map((_, index) => [values[index], swatches[index]]),
+    ),
+    area,
+  );
+  /** A canvas cannot use CSS variables. @param {Element} source */
+  const colorOf =
+    (source, alpha = 1) =>
+    () =>
+      getComputedStyle(source).color.replace(")", `, ${alpha})`);
+  /** @param {import("uplot")} plot */
+  const showValues = ({ cursor, data }) => {
+    const row = cursor.idx ?? data[0].length - 1;
+    for (const [index, value] of values.entries()) fill(value, format(data[index + 1][row]));
+    fill(caption, typeof cursor.idx === "number" ? time(data[0][row]) : note);
+  };
+  const axis = {
+    stroke: colorOf(caption),
+    font: `11px ${getComputedStyle(document.body).fontFamily}`,
+    ticks: { show: false },
+  };
+  /** @type {import("uplot").Options} */
+  const options = {
+    width: 300,
+    height: HEIGHT,
+    ms: 1,
+    padding: [10, 18, 0, 0],
+    legend: { show: false },
+    cursor: { y: false, drag: { x: false }, points: { show: false } },
+    scales: { y: { range: (_plot, _low, high) => [0, max ?? (high * 1.15 || 4)] } },
+    axes: [
+      {
+        ...axis,
+        size: 30,
+        space: 44,
+        incrs: [60e3, 120e3, 300e3, 600e3, 900e3, 1800e3],
+        grid: { show: false },
+        values: (_, ticks) => ticks.map((tick) => time(tick).slice(-8, -3)),
+      },
+      {
+        ...axis,
+        size: 62,
+        space: 26,
+        ...(format === size && { incrs: POWERS_OF_TWO }),
+        grid: { stroke: colorOf(caption, 0.16), width: 1 },
+        values: (_, ticks) => ticks.map(format),
+      },
+    ],
+    series: [
+      {},
+      ...swatches.map((swatch) => ({
+        stroke: colorOf(swatch),
+        fill: colorOf(swatch, 0.09),
+        width: 1.5,
+        points: { show: false },
+      })),
+    ],
+    hooks: { setCursor: [showValues], setData: [showValues] },
+  };
+  const plot = new window.uPlot(options, [[], ...lines.map(() => [])], area);
+  const observer = new ResizeObserver(() => plot.setSize({ width: area.clientWidth, height: HEIGHT }));
+  observer.observe(area);
+  addEventListener("themechange", () => plot.redraw(), { signal });
+  signal.addEventListener("abort", () => {
+    observer.disconnect();
+    plot.destroy();
+  });
+  /** @param {number[]} timesMs @param {(Sample | null)[]} samples */
+  const update = (timesMs, samples) => {
+    const columns = lines.map(({ value }) =>
+      samples.map((sample) => (sample && Number.isFinite(value(sample)) ? value(sample) : null)),
+    );
+    plot.setData([timesMs, ...columns]);
+  };
+  return { element, update };
+}

@@ -1,0 +1,49 @@
+// Numbers with units. A missing value is a dash.
+
+/** @typedef {(value: number | null | undefined) => string} Format */
+
+/** @param {(value: number) => string} format @returns {Format} */
+const orDash = (format) => (value) => (typeof value === "number" && Number.isFinite(value) ? format(value) : "–");
+
+/** @param {number} base @param {string[]} units */
+const scaled = (base, units) =>
+  orDash((value) => {
+    const power = Math.max(
+      0,
+      units.findLastIndex((_, index) => value >= base ** index),
+    );
+    return `${Number((value / base ** power).toPrecision(3))}${units[power]}`;
+  });
+
+export const integer = orDash((value) => Math.round(value).toLocaleString("en"));
+export const compact = scaled(1000, ["", "k", "M", "B"]);
+export const size = scaled(1024, [" B", " KiB", " MiB", " GiB", " TiB"]);
+export const micros = scaled(1000, [" µs", " ms", " s"]);
+export const percent = orDash((value) => `${Number(value.toFixed(1))}%`);
+
+export const duration = orDash((value) => {
+  const seconds = Math.ceil(value);
+  const parts = [seconds / 86400, (seconds / 3600) % 24, (seconds / 60) % 60, seconds % 60].map(Math.floor);
+  const first = parts.findIndex((part) => part > 0);
+  return parts
+    .map((part, index) => `${part}${"dhms"[index]}`)
+    .slice(first)
+    .slice(0, 2)
+    .join(" ");
+});
+
+/** The local time, with the date unless it is today. @param {number} unixMs */
+export function time(unixMs) {
+  const date = new Date(unixMs);
+  const day =
+    date.toDateString() === new Date().toDateString()
+      ? ""
+      : date.toLocaleDateString("en", { month: "short", day: "numeric" });
+  return `${day} ${date.toLocaleTimeString("en-GB")}`.trim();
+}
+
+/** @param {number} count @param {string} noun */
+export const counted = (count, noun) => `${integer(count)} ${noun}${count === 1 ? "" : "s"}`;
+
+/** @param {string} text */
+export const clip = (text, lengthMax = 300) => (text.length > lengthMax ? `${text.slice(0, lengthMax)}…` : text);

@@ -1,0 +1,21 @@
+import { request, server } from "./api.js";
+import { fill } from "./dom.js";
+import { logIn } from "./login.js";
+import { showShell } from "./shell.js";
+import { button, empty, loading, messageOf } from "./widgets.js";
+
+document.documentElement.dataset.theme = localStorage.getItem("theme") ?? "auto";
+fill(document.body, loading());
+try {
+  if (!sessionStorage.getItem("token")) sessionStorage.setItem("token", await logIn());
+  Object.assign(server, await request("GET state"));
+  showShell();
+} catch (error) {
+  fill(
+    document.body,
+    empty(
+      messageOf(error),
+      button("Retry", () => location.reload()),
+    ),
+  );
+}

@@ -1,0 +1,155 @@
+import { batch, errorOf, routed, server, text } from "../api.js";
+import { encode, parseEscapes } from "../bytes.js";
+import { fill, h, linkWith } from "../dom.js";
+import { counted } from "../format.js";
+import { Scan } from "../scan.js";
+import { button, code, databaseMenu, empty, failure, form, heading, incomplete, loading, select } from "../widgets.js";
+import { TYPES, valuePanel } from "./value.js";
+
+const PAGE_SIZE = 100;
+const WILDCARD = /[*?[]/;
+
+/** @type {View} */
+export function keys(signal, params) {
+  const query = h("input", {
+    type: "search",
+    value: params.get("q") ?? "",
+    placeholder: "Part of a name, or a pattern such as user:*",
+    ariaLabel: "Search keys",
+    spellcheck: false,
+    autocapitalize: "off",
+  });
+  const type = select("Type", [["", "All types"], ...TYPES.map((name) => [name])], params.get("type"));
+  const database = databaseMenu(params.get("db"));
+  const results = h("section", { className: "card", ariaLabel: "Results" });
+  const detail = h(
+    "section",
+    { className: "card", ariaLabel: "Value", tabIndex: -1 },
+    empty("No key selected", "Select a key to see its value."),
+  );
+  let current = new AbortController();
+  signal.addEventListener("abort", () => current.abort());
+
+  /** @param {KeyRef} ref @param {() => void} onDelete */
+  const open = (ref, onDelete) => {
+    history.replaceState(null, "", linkWith({ key: ref.key }));
+    fill(
+      detail,
+      valuePanel(ref, () => {
+        onDelete();
+        detail.focus();
+      }),
+    );
+    detail.scrollIntoView({ block: "nearest" });
+  };
+  const search = () => {
+    current.abort();
+    current = new AbortController();
+    history.replaceState(
+      null,
+      "",
+      `#/keys?${new URLSearchParams({ q: query.value, type: type.value, db: database.value })}`,
+    );
+    fill(
+      results,
+      resultList(current.signal, { query: query.value, type: type.value, db: Number(database.value) }, open),
+    );
+  };
+  type.onchange = search;
+  database.onchange = search;
+  search();
+  const key = params.get("key");
+  if (key !== null) open({ node: server.members[0].address, db: Number(database.value), key }, search);
+  return [
+    heading("Keys"),
+    form("controls search", search, query, type, database, h("button", "primary", "Search")),
+    h("div", "browser", results, detail),
+  ];
+}
+
+/** An escaped byte, such as `\x00` or `\*`, matches itself. @param {string} query */
+function toPattern(query) {
+  const parts = query.split(/(\\x[\da-fA-F]{2}|\\.)/u);
+  const pattern = parts.map((part, index) => (index % 2 ? `\\${parseEscapes(part)}` : encode(part))).join("");
+  return parts.some((part, index) => index % 2 === 0 && WILDCARD.test(part)) ? pattern : `*${pattern}*`;
+}
+
+/** @param {AbortSignal} signal @param {{query: string, type: string, db: number}} filter @param {(ref: KeyRef, onDelete: () => void) => void} open */
+function resultList(signal, { query, type, db }, open) {
+  const scan = new Scan(db, [...(query ? ["MATCH", toPattern(query)] : []), ...(type ? ["TYPE", type] : [])]);
+  const rows = h("div", { className: "keys scroll", onkeydown: moveFocus });
+  const [status, count, more] = [h("div", {}, loading()), h("span"), button("Stop", () => toggle())];
+  const seen = new Set();
+  let wanted = PAGE_SIZE;
+  let isRunning = true;
+
+  /** @param {string} node @param {Bytes} key @param {string} type */
+  const add = (node, key, type) => {
+    if (seen.has(key) || type === "none") return;
+    seen.add(key);
+    const row = h("button", { tabIndex: rows.firstChild ? -1 : 0 }, code(key), h("span", "note", type));
+    row.onclick = () => {
+      for (const other of rows.children) other.ariaCurrent = other === row ? "true" : null;
+      open({ node, db, key }, () => {
+        row.remove();
+        rows.firstElementChild?.setAttribute("tabindex", "0");
+        showStatus();
+      });
+    };
+    rows.append(row);
+  };
+  const showStatus = () => {
+    const isComplete = scan.isDone && !isRunning;
+    fill(count, counted(rows.childElementCount, "key"), !isComplete && (isRunning ? ", searching…" : " so far"));
+    fill(more, isRunning ? "Stop" : "Load more");
+    more.hidden = isComplete;
+    if (rows.firstChild) fill(status, incomplete(scan.errors));
+    else if (!isRunning)
+      fill(
+        status,
+        scan.errors.length > 0
+          ? failure(scan.errors[0])
+          : empty("No keys found", "Only keys that you may read are listed."),
+      );
+  };
+  const load = async () => {
+    isRunning = true;
+    while (!scan.isDone && seen.size < wanted && !signal.aborted) {
+      showStatus();
+      await scan.step(async (node, keys) => {
+        const types = await batch(
+          node,
+          keys.sort().map((key) => ["TYPE", key]),
+          db,
+        );
+        // The user may have fewer permissions on that node than on the serving one.
+        for (const [index, key] of keys.entries())
+          if (!errorOf(types[index])?.includes("access a key")) add(node, key, text(types[index]));
+      });
+    }
+    isRunning = false;
+    showStatus();
+  };
+  const toggle = () => {
+    wanted = isRunning ? 0 : seen.size + PAGE_SIZE;
+    if (!isRunning) load();
+  };
+  // An exact name is found at once, however many keys there are.
+  const findExact = async () => {
+    if (!query || type || WILDCARD.test(query)) return;
+    const { node, reply } = await routed(server.members[0].address, ["TYPE", parseEscapes(query)], db);
+    if (!errorOf(reply)) add(node, parseEscapes(query), text(reply));
+  };
+  findExact().then(load, load);
+  return [status, rows, h("footer", "note", count, more)];
+}
+
+/** The list is one tab stop; the arrow keys move within it. @param {KeyboardEvent} event */
+function moveFocus(event) {
+  const row = document.activeElement;
+  const next = { ArrowDown: row?.nextElementSibling, ArrowUp: row?.previousElementSibling }[event.key];
+  if (next instanceof HTMLElement) {
+    event.preventDefault();
+    next.focus();
+  }
+}

@@ -1,0 +1,114 @@
+import { callAll, fields, infoRows, nodes, server } from "../api.js";
+import { chart } from "../chart.js";
+import { h } from "../dom.js";
+import { compact, duration, integer, micros, percent, size } from "../format.js";
+import { combine, parseSamples } from "../history.js";
+import { empty, facts, heading, incomplete, live, notice, parameterMenu } from "../widgets.js";
+
+/** @type {import("../chart.js").ChartSpec[]} */
+const CHARTS = [
+  { title: "Requests", note: "per second", format: compact, lines: [{ color: 0, value: (s) => s.requests }] },
+  {
+    title: "Hit ratio",
+    note: "of key lookups",
+    format: percent,
+    max: 100,
+    lines: [{ color: 1, value: (s) => (100 * s.hits) / (s.hits + s.misses) }],
+  },
+  {
+    title: "Latency",
+    note: "execution, slowest node",
+    format: micros,
+    lines: [
+      { label: "p99", color: 3, value: (s) => s.p99_ns / 1000 || NaN },
+      { label: "p50", color: 2, value: (s) => s.p50_ns / 1000 || NaN },
+    ],
+  },
+  { title: "Memory", note: "in use", format: size, lines: [{ color: 2, value: (s) => s.used_memory }] },
+  {
+    title: "Evictions",
+    note: "keys per second",
+    format: compact,
+    lines: [
+      { label: "evicted", color: 5, value: (s) => s.evicted },
+      { label: "expired", color: 4, value: (s) => s.expired },
+    ],
+  },
+  { title: "Clients", note: "connections", format: compact, lines: [{ color: 1, value: (s) => s.clients }] },
+];
+
+/** @type {View} */
+export function overview(signal, params) {
+  if (!server.may_run_info)
+    return [heading("Overview"), h("div", "card", empty("Not permitted", "This page needs the INFO command."))];
+  const range = parameterMenu(params, "range", Object.entries({ "5m": "Last 5 minutes", "1h": "Last hour" }));
+  const scope = parameterMenu(params, "node", [["", "All masters"], ...nodes().map((member) => [member.address])]);
+  const [stepMs, steps] = range.value === "1h" ? [10_000, 359] : [1000, 298];
+  const charts = CHARTS.map((spec) => chart(spec, signal));
+  /** A node that goes down keeps its past samples. @type {Map<string, import("../history.js").Sample[]>} */
+  const histories = new Map();
+
+  const load = async () => {
+    const members = nodes().filter((member) => (scope.value ? member.address === scope.value : member.is_linked));
+    const isSingle = scope.value !== "" || nodes().length === 1;
+    const now = Date.now();
+    const { replies, errors } = await callAll(members, [
+      "INFO",
+      "server",
+      "replication",
+      "keyspace",
+      `history_${range.value}`,
+    ]);
+    const infos = replies.map(({ node, reply }) => ({
+      node,
+      info: fields(reply),
+      databases: infoRows(reply, /^db\d/),
+    }));
+    // Replicas repeat their master's writes and memory.
+    for (const { node, info } of infos)
+      histories.set(
+        node,
+        parseSamples(info, now).filter((sample) => isSingle || sample.is_master),
+      );
+    // The axis ends where every node has a complete sample.
+    const end = Math.floor((now - stepMs - 1200) / stepMs) * stepMs;
+    const times = Array.from({ length: steps }, (_, index) => end - (steps - 1 - index) * stepMs);
+    const samples = combine([...histories.values()], times);
+    if (!signal.aborted) for (const { update } of charts) update(times, samples);
+
+    const databases = infos.filter(({ info }) => isSingle || info.role === "master").flatMap((node) => node.databases);
+    const [keys, expiring] = ["keys", "expires"].map((name) =>
+      databases.reduce((sum, db) => sum + Number(db.values[name]), 0),
+    );
+    const withoutHistory = infos.filter(({ info }) => info.history_unix_ms === undefined).map(({ node }) => node);
+    const { members: all } = server;
+    return [
+      facts([
+        ["Keys", integer(keys)],
+        ["With a TTL", percent((100 * expiring) / keys)],
+        isSingle
+          ? ["Role", infos[0]?.info.role.replace("slave", "replica")]
+          : ["Shards", all.filter((member) => member.owns_keys).length],
+        isSingle
+          ? ["Replicas", infos[0]?.info.connected_slaves]
+          : ["Nodes up", `${all.filter((member) => member.is_linked).length} of ${all.length}`],
+        [
+          isSingle ? "Uptime" : "Shortest uptime",
+          duration(Math.min(...infos.map(({ info }) => Number(info.uptime_in_seconds)))),
+        ],
+      ]),
+      incomplete(errors),
+      withoutHistory.length > 0 &&
+        notice("neutral", `The charts omit nodes that keep no history: ${withoutHistory.join(", ")}.`),
+    ];
+  };
+  return [
+    heading("Overview", nodes().length > 1 && scope, range),
+    live(signal, 2000, load, "card summary"),
+    h(
+      "div",
+      "grid",
+      charts.map(({ element }) => element),
+    ),
+  ];
+}

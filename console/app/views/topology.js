@@ -1,0 +1,231 @@
+import { call, fields, infoRows, list, pairs, request, server } from "../api.js";
+import { display } from "../bytes.js";
+import { h, styled } from "../dom.js";
+import { clip, compact, counted, duration, integer, size, time } from "../format.js";
+import { badge, card, code, empty, heading, live, table } from "../widgets.js";
+
+const SLOTS = 16384;
+/** @type {Record<string, Tone>} */
+const TONES = {
+  ok: "good",
+  online: "good",
+  up: "good",
+  recovery: "good",
+  unreachable: "critical",
+  "cluster-down": "critical",
+  down: "critical",
+  failure: "critical",
+  critical: "critical",
+  notice: "neutral",
+  role: "neutral",
+  membership: "neutral",
+  "not queried": "neutral",
+};
+
+/** @param {string} state */
+const stateBadge = (state) => badge(TONES[state] ?? "warning", state);
+
+/** @param {HTMLElement} element @param {number} index */
+const colored = (element, index) => styled(element, { background: `var(--series-${index % 6})` });
+
+/** @type {View} */
+export function topology(signal) {
+  if (!server.may_run_info || !server.may_see_topology) {
+    return [
+      heading("Topology"),
+      h(
+        "div",
+        "card",
+        empty("Not permitted", "This page needs INFO and, in a cluster, CLUSTER NODES and CLUSTER INFO."),
+      ),
+    ];
+  }
+  return [
+    heading("Topology"),
+    live(signal, 2000, { cluster, standalone, sentinel }[server.mode], "stack"),
+    h(
+      "div",
+      "grid halves",
+      card("Timeline", `as seen by ${server.members[0].address}`, live(signal, 500, timeline)),
+      server.mode === "cluster" &&
+        card("Findings", h("code", {}, "russet cluster check"), live(signal, 5000, findings)),
+    ),
+  ];
+}
+
+async function cluster() {
+  const { shards, migrations, uncovered_slots } = await request("GET cluster");
+  // This order keeps a shard's number and colour across failovers.
+  shards.sort((a, b) => (a.slots[0]?.[0] ?? SLOTS) - (b.slots[0]?.[0] ?? SLOTS));
+  const all = shards.flatMap((shard) => shard.nodes);
+  /** @param {string} id */
+  const address = (id) => all.find((node) => node.id === id)?.address ?? id;
+  const coverage =
+    uncovered_slots > 0 ? badge("critical", `${counted(uncovered_slots, "slot")} unassigned`) : "all slots assigned";
+  const moves = migrations.map((move) => [
+    code(move.slots),
+    address(move.source_id),
+    address(move.target_id),
+    stateBadge(move.state),
+  ]);
+  return [
+    card(
+      "Slot map",
+      [coverage, ` · ${counted(moves.length, "migration")} running`],
+      slotMap(
+        shards,
+        migrations.flatMap((move) => move.slots.split(/[ ,]/)),
+      ),
+      moves.length > 0 && table(["Migrating slots", "From", "To", "State"], moves),
+    ),
+    card(
+      "Shards",
+      counted(all.length, "node"),
+      table(
+        ["Shard", "Node", "Role", "State", ">Keys", ">Memory", ">Requests/s", ">Lag", "Version"],
+        shards.flatMap(shardRows),
+      ),
+    ),
+  ];
+}
+
+/** @param {Shard[]} shards @param {string[]} migrating Ranges such as `0-99`. */
+function slotMap(shards, migrating) {
+  /** @param {number[]} range @param {string} className @param {string} owner @param {string} [label] */
+  const segment = ([first, last = first], className, owner, label) => {
+    const width = (100 * (last - first + 1)) / SLOTS;
+    return styled(h("span", { className, title: `${first}–${last}: ${owner}` }, width > 15 && label), {
+      left: `${(100 * first) / SLOTS}%`,
+      width: `${width}%`,
+    });
+  };
+  const owned = shards.map(({ slots, nodes }, index) =>
+    slots.map((range) => colored(segment(range, "", nodes[0].address, `Shard ${index + 1}`), index)),
+  );
+  const moving = migrating.map((range) => segment(range.split("-").map(Number), "migrating", "migrating"));
+  const description = clip(
+    shards
+      .map(({ slots }, index) => `Shard ${index + 1}: ${slots.map((range) => range.join(" to ")).join(", ")}`)
+      .join(". "),
+  );
+  return h(
+    "div",
+    "body",
+    h("div", { className: "slots", role: "img", ariaLabel: description }, owned, moving),
+    h(
+      "div",
+      "scale note",
+      [0, 4096, 8192, 12288, SLOTS - 1].map((slot) => h("span", {}, slot)),
+    ),
+  );
+}
+
+/** @param {Shard} shard @param {number} index */
+function shardRows({ nodes, slot_count }, index) {
+  const name =
+    slot_count > 0
+      ? [
+          colored(h("i", "swatch"), index),
+          h("strong", {}, `Shard ${index + 1} `),
+          h("span", "note", counted(slot_count, "slot")),
+        ]
+      : h("span", "note", "No slots");
+  return nodes.map((node, position) => [
+    position === 0 && name,
+    h("a", { href: `#/overview?${new URLSearchParams({ node: node.address })}`, title: node.id }, node.address),
+    h("span", node.role === "master" ? "" : "note", node.role),
+    h(
+      "span",
+      { title: node.error ?? "" },
+      stateBadge(node.error && !server.may_contact_peers ? "not queried" : node.state),
+    ),
+    integer(node.keys),
+    [size(node.used_memory), node.maxmemory ? h("span", "note", ` of ${size(node.maxmemory)}`) : null],
+    compact(node.ops_per_sec),
+    size(node.lag_bytes),
+    h("span", "note", node.version ?? "–"),
+  ]);
+}
+
+async function standalone() {
+  const { address } = server.members[0];
+  const reply = await call(address, ["INFO", "replication"]);
+  const info = fields(reply);
+  const offset = Number(info.master_repl_offset);
+  const master = info.master_host
+    ? [[`${info.master_host}:${info.master_port}`, "master", stateBadge(info.master_link_status), "–", "–"]]
+    : [];
+  const myself = [
+    `${address} (this node)`,
+    info.master_host ? "replica" : "master",
+    stateBadge(server.unready_cause ?? "ok"),
+    integer(offset),
+    "–",
+  ];
+  const replicas = infoRows(reply, /^slave\d/).map(({ values }) => [
+    `${display(values.ip)}:${values.port}`,
+    "replica",
+    stateBadge(values.state),
+    integer(Number(values.offset)),
+    size(Math.max(0, offset - Number(values.offset))),
+  ]);
+  return card(
+    "Replication",
+    counted(replicas.length, "replica"),
+    table(["Node", "Role", "State", ">Offset", ">Lag"], [...master, myself, ...replicas]),
+  );
+}
+
+async function sentinel() {
+  /** @param {string[]} words @returns {Promise<Record<string, string>[]>} */
+  const query = async (...words) =>
+    list(await call(server.members[0].address, ["SENTINEL", ...words])).map((entry) =>
+      Object.fromEntries(pairs(entry)),
+    );
+  const cards = (await query("MASTERS")).map(async (master) => {
+    const groups = {
+      master: [master],
+      replica: await query("REPLICAS", master.name),
+      sentinel: await query("SENTINELS", master.name),
+    };
+    const rows = Object.entries(groups).flatMap(([role, instances]) =>
+      instances.map((node) => [
+        `${node.ip}:${node.port}`,
+        role,
+        stateBadge(
+          /_down|disconnected/.test(node.flags) ? "down" : node["master-link-status"] === "err" ? "link-down" : "ok",
+        ),
+        integer(Number(node["slave-repl-offset"])),
+        `${duration(Number(node["last-ok-ping-reply"]) / 1000)} ago`,
+      ]),
+    );
+    return card(
+      display(master.name),
+      `quorum ${master.quorum}`,
+      table(["Node", "Role", "State", ">Offset", ">Last reply"], rows),
+    );
+  });
+  return cards.length > 0 ? Promise.all(cards) : empty("No masters are monitored", "Add one with SENTINEL MONITOR.");
+}
+
+async function timeline() {
+  if (!server.events?.length) return empty("No events", "Failures, failovers and role changes appear here.");
+  return table(
+    ["Time", "Event", "Detail"],
+    server.events.map((event) => [time(event.unix_ms), stateBadge(event.kind), h("span", "wrap", event.message)]),
+  );
+}
+
+async function findings() {
+  if (!server.may_contact_peers && server.members.length > 1)
+    return empty("Not checked", "The check needs access to every node.");
+  const found = await request("GET findings");
+  if (found.length === 0) return empty("No findings", "Slots, replicas, configuration and users are consistent.");
+  return h(
+    "ul",
+    "findings",
+    found.map((finding) =>
+      h("li", {}, h("p", {}, stateBadge(finding.severity), " ", finding.message), h("p", "note", finding.remedy)),
+    ),
+  );
+}

@@ -1,0 +1,246 @@
+// One key: its value in pages, and the actions that change it.
+
+import { checked, errorOf, list, pairs, routed, text } from "../api.js";
+import { display, encode, parseEscapes, plainText } from "../bytes.js";
+import { fill, h } from "../dom.js";
+import { duration, integer, size } from "../format.js";
+import {
+  button,
+  code,
+  confirmAction,
+  empty,
+  facts,
+  failure,
+  form,
+  loading,
+  messageOf,
+  notice,
+  table,
+} from "../widgets.js";
+
+/**
+ * @typedef {(name: string, ...words: Command) => Promise<Reply>} Run Runs a command on the key.
+ * @typedef {{rows: Bytes[][], next: Bytes | null}} Page
+ * @typedef {{length: string, columns: string[], start: Bytes, read: (run: Run, cursor: Bytes) => Promise<Page>}} Reader
+ */
+
+const ROWS = 100;
+/** Longer strings are paged and read-only. */
+const STRING_BYTES = 64 * 1024;
+const LAST_ARRAY_INDEX = "18446744073709551614";
+
+/** Readers fetch one row more than a page; its first cell is the next cursor. @param {Bytes[][]} rows @returns {Page} */
+const page = (rows, prefix = "") => ({ rows: rows.slice(0, ROWS), next: rows[ROWS] ? prefix + rows[ROWS][0] : null });
+
+/** @param {Reply} reply */
+const singles = (reply) => list(reply).map((item) => [text(item)]);
+
+/** @param {string} command @param {(reply: Reply) => Bytes[][]} toRows @param {string[]} options @returns {Reader["read"]} */
+const byIndex =
+  (command, toRows, ...options) =>
+  async (run, cursor) => {
+    const rows = toRows(await run(command, cursor, Number(cursor) + ROWS, ...options));
+    return page(rows.map((row, index) => [`${Number(cursor) + index}`, ...row]));
+  };
+
+/** @param {string} command @param {(reply: Reply) => Bytes[][]} toRows @returns {Reader["read"]} */
+const byScan = (command, toRows) => async (run, cursor) => {
+  const [next, items] = list(await run(command, cursor, "COUNT", ROWS));
+  return { rows: toRows(items), next: next === "0" ? null : text(next) };
+};
+
+/** @type {Record<string, Reader | undefined>} */
+const READERS = {
+  string: {
+    length: "STRLEN",
+    columns: ["Offset", "Content"],
+    start: "0",
+    read: async (run, cursor) => {
+      const end = Number(cursor) + STRING_BYTES;
+      const bytes = text(await run("GETRANGE", cursor, end));
+      return { rows: [[cursor, bytes.slice(0, STRING_BYTES)]], next: bytes.length > STRING_BYTES ? `${end}` : null };
+    },
+  },
+  hash: { length: "HLEN", columns: ["Field", "Value"], start: "0", read: byScan("HSCAN", pairs) },
+  list: { length: "LLEN", columns: ["Index", "Element"], start: "0", read: byIndex("LRANGE", singles) },
+  set: { length: "SCARD", columns: ["Member"], start: "0", read: byScan("SSCAN", singles) },
+  zset: {
+    length: "ZCARD",
+    columns: ["Rank", "Member", ">Score"],
+    start: "0",
+    read: byIndex("ZRANGE", pairs, "WITHSCORES"),
+  },
+  stream: {
+    length: "XLEN",
+    columns: ["ID, newest first", "Fields"],
+    start: "+",
+    read: async (run, cursor) => {
+      const entries = list(await run("XREVRANGE", cursor, "-", "COUNT", ROWS + 1)).map(list);
+      return page(
+        entries.map(([id, values]) => [
+          text(id),
+          pairs(values)
+            .map((pair) => pair.join("="))
+            .join("  "),
+        ]),
+      );
+    },
+  },
+  array: {
+    length: "ARCOUNT",
+    columns: ["Index", "Element"],
+    start: "0",
+    read: async (run, cursor) =>
+      page(pairs(list(await run("ARSCAN", cursor, LAST_ARRAY_INDEX, "LIMIT", ROWS + 1)).flat())),
+  },
+  vectorset: {
+    length: "VCARD",
+    columns: ["Element"],
+    start: "-",
+    read: async (run, cursor) => page(singles(await run("VRANGE", cursor, "+", ROWS + 1)), "["),
+  },
+};
+
+export const TYPES = Object.keys(READERS);
+
+/** @param {KeyRef} ref @param {() => void} onDelete */
+export function valuePanel({ node, db, key }, onDelete) {
+  const [status, content] = [h("div"), h("div", { tabIndex: -1 }, loading())];
+  /** @param {Command} command */
+  const send = async (command) => {
+    const result = await routed(node, command, db);
+    node = result.node;
+    return result.reply;
+  };
+  /** @type {Run} */
+  const run = async (name, ...words) => checked(await send([name, key, ...words]));
+
+  /** @param {string} question @param {string} action @param {() => Promise<unknown>} apply */
+  const change = async (question, action, apply) => {
+    if (!(await confirmAction(question, code(key), action))) return;
+    try {
+      await apply();
+      await reload();
+      fill(status, notice("good", action === "Delete" ? "Deleted." : "Saved."));
+      content.focus();
+    } catch (error) {
+      fill(status, notice("critical", messageOf(error)));
+    }
+  };
+  const remove = button(
+    "Delete",
+    () =>
+      change("Delete this key?", "Delete", async () => {
+        // UNLINK frees a large value in the background, but the user may have only DEL.
+        if (errorOf(await send(["UNLINK", key]))) await run("DEL");
+        onDelete();
+      }),
+    "caution",
+  );
+
+  const load = async () => {
+    const type = text(await run("TYPE"));
+    remove.disabled = type === "none";
+    if (type === "none") return empty("This key does not exist");
+    const reader = READERS[type];
+    const [ttl, memory] = [Number(await send(["TTL", key])), Number(await send(["MEMORY", "USAGE", key]))];
+    const length = reader && Number(await run(reader.length));
+    const isEditable = type === "string" && Number(length) <= STRING_BYTES;
+    return [
+      facts([
+        ["Type", type],
+        ["Length", integer(length)],
+        ["Memory", size(memory)],
+        ["TTL", ttl < 0 ? "none" : duration(ttl)],
+        ["Node", node],
+      ]),
+      ttlEditor(run, change),
+      isEditable
+        ? stringEditor(text(await run("GET")), run, change)
+        : reader
+          ? pager(reader, run)
+          : empty("No viewer for this type", "Use the command line."),
+    ];
+  };
+  const reload = async () => {
+    fill(status);
+    fill(content, await load().catch(failure));
+  };
+  reload();
+  return [
+    h("header", {}, h("h2", {}, code(key)), h("div", "controls", button("Refresh", reload), remove)),
+    status,
+    content,
+  ];
+}
+
+/** @typedef {(question: string, action: string, apply: () => Promise<unknown>) => unknown} Change Confirms, applies and reloads. */
+
+/** @param {Run} run @param {Change} change */
+function ttlEditor(run, change) {
+  const seconds = h("input", {
+    type: "number",
+    min: "1",
+    required: true,
+    placeholder: "TTL in seconds",
+    ariaLabel: "TTL in seconds",
+  });
+  const expire = () =>
+    change(`Expire this key in ${duration(seconds.valueAsNumber)}?`, "Set TTL", () =>
+      run("EXPIRE", seconds.valueAsNumber),
+    );
+  const persist = () => change("Keep this key without a TTL?", "Remove TTL", () => run("PERSIST"));
+  return form("controls body", expire, seconds, h("button", {}, "Set TTL"), button("Remove TTL", persist));
+}
+
+/** @param {Bytes} original @param {Run} run @param {Change} change */
+function stringEditor(original, run, change) {
+  const plain = plainText(original);
+  const editor = h("textarea", {
+    value: plain ?? display(original),
+    rows: 12,
+    spellcheck: false,
+    ariaLabel: "String value",
+  });
+  const save = async () => {
+    const value = plain === null ? parseEscapes(editor.value) : encode(editor.value);
+    if ((await run("SET", value, "IFEQ", original, "KEEPTTL")) === null)
+      throw new Error("Not saved: the key has changed since it was loaded.");
+  };
+  const hint =
+    plain === null ? "Binary value: \\xHH is a byte, \\\\ a backslash." : "UTF-8 text. Saving keeps the TTL.";
+  return form(
+    "",
+    () => change("Overwrite this value?", "Overwrite", save),
+    h("div", "body", editor),
+    h("footer", "note", hint, h("button", "primary", "Save")),
+  );
+}
+
+/** @param {Reader} reader @param {Run} run */
+function pager(reader, run) {
+  const [content, position] = [h("div", "elements", loading()), h("span")];
+  const [previous, next] = [h("button", {}, "Previous"), h("button", {}, "Next")];
+  /** @param {Bytes[]} cursors Of all pages up to the wanted one. */
+  const show = async (cursors) => {
+    try {
+      const { rows, next: cursor } = await reader.read(run, cursors[cursors.length - 1]);
+      fill(
+        content,
+        table(
+          reader.columns,
+          rows.map((row) => row.map((cell) => code(cell, 4 * STRING_BYTES))),
+        ),
+      );
+      fill(position, `Page ${cursors.length}`);
+      previous.disabled = cursors.length === 1;
+      previous.onclick = () => show(cursors.slice(0, -1));
+      next.disabled = cursor === null;
+      next.onclick = () => cursor !== null && show([...cursors, cursor]);
+    } catch (error) {
+      fill(content, failure(error));
+    }
+  };
+  show([reader.start]);
+  return [content, h("footer", "note", position, h("div", "controls", previous, next))];
+}

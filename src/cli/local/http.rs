@@ -1,0 +1,48 @@
+//! The HTTP ports of local nodes.
+
+use std::net::{Ipv4Addr, TcpListener};
+
+use super::deployment::Deployment;
+use super::process;
+use crate::admin::Result;
+use crate::base::disk::reason;
+use crate::cli::ping::own_address;
+use crate::cluster::BUS_PORT_DISTANCE;
+use crate::config::Config;
+
+const PORT_DISTANCE: u16 = 1000;
+
+/// The HTTP port for each of these client ports: consecutive from `http-port`, or else chosen here.
+pub(super) fn choose_ports(deployment: &Deployment, config: &Config, ports: &[u16]) -> Result<Vec<u16>> {
+    // The listeners stay open until all ports are chosen, so that none is chosen twice.
+    let (layout, mut reserved) = (&deployment.layout, Vec::new());
+    let choose = |&port: &u16| {
+        if config.http_bind.0.is_empty() {
+            return Ok(0);
+        }
+        if config.http_port != 0 {
+            let index = layout.ports().take_while(|other| *other != port).count() as u16;
+            return config.http_port.checked_add(index).ok_or_else(|| "http-port is too high".to_owned().into());
+        }
+        // Higher ports may be the bus ports of a cluster that starts later. Port 0 lets the system choose.
+        let preferred = port.saturating_add(PORT_DISTANCE);
+        let is_usable = preferred < BUS_PORT_DISTANCE && layout.ports().all(|other| other != preferred);
+        let bind = |port| TcpListener::bind((Ipv4Addr::LOCALHOST, port));
+        let chosen = bind(if is_usable { preferred } else { 0 })
+            .or_else(|_| bind(0))
+            .and_then(|listener| Ok((listener.local_addr()?.port(), listener)));
+        let (chosen, listener) = chosen.map_err(|error| format!("cannot find a free HTTP port: {}", reason(&error)))?;
+        reserved.push(listener);
+        Ok(chosen)
+    };
+    ports.iter().map(choose).collect()
+}
+
+/// The URL with which a node was last started.
+pub(super) fn url(deployment: &Deployment, config: &Config, port: u16) -> Option<String> {
+    let text = std::fs::read_to_string(deployment.node_dir(port).join(process::CONFIG)).ok()?;
+    let port =
+        text.lines().rev().find_map(|line| line.strip_prefix("http-port ")?.parse().ok()).filter(|port| *port != 0)?;
+    let address = own_address(&Config { bind: config.http_bind.clone(), ..Config::default() }, port);
+    Some(format!("{}://{address}/", if config.http_tls { "https" } else { "http" }))
+}

@@ -1,0 +1,158 @@
+//! The server side of the web console: logins, and a relay that runs the page's commands on a node as the logged-in user.
+//! Deliberately absent: the views, which are in `console/app`. Called by `routes`, after its access checks.
+
+mod assets;
+mod dialer;
+mod help;
+mod redact;
+mod relay;
+mod sessions;
+
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use hyper::StatusCode;
+use serde::Deserialize;
+use serde_json::json;
+use tokio::sync::Semaphore;
+
+use super::access::{Caller, forbid};
+use super::message::{Refusal, Request, Response, Result, header, json, read_json};
+use super::state::{Permission, State};
+use super::{Shared, lock};
+use crate::acl::{DEFAULT_USER, User};
+use crate::admin::check::check;
+use crate::admin::client::Connector;
+use crate::admin::status::Status;
+use crate::admin::survey::Survey;
+use crate::admin::{Error, ErrorKind};
+use crate::base::log;
+use crate::base::quote::quoted;
+pub(super) use assets::asset;
+use dialer::Dialer;
+pub(super) use dialer::links_max;
+use sessions::{Session, Sessions};
+
+const LOGIN_BYTES_MAX: usize = 4 << 10;
+const BATCH_BYTES_MAX: usize = 1 << 20;
+/// Further batches wait. This bounds the memory for replies.
+const RUNNING_BATCHES_MAX: usize = 16;
+const EXPIRY_INTERVAL: Duration = Duration::from_secs(1);
+
+pub(super) struct Console {
+    sessions: Mutex<Sessions>,
+    /// Each connection to a node holds a clone, so the reference count is their number plus one.
+    links: Arc<()>,
+    running_batches: Semaphore,
+}
+
+impl Console {
+    pub(super) fn new() -> Console {
+        Console {
+            sessions: Mutex::default(),
+            links: Arc::default(),
+            running_batches: Semaphore::new(RUNNING_BATCHES_MAX),
+        }
+    }
+}
+
+pub(super) async fn expire_sessions(shared: Arc<Shared>) {
+    loop {
+        tokio::time::sleep(EXPIRY_INTERVAL).await;
+        lock(&shared.console.sessions).expire(Instant::now());
+    }
+}
+
+pub(super) async fn api(shared: &Arc<Shared>, caller: Caller, request: Request) -> Result<Response> {
+    let (state, route) = (shared.state(), format!("{} {}", request.method(), request.uri().path()));
+    match route.as_str() {
+        "GET /api/session" => {
+            let needs_login = state.policy.requires_password || state.authenticate(DEFAULT_USER, b"").is_none();
+            return json(&json!({ "needs_login": needs_login }));
+        }
+        "POST /api/session" => return log_in(shared, caller, read_json(request, LOGIN_BYTES_MAX).await?).await,
+        _ => {}
+    }
+    let token =
+        header(request.headers(), "authorization").and_then(|value| value.strip_prefix("Bearer ")).unwrap_or_default();
+    let (session, user) = lock(&shared.console.sessions)
+        .resume(token, caller, &state)
+        .ok_or_else(|| Refusal::new(StatusCode::UNAUTHORIZED, "The session has ended; log in again"))?;
+    match route.as_str() {
+        "DELETE /api/session" => {
+            lock(&shared.console.sessions).close(token);
+            json(&json!({}))
+        }
+        "GET /api/state" => describe(&state, &session, user),
+        "GET /api/help" => json(&help::commands(state.mode)),
+        "GET /api/cluster" => json(&Status::of(&survey(&state, &session).await?)),
+        "GET /api/findings" => json(&check(&session.client, &survey(&state, &session).await?).await),
+        "POST /api/commands" => {
+            let _session_permit = session.running_batches.acquire().await;
+            let _permit = shared.console.running_batches.acquire().await;
+            relay::run(&session, user, read_json(request, BATCH_BYTES_MAX).await?).await
+        }
+        _ => Err(Refusal::new(StatusCode::NOT_FOUND, "Not found")),
+    }
+}
+
+#[derive(Deserialize)]
+struct Login {
+    user: String,
+    password: String,
+}
+
+async fn log_in(shared: &Arc<Shared>, caller: Caller, Login { user, password }: Login) -> Result<Response> {
+    let denied = || Refusal::new(StatusCode::UNAUTHORIZED, "Wrong user name or password, or the user is disabled");
+    lock(&shared.throttle).charge(caller.addr.ip(), Instant::now())?;
+    let mut dialer = Dialer { shared: shared.clone(), caller, user, password };
+    // A real AUTH records a failure in ACL LOG, and makes the event loop publish the current users.
+    match dialer.connect(&shared.state().members[0].address).await {
+        Err(Error { kind: ErrorKind::Denied | ErrorKind::Reply, .. }) => return Err(denied()),
+        // The published users suffice, so that an operator can look at a node that is blocked or has reached maxclients.
+        Ok(_) | Err(_) => {}
+    }
+    let state = shared.state();
+    let user = state.authenticate(dialer.user.as_bytes(), dialer.password.as_bytes()).ok_or_else(denied)?;
+    lock(&shared.throttle).refund(caller.addr.ip());
+    if user.no_password {
+        if state.policy.requires_password {
+            return forbid("This server has no TCP client port: the console requires a user with a password");
+        }
+        // An unverified password would be tried on other nodes, without a limit.
+        dialer.password.clear();
+    }
+    log::verbose(&format!("Console login as {} from {}", quoted(&user.name), caller.addr));
+    json(&json!({ "token": lock(&shared.console.sessions).open(dialer)? }))
+}
+
+/// What the page needs at all times. This needs nothing from the event loop.
+fn describe(state: &State, session: &Session, user: &User) -> Result<Response> {
+    let sees_topology =
+        state.permits(user, if state.mode == "cluster" { Permission::ClusterNodes } else { Permission::Info });
+    // Redirects reveal the owners of slots to any user.
+    let members =
+        state.members.iter().enumerate().filter(|(index, member)| sees_topology || member.owns_keys || *index == 0);
+    json(&json!({
+        "version": env!("CARGO_PKG_VERSION"),
+        "mode": state.mode,
+        "databases": state.databases,
+        "user": session.dialer.user,
+        "may_run_info": state.permits(user, Permission::Info),
+        "may_see_topology": sees_topology,
+        "may_contact_peers": session.dialer.may_contact_peers(state),
+        "blocked_seconds": state.blocked_for().as_secs(),
+        "unready_cause": state.unready_cause,
+        "members": members.map(|(_, member)| member).collect::<Vec<_>>(),
+        "events": sees_topology.then_some(&state.timeline.events),
+    }))
+}
+
+async fn survey(state: &State, session: &Session) -> Result<Survey> {
+    let myself = &state.members[0];
+    let peer = state.members[1..].iter().find(|member| member.is_linked && session.dialer.may_contact_peers(state));
+    match (Survey::take(&session.client, &myself.address).await, peer) {
+        (Err(error), Some(peer)) if error.is_transient() => Ok(Survey::take(&session.client, &peer.address).await?),
+        (result, _) => Ok(result?),
+    }
+}

@@ -1,0 +1,161 @@
+//! Runs a batch of commands on one node. In the JSON of both directions, a string holds one byte per character
+//! (ISO 8859-1), so that binary keys and values survive.
+
+use std::time::Duration;
+
+use hyper::StatusCode;
+use serde::{Deserialize, Serialize, Serializer};
+
+use super::dialer::{REPLY_BYTES_MAX, TIMEOUT, Target};
+use super::redact::redact;
+use super::sessions::Session;
+use crate::acl::User;
+use crate::admin::ErrorKind;
+use crate::admin::address::Address;
+use crate::admin::connection::{Connection, Frame};
+use crate::http::access::forbid;
+use crate::http::message::{Refusal, Response, Result, json};
+use crate::resp::client::write_request;
+
+const COMMANDS_MAX: usize = 1000;
+const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
+/// JavaScript rounds larger integers.
+const SAFE_INTEGER_MAX: u64 = (1 << 53) - 1;
+
+/// Commands that change the user, or that need a connection of their own.
+const UNSUPPORTED: &[&str] = &[
+    "auth",
+    "hello",
+    "reset",
+    "quit",
+    "select",
+    "multi",
+    "watch",
+    "monitor",
+    "subscribe",
+    "psubscribe",
+    "ssubscribe",
+    "unsubscribe",
+    "punsubscribe",
+    "sunsubscribe",
+    "sync",
+    "psync",
+    "replconf",
+    "client reply",
+    "client tracking",
+    "cluster syncslots",
+    "script debug",
+];
+/// Commands after which the connection is not reused.
+const STATEFUL: &[&str] = &["client", "readonly", "asking", "debug"];
+/// Commands that a node may allow only from loopback.
+const PRIVILEGED_ON_LOOPBACK: &[&str] = &["debug", "module", "config set"];
+
+#[derive(Deserialize)]
+pub(super) struct Batch {
+    node: String,
+    #[serde(default)]
+    db: u32,
+    commands: Vec<Vec<String>>,
+}
+
+/// A command and its arguments; never empty.
+pub(super) struct Words(Vec<Vec<u8>>);
+
+impl Words {
+    fn parse(words: &[String]) -> Option<Words> {
+        let bytes = words.iter().map(|word| word.chars().map(|character| u8::try_from(character).ok()).collect());
+        bytes.collect::<Option<_>>().filter(|_| !words.is_empty()).map(Words)
+    }
+
+    /// Finds this command among names such as `get` and `config set`.
+    pub(super) fn find<'a>(&self, names: &[&'a str]) -> Option<&'a str> {
+        let has = |(index, part): (usize, &str)| {
+            self.0.get(index).is_some_and(|word| word.eq_ignore_ascii_case(part.as_bytes()))
+        };
+        names.iter().copied().find(|name| name.split(' ').enumerate().all(has))
+    }
+}
+
+pub(super) async fn run(session: &Session, user: &User, batch: Batch) -> Result<Response> {
+    let invalid = |message: &str| Refusal::new(StatusCode::BAD_REQUEST, message);
+    let address: Address = batch.node.parse().map_err(invalid)?;
+    if batch.commands.len() > COMMANDS_MAX {
+        return Err(invalid("Too many commands"));
+    }
+    let commands: Option<Vec<Words>> = batch.commands.iter().map(|words| Words::parse(words)).collect();
+    let commands = commands.ok_or_else(|| invalid("A command is empty, or has characters above U+00FF"))?;
+    let find = |names| commands.iter().find_map(|words| words.find(names)).map(str::to_uppercase);
+    if let Some(name) = find(UNSUPPORTED) {
+        return Err(invalid(&format!("{name} is not available in the console; use a client such as redis-cli")));
+    }
+    // A hostname may resolve to loopback too.
+    if let Target::Peer(peer) = session.dialer.resolve(&address)?
+        && peer.host.parse().map_or(true, |ip: std::net::IpAddr| ip.to_canonical().is_loopback() || ip.is_unspecified())
+        && !session.dialer.caller.is_local()
+        && let Some(name) = find(PRIVILEGED_ON_LOOPBACK)
+    {
+        return forbid(&format!("{name} is not relayed to {address}, which could mistake you for a local client"));
+    }
+    let mut connection = session.client.reuse_or_connect(&address).await?;
+    if batch.db != 0 {
+        connection.call(&["SELECT", &batch.db.to_string()]).await?;
+    }
+    let mut replies = exchange(&mut connection, &commands).await?;
+    if batch.db == 0 && find(STATEFUL).is_none() {
+        session.client.keep(connection);
+    }
+    commands.iter().zip(&mut replies).for_each(|(words, reply)| redact(user, batch.db, words, reply));
+    json(&Reply(&Frame::Array(replies)))
+}
+
+/// The size limit applies to all replies together.
+async fn exchange(connection: &mut Connection, commands: &[Words]) -> Result<Vec<Frame>> {
+    let (mut requests, mut replies) = (Vec::new(), Vec::new());
+    for Words(words) in commands {
+        write_request(&mut requests, &words.iter().map(Vec::as_slice).collect::<Vec<_>>());
+    }
+    connection.timeout = REPLY_TIMEOUT;
+    connection.send(&requests).await?;
+    let prefix = format!("{}: ", connection.address);
+    for _ in commands {
+        let reply = match connection.reply().await {
+            Ok(reply) => reply,
+            Err(error) if error.kind == ErrorKind::Connection => {
+                return Err(error.with_hint("The command may have been executed.").into());
+            }
+            Err(error) => Frame::Error(error.message.strip_prefix(&prefix).unwrap_or(&error.message).into()),
+        };
+        connection.reply_bytes_max = connection.reply_bytes_max.saturating_sub(memory_bytes(&reply));
+        replies.push(reply);
+    }
+    (connection.timeout, connection.reply_bytes_max) = (TIMEOUT, REPLY_BYTES_MAX);
+    Ok(replies)
+}
+
+fn memory_bytes(frame: &Frame) -> usize {
+    size_of::<Frame>()
+        + match frame {
+            Frame::SimpleString(bytes) | Frame::BulkString(bytes) => bytes.len(),
+            Frame::Error(message) => message.len(),
+            Frame::Array(elements) => elements.iter().map(memory_bytes).sum(),
+            Frame::Integer(_) | Frame::Null => 0,
+        }
+}
+
+struct Reply<'a>(&'a Frame);
+
+impl Serialize for Reply<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> std::result::Result<S::Ok, S::Error> {
+        let text = |bytes: &[u8]| bytes.iter().copied().map(char::from).collect::<String>();
+        match self.0 {
+            Frame::Null => serializer.serialize_none(),
+            Frame::BulkString(bytes) => serializer.serialize_str(&text(bytes)),
+            Frame::Integer(number) if number.unsigned_abs() <= SAFE_INTEGER_MAX => serializer.serialize_i64(*number),
+            Frame::Integer(number) => serializer.collect_map([("integer", number.to_string())]),
+            Frame::SimpleString(bytes) => serializer.collect_map([("status", text(bytes))]),
+            Frame::Error(message) => serializer.collect_map([("error", text(message.as_bytes()))]),
+            Frame::Array(elements) => serializer.collect_seq(elements.iter().map(Reply)),
+        }
+    }
+}

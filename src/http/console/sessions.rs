@@ -1,0 +1,98 @@
+//! Logged-in browsers. A session is named by a bearer token: a cookie would also be sent to every other port of the host.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use hyper::StatusCode;
+use ring::rand::{SecureRandom, SystemRandom};
+use sha2::{Digest, Sha256};
+use tokio::sync::Semaphore;
+
+use super::dialer::Dialer;
+use crate::acl::User;
+use crate::admin::client::Client;
+use crate::base::sha::hex;
+use crate::http::access::Caller;
+use crate::http::message::{Refusal, Result};
+use crate::http::state::State;
+
+/// At the limit, the user with the most sessions loses its least recently used one.
+const SESSIONS_MAX: usize = 64;
+const RUNNING_BATCHES_MAX: usize = 6;
+const IDLE_MAX: Duration = Duration::from_secs(30 * 60);
+const AGE_MAX: Duration = Duration::from_secs(12 * 60 * 60);
+/// An idle session's connections to nodes are closed after this time.
+const LINKS_IDLE_MAX: Duration = Duration::from_secs(15);
+
+pub(super) struct Session {
+    pub(super) dialer: Dialer,
+    pub(super) client: Client,
+    pub(super) running_batches: Semaphore,
+    opened: Instant,
+}
+
+/// Sessions and their last use, by the token's hash: the duration of a lookup reveals nothing about valid tokens.
+#[derive(Default)]
+pub(super) struct Sessions(BTreeMap<[u8; 32], (Arc<Session>, Instant)>);
+
+impl Sessions {
+    /// Returns the token.
+    pub(super) fn open(&mut self, dialer: Dialer) -> Result<String> {
+        let mut random = [0; 32];
+        let filled = SystemRandom::new().fill(&mut random);
+        filled.map_err(|_| Refusal::new(StatusCode::INTERNAL_SERVER_ERROR, "The system's random generator failed"))?;
+        let share = |user: &str| Reverse(self.0.values().filter(|(session, _)| session.dialer.user == user).count());
+        if self.0.len() >= SESSIONS_MAX
+            && let Some((&key, _)) =
+                self.0.iter().min_by_key(|(_, (session, used))| (share(&session.dialer.user), *used))
+        {
+            self.0.remove(&key);
+        }
+        let (token, now, client) = (hex(&random), Instant::now(), Client::new(Box::new(dialer.clone())));
+        let session = Session { dialer, client, running_batches: Semaphore::new(RUNNING_BATCHES_MAX), opened: now };
+        self.0.insert(key_of(&token), (Arc::new(session), now));
+        Ok(token)
+    }
+
+    /// Ends the session if its password is no longer valid.
+    pub(super) fn resume<'a>(
+        &mut self,
+        token: &str,
+        caller: Caller,
+        state: &'a State,
+    ) -> Option<(Arc<Session>, &'a User)> {
+        let (session, used) = self.0.get_mut(&key_of(token))?;
+        // The connections of a local session have privileges such as `enable-debug-command local`.
+        if session.dialer.caller.is_local() != caller.is_local() {
+            return None;
+        }
+        let Some(user) = state.authenticate(session.dialer.user.as_bytes(), session.dialer.password.as_bytes()) else {
+            self.close(token);
+            return None;
+        };
+        *used = Instant::now();
+        Some((session.clone(), user))
+    }
+
+    pub(super) fn close(&mut self, token: &str) {
+        self.0.remove(&key_of(token));
+    }
+
+    pub(super) fn expire(&mut self, now: Instant) {
+        self.0.retain(|_, (session, used)| now - *used < IDLE_MAX && now - session.opened < AGE_MAX);
+        self.close_idle_links(now, LINKS_IDLE_MAX);
+    }
+
+    pub(super) fn close_idle_links(&self, now: Instant, idle_min: Duration) {
+        self.0
+            .values()
+            .filter(|(_, used)| now - *used >= idle_min)
+            .for_each(|(session, _)| session.client.close_idle());
+    }
+}
+
+fn key_of(token: &str) -> [u8; 32] {
+    Sha256::digest(token).into()
+}

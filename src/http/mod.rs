@@ -1,0 +1,123 @@
+//! The HTTP endpoint: Prometheus metrics, health probes and the web console. It runs on its own thread and reads what
+//! the event loop has published, so it responds while the loop is blocked. See docs/design/http.md. Deliberately absent:
+//! binding sockets and starting the thread. Called by `reactor`.
+
+mod access;
+mod connections;
+mod console;
+mod message;
+mod prometheus;
+mod routes;
+mod state;
+mod throttle;
+mod timeline;
+
+use std::io;
+use std::net::SocketAddr;
+use std::os::unix::net::UnixStream;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use tokio::runtime::{Builder, Handle};
+use tokio::sync::{mpsc, oneshot, watch};
+
+use crate::base::job::Wake;
+use crate::base::time::MonoTime;
+use crate::server::Server;
+use connections::Listeners;
+use state::State;
+pub(crate) use state::Tls;
+
+const PUBLISH_INTERVAL_US: u64 = 100_000;
+const PENDING_CLIENTS_MAX: usize = 32;
+/// The listeners, the runtime's own descriptors, and connections that are being closed.
+const SPARE_DESCRIPTORS: usize = 24;
+
+/// The event loop's handle to the endpoint.
+pub(crate) struct Endpoint {
+    shared: Arc<Shared>,
+    runtime: Handle,
+    pending_clients: mpsc::Receiver<PendingClient>,
+    next_publish: MonoTime,
+}
+
+/// A connection from the console to its own node, which the event loop accepts like any client.
+pub(crate) struct PendingClient {
+    pub(crate) stream: UnixStream,
+    /// The browser's address.
+    pub(crate) addr: SocketAddr,
+    pub(crate) laddr: SocketAddr,
+    /// Receives the error line if the client is refused.
+    pub(crate) admission: oneshot::Sender<Result<(), String>>,
+}
+
+struct Shared {
+    /// None until the first turn.
+    state: watch::Sender<Option<Arc<State>>>,
+    listeners: Listeners,
+    pending_clients: mpsc::Sender<PendingClient>,
+    wake: Wake,
+    throttle: Mutex<throttle::Throttle>,
+    console: console::Console,
+}
+
+impl Endpoint {
+    /// Also returns the function that the endpoint's thread must run. `wake` wakes the event loop.
+    pub(crate) fn new(wake: Wake) -> io::Result<(Endpoint, impl FnOnce() + Send + 'static)> {
+        let runtime = Builder::new_current_thread().enable_all().max_blocking_threads(2).build()?;
+        let (sender, pending_clients) = mpsc::channel(PENDING_CLIENTS_MAX);
+        let shared = Arc::new(Shared {
+            state: watch::Sender::new(None),
+            listeners: Listeners::default(),
+            pending_clients: sender,
+            wake,
+            throttle: Mutex::default(),
+            console: console::Console::new(),
+        });
+        runtime.spawn(console::expire_sessions(shared.clone()));
+        let serve = connections::accept_forever(shared.clone());
+        let endpoint =
+            Endpoint { shared, runtime: runtime.handle().clone(), pending_clients, next_publish: MonoTime(0) };
+        Ok((endpoint, move || runtime.block_on(serve)))
+    }
+
+    /// Closes the previous listeners and their connections. The ports are free when this returns.
+    pub(crate) fn set_listeners(&mut self, listeners: Vec<std::net::TcpListener>) -> io::Result<()> {
+        let _context = self.runtime.enter();
+        self.next_publish = MonoTime(0);
+        self.shared.listeners.replace(listeners)
+    }
+
+    pub(crate) fn poll_client(&mut self) -> Option<PendingClient> {
+        self.pending_clients.try_recv().ok()
+    }
+
+    pub(crate) fn is_publish_due(&self, now: MonoTime) -> bool {
+        now >= self.next_publish
+    }
+
+    /// Copies the state that requests read.
+    pub(crate) fn publish(&mut self, server: &mut Server, tls: Tls) {
+        self.next_publish = MonoTime(server.now.mono.0 + PUBLISH_INTERVAL_US);
+        let previous = self.shared.state.borrow().clone();
+        self.shared.state.send_replace(Some(Arc::new(State::capture(server, tls, previous.as_deref()))));
+    }
+}
+
+impl Shared {
+    fn state(&self) -> Arc<State> {
+        self.state.borrow().clone().expect("connections are accepted only after the first publication")
+    }
+}
+
+/// The most file descriptors that the endpoint uses.
+pub(crate) fn descriptors_max(server: &Server) -> usize {
+    if server.config.http_port == 0 {
+        return 0;
+    }
+    let nodes = server.cluster.as_ref().map_or(1, |cluster| cluster.nodes().len());
+    connections::CONNECTIONS_MAX + console::links_max(nodes) + SPARE_DESCRIPTORS
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

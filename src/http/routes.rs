@@ -1,0 +1,99 @@
+//! Maps paths to handlers, and serves the probes and the metrics.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use base64::prelude::{BASE64_STANDARD, Engine};
+use futures_util::future::BoxFuture;
+use hyper::header::{ALLOW, HeaderMap, HeaderValue, WWW_AUTHENTICATE};
+use hyper::{Method, StatusCode};
+
+use super::access::{Caller, check_origin, forbid};
+use super::message::{Refusal, Request, Response, Result, TEXT, content, header};
+use super::state::{Permission, State};
+use super::{Shared, console, lock, prometheus};
+
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
+/// How long the event loop may be blocked before each probe fails.
+const LIVE_BLOCKED_MAX: Duration = Duration::from_secs(60);
+const READY_BLOCKED_MAX: Duration = Duration::from_secs(3);
+
+const HEADERS: [(&str, &str); 6] = [
+    (
+        "content-security-policy",
+        "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; base-uri 'none'; \
+         form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'",
+    ),
+    ("x-content-type-options", "nosniff"),
+    ("cross-origin-resource-policy", "same-origin"),
+    ("cross-origin-opener-policy", "same-origin"),
+    ("referrer-policy", "same-origin"),
+    ("cache-control", "no-store"),
+];
+
+pub(super) fn respond(shared: Arc<Shared>, caller: Caller, request: Request) -> BoxFuture<'static, Response> {
+    Box::pin(async move {
+        let caller = caller.for_request(request.headers());
+        let challenge = if request.uri().path() == "/metrics" { "Basic realm=\"Russet\"" } else { "Bearer" };
+        let mut response = match tokio::time::timeout(REQUEST_TIMEOUT, route(&shared, caller, request)).await {
+            Ok(result) => result.unwrap_or_else(Refusal::into_response),
+            Err(_) => Refusal::new(StatusCode::GATEWAY_TIMEOUT, "The request timed out").into_response(),
+        };
+        let (status, headers) = (response.status(), response.headers_mut());
+        for (name, value) in HEADERS {
+            headers.insert(name, HeaderValue::from_static(value));
+        }
+        if status == StatusCode::UNAUTHORIZED {
+            headers.insert(WWW_AUTHENTICATE, HeaderValue::from_static(challenge));
+        } else if status == StatusCode::METHOD_NOT_ALLOWED {
+            headers.insert(ALLOW, HeaderValue::from_static("GET, HEAD"));
+        }
+        response
+    })
+}
+
+async fn route(shared: &Arc<Shared>, caller: Caller, request: Request) -> Result<Response> {
+    let (state, headers) = (shared.state(), request.headers());
+    match request.uri().path() {
+        path if path.starts_with("/api/") => {
+            state.policy.admit_browser(caller, headers)?;
+            check_origin(headers)?;
+            console::api(shared, caller, request).await
+        }
+        _ if ![Method::GET, Method::HEAD].contains(request.method()) => {
+            Err(Refusal::new(StatusCode::METHOD_NOT_ALLOWED, "Method not allowed"))
+        }
+        "/healthz" => probe(&state, LIVE_BLOCKED_MAX, None),
+        "/readyz" => probe(&state, READY_BLOCKED_MAX, state.unready_cause),
+        "/metrics" => {
+            state.policy.admit_scrape(caller, headers)?;
+            if state.policy.metrics_auth {
+                authenticate_scraper(shared, &state, caller, headers)?;
+            }
+            Ok(content(prometheus::MEDIA_TYPE, prometheus::render(&state).into()))
+        }
+        path => {
+            state.policy.admit_browser(caller, headers)?;
+            console::asset(path).ok_or_else(|| Refusal::new(StatusCode::NOT_FOUND, "Not found"))
+        }
+    }
+}
+
+fn probe(state: &State, blocked_max: Duration, failure: Option<&str>) -> Result<Response> {
+    match (state.blocked_for() > blocked_max).then_some("the event loop is blocked").or(failure) {
+        Some(cause) => Err(Refusal::new(StatusCode::SERVICE_UNAVAILABLE, cause)),
+        None => Ok(content(TEXT, "ok\n".into())),
+    }
+}
+
+fn authenticate_scraper(shared: &Shared, state: &State, caller: Caller, headers: &HeaderMap) -> Result<()> {
+    let unauthorized = || Refusal::new(StatusCode::UNAUTHORIZED, "The name and password of an ACL user are required");
+    let encoded = header(headers, "authorization").and_then(|value| value.strip_prefix("Basic "));
+    let credentials = encoded.and_then(|encoded| BASE64_STANDARD.decode(encoded).ok()).ok_or_else(unauthorized)?;
+    let colon = memchr::memchr(b':', &credentials).ok_or_else(unauthorized)?;
+    let mut throttle = lock(&shared.throttle);
+    throttle.charge(caller.addr.ip(), Instant::now())?;
+    let user = state.authenticate(&credentials[..colon], &credentials[colon + 1..]).ok_or_else(unauthorized)?;
+    throttle.refund(caller.addr.ip());
+    if state.permits(user, Permission::Info) { Ok(()) } else { forbid("This user may not run INFO") }
+}

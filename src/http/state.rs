@@ -1,0 +1,178 @@
+//! The immutable copy of the server's state that the event loop publishes for the HTTP thread.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use rustls::{ClientConfig, ServerConfig};
+use serde::Serialize;
+
+use super::access::Policy;
+use super::prometheus::Snapshot;
+use super::timeline::Timeline;
+use crate::acl::{Request, User};
+use crate::admin::address::Address;
+use crate::cluster::node::{MYSELF, NodeFlags};
+use crate::cluster::{ClientTransport, Cluster};
+use crate::server::Server;
+
+const SNAPSHOT_INTERVAL_US: u64 = 1_000_000;
+
+pub(crate) struct Tls {
+    /// For HTTPS.
+    pub(crate) server: Option<Arc<ServerConfig>>,
+    /// For connections to other nodes.
+    pub(crate) client: Option<Arc<ClientConfig>>,
+}
+
+pub(super) struct State {
+    /// An event loop that is not blocked publishes again before this time.
+    fresh_until: Instant,
+    pub(super) mode: &'static str,
+    pub(super) databases: usize,
+    pub(super) unready_cause: Option<&'static str>,
+    pub(super) policy: Policy,
+    pub(super) tls: Tls,
+    /// Sorted by name.
+    users: Arc<[User]>,
+    /// The ACL numbers of INFO and CLUSTER NODES.
+    command_numbers: [Option<u16>; 2],
+    /// This node comes first, and is the only member outside cluster mode.
+    pub(super) members: Vec<Member>,
+    pub(super) timeline: Arc<Timeline>,
+    pub(super) snapshot: Arc<Snapshot>,
+}
+
+#[derive(Serialize)]
+pub(super) struct Member {
+    /// The address that clients are given.
+    pub(super) address: Address,
+    /// Hosts that may replace the one of `address` in replies.
+    #[serde(skip)]
+    aliases: [String; 2],
+    /// The address at which other nodes reach the client port.
+    #[serde(skip)]
+    pub(super) internal_address: Address,
+    pub(super) is_master: bool,
+    /// Does the node respond, and has it identified itself on an open bus link?
+    pub(super) is_linked: bool,
+    /// Does a search of all keys include this node?
+    pub(super) owns_keys: bool,
+}
+
+/// Published data that a user sees only if it may run the command that reports such data.
+#[derive(Clone, Copy)]
+pub(super) enum Permission {
+    Info,
+    ClusterNodes,
+}
+
+impl State {
+    pub(super) fn capture(server: &mut Server, tls: Tls, previous: Option<&State>) -> State {
+        let snapshot = match previous.map(|state| &state.snapshot) {
+            Some(snapshot) if server.now.mono.since(snapshot.taken) < SNAPSHOT_INTERVAL_US => snapshot.clone(),
+            _ => Arc::new(Snapshot::take(server)),
+        };
+        let users = match previous {
+            Some(state) if state.users.iter().eq(server.acl.users()) => state.users.clone(),
+            _ => server.acl.users().cloned().collect(),
+        };
+        let number = |name| server.commands.iter().find(|(_, entry)| entry.full_name == name).map(|(id, _)| id.0);
+        let members = match &server.cluster {
+            Some(cluster) => Member::all(cluster, server.config.tls_cluster),
+            None => vec![Member::alone(server)],
+        };
+        let cron_period_us = 1_000_000 / server.config.hz.max(1) as u64;
+        State {
+            fresh_until: Instant::now() + Duration::from_micros(super::PUBLISH_INTERVAL_US + cron_period_us),
+            mode: server.mode(),
+            databases: server.keyspace.databases(),
+            unready_cause: unready_cause(server),
+            policy: Policy::of(server),
+            tls,
+            users,
+            command_numbers: previous.map_or_else(|| ["info", "cluster|nodes"].map(number), |old| old.command_numbers),
+            timeline: Timeline::advance(previous.map(|state| &state.timeline), server, &members[0].address),
+            members,
+            snapshot,
+        }
+    }
+
+    /// A lower bound of the time for which the event loop has been blocked.
+    pub(super) fn blocked_for(&self) -> Duration {
+        Instant::now().saturating_duration_since(self.fresh_until)
+    }
+
+    pub(super) fn authenticate(&self, name: &[u8], password: &[u8]) -> Option<&User> {
+        let index = self.users.binary_search_by(|user| user.name.as_slice().cmp(name)).ok()?;
+        Some(&self.users[index]).filter(|user| user.admits(password))
+    }
+
+    pub(super) fn permits(&self, user: &User, permission: Permission) -> bool {
+        let number = self.command_numbers[permission as usize];
+        number.is_some_and(|command| user.check(&Request { command, ..Request::default() }).is_ok())
+    }
+
+    /// The index of the member that clients know by this address.
+    pub(super) fn find_member(&self, address: &Address) -> Option<usize> {
+        let matches = self.members.iter().enumerate().filter(|(_, member)| {
+            member.address.port == address.port
+                && (member.address.host == address.host || member.aliases.contains(&address.host))
+        });
+        // A failed node's address may belong to a new node by now.
+        matches.min_by_key(|(_, member)| !member.is_linked).map(|(index, _)| index)
+    }
+}
+
+impl Member {
+    fn all(cluster: &Cluster, is_tls: bool) -> Vec<Member> {
+        let nodes = cluster.nodes().iter().filter(|(_, node)| !node.flags.has(NodeFlags::HANDSHAKE));
+        let members = nodes.map(|(key, node)| {
+            let [ipv4, ipv6] =
+                [false, true].map(|is_ipv6| cluster.client_ip(node, ClientTransport { is_tls, is_ipv6 }));
+            // A node learns its own address from its first peer.
+            let host = if ipv4.is_empty() && key == MYSELF { "localhost" } else { ipv4 };
+            let port = if is_tls { node.address.tls_port } else { node.address.port };
+            Member {
+                address: Address { host: host.to_owned(), port: cluster.client_port(node, is_tls) },
+                aliases: [ipv6.to_owned(), node.hostname.clone()],
+                internal_address: Address { host: node.address.ip.clone(), port },
+                is_master: node.is_master(),
+                is_linked: key == MYSELF || (node.inbound.is_some() && !node.is_suspect()),
+                owns_keys: node.is_master() && node.slot_count > 0,
+            }
+        });
+        members.collect()
+    }
+
+    fn alone(server: &Server) -> Member {
+        let ports = [server.config.port, server.config.tls_port, server.config.http_port];
+        let address =
+            Address { host: "localhost".to_owned(), port: ports.into_iter().find(|port| *port != 0).unwrap_or(0) };
+        Member {
+            internal_address: address.clone(),
+            address,
+            aliases: Default::default(),
+            is_master: !server.is_replica(),
+            is_linked: true,
+            owns_keys: server.sentinel.is_none(),
+        }
+    }
+}
+
+/// The conditions of `russet ping --ready`, and shutdown.
+fn unready_cause(server: &Server) -> Option<&'static str> {
+    let cluster = server.cluster.as_deref();
+    Some(if server.is_over || server.shutdown_asap.is_some() || server.shutdown_wait.is_some() {
+        "shutting down"
+    } else if server.persistence.loading.is_some() {
+        "loading data"
+    } else if server.replication.master.as_ref().is_some_and(|master| !master.is_up()) {
+        "not in sync with the master"
+    } else if cluster.is_some_and(|cluster| cluster.nodes().size() == 0) {
+        "not part of a cluster yet"
+    } else if cluster.is_some_and(|cluster| !cluster.is_ok()) {
+        "the cluster is down"
+    } else {
+        return None;
+    })
+}

@@ -1,0 +1,66 @@
+//! Limits failed logins per address. An attempt is counted before it is checked, so concurrent ones cannot exceed the limit.
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::time::{Duration, Instant};
+
+use hyper::StatusCode;
+
+use super::message::{Refusal, Result};
+
+const FAILURES_MAX: u32 = 10;
+const WINDOW: Duration = Duration::from_secs(60);
+/// Further remote addresses are refused until a window ends.
+const ADDRESSES_MAX: usize = 4096;
+
+/// The start of each address's window, and the failures since.
+#[derive(Default)]
+pub(super) struct Throttle(BTreeMap<IpAddr, (Instant, u32)>);
+
+impl Throttle {
+    pub(super) fn charge(&mut self, ip: IpAddr, now: Instant) -> Result<()> {
+        self.0.retain(|_, (start, failures)| *failures > 0 && now - *start < WINDOW);
+        let key = network_of(ip);
+        if self.0.len() < ADDRESSES_MAX || ip.is_loopback() {
+            self.0.entry(key).or_insert((now, 0));
+        }
+        match self.0.get_mut(&key) {
+            Some((_, failures)) if *failures < FAILURES_MAX => *failures += 1,
+            _ => {
+                return Err(Refusal::new(
+                    StatusCode::TOO_MANY_REQUESTS,
+                    "Too many failed logins; try again in a minute",
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// Cancels one charge. Earlier failures remain, or one valid account would allow guessing at the others.
+    pub(super) fn refund(&mut self, ip: IpAddr) {
+        self.0.entry(network_of(ip)).and_modify(|(_, failures)| *failures = failures.saturating_sub(1));
+    }
+}
+
+/// One address for all those that a single machine can choose from.
+pub(super) fn network_of(ip: IpAddr) -> IpAddr {
+    match ip {
+        _ if ip.is_loopback() => Ipv4Addr::LOCALHOST.into(),
+        IpAddr::V6(ip) => Ipv6Addr::from_bits(ip.to_bits() >> 64 << 64).into(),
+        IpAddr::V4(_) => ip,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_network_is_locked_out_until_its_window_ends() {
+        let (mut throttle, now) = (Throttle::default(), Instant::now());
+        let ip = |network, host| IpAddr::from([0x2001, 0xdb8, 0, network, 0, 0, 0, host]);
+        assert_eq!((0..20).filter(|host| throttle.charge(ip(0, *host), now).is_ok()).count(), FAILURES_MAX as usize);
+        assert!(throttle.charge(ip(1, 0), now).is_ok());
+        assert!(throttle.charge(ip(0, 0), now + WINDOW).is_ok());
+    }
+}

@@ -1,0 +1,142 @@
+//! Recent load, for the console's charts: five minutes by the second, and one hour in steps of ten seconds. Other nodes
+//! read it with INFO. Recording starts when `http-port` is set or at the first such request.
+
+use std::collections::VecDeque;
+
+use super::latency::Histogram;
+use crate::base::time::MonoTime;
+use crate::server::{KeyPlace, Server};
+
+/// `requests` to `expired` count the events of the `elapsed_ms` before `unix_ms`.
+const COLUMNS: [&str; 12] = [
+    "unix_ms",
+    "elapsed_ms",
+    "requests",
+    "hits",
+    "misses",
+    "evicted",
+    "expired",
+    "used_memory",
+    "clients",
+    "p50_ns",
+    "p99_ns",
+    "is_master",
+];
+
+pub(crate) struct History {
+    minutes: Series,
+    hour: Series,
+}
+
+struct Series {
+    step_us: u64,
+    samples_max: usize,
+    samples: VecDeque<[u64; COLUMNS.len()]>,
+    previous: Totals,
+}
+
+#[derive(Clone)]
+struct Totals {
+    at: MonoTime,
+    counters: [u64; 5],
+    latency: Histogram,
+}
+
+pub(crate) fn cron(server: &mut Server) {
+    let is_due = |history: &History| history.minutes.is_due(server.now.mono);
+    if !server.metrics.history.as_deref().map_or(server.config.http_port != 0, is_due) {
+        return;
+    }
+    let (totals, mut history) = (Totals::of(server), take(server));
+    for series in [&mut history.minutes, &mut history.hour] {
+        if series.is_due(totals.at) {
+            series.record(server, &totals);
+        }
+    }
+    server.metrics.history = Some(history);
+}
+
+pub(super) fn write_minutes(server: &mut Server, out: &mut String) {
+    let history = take(server);
+    server.metrics.history.insert(history).minutes.write(out);
+}
+
+pub(super) fn write_hour(server: &mut Server, out: &mut String) {
+    let history = take(server);
+    server.metrics.history.insert(history).hour.write(out);
+}
+
+fn take(server: &mut Server) -> Box<History> {
+    server.metrics.history.take().unwrap_or_else(|| {
+        let series = |step_us, samples_max| Series {
+            step_us,
+            samples_max,
+            samples: VecDeque::with_capacity(samples_max),
+            previous: Totals::of(server),
+        };
+        Box::new(History { minutes: series(1_000_000, 300), hour: series(10_000_000, 360) })
+    })
+}
+
+impl Series {
+    fn is_due(&self, now: MonoTime) -> bool {
+        now.0 / self.step_us != self.previous.at.0 / self.step_us
+    }
+
+    fn record(&mut self, server: &mut Server, totals: &Totals) {
+        let previous = std::mem::replace(&mut self.previous, totals.clone());
+        // CONFIG RESETSTAT restarts the counters.
+        let [requests, hits, misses, evicted, expired] = std::array::from_fn(|index| {
+            totals.counters[index].checked_sub(previous.counters[index]).unwrap_or(totals.counters[index])
+        });
+        let latency = totals.latency.since(&previous.latency);
+        if self.samples.len() == self.samples_max {
+            self.samples.pop_front();
+        }
+        self.samples.push_back([
+            server.now.unix().0 as u64,
+            totals.at.since(previous.at).div_ceil(1000),
+            requests,
+            hits,
+            misses,
+            evicted,
+            expired,
+            server.used_memory() as u64,
+            server.clients.len() as u64,
+            latency.percentile_ns(50.0),
+            latency.percentile_ns(99.0),
+            u64::from(!server.is_replica()),
+        ]);
+    }
+
+    /// One line per column, with the oldest value first.
+    fn write(&self, out: &mut String) {
+        let mut digits = itoa::Buffer::new();
+        for (column, name) in COLUMNS.into_iter().enumerate() {
+            out.extend(["history_", name, ":"]);
+            for (index, sample) in self.samples.iter().enumerate() {
+                out.extend([if index == 0 { "" } else { " " }, digits.format(sample[column])]);
+            }
+            out.push_str("\r\n");
+        }
+    }
+}
+
+impl Totals {
+    fn of(server: &Server) -> Totals {
+        let (mut latency, keys) = (Histogram::default(), &server.keyspace.stats);
+        // On a quiet server, the console's own requests would otherwise be all that the percentiles show.
+        let with_keys = server.commands.iter().filter(|(_, entry)| entry.key_place != KeyPlace::Nowhere);
+        with_keys
+            .filter_map(|(_, entry)| entry.stats.histogram.as_deref())
+            .for_each(|histogram| latency.merge(histogram));
+        let counters = [
+            server.stats.total_commands_processed,
+            keys.keyspace_hits,
+            keys.keyspace_misses,
+            keys.evicted_keys,
+            keys.expired_keys,
+        ];
+        Totals { at: server.now.mono, counters, latency }
+    }
+}
