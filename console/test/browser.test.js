@@ -1,0 +1,208 @@
+import assert from "node:assert/strict";
+import { once } from "node:events";
+import { connect } from "node:net";
+import { after, afterEach, test } from "node:test";
+import { chromium } from "playwright-core";
+import { eventually, SECURE_BUS, startCluster, startNode, TIMEOUT_MS } from "./harness.js";
+
+const MARKUP = "<img src=x onerror=alert(1)>";
+
+const nodes = await startCluster(1, { requirepass: "secret", ...SECURE_BUS });
+const { cli } = nodes[0];
+const browser = await chromium.launch({
+  executablePath: process.env.RUSSET_TEST_CHROMIUM,
+  args: [
+    "--disable-gpu",
+    "--disable-quic",
+    "--no-proxy-server",
+    "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1",
+  ],
+});
+const page = await browser.newPage();
+page.setDefaultTimeout(TIMEOUT_MS);
+/** @type {string[]} */
+const violations = [];
+page.on("pageerror", (error) => violations.push(`${error.stack}`));
+page.on("dialog", (dialog) => violations.push(`alert: ${dialog.message()}`));
+page.on("console", (message) => /Content.Security|Trusted/.test(message.text()) && violations.push(message.text()));
+afterEach(() => assert.deepEqual(violations.splice(0), []));
+after(() => browser.close());
+
+/** @param {string | RegExp} text */
+const see = (text, within = "body") => page.locator(within).getByText(text).first().waitFor();
+/** @param {string} name */
+const press = (name, within = "body") => page.locator(within).getByRole("button", { name, exact: true }).click();
+/** @param {string} name */
+const follow = (name) => page.getByRole("link", { name, exact: true }).click();
+
+/** @param {string} label @param {string} text */
+async function enter(label, text) {
+  await page.getByLabel(label, { exact: true }).fill(text);
+  await page.keyboard.press("Enter");
+}
+
+/** @param {string} user @param {string} password */
+async function logIn(user, password) {
+  await page.getByLabel("User", { exact: true }).fill(user);
+  await enter("Password", password);
+}
+
+/** @param {string} query */
+async function openKey(query, name = query) {
+  await enter("Search keys", query);
+  await page.locator(".keys").getByText(name, { exact: true }).click();
+}
+
+test("a login leads to live figures of the whole cluster", async () => {
+  await page.goto(nodes[0].url);
+  await logIn("default", "wrong");
+  await see("Wrong user name or password");
+  await logIn("default", "secret");
+  await see("6 of 6");
+  await see(/\d [KM]iB/, ".readout");
+});
+
+test("a key on another node is found, edited, given a TTL and deleted", async () => {
+  await cli("SET greeting hello");
+  await follow("Keys");
+  await openKey("greet", "greeting");
+  await see(nodes[2].address);
+  await enter("TTL in seconds", "5000");
+  await press("Set TTL", "dialog");
+  await see("Saved.");
+  const save = async () => {
+    await page.getByLabel("String value").fill("grüß dich");
+    await press("Save");
+    await press("Overwrite");
+  };
+  await cli("APPEND greeting !");
+  await save();
+  await see("the key has changed");
+  await press("Refresh");
+  await see(/^6$/, ".facts");
+  await save();
+  await see("Saved.");
+  await press("Delete");
+  await page.keyboard.press("Enter");
+  assert.equal(await cli("GET greeting"), "grüß dich", "Enter cancels");
+  assert.ok(Number(await cli("TTL greeting")) > 4000);
+  await press("Delete");
+  await press("Delete", "dialog");
+  await see("Deleted.");
+  assert.equal(await cli("EXISTS greeting"), "0");
+});
+
+test("every type is shown completely, in pages", async () => {
+  const writes = {
+    APPEND: "e .. string.rep(' ', 504)",
+    HSET: "e, string.rep('v', 70)",
+    RPUSH: "e",
+    SADD: "e",
+    ZADD: "i, e",
+    XADD: "'*', 'f', e",
+    ARSET: "i * 7, e",
+    VADD: "'VALUES', 2, i, 1, e",
+  };
+  for (const [command, words] of Object.entries(writes)) {
+    await cli(
+      "EVAL",
+      `for i = 100, 249 do local e = 'item-' .. i; redis.call('${command}', KEYS[1], ${words}) end`,
+      "1",
+      command,
+    );
+    await openKey(command);
+    const items = [];
+    for (let number = 1; ; number++) {
+      await see(`Page ${number}`);
+      items.push(...((await page.locator(".elements").innerText()).match(/item-\d+/g) ?? []));
+      if (await page.getByRole("button", { name: "Next" }).isDisabled()) break;
+      await press("Next");
+    }
+    assert.deepEqual([items.length, new Set(items).size], [150, 150], command);
+  }
+});
+
+test("the command line has help, follows redirects and asks before it destroys", async () => {
+  await follow("Command line");
+  await enter("Command", "help getrange");
+  await see("GETRANGE key start end", ".transcript");
+  await enter("Command", 'SET "{a}\\xff\\x00" "\\xfe\\r\\n"');
+  await see(`Redirected to ${nodes[2].address}`);
+  await enter("Command", "flushall");
+  await press("Cancel");
+  await see("Cancelled");
+  assert.doesNotMatch(await cli("INFO commandstats"), /flushall/);
+});
+
+test("markup and binary data stay text in every view", async () => {
+  await follow("Keys");
+  await openKey("\\xff", "{a}\\xff\\x00");
+  assert.equal(await page.getByLabel("String value").inputValue(), "\\xfe\\r\\n");
+  await cli("-r 1500 HSET", MARKUP, MARKUP, "value");
+  await cli("EVAL", "for i = 1, 1e7 do end", "0", MARKUP);
+  await openKey("<img", MARKUP);
+  await see(MARKUP, ".elements");
+  await follow("Diagnosis");
+  await see(MARKUP, "section:has-text('By requests')");
+  await follow("Memory");
+  await press("Analyze");
+  await see(MARKUP, "section:has-text('Biggest keys')");
+  await follow("Slow log");
+  await see(MARKUP, "section:has-text('Slow commands')");
+  await follow("Pauses");
+  await see(/^command$/);
+  const named = connect(nodes[0].port, "127.0.0.1");
+  named.write("HELLO 2 AUTH default secret SETNAME <img/src=x>\r\n");
+  await once(named, "data");
+  await follow("Clients");
+  await see("<img/src=x>").finally(() => named.destroy());
+  assert.equal(await page.locator("main img").count(), 0);
+});
+
+test("a restricted user sees only its keys", async () => {
+  for (const node of nodes) await node.cli("ACL SETUSER shop on >pw ~shop:* +@read");
+  const keys = ["shop:{a}", "shop:{b}", "shop:{c}"];
+  for (const key of keys) await cli(`SET ${key} 1`);
+  await press("Log out");
+  await logIn("shop", "pw");
+  await see(/^3 keys$/);
+  assert.deepEqual((await page.locator(".keys code").allInnerTexts()).sort(), keys);
+  await follow("Topology");
+  await see("Not permitted");
+  await cli("ACL DELUSER shop");
+  await see("Your session has ended");
+  await logIn("default", "secret");
+});
+
+test("the topology shows a running migration, and the failover of a killed master", async () => {
+  await cli("DEBUG SLOTMIGRATION PREVENT-PAUSE 1");
+  await cli(`CLUSTER MIGRATESLOTS SLOTSRANGE 0 99 NODE ${await nodes[1].cli("CLUSTER MYID")}`);
+  await see("1 migration running");
+  await cli("CLUSTER CANCELSLOTMIGRATIONS");
+  nodes[2].child.kill("SIGKILL");
+  await see(`replaced ${nodes[2].address} as master`);
+  await see("1 node down");
+  await see("unreachable", `tr:has-text('${nodes[2].address}')`);
+  await see(nodes[2].address, ".findings");
+  await eventually(async () => assert.equal(await cli("GET shop:{a}"), "1"));
+  await follow("Keys");
+  await see("shop:{a}");
+  nodes[0].child.kill("SIGKILL");
+  await see("Disconnected");
+});
+
+test("a single server without a password needs no login, and its pages fit a phone", async () => {
+  await page.setViewportSize({ width: 375, height: 700 });
+  await page.goto((await startNode()).url);
+  for (const [name, text] of Object.entries({
+    Overview: "Uptime",
+    Topology: "(this node)",
+    Diagnosis: "No hot keys",
+    Keys: "No keys found",
+    "Command line": "Command reference",
+  })) {
+    await follow(name);
+    await see(text);
+    assert.equal(await page.evaluate(() => document.documentElement.scrollWidth), 375, name);
+  }
+});

@@ -1,0 +1,108 @@
+# Prometheus alerting rules. They assume one scrape job per cluster, with "russet" in its name.
+groups:
+  - name: russet
+    rules:
+      - alert: RussetDown
+        expr: up{job=~".*russet.*"} == 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} cannot be scraped"
+          description: Check the process and its log.
+      - alert: RussetEventLoopBlocked
+        expr: russet_event_loop_blocked_seconds > 5
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} executes no commands"
+          description: A slow command or disk blocks it. Afterwards, read SLOWLOG GET and INFO stalls.
+      - alert: RussetClusterDown
+        expr: min by (job) (redis_cluster_state) == 0
+        for: 30s
+        labels: { severity: critical }
+        annotations:
+          summary: "A node of {{ $labels.job }} reports that its cluster is down"
+          description: Run `russet cluster check`.
+      - alert: RussetSentinelMasterDown
+        expr: max by (job, master_name) (redis_sentinel_master_status) == 0
+        for: 30s
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.master_name }} is down and was not replaced"
+          description: Run SENTINEL CKQUORUM and check the replicas.
+      - alert: RussetPersistenceFailing
+        expr: redis_rdb_last_bgsave_status * redis_aof_last_write_status * redis_aof_last_bgrewrite_status == 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} cannot write its data files"
+          description: It may refuse writes. Check free disk space and the log.
+      - alert: RussetReplicaDiverged
+        expr: increase(redis_unexpected_error_replies[1h]) > 0
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} could not apply a command from its master or AOF"
+          description: The log names the command. Force a full sync.
+      - alert: RussetFailover
+        expr: max by (job) (increase(russet_failovers_total[10m])) > 0
+        labels: { severity: info }
+        annotations:
+          summary: "A replica of {{ $labels.job }} was promoted"
+          description: The console's Topology page has the timeline.
+      - alert: RussetNoReplica
+        expr: >-
+          redis_connected_slaves == 0 and redis_cluster_enabled == 1
+          and on (job, instance) redis_instance_info{role="master"}
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "Master {{ $labels.instance }} has no replica"
+          description: Restart its replica, or add one with `russet cluster add-node`.
+      - alert: RussetReplicaDisconnected
+        expr: redis_master_link_up == 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} is not in sync with its master"
+          description: Read INFO replication and the logs of both nodes.
+      - alert: RussetReplicaLagging
+        expr: russet_replica_lag_bytes > 16 * 1024 * 1024
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "A replica of {{ $labels.instance }} is {{ $value | humanize1024 }}B behind"
+          description: A failover could lose these writes. Check the replica's CPU and network.
+      - alert: RussetMemoryNearlyFull
+        expr: >-
+          redis_memory_used_bytes / (redis_memory_max_bytes > 0) > 0.9
+          and on (job, instance) redis_instance_info{maxmemory_policy="noeviction"}
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of maxmemory"
+          description: Writes fail at the limit. Raise it, add a shard or choose an eviction policy.
+      - alert: RussetConnectionsRejected
+        expr: increase(redis_rejected_connections_total[5m]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} refuses connections"
+          description: Check maxclients, the open file limit and protected mode.
+      - alert: RussetMainThreadSaturated
+        expr: rate(russet_thread_busy_seconds_total{thread="0"}[5m]) > 0.9
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "The main thread of {{ $labels.instance }} is saturated"
+          description: Look for hot keys and slow commands, raise io-threads or add a shard.
+      - alert: RussetSlotMigrationFailed
+        expr: increase(russet_slot_migrations_total{result="failed"}[15m]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "A slot migration from {{ $labels.instance }} failed"
+          description: CLUSTER GETSLOTMIGRATIONS reports the cause.
+      - alert: RussetCertificateExpiring
+        expr: russet_tls_certificate_expiry_seconds < 14 * 86400
+        for: 1h
+        labels: { severity: warning }
+        annotations:
+          summary: "The {{ $labels.certificate }} certificate of {{ $labels.instance }} expires within 14 days"
+          description: Renew the file and reload it.
