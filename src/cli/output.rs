@@ -89,7 +89,7 @@ pub(super) fn counted(count: impl ToString, noun: &str) -> String {
 /// A progress bar on the terminal, if there is one. It disappears when it is dropped.
 pub(super) fn bar(what: &'static str, total: u64, amount: &str) -> ProgressBar {
     let bar = ProgressBar::new(total).with_message(what).with_finish(ProgressFinish::AndClear);
-    match ProgressStyle::with_template(&format!("{{msg}} [{{bar:40}}] {amount}, {{eta}} left")) {
+    match ProgressStyle::with_template(&format!("{{msg}} [{{wide_bar}}] {amount}, {{eta}} left")) {
         Ok(style) => bar.with_style(style),
         Err(_) => bar,
     }

@@ -99,7 +99,9 @@ pub(super) fn run(arguments: Vec<OsString>) -> ExitCode {
             (Ok(Outcome::message(String::from_utf8_lossy(&script).into_owned())), false)
         }
         Tool::Man { dir } => {
-            let written = std::fs::create_dir_all(dir).and_then(|()| clap_mangen::generate_to(documented(), dir));
+            // A positional argument before the subcommands would break their completion.
+            let root = documented().arg(arg!([CONFIG] "The configuration file, followed by any --DIRECTIVE VALUE"));
+            let written = std::fs::create_dir_all(dir).and_then(|()| clap_mangen::generate_to(root, dir));
             (written.at(dir).map(|()| Outcome::message(format!("Wrote the man pages to {}.", dir.display()))), false)
         }
     };

@@ -78,7 +78,10 @@ impl<'a> Writer<'a> {
 
     async fn read_replies(&mut self) -> Result<()> {
         for _ in 0..std::mem::take(&mut self.in_flight) {
-            self.connection.reply().await?;
+            self.connection.reply().await.map_err(|error| match error.message.contains(": MOVED ") {
+                true => error.with_hint("A failover or a slot migration has occurred."),
+                false => error,
+            })?;
         }
         Ok(())
     }
