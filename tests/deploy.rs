@@ -7,6 +7,8 @@ mod environment;
 #[path = "support/server.rs"]
 mod server;
 
+use std::io::Write;
+use std::net::TcpStream;
 use std::path::PathBuf;
 use std::process::{Command, Output};
 
@@ -48,13 +50,17 @@ fn resources(files: &[PathBuf]) -> Value {
     serde_json::from_str(&stdout_of(python().args(["-c", script]).args(files))).expect("JSON")
 }
 
-/// Runs the Job's command and the readiness probe against six local nodes. `dir` replaces /etc/russet.
+/// Runs the Job's command and the probes against six local nodes. `dir` replaces /etc/russet.
 fn run_job_and_probe(resources: &Value, dir: PathBuf, config: &str, secret: &str) {
     let relocate = |text: &str| text.replace("/etc/russet", &dir.display().to_string());
     std::fs::write(dir.join("node/russet.conf"), relocate(config)).expect("the configuration");
     std::fs::write(dir.join("secret/password.conf"), secret).expect("the secret");
     let options = [&relocate("/etc/russet/node/russet.conf"), "--bind", "127.0.0.1", "--repl-diskless-sync-delay", "0"];
-    let nodes: Vec<Server> = (0..6).map(|_| Server::start(env!("CARGO_BIN_EXE_russet"), &options)).collect();
+    let http_ports = [(); 6].map(|()| server::free_port());
+    let nodes = http_ports.map(|port| {
+        let http = ["--http-bind", "127.0.0.1", "--http-port", &port.to_string()];
+        Server::start(env!("CARGO_BIN_EXE_russet"), &[&options[..], &http].concat())
+    });
     let command = |words: &Value| {
         assert_eq!(words[0], "russet");
         let (mut command, mut ports) = (Command::new(env!("CARGO_BIN_EXE_russet")), nodes.iter().map(Server::port));
@@ -68,14 +74,28 @@ fn run_job_and_probe(resources: &Value, dir: PathBuf, config: &str, secret: &str
         command
     };
     let [job, pod] = ["Job", "StatefulSet"].map(|kind| &resources[kind]["spec"]["template"]["spec"]["containers"][0]);
-    let is_ready = |node: &Server| {
-        let output = command(&pod["readinessProbe"]["exec"]["command"]).arg(node.port().to_string()).output();
-        output.expect("the probe runs").status.success()
+    let passes = |probe: &str, port: &u16| {
+        let target = &pod[probe]["httpGet"];
+        let named = pod["ports"].as_array().and_then(|ports| ports.iter().find(|port| port["name"] == target["port"]));
+        assert!(config.contains(&format!("http-port {}\n", named.expect("the probe's port")["containerPort"])));
+        let request = format!("GET {} HTTP/1.0\r\n\r\n", target["path"].as_str().expect("a path"));
+        let response = TcpStream::connect(("127.0.0.1", *port)).and_then(|mut stream| {
+            stream.write_all(request.as_bytes())?;
+            std::io::read_to_string(stream)
+        });
+        response.is_ok_and(|response| response.starts_with("HTTP/1.0 200"))
     };
-    assert!(!is_ready(&nodes[0]));
+    let await_probe = |probe: &str| {
+        let begun = std::time::Instant::now();
+        while !http_ports.iter().all(|port| passes(probe, port)) {
+            assert!(begun.elapsed().as_secs() < 30, "the {probe} fails");
+        }
+    };
+    await_probe("livenessProbe");
+    assert!(!passes("readinessProbe", &http_ports[0]));
     assert!(stdout_of(&mut command(&job["command"])).contains("3 shards, 6 nodes"));
     assert!(stdout_of(&mut command(&job["command"])).contains("already form a cluster"));
-    assert!(nodes.iter().all(is_ready));
+    await_probe("readinessProbe");
     std::fs::remove_dir_all(&dir).expect("the directory is removed");
 }
 

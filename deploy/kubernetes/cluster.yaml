@@ -48,6 +48,7 @@ spec:
   template:
     metadata:
       labels: { app: russet }
+      annotations: { prometheus.io/scrape: "true", prometheus.io/port: "9121" }
     spec:
       terminationGracePeriodSeconds: 60
       securityContext: { fsGroup: 1000, runAsNonRoot: true, runAsUser: 1000 }
@@ -77,6 +78,7 @@ spec:
           ports:
             - { name: clients, containerPort: 6379 }
             - { name: bus, containerPort: 16379 }
+            - { name: http, containerPort: 9121 }
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
@@ -84,15 +86,15 @@ spec:
           resources:
             requests: { cpu: 500m, memory: 1536Mi }
             limits: { memory: 1536Mi }
-          # A node that loads its data answers, and one that is busy has five minutes: only a process that hangs is ended.
+          # A node is restarted after its event loop has been blocked for six minutes. Loading data does not block it.
           livenessProbe:
-            exec: { command: [container-health] }
+            httpGet: { path: /healthz, port: http }
             timeoutSeconds: 6
             periodSeconds: 30
             failureThreshold: 10
           # A ready node has loaded its data, sees its cluster up, and is in sync if it is a replica.
           readinessProbe:
-            exec: { command: [russet, ping, --ready, --config=/etc/russet/secret/password.conf] }
+            httpGet: { path: /readyz, port: http }
             timeoutSeconds: 6
             periodSeconds: 5
             failureThreshold: 6

@@ -59,9 +59,12 @@ cluster-bus-require-auth yes
 appendonly yes
 maxmemory {{ .Values.maxmemory }}
 shutdown-timeout 30
+http-port 9121
+http-bind * -::*
 {{- if .Values.tls.existingSecret }}
 port 0
 tls-port 6379
+http-tls yes
 tls-cluster yes
 tls-replication yes
 tls-cert-file /etc/russet/tls/tls.crt

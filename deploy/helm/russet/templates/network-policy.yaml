@@ -16,4 +16,7 @@ spec:
         - { port: 16379, protocol: TCP }
     - ports:
         - { port: 6379, protocol: TCP }
+    # Metrics, which contain no key names.
+    - ports:
+        - { port: 9121, protocol: TCP }
 {{- end }}

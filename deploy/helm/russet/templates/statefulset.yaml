@@ -1,3 +1,4 @@
+{{- $scheme := ternary "http" "https" (empty .Values.tls.existingSecret) }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -15,7 +16,8 @@ spec:
       labels: {{- include "russet.selector" . | nindent 8 }}
       annotations:
         checksum/config: {{ include "russet.config" . | sha256sum | quote }}
-        {{- with .Values.podAnnotations }}{{ toYaml . | nindent 8 }}{{ end }}
+        {{- $scrape := dict "prometheus.io/scrape" "true" "prometheus.io/port" "9121" "prometheus.io/scheme" $scheme }}
+        {{- mergeOverwrite $scrape .Values.podAnnotations | toYaml | nindent 8 }}
     spec:
       {{- include "russet.pod" . | nindent 6 }}
       terminationGracePeriodSeconds: 60
@@ -45,34 +47,15 @@ spec:
           ports:
             - { name: clients, containerPort: 6379 }
             - { name: bus, containerPort: 16379 }
+            - { name: http, containerPort: 9121 }
           resources: {{ toJson .Values.resources }}
-          # The probes do not read russet.conf, so a faulty update of it does not affect the running nodes.
           livenessProbe:
-            exec:
-              command:
-                - russet
-                - ping
-                - --live
-                {{- if .Values.tls.existingSecret }}
-                - --cacert=/etc/russet/tls/ca.crt
-                - --cert=/etc/russet/tls/tls.crt
-                - --key=/etc/russet/tls/tls.key
-                {{- end }}
+            httpGet: { path: /healthz, port: http, scheme: {{ upper $scheme }} }
             timeoutSeconds: 6
             periodSeconds: 30
             failureThreshold: 10
           readinessProbe:
-            exec:
-              command:
-                - russet
-                - ping
-                - --ready
-                - --config=/etc/russet/secret/password.conf
-                {{- if .Values.tls.existingSecret }}
-                - --cacert=/etc/russet/tls/ca.crt
-                - --cert=/etc/russet/tls/tls.crt
-                - --key=/etc/russet/tls/tls.key
-                {{- end }}
+            httpGet: { path: /readyz, port: http, scheme: {{ upper $scheme }} }
             timeoutSeconds: 6
             periodSeconds: 5
             failureThreshold: 6
