@@ -7,14 +7,16 @@ import { card } from "./widgets.js";
 /**
  * @typedef {import("./history.js").Sample} Sample
  * @typedef {{label?: string, color: number, value: (sample: Sample) => number}} Line
- * @typedef {{title: string, note: string, format: import("./format.js").Format, max?: number, lines: Line[]}} ChartSpec
+ * @typedef {{title: string, note: string, format: import("./format.js").Format, max?: number, isLogarithmic?: boolean, lines: Line[]}} ChartSpec
  */
 
 const HEIGHT = 170;
 const POWERS_OF_TWO = Array.from({ length: 50 }, (_, power) => 2 ** power);
+const POWERS_OF_TEN = Array.from({ length: 12 }, (_, power) => 10 ** power);
+const DECIMAL_STEPS = POWERS_OF_TEN.flatMap((step) => [step, 2 * step, 5 * step]);
 
 /** @param {ChartSpec} spec @param {AbortSignal} signal */
-export function chart({ title, note, format, max, lines }, signal) {
+export function chart({ title, note, format, max, isLogarithmic, lines }, signal) {
   const caption = h("span", {}, note);
   const values = lines.map(() => h("strong", {}, "–"));
   const swatches = lines.map(({ label, color }) => styled(h("span", {}, label), { color: `var(--series-${color})` }));
@@ -53,7 +55,11 @@ export function chart({ title, note, format, max, lines }, signal) {
     padding: [10, 18, 0, 0],
     legend: { show: false },
     cursor: { y: false, drag: { x: false }, points: { show: false } },
-    scales: { y: { range: (_plot, _low, high) => [0, max ?? (high * 1.15 || 4)] } },
+    scales: {
+      y: isLogarithmic
+        ? { distr: 3, range: (_plot, _low, high) => [1, 10 ** Math.ceil(Math.log10(Math.max(100, high)))] }
+        : { range: (_plot, _low, high) => [0, max ?? Math.max(high * 1.15, 4)] },
+    },
     axes: [
       {
         ...axis,
@@ -67,7 +73,11 @@ export function chart({ title, note, format, max, lines }, signal) {
         ...axis,
         size: 62,
         space: 26,
-        ...(format === size && { incrs: POWERS_OF_TWO }),
+        incrs: format === size ? POWERS_OF_TWO : DECIMAL_STEPS,
+        ...(isLogarithmic && {
+          splits: (_plot, _axis, _low, high) => POWERS_OF_TEN.filter((tick) => tick <= high),
+          filter: (_, ticks) => ticks,
+        }),
         grid: { stroke: colorOf(caption, 0.16), width: 1 },
         values: (_, ticks) => ticks.map(format),
       },

@@ -78,6 +78,14 @@ test("metrics, probes and logins work while the event loop is blocked", async ()
   await sleeping;
 });
 
+test("an endless script fails the readiness probe, and the console can kill it", async () => {
+  const node = await startNode({ "busy-reply-threshold": 1500 });
+  const script = node.cli("EVAL", "while true do end", "0");
+  await eventually(() => expect(node.fetch("/readyz"), 503, /script/));
+  await expect((await logIn(node)).commands("SCRIPT KILL"), 200, /OK/);
+  assert.match(await script, /killed/);
+});
+
 test("a node that is not ready reports the cause", async () => {
   const lone = await startNode({ "cluster-enabled": "yes", "cluster-port": await freePort() });
   await expect(lone.fetch("/readyz"), 503, /not part of a cluster/);

@@ -166,6 +166,8 @@ fn unready_cause(server: &Server) -> Option<&'static str> {
         "shutting down"
     } else if server.persistence.loading.is_some() {
         "loading data"
+    } else if server.scripting.parked.is_some() {
+        "busy running a script"
     } else if server.replication.master.as_ref().is_some_and(|master| !master.is_up()) {
         "not in sync with the master"
     } else if cluster.is_some_and(|cluster| cluster.nodes().size() == 0) {

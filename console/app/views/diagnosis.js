@@ -63,7 +63,7 @@ function hotKeys(signal, query) {
       );
       if (keys.length === 0)
         return empty("No hot keys", "No recent request for your keys was sampled, or hotkeys-tracking is off.");
-      const top = keys.sort((a, b) => b.rate - a.rate).slice(0, 12);
+      const top = keys.sort((a, b) => b.rate - a.rate).slice(0, 10);
       return table(
         ["Key", column, "Share of node", "Node"],
         top.map(({ node, values, rate, key }) => [
@@ -173,7 +173,7 @@ function clients(_signal, query) {
         .map(({ node, client }) => [
           client.addr,
           client.name && code(client.name),
-          code(client.user),
+          client.user && code(client.user),
           client.cmd,
           client.flags,
           duration(Number(client.age)),

@@ -14,7 +14,7 @@ export function keys(signal, params) {
   const query = h("input", {
     type: "search",
     value: params.get("q") ?? "",
-    placeholder: "Part of a name, or a pattern such as user:*",
+    placeholder: "Name or pattern*",
     ariaLabel: "Search keys",
     spellcheck: false,
     autocapitalize: "off",

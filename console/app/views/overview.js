@@ -5,6 +5,9 @@ import { compact, duration, integer, micros, percent, size } from "../format.js"
 import { combine, parseSamples } from "../history.js";
 import { empty, facts, heading, incomplete, live, notice, parameterMenu } from "../widgets.js";
 
+/** Zero means that no command ran. The server measures whole microseconds. @param {number} ns */
+const toMicros = (ns) => (ns > 0 ? Math.max(1, Math.round(ns / 1000)) : NaN);
+
 /** @type {import("../chart.js").ChartSpec[]} */
 const CHARTS = [
   { title: "Requests", note: "per second", format: compact, lines: [{ color: 0, value: (s) => s.requests }] },
@@ -19,9 +22,10 @@ const CHARTS = [
     title: "Latency",
     note: "execution, slowest node",
     format: micros,
+    isLogarithmic: true,
     lines: [
-      { label: "p99", color: 3, value: (s) => s.p99_ns / 1000 || NaN },
-      { label: "p50", color: 2, value: (s) => s.p50_ns / 1000 || NaN },
+      { label: "p99", color: 3, value: (s) => toMicros(s.p99_ns) },
+      { label: "p50", color: 2, value: (s) => toMicros(s.p50_ns) },
     ],
   },
   { title: "Memory", note: "in use", format: size, lines: [{ color: 2, value: (s) => s.used_memory }] },

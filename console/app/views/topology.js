@@ -126,8 +126,8 @@ function shardRows({ nodes, slot_count }, index) {
     slot_count > 0
       ? [
           colored(h("i", "swatch"), index),
-          h("strong", {}, `Shard ${index + 1} `),
-          h("span", "note", counted(slot_count, "slot")),
+          h("strong", {}, `Shard ${index + 1}`),
+          h("span", "note wide-only", counted(slot_count, "slot")),
         ]
       : h("span", "note", "No slots");
   return nodes.map((node, position) => [

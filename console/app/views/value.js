@@ -204,8 +204,12 @@ function stringEditor(original, run, change) {
   });
   const save = async () => {
     const value = plain === null ? parseEscapes(editor.value) : encode(editor.value);
-    if ((await run("SET", value, "IFEQ", original, "KEEPTTL")) === null)
-      throw new Error("Not saved: the key has changed since it was loaded.");
+    const reply = await run("SET", value, "IFEQ", original, "KEEPTTL").catch(async (error) => {
+      if (messageOf(error) !== "ERR syntax error") throw error;
+      // An older Redis or Valkey node lacks IFEQ.
+      return (await run("GET")) === original ? run("SET", value, "XX", "KEEPTTL") : null;
+    });
+    if (reply === null) throw new Error("Not saved: the key has changed since it was loaded.");
   };
   const hint =
     plain === null ? "Binary value: \\xHH is a byte, \\\\ a backslash." : "UTF-8 text. Saving keeps the TTL.";

@@ -107,10 +107,9 @@ async fn log_in(shared: &Arc<Shared>, caller: Caller, Login { user, password }: 
     lock(&shared.throttle).charge(caller.addr.ip(), Instant::now())?;
     let mut dialer = Dialer { shared: shared.clone(), caller, user, password };
     // A real AUTH records a failure in ACL LOG, and makes the event loop publish the current users.
-    match dialer.connect(&shared.state().members[0].address).await {
-        Err(Error { kind: ErrorKind::Denied | ErrorKind::Reply, .. }) => return Err(denied()),
-        // The published users suffice, so that an operator can look at a node that is blocked or has reached maxclients.
-        Ok(_) | Err(_) => {}
+    // If the node is blocked or has reached maxclients, the users that it has published decide alone.
+    if let Err(Error { kind: ErrorKind::Denied, .. }) = dialer.connect(&shared.state().members[0].address).await {
+        return Err(denied());
     }
     let state = shared.state();
     let user = state.authenticate(dialer.user.as_bytes(), dialer.password.as_bytes()).ok_or_else(denied)?;
