@@ -11,6 +11,7 @@ DOCUMENTED = [
     "defrag --binary p --megabytes 9 --kind hash --load --option hz=9",
     "full-sync --server a=p --keys 9 --readers 2 --preload l",
     "hits a=p b=q --policies allkeys-lru --shapes zipf,once --requests 1000",
+    "http-endpoint --binary p --keys 9 --clients 9",
     "io-threads --threads 8 --load-threads 4 --requests 1000 --program p --also q",
     "large-commands a=p b=q --elements 9 --pin --preload l",
     "many-nodes --nodes 6 --kill 1 --timeout 900 p q",
