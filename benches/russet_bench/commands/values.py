@@ -1,6 +1,6 @@
 """Large values and fan-out.
 
-CPU time of the server per request, in microseconds. redis-benchmark runs 50 clients on 64 MB of values that have
+CPU time of the server per request, in microseconds. redis-benchmark runs `--clients` (50) on 64 MB of values that have
 already been overwritten, without pipelining unless a row says so. PUBLISH has 10 clients. With one thread, the
 server and the load are pinned to separate cores.
 """
@@ -29,6 +29,7 @@ PARTS_PER_ROUND = 4
 def add_arguments(parser: ArgumentParser) -> None:
     options.add_rounds(parser)
     parser.add_argument("--threads", type=options.at_least(1), default=1, help="io-threads (default: %(default)s)")
+    parser.add_argument("--clients", type=options.at_least(1), default=50)
     parser.add_argument("--sizes", type=options.subset_of(SIZES_KB), default=SIZES_KB, help="in KB, with commas")
     parser.add_argument("--scale", type=options.scale, default=1.0, help="factor for the number of requests")
     parser.add_argument("--program", help="a Russet executable to use instead of building one")
@@ -41,7 +42,7 @@ def run(args: Namespace) -> None:
         with ExitStack() as stack:
             # The servers stay up, so that the measurements of one round follow each other closely.
             servers = [start(stack, program, args) for program in programs]
-            measure_size(report, servers, int(size), args.scale)
+            measure_size(report, servers, int(size), args)
     report.measure(partial(measure_publish, args=args))
     print(report)
 
@@ -50,9 +51,9 @@ def start(stack: ExitStack, program: Program, args: Namespace) -> Server:
     return stack.enter_context(launch(program, ["--io-threads", str(args.threads)], pin=args.threads == 1))
 
 
-def measure_size(report: Report, servers: list[Server], size_kb: int, scale: float) -> None:
-    keys, requests = DATASET_KB // size_kb, max(100, int(scale * 1_000_000 / (size_kb + 30) / PARTS_PER_ROUND))
-    values = f"-c 50 -d {size_kb * 1024} -r {keys}"
+def measure_size(report: Report, servers: list[Server], size_kb: int, args: Namespace) -> None:
+    keys, requests = DATASET_KB // size_kb, max(100, int(args.scale * 1_000_000 / (size_kb + 30) / PARTS_PER_ROUND))
+    values = f"-c {args.clients} -d {size_kb * 1024} -r {keys}"
     for server in servers:
         server.load(f"-t set -n {5 * keys} -P {max(1, 32 // size_kb)} {values}")
     for pipeline in (1, 4) if size_kb in PIPELINED_KB else (1,):
