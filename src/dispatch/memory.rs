@@ -232,7 +232,7 @@ pub fn evict_clients(server: &mut Server) {
     let mut by_size: Vec<(usize, ClientId)> = server
         .clients
         .iter()
-        .filter(|client| !client.flags.has(ClientFlags::NO_EVICT.or(ClientFlags::CLOSING).or(ClientFlags::PEER)))
+        .filter(|client| !client.is_gone() && !client.flags.has(ClientFlags::NO_EVICT.or(ClientFlags::PEER)))
         .map(|client| (client.counted_memory, client.id))
         .collect();
     by_size.sort_unstable();
@@ -251,9 +251,7 @@ pub fn evict_clients(server: &mut Server) {
 /// Brings the sum of client memory up to date with one client.
 pub fn count_client(server: &mut Server, place: u32) {
     if let Some(client) = server.clients.at(place) {
-        // What is about to be closed is as good as gone.
-        let is_closing = client.flags.has(ClientFlags::CLOSING);
-        let bytes = if is_closing { 0 } else { client.memory_bytes() };
+        let bytes = if client.is_gone() { 0 } else { client.memory_bytes() };
         server.client_memory = server.client_memory + bytes - client.counted_memory;
         client.counted_memory = bytes;
     }

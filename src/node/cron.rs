@@ -221,7 +221,7 @@ impl Node {
             crate::dispatch::deliver::check_output_limit(server, place);
             memory::count_client(server, place);
             let Some(client) = server.clients.at(place) else { continue };
-            let spared = ClientFlags::BLOCKED.or(ClientFlags::MONITOR).or(ClientFlags::CLOSING).or(ClientFlags::PEER);
+            let spared = ClientFlags::BLOCKED.or(ClientFlags::MONITOR).or(ClientFlags::PEER);
             let output = client.out.len() + client.detached_bytes();
             let reset_ms = server.debug.replybuffer_peak_reset_ms;
             if server.debug.replybuffer_resizing
@@ -233,6 +233,7 @@ impl Node {
             }
             if timeout > 0
                 && !client.flags.has(spared)
+                && !client.is_gone()
                 && !client.is_subscriber()
                 && now.since(client.last_interaction) / 1_000_000 > timeout
             {

@@ -317,7 +317,10 @@ impl Server {
             && !(flush && client.flags.has(ClientFlags::CLOSING))
         {
             client.flags = client.flags.or(ClientFlags::CLOSING);
-            if !flush {
+            if flush {
+                client.flags = client.flags.or(ClientFlags::FLUSHING);
+            } else {
+                client.flags = client.flags.without(ClientFlags::FLUSHING);
                 client.out = Output::default();
                 client.deferred = None;
             }

@@ -120,8 +120,7 @@ fn a_client_that_has_closed_its_side_gets_its_whole_reply() {
         let mut stream = send(server, "GET big\r\n");
         stream.shutdown(Shutdown::Write).unwrap();
         stream.read_exact(&mut [0; 1]).unwrap();
-        // A client that is being closed is not listed.
-        assert!((0..10_000).any(|_| !ask(server, "CLIENT LIST").contains("cmd=get")));
+        wait_for(server, "CLIENT LIST", "flags=A");
         assert_eq!(read_all(&stream).len(), 20_000_000 + 12);
         wait_for(server, "INFO clients", "connected_clients:1\r");
     });
@@ -133,10 +132,10 @@ fn unwritten_output_counts_toward_limits() {
         ("client-output-buffer-limit 'normal 0 10mb 0'", "client_output_buffer_limit_disconnections:1\r"),
         ("maxmemory-clients 10mb", "evicted_clients:1\r"),
     ];
-    for (limit, counter) in limits {
+    for ((limit, counter), last) in limits.into_iter().flat_map(|limit| [(limit, ""), (limit, "QUIT\r\n")]) {
         with_each_count(&[], |server| {
             ask(server, "SETRANGE big 50000000 x");
-            let mut stream = send(server, "GET big\r\n");
+            let mut stream = send(server, format!("GET big\r\n{last}"));
             stream.read_exact(&mut [0; 1]).unwrap();
             assert_eq!(ask(server, &format!("CONFIG SET {limit}")), "+OK");
             wait_for(server, "INFO stats", counter);
@@ -164,7 +163,7 @@ fn killed_clients_leave_no_memory_behind() {
         let used = || used_memory(server);
         let before = used();
         ask(server, "SETRANGE big 30000000 x");
-        let mut reader = send(server, "GETDEL big\r\n");
+        let mut reader = send(server, "GETDEL big\r\nQUIT\r\n");
         reader.read_exact(&mut [0; 1]).unwrap();
         let writer = send(server, [&b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$90000000\r\n"[..], &vec![0; 10_000_000]].concat());
         wait_for(server, "CLIENT LIST", "qbuf=10000000 ");

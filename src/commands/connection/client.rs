@@ -241,7 +241,7 @@ fn client_kill(cx: &mut ServerContext<'_>) -> CommandResult {
     let filter = if is_old_form { Filter::of_addr(cx.argv[2]) } else { Filter::parse(cx, Skip::Me)? };
     let mut victims: Vec<ClientId> = Vec::new();
     for client in cx.server.clients.iter() {
-        if !client.flags.has(ClientFlags::CLOSING) && filter.matches(cx.server, client, cx.client) {
+        if !client.is_gone() && filter.matches(cx.server, client, cx.client) {
             victims.push(client.id);
         }
     }
@@ -300,7 +300,7 @@ fn client_list(cx: &mut ServerContext<'_>) -> CommandResult {
     note_request(cx);
     let mut text = String::new();
     for client in cx.server.clients.iter() {
-        if !client.flags.has(ClientFlags::CLOSING) && filter.matches(cx.server, client, cx.client) {
+        if !client.is_gone() && filter.matches(cx.server, client, cx.client) {
             text.push_str(&describe(cx.server, client));
             text.push('\n');
         }

@@ -274,6 +274,10 @@ impl MainLoop {
             }
         }
         client.net_output_bytes += written as u64;
+        if written > 0 && !is_replica {
+            // A client that is reading a long reply is not idle.
+            client.last_interaction = self.node.server.now.mono;
+        }
         // Output that is held back waits for the disk, so the poll need not watch the socket for it.
         let (mut waits, is_empty) = (client.sendable() > 0, client.out.is_empty());
         connection.has_backlog = waits;
@@ -290,7 +294,7 @@ impl MainLoop {
             self.node.server.pending_writes.push(place as u32);
         }
         self.node.server.stats.total_net_output_bytes += written as u64;
-        self.node.server.stats.total_writes_processed += 1;
+        self.node.server.stats.total_writes_processed += u64::from(written > 0);
         let (closing, owes) = (connection.closing, connection.socket.wants_write());
         let asks = owes || (waits && !goes_on);
         if failed

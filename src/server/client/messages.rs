@@ -167,7 +167,7 @@ fn check_limit(server: &mut Server, place: u32, deferred_bytes: usize) {
     }
     let since = *client.soft_limit_since.get_or_insert(now);
     let is_over = is_hard || now.since(since) / 1_000_000 >= limit.soft_seconds.max(0) as u64 && since != now;
-    if !is_over || client.flags.has(ClientFlags::CLOSING) {
+    if !is_over || client.is_gone() {
         return;
     }
     let id = client.id;

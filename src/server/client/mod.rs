@@ -70,6 +70,7 @@ bits! {
         MASTER = 29, "M";
         SLOT_SOURCE = 30, "i";
         SLOT_TARGET = 31, "E";
+        FLUSHING = 32, "";
     }
 }
 
@@ -262,6 +263,12 @@ impl Client {
             + self.lib_ver.capacity()
             + self.addr.capacity()
             + self.laddr.capacity()
+    }
+
+    /// Will it be closed in this turn? A client that is closed only after its output is written can stay for any time, so
+    /// CLIENT LIST, CLIENT KILL and limits still apply to it.
+    pub(crate) fn is_gone(&self) -> bool {
+        self.flags.of(ClientFlags::CLOSING.or(ClientFlags::FLUSHING)) == ClientFlags::CLOSING
     }
 
     /// Is it in a mode in which RESP2 allows only pub/sub commands?

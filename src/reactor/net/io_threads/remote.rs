@@ -142,6 +142,7 @@ impl MainLoop {
                 continue;
             };
             client.bytes_in_flight -= bytes;
+            client.last_interaction = server.now.mono;
             if std::mem::take(&mut remote.awaits_progress) {
                 server.schedule_write(address.index);
             }
@@ -174,6 +175,7 @@ impl MainLoop {
             if bytes > 0 {
                 outbound.orders.push((address, Order::Write(first..outbound.output.chunks.len() as u32)));
                 client.bytes_in_flight += bytes;
+                client.last_interaction = server.now.mono;
                 client.net_output_bytes += bytes as u64;
                 server.stats.total_net_output_bytes += bytes as u64;
                 server.stats.total_writes_processed += 1;
