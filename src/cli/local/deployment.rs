@@ -3,7 +3,7 @@
 //! ```text
 //! 7000.json   the layout
 //! 7000.conf   the configuration that all servers share
-//! 7000/ ...   one directory per node: node.conf, pid, log, output, data files
+//! 7000/ ...   one directory per node: node.conf, node.conf.baseline, pid, log, output, data files
 //! ```
 
 use std::fmt;

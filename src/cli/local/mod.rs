@@ -2,6 +2,7 @@
 //! absent: supervision. A node that exits stays down until the next `start`.
 
 mod deployment;
+mod edits;
 mod http;
 mod process;
 mod settings;
@@ -18,9 +19,13 @@ use serde_json::json;
 use super::output::{Outcome, counted, table};
 use super::ping::own_address;
 use super::session::{Options, Session};
+use crate::admin::address::Address;
 use crate::admin::client::Fields;
 use crate::admin::{Result, bail};
 use deployment::{Deployment, Layout};
+
+/// The role of a node that was removed from the cluster, or has not joined it.
+const OUTSIDE: &str = "outside";
 
 #[derive(Args)]
 pub(super) struct ClusterArguments {
@@ -144,6 +149,9 @@ async fn status(deployment: &Deployment, options: &Options) -> Result<Outcome> {
         let pid = process::find(&deployment.node_dir(port));
         let (role, detail) = match pid {
             None => ("not running", String::new()),
+            Some(_) if deployment.layout.is_cluster() && is_outside(&session, &own_address(&config, port)).await => {
+                (OUTSIDE, "not in the cluster; see `russet cluster add-node`".to_owned())
+            }
             Some(_) => match session.client.fields(&own_address(&config, port), &["INFO"]).await {
                 Ok(info) => describe(&info),
                 Err(error) => ("unreachable", error.message),
@@ -163,6 +171,11 @@ async fn status(deployment: &Deployment, options: &Options) -> Result<Outcome> {
         table("PORT ROLE STATE PID HTTP", rows),
         json!({ "dir": deployment.dir.to_string_lossy(), "nodes": nodes }),
     ))
+}
+
+async fn is_outside(session: &Session<'_>, address: &Address) -> bool {
+    let info = session.client.fields(address, &["CLUSTER", "INFO"]).await;
+    info.is_ok_and(|info| info.number("cluster_known_nodes") == 1 && info.number("cluster_slots_assigned") == 0)
 }
 
 fn describe(info: &Fields) -> (&'static str, String) {

@@ -16,6 +16,7 @@ use crate::cli::session::Deadline;
 use crate::config::file::Role;
 
 pub(super) const CONFIG: &str = "node.conf";
+pub(super) const BASELINE: &str = "node.conf.baseline";
 pub(super) const LOG: &str = "log";
 const OUTPUT: &str = "output";
 const PID: &str = "pid";
@@ -26,11 +27,12 @@ pub(super) fn is_node_dir(dir: &Path) -> bool {
     dir.join(OUTPUT).is_file()
 }
 
-pub(super) fn spawn(dir: &Path, config: &[u8], role: Role) -> Result<Child> {
+pub(super) fn spawn(dir: &Path, config: &[u8], baseline: &[u8], role: Role) -> Result<Child> {
     fs::create_dir_all(dir).at(dir)?;
     let output = File::create(dir.join(OUTPUT)).at(dir)?;
     output.try_lock().map_err(|error| format!("{}: {error}", dir.display()))?;
     write_private(&dir.join(CONFIG), config)?;
+    write_private(&dir.join(BASELINE), baseline)?;
     let program = std::env::current_exe().at(Path::new("russet"))?;
     let mut command = Command::new(&program);
     command.arg(CONFIG).args((role == Role::Sentinel).then_some("--sentinel")).current_dir(dir);

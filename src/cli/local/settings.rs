@@ -1,12 +1,13 @@
 //! The configuration of local nodes. It is passed in private files, so that secrets never appear on a command line.
 
+use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
 
 use ring::rand::{SecureRandom, SystemRandom};
 
 use super::deployment::Deployment;
-use super::process;
+use super::{edits, process};
 use crate::admin::{Result, bail};
 use crate::base::sha::hex;
 use crate::cli::dialer::ConnectionOptions;
@@ -35,10 +36,16 @@ const PER_NODE: [&str; 12] = [
     "cluster-announce-bus-port",
 ];
 
-/// The configuration of the last start, or the defaults.
+/// The configuration of the last start, or the defaults, with the credentials that the servers have rewritten since.
 pub(super) fn stored(deployment: &Deployment) -> Result<Loaded> {
     let path = deployment.config_path();
-    config_file::load(path.exists().then_some(&path), b"", Role::Server)
+    let mut loaded = config_file::load(path.exists().then_some(&path), b"", Role::Server)?;
+    edits::adopt_credentials(deployment, &mut loaded.config);
+    Ok(loaded)
+}
+
+pub(super) fn is_given(directives: &[OsString], name: &str) -> bool {
+    directives.iter().any(|word| word.eq_ignore_ascii_case(format!("--{name}")))
 }
 
 /// Applies the command line to `--config`, or else to the stored configuration, and validates the result.
@@ -48,7 +55,7 @@ pub(super) fn resolve(deployment: &Deployment, directives: &[OsString], options:
     if line.path.is_some() || line.reads_stdin {
         bail!("expected --DIRECTIVE VALUE; pass a configuration file with --config");
     }
-    let is_given = |name: &str| directives.iter().any(|word| word.eq_ignore_ascii_case(format!("--{name}")));
+    let is_given = |name: &str| is_given(directives, name);
     if let Some(name) = ["port", "dir", "cluster-port", "replicaof"].into_iter().find(|name| is_given(name)) {
         bail!("the directive {name} cannot be the same for all nodes");
     }
@@ -84,6 +91,15 @@ pub(super) fn resolve(deployment: &Deployment, directives: &[OsString], options:
     } else if is_given("http-port") && config.http_bind.0.is_empty() {
         config.http_bind = default.http_bind;
     }
+    for (name, off, is_dropped) in [
+        ("requirepass", "''", !previous.requirepass.is_empty() && config.requirepass.is_empty()),
+        ("cluster-bus-require-auth", "no", previous.cluster_bus_require_auth && !config.cluster_bus_require_auth),
+        ("tls-cluster", "no", previous.tls_cluster && !config.tls_cluster),
+    ] {
+        if is_dropped && !is_given(name) {
+            bail!("the new configuration lacks {name}, which the nodes use; set it, or disable it with --{name} {off}");
+        }
+    }
     check_config::validate(&loaded, Role::Server)?;
     Ok(loaded)
 }
@@ -100,7 +116,9 @@ fn secure(config: &mut Config, previous: &Config, options: &ConnectionOptions) -
     if config.masteruser.is_empty() && (config.masterauth.is_empty() || config.masterauth == previous.requirepass) {
         config.masterauth = config.requirepass.clone();
     }
-    if config.cluster_enabled && !config.masterauth.is_empty() && config.cluster_bus_secret.is_empty() {
+    // Running nodes that received their password through CONFIG SET would not know a new secret.
+    let needs_secret = config.masterauth != previous.masterauth || !previous.cluster_bus_secret.is_empty();
+    if config.cluster_enabled && needs_secret && !config.masterauth.is_empty() && config.cluster_bus_secret.is_empty() {
         let mut random = [0; 32];
         SystemRandom::new().fill(&mut random).map_err(|_| "cannot generate a cluster bus secret".to_owned())?;
         let kept = Some(previous.cluster_bus_secret.clone()).filter(|secret| !secret.is_empty());
@@ -110,30 +128,34 @@ fn secure(config: &mut Config, previous: &Config, options: &ConnectionOptions) -
     options.apply_tls(config)
 }
 
-/// The lines that all servers share.
+/// The lines that all servers share, and the first server's port for `russet ping --config`.
 pub(super) fn shared(loaded: &Loaded) -> Vec<u8> {
-    render(loaded, &|_| true)
+    [render(loaded, &|_| true), port_lines(loaded.config.port, loaded.config.tls_port)].concat()
 }
 
-/// A node's file. Of its previous file, only the lines in which servers and sentinels record roles are kept.
+pub(super) fn port_lines(port: u16, tls_port: u16) -> Vec<u8> {
+    format!("port {port}\ntls-port {tls_port}\n").into_bytes()
+}
+
+/// A node's file and its new baseline. The roles and the edits in its previous file are kept.
 pub(super) fn for_node(
     deployment: &Deployment,
     loaded: &Loaded,
     port: u16,
     http_port: u16,
     role: Role,
-) -> Result<Vec<u8>> {
+    is_given: &dyn Fn(&str) -> bool,
+) -> Result<(Vec<u8>, Vec<u8>)> {
     let (config, layout) = (&loaded.config, &deployment.layout);
     let is_for_sentinels = |name: &str| {
         name.starts_with("tls-")
             || name.starts_with("http-")
             || ["bind", "logfile", "requirepass", "user", "aclfile"].contains(&name)
     };
-    let mut text = render(loaded, &|name| name != "http-port" && (role == Role::Server || is_for_sentinels(name)));
+    let mut baseline = render(loaded, &|name| name != "http-port" && (role == Role::Server || is_for_sentinels(name)));
+    baseline.extend(if config.tls_cluster { port_lines(0, port) } else { port_lines(port, 0) });
+    let mut text = edits::merge(&deployment.node_dir(port), &baseline, role, is_given)?;
     text.extend(format!("http-port {http_port}\n").bytes());
-    text.extend(
-        if config.tls_cluster { format!("port 0\ntls-port {port}\n") } else { format!("port {port}\n") }.bytes(),
-    );
     let path = deployment.node_dir(port).join(process::CONFIG);
     let master = format!("{} {}", own_address(config, port).host, layout.server_port);
     if path.exists() {
@@ -156,27 +178,35 @@ pub(super) fn for_node(
             push_line(&mut text, &format!("sentinel sentinel-{kind}"), &quote_if_needed(value));
         }
     }
-    Ok(text)
+    Ok((text, baseline))
 }
 
 /// The selected directives that differ from their defaults.
 fn render(loaded: &Loaded, is_selected: &dyn Fn(&str) -> bool) -> Vec<u8> {
-    let (mut text, default) = (Vec::new(), Config::default());
+    lines_by_name(loaded, is_selected).into_values().flatten().collect()
+}
+
+/// The lines of `render` for each directive. An ACL user has the name `user NAME`.
+pub(super) fn lines_by_name(loaded: &Loaded, is_selected: &dyn Fn(&str) -> bool) -> BTreeMap<String, Vec<u8>> {
+    let (mut lines, default) = (BTreeMap::new(), Config::default());
     for directive in DIRECTIVES.iter().filter(|directive| !directive.is_equal(&loaded.config, &default)) {
         if is_selected(directive.name()) && !PER_NODE.contains(&directive.name()) {
+            let text = lines.entry(directive.name().to_owned()).or_default();
             directive
                 .lines(&loaded.config, &default)
                 .iter()
-                .for_each(|line| push_line(&mut text, directive.name(), &line.words));
+                .for_each(|line| push_line(text, directive.name(), &line.words));
         }
     }
     for (name, entries) in [("user", &loaded.users), ("rename-command", &loaded.rename_commands)] {
         for entry in entries.iter().filter(|_| is_selected(name)) {
             let words: Vec<Vec<u8>> = entry.words.iter().skip(1).map(|word| quote_if_needed(word)).collect();
-            push_line(&mut text, name, &words.join(&b' '));
+            let user = words.first().filter(|_| name == "user");
+            let key = user.map_or(name.to_owned(), |user| format!("user {}", user.escape_ascii()));
+            push_line(lines.entry(key).or_default(), name, &words.join(&b' '));
         }
     }
-    text
+    lines
 }
 
 fn push_line(text: &mut Vec<u8>, name: &str, value: &[u8]) {

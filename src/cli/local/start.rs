@@ -13,7 +13,7 @@ use crate::admin::address::Address;
 use crate::admin::{Result, bail};
 use crate::base::disk::reason;
 use crate::cli::cluster::create;
-use crate::cli::output::{Outcome, PathContext, note};
+use crate::cli::output::{Outcome, PathContext, counted, note};
 use crate::cli::ping::{own_address, require_ready};
 use crate::cli::session::{Deadline, Options, Session};
 use crate::cluster::BUS_PORT_DISTANCE;
@@ -53,7 +53,9 @@ pub(super) async fn run(deployment: &Deployment, directives: &[OsString], option
     let http_ports = http::choose_ports(deployment, config, &stopped)?;
     deployment.save(layout)?;
     write_private(&deployment.config_path(), &settings::shared(&loaded))?;
-    let launcher = Launcher { session, deployment, loaded: &loaded, stopped, http_ports };
+    let has_password = options.connection.password()?.is_some_and(|password| password == config.requirepass.0);
+    let is_given = &|name: &str| settings::is_given(directives, name) || (has_password && name == "requirepass");
+    let launcher = Launcher { session, is_given, deployment, loaded: &loaded, stopped, http_ports };
     if let Err(error) = launcher.start().await {
         let started: Vec<PathBuf> = launcher.stopped.iter().map(|port| deployment.node_dir(*port)).collect();
         let stopped = process::stop(&started, Signal::TERM, &options.deadline()).await;
@@ -63,11 +65,21 @@ pub(super) async fn run(deployment: &Deployment, directives: &[OsString], option
     }
     deployment.save(Layout { is_formed: true, ..layout })?;
     let mut outcome = super::status(deployment, options).await?;
+    let nodes = outcome.json["nodes"].as_array().into_iter().flatten();
+    let count = |role: &str| nodes.clone().filter(|node| node["role"] == role).count();
+    let members = format!("{} and {}", counted(count("master"), "master"), counted(count("replica"), "replica"));
+    let summary = match count(super::OUTSIDE) {
+        0 if count("master") == usize::from(layout.masters) => layout.to_string(),
+        0 => members,
+        outside => format!("{members}, and {} outside the cluster", counted(outside, "node")),
+    };
+    let member = nodes.clone().find(|node| node["role"] != super::OUTSIDE).and_then(|node| node["port"].as_u64());
+    let port = member.map_or(layout.first_port(), |port| port as u16);
     outcome.text = format!(
-        "Running {layout}, with data and logs in {}.\n\n{}\n{}",
+        "Running {summary}, with data and logs in {}.\n\n{}\n{}",
         dir.display(),
         outcome.text,
-        next_steps(deployment, config)
+        next_steps(deployment, config, port)
     );
     Ok(outcome)
 }
@@ -95,6 +107,8 @@ struct Launcher<'a> {
     session: Session<'a>,
     deployment: &'a Deployment,
     loaded: &'a Loaded,
+    /// Does the command line set this directive?
+    is_given: &'a dyn Fn(&str) -> bool,
     /// The ports of the nodes to start.
     stopped: Vec<u16>,
     /// The HTTP ports of the same nodes.
@@ -139,8 +153,16 @@ impl Launcher<'_> {
         let mut children = Vec::new();
         for address in addresses {
             let Some(index) = self.stopped.iter().position(|port| *port == address.port) else { continue };
-            let config = settings::for_node(self.deployment, self.loaded, address.port, self.http_ports[index], role)?;
-            children.push((address, process::spawn(&self.deployment.node_dir(address.port), &config, role)?));
+            let (config, baseline) = settings::for_node(
+                self.deployment,
+                self.loaded,
+                address.port,
+                self.http_ports[index],
+                role,
+                self.is_given,
+            )?;
+            children
+                .push((address, process::spawn(&self.deployment.node_dir(address.port), &config, &baseline, role)?));
         }
         let mut deadline = self.session.options.deadline();
         for (address, mut child) in children {
@@ -180,11 +202,10 @@ impl Launcher<'_> {
     }
 }
 
-fn next_steps(deployment: &Deployment, config: &Config) -> String {
+fn next_steps(deployment: &Deployment, config: &Config, port: u16) -> String {
     let layout = &deployment.layout;
-    let (address, tool) =
-        (own_address(config, layout.first_port()), if layout.is_cluster() { "cluster" } else { "sentinel" });
-    let url = http::url(deployment, config, layout.first_port()).filter(|_| config.http_console != ProtectedFrom::No);
+    let (address, tool) = (own_address(config, port), if layout.is_cluster() { "cluster" } else { "sentinel" });
+    let url = http::url(deployment, config, port).filter(|_| config.http_console != ProtectedFrom::No);
     let console = url.map(|url| format!("Console:  {url}\n")).unwrap_or_default();
     let needs_config = config.tls_cluster || !config.masterauth.is_empty();
     let config = if needs_config { format!(" --config {}", deployment.config_path().display()) } else { String::new() };

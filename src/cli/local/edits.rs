@@ -1,0 +1,76 @@
+//! Keeps what CONFIG REWRITE or an editor has changed in a node's file, by a three-way merge. The baseline is the
+//! configuration that the node's last start generated.
+
+use std::collections::BTreeSet;
+use std::os::unix::ffi::OsStrExt;
+use std::path::Path;
+
+use super::deployment::Deployment;
+use super::process::{BASELINE, CONFIG};
+use super::settings::{lines_by_name, port_lines};
+use crate::admin::Result;
+use crate::cli::config_file;
+use crate::cli::output::PathContext;
+use crate::config::Config;
+use crate::config::file::{Loaded, Role};
+use crate::config::words::quote_if_needed;
+
+/// A directive or user keeps the node's value, unless it is given now or its generated value has changed.
+pub(super) fn merge(dir: &Path, generated: &[u8], role: Role, is_given: &dyn Fn(&str) -> bool) -> Result<Vec<u8>> {
+    if !dir.join(CONFIG).exists() {
+        return Ok(generated.to_vec());
+    }
+    let (edited, generated) = (load(dir, CONFIG, role)?, config_file::load(None, generated, role)?);
+    let [baseline, mut merged, new] = [&load(dir, BASELINE, role)?, &edited, &generated].map(|loaded| {
+        let mut lines = lines_by_name(loaded, &|name| name != "http-port");
+        lines.insert("port".to_owned(), port_lines(loaded.config.port, loaded.config.tls_port));
+        lines
+    });
+    let is_replaced = |name: &str| is_given(name) || baseline.get(name) != new.get(name);
+    let password = &generated.config.requirepass;
+    // CONFIG REWRITE records the default user, whose line would override a new requirepass.
+    if is_replaced("requirepass")
+        && *password != edited.config.requirepass
+        && let Some(line) = merged.get_mut("user default")
+    {
+        let rule = if password.is_empty() { b"nopass".to_vec() } else { [b">", &password.0[..]].concat() };
+        *line = [line.trim_ascii_end(), b" resetpass ", &quote_if_needed(&rule), b"\n"].concat();
+    }
+    // A server rejects user lines together with an ACL file.
+    if is_replaced("aclfile") && new.contains_key("aclfile") {
+        merged.retain(|name, _| !name.starts_with("user "));
+    }
+    let names: BTreeSet<&String> = merged.keys().chain(new.keys()).collect();
+    let lines = names.into_iter().filter_map(|name| if is_replaced(name) { new.get(name) } else { merged.get(name) });
+    Ok(lines.flatten().copied().collect())
+}
+
+/// Copies the credentials into the shared configuration if they were changed to the same values on all servers.
+pub(super) fn adopt_credentials(deployment: &Deployment, shared: &mut Config) {
+    let credentials = |port, name| {
+        // An invalid file is reported when its node starts.
+        let config = load(&deployment.node_dir(port), name, Role::Server).ok()?.config;
+        let bus = (config.cluster_bus_secret, config.cluster_bus_require_auth);
+        Some((config.requirepass, config.masteruser, config.masterauth, bus))
+    };
+    let Some(first) = credentials(deployment.layout.server_port, CONFIG) else { return };
+    let is_same = |port, name| credentials(port, name).as_ref() == Some(&first);
+    if deployment.layout.servers().all(|port| {
+        deployment.node_dir(port).join(CONFIG).exists() && is_same(port, CONFIG) && !is_same(port, BASELINE)
+    }) {
+        (
+            shared.requirepass,
+            shared.masteruser,
+            shared.masterauth,
+            (shared.cluster_bus_secret, shared.cluster_bus_require_auth),
+        ) = first;
+    }
+}
+
+/// The defaults if the file does not exist. Paths in it are relative to the node's directory.
+fn load(dir: &Path, name: &str, role: Role) -> Result<Loaded> {
+    let (path, dir) = (dir.join(name), std::path::absolute(dir).at(dir)?);
+    let options = [b"dir ", &quote_if_needed(dir.as_os_str().as_bytes())[..], b"\n"].concat();
+    config_file::load(path.exists().then_some(&path), &options, role)
+        .map_err(|error| format!("{}: {error}", path.display()).into())
+}
