@@ -6,19 +6,21 @@ use std::net::IpAddr;
 use futures_util::future::join_all;
 use serde::Serialize;
 
-use super::Result;
 use super::client::{Client, Fields};
 use super::connection::FrameExt;
 use super::survey::{Node, Survey};
 use super::topology::abbreviate;
+use super::{ErrorKind, Result};
+use crate::base::slot::Slot;
 use Severity::{Critical, Notice, Warning};
 
 /// The stable names of all findings.
-pub(crate) const CODES: [&str; 20] = [
+pub(crate) const CODES: [&str; 21] = [
     "unreachable",
     "cluster-down",
     "uncovered-slots",
     "open-slots",
+    "incomplete-restore",
     "disagreement",
     "suspected",
     "loading",
@@ -59,6 +61,10 @@ const SHARED_DIRECTIVES: &[&str] = &[
 ];
 const SHARED_SECRETS: &[&str] = &["cluster-bus-secret", "masterauth", "masteruser"];
 
+/// This key exists while a restore is incomplete, and holds the fingerprint of its files. It lets the same restore run again
+/// although the cluster has keys.
+pub(crate) const RESTORE_MARKER: &str = "russet:restore-in-progress";
+
 const LAG_BYTES_MAX: u64 = 16 << 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -85,6 +91,7 @@ pub(crate) async fn check(client: &Client, survey: &Survey) -> Vec<Finding> {
     let results = join_all(queries).await;
     let mut checker = Checker { survey, findings: Vec::new() };
     checker.cluster();
+    checker.restore(is_restore_incomplete(client, survey).await);
     survey.nodes.iter().for_each(|node| checker.node(node));
     survey.masters().for_each(|master| checker.shard(master));
     if let Some(Err(error)) = results.iter().find(|result| result.is_err()) {
@@ -97,6 +104,13 @@ pub(crate) async fn check(client: &Client, survey: &Survey) -> Vec<Finding> {
     checker.bus(&settings);
     checker.findings.sort_by_key(|finding| finding.severity);
     checker.findings
+}
+
+pub(crate) async fn is_restore_incomplete(client: &Client, survey: &Survey) -> Result<bool> {
+    let owner = survey.owner_of(Slot::of_key(RESTORE_MARKER.as_bytes())).filter(|node| node.is_cluster_up());
+    let Some(owner) = owner else { return Ok(false) };
+    // Unlike EXISTS, this does not count as a keyspace miss.
+    Ok(client.call(&owner.address, &["MEMORY", "USAGE", RESTORE_MARKER]).await?.count() > 0)
 }
 
 struct Settings<'a> {
@@ -167,6 +181,25 @@ impl Checker<'_> {
         if products.len() > 1 {
             let names: Vec<String> = products.iter().map(|(name, version)| format!("{name} {version}")).collect();
             self.add(Notice, "mixed-versions", format!("the nodes run {}", names.join(", ")), "Complete the upgrade.");
+        }
+    }
+
+    fn restore(&mut self, is_incomplete: Result<bool>) {
+        match is_incomplete {
+            Ok(false) => {}
+            Ok(true) => {
+                let message = "a restore is running or was interrupted, so keys may be missing".to_owned();
+                let remedy =
+                    format!("Repeat `russet cluster restore`, or delete the key {RESTORE_MARKER} to accept the data.");
+                self.add(Warning, "incomplete-restore", message, &remedy);
+            }
+            Err(error) => {
+                let remedy = match error.kind {
+                    ErrorKind::Denied => format!("Grant +memory|usage and ~{RESTORE_MARKER} to this user."),
+                    _ => "Repeat the check.".to_owned(),
+                };
+                self.add(Notice, "not-checked", format!("cannot check for an incomplete restore: {error}"), &remedy);
+            }
         }
     }
 

@@ -17,6 +17,7 @@ use crate::admin::client::Connector;
 use crate::admin::connection::{Connection, Stream};
 use crate::admin::{Error, ErrorKind, Result, bail};
 use crate::base::disk::reason;
+use crate::base::text::without_mark;
 use crate::config::file::Role;
 use crate::config::{Config, Text};
 use crate::reactor::TlsSettings;
@@ -75,7 +76,8 @@ impl ConnectionOptions {
         let Some(path) = &self.password_file else {
             return Ok(self.password.clone().filter(|password| !password.is_empty()).map(String::into_bytes));
         };
-        let mut password = std::fs::read(path).at(path)?;
+        let content = std::fs::read(path).at(path)?;
+        let mut password = without_mark(&content).map_err(|cause| format!("{}: {cause}", path.display()))?.to_vec();
         while password.pop_if(|byte| matches!(byte, b'\r' | b'\n')).is_some() {}
         if password.is_empty() {
             bail!("{}: the password file is empty", path.display());

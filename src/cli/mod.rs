@@ -68,6 +68,9 @@ pub fn main() -> ExitCode {
     let called = arguments.first().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
     let name = Path::new(&called).file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
     let words: Vec<String> = arguments.iter().skip(1).map(|word| word.to_string_lossy().into_owned()).collect();
+    if subcommands::is_file_tool_help(&words) {
+        return subcommands::print_help(&words[0]);
+    }
     match (words.split_first(), name.ends_with("check-rdb")) {
         (_, true) => return tools::check_rdb(&called, &words),
         (Some((tool, rest)), _) if tool == "check-rdb" => return tools::check_rdb("russet check-rdb", rest),
@@ -96,7 +99,8 @@ pub fn main() -> ExitCode {
         _ => {}
     }
     let (role, arguments) = role_of(&name, &arguments[1..]);
-    start::run(&called, &arguments, role, USAGE)
+    let tip = words.first().and_then(|word| subcommands::suggestion(word)).unwrap_or_default();
+    start::run(&called, &arguments, role, &format!("{USAGE}{tip}"))
 }
 
 /// Whether a sentinel is to be started, by its name or by `--sentinel`, and the other arguments. What follows `--sentinel` is

@@ -21,6 +21,7 @@ const DEFAULT_WAIT_SECONDS: u32 = 60;
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(120);
 /// A shorter argument is a port rather than the prefix of a node ID.
 const ID_PREFIX_MIN: usize = 6;
+const ID_LENGTH: usize = 40;
 
 #[derive(Args)]
 #[command(next_help_heading = "General options")]
@@ -122,7 +123,7 @@ impl Session<'_> {
         Ok(connection)
     }
 
-    /// Finds a node by its address or by a prefix of its ID. None if the address belongs to a node outside the cluster.
+    /// Finds a node by its address or by a prefix of its ID. None if the address or the full ID belongs to no member.
     pub(super) async fn find<'s>(&self, survey: &'s Survey, name: &str) -> Result<Option<&'s Node>> {
         let address = name.parse::<Address>().ok();
         let mut matches = survey.nodes.iter().filter(|node| {
@@ -131,7 +132,19 @@ impl Session<'_> {
         match (matches.next(), matches.next(), &address) {
             (Some(node), None, _) => Ok(Some(node)),
             (Some(_), Some(_), _) => bail!("{name} matches several nodes; use the full node ID"),
-            (None, _, Some(address)) => Ok(survey.node(&self.client.call(address, &["CLUSTER", "MYID"]).await?.text())),
+            (None, _, Some(address)) => {
+                // The address may be another name for a member that is down.
+                let may_be_alias = |node: &Node| node.error.is_some() && [0, address.port].contains(&node.address.port);
+                match self.client.call(address, &["CLUSTER", "MYID"]).await {
+                    Err(error)
+                        if error.message.ends_with("Connection refused") && !survey.nodes.iter().any(may_be_alias) =>
+                    {
+                        Ok(None)
+                    }
+                    reply => Ok(survey.node(&reply?.text())),
+                }
+            }
+            (None, _, None) if name.len() == ID_LENGTH && name.bytes().all(|byte| byte.is_ascii_hexdigit()) => Ok(None),
             (None, _, None) => bail!("{name} is neither the address nor the ID of a node in this cluster"),
         }
     }

@@ -2,17 +2,18 @@
 
 use std::ffi::OsString;
 use std::os::unix::fs::PermissionsExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
 
+use clap::error::{ContextKind, ContextValue};
 use clap::{Command, CommandFactory, Parser, Subcommand, arg, value_parser};
 use futures_util::future::LocalBoxFuture;
 
 use super::output::{self, Outcome, PathContext};
 use super::session::Options;
 use super::{check_config, cluster, local, ping};
-use crate::admin::Result;
+use crate::admin::{Error, Result};
 
 const DESCRIPTION: &str = "\
 Russet serves clients of Redis and Valkey. Without a subcommand it starts a server. CONFIG is a redis.conf file, a .toml \
@@ -67,10 +68,37 @@ pub(super) fn is_subcommand(words: &[String]) -> bool {
     !is_config || words.get(1).is_some_and(|second| !second.starts_with('-'))
 }
 
+/// Is this a request for the help of a tool that has its own parser?
+pub(super) fn is_file_tool_help(words: &[String]) -> bool {
+    matches!(words, [tool, .., last]
+        if matches!(tool.as_str(), "check-rdb" | "check-aof" | "convert") && matches!(last.as_str(), "-h" | "--help"))
+}
+
+pub(super) fn print_help(tool: &str) -> ExitCode {
+    match documented().try_get_matches_from(["russet", tool, "--help"]) {
+        Err(help) if help.print().is_ok() => ExitCode::SUCCESS,
+        _ => ExitCode::FAILURE,
+    }
+}
+
+/// Names the subcommand that is most similar to a word that is neither an option nor a file.
+pub(super) fn suggestion(word: &str) -> Option<String> {
+    if word.starts_with('-') || Path::new(word).exists() {
+        return None;
+    }
+    let error = documented().try_get_matches_from(["russet", word]).err()?;
+    let ContextValue::Strings(names) = error.get(ContextKind::SuggestedSubcommand)? else { return None };
+    Some(format!("\nDid you mean `russet {}`?\n", names.last()?))
+}
+
 pub(super) fn run(arguments: Vec<OsString>) -> ExitCode {
     // A closed pipe or a file size limit must fail the write, not kill a command in the middle of a change.
     for signal in [libc::SIGPIPE, libc::SIGXFSZ] {
         let _ = signal_hook::flag::register(signal, Arc::default());
+    }
+    if cluster::has_ambiguous_argument(&arguments) {
+        output::note("error: put -- before a command whose arguments start with a dash, and a space after -a");
+        return ExitCode::from(2);
     }
     let is_check = arguments.get(1..3).is_some_and(|words| words == ["cluster", "check"]);
     let tool = match Tool::try_parse_from(local::separate_directives(arguments, Tool::command())) {
@@ -105,7 +133,17 @@ pub(super) fn run(arguments: Vec<OsString>) -> ExitCode {
             (written.at(dir).map(|()| Outcome::message(format!("Wrote the man pages to {}.", dir.display()))), false)
         }
     };
-    output::finish(result, json, failure_code)
+    output::finish(result.map_err(with_missing_option), json, failure_code)
+}
+
+fn with_missing_option(error: Error) -> Error {
+    if error.message.contains(": NOAUTH") {
+        error.with_hint("Set RUSSET_PASSWORD, or pass --password-file or --config.")
+    } else if error.message.contains("CertificateRequired") {
+        error.with_hint("The server requires a client certificate; pass --cert and --key.")
+    } else {
+        error
+    }
 }
 
 fn block_on(work: LocalBoxFuture<'_, Result<Outcome>>) -> Result<Outcome> {

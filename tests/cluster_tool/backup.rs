@@ -180,6 +180,7 @@ fn eviction_during_a_restore_is_an_error() {
     let killed = lab.spawn(&restore);
     wait_until(is_waiting);
     kill(killed);
+    expect(&mut lab.tool("cluster check @0"), 1, "[incomplete-restore]");
     wait_until(|| !is_waiting());
     std::thread::scope(|scope| {
         scope.spawn(|| lab.fails(&restore, "has evicted"));
@@ -209,4 +210,16 @@ fn an_rdb_file_of_redis_is_restored() {
     ["MOVE b 5", "SAVE"].into_iter().for_each(|line| lab.call(3, line));
     lab.fails("cluster restore @0 3/dump.rdb --flush --yes", "database 5");
     assert_eq!(lab.key_count(), 101);
+}
+
+#[test]
+fn a_missing_permission_stops_a_restore_before_it_deletes_keys() {
+    let lab = Lab::cluster(3, 0, "");
+    lab.fill(30, "value");
+    for rule in ["-set", "-ping"] {
+        lab.ok(&format!("cluster call @0 -- ACL SETUSER operator on nopass ~* +@all {rule}"));
+        lab.fails(&format!("cluster restore @0 {SAMPLE} --user operator --flush --yes"), "NOPERM");
+        assert_eq!(lab.key_count(), 30);
+    }
+    assert!(!lab.ok("cluster check @0 --ignore no-replica").contains("restore"));
 }

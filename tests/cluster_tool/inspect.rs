@@ -39,6 +39,8 @@ fn check_reports_each_problem_with_its_severity() {
     lab.fails("cluster failover @5 --yes", "--force");
     lab.ok("cluster failover @5 --force --yes");
     expect(&mut lab.tool("cluster check @0"), 1, "[no-replica]");
+    wait_until(|| lab.ok("cluster status @0").contains("3 shards"));
+    lab.ok("cluster call @0 --masters PING");
     lab.call::<()>(3, "CLUSTER RESET SOFT");
     expect(&mut lab.tool("cluster check @0"), 2, "[disagreement]");
 }
@@ -89,4 +91,17 @@ fn completions_and_man_pages_cover_the_subcommands() {
     lab.ok("man pages");
     assert!(fs::read_to_string(lab.dir.join("pages/russet-cluster-restore.1")).expect("a page").contains("flush"));
     assert!(!expect(lab.tool("help cluster").env("RUSSET_PASSWORD", "hunter2"), 0, "remove-node").contains("hunter2"));
+}
+
+#[test]
+fn help_and_mistyped_arguments_are_recognized() {
+    let lab = Lab::new();
+    for tool in ["check-rdb", "check-aof", "convert"] {
+        assert!(lab.ok(&format!("{tool} --help")).contains(&format!("Usage: russet {tool}")));
+    }
+    lab.fails("clsuter status", "Did you mean `russet cluster`?");
+    for rule in ["-append", "-hset"] {
+        expect(&mut lab.tool(&format!("cluster call @0 ACL SETUSER shop {rule}")), 2, "put -- before");
+        lab.fails(&format!("cluster call @0 -a -abc -- ACL SETUSER shop {rule}"), "Connection refused");
+    }
 }

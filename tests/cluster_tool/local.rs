@@ -13,12 +13,14 @@ fn a_cluster_with_a_password_and_tls_keeps_its_settings_and_data() {
     for (name, content) in [
         ("tls.crt", identity.cert.pem().as_str()),
         ("tls.key", &identity.signing_key.serialize_pem()),
-        ("password", "a \"quoted\" pass\n"),
+        ("password", "\u{feff}a \"quoted\" pass\r\n"),
+        ("wide", "a\0b\0"),
+        ("windows.crt", &format!("\u{feff}{}", identity.cert.pem().replace('\n', "\r\n"))),
         ("base.conf", "port 1\ndaemonize yes\ndir /nonexistent\nappendonly yes\nuser shop on nopass\n"),
     ] {
         fs::write(lab.dir.join(name), content).expect("a file");
     }
-    let tls = "--cacert tls.crt --cert tls.crt --key tls.key";
+    let tls = "--cacert windows.crt --cert tls.crt --key tls.key";
     lab.ok(&format!("cluster local start --maxmemory 1gb --port @0 --config base.conf --password-file password {tls}"));
     lab.fails("cluster status @0", "TLS");
     lab.fails(&format!("cluster status @0 {tls}"), "RUSSET_PASSWORD");
@@ -27,7 +29,9 @@ fn a_cluster_with_a_password_and_tls_keeps_its_settings_and_data() {
     for variable in ["RUSSET_PASSWORD", "REDISCLI_AUTH"] {
         expect(lab.tool(&format!("ping @5 --ready {tls}")).env(variable, "a \"quoted\" pass"), 0, "PONG");
     }
+    lab.fails(&format!("cluster status @0 {tls} --password-file wide"), "UTF-16");
     let config = "--config .cluster/@0.conf";
+    assert!(lab.ok(&format!("ping --live {config}")).contains(&format!(":{}: NOAUTH", lab.port(0))));
     assert!(!lab.ok(&format!("cluster check @0 {config}")).contains("open-bus"));
     lab.ok(&format!("cluster restore @0 {}/tests/data/cluster-backup-v1 {config} --yes", env!("CARGO_MANIFEST_DIR")));
     lab.ok(&format!("cluster rebalance @0 --weight @0=1.1 {config} --yes"));
@@ -69,6 +73,46 @@ fn only_the_deployments_own_processes_and_files_are_touched() {
     lab.fails(start, "corrupted cluster config");
     assert_eq!(lab.json("cluster local destroy --yes")["stopped"], 0);
     assert!(path("foreign/dump.rdb").exists() && !path("@0").exists());
+}
+
+#[test]
+fn a_restart_keeps_rewritten_settings_unless_they_are_given_again() {
+    let lab = Lab::new();
+    let restart = |options: &str| {
+        lab.ok("cluster local stop");
+        lab.ok(&format!("cluster local start {options}"));
+    };
+    let call = |command: &str| lab.ok(&format!("cluster call @0 --config .cluster/@0.conf {command}"));
+    lab.ok("cluster local start --port @0 --replicas 0");
+    lab.call::<()>(1, "CONFIG SET maxmemory 987654321");
+    call("ACL SETUSER shop on >cart +ping");
+    call("CONFIG SET requirepass first masterauth first cluster-bus-secret 0123456789abcdef");
+    call("-a first CONFIG REWRITE");
+    for _ in 0..2 {
+        restart("");
+        lab.fails("ping @2", "NOAUTH");
+        let values = call("CONFIG GET maxmemory cluster-bus-secret");
+        assert_eq!(["987654321", "0123456789abcdef"].map(|value| values.matches(value).count()), [1, 3]);
+    }
+    restart("-a second --maxmemory 0");
+    lab.fails("ping @2 -a first", "WRONGPASS");
+    lab.ok("ping @2 --user shop -a cart");
+    assert!(!call("CONFIG GET maxmemory").contains("987654321"));
+    lab.ok("cluster local stop");
+    fs::write(lab.dir.join("open.conf"), "appendonly yes").expect("a file");
+    lab.fails("cluster local start --config open.conf", "lacks requirepass");
+}
+
+#[test]
+fn a_removed_node_restarts_outside_the_cluster() {
+    let lab = Lab::new();
+    lab.ok("cluster local start --port @0 --masters 1 --replicas 2");
+    let id: String = lab.call(2, "CLUSTER MYID");
+    lab.ok("cluster remove-node @0 @2 --shutdown --yes");
+    wait_until(|| lab.ok("cluster local status").contains("not running"));
+    assert!(lab.ok(&format!("cluster remove-node @0 @2 {id} --shutdown --yes")).contains("Nothing to remove"));
+    assert!(lab.ok("cluster local start").contains("1 master and 1 replica, and 1 node outside the cluster"));
+    assert_eq!(lab.json("cluster local status")["nodes"][2]["role"], "outside");
 }
 
 fn script(lab: &Lab, name: &str, line: &str) -> Command {

@@ -1,5 +1,8 @@
 //! `russet cluster call`.
 
+use std::ffi::OsString;
+use std::os::unix::ffi::OsStrExt;
+
 use clap::Args;
 use futures_util::future::join_all;
 use serde_json::{Value, json};
@@ -36,6 +39,15 @@ pub(in crate::cli) struct Arguments {
     replicas: bool,
 }
 
+/// Would clap take an argument of the command for short options? It reads the ACL rule `-append` as `-a ppend`, and
+/// `-hset` as a request for help.
+pub(in crate::cli) fn has_ambiguous_argument(arguments: &[OsString]) -> bool {
+    let pairs = arguments.windows(2).skip_while(|pair| pair[0] != "call").take_while(|pair| pair[1] != "--");
+    pairs
+        .filter(|pair| pair[0] != "-a" && pair[0] != "--password")
+        .any(|pair| matches!(pair[1].as_bytes(), [b'-', b'a' | b'h' | b'y', _, ..]))
+}
+
 pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<Outcome> {
     let (client, seed) = (&session.client, &arguments.seed.address);
     let survey = session.survey(seed).await?;
@@ -45,6 +57,8 @@ pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<
     let mut flags = info.elements().iter().filter_map(|command| command.elements().get(2)).flat_map(Frame::elements);
     let is_write = flags.any(|flag| flag.bytes() == b"write");
     let is_selected = |node: &&Node| match node.member.is_master() {
+        // A crashed master is still listed as a master after its replica has taken over.
+        true if (arguments.masters || is_write) && node.error.is_some() && node.member.slots.is_empty() => false,
         true => !arguments.replicas,
         false => arguments.replicas || !(arguments.masters || is_write),
     };

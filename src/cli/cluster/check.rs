@@ -25,14 +25,15 @@ pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<
     let deadline = session.options.explicit_deadline();
     loop {
         match check_once(session, arguments).await {
-            Ok(outcome) if outcome.exit_code != 0 && deadline.pause("unhealthy").await.is_ok() => {}
-            Ok(outcome) => return Ok(outcome),
+            Ok((_, true)) if deadline.pause("unhealthy").await.is_ok() => {}
+            Ok((outcome, _)) => return Ok(outcome),
             Err(error) => deadline.retry(error).await?,
         }
     }
 }
 
-async fn check_once(session: &Session<'_>, arguments: &Arguments) -> Result<Outcome> {
+/// Also returns whether there is a problem to wait for. An open bus stays open until the operator acts.
+async fn check_once(session: &Session<'_>, arguments: &Arguments) -> Result<(Outcome, bool)> {
     let survey = session.survey(&arguments.seed.address).await?;
     let mut findings = check(&session.client, &survey).await;
     findings.retain(|finding| !arguments.ignore.iter().any(|code| code == finding.code));
@@ -46,5 +47,6 @@ async fn check_once(session: &Session<'_>, arguments: &Arguments) -> Result<Outc
     for finding in &findings {
         text += &format!("\n{:?} [{}]: {}\n  {}\n", finding.severity, finding.code, finding.message, finding.remedy);
     }
-    Ok(Outcome { text, json: json!({ "state": state, "findings": findings }), exit_code })
+    let may_improve = findings.iter().any(|finding| finding.severity != Severity::Notice && finding.code != "open-bus");
+    Ok((Outcome { text, json: json!({ "state": state, "findings": findings }), exit_code }, may_improve))
 }

@@ -27,6 +27,7 @@ use super::output::Outcome;
 use super::session::{Options, Session};
 use crate::admin::Result;
 use crate::admin::address::Address;
+pub(super) use call::has_ambiguous_argument;
 pub(super) use check::UNKNOWN;
 
 #[derive(Subcommand)]
@@ -84,8 +85,5 @@ pub(super) async fn run(command: &Command, options: &Options) -> Result<Outcome>
         Command::Backup(arguments) => Box::pin(backup::run(session, arguments)),
         Command::Restore(arguments) => Box::pin(restore::run(session, arguments)),
     };
-    work.await.map_err(|error| match error.message.contains(": NOAUTH") {
-        true => error.with_hint("Set RUSSET_PASSWORD, or pass --password-file or --config."),
-        false => error,
-    })
+    work.await
 }

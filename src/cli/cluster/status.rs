@@ -16,7 +16,7 @@ pub(in crate::cli) async fn run(session: &Session<'_>, seed: &Address) -> Result
     let mut text = format!(
         "Cluster {}: {}, {}, {}\n\n{}\n",
         status.state,
-        counted(status.shards.len(), "shard"),
+        counted(survey.owners().count(), "shard"),
         counted(survey.nodes.len(), "node"),
         counted(status.keys, "key"),
         table("NODE ID ROLE STATE SLOTS KEYS MEMORY OPS/S LAG VERSION", rows.collect())

@@ -30,6 +30,7 @@ use rustls::{
 
 use crate::base::disk::reason;
 use crate::base::log;
+use crate::base::text::without_mark;
 use crate::config::{Config, Text, TlsAuthClients, TlsAuthClientsUser};
 use crate::server::certificates::{Certificate, Certificates};
 
@@ -432,7 +433,7 @@ fn content_of(path: &str) -> Result<Vec<u8>, String> {
     if content.len() as u64 > FILE_BYTES_MAX {
         return Err("it is larger than 1 MiB".to_owned());
     }
-    Ok(content)
+    Ok(without_mark(&content)?.to_vec())
 }
 
 /// The certificates in a PEM file.

@@ -13,6 +13,7 @@ use indicatif::HumanBytes;
 use super::Seed;
 use super::migrate::{require_memory, require_no_eviction, settled};
 use super::rdb_file::RdbFile;
+use crate::admin::check::RESTORE_MARKER as MARKER;
 use crate::admin::connection::FrameExt;
 use crate::admin::survey::{Node, Survey};
 use crate::admin::{ErrorKind, Result, bail};
@@ -22,9 +23,6 @@ use crate::cli::session::Session;
 use source::Source;
 use writer::{Writer, encode_payload};
 
-/// This key exists while a restore is incomplete, and holds the fingerprint of its files. It lets the same restore run again
-/// although the cluster has keys.
-const MARKER: &str = "russet:restore-in-progress";
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// An allowance for the rest of a RESTORE request, and for pipelined requests in the query buffer.
 const REQUEST_OVERHEAD_BYTES: u64 = 256 << 10;
@@ -137,12 +135,14 @@ async fn check_master(session: &Session<'_>, master: &Node, source: &Source) -> 
         );
     }
     let mut connection = session.client.connect(address).await?;
-    // The empty payload is invalid, so this only tests whether the master accepts the command.
+    // The payload is invalid and the key does not exist, so this only tests whether the master accepts the commands.
     let key = format!("{{{}}}{MARKER}", master.member.slots.iter().next().unwrap_or_default().tag());
-    if let Err(error) = connection.call(&["RESTORE", &key, "0", ""]).await
-        && !["DUMP payload", ": OOM"].iter().any(|expected| error.message.contains(expected))
-    {
-        return Err(error);
+    for command in [&["RESTORE", &key, "0", ""][..], &["SET", &key, "", "XX"], &["PING"]] {
+        if let Err(error) = connection.call(command).await
+            && !["DUMP payload", ": OOM"].iter().any(|expected| error.message.contains(expected))
+        {
+            return Err(error);
+        }
     }
     match connection.call(&["SELECT", &source.highest_db.to_string()]).await {
         Err(error) if error.kind == ErrorKind::Reply => {
@@ -166,11 +166,15 @@ async fn write(session: &Session<'_>, survey: &Survey, source: &Source, argument
             result => result?,
         }
     }
-    for master in masters().filter(|_| arguments.flush) {
+    let marker_address = &marker_owner(survey)?.address;
+    // The marker's master is flushed first, so that a partly flushed cluster is marked too.
+    let mut flushed: Vec<&Node> = masters().filter(|_| arguments.flush).collect();
+    flushed.sort_by_key(|master| master.address != *marker_address);
+    for master in flushed {
         session.transfer_connection(&master.address).await?.call(&["FLUSHALL", "SYNC"]).await?;
+        client.call(marker_address, &["SET", MARKER, &source.fingerprint]).await?;
         load_libraries(session, master, source).await?;
     }
-    let marker_address = &marker_owner(survey)?.address;
     client.call(marker_address, &["SET", MARKER, &source.fingerprint]).await?;
     if let Err(error) = write_keys(session, survey, source, arguments).await {
         // The marker itself may have been evicted.
