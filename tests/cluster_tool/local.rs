@@ -115,6 +115,20 @@ fn a_removed_node_restarts_outside_the_cluster() {
     assert_eq!(lab.json("cluster local status")["nodes"][2]["role"], "outside");
 }
 
+#[test]
+fn stop_repeats_a_shutdown_that_the_node_refused() {
+    let lab = Lab::new();
+    lab.ok("cluster local start --port @0 --masters 1 --replicas 0 --appendonly no --enable-debug-command yes");
+    lab.call::<()>(0, "DEBUG POPULATE 1000");
+    lab.call::<()>(0, "CONFIG SET rdb-key-save-delay 100000 appendonly yes");
+    wait_until(|| lab.call::<String>(0, "INFO persistence").contains("aof_rewrite_in_progress:1"));
+    let mut stop = lab.spawn("cluster local stop");
+    let log = lab.dir.join(format!(".cluster/{}/log", lab.port(0)));
+    wait_until(|| fs::read_to_string(&log).expect("the log").contains("Writing initial AOF"));
+    lab.call::<()>(0, "CONFIG SET rdb-key-save-delay 0 appendonly no");
+    assert!(stop.wait().expect("a status").success());
+}
+
 fn script(lab: &Lab, name: &str, line: &str) -> Command {
     let (mut command, prefix) = (
         Command::new(format!("{}/scripts/{name}", env!("CARGO_MANIFEST_DIR"))),

@@ -6,6 +6,7 @@ use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
+use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process};
 
@@ -22,6 +23,8 @@ const OUTPUT: &str = "output";
 const PID: &str = "pid";
 /// Absent on macOS and BSD, where `find` relies on the lock and the pid file.
 const PROCESSES_DIR: &str = "/proc";
+/// A node refuses to shut down while it writes its initial AOF, as a replica does after a full sync.
+const SIGNAL_INTERVAL: Duration = Duration::from_secs(2);
 
 pub(super) fn is_node_dir(dir: &Path) -> bool {
     dir.join(OUTPUT).is_file()
@@ -76,7 +79,14 @@ pub(super) async fn stop(dirs: &[PathBuf], signal: Signal, deadline: &Deadline) 
         let _ = kill_process(pid, signal).and_then(|()| kill_process(pid, Signal::CONT));
     }
     for (dir, pid) in &nodes {
+        let mut signalled_at = Instant::now();
         while is_node(*pid) || is_locked(dir) {
+            if signalled_at.elapsed() > SIGNAL_INTERVAL
+                && let Some(pid) = find(dir).and_then(Pid::from_raw)
+            {
+                let _ = kill_process(pid, signal);
+                signalled_at = Instant::now();
+            }
             deadline.pause(&format!("process {pid} is still running; see {}", dir.join(LOG).display())).await?;
         }
         let _ = fs::remove_file(dir.join(PID));
