@@ -15,6 +15,12 @@ const POWERS_OF_TWO = Array.from({ length: 50 }, (_, power) => 2 ** power);
 const POWERS_OF_TEN = Array.from({ length: 12 }, (_, power) => 10 ** power);
 const DECIMAL_STEPS = POWERS_OF_TEN.flatMap((step) => [step, 2 * step, 5 * step]);
 
+/** A value without neighbours has no line, and is drawn as a dot. @param {import("uplot")} plot @param {number} series */
+function isolatedRows(plot, series) {
+  const has = [...plot.data[series]].map(Number.isFinite);
+  return [...has.keys()].filter((row) => has[row] && !has[row - 1] && !has[row + 1]);
+}
+
 /** @param {ChartSpec} spec @param {AbortSignal} signal */
 export function chart({ title, note, format, max, isLogarithmic, lines }, signal) {
   const caption = h("span", {}, note);
@@ -88,7 +94,7 @@ export function chart({ title, note, format, max, isLogarithmic, lines }, signal
         stroke: colorOf(swatch),
         fill: colorOf(swatch, 0.09),
         width: 1.5,
-        points: { show: false },
+        points: { show: true, size: 3, fill: colorOf(swatch), filter: isolatedRows },
       })),
     ],
     hooks: { setCursor: [showValues], setData: [showValues] },

@@ -61,7 +61,7 @@ export function showShell() {
     try {
       Object.assign(server, await request("GET state"));
       const found = problems();
-      refresh(health, found.length > 0 ? badge(found[0].tone, found[0].label) : badge("good", "Healthy"));
+      refresh(health, found.length > 0 ? badge(found[0].tone, found[0].label) : badge("good", "Online"));
       refresh(
         banners,
         found.map(({ tone, message }) => notice(tone, message)),

@@ -120,6 +120,14 @@ test("every type is shown completely, in pages", async () => {
     }
     assert.deepEqual([items.length, new Set(items).size], [150, 150], command);
   }
+  await cli(
+    "EVAL",
+    "for i = 1, 101 do redis.call('RPUSH', KEYS[1], string.rep('x ', i > 10 and 50000 or 1)) end",
+    "1",
+    "large",
+  );
+  await openKey("large");
+  await see("Page 1");
 });
 
 test("the command line has help, follows redirects and asks before it destroys", async () => {
@@ -131,6 +139,8 @@ test("the command line has help, follows redirects and asks before it destroys",
   await enter("Command", "flushall");
   await press("Cancel");
   await see("Cancelled");
+  await enter("Command", "SINTERSTORE SADD {SADD}none");
+  await press("Cancel");
   assert.doesNotMatch(await cli("INFO commandstats"), /flushall/);
 });
 

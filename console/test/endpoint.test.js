@@ -157,7 +157,7 @@ test("sessions end with their password, and failed logins are logged and limited
   const attempts = await Promise.all(
     Array.from({ length: 20 }, () => node.fetch("/api/session", { json: { user: "guest", password: "x" } })),
   );
-  assert.deepEqual(attempts.map(({ status }) => status).sort(), [...Array(9).fill(401), ...Array(11).fill(429)]);
+  assert.deepEqual(attempts.map(({ status }) => status).sort(), [...Array(10).fill(401), ...Array(10).fill(429)]);
   await assert.rejects(logIn(node, "default", "secret"), /Too many/);
   assert.match(await node.cli("ACL LOG"), /guest/);
 });
@@ -181,7 +181,14 @@ test("replies name only the keys that the user may read", async () => {
     assert.doesNotMatch(await expect(shop.commands(line), 200), /hidden:1/, line);
   }
   await expect(shop.commands("SCAN 0; INFO hotkeys"), 200, /shop:1.*shop:1/);
-  for (const line of ["RESET", "AUTH default x", "MULTI; KEYS *; EXEC", "client reply skip; PING; KEYS *", "MONITOR"])
+  for (const line of [
+    "RESET",
+    "AUTH default x",
+    "MULTI; KEYS *; EXEC",
+    "client reply skip; PING; KEYS *",
+    "MONITOR",
+    "BLPOP shop:q 0",
+  ])
     await expect(shop.commands(line), 400, /not available/);
   assert.doesNotMatch(await eventually(() => expect(node.fetch("/metrics"), 200, /db="db0"} 2/)), /hidden|shop/);
 });
@@ -207,6 +214,39 @@ test("requests, replies and connections are bounded", async () => {
   );
   await eventually(async () => assert.equal(idle.filter((socket) => !socket.closed).length, 128));
   await expect(node.fetch("/healthz"), 200);
+});
+
+test("one user's unread replies and unfinished requests neither evict keys nor starve others", async () => {
+  const node = await startNode({ maxmemory: "12mb", "maxmemory-policy": "allkeys-lru" });
+  for (const line of ["DEBUG POPULATE 1000", "SETRANGE z 1300000 x", "ACL SETUSER ann on >pw ~z +get"])
+    await node.cli(line);
+  const { token } = JSON.parse((await node.fetch("/api/session", { json: { user: "ann", password: "pw" } })).body);
+  const body = JSON.stringify({ node: `localhost:${node.port}`, commands: [["GET", "z"]] });
+  const headers = [
+    "Host: localhost",
+    `Authorization: Bearer ${token}`,
+    "Content-Type: application/json",
+    `Content-Length: ${body.length}`,
+  ];
+  const post = (content = "") => {
+    const socket = connect(node.httpPort, "127.0.0.1").on("error", () => {});
+    socket.write(["POST /api/commands HTTP/1.1", ...headers, "", content].join("\r\n"));
+    return socket;
+  };
+  const sockets = [];
+  for (let count = 0; count < 4; count++) {
+    sockets.push(post(body));
+    await once(sockets[count], "readable");
+  }
+  assert.equal(`${sockets[0].read(12)}`, "HTTP/1.1 200");
+  sockets.push(...Array.from({ length: 20 }, () => post()));
+  try {
+    await expect((await logIn(node)).commands("DBSIZE"), 200, /^\[1001\]$/);
+  } finally {
+    for (const socket of sockets) socket.destroy();
+  }
+  await eventually(async () => assert.match(await node.cli("INFO memory"), /mem_not_counted_for_evict:0/));
+  assert.equal(await node.cli("DBSIZE"), "1001");
 });
 
 test("only members are contacted, and they get a password only if the bus is authenticated", async () => {

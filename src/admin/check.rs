@@ -215,7 +215,7 @@ impl Checker<'_> {
                     "Restart the master. If it is lost, run `russet cluster failover {} --force`.",
                     replica.address
                 ),
-                None => "Restart the master: it has no reachable replica.".to_owned(),
+                None => "Restart the master unless it is only busy: it has no reachable replica.".to_owned(),
             };
             return self.add(impact, "unreachable", error.to_string(), &remedy);
         }

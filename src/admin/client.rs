@@ -10,7 +10,8 @@ use super::address::Address;
 use super::connection::{Connection, Frame, FrameExt};
 use super::{Error, ErrorKind, Result};
 
-/// A connection that was idle for longer is tested before use, since commands are never sent twice.
+/// A connection that was idle for longer is tested before use, since commands are never sent twice. The test is
+/// HELLO, which every user may run.
 const IDLE_UNTESTED_MAX: Duration = Duration::from_millis(500);
 /// Further connections are closed after use.
 const IDLE_COUNT_MAX: usize = 512;
@@ -70,7 +71,7 @@ impl Client {
     pub(crate) async fn reuse_or_connect(&self, address: &Address) -> Result<Connection> {
         let idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner).remove(address);
         if let Some((mut connection, since)) = idle
-            && (since.elapsed() < IDLE_UNTESTED_MAX || !is_broken(&connection.call(&["PING"]).await))
+            && (since.elapsed() < IDLE_UNTESTED_MAX || !is_broken(&connection.call(&["HELLO"]).await))
         {
             return Ok(connection);
         }

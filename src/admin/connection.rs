@@ -28,6 +28,8 @@ pub(crate) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 
+type AllocationHook = Box<dyn Fn(usize) -> Result<()> + Send + Sync>;
+
 /// After an error of the kind `Connection`, or a cancelled call, the connection must be dropped.
 pub(crate) struct Connection {
     stream: Box<dyn Stream>,
@@ -39,6 +41,8 @@ pub(crate) struct Connection {
     pub(crate) reply_bytes_max: usize,
     /// Dropped with the connection, so that a connector can count the open ones.
     pub(crate) reservation: Option<Arc<()>>,
+    /// Called with the size of each allocation for replies. An error aborts the read.
+    pub(crate) on_allocate: Option<AllocationHook>,
     has_received: bool,
 }
 
@@ -51,6 +55,7 @@ impl Connection {
             timeout,
             reply_bytes_max: REPLY_BYTES_MAX,
             reservation: None,
+            on_allocate: None,
             has_received: false,
         }
     }
@@ -117,7 +122,12 @@ impl Connection {
                 self.fill().await?;
             }
         }
+        self.announce_allocation(elements * ELEMENT_BYTES)?;
         Ok(offset)
+    }
+
+    fn announce_allocation(&self, bytes: usize) -> Result<()> {
+        self.on_allocate.as_ref().map_or(Ok(()), |hook| hook(bytes))
     }
 
     /// Reads a line, without its terminator.
@@ -141,7 +151,11 @@ impl Connection {
 
     /// Appends at least one byte to `input`.
     pub(crate) async fn fill(&mut self) -> Result<()> {
-        self.input.reserve(CHUNK_BYTES);
+        if self.input.len() == self.input.capacity() {
+            let growth = self.input.len().max(CHUNK_BYTES);
+            self.announce_allocation(self.input.len() + growth)?;
+            self.input.reserve(growth);
+        }
         match timeout(self.timeout, self.stream.read_buf(&mut self.input)).await {
             Ok(Ok(0)) if !self.has_received => Err(self.failure("closed without a reply; does this port require TLS?")),
             Ok(Ok(0)) => Err(self.failure("the node closed the connection")),

@@ -5,6 +5,7 @@ use std::convert::Infallible;
 use std::future::poll_fn;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
@@ -27,6 +28,8 @@ pub(super) const CONNECTIONS_MAX: usize = 128;
 const HEAD_BYTES_MAX: usize = 32 << 10;
 /// For the TLS handshake, and for the head of each request.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(20);
+/// A connection is closed after a whole such period without a new request, which frees an unread response.
+const STALLED_TIMEOUT: Duration = Duration::from_secs(30);
 const ACCEPT_RETRY: Duration = Duration::from_millis(50);
 
 /// Behind a lock, so that CONFIG SET can close the sockets from the main thread before it binds again.
@@ -113,11 +116,19 @@ async fn serve(shared: Arc<Shared>, stream: TcpStream, addr: SocketAddr) -> io::
     } else {
         Box::new(stream)
     };
+    let has_new_request = &AtomicBool::new(false);
     let service = service_fn(move |request| {
+        has_new_request.store(true, Ordering::Relaxed);
         let response = routes::respond(shared.clone(), caller, request);
         async { Ok::<_, Infallible>(response.await) }
     });
     let mut builder = http1::Builder::new();
     builder.timer(TokioTimer::new()).header_read_timeout(IDLE_TIMEOUT).max_buf_size(HEAD_BYTES_MAX).half_close(true);
-    builder.serve_connection(TokioIo::new(stream), service).await.map_err(io::Error::other)
+    let mut connection = builder.serve_connection(TokioIo::new(stream), service);
+    loop {
+        match timeout(STALLED_TIMEOUT, &mut connection).await {
+            Err(_) if has_new_request.swap(false, Ordering::Relaxed) => {}
+            result => return result?.map_err(io::Error::other),
+        }
+    }
 }

@@ -15,7 +15,7 @@ pub(super) type Response = hyper::Response<Full<Bytes>>;
 pub(super) type Result<T> = std::result::Result<T, Refusal>;
 
 pub(super) const TEXT: &str = "text/plain; charset=utf-8";
-const JSON: &str = "application/json";
+pub(super) const JSON: &str = "application/json";
 
 /// An error response, sent as plain text.
 #[derive(Debug)]

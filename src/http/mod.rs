@@ -56,7 +56,9 @@ struct Shared {
     listeners: Listeners,
     pending_clients: mpsc::Sender<PendingClient>,
     wake: Wake,
-    throttle: Mutex<throttle::Throttle>,
+    login_throttle: Mutex<throttle::Throttle>,
+    /// Separate, so that a scraper with an old password does not lock operators out.
+    scrape_throttle: Mutex<throttle::Throttle>,
     console: console::Console,
 }
 
@@ -70,8 +72,9 @@ impl Endpoint {
             listeners: Listeners::default(),
             pending_clients: sender,
             wake,
-            throttle: Mutex::default(),
-            console: console::Console::new(),
+            login_throttle: Mutex::default(),
+            scrape_throttle: Mutex::default(),
+            console: console::Console::default(),
         });
         runtime.spawn(console::expire_sessions(shared.clone()));
         let serve = connections::accept_forever(shared.clone());

@@ -12,6 +12,7 @@ use super::access::{Caller, check_origin, forbid};
 use super::message::{Refusal, Request, Response, Result, TEXT, content, header};
 use super::state::{Permission, State};
 use super::{Shared, console, lock, prometheus};
+use crate::base::log;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long the event loop may be blocked before each probe fails.
@@ -68,6 +69,7 @@ async fn route(shared: &Arc<Shared>, caller: Caller, request: Request) -> Result
         "/metrics" => {
             state.policy.admit_scrape(caller, headers)?;
             if state.policy.metrics_auth {
+                check_origin(headers)?;
                 authenticate_scraper(shared, &state, caller, headers)?;
             }
             Ok(content(prometheus::MEDIA_TYPE, prometheus::render(&state).into()))
@@ -91,9 +93,12 @@ fn authenticate_scraper(shared: &Shared, state: &State, caller: Caller, headers:
     let encoded = header(headers, "authorization").and_then(|value| value.strip_prefix("Basic "));
     let credentials = encoded.and_then(|encoded| BASE64_STANDARD.decode(encoded).ok()).ok_or_else(unauthorized)?;
     let colon = memchr::memchr(b':', &credentials).ok_or_else(unauthorized)?;
-    let mut throttle = lock(&shared.throttle);
+    let mut throttle = lock(&shared.scrape_throttle);
     throttle.charge(caller.addr.ip(), Instant::now())?;
-    let user = state.authenticate(&credentials[..colon], &credentials[colon + 1..]).ok_or_else(unauthorized)?;
+    let Some(user) = state.authenticate(&credentials[..colon], &credentials[colon + 1..]) else {
+        log::notice(&format!("Wrong user name or password for /metrics from {}", caller.addr));
+        return Err(unauthorized());
+    };
     throttle.refund(caller.addr.ip());
     if state.permits(user, Permission::Info) { Ok(()) } else { forbid("This user may not run INFO") }
 }

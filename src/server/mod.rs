@@ -3,7 +3,7 @@
 
 mod absent;
 pub mod apply;
-mod buffer_memory;
+pub(crate) mod buffer_memory;
 pub mod certificates;
 pub mod client;
 pub mod command;

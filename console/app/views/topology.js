@@ -132,7 +132,9 @@ function shardRows({ nodes, slot_count }, index) {
       : h("span", "note", "No slots");
   return nodes.map((node, position) => [
     position === 0 && name,
-    h("a", { href: `#/overview?${new URLSearchParams({ node: node.address })}`, title: node.id }, node.address),
+    node.error
+      ? node.address
+      : h("a", { href: `#/overview?${new URLSearchParams({ node: node.address })}`, title: node.id }, node.address),
     h("span", node.role === "master" ? "" : "note", node.role),
     h(
       "span",
@@ -216,6 +218,9 @@ async function timeline() {
   );
 }
 
+/** Renders the parts between backticks as code. @param {string} text */
+const withCode = (text) => text.split("`").map((part, index) => (index % 2 ? h("code", {}, part) : part));
+
 async function findings() {
   if (!server.may_contact_peers && server.members.length > 1)
     return empty("Not checked", "The check needs access to every node.");
@@ -225,7 +230,12 @@ async function findings() {
     "ul",
     "findings",
     found.map((finding) =>
-      h("li", {}, h("p", {}, stateBadge(finding.severity), " ", finding.message), h("p", "note", finding.remedy)),
+      h(
+        "li",
+        {},
+        h("p", {}, stateBadge(finding.severity), " ", finding.message),
+        h("p", "note", withCode(finding.remedy)),
+      ),
     ),
   );
 }

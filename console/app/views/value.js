@@ -21,16 +21,20 @@ import {
 /**
  * @typedef {(name: string, ...words: Command) => Promise<Reply>} Run Runs a command on the key.
  * @typedef {{rows: Bytes[][], next: Bytes | null}} Page
- * @typedef {{length: string, columns: string[], start: Bytes, read: (run: Run, cursor: Bytes) => Promise<Page>}} Reader
+ * @typedef {{length: string, columns: string[], start: Bytes, read: (run: Run, cursor: Bytes, count: number) => Promise<Page>}} Reader
  */
 
-const ROWS = 100;
+const ROWS_MAX = 100;
+const PAGE_BYTES = 256 * 1024;
 /** Longer strings are paged and read-only. */
 const STRING_BYTES = 64 * 1024;
 const LAST_ARRAY_INDEX = "18446744073709551614";
 
-/** Readers fetch one row more than a page; its first cell is the next cursor. @param {Bytes[][]} rows @returns {Page} */
-const page = (rows, prefix = "") => ({ rows: rows.slice(0, ROWS), next: rows[ROWS] ? prefix + rows[ROWS][0] : null });
+/** Readers fetch one row more than a page; its first cell is the next cursor. @param {number} count @param {Bytes[][]} rows @returns {Page} */
+const page = (count, rows, prefix = "") => ({
+  rows: rows.slice(0, count),
+  next: rows[count] ? prefix + rows[count][0] : null,
+});
 
 /** @param {Reply} reply */
 const singles = (reply) => list(reply).map((item) => [text(item)]);
@@ -38,14 +42,17 @@ const singles = (reply) => list(reply).map((item) => [text(item)]);
 /** @param {string} command @param {(reply: Reply) => Bytes[][]} toRows @param {string[]} options @returns {Reader["read"]} */
 const byIndex =
   (command, toRows, ...options) =>
-  async (run, cursor) => {
-    const rows = toRows(await run(command, cursor, Number(cursor) + ROWS, ...options));
-    return page(rows.map((row, index) => [`${Number(cursor) + index}`, ...row]));
+  async (run, cursor, count) => {
+    const rows = toRows(await run(command, cursor, Number(cursor) + count, ...options));
+    return page(
+      count,
+      rows.map((row, index) => [`${Number(cursor) + index}`, ...row]),
+    );
   };
 
 /** @param {string} command @param {(reply: Reply) => Bytes[][]} toRows @returns {Reader["read"]} */
-const byScan = (command, toRows) => async (run, cursor) => {
-  const [next, items] = list(await run(command, cursor, "COUNT", ROWS));
+const byScan = (command, toRows) => async (run, cursor, count) => {
+  const [next, items] = list(await run(command, cursor, "COUNT", count));
   return { rows: toRows(items), next: next === "0" ? null : text(next) };
 };
 
@@ -74,9 +81,10 @@ const READERS = {
     length: "XLEN",
     columns: ["ID, newest first", "Fields"],
     start: "+",
-    read: async (run, cursor) => {
-      const entries = list(await run("XREVRANGE", cursor, "-", "COUNT", ROWS + 1)).map(list);
+    read: async (run, cursor, count) => {
+      const entries = list(await run("XREVRANGE", cursor, "-", "COUNT", count + 1)).map(list);
       return page(
+        count,
         entries.map(([id, values]) => [
           text(id),
           pairs(values)
@@ -90,14 +98,14 @@ const READERS = {
     length: "ARCOUNT",
     columns: ["Index", "Element"],
     start: "0",
-    read: async (run, cursor) =>
-      page(pairs(list(await run("ARSCAN", cursor, LAST_ARRAY_INDEX, "LIMIT", ROWS + 1)).flat())),
+    read: async (run, cursor, count) =>
+      page(count, pairs(list(await run("ARSCAN", cursor, LAST_ARRAY_INDEX, "LIMIT", count + 1)).flat())),
   },
   vectorset: {
     length: "VCARD",
     columns: ["Element"],
     start: "-",
-    read: async (run, cursor) => page(singles(await run("VRANGE", cursor, "+", ROWS + 1)), "["),
+    read: async (run, cursor, count) => page(count, singles(await run("VRANGE", cursor, "+", count + 1)), "["),
   },
 };
 
@@ -158,7 +166,7 @@ export function valuePanel({ node, db, key }, onDelete) {
       isEditable
         ? stringEditor(text(await run("GET")), run, change)
         : reader
-          ? pager(reader, run)
+          ? pager(reader, run, Math.min(ROWS_MAX, Math.ceil((PAGE_BYTES * Number(length)) / memory) || ROWS_MAX))
           : empty("No viewer for this type", "Use the command line."),
     ];
   };
@@ -221,14 +229,14 @@ function stringEditor(original, run, change) {
   );
 }
 
-/** @param {Reader} reader @param {Run} run */
-function pager(reader, run) {
+/** @param {Reader} reader @param {Run} run @param {number} count Rows per page. */
+function pager(reader, run, count) {
   const [content, position] = [h("div", "elements", loading()), h("span")];
   const [previous, next] = [h("button", {}, "Previous"), h("button", {}, "Next")];
   /** @param {Bytes[]} cursors Of all pages up to the wanted one. */
   const show = async (cursors) => {
     try {
-      const { rows, next: cursor } = await reader.read(run, cursors[cursors.length - 1]);
+      const { rows, next: cursor } = await reader.read(run, cursors[cursors.length - 1], count);
       fill(
         content,
         table(
@@ -242,7 +250,12 @@ function pager(reader, run) {
       next.disabled = cursor === null;
       next.onclick = () => cursor !== null && show([...cursors, cursor]);
     } catch (error) {
-      fill(content, failure(error));
+      if (count > 1 && messageOf(error).includes("too large")) {
+        count = Math.ceil(count / 4);
+        await show(cursors);
+      } else {
+        fill(content, failure(error));
+      }
     }
   };
   show([reader.start]);

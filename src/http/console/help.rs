@@ -51,7 +51,15 @@ const DESTRUCTIVE: &[&str] = &[
     "hexpireat",
     "hpexpireat",
     "vrem",
+    "getex",
+    "hgetex",
+    "xadd",
+    "load",
+    "arring",
 ];
+
+/// Overwriting is the evident purpose of these.
+const ASSIGNMENTS: &[&str] = &["set", "setex", "psetex", "setnx", "mset", "msetex", "msetnx"];
 
 #[derive(Serialize)]
 pub(super) struct Help {
@@ -80,6 +88,7 @@ impl Help {
     fn of(name: &str, info: &CommandInfo) -> Help {
         let is_dangerous = info.flags.has(Flags::ADMIN) || info.all_categories().has(Categories::DANGEROUS);
         let deletes = info.keys.iter().any(|key| key.flags.has(KeyFlags::RM.or(KeyFlags::DELETE)));
+        let overwrites = info.keys.iter().any(|key| key.flags.has(KeyFlags::OW)) && !ASSIGNMENTS.contains(&info.name);
         Help {
             name: name.to_uppercase(),
             syntax: join(info.arguments, " "),
@@ -87,6 +96,7 @@ impl Help {
             group: info.group.name(),
             complexity: info.complexity,
             needs_confirmation: deletes
+                || overwrites
                 || DESTRUCTIVE.contains(&info.name)
                 || (is_dangerous && !INSPECTIONS.contains(&info.name)),
         }

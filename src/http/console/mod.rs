@@ -2,7 +2,9 @@
 //! Deliberately absent: the views, which are in `console/app`. Called by `routes`, after its access checks.
 
 mod assets;
+mod budget;
 mod dialer;
+mod encode;
 mod help;
 mod redact;
 mod relay;
@@ -14,7 +16,6 @@ use std::time::{Duration, Instant};
 use hyper::StatusCode;
 use serde::Deserialize;
 use serde_json::json;
-use tokio::sync::Semaphore;
 
 use super::access::{Caller, forbid};
 use super::message::{Refusal, Request, Response, Result, header, json, read_json};
@@ -35,25 +36,13 @@ use sessions::{Session, Sessions};
 
 const LOGIN_BYTES_MAX: usize = 4 << 10;
 const BATCH_BYTES_MAX: usize = 1 << 20;
-/// Further batches wait. This bounds the memory for replies.
-const RUNNING_BATCHES_MAX: usize = 16;
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(1);
 
+#[derive(Default)]
 pub(super) struct Console {
     sessions: Mutex<Sessions>,
     /// Each connection to a node holds a clone, so the reference count is their number plus one.
     links: Arc<()>,
-    running_batches: Semaphore,
-}
-
-impl Console {
-    pub(super) fn new() -> Console {
-        Console {
-            sessions: Mutex::default(),
-            links: Arc::default(),
-            running_batches: Semaphore::new(RUNNING_BATCHES_MAX),
-        }
-    }
 }
 
 pub(super) async fn expire_sessions(shared: Arc<Shared>) {
@@ -88,8 +77,7 @@ pub(super) async fn api(shared: &Arc<Shared>, caller: Caller, request: Request) 
         "GET /api/cluster" => json(&Status::of(&survey(&state, &session).await?)),
         "GET /api/findings" => json(&check(&session.client, &survey(&state, &session).await?).await),
         "POST /api/commands" => {
-            let _session_permit = session.running_batches.acquire().await;
-            let _permit = shared.console.running_batches.acquire().await;
+            let _permit = session.budget.running_batches.acquire().await;
             relay::run(&session, user, read_json(request, BATCH_BYTES_MAX).await?).await
         }
         _ => Err(Refusal::new(StatusCode::NOT_FOUND, "Not found")),
@@ -104,7 +92,7 @@ struct Login {
 
 async fn log_in(shared: &Arc<Shared>, caller: Caller, Login { user, password }: Login) -> Result<Response> {
     let denied = || Refusal::new(StatusCode::UNAUTHORIZED, "Wrong user name or password, or the user is disabled");
-    lock(&shared.throttle).charge(caller.addr.ip(), Instant::now())?;
+    lock(&shared.login_throttle).charge(caller.addr.ip(), Instant::now())?;
     let mut dialer = Dialer { shared: shared.clone(), caller, user, password };
     // A real AUTH records a failure in ACL LOG, and makes the event loop publish the current users.
     // If the node is blocked or has reached maxclients, the users that it has published decide alone.
@@ -113,7 +101,7 @@ async fn log_in(shared: &Arc<Shared>, caller: Caller, Login { user, password }: 
     }
     let state = shared.state();
     let user = state.authenticate(dialer.user.as_bytes(), dialer.password.as_bytes()).ok_or_else(denied)?;
-    lock(&shared.throttle).refund(caller.addr.ip());
+    lock(&shared.login_throttle).refund(caller.addr.ip());
     if user.no_password {
         if state.policy.requires_password {
             return forbid("This server has no TCP client port: the console requires a user with a password");

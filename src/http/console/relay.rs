@@ -1,12 +1,15 @@
 //! Runs a batch of commands on one node. In the JSON of both directions, a string holds one byte per character
 //! (ISO 8859-1), so that binary keys and values survive.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use hyper::StatusCode;
-use serde::{Deserialize, Serialize, Serializer};
+use serde::Deserialize;
 
+use super::budget::Charge;
 use super::dialer::{REPLY_BYTES_MAX, TIMEOUT, Target};
+use super::encode::encode;
 use super::redact::redact;
 use super::sessions::Session;
 use crate::acl::User;
@@ -14,15 +17,14 @@ use crate::admin::ErrorKind;
 use crate::admin::address::Address;
 use crate::admin::connection::{Connection, Frame};
 use crate::http::access::forbid;
-use crate::http::message::{Refusal, Response, Result, json};
+use crate::http::message::{JSON, Refusal, Response, Result, content};
 use crate::resp::client::write_request;
 
 const COMMANDS_MAX: usize = 1000;
 const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
-/// JavaScript rounds larger integers.
-const SAFE_INTEGER_MAX: u64 = (1 << 53) - 1;
 
-/// Commands that change the user, or that need a connection of their own.
+/// Commands that change the user, or that need a connection of their own. An abandoned blocking pop would lose
+/// its element.
 const UNSUPPORTED: &[&str] = &[
     "auth",
     "hello",
@@ -45,6 +47,16 @@ const UNSUPPORTED: &[&str] = &[
     "client tracking",
     "cluster syncslots",
     "script debug",
+    "himport",
+    "blpop",
+    "brpop",
+    "brpoplpush",
+    "blmove",
+    "blmovem",
+    "blmpop",
+    "bzpopmin",
+    "bzpopmax",
+    "bzmpop",
 ];
 /// Commands after which the connection is not reused.
 const STATEFUL: &[&str] = &["client", "readonly", "asking", "debug"];
@@ -83,6 +95,9 @@ pub(super) async fn run(session: &Session, user: &User, batch: Batch) -> Result<
     if batch.commands.len() > COMMANDS_MAX {
         return Err(invalid("Too many commands"));
     }
+    let charge = Arc::new(Charge::new(&session.budget));
+    // Each word exists as text, as bytes and in the encoded request.
+    charge.add(batch.commands.iter().flatten().map(|word| 3 * (word.len() + size_of::<String>())).sum())?;
     let commands: Option<Vec<Words>> = batch.commands.iter().map(|words| Words::parse(words)).collect();
     let commands = commands.ok_or_else(|| invalid("A command is empty, or has characters above U+00FF"))?;
     let find = |names| commands.iter().find_map(|words| words.find(names)).map(str::to_uppercase);
@@ -101,21 +116,30 @@ pub(super) async fn run(session: &Session, user: &User, batch: Batch) -> Result<
     if batch.db != 0 {
         connection.call(&["SELECT", &batch.db.to_string()]).await?;
     }
-    let mut replies = exchange(&mut connection, &commands).await?;
+    let mut replies = exchange(&mut connection, &commands, charge.clone()).await?;
     if batch.db == 0 && find(STATEFUL).is_none() {
         session.client.keep(connection);
     }
-    commands.iter().zip(&mut replies).for_each(|(words, reply)| redact(user, batch.db, words, reply));
-    json(&Reply(&Frame::Array(replies)))
+    let (user, response_charge) = (user.clone(), Charge::new(&session.budget));
+    // On this thread, a large reply would delay the probes.
+    let encoded = tokio::task::spawn_blocking(move || {
+        commands.iter().zip(&mut replies).for_each(|(words, reply)| redact(&user, batch.db, words, reply));
+        let body = encode(&Frame::Array(replies), response_charge);
+        drop(charge);
+        body
+    });
+    let body = encoded.await.map_err(|error| Refusal::new(StatusCode::INTERNAL_SERVER_ERROR, &error.to_string()))??;
+    Ok(content(JSON, body))
 }
 
 /// The size limit applies to all replies together.
-async fn exchange(connection: &mut Connection, commands: &[Words]) -> Result<Vec<Frame>> {
+async fn exchange(connection: &mut Connection, commands: &[Words], charge: Arc<Charge>) -> Result<Vec<Frame>> {
     let (mut requests, mut replies) = (Vec::new(), Vec::new());
     for Words(words) in commands {
         write_request(&mut requests, &words.iter().map(Vec::as_slice).collect::<Vec<_>>());
     }
     connection.timeout = REPLY_TIMEOUT;
+    connection.on_allocate = Some(Box::new(move |bytes| charge.add(bytes)));
     connection.send(&requests).await?;
     let prefix = format!("{}: ", connection.address);
     for _ in commands {
@@ -129,7 +153,7 @@ async fn exchange(connection: &mut Connection, commands: &[Words]) -> Result<Vec
         connection.reply_bytes_max = connection.reply_bytes_max.saturating_sub(memory_bytes(&reply));
         replies.push(reply);
     }
-    (connection.timeout, connection.reply_bytes_max) = (TIMEOUT, REPLY_BYTES_MAX);
+    (connection.timeout, connection.reply_bytes_max, connection.on_allocate) = (TIMEOUT, REPLY_BYTES_MAX, None);
     Ok(replies)
 }
 
@@ -141,21 +165,4 @@ fn memory_bytes(frame: &Frame) -> usize {
             Frame::Array(elements) => elements.iter().map(memory_bytes).sum(),
             Frame::Integer(_) | Frame::Null => 0,
         }
-}
-
-struct Reply<'a>(&'a Frame);
-
-impl Serialize for Reply<'_> {
-    fn serialize<S: Serializer>(&self, serializer: S) -> std::result::Result<S::Ok, S::Error> {
-        let text = |bytes: &[u8]| bytes.iter().copied().map(char::from).collect::<String>();
-        match self.0 {
-            Frame::Null => serializer.serialize_none(),
-            Frame::BulkString(bytes) => serializer.serialize_str(&text(bytes)),
-            Frame::Integer(number) if number.unsigned_abs() <= SAFE_INTEGER_MAX => serializer.serialize_i64(*number),
-            Frame::Integer(number) => serializer.collect_map([("integer", number.to_string())]),
-            Frame::SimpleString(bytes) => serializer.collect_map([("status", text(bytes))]),
-            Frame::Error(message) => serializer.collect_map([("error", text(message.as_bytes()))]),
-            Frame::Array(elements) => serializer.collect_seq(elements.iter().map(Reply)),
-        }
-    }
 }

@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 use hyper::StatusCode;
 use ring::rand::{SecureRandom, SystemRandom};
 use sha2::{Digest, Sha256};
-use tokio::sync::Semaphore;
 
+use super::budget::Budget;
 use super::dialer::Dialer;
 use crate::acl::User;
 use crate::admin::client::Client;
@@ -20,7 +20,6 @@ use crate::http::state::State;
 
 /// At the limit, the user with the most sessions loses its least recently used one.
 const SESSIONS_MAX: usize = 64;
-const RUNNING_BATCHES_MAX: usize = 6;
 const IDLE_MAX: Duration = Duration::from_secs(30 * 60);
 const AGE_MAX: Duration = Duration::from_secs(12 * 60 * 60);
 /// An idle session's connections to nodes are closed after this time.
@@ -29,7 +28,7 @@ const LINKS_IDLE_MAX: Duration = Duration::from_secs(15);
 pub(super) struct Session {
     pub(super) dialer: Dialer,
     pub(super) client: Client,
-    pub(super) running_batches: Semaphore,
+    pub(super) budget: Arc<Budget>,
     opened: Instant,
 }
 
@@ -50,8 +49,10 @@ impl Sessions {
         {
             self.0.remove(&key);
         }
+        let sibling = self.0.values().find(|(session, _)| session.dialer.user == dialer.user);
+        let budget = sibling.map(|(session, _)| session.budget.clone()).unwrap_or_default();
         let (token, now, client) = (hex(&random), Instant::now(), Client::new(Box::new(dialer.clone())));
-        let session = Session { dialer, client, running_batches: Semaphore::new(RUNNING_BATCHES_MAX), opened: now };
+        let session = Session { dialer, client, budget, opened: now };
         self.0.insert(key_of(&token), (Arc::new(session), now));
         Ok(token)
     }
