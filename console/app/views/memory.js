@@ -20,6 +20,7 @@ import {
 } from "../widgets.js";
 
 const ROWS_MAX = 25;
+const RENDER_INTERVAL_MS = 500;
 /** Further prefixes are counted together with the keys that have none. */
 const PREFIXES_MAX = 10_000;
 
@@ -52,14 +53,18 @@ export function memory(signal) {
     const scan = new Scan(usage.db, []);
     running = running ? null : usage;
     fill(toggle, running ? "Stop" : "Analyze");
+    let renderedAt = 0;
     while (running === usage && !signal.aborted) {
       await scan.step((node, keys) => usage.measure(node, keys));
       if (running !== usage) return;
+      const isFinished = scan.isDone || usage.count >= Number(limit.value);
+      if (!isFinished && Date.now() - renderedAt < RENDER_INTERVAL_MS) continue;
+      renderedAt = Date.now();
       const scope = scan.isDone && scan.errors.length === 0 ? "All" : "A sample of";
       fill(progress, `${scope} ${counted(usage.count, "key")}, ${size(usage.bytes)}`);
       if (usage.count > 0) refresh(results, incomplete(scan.errors), usage.render());
       else fill(results, scan.errors.length > 0 ? failure(scan.errors[0]) : empty("No keys found"));
-      if (scan.isDone || usage.count >= Number(limit.value)) {
+      if (isFinished) {
         running = null;
         fill(toggle, "Analyze");
       }
