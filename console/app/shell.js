@@ -1,6 +1,6 @@
 // The frame around the views: navigation, the serving node's health, the theme.
 
-import { endSession, request, server } from "./api.js";
+import { call, endSession, infoRows, request, server } from "./api.js";
 import { fill, h, poll, refresh } from "./dom.js";
 import { clip, counted, duration } from "./format.js";
 import { commandLine } from "./views/command-line.js";
@@ -60,7 +60,7 @@ export function showShell() {
   poll(new AbortController().signal, 1000, async () => {
     try {
       Object.assign(server, await request("GET state"));
-      const found = problems();
+      const found = problems(await downMasters());
       refresh(health, found.length > 0 ? badge(found[0].tone, found[0].label) : badge("good", "Online"));
       refresh(
         banners,
@@ -74,8 +74,8 @@ export function showShell() {
   });
 }
 
-/** The most severe first. */
-function problems() {
+/** The most severe first. @param {string[]} masters */
+function problems(masters) {
   /** @type {{tone: Tone, label: string, message: string}[]} */
   const found = [];
   const myself = server.members[0].address;
@@ -90,6 +90,13 @@ function problems() {
   if (server.unready_cause) {
     found.push({ tone: "critical", label: "Not ready", message: `${myself} is not ready: ${server.unready_cause}.` });
   }
+  if (masters.length > 0) {
+    found.push({
+      tone: "critical",
+      label: `${counted(masters.length, "master")} down`,
+      message: `Monitored masters are down: ${clip(masters.join(", "))}.`,
+    });
+  }
   if (down.length > 0) {
     found.push({
       tone: "warning",
@@ -102,6 +109,13 @@ function problems() {
     found.push({ tone: "warning", label: "This node only", message });
   }
   return found;
+}
+
+/** The names of a sentinel's failed masters. */
+async function downMasters() {
+  if (server.mode !== "sentinel" || !server.may_run_info) return [];
+  const info = await call(server.members[0].address, ["INFO", "sentinel"]).catch(() => null);
+  return infoRows(info, /^master\d/).flatMap(({ values }) => (values.status === "ok" ? [] : [values.name]));
 }
 
 function themeMenu() {

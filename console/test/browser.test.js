@@ -1,9 +1,10 @@
 import assert from "node:assert/strict";
 import { once } from "node:events";
+import { writeFileSync } from "node:fs";
 import { connect } from "node:net";
 import { after, afterEach, test } from "node:test";
 import { chromium } from "playwright-core";
-import { eventually, SECURE_BUS, startCluster, startNode, TIMEOUT_MS } from "./harness.js";
+import { DIRECTORY, eventually, freePort, SECURE_BUS, startCluster, startNode, TIMEOUT_MS } from "./harness.js";
 
 const MARKUP = "<img src=x onerror=alert(1)>";
 
@@ -199,6 +200,16 @@ test("the topology shows a running migration, and the failover of a killed maste
   await see("shop:{a}");
   nodes[0].child.kill("SIGKILL");
   await see("Disconnected");
+});
+
+test("a sentinel reports a master that is down", async () => {
+  const file = `${DIRECTORY}/sentinel.conf`;
+  writeFileSync(
+    file,
+    `sentinel monitor cache 127.0.0.1 ${await freePort()} 1\nsentinel down-after-milliseconds cache 100\n`,
+  );
+  await page.goto((await startNode({}, [file, "--sentinel"])).url);
+  await see("1 master down");
 });
 
 test("a single server without a password needs no login, and its pages fit a phone", async () => {

@@ -27,7 +27,7 @@ groups:
         for: 30s
         labels: { severity: critical }
         annotations:
-          summary: "{{ $labels.master_name }} is down and was not replaced"
+          summary: "Master {{ $labels.master_name }} is down and was not replaced"
           description: Run SENTINEL CKQUORUM and check the replicas.
       - alert: RussetPersistenceFailing
         expr: redis_rdb_last_bgsave_status * redis_aof_last_write_status * redis_aof_last_bgrewrite_status == 0
@@ -46,7 +46,7 @@ groups:
         expr: max by (job) (increase(russet_failovers_total[10m])) > 0
         labels: { severity: info }
         annotations:
-          summary: "A replica of {{ $labels.job }} was promoted"
+          summary: "A replica in cluster {{ $labels.job }} was promoted"
           description: The console's Topology page has the timeline.
       - alert: RussetNoReplica
         expr: >-

@@ -26,7 +26,7 @@ const TONES = {
 const stateBadge = (state) => badge(TONES[state] ?? "warning", state);
 
 /** @param {HTMLElement} element @param {number} index */
-const colored = (element, index) => styled(element, { background: `var(--series-${index % 6})` });
+const colored = (element, index) => styled(element, { background: `var(--series-${(index + 1) % 6})` });
 
 /** @type {View} */
 export function topology(signal) {

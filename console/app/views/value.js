@@ -68,7 +68,19 @@ const READERS = {
       return { rows: [[cursor, bytes.slice(0, STRING_BYTES)]], next: bytes.length > STRING_BYTES ? `${end}` : null };
     },
   },
-  hash: { length: "HLEN", columns: ["Field", "Value"], start: "0", read: byScan("HSCAN", pairs) },
+  hash: {
+    length: "HLEN",
+    columns: ["Field", "Value", ">TTL"],
+    start: "0",
+    read: async (run, cursor, count) => {
+      const { rows, next } = await byScan("HSCAN", pairs)(run, cursor, count);
+      // Older servers lack HTTL.
+      const ttls = list(
+        await run("HTTL", "FIELDS", rows.length, ...rows.map(([field]) => field)).catch(() => null),
+      ).map(Number);
+      return { next, rows: rows.map((row, index) => [...row, ttls[index] >= 0 ? duration(ttls[index]) : "-"]) };
+    },
+  },
   list: { length: "LLEN", columns: ["Index", "Element"], start: "0", read: byIndex("LRANGE", singles) },
   set: { length: "SCARD", columns: ["Member"], start: "0", read: byScan("SSCAN", singles) },
   zset: {
@@ -162,7 +174,7 @@ export function valuePanel({ node, db, key }, onDelete) {
         ["TTL", ttl < 0 ? "none" : duration(ttl)],
         ["Node", node],
       ]),
-      ttlEditor(run, change),
+      ttlEditor(run, change, ttl),
       isEditable
         ? stringEditor(text(await run("GET")), run, change)
         : reader
@@ -184,8 +196,8 @@ export function valuePanel({ node, db, key }, onDelete) {
 
 /** @typedef {(question: string, action: string, apply: () => Promise<unknown>) => unknown} Change Confirms, applies and reloads. */
 
-/** @param {Run} run @param {Change} change */
-function ttlEditor(run, change) {
+/** @param {Run} run @param {Change} change @param {number} ttl */
+function ttlEditor(run, change, ttl) {
   const seconds = h("input", {
     type: "number",
     min: "1",
@@ -198,7 +210,13 @@ function ttlEditor(run, change) {
       run("EXPIRE", seconds.valueAsNumber),
     );
   const persist = () => change("Keep this key without a TTL?", "Remove TTL", () => run("PERSIST"));
-  return form("controls body", expire, seconds, h("button", {}, "Set TTL"), button("Remove TTL", persist));
+  return form(
+    "controls body",
+    expire,
+    seconds,
+    h("button", {}, "Set TTL"),
+    ttl !== -1 && button("Remove TTL", persist),
+  );
 }
 
 /** @param {Bytes} original @param {Run} run @param {Change} change */
