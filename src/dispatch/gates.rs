@@ -173,6 +173,9 @@ fn check_each(server: &mut Server, place: u32, id: CommandId, argv: &[&[u8]]) ->
     if server.migrations.in_flight.has_any() && migration_gates::wants_moving_key(server, place, id, argv) {
         return Verdict::Postpone;
     }
+    if !server.migrations.repairs.is_empty() && migration_gates::awaits_repair(server, place, id, argv) {
+        return Verdict::Postpone;
+    }
     if server.slot_moves.is_handing_over() && migration_gates::must_wait(server, place, id, argv) {
         return Verdict::Postpone;
     }

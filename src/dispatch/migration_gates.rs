@@ -59,6 +59,29 @@ pub(super) fn must_wait(server: &mut Server, place: u32, id: CommandId, argv: &[
     must_wait
 }
 
+/// Must this request wait, because one of its keys is missing in a slot that is being repaired? Notes the keys that arrive.
+#[cold]
+pub(super) fn awaits_repair(server: &mut Server, place: u32, id: CommandId, argv: &[&[u8]]) -> bool {
+    let info = server.commands.entry(id).info();
+    let Some((db, flags)) = server.clients.at(place).map(|client| (client.db, client.flags)) else { return false };
+    let lacks_key = |server: &Server, info: &CommandInfo, argv: &[&[u8]]| {
+        let keys = info.find_keys(argv).unwrap_or_default();
+        keys.iter().filter_map(|(at, _)| argv.get(*at)).any(|key| {
+            server.migrations.repairs.contains_key(&Slot::of_key(key)) && server.keyspace.inspect(db, key).is_none()
+        })
+    };
+    match (info.name, argv) {
+        _ if server.is_replica() => false,
+        ("migrate", _) => false,
+        ("restore-asking", [_, key, ..]) => {
+            server.migrations.repairs.entry(Slot::of_key(key)).and_modify(|active_at| *active_at = server.now.mono);
+            false
+        }
+        ("exec", _) => gates::any_queued(server, place, lacks_key),
+        _ => !flags.has(ClientFlags::MULTI) && lacks_key(server, info, argv),
+    }
+}
+
 /// May this connection of another node send this request? It is no user: it moves slots and does nothing else.
 pub(super) fn admits(full_name: &str) -> bool {
     matches!(full_name, "cluster|syncslots" | "auth" | "ping" | "quit")

@@ -8,7 +8,7 @@ use crate::server::client::tracking;
 use crate::server::metrics::history;
 use crate::server::{ClientFlags, ClientId, Server};
 use crate::service::aof::backup;
-use crate::service::cluster::migrate;
+use crate::service::cluster::{migrate, repair};
 use crate::service::replication::{master, replica};
 use crate::service::slot_migration::export;
 use crate::service::{aof, last_run, shutdown, snapshot};
@@ -202,6 +202,7 @@ impl Node {
         replica::cron(&mut self.server);
         master::cron(&mut self.server);
         migrate::cron(&mut self.server);
+        repair::cron(&mut self.server);
         export::cron(&mut self.server);
         let server = &mut self.server;
         server.stats.eventloop_duration_cron_sum_us += server.host.mono_us().saturating_sub(start);

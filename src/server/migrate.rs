@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use crate::base::slot::Slot;
 use crate::base::time::MonoTime;
 use crate::keyspace::DbIndex;
 
@@ -111,6 +112,8 @@ pub struct Migrations {
     /// By the number of the link.
     pub ways: BTreeMap<u64, Way>,
     pub in_flight: InFlight,
+    /// Slots whose missing keys may still arrive (`service::cluster::repair`), and when the last one did.
+    pub(crate) repairs: BTreeMap<Slot, MonoTime>,
     /// Do clients wait that wanted to change such a key?
     pub holds_clients: bool,
     /// Does one of them wait until no key is in flight? No further keys are sent before it has gone on.

@@ -367,6 +367,7 @@ impl Server {
         self.limits_writes = self.replication.master.is_some()
             || self.config.min_replicas_to_write > 0
             || self.migrations.in_flight.has_any()
+            || !self.migrations.repairs.is_empty()
             || hands_over;
     }
 

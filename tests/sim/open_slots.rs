@@ -69,3 +69,28 @@ fn a_change_of_a_slot_that_a_replica_does_not_hear_of_is_refused() {
     assert_eq!(answer.as_deref(), Some("-NOREPLICAS Not enough good replicas to write."));
     assert!(!notes(&mut world, 0, "]"));
 }
+
+#[test]
+fn a_write_during_redis_cli_fix_waits_for_its_key() {
+    let mut world = World::new(11, 6, CONFIG);
+    make_cluster(&mut world);
+    let (source, target) = (id_of(&mut world, 0), id_of(&mut world, 1));
+    let run = |world: &mut World, node, line: &str| ask(world, node, &line.split(' ').collect::<Vec<_>>()).unwrap();
+    for (node, line) in [
+        (0, "SET {aga}1 one"),
+        (1, &format!("CLUSTER SETSLOT {SLOT} IMPORTING {source}")),
+        (0, &format!("CLUSTER SETSLOT {SLOT} MIGRATING {target}")),
+        (0, "MIGRATE 10.0.0.2 6379 {aga}1 0 1000"),
+        // The tool gives the slot back to the source before it moves the key back.
+        (0, &format!("CLUSTER DELSLOTS {SLOT}")),
+        (0, &format!("CLUSTER ADDSLOTS {SLOT}")),
+    ] {
+        assert_eq!(run(&mut world, node, line), "+OK", "{line}");
+    }
+    let writer = world.connect(0).unwrap();
+    world.send(writer, b"APPEND {aga}1 ,two\r\n");
+    world.run_for(300);
+    assert_eq!(run(&mut world, 1, "MIGRATE 10.0.0.1 6379 {aga}1 0 1000"), "+OK");
+    assert_eq!(run(&mut world, 0, "SET {aga}new 1"), "+OK");
+    assert_eq!(run(&mut world, 0, "GET {aga}1"), "one,two");
+}

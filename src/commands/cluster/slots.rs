@@ -8,7 +8,7 @@ use crate::cluster::node::MYSELF;
 use crate::resp::CommandError;
 use crate::server::context;
 use crate::server::{ClientFlags, Command, CommandResult, Handler, Outcome, ServerContext};
-use crate::service::cluster::setslot;
+use crate::service::cluster::{repair, setslot};
 use crate::service::slot_migration::export;
 use crate::spec::*;
 
@@ -101,10 +101,9 @@ pub(super) const CLUSTER_DELSLOTS: Command = Command {
     handler: Handler::Server(delslots),
 };
 fn delslots(cx: &mut ServerContext<'_>) -> CommandResult {
-    let now = cx.now;
     cluster_of(cx)?;
     let slots = slots_in(&cx.argv[2..])?;
-    cluster_of(cx)?.del_slots(now, &slots)?;
+    repair::del_slots(cx.server, &slots)?;
     done(cx)
 }
 
@@ -123,10 +122,9 @@ pub(super) const CLUSTER_DELSLOTSRANGE: Command = Command {
     handler: Handler::Server(delslotsrange),
 };
 fn delslotsrange(cx: &mut ServerContext<'_>) -> CommandResult {
-    let now = cx.now;
     cluster_of(cx)?;
     let slots = slots_in_ranges(cx.argv, "cluster|delslotsrange")?;
-    cluster_of(cx)?.del_slots(now, &slots)?;
+    repair::del_slots(cx.server, &slots)?;
     done(cx)
 }
 

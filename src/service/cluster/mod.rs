@@ -3,6 +3,7 @@
 
 pub mod migrate;
 pub(crate) mod nodes_conf;
+pub(crate) mod repair;
 pub mod setslot;
 
 use crate::base::log;
