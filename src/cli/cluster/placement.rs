@@ -27,18 +27,29 @@ pub(super) fn place(nodes: &[Location], master_count: usize) -> Vec<usize> {
     for (replica, master) in replicas.iter().zip(masters.iter().cycle()) {
         master_of[*replica] = *master;
     }
+    // With the final weight alone, no single swap can separate replicas that share a host pairwise.
+    for master_weight in [1, 10] {
+        swap_replicas(nodes, &replicas, &mut master_of, master_weight);
+    }
+    master_of
+}
+
+/// Swaps replicas between shards while that lowers the overlap. Overlap with the master counts `master_weight` times.
+fn swap_replicas(nodes: &[Location], replicas: &[usize], master_of: &mut [usize], master_weight: usize) {
     let cost = |master_of: &[usize], node: usize| -> usize {
         let peers = (0..nodes.len()).filter(|peer| *peer != node && master_of[*peer] == master_of[node]);
-        peers.map(|peer| nodes[node].overlap(&nodes[peer]) * if peer == master_of[node] { 10 } else { 1 }).sum()
+        peers
+            .map(|peer| nodes[node].overlap(&nodes[peer]) * if peer == master_of[node] { master_weight } else { 1 })
+            .sum()
     };
     // Every swap that is kept lowers the total overlap, so this terminates.
     let mut is_improved = true;
     while std::mem::take(&mut is_improved) {
         for (index, &one) in replicas.iter().enumerate() {
             for &other in &replicas[..index] {
-                let before = cost(&master_of, one) + cost(&master_of, other);
+                let before = cost(master_of, one) + cost(master_of, other);
                 master_of.swap(one, other);
-                if cost(&master_of, one) + cost(&master_of, other) < before {
+                if cost(master_of, one) + cost(master_of, other) < before {
                     is_improved = true;
                 } else {
                     master_of.swap(one, other);
@@ -46,7 +57,6 @@ pub(super) fn place(nodes: &[Location], master_count: usize) -> Vec<usize> {
             }
         }
     }
-    master_of
 }
 
 #[cfg(test)]
