@@ -81,12 +81,11 @@ fn a_write_during_redis_cli_fix_waits_for_its_key() {
         (1, &format!("CLUSTER SETSLOT {SLOT} IMPORTING {source}")),
         (0, &format!("CLUSTER SETSLOT {SLOT} MIGRATING {target}")),
         (0, "MIGRATE 10.0.0.2 6379 {aga}1 0 1000"),
-        // The tool gives the slot back to the source before it moves the key back.
-        (0, &format!("CLUSTER DELSLOTS {SLOT}")),
-        (0, &format!("CLUSTER ADDSLOTS {SLOT}")),
     ] {
         assert_eq!(run(&mut world, node, line), "+OK", "{line}");
     }
+    // The tool closes the slot on the source before it moves the key back.
+    exchange(&mut world, 0, &[&["CLUSTER", "COUNTKEYSINSLOT", SLOT], &["CLUSTER", "SETSLOT", SLOT, "STABLE"]]).unwrap();
     let writer = world.connect(0).unwrap();
     world.send(writer, b"APPEND {aga}1 ,two\r\n");
     world.run_for(300);

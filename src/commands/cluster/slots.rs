@@ -82,6 +82,7 @@ fn countkeysinslot(cx: &mut ServerContext<'_>) -> CommandResult {
     let db = cx.db_index();
     cx.server.keyspace.unsynced.see_all();
     let count = cx.server.keyspace.count_in_slot(db, slot);
+    repair::note_count(cx.server, cx.client, slot);
     cx.reply.int(count as i64);
     Ok(Outcome::Done)
 }
@@ -101,9 +102,10 @@ pub(super) const CLUSTER_DELSLOTS: Command = Command {
     handler: Handler::Server(delslots),
 };
 fn delslots(cx: &mut ServerContext<'_>) -> CommandResult {
+    let now = cx.now;
     cluster_of(cx)?;
     let slots = slots_in(&cx.argv[2..])?;
-    repair::del_slots(cx.server, &slots)?;
+    cluster_of(cx)?.del_slots(now, &slots)?;
     done(cx)
 }
 
@@ -122,9 +124,10 @@ pub(super) const CLUSTER_DELSLOTSRANGE: Command = Command {
     handler: Handler::Server(delslotsrange),
 };
 fn delslotsrange(cx: &mut ServerContext<'_>) -> CommandResult {
+    let now = cx.now;
     cluster_of(cx)?;
     let slots = slots_in_ranges(cx.argv, "cluster|delslotsrange")?;
-    repair::del_slots(cx.server, &slots)?;
+    cluster_of(cx)?.del_slots(now, &slots)?;
     done(cx)
 }
 
@@ -344,6 +347,9 @@ fn setslot(cx: &mut ServerContext<'_>) -> CommandResult {
     let (server, client) = (&mut *cx.server, cx.client);
     let has_keys = setslot::has_keys(server, slot);
     cluster_of(cx)?.check_slot(slot, action, has_keys)?;
+    if action == SlotAction::Stable {
+        repair::note_stable(cx.server, client, slot);
+    }
     if !cx.deny_blocking
         && let Some(block) = setslot::begin(cx.server, client, slot, action, argv, timeout_ms)
     {
