@@ -187,7 +187,8 @@ fn tell(server: &mut Server, id: ClientId, keys: Option<&[&[u8]]>) {
     let Some(options) = &client.tracking else { return };
     let redirect = options.redirect;
     let target = redirect.unwrap_or(id);
-    let Some(receiver) = server.clients.get_mut(target) else {
+    // With I/O threads, a client can have read the reply to its QUIT before it is removed.
+    let Some(receiver) = server.clients.get_mut(target).filter(|client| !client.flags.has(ClientFlags::CLOSING)) else {
         return tell_of_broken_redirect(server, id, target);
     };
     let is_resp3 = receiver.message_proto() == crate::resp::Proto::Resp3;
