@@ -466,6 +466,7 @@ pub(crate) fn add_ack_link(server: &mut Server, client: ClientId, token: &[u8]) 
 pub fn acknowledge(server: &mut Server, client: ClientId, offset: u64, fsynced: Option<u64>) {
     let client = server.replication.replicas.of_ack_link(client.0).map_or(client, ClientId);
     let (now, asks) = (server.now.mono, server.replication.master.is_none());
+    server.clients.get_mut(client).into_iter().for_each(|client| client.last_interaction = now);
     let Some(replica) = server.replication.replicas.get_mut(client.0) else { return };
     replica.ack_at = now;
     replica.acknowledge(offset, asks);
