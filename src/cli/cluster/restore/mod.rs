@@ -172,7 +172,8 @@ async fn write(session: &Session<'_>, survey: &Survey, source: &Source, argument
     flushed.sort_by_key(|master| master.address != *marker_address);
     for master in flushed {
         session.transfer_connection(&master.address).await?.call(&["FLUSHALL", "SYNC"]).await?;
-        client.call(marker_address, &["SET", MARKER, &source.fingerprint]).await?;
+        // Not the fingerprint yet: a repeat without --flush must still refuse the remaining keys.
+        client.call(marker_address, &["SET", MARKER, "flushing"]).await?;
         load_libraries(session, master, source).await?;
     }
     client.call(marker_address, &["SET", MARKER, &source.fingerprint]).await?;
