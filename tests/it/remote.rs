@@ -57,10 +57,11 @@ impl Remote {
     }
 
     /// Waits until the server has executed what was sent so far. The first answer may leave in the turn that executes
-    /// it, the second is a turn later. A witness that was killed has a successor.
+    /// it, the second is a turn later. A new connection needs up to two more to reach its I/O thread.
+    /// A witness that was killed has a successor.
     fn settle(&mut self) {
         let mut answers = 0;
-        while answers < 2 {
+        while answers < 4 {
             if self.witness.ask(&["PING"]).is_some() {
                 answers += 1;
             } else {
