@@ -181,7 +181,7 @@ fn write_clients(server: &mut Server, out: &mut String) {
     let (mut connected, mut blocked, mut subscribed) = (0, 0, 0);
     for client in server.clients.iter() {
         let flags = client.flags;
-        connected += usize::from(!client.is_gone() && !flags.has(ClientFlags::REPLICA));
+        connected += usize::from(!flags.has(ClientFlags::CLOSING.or(ClientFlags::REPLICA)));
         blocked += usize::from(flags.has(ClientFlags::BLOCKED.or(ClientFlags::PAUSED)));
         subscribed += usize::from(flags.has(ClientFlags::PUBSUB));
     }
