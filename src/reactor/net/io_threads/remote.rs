@@ -7,7 +7,7 @@ use crate::reactor::net::{MainLoop, WRITES_AT_END, WRITTEN_PER_TURN};
 use crate::server::{ClientFlags, ClientId};
 
 /// No further output is passed to a thread while it holds this much of a client's.
-const WINDOW_BYTES: usize = 2 * WRITTEN_PER_TURN;
+const WINDOW_BYTES: usize = WRITTEN_PER_TURN;
 
 #[derive(Clone, Copy)]
 pub(super) struct Remote {
