@@ -544,8 +544,8 @@ fn room_for_arguments_that_never_come_is_no_used_memory_before_nor_after_their_c
     assert!(used(&mut conn) < before + (20 << 20));
     drop(announcing);
     wait_for("they are forgotten", || told(&ask(&mut conn, "INFO clients"), "connected_clients") == 1);
-    let after = used(&mut conn);
-    assert!(after.abs_diff(before) < 1 << 20, "{before} bytes before, {after} after");
+    // An I/O thread frees the argument just after its client is removed.
+    wait_for("their memory is freed", || used(&mut conn).abs_diff(before) < 1 << 20);
 }
 
 #[test]

@@ -52,6 +52,9 @@ impl Incoming {
 
     /// Moves the bytes out. What remains serves only for `len` and `missing`, until it is replaced.
     pub(crate) fn lend(&mut self) -> Incoming {
+        // On another thread, new capacity would count as used for a moment, and could cause eviction.
+        self.reserve();
+        self.count_aside();
         let placeholder = Incoming { bytes: Vec::new(), trailer: Vec::new(), aside: 0, ..*self };
         std::mem::replace(self, placeholder)
     }
@@ -114,6 +117,8 @@ impl Incoming {
 
 impl Drop for Incoming {
     fn drop(&mut self) {
+        // Freed first, so that the main thread never sees the empty capacity as used.
+        self.bytes = Vec::new();
         alloc::set_aside(-(self.aside as i64));
     }
 }
