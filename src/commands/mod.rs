@@ -4,6 +4,7 @@
 pub mod acl;
 pub mod array;
 pub mod bitmap;
+pub mod cache;
 pub mod cluster;
 pub mod connection;
 pub mod dump;
@@ -34,6 +35,7 @@ pub const FAMILIES: &[&[Command]] = &[
     acl::COMMANDS,
     array::COMMANDS,
     bitmap::COMMANDS,
+    cache::COMMANDS,
     cluster::COMMANDS,
     connection::COMMANDS,
     dump::COMMANDS,
@@ -81,5 +83,7 @@ fn store_nothing(cx: &mut DataContext<'_>, destination: &[u8]) {
     if cx.db.exists(destination) && cx.db.delete(destination) {
         cx.db.modified(destination);
         cx.db.notify(Notify::GENERIC, "del", destination);
+    } else {
+        cx.db.invalidate_missing(destination);
     }
 }

@@ -229,6 +229,10 @@ directives! {
         "maxmemory-clients" => maxmemory_clients: MemoryOrPercent = MemoryOrPercent::Bytes(0), MODIFIABLE;
         /// Replicas leave eviction to their master.
         "replica-ignore-maxmemory" | "slave-ignore-maxmemory" => replica_ignore_maxmemory: bool = true, MODIFIABLE;
+        /// Maximum length of a lease that CACHE.GET grants, in milliseconds.
+        "lease-max-time" => lease_max_time: i32 = 60_000, MODIFIABLE, int(1, INT_MAX);
+        /// Memory for the leases, stale copies and absent markers of CACHE commands. The excess is evicted.
+        "lease-table-max-memory" => lease_table_max_memory: u64 = 256 << 20, MODIFIABLE, memory(64 << 10, LONG_MAX);
         /// How slowly the access counter of LFU saturates.
         "lfu-log-factor" => lfu_log_factor: i32 = 10, MODIFIABLE, int(0, INT_MAX);
         /// Minutes between decrements of the LFU access counter.

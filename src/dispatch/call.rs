@@ -435,6 +435,10 @@ fn finish_otherwise(
         Outcome::WhenCarriedOut(orders) => wait_for_orders(server, place, orders),
         Outcome::WhenNodesSaved if deny_blocking => write_timeout(server, place, TimeoutReply::NodesSaved),
         Outcome::WhenNodesSaved => wait_for_nodes_conf(server, place),
+        Outcome::WithServer(run) => {
+            let result = continue_with_server(server, place, run, argv, deny_blocking);
+            called = finish_otherwise(server, place, result, deny_blocking, argv, us);
+        }
         Outcome::RunQueued => called = Called::RunQueued,
         Outcome::RunScript(_) => {}
         Outcome::Close => {
@@ -447,6 +451,28 @@ fn finish_otherwise(
         Outcome::Shutdown(request) => called = Called::Shutdown(request),
     }
     called
+}
+
+/// Runs the function of `Outcome::WithServer`.
+fn continue_with_server(
+    server: &mut Server,
+    place: u32,
+    run: fn(&mut ServerContext<'_>) -> Result<Outcome, CommandError>,
+    argv: &[&[u8]],
+    deny_blocking: bool,
+) -> Result<Outcome, CommandError> {
+    let now = server.now;
+    let Some(client) = server.clients.at(place) else { return Ok(Outcome::Done) };
+    let Some(command) = client.last_command else { return Ok(Outcome::Done) };
+    let is_muted = client.flags.has(ClientFlags::REPLY_OFF.or(ClientFlags::REPLY_SKIP));
+    let mut out = if is_muted { Output::default() } else { std::mem::take(&mut client.out) };
+    let (reply, client) = (Reply::new(&mut out, client.proto), client.id);
+    let result = run(&mut ServerContext { server, client, argv, reply, now, command, deny_blocking });
+    if let Some(client) = server.clients.at(place).filter(|_| !is_muted) {
+        let mut messages = std::mem::replace(&mut client.out, out);
+        client.out.append(&mut messages);
+    }
+    result
 }
 
 #[inline(always)]

@@ -190,7 +190,8 @@ fn send_to_master(server: &mut Server, place: u32, id: CommandId, argv: &[&[u8]]
     let flags = server.clients.at(place).filter(|client| client.capa_redirect)?.flags;
     let reads = Flags::READONLY.or(Flags::SCRIPT_RUNNER);
     let kinds = if flags.has(ClientFlags::READONLY) { Flags::WRITE } else { Flags::WRITE.or(reads) };
-    if !is_of_kind(server, place, id, argv, kinds) {
+    let wants_lease = !flags.has(ClientFlags::READONLY) && server.commands.entry(id).info().name == "cache.get";
+    if !wants_lease && !is_of_kind(server, place, id, argv, kinds) {
         return None;
     }
     let master = server.replication.master.as_ref()?;
@@ -223,7 +224,7 @@ fn reject_replica(server: &mut Server, place: u32, id: CommandId) -> Verdict {
 /// The error for writes of clients if they are refused at present: this is a replica, or too few replicas are
 /// connected.
 #[cold]
-pub(super) fn not_writable(server: &Server) -> Option<CommandError> {
+pub(crate) fn not_writable(server: &Server) -> Option<CommandError> {
     let config = &server.config;
     if server.is_replica() {
         let refusal = || CommandError::coded("READONLY You can't write against a read only replica.");

@@ -27,6 +27,9 @@ const DEFRAG_STEPS: usize = 2;
 const BUSY_US: u64 = 500_000;
 const DEFRAG_BUSY_PERCENT: u32 = 10;
 
+/// The lease table displaces keys from at most a quarter of `maxmemory`.
+const LEASE_TABLE_DIVISOR: usize = 4;
+
 /// How eviction ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Room {
@@ -87,7 +90,7 @@ pub fn make_room(server: &mut Server) -> Room {
                 break Room::Coming;
             }
         }
-        if !policy.is_some_and(|policy| server.keyspace.evict_one(policy)) {
+        if !evict_one(server, policy, limit) {
             // What another thread is about to free counts for the room to come.
             let freeing = server.keyspace.garbage.pending() > 0;
             break if freeing { Room::Coming } else { Room::None };
@@ -103,6 +106,14 @@ pub fn make_room(server: &mut Server) -> Room {
     let left_over = if room == Room::Coming { counted_memory(server) } else { 0 };
     note_left_over(server, left_over);
     room
+}
+
+/// Evicts a key, or a record of the lease table if that table exceeds its share of `limit` or no key may be evicted.
+#[inline]
+fn evict_one(server: &mut Server, policy: Option<EvictionPolicy>, limit: usize) -> bool {
+    let keyspace = &mut server.keyspace;
+    let exceeds_share = keyspace.leases.is_active() && keyspace.leases.evictable_bytes() > limit / LEASE_TABLE_DIVISOR;
+    !exceeds_share && policy.is_some_and(|policy| keyspace.evict_one(policy)) || keyspace.evict_from_lease_table()
 }
 
 /// Microseconds of writing access bits anew at a time: a turn that changes the policy has two such slices.

@@ -9,7 +9,7 @@ use crate::cluster::node::{MYSELF, Node};
 use crate::resp::CommandError;
 use crate::server::client::QueuedCommand;
 use crate::server::client::wake::unblock_client;
-use crate::server::{Client, ClientFlags, CommandId, KeyPlace, Server};
+use crate::server::{Client, ClientFlags, ClientId, CommandId, KeyPlace, Server};
 use crate::spec::{CommandInfo, Flags, KeyFlags};
 
 use super::{find_command, script};
@@ -253,6 +253,17 @@ pub fn redirect_blocked(server: &mut Server) {
         };
         unblock_client(server, id, Some(&refusal.error().to_string()));
     }
+}
+
+/// Redirects a client that waits in CACHE.GET if this node no longer serves its key, or passes requests for missing keys
+/// to the target of a migration. Returns whether the wait has ended.
+pub(super) fn redirect_lease_waiter(server: &mut Server, id: ClientId) -> bool {
+    let Some(client) = server.clients.get(id).filter(|_| server.cluster.is_some()) else { return false };
+    let Some(request) = client.blocked.as_ref().map(|blocked| blocked.argv.clone()) else { return false };
+    let Some((place, command)) = server.clients.place(id).zip(client.last_command) else { return false };
+    let argv: Vec<&[u8]> = request.iter().map(Vec::as_slice).collect();
+    let refusal = check(server, place, command, &argv);
+    refusal.is_some_and(|refusal| unblock_client(server, id, Some(&refusal.error().to_string())))
 }
 
 /// Sends the error for a request that this node does not serve. In MULTI the transaction fails too: at once if the

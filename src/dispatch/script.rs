@@ -331,6 +331,7 @@ fn call_command(server: &mut Server, place: u32, running: &mut Running, call: &m
         Repeated::OnReplicas => Listeners::Replicas,
     };
     server.keyspace.for_script = true;
+    server.scripting.is_caller_read_only = running.is_read_only;
     call::call(server, place, id, &argv, &[], Mode::Script);
     server.keyspace.for_script = false;
     server.propagation.listeners = Listeners::All;

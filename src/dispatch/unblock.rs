@@ -9,14 +9,14 @@ use std::collections::BTreeSet;
 use crate::base::time::MonoTime;
 use crate::keyspace::DbIndex;
 use crate::keyspace::db::is_due;
-use crate::server::client::blocking::{Block, Blocked};
+use crate::server::client::blocking::{Block, Blocked, TimeoutReply};
 pub use crate::server::client::wake::forget_blocked;
 use crate::server::client::wake::{note_listeners, unblock_client, woken};
 use crate::server::{ClientFlags, ClientId, Server};
 
 use super::call::{self, Called};
 use super::deliver::after_command;
-use super::{find_command, gates, migration_gates, reject};
+use super::{find_command, gates, migration_gates, redirect, reject};
 
 /// The most rounds that one command can cause. Serving a client may make another key ready; the limit ends circles.
 const ROUNDS_MAX: usize = 1_000_000;
@@ -57,7 +57,17 @@ pub(super) fn serve_ready_keys(server: &mut Server) {
 }
 
 fn serve_key(server: &mut Server, db: DbIndex, key: &[u8]) {
+    let mut is_leased = false;
     for id in server.blocking.of(db, key) {
+        let blocked = server.clients.get(id).and_then(|client| client.blocked.as_ref());
+        if blocked.is_some_and(|blocked| blocked.block.timeout_reply == TimeoutReply::CacheMiss) {
+            // Once a waiter has taken the lease, the others continue to wait without running again.
+            is_leased = is_leased || server.keyspace.db(db).is_leased(key, server.now.mono);
+            if !is_leased && !redirect::redirect_lease_waiter(server, id) {
+                run_again(server, id);
+            }
+            continue;
+        }
         // An expired key counts as absent. As in Redis, it is left for a command or the expire cycle to delete.
         let now = server.keyspace.now.0;
         let entry = server.keyspace.inspect(db, key).filter(|entry| !is_due(entry.expire_at(), now));

@@ -175,7 +175,19 @@ impl Db<'_> {
     fn find(&mut self, hash: u64, key: &[u8], purpose: Purpose) -> Option<Found<'_>> {
         let index = self.index;
         let Keyspace {
-            dbs, now, no_touch, policy, stats, events, rng, garbage, cut, unsynced, changes_announced, ..
+            dbs,
+            now,
+            no_touch,
+            policy,
+            stats,
+            events,
+            rng,
+            garbage,
+            cut,
+            unsynced,
+            changes_announced,
+            leases,
+            ..
         } = &mut *self.keyspace;
         let count = matches!(purpose, Purpose::Read | Purpose::Look | Purpose::Inspect);
         let touch = !matches!(purpose, Purpose::Look | Purpose::Inspect) && !*no_touch;
@@ -217,7 +229,9 @@ impl Db<'_> {
                     }
                     if let Some(entry) = keys.remove(hash, key) {
                         announce_expired(stats, events, index, key);
-                        discard(entry, policy.lazyfree_lazy_expire, garbage);
+                        if let Some(entry) = leases.keep_expired(events, index, hash, entry) {
+                            discard(entry, policy.lazyfree_lazy_expire, garbage);
+                        }
                     }
                 }
                 if count {
@@ -239,10 +253,14 @@ impl Db<'_> {
 
     /// Deletes a key that has expired.
     pub fn expire(&mut self, key: &[u8]) {
-        let Some(entry) = self.take(key) else { return };
+        let hash = self.keyspace.hash_of(key);
+        self.keyspace.before_expiry(self.index, hash);
+        let Some(entry) = self.state().keys().remove(hash, key) else { return };
         let keyspace = &mut *self.keyspace;
         announce_expired(&mut keyspace.stats, &mut keyspace.events, self.index, key);
-        discard(entry, keyspace.policy.lazyfree_lazy_expire, &mut keyspace.garbage);
+        if let Some(entry) = keyspace.leases.keep_expired(&mut keyspace.events, self.index, hash, entry) {
+            discard(entry, keyspace.policy.lazyfree_lazy_expire, &mut keyspace.garbage);
+        }
     }
 
     /// Deletes a key because memory is short. False if the key does not exist.

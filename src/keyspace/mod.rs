@@ -16,6 +16,7 @@ pub mod expire;
 pub mod fields;
 mod key_scan;
 pub mod lazyfree;
+pub mod leases;
 pub mod load;
 pub mod lru;
 pub mod s3fifo;
@@ -120,6 +121,8 @@ pub struct Keyspace {
     pub has_arrays: bool,
     /// Changes that are not safe on the disk yet. A reply that reveals one must wait.
     pub unsynced: unsynced::Unsynced,
+    /// Leases, stale copies and absent markers.
+    pub leases: leases::LeaseTable,
     /// The source of random choices.
     pub rng: Rng,
     pub(crate) evict_pool: evict::Pool,
@@ -164,6 +167,7 @@ impl Keyspace {
             has_stream_extras: false,
             has_arrays: false,
             unsynced: unsynced::Unsynced::default(),
+            leases: leases::LeaseTable::default(),
             rng: Rng::new(seed ^ 0x5eed),
             evict_pool: evict::Pool::default(),
             queues: s3fifo::Queues::default(),
@@ -265,9 +269,18 @@ impl Keyspace {
     }
 
     /// Every change calls this before it happens. If a cut is running and has not taken the entry of `hash` in database
-    /// `db`, it takes the entry here.
+    /// `db`, it takes the entry here. The key's record in the lease table is dropped.
     #[inline]
     pub(crate) fn before_change(&mut self, db: DbIndex, hash: u64) {
+        if self.leases.is_active() {
+            self.leases.invalidate(&mut self.events, db, hash);
+        }
+        self.before_expiry(db, hash);
+    }
+
+    /// As `before_change`, but the key keeps its record in the lease table.
+    #[inline]
+    fn before_expiry(&mut self, db: DbIndex, hash: u64) {
         if let Some(cut) = announce_change(&mut self.changes_announced, &mut self.unsynced, &mut self.cut, hash) {
             cut.take_before_change(&mut self.dbs[usize::from(db.0)].keys(), db, hash);
         }
@@ -282,6 +295,7 @@ impl Keyspace {
     /// them.
     pub fn flush(&mut self, which: Option<DbIndex>, lazy: bool) -> usize {
         self.complete_key_scans(which);
+        self.clear_leases(which);
         let mut removed = 0;
         self.flushes += 1;
         if which.is_none() {
@@ -328,6 +342,8 @@ impl Keyspace {
         if self.unsynced.is_active() {
             self.unsynced.note_all();
         }
+        self.clear_leases(Some(a));
+        self.clear_leases(Some(b));
         self.swap_in_cut(a, b);
         self.dbs.swap(usize::from(a.0), usize::from(b.0));
         self.restart_access_walk(a, b);

@@ -25,6 +25,7 @@ impl Keyspace {
 
     /// Deletes the keys of a slot in all databases, because another master now serves it. Returns their number.
     pub fn flush_slot(&mut self, slot: Slot) -> usize {
+        self.leases.invalidate_slot(slot);
         (0..self.databases()).map(|db| self.flush_slot_of(DbIndex(db as u16), slot)).sum()
     }
 

@@ -72,6 +72,9 @@ impl Node {
         if let Some((deadline, _)) = server.blocking.next_deadline() {
             wait = wait.min(deadline.0.saturating_sub(now.0));
         }
+        if let Some(at) = server.keyspace.leases.next_due() {
+            wait = wait.min(at.since(now));
+        }
         if is_expiring(server)
             && let Some(at) = server.keyspace.next_due()
         {
@@ -137,6 +140,20 @@ impl Node {
                 server.keyspace.stats.expire_cycle_cpu_us += spent;
                 server.keyspace.stats.expired_time_cap_reached_count += u64::from(removed >= EXPIRE_SLICE_KEYS);
                 server.metrics.note_latency(&server.config, server.now, "expire-cycle", spent / 1000);
+                return;
+            }
+        }
+    }
+
+    /// Removes expired and invalid records of the lease table, for a slice of time. This changes no key, so it continues
+    /// while writes are paused.
+    pub(super) fn expire_leases(&mut self) {
+        let server = &mut self.server;
+        let start = server.host.mono_us();
+        loop {
+            let has_more = server.keyspace.expire_leases(server.now.mono, EXPIRE_SLICE_KEYS);
+            settle(server);
+            if !has_more || server.host.mono_us() - start >= EXPIRE_SLICE_US {
                 return;
             }
         }

@@ -157,6 +157,7 @@ impl Node {
             config,
         };
         server.keyspace.now = now.unix();
+        server.keyspace.leases.set_run_id(&server.identity.run_id);
         server.replication.replid = server.rng.hex_digits(40);
         server.startup_memory = server.used_memory();
         apply_config(&mut server);
@@ -339,6 +340,10 @@ impl Node {
             return self.close_finished();
         }
         let now = self.server.now.mono;
+        if self.server.keyspace.leases.next_due().is_some_and(|at| at <= now) {
+            self.expire_leases();
+            ended("expire-cycle");
+        }
         unblock::handle_deadlines(&mut self.server, now);
         wake_freed(&mut self.server);
         wake_found(&mut self.server);

@@ -43,6 +43,7 @@ pub fn apply_config(server: &mut Server) {
     policy.lazyfree_lazy_server_del = config.lazyfree_lazy_server_del;
     policy.lazyfree_lazy_user_del = config.lazyfree_lazy_user_del;
     server.keyspace.events.notify_flags = config.notify_keyspace_events;
+    server.keyspace.leases.bytes_max = config.lease_table_max_memory as usize;
     server.keyspace.reset_eviction_pool();
     server.metrics.hotkeys.look_again();
     server.follow_role();

@@ -34,6 +34,9 @@ pub enum Outcome {
     WhenCarriedOut(u64),
     /// The client gets OK once nodes.conf holds what the command changed.
     WhenNodesSaved,
+    /// Nothing is written or changed: this function completes the command. For a data command whose rare case needs the
+    /// server. The function must neither fail nor change keys, and its time is not counted in the command's statistics.
+    WithServer(fn(&mut ServerContext<'_>) -> CommandResult),
     /// EXEC: run the client's queued commands.
     RunQueued,
     /// Nothing is written: the script's result is the reply.

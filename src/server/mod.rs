@@ -357,6 +357,9 @@ impl Server {
     /// Sets how expired keys are treated. A replica hides them until its master deletes them. While writes are paused
     /// they are hidden too. Commands that are being loaded see them as if they had no expiry.
     pub fn follow_role(&mut self) {
+        if self.is_replica() {
+            self.keyspace.clear_leases(None);
+        }
         let hands_over = self.slot_moves.is_handing_over();
         let hides = self.pause.until.is_some() || self.replication.master.is_some() || hands_over;
         self.keyspace.policy.on_due = match &self.persistence.loading {

@@ -125,6 +125,8 @@ pub struct Scripting {
     pub functions: Option<Box<Engine>>,
     /// A script that runs so long that other clients get their turns between its slices.
     pub parked: Option<Box<Running>>,
+    /// May the script that called the running command only read? Meaningful while `Keyspace::for_script` is set.
+    pub is_caller_read_only: bool,
     /// The state of `math.random`, which continues from script to script.
     pub random: Random,
     /// Number of scripts that were removed from the cache to make room for others.

@@ -91,6 +91,8 @@ pub enum Group {
     Stream,
     Bitmap,
     Array,
+    /// Leases and rate limits, which Redis does not have.
+    Cache,
     /// Commands that are a module's in Redis.
     Module,
 }
@@ -117,6 +119,7 @@ impl Group {
             Group::Stream => "stream",
             Group::Bitmap => "bitmap",
             Group::Array => "array",
+            Group::Cache => "cache",
             Group::Module => "module",
         }
     }

@@ -7,6 +7,7 @@ mod crate_redis;
 #[path = "../support/environment.rs"]
 mod environment;
 mod fast_failover;
+mod leases;
 mod mixed;
 mod moves;
 mod namespaces;

@@ -6,12 +6,13 @@ use russet::commands::FAMILIES;
 use russet::resp::Proto;
 use russet::resp::parser::split_args;
 use russet::server::CommandTable;
+use russet::spec::Group;
 
 use crate::environment;
 use crate::remote::Remote;
 use crate::runner::{Target, TestNode, Where};
 
-const TABLE: &str = include_str!("../data/keyspace_hits.tsv");
+pub const TABLE: &str = include_str!("../data/keyspace_hits.tsv");
 
 /// Commands that name keys and are not in the table: no server at hand knows them, or they read what others in the table read.
 const ELSEWHERE: [&str; 18] = [
@@ -131,6 +132,8 @@ fn every_command_with_keys_is_in_the_table() {
     let table = CommandTable::new(FAMILIES);
     let is_missing = |name: &str| !names.contains(name) && !ELSEWHERE.contains(&name);
     let with_keys = table.iter().filter(|(_, entry)| !entry.info().keys.is_empty());
+    // No other server has the commands of the cache group.
+    let with_keys = with_keys.filter(|(_, entry)| entry.info().group != Group::Cache);
     let missing: Vec<&str> =
         with_keys.map(|(_, entry)| entry.full_name.as_str()).filter(|name| is_missing(name)).collect();
     assert!(missing.is_empty(), "not in tests/data/keyspace_hits.tsv: {}", missing.join(" "));

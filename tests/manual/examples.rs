@@ -46,6 +46,11 @@ fn the_backups_page_runs() {
     run("docs/backups.md");
 }
 
+#[test]
+fn the_caching_page_runs() {
+    run("docs/caching.md");
+}
+
 fn run(page: &str) {
     let first_port = free_port_range();
     let script = script(&fs::read_to_string(format!("{ROOT}/{page}")).expect("the page"), first_port);

@@ -224,6 +224,8 @@ fn delete(cx: &mut DataContext<'_>, freeing: Freeing) -> CommandResult {
             cx.db.modified(key);
             cx.db.notify(Notify::GENERIC, "del", key);
             removed += 1;
+        } else {
+            cx.db.invalidate_missing(key);
         }
     }
     cx.reply.int(removed);
@@ -318,7 +320,11 @@ fn move_(cx: &mut DataContext<'_>) -> CommandResult {
     if target == cx.db.index() {
         return Err(same_objects());
     }
-    if !cx.db.exists(key) || cx.db.at(target).exists(key) {
+    let exists = cx.db.exists(key);
+    if !exists {
+        cx.db.invalidate_missing(key);
+    }
+    if !exists || cx.db.at(target).exists(key) {
         cx.reply.int(0);
         return Ok(Outcome::Done);
     }

@@ -99,6 +99,7 @@ fn config_resetstat(cx: &mut ServerContext<'_>) -> CommandResult {
     let server = &mut *cx.server;
     server.stats.reset();
     server.keyspace.stats = Default::default();
+    server.keyspace.leases.stats = Default::default();
     server.keyspace.garbage.reset_stats();
     server.commands.reset_stats();
     server.metrics.slot_stats = Default::default();

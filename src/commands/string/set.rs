@@ -497,6 +497,7 @@ fn getdel(cx: &mut DataContext<'_>) -> CommandResult {
     match string_of(cx.db.lookup_read(key))? {
         Some(entry) => reply_string(&mut cx.reply, entry),
         None => {
+            cx.db.invalidate_missing(key);
             cx.reply.null();
             return Ok(Outcome::Done);
         }
@@ -526,6 +527,9 @@ fn getex(cx: &mut DataContext<'_>) -> CommandResult {
         }
     }
     let Some(entry) = string_of(cx.db.lookup_read(key))? else {
+        if expiration.is_some() {
+            cx.db.invalidate_missing(key);
+        }
         cx.reply.null();
         return Ok(Outcome::Done);
     };
@@ -648,7 +652,10 @@ fn delex(cx: &mut DataContext<'_>) -> CommandResult {
     // The value is read only where it decides.
     let entry = if condition.is_some() { cx.db.lookup_read(key) } else { cx.db.lookup_before_write(key) };
     let holds = match (entry, condition) {
-        (None, _) => false,
+        (None, _) => {
+            cx.db.invalidate_missing(key);
+            false
+        }
         (Some(_), None) => true,
         (Some(entry), Some(_)) if entry.type_() != Type::String => {
             return Err(CommandError::err("Key should be of string type if conditions are specified"));

@@ -59,7 +59,7 @@ const DESTRUCTIVE: &[&str] = &[
 ];
 
 /// Overwriting is the evident purpose of these.
-const ASSIGNMENTS: &[&str] = &["set", "setex", "psetex", "setnx", "mset", "msetex", "msetnx"];
+const ASSIGNMENTS: &[&str] = &["set", "setex", "psetex", "setnx", "mset", "msetex", "msetnx", "cache.set"];
 
 #[derive(Serialize)]
 pub(super) struct Help {

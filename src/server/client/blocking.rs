@@ -1,7 +1,7 @@
 //! Clients that are blocked on keys. When a key becomes ready their commands run again, longest wait first. A client
 //! that is not served keeps its position.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use crate::base::slot::Slot;
 use crate::base::time::MonoTime;
@@ -16,6 +16,8 @@ use super::ClientId;
 pub enum TimeoutReply {
     Null,
     NullArray,
+    /// A miss without a token: the holder of the lease has not filled the key (CACHE.GET).
+    CacheMiss,
     /// OK, once all values discarded so far are freed.
     Freed,
     /// The reply that another thread works out.
@@ -139,7 +141,7 @@ impl Blocked {
 /// All waiting clients, by key and by time.
 #[derive(Debug, Default)]
 pub struct Blocking {
-    by_key: BTreeMap<(DbIndex, Vec<u8>), Vec<ClientId>>,
+    by_key: BTreeMap<(DbIndex, Vec<u8>), VecDeque<ClientId>>,
     deadlines: BTreeSet<(MonoTime, ClientId)>,
     on_nokey: usize,
 }
@@ -149,8 +151,9 @@ impl Blocking {
     pub fn add(&mut self, client: ClientId, blocked: &Blocked) {
         for key in &blocked.block.keys {
             let waiting = self.by_key.entry((blocked.db, key.clone())).or_default();
-            if !waiting.contains(&client) {
-                waiting.push(client);
+            // A request may name a key twice.
+            if waiting.back() != Some(&client) {
+                waiting.push_back(client);
                 self.on_nokey += usize::from(blocked.block.unblock_on_nokey);
             }
         }
@@ -164,9 +167,11 @@ impl Blocking {
         for key in &blocked.block.keys {
             let place = (blocked.db, key.clone());
             let Some(waiting) = self.by_key.get_mut(&place) else { continue };
-            let before = waiting.len();
-            waiting.retain(|&id| id != client);
-            self.on_nokey -= if blocked.block.unblock_on_nokey { before - waiting.len() } else { 0 };
+            // Clients are served from the front, so serving all of them takes linear time.
+            if let Some(index) = waiting.iter().position(|&id| id == client) {
+                waiting.remove(index);
+                self.on_nokey -= usize::from(blocked.block.unblock_on_nokey);
+            }
             if waiting.is_empty() {
                 self.by_key.remove(&place);
             }
@@ -189,7 +194,7 @@ impl Blocking {
 
     /// The clients that wait for a key, the longest waiting first.
     pub fn of(&self, db: DbIndex, key: &[u8]) -> Vec<ClientId> {
-        self.by_key.get(&(db, key.to_vec())).cloned().unwrap_or_default()
+        self.by_key.get(&(db, key.to_vec())).map(|waiting| waiting.iter().copied().collect()).unwrap_or_default()
     }
 
     /// All keys of a database that clients wait for.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::spec::Flags;
+use crate::spec::{Categories, Flags};
 use crate::tracking::Tracking;
 
 use super::messages;
@@ -107,7 +107,8 @@ pub fn note_command(server: &mut Server, place: u32, id: CommandId, argv: &[&[u8
         options.caching = None;
     }
     // A script's reads are tracked by the commands that it calls.
-    let reads = info.flags.has(Flags::READONLY) && !info.flags.has(Flags::SCRIPT_RUNNER);
+    let reads = info.flags.has(Flags::READONLY) && !info.flags.has(Flags::SCRIPT_RUNNER)
+        || info.categories.has(Categories::READ);
     if options.broadcast || !is_meant || !reads {
         return;
     }

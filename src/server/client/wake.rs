@@ -17,6 +17,12 @@ pub fn write_timeout(server: &mut Server, place: u32, reply: TimeoutReply) {
         // The reply itself is written by `wake_found`.
         TimeoutReply::Null | TimeoutReply::Found { .. } => writer.null(),
         TimeoutReply::NullArray => writer.null_array(),
+        TimeoutReply::CacheMiss => {
+            writer.array(3);
+            writer.simple("miss");
+            writer.null();
+            writer.null();
+        }
         TimeoutReply::Freed | TimeoutReply::CarriedOut | TimeoutReply::NodesSaved | TimeoutReply::Migrated { .. } => {
             writer.ok()
         }

@@ -450,6 +450,7 @@ fn write_threads(server: &mut Server, out: &mut String) {
 }
 
 fn write_stats(server: &mut Server, out: &mut String) {
+    let leases = &server.keyspace.leases;
     let (stats, keyspace) = (&server.stats, &server.keyspace.stats);
     let kbps = |bytes: u64| format!("{:.2}", bytes as f64 / 1024.0);
     let cycles = stats.cycle_rate.per_second();
@@ -498,6 +499,17 @@ fn write_stats(server: &mut Server, out: &mut String) {
         "active_defrag_key_misses": defrag.mover.keys_stayed;
         "total_active_defrag_time": (defrag.total_us + defrag_us) / 1000;
         "current_active_defrag_time": defrag_us / 1000;
+        "leases_active": leases.lease_count();
+        "leases_granted": leases.stats.granted;
+        "leases_expired": leases.stats.expired;
+        "lease_waits": leases.stats.waits;
+        "lease_stale_hits": leases.stats.stale_hits;
+        "lease_absent_hits": leases.stats.absent_hits;
+        "lease_rejected_sets": leases.stats.rejected_sets;
+        "lease_table_fallbacks": leases.fallback_count();
+        "lease_table_bytes": leases.bytes();
+        "lease_table_evictions": leases.stats.evictions;
+        "throttled_requests": stats.throttled_requests;
         "tracking_total_keys": tracked.0;
         "tracking_total_items": tracked.1;
         "tracking_total_prefixes": tracked.2;

@@ -116,6 +116,7 @@ pub struct Stats {
     pub client_query_buffer_limit_disconnections: u64,
     pub client_output_buffer_limit_disconnections: u64,
     pub evicted_clients: u64,
+    pub throttled_requests: u64,
     /// Time during which memory was above `maxmemory` with more keys to evict. A period that still lasts is not
     /// included.
     pub eviction_exceeded_us: u64,

@@ -59,6 +59,7 @@ pub fn handle_event(server: &mut Server, event: &Event) {
         Event::SlotsLost { slots, delete_keys } => {
             export::slots_lost(server, slots, *delete_keys);
             slots.iter().for_each(|slot| server.metrics.slot_stats.forget(slot));
+            slots.iter().for_each(|slot| server.keyspace.leases.invalidate_slot(slot));
             import::follow_owners(server);
             end_shard_subscriptions(server, slots);
             redirect_blocked(server);

@@ -56,6 +56,7 @@ pub fn carry_out(server: &mut Server, slot: Slot, action: SlotAction) -> Result<
     let has_keys = has_keys(server, slot);
     let Some(cluster) = server.cluster.as_deref_mut() else { return Ok(false) };
     cluster.set_slot(now, slot, action, has_keys)?;
+    server.keyspace.leases.invalidate_slot(slot);
     Ok(matches!(action, SlotAction::Node(crate::cluster::node::MYSELF)))
 }
 

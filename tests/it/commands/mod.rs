@@ -1,6 +1,7 @@
 mod acl;
 mod array;
 mod bitmap;
+mod cache;
 mod cluster;
 mod connection;
 mod dump;

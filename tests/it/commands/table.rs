@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use russet::commands::{FAMILIES, sentinel};
 use russet::server::{CommandTable, Handler, permission};
-use russet::spec::{ArgKind, Argument, Arity, Begin, CommandInfo, Find, KeySpec};
+use russet::spec::{ArgKind, Argument, Arity, Begin, CommandInfo, Find, Group, KeySpec};
 
 fn all() -> Vec<(String, &'static CommandInfo, bool)> {
     let of_sentinels = sentinel::COMMANDS.iter().filter(|command| command.info.name == "sentinel");
@@ -21,7 +21,7 @@ fn names_are_unique_and_everything_is_described() {
     let mut seen = BTreeMap::new();
     for (name, info, _) in all() {
         assert_eq!(seen.insert(name.clone(), ()), None, "{name} is declared twice");
-        assert!(name.bytes().all(|byte| byte.is_ascii_lowercase() || b"-|_".contains(&byte) || byte.is_ascii_digit()));
+        assert!(name.bytes().all(|byte| byte.is_ascii_lowercase() || b"-|_.".contains(&byte) || byte.is_ascii_digit()));
         assert!(!info.summary.is_empty() && !info.summary.contains("TODO"), "{name}: summary");
         assert!(!info.complexity.is_empty() && !info.complexity.contains("TODO"), "{name}: complexity");
         assert!(info.since.split('.').count() == 3, "{name}: since");
@@ -113,7 +113,8 @@ fn facts() -> BTreeMap<&'static str, &'static str> {
 fn facts_are_those_of_the_real_servers() {
     let facts = facts();
     let mut wrong: Vec<String> = Vec::new();
-    for (name, info, _) in all() {
+    // No other server has the commands of the cache group.
+    for (name, info, _) in all().into_iter().filter(|(_, info, _)| info.group != Group::Cache) {
         let ours = line_of(&name, info);
         match facts.get(name.as_str()) {
             None => wrong.push(format!("{name}: no such command")),

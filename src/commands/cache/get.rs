@@ -1,0 +1,137 @@
+//! CACHE.GET. A hit takes the path of GET; only a miss looks at the lease table and the server.
+
+use crate::commands::string::reply_string;
+use crate::dispatch::{gates, memory};
+use crate::keyspace::leases::Fallback;
+use crate::resp::CommandError;
+use crate::server::context::Args;
+use crate::server::{Block, ClientFlags, Command, CommandId, CommandResult, DataContext, Handler, Outcome};
+use crate::server::{ServerContext, TimeoutReply, permission};
+use crate::spec::*;
+use crate::storage::Type;
+
+use super::may_keep_record;
+
+const LEASE_DEFAULT_MS: u64 = 10_000;
+
+pub(super) const GET: Command = Command {
+    info: CommandInfo {
+        name: "cache.get",
+        arity: Arity::AtLeast(2),
+        since: "0.2.0",
+        group: Group::Cache,
+        complexity: "O(1) for a hit; otherwise O(log N) where N is the size of the lease table",
+        summary: "Reads a string, and on a miss grants one caller a lease to fill it.",
+        // Not WRITE: hits are served while writes are paused or refused. Not READONLY: clients would send the command
+        // to replicas, which grant no leases.
+        flags: Flags::BLOCKING.or(Flags::FAST),
+        categories: Categories::READ.or(Categories::STRING),
+        keys: &[KeySpec::first(KeyFlags::RO.or(KeyFlags::ACCESS))],
+        arguments: &[
+            key("key", 0),
+            integer("lease-milliseconds").token("LEASE").optional(),
+            integer("wait-milliseconds").token("WAIT").optional(),
+        ],
+        ..INFO
+    },
+    handler: Handler::Data(get),
+};
+
+struct Options {
+    lease_ms: u64,
+    wait_ms: u64,
+}
+
+impl Options {
+    fn parse(argv: &[&[u8]]) -> Result<Options, CommandError> {
+        let (mut lease_ms, mut wait_ms) = (None, None);
+        let mut args = Args::new(argv, 2);
+        while args.left() > 0 {
+            let option = if wait_ms.is_none() && args.take_word("WAIT") {
+                &mut wait_ms
+            } else if lease_ms.is_none() && args.take_word("LEASE") {
+                &mut lease_ms
+            } else {
+                return Err(CommandError::Syntax);
+            };
+            *option = Some(u64::try_from(args.integer()?).map_err(|_| CommandError::NotPositive)?);
+        }
+        Ok(Options { lease_ms: lease_ms.unwrap_or(LEASE_DEFAULT_MS), wait_ms: wait_ms.unwrap_or(0) })
+    }
+}
+
+fn get(cx: &mut DataContext<'_>) -> CommandResult {
+    if cx.argv.len() > 2 {
+        Options::parse(cx.argv)?;
+    }
+    let Some(entry) = cx.db.lookup_read(cx.argv[1]) else { return Ok(Outcome::WithServer(miss)) };
+    if entry.type_() != Type::String {
+        return Err(CommandError::WrongType);
+    }
+    cx.reply.raw(b"*3\r\n+hit\r\n");
+    reply_string(&mut cx.reply, entry);
+    cx.reply.null();
+    Ok(Outcome::Done)
+}
+
+fn miss(cx: &mut ServerContext<'_>) -> CommandResult {
+    let options = Options::parse(cx.argv)?;
+    let (key, index, now) = (cx.argv[1], cx.db_index(), cx.now.mono);
+    let db = cx.server.keyspace.db(index);
+    let (is_leased, fallback) = (db.is_leased(key, now), db.fallback(key, now));
+    if is_leased && fallback.is_none() && options.wait_ms > 0 && !cx.deny_blocking {
+        cx.server.keyspace.leases.stats.waits += 1;
+        return Ok(wait_for_fill(key, options.wait_ms));
+    }
+    let (is_stale, is_absent) =
+        (matches!(fallback, Some(Fallback::Stale(_))), matches!(fallback, Some(Fallback::Absent)));
+    cx.reply.array(3);
+    if let Some(Fallback::Stale(entry)) = fallback {
+        cx.reply.simple("stale");
+        reply_string(&mut cx.reply, entry);
+    } else {
+        cx.reply.simple(if is_absent { "absent" } else { "miss" });
+        cx.reply.null();
+    }
+    let stats = &mut cx.server.keyspace.leases.stats;
+    stats.stale_hits += u64::from(is_stale);
+    stats.absent_hits += u64::from(is_absent);
+    if is_leased || is_absent || options.lease_ms == 0 || !may_fill(cx, key) {
+        cx.reply.null();
+    } else {
+        let lease_ms = options.lease_ms.min(cx.server.config.lease_max_time as u64);
+        let token = cx.server.keyspace.db(index).grant_lease(key, now.plus_us(lease_ms * 1000));
+        cx.reply.bulk(token.as_bytes());
+    }
+    Ok(Outcome::Done)
+}
+
+fn wait_for_fill(key: &[u8], timeout_ms: u64) -> Outcome {
+    Outcome::Block(Box::new(Block {
+        keys: vec![key.to_vec()],
+        wanted: None,
+        timeout_ms,
+        timeout_reply: TimeoutReply::CacheMiss,
+        unblock_on_nokey: false,
+        request: None,
+        retry_ms: None,
+    }))
+}
+
+/// Would this caller's CACHE.SET be accepted now? A lease that cannot be used would only make other clients wait.
+fn may_fill(cx: &mut ServerContext<'_>, key: &[u8]) -> bool {
+    let is_restricted = cx.client().flags.has(ClientFlags::RESTRICTED);
+    let server = &mut *cx.server;
+    let is_refused = !may_keep_record(server, key)
+        || server.keyspace.for_script && server.scripting.is_caller_read_only
+        || memory::is_exhausted(server)
+        || server.limits_writes && gates::not_writable(server).is_some()
+        || server.persistence.is_failing() && gates::disk_refusal(server).is_some();
+    if is_refused || !is_restricted {
+        return !is_refused;
+    }
+    let set = CommandId(cx.command.0 + 1);
+    debug_assert_eq!(server.commands.entry(set).full_name, "cache.set");
+    let place = server.clients.place(cx.client);
+    place.is_some_and(|place| permission::check(server, place, set, &[b"cache.set", key, b""]).is_ok())
+}

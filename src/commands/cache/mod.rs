@@ -1,0 +1,35 @@
+//! Commands that protect the database behind the cache: leases (`CACHE.*`) and rate limits (`CL.THROTTLE`). They store
+//! ordinary strings and are propagated as SET and DEL, so Redis can read the files and the replication stream.
+//! Deliberately absent: the lease table (`keyspace/leases.rs`). Called by `dispatch` through the table.
+
+mod get;
+mod throttle;
+mod write;
+
+use crate::keyspace::{DbIndex, KeepTtl, Notify};
+use crate::server::{Command, Server};
+use crate::storage::{NewValue, Type};
+
+/// The family. CACHE.SET must follow CACHE.GET, which checks the permission for it by command number.
+pub const COMMANDS: &[Command] =
+    &[get::GET, write::SET, write::ABSENT, write::INVALIDATE, write::RELEASE, throttle::THROTTLE];
+
+/// Stores a string with the events of SET, and propagates it as SET. `text` is the value as GET returns it.
+fn store(server: &mut Server, index: DbIndex, key: &[u8], value: NewValue<'_>, text: &[u8], expire_at: Option<i64>) {
+    let mut db = server.keyspace.db(index);
+    db.set_value(key, Type::String, value, expire_at.map_or(KeepTtl::Clear, KeepTtl::At));
+    db.modified(key);
+    db.notify(Notify::STRING, "set", key);
+    let Some(at) = expire_at else { return server.propagation.instead(index, &[b"SET", key, text]) };
+    db.notify(Notify::GENERIC, "expire", key);
+    if server.propagation.enabled {
+        server.propagation.instead(index, &[b"SET", key, text, b"PXAT", itoa::Buffer::new().format(at).as_bytes()]);
+    }
+}
+
+/// May this server keep a record of the key in its lease table? Only if every later write of the key will reach it. A
+/// replica misses the deletion of a missing key, and the source of a migrating slot redirects it.
+fn may_keep_record(server: &Server, key: &[u8]) -> bool {
+    let slot = || crate::base::slot::Slot::of_key(key);
+    !server.is_replica() && server.cluster.as_ref().is_none_or(|cluster| cluster.migrating_to(slot()).is_none())
+}

@@ -1,0 +1,93 @@
+//! Clients that wait for a fill.
+
+use super::{MISS, expect, info, lease, token_of};
+use crate::runner::TestNode;
+
+/// Blocks clients on the key `k`, and returns their names.
+fn wait(node: &mut TestNode, count: usize) -> Vec<String> {
+    let names: Vec<String> = (0..count).map(|number| format!("waiter{number}")).collect();
+    for name in &names {
+        let place = node.client(name);
+        node.node.receive(place, b"CACHE.GET k LEASE 100 WAIT 5000\r\n");
+    }
+    node.settle();
+    names
+}
+
+fn replies(node: &mut TestNode, names: &[String]) -> Vec<String> {
+    names.iter().filter_map(|name| node.read(name)).collect()
+}
+
+#[test]
+fn exactly_one_waiter_gets_the_next_token_and_only_that_one_runs_again() {
+    let mut node = TestNode::new(&[]);
+    let mut token = lease(&mut node, "k LEASE 100");
+    let names = wait(&mut node, 1000);
+    assert_eq!(replies(&mut node, &names), [""; 0]);
+    let endings = ["CACHE.RELEASE k TOKEN", "CACHE.INVALIDATE k", "DEL k", "FLUSHALL ASYNC", "SWAPDB 0 1", "expiry"];
+    for (index, ending) in endings.into_iter().enumerate() {
+        let lookups = info(&mut node, "keyspace_misses");
+        match ending {
+            "expiry" => node.advance_ms(100),
+            request => drop(node.ask(&request.replace("TOKEN", &token))),
+        }
+        let reply = node.read(&names[index]).expect(ending);
+        assert_eq!(replies(&mut node, &names), [""; 0], "{ending}");
+        assert_eq!(info(&mut node, "keyspace_misses"), lookups + 1, "{ending}");
+        expect(&mut node, &[(&format!("CACHE.SET k old TOKEN {token}"), "(nil)")]);
+        token = token_of(&reply).expect(ending).to_owned();
+    }
+    expect(&mut node, &[(&format!("CACHE.SET k v TOKEN {token}"), "OK")]);
+    assert_eq!(replies(&mut node, &names), vec!["[hit v (nil)]"; 1000 - endings.len()]);
+    assert_eq!(["lease_waits", "blocked_clients"].map(|field| info(&mut node, field)), [1000, 0]);
+}
+
+#[test]
+fn waiters_get_the_result_of_any_fill() {
+    for (request, expected) in [
+        ("SET k v", "[hit v (nil)]"),
+        ("CACHE.ABSENT k", "[absent (nil) (nil)]"),
+        ("RPUSH k a", "(error) WRONGTYPE"),
+        ("REPLICAOF 127.0.0.1 1", "(error) UNBLOCKED"),
+    ] {
+        let mut node = TestNode::new(&[]);
+        lease(&mut node, "k");
+        let names = wait(&mut node, 3);
+        node.ask(request);
+        let replies = replies(&mut node, &names);
+        assert_eq!(replies.iter().filter(|reply| reply.starts_with(expected)).count(), 3, "{request}: {replies:?}");
+    }
+}
+
+#[test]
+fn a_wait_times_out_with_a_miss() {
+    let mut node = TestNode::new(&[]);
+    lease(&mut node, "k");
+    let names = wait(&mut node, 2);
+    node.advance_ms(4999);
+    assert_eq!(replies(&mut node, &names), [""; 0]);
+    node.advance_ms(1);
+    assert_eq!(replies(&mut node, &names), [MISS; 2]);
+}
+
+#[test]
+fn the_event_loop_wakes_when_a_lease_expires() {
+    let mut node = TestNode::new(&[]);
+    lease(&mut node, "k LEASE 7");
+    assert_eq!(node.node.sleep_us(node.now().mono), 7000);
+}
+
+#[test]
+fn the_token_skips_waiters_that_have_disconnected_or_may_not_write() {
+    let mut node = TestNode::new(&[]);
+    let token = lease(&mut node, "k");
+    node.ask("ACL SETUSER reader on nopass %R~* +@all");
+    node.send("waiter1", b"AUTH reader x\r\n");
+    node.read_raw("waiter1");
+    let names = wait(&mut node, 3);
+    let (id, _) = node.stop_reading("waiter0");
+    node.node.disconnect(id);
+    node.ask(&format!("CACHE.RELEASE k {token}"));
+    let replies = replies(&mut node, &names);
+    assert_eq!(replies.iter().map(|reply| token_of(reply).is_some()).collect::<Vec<_>>(), [false, true]);
+}
