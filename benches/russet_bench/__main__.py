@@ -9,6 +9,7 @@ from . import BenchError
 from .commands import (
     always,
     backup,
+    caching,
     compare,
     defrag,
     full_sync,
@@ -33,6 +34,7 @@ COMMANDS = {
         compare,
         always,
         backup,
+        caching,
         defrag,
         full_sync,
         hits,
