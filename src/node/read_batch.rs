@@ -8,17 +8,15 @@ use std::ops::Range;
 
 use crate::base::hash::KeyHasher;
 use crate::resp::Parser;
-use crate::resp::parser::{ArgAt, RequestLimits, Status};
+use crate::resp::parser::{RequestLimits, Status, parse_complete};
 use crate::server::ClientId;
 
-/// The most bytes of one read from a connection.
+/// The most bytes of one read from a connection. Less than any `proto-max-bulk-len`.
 pub(crate) const READ_BYTES_MAX: usize = 64 * 1024;
 /// Requests of one read that are parsed ahead. More would not fit in a client's share of a turn.
 const REQUESTS_PER_READ_MAX: usize = 256;
 /// Memory for this many arguments is kept from one batch to the next.
 const ARGS_KEPT: usize = 4096;
-/// Stricter than any `proto-max-bulk-len`.
-const LIMITS: RequestLimits = RequestLimits { bulk_max: READ_BYTES_MAX as i64, authenticated: true };
 
 /// Reads in the order in which they are executed.
 #[derive(Debug)]
@@ -94,7 +92,7 @@ impl ReadBatch {
 
     /// Do the first `count` bytes of `buffer` end within a long argument of their first request?
     pub(crate) fn starts_long_argument(&mut self, count: usize) -> bool {
-        let (start, limits) = (self.filled(), RequestLimits { bulk_max: i64::from(i32::MAX), ..LIMITS });
+        let (start, limits) = (self.filled(), RequestLimits { bulk_max: i64::from(i32::MAX), authenticated: true });
         self.parser.reset();
         matches!(self.parser.parse(&self.bytes[start..start + count], limits), Ok(Status::Big { .. }))
     }
@@ -104,15 +102,12 @@ impl ReadBatch {
         let (start, first_request) = (self.filled(), self.requests.len());
         let (mut offset, end) = (start, start + count);
         while offset < end && self.requests.len() - first_request < REQUESTS_PER_READ_MAX {
-            self.parser.reset();
-            let Ok(Status::Complete { consumed }) = self.parser.parse(&self.bytes[offset..end], LIMITS) else { break };
             let first_arg = self.args.len();
-            for arg in &self.parser.args {
-                if let ArgAt::Buffer { start, len } = *arg {
-                    self.args.push((offset + start) as u32..(offset + start + len) as u32);
-                }
-            }
-            offset += consumed;
+            let Some(next) = parse_complete(&self.bytes[..end], offset, &mut self.args) else {
+                self.args.truncate(first_arg);
+                break;
+            };
+            offset = next;
             let arg = |number: usize| self.args.get(first_arg + number).map(|range| &self.bytes[widen(range)]);
             let key = match arg(0) {
                 Some(name @ [b'e' | b'E' | b'f' | b'F', ..]) => first_key(name),

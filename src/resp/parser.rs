@@ -2,6 +2,7 @@
 //! on where it stopped, so a request that trickles in costs no more than one that comes at once.
 
 use std::fmt;
+use std::ops::Range;
 
 use memchr::memchr2;
 
@@ -194,6 +195,37 @@ impl Parser {
             self.left -= 1;
         }
         Ok(Status::Complete { consumed: self.pos })
+    }
+}
+
+/// Parses the request at `start` if it is a complete array, appends the offsets of its arguments to `args`, and returns its
+/// end. Anything else is left to `Parser`, and may leave some offsets behind. The caller enforces the limits, by the
+/// length of `buf`.
+#[inline]
+pub(crate) fn parse_complete(buf: &[u8], start: usize, args: &mut Vec<Range<u32>>) -> Option<usize> {
+    let (mut left @ 1.., mut pos) = header(buf, start, b'*')? else { return None };
+    while left > 0 {
+        let (len, data) = header(buf, pos, b'$')?;
+        pos = data + len + 2;
+        if pos > buf.len() {
+            return None;
+        }
+        args.push(data as u32..(data + len) as u32);
+        left -= 1;
+    }
+    Some(pos)
+}
+
+/// The number in a valid line of this kind, and the offset of the next line.
+#[inline(always)]
+fn header(buf: &[u8], at: usize, kind: u8) -> Option<(usize, usize)> {
+    const NUMBER_MAX: i64 = i32::MAX as i64;
+    if at >= buf.len() || buf[at] != kind {
+        return None;
+    }
+    match number_line(buf, at + 1, ProtocolError::TooBigBulkCount) {
+        Ok(Some((Some(number @ 0..=NUMBER_MAX), next))) => Some((number as usize, next)),
+        _ => None,
     }
 }
 

@@ -279,10 +279,22 @@ impl<'a> Reply<'a> {
 
 /// Writes `kind` and a number with the end of their line.
 fn write_header(tail: &mut Vec<u8>, kind: u8, number: i64) {
-    let mut digits = itoa::Buffer::new();
-    let digits = digits.format(number).as_bytes();
-    tail.reserve(digits.len() + 3);
-    tail.push(kind);
-    tail.extend_from_slice(digits);
-    tail.extend_from_slice(b"\r\n");
+    // The kind, a sign and 19 digits, written backwards from the line end.
+    const LINE_END: usize = 21;
+    let mut line = [b'\r'; LINE_END + 2];
+    line[LINE_END + 1] = b'\n';
+    let (mut start, mut rest) = (LINE_END - 1, number.unsigned_abs());
+    loop {
+        line[start] = b'0' + (rest % 10) as u8;
+        (start, rest) = (start - 1, rest / 10);
+        if rest == 0 {
+            break;
+        }
+    }
+    if number < 0 {
+        line[start] = b'-';
+        start -= 1;
+    }
+    line[start] = kind;
+    tail.extend_from_slice(&line[start..]);
 }

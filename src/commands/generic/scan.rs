@@ -149,14 +149,17 @@ pub(in crate::commands) struct Walk<'a> {
     wanted: i64,
     looked_at: i64,
     buckets: i64,
-    found: Vec<Vec<u8>>,
+    /// The matching keys in one buffer, and the length of each.
+    found: Vec<u8>,
+    found_lens: Vec<usize>,
     due: Vec<Vec<u8>>,
 }
 
 impl Default for Walk<'_> {
     fn default() -> Self {
-        let (found, due) = (Vec::new(), Vec::new());
-        Walk { pattern: None, type_: None, wanted: 10, looked_at: 0, buckets: 0, found, due }
+        // Enough for the default COUNT.
+        let (found, found_lens) = (Vec::with_capacity(1024), Vec::with_capacity(32));
+        Walk { pattern: None, type_: None, wanted: 10, looked_at: 0, buckets: 0, found, found_lens, due: Vec::new() }
     }
 }
 
@@ -190,9 +193,15 @@ impl<'a> Walk<'a> {
             self.looked_at += 1;
             let is_wanted = self.pattern.is_none_or(|pattern| glob::is_match(pattern, entry.key(), Case::Sensitive))
                 && self.type_.is_none_or(|name| name.eq_ignore_ascii_case(entry.type_().name().as_bytes()));
-            if is_wanted {
-                let is_due = entry.expire_at().is_some_and(|at| now.0 > at);
-                if is_due { &mut self.due } else { &mut self.found }.push(entry.key().to_vec());
+            if !is_wanted {
+                return;
+            }
+            let key = entry.key();
+            if entry.expire_at().is_some_and(|at| now.0 > at) {
+                self.due.push(key.to_vec());
+            } else {
+                self.found.extend_from_slice(key);
+                self.found_lens.push(key.len());
             }
         })
     }
@@ -203,7 +212,11 @@ impl<'a> Walk<'a> {
             // Looking at a due key deletes it, where keys may be deleted.
             db.exists(&key);
         }
-        reply.array(self.found.len());
-        self.found.iter().for_each(|key| reply.bulk(key));
+        reply.array(self.found_lens.len());
+        let mut start = 0;
+        for len in self.found_lens {
+            reply.bulk(&self.found[start..start + len]);
+            start += len;
+        }
     }
 }
