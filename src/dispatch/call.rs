@@ -135,7 +135,13 @@ pub(super) fn call(
     }
     server.clock_us = server.host.mono_us();
     let us = server.clock_us - start_us;
-    let mut called = finish(server, place, result, deny_blocking, argv, us);
+    let mut called = match result {
+        Ok(Outcome::Done) => Called::Done,
+        other => apply_outcome(server, place, other, deny_blocking, argv, us),
+    };
+    if !matches!(called, Called::Again) {
+        advance_reply_skip(server, place);
+    }
     let mut refused = false;
     if server.keyspace.unsynced.is_active() {
         if command.info.keys.is_empty() && command.info.flags.has(Flags::READONLY) {
@@ -310,7 +316,7 @@ pub(super) fn end_script(server: &mut Server, place: u32, before: &CallBefore, m
         client.last_command = Some(before.id);
         muted = client.flags.has(ClientFlags::REPLY_OFF.or(ClientFlags::REPLY_SKIP));
     }
-    finish(server, place, Ok(Outcome::Done), false, &argv, us);
+    advance_reply_skip(server, place);
     let is_active = server.keyspace.unsynced.is_active();
     let is_refusable = is_active && !muted && server.persistence.aof.refusal().is_some();
     let changed = server.propagation.offset() != before.offset || server.keyspace.events.has_vanished();
@@ -376,35 +382,22 @@ fn shown_argv<'a>(server: &mut Server, argv: &[&'a [u8]]) -> Vec<&'a [u8]> {
     shown
 }
 
+/// CLIENT REPLY SKIP mutes the reply of the next command, once.
 #[inline]
-fn finish(
-    server: &mut Server,
-    place: u32,
-    result: Result<Outcome, CommandError>,
-    deny_blocking: bool,
-    argv: &[&[u8]],
-    us: u64,
-) -> Called {
-    let called = match result {
-        Ok(Outcome::Done) => Called::Done,
-        other => finish_otherwise(server, place, other, deny_blocking, argv, us),
-    };
-    // CLIENT REPLY SKIP mutes the reply of the next command, once.
+fn advance_reply_skip(server: &mut Server, place: u32) {
     const SKIPS: ClientFlags = ClientFlags::REPLY_SKIP.or(ClientFlags::REPLY_SKIP_NEXT);
     if let Some(client) = server.clients.at(place)
         && client.flags.has(SKIPS)
-        && !matches!(called, Called::Again)
     {
         let skips_next = client.flags.has(ClientFlags::REPLY_SKIP_NEXT);
         let flags = client.flags.without(SKIPS);
         client.flags = if skips_next { flags.or(ClientFlags::REPLY_SKIP) } else { flags };
     }
-    called
 }
 
 /// Handles every result of a handler other than plain success.
 #[inline(never)]
-fn finish_otherwise(
+fn apply_outcome(
     server: &mut Server,
     place: u32,
     result: Result<Outcome, CommandError>,
@@ -437,7 +430,7 @@ fn finish_otherwise(
         Outcome::WhenNodesSaved => wait_for_nodes_conf(server, place),
         Outcome::WithServer(run) => {
             let result = continue_with_server(server, place, run, argv, deny_blocking);
-            called = finish_otherwise(server, place, result, deny_blocking, argv, us);
+            called = apply_outcome(server, place, result, deny_blocking, argv, us);
         }
         Outcome::RunQueued => called = Called::RunQueued,
         Outcome::RunScript(_) => {}
