@@ -162,10 +162,7 @@ fn local_sentinels_fail_over_and_keep_the_roles() {
     expect(&mut script(&lab, "sentinel", "start --requirepass secret"), 0, "slaves=2,sentinels=3");
     let nodes = || lab.json("sentinel local status")["nodes"].clone();
     expect(Command::new("sh").args(["-c", &format!("kill -9 {}", nodes()[3]["pid"])]), 0, "");
-    wait_until(|| {
-        std::thread::sleep(std::time::Duration::from_millis(200));
-        !nodes().to_string().contains(&format!("127.0.0.1:{},", lab.port(3)))
-    });
+    wait_until(|| !nodes().to_string().contains(&format!("127.0.0.1:{},", lab.port(3))));
     expect(&mut script(&lab, "sentinel", "stop"), 0, "Stopped 5 nodes");
     lab.ok("sentinel local start");
     assert_eq!(nodes()[3]["role"], "replica");
