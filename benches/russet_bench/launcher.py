@@ -53,9 +53,9 @@ class Server:
         return dict(zip(names, map(float, rows[-1][-len(names) :]), strict=True))
 
     @contextmanager
-    def background_load(self, arguments: str) -> Iterator[None]:
+    def background_load(self, arguments: str) -> Iterator[subprocess.Popen[bytes]]:
         with spawn(self._load_command(f"-n 2000000000 {arguments}")) as process:
-            yield
+            yield process
             if process.poll() is not None:
                 raise LoadError("redis-benchmark exited during the measurement")
 

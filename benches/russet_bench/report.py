@@ -33,8 +33,14 @@ Sample: TypeAlias = dict[Metric, float]
 
 
 class Report:
-    def __init__(self, description: str | None, programs: Sequence[Program], rounds: int) -> None:
-        """The first line of `description` is the title, and the rest is the method."""
+    def __init__(
+        self, description: str | None, programs: Sequence[Program], rounds: int, *, is_paired: bool = False
+    ) -> None:
+        """The first line of `description` is the title, and the rest is the method.
+
+        `is_paired` means that the servers of one round ran under the same conditions, so their ratio is meaningful.
+        """
+        self._is_paired = is_paired
         title, _, self._method = (description or "").partition("\n")
         self._title, self._programs, self._rounds = title.rstrip("."), programs, rounds
         self._rows: dict[Metric, list[list[float]]] = {}
@@ -62,11 +68,14 @@ class Report:
             for metric, columns in self._rows.items()
         ]
         if len(names) > 1:
-            legend += f" The ratio divides the median of {names[0]} by the best other median;"
-            legend += " it is omitted where the ranges overlap."
+            if self._is_paired:
+                legend += f" The ratio divides {names[0]} by the best other server of the same round."
+            else:
+                legend += f" The ratio divides the median of {names[0]} by the best other median;"
+                legend += " it is omitted where the ranges overlap."
             names.append("ratio")
             for row, (metric, columns) in zip(rows, self._rows.items(), strict=True):
-                row.append(comparison(metric, columns))
+                row.append((paired_comparison if self._is_paired else comparison)(metric, columns))
         table = [["measurement", *names], ["---"] * (len(names) + 1), *rows]
         paragraphs = [_wrap(self._method), _wrap(f"{_provenance()} {legend}")]
         return "\n\n".join([f"## {self._title}", *paragraphs, "".join(f"| {' | '.join(row)} |\n" for row in table)])
@@ -94,6 +103,15 @@ def comparison(metric: Metric, columns: Sequence[Sequence[float]]) -> str:
     if not beats(best, subject) and not all(beats(subject, values) for values in others):
         return "within noise"
     return f"{median(subject) / median(best):.2f}" if median(best) else "n/a"
+
+
+def paired_comparison(metric: Metric, columns: Sequence[Sequence[float]]) -> str:
+    """The median and range of the first server's ratio to the best other one in each round."""
+    best = max if metric.higher_is_better else min
+    ratios = [subject / best(others) for subject, *others in zip(*columns, strict=True)]
+    if len(ratios) < MIN_ROUNDS:
+        return "too few rounds"
+    return f"{median(ratios):.2f} ({min(ratios):.2f} to {max(ratios):.2f})"
 
 
 def labelled(case: str, sample: Sample) -> Sample:

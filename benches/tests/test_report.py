@@ -5,7 +5,7 @@ import unittest
 from russet_bench import ROOT
 from russet_bench.commands import compare
 from russet_bench.launcher import Program
-from russet_bench.report import Metric, Report, comparison, percentile, replace_sections
+from russet_bench.report import Metric, Report, comparison, paired_comparison, percentile, replace_sections
 
 TIME, RATE = Metric("time", 0), Metric("rate", higher_is_better=True)
 LOW, MIDDLE, HIGH = range(8, 13), range(18, 23), range(38, 43)
@@ -31,6 +31,11 @@ class ReportTest(unittest.TestCase):
             report.measure(lambda _: {TIME: next(values)}, "case")
         self.assertIn("## Title\n\nThe method.\n", str(report))
         self.assertIn("| case: time | 4 (0 to 8) | 5 (1 to 9) | within noise |\n", str(report))
+
+    def test_paired_ratios_cancel_the_speed_of_each_round(self):
+        columns = [[9, 18, 27, 36, 40], [10, 20, 30, 50, 60], [11, 22, 33, 40, 50]]
+        self.assertEqual(paired_comparison(TIME, columns), "0.90 (0.80 to 0.90)")
+        self.assertEqual(paired_comparison(TIME, [[1], [2]]), "too few rounds")
 
     def test_percentiles(self):
         self.assertEqual([percentile([3, 1, 2], rank) for rank in (0, 50, 100)], [1, 2, 3])

@@ -1,29 +1,38 @@
 """Large values and fan-out.
 
 CPU time of the server per request, in microseconds. redis-benchmark runs `--clients` (50) on 64 MB of values that have
-already been overwritten, without pipelining unless a row says so. PUBLISH has 10 clients. With one thread, the
-server and the load are pinned to separate cores.
+already been overwritten, without pipelining unless a row says so. Values of 64 KB or more have also been read about 12
+times, so Russet sends them without a copy. PUBLISH has 10 clients. With one thread, the server and the load are pinned
+to separate cores. Each server keeps its own redis-benchmark and connections for a whole row. These take turns of 50 ms
+in random order, so that all servers of a round see the same changes in the machine's speed. A round has 12 turns per
+server, after a warm-up round.
 """
 
+import random
 import selectors
+import signal
 import socket
 import threading
+import time
 from argparse import ArgumentParser, Namespace
-from contextlib import ExitStack
-from functools import partial
-from statistics import fmean
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from subprocess import Popen
 
 from .. import BenchError, options, probes
 from ..client import HOST
 from ..launcher import Program, Server, launch, wait_until
-from ..report import Metric, Report, Sample
+from ..report import Metric, Report
 from .compare import build, reference_servers
 
 SIZES_KB = ["1", "4", "10", "16", "64", "256", "512", "1024"]
 PIPELINED_KB = (10, 16)
 DATASET_KB = 64 * 1024
+WARMED_UP_KB_MIN = 64
+WARM_UP_READS = 12
 SUBSCRIBERS = 100
-PARTS_PER_ROUND = 4
+TURN_SECONDS = 0.05
+TURNS_PER_ROUND = 12
 
 
 def add_arguments(parser: ArgumentParser) -> None:
@@ -31,51 +40,87 @@ def add_arguments(parser: ArgumentParser) -> None:
     parser.add_argument("--threads", type=options.at_least(1), default=1, help="io-threads (default: %(default)s)")
     parser.add_argument("--clients", type=options.at_least(1), default=50)
     parser.add_argument("--sizes", type=options.subset_of(SIZES_KB), default=SIZES_KB, help="in KB, with commas")
-    parser.add_argument("--scale", type=options.scale, default=1.0, help="factor for the number of requests")
+    parser.add_argument("--scale", type=options.scale, default=1.0, help="factor for the number of turns in a round")
     parser.add_argument("--program", help="a Russet executable to use instead of building one")
 
 
 def run(args: Namespace) -> None:
     programs = [Program("Russet", args.program or build()), *reference_servers(include_older=False)]
-    report = Report(__doc__, programs, args.rounds)
+    report = Report(__doc__, programs, args.rounds, is_paired=True)
     for size in args.sizes:
-        with ExitStack() as stack:
-            # The servers stay up, so that the measurements of one round follow each other closely.
-            servers = [start(stack, program, args) for program in programs]
+        with start(programs, args) as servers:
             measure_size(report, servers, int(size), args)
-    report.measure(partial(measure_publish, args=args))
+    with start(programs, args) as servers, ExitStack() as stack:
+        for server in servers:
+            stack.enter_context(subscribers(server))
+        for size in (64, 10240):
+            metric = Metric(f"PUBLISH of {size:,} bytes to {SUBSCRIBERS} subscribers", 1)
+            measure_row(report, servers, metric, f"-c 10 PUBLISH news {'x' * size}", args)
     print(report)
 
 
-def start(stack: ExitStack, program: Program, args: Namespace) -> Server:
-    return stack.enter_context(launch(program, ["--io-threads", str(args.threads)], pin=args.threads == 1))
+@contextmanager
+def start(programs: list[Program], args: Namespace) -> Iterator[list[Server]]:
+    threads = ["--io-threads", str(args.threads)]
+    with ExitStack() as stack:
+        yield [stack.enter_context(launch(program, threads, pin=args.threads == 1)) for program in programs]
 
 
 def measure_size(report: Report, servers: list[Server], size_kb: int, args: Namespace) -> None:
-    keys, requests = DATASET_KB // size_kb, max(100, int(args.scale * 1_000_000 / (size_kb + 30) / PARTS_PER_ROUND))
+    keys = DATASET_KB // size_kb
     values = f"-c {args.clients} -d {size_kb * 1024} -r {keys}"
     for server in servers:
         server.load(f"-t set -n {5 * keys} -P {max(1, 32 // size_kb)} {values}")
+        if size_kb >= WARMED_UP_KB_MIN:
+            server.load(f"-t get -n {WARM_UP_READS * keys} {values}")
     for pipeline in (1, 4) if size_kb in PIPELINED_KB else (1,):
         for command in ("GET", "SET"):
             metric = Metric(f"{command} {size_kb:,} KB" + (f", pipeline {pipeline}" if pipeline > 1 else ""), 1)
-            load = f"-t {command} -P {pipeline} {values}"
-            for _ in report.rounds(metric.label):
-                # The servers alternate within a round too, because a machine's speed can change within a second.
-                parts = [[cpu_us(server, requests, load) for server in servers] for _ in range(PARTS_PER_ROUND)]
-                for column, results in enumerate(zip(*parts, strict=True)):
-                    report.add(column, {metric: fmean(results)})
+            measure_row(report, servers, metric, f"-t {command} -P {pipeline} {values}", args)
 
 
-def cpu_us(server: Server, requests: int, load: str) -> float:
-    commands, before = probes.commands_processed(server), probes.cpu_seconds(server)
-    server.load(f"-n {requests} {load}")
-    return (probes.cpu_seconds(server) - before) / (probes.commands_processed(server) - commands) * 1e6
-
-
-def measure_publish(program: Program, args: Namespace) -> Sample:
+def measure_row(report: Report, servers: list[Server], metric: Metric, load: str, args: Namespace) -> None:
+    turns = max(1, round(args.scale * TURNS_PER_ROUND))
     with ExitStack() as stack:
-        server, selector = start(stack, program, args), stack.enter_context(selectors.DefaultSelector())
+        loads = [stack.enter_context(paused_load(server, load)) for server in servers]
+        take_turns(loads, TURNS_PER_ROUND)
+        for _ in report.rounds(metric.label):
+            starts = [(probes.commands_processed(server), probes.cpu_seconds(server)) for server in servers]
+            take_turns(loads, turns)
+            for column, (server, (commands, seconds)) in enumerate(zip(servers, starts, strict=True)):
+                cpu_us = (probes.cpu_seconds(server) - seconds) * 1e6
+                report.add(column, {metric: cpu_us / (probes.commands_processed(server) - commands)})
+
+
+@contextmanager
+def paused_load(server: Server, load: str) -> Iterator[Popen[bytes]]:
+    """Starts redis-benchmark and suspends it once it is sending requests."""
+    with server.background_load(load) as process:
+
+        def is_sending() -> bool:
+            before = probes.commands_processed(server)
+            time.sleep(TURN_SECONDS)
+            return process.poll() is not None or probes.commands_processed(server) > before + 10
+
+        wait_until("redis-benchmark to start", is_sending)
+        process.send_signal(signal.SIGSTOP)
+        yield process
+
+
+def take_turns(loads: list[Popen[bytes]], turns: int) -> None:
+    for _ in range(turns):
+        for load in random.sample(loads, len(loads)):
+            load.send_signal(signal.SIGCONT)
+            time.sleep(TURN_SECONDS)
+            load.send_signal(signal.SIGSTOP)
+    # The last server finishes the requests that it has received.
+    time.sleep(TURN_SECONDS)
+
+
+@contextmanager
+def subscribers(server: Server) -> Iterator[None]:
+    with ExitStack() as stack:
+        selector = stack.enter_context(selectors.DefaultSelector())
         for _ in range(SUBSCRIBERS):
             subscriber = stack.enter_context(socket.create_connection((HOST, server.port)))
             subscriber.sendall(b"SUBSCRIBE news\r\n")
@@ -86,15 +131,9 @@ def measure_publish(program: Program, args: Namespace) -> Sample:
         reader.start()
         stack.callback(reader.join)
         stack.callback(done.set)
-        sample = {
-            Metric(f"PUBLISH of {size:,} bytes to {SUBSCRIBERS} subscribers", 1): cpu_us(
-                server, max(100, int(args.scale * requests)), f"-c 10 PUBLISH news {'x' * size}"
-            )
-            for size, requests in ((64, 5000), (10240, 1000))
-        }
+        yield
         if server.client.call("PUBLISH", "news", "") != SUBSCRIBERS:
-            raise BenchError(f"{program.name} disconnected a subscriber")
-        return sample
+            raise BenchError("a server disconnected a subscriber")
 
 
 def drain(selector: selectors.BaseSelector, done: threading.Event) -> None:
