@@ -609,6 +609,8 @@ directives! {
         "min-string-size-avoid-copy-reply-threaded" => min_string_size_avoid_copy_reply_threaded: i32 = 65_536, HIDDEN.or(UNUSED), int(0, INT_MAX);
         /// Maximum number of keys prefetched together, across clients (0 disables this).
         "prefetch-batch-max-size" => prefetch_batch_max_size: i32 = 16, MODIFIABLE, int(0, 128);
+        /// Send frequently read strings of 64 KiB to 4 MiB without copying them into the socket (Linux, without TLS).
+        "zero-copy-replies" => zero_copy_replies: bool = true, IMMUTABLE;
         /// Number of pipelined requests parsed ahead.
         "lookahead" => lookahead: i32 = 16, UNUSED, int(1, INT_MAX);
         /// CPU affinity of the main thread.

@@ -516,6 +516,15 @@ impl Node {
         Some(result)
     }
 
+    /// Is the client in the middle of a long argument?
+    pub(crate) fn awaits_argument(&mut self, place: u32) -> bool {
+        self.server
+            .clients
+            .at(place)
+            .and_then(|client| client.partial.as_ref())
+            .is_some_and(|partial| partial.big.is_some())
+    }
+
     /// Takes the long argument that the client is sending, to read into it. The client must get no other input before
     /// `return_argument`.
     #[inline]

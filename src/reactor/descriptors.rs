@@ -31,8 +31,8 @@ fn reserved_links(server: &Server) -> usize {
 /// Does the limit allow `sockets` beside the present clients and all files? Raises it if necessary.
 fn fits(server: &Server, sockets: usize) -> bool {
     let spill_files = if server.replication.is_active { spill_budget::FILES_MAX } else { 0 };
-    // A poll and a waker each.
-    let io_threads = 2 * server.stats.io_threads.len();
+    // A poll, a waker and both ends of a pipe each.
+    let io_threads = 4 * server.stats.io_threads.len();
     let http = crate::http::descriptors_max(server);
     let needed = (server.clients.len() + sockets + spill_files + io_threads + http) as u64 + RESERVED_FILES;
     sys::raise_open_files(needed + HEADROOM) >= needed

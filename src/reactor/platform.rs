@@ -10,6 +10,7 @@ pub(crate) use portable::*;
 
 #[cfg(all(target_os = "linux", not(russet_portable)))]
 mod linux {
+    use std::os::fd::{AsRawFd, BorrowedFd};
     use std::os::linux::net::SocketAddrExt;
     use std::os::unix::net::SocketAddr;
     use std::{fs, io};
@@ -20,6 +21,10 @@ mod linux {
 
     /// Multipath TCP.
     pub(crate) const MPTCP: Protocol = Protocol::MPTCP;
+    /// Can pages be passed to a socket by reference?
+    pub(crate) const CAN_SPLICE: bool = true;
+    /// The flag for a send that further bytes follow at once.
+    pub(crate) const SEND_MORE: i32 = libc::MSG_MORE;
     const OOM_SCORE_PATH: &str = "/proc/self/oom_score_adj";
 
     /// Lowers this thread's share of a processor that other threads want too. When the thread becomes ready, it does not
@@ -75,9 +80,47 @@ mod linux {
 
     /// Makes the kernel start writing a file's changed pages, so that a later sync has little to do.
     pub(crate) fn start_sync(file: &fs::File) {
-        use std::os::fd::AsRawFd;
         // SAFETY: the descriptor is open for as long as `file` is borrowed. Failure costs nothing but time later.
         unsafe { libc::sync_file_range(file.as_raw_fd(), 0, 0, libc::SYNC_FILE_RANGE_WRITE) };
+    }
+
+    /// Sets the capacity of a pipe.
+    pub(crate) fn resize_pipe(pipe: BorrowedFd<'_>, bytes: usize) -> io::Result<()> {
+        // SAFETY: the descriptor is open, and this command takes an integer.
+        let result = unsafe { libc::fcntl(pipe.as_raw_fd(), libc::F_SETPIPE_SZ, bytes as libc::c_int) };
+        byte_count(result as isize).map(drop)
+    }
+
+    /// Puts references to `bytes` into a pipe, and returns how many fitted. The reader sees any later change to them.
+    pub(crate) fn lend_pages(pipe: BorrowedFd<'_>, bytes: &[u8]) -> io::Result<usize> {
+        let part = libc::iovec { iov_base: bytes.as_ptr().cast_mut().cast(), iov_len: bytes.len() };
+        // SAFETY: the part describes live memory. The caller passes a pipe's write end, so the kernel only reads it.
+        byte_count(unsafe { libc::vmsplice(pipe.as_raw_fd(), &part, 1, libc::SPLICE_F_NONBLOCK) })
+    }
+
+    /// Moves up to `count` bytes from a pipe to a socket, without copying them.
+    pub(crate) fn splice(
+        pipe: BorrowedFd<'_>,
+        socket: BorrowedFd<'_>,
+        count: usize,
+        has_more: bool,
+    ) -> io::Result<usize> {
+        let flags = libc::SPLICE_F_NONBLOCK | if has_more { libc::SPLICE_F_MORE } else { 0 };
+        let no_offset = std::ptr::null_mut();
+        // SAFETY: both descriptors are open, and null offsets are required for pipes and sockets.
+        byte_count(unsafe { libc::splice(pipe.as_raw_fd(), no_offset, socket.as_raw_fd(), no_offset, count, flags) })
+    }
+
+    /// Replaces whole pages of the heap with zeroed ones. Socket buffers keep the old pages. False if it fails.
+    pub(crate) fn replace_pages(pages: &mut [u8]) -> bool {
+        // SAFETY: the slice is borrowed exclusively and zeros are valid bytes. The call refuses an unaligned start, and the
+        // length is not rounded up.
+        pages.len().is_multiple_of(sys::page_bytes())
+            && unsafe { libc::madvise(pages.as_mut_ptr().cast(), pages.len(), libc::MADV_DONTNEED) } == 0
+    }
+
+    fn byte_count(result: isize) -> io::Result<usize> {
+        usize::try_from(result).map_err(|_| io::Error::last_os_error())
     }
 
     /// Keeps transparent huge pages away from this process.
@@ -188,6 +231,7 @@ mod linux {
 /// Performance hints do nothing, and features that an operator must request fail as unsupported.
 #[cfg(any(not(target_os = "linux"), russet_portable, test))]
 mod portable {
+    use std::os::fd::BorrowedFd;
     use std::os::unix::net::SocketAddr;
     use std::sync::atomic::{AtomicU32, Ordering};
     use std::{fs, io};
@@ -198,6 +242,8 @@ mod portable {
     use crate::storage::alloc;
 
     pub(crate) const MPTCP: Protocol = Protocol::TCP;
+    pub(crate) const CAN_SPLICE: bool = false;
+    pub(crate) const SEND_MORE: i32 = 0;
 
     /// POSIX's `setpriority` would apply to the whole process.
     pub(crate) fn lower_priority(_niceness: i32) {}
@@ -213,6 +259,27 @@ mod portable {
     }
 
     pub(crate) fn start_sync(_file: &fs::File) {}
+
+    pub(crate) fn resize_pipe(_pipe: BorrowedFd<'_>, _bytes: usize) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
+    pub(crate) fn lend_pages(_pipe: BorrowedFd<'_>, _bytes: &[u8]) -> io::Result<usize> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
+    pub(crate) fn splice(
+        _pipe: BorrowedFd<'_>,
+        _socket: BorrowedFd<'_>,
+        _count: usize,
+        _has_more: bool,
+    ) -> io::Result<usize> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
+    pub(crate) fn replace_pages(_pages: &mut [u8]) -> bool {
+        false
+    }
 
     pub(crate) fn disable_thp() {}
 
@@ -293,6 +360,7 @@ mod tests {
         MPTCP lower_priority shorten_slice current_cpu bind_thread_to start_sync disable_thp has_steady_cycles
         thread_id executable_start is_main_thread is_sent_by_process thread_cpu_seconds resident_bytes
         physical_bytes oom_score set_oom_score argument_bounds mark_socket abstract_address
+        CAN_SPLICE SEND_MORE resize_pipe lend_pages splice replace_pages
     }
 
     #[test]

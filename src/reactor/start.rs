@@ -169,6 +169,9 @@ fn start(
     if config.disable_thp {
         sys::disable_thp();
     }
+    if config.zero_copy_replies {
+        super::net::zero_copy::enable();
+    }
     let clock = Clock::new();
     let shutting_down = Arc::new(AtomicBool::new(false));
     let tls = tls::configure(&config);

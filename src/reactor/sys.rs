@@ -354,14 +354,18 @@ pub(super) fn read_appending(
     rest: &mut [u8],
 ) -> std::io::Result<usize> {
     use std::os::fd::AsRawFd;
-    let parts = [
+    let mut parts = [
         libc::iovec { iov_base: bytes.spare_capacity_mut()[..count].as_mut_ptr().cast(), iov_len: count },
         libc::iovec { iov_base: rest.as_mut_ptr().cast(), iov_len: rest.len() },
     ];
+    // recvmsg skips the file layer that readv passes.
+    // SAFETY: msghdr is plain data for which zeros are valid.
+    let mut message: libc::msghdr = unsafe { std::mem::zeroed() };
+    (message.msg_iov, message.msg_iovlen) = (parts.as_mut_ptr(), 2);
     // SAFETY: both parts describe writable memory that is borrowed exclusively for this call.
-    let result = unsafe { libc::readv(socket.as_raw_fd(), parts.as_ptr(), 2) };
+    let result = unsafe { libc::recvmsg(socket.as_raw_fd(), &mut message, 0) };
     let total = usize::try_from(result).map_err(|_| std::io::Error::last_os_error())?;
-    // SAFETY: readv fills the parts in order, so it has initialized this much of the spare capacity.
+    // SAFETY: recvmsg fills the parts in order, so it has initialized this much of the spare capacity.
     unsafe { bytes.set_len(bytes.len() + total.min(count)) };
     Ok(total)
 }

@@ -305,6 +305,11 @@ impl Output {
         (slices, count)
     }
 
+    /// The shared value that the slice with this index is a part of.
+    pub(crate) fn blob_at(&self, index: usize) -> Option<&Shared<Vec<u8>>> {
+        if let Piece::Blob(blob) = self.pieces.get(index)? { Some(blob) } else { None }
+    }
+
     /// Notes that `count` bytes have been sent.
     pub fn advance(&mut self, mut count: usize) {
         self.sent_total += count as u64;

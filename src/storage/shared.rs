@@ -6,13 +6,20 @@ use std::alloc::Layout;
 use std::marker::PhantomData;
 use std::ops::Deref;
 use std::ptr::NonNull;
-use std::sync::atomic::{AtomicU32, Ordering, fence};
+use std::sync::atomic::{AtomicU8, AtomicU32, Ordering, fence};
 
 use super::mover::Mover;
 use super::prefetch::prefetch;
 
+/// A bit of `refs` that keeps a frozen string from ever being unique (see `frozen`). Only `Shared<Vec<u8>>` sets it.
+const FROZEN: u32 = 1 << 31;
+/// The bit of `refs` that the count must not reach.
+const OVERFLOW: u32 = 1 << 30;
+
 struct Inner<T> {
     refs: AtomicU32,
+    /// How often a string has been sent. It takes padding bytes.
+    sends: AtomicU8,
     value: T,
 }
 
@@ -31,7 +38,7 @@ unsafe impl<T: Send + Sync> Sync for Shared<T> {}
 impl<T> Shared<T> {
     /// Moves `value` into a new shared allocation.
     pub fn new(value: T) -> Shared<T> {
-        let inner = Box::new(Inner { refs: AtomicU32::new(1), value });
+        let inner = Box::new(Inner { refs: AtomicU32::new(1), sends: AtomicU8::new(0), value });
         Shared { inner: NonNull::from(Box::leak(inner)), owns: PhantomData }
     }
 
@@ -94,6 +101,23 @@ impl<T> Shared<T> {
     }
 }
 
+impl Shared<Vec<u8>> {
+    /// Counts a transmission and returns the total, which saturates. Concurrent calls may count as one.
+    pub(super) fn count_send(&self) -> u8 {
+        let sends = self.inner().sends.load(Ordering::Relaxed).saturating_add(1);
+        self.inner().sends.store(sends, Ordering::Relaxed);
+        sends
+    }
+
+    pub(super) fn freeze(&self) {
+        self.inner().refs.fetch_or(FROZEN, Ordering::Relaxed);
+    }
+
+    pub(super) fn is_frozen(&self) -> bool {
+        self.inner().refs.load(Ordering::Relaxed) & FROZEN != 0
+    }
+}
+
 impl<T: Default> Default for Shared<T> {
     fn default() -> Shared<T> {
         Shared::new(T::default())
@@ -114,17 +138,24 @@ impl<T: Clone> Shared<T> {
 impl<T> Clone for Shared<T> {
     fn clone(&self) -> Shared<T> {
         let old = self.inner().refs.fetch_add(1, Ordering::Relaxed);
-        assert!(old < u32::MAX / 2, "reference count overflow");
+        assert!(old & OVERFLOW == 0, "reference count overflow");
         Shared { inner: self.inner, owns: PhantomData }
     }
 }
 
 impl<T> Drop for Shared<T> {
     fn drop(&mut self) {
-        if self.inner().refs.fetch_sub(1, Ordering::Release) != 1 {
+        let old = self.inner().refs.fetch_sub(1, Ordering::Release);
+        if old & !FROZEN != 1 {
             return;
         }
         fence(Ordering::Acquire);
+        if old & FROZEN != 0 {
+            // SAFETY: this was the last owner of the box from `new`, and only a `Shared<Vec<u8>>` can be frozen.
+            return super::frozen::release(
+                unsafe { Box::from_raw(self.inner.cast::<Inner<Vec<u8>>>().as_ptr()) }.value,
+            );
+        }
         // SAFETY: the count reached zero: this was the last owner, and the box came from `new`.
         drop(unsafe { Box::from_raw(self.inner.as_ptr()) });
     }

@@ -12,20 +12,20 @@ fn start(threads: &str, options: &[&str]) -> Server {
     Server::start(env!("CARGO_BIN_EXE_russet"), &[&["--io-threads", threads], options].concat())
 }
 
-fn with_each_count(options: &[&str], test: impl Fn(&Server)) {
+pub fn with_each_count(options: &[&str], test: impl Fn(&Server)) {
     ["1", "4"].into_iter().for_each(|threads| test(&start(threads, options)));
 }
 
-fn bulk(bytes: &[u8]) -> Vec<u8> {
+pub fn bulk(bytes: &[u8]) -> Vec<u8> {
     [format!("${}\r\n", bytes.len()).as_bytes(), bytes, b"\r\n"].concat()
 }
 
-fn request(argv: &[&[u8]]) -> Vec<u8> {
+pub fn request(argv: &[&[u8]]) -> Vec<u8> {
     [format!("*{}\r\n", argv.len()).into_bytes(), argv.iter().map(|arg| bulk(arg)).collect::<Vec<_>>().concat()]
         .concat()
 }
 
-fn send(server: &Server, bytes: impl AsRef<[u8]>) -> TcpStream {
+pub fn send(server: &Server, bytes: impl AsRef<[u8]>) -> TcpStream {
     let mut stream = server.connect();
     stream.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
     stream.write_all(bytes.as_ref()).unwrap();
@@ -38,7 +38,7 @@ fn read_all(mut stream: &TcpStream) -> Vec<u8> {
     bytes
 }
 
-fn ask(server: &Server, line: &str) -> String {
+pub fn ask(server: &Server, line: &str) -> String {
     let replies = String::from_utf8(read_all(&send(server, format!("{line}\r\nQUIT\r\n")))).unwrap();
     replies.strip_suffix("\r\n+OK\r\n").unwrap().to_owned()
 }
@@ -52,7 +52,7 @@ fn wait_for(server: &Server, line: &str, text: &str) {
     }
 }
 
-fn used_memory(server: &Server) -> i64 {
+pub fn used_memory(server: &Server) -> i64 {
     String::from_utf8(read_all(&send(server, [request(&[b"INFO", b"memory"]), request(&[b"QUIT"])].concat())))
         .unwrap()
         .lines()

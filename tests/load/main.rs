@@ -3,6 +3,7 @@
 mod io_threads;
 #[path = "../support/server.rs"]
 mod server;
+mod zero_copy;
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::TcpStream;

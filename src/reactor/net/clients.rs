@@ -21,6 +21,8 @@ const POOL_BUFFER_FIRST: usize = 1024;
 const WHOLE_OUTPUT_MAX: usize = 1024 * 1024 + REMAINDER_MAX;
 /// So few bytes beyond a turn's limit are not worth a write of their own.
 pub(super) const REMAINDER_MAX: usize = 4096;
+/// Enough slices for a shared value, its header and its line end.
+const FEW_SLICES: usize = 4;
 /// With this many clients to write to, replies go before published messages.
 const FAN_OUT_MIN: usize = 32;
 
@@ -76,23 +78,36 @@ impl MainLoop {
         }
     }
 
-    /// Reads a connection. Short reads are gathered before they are executed, so that their keys are prefetched together.
+    /// Reads a connection. If the read ends within a long argument, its next part is read without another poll.
     fn read(&mut self, place: usize) {
-        let Some(client) = self.node.server.clients.at(place as u32) else { return };
-        let Some(Some(connection)) = self.connections.get(place) else { return };
-        if connection.closing || connection.more_to_read {
+        if !self.read_once(place) {
             return;
+        }
+        let is_in_argument = self.node.awaits_argument(place as u32);
+        if !is_in_argument || self.node.is_turn_spent() || self.read_once(place) {
+            self.read_later(place);
+        }
+    }
+
+    /// True if the connection must be read again without a new event. Short reads are gathered before they are executed,
+    /// so that their keys are prefetched together.
+    fn read_once(&mut self, place: usize) -> bool {
+        let Some(client) = self.node.server.clients.at(place as u32) else { return false };
+        let Some(Some(connection)) = self.connections.get(place) else { return false };
+        if connection.closing || connection.more_to_read {
+            return false;
         }
         let (id, is_handshaking) = (connection.client, connection.socket.is_handshaking());
         let is_full = self.gathered.as_ref().is_some_and(|batch| batch.is_full());
         let must_execute_first = is_full || connection.ended || client.partial.is_some();
         if must_execute_first && (!self.execute_gathered() || self.node.has_input_left(place as u32)) {
-            return self.read_later(place);
+            self.read_later(place);
+            return false;
         }
         if is_handshaking && !self.shake_hands(place) {
-            return;
+            return false;
         }
-        let (Some(connection), Some(batch)) = (&mut self.connections[place], &mut self.gathered) else { return };
+        let (Some(connection), Some(batch)) = (&mut self.connections[place], &mut self.gathered) else { return false };
         let end = if let Some(mut argument) = self.node.lend_argument(place as u32) {
             let (_, end) = connection.read_argument(&mut argument);
             self.node.return_argument(place as u32, argument);
@@ -111,11 +126,7 @@ impl MainLoop {
         }
         match end {
             ReadEnd::Drained if !is_ready => {}
-            ReadEnd::Drained => _ = self.execute_gathered(),
-            ReadEnd::More => {
-                self.execute_gathered();
-                self.read_later(place);
-            }
+            ReadEnd::Drained | ReadEnd::More => _ = self.execute_gathered(),
             ReadEnd::Eof | ReadEnd::Failed => {
                 while !self.execute_gathered() {}
                 if end == ReadEnd::Failed || self.node.end_input(id) {
@@ -123,6 +134,7 @@ impl MainLoop {
                 }
             }
         }
+        end == ReadEnd::More
     }
 
     /// Executes the gathered reads, at least one, as far as the turn's time allows. True if none is left.
@@ -256,7 +268,11 @@ impl MainLoop {
             _ => WRITTEN_PER_TURN,
         };
         while !is_blocked && written < limit {
-            let write = if client.out.piece_count() == 0 { write_slices::<1> } else { write_slices::<SLICES> };
+            let write = match client.out.piece_count() {
+                0 => write_slices::<1>,
+                1..FEW_SLICES => write_slices::<FEW_SLICES>,
+                _ => write_slices::<SLICES>,
+            };
             let Some((offered, result)) = write(&mut connection.socket, &client.out, limit - written) else { break };
             match result {
                 Ok(0) => is_blocked = true,
@@ -331,5 +347,6 @@ fn write_slices<const N: usize>(
 ) -> Option<(usize, io::Result<usize>)> {
     let (slices, count) = out.slices::<N>(bytes_max);
     let slices = &slices[..count];
-    (count > 0).then(|| (slices.iter().map(|slice| slice.len()).sum(), socket.write_vectored(slices)))
+    let offered = slices.iter().map(|slice| slice.len()).sum();
+    (count > 0).then(|| (offered, socket.write_replies(slices, offered, |index| out.blob_at(index))))
 }

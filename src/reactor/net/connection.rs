@@ -9,11 +9,12 @@ use mio::event::Source;
 use mio::net::{TcpStream, UnixStream};
 use mio::{Interest, Registry, Token};
 
+use super::zero_copy::{self, SPLICED_BYTES_MIN};
 use crate::node::{READ_BYTES_MAX, ReadBatch};
 use crate::reactor::sys;
 use crate::reactor::tls::stream::TlsStream;
 use crate::server::ClientId;
-use crate::storage::Incoming;
+use crate::storage::{Incoming, Shared};
 
 /// Enough for a command and its key.
 const HEAD_BYTES: usize = 512;
@@ -59,6 +60,20 @@ impl Socket {
             (Socket::Tcp(stream), _) => socket2::SockRef::from(&*stream).send_vectored(slices),
             (Socket::Tls(stream), _) => stream.write_vectored(slices),
             (Socket::Unix(stream), _) => stream.write_vectored(slices),
+        }
+    }
+
+    /// As `write_vectored`, for `offered` bytes of replies. `string_at` returns the shared string that a slice is a part of.
+    #[inline]
+    pub(super) fn write_replies<'a>(
+        &mut self,
+        slices: &[IoSlice<'_>],
+        offered: usize,
+        string_at: impl Fn(usize) -> Option<&'a Shared<Vec<u8>>>,
+    ) -> io::Result<usize> {
+        match self {
+            Socket::Tcp(stream) if offered >= SPLICED_BYTES_MIN => zero_copy::write(stream, slices, &string_at),
+            _ => self.write_vectored(slices),
         }
     }
 

@@ -10,6 +10,7 @@ mod io_threads;
 mod line;
 mod links;
 pub(super) mod listener;
+pub(super) mod zero_copy;
 
 pub(super) use line::SharedLine;
 

@@ -39,6 +39,11 @@ impl Chunk {
         &source[self.range.clone()]
     }
 
+    /// The shared value that the bytes are a part of.
+    pub(crate) fn blob(&self) -> Option<&Shared<Vec<u8>>> {
+        if let Source::Blob(blob) = &self.source { Some(blob) } else { None }
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.range.is_empty()
     }

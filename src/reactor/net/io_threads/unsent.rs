@@ -86,7 +86,8 @@ fn write(socket: &mut Socket, mut chunks: &mut [Chunk], copied: &[u8], total: &m
                 offered += count;
                 IoSlice::new(&bytes[..count])
             });
-            socket.write_vectored(&slices.collect::<SmallVec<[IoSlice<'_>; SLICES]>>())
+            let slices: SmallVec<[IoSlice<'_>; SLICES]> = slices.collect();
+            socket.write_replies(&slices, offered, |index| chunks[index].blob())
         };
         match result {
             Ok(_) if chunks.is_empty() => return Written::All,

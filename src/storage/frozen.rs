@@ -1,0 +1,67 @@
+//! Frozen strings, whose pages the kernel may reference from socket buffers for an unknown time.
+//!
+//! The invariant is that a frozen page is never written again. A frozen `Shared` is never unique, so a change copies the
+//! string. Its last owner unmaps the pages before it frees the allocation, so the allocator's next user gets new ones.
+
+use std::ops::Range;
+use std::sync::OnceLock;
+
+use super::Shared;
+
+/// Strings of these lengths can be frozen. Shorter ones are cheaper to copy, and the upper bound limits the pause of
+/// the first change.
+pub(crate) const FROZEN_BYTES_MIN: usize = 64 * 1024;
+const FROZEN_BYTES_MAX: usize = 4 * 1024 * 1024;
+/// A string is copied into sockets this many times before it is frozen. Replacing its pages costs about as much as one
+/// or two such copies.
+const COPIED_SENDS: u8 = 8;
+
+static PAGER: OnceLock<Pager> = OnceLock::new();
+
+/// The operating system's part of freezing.
+pub(crate) struct Pager {
+    pub(crate) page_bytes: usize,
+    /// Replaces whole pages with new ones, and leaves the old ones unchanged. False if it fails.
+    pub(crate) replace: fn(&mut [u8]) -> bool,
+}
+
+/// Allows freezing. Only the first call has an effect.
+pub(crate) fn install(pager: Pager) {
+    PAGER.get_or_init(|| pager);
+}
+
+impl Shared<Vec<u8>> {
+    /// Counts a transmission of the string, and freezes it if it has been sent often enough.
+    pub(crate) fn note_send(&self) {
+        if (FROZEN_BYTES_MIN..=FROZEN_BYTES_MAX).contains(&self.len())
+            && PAGER.get().is_some()
+            && self.count_send() > COPIED_SENDS
+        {
+            self.freeze();
+        }
+    }
+
+    /// The offsets of the bytes that will never be overwritten. None unless the string is frozen.
+    pub(crate) fn frozen_range(&self) -> Option<Range<usize>> {
+        PAGER.get().filter(|_| self.is_frozen()).map(|pager| whole_pages(self, pager.page_bytes))
+    }
+}
+
+/// Frees a frozen string. It is leaked if its pages cannot be replaced, as in a process with locked memory.
+#[cold]
+pub(super) fn release(mut bytes: Vec<u8>) {
+    let is_replaced = PAGER.get().is_some_and(|pager| {
+        let pages = whole_pages(&bytes, pager.page_bytes);
+        pages.is_empty() || (pager.replace)(&mut bytes[pages])
+    });
+    if !is_replaced {
+        std::mem::forget(bytes);
+    }
+}
+
+/// The offsets of the pages that lie entirely within `bytes`.
+fn whole_pages(bytes: &[u8], page_bytes: usize) -> Range<usize> {
+    let address = bytes.as_ptr().addr();
+    let start = (address.next_multiple_of(page_bytes) - address).min(bytes.len());
+    start..start + (bytes.len() - start) / page_bytes * page_bytes
+}
