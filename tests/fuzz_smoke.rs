@@ -9,6 +9,7 @@ mod environment;
 mod node;
 
 use russet::base::rng::Rng;
+use russet::types::sketch::{self, Layered};
 
 /// How often each run is repeated with other seeds.
 fn times() -> u64 {
@@ -45,7 +46,7 @@ fn smoke_changed(driver: fn(&[u8]), samples: &[&[u8]], rounds: u64) {
 
 #[test]
 fn structures_agree_with_their_models() {
-    let all: [fn(&[u8]); 12] = [
+    let all: [fn(&[u8]); 13] = [
         drivers::array,
         drivers::listpack,
         drivers::packed,
@@ -58,6 +59,7 @@ fn structures_agree_with_their_models() {
         drivers::entry,
         drivers::stream,
         drivers::vectors,
+        drivers::sketch::paged_bytes,
     ];
     all.into_iter().for_each(|driver| smoke(driver, 40));
 }
@@ -110,6 +112,31 @@ fn rdb_files_are_loaded_or_refused_in_bounded_memory() {
             drivers::rdb_file(&[head, &[0x7f; 8][..], &vec![1; tail * 40]].concat());
         }
     }
+}
+
+#[test]
+fn filters_and_sketches_are_usable_or_refused() {
+    let (mut node, _host) = node::new(&[]);
+    let connection = russet::node::NewConnection { is_loopback: true, ..Default::default() };
+    let (_, place) = node.accept(connection).expect("room for a client");
+    node.begin_turn(russet::base::time::Now { mono: russet::base::time::MonoTime(1), unix_us: node::EPOCH_US });
+    node.receive(
+        place,
+        b"BF.INSERT 0 CAPACITY 2 ITEMS a b c\r\nCF.INSERT 1 CAPACITY 4 ITEMS a b c d e f\r\n\
+          CMS.INITBYDIM 2 20 2\r\nCMS.INCRBY 2 a 7\r\nTOPK.RESERVE 3 3 2 2 0.9\r\nTOPK.ADD 3 a b a\r\n\
+          TDIGEST.CREATE 4 COMPRESSION 2\r\nTDIGEST.ADD 4 1 2 3 4 5 6 7 8 9\r\n",
+    );
+    node.end_turn();
+    let db = node.server.keyspace.db(russet::keyspace::DbIndex(0));
+    let entry = |selector: u8| db.view(&[b'0' + selector]).expect("the key exists");
+    for selector in 0..5 {
+        let dump = russet::persistence::rdb::encode::dump(entry(selector));
+        assert_eq!(dump[2..10], drivers::sketch::IDS[usize::from(selector)].to_be_bytes());
+        smoke_changed(drivers::sketch::payload, &[&[&[selector], &dump[10..dump.len() - 10]].concat()], 3000);
+    }
+    let bloom = sketch::read::<sketch::bloom::Bloom>(entry(0)).expect("a Bloom filter").header();
+    let cuckoo = sketch::read::<sketch::cuckoo::Cuckoo>(entry(1)).expect("a cuckoo filter").header();
+    smoke_changed(drivers::sketch::header, &[&bloom, &cuckoo], 6000);
 }
 
 /// Five entries, a group of four consumers, two entries that were given back.

@@ -56,6 +56,51 @@ impl Compressor {
         self.base += input.len() as u32;
         fits.then_some(&self.out)
     }
+
+    /// Compresses a chunk of less than 2 GiB, even if that enlarges it. The streams of consecutive chunks form one stream.
+    pub fn compress_chunk(&mut self, chunk: &[u8]) -> &[u8] {
+        if self.compress(chunk, usize::MAX).is_none() {
+            self.out.clear();
+            push_literals(&mut self.out, chunk);
+        }
+        &self.out
+    }
+}
+
+/// Unpacks a stream piece by piece, retaining only the bytes that a copy can refer to.
+pub struct Decompressor<'a> {
+    input: &'a [u8],
+    window: Vec<u8>,
+    /// Bytes at the start of the window that have been returned.
+    returned: usize,
+}
+
+impl<'a> Decompressor<'a> {
+    /// Starts at the beginning of a stream.
+    pub fn new(input: &'a [u8]) -> Decompressor<'a> {
+        Decompressor { input, window: Vec::new(), returned: 0 }
+    }
+
+    /// Fills `out` with the next bytes.
+    ///
+    /// # Errors
+    /// If the stream is malformed or ends before.
+    pub fn fill(&mut self, out: &mut [u8]) -> Result<(), BadLzf> {
+        let obsolete = self.returned.saturating_sub(OFFSET_MAX);
+        self.window.drain(..obsolete);
+        let (start, end) = (self.returned - obsolete, self.returned - obsolete + out.len());
+        while self.window.len() < end {
+            self.input = unpack_item(self.input, &mut self.window, 0)?;
+        }
+        out.copy_from_slice(&self.window[start..end]);
+        self.returned = end;
+        Ok(())
+    }
+
+    /// Have all bytes of the stream been returned?
+    pub fn is_at_end(&self) -> bool {
+        self.input.is_empty() && self.returned == self.window.len()
+    }
 }
 
 /// Writes the stream of `input`; false if it takes more than `len_max` bytes.
@@ -95,37 +140,35 @@ pub fn decompress_to(input: &[u8], len: usize, out: &mut Vec<u8>) -> Result<(), 
     let begin = out.len();
     let end = begin.checked_add(len).ok_or(BadLzf)?;
     let mut rest = input;
-    while let [control, tail @ ..] = rest {
-        let control = *control as usize;
-        if control < LITERALS_MAX {
-            let (literals, after) = tail.split_at_checked(control + 1).ok_or(BadLzf)?;
-            out.extend_from_slice(literals);
-            rest = after;
-        } else {
-            let (copy_len, low, after) = match (control >> 5, tail) {
-                (7, [more, low, after @ ..]) => (*more as usize + 9, *low, after),
-                (short @ 1..7, [low, after @ ..]) => (short + 2, *low, after),
-                _ => return Err(BadLzf),
-            };
-            let back = ((control & 0x1f) << 8 | low as usize) + 1;
-            let from = out.len().checked_sub(back).filter(|&from| from >= begin).ok_or(BadLzf)?;
-            if out.len() + copy_len > end {
-                return Err(BadLzf);
-            }
-            if back >= copy_len {
-                out.extend_from_within(from..from + copy_len);
-            } else {
-                for p in from..from + copy_len {
-                    out.push(out[p]);
-                }
-            }
-            rest = after;
-        }
-        if out.len() > end {
-            return Err(BadLzf);
-        }
+    while !rest.is_empty() && out.len() <= end {
+        rest = unpack_item(rest, out, begin)?;
     }
     if out.len() == end { Ok(()) } else { Err(BadLzf) }
+}
+
+/// Appends the first item of `input`, and returns the rest. A copy may refer to `out` from `begin` on.
+#[inline]
+fn unpack_item<'a>(input: &'a [u8], out: &mut Vec<u8>, begin: usize) -> Result<&'a [u8], BadLzf> {
+    let (&control, tail) = input.split_first().ok_or(BadLzf)?;
+    let control = usize::from(control);
+    if control < LITERALS_MAX {
+        let (literals, rest) = tail.split_at_checked(control + 1).ok_or(BadLzf)?;
+        out.extend_from_slice(literals);
+        return Ok(rest);
+    }
+    let (copy_len, low, rest) = match (control >> 5, tail) {
+        (7, [more, low, rest @ ..]) => (*more as usize + 9, *low, rest),
+        (short @ 1..7, [low, rest @ ..]) => (short + 2, *low, rest),
+        _ => return Err(BadLzf),
+    };
+    let back = ((control & 0x1f) << 8 | low as usize) + 1;
+    let from = out.len().checked_sub(back).filter(|&from| from >= begin).ok_or(BadLzf)?;
+    // A copy that overlaps its result repeats a pattern, which doubles with each step.
+    let end = out.len() + copy_len;
+    while out.len() < end {
+        out.extend_from_within(from..out.len().min(from + end - out.len()));
+    }
+    Ok(rest)
 }
 
 /// Three bytes as a number. Four are read where there are so many: that is one load.

@@ -14,6 +14,7 @@ pub mod link;
 pub mod log;
 pub mod long_double;
 pub mod lzf;
+pub mod murmur;
 pub mod notify;
 pub mod number;
 pub mod partial_sort;

@@ -5,13 +5,16 @@ use std::rc::Rc;
 use crate::keyspace::Notify;
 use crate::keyspace::lru::AccessNotes;
 use crate::persistence::rdb::build::{BuildLimits, Head};
-use crate::persistence::rdb::{decode, encode, sliced_dump};
+use crate::persistence::rdb::{decode, encode, module, sliced_dump};
 use crate::resp::CommandError;
 use crate::server::context::{self, Args};
 use crate::server::sliced::{Header, SLICED_ELEMENTS_MIN, SlicedReply, Step};
 use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::spec::*;
+use crate::storage::module::TOO_LARGE;
 use crate::storage::{EntryRef, Object, OwnedEntry, Value};
+
+use super::sketch::MemoryLimit;
 
 /// The family.
 pub const COMMANDS: &[Command] = &[DUMP, RESTORE, RESTORE_ASKING];
@@ -182,9 +185,18 @@ fn restore(cx: &mut DataContext<'_>) -> CommandResult {
         _ if options.absolute => Some(ttl),
         _ => Some(cx.now.0.saturating_add(ttl)),
     };
-    let limits = BuildLimits::new(cx.config, cx.db.keyspace().hash_seed());
+    if let Some((name, version)) = module::unknown_type(payload) {
+        return Err(CommandError::err(format!(
+            "Bad data format: the module type '{name}' (encoding version {version}) is not supported"
+        )));
+    }
+    let mut limits = BuildLimits::new(cx.config, cx.db.keyspace().hash_seed());
+    limits.paged_bytes_max = MemoryLimit::of(cx).budget(0).0;
     let head = Head { key, expire, lru: options.access.bits(&cx.db.keyspace().policy, cx.now) };
     let entry = decode::payload(payload, head, &limits).map_err(|bad| {
+        if bad.what == TOO_LARGE {
+            return CommandError::coded("OOM the restored value would exceed the available memory");
+        }
         crate::base::log::warning(&format!("RESTORE: integrity check failed: {bad}"));
         CommandError::err("Bad data format")
     })?;

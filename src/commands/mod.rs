@@ -21,6 +21,7 @@ pub mod scripting;
 pub mod sentinel;
 pub mod server;
 pub mod set;
+pub mod sketch;
 pub mod stream;
 pub mod string;
 pub mod transactions;
@@ -49,6 +50,11 @@ pub const FAMILIES: &[&[Command]] = &[
     scripting::COMMANDS,
     server::COMMANDS,
     set::COMMANDS,
+    sketch::bloom::COMMANDS,
+    sketch::count_min::COMMANDS,
+    sketch::cuckoo::COMMANDS,
+    sketch::tdigest::COMMANDS,
+    sketch::topk::COMMANDS,
     stream::COMMANDS,
     string::COMMANDS,
     transactions::COMMANDS,

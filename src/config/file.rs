@@ -9,6 +9,7 @@ use crate::base::text::without_mark;
 
 use super::choice::not_one_of;
 use super::directive::Directive;
+use super::modules::{self, BuiltInModule};
 use super::setting::{Origin, Shape};
 use super::table::{Config, DIRECTIVES};
 use super::words::{quote, split_words};
@@ -294,7 +295,7 @@ impl Loader<'_> {
         match (entry.words[0].as_slice(), entry.words.len()) {
             (b"include", 2) => return self.include(&entry, depth),
             (b"rename-command", 3) => self.loaded.rename_commands.push(entry),
-            (b"loadmodule", 2..) => self.loaded.load_modules.push(entry),
+            (b"loadmodule", 2..) => return self.add_module(entry),
             (b"user", 2..) => return self.add_user(entry),
             (b"sentinel", 1) if self.role == Role::Sentinel => {}
             (b"sentinel", _) if self.role == Role::Sentinel => self.loaded.sentinel.push(entry),
@@ -339,6 +340,19 @@ impl Loader<'_> {
                 self.read_lines(&content, depth + 1)?;
             }
         }
+        Ok(())
+    }
+
+    /// The arguments of a built-in module are pairs of a directive and its value.
+    fn add_module(&mut self, entry: Entry) -> Result<(), LoadError> {
+        if BuiltInModule::of_path(&entry.words[1]).is_some() {
+            for pair in entry.words[2..].chunks(2) {
+                let directive = modules::directive_of(&pair[0]).and_then(|name| Directive::find(&name));
+                let directive = directive.ok_or_else(|| entry.error("Unknown module argument"))?;
+                self.read_directive(directive, &Entry { words: pair.to_vec(), ..entry.clone() })?;
+            }
+        }
+        self.loaded.load_modules.push(entry);
         Ok(())
     }
 

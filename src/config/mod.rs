@@ -6,6 +6,7 @@
 mod choice;
 mod directive;
 pub mod file;
+pub mod modules;
 pub mod rewrite;
 pub mod samples;
 pub mod set;

@@ -221,6 +221,30 @@ impl Setting for OomScoreAdjValues {
     }
 }
 
+/// The false positive rate of a Bloom filter.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct ErrorRate(pub f64);
+
+impl ErrorRate {
+    /// The rate of a number between 0 and 1, both excluded. A rate above 0.25 is lowered to that.
+    pub fn new(rate: f64) -> Option<ErrorRate> {
+        (rate > 0.0 && rate < 1.0).then_some(ErrorRate(rate.min(0.25)))
+    }
+}
+
+impl Setting for ErrorRate {
+    const SHAPE: Shape = Shape::Words("a number between 0 and 1; more than 0.25 counts as 0.25");
+
+    fn read(&mut self, words: &[&[u8]], _: &Shape, _: Origin) -> Result<(), String> {
+        *self = parse_f64(only_word(words)?).and_then(ErrorRate::new).ok_or("argument must be in the range (0, 1)")?;
+        Ok(())
+    }
+
+    fn show(&self, _: &Shape) -> Vec<u8> {
+        format_f64(self.0).into_bytes()
+    }
+}
+
 /// `latency-tracking-info-percentiles`: each from 0 to 100.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Percentiles(pub Vec<f64>);

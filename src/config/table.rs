@@ -588,6 +588,24 @@ directives! {
         /// Search vector sets on the main thread wherever that takes less than half a millisecond.
         "vset-force-single-threaded-execution" => vset_force_single_threaded_execution: bool = false, MODIFIABLE;
     }
+    section "Bloom and cuckoo filters" {
+        /// False positive rate of a Bloom filter that is created without one.
+        "bf-error-rate" => bf_error_rate: ErrorRate = ErrorRate(0.01), MODIFIABLE;
+        /// Capacity of a Bloom filter that is created without one.
+        "bf-initial-size" => bf_initial_size: u32 = 100, MODIFIABLE, int(1, 1 << 30);
+        /// Default growth factor of a full Bloom filter (0 makes new filters non-scaling).
+        "bf-expansion-factor" => bf_expansion_factor: u16 = 2, MODIFIABLE, int(0, 32_768);
+        /// Capacity of a cuckoo filter that is created without one; at least two buckets are allocated.
+        "cf-initial-size" => cf_initial_size: u32 = 1024, MODIFIABLE, int(2, 1 << 30);
+        /// Default number of items in a bucket of a cuckoo filter.
+        "cf-bucket-size" => cf_bucket_size: u16 = 2, MODIFIABLE, int(1, 255);
+        /// Default number of evictions after which an insertion expands a cuckoo filter.
+        "cf-max-iterations" => cf_max_iterations: u16 = 20, MODIFIABLE, int(1, 65_535);
+        /// Default growth factor of a full cuckoo filter (0 makes new filters non-scaling).
+        "cf-expansion-factor" => cf_expansion_factor: u16 = 1, MODIFIABLE, int(0, 32_768);
+        /// Number of layers at which a cuckoo filter rejects insertions.
+        "cf-max-expansions" => cf_max_expansions: u32 = 32, MODIFIABLE, int(1, 65_536);
+    }
     section "Threads and background tasks" {
         /// Frequency of periodic background tasks, from 1 to 500 per second.
         "hz" => hz: i32 = 10, MODIFIABLE, int(0, INT_MAX);

@@ -148,8 +148,8 @@ pub(crate) fn check_arity(server: &Server, id: CommandId, argv: &[&[u8]]) -> Res
 #[cold]
 #[inline(never)]
 fn wrong_arity(entry: &CommandEntry) -> CommandError {
-    // Redis knows the commands of its modules by names in capitals.
-    let is_capital = entry.info().flags.has(Flags::MODULE);
+    // Redis registers the commands of vector sets in capitals, and those of filters and sketches, which have a prefix, not.
+    let is_capital = entry.info().flags.has(Flags::MODULE) && !entry.full_name.contains('.');
     let name = if is_capital { entry.full_name.to_ascii_uppercase() } else { entry.full_name.clone() };
     CommandError::Arity(name.into())
 }

@@ -119,6 +119,8 @@ pub struct Keyspace {
     pub has_stream_extras: bool,
     /// Was there ever an array? Files of old versions cannot hold one.
     pub has_arrays: bool,
+    /// Bytes of physical memory, which bound the size of a filter or sketch. Zero if unknown.
+    pub system_memory: usize,
     /// Changes that are not safe on the disk yet. A reply that reveals one must wait.
     pub unsynced: unsynced::Unsynced,
     /// Leases, stale copies and absent markers.
@@ -166,6 +168,7 @@ impl Keyspace {
             garbage: Garbage::default(),
             has_stream_extras: false,
             has_arrays: false,
+            system_memory: 0,
             unsynced: unsynced::Unsynced::default(),
             leases: leases::LeaseTable::default(),
             rng: Rng::new(seed ^ 0x5eed),

@@ -10,6 +10,7 @@ use crate::base::hash::HashSeed;
 use crate::base::time::UnixMillis;
 use crate::config::Config;
 use crate::keyspace::{AccessPolicy, CutSize, CutStep, Keyspace, KeyspacePolicy};
+use crate::storage::module::Fidelity;
 
 use super::aof::loader::FileToLoad;
 use super::aof::manifest::{Manifest, path_of};
@@ -103,7 +104,8 @@ pub fn rdb_options(
         size,
         access,
         policy,
-        leaves_out_vectors: form != Form::Redis,
+        fidelity: Fidelity::Settled,
+        omits_module_types: form != Form::Redis,
         now,
     }
 }

@@ -18,6 +18,7 @@ use crate::base::log;
 use crate::base::sha;
 use crate::commands;
 use crate::config::file::{self, ConfigFiles, Entry, LoadError, Loaded, Role, Sources};
+use crate::config::modules::BuiltInModule;
 use crate::config::{Config, Directive, Text};
 use crate::node::Node;
 use crate::server::apply::warn_of_shutdown_flags;
@@ -163,7 +164,7 @@ fn start(
         log::notice(&format!("These directives are set but have no effect in Russet: {}", ignored.join(", ")));
     }
     warn_of_shutdown_flags(&config, &["shutdown-on-sigint", "shutdown-on-sigterm"]);
-    refuse_modules(&load_modules, &module_settings)?;
+    check_modules(&load_modules, &module_settings)?;
     crate::storage::alloc::track_other_threads();
     adjust_open_files(&mut config);
     if config.disable_thp {
@@ -240,7 +241,7 @@ fn start(
 /// Runs the start-up checks that neither listen nor write a file.
 pub(crate) fn validate(loaded: &Loaded, role: Role) -> Result<(), StartError> {
     let config = &loaded.config;
-    refuse_modules(&loaded.load_modules, &loaded.module_settings)?;
+    check_modules(&loaded.load_modules, &loaded.module_settings)?;
     tls::configure(config).map_err(|()| StartError::Logged)?;
     if config.unixsocket.is_empty() && (config.bind.0.is_empty() || (config.port, config.tls_port) == (0, 0)) {
         return Err(StartError::logged("No port, tls-port or unixsocket to listen on"));
@@ -256,10 +257,13 @@ pub(crate) fn validate(loaded: &Loaded, role: Role) -> Result<(), StartError> {
     Ok(())
 }
 
-fn refuse_modules(load_modules: &[Entry], module_settings: &[Entry]) -> Result<(), StartError> {
-    if let Some(module) = load_modules.first().and_then(|entry| entry.words.get(1)) {
-        let path = String::from_utf8_lossy(module);
-        return Err(StartError::logged(&format!("Can't load module from {path}: server aborting")));
+fn check_modules(load_modules: &[Entry], module_settings: &[Entry]) -> Result<(), StartError> {
+    for library in load_modules.iter().filter_map(|entry| entry.words.get(1)) {
+        let path = String::from_utf8_lossy(library);
+        let Some(BuiltInModule { name, .. }) = BuiltInModule::of_path(library) else {
+            return Err(StartError::logged(&format!("Can't load module from {path}: server aborting")));
+        };
+        log::notice(&format!("Module '{name}' is built in; {path} is not loaded"));
     }
     if !module_settings.is_empty() {
         return Err(StartError::logged(

@@ -17,6 +17,7 @@ use crate::persistence::rdb::writer::{AccessNote, RdbOptions, RdbWriter};
 use crate::persistence::snapshot::{PieceSink, Snapshot, SnapshotEnd, SnapshotOptions};
 use crate::persistence::state::{Purpose, Running};
 use crate::server::{REDIS_VERSION, Server, VALKEY_VERSION};
+use crate::storage::module::Fidelity;
 
 use super::aof::{backup, rewrite};
 use super::commit;
@@ -218,7 +219,8 @@ pub fn rdb_options(server: &Server, size: CutSize, is_aof_base: bool) -> RdbOpti
         ("ctime", number(server.now.unix().seconds().max(0) as usize)),
         ("used-mem", number(server.used_memory())),
     ];
-    if server.replication.is_active && server.replication.has_history && !is_aof_base {
+    let continues_history = server.replication.is_active && server.replication.has_history && !is_aof_base;
+    if continues_history {
         // With these fields, a server that starts from the file continues the same replication history.
         let db = master::selected_db(server).map_or("-1".to_owned(), |db| db.0.to_string());
         aux.push(("repl-stream-db", db.into_bytes()));
@@ -240,7 +242,8 @@ pub fn rdb_options(server: &Server, size: CutSize, is_aof_base: bool) -> RdbOpti
         size,
         access,
         policy: server.keyspace.policy,
-        leaves_out_vectors: false,
+        fidelity: if is_aof_base || continues_history { Fidelity::Exact } else { Fidelity::Settled },
+        omits_module_types: false,
         now: server.now.unix(),
     }
 }

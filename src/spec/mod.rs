@@ -66,6 +66,11 @@ bits! {
         TRANSACTION = 19, "transaction";
         SCRIPTING = 20, "scripting";
         ARRAY = 21, "array";
+        BLOOM = 22, "bloom";
+        CUCKOO = 23, "cuckoo";
+        CMS = 24, "cms";
+        TOPK = 25, "topk";
+        TDIGEST = 26, "tdigest";
     }
 }
 
@@ -205,7 +210,7 @@ impl CommandInfo {
     /// All ACL categories: the declared ones and those that follow from the flags.
     pub const fn all_categories(&self) -> Categories {
         if self.flags.has(Flags::MODULE) {
-            // Redis puts the commands of modules into no category.
+            // The commands of modules have only the categories that they declare.
             return self.categories;
         }
         let mut all = self.categories;

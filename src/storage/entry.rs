@@ -48,7 +48,7 @@ macro_rules! nibble_enum {
 }
 
 nibble_enum! {
-    /// The types of values, with the numbers that Redis gives them.
+    /// The types of values, the core types with the numbers that Redis gives them.
     pub enum Type {
         String = 0,
         List = 1,
@@ -58,6 +58,11 @@ nibble_enum! {
         VectorSet = 5,
         Stream = 6,
         Array = 7,
+        Bloom = 8,
+        Cuckoo = 9,
+        CountMin = 10,
+        TopK = 11,
+        TDigest = 12,
     }
 }
 
@@ -73,6 +78,11 @@ impl Type {
             Type::VectorSet => "vectorset",
             Type::Stream => "stream",
             Type::Array => "array",
+            Type::Bloom => "MBbloom--",
+            Type::Cuckoo => "MBbloomCF",
+            Type::CountMin => "CMSk-TYPE",
+            Type::TopK => "TopK-TYPE",
+            Type::TDigest => "TDIS-TYPE",
         }
     }
 }

@@ -24,6 +24,7 @@ pub mod object;
 pub mod ordered;
 pub mod owned;
 pub mod packed;
+pub mod paged;
 mod prefetch;
 pub mod quicklist;
 pub mod region;

@@ -7,6 +7,10 @@
 use std::any::Any;
 
 use super::mover::{Mover, NodePlace};
+use super::paged::PagedBytes;
+
+/// The error of a value that exceeds the memory that its reader may allocate.
+pub(crate) const TOO_LARGE: &str = "a value that exceeds the available memory";
 
 /// A value of a module type.
 pub trait ModuleValue: Any + Send + Sync {
@@ -27,6 +31,20 @@ pub trait ModuleValue: Any + Send + Sync {
 
     /// Serializes it in the RDB format of Redis's module.
     fn save(&self, out: &mut dyn FieldWriter);
+
+    /// As `save`, for a snapshot's copy, which may release its parts as they are written.
+    fn save_snapshot(self: Box<Self>, out: &mut dyn FieldWriter, _fidelity: Fidelity) {
+        self.save(out);
+    }
+}
+
+/// How a snapshot stores a value that buffers its input.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Fidelity {
+    /// With all state that later writes depend on: for a reader that continues with the AOF or the replication stream.
+    Exact,
+    /// As Redis would save it.
+    Settled,
 }
 
 impl Clone for Box<dyn ModuleValue> {
@@ -40,19 +58,30 @@ pub trait FieldWriter {
     /// An unsigned integer.
     fn number(&mut self, value: u64);
 
+    /// A double.
+    fn double(&mut self, value: f64);
+
     /// A string, which may be compressed.
     fn string(&mut self, bytes: &[u8]);
 
     /// A string that would not compress.
     fn incompressible(&mut self, bytes: &[u8]);
 
+    /// A string of any size, which is streamed and released extent by extent.
+    fn paged(&mut self, bytes: PagedBytes);
+
     /// Lets the writer flush its buffer. A large value calls this after each element.
     fn end_element(&mut self);
 }
 
 /// Yields the fields of a serialized module value. An error says what is malformed.
-pub(crate) trait FieldReader {
+pub trait FieldReader {
     fn number(&mut self) -> Result<u64, &'static str>;
+
+    fn double(&mut self) -> Result<f64, &'static str>;
+
+    /// A string of any size, without a contiguous copy. Fails with `TOO_LARGE` before it exceeds the memory limit.
+    fn paged(&mut self) -> Result<PagedBytes, &'static str>;
 
     /// Replaces the content of `buffer` by the next string.
     fn string<'b>(&mut self, buffer: &'b mut Vec<u8>) -> Result<&'b [u8], &'static str>;

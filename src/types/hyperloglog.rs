@@ -9,6 +9,8 @@
 //! ```
 //! The estimate follows O. Ertl, "New cardinality estimation algorithms for HyperLogLog sketches" (2017).
 
+use crate::base::murmur::murmur64a;
+
 /// Number of registers.
 pub const REGISTERS: usize = 1 << P;
 const P: u32 = 14;
@@ -57,24 +59,6 @@ pub fn layout(bytes: &[u8]) -> Result<Layout, Invalid> {
         1 => Ok(Layout::Sparse),
         _ => Err(Invalid::NotHyperLogLog),
     }
-}
-
-/// MurmurHash64A by A. Appleby (public domain), which decides what Redis's registers hold.
-fn murmur64a(key: &[u8], seed: u64) -> u64 {
-    const M: u64 = 0xc6a4_a793_5bd1_e995;
-    let mut h = seed ^ (key.len() as u64).wrapping_mul(M);
-    let (words, rest) = key.as_chunks::<8>();
-    for word in words {
-        let k = u64::from_le_bytes(*word).wrapping_mul(M);
-        h = (h ^ (k ^ k >> 47).wrapping_mul(M)).wrapping_mul(M);
-    }
-    if !rest.is_empty() {
-        let mut last = [0; 8];
-        last[..rest.len()].copy_from_slice(rest);
-        h = (h ^ u64::from_le_bytes(last)).wrapping_mul(M);
-    }
-    h = (h ^ h >> 47).wrapping_mul(M);
-    h ^ h >> 47
 }
 
 /// The register of an element and the least value it must hold.

@@ -11,6 +11,7 @@ pub mod hyperloglog;
 pub mod list;
 pub(crate) mod module;
 pub mod set;
+pub mod sketch;
 pub mod stream;
 pub mod string;
 pub mod vectors;

@@ -5,10 +5,16 @@ use std::any::Any;
 use crate::storage::module::{FieldReader, ModuleValue};
 use crate::storage::{Encoding, EntryMut, EntryRef, NewValue, Object, Type, Value};
 
+use super::sketch::{self, bloom::Bloom, count_min::CountMin, cuckoo::Cuckoo, tdigest::TDigest, topk::TopK};
 use super::vectors;
 
-/// Deserializes a value. The number is a secret for seeding hashes.
-type Load = fn(&mut dyn FieldReader, u64) -> Result<Box<dyn ModuleValue>, &'static str>;
+/// The characters of a type's name in its RDB id.
+const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
+/// The lowest bits of an RDB id hold the encoding version.
+const VERSION_BITS: u32 = 10;
+
+/// Deserializes a value. The numbers are its encoding version, and a secret for seeding hashes.
+type Load = fn(&mut dyn FieldReader, u64, u64) -> Result<Box<dyn ModuleValue>, &'static str>;
 
 /// How RDB files identify a module type, and how its values are loaded.
 pub(crate) struct ModuleType {
@@ -22,15 +28,37 @@ impl ModuleType {
     pub(crate) fn of(type_: Type) -> Option<ModuleType> {
         match type_ {
             Type::VectorSet => Some(vectors::MODULE_TYPE),
+            Type::Bloom => Some(sketch::module_type::<Bloom>()),
+            Type::Cuckoo => Some(sketch::module_type::<Cuckoo>()),
+            Type::CountMin => Some(sketch::module_type::<CountMin>()),
+            Type::TopK => Some(sketch::module_type::<TopK>()),
+            Type::TDigest => Some(sketch::module_type::<TDigest>()),
             Type::String | Type::List | Type::Set | Type::Zset | Type::Hash | Type::Stream | Type::Array => None,
         }
     }
 
+    /// The type with this id's name, unless the id's encoding version is newer than the type's.
     pub(crate) fn find(rdb_id: u64) -> Option<(Type, ModuleType)> {
-        Type::ALL
-            .into_iter()
-            .find_map(|type_| Some((type_, ModuleType::of(type_).filter(|found| found.rdb_id == rdb_id)?)))
+        let reads =
+            |known: &ModuleType| known.rdb_id >> VERSION_BITS == rdb_id >> VERSION_BITS && rdb_id <= known.rdb_id;
+        Type::ALL.into_iter().find_map(|type_| Some((type_, ModuleType::of(type_).filter(reads)?)))
     }
+}
+
+/// The RDB id of a name of nine characters and an encoding version.
+pub(super) fn rdb_id(name: &str, version: u64) -> u64 {
+    let digit = |character| ALPHABET.iter().position(|known| *known == character).expect("a valid type name") as u64;
+    name.bytes().fold(0, |id, character| id << 6 | digit(character)) << VERSION_BITS | version
+}
+
+/// The type name in an RDB id.
+pub(crate) fn name_of(rdb_id: u64) -> String {
+    (0..9).map(|index| char::from(ALPHABET[(rdb_id >> (58 - 6 * index)) as usize & 63])).collect()
+}
+
+/// The encoding version in an RDB id.
+pub(crate) fn version_of(rdb_id: u64) -> u64 {
+    rdb_id % (1 << VERSION_BITS)
 }
 
 /// The entry's value, if it is of a module type.

@@ -37,7 +37,7 @@ const ELSEWHERE: [&str; 18] = [
 ];
 
 /// What makes a key of each type.
-pub const TYPES: [(&str, &[&str]); 11] = [
+pub const TYPES: [(&str, &[&str]); 16] = [
     ("string", &["SET {k} a"]),
     ("int", &["SET {k} 5"]),
     ("hll", &["PFADD {k} a b"]),
@@ -49,6 +49,11 @@ pub const TYPES: [(&str, &[&str]); 11] = [
     ("array", &["ARSET {k} 0 a b c"]),
     ("stream", &["XADD {k} 1-1 f v", "XADD {k} 2-1 f v", "XGROUP CREATE {k} g 0"]),
     ("vectorset", &["VADD {k} VALUES 2 1 1 a"]),
+    ("bloom", &["BF.ADD {k} a"]),
+    ("cuckoo", &["CF.ADD {k} a"]),
+    ("cms", &["CMS.INITBYDIM {k} 8 2"]),
+    ("topk", &["TOPK.RESERVE {k} 2"]),
+    ("tdigest", &["TDIGEST.CREATE {k}", "TDIGEST.ADD {k} 1 2"]),
 ];
 
 fn ask(target: &mut dyn Target, client: &str, request: &str) -> String {

@@ -25,8 +25,10 @@ fn the_command_list_is_current() {
     for (id, entry) in table.iter() {
         let row = match (entry.parent, entry.info().group.name()) {
             (Some(parent), _) => containers.entry(name(parent)),
-            // COMMAND DOCS reports vector sets as a module, as Redis does.
-            (None, "module") => groups.entry("vector-set".to_owned()),
+            // COMMAND DOCS has one group for all modules, as in Redis.
+            (None, "module") => {
+                groups.entry(entry.full_name.split_once('.').map_or("vector-set", |(prefix, _)| prefix).to_owned())
+            }
             (None, group) => groups.entry(group.to_owned()),
         };
         row.or_default().push(name(id));

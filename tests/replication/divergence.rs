@@ -40,9 +40,9 @@ fn a_failing_command_of_the_aof_stops_loading_only_under_panic() {
 
 #[test]
 fn a_key_of_an_unknown_module_leaves_the_old_data_in_place() {
-    // A string, then a Bloom filter: type 7, and the ID of "MBbloom--" in version 4.
+    // A string, then a time series: type 7, and the ID of "TSDB-TYPE" in version 8.
     const SNAPSHOT: &[u8] = b"REDIS0012\xfe\x00\xfb\x02\x00\x00\x03new\x011\
-        \x07\x06filter\x81\x30\x16\xe5\xa2\x89\xbe\xf8\x04\x00\xff\0\0\0\0\0\0\0\0";
+        \x07\x06series\x81\x4d\x20\xc1\xf9\x36\x0f\x10\x08\x00\xff\0\0\0\0\0\0\0\0";
     for mode in ["disabled", "on-empty-db", "swapdb"] {
         let server = ours(&["--repl-diskless-load", mode, "--logfile", "log"]);
         let mut replica = client(&server);
@@ -62,6 +62,6 @@ fn a_key_of_an_unknown_module_leaves_the_old_data_in_place() {
         });
         assert_eq!((text(&mut replica, &["GET", "old"]), text(&mut replica, &["DBSIZE"])), ("1".into(), "1".into()));
         let log = std::fs::read_to_string(crate::dir_of(&mut replica).join("log")).expect("the log");
-        assert!(log.contains("module type 'MBbloom--'") && log.contains("retrying in 5 seconds"), "{log}");
+        assert!(log.contains("module type 'TSDB-TYPE'") && log.contains("retrying in 5 seconds"), "{log}");
     }
 }

@@ -121,7 +121,16 @@ const READERS = {
   },
 };
 
-export const TYPES = Object.keys(READERS);
+/** Filters and sketches have no elements to list. These commands describe them. @type {Record<string, string>} */
+const DESCRIPTIONS = {
+  "MBbloom--": "BF.INFO",
+  MBbloomCF: "CF.INFO",
+  "CMSk-TYPE": "CMS.INFO",
+  "TopK-TYPE": "TOPK.INFO",
+  "TDIS-TYPE": "TDIGEST.INFO",
+};
+
+export const TYPES = [...Object.keys(READERS), ...Object.keys(DESCRIPTIONS)];
 
 /** @param {KeyRef} ref @param {() => void} onDelete */
 export function valuePanel({ node, db, key }, onDelete) {
@@ -179,7 +188,7 @@ export function valuePanel({ node, db, key }, onDelete) {
         ? stringEditor(text(await run("GET")), run, change)
         : reader
           ? pager(reader, run, Math.min(ROWS_MAX, Math.ceil((PAGE_BYTES * Number(length)) / memory) || ROWS_MAX))
-          : empty("No viewer for this type", "Use the command line."),
+          : empty("No viewer for this type", `Use ${DESCRIPTIONS[type] ?? "a command"} on the command line.`),
     ];
   };
   const reload = async () => {

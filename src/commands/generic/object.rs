@@ -115,7 +115,7 @@ pub(in crate::commands) fn encoding_name(entry: EntryRef<'_>) -> &'static str {
         Type::Hash => types::hash::encoding_name(entry),
         Type::Stream => "stream",
         Type::Array => "sliced-array",
-        Type::VectorSet => "raw",
+        Type::VectorSet | Type::Bloom | Type::Cuckoo | Type::CountMin | Type::TopK | Type::TDigest => "raw",
     }
 }
 

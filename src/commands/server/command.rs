@@ -254,13 +254,13 @@ fn command_list(cx: &mut ServerContext<'_>) -> CommandResult {
         All,
         Category(Option<Categories>),
         Pattern(&'a [u8]),
-        Module,
+        Module(&'a [u8]),
     }
     let by = match *cx.argv {
         [_, _] => By::All,
         [_, _, word, kind, value] if word.eq_ignore_ascii_case(b"filterby") => {
             match kind.to_ascii_lowercase().as_slice() {
-                b"module" => By::Module,
+                b"module" => By::Module(value),
                 b"aclcat" => {
                     let is_it = |name: &str| value.eq_ignore_ascii_case(name.as_bytes());
                     By::Category(Categories::ALL.iter().find(|(_, name)| is_it(name)).map(|(category, _)| *category))
@@ -275,7 +275,11 @@ fn command_list(cx: &mut ServerContext<'_>) -> CommandResult {
         By::All => true,
         By::Category(category) => category.is_some_and(|wanted| entry.info().all_categories().has(wanted)),
         By::Pattern(pattern) => glob::is_match(pattern, entry.full_name.as_bytes(), Case::Ignored),
-        By::Module => false,
+        By::Module(name) => {
+            // Only the commands of the Bloom module have a prefix.
+            let module: &[u8] = if entry.full_name.contains('.') { b"bf" } else { b"vectorset" };
+            entry.info().flags.has(Flags::MODULE) && name == module
+        }
     };
     let mark = cx.reply.mark();
     let mut count = 0;

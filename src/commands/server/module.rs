@@ -1,8 +1,9 @@
-//! MODULE: tools ask which modules there are before they do anything else. Redis has vector sets by one, so it is named; none can be
-//! loaded.
+//! MODULE: tools ask which modules there are before they do anything else. The built-in equivalents of Redis's modules are
+//! listed; none can be loaded.
 
 use crate::base::log;
 use crate::base::quote::quoted;
+use crate::config::modules::BUILT_IN_MODULES;
 use crate::resp::{CommandError, Reply};
 use crate::server::{Command, CommandResult, Handler, Outcome, ServerContext};
 use crate::spec::*;
@@ -44,7 +45,7 @@ fn module_help(cx: &mut ServerContext<'_>) -> CommandResult {
         &mut cx.reply,
         "MODULE",
         &[
-            ("LIST", &["What other servers have by modules: vector sets."]),
+            ("LIST", &["The built-in modules: filters and sketches, and vector sets."]),
             ("LOAD <path> [<arg> ...]", &["Refused: this server loads no modules."]),
             ("LOADEX <path> [CONFIG <name> <value> ...] [ARGS <arg> ...]", &["Refused, as LOAD."]),
             ("UNLOAD <name>", &["Refused: there is no module to unload."]),
@@ -74,16 +75,18 @@ fn module_list(cx: &mut ServerContext<'_>) -> CommandResult {
 
 /// The modules, as MODULE LIST and HELLO show them.
 pub(in crate::commands) fn write_list(reply: &mut Reply<'_>) {
-    reply.array(1);
-    reply.map(4);
-    reply.bulk(b"name");
-    reply.bulk(b"vectorset");
-    reply.bulk(b"ver");
-    reply.int(1);
-    reply.bulk(b"path");
-    reply.bulk(b"");
-    reply.bulk(b"args");
-    reply.array(0);
+    reply.array(BUILT_IN_MODULES.len());
+    for module in BUILT_IN_MODULES {
+        reply.map(4);
+        reply.bulk(b"name");
+        reply.bulk(module.name.as_bytes());
+        reply.bulk(b"ver");
+        reply.int(module.version);
+        reply.bulk(b"path");
+        reply.bulk(b"");
+        reply.bulk(b"args");
+        reply.array(0);
+    }
 }
 
 const MODULE_LOAD: Command = Command {

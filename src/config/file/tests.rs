@@ -312,3 +312,12 @@ fn noise_is_refused_or_read_but_never_a_panic() {
     }
     assert!(DIRECTIVES.iter().any(|directive| directive.flags.contains(Flags::HIDDEN)));
 }
+
+#[test]
+fn the_arguments_of_a_built_in_module_set_directives() {
+    let loaded = load_conf("loadmodule /lib/redisbloom.so ERROR_RATE 0.02 cf-bucket-size 4\n").expect("a valid file");
+    assert_eq!((loaded.config.bf_error_rate.0, loaded.config.cf_bucket_size), (0.02, 4));
+    for arguments in ["port 1", "bf-initial-size", "INITIAL_SIZE 0"] {
+        assert!(load_conf(&format!("loadmodule redisbloom.so {arguments}\n")).is_err(), "{arguments}");
+    }
+}

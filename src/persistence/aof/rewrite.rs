@@ -5,19 +5,22 @@ use std::ops::ControlFlow;
 
 use super::reader::ARGUMENT_MAX;
 use crate::keyspace::{CutPiece, DbIndex};
+use crate::persistence::rdb::encode;
 use crate::persistence::rdb::writer::ByteSink;
 use crate::persistence::snapshot::PieceSink;
 use crate::storage::array::{INDEX_MAX, Order};
 use crate::storage::listpack::Element;
+use crate::storage::paged::is_zero;
 use crate::storage::quicklist::Entry;
 use crate::storage::stream::{ConsumerGroup, Stream, StreamId};
 use crate::storage::{EntryRef, Object, Type, Value};
-use crate::types::array;
 use crate::types::hash::HashRef;
 use crate::types::list::ListRef;
 use crate::types::set::SetRef;
+use crate::types::sketch::{self, Layered, Sketch, bloom::Bloom, cuckoo::Cuckoo};
 use crate::types::stream;
 use crate::types::zset::ZsetRef;
+use crate::types::{array, module};
 
 /// Elements of one command.
 const ITEMS_MAX: usize = 64;
@@ -125,16 +128,9 @@ impl CommandSink {
         match entry.type_() {
             Type::Stream => self.stream(key, entry)?,
             Type::Array => self.array(key, entry)?,
-            Type::VectorSet => {
-                // No command makes the graph anew without the work of building it.
-                let payload = crate::persistence::rdb::encode::dump(entry);
-                if payload.len() as u64 > ARGUMENT_MAX {
-                    return Err(io::Error::other(
-                        "a vector set is too large for a command: set aof-use-rdb-preamble yes",
-                    ));
-                }
-                self.command(&[b"RESTORE", key, b"0", &payload]);
-            }
+            Type::Bloom => self.filter::<Bloom>(b"BF.LOADCHUNK", entry)?,
+            Type::Cuckoo => self.filter::<Cuckoo>(b"CF.LOADCHUNK", entry)?,
+            Type::VectorSet | Type::CountMin | Type::TopK | Type::TDigest => self.restore(entry)?,
             Type::String => {
                 self.head(3);
                 self.arg(b"SET");
@@ -194,6 +190,41 @@ impl CommandSink {
             self.number(at);
         }
         self.spill()
+    }
+}
+
+/// Module types.
+impl CommandSink {
+    /// The header, then every chunk that is not all zeros.
+    fn filter<T: Sketch + Layered>(&mut self, command: &[u8], entry: EntryRef<'_>) -> io::Result<()> {
+        let Some(filter) = sketch::read::<T>(entry) else { return Ok(()) };
+        self.command(&[command, entry.key(), b"1", &filter.header()]);
+        let (mut cursor, mut chunk) = (1, Vec::new());
+        for layer in filter.layers() {
+            for offset in (0..layer.len()).step_by(SPILL_BYTES) {
+                chunk.resize(SPILL_BYTES.min(layer.len() - offset), 0);
+                layer.read(offset, &mut chunk);
+                cursor += chunk.len();
+                if !is_zero(&chunk) {
+                    self.command(&[command, entry.key(), itoa::Buffer::new().format(cursor).as_bytes(), &chunk]);
+                    self.spill()?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// A value that only RESTORE can recreate.
+    fn restore(&mut self, entry: EntryRef<'_>) -> io::Result<()> {
+        let Some(value) = module::value(entry) else { return Ok(()) };
+        let payload = encode::dump_snapshot(entry.type_(), value);
+        if payload.len() as u64 > ARGUMENT_MAX {
+            let name = entry.type_().name();
+            let why = format!("a value of type {name} is too large for a command: set aof-use-rdb-preamble yes");
+            return Err(io::Error::other(why));
+        }
+        self.command(&[b"RESTORE", entry.key(), b"0", &payload]);
+        Ok(())
     }
 }
 

@@ -30,6 +30,8 @@ pub struct BuildLimits {
     idmp: (u32, u32),
     array: (u32, SliceLimits),
     seed: HashSeed,
+    /// The most bytes that the arrays of one filter or sketch may take.
+    pub paged_bytes_max: usize,
 }
 
 impl BuildLimits {
@@ -53,6 +55,7 @@ impl BuildLimits {
             ),
             array: (array::slice_size(config), array::limits(config)),
             seed,
+            paged_bytes_max: usize::MAX,
         }
     }
 
@@ -131,7 +134,16 @@ impl<'l> Building<'l> {
             Type::Set => set::new_value(first, count, limits.set, seed),
             Type::Zset => zset::new_value(count, limits.zset, seed),
             Type::Hash => hash::NEW,
-            Type::List | Type::String | Type::Stream | Type::Array | Type::VectorSet => list::EMPTY,
+            Type::List
+            | Type::String
+            | Type::Stream
+            | Type::Array
+            | Type::VectorSet
+            | Type::Bloom
+            | Type::Cuckoo
+            | Type::CountMin
+            | Type::TopK
+            | Type::TDigest => list::EMPTY,
         };
         let mut entry = head.entry(type_, value);
         if type_ == Type::Hash {

@@ -234,8 +234,7 @@ impl Decoder {
                 self.values_of_template(reader, head, &names)
             }
             code::MODULE_2 => {
-                let salt = self.limits.salt();
-                module::read(reader, salt).map(|(type_, value)| Some(build::module_entry(head, type_, value)))
+                module::read(reader, &self.limits).map(|(type_, value)| Some(build::module_entry(head, type_, value)))
             }
             _ => Err(reader.bad(unknown(kind))),
         }

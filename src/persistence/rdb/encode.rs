@@ -3,6 +3,7 @@
 use crate::base::{crc, lzf};
 use crate::storage::array::Item;
 use crate::storage::listpack::{self, Element};
+use crate::storage::module::{Fidelity, ModuleValue};
 use crate::storage::quicklist::NodeRef;
 use crate::storage::stream::{ConsumerGroup, Stream, StreamId};
 use crate::storage::{Encoding, EntryCopy, EntryRef, Object, Type, Value, packed};
@@ -45,6 +46,9 @@ pub trait Out {
 
     /// Appends a compressed string, if that saves anything.
     fn compressed(&mut self, bytes: &[u8]) -> bool;
+
+    /// Notes that the caller has compressed so many bytes, which took time that the size of the output does not show.
+    fn count_compressed(&mut self, _bytes: usize) {}
 }
 
 /// Appends a string that `lzf` compresses, if that saves anything.
@@ -87,10 +91,21 @@ pub fn dump_widely(entry: EntryRef<'_>) -> Vec<u8> {
     )
 }
 
+/// The payload with which RESTORE recreates a module value exactly, as a snapshot would.
+pub(crate) fn dump_snapshot(type_: Type, value: &dyn ModuleValue) -> Vec<u8> {
+    let mut out = vec![code::MODULE_2];
+    module::write_snapshot(&mut out, type_, value.clone_shared(), Compression::Lzf, Fidelity::Exact);
+    with_footer(out, code::MODULE_2)
+}
+
 fn dump_as(entry: EntryRef<'_>, form: Form) -> Vec<u8> {
     let kind = kind_of(entry, form);
     let mut out = vec![kind];
     value(&mut out, entry, kind, Compression::Lzf);
+    with_footer(out, kind)
+}
+
+fn with_footer(mut out: Vec<u8>, kind: u8) -> Vec<u8> {
     out.extend_from_slice(&version_of(kind).to_le_bytes());
     let checksum = crc::crc64(0, &out);
     out.extend_from_slice(&checksum.to_le_bytes());
@@ -105,7 +120,7 @@ pub fn kind_of(entry: EntryRef<'_>, form: Form) -> u8 {
         Type::Stream if form == Form::Redis && stream::read(entry).is_some_and(stream::has_extras) => code::STREAM_5,
         Type::Stream => code::STREAM_3,
         Type::Array => code::ARRAY,
-        Type::VectorSet => code::MODULE_2,
+        Type::VectorSet | Type::Bloom | Type::Cuckoo | Type::CountMin | Type::TopK | Type::TDigest => code::MODULE_2,
         Type::List => code::LIST_QUICKLIST_2,
         Type::Set => match SetRef::of(entry) {
             Some(SetRef::Intset(_)) => code::SET_INTSET,
@@ -131,7 +146,9 @@ pub fn value(out: &mut impl Out, entry: EntryRef<'_>, kind: u8, compression: Com
         Type::String => writer.string_value(entry),
         Type::Stream => writer.stream(entry, kind),
         Type::Array => writer.array(entry),
-        Type::VectorSet => module::write(writer.out, entry, compression),
+        Type::VectorSet | Type::Bloom | Type::Cuckoo | Type::CountMin | Type::TopK | Type::TDigest => {
+            module::write(writer.out, entry, compression)
+        }
         Type::List => writer.list(entry),
         Type::Set => writer.set(entry, kind),
         Type::Zset => writer.zset(entry, kind),
@@ -141,11 +158,16 @@ pub fn value(out: &mut impl Out, entry: EntryRef<'_>, kind: u8, compression: Com
 
 /// As `value`, of an entry that is not needed any more: a large value is freed part by part as it is written, so that whoever goes
 /// on changing the original does not copy what is on the disk already.
-pub fn value_of_copy(out: &mut impl Out, copy: &mut EntryCopy<'_>, kind: u8, compression: Compression) {
+pub fn value_of_copy(
+    out: &mut impl Out,
+    copy: &mut EntryCopy<'_>,
+    kind: u8,
+    compression: Compression,
+    fidelity: Fidelity,
+) {
     let entry = copy.entry();
-    let is_dict = entry.encoding() == Encoding::Dict;
     let (type_, soonest) = (entry.type_(), next_field_expiry(entry).unwrap_or(0));
-    if !is_dict && entry.encoding() != Encoding::Tree {
+    if !matches!(entry.encoding(), Encoding::Dict | Encoding::Tree | Encoding::Module) {
         return value(out, entry, kind, compression);
     }
     let mut writer = Writer { out, compression };
@@ -161,6 +183,7 @@ pub fn value_of_copy(out: &mut impl Out, copy: &mut EntryCopy<'_>, kind: u8, com
             writer.len(zset.len());
             zset.consume_backward(|score, member| writer.scored(Element::Str(member), score));
         }
+        Some(Object::Module(value)) => module::write_snapshot(writer.out, type_, value, compression, fidelity),
         _ => writer.len(0),
     }
 }

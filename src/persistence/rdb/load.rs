@@ -9,6 +9,7 @@ use crate::base::time::UnixMillis;
 use crate::keyspace::load::LoadedKey;
 use crate::keyspace::lru::AccessNotes;
 use crate::keyspace::{AccessPolicy, DbIndex, KeyspacePolicy};
+use crate::types::module;
 
 use super::build::{BuildLimits, Head};
 use super::check::kind_name;
@@ -74,8 +75,8 @@ impl std::fmt::Display for LoadError {
                 f,
                 "Key '{}' has the module type '{}' (encoding version {}), which this server does not support",
                 log::user_data(&key.escape_ascii().to_string()),
-                module_type_name(*id),
-                id & 1023
+                module::name_of(*id),
+                module::version_of(*id)
             ),
             LoadError::Kind(kind) => write!(f, "Unknown RDB object type {kind}"),
             LoadError::Format(bad) => write!(f, "Internal error in RDB reading: integrity check failed: {bad}"),
@@ -89,12 +90,6 @@ impl LoadError {
         use LoadError::{Databases, Function, Kind, Module, Version};
         matches!(self, Version(_) | Databases(_) | Kind(_) | Module { .. } | Function(_))
     }
-}
-
-/// The name in a module type ID: nine characters of six bits each, above ten bits of encoding version.
-fn module_type_name(id: u64) -> String {
-    const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
-    (0..9).map(|index| char::from(ALPHABET[(id >> (58 - 6 * index)) as usize & 63])).collect()
 }
 
 impl From<BadFormat> for LoadError {
@@ -478,8 +473,7 @@ impl<'a> RdbLoader<'a> {
         self.reader.string_to(&mut self.key)?;
         self.doing = Doing::ReadValue;
         if kind == code::MODULE_2
-            && let Some(id) =
-                self.reader.peek_wide_number().filter(|id| crate::types::module::ModuleType::find(*id).is_none())
+            && let Some(id) = self.reader.peek_wide_number().filter(|id| module::ModuleType::find(*id).is_none())
         {
             return Err(LoadError::Module { id, key: self.key.clone() });
         }

@@ -8,7 +8,7 @@ pub mod encode;
 pub mod functions;
 pub mod legacy;
 pub mod load;
-mod module;
+pub(crate) mod module;
 pub mod reader;
 pub mod save;
 pub(crate) mod sliced_dump;

@@ -1,16 +1,23 @@
 //! The RDB envelope of module values: the type's id, tagged fields, and an end tag.
 
-use crate::storage::module::{FieldReader, FieldWriter, ModuleValue};
+use crate::base::lzf;
+use crate::storage::module::{Fidelity, FieldReader, FieldWriter, ModuleValue};
+use crate::storage::paged::PagedBytes;
 use crate::storage::{EntryRef, Type};
 use crate::types::module::{self, ModuleType};
 
-use super::BadFormat;
+use super::build::BuildLimits;
 use super::encode::{Compression, Out, length, string};
 use super::reader::Reader;
+use super::{BadFormat, code};
 
 const END: u64 = 0;
 const NUMBER: u64 = 2;
+const DOUBLE: u64 = 4;
 const STRING: u64 = 5;
+
+/// A paged string up to this size is written like any other string.
+const CONTIGUOUS_BYTES_MAX: usize = 64 * 1024;
 
 /// Appends the body of a module value.
 pub(super) fn write(out: &mut impl Out, entry: EntryRef<'_>, compression: Compression) {
@@ -20,16 +27,36 @@ pub(super) fn write(out: &mut impl Out, entry: EntryRef<'_>, compression: Compre
     length(out, END);
 }
 
+/// As `write`, for a snapshot's copy of a value of this type.
+pub(super) fn write_snapshot(
+    out: &mut impl Out,
+    type_: Type,
+    value: Box<dyn ModuleValue>,
+    compression: Compression,
+    fidelity: Fidelity,
+) {
+    length(out, ModuleType::of(type_).expect("a module type").rdb_id);
+    value.save_snapshot(&mut TaggedWriter { out, compression }, fidelity);
+    length(out, END);
+}
+
+/// The name and encoding version of a DUMP payload's module type, if this server cannot load that type.
+pub(crate) fn unknown_type(payload: &[u8]) -> Option<(String, u64)> {
+    let id = Reader::of_bytes(payload.strip_prefix(&[code::MODULE_2])?).peek_wide_number()?;
+    ModuleType::find(id).is_none().then(|| (module::name_of(id), module::version_of(id)))
+}
+
 /// Reads a module value.
 ///
 /// # Errors
 /// If its type is unknown or its bytes are malformed.
-pub(super) fn read(reader: &mut Reader<'_>, salt: u64) -> Result<(Type, Box<dyn ModuleValue>), BadFormat> {
-    let found = ModuleType::find(reader.number()?);
+pub(super) fn read(reader: &mut Reader<'_>, limits: &BuildLimits) -> Result<(Type, Box<dyn ModuleValue>), BadFormat> {
+    let id = reader.number()?;
     let (type_, module_type) =
-        found.ok_or_else(|| reader.bad("a value of a module, which this server does not have"))?;
-    let mut fields = TaggedReader(reader);
-    let value = (module_type.load)(&mut fields, salt).and_then(|value| fields.expect(END).map(|()| value));
+        ModuleType::find(id).ok_or_else(|| reader.bad("a value of a module, which this server does not have"))?;
+    let mut fields = TaggedReader { reader, bytes_left: limits.paged_bytes_max };
+    let value = (module_type.load)(&mut fields, module::version_of(id), limits.salt())
+        .and_then(|value| fields.expect(END).map(|()| value));
     Ok((type_, value.map_err(|what| reader.bad(what))?))
 }
 
@@ -44,6 +71,11 @@ impl<O: Out> FieldWriter for TaggedWriter<'_, O> {
         length(self.out, value);
     }
 
+    fn double(&mut self, value: f64) {
+        length(self.out, DOUBLE);
+        self.out.buffer().extend_from_slice(&value.to_le_bytes());
+    }
+
     fn string(&mut self, bytes: &[u8]) {
         length(self.out, STRING);
         string(self.out, bytes, self.compression);
@@ -54,16 +86,58 @@ impl<O: Out> FieldWriter for TaggedWriter<'_, O> {
         string(self.out, bytes, Compression::None);
     }
 
+    fn paged(&mut self, bytes: PagedBytes) {
+        let mut head = vec![0; bytes.len().min(CONTIGUOUS_BYTES_MAX)];
+        bytes.read(0, &mut head);
+        if head.len() == bytes.len() {
+            self.string(&head);
+            return self.out.spill();
+        }
+        length(self.out, STRING);
+        // Hashing fills an array evenly, so its head shows whether it is sparse. Redis unpacks less than 4 GiB.
+        let may_compress = self.compression == Compression::Lzf && u32::try_from(bytes.len()).is_ok();
+        if may_compress && lzf::compress(&head, head.len() / 2).is_some() {
+            return write_compressed(self.out, bytes);
+        }
+        length(self.out, bytes.len() as u64);
+        bytes.consume(|chunk| {
+            self.out.buffer().extend_from_slice(chunk);
+            self.out.spill();
+        });
+    }
+
     fn end_element(&mut self) {
         self.out.spill();
     }
 }
 
-struct TaggedReader<'a, 'r>(&'a mut Reader<'r>);
+/// Writes one LZF string as the concatenation of compressed chunks. Its length comes first, so it is compressed twice.
+fn write_compressed(out: &mut impl Out, bytes: PagedBytes) {
+    let (mut compressor, mut packed_len) = (lzf::Compressor::default(), 0);
+    bytes.chunks(|chunk| {
+        packed_len += compressor.compress_chunk(chunk).len();
+        out.count_compressed(chunk.len());
+        out.spill();
+    });
+    out.buffer().push(0xc3);
+    length(out, packed_len as u64);
+    length(out, bytes.len() as u64);
+    bytes.consume(|chunk| {
+        out.buffer().extend_from_slice(compressor.compress_chunk(chunk));
+        out.count_compressed(chunk.len());
+        out.spill();
+    });
+}
+
+struct TaggedReader<'a, 'r> {
+    reader: &'a mut Reader<'r>,
+    /// Bytes that paged strings may still take.
+    bytes_left: usize,
+}
 
 impl TaggedReader<'_, '_> {
     fn expect(&mut self, tag: u64) -> Result<(), &'static str> {
-        let found = self.0.number().map_err(|bad| bad.what)?;
+        let found = self.reader.number().map_err(|bad| bad.what)?;
         if found == tag { Ok(()) } else { Err("a module value with an unexpected field") }
     }
 }
@@ -71,13 +145,25 @@ impl TaggedReader<'_, '_> {
 impl FieldReader for TaggedReader<'_, '_> {
     fn number(&mut self) -> Result<u64, &'static str> {
         self.expect(NUMBER)?;
-        self.0.number().map_err(|bad| bad.what)
+        self.reader.number().map_err(|bad| bad.what)
+    }
+
+    fn double(&mut self) -> Result<f64, &'static str> {
+        self.expect(DOUBLE)?;
+        self.reader.array().map(f64::from_le_bytes).map_err(|bad| bad.what)
+    }
+
+    fn paged(&mut self) -> Result<PagedBytes, &'static str> {
+        self.expect(STRING)?;
+        let bytes = self.reader.paged_string(self.bytes_left)?;
+        self.bytes_left = self.bytes_left.saturating_sub(bytes.len());
+        Ok(bytes)
     }
 
     fn string<'b>(&mut self, buffer: &'b mut Vec<u8>) -> Result<&'b [u8], &'static str> {
         self.expect(STRING)?;
         buffer.clear();
-        self.0.string_to(buffer).map_err(|bad| bad.what)?;
+        self.reader.string_to(buffer).map_err(|bad| bad.what)?;
         Ok(buffer)
     }
 }

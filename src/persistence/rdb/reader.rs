@@ -5,6 +5,8 @@ use std::borrow::Cow;
 use std::io::Read;
 
 use crate::base::{crc, lzf};
+use crate::storage::module::TOO_LARGE;
+use crate::storage::paged::PagedBytes;
 
 use super::{BadFormat, TOO_EARLY};
 
@@ -224,6 +226,36 @@ impl<'a> Reader<'a> {
         };
         out.extend_from_slice(itoa::Buffer::new().format(number).as_bytes());
         Ok(())
+    }
+
+    /// A string of at most `len_max` bytes, unpacked without a contiguous copy.
+    pub(super) fn paged_string(&mut self, len_max: usize) -> Result<PagedBytes, &'static str> {
+        const CORRUPT: &str = "corrupt compressed string";
+        let what = |bad: BadFormat| bad.what;
+        match self.length().map_err(what)? {
+            Length::Plain(len) if len > self.left() => Err(TOO_EARLY),
+            Length::Plain(len) if len > len_max as u64 => Err(TOO_LARGE),
+            Length::Plain(len) => PagedBytes::from_chunks(len as usize, TOO_LARGE, |chunk| {
+                self.take(chunk.len()).map(|bytes| chunk.copy_from_slice(bytes)).map_err(what)
+            }),
+            Length::Encoded(3) => {
+                let (packed, len) = (self.size().map_err(what)?, self.size().map_err(what)?);
+                let mut stream = lzf::Decompressor::new(self.take(packed).map_err(what)?);
+                if len > len_max {
+                    return Err(TOO_LARGE);
+                }
+                let bytes = PagedBytes::from_chunks(len, TOO_LARGE, |chunk| stream.fill(chunk).map_err(|_| CORRUPT))?;
+                if stream.is_at_end() { Ok(bytes) } else { Err(CORRUPT) }
+            }
+            Length::Encoded(_) => {
+                // The bytes happen to be the digits of an integer.
+                self.at -= 1;
+                let digits = self.string().map_err(what)?;
+                let mut bytes = PagedBytes::zeroed(digits.len()).map_err(|_| TOO_LARGE)?;
+                bytes.write(0, &digits);
+                Ok(bytes)
+            }
+        }
     }
 
     /// A string, unpacked.

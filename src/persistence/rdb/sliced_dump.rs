@@ -59,6 +59,10 @@ impl Out for Chunks<'_> {
         }
     }
 
+    fn count_compressed(&mut self, bytes: usize) {
+        self.lzf_bytes += bytes;
+    }
+
     fn compressed(&mut self, bytes: &[u8]) -> bool {
         self.lzf_bytes += bytes.len();
         encode::compress_to(&mut self.chunk, &mut self.lzf, bytes)

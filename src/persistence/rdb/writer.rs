@@ -10,6 +10,7 @@
 //! ```
 //! Databases may alternate: a cut takes what is about to change first, wherever it is.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::ops::RangeInclusive;
 
@@ -17,7 +18,8 @@ use crate::base::time::UnixMillis;
 use crate::base::{crc, log, lzf};
 use crate::keyspace::{CutPiece, CutSize, DbIndex, KeyspacePolicy, lru};
 use crate::persistence::snapshot::PieceSink;
-use crate::storage::{EntryCopy, Type};
+use crate::storage::module::Fidelity;
+use crate::storage::{Encoding, EntryCopy};
 
 use super::encode::{self, Compression, Form, Out};
 use super::{
@@ -77,8 +79,10 @@ pub struct RdbOptions {
     pub access: AccessNote,
     /// How access is counted, for `access`.
     pub policy: KeyspacePolicy,
-    /// Is the file for a server that has no vector sets, and would refuse all of it for one?
-    pub leaves_out_vectors: bool,
+    /// Is the file for a server without vector sets, filters and sketches, which would reject a file that has one?
+    pub omits_module_types: bool,
+    /// How values that buffer their input are stored.
+    pub fidelity: Fidelity,
     /// When the cut began.
     pub now: UnixMillis,
 }
@@ -110,8 +114,8 @@ pub struct RdbWriter {
     failed: Option<io::Error>,
     db: Option<DbIndex>,
     begun: bool,
-    /// Vector sets that are not in the file.
-    left_out: usize,
+    /// Keys that are not in the file, by the name of their type.
+    left_out: BTreeMap<&'static str, usize>,
 }
 
 impl Out for RdbWriter {
@@ -144,7 +148,7 @@ impl RdbWriter {
             failed: None,
             db: None,
             begun: false,
-            left_out: 0,
+            left_out: BTreeMap::new(),
         }
     }
 
@@ -222,7 +226,7 @@ impl RdbWriter {
         self.buffer.push(kind);
         let compression = self.options.compression;
         encode::string(self, entry.key(), compression);
-        encode::value_of_copy(self, copy, kind, compression);
+        encode::value_of_copy(self, copy, kind, compression, self.options.fidelity);
         self.spill();
     }
 }
@@ -234,8 +238,8 @@ impl PieceSink for RdbWriter {
             if self.db != Some(db) {
                 self.select(db);
             }
-            if self.options.leaves_out_vectors && copy.entry().type_() == Type::VectorSet {
-                self.left_out += 1;
+            if self.options.omits_module_types && copy.entry().encoding() == Encoding::Module {
+                *self.left_out.entry(copy.entry().type_().name()).or_default() += 1;
             } else {
                 self.entry(&mut copy);
             }
@@ -246,8 +250,8 @@ impl PieceSink for RdbWriter {
 
     fn finish(&mut self) -> io::Result<u64> {
         self.begin();
-        if self.left_out > 0 {
-            log::warning(&format!("Omitted {} vector sets, which the target format does not support.", self.left_out));
+        for (name, count) in &self.left_out {
+            log::warning(&format!("Omitted {count} keys of type {name}, which the target format does not support."));
         }
         self.buffer.push(opcode::EOF);
         self.flush();

@@ -3,6 +3,7 @@
 use std::fmt::Write;
 
 use crate::base::host::ProcessFacts;
+use crate::config::modules::{BUILT_IN_MODULES, BuiltInModule};
 use crate::keyspace::DbIndex;
 use crate::persistence::aof::AofState;
 use crate::persistence::state::{LoadingState, Purpose};
@@ -570,8 +571,13 @@ fn write_cpu(server: &mut Server, out: &mut String) {
     }
 }
 
-/// There are no modules.
-fn write_modules(_: &mut Server, _: &mut String) {}
+fn write_modules(_: &mut Server, out: &mut String) {
+    for BuiltInModule { name, version, .. } in BUILT_IN_MODULES {
+        fields! { out;
+            "module": format_args!("name={name},ver={version},api=1,filters=0,usedby=[],using=[],options=[handle-io-errors]");
+        }
+    }
+}
 
 fn write_commandstats(server: &mut Server, out: &mut String) {
     for (_, entry) in server.commands.iter() {

@@ -20,6 +20,7 @@ use crate::replication::spool::{Delivery, Sharing, Spool, SpoolReader, SpoolSink
 use crate::replication::temp_file::DiskQueue;
 use crate::server::client::wake::unblock_client;
 use crate::server::{ClientFlags, ClientId, Server};
+use crate::storage::module::Fidelity;
 
 use super::{dual_channel, full_sync, retention, spill};
 use crate::service::cluster::setslot;
@@ -716,7 +717,8 @@ pub fn begin_snapshot(server: &mut Server) {
     let (spool, sink) = Spool::new(disk, path, queue, delivery);
     let mut options = snapshot::rdb_options(server, size.clone(), false);
     options.form = form;
-    options.leaves_out_vectors = for_valkey;
+    options.fidelity = if all_know_it { Fidelity::Exact } else { Fidelity::Settled };
+    options.omits_module_types = for_valkey;
     options.arrivals = import::arrivals(server);
     if !wants.0 {
         options.functions.clear();

@@ -18,6 +18,7 @@ mod scripting;
 mod sentinel;
 mod server;
 mod set;
+mod sketch;
 mod stream;
 mod string;
 mod table;

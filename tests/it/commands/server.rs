@@ -122,14 +122,14 @@ fn the_average_time_to_live_is_told_at_once() {
 }
 
 #[test]
-fn graphical_tools_find_vector_sets_as_a_module_and_load_none() {
+fn graphical_tools_find_the_built_in_modules_and_load_none() {
     let refusal = "(error) ERR MODULE command not allowed. If the enable-module-command option is set to \"local\", you can run \
                    it from a local connection, otherwise you need to set this option in the configuration file, and then \
                    restart the server.";
     check(&format!(
-        "!reference differs: its vector sets are a module
+        "!reference differs: it has other modules
          > MODULE LIST
-         [[name vectorset ver (int) 1 path \"\" args []]]
+         [[name bf ver (int) 80800 path \"\" args []] [name vectorset ver (int) 1 path \"\" args []]]
          > MODULE LIST all
          (error) ERR wrong number of arguments for 'module|list' command
          > MODULE
@@ -424,13 +424,13 @@ fn the_zone_is_told_where_there_is_one() {
         &[("availability-zone", "north-1")],
         "!reference ends: the zone is Valkey's
          > HELLO
-         [server redis ... modules [[name vectorset ver (int) 1 path \"\" args []]] availability_zone north-1]
+         [server redis ... modules [[name bf ver (int) 80800 path \"\" args []] [name vectorset ver (int) 1 path \"\" args []]] availability_zone north-1]
          > INFO server
          \"...availability_zone:north-1...
          > CONFIG SET availability-zone \"\"
          OK
          > HELLO
-         [server redis ... modules [[name vectorset ver (int) 1 path \"\" args []]]]",
+         [server redis ... modules [[name bf ver (int) 80800 path \"\" args []] [name vectorset ver (int) 1 path \"\" args []]]]",
     );
 }
 

@@ -1,0 +1,209 @@
+//! Count-min sketches: CMS.*.
+
+use std::collections::BTreeMap;
+
+use smallvec::SmallVec;
+
+use crate::base::number::{parse_f64, parse_i64};
+use crate::resp::CommandError;
+use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};
+use crate::spec::*;
+use crate::types::sketch::CreateError;
+use crate::types::sketch::count_min::CountMin;
+
+use super::{
+    MERGE_KEYS, MemoryLimit, READ, WRITE, after_keyword, create, error, lookup, lookup_before_write, parse_within,
+    reply_fields, reply_ok, update, wrong_arity,
+};
+
+/// The family.
+pub const COMMANDS: &[Command] = &[CMS_INCRBY, CMS_INFO, CMS_INITBYDIM, CMS_INITBYPROB, CMS_MERGE, CMS_QUERY];
+
+const READS: Categories = Categories::CMS.or(Categories::READ);
+const WRITES: Categories = Categories::CMS.or(Categories::WRITE);
+
+const NO_KEY: &str = "CMS: key does not exist";
+const MERGE_OVERFLOW: &str = "CMS: MERGE overflow";
+
+const CMS_INITBYDIM: Command = Command {
+    info: CommandInfo {
+        name: "cms.initbydim",
+        arity: Arity::Exactly(4),
+        since: "2.0.0",
+        summary: "Creates a count-min sketch with a width and a depth.",
+        categories: WRITES.or(Categories::FAST),
+        arguments: &[key("key", 0), integer("width"), integer("depth")],
+        ..WRITE
+    },
+    handler: Handler::Data(cms_initbydim),
+};
+fn cms_initbydim(cx: &mut DataContext<'_>) -> CommandResult {
+    check_absent(cx)?;
+    let width = parse_within(cx.argv[2], 1..=i64::MAX).ok_or(error("CMS: invalid width"))?;
+    let depth = parse_within(cx.argv[3], 1..=i64::MAX).ok_or(error("CMS: invalid depth"))?;
+    create_sketch(cx, width as u64, depth as u64)
+}
+
+const CMS_INITBYPROB: Command = Command {
+    info: CommandInfo {
+        name: "cms.initbyprob",
+        arity: Arity::Exactly(4),
+        since: "2.0.0",
+        summary: "Creates a count-min sketch for an error bound and the probability of exceeding it.",
+        categories: WRITES.or(Categories::FAST),
+        arguments: &[key("key", 0), double("error"), double("probability")],
+        ..WRITE
+    },
+    handler: Handler::Data(cms_initbyprob),
+};
+fn cms_initbyprob(cx: &mut DataContext<'_>) -> CommandResult {
+    check_absent(cx)?;
+    let fraction = |arg| parse_f64(arg).filter(|&value| value > 0.0 && value < 1.0);
+    let overestimate = fraction(cx.argv[2]).ok_or(error("CMS: invalid overestimation value"))?;
+    let probability = fraction(cx.argv[3]).ok_or(error("CMS: invalid prob value"))?;
+    let (width, depth) = CountMin::dimensions_for(overestimate, probability);
+    create_sketch(cx, width, depth)
+}
+
+const CMS_INCRBY: Command = Command {
+    info: CommandInfo {
+        name: "cms.incrby",
+        arity: Arity::AtLeast(4),
+        since: "2.0.0",
+        complexity: "O(D) for each item, D the depth",
+        summary: "Increases the counts of items in a count-min sketch.",
+        categories: WRITES,
+        arguments: &[key("key", 0), block("items", &[string("item"), integer("increment")]).multiple()],
+        ..WRITE
+    },
+    handler: Handler::Data(cms_incrby),
+};
+fn cms_incrby(cx: &mut DataContext<'_>) -> CommandResult {
+    let (pairs, []) = cx.argv[2..].as_chunks::<2>() else { return Err(wrong_arity(cx.argv)) };
+    let increment_all = |sketch: &mut CountMin| {
+        let parse = |[_, increment]: &[&[u8]; 2]| {
+            let increment = parse_i64(increment).ok_or(error("CMS: Cannot parse number"))?;
+            u64::try_from(increment).map_err(|_| error("CMS: Number cannot be negative"))
+        };
+        let increments = pairs.iter().map(parse).collect::<Result<SmallVec<[u64; 16]>, _>>()?;
+        cx.reply.array(pairs.len());
+        for ([item, _], increment) in pairs.iter().zip(increments) {
+            match sketch.increment(item, increment) {
+                u32::MAX => cx.reply.error("CMS: INCRBY overflow"),
+                count => cx.reply.int(count.into()),
+            }
+        }
+        Ok::<(), CommandError>(())
+    };
+    update(&mut cx.db, cx.argv[1], increment_all)?.ok_or(error(NO_KEY))??;
+    cx.db.modified(cx.argv[1]);
+    Ok(Outcome::Done)
+}
+
+const CMS_QUERY: Command = Command {
+    info: CommandInfo {
+        name: "cms.query",
+        arity: Arity::AtLeast(3),
+        since: "2.0.0",
+        complexity: "O(D) for each item, D the depth",
+        summary: "Estimates the counts of items in a count-min sketch.",
+        categories: READS,
+        arguments: &[key("key", 0), string("item").multiple()],
+        ..READ
+    },
+    handler: Handler::Data(cms_query),
+};
+fn cms_query(cx: &mut DataContext<'_>) -> CommandResult {
+    let sketch = lookup::<CountMin>(&mut cx.db, cx.argv[1])?.ok_or(error(NO_KEY))?;
+    cx.reply.array(cx.argv.len() - 2);
+    cx.argv[2..].iter().for_each(|item| cx.reply.int(sketch.query(item).into()));
+    Ok(Outcome::Done)
+}
+
+const CMS_MERGE: Command = Command {
+    info: CommandInfo {
+        name: "cms.merge",
+        arity: Arity::AtLeast(4),
+        since: "2.0.0",
+        complexity: "O(N), N the number of counters of all distinct sources",
+        summary: "Replaces a count-min sketch by the weighted sum of others.",
+        flags: WRITE.flags.or(Flags::MOVABLEKEYS),
+        categories: WRITES,
+        keys: MERGE_KEYS,
+        arguments: &[
+            key("key", 0),
+            integer("numKeys"),
+            key("source", 1).multiple(),
+            block("weights", &[token("weights", "WEIGHTS"), double("weight").multiple()]).optional(),
+        ],
+        ..WRITE
+    },
+    handler: Handler::Data(cms_merge),
+};
+fn cms_merge(cx: &mut DataContext<'_>) -> CommandResult {
+    let key = cx.argv[1];
+    let dimensions = lookup_before_write::<CountMin>(&mut cx.db, key)?.ok_or(error(NO_KEY))?.dimensions();
+    let count = parse_i64(cx.argv[2]).ok_or(error("CMS: invalid numkeys"))?;
+    let count = usize::try_from(count).ok().filter(|&count| count > 0);
+    let (count, args) = (count.ok_or(error("CMS: Number of keys must be positive"))?, &cx.argv[3..]);
+    let weights = match args.split_at_checked(count) {
+        Some((_, [])) if after_keyword(args, "WEIGHTS").is_none() => &[][..],
+        Some((_, [word, weights @ ..])) if word.eq_ignore_ascii_case(b"WEIGHTS") && weights.len() == count => weights,
+        _ if after_keyword(args, "WEIGHTS").is_some() => return Err(error("CMS: wrong number of keys/weights")),
+        _ => return Err(error("CMS: wrong number of keys")),
+    };
+    // A source that is named repeatedly is read once.
+    let mut sources = BTreeMap::new();
+    for (index, &source) in args[..count].iter().enumerate() {
+        let weight =
+            weights.get(index).map_or(Some(1), |arg| parse_i64(arg)).ok_or(error("CMS: invalid weight value"))?;
+        let sketch = lookup::<CountMin>(&mut cx.db, source)?.ok_or(error(NO_KEY))?;
+        if sketch.dimensions() != dimensions {
+            return Err(error("CMS: width/depth is not equal"));
+        }
+        let (_, sum) = sources.entry(source).or_insert_with(|| (sketch.clone(), 0i64));
+        *sum = sum.checked_add(weight).ok_or(error(MERGE_OVERFLOW))?;
+    }
+    // Without its clone, the destination is changed in place.
+    let own_weight = sources.remove(key).map_or(0, |(_, weight)| weight);
+    let others: Vec<_> = sources.into_values().collect();
+    let merged =
+        update(&mut cx.db, key, |sketch: &mut CountMin| sketch.merge(own_weight, &others))?.ok_or(error(NO_KEY))?;
+    merged.map_err(|_| error(MERGE_OVERFLOW))?;
+    cx.db.modified(key);
+    reply_ok(cx)
+}
+
+const CMS_INFO: Command = Command {
+    info: CommandInfo {
+        name: "cms.info",
+        arity: Arity::Exactly(2),
+        since: "2.0.0",
+        summary: "Returns the width, depth and total count of a count-min sketch.",
+        categories: READS.or(Categories::FAST),
+        arguments: &[key("key", 0)],
+        ..READ
+    },
+    handler: Handler::Data(cms_info),
+};
+fn cms_info(cx: &mut DataContext<'_>) -> CommandResult {
+    let sketch = lookup::<CountMin>(&mut cx.db, cx.argv[1])?.ok_or(error(NO_KEY))?;
+    let (width, depth) = sketch.dimensions();
+    reply_fields(&mut cx.reply, &[("width", width), ("depth", depth), ("count", sketch.total())]);
+    Ok(Outcome::Done)
+}
+
+fn check_absent(cx: &mut DataContext<'_>) -> Result<(), CommandError> {
+    if cx.db.lookup_before_write(cx.argv[1]).is_some() { Err(error("CMS: key already exists")) } else { Ok(()) }
+}
+
+/// Propagates the dimensions, so that they do not depend on a replica's logarithms.
+fn create_sketch(cx: &mut DataContext<'_>, width: u64, depth: u64) -> CommandResult {
+    let sketch = CountMin::new(width, depth, MemoryLimit::of(cx).budget(0)).map_err(|why| match why {
+        CreateError::Invalid => error("CMS: invalid init arguments"),
+        CreateError::OutOfMemory => error("CMS: Insufficient memory to create the key"),
+    })?;
+    create(cx, sketch);
+    cx.propagate_as(&[b"CMS.INITBYDIM", cx.argv[1], width.to_string().as_bytes(), depth.to_string().as_bytes()]);
+    reply_ok(cx)
+}

@@ -1,0 +1,164 @@
+//! The commands of RedisBloom, with its replies and error texts. This file holds what the five families share: key
+//! access, the memory limit, and the creation of filters.
+
+pub mod bloom;
+pub mod count_min;
+pub mod cuckoo;
+pub mod tdigest;
+pub mod topk;
+
+use crate::base::number::parse_i64;
+use crate::config::MaxmemoryPolicy;
+use crate::keyspace::Db;
+use crate::resp::{CommandError, Reply};
+use crate::server::{CommandResult, DataContext, Outcome};
+use crate::spec::*;
+use crate::storage::alloc;
+use crate::types::sketch::{self, Budget, Layered, Sketch};
+
+const READ: CommandInfo = CommandInfo {
+    group: Group::Module,
+    flags: Flags::MODULE.or(Flags::READONLY),
+    keys: &[KeySpec::first(KeyFlags::RO)],
+    ..INFO
+};
+const FAST_READ: CommandInfo = CommandInfo { flags: READ.flags.or(Flags::FAST), ..READ };
+const WRITE: CommandInfo = CommandInfo {
+    flags: Flags::MODULE.or(Flags::WRITE).or(Flags::DENYOOM),
+    keys: &[KeySpec::first(KeyFlags::RW)],
+    ..READ
+};
+/// The keys of a merge: the destination, and a counted list of sources.
+const MERGE_KEYS: &[KeySpec] = &[KeySpec::first(KeyFlags::RW), KeySpec::counted(2, KeyFlags::RO)];
+
+/// The largest capacity of a new filter.
+const CAPACITY_MAX: i64 = 1 << 30;
+/// The largest growth factor of a filter.
+const EXPANSION_MAX: i64 = 32_768;
+/// The assumed physical memory if the host does not report it.
+const SYSTEM_MEMORY_DEFAULT: usize = 4 << 30;
+
+/// The limits on one allocation. Unlike other values, a filter can be far larger than the command that creates it.
+#[derive(Clone, Copy)]
+pub(super) struct MemoryLimit {
+    system_memory: usize,
+    /// Zero if there is no limit.
+    maxmemory: usize,
+    /// Does eviction make room afterwards?
+    evicts: bool,
+}
+
+impl MemoryLimit {
+    /// `maxmemory` does not apply to a command from a master or the AOF, which has succeeded before.
+    #[inline]
+    pub(super) fn of(cx: &mut DataContext<'_>) -> MemoryLimit {
+        MemoryLimit {
+            system_memory: cx.db.keyspace().system_memory,
+            maxmemory: if cx.is_repeated() { 0 } else { cx.config.maxmemory as usize },
+            evicts: cx.config.maxmemory_policy != MaxmemoryPolicy::NoEviction,
+        }
+    }
+
+    /// The bytes that may be added to a value that has `value_bytes`.
+    #[cold]
+    pub(super) fn budget(self, value_bytes: usize) -> Budget {
+        let used = alloc::used_memory();
+        let system_memory = if self.system_memory == 0 { SYSTEM_MEMORY_DEFAULT } else { self.system_memory };
+        let allowed = match self.maxmemory {
+            0 => usize::MAX,
+            maxmemory => maxmemory.saturating_sub(if self.evicts { value_bytes } else { used }),
+        };
+        Budget(allowed.min(system_memory.saturating_sub(used)))
+    }
+}
+
+/// The value of a key that is read.
+#[inline]
+fn lookup<'a, T: Sketch>(db: &'a mut Db<'_>, key: &[u8]) -> Result<Option<&'a T>, CommandError> {
+    db.lookup_read(key).map(|entry| sketch::read(entry).ok_or(CommandError::WrongType)).transpose()
+}
+
+/// The value of a key that is about to be created or replaced.
+fn lookup_before_write<'a, T: Sketch>(db: &'a mut Db<'_>, key: &[u8]) -> Result<Option<&'a T>, CommandError> {
+    db.lookup_before_write(key).map(|entry| sketch::read(entry).ok_or(CommandError::WrongType)).transpose()
+}
+
+/// Calls `change` with the value of a key. None if the key does not exist. The caller announces the modification.
+#[inline]
+fn update<T: Sketch, R>(
+    db: &mut Db<'_>,
+    key: &[u8],
+    change: impl FnOnce(&mut T) -> R,
+) -> Result<Option<R>, CommandError> {
+    let Some(mut entry) = db.lookup_write(key) else { return Ok(None) };
+    Ok(Some(change(sketch::write(&mut entry).ok_or(CommandError::WrongType)?)))
+}
+
+/// Adds the command's key, which does not exist.
+fn create<T: Sketch>(cx: &mut DataContext<'_>, value: T) {
+    cx.db.add(cx.argv[1], T::TYPE, sketch::new_value(value), None);
+    cx.db.modified(cx.argv[1]);
+}
+
+/// Adds the command's key with an empty filter. The creation is propagated as a LOADCHUNK of the header, which holds every
+/// parameter, so the result does not depend on the settings of a replica.
+fn create_filter<T: Sketch + Layered>(cx: &mut DataContext<'_>, loadchunk: &[u8], filter: T) {
+    if cx.propagates() {
+        cx.propagate_as(&[loadchunk, cx.argv[1], b"1", &filter.header()]);
+    }
+    create(cx, filter);
+}
+
+/// Replies to SCANDUMP with a positive cursor, or zero for the header. False if there is no such chunk.
+fn reply_chunk(reply: &mut Reply<'_>, filter: &impl Layered, cursor: i64) -> bool {
+    let (next, chunk) = match cursor {
+        0 => (1, filter.header()),
+        ..0 => return false,
+        _ => match filter.chunk(cursor as u64 - 1) {
+            Some(chunk) => (cursor + chunk.len() as i64, chunk),
+            None => return false,
+        },
+    };
+    reply.array(2);
+    reply.int(next);
+    reply.bulk(&chunk);
+    true
+}
+
+/// Replies with a map of integers.
+fn reply_fields(reply: &mut Reply<'_>, fields: &[(&str, u64)]) {
+    reply.map(fields.len());
+    for (name, value) in fields {
+        reply.simple(name);
+        reply.int(*value as i64);
+    }
+}
+
+fn reply_ok(cx: &mut DataContext<'_>) -> CommandResult {
+    cx.reply.ok();
+    Ok(Outcome::Done)
+}
+
+/// An error with exactly this text. Many of RedisBloom's errors have no error code.
+fn error(text: &'static str) -> CommandError {
+    CommandError::coded(text)
+}
+
+fn wrong_arity(argv: &[&[u8]]) -> CommandError {
+    CommandError::Arity(String::from_utf8_lossy(argv[0]).to_ascii_lowercase().into())
+}
+
+/// An integer within a range.
+fn parse_within(arg: &[u8], range: std::ops::RangeInclusive<i64>) -> Option<i64> {
+    parse_i64(arg).filter(|number| range.contains(number))
+}
+
+/// The arguments after the first occurrence of a keyword.
+fn after_keyword<'a>(args: &'a [&'a [u8]], keyword: &str) -> Option<&'a [&'a [u8]]> {
+    args.iter().position(|arg| arg.eq_ignore_ascii_case(keyword.as_bytes())).map(|index| &args[index + 1..])
+}
+
+/// Is the argument the keyword, or an abbreviation of it?
+fn abbreviates(arg: &[u8], keyword: &str) -> bool {
+    !arg.is_empty() && keyword.as_bytes().get(..arg.len()).is_some_and(|prefix| prefix.eq_ignore_ascii_case(arg))
+}

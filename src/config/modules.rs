@@ -1,0 +1,36 @@
+//! The Redis modules whose commands are built in, and the `loadmodule` lines that name them.
+
+/// A module of Redis that needs no loading.
+#[derive(Clone, Copy, Debug)]
+pub struct BuiltInModule {
+    /// The name in MODULE LIST and INFO.
+    pub name: &'static str,
+    /// The version whose commands are implemented: major * 10000 + minor * 100 + patch.
+    pub version: i64,
+    /// The names of its shared library.
+    files: &'static [&'static str],
+}
+
+/// All built-in modules.
+pub const BUILT_IN_MODULES: [BuiltInModule; 2] = [
+    BuiltInModule { name: "bf", version: 80_800, files: &["redisbloom.so", "rebloom.so"] },
+    BuiltInModule { name: "vectorset", version: 1, files: &["vset.so"] },
+];
+
+impl BuiltInModule {
+    /// The module whose shared library this path names.
+    pub fn of_path(path: &[u8]) -> Option<BuiltInModule> {
+        let file = path.rsplit(|byte| *byte == b'/').next()?;
+        BUILT_IN_MODULES.into_iter().find(|module| module.files.iter().any(|name| name.as_bytes() == file))
+    }
+}
+
+/// The directive that a module argument sets. RedisBloom also accepts three older names.
+pub(super) fn directive_of(argument: &[u8]) -> Option<Vec<u8>> {
+    match argument.to_ascii_lowercase().as_slice() {
+        b"error_rate" => Some(b"bf-error-rate".to_vec()),
+        b"initial_size" => Some(b"bf-initial-size".to_vec()),
+        b"cf_max_expansions" => Some(b"cf-max-expansions".to_vec()),
+        name => (name.starts_with(b"bf-") || name.starts_with(b"cf-")).then(|| name.to_vec()),
+    }
+}
