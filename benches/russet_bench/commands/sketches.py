@@ -1,0 +1,87 @@
+"""Bloom filters: CPU time and memory.
+
+CPU time of the server per request, in microseconds. redis-benchmark runs 50 clients with random items on one filter
+with an error rate of 1 %, which a first pass has filled to about a quarter of its capacity. About half of the queried
+items are present, and nearly all added items are new. The server and the load are pinned to separate cores. Memory is
+the growth of `used_memory` and of the resident set.
+"""
+
+import os
+from argparse import ArgumentParser, Namespace
+from contextlib import AbstractContextManager
+from functools import partial
+from pathlib import Path
+
+from .. import BenchError, options, probes
+from ..launcher import Program, Server, launch
+from ..report import Metric, Report, Sample
+from .values import cpu_us
+
+CAPACITIES = (3_000_000, 30_000_000)
+REQUESTS_BY_PIPELINE = {64: 1_000_000, 16: 1_000_000, 1: 100_000}
+FILL_BATCH = 50
+SMALL_FILTERS = 100_000
+RIVAL = "RedisBloom"
+
+
+def add_arguments(parser: ArgumentParser) -> None:
+    options.add_rounds(parser)
+    options.add_binary(parser)
+    parser.add_argument("--module", type=Path, required=True, help="the path of redisbloom.so")
+    parser.add_argument(
+        "--redis",
+        default=os.environ.get("RUSSET_TEST_REDIS_8_10", "redis-server"),
+        help="the server that loads the module (default: $RUSSET_TEST_REDIS_8_10, or redis-server)",
+    )
+    options.add_preload(parser)
+    parser.add_argument("--scale", type=options.scale, default=1.0, help="factor for capacities and request counts")
+
+
+def run(args: Namespace) -> None:
+    if not args.module.is_file():
+        raise BenchError(f"{args.module} is not a file")
+    programs = options.with_preload([args.binary, Program(RIVAL, args.redis)], args.preload)
+    report = Report(__doc__, programs, args.rounds)
+    for capacity in (int(capacity * args.scale) for capacity in CAPACITIES):
+        report.measure(partial(measure_filter, args=args, capacity=capacity), f"capacity {capacity:,}")
+    report.measure(partial(measure_small_filters, args=args), "default filters")
+    print(report)
+
+
+def start(program: Program, args: Namespace) -> AbstractContextManager[Server]:
+    return launch(program, ["--loadmodule", str(args.module.resolve())] if program.name == RIVAL else [], pin=True)
+
+
+def measure_filter(program: Program, args: Namespace, capacity: int) -> Sample:
+    # A third of the capacity in draws from this range yields about half of its items.
+    items, batches = f"-r {capacity // 2}", max(1, capacity // 3 // FILL_BATCH)
+    batch = " item:__rand_int__" * FILL_BATCH
+    with start(program, args) as server:
+        # Buffers and command statistics are allocated before memory is measured.
+        server.client.call("BF.RESERVE", "warmup", "0.01", 100)
+        server.load(f"-c 1 -n 100 BF.MADD warmup{batch}")
+        used, resident = probes.used_memory(server), probes.resident_bytes(server)
+        server.client.call("BF.RESERVE", "filter", "0.01", capacity)
+        server.load(f"-c 1 -n {batches} {items} BF.MADD filter{batch}")
+        sample = {
+            Metric("used memory, MB"): (probes.used_memory(server) - used) / 1e6,
+            Metric("resident memory, MB"): (probes.resident_bytes(server) - resident) / 1e6,
+        }
+        for command, load in (("BF.EXISTS", items), ("BF.ADD", "-r 2000000000")):
+            for pipeline, requests in REQUESTS_BY_PIPELINE.items():
+                count = max(50 * pipeline, int(requests * args.scale))
+                arguments = f"-c 50 -P {pipeline} {load} {command} filter item:__rand_int__"
+                sample[Metric(f"{command}, pipeline {pipeline}")] = cpu_us(server, count, arguments)
+        return sample
+
+
+def measure_small_filters(program: Program, args: Namespace) -> Sample:
+    count = int(SMALL_FILTERS * args.scale)
+    with start(program, args) as server:
+        server.client.fill(("BF.ADD", "warmup", "item") for _ in range(1000))
+        used, resident = probes.used_memory(server), probes.resident_bytes(server)
+        server.client.fill(("BF.ADD", f"filter:{number}", "item") for number in range(count))
+        return {
+            Metric("used memory, bytes each", 0): (probes.used_memory(server) - used) / count,
+            Metric("resident memory, bytes each", 0): (probes.resident_bytes(server) - resident) / count,
+        }
