@@ -15,7 +15,6 @@ from pathlib import Path
 from .. import BenchError, options, probes
 from ..launcher import Program, Server, launch
 from ..report import Metric, Report, Sample
-from .values import cpu_us
 
 CAPACITIES = (3_000_000, 30_000_000)
 REQUESTS_BY_PIPELINE = {64: 1_000_000, 16: 1_000_000, 1: 100_000}
@@ -73,6 +72,12 @@ def measure_filter(program: Program, args: Namespace, capacity: int) -> Sample:
                 arguments = f"-c 50 -P {pipeline} {load} {command} filter item:__rand_int__"
                 sample[Metric(f"{command}, pipeline {pipeline}")] = cpu_us(server, count, arguments)
         return sample
+
+
+def cpu_us(server: Server, requests: int, load: str) -> float:
+    commands, before = probes.commands_processed(server), probes.cpu_seconds(server)
+    server.load(f"-n {requests} {load}")
+    return (probes.cpu_seconds(server) - before) / (probes.commands_processed(server) - commands) * 1e6
 
 
 def measure_small_filters(program: Program, args: Namespace) -> Sample:
