@@ -8,6 +8,7 @@ DOCUMENTED = [
     "--scale 0.5 --cases GET;SET --only speed --all --no-write --together --program p",
     "always --server a=p --server b=q --clients 5 --reads 9 --dir d --pin",
     "backup --binary p --megabytes 9",
+    "caching --clients 9 --scale 0.5 --program p --redis r",
     "defrag --binary p --megabytes 9 --kind hash --load --option hz=9",
     "full-sync --server a=p --keys 9 --readers 2 --preload l",
     "hits a=p b=q --policies allkeys-lru --shapes zipf,once --requests 1000",
