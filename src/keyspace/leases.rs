@@ -387,8 +387,8 @@ impl Keyspace {
 }
 
 impl Db<'_> {
-    /// Invalidates the lease, stale copy and absent marker of a key. For commands that would have deleted the key if it
-    /// existed; changes of existing keys need no call.
+    /// Invalidates the lease, stale copy and absent marker of a key. For deletions of missing keys, and for
+    /// conditional writes that skip the key; changes of existing keys need no call.
     #[inline]
     pub fn invalidate_missing(&mut self, key: &[u8]) {
         if self.keyspace.leases.is_active() {

@@ -438,6 +438,8 @@ fn set(cx: &mut DataContext<'_>) -> CommandResult {
                 cx.propagate_as(&argv);
             }
         }
+    } else {
+        cx.db.invalidate_missing(key);
     }
     match (options.get, holds) {
         (true, _) => {}
@@ -572,7 +574,9 @@ fn msetnx(cx: &mut DataContext<'_>) -> CommandResult {
         return Err(CommandError::Arity("msetnx".into()));
     }
     let any = cx.argv[1..].chunks(2).any(|pair| cx.db.lookup_write(pair[0]).is_some());
-    if !any {
+    if any {
+        cx.argv[1..].iter().step_by(2).for_each(|key| cx.db.invalidate_missing(key));
+    } else {
         set_pairs(cx, "msetnx")?;
     }
     cx.reply.int(i64::from(!any));
@@ -626,6 +630,8 @@ fn msetex(cx: &mut DataContext<'_>) -> CommandResult {
             argv.extend([&b"PXAT"[..], at.as_bytes()]);
             cx.propagate_as(&argv);
         }
+    } else {
+        cx.argv[2..end].iter().step_by(2).for_each(|key| cx.db.invalidate_missing(key));
     }
     cx.reply.int(i64::from(holds));
     Ok(Outcome::Done)

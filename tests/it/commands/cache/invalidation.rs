@@ -12,7 +12,13 @@ use crate::runner::TestNode;
 const WRITES: &[&str] = &[
     "SET k v",
     "SET k v PXAT 1",
+    "SET k v XX",
+    "SET k v XX GET",
+    "SET k v IFEQ old GET",
     "MSET k v",
+    "MSETNX source v k v",
+    "MSETEX 2 source v k v NX",
+    "MSETEX 2 other v k v XX",
     "INCR k",
     "RPUSH k a",
     "DEL k",
