@@ -19,10 +19,22 @@ const COPIED_SENDS: u8 = 8;
 static PAGER: OnceLock<Pager> = OnceLock::new();
 
 /// The operating system's part of freezing.
-pub(crate) struct Pager {
-    pub(crate) page_bytes: usize,
-    /// Replaces whole pages with new ones, and leaves the old ones unchanged. False if it fails.
-    pub(crate) replace: fn(&mut [u8]) -> bool,
+pub struct Pager {
+    /// The size of a page.
+    pub page_bytes: usize,
+    /// Replaces whole pages with zeroed ones, and leaves the old ones unchanged. False if it fails.
+    pub replace: fn(&mut [u8]) -> bool,
+}
+
+impl Pager {
+    /// Does `replace` have an effect? An emulator may report success and keep the pages, so that an unread reply would
+    /// show the allocation's next content. With locked memory it fails, and every frozen string would be leaked.
+    pub fn can_replace(&self) -> bool {
+        let mut bytes = vec![1; FROZEN_BYTES_MIN + self.page_bytes];
+        let range = whole_pages(&bytes, self.page_bytes);
+        let pages = &mut bytes[range];
+        (self.replace)(pages) && super::paged::is_zero(pages)
+    }
 }
 
 /// Allows freezing. Only the first call has an effect.
@@ -47,7 +59,7 @@ impl Shared<Vec<u8>> {
     }
 }
 
-/// Frees a frozen string. It is leaked if its pages cannot be replaced, as in a process with locked memory.
+/// Frees a frozen string. It is leaked if its pages cannot be replaced.
 #[cold]
 pub(super) fn release(mut bytes: Vec<u8>) {
     let is_replaced = PAGER.get().is_some_and(|pager| {

@@ -12,7 +12,7 @@ pub mod dict;
 pub mod directory;
 pub mod entry;
 pub mod expiry;
-pub(crate) mod frozen;
+pub mod frozen;
 pub mod incoming;
 pub mod intset;
 pub mod large;

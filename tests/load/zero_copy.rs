@@ -4,6 +4,7 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 
 use russet::base::rng::Rng;
+use russet::storage::frozen::Pager;
 
 use crate::io_threads::{ask, bulk, request, send, used_memory, with_each_count};
 use crate::server::Server;
@@ -93,6 +94,17 @@ fn deleting_a_string_that_was_sent_without_a_copy_frees_its_memory() {
         }
         assert!(used_memory(server) - before < 4 << 20);
     });
+}
+
+#[test]
+fn a_system_that_keeps_discarded_pages_is_detected() {
+    let can_replace = |replace| Pager { page_bytes: 4096, replace }.can_replace();
+    assert!(!can_replace(|_| true));
+    assert!(!can_replace(|_| false));
+    assert!(can_replace(|pages| {
+        pages.fill(0);
+        true
+    }));
 }
 
 #[test]

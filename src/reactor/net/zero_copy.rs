@@ -31,9 +31,15 @@ thread_local! {
 
 /// Enables zero-copy sends, on systems that support them.
 pub(in crate::reactor) fn enable() {
-    if sys::CAN_SPLICE {
-        frozen::install(Pager { page_bytes: sys::page_bytes(), replace: sys::replace_pages });
+    if !sys::CAN_SPLICE {
+        return;
+    }
+    let pager = Pager { page_bytes: sys::page_bytes(), replace: sys::replace_pages };
+    if pager.can_replace() {
+        frozen::install(pager);
         IS_ENABLED.store(true, Ordering::Relaxed);
+    } else {
+        log::notice("Zero-copy replies are unavailable, so large strings are copied: MADV_DONTNEED has no effect");
     }
 }
 
