@@ -133,9 +133,10 @@ fn use_topk(mut topk: TopK) {
 fn use_tdigest(original: &TDigest) {
     let mut digest = original.clone();
     if digest.add(&[f64::MIN, 0.0, 0.0, 1.5, f64::MAX]).is_ok() && digest.absorb(original).is_ok() {
+        let distribution = digest.distribution();
         for fraction in [0.0, 0.01, 0.5, 0.99, 1.0] {
-            assert!(digest.quantile(fraction).is_finite());
-            assert!((0.0..=1.0).contains(&digest.cdf(fraction)));
+            assert!(distribution.quantile(fraction).is_finite());
+            assert!((0.0..=1.0).contains(&distribution.cdf(fraction)));
         }
     }
 }

@@ -10,7 +10,7 @@ use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::spec::*;
 use crate::storage::Type;
 use crate::types::sketch;
-use crate::types::sketch::tdigest::TDigest;
+use crate::types::sketch::tdigest::{Distribution, TDigest};
 
 use super::{
     MERGE_KEYS, MemoryLimit, READ, WRITE, after_keyword, create, error, lookup, lookup_before_write, reply_fields,
@@ -222,7 +222,7 @@ const TDIGEST_QUANTILE: Command = Command {
         name: "tdigest.quantile",
         arity: Arity::AtLeast(3),
         since: "2.4.0",
-        complexity: "O(C) for each quantile, C the compression",
+        complexity: "O(C), plus O(log(C)) for each quantile, C the compression",
         summary: "Estimates the values at quantiles of a t-digest.",
         categories: READS.or(Categories::FAST),
         arguments: &[key("key", 0), double("quantile").multiple()],
@@ -236,7 +236,7 @@ fn tdigest_quantile(cx: &mut DataContext<'_>) -> CommandResult {
         Some(_) => Err(error("ERR T-Digest: quantile should be in [0,1]")),
         None => Err(error("ERR T-Digest: error parsing quantile")),
     };
-    query(cx, parse, |reply, digest, q| reply_value(reply, digest.quantile(q)))
+    query(cx, parse, |reply, _, distribution, q| reply_value(reply, distribution.quantile(q)))
 }
 
 const TDIGEST_CDF: Command = Command {
@@ -244,7 +244,7 @@ const TDIGEST_CDF: Command = Command {
         name: "tdigest.cdf",
         arity: Arity::AtLeast(3),
         since: "2.4.0",
-        complexity: "O(C) for each value, C the compression",
+        complexity: "O(C), plus O(log(C)) for each value, C the compression",
         summary: "Estimates the fractions of the observations of a t-digest that are below values.",
         categories: READS.or(Categories::FAST),
         arguments: &[key("key", 0), double("value").multiple()],
@@ -254,7 +254,7 @@ const TDIGEST_CDF: Command = Command {
 };
 fn tdigest_cdf(cx: &mut DataContext<'_>) -> CommandResult {
     let parse = |arg: &[u8]| parse_f64(arg).ok_or(error("ERR T-Digest: error parsing cdf"));
-    query(cx, parse, |reply, digest, value| reply_value(reply, digest.cdf(value)))
+    query(cx, parse, |reply, _, distribution, value| reply_value(reply, distribution.cdf(value)))
 }
 
 const TDIGEST_RANK: Command = Command {
@@ -262,7 +262,7 @@ const TDIGEST_RANK: Command = Command {
         name: "tdigest.rank",
         arity: Arity::AtLeast(3),
         since: "2.4.0",
-        complexity: "O(C) for each value, C the compression",
+        complexity: "O(C), plus O(log(C)) for each value, C the compression",
         summary: "Estimates the numbers of observations of a t-digest that are below values.",
         categories: READS.or(Categories::FAST),
         arguments: &[key("key", 0), double("value").multiple()],
@@ -279,7 +279,7 @@ const TDIGEST_REVRANK: Command = Command {
         name: "tdigest.revrank",
         arity: Arity::AtLeast(3),
         since: "2.4.0",
-        complexity: "O(C) for each value, C the compression",
+        complexity: "O(C), plus O(log(C)) for each value, C the compression",
         summary: "Estimates the numbers of observations of a t-digest that are above values.",
         categories: READS.or(Categories::FAST),
         arguments: &[key("key", 0), double("value").multiple()],
@@ -296,7 +296,7 @@ const TDIGEST_BYRANK: Command = Command {
         name: "tdigest.byrank",
         arity: Arity::AtLeast(3),
         since: "2.4.0",
-        complexity: "O(C) for each rank, C the compression",
+        complexity: "O(C), plus O(log(C)) for each rank, C the compression",
         summary: "Estimates the values at ranks of a t-digest, counted from the least.",
         categories: READS.or(Categories::FAST),
         arguments: &[key("key", 0), double("rank").multiple()],
@@ -313,7 +313,7 @@ const TDIGEST_BYREVRANK: Command = Command {
         name: "tdigest.byrevrank",
         arity: Arity::AtLeast(3),
         since: "2.4.0",
-        complexity: "O(C) for each rank, C the compression",
+        complexity: "O(C), plus O(log(C)) for each rank, C the compression",
         summary: "Estimates the values at ranks of a t-digest, counted from the greatest.",
         categories: READS.or(Categories::FAST),
         arguments: &[key("key", 0), double("reverse_rank").multiple()],
@@ -371,9 +371,9 @@ fn tdigest_info(cx: &mut DataContext<'_>) -> CommandResult {
 
 fn rank(cx: &mut DataContext<'_>, order: RankOrder) -> CommandResult {
     let parse = |arg: &[u8]| parse_f64(arg).ok_or(error("ERR T-Digest: error parsing value"));
-    query(cx, parse, |reply, digest, value| {
+    query(cx, parse, |reply, digest, distribution, value| {
         let count = digest.observations() as i64;
-        let below = digest.cdf(value) * count as f64;
+        let below = distribution.cdf(value) * count as f64;
         // Both orders round half an observation down.
         let (ascending, descending) = match value {
             _ if count == 0 => (-2, -2),
@@ -390,15 +390,15 @@ fn by_rank(cx: &mut DataContext<'_>, order: RankOrder) -> CommandResult {
         let rank = parse_i64(arg).ok_or(error("ERR T-Digest: error parsing rank"))?;
         u64::try_from(rank).map_err(|_| error("ERR T-Digest: rank needs to be non negative"))
     };
-    query(cx, parse, |reply, digest, rank| {
+    query(cx, parse, |reply, digest, distribution, rank| {
         let count = digest.observations();
         let value = match order {
             _ if count == 0 => f64::NAN,
             RankOrder::Ascending if rank >= count => f64::INFINITY,
             RankOrder::Descending if rank >= count => f64::NEG_INFINITY,
             RankOrder::Descending if rank == 0 => digest.max(),
-            RankOrder::Ascending => digest.quantile(rank as f64 / count as f64),
-            RankOrder::Descending => digest.quantile((count - 1 - rank) as f64 / count as f64),
+            RankOrder::Ascending => distribution.quantile(rank as f64 / count as f64),
+            RankOrder::Descending => distribution.quantile((count - 1 - rank) as f64 / count as f64),
         };
         reply_value(reply, value);
     })
@@ -408,12 +408,13 @@ fn by_rank(cx: &mut DataContext<'_>, order: RankOrder) -> CommandResult {
 fn query<T>(
     cx: &mut DataContext<'_>,
     parse: impl Fn(&[u8]) -> Result<T, CommandError>,
-    answer: impl Fn(&mut Reply<'_>, &TDigest, T),
+    answer: impl Fn(&mut Reply<'_>, &TDigest, &Distribution<'_>, T),
 ) -> CommandResult {
     let digest = lookup_digest(&mut cx.db, cx.argv[1])?;
     let questions = cx.argv[2..].iter().map(|arg| parse(arg)).collect::<Result<Values<T>, _>>()?;
+    let distribution = digest.distribution();
     cx.reply.array(questions.len());
-    questions.into_iter().for_each(|question| answer(&mut cx.reply, digest, question));
+    questions.into_iter().for_each(|question| answer(&mut cx.reply, digest, &distribution, question));
     Ok(Outcome::Done)
 }
 

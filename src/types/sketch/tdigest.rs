@@ -38,6 +38,15 @@ pub struct TDigest {
     centroids: OnceLock<Box<[Centroid]>>,
 }
 
+/// A view of a digest that answers each query by binary search.
+pub struct Distribution<'a> {
+    centroids: &'a [Centroid],
+    /// For each centroid the weight of those before it, then the total weight.
+    weights_below: Vec<f64>,
+    min: f64,
+    max: f64,
+}
+
 /// The total weight would exceed its range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct WeightOverflow;
@@ -127,68 +136,14 @@ impl TDigest {
         if self.nodes.is_empty() { f64::NAN } else { self.max }
     }
 
-    /// The estimated value below which the fraction `q` of the observations lies; NaN if there are none.
-    pub fn quantile(&self, q: f64) -> f64 {
-        let (centroids, total) = (self.centroids(), self.weight());
-        let (Some(first), Some(last)) = (centroids.first(), centroids.last()) else { return f64::NAN };
-        let rank = q * total;
-        if rank < 1.0 {
-            return self.min;
-        }
-        if rank > total - 1.0 {
-            return self.max;
-        }
-        // One observation of each outer centroid is known to be the minimum or the maximum.
-        if rank < first.weight / 2.0 {
-            return interpolate(self.min, first.weight / 2.0 - rank, first.mean, rank - 1.0);
-        }
-        let mut center = first.weight / 2.0;
-        for (left, right) in centroids.iter().zip(&centroids[1..]) {
-            let next_center = center + (left.weight + right.weight) / 2.0;
-            if rank < next_center {
-                let (behind, ahead) = (rank - center - left.exact_half(), next_center - rank - right.exact_half());
-                return match (behind < 0.0, ahead <= 0.0) {
-                    (true, _) => left.mean,
-                    (_, true) => right.mean,
-                    _ => interpolate(left.mean, ahead, right.mean, behind),
-                };
-            }
-            center = next_center;
-        }
-        if rank <= center { last.mean } else { interpolate(last.mean, total - 1.0 - rank, self.max, rank - center) }
-    }
-
-    /// The estimated fraction of the observations below `value`, plus half of those equal to it; NaN if there are none.
-    pub fn cdf(&self, value: f64) -> f64 {
-        let (centroids, total) = (self.centroids(), self.weight());
-        if centroids.is_empty() {
-            return f64::NAN;
-        }
-        if value < self.min || value > self.max {
-            return f64::from(value > self.max);
-        }
-        let (below, rest) = centroids.split_at(centroids.partition_point(|centroid| centroid.mean < value));
-        let weight_below: f64 = below.iter().map(|centroid| centroid.weight).sum();
-        let rank = match (below.last(), rest.first()) {
-            (_, Some(right)) if right.mean == value => {
-                let equal = rest.iter().take_while(|centroid| centroid.mean == value);
-                weight_below + equal.map(|centroid| centroid.weight).sum::<f64>() / 2.0
-            }
-            (Some(left), Some(right)) => {
-                let between = (left.weight + right.weight) / 2.0 - left.exact_half() - right.exact_half();
-                let start = weight_below - left.weight / 2.0 + left.exact_half();
-                start + share(between, left.mean, value, right.mean)
-            }
-            (None, Some(first)) if value > self.min => {
-                1.0 + share(first.weight / 2.0 - 1.0, self.min, value, first.mean)
-            }
-            (Some(last), None) if value < self.max => {
-                total - 1.0 - share(last.weight / 2.0 - 1.0, self.max, value, last.mean)
-            }
-            (None, _) => 0.5,
-            (_, None) => total - 0.5,
-        };
-        rank / total
+    /// Prepares for quantile and CDF queries, in time proportional to the number of centroids.
+    pub fn distribution(&self) -> Distribution<'_> {
+        let (centroids, mut sum) = (self.centroids(), 0.0);
+        let sums = centroids.iter().map(|centroid| {
+            sum += centroid.weight;
+            sum
+        });
+        Distribution { centroids, weights_below: [0.0].into_iter().chain(sums).collect(), min: self.min, max: self.max }
     }
 
     /// The estimated mean of the observations between two quantiles; NaN if there are none.
@@ -298,6 +253,79 @@ impl TDigest {
     }
 }
 
+impl Distribution<'_> {
+    /// The estimated value below which the fraction `q` of the observations lies; NaN if there are none.
+    pub fn quantile(&self, q: f64) -> f64 {
+        let (centroids, total) = (self.centroids, self.weight());
+        let Some(first) = centroids.first() else { return f64::NAN };
+        let rank = q * total;
+        if rank < 1.0 {
+            return self.min;
+        }
+        if rank > total - 1.0 {
+            return self.max;
+        }
+        // One observation of each outer centroid is known to be the minimum or the maximum.
+        if rank < first.weight / 2.0 {
+            return interpolate(self.min, first.weight / 2.0 - rank, first.mean, rank - 1.0);
+        }
+        let center_of = |index: usize| self.weights_below[index] + centroids[index].weight / 2.0;
+        let containing = self.weights_below.partition_point(|&below| below <= rank) - 1;
+        let index = containing - usize::from(rank < center_of(containing));
+        let (left, center) = (centroids[index], center_of(index));
+        match centroids.get(index + 1) {
+            Some(right) => {
+                let behind = rank - center - left.exact_half();
+                let ahead = center_of(index + 1) - rank - right.exact_half();
+                match (behind < 0.0, ahead <= 0.0) {
+                    (true, _) => left.mean,
+                    (_, true) => right.mean,
+                    _ => interpolate(left.mean, ahead, right.mean, behind),
+                }
+            }
+            None if rank <= center => left.mean,
+            None => interpolate(left.mean, total - 1.0 - rank, self.max, rank - center),
+        }
+    }
+
+    /// The estimated fraction of the observations below `value`, plus half of those equal to it; NaN if there are none.
+    pub fn cdf(&self, value: f64) -> f64 {
+        let (centroids, total) = (self.centroids, self.weight());
+        if centroids.is_empty() {
+            return f64::NAN;
+        }
+        if value < self.min || value > self.max {
+            return f64::from(value > self.max);
+        }
+        let (below, rest) = centroids.split_at(centroids.partition_point(|centroid| centroid.mean < value));
+        let weight_below = self.weights_below[below.len()];
+        let rank = match (below.last(), rest.first()) {
+            (_, Some(right)) if right.mean == value => {
+                let equal = rest.partition_point(|centroid| centroid.mean <= value);
+                weight_below + (self.weights_below[below.len() + equal] - weight_below) / 2.0
+            }
+            (Some(left), Some(right)) => {
+                let between = (left.weight + right.weight) / 2.0 - left.exact_half() - right.exact_half();
+                let start = weight_below - left.weight / 2.0 + left.exact_half();
+                start + share(between, left.mean, value, right.mean)
+            }
+            (None, Some(first)) if value > self.min => {
+                1.0 + share(first.weight / 2.0 - 1.0, self.min, value, first.mean)
+            }
+            (Some(last), None) if value < self.max => {
+                total - 1.0 - share(last.weight / 2.0 - 1.0, self.max, value, last.mean)
+            }
+            (None, _) => 0.5,
+            (_, None) => total - 0.5,
+        };
+        rank / total
+    }
+
+    fn weight(&self) -> f64 {
+        self.weights_below[self.centroids.len()]
+    }
+}
+
 impl Centroid {
     /// The weight on each side of the mean that is not spread out: a single observation lies exactly at its mean.
     fn exact_half(&self) -> f64 {
@@ -383,5 +411,25 @@ impl Sketch for TDigest {
 
     fn defragment(&mut self, _: &mut Mover) {
         self.centroids.take();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A pass over the centroids for each query would take billions of steps here.
+    #[test]
+    fn many_centroids_answer_as_many_queries() {
+        const COUNT: u32 = 1 << 16;
+        let values: Vec<f64> = (0..COUNT).map(|index| f64::from(index >= COUNT / 2) * f64::from(index)).collect();
+        let mut digest = TDigest::empty(COMPRESSION_MAX as u32);
+        digest.add(&values).expect("a small weight");
+        assert_eq!(digest.centroids().len(), values.len());
+        let (distribution, total) = (digest.distribution(), f64::from(COUNT));
+        for (rank, value) in (0..COUNT).map(f64::from).zip(values) {
+            assert_eq!(distribution.quantile(rank / total), value);
+            assert_eq!(distribution.cdf(value), if value == 0.0 { 0.25 } else { (rank + 0.5) / total });
+        }
     }
 }
