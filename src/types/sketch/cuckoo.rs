@@ -20,6 +20,8 @@ use super::{Budget, CreateError, DEFRAGMENTED_LAYERS_MAX, HeaderReader, Layered,
 pub const LAYERS_MAX: usize = u16::MAX as usize;
 /// Bounds the bytes of a layer, so that the sum over all layers cannot overflow.
 const LAYER_BYTES_MAX: u64 = 1 << 47;
+/// Compaction searches up to this many equal layers one by one. Beyond it, `Vacancies` takes at most 6 % more memory.
+const SEARCHED_LAYERS_MAX: usize = 32;
 
 const MALFORMED: &str = "a cuckoo filter with invalid parameters";
 
@@ -71,6 +73,10 @@ struct Layer {
     /// The number of buckets minus one.
     mask: u64,
 }
+
+/// For each bucket of a filter whose layers have equal size, the number of oldest layers in which the bucket is known to
+/// be full. A compaction only fills the layers that it still searches, so it passes each full bucket once.
+struct Vacancies(Vec<u16>);
 
 /// A fingerprint and the hash that selects one of its two buckets.
 #[derive(Clone, Copy)]
@@ -183,9 +189,20 @@ impl Cuckoo {
     /// Moves fingerprints to free slots of older layers, and drops the newest layers that become empty.
     pub fn compact(&mut self, compaction: Compaction) {
         let size = self.bucket_size();
+        // Layers that grow in size are few: `LAYER_BYTES_MAX` allows 48.
+        if self.parameters.expansion == 1 && self.layers.len() > SEARCHED_LAYERS_MAX {
+            let mut vacancies = Vacancies(vec![0; self.parameters.buckets as usize]);
+            self.compact_with(compaction, |older, probe| vacancies.place(older, size, probe));
+        } else {
+            self.compact_with(compaction, |older, probe| place_in_oldest(older, size, probe));
+        }
+    }
+
+    fn compact_with(&mut self, compaction: Compaction, mut place: impl FnMut(&mut [Layer], Probe) -> bool) {
+        let size = self.bucket_size();
         for index in (1..self.layers.len()).rev() {
             let (older, newer) = self.layers.split_at_mut(index);
-            let is_empty = newer[0].move_into(size, older);
+            let is_empty = newer[0].move_out(size, |probe| place(older, probe));
             if is_empty && newer.len() == 1 {
                 self.layers.pop();
             } else if compaction == Compaction::NewestLayers {
@@ -286,8 +303,8 @@ impl Layer {
         false
     }
 
-    /// Moves as many fingerprints as fit into the older layers. True if none is left.
-    fn move_into(&mut self, size: usize, older: &mut [Layer]) -> bool {
+    /// Removes the fingerprints that `place` accepts. True if none is left.
+    fn move_out(&mut self, size: usize, mut place: impl FnMut(Probe) -> bool) -> bool {
         let (mut is_empty, mut buffer) = (true, [0; 1024]);
         for start in (0..self.slots.len()).step_by(buffer.len()) {
             let chunk = &mut buffer[..(self.slots.len() - start).min(1024)];
@@ -297,7 +314,7 @@ impl Layer {
             }
             for (slot, &fingerprint) in (start..).zip(&*chunk).filter(|(_, fingerprint)| **fingerprint != 0) {
                 let probe = Probe { hash: (slot / size) as u64, fingerprint };
-                if older.iter_mut().any(|layer| layer.place(size, probe)) {
+                if place(probe) {
                     self.slots.set(slot, [0]);
                 } else {
                     is_empty = false;
@@ -306,6 +323,29 @@ impl Layer {
         }
         is_empty
     }
+}
+
+impl Vacancies {
+    /// As `place_in_oldest`, in amortized constant time. The slot is the same, so all replicas compact alike.
+    fn place(&mut self, layers: &mut [Layer], size: usize, probe: Probe) -> bool {
+        let index = self.oldest(layers, size, probe).min(self.oldest(layers, size, probe.alternate()));
+        layers.get_mut(index).is_some_and(|layer| layer.place(size, probe))
+    }
+
+    /// The index of the oldest layer with a free slot in the probe's bucket, or an index beyond `layers`.
+    fn oldest(&mut self, layers: &[Layer], size: usize, probe: Probe) -> usize {
+        let is_full = |layer: &Layer| layer.bucket(size, probe).all(|slot| layer.slots.get(slot) != 0);
+        let full_layers = &mut self.0[(probe.hash & layers[0].mask) as usize];
+        while layers.get(usize::from(*full_layers)).is_some_and(is_full) {
+            *full_layers += 1;
+        }
+        usize::from(*full_layers)
+    }
+}
+
+/// Stores the fingerprint in the oldest layer that has a free slot for it, if there is one.
+fn place_in_oldest(layers: &mut [Layer], size: usize, probe: Probe) -> bool {
+    layers.iter_mut().any(|layer| layer.place(size, probe))
 }
 
 impl Layered for Cuckoo {
@@ -367,5 +407,56 @@ impl Sketch for Cuckoo {
 
     fn defragment(&mut self, mover: &mut Mover) {
         self.layers_mut().take(DEFRAGMENTED_LAYERS_MAX).for_each(|slots| slots.defragment(mover));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A filter of equal layers whose slots are `byte(layer, slot)`.
+    fn filled(buckets: u64, bucket_size: u8, count: usize, byte: impl Fn(usize, usize) -> u8) -> Cuckoo {
+        let parameters = CuckooParameters { buckets, bucket_size, max_iterations: 20, expansion: 1 };
+        let mut cuckoo = Cuckoo::with_layers(parameters, count as u64, Budget(usize::MAX)).expect("valid parameters");
+        for (index, slots) in cuckoo.layers_mut().enumerate() {
+            (0..slots.len()).for_each(|slot| slots.set(slot, [byte(index, slot)]));
+        }
+        cuckoo
+    }
+
+    fn content(cuckoo: &Cuckoo) -> Vec<u8> {
+        cuckoo.layers().flat_map(|slots| (0..slots.len()).map(|slot| slots.get(slot))).collect()
+    }
+
+    #[test]
+    fn compacting_many_layers_equals_searching_them_one_by_one() {
+        for seed in 0..60 {
+            let byte = |layer: usize, slot: usize| {
+                let hash = murmur64a(&(layer << 16 | slot).to_le_bytes(), seed);
+                if hash % 10 <= seed % 10 { (hash >> 32) as u8 } else { 0 }
+            };
+            let size = 1 + seed as usize % 3;
+            for compaction in [Compaction::NewestLayers, Compaction::AllLayers] {
+                let mut cuckoo = filled(1 << (seed % 4), size as u8, SEARCHED_LAYERS_MAX + 8, byte);
+                let mut model = cuckoo.clone();
+                cuckoo.compact(compaction);
+                model.compact_with(compaction, |older, probe| place_in_oldest(older, size, probe));
+                assert_eq!(content(&cuckoo), content(&model), "seed {seed}, {compaction:?}");
+            }
+        }
+    }
+
+    /// A search of all older layers for each fingerprint would take billions of steps here.
+    #[test]
+    fn the_most_layers_are_compacted_explicitly_and_by_a_deletion() {
+        let fingerprint = Probe::of(b"item").fingerprint;
+        let mut full = filled(2, 2, LAYERS_MAX, |_, _| fingerprint);
+        full.compact(Compaction::AllLayers);
+        assert_eq!(content(&full), vec![fingerprint; 4 * LAYERS_MAX]);
+
+        let mut half_full = filled(2, 2, LAYERS_MAX, |_, slot| if slot % 2 == 0 { fingerprint } else { 0 });
+        assert!(half_full.delete(b"item"));
+        assert_eq!(half_full.layer_count(), LAYERS_MAX.div_ceil(2));
+        assert_eq!(content(&half_full).iter().filter(|byte| **byte != 0).count(), 2 * LAYERS_MAX - 1);
     }
 }
