@@ -10,8 +10,9 @@ use crate::types::sketch::bloom::{AddError, Bloom, BloomParameters};
 use crate::types::sketch::{self, BadChunk, CreateError, Layered, Sketch};
 
 use super::{
-    CAPACITY_MAX, EXPANSION_MAX, FAST_READ, MemoryLimit, WRITE, abbreviates, after_keyword, create, create_filter,
-    error, lookup, lookup_before_write, parse_within, reply_chunk, reply_ok, update, wrong_arity,
+    CAPACITY_MAX, EXPANSION_MAX, FAST_READ, MemoryLimit, READ_WRITE_KEYS, SCANDUMP_KEYS, WRITE, abbreviates,
+    after_keyword, create, create_filter, error, lookup, lookup_before_write, parse_within, reply_chunk, reply_ok,
+    update, wrong_arity,
 };
 
 /// The family.
@@ -299,7 +300,7 @@ const BF_DEBUG: Command = Command {
         complexity: "O(N), N the number of layers",
         summary: "Describes the layers of a Bloom filter.",
         categories: READS,
-        keys: &[KeySpec::first(KeyFlags::RW.or(KeyFlags::ACCESS).or(KeyFlags::UPDATE))],
+        keys: READ_WRITE_KEYS,
         arguments: &[key("key", 0)],
         ..FAST_READ
     },
@@ -320,7 +321,7 @@ const BF_SCANDUMP: Command = Command {
         complexity: "O(N), N the size of the chunk",
         summary: "Returns the next chunk of a Bloom filter, for BF.LOADCHUNK.",
         categories: READS,
-        keys: WRITE.keys,
+        keys: SCANDUMP_KEYS,
         arguments: &[key("key", 0), integer("iterator")],
         ..FAST_READ
     },

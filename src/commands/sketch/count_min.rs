@@ -12,8 +12,8 @@ use crate::types::sketch::CreateError;
 use crate::types::sketch::count_min::CountMin;
 
 use super::{
-    MERGE_KEYS, MemoryLimit, READ, WRITE, after_keyword, create, error, lookup, lookup_before_write, parse_within,
-    reply_fields, reply_ok, update, wrong_arity,
+    MERGE_KEYS, MemoryLimit, READ, READ_WRITE_KEYS, WRITE, after_keyword, create, error, lookup, lookup_before_write,
+    parse_within, reply_fields, reply_ok, update, wrong_arity,
 };
 
 /// The family.
@@ -73,6 +73,7 @@ const CMS_INCRBY: Command = Command {
         complexity: "O(D) for each item, D the depth",
         summary: "Increases the counts of items in a count-min sketch.",
         categories: WRITES,
+        keys: READ_WRITE_KEYS,
         arguments: &[key("key", 0), block("items", &[string("item"), integer("increment")]).multiple()],
         ..WRITE
     },

@@ -12,8 +12,9 @@ use crate::types::sketch::cuckoo::{Compaction, Cuckoo, CuckooParameters, InsertE
 use crate::types::sketch::{self, CreateError, Layered, Sketch};
 
 use super::{
-    CAPACITY_MAX, EXPANSION_MAX, FAST_READ, MemoryLimit, WRITE, abbreviates, after_keyword, create, create_filter,
-    error, lookup, lookup_before_write, parse_within, reply_chunk, reply_fields, reply_ok, update, wrong_arity,
+    CAPACITY_MAX, EXPANSION_MAX, FAST_READ, MemoryLimit, READ_WRITE_KEYS, SCANDUMP_KEYS, WRITE, abbreviates,
+    after_keyword, create, create_filter, error, lookup, lookup_before_write, parse_within, reply_chunk, reply_fields,
+    reply_ok, update, wrong_arity,
 };
 
 /// The family.
@@ -256,11 +257,11 @@ const CF_COMPACT: Command = Command {
     info: CommandInfo {
         name: "cf.compact",
         arity: Arity::Exactly(2),
-        complexity: "O(N*L), N the capacity and L the number of layers",
+        complexity: "O(N), N the size of the filter",
         summary: "Moves the items of a cuckoo filter to its oldest layers, and frees empty layers.",
         flags: Flags::MODULE.or(Flags::WRITE),
         categories: WRITES,
-        keys: &[KeySpec::first(KeyFlags::RW.or(KeyFlags::ACCESS).or(KeyFlags::UPDATE))],
+        keys: READ_WRITE_KEYS,
         arguments: &[key("key", 0)],
         ..WRITE
     },
@@ -308,7 +309,7 @@ const CF_DEBUG: Command = Command {
         arity: Arity::Exactly(2),
         summary: "Describes a cuckoo filter in one line.",
         categories: READS,
-        keys: &[KeySpec::first(KeyFlags::RW.or(KeyFlags::ACCESS).or(KeyFlags::UPDATE))],
+        keys: READ_WRITE_KEYS,
         arguments: &[key("key", 0)],
         ..FAST_READ
     },
@@ -333,7 +334,7 @@ const CF_SCANDUMP: Command = Command {
         complexity: "O(N), N the size of the chunk",
         summary: "Returns the next chunk of a cuckoo filter, for CF.LOADCHUNK.",
         categories: READS,
-        keys: WRITE.keys,
+        keys: SCANDUMP_KEYS,
         arguments: &[key("key", 0), integer("iterator")],
         ..FAST_READ
     },

@@ -16,20 +16,28 @@ use crate::spec::*;
 use crate::storage::alloc;
 use crate::types::sketch::{self, Budget, Layered, Sketch};
 
+// ACL key permissions follow from ACCESS and UPDATE. RedisBloom omits both, so it does not enforce `%R~` and `%W~`.
+const READ_KEY: KeyFlags = KeyFlags::RO.or(KeyFlags::ACCESS);
+const WRITTEN_KEY: KeyFlags = KeyFlags::RW.or(KeyFlags::UPDATE);
+
 const READ: CommandInfo = CommandInfo {
     group: Group::Module,
     flags: Flags::MODULE.or(Flags::READONLY),
-    keys: &[KeySpec::first(KeyFlags::RO)],
+    keys: &[KeySpec::first(READ_KEY)],
     ..INFO
 };
 const FAST_READ: CommandInfo = CommandInfo { flags: READ.flags.or(Flags::FAST), ..READ };
 const WRITE: CommandInfo = CommandInfo {
     flags: Flags::MODULE.or(Flags::WRITE).or(Flags::DENYOOM),
-    keys: &[KeySpec::first(KeyFlags::RW)],
+    keys: &[KeySpec::first(WRITTEN_KEY)],
     ..READ
 };
 /// The keys of a merge: the destination, and a counted list of sources.
-const MERGE_KEYS: &[KeySpec] = &[KeySpec::first(KeyFlags::RW), KeySpec::counted(2, KeyFlags::RO)];
+const MERGE_KEYS: &[KeySpec] = &[KeySpec::first(WRITTEN_KEY), KeySpec::counted(2, READ_KEY)];
+/// The key of a command that needs both permissions, such as a write that replies with stored counts or items.
+const READ_WRITE_KEYS: &[KeySpec] = &[KeySpec::first(WRITTEN_KEY.or(KeyFlags::ACCESS))];
+/// RedisBloom declares the key of SCANDUMP as RW, although the command only reads it.
+const SCANDUMP_KEYS: &[KeySpec] = &[KeySpec::first(KeyFlags::RW.or(KeyFlags::ACCESS))];
 
 /// The largest capacity of a new filter.
 const CAPACITY_MAX: i64 = 1 << 30;

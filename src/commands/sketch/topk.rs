@@ -10,7 +10,8 @@ use crate::spec::*;
 use crate::types::sketch::topk::{DEPTH_MAX, INCREMENT_MAX, K_MAX, TopK, TopKParameters};
 
 use super::{
-    MemoryLimit, READ, WRITE, abbreviates, create, error, lookup, parse_within, reply_ok, update, wrong_arity,
+    MemoryLimit, READ, READ_WRITE_KEYS, WRITE, abbreviates, create, error, lookup, parse_within, reply_ok, update,
+    wrong_arity,
 };
 
 /// The family.
@@ -76,6 +77,7 @@ const TOPK_ADD: Command = Command {
         complexity: "O(K+D) for each item, K the length of the list and D the depth",
         summary: "Counts items in a top-k list, and returns the items that they expel.",
         categories: WRITES,
+        keys: READ_WRITE_KEYS,
         arguments: &[key("key", 0), string("item").multiple()],
         ..WRITE
     },
@@ -99,6 +101,7 @@ const TOPK_INCRBY: Command = Command {
         complexity: "O(K+D*I) for each item at worst, K the length of the list, D the depth and I the increment",
         summary: "Increases the counts of items in a top-k list, and returns the items that they expel.",
         categories: WRITES,
+        keys: READ_WRITE_KEYS,
         arguments: &[key("key", 0), block("item_increment", &[string("item"), integer("increment")]).multiple()],
         ..WRITE
     },

@@ -118,11 +118,21 @@ fn facts_are_those_of_the_real_servers() {
         let ours = line_of(&name, info);
         match facts.get(name.as_str()) {
             None => wrong.push(format!("{name}: no such command")),
+            Some(theirs) if is_sketch(&name) && without_permissions(theirs) == without_permissions(&ours) => {}
             Some(theirs) if *theirs != ours => wrong.push(format!("  ours: {ours}\ntheirs: {theirs}")),
             Some(_) => {}
         }
     }
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+}
+
+fn is_sketch(name: &str) -> bool {
+    ["bf.", "cf.", "cms.", "topk.", "tdigest."].iter().any(|prefix| name.starts_with(prefix))
+}
+
+/// Removes the key flags that Russet adds to RedisBloom's in order to enforce ACL key permissions.
+fn without_permissions(line: &str) -> String {
+    line.replace(",access", "").replace(",update", "")
 }
 
 #[test]

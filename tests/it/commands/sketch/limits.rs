@@ -1,5 +1,7 @@
 //! Limits on memory and time, and permissions.
 
+use russet::commands::sketch::{bloom, count_min, cuckoo, tdigest, topk};
+use russet::spec::Flags;
 use russet::storage::alloc;
 
 use crate::runner::{TestNode, check, run};
@@ -134,6 +136,42 @@ fn acl_rules_cover_the_categories_and_the_sources_of_a_merge() {
          > TOPK.LIST k
          (error) NOPERM ...
          > CMS.MERGE k 1 secret
+         (error) NOPERM No permissions to access a key",
+    );
+}
+
+#[test]
+fn every_command_enforces_read_and_write_key_permissions() {
+    let both = ["bf.debug", "cf.debug", "cf.compact", "cms.incrby", "topk.add", "topk.incrby"];
+    let mut node = TestNode::new(&[]);
+    for (user, pattern) in [("reader", "%R~*"), ("writer", "%W~*"), ("both", "%RW~*"), ("merger", "%W~k %R~source")] {
+        assert_eq!(node.ask(&format!("ACL SETUSER {user} on nopass +@all {pattern}")), "OK");
+    }
+    let families = [bloom::COMMANDS, count_min::COMMANDS, cuckoo::COMMANDS, tdigest::COMMANDS, topk::COMMANDS];
+    for info in families.into_iter().flatten().map(|command| &command.info) {
+        let (name, is_merge) = (info.name, info.name.ends_with(".merge"));
+        let count = info.arity.number().unsigned_abs() as usize;
+        let request = format!("{name} {}", ["k", "1", "source", "1"][..count - 1].join(" "));
+        let mut allows = |user: &str| node.ask(&format!("ACL DRYRUN {user} {request}")) == "OK";
+        let (needs_both, writes) = (is_merge || both.contains(&name), info.flags.has(Flags::WRITE));
+        assert!(allows("both"), "{request}");
+        assert_eq!(allows("reader"), !needs_both && !writes, "{request}");
+        assert_eq!(allows("writer"), !needs_both && writes, "{request}");
+        assert!(!is_merge || allows("merger"), "{request}");
+    }
+    run(
+        &mut node,
+        "> AUTH reader any
+         OK
+         > BF.ADD k a
+         (error) NOPERM No permissions to access a key
+         > CF.ADD k a
+         (error) NOPERM No permissions to access a key
+         > AUTH writer any
+         OK
+         > TOPK.RESERVE k 3
+         OK
+         > TOPK.LIST k
          (error) NOPERM No permissions to access a key",
     );
 }
