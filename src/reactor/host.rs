@@ -80,7 +80,10 @@ impl Clock {
     #[cold]
     fn read_system_us(&self) -> u64 {
         let state = &*self.state;
-        state.us.set((state.start.elapsed().as_micros() as u64 + 1).max(state.us.get()));
+        let cycles = sys::cycles();
+        // The latest time that `mono_us` can have returned since the last reading.
+        let counted_us = state.us.get() + if cycles >= state.cycles.get() { COUNTED_US_MAX } else { 0 };
+        state.us.set((state.start.elapsed().as_micros() as u64 + 1).max(counted_us));
         state.cycles.set(sys::cycles());
         state.us.get()
     }
@@ -105,14 +108,17 @@ impl Clock {
     }
 }
 
+/// Never too low, so the counted time does not run ahead of the system's clock. A preemption only raises one sample.
 fn measure_cycles_per_us() -> u64 {
-    let (start, first) = (Instant::now(), sys::cycles());
-    while start.elapsed() < Duration::from_millis(2) {
-        std::hint::spin_loop();
-    }
-    let (elapsed, last) = (start.elapsed(), sys::cycles());
-    // Rounded up, so that the counted time does not run ahead of the system's clock by more than a turn's rounding.
-    (last.wrapping_sub(first) as u128 * 1000).div_ceil(elapsed.as_nanos()) as u64
+    let sample = |_| {
+        let (first, start) = (sys::cycles(), Instant::now());
+        while start.elapsed() < Duration::from_micros(500) {
+            std::hint::spin_loop();
+        }
+        let (elapsed, last) = (start.elapsed(), sys::cycles());
+        (last.wrapping_sub(first) as u128 * 1000).div_ceil(elapsed.as_nanos()) as u64
+    };
+    (0..4).map(sample).min().unwrap_or(0)
 }
 
 /// Listeners and TLS configuration that CONFIG SET made, for the loop to take over.
@@ -428,6 +434,18 @@ pub(super) fn set_oom_score(config: &Config, is_replica: bool) -> Result<(), Str
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_counter_that_runs_fast_does_not_make_time_go_back() {
+        let (start, cycles) = (Instant::now(), Cell::new(sys::cycles()));
+        let clock = Clock { state: Rc::new(ClockState { start, cycles_per_us: 100, us: Cell::new(1), cycles }) };
+        let mut previous = 0;
+        while previous < 2 * COUNTED_US_MAX {
+            let now = clock.mono_us();
+            assert!(now >= previous, "{now} after {previous}");
+            previous = now;
+        }
+    }
 
     #[test]
     fn a_counter_that_jumps_moves_no_clock() {
