@@ -50,6 +50,15 @@ interface NodeStatus {
   maxmemory: number | null;
   ops_per_sec: number | null;
   lag_bytes: number | null;
+  sync_replication: SyncStatus | null;
+}
+
+interface SyncStatus {
+  state: string;
+  reason: string;
+  set: string[];
+  commit_p50_usec: number | null;
+  commit_p99_usec: number | null;
 }
 
 interface Shard {

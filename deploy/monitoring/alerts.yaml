@@ -64,6 +64,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} is not in sync with its master"
           description: Read INFO replication and the logs of both nodes.
+      - alert: RussetOutsideInSyncSet
+        expr: russet_sync_replication_member == 0
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} is outside its shard's in-sync set"
+          description: It cannot serve as a master. Read sync_replication_reason in INFO replication.
       - alert: RussetReplicaLagging
         expr: russet_replica_lag_bytes > 16 * 1024 * 1024
         for: 2m

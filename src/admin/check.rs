@@ -15,7 +15,7 @@ use crate::base::slot::Slot;
 use Severity::{Critical, Notice, Warning};
 
 /// The stable names of all findings.
-pub(crate) const CODES: [&str; 21] = [
+pub(crate) const CODES: [&str; 22] = [
     "unreachable",
     "cluster-down",
     "uncovered-slots",
@@ -29,6 +29,7 @@ pub(crate) const CODES: [&str; 21] = [
     "no-replica",
     "replica-down",
     "replica-lag",
+    "sync-replication",
     "single-host",
     "persistence",
     "memory",
@@ -52,9 +53,12 @@ const SHARED_DIRECTIVES: &[&str] = &[
     "maxmemory-policy",
     "min-replicas-max-lag",
     "min-replicas-to-write",
+    "min-sync-replicas",
     "notify-keyspace-events",
     "proto-max-bulk-len",
     "save",
+    "sync-replication",
+    "sync-replication-timeout",
     "timeout",
     "tls-cluster",
     "tls-replication",
@@ -255,6 +259,7 @@ impl Checker<'_> {
                 "Check its CPU load, disk and network, and whether it is paused.",
             );
         }
+        self.sync_replication(node, impact);
         let statuses = ["aof_last_write_status", "rdb_last_bgsave_status", "aof_last_bgrewrite_status"];
         if let Some(field) = statuses.into_iter().find(|field| info.text(field) == "err") {
             let remedy = "Read its log; check the free space and permissions of its directory.";
@@ -267,6 +272,29 @@ impl Checker<'_> {
             let message = format!("{address} uses {percent} % of maxmemory and cannot evict");
             self.add(Warning, "memory", message, "Raise maxmemory, set maxmemory-policy, or add a shard.");
         }
+    }
+
+    fn sync_replication(&mut self, node: &Node, impact: Severity) {
+        let (address, reason) = (&node.address, node.info.text("sync_replication_reason"));
+        let (severity, remedy) = match node.sync_state() {
+            Some("down") => {
+                (impact, "Restart the nodes of the in-sync set, or follow docs/durability.md to force a takeover.")
+            }
+            Some("out-of-sync") if node.is_link_up() => {
+                (Warning, "It rejoins once it has caught up. If this persists, check its CPU load, disk and network.")
+            }
+            Some("active" | "inactive" | "unguaranteed") if !reason.is_empty() && !node.member.slots.is_empty() => {
+                (Warning, "Every master must run a Russet that has this feature, and reach the others.")
+            }
+            _ => return,
+        };
+        let state = node.info.text("sync_replication_state");
+        self.add(
+            severity,
+            "sync-replication",
+            format!("synchronous replication is {state} on {address}: {reason}"),
+            remedy,
+        );
     }
 
     fn membership(&mut self, node: &Node) {

@@ -30,7 +30,7 @@ pub(crate) struct NodeStatus {
     pub(crate) id: String,
     pub(crate) address: Address,
     pub(crate) role: &'static str,
-    /// `ok`, `unreachable`, `loading`, `link-down` or `cluster-down`.
+    /// `ok`, `unreachable`, `loading`, `link-down`, `cluster-down`, `shard-down` or `out-of-sync`.
     pub(crate) state: &'static str,
     pub(crate) error: Option<String>,
     pub(crate) version: Option<String>,
@@ -39,6 +39,20 @@ pub(crate) struct NodeStatus {
     pub(crate) maxmemory: Option<u64>,
     pub(crate) ops_per_sec: Option<u64>,
     pub(crate) lag_bytes: Option<u64>,
+    /// Null unless synchronous replication is on.
+    pub(crate) sync_replication: Option<SyncStatus>,
+}
+
+#[derive(Debug, Serialize)]
+pub(crate) struct SyncStatus {
+    /// INFO's `sync_replication_state`.
+    pub(crate) state: String,
+    pub(crate) reason: String,
+    /// The addresses of the in-sync set.
+    pub(crate) set: Vec<String>,
+    /// Null unless the node is a master that has committed writes recently.
+    pub(crate) commit_p50_usec: Option<u64>,
+    pub(crate) commit_p99_usec: Option<u64>,
 }
 
 impl Status {
@@ -89,7 +103,21 @@ impl NodeStatus {
             maxmemory: number("maxmemory"),
             ops_per_sec: number("instantaneous_ops_per_sec"),
             lag_bytes: survey.lag_bytes(node),
+            sync_replication: SyncStatus::of(node),
         }
+    }
+}
+
+impl SyncStatus {
+    fn of(node: &Node) -> Option<SyncStatus> {
+        let latency = |name| Some(node.info.number(name)).filter(|usec| node.member.is_master() && *usec > 0);
+        Some(SyncStatus {
+            state: node.sync_state()?.to_owned(),
+            reason: node.info.text("sync_replication_reason").to_owned(),
+            set: node.info.text("sync_replication_set").split_terminator(',').map(str::to_owned).collect(),
+            commit_p50_usec: latency("sync_replication_commit_p50_usec"),
+            commit_p99_usec: latency("sync_replication_commit_p99_usec"),
+        })
     }
 }
 
@@ -99,6 +127,8 @@ fn state_of(node: &Node) -> &'static str {
         _ if node.is_loading() => "loading",
         _ if !node.member.is_master() && !node.is_link_up() => "link-down",
         _ if !node.is_cluster_up() => "cluster-down",
+        _ if node.sync_state() == Some("down") => "shard-down",
+        _ if node.sync_state() == Some("out-of-sync") => "out-of-sync",
         _ => "ok",
     }
 }

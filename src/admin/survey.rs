@@ -154,6 +154,16 @@ impl Node {
     }
 
     /// Is the node loading a file or receiving a full sync?
+    /// The state of synchronous replication, unless that is off.
+    pub(crate) fn sync_state(&self) -> Option<&str> {
+        Some(self.info.text("sync_replication_state")).filter(|state| !matches!(*state, "" | "off"))
+    }
+
+    /// Is this a replica that its shard's in-sync set excludes, or may exclude?
+    pub(crate) fn is_outside_in_sync_set(&self) -> bool {
+        !self.member.is_master() && matches!(self.sync_state(), Some("out-of-sync" | "waiting"))
+    }
+
     pub(crate) fn is_loading(&self) -> bool {
         self.info.number("loading") == 1 || self.info.number("master_sync_in_progress") == 1
     }

@@ -83,6 +83,8 @@ pub(super) async fn require_ready(client: &Client, address: &Address) -> Result<
         "it is loading data"
     } else if info.text("master_link_status") == "down" {
         "it is not in sync with its master"
+    } else if matches!(info.text("sync_replication_state"), "out-of-sync" | "down") {
+        "it is outside the in-sync set, or that set is down"
     } else if info.number("cluster_enabled") == 1 {
         match client.fields(address, &["CLUSTER", "INFO"]).await? {
             cluster if cluster.number("cluster_slots_assigned") == 0 => "it has not joined a cluster",

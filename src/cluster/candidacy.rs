@@ -17,6 +17,8 @@ pub(super) enum Reason {
     Exited,
     /// The master has restarted with less data than this replica has.
     Yielded,
+    /// The master is outside the in-sync set, and this replica is in it.
+    Excluded,
 }
 
 /// Where a replica's data come from.
@@ -64,7 +66,7 @@ impl Cluster {
         }
         let master = self.master_node().filter(|master| master.slot_count > 0)?;
         if self.manual.can_start() {
-            return Some(Reason::Manual);
+            return (!self.has_in_sync_set() || self.quorum.is_member == Some(true)).then_some(Reason::Manual);
         }
         if !self.is_willing() || self.readiness.is_draining_stream {
             return None;
@@ -75,7 +77,9 @@ impl Cluster {
         {
             return Some(Reason::Yielded);
         }
-        let (reason, obstacle) = if master.flags.has(NodeFlags::FAIL) {
+        let (reason, obstacle) = if master.process.pushed.has(StatusFlags::EXCLUDED) && master.inbound.is_some() {
+            (Some(Reason::Excluded).filter(|_| self.has_in_sync_set()), self.obstacle())
+        } else if master.flags.has(NodeFlags::FAIL) {
             (Some(Reason::Failed), self.obstacle())
         } else if self.exited_run(master).is_some() && !self.local.is_master_link_up {
             (Some(Reason::Exited), self.obstacle_before_timeout(master).or_else(|| self.obstacle()))
@@ -87,7 +91,7 @@ impl Cluster {
         {
             log::warning(&format!("Currently unable to failover: {why}"));
         }
-        reason.filter(|_| obstacle.is_none())
+        reason.filter(|_| obstacle.is_none() && (!self.has_in_sync_set() || self.quorum.is_member == Some(true)))
     }
 
     pub(crate) fn master_node(&self) -> Option<&Node> {
@@ -118,6 +122,12 @@ impl Cluster {
 
     /// The condition, if any, that forbids every automatic election.
     fn obstacle(&self) -> Option<&'static str> {
+        if self.has_in_sync_set() {
+            // A member has every acknowledged write, however long its link has been down.
+            let why = "this replica is not in the in-sync set, and may lack acknowledged writes. Waiting for a member to return; \
+                       CLUSTER FAILOVER TAKEOVER accepts the loss.";
+            return (self.quorum.is_member == Some(false)).then_some(why);
+        }
         let (factor, timeout_us) = (self.settings.replica_validity_factor, self.settings.node_timeout_us());
         let allowed_us =
             (self.settings.repl_ping_replica_period_ms * 1000).saturating_add(timeout_us.saturating_mul(factor));
@@ -149,7 +159,8 @@ impl Cluster {
 
     /// The condition, if any, that forbids an election before the node timeout, within which the master could return with more data.
     fn obstacle_before_timeout(&self, master: &Node) -> Option<&'static str> {
-        if !self.readiness.has_complete_stream || !master.process.pushed.has(StatusFlags::IN_SYNC) {
+        let has_all = self.readiness.has_complete_stream && master.process.pushed.has(StatusFlags::IN_SYNC);
+        if !has_all && !self.has_in_sync_set() {
             return Some(
                 "the master has exited, but this replica may lack its last writes. Waiting for the node timeout.",
             );

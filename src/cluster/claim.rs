@@ -33,6 +33,15 @@ impl Cluster {
         self.settle();
     }
 
+    /// Makes this master's claim newer than any epoch that it has heard of, unless it is already.
+    pub(crate) fn renew_claim(&mut self, now: Now) {
+        self.now = now;
+        if self.nodes.myself().is_voter() && self.bump() {
+            self.announce_claim();
+        }
+        self.settle();
+    }
+
     /// Asks all nodes whether they know of a newer claim to slots of this master: each that does answers with an UPDATE.
     pub fn ask_about_slots(&mut self, now: Now) {
         self.now = now;

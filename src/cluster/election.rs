@@ -116,6 +116,7 @@ impl Cluster {
             Reason::Failed => "has failed",
             Reason::Exited => "has exited and this replica is in sync",
             Reason::Yielded => "has restarted with less data",
+            Reason::Excluded => "is not in the in-sync set",
         };
         let (rank, offset) = (self.rank(), self.my_offset());
         let master = self.master_node().map(Node::shown_at).unwrap_or_default();
@@ -144,6 +145,7 @@ impl Cluster {
             node.flags.has(NodeFlags::FAIL)
                 || self.exited_run(node).is_some()
                 || node.process.pushed.has(StatusFlags::YIELDING)
+                || node.process.pushed.has(StatusFlags::EXCLUDED)
         };
         let failed = self.nodes.iter().filter(|(_, node)| node.is_voter() && is_leaving(node));
         let id = self.nodes.get(master).map(|master| master.id);
@@ -187,7 +189,8 @@ impl Cluster {
         self.touch(SaveNeed::Synced);
         log::notice(&format!("Starting a failover election for epoch {epoch}."));
         let mut header = self.header();
-        if matches!(reason, Reason::Manual | Reason::Yielded) {
+        header.status.flags = header.status.flags.or_if(StatusFlags::MEMBER, self.quorum.is_member == Some(true));
+        if matches!(reason, Reason::Manual | Reason::Yielded | Reason::Excluded) {
             header.message_flags = header.message_flags.or(MessageFlags::FORCE_ACK);
         }
         let Some(master) = self.nodes.get(master) else { return };
@@ -250,6 +253,7 @@ impl Cluster {
         myself.flags = myself.flags.without(NodeFlags::REPLICA).or(NodeFlags::MASTER).or(NodeFlags::MIGRATE_TO);
         myself.master = None;
         self.election = Election::default();
+        self.quorum.is_member = None;
         self.end_manual_failover();
         self.touch(SaveNeed::Synced);
     }
@@ -273,6 +277,7 @@ impl Cluster {
         // What the server has said was about the former master.
         (self.local.is_master_link_up, self.local.master_link_down_since) = (false, None);
         (self.readiness.has_complete_stream, self.readiness.has_master_yielded) = (false, false);
+        (self.quorum.is_member, self.quorum.is_excluded) = (None, false);
         self.migrating.clear();
         self.importing.clear();
         self.end_manual_failover();

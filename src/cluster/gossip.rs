@@ -295,7 +295,8 @@ impl Cluster {
             (Body::AuthAck, Some(sender)) => self.handle_auth_ack(sender, &header),
             (Body::Update { node, config_epoch, slots }, Some(_)) => self.handle_update(&node, config_epoch, &slots),
             (Body::MfStart, Some(sender)) => self.handle_mfstart(link, sender),
-            (Body::Module { .. }, Some(_)) | (_, None) => {}
+            (Body::Module { id, payload, .. }, Some(_)) => self.handle_module_message(header.sender, id, payload),
+            (_, None) => {}
         }
     }
 
@@ -666,7 +667,9 @@ impl Cluster {
         else {
             return;
         };
-        let follows = self.settings.allow_replica_migration || master.shard_id == claimer_node.shard_id;
+        // A shard that has taken slots through its record claims them again.
+        let follows = self.settings.allow_replica_migration && !self.quorum.has_taken_slots
+            || master.shard_id == claimer_node.shard_id;
         if is_mine && master.slot_count == 0 && !follows && self.nodes.myself().is_master() {
             log::notice("Lost my last slot to another node: I am now an empty primary");
         }

@@ -19,6 +19,7 @@ pub mod node;
 mod nodes_conf;
 mod open_slots;
 mod process;
+mod quorum;
 mod replica_migration;
 mod replies;
 mod settings;
@@ -30,6 +31,7 @@ pub mod wire;
 pub use admin::SlotAction;
 pub use manual::Failover;
 pub use nodes_conf::CorruptNodesConf;
+pub(crate) use quorum::QuorumFacts;
 pub use replies::{ClientTransport, Endpoint, LinkInfo};
 pub use settings::{BUS_PORT_DISTANCE, Settings};
 
@@ -140,6 +142,10 @@ pub enum Event {
     NodeFailed { id: NodeId },
     /// A new process of this replica's master has loaded its files, and waits for its replicas to connect.
     MasterRestarted,
+    /// A process of this node has been heard for the first time.
+    NodeStarted { id: NodeId },
+    /// A message of synchronous replication.
+    QuorumMessage { sender: NodeId, payload: Vec<u8> },
     /// The preceding `Save` holds a new claim of this node. No packet may leave before it is on disk, since every header repeats it.
     ClaimChanged,
 }
@@ -185,6 +191,7 @@ pub struct Cluster {
     /// Set while this master waits for a majority to confirm its slots.
     confirmation: Option<confirmation::Confirmation>,
     candidacy: candidacy::Candidacy,
+    quorum: QuorumFacts,
     settings: Settings,
     now: Now,
     started: MonoTime,
@@ -288,6 +295,7 @@ impl Cluster {
             saved_claim: (nodes.myself().config_epoch, nodes.myself().slot_count),
             confirmation: None,
             candidacy: candidacy::Candidacy::default(),
+            quorum: QuorumFacts::default(),
             accepted: SlotSet::default(),
             settings,
             now,

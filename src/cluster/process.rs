@@ -5,7 +5,7 @@
 
 use super::node::{MYSELF, Node, NodeId, NodeKey};
 use super::wire::{Header, Kind, RunId, Status, StatusFlags};
-use super::{Cluster, Event};
+use super::{Cluster, Event, Output};
 use crate::base::log;
 use crate::base::time::{MonoTime, Now};
 
@@ -21,6 +21,8 @@ const OVERLAP_US: u64 = 500_000;
 pub(super) struct Process {
     /// From its latest heartbeat on either link.
     pub(super) status: Status,
+    /// Has any heartbeat come since this node started?
+    pub(super) is_heard: bool,
     /// From its latest heartbeat on its own link, where heartbeats are in order. A process that is loading leaves them as they are.
     pub(super) pushed: StatusFlags,
     /// The latest process that was heard after it had finished loading. No later one has been confirmed by this node.
@@ -99,8 +101,11 @@ impl Cluster {
         let Some((link, node)) = self.links.get_mut(link).zip(self.nodes.get_mut(sender)) else { return };
         (link.has_answered, link.run) = (true, status.run);
         node.is_refusing |= node.is_suspect() && status.run != node.process.status.run;
-        let process = &mut node.process;
-        process.status = status;
+        let (process, id) = (&mut node.process, node.id);
+        if status.has(StatusFlags::QUORUM) && status.run != process.status.run {
+            self.outputs.push_back(Output::Event(Event::NodeStarted { id }));
+        }
+        (process.status, process.is_heard) = (status, true);
         process.eof_at = process.eof_at.filter(|at| *at > link.created.mono);
         if status.has(StatusFlags::LOADING) {
             return;
@@ -124,6 +129,8 @@ impl Cluster {
             .or_if(StatusFlags::UNCONFIRMED, self.wants_confirmation())
             .or_if(StatusFlags::YIELDING, self.is_yielding())
             .or_if(StatusFlags::SHUTTING_DOWN, self.readiness.is_shutting_down)
+            .or_if(StatusFlags::QUORUM, true)
+            .or_if(StatusFlags::EXCLUDED, self.quorum.is_excluded)
             .or_if(StatusFlags::ELECTING, self.election.is_counting_votes())
             .or_if(StatusFlags::EARLY_CANDIDATE, self.election.is_early());
         Status { flags, run: Some(self.run), master_run: None }

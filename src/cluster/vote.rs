@@ -57,6 +57,11 @@ impl Cluster {
         let key = self.nodes.get(sender).filter(|node| node.is_replica()).and_then(|node| node.master);
         let (key, master) =
             key.and_then(|key| Some((key, self.nodes.get(key)?))).ok_or("it is not a replica of a known master")?;
+        // A shard may have been rolled back to an older version without retiring its set.
+        let has_set = self.quorum.shards.contains(&master.shard_id) && !self.lacks_quorum_support(key);
+        if has_set && !header.status.has(StatusFlags::MEMBER) {
+            return Err("it is not in its shard's in-sync set".to_owned());
+        }
         if header.status.has(StatusFlags::EARLY_CANDIDATE) {
             let has_exited = header.status.master_run.is_some() && self.exited_run(master) == header.status.master_run;
             let yields =

@@ -2,6 +2,7 @@
 
 use crate::base::glob::{self, Case};
 use crate::pubsub::Kind;
+use crate::sentinel::{HELLO_CHANNEL, QUORUM_PREFIX};
 use crate::server::client::messages;
 use crate::server::{ClientFlags, ClientId, Command, CommandResult, Handler, Outcome, Server, ServerContext};
 use crate::spec::*;
@@ -299,6 +300,11 @@ fn unsubscribe(cx: &mut ServerContext<'_>) -> CommandResult {
 }
 
 fn publish_to(cx: &mut ServerContext<'_>, kind: Kind) -> CommandResult {
+    // Sentinels take such a message for this server's own request.
+    if cx.argv[1] == HELLO_CHANNEL && cx.argv[2].starts_with(QUORUM_PREFIX) {
+        cx.reply.int(0);
+        return Ok(Outcome::Done);
+    }
     let epoch = cx.server.clients.place(cx.client).map_or(0, |place| messages::known_to(cx.server, place));
     let receivers = messages::publish(cx.server, kind, cx.argv[1], cx.argv[2], epoch);
     let now = cx.now;

@@ -4,9 +4,11 @@ use crate::base::log;
 use crate::base::number::parse_i64;
 use crate::replication::failover::{Failover, Target};
 use crate::replication::master_link::Master;
+use crate::replication::quorum::wire::Introduction;
 use crate::replication::replicas::Channel;
 use crate::resp::CommandError;
 use crate::server::{ClientFlags, Command, CommandResult, Handler, Outcome, ServerContext, context};
+use crate::service::quorum;
 use crate::service::replication::{dual_channel, failover, in_sync, lost_data, master, replica};
 use crate::spec::*;
 
@@ -140,6 +142,9 @@ fn failover(cx: &mut ServerContext<'_>) -> CommandResult {
         let text = "FAILOVER not allowed in cluster mode. Use CLUSTER FAILOVER command instead.";
         return Err(CommandError::err(text));
     }
+    if matches!(cx.argv, [_, word] if word.eq_ignore_ascii_case(b"takeover")) {
+        return force_takeover(cx);
+    }
     let options = failover_options(&cx.argv[1..])?;
     let is_failing_over = cx.server.replication.failover != Failover::None;
     if options.abort {
@@ -170,6 +175,24 @@ fn failover(cx: &mut ServerContext<'_>) -> CommandResult {
     Ok(Outcome::Done)
 }
 
+/// FAILOVER TAKEOVER: this server becomes the master and the only member of the in-sync set, whatever data it has.
+fn force_takeover(cx: &mut ServerContext<'_>) -> CommandResult {
+    if cx.server.replication.failover != Failover::None {
+        return Err(CommandError::err("FAILOVER already in progress."));
+    }
+    if !cx.server.has_in_sync_set() {
+        return Err(CommandError::err("FAILOVER TAKEOVER requires an in-sync set (sync-replication)."));
+    }
+    if cx.server.is_replica() {
+        replica::promote(cx.server);
+        cx.server.config.replicaof = Default::default();
+        log::notice("MASTER MODE enabled (user request)");
+    }
+    quorum::force(cx.server);
+    cx.reply.ok();
+    Ok(Outcome::Done)
+}
+
 const REPLCONF: Command = Command {
     info: CommandInfo {
         name: "replconf",
@@ -196,6 +219,8 @@ fn replconf(cx: &mut ServerContext<'_>) -> CommandResult {
                 acknowledge(cx, options);
                 return Ok(Outcome::Done);
             }
+            b"sync-vote" if quorum::voting::handle_sentinel_reply(cx.server, value) => {}
+            b"sync-vote" => return Err(CommandError::err("Malformed vote")),
             b"getack" => return Ok(Outcome::Done),
             b"cluster-master" => in_sync::check_node_id(cx.server, value)?,
             b"ack-for" if master::add_ack_link(cx.server, cx.client, value) => {}
@@ -207,16 +232,18 @@ fn replconf(cx: &mut ServerContext<'_>) -> CommandResult {
     Ok(Outcome::Done)
 }
 
-/// `REPLCONF ACK offset [FACK offset]` is never answered.
+/// `REPLCONF ACK offset [FACK offset] [SYNC state]` is never answered.
 fn acknowledge(cx: &mut ServerContext<'_>, options: &[&[u8]]) {
-    let offset_of = |name: &[u8]| {
-        let pair = options.chunks_exact(2).find(|pair| pair[0].eq_ignore_ascii_case(name))?;
-        parse_i64(pair[1]).and_then(|offset| u64::try_from(offset).ok())
-    };
+    let value_of =
+        |name: &[u8]| options.chunks_exact(2).find(|pair| pair[0].eq_ignore_ascii_case(name)).map(|pair| pair[1]);
+    let offset_of = |name: &[u8]| parse_i64(value_of(name)?).and_then(|offset| u64::try_from(offset).ok());
     if cx.client().flags.has(ClientFlags::REPLICA)
         && let Some(offset) = offset_of(b"ack")
     {
         master::acknowledge(cx.server, cx.client, offset, offset_of(b"fack"));
+        if let Some(state) = value_of(b"sync") {
+            quorum::master::handle_ack(cx.server, cx.client, state);
+        }
     }
 }
 
@@ -239,6 +266,10 @@ fn note_option(cx: &mut ServerContext<'_>, name: &[u8], value: &[u8]) -> Result<
             if !tracked.contains(&cx.client.0) {
                 tracked.push(cx.client.0);
             }
+        }
+        b"capa" if let Some(introduction) = Introduction::parse(value) => {
+            replica.stream_token = introduction.stream_token.clone().into_bytes();
+            replica.introduction = Some(introduction);
         }
         b"capa" => match value.to_ascii_lowercase().as_slice() {
             b"eof" => replica.capa_eof = true,
@@ -341,8 +372,10 @@ fn take_over(cx: &mut ServerContext<'_>) -> Result<(), CommandError> {
     if !replid.eq_ignore_ascii_case(&cx.server.replication.replid) {
         return Err(CommandError::err("PSYNC FAILOVER replid must match my replid."));
     }
+    quorum::check_member(cx.server, "FAILOVER TAKEOVER")?;
     log::warning(&format!("Failover request received for replid {replid}."));
     replica::promote(cx.server);
+    cx.server.quorum.iter_mut().for_each(|quorum| quorum.is_successor = true);
     cx.server.config.replicaof = Default::default();
     log::notice("MASTER MODE enabled (failover request)");
     Ok(())
@@ -379,6 +412,7 @@ fn may_sync(cx: &mut ServerContext<'_>) -> Result<bool, CommandError> {
     if cx.server.replication.master.as_ref().is_some_and(|master| !master.is_up()) {
         return Err(CommandError::coded("NOMASTERLINK Can't SYNC while not connected with my master"));
     }
+    quorum::master::check_sync(cx.server, cx.client)?;
     Ok(true)
 }
 

@@ -403,6 +403,12 @@ directives! {
         "min-replicas-to-write" | "min-slaves-to-write" => min_replicas_to_write: i32 = 0, MODIFIABLE, int(0, INT_MAX);
         /// Maximum lag of a healthy replica, in seconds.
         "min-replicas-max-lag" | "min-slaves-max-lag" => min_replicas_max_lag: i32 = 10, MODIFIABLE, int(0, INT_MAX);
+        /// Reply to a write only when every in-sync replica has it. Requires a cluster or Sentinel.
+        "sync-replication" => sync_replication: bool = false, MODIFIABLE;
+        /// Milliseconds after which a replica that does not acknowledge leaves the in-sync set.
+        "sync-replication-timeout" => sync_replication_timeout: i32 = 1000, MODIFIABLE, int(300, 3_600_000);
+        /// Minimum number of in-sync replicas required to accept writes under sync-replication (0 disables).
+        "min-sync-replicas" => min_sync_replicas: i32 = 0, MODIFIABLE, int(0, INT_MAX);
         /// Whether the server exits when a command from its master or its AOF fails.
         "propagation-error-behavior" => propagation_error_behavior: PropagationErrorBehavior = PropagationErrorBehavior::Ignore, MODIFIABLE;
         /// Maximum number of keys tracked for client-side caching (0 is no limit).

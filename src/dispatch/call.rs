@@ -172,6 +172,10 @@ pub(super) fn call(
         if server.keyspace.dirty != dirty_before {
             deliver::propagate(server, db, request, false);
         }
+        if server.keyspace.unsynced.is_active() && matches!(called, Called::Block(_)) {
+            // A timeout reveals that the keys were empty.
+            unsynced::hold_reply(server, place, position, false);
+        }
         return called;
     }
     if flags.has(ClientFlags::TRACKING) {
@@ -204,7 +208,8 @@ pub(super) fn call(
     // reply to hold back.
     let is_told = mode != Mode::Script && !refused && (wrote || !muted) && !matches!(called, Called::RunQueued);
     if server.keyspace.unsynced.is_active() && is_told {
-        unsynced::hold_reply(server, place, position, wrote);
+        // A message is no data, and a sentinel's PING must not wait behind its hello message.
+        unsynced::hold_reply(server, place, position, wrote && !command.info.flags.has(Flags::PUBSUB));
     }
     called
 }

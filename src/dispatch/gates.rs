@@ -10,7 +10,7 @@ use crate::server::client::tracking;
 use crate::server::{Client, ClientFlags, CommandId, Server, permission};
 use crate::spec::{CommandInfo, Flags};
 
-use super::{deliver, memory, migration_gates, redirect, script};
+use super::{deliver, memory, migration_gates, quorum_gate, redirect, script};
 
 /// The result of the gates.
 pub(super) enum Verdict {
@@ -113,8 +113,13 @@ fn check_each(server: &mut Server, place: u32, id: CommandId, argv: &[&[u8]]) ->
             false => check_slots(server, place, id, argv),
         };
         redirect::follow_asking(server, place, info);
-        if matches!(verdict, Verdict::Redirect(_)) {
-            return verdict;
+        match &verdict {
+            // These redirections reveal that a key is missing.
+            Verdict::Redirect(refusal) if refusal.depends_on_keys() => {
+                return quorum_gate::check(server, place, id, argv).unwrap_or(verdict);
+            }
+            Verdict::Redirect(_) => return verdict,
+            _ => {}
         }
     } else if server.is_replica()
         && let Some(verdict) = send_to_master(server, place, id, argv)
@@ -169,6 +174,9 @@ fn check_each(server: &mut Server, place: u32, id: CommandId, argv: &[&[u8]]) ->
     }
     if server.pause.until.is_some() && is_paused(server, place, id, argv) {
         return Verdict::Postpone;
+    }
+    if let Some(verdict) = quorum_gate::check(server, place, id, argv) {
+        return verdict;
     }
     if server.migrations.in_flight.has_any() && migration_gates::wants_moving_key(server, place, id, argv) {
         return Verdict::Postpone;
@@ -229,6 +237,9 @@ pub(crate) fn not_writable(server: &Server) -> Option<CommandError> {
     if server.is_replica() {
         let refusal = || CommandError::coded("READONLY You can't write against a read only replica.");
         return config.replica_read_only.then(refusal);
+    }
+    if server.quorum.as_ref().is_some_and(|quorum| quorum.admission.lacks_replicas) {
+        return Some(CommandError::coded("NOREPLICAS Not enough in-sync replicas to write (min-sync-replicas)."));
     }
     let max_lag = config.min_replicas_max_lag.max(0) as u64;
     let good = server.replication.replicas.count_good(server.now.mono, max_lag);

@@ -6,6 +6,7 @@ pub mod deliver;
 pub mod gates;
 pub mod memory;
 mod migration_gates;
+mod quorum_gate;
 pub mod redirect;
 pub mod script;
 pub mod script_libraries;

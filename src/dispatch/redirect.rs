@@ -38,6 +38,11 @@ impl Refusal {
         Refusal::ToMaster(format!("{host}:{port}"))
     }
 
+    /// Was it caused by keys that are missing on this node?
+    pub(super) fn depends_on_keys(&self) -> bool {
+        matches!(self, Refusal::Ask(..) | Refusal::TryAgain)
+    }
+
     /// The line that the client reads.
     pub(crate) fn error(&self) -> CommandError {
         let line = match self {
@@ -276,6 +281,14 @@ pub(super) fn answer(server: &mut Server, place: u32, id: CommandId, refusal: &R
         super::transaction::discard(server, place);
     } else {
         super::note_refusal(server, place);
+    }
+    if refusal.depends_on_keys()
+        && server.has_in_sync_set()
+        && server.keyspace.unsynced.is_active()
+        && let Some(position) = server.clients.at(place).map(|client| client.out.position())
+    {
+        // The deletion of a migrated key, or the opening of the slot, may be uncommitted.
+        server.hold_output(place, position, server.persistence.aof.epoch);
     }
     super::write_error(server, place, &refusal.error().to_string());
 }

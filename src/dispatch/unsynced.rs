@@ -1,5 +1,6 @@
 //! Replies that reveal a write which is not durable yet. They are held until the commit step releases them.
 
+use crate::replication::quorum::Rule;
 use crate::resp::output::Mark;
 use crate::server::Server;
 
@@ -10,10 +11,14 @@ use super::{gates, write_error};
 /// up, or all keys (`Unsynced::see_all`) if it reads without naming keys. Commands about the server instead of its data
 /// (INFO, CONFIG, CLIENT, BGSAVE) see nothing and are answered at once; the numbers of keys in INFO and MEMORY STATS
 /// are gauges.
-#[cold]
+#[inline(never)]
 pub(super) fn hold_reply(server: &mut Server, place: u32, position: u64, wrote: bool) {
     let seen = server.keyspace.unsynced.take_seen();
-    let until = if wrote { server.persistence.aof.epoch } else { seen };
+    let until = match wrote {
+        true if server.keeps(Rule::HoldWrites) => server.persistence.aof.epoch,
+        false if server.keeps(Rule::HoldReads) => seen,
+        _ => 0,
+    };
     if until > 0 {
         server.hold_output(place, position, until);
     }
@@ -26,7 +31,7 @@ pub(super) fn hold_reply(server: &mut Server, place: u32, position: u64, wrote: 
 pub(super) fn refuse_unsynced(server: &mut Server, place: u32, mark: Mark, changed: bool) -> bool {
     let seen = server.keyspace.unsynced.seen();
     let aof = &server.persistence.aof;
-    let waits = changed || (seen > 0 && !aof.is_released(seen));
+    let waits = aof.holds_replies && (changed || (seen > 0 && !aof.is_released(seen)));
     let Some(error) = gates::append_only_refusal(server).filter(|_| waits) else { return false };
     if let Some(client) = server.clients.at(place) {
         client.out.truncate(mark);

@@ -14,6 +14,7 @@ use crate::admin::address::Address;
 use crate::cluster::node::{MYSELF, NodeFlags};
 use crate::cluster::{ClientTransport, Cluster};
 use crate::server::Server;
+use crate::server::quorum::State as SyncState;
 
 const SNAPSHOT_INTERVAL_US: u64 = 1_000_000;
 
@@ -162,6 +163,7 @@ impl Member {
 /// The conditions of `russet ping --ready`, and shutdown.
 fn unready_cause(server: &Server) -> Option<&'static str> {
     let cluster = server.cluster.as_deref();
+    let sync_state = server.quorum.as_ref().map(|quorum| quorum.status.state);
     Some(if server.is_over || server.shutdown_asap.is_some() || server.shutdown_wait.is_some() {
         "shutting down"
     } else if server.persistence.loading.is_some() {
@@ -170,6 +172,10 @@ fn unready_cause(server: &Server) -> Option<&'static str> {
         "busy running a script"
     } else if server.replication.master.as_ref().is_some_and(|master| !master.is_up()) {
         "not in sync with the master"
+    } else if sync_state == Some(SyncState::OutOfSync) {
+        "outside the in-sync set"
+    } else if sync_state == Some(SyncState::Down) {
+        "the shard is down"
     } else if cluster.is_some_and(|cluster| cluster.nodes().size() == 0) {
         "not part of a cluster yet"
     } else if cluster.is_some_and(|cluster| !cluster.is_ok()) {

@@ -1,12 +1,14 @@
-//! Keys whose last change is not on the disk yet, as `appendfsync always` promises. A command that reads such a key
-//! must wait with its reply, because the value could still be lost. Keys are known by their hashes alone, in all
-//! databases; two keys with the same hash wait for each other. A command that reads all keys at once (KEYS, DEBUG
-//! DIGEST) calls `see_all`. The libraries of functions are in the file too, and count as one more key.
+//! Keys whose last change is not durable yet: not fsynced under `appendfsync always`, or not on the in-sync replicas under
+//! `sync-replication`. A command that reads such a key must wait with its reply, because the value could still be lost. Keys are
+//! known by their hashes alone, in all databases; two keys with the same hash wait for each other. A command that reads all keys
+//! at once (KEYS, DEBUG DIGEST) calls `see_all`. The libraries of functions count as one more key.
 
 use std::collections::BTreeMap;
 
 /// The hash that stands for the libraries of functions.
 const LIBRARIES: u64 = u64::MAX;
+/// The table of recent changes has 2 to the power of this entries.
+const TABLE_BITS: u32 = 12;
 
 /// Keys that were changed in epochs that are not released.
 #[derive(Debug, Default)]
@@ -14,8 +16,10 @@ pub struct Unsynced {
     active: bool,
     /// The current epoch.
     epoch: u64,
-    /// The last epoch in which a key with this hash was changed.
-    by_hash: BTreeMap<u64, u64>,
+    /// Pairs of a hash and the last epoch in which such a key was changed. An entry of a released epoch is free.
+    table: Vec<(u64, u64)>,
+    /// The pairs whose entry in the table was taken.
+    overflow: BTreeMap<u64, u64>,
     /// Hashes that were noted in the current epoch, each with the epoch noted before (0 for none).
     fresh: Vec<(u64, u64)>,
     /// The last epoch in which all keys were changed at once (FLUSHALL, SWAPDB); 0 for none.
@@ -38,31 +42,45 @@ impl Unsynced {
         if active && self.active {
             return;
         }
-        *self = Unsynced { active, epoch, ..Unsynced::default() };
+        let table = if active { vec![(0, 0); 1 << TABLE_BITS] } else { Vec::new() };
+        *self = Unsynced { active, epoch, table, ..Unsynced::default() };
     }
 
     /// Notes that a command reads a key with this hash.
     #[inline]
     pub(super) fn note_read(&mut self, hash: u64) {
-        if !self.by_hash.is_empty() || self.all > 0 {
-            let epoch = self.by_hash.get(&hash).copied().unwrap_or(0).max(self.all);
-            self.seen = self.seen.max(epoch);
+        self.seen = self.seen.max(self.last_change(hash)).max(self.all);
+    }
+
+    /// The last epoch in which a key with this hash was changed; 0 if that is released.
+    #[inline(never)]
+    fn last_change(&self, hash: u64) -> u64 {
+        let in_table = self.table.get(table_index(hash)).filter(|entry| entry.0 == hash).map_or(0, |entry| entry.1);
+        let epoch = in_table.max(self.overflow.get(&hash).copied().unwrap_or(0));
+        if epoch > self.released { epoch } else { 0 }
+    }
+
+    fn set_last_change(&mut self, hash: u64, epoch: u64) {
+        match self.table.get_mut(table_index(hash)) {
+            Some(entry) if entry.0 == hash || entry.1 <= self.released => *entry = (hash, epoch),
+            _ => _ = self.overflow.insert(hash, epoch),
         }
     }
 
     /// Notes that a command reads a key with this hash and may change it.
-    #[cold]
+    #[inline(never)]
     pub(super) fn note_change(&mut self, hash: u64) {
-        self.note_read(hash);
-        let before = self.by_hash.insert(hash, self.epoch).unwrap_or(0);
+        let before = self.last_change(hash);
+        self.seen = self.seen.max(before).max(self.all);
         if before != self.epoch {
+            self.set_last_change(hash, self.epoch);
             self.fresh.push((hash, before));
         }
     }
 
     /// Notes that all keys may be changed.
     #[cold]
-    pub(super) fn note_all(&mut self) {
+    pub(crate) fn note_all(&mut self) {
         self.seen = self.seen.max(self.all);
         self.all = self.epoch;
     }
@@ -111,35 +129,54 @@ impl Unsynced {
 
     /// Undoes the notes of this turn: nothing was written, so the noted keys were not changed.
     pub fn forget_fresh(&mut self) {
-        for (hash, before) in self.fresh.drain(..) {
-            if before == 0 {
-                self.by_hash.remove(&hash);
-            } else {
-                self.by_hash.insert(hash, before);
-            }
+        while let Some((hash, before)) = self.fresh.pop() {
+            self.overflow.remove(&hash);
+            self.set_last_change(hash, before);
         }
         if self.all == self.epoch {
             self.all = self.epoch - 1;
         }
     }
 
-    /// Forgets the changes up to this epoch, which are safe now. Called in each turn; walks through all noted keys only
+    /// Forgets the changes up to this epoch, which are safe now. Called in each turn; walks through the overflow only
     /// if the epoch is new.
     pub fn release(&mut self, epoch: u64) {
         if epoch <= self.released {
             return;
         }
         self.released = epoch;
-        self.by_hash.retain(|_, last| *last > epoch);
+        self.overflow.retain(|_, last| *last > epoch);
         if self.all <= epoch {
             self.all = 0;
         }
     }
 }
 
+/// In a cluster the hash begins with the slot, so all its bits are mixed.
+fn table_index(hash: u64) -> usize {
+    (hash.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> (64 - TABLE_BITS)) as usize
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn colliding_hashes_keep_their_own_epochs() {
+        let (mut rng, mut unsynced, mut model) = (crate::base::rng::Rng::new(1), Unsynced::default(), BTreeMap::new());
+        unsynced.set_active(true, 1);
+        for epoch in 1..40 {
+            let hashes: Vec<u64> = (0..1500).map(|_| rng.below(20_000)).collect();
+            hashes.iter().for_each(|hash| unsynced.note_change(*hash));
+            unsynced.forget_fresh();
+            hashes[..1000].iter().for_each(|hash| unsynced.note_change(*hash));
+            model.extend(hashes[..1000].iter().map(|hash| (*hash, epoch)));
+            unsynced.end_epoch(epoch + 1);
+            unsynced.release(epoch.saturating_sub(4));
+            model.retain(|_, last| *last + 4 > epoch);
+            assert!((0..20_000).all(|hash| unsynced.last_change(hash) == model.get(&hash).copied().unwrap_or(0)));
+        }
+    }
 
     #[test]
     fn readers_learn_of_the_last_change_that_is_not_released() {

@@ -8,6 +8,7 @@ use crate::cluster::{Cluster, Event, LocalState, Output, Settings};
 use crate::server::client::wake;
 use crate::server::{Action, PauseCause, Server};
 use crate::service::cluster::{handle_event, readiness};
+use crate::service::quorum::{transfer, voting};
 use crate::service::replication::replica;
 
 use super::Node;
@@ -57,7 +58,7 @@ impl Node {
     /// Runs the cluster's state machine if its time has come, and carries out its orders.
     pub(super) fn run_cluster(&mut self) {
         let now = self.server.now;
-        let Some(is_retry_due) = self.nodes_conf.as_mut().map(|file| file.take_retry(now.mono)) else { return };
+        let Some(is_retry_due) = self.nodes_conf.as_mut().map(|conf| conf.file.take_retry(now.mono)) else { return };
         let Some(cluster) = self.cluster_of_now() else { return };
         if is_retry_due {
             cluster.save_config(now);
@@ -71,6 +72,7 @@ impl Node {
     /// The cluster's state machine, after telling it the current state of this server.
     pub(super) fn cluster_of_now(&mut self) -> Option<&mut Cluster> {
         let readiness = readiness(&self.server);
+        let is_settled = self.server.is_all_committed() && !transfer::is_pending(&self.server);
         let Server { cluster, replication, pause, slot_moves, .. } = &mut self.server;
         let cluster = cluster.as_deref_mut()?;
         let master = replication.master.as_ref();
@@ -80,7 +82,10 @@ impl Node {
             is_incomplete: replication.is_incomplete,
             is_master_link_up: master.is_some_and(|master| master.is_up()),
             master_link_down_since: master.and_then(|master| master.down_since),
-            is_paused: pause.until.is_some() && !slot_moves.is_handing_over() && !slot_moves.is_taking_over(),
+            is_paused: pause.until.is_some()
+                && is_settled
+                && !slot_moves.is_handing_over()
+                && !slot_moves.is_taking_over(),
         };
         Some(cluster)
     }
@@ -89,7 +94,7 @@ impl Node {
         while let Some(output) = self.server.cluster.as_mut().and_then(|cluster| cluster.poll_output()) {
             match output {
                 Output::Event(event) => self.handle_cluster_event(&event),
-                Output::Save { text, .. } => self.nodes_conf.iter_mut().for_each(|file| file.save(text.clone())),
+                Output::Save { text, .. } => self.nodes_conf.iter_mut().for_each(|conf| conf.file.save(text.clone())),
                 Output::Connect { link, host, port } => {
                     let is_tls = self.server.config.tls_cluster;
                     self.server.actions.push(Action::Connect { link, host, port, is_tls });
@@ -109,6 +114,17 @@ impl Node {
         }
         self.resume_writes_if_saved();
         self.answer_changes();
+        self.acknowledge_if_saved();
+    }
+
+    /// Lets synchronous replication continue once nodes.conf shows the slots that have been opened or closed.
+    fn acknowledge_if_saved(&mut self) {
+        if let Some((quorum, conf)) = self.server.quorum.as_deref_mut().zip(self.nodes_conf.as_mut()) {
+            if std::mem::take(&mut quorum.has_changed_slots) {
+                conf.open_slots = conf.file.ordered();
+            }
+            quorum.awaits_nodes_conf = conf.file.written() < conf.open_slots;
+        }
     }
 
     /// A promoted replica accepts no writes before nodes.conf has its new role: after a crash it would discard them in a resync.
@@ -129,7 +145,7 @@ impl Node {
 
     /// Answers the clients whose changes of the cluster are on the disk.
     fn answer_changes(&mut self) {
-        let Some(file) = &self.nodes_conf else { return };
+        let Some(NodesConf { file, .. }) = &self.nodes_conf else { return };
         let awaiting = &mut self.server.awaiting_nodes_conf;
         awaiting.iter_mut().for_each(|(number, _)| *number = number.or(Some(file.ordered())));
         while let Some(&(Some(number), id)) = self.server.awaiting_nodes_conf.front()
@@ -151,6 +167,8 @@ impl Node {
                 self.pause_writes_until_saved();
             }
             Event::MasterRestarted => replica::reconnect_now(server),
+            Event::QuorumMessage { sender, payload } => voting::handle_bus_message(server, sender, payload),
+            Event::NodeStarted { id } => voting::handle_restart(server, id),
             Event::ClaimChanged => self.nodes_conf.iter_mut().for_each(NodesConf::note_claim),
             _ => {}
         }

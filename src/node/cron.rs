@@ -11,7 +11,7 @@ use crate::service::aof::backup;
 use crate::service::cluster::{migrate, repair};
 use crate::service::replication::{master, replica};
 use crate::service::slot_migration::export;
-use crate::service::{aof, last_run, shutdown, snapshot};
+use crate::service::{aof, last_run, quorum, shutdown, snapshot};
 
 use super::{Node, settle};
 
@@ -67,6 +67,9 @@ impl Node {
             wait = wait.min(at.since(now));
         }
         if let Some(at) = self.sentinel_wakes_at() {
+            wait = wait.min(at.since(now));
+        }
+        if let Some(at) = quorum::wakes_at(server) {
             wait = wait.min(at.since(now));
         }
         if let Some((deadline, _)) = server.blocking.next_deadline() {

@@ -45,7 +45,7 @@ use crate::server::{
 use crate::service::cluster::migrate;
 use crate::service::replication::{failover, full_sync, master, replica};
 use crate::service::slot_migration::{export, import};
-use crate::service::{aof, commit, load, shutdown, snapshot};
+use crate::service::{aof, commit, load, quorum, sentinel as sentinel_service, shutdown, snapshot};
 use crate::tracking::Tracking;
 
 /// A new connection, as the reactor accepted it.
@@ -120,6 +120,7 @@ impl Node {
             watches: Default::default(),
             propagation: Propagation::default(),
             replication: Replication::new(String::new()),
+            quorum: None,
             migrations: Default::default(),
             slot_moves: Default::default(),
             limits_writes: false,
@@ -326,6 +327,7 @@ impl Node {
         }
         self.run_cluster();
         self.run_sentinel();
+        self.run_quorum();
         if self.server.cluster.is_some() {
             ended("cluster");
         } else if self.server.sentinel.is_some() {
@@ -375,6 +377,24 @@ impl Node {
         let stats = &mut self.server.stats;
         let commands = stats.total_commands_processed.saturating_sub(self.commands_before_turn);
         stats.eventloop_cmd_per_cycle_max = stats.eventloop_cmd_per_cycle_max.max(commands);
+    }
+
+    /// Runs synchronous replication, and sends its messages.
+    fn run_quorum(&mut self) {
+        if quorum::run(&mut self.server) {
+            self.carry_out_cluster();
+            sentinel_service::carry_out(&mut self.server);
+        }
+    }
+
+    /// Is a write of nodes.conf or of the state of synchronous replication in flight?
+    pub fn is_saving_state(&self) -> bool {
+        let files = self
+            .nodes_conf
+            .iter()
+            .map(|conf| &conf.file)
+            .chain(self.server.quorum.iter().map(|quorum| &quorum.saving.file));
+        files.into_iter().any(|file| file.is_written(file.ordered()).is_none())
     }
 
     /// Is a script running so long that turns go on without it? Until it ends, no other command changes data, and its
@@ -438,8 +458,8 @@ impl Node {
     /// Begins to load the data files that an earlier process left on the disk.
     pub fn load_at_start(&mut self) {
         if self.server.sentinel.is_some() {
-            // It has no data, though a server's files may lie in its folder.
-            return;
+            // It has no data, though a server's files may lie in its directory.
+            return load::open_quorum(&mut self.server);
         }
         load::begin_at_start(&mut self.server);
     }

@@ -6,7 +6,7 @@
 //! ```
 
 use std::io::{self, Read};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use crate::base::disk::{Disk, append_all, parent};
 use crate::base::sha::hex;
@@ -91,17 +91,19 @@ impl RunFiles {
     }
 
     fn fingerprint(&self, disk: &dyn Disk) -> String {
-        let read = || -> io::Result<String> {
-            let (size, mut tail) = (disk.size(&self.snapshot)?, Vec::new());
-            disk.open_at(&self.snapshot, size.saturating_sub(TAIL_BYTES))?.take(TAIL_BYTES).read_to_end(&mut tail)?;
-            Ok(format!("{size}:{}", hex(&tail)))
-        };
-        read().unwrap_or_else(|_| "-".to_owned())
+        fingerprint(disk, &self.snapshot).unwrap_or_else(|| "-".to_owned())
     }
 
     fn incremental_bytes(&self, disk: &dyn Disk) -> u64 {
         self.incremental.iter().filter_map(|path| disk.size(path).ok()).sum()
     }
+}
+
+/// The size and the last bytes of a snapshot file. None if it cannot be read.
+pub(crate) fn fingerprint(disk: &dyn Disk, path: &Path) -> Option<String> {
+    let (size, mut tail) = (disk.size(path).ok()?, Vec::new());
+    disk.open_at(path, size.saturating_sub(TAIL_BYTES)).ok()?.take(TAIL_BYTES).read_to_end(&mut tail).ok()?;
+    Some(format!("{size}:{}", hex(&tail)))
 }
 
 #[cfg(test)]

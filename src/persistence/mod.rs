@@ -12,6 +12,7 @@ pub mod rdb;
 pub mod slot_stream;
 pub mod snapshot;
 pub mod state;
+pub(crate) mod state_file;
 
 pub use backup::Backup;
 pub use state::Persistence;

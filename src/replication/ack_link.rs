@@ -1,4 +1,5 @@
-//! A cluster replica's second connection to its master, which carries its acknowledgements.
+//! A replica's second connection to its master, which carries its acknowledgements, and the master's heartbeats under
+//! `sync-replication`. A cluster replica always opens it; any other replica does so at its master's request.
 //!
 //! A socket that is closed with unread input sends a reset and discards its unsent output. An acknowledgement on the replication
 //! link would thus destroy the clean EOF by which a replica knows that it has the last writes of a dead master. Without this link,
@@ -8,6 +9,7 @@ use crate::base::link::LinkId;
 use crate::base::time::MonoTime;
 
 use super::master_link::{Greeting, login, write_request};
+use super::quorum::wire::{Heartbeat, MESSAGE_BYTES_MAX};
 
 /// After this link has closed, nothing is acknowledged for so many microseconds: the master may have died.
 const QUIET_US: u64 = 250_000;
@@ -18,6 +20,10 @@ pub(crate) struct AckLink {
     pub(crate) link: Option<LinkId>,
     /// Replies of the handshake that are still to come; None before it is sent.
     replies_left: Option<usize>,
+    /// The beginning of a line.
+    received: Vec<u8>,
+    /// Has the master asked for this link?
+    pub(crate) is_requested: bool,
     quiet_until: MonoTime,
     retry_at: MonoTime,
 }
@@ -31,18 +37,27 @@ impl AckLink {
     pub(crate) fn handle_opened(&mut self, greeting: &Greeting) -> Vec<u8> {
         let (mut out, login) = (Vec::new(), login(greeting));
         login.iter().for_each(|argv| write_request(&mut out, argv));
-        let token = greeting.cluster.as_ref().map_or("", |cluster| &cluster.stream_token);
+        let token = &greeting.introduction.stream_token;
         write_request(&mut out, &[b"REPLCONF", b"ack-for", token.as_bytes()]);
         self.replies_left = Some(1 + usize::from(login.is_some()));
         out
     }
 
-    /// False if the master has sent anything but `+OK`.
-    pub(crate) fn handle_received(&mut self, bytes: &[u8]) -> bool {
-        let is_ok = bytes.iter().all(|byte| b"+OK\r\n".contains(byte));
-        let replies = memchr::memchr_iter(b'\n', bytes).count();
-        self.replies_left = self.replies_left.filter(|_| is_ok).and_then(|left| left.checked_sub(replies));
-        self.replies_left.is_some()
+    /// Returns the heartbeats among these bytes. None if the master has sent anything but those and its replies of `+OK`.
+    pub(crate) fn handle_received(&mut self, bytes: &[u8]) -> Option<Vec<Heartbeat>> {
+        let (mut heartbeats, mut start) = (Vec::new(), 0);
+        let known = self.received.len();
+        self.received.extend_from_slice(bytes);
+        for end in memchr::memchr_iter(b'\n', bytes).map(|end| known + end) {
+            match (self.received[start..end].trim_ascii_end(), self.replies_left?) {
+                (line, 0) => heartbeats.push(Heartbeat::parse(line)?),
+                (b"+OK", left) => self.replies_left = Some(left - 1),
+                _ => return None,
+            }
+            start = end + 1;
+        }
+        self.received.drain(..start);
+        (self.received.len() <= MESSAGE_BYTES_MAX).then_some(heartbeats)
     }
 
     pub(crate) fn handle_closed(&mut self, now: MonoTime) {

@@ -7,10 +7,13 @@ use crate::base::time::MonoTime;
 use super::ack_link::AckLink;
 use super::early::{Early, Way};
 use super::incoming::Incoming;
+use super::quorum::wire::Introduction;
 use super::stream::Stream;
 
 /// Microseconds between two attempts after one that failed.
 const RETRY_US: u64 = 1_000_000;
+/// The same after a master has replied that it is about to be ready.
+const QUICK_RETRY_US: u64 = 50_000;
 /// The first and the longest delay after a snapshot that cannot be loaded. Every attempt costs the master a snapshot.
 const UNSUPPORTED_RETRY_US: (u64, u64) = (5_000_000, 120_000_000);
 /// The largest offset that is accepted from a master or a file. It leaves headroom for signed arithmetic.
@@ -45,6 +48,8 @@ pub struct Greeting {
     pub offers: Offers,
     /// Set in cluster mode.
     pub cluster: Option<ClusterGreeting>,
+    /// Its part in synchronous replication.
+    pub introduction: Introduction,
 }
 
 /// What a replica offers to a master that has restarted with less data. Each is a capability in the handshake.
@@ -184,6 +189,8 @@ pub struct Master {
     pub(crate) needs_safety_copy: bool,
     /// Did it answer the last PSYNC by yielding to this replica?
     pub(crate) has_yielded: bool,
+    /// Did it answer the last PSYNC with `-TRYAGAIN`, because it is taking over the in-sync set?
+    is_nearly_ready: bool,
     /// Does it close this link cleanly only when this replica has all acknowledged writes (`service::replication::in_sync`)?
     pub(crate) proves_sync: bool,
     /// Did the link end with a clean EOF, while `has_ended`?
@@ -242,6 +249,7 @@ impl Master {
             refusal: Refusal::None,
             needs_safety_copy: false,
             has_yielded: false,
+            is_nearly_ready: false,
             proves_sync: false,
             has_eof: false,
             has_complete_stream: false,
@@ -331,7 +339,8 @@ impl Master {
     /// The link is gone, or given up. What came of the stream and is not applied is asked for again.
     pub fn handle_closed(&mut self, now: MonoTime) {
         // A link that was up is made anew at once.
-        self.retry_at = if self.is_up() { now } else { now.plus_us(RETRY_US) };
+        let retry_us = if std::mem::take(&mut self.is_nearly_ready) { QUICK_RETRY_US } else { RETRY_US };
+        self.retry_at = if self.is_up() { now } else { now.plus_us(retry_us) };
         if self.is_up() {
             // What the master did since is unknown, even if nobody noticed that the link was silent.
             self.down_since = Some(self.last_io);
@@ -495,7 +504,7 @@ impl Master {
                     return step;
                 }
                 // It took over when it was asked before, and the answer was lost.
-                let is_master = line.contains("PSYNC FAILOVER can't be sent to a master");
+                let is_master = self.is_nearly_ready || line.contains("PSYNC FAILOVER can't be sent to a master");
                 Some(if is_master { Step::TakenOver } else { Step::Rejected })
             }
             Phase::SnapshotHeader { replid, offset } => {
@@ -589,6 +598,11 @@ impl Master {
             Some("-YIELDING") => {
                 log::notice("MASTER has restarted with less data than this replica has, and waits for its election");
                 self.has_yielded = true;
+                Some(Step::GiveUp)
+            }
+            Some("-TRYAGAIN") => {
+                log::notice(&format!("Master is currently unable to PSYNC but should be in the future: {line}"));
+                self.is_nearly_ready = true;
                 Some(Step::GiveUp)
             }
             Some("-EMPTYMASTER") => {
@@ -722,6 +736,8 @@ fn greet(greeting: &Greeting) -> (Vec<u8>, usize) {
     for (_, name) in optional.into_iter().filter(|(has, _)| *has) {
         capabilities.extend([b"capa", name.as_bytes()]);
     }
+    let introduction = greeting.introduction.emit();
+    capabilities.extend([b"capa", introduction.as_bytes()]);
     request(&capabilities);
     request(&[b"REPLCONF", b"version", greeting.version.as_bytes()]);
     (out, replies)

@@ -10,6 +10,7 @@ pub mod incoming;
 pub mod incoming_file;
 pub mod log;
 pub mod master_link;
+pub mod quorum;
 pub mod replicas;
 pub mod retention;
 pub(crate) mod spill_budget;
@@ -90,6 +91,8 @@ pub struct Replication {
     pub is_applying: bool,
     /// Did what this replica executed since the last turn lead to other commands than the master's?
     pub has_diverged: bool,
+    /// Has a command from the master failed since the last full sync? This replica then stays outside the in-sync set.
+    pub(crate) has_failed_command: bool,
     /// Links to masters that were asked for.
     pub links_made: u64,
     /// The offset of the stream at which propagation's offset was zero: writes of clients are told by the latter.
@@ -145,6 +148,7 @@ impl Replication {
             own_expired_to: None,
             is_applying: false,
             has_diverged: false,
+            has_failed_command: false,
             links_made: 0,
             base: 0,
             restored_db: None,
@@ -198,6 +202,12 @@ impl Replication {
             None => self.applied.push_back((propagated, end)),
         }
         self.applied_is_full = self.applied.len() >= APPLIED_MAX;
+    }
+
+    /// Forgets how far the stream is fsynced, since the data have been replaced.
+    pub(crate) fn forget_applied(&mut self) {
+        self.applied.clear();
+        (self.applied_is_full, self.fsynced) = (false, 0);
     }
 
     /// The offset up to which the master's stream is in an append-only file that is synced up to `synced`.

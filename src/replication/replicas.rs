@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use crate::base::time::MonoTime;
 
 use super::master_link::Offers;
+use super::quorum::record::Version;
+use super::quorum::wire::Introduction;
 use super::spool::SpoolReader;
 use super::temp_file::ReadBack;
 
@@ -113,6 +115,10 @@ pub struct Replica {
     pub(crate) behind_since: Option<MonoTime>,
     /// Is it reported to the cluster as in sync?
     pub(crate) keeps_up: bool,
+    /// Set if it can take part in synchronous replication.
+    pub(crate) introduction: Option<Introduction>,
+    /// The record of the in-sync set that its acknowledgement link has carried.
+    pub(crate) told_record: Option<Version>,
 }
 
 impl Replica {
@@ -146,6 +152,8 @@ impl Replica {
             ack_link: None,
             behind_since: None,
             keeps_up: false,
+            introduction: None,
+            told_record: None,
         }
     }
 

@@ -2,7 +2,8 @@
 
 /// A reply.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Reply {
+#[allow(missing_docs)]
+pub enum Reply {
     Simple(Vec<u8>),
     Error(Vec<u8>),
     Int(i64),
@@ -13,7 +14,7 @@ pub(crate) enum Reply {
 
 /// The bytes are no reply, or one beyond all bounds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct BrokenReply;
+pub struct BrokenReply;
 
 /// Longest reply that is taken: an INFO has some ten thousand bytes.
 pub(crate) const REPLY_BYTES_MAX: usize = 4 << 20;
@@ -22,7 +23,7 @@ const DEPTH_MAX: usize = 4;
 
 impl Reply {
     /// The text of a bulk or simple reply.
-    pub(crate) fn text(&self) -> Option<&[u8]> {
+    pub fn text(&self) -> Option<&[u8]> {
         match self {
             Reply::Simple(text) | Reply::Bulk(text) => Some(text),
             _ => None,
@@ -30,7 +31,7 @@ impl Reply {
     }
 
     /// The reply that a stream begins with, and its length. None if more bytes are needed.
-    pub(crate) fn parse(stream: &[u8]) -> Result<Option<(Reply, usize)>, BrokenReply> {
+    pub fn parse(stream: &[u8]) -> Result<Option<(Reply, usize)>, BrokenReply> {
         parse(stream, 0)
     }
 }

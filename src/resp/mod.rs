@@ -2,7 +2,7 @@
 //! out, and the errors that clients see. Deliberately absent: sockets, clients, commands. Called by `dispatch`,
 //! `commands` (replies) and `node` (requests).
 
-pub(crate) mod client;
+pub mod client;
 pub mod error;
 pub mod output;
 pub mod parser;

@@ -17,7 +17,8 @@ impl Sentinel {
     /// The replica to promote: the lowest priority above 0, then the highest offset, then the smallest run id.
     ///
     /// A demoted or empty server that has not synced with this master is the last resort. It is chosen only on an operator's
-    /// request, or after the master has had `failover-timeout` to return with its data.
+    /// request, or after the master has had `failover-timeout` to return with its data. If the master has an in-sync set, only its
+    /// members are chosen.
     pub(super) fn best_replica(&self, name: &str, reason: Reason) -> Option<Address> {
         let master = self.masters.get(name)?;
         let down_us = master.sdown.map_or(0, |since| self.now.mono.since(since));
@@ -26,7 +27,9 @@ impl Sentinel {
         let candidates = self.responsive_replicas(master).filter_map(|(address, replica, instance)| {
             let info = &instance.info;
             let is_unsynced = replica.is_demoted || info.is_empty_replica();
-            let has_data = if refusing.is_empty() {
+            let has_data = if let Some(shard) = self.in_sync_shard(master) {
+                super::quorum::is_in_sync(instance, shard)
+            } else if refusing.is_empty() {
                 (allows_unsynced || !is_unsynced) && was_linked_recently(master, instance, down_us)
             } else {
                 // A sibling that has resynced from the restarted master is as empty as that master.
@@ -42,7 +45,10 @@ impl Sentinel {
 
     /// Did this master restart without a dataset that a promotable replica still holds? It then counts as down.
     pub(super) fn has_lost_data(&self, name: &str) -> bool {
-        self.masters.get(name).is_some_and(|master| self.refusing_replicas(master).next().is_some())
+        self.masters.get(name).is_some_and(|master| match self.in_sync_shard(master) {
+            Some(_) => self.is_excluded(master),
+            None => self.refusing_replicas(master).next().is_some(),
+        })
     }
 
     /// The promotable replicas that refuse a full sync from this master.

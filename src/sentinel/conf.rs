@@ -221,6 +221,8 @@ impl Sentinel {
             last_hello: None,
             failover: None,
             last_failover: None,
+            in_sync_shard: None,
+            excluded_at: None,
         };
         self.masters.insert(name.to_owned(), master);
         let instance = self.server_instance(name, address, Role::Master);

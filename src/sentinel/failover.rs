@@ -106,7 +106,9 @@ impl Sentinel {
         let Some(master) = self.masters.get(name) else { return };
         let pause_us = master.failover_timeout_us().saturating_mul(2);
         let is_free = master.last_failover.is_none_or(|last| now.since(last) > pause_us);
-        if master.failover.is_none() && master.odown.is_some() && is_free {
+        // An attempt without a member of the in-sync set would fail, and delay the next one by twice the failover timeout.
+        let has_candidate = || self.in_sync_shard(master).is_none() || self.best_replica(name, Reason::Down).is_some();
+        if master.failover.is_none() && master.odown.is_some() && is_free && has_candidate() {
             self.start_failover(name, Reason::Down);
             self.ask_others(name, true);
         }
@@ -437,7 +439,7 @@ impl Sentinel {
         let Some(master) = self.masters.get_mut(name) else { return };
         (master.sdown, master.odown, master.failover, master.last_hello) = (None, None, None, None);
         // The next death of a master is another one.
-        master.last_failover = None;
+        (master.last_failover, master.excluded_at) = (None, None);
         let replicas = std::mem::take(&mut master.replicas);
         let old = std::mem::replace(&mut master.instance, 0);
         to.clone_into(&mut master.address);

@@ -42,6 +42,11 @@ pub(super) struct ServerInfo {
     pub(super) is_announced: bool,
     /// Has it the command FAILOVER?
     pub(super) knows_failover: bool,
+    /// None if it does not have synchronous replication.
+    pub(super) is_sync_on: Option<bool>,
+    /// Is it confirmed to be in the in-sync set of `sync_shard`?
+    pub(super) is_in_sync: bool,
+    pub(super) sync_shard: String,
 }
 
 impl ServerInfo {
@@ -67,6 +72,9 @@ impl ServerInfo {
                 "slave_priority" => info.priority = number(),
                 "slave_repl_offset" => info.repl_offset = number(),
                 "replica_announced" => info.is_announced = value != "0",
+                "sync_replication_state" => info.is_sync_on = Some(value != "off"),
+                "sync_replication_member" => info.is_in_sync = value == "1",
+                "sync_replication_shard" => value.clone_into(&mut info.sync_shard),
                 "master_failover_state" => info.knows_failover = true,
                 _ if is_replica_line(name) => info.replicas.extend(replica_address(value)),
                 _ => info.has_keys |= name.starts_with("db") && value.starts_with("keys="),

@@ -389,9 +389,12 @@ impl Sentinel {
         }
         let Reply::Array(parts) = reply else { return };
         let [kind, _, Reply::Bulk(text)] = parts.as_slice() else { return };
-        if kind.text() == Some(b"message")
-            && let Some(hello) = Hello::parse(text)
-        {
+        if kind.text() != Some(b"message") {
+            return;
+        }
+        if let Some(payload) = text.strip_prefix(super::QUORUM_PREFIX) {
+            self.handle_quorum_request(key, payload);
+        } else if let Some(hello) = Hello::parse(text) {
             self.take_hello(&hello);
         }
     }

@@ -73,6 +73,10 @@ pub(super) struct Master {
     pub(super) failover: Option<Failover>,
     /// When a failover was last begun, here or by whoever got this sentinel's vote. May lie a little ahead.
     pub(super) last_failover: Option<MonoTime>,
+    /// The shard of the in-sync set that this sentinel has stored for it.
+    pub(super) in_sync_shard: Option<String>,
+    /// When the master last reported that it is outside the set.
+    pub(super) excluded_at: Option<MonoTime>,
 }
 
 impl Master {

@@ -17,6 +17,7 @@ mod instance;
 mod lookups;
 mod master;
 mod names;
+mod quorum;
 mod replies;
 mod scripts;
 mod settings;
@@ -27,6 +28,7 @@ pub use admin::{MonitorRefusal, SetRefusal, is_script_option};
 pub use failover::{FailoverRefusal, Reason};
 pub use failure::Opinion;
 pub use hello::{HELLO_CHANNEL, Hello};
+pub(crate) use quorum::QUORUM_PREFIX;
 pub use replies::{Fields, Usable};
 pub use scripts::{PendingScript, ScriptEnd};
 pub use settings::{ConfigRefusal, Settings};
@@ -144,6 +146,8 @@ pub enum Output {
     StartScript { script: u64, argv: Vec<String> },
     /// Kill a program that runs for too long.
     KillScript { script: u64 },
+    /// A server that is monitored under the name `group` asks this process to vote in synchronous replication.
+    QuorumRequest { instance: u64, group: String, payload: Vec<u8> },
     /// End this process, as an operator has asked for to see what others make of it.
     Crash,
 }

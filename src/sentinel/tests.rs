@@ -135,6 +135,7 @@ impl World {
                 Output::StartScript { argv, .. } => self.scripts.push((at, argv)),
                 Output::KillScript { .. } => self.killed_scripts += 1,
                 Output::Crash => self.cut.push(at),
+                Output::QuorumRequest { .. } => panic!("no server of these tests has an in-sync set"),
             }
         }
         has_moved

@@ -12,6 +12,7 @@ pub mod metrics;
 pub mod migrate;
 pub mod permission;
 pub mod propagation;
+pub(crate) mod quorum;
 pub mod scripting;
 pub(crate) mod sliced;
 pub mod slot_migration;
@@ -44,6 +45,7 @@ use crate::keyspace::{Keyspace, OnDue};
 use crate::persistence::Persistence;
 use crate::pubsub::Pubsub;
 use crate::replication::Replication;
+use crate::replication::quorum::Rule;
 use crate::replication::spool::Sharing;
 use crate::resp::Output;
 use crate::sentinel::Sentinel;
@@ -162,6 +164,8 @@ pub struct DebugSwitches {
     pub replybuffer_resizing: bool,
     /// Microseconds to sleep before each write of the append-only file.
     pub aof_flush_sleep_us: u64,
+    /// The rule of synchronous replication that the simulator has disabled. No command sets it.
+    pub broken_rule: Option<Rule>,
 }
 
 impl Default for DebugSwitches {
@@ -176,6 +180,7 @@ impl Default for DebugSwitches {
             replybuffer_peak_reset_ms: 5000,
             replybuffer_resizing: true,
             aof_flush_sleep_us: 0,
+            broken_rule: None,
         }
     }
 }
@@ -214,12 +219,14 @@ pub struct Server {
     pub watches: client::watch::Watches,
     pub propagation: Propagation,
     pub replication: Replication,
+    /// Synchronous replication, if this node takes any part in it.
+    pub(crate) quorum: Option<Box<quorum::Quorum>>,
     /// Keys on their way to other servers.
     pub migrations: migrate::Migrations,
     /// Whole slots on their way from or to other masters.
     pub slot_moves: slot_migration::SlotMoves,
-    /// Can writes of clients be refused or held back, because this is a replica, min-replicas-to-write is set or keys are on
-    /// their way to another server?
+    /// Can writes of clients be refused or held back, because this is a replica, min-replicas-to-write or sync-replication
+    /// is set, or keys are being migrated?
     pub limits_writes: bool,
     /// The snapshot that is being sent to replicas.
     pub sharing: Option<Sharing>,
@@ -361,7 +368,7 @@ impl Server {
             self.keyspace.clear_leases(None);
         }
         let hands_over = self.slot_moves.is_handing_over();
-        let hides = self.pause.until.is_some() || self.replication.master.is_some() || hands_over;
+        let hides = self.pause.until.is_some() || self.replication.master.is_some() || hands_over || self.is_fenced();
         self.keyspace.policy.on_due = match &self.persistence.loading {
             Some(loading) if !loading.serves() => OnDue::Ignore,
             _ if hides => OnDue::Hide,
@@ -371,6 +378,7 @@ impl Server {
             || self.config.min_replicas_to_write > 0
             || self.migrations.in_flight.has_any()
             || !self.migrations.repairs.is_empty()
+            || self.quorum.as_ref().is_some_and(|quorum| quorum.admission.is_limited)
             || hands_over;
     }
 

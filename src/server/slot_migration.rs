@@ -207,6 +207,8 @@ pub struct Export {
     pub granted_at: Option<MonoTime>,
     /// When others were asked whether it has taken them.
     pub others_asked_at: Option<MonoTime>,
+    /// Do the records of the two shards' in-sync sets decide whether the target takes them, instead of a grant?
+    pub is_offered: bool,
 }
 
 impl Export {

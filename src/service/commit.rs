@@ -1,16 +1,20 @@
 //! The commit step at the end of each turn: passes the turn's writes to the AOF, the replication log and slot migrations,
 //! and releases the replies whose writes have become durable.
 //!
-//! Each turn that writes is an epoch. Under `appendfsync always`, a reply that reveals a write is held
-//! (`dispatch::unsynced`) until that epoch is synced. All other replies are sent at once.
+//! Each turn that writes is an epoch. A reply that reveals a write is held (`dispatch::unsynced`) until that epoch is
+//! fsynced under `appendfsync always`, and until the in-sync replicas have it under `sync-replication`. All other replies
+//! are sent at once.
+
+use std::collections::BTreeSet;
 
 use crate::base::log;
-use crate::server::Server;
 use crate::server::client::wake::wake_synced;
 use crate::server::propagation::Listeners;
+use crate::server::{Client, ClientId, Server};
 
 use super::aof::{self, Postpone, backup};
-use super::replication::master;
+use super::quorum;
+use super::replication::{master, replica};
 use super::slot_migration::export;
 
 /// Writes the turn's commands to the file, before the replies are sent.
@@ -22,6 +26,9 @@ pub fn write_turn(server: &mut Server) {
     aof::flush(server, Postpone::Allowed);
     if !server.replication.replicas.is_empty() || !server.replication.places.is_empty() {
         master::wake_replicas(server);
+    }
+    if server.quorum.is_some() {
+        replica::acknowledge_sync(server);
     }
     backup::seal_after_turn(server);
 }
@@ -69,7 +76,9 @@ pub(super) fn gather(server: &mut Server) {
     server.replication.has_diverged = false;
     server.propagation.clear();
     aof.epoch += 1;
-    server.keyspace.unsynced.end_epoch(aof.epoch);
+    let epoch = aof.epoch;
+    server.keyspace.unsynced.end_epoch(epoch);
+    quorum::master::note_epoch(server, epoch - 1);
     if !exported.is_empty() {
         export::feed(server, &exported);
     }
@@ -78,25 +87,10 @@ pub(super) fn gather(server: &mut Server) {
 /// Releases the replies, keys and waiting clients whose writes are safe. The turn's commands must be gathered before:
 /// otherwise a reply of the current epoch would seem to depend on no write.
 pub(super) fn release(server: &mut Server) {
-    let aof = &server.persistence.aof;
-    let (released, synced) = (aof.released, aof.synced_offset);
-    if server.keyspace.unsynced.is_active() {
-        server.keyspace.unsynced.release(released);
+    if server.keyspace.unsynced.is_active() || !server.held.is_empty() {
+        release_replies(server);
     }
-    let mut held = std::mem::take(&mut server.held);
-    held.retain(|&place| {
-        let aof = &server.persistence.aof;
-        let Some(client) = server.clients.at(place) else { return false };
-        while client.holds.front().is_some_and(|&(_, epoch)| aof.is_released(epoch)) {
-            client.holds.pop_front();
-        }
-        if client.sendable() > 0 && !client.pending_write {
-            client.pending_write = true;
-            server.pending_writes.push(place);
-        }
-        !client.holds.is_empty()
-    });
-    server.held = held;
+    let synced = server.persistence.aof.synced_offset;
     let served = |offset: u64| offset <= synced;
     if server.waiters.fsync.iter().any(|&(offset, _)| served(offset)) {
         let (done, rest): (Vec<_>, Vec<_>) =
@@ -106,19 +100,65 @@ pub(super) fn release(server: &mut Server) {
     }
 }
 
-/// Closes the connections of clients with held replies that depend on writes which may be lost. They must not get these
-/// replies.
-pub(super) fn drop_unacknowledged(server: &mut Server) {
-    if !server.keyspace.unsynced.is_active() {
+fn release_replies(server: &mut Server) {
+    quorum::master::commit(server);
+    if quorum::proof::claims_too_much(server) {
         return;
     }
-    for place in std::mem::take(&mut server.held) {
-        let aof = &server.persistence.aof;
-        let Some(client) = server.clients.at(place) else { continue };
-        if client.holds.iter().any(|&(_, epoch)| !aof.is_released(epoch)) {
-            let id = client.id;
-            log::warning(&format!("Closing client id={}: its writes did not reach the disk", id.0));
-            server.close_client(id, false);
+    let aof = &server.persistence.aof;
+    let gathered = aof.epoch - 1;
+    let on_disk = if aof.holds_replies { aof.released } else { gathered };
+    let committed =
+        server.quorum.as_ref().and_then(|quorum| quorum.committed_epoch).map_or(on_disk, |epoch| epoch.min(on_disk));
+    server.keyspace.unsynced.release(committed);
+    let mut held = std::mem::take(&mut server.held);
+    held.retain(|&place| {
+        let Some(client) = server.clients.at(place) else { return false };
+        let released = |client: &Client, epoch| if client.is_sync_in(epoch) { committed } else { on_disk };
+        // An epoch that wrote nothing depends on the earlier ones.
+        while client.holds.front().is_some_and(|&(_, epoch)| epoch.min(gathered) <= released(client, epoch)) {
+            client.holds.pop_front();
         }
+        if client.sendable() > 0 && !client.pending_write {
+            client.pending_write = true;
+            server.pending_writes.push(place);
+        }
+        !client.holds.is_empty()
+    });
+    server.held = held;
+}
+
+/// Closes the connections of clients with held replies that depend on writes which may not reach the disk.
+pub(super) fn drop_unacknowledged(server: &mut Server) {
+    let is_lost = |server: &Server, client: &Client| {
+        client.holds.iter().any(|&(_, epoch)| !server.persistence.aof.is_released(epoch))
+    };
+    for id in close_held(server, is_lost) {
+        log::warning(&format!("Closing client id={}: its writes did not reach the disk", id.0));
     }
+}
+
+/// Closes the connections of clients whose replies wait for the in-sync replicas. Their writes may or may not survive, and an
+/// error would make a client repeat them.
+pub(super) fn drop_uncommitted(server: &mut Server, why: &str) {
+    let count = close_held(server, Server::awaits_commit).len();
+    if let Some(quorum) = server.quorum.as_deref_mut().filter(|_| count > 0) {
+        quorum.stats.clients_closed += count as u64;
+        log::warning(&format!("Closing {count} client connections without a reply: {why}"));
+    }
+}
+
+/// Closes the clients among those with held replies, and that of a parked script, that must never get their reply.
+fn close_held(server: &mut Server, is_doomed: impl Fn(&Server, &Client) -> bool) -> Vec<ClientId> {
+    let mut ids: Vec<ClientId> = server.scripting.parked.iter().map(|running| running.client).collect();
+    ids.extend(server.held.iter().filter_map(|&place| server.clients.at(place).map(|client| client.id)));
+    ids.retain(|&id| server.clients.get(id).is_some_and(|client| !client.is_gone() && is_doomed(server, client)));
+    for &id in &ids {
+        server.close_client(id, false);
+        // The client of a running command gets its output back afterwards.
+        server.clients.get_mut(id).into_iter().for_each(|client| client.holds.push_front((0, u64::MAX)));
+    }
+    let places: BTreeSet<u32> = ids.iter().filter_map(|&id| server.clients.place(id)).collect();
+    server.held.retain(|held| !places.contains(held));
+    ids
 }

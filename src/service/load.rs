@@ -402,6 +402,10 @@ pub fn begin_at_start(server: &mut Server) {
     }
     super::last_run::read(server);
     replica::follow_configured(server);
+    open_quorum(server);
+    if server.is_over {
+        return;
+    }
     match begin_own_files(server) {
         Ok(true) => {}
         Ok(false) => {
@@ -409,6 +413,14 @@ pub fn begin_at_start(server: &mut Server) {
             finish_start(server, LoadedFrom::Aof);
         }
         Err(error) => give_up(server, &error),
+    }
+}
+
+/// Reads the state of synchronous replication. The server exits if that fails.
+pub(crate) fn open_quorum(server: &mut Server) {
+    if let Err(why) = super::quorum::state_file::open_at_start(server) {
+        log::warning(&why);
+        server.exit(1);
     }
 }
 
@@ -483,6 +495,7 @@ pub fn work(server: &mut Server) {
 /// Everything is there: opens the append-only file, if there is to be one, and serves clients.
 fn finish_start(server: &mut Server, from: LoadedFrom) {
     server.persistence.has_started = true;
+    server.quorum.iter_mut().for_each(|quorum| quorum.wake());
     if server.config.appendonly && server.persistence.aof.state == AofState::Off {
         let opened = match from {
             LoadedFrom::Aof => aof::open_at_start(server).map_err(|error| reason(&error)),

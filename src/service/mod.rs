@@ -8,6 +8,7 @@ pub(crate) mod commit;
 pub(crate) mod last_run;
 pub mod load;
 mod propagation_error;
+pub(crate) mod quorum;
 pub mod replication;
 pub mod sentinel;
 pub mod shutdown;

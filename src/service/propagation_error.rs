@@ -31,6 +31,9 @@ pub(super) fn report(server: &mut Server, origin: Origin, name: &str, error: &Co
         "== CRITICAL == This {role} is sending an error to its {peer}: '-{}' after processing the command '{name}'",
         log::user_data(&error)
     ));
+    if matches!(origin, Origin::Master) {
+        super::quorum::replica::note_failed_command(server);
+    }
     let behavior = server.config.propagation_error_behavior;
     let is_fatal = match origin {
         // The clients of a writable replica may have caused the error.

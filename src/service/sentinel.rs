@@ -44,6 +44,9 @@ pub fn carry_out(server: &mut Server) {
                     }
                 }
             }
+            Output::QuorumRequest { instance, group, payload } => {
+                super::quorum::voting::handle_server_request(server, instance, &group, &payload);
+            }
             Output::KillScript { script } => server.host.kill_program(script),
             Output::Crash => {
                 log::warning("Sentinel CRASH because of SENTINEL simulate-failure");

@@ -112,7 +112,8 @@ fn has_lagging(server: &mut Server) -> bool {
     if server.scripting.parked.is_none() {
         aof::write_now(server);
     }
-    online(server).any(|(_, replica)| !server.replication.is_all(replica.ack_offset))
+    let has_held_replies = !server.is_all_committed() && !server.is_fenced();
+    has_held_replies || online(server).any(|(_, replica)| !server.replication.is_all(replica.ack_offset))
 }
 
 /// Ends the server when its replicas have everything, or the time for that is over: called at the end of each turn.
@@ -271,9 +272,11 @@ fn save_for_the_last_time(server: &mut Server, request: ShutdownRequest) -> bool
         return false;
     }
     let wants_save = request.save || (!request.nosave && !server.config.save.0.is_empty());
+    let mut has_saved = false;
     if wants_save {
         log::notice("Saving the final RDB snapshot before exiting.");
-        if snapshot::save_now(server).is_err() {
+        has_saved = snapshot::save_now(server).is_ok();
+        if !has_saved {
             log::warning("Error trying to save the DB, can't exit.");
             if !request.force {
                 return false;
@@ -283,5 +286,6 @@ fn save_for_the_last_time(server: &mut Server, request: ShutdownRequest) -> bool
     }
     aof::note_end(server);
     super::last_run::note_shutdown(server);
+    super::quorum::state_file::note_shutdown(server, has_saved);
     true
 }

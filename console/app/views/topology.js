@@ -11,6 +11,9 @@ const TONES = {
   online: "good",
   up: "good",
   recovery: "good",
+  active: "good",
+  "in-sync": "good",
+  "shard-down": "critical",
   unreachable: "critical",
   "cluster-down": "critical",
   down: "critical",
@@ -86,7 +89,35 @@ async function cluster() {
         shards.flatMap(shardRows),
       ),
     ),
+    syncCard(shards.map(({ nodes }) => nodes[0])),
   ];
+}
+
+/** The in-sync sets, if synchronous replication is on. @param {Pick<NodeStatus, "address" | "sync_replication">[]} nodes */
+function syncCard(nodes) {
+  /** @param {number | null} usec */
+  const latency = (usec) => (usec ? `${(usec / 1000).toFixed(2)} ms` : "–");
+  const rows = nodes.flatMap(({ address, sync_replication: sync }) =>
+    sync
+      ? [
+          [
+            address,
+            [stateBadge(sync.state), " ", h("span", "note wrap", sync.reason)],
+            h("span", "wrap", sync.set.join(", ") || "–"),
+            latency(sync.commit_p50_usec),
+            latency(sync.commit_p99_usec),
+          ],
+        ]
+      : [],
+  );
+  return (
+    rows.length > 0 &&
+    card(
+      "Synchronous replication",
+      "a write is acknowledged once the whole set has it",
+      table(["Node", "State", "In-sync set", ">Commit p50", ">Commit p99"], rows),
+    )
+  );
 }
 
 /** @param {Shard[]} shards @param {string[]} migrating Ranges such as `0-99`. */
@@ -171,11 +202,21 @@ async function standalone() {
     integer(Number(values.offset)),
     size(Math.max(0, offset - Number(values.offset))),
   ]);
-  return card(
-    "Replication",
-    counted(replicas.length, "replica"),
-    table(["Node", "Role", "State", ">Offset", ">Lag"], [...master, myself, ...replicas]),
-  );
+  const sync = {
+    state: info.sync_replication_state,
+    reason: info.sync_replication_reason,
+    set: info.sync_replication_set?.split(",") ?? [],
+    commit_p50_usec: Number(info.sync_replication_commit_p50_usec),
+    commit_p99_usec: Number(info.sync_replication_commit_p99_usec),
+  };
+  return [
+    card(
+      "Replication",
+      counted(replicas.length, "replica"),
+      table(["Node", "Role", "State", ">Offset", ">Lag"], [...master, myself, ...replicas]),
+    ),
+    syncCard([{ address, sync_replication: sync.state === "off" ? null : sync }]),
+  ];
 }
 
 async function sentinel() {

@@ -38,7 +38,9 @@ pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<
         return Ok(Outcome::message(format!("{address} already is a master.")).with("master", address.to_string()));
     } else {
         let connected = survey.replicas_of(node).filter(|replica| replica.is_link_up());
-        let best = connected.min_by_key(|replica| (replica.member.has_flag("nofailover"), survey.lag_bytes(replica)));
+        let best = connected.min_by_key(|replica| {
+            (replica.is_outside_in_sync_set(), replica.member.has_flag("nofailover"), survey.lag_bytes(replica))
+        });
         best.ok_or_else(|| format!("{address} has no connected replica"))?
     };
     let Some(master) = survey.master_of(replica).filter(|master| !master.member.slots.is_empty()) else {
@@ -76,7 +78,9 @@ pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<
         }
     }
     let obstacle = |survey: &Survey| {
-        let syncing = survey.reachable().find(|node| node.id() == master.id() && !node.is_link_up());
+        let syncing = survey
+            .reachable()
+            .find(|node| node.id() == master.id() && (!node.is_link_up() || node.is_outside_in_sync_set()));
         let syncing = syncing.map(|node| format!("{} has not synced with its new master", node.address));
         Ok(syncing.or_else(|| survey.reachable().find_map(|node| survey.disagreement(node))))
     };

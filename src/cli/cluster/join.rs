@@ -134,7 +134,11 @@ pub(super) async fn join(
             match survey.node(expected.id()) {
                 None => Some(format!("{address} has not joined; are the bus ports reachable?")),
                 Some(Node { error: Some(error), .. }) => Some(error.to_string()),
-                Some(node) if index >= first_new && !node.member.is_master() && !node.is_link_up() => {
+                Some(node)
+                    if index >= first_new
+                        && !node.member.is_master()
+                        && (!node.is_link_up() || node.is_outside_in_sync_set()) =>
+                {
                     Some(format!("replica {address} has not synced"))
                 }
                 Some(node) if !node.is_cluster_up() => Some(format!("{address} does not serve yet")),

@@ -13,6 +13,7 @@ pub(in crate::cli) async fn run(session: &Session<'_>, seed: &Address) -> Result
     let survey = session.survey(seed).await?;
     let status = Status::of(&survey);
     let rows = status.shards.iter().flat_map(|shard| shard.nodes.iter().map(move |node| row(shard, node)));
+    let sync_rows: Vec<Vec<String>> = status.shards.iter().filter_map(|shard| sync_row(shard.nodes.first()?)).collect();
     let mut text = format!(
         "Cluster {}: {}, {}, {}\n\n{}\n",
         status.state,
@@ -21,6 +22,9 @@ pub(in crate::cli) async fn run(session: &Session<'_>, seed: &Address) -> Result
         counted(status.keys, "key"),
         table("NODE ID ROLE STATE SLOTS KEYS MEMORY OPS/S LAG VERSION", rows.collect())
     );
+    if !sync_rows.is_empty() {
+        text += &format!("\n{}\n", table("MASTER SYNC-REPLICATION COMMIT-P50 COMMIT-P99 IN-SYNC-SET", sync_rows));
+    }
     for migration in &status.migrations {
         let [source, target] = [&migration.source_id, &migration.target_id]
             .map(|id| survey.node(id).map_or(id.clone(), |node| node.address.to_string()));
@@ -33,6 +37,14 @@ pub(in crate::cli) async fn run(session: &Session<'_>, seed: &Address) -> Result
         text += &format!("Run `russet cluster check {seed}` for causes and remedies.\n");
     }
     Ok(Outcome::new(text, json!(status)))
+}
+
+fn sync_row(master: &NodeStatus) -> Option<Vec<String>> {
+    let sync = master.sync_replication.as_ref()?;
+    let [p50, p99] = [sync.commit_p50_usec, sync.commit_p99_usec]
+        .map(|usec| usec.map_or("-".to_owned(), |usec| format!("{:.2} ms", usec as f64 / 1000.0)));
+    let set = if sync.set.is_empty() { "-".to_owned() } else { sync.set.join(" ") };
+    Some(vec![master.address.to_string(), sync.state.clone(), p50, p99, set])
 }
 
 fn row(shard: &Shard, node: &NodeStatus) -> Vec<String> {

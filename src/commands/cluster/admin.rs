@@ -9,6 +9,7 @@ use crate::cluster::{BUS_PORT_DISTANCE, Failover};
 use crate::resp::CommandError;
 use crate::server::context;
 use crate::server::{Command, CommandResult, Handler, Outcome, ServerContext};
+use crate::service::quorum;
 use crate::service::replication::replica;
 use crate::spec::*;
 
@@ -81,7 +82,16 @@ fn failover(cx: &mut ServerContext<'_>) -> CommandResult {
         Some(_) => return Err(CommandError::Syntax),
     };
     check_count(cx, 3)?;
-    cluster_of(cx)?.failover(now, how)?;
+    if how == Failover::Force {
+        quorum::check_member(cx.server, "CLUSTER FAILOVER TAKEOVER")?;
+    }
+    let is_stuck = how == Failover::Takeover && quorum::is_stuck(cx.server);
+    if !is_stuck {
+        cluster_of(cx)?.failover(now, how)?;
+    }
+    if is_stuck || how == Failover::Takeover && cx.server.is_replica() {
+        quorum::force(cx.server);
+    }
     done(cx)
 }
 

@@ -342,6 +342,7 @@ fn setslot(cx: &mut ServerContext<'_>) -> CommandResult {
     };
     if is_from_master {
         cluster.note_slot(now, slot, action);
+        crate::service::quorum::note_slot_change(cx.server);
         return Ok(Outcome::Done);
     }
     let (server, client) = (&mut *cx.server, cx.client);

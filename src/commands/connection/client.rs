@@ -35,6 +35,7 @@ pub(super) const CLIENT: Command = Command {
         CLIENT_LIST,
         CLIENT_NO_EVICT,
         CLIENT_NO_TOUCH,
+        CLIENT_ASYNC_REPLICATION,
         CLIENT_PAUSE,
         CLIENT_REPLY,
         CLIENT_SETINFO,
@@ -132,6 +133,7 @@ fn client_help(cx: &mut ServerContext<'_>) -> CommandResult {
             ),
             ("LIST [<option> <value> [...]]", &["One line for each connection; options as with KILL."]),
             ("NO-EVICT (ON|OFF)", &["Spares this connection when clients take too much memory."]),
+            ("ASYNC-REPLICATION (ON|OFF)", &["Lets this connection opt out of sync-replication."]),
             ("NO-TOUCH (ON|OFF)", &["Lets commands of this connection leave the access time of keys alone."]),
             ("PAUSE <timeout> [WRITE|ALL]", &["Holds back all commands, or those that write, for some milliseconds."]),
             ("REPLY (ON|OFF|SKIP)", &["Turns replies to this connection on or off."]),
@@ -354,6 +356,24 @@ const CLIENT_NO_TOUCH: Command = Command {
 };
 fn client_no_touch(cx: &mut ServerContext<'_>) -> CommandResult {
     switch(cx, ClientFlags::NO_TOUCH)
+}
+
+const CLIENT_ASYNC_REPLICATION: Command = Command {
+    info: CommandInfo {
+        name: "async-replication",
+        since: "8.10.0",
+        summary: "Lets the connection opt out of synchronous replication, or opt in again.",
+        flags: CLIENT_NO_TOUCH.info.flags.or(Flags::NO_MULTI),
+        ..CLIENT_NO_TOUCH.info
+    },
+    handler: Handler::Server(client_async_replication),
+};
+fn client_async_replication(cx: &mut ServerContext<'_>) -> CommandResult {
+    let client = cx.client();
+    if !client.flags.has(ClientFlags::ASYNC_REPLICATION) {
+        client.last_sync_epoch = client.holds.back().map_or(0, |&(_, epoch)| epoch);
+    }
+    switch(cx, ClientFlags::ASYNC_REPLICATION)
 }
 
 fn switch(cx: &mut ServerContext<'_>, flag: ClientFlags) -> CommandResult {

@@ -297,6 +297,7 @@ fn reset(cx: &mut ServerContext<'_>) -> CommandResult {
         ClientFlags::REPLY_SKIP_NEXT,
         ClientFlags::NO_EVICT,
         ClientFlags::NO_TOUCH,
+        ClientFlags::ASYNC_REPLICATION,
         ClientFlags::READONLY,
     ];
     client.flags = gone.into_iter().fold(client.flags, ClientFlags::without);

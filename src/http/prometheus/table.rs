@@ -225,6 +225,25 @@ pub(super) const SCALARS: &[Metric] = metrics! {
     Gauge "redis_replica_partial_resync_denied" = "sync_partial_err", "Partial resyncs refused.";
     Counter "redis_net_repl_input_bytes_total" = "total_net_repl_input_bytes", "Bytes from the master.";
     Counter "redis_net_repl_output_bytes_total" = "total_net_repl_output_bytes", "Bytes to replicas.";
+    Gauge "russet_sync_replication_guaranteed" = "sync_replication_guaranteed", "1 on a master that gives the guarantee.";
+    Gauge "russet_sync_replication_member" = "sync_replication_member", "1 if this node is in the in-sync set.";
+    Gauge "russet_sync_replication_replicas" = "sync_replication_replicas", "Replicas in the in-sync set.";
+    Gauge "russet_sync_replication_voters" = "sync_replication_voters", "Voters that store the in-sync set.";
+    Gauge "russet_sync_replication_uncommitted_bytes" = "sync_replication_uncommitted_bytes",
+        "Writes that an in-sync replica has not acknowledged.";
+    Counter "russet_sync_replication_commits_total" = "sync_replication_commits", "Committed batches of writes.";
+    Counter "russet_sync_replication_commit_seconds_total" = "sync_replication_commit_usec" / 1e6,
+        "Time that batches have waited for replicas.";
+    Gauge "russet_sync_replication_commit_p50_seconds" = "sync_replication_commit_p50_usec" / 1e6,
+        "Median of the recent commit latency.";
+    Gauge "russet_sync_replication_commit_p99_seconds" = "sync_replication_commit_p99_usec" / 1e6,
+        "99th percentile of the recent commit latency.";
+    Counter "russet_sync_replication_replicas_added_total" = "sync_replication_replicas_added",
+        "Replicas added to the in-sync set.";
+    Counter "russet_sync_replication_replicas_dropped_total" = "sync_replication_replicas_dropped",
+        "Replicas dropped from the in-sync set.";
+    Counter "russet_sync_replication_clients_closed_total" = "sync_replication_clients_closed",
+        "Connections closed because the outcome of their writes is unknown.";
     // Cluster
     Gauge "redis_cluster_enabled" = "cluster_enabled", "1 in cluster mode.";
     Gauge "redis_cluster_state" = "cluster_state", "1 if the cluster is up.";

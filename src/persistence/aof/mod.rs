@@ -131,6 +131,8 @@ pub struct Aof {
     pub epoch: u64,
     /// The last epoch whose replies may be seen.
     pub released: u64,
+    /// Do replies wait for the fsync of their writes?
+    pub(crate) holds_replies: bool,
     /// Offset of propagation up to which everything was written, and up to which everything is on the disk.
     pub written_offset: u64,
     /// See `written_offset`.
@@ -193,6 +195,7 @@ impl Default for Aof {
             trust: Trust::Good,
             epoch: 1,
             released: 0,
+            holds_replies: false,
             written_offset: 0,
             synced_offset: 0,
             syncing_since: None,
@@ -259,7 +262,7 @@ impl Aof {
 
     /// May replies of this epoch be seen? One that wrote nothing depends on those before it.
     pub fn is_released(&self, epoch: u64) -> bool {
-        self.released >= epoch.min(self.epoch - 1)
+        !self.holds_replies || self.released >= epoch.min(self.epoch - 1)
     }
 
     /// The manifest as it is to be written.

@@ -95,6 +95,8 @@ pub struct SlotChange {
     pub action: SlotAction,
     /// The offset of propagation behind the change.
     pub offset: u64,
+    /// The epoch in which it was propagated.
+    pub epoch: u64,
 }
 
 /// A handler's request to let its client wait.

@@ -71,6 +71,7 @@ bits! {
         SLOT_SOURCE = 30, "i";
         SLOT_TARGET = 31, "E";
         FLUSHING = 32, "";
+        ASYNC_REPLICATION = 40, "";
     }
 }
 
@@ -170,9 +171,11 @@ pub struct Client {
     pub soft_limit_since: Option<MonoTime>,
     /// The memory of this client that is included in the sum for maxmemory-clients.
     pub counted_memory: usize,
-    /// Pairs of output position and epoch of the append-only file, in order. Output from the position on is held back
+    /// Pairs of output position and epoch (`service::commit`), in order. Output from the position on is held back
     /// until the epoch is released.
     pub holds: VecDeque<(u64, u64)>,
+    /// Its last held epoch when it opted out of synchronous replication. The replies up to there still wait for the replicas.
+    pub(crate) last_sync_epoch: u64,
     /// The offset of propagation after its last write.
     pub write_offset: u64,
     /// Is it in the list of clients whose output is to be written?
@@ -198,6 +201,12 @@ impl Client {
     #[inline]
     pub fn message_proto(&self) -> Proto {
         self.own_proto.unwrap_or(self.proto)
+    }
+
+    /// Does its output of this epoch wait for the in-sync replicas, if there are any?
+    #[inline]
+    pub(crate) fn is_sync_in(&self, epoch: u64) -> bool {
+        !self.flags.has(ClientFlags::ASYNC_REPLICATION) || epoch <= self.last_sync_epoch
     }
 
     /// Bytes of output that may be sent.

@@ -6,6 +6,7 @@ pub(crate) mod history;
 pub mod hotkeys;
 pub mod info;
 pub mod latency;
+mod quorum_info;
 pub(super) mod replication_info;
 pub mod slot_stats;
 pub mod stats;

@@ -165,14 +165,16 @@ pub fn follow(server: &mut Server) {
         (true, true) => aof.epoch - 1,
         (true, false) => aof.released.min(aof.epoch - 1),
     };
-    server.keyspace.unsynced.set_active(always, aof.epoch);
+    aof.holds_replies = always;
+    let awaits_replicas = server.quorum.as_ref().is_some_and(|quorum| quorum.committed_epoch.is_some());
+    server.keyspace.unsynced.set_active(always || awaits_replicas, aof.epoch);
 }
 
 /// Waits a short time for the sync that this turn ordered, if replies wait for it and the latest syncs were quick.
 pub fn wait_for_quick_sync(server: &mut Server) {
     let now = server.now.mono;
     let aof = &server.persistence.aof;
-    if server.held.is_empty() || aof.syncing_since != Some(now) || now < aof.slow_until {
+    if server.held.is_empty() || !aof.holds_replies || aof.syncing_since != Some(now) || now < aof.slow_until {
         return;
     }
     let is_done = |server: &Server| server.persistence.aof.background.as_ref().is_none_or(|job| job.waiting() == 0);

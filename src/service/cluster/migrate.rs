@@ -129,7 +129,7 @@ fn go_on(server: &mut Server, number: u64) {
     follow_locks(server);
 }
 
-/// Answers the client of a transfer, once the deletion of its keys is as safe as `appendfsync` promises.
+/// Answers the client of a transfer, once the deletion of its keys is as safe as any acknowledged write.
 fn answer(server: &mut Server, transfer: &Transfer) {
     let Some(place) = server.clients.place(transfer.client) else { return };
     let position = server.clients.at(place).map_or(0, |client| client.out.position());
@@ -137,7 +137,7 @@ fn answer(server: &mut Server, transfer: &Transfer) {
     if transfer.epoch == 0 {
         return;
     }
-    if server.keyspace.unsynced.is_active() && !server.persistence.aof.is_released(transfer.epoch) {
+    if server.keyspace.unsynced.is_active() {
         server.hold_output(place, position, transfer.epoch);
     }
     if let Some(client) = server.clients.at(place) {

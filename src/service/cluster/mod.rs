@@ -28,11 +28,18 @@ use crate::dispatch::redirect::redirect_blocked;
 pub(crate) fn readiness(server: &Server) -> Readiness {
     let Server { persistence, replication, .. } = server;
     let master = replication.master.as_deref();
+    // With an in-sync set, its record says whether this node has the data.
+    let compares_data = !server.has_in_sync_set();
     Readiness {
         is_loading_files: persistence.loading.is_some() && !persistence.has_started,
         has_no_data: replication.began_empty,
-        may_have_lost_data: replication.began_empty || matches!(persistence.last_run, LastRun::Crashed { .. }),
-        former_master: persistence.last_run.former_master().and_then(|id| NodeId::parse(id.as_bytes())),
+        may_have_lost_data: compares_data
+            && (replication.began_empty || matches!(persistence.last_run, LastRun::Crashed { .. })),
+        former_master: persistence
+            .last_run
+            .former_master()
+            .filter(|_| compares_data)
+            .and_then(|id| NodeId::parse(id.as_bytes())),
         is_shutting_down: server.shutdown_asap.is_some() || server.shutdown_wait.is_some(),
         durability: durability(&server.config),
         is_not_durable: persistence.is_failing() || persistence.aof.state == AofState::WaitRewrite,
@@ -88,7 +95,11 @@ pub fn handle_event(server: &mut Server, event: &Event) {
         Event::ResumeWrites => {
             server.end_pause_of(PauseCause::Failover);
         }
-        Event::NodeFailed { .. } | Event::MasterRestarted | Event::ClaimChanged => {}
+        Event::NodeFailed { .. }
+        | Event::MasterRestarted
+        | Event::ClaimChanged
+        | Event::NodeStarted { .. }
+        | Event::QuorumMessage { .. } => {}
     }
 }
 

@@ -2,38 +2,19 @@
 //! anything that repeats a new claim) wait here.
 
 use std::collections::VecDeque;
-use std::io;
-use std::path::{Path, PathBuf};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::mpsc::{Receiver, Sender, channel};
+use std::path::Path;
 
-use crate::base::disk::{Disk, FileLock, append_all, parent, reason};
+use crate::base::disk::{FileLock, parent, reason};
 use crate::base::host::Host;
-use crate::base::job::{Job, Progress, Received, Wait, Wake, receive};
 use crate::base::link::LinkId;
-use crate::base::log;
-use crate::base::time::MonoTime;
+use crate::persistence::state_file::StateFile;
 
-/// Microseconds between attempts to write a text that could not be written.
-const RETRY_US: u64 = 1_000_000;
 /// Packets are dropped while so many bytes wait for the disk.
 const HELD_BYTES_MAX: usize = 64 << 20;
 
-/// A text to write.
-struct Order {
-    number: u64,
-    text: String,
-}
-
 /// This node's nodes.conf.
 pub(crate) struct NodesConf {
-    orders: Sender<Order>,
-    /// Number of the last text handed to the job, and of the last text that it has written.
-    ordered: u64,
-    written: Arc<AtomicU64>,
-    /// Number of the last text that could not be written.
-    failed: Arc<AtomicU64>,
+    pub(crate) file: StateFile,
     /// Packets to send, in order. The number says how many texts must be written before.
     held: VecDeque<(u64, LinkId, Vec<u8>)>,
     held_bytes: usize,
@@ -41,7 +22,8 @@ pub(crate) struct NodesConf {
     claim: u64,
     /// Are writes paused until that text is written?
     pub(crate) pauses_writes: bool,
-    retry_at: MonoTime,
+    /// Number of the text with the latest change of an open slot that synchronous replication waits for.
+    pub(crate) open_slots: u64,
     _lock: Option<FileLock>,
 }
 
@@ -61,77 +43,31 @@ impl NodesConf {
                  {owner}). Please make sure that different nodes use different cluster configuration files."
             )
         })?;
-        let (orders, receiver) = channel();
-        let (written, failed) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicU64::new(0)));
-        let job = Writing {
-            orders: receiver,
-            written: written.clone(),
-            failed: failed.clone(),
-            disk,
-            path,
-            wake: host.wake(),
-        };
-        host.spawn("nodes-conf", Box::new(job)).map_err(|error| reason(&error))?;
+        let file =
+            StateFile::open(host, "nodes-conf", path, "Votes and new slot claims").map_err(|error| reason(&error))?;
         Ok(NodesConf {
-            orders,
-            ordered: 0,
-            written,
-            failed,
+            file,
             held: VecDeque::new(),
             held_bytes: 0,
             claim: 0,
             pauses_writes: false,
-            retry_at: MonoTime(0),
+            open_slots: 0,
             _lock: lock,
         })
     }
 
-    /// Hands a text to the job.
-    pub(crate) fn save(&mut self, text: String) {
-        self.ordered += 1;
-        if self.orders.send(Order { number: self.ordered, text }).is_err() {
-            log::warning(
-                "The nodes.conf writer thread exited; this node cannot vote or request votes until it is restarted.",
-            );
-        }
-    }
-
-    /// Number of the last text handed over.
-    pub(crate) fn ordered(&self) -> u64 {
-        self.ordered
-    }
-
-    /// Is the text of this number on the disk (true), or could it not be written (false)? None while it is on its way.
-    pub(crate) fn is_written(&self, number: u64) -> Option<bool> {
-        match (self.written.load(Ordering::Acquire) >= number, self.failed.load(Ordering::Acquire) >= number) {
-            (true, _) => Some(true),
-            (false, true) => Some(false),
-            (false, false) => None,
-        }
-    }
-
     /// Notes that the last text holds a new claim.
     pub(crate) fn note_claim(&mut self) {
-        self.claim = self.ordered;
+        self.claim = self.file.ordered();
     }
 
     pub(crate) fn is_claim_saved(&self) -> bool {
-        self.is_written(self.claim) == Some(true)
-    }
-
-    /// Has the last write failed, and is it time for another attempt?
-    pub(crate) fn take_retry(&mut self, now: MonoTime) -> bool {
-        let is_due = self.is_written(self.ordered) == Some(false) && now >= self.retry_at;
-        if is_due {
-            self.retry_at = now.plus_us(RETRY_US);
-        }
-        is_due
+        self.file.is_written(self.claim) == Some(true)
     }
 
     /// Keeps a packet until the newest claim is written, or all texts so far if `after_save`. Returns the packet if it can leave.
     pub(crate) fn hold(&mut self, link: LinkId, bytes: Vec<u8>, after_save: bool) -> Option<Vec<u8>> {
-        let (written, needed) =
-            (self.written.load(Ordering::Acquire), if after_save { self.ordered } else { self.claim });
+        let (written, needed) = (self.file.written(), if after_save { self.file.ordered() } else { self.claim });
         // A packet does not overtake those that are about to be released.
         if written >= needed && self.held.front().is_none_or(|(texts, ..)| *texts > written) {
             return Some(bytes);
@@ -146,60 +82,9 @@ impl NodesConf {
 
     /// The next packet whose texts are written.
     pub(crate) fn release(&mut self) -> Option<(LinkId, Vec<u8>)> {
-        let written = self.written.load(Ordering::Acquire);
+        let written = self.file.written();
         let (_, link, bytes) = self.held.pop_front_if(|(texts, ..)| *texts <= written)?;
         self.held_bytes -= bytes.len();
         Some((link, bytes))
-    }
-}
-
-struct Writing {
-    orders: Receiver<Order>,
-    written: Arc<AtomicU64>,
-    failed: Arc<AtomicU64>,
-    disk: Arc<dyn Disk>,
-    path: PathBuf,
-    wake: Wake,
-}
-
-impl Writing {
-    fn write(&self, order: &Order) -> io::Result<()> {
-        let mut temp = self.path.clone().into_os_string();
-        temp.push(".tmp");
-        let temp = PathBuf::from(temp);
-        let file = self.disk.create(&temp)?;
-        append_all(&*file, order.text.as_bytes())?;
-        // Sync even if no packet waits: after a power cut the file could be empty, and the node would start as a new
-        // node.
-        file.sync()?;
-        self.disk.rename(&temp, &self.path)?;
-        self.disk.sync_dir(parent(&self.path))
-    }
-}
-
-impl Job for Writing {
-    fn run(&mut self, wait: Wait) -> Progress {
-        loop {
-            match receive(&self.orders, wait) {
-                Received::Item(order) => {
-                    // A newer text replaces an older one that is not begun.
-                    let order = self.orders.try_iter().last().unwrap_or(order);
-                    // If a text cannot be written, its packets wait until the next text is written.
-                    match self.write(&order) {
-                        Ok(()) => self.written.store(order.number, Ordering::Release),
-                        Err(error) => {
-                            let (path, why) = (self.path.display(), reason(&error));
-                            log::warning(&format!(
-                                "Writing {path}: {why}. Votes and new slot claims wait until it can be written."
-                            ));
-                            self.failed.store(order.number, Ordering::Release);
-                        }
-                    }
-                    (self.wake)();
-                }
-                Received::Empty => return Progress::Idle,
-                Received::Closed => return Progress::Done,
-            }
-        }
     }
 }

@@ -3,12 +3,14 @@
 
 use crate::base::slot::Slot;
 use crate::cluster::admin::SlotAction;
+use crate::cluster::node::MYSELF;
 use crate::keyspace::DbIndex;
 use crate::replication::replicas::Replica;
 use crate::resp::CommandError;
 use crate::server::client::blocking::{Block, SlotChange, TimeoutReply};
 use crate::server::client::wake::{change_wait, unblock_client};
 use crate::server::{ClientId, Server};
+use crate::service::quorum;
 
 /// The first version of Valkey whose replicas take slots from the stream. Russet's replicas tell a version of Valkey too;
 /// those of Redis tell none, and would answer with an error.
@@ -16,6 +18,10 @@ const SINCE: [u32; 3] = [8, 0, 0];
 
 /// Do this master's replicas take slots from the stream?
 fn has_readers(server: &Server) -> bool {
+    // A member of the in-sync set must get every change, even if it is disconnected at present.
+    if server.quorum.as_ref().and_then(|quorum| quorum.record()).is_some_and(|record| record.members.len() > 1) {
+        return true;
+    }
     let mut online = server.replication.replicas.iter().filter(|(_, replica)| replica.is_online()).peekable();
     online.peek().is_some() && online.all(|(_, replica)| replica.version.is_some_and(|version| version >= SINCE))
 }
@@ -34,7 +40,7 @@ pub fn begin(
     }
     server.propagation.tell_replicas(request);
     let offset = server.propagation.offset();
-    server.waiters.slot_changes.push(SlotChange { client, slot, action, offset });
+    server.waiters.slot_changes.push(SlotChange { client, slot, action, offset, epoch: server.persistence.aof.epoch });
     server.replication.wants_ack = true;
     Some(Box::new(Block {
         keys: Vec::new(),
@@ -55,9 +61,13 @@ pub fn carry_out(server: &mut Server, slot: Slot, action: SlotAction) -> Result<
     let now = server.now;
     let has_keys = has_keys(server, slot);
     let Some(cluster) = server.cluster.as_deref_mut() else { return Ok(false) };
+    let is_involved = cluster.nodes().owner(slot) == Some(MYSELF) || cluster.importing_from(slot).is_some();
     cluster.set_slot(now, slot, action, has_keys)?;
     server.keyspace.leases.invalidate_slot(slot);
-    Ok(matches!(action, SlotAction::Node(crate::cluster::node::MYSELF)))
+    if is_involved || !matches!(action, SlotAction::Node(_)) {
+        quorum::note_slot_change(server);
+    }
+    Ok(matches!(action, SlotAction::Node(MYSELF)))
 }
 
 /// Are there keys in this slot?
@@ -73,7 +83,9 @@ pub fn wake(server: &mut Server) {
     }
     let online = server.replication.replicas.iter().filter(|(_, replica)| replica.is_online());
     let told = online.map(|(_, replica): (_, &Replica)| replica.ack_offset).min().unwrap_or(u64::MAX);
-    let is_told = |server: &Server, change: &SlotChange| server.replication.offset_of(change.offset) <= told;
+    let is_told = |server: &Server, change: &SlotChange| {
+        server.replication.offset_of(change.offset) <= told && server.is_committed_past(change.epoch)
+    };
     for change in std::mem::take(&mut server.waiters.slot_changes) {
         let waits = |client: &crate::server::Client| {
             client.blocked.as_ref().is_some_and(|blocked| blocked.block.timeout_reply == TimeoutReply::SlotUntold)

@@ -60,7 +60,9 @@ pub fn go_on(server: &mut Server) {
     // The log must have the writes of this turn, which came before the pause.
     master::ask_for_all(server);
     let is_ready = |(replica, acknowledged): &(Target, u64)| {
-        server.replication.is_all(*acknowledged) && target.as_ref().is_none_or(|target| replica == target)
+        server.replication.is_all(*acknowledged)
+            && server.is_all_committed()
+            && target.as_ref().is_none_or(|target| replica == target)
     };
     let ready = candidates(server).find(is_ready);
     match (ready, target) {

@@ -30,7 +30,9 @@ pub(crate) fn check_psync(
     offset: Option<u64>,
 ) -> Result<(), CommandError> {
     let replication = &server.replication;
-    let Some(replica) = replication.replicas.get(client.0) else { return Ok(()) };
+    // The in-sync set decides which node of a cluster has the data.
+    let is_decided = server.cluster.is_some() && server.has_in_sync_set();
+    let Some(replica) = replication.replicas.get(client.0).filter(|_| !is_decided) else { return Ok(()) };
     let (offers, node_id) = (replica.offers, NodeId::parse(&replica.node_id));
     let is_own_history = replication.former_replids.iter().chain([&replication.replid]).any(|name| name == replid);
     let has_lost_all = replication.began_empty && !is_own_history;

@@ -26,7 +26,7 @@ use super::{dual_channel, full_sync, retention, spill};
 use crate::service::cluster::setslot;
 use crate::service::slot_migration::import;
 use crate::service::snapshot::Waiting;
-use crate::service::{aof, snapshot};
+use crate::service::{aof, quorum, snapshot};
 
 /// Bytes put into a replica's output at a time: about what one turn writes to a client.
 const FED_MAX: usize = 256 * 1024;
@@ -160,6 +160,7 @@ pub fn begin_stream(server: &mut Server, place: u32, replid: &str, offset: Optio
         attach(server, place);
     }
     if answer.is_some() {
+        quorum::master::note_replica(server);
         setslot::tell_all(server);
     }
     answer
@@ -454,9 +455,11 @@ pub(crate) fn add_ack_link(server: &mut Server, client: ClientId, token: &[u8]) 
         *stream != client.0 && replica.is_attached() && !token.is_empty() && replica.stream_token == token
     };
     let Some((_, replica)) = server.replication.replicas.iter_mut().find(is_named) else { return false };
+    replica.told_record = None;
     if let Some(former) = replica.ack_link.replace(client.0) {
         server.close_client(ClientId(former), false);
     }
+    quorum::master::note_replica(server);
     if let Some(client) = server.clients.get_mut(client) {
         client.flags = client.flags.or(ClientFlags::REPLICA);
     }
@@ -484,6 +487,7 @@ pub fn acknowledge(server: &mut Server, client: ClientId, offset: u64, fsynced: 
     }
     if is_ready {
         log::notice(&format!("Synchronization with replica {} succeeded", name_of(server, client.0)));
+        quorum::master::note_replica(server);
         setslot::tell_all(server);
     }
     if asks && server.cluster.is_some() && server.replication.offset() == 0 {
@@ -672,8 +676,9 @@ pub fn begin_snapshot(server: &mut Server) {
     // Tools that need the snapshot's length get it at once, as from Redis.
     let waits =
         config.repl_diskless_sync && server.shutdown_wait.is_none() && all.iter().all(|replica| replica.capa_eof);
-    // After an early failover the shard has no candidate until the former master has synced.
-    let is_urgent = server.cluster.as_ref().is_some_and(|cluster| cluster.was_just_promoted_early());
+    // After an early failover, or if the in-sync set is small, the shard may have no candidate until this replica has synced.
+    let is_urgent = server.cluster.as_ref().is_some_and(|cluster| cluster.was_just_promoted_early())
+        || server.quorum.as_ref().and_then(|quorum| quorum.record()).is_some_and(|record| record.members.len() <= 2);
     // `russet cluster backup` has no peers to share a snapshot with, and must retry if slots arrive while it waits.
     let is_backup =
         all.iter().any(|replica| replica.rdb_only && replica.capa_russet && replica.channel == Channel::Both);

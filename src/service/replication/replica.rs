@@ -16,6 +16,7 @@ use crate::replication::log::Log;
 use crate::replication::master_link::{
     self, ClusterGreeting, Greeting, Master, Phase, Step, parse_offset, write_request,
 };
+use crate::replication::quorum::wire::{Ack, LINK_REQUEST};
 use crate::resp::CommandError;
 use crate::server::client::wake::unblock_client;
 use crate::server::metrics::slot_stats::{self, Usage};
@@ -26,7 +27,7 @@ use crate::dispatch::redirect::Refusal;
 use crate::dispatch::{deliver, gates};
 use crate::service::propagation_error::{self, Origin};
 use crate::service::slot_migration::import;
-use crate::service::{aof, snapshot};
+use crate::service::{aof, quorum, snapshot};
 
 /// Microseconds of the master's stream in one turn.
 const SLICE_US: u64 = 500;
@@ -57,6 +58,7 @@ pub fn follow(server: &mut Server, host: &str, port: u16) {
     master.db = db;
     server.replication.master = Some(Box::new(master));
     server.host.set_replica(true, &server.config);
+    quorum::follow_role(server);
     server.follow_role();
     aof::follow(server);
 }
@@ -161,6 +163,8 @@ pub fn promote(server: &mut Server) {
     server.propagation.forget_selected();
     aof::follow(server);
     master::align(server);
+    server.replication.has_failed_command = false;
+    quorum::follow_role(server);
     server.follow_role();
     // A full sync that did not end has turned the file off.
     aof::follow_directive(server);
@@ -172,6 +176,7 @@ pub fn drop_copy(server: &mut Server) {
     import::forget_replicated(server);
     server.keyspace.dirty += server.keyspace.flush(None, true) as u64;
     server.replication.has_history = false;
+    quorum::replica::discard_copy(server);
     promote(server);
     server.propagation.instead(DbIndex(0), &[b"FLUSHALL"]);
 }
@@ -226,6 +231,7 @@ fn greeting(server: &mut Server) -> Greeting {
         is_failover,
         offers,
         cluster: cluster_greeting(server),
+        introduction: quorum::replica::introduction(server, stream_token(server)),
         second_connection: (
             can_have_two && config.repl_rdb_channel,
             can_have_two && config.dual_channel_replication_enabled,
@@ -234,12 +240,18 @@ fn greeting(server: &mut Server) -> Greeting {
 }
 
 fn cluster_greeting(server: &Server) -> Option<ClusterGreeting> {
-    let (nodes, link) = (server.cluster.as_ref()?.nodes(), server.replication.master.as_ref()?.link?);
+    let nodes = server.cluster.as_ref()?.nodes();
     Some(ClusterGreeting {
         master_id: nodes.get(nodes.my_master()?)?.id.to_string(),
         node_id: nodes.myself().id.to_string(),
-        stream_token: format!("{}-{}", server.identity.run_id, link.number),
+        stream_token: stream_token(server),
     })
+}
+
+/// The name of the link that carries the stream. During a dual-channel sync that is the first of two.
+fn stream_token(server: &Server) -> String {
+    let link = server.replication.master.as_ref().and_then(|master| master.early.link.or(master.link));
+    format!("{}-{}", server.identity.run_id, link.map_or(0, |link| link.number))
 }
 
 /// Skips the pause between two attempts to connect.
@@ -251,7 +263,11 @@ pub(crate) fn reconnect_now(server: &mut Server) {
 }
 
 fn connect_ack_link_if_due(server: &mut Server) {
-    let is_due = |master: &&mut Master| master.is_up() && master.proves_sync && master.ack_link.is_due(server.now.mono);
+    let is_due = |master: &&mut Master| {
+        master.is_up()
+            && (master.proves_sync || master.ack_link.is_requested)
+            && master.ack_link.is_due(server.now.mono)
+    };
     let Some(master) = server.replication.master.as_deref_mut().filter(is_due) else { return };
     let link = LinkId { owner: LinkOwner::Master, number: server.replication.links_made };
     server.replication.links_made += 1;
@@ -299,6 +315,7 @@ pub fn link_opened(server: &mut Server, link: LinkId) {
 /// The link to the master broke, or could not be made.
 pub fn link_closed(server: &mut Server, link: LinkId, end: LinkEnd) {
     let now = server.now.mono;
+    server.quorum.iter_mut().for_each(|quorum| quorum.wake());
     if let Some(acks) = ack_link_of(server, link) {
         return acks.handle_closed(now);
     }
@@ -376,11 +393,11 @@ fn takes_stream(server: &Server) -> bool {
 pub fn link_received(server: &mut Server, link: LinkId, bytes: &[u8]) {
     let now = server.now.mono;
     if let Some(acks) = ack_link_of(server, link) {
-        if !acks.handle_received(bytes) {
+        let Some(heartbeats) = acks.handle_received(bytes) else {
             acks.handle_closed(now);
-            server.actions.push(Action::CloseLink { link, flush: false });
-        }
-        return;
+            return server.actions.push(Action::CloseLink { link, flush: false });
+        };
+        return heartbeats.into_iter().for_each(|heartbeat| quorum::replica::handle_heartbeat(server, link, heartbeat));
     }
     server.stats.total_net_repl_input_bytes += bytes.len() as u64;
     let is_up = master_of(server, link).is_some_and(|master| master.is_up());
@@ -487,6 +504,7 @@ fn be_connected(server: &mut Server) {
         let client = Client { flags, addr, db, created: now, last_interaction: now, ..Client::default() };
         master.client = Some(server.clients.add(client).0.0);
     }
+    server.replication.note_applied(server.propagation.offset());
     acknowledge(server);
     connect_ack_link_if_due(server);
     log::notice("MASTER <-> REPLICA sync: Finished with success");
@@ -520,23 +538,26 @@ pub(crate) fn continue_after_loading(server: &mut Server) {
 /// Tells the master how far its stream is applied.
 fn acknowledge(server: &mut Server) {
     let offset = server.replication.offset();
-    acknowledge_at(server, offset);
+    acknowledge_at(server, offset, None);
 }
 
-fn acknowledge_at(server: &mut Server, offset: u64) {
+/// Acknowledges each batch and each heartbeat of a master that replicates synchronously. Called at the end of each turn.
+pub(crate) fn acknowledge_sync(server: &mut Server) {
+    if let Some(ack) = quorum::replica::poll_ack(server) {
+        acknowledge_at(server, server.replication.offset(), Some(ack));
+    }
+}
+
+fn acknowledge_at(server: &mut Server, offset: u64, sync: Option<Ack>) {
     let Some(master) = server.replication.master.as_mut().filter(|master| master.is_up()) else { return };
     let Some(link) = master.ack_link.route(server.now.mono, master.link) else { return };
     master.acked_offset = offset;
-    let text = offset.to_string();
-    let mut bytes = Vec::new();
     let aof = &server.persistence.aof;
-    if aof.state == AofState::Off {
-        write_request(&mut bytes, &[b"REPLCONF", b"ACK", text.as_bytes()]);
-    } else {
-        let synced = aof.synced_offset;
-        let fsynced = server.replication.fsynced_offset(synced).to_string();
-        write_request(&mut bytes, &[b"REPLCONF", b"ACK", text.as_bytes(), b"FACK", fsynced.as_bytes()]);
-    }
+    let fsynced = (aof.state == AofState::On).then(|| server.replication.fsynced_offset(aof.synced_offset).to_string());
+    let fields = [("ACK", Some(offset.to_string())), ("FACK", fsynced), ("SYNC", sync.map(|ack| ack.emit()))];
+    let pairs = fields.iter().filter_map(|(name, value)| Some([name.as_bytes(), value.as_ref()?.as_bytes()]));
+    let mut bytes = Vec::with_capacity(256);
+    write_request(&mut bytes, &[b"REPLCONF".as_slice()].into_iter().chain(pairs.flatten()).collect::<Vec<_>>());
     server.actions.push(Action::Send { link, bytes });
 }
 
@@ -583,7 +604,7 @@ fn apply_stream(server: &mut Server) {
     server.replication.is_applying = true;
     server.keyspace.now = server.now.unix();
     server.keyspace.no_touch = false;
-    let mut has_refused_write = false;
+    let (mut has_refused_write, mut wants_ack_link) = (false, false);
     while let Some((argv, end)) = stream.next_command() {
         if disk_error.is_some() && may_write(&argv) {
             has_refused_write = true;
@@ -602,9 +623,10 @@ fn apply_stream(server: &mut Server) {
             }
             // The question is part of the stream: who waits for all of it needs no second answer.
             Some(name) if name.eq_ignore_ascii_case(b"replconf") && is_getack(&argv) => {
-                acknowledge_at(server, begin + (end - first) as u64);
+                acknowledge_at(server, begin + (end - first) as u64, None);
             }
-            Some(name) if name.eq_ignore_ascii_case(b"replconf") || name.eq_ignore_ascii_case(b"ping") => {}
+            Some(name) if name.eq_ignore_ascii_case(b"ping") => wants_ack_link |= argv.get(1) == Some(&LINK_REQUEST),
+            Some(name) if name.eq_ignore_ascii_case(b"replconf") => {}
             Some(name) => {
                 if !in_multi {
                     server.propagation.begin_unit();
@@ -644,6 +666,10 @@ fn apply_stream(server: &mut Server) {
     if let Some(master) = server.replication.master.as_mut().filter(|master| master.link == Some(link)) {
         master.stream = stream;
         master.db = db;
+        master.ack_link.is_requested |= wants_ack_link;
+    }
+    if wants_ack_link {
+        connect_ack_link_if_due(server);
     }
     server.replication.note_applied(server.propagation.offset());
     master::wake_replicas(server);

@@ -29,6 +29,7 @@ use crate::spec::Flags;
 use super::{export_redis, import, import_redis, tasks};
 use crate::dispatch::{deliver, lookup_command};
 use crate::service::aof;
+use crate::service::quorum::transfer;
 
 /// Microseconds of walking in one turn.
 const SLICE_US: u64 = 200;
@@ -168,6 +169,7 @@ pub(crate) fn start(server: &mut Server, number: u64, about: SlotMove, puller: O
         asked_at: None,
         paused_at: None,
         granted_at: None,
+        is_offered: false,
         others_asked_at: None,
     };
     server.slot_moves.exports.insert(number, export);
@@ -289,18 +291,27 @@ pub fn link_received(server: &mut Server, number: u64, bytes: &[u8]) {
 /// Answers a request of the target. False if it does not come at its time.
 fn answer(server: &mut Server, number: u64, what: &[u8]) -> bool {
     let now = server.now.unix().0;
+    let is_recorded = server
+        .slot_moves
+        .exports
+        .get(&number)
+        .is_some_and(|export| transfer::is_recorded(server, &export.about.target));
+    let is_fenced = server.is_fenced();
     let Some(export) = server.slot_moves.exports.get_mut(&number) else { return true };
     let next = match (what, export.about.state) {
         (b"ACK", _) => return true,
         (b"REQUEST-PAUSE", MoveState::Snapshotting) => MoveState::WaitingToPause,
-        (b"REQUEST-FAILOVER", MoveState::Paused) => MoveState::Granted,
+        (b"REQUEST-FAILOVER", MoveState::Paused) if !is_fenced => MoveState::Granted,
         _ => return false,
     };
     (export.about.state, export.about.updated) = (next, now);
     if next == MoveState::WaitingToPause {
         export.asked_at = Some(server.now.mono);
     }
-    if next == MoveState::Granted {
+    if next == MoveState::Granted && is_recorded {
+        export.is_offered = true;
+        server.quorum.iter_mut().for_each(|quorum| quorum.wake());
+    } else if next == MoveState::Granted {
         export.granted_at = Some(server.now.mono);
         tell(server, number, &[b"FAILOVER-GRANTED"]);
     }
@@ -531,6 +542,7 @@ fn pause_if_ready(server: &mut Server, number: u64) {
     let prevent = server.slot_moves.prevent_pause
         || server.scripting.parked.is_some()
         || is_taking_over
+        || transfer::is_pending(server)
         || is_failing_over(server);
     let config = &server.config;
     let (most, later) =
@@ -613,6 +625,7 @@ pub(crate) fn slots_lost(server: &mut Server, slots: &SlotSet, delete_keys: bool
     for number in touched.map(|(number, _)| *number).collect::<Vec<_>>() {
         end_without_slots(server, number);
     }
+    server.quorum.iter_mut().for_each(|quorum| quorum.wake());
     if delete_keys {
         slots.iter().for_each(|slot| server.slot_moves.leftovers.insert(slot));
         begin_trim(server);
@@ -658,10 +671,11 @@ fn delete_leftovers(server: &mut Server, us: u64) {
         return;
     }
     // A restarted master may be about to learn that it is a replica now, and its data must still match its offset then.
-    if us != u64::MAX && is_role_uncertain(server) {
+    if us != u64::MAX && is_role_uncertain(server) || server.is_fenced() {
         return;
     }
     let until = server.host.mono_us().saturating_add(us);
+    server.slot_moves.leftovers = server.slot_moves.leftovers.without(&transfer::protected_slots(server));
     let leftovers: Vec<Slot> = server.slot_moves.leftovers.iter().collect();
     for slot in leftovers {
         loop {
@@ -682,7 +696,9 @@ fn delete_leftovers(server: &mut Server, us: u64) {
 }
 
 fn is_role_uncertain(server: &Server) -> bool {
-    server.persistence.loading.is_some() || server.cluster.as_ref().is_some_and(|cluster| cluster.is_unconfirmed())
+    server.persistence.loading.is_some()
+        || server.is_fenced()
+        || server.cluster.as_ref().is_some_and(|cluster| cluster.is_unconfirmed())
 }
 
 /// Finds keys that a former master of this shard had still to delete.
@@ -737,7 +753,9 @@ pub fn cron(server: &mut Server) {
         let is_pulled = export.puller.is_some() && export.about.state != MoveState::Connecting;
         let is_open = !is_pulled
             && !matches!(export.about.state, MoveState::Connecting | MoveState::AwaitingAnswer | MoveState::Granted);
-        if let Some(granted_at) = export.granted_at {
+        if export.is_offered {
+            // Only the target's record ends an offer.
+        } else if let Some(granted_at) = export.granted_at {
             // A target takes the slots soon or not at all: what others know after half the time holds.
             let (is_half, is_over) = (now.since(granted_at) >= pause_max / 2, now.since(granted_at) >= pause_max);
             let Some(cluster) = server.cluster.as_mut().filter(|_| is_half) else { continue };

@@ -118,6 +118,7 @@ pub fn check_can_begin(server: &Server) -> Result<(), CommandError> {
         _ if !cluster.nodes().myself().is_master() => {
             Err(CommandError::err("Slot migration can only be used on primary nodes."))
         }
+        _ if server.is_fenced() => Err(CommandError::err("This master does not hold its shard's in-sync set yet.")),
         (true, _) => Err(CommandError::err("Slots are being manually migrated")),
         (_, true) => Err(CommandError::err("Slots are being manually imported")),
         _ => Ok(()),
@@ -310,7 +311,7 @@ pub(crate) fn ask_when_safe(server: &mut Server) {
     for (number, (since, epoch, offset)) in waiting {
         let is_safe = is_replicated(server, offset, since);
         // Two masters that hand slots to each other at once would claim them with the same epoch.
-        let is_synced = !server.keyspace.unsynced.is_active() || server.persistence.aof.is_released(epoch);
+        let is_synced = server.persistence.aof.is_released(epoch) && server.is_committed(epoch) && !server.is_fenced();
         let is_backed = server.cluster.as_ref().is_some_and(|cluster| cluster.is_up_to_date(server.now));
         if export::is_failing_over(server) {
             give_up(server, number, FAILED_OVER);

@@ -1,0 +1,63 @@
+//! The cluster's part in synchronous replication: it carries the messages, and elects only replicas of the in-sync set.
+//!
+//! The messages are module messages, which go only to nodes that announce `StatusFlags::QUORUM`.
+
+use std::collections::BTreeSet;
+
+use super::node::{MYSELF, NodeId, NodeKey};
+use super::wire::{Body, StatusFlags};
+use super::{Cluster, Event};
+use crate::base::time::Now;
+
+/// The module id of the messages.
+const MODULE_ID: [u8; 8] = *b"russetSR";
+
+/// What the server knows about in-sync sets.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct QuorumFacts {
+    /// The shards that have one.
+    pub(crate) shards: BTreeSet<NodeId>,
+    /// Is this replica in that of its shard? None until its master or a quorum has answered.
+    pub(crate) is_member: Option<bool>,
+    /// Is this a master outside the set, which a member must replace?
+    pub(crate) is_excluded: bool,
+    /// Does this shard's record give it slots, whatever other nodes claim?
+    pub(crate) has_taken_slots: bool,
+}
+
+impl Cluster {
+    pub(crate) fn set_quorum_facts(&mut self, now: Now, facts: QuorumFacts) {
+        if facts != self.quorum {
+            (self.now, self.quorum) = (now, facts);
+            self.election_step();
+            self.settle();
+        }
+    }
+
+    pub(super) fn has_in_sync_set(&self) -> bool {
+        self.quorum.shards.contains(&self.nodes.myself().shard_id)
+    }
+
+    /// Is this node known to be a server without synchronous replication?
+    pub(crate) fn lacks_quorum_support(&self, key: NodeKey) -> bool {
+        let node = self.nodes.get(key).filter(|_| key != MYSELF);
+        node.is_some_and(|node| node.process.is_heard && !node.process.status.has(StatusFlags::QUORUM))
+    }
+
+    pub(crate) fn send_quorum_message(&mut self, now: Now, to: &[NodeId], payload: &[u8]) {
+        self.now = now;
+        for id in to {
+            let supports =
+                |key: &NodeKey| self.nodes.get(*key).is_some_and(|node| node.process.status.has(StatusFlags::QUORUM));
+            if let Some(key) = self.nodes.find(id).filter(supports) {
+                self.send_to(key, Body::Module { id: MODULE_ID, kind: 0, payload: payload.to_vec() });
+            }
+        }
+    }
+
+    pub(super) fn handle_module_message(&mut self, sender: NodeId, id: [u8; 8], payload: Vec<u8>) {
+        if id == MODULE_ID {
+            self.tell(Event::QuorumMessage { sender, payload });
+        }
+    }
+}

@@ -1,0 +1,69 @@
+//! The gate of synchronous replication: a request for data runs only while this master holds its shard's record and a lease.
+//!
+//! A request that cannot run is postponed, so that a short interruption causes no errors. It is refused once the interruption has
+//! lasted for long. In both cases it has not been executed.
+
+use crate::base::slot::Slot;
+use crate::resp::CommandError;
+use crate::server::slot_migration::MoveState;
+use crate::server::{ClientFlags, CommandId, Server};
+use crate::spec::{Categories, CommandInfo, Flags};
+
+use super::gates::{self, Verdict};
+
+/// Requests wait while so many bytes of the replication stream are uncommitted.
+const UNCOMMITTED_BYTES_MAX: u64 = 64 << 20;
+/// A client's requests wait while so many bytes of its replies are held.
+const HELD_BYTES_MAX: usize = 1 << 20;
+
+/// Commands that read functions, or by which tools decide that a slot may change its owner. Their flags name no data.
+const UNFLAGGED: [&str; 5] =
+    ["function|list", "function|dump", "cluster|setslot", "cluster|getkeysinslot", "cluster|countkeysinslot"];
+
+/// None if the request may run.
+#[inline]
+pub(super) fn check(server: &mut Server, place: u32, id: CommandId, argv: &[&[u8]]) -> Option<Verdict> {
+    let quorum = server.quorum.as_deref().filter(|quorum| quorum.admission.is_limited)?;
+    let (admission, client) = (&quorum.admission, server.clients.at(place)?);
+    // The clock is read after the request has arrived: the process may have been suspended since the turn began.
+    let may_run = (client.flags.has(ClientFlags::ASYNC_REPLICATION) || server.host.mono_us() < admission.lease_until.0)
+        && quorum.members.uncommitted_bytes() < UNCOMMITTED_BYTES_MAX
+        && (client.holds.is_empty() || client.out.len() - client.sendable() < HELD_BYTES_MAX);
+    let is_blocked = !admission.is_open || !may_run;
+    let is_moving = quorum.record().is_some_and(|record| !record.transfers.is_empty())
+        || admission.frozen.is_some()
+        || !server.slot_moves.exports.is_empty();
+    if is_blocked || is_moving { check_request(server, place, id, argv, is_blocked) } else { None }
+}
+
+#[cold]
+fn check_request(server: &mut Server, place: u32, id: CommandId, argv: &[&[u8]], is_blocked: bool) -> Option<Verdict> {
+    let entry = server.commands.entry(id);
+    let (info, is_unflagged) = (entry.info(), UNFLAGGED.contains(&entry.full_name.as_str()));
+    let waits = |server: &Server, info: &CommandInfo, argv: &[&[u8]]| {
+        (info.flags.has(Flags::READONLY.or(Flags::WRITE).or(Flags::SCRIPT_RUNNER))
+            || info.categories.has(Categories::READ))
+            && (is_blocked || touches_frozen_slot(server, info, argv))
+    };
+    let must_wait = match info.name {
+        "exec" => gates::any_queued(server, place, waits),
+        _ if server.clients.at(place)?.flags.has(ClientFlags::MULTI) => false,
+        "setslot" if server.quorum.as_ref()?.record().is_some_and(|record| !record.transfers.is_empty()) => true,
+        _ => is_unflagged && is_blocked || waits(server, info, argv),
+    };
+    let admission = &mut server.quorum.as_mut().filter(|_| must_wait)?.admission;
+    admission.has_postponed = true;
+    Some(admission.refusal.clone().map_or(Verdict::Postpone, |error| Verdict::Refuse(CommandError::coded(error))))
+}
+
+/// May this request use a slot that another shard serves by now? A write without keys may use any.
+pub(super) fn touches_frozen_slot(server: &Server, info: &CommandInfo, argv: &[&[u8]]) -> bool {
+    let Some(quorum) = server.quorum.as_ref().filter(|quorum| quorum.committed_epoch.is_some()) else { return false };
+    let granted = server.slot_moves.exports.values().filter(|export| export.about.state == MoveState::Granted);
+    let mut frozen = granted.map(|export| &export.about.slots).chain(quorum.admission.frozen.as_deref());
+    let keys = info.find_keys(argv).unwrap_or_default();
+    frozen.any(|slots| match keys.is_empty() {
+        true => gates::leaves_something(server, info, argv),
+        false => keys.iter().filter_map(|(at, _)| argv.get(*at)).any(|key| slots.has(Slot::of_key(key))),
+    })
+}

@@ -1,0 +1,142 @@
+//! A small file that a background job replaces as a whole and fsyncs, such as nodes.conf. Its texts are numbered, so that a caller
+//! can wait until one of them is durable.
+
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::mpsc::{Receiver, Sender, channel};
+
+use crate::base::disk::{Disk, append_all, parent, reason};
+use crate::base::host::Host;
+use crate::base::job::{Job, Progress, Received, Wait, Wake, receive};
+use crate::base::log;
+use crate::base::time::MonoTime;
+
+/// Microseconds between attempts to write a text that could not be written.
+const RETRY_US: u64 = 1_000_000;
+
+pub(crate) struct StateFile {
+    orders: Sender<Order>,
+    /// Number of the last text handed to the job.
+    ordered: u64,
+    results: Arc<Results>,
+    retry_at: MonoTime,
+}
+
+struct Order {
+    number: u64,
+    text: String,
+}
+
+/// Numbers of the last text that was written, and of the last one that could not be.
+#[derive(Default)]
+struct Results {
+    written: AtomicU64,
+    failed: AtomicU64,
+}
+
+impl StateFile {
+    /// Starts the job. `waiting` names what waits while the file cannot be written, for the log.
+    ///
+    /// # Errors
+    /// If the system cannot start a thread.
+    pub(crate) fn open(
+        host: &mut dyn Host,
+        job: &'static str,
+        path: PathBuf,
+        waiting: &'static str,
+    ) -> io::Result<StateFile> {
+        let ((orders, receiver), results) = (channel(), Arc::new(Results::default()));
+        let writing =
+            Writing { orders: receiver, results: results.clone(), disk: host.disk(), path, waiting, wake: host.wake() };
+        host.spawn(job, Box::new(writing))?;
+        Ok(StateFile { orders, ordered: 0, results, retry_at: MonoTime(0) })
+    }
+
+    /// Hands a text to the job.
+    pub(crate) fn save(&mut self, text: String) {
+        self.ordered += 1;
+        if self.orders.send(Order { number: self.ordered, text }).is_err() {
+            log::warning(
+                "A state file's writer thread exited; this node cannot vote or request votes until it is restarted.",
+            );
+            self.results.failed.store(self.ordered, Ordering::Release);
+        }
+    }
+
+    /// Number of the last text handed over.
+    pub(crate) fn ordered(&self) -> u64 {
+        self.ordered
+    }
+
+    /// Number of the last text that is on the disk.
+    pub(crate) fn written(&self) -> u64 {
+        self.results.written.load(Ordering::Acquire)
+    }
+
+    /// Is the text of this number on the disk (true), or could it not be written (false)? None while it is in flight.
+    pub(crate) fn is_written(&self, number: u64) -> Option<bool> {
+        match (self.written() >= number, self.results.failed.load(Ordering::Acquire) >= number) {
+            (true, _) => Some(true),
+            (false, true) => Some(false),
+            (false, false) => None,
+        }
+    }
+
+    /// Has the last write failed, and is it time for another attempt?
+    pub(crate) fn take_retry(&mut self, now: MonoTime) -> bool {
+        let is_due = self.is_written(self.ordered) == Some(false) && now >= self.retry_at;
+        if is_due {
+            self.retry_at = now.plus_us(RETRY_US);
+        }
+        is_due
+    }
+}
+
+struct Writing {
+    orders: Receiver<Order>,
+    results: Arc<Results>,
+    disk: Arc<dyn Disk>,
+    path: PathBuf,
+    waiting: &'static str,
+    wake: Wake,
+}
+
+impl Writing {
+    fn write(&self, order: &Order) -> io::Result<()> {
+        let mut temp = self.path.clone().into_os_string();
+        temp.push(".tmp");
+        let temp = PathBuf::from(temp);
+        let file = self.disk.create(&temp)?;
+        append_all(&*file, order.text.as_bytes())?;
+        // Sync even if nothing waits: after a power cut the file could be empty, and the node would start as a new node.
+        file.sync()?;
+        self.disk.rename(&temp, &self.path)?;
+        self.disk.sync_dir(parent(&self.path))
+    }
+}
+
+impl Job for Writing {
+    fn run(&mut self, wait: Wait) -> Progress {
+        loop {
+            match receive(&self.orders, wait) {
+                Received::Item(order) => {
+                    // A newer text replaces an older one that is not begun.
+                    let order = self.orders.try_iter().last().unwrap_or(order);
+                    match self.write(&order) {
+                        Ok(()) => self.results.written.store(order.number, Ordering::Release),
+                        Err(error) => {
+                            let (path, why, waiting) = (self.path.display(), reason(&error), self.waiting);
+                            log::warning(&format!("Writing {path}: {why}. {waiting} wait until it can be written."));
+                            self.results.failed.store(order.number, Ordering::Release);
+                        }
+                    }
+                    (self.wake)();
+                }
+                Received::Empty => return Progress::Idle,
+                Received::Closed => return Progress::Done,
+            }
+        }
+    }
+}

@@ -1,0 +1,219 @@
+//! A master's view of its replicas: which writes are committed, how long its lease lasts, and who should join or leave the set.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use super::record::{CopyId, Member};
+use super::wire::Ack;
+use super::{HEARTBEAT_US, LEASE_US};
+use crate::base::time::MonoTime;
+
+/// The master starts to wait for a replica that reaches the end of the log within this time.
+const CATCH_UP_US: u64 = 2 * HEARTBEAT_US;
+/// A copy that has been silent for so long is dropped early if another answers from its address, as after a full sync.
+const REPLACED_US: u64 = 2 * HEARTBEAT_US;
+/// Beyond so many uncommitted batches, further ones are merged into the last.
+const BATCHES_MAX: usize = 4096;
+
+/// The writes of one turn.
+#[derive(Clone, Copy, Debug)]
+struct Batch {
+    epoch: u64,
+    /// The replication offset after them.
+    end: u64,
+    at: MonoTime,
+}
+
+#[derive(Debug, Default)]
+struct Peer {
+    address: String,
+    acknowledged: Option<u64>,
+    lease_until: MonoTime,
+    /// When its last echo arrived that was quick enough to keep up a lease.
+    heard_at: MonoTime,
+    /// Does the committed or the proposed record list it?
+    is_listed: bool,
+    /// Set from when the master waits for it until it is listed: the offset that was committed without it.
+    joins_from: Option<u64>,
+    /// Its lag counts from this time on.
+    waited_since: MonoTime,
+    /// The end of the log at some time, to measure how quickly it catches up.
+    target: Option<(u64, MonoTime)>,
+    may_join_at: MonoTime,
+}
+
+/// The replicas of a master, and its uncommitted writes.
+#[derive(Debug, Default)]
+pub(crate) struct Members {
+    peers: BTreeMap<CopyId, Peer>,
+    batches: VecDeque<Batch>,
+    committed_end: u64,
+}
+
+impl Peer {
+    fn is_waited_for(&self) -> bool {
+        self.is_listed || self.joins_from.is_some()
+    }
+}
+
+impl Members {
+    /// Notes the writes of an epoch, which end at this offset.
+    pub(crate) fn push(&mut self, epoch: u64, end: u64, at: MonoTime) {
+        let is_full = self.batches.len() >= BATCHES_MAX;
+        match self.batches.back_mut() {
+            Some(last) if is_full => (last.epoch, last.end) = (epoch, end),
+            _ => self.batches.push_back(Batch { epoch, end, at }),
+        }
+    }
+
+    /// Commits the oldest batch if all have acknowledged it. Returns its epoch, and when it was pushed.
+    pub(crate) fn poll_commit(&mut self) -> Option<(u64, MonoTime)> {
+        let end = self.batches.front()?.end;
+        let has_batch = |peer: &Peer| peer.acknowledged.is_some_and(|offset| offset >= end);
+        let is_committed = self.peers.values().all(|peer| !peer.is_waited_for() || has_batch(peer));
+        let batch = self.batches.pop_front_if(|_| is_committed)?;
+        self.committed_end = batch.end;
+        Some((batch.epoch, batch.at))
+    }
+
+    /// Bytes of the replication stream that are not committed.
+    pub(crate) fn uncommitted_bytes(&self) -> u64 {
+        let first = self
+            .batches
+            .front()
+            .map_or(0, |first| if self.committed_end == 0 { first.end } else { self.committed_end });
+        self.batches.back().map_or(0, |last| last.end.saturating_sub(first))
+    }
+
+    /// Until when no other member can serve as a master.
+    pub(crate) fn lease_until(&self) -> MonoTime {
+        let waited = self.peers.values().filter(|peer| peer.is_waited_for());
+        waited.map(|peer| peer.lease_until).min().unwrap_or(MonoTime(u64::MAX))
+    }
+
+    /// Counts an acknowledgement while the log ends at `end`. True if the set may have to change.
+    pub(crate) fn handle_ack(&mut self, now: MonoTime, ack: &Ack, end: u64, address: impl FnOnce() -> String) -> bool {
+        let peer = self.peers.entry(ack.copy).or_default();
+        if peer.acknowledged.is_none() {
+            peer.address = address();
+        }
+        peer.acknowledged = peer.acknowledged.max(Some(ack.offset));
+        peer.lease_until = peer.lease_until.max(MonoTime(ack.stamp.min(now.0)).plus_us(LEASE_US));
+        let is_timely = now.plus_us(HEARTBEAT_US) < peer.lease_until;
+        if is_timely {
+            peer.heard_at = now;
+        }
+        if peer.is_waited_for() {
+            return peer.joins_from.is_some_and(|from| ack.offset >= from);
+        }
+        let (target, since) = *peer.target.get_or_insert((end, now));
+        if ack.offset < target {
+            return false;
+        }
+        peer.target = None;
+        if is_timely && now.since(since) <= CATCH_UP_US && now >= peer.may_join_at {
+            (peer.joins_from, peer.waited_since) = (Some(end), now);
+        }
+        peer.joins_from.is_some()
+    }
+
+    /// Waits for exactly these replicas, besides those that are joining. `last_heard` is when a new one was last known to run.
+    pub(crate) fn list(&mut self, now: MonoTime, listed: &[&Member], last_heard: impl Fn(CopyId) -> MonoTime) {
+        for (copy, peer) in &mut self.peers {
+            if peer.is_listed && listed.iter().all(|member| member.copy != *copy) {
+                // A replica that cannot keep up would otherwise stall the writes again at once.
+                (peer.is_listed, peer.may_join_at) = (false, now.plus_us(LEASE_US));
+            }
+        }
+        for member in listed {
+            let new = || Peer { address: member.address.clone(), heard_at: last_heard(member.copy), ..Peer::default() };
+            let peer = self.peers.entry(member.copy).or_insert_with(new);
+            if !peer.is_waited_for() {
+                peer.waited_since = now;
+            }
+            (peer.is_listed, peer.joins_from) = (true, None);
+        }
+    }
+
+    /// The replicas that the next record should list: those that keep up, and those that have finished joining.
+    pub(crate) fn review(&mut self, now: MonoTime, timeout_us: u64) -> Vec<Member> {
+        let mut wanted = Vec::new();
+        let is_current = |peer: &&Peer| now.since(peer.heard_at) <= REPLACED_US;
+        let current: Vec<String> = self.peers.values().filter(is_current).map(|peer| peer.address.clone()).collect();
+        self.peers.retain(|copy, peer| {
+            let first_missing = self.batches.partition_point(|batch| peer.acknowledged >= Some(batch.end));
+            let lags_since = self.batches.get(first_missing).map_or(now, |batch| batch.at.max(peer.waited_since));
+            let silence_us = now.since(peer.heard_at);
+            let is_silent = silence_us > timeout_us || silence_us > REPLACED_US && current.contains(&peer.address);
+            if is_silent || now.since(lags_since) > timeout_us {
+                if peer.joins_from.take().is_some() {
+                    peer.may_join_at = now.plus_us(timeout_us);
+                }
+            } else if peer.is_listed || peer.joins_from.is_some() && peer.acknowledged >= peer.joins_from {
+                wanted.push(Member { copy: *copy, address: peer.address.clone() });
+            }
+            peer.is_listed || !is_silent || now < peer.may_join_at
+        });
+        wanted
+    }
+
+    /// The replicas that the master does not wait for, however far behind they are.
+    pub(crate) fn outsiders(&self) -> impl Iterator<Item = Member> {
+        let outsiders = self.peers.iter().filter(|(_, peer)| !peer.is_waited_for() && peer.target.is_some());
+        outsiders.map(|(copy, peer)| Member { copy: *copy, address: peer.address.clone() })
+    }
+
+    /// Restarts the timeouts after this master itself was blocked, which is no fault of the replicas.
+    pub(crate) fn excuse(&mut self, now: MonoTime) {
+        self.peers.values_mut().for_each(|peer| (peer.heard_at, peer.waited_since) = (now, now));
+    }
+
+    /// Forgets the replicas at the start of a term. The uncommitted writes stay.
+    pub(crate) fn begin_term(&mut self) {
+        self.peers.clear();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::record::Term;
+    use super::*;
+
+    const TIMEOUT_US: u64 = 1_000_000;
+    const REPLICA: CopyId = CopyId(7);
+
+    fn ms(ms: u64) -> MonoTime {
+        MonoTime(ms * 1000)
+    }
+
+    fn acknowledge(members: &mut Members, at_ms: u64, offset: u64, end: u64) {
+        let ack = Ack { copy: REPLICA, promised: Term::default(), offset, stamp: ms(at_ms - 1).0 };
+        members.handle_ack(ms(at_ms), &ack, end, || "replica".to_owned());
+    }
+
+    #[test]
+    fn a_replica_is_waited_for_before_it_is_added() {
+        let mut members = Members::default();
+        acknowledge(&mut members, 1000, 10, 500);
+        acknowledge(&mut members, 1300, 500, 900);
+        assert_eq!(members.lease_until(), MonoTime(u64::MAX), "it took too long to catch up");
+        acknowledge(&mut members, 1310, 800, 900);
+        acknowledge(&mut members, 1320, 900, 950);
+        members.push(1, 960, ms(1320));
+        assert_eq!((members.poll_commit(), members.review(ms(1320), TIMEOUT_US)), (None, vec![]));
+        acknowledge(&mut members, 1330, 960, 960);
+        assert_eq!((members.poll_commit(), members.review(ms(1330), TIMEOUT_US).len()), (Some((1, ms(1320))), 1));
+        assert_eq!(members.lease_until(), ms(1329).plus_us(LEASE_US));
+    }
+
+    #[test]
+    fn a_late_member_is_waited_for_until_it_is_unlisted() {
+        let mut members = Members::default();
+        members.list(ms(1000), &[&Member { copy: REPLICA, address: "replica".to_owned() }], |_| ms(1000));
+        members.push(1, 100, ms(1000));
+        acknowledge(&mut members, 1900, 50, 100);
+        assert_eq!(members.review(ms(1990), TIMEOUT_US).len(), 1);
+        assert_eq!((members.review(ms(2010), TIMEOUT_US), members.poll_commit()), (vec![], None));
+        members.list(ms(2020), &[], |_| ms(0));
+        assert_eq!(members.poll_commit(), Some((1, ms(1000))));
+    }
+}

@@ -1,0 +1,46 @@
+//! The protocol of synchronous replication: the record of a shard's in-sync set, the voters' registers that store it, the
+//! master that proposes it, and the acknowledgements and leases of its members. See docs/design/sync-replication.md.
+//!
+//! Deliberately absent: transports, files, clients and elections. The cluster and Sentinel only choose which node tries to
+//! take the record; safety does not depend on their choice. Called by `service::quorum`.
+
+pub(crate) mod follower;
+pub(crate) mod members;
+pub(crate) mod proposer;
+pub(crate) mod record;
+pub(crate) mod stored;
+pub mod wire;
+
+/// The interval of a master's heartbeats to its replicas.
+pub(crate) const HEARTBEAT_US: u64 = 100_000;
+/// A replica's echo of a heartbeat lets the master serve for this long after it sent the heartbeat.
+pub(crate) const LEASE_US: u64 = 500_000;
+/// A replica does not serve as a master for this long after its last echo. The surplus covers clocks of different rates.
+pub(crate) const LEASE_WAIT_US: u64 = LEASE_US + LEASE_US / 10;
+
+/// A rule of the protocol. The simulator disables one at a time, to prove that its checker detects the consequences.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Rule {
+    /// A write is answered only after every member has acknowledged it.
+    HoldWrites,
+    /// So is a read of an uncommitted key.
+    HoldReads,
+    /// The master waits for a member until a quorum has stored a record without it.
+    StoreBeforeDrop,
+    /// A replica is added only after it has everything that was committed without it.
+    WaitBeforeAdd,
+    /// Only a member of the newest record may take it.
+    OnlyMembers,
+    /// A node that restarts without proof of its data is no member.
+    ProveData,
+    /// The master serves only under a lease from every member.
+    Lease,
+    /// A promoted replica waits until the leases that it granted have expired.
+    WaitOutLease,
+    /// A new master commits its log before it reveals any of it.
+    CommitLogFirst,
+    /// A demoted master closes the connections that have held replies.
+    CloseUnknown,
+    /// Slots change their owner through the records of both shards.
+    RecordTransfers,
+}

@@ -1,0 +1,408 @@
+//! How a master takes its shard's record and changes it: Paxos over one register, whose value names its own voters.
+//!
+//! The master first surveys the voters, which disturbs nobody. If it is a member of the newest record, it collects promises for a
+//! new term, and stores that record again under the term. From then on it proposes one change at a time.
+
+use std::collections::BTreeMap;
+
+use super::record::{Member, Record, Register, StoreId, Term, TransferStep, Version, Voter};
+use super::wire::{COUNTER_MAX, SentinelView};
+use crate::base::time::MonoTime;
+
+/// The first and the longest pause between two requests for the same answers.
+const RETRY_US: (u64, u64) = (50_000, 500_000);
+/// The pause between two requests while no answer is needed.
+const IDLE_US: u64 = 1_000_000;
+/// A forced takeover waits this long for a quorum, and then makes do with the voters that have answered.
+const FORCE_WAIT_US: u64 = 1_000_000;
+/// A forced takeover skips so many terms, since it may not hear of the highest one.
+const FORCE_TERMS: u64 = 1000;
+
+/// A node that should be a voter: a master with slots, or a sentinel.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Elector {
+    pub(crate) name: String,
+    /// Is it known to be a server without synchronous replication?
+    pub(crate) is_unsupported: bool,
+}
+
+/// The latest reply of one node.
+#[derive(Clone, Debug)]
+pub(crate) struct Answer {
+    pub(crate) store: StoreId,
+    pub(crate) promised: Term,
+    pub(crate) version: Option<Version>,
+    pub(crate) at: MonoTime,
+    pub(crate) sentinel: Option<SentinelView>,
+}
+
+/// The facts that decide whether a master may take the record.
+pub(crate) struct Candidacy<'a> {
+    pub(crate) now: MonoTime,
+    pub(crate) myself: &'a Member,
+    /// Is it a member of the newest record that it knows?
+    pub(crate) is_member: bool,
+    /// Is `sync-replication` set?
+    pub(crate) is_enabled: bool,
+    /// Does the cluster, or do the sentinels, regard this node as the master? Rivals would otherwise depose each other in turn.
+    pub(crate) is_endorsed: bool,
+    pub(crate) electors: &'a [Elector],
+}
+
+#[derive(Debug, Default)]
+#[expect(clippy::large_enum_variant, reason = "a server has one")]
+enum Phase {
+    #[default]
+    Surveying,
+    Preparing(Term),
+    Leading {
+        /// The last record that a quorum has stored in this term.
+        committed: Option<Record>,
+        proposed: Option<Record>,
+    },
+}
+
+/// One node's dealings with the voters about its own shard.
+#[derive(Debug, Default)]
+pub(crate) struct Proposer {
+    phase: Phase,
+    answers: BTreeMap<String, Answer>,
+    /// Answers from this time on are fresh. None while none are needed.
+    asking_since: Option<MonoTime>,
+    ask_at: MonoTime,
+    retry_us: u64,
+    /// When the operator forced a takeover that is not complete.
+    forced_at: Option<MonoTime>,
+}
+
+impl Proposer {
+    /// Starts again with a survey, as after a change of role.
+    pub(crate) fn resign(&mut self, now: MonoTime) {
+        (self.phase, self.asking_since, self.forced_at) = (Phase::Surveying, None, None);
+        self.ask_now(now);
+    }
+
+    /// Takes the record whether or not this node is a member, and without a quorum if none answers.
+    pub(crate) fn force(&mut self, now: MonoTime) {
+        self.resign(now);
+        self.forced_at = Some(now);
+    }
+
+    /// Counts a reply, whose register the caller has merged into its own.
+    pub(crate) fn handle_answer(&mut self, name: &str, mut answer: Answer) {
+        if let Some(earlier) = self.answers.get(name).filter(|earlier| earlier.store == answer.store) {
+            (answer.promised, answer.version) =
+                (answer.promised.max(earlier.promised), answer.version.max(earlier.version));
+        }
+        self.answers.insert(name.to_owned(), answer);
+    }
+
+    /// Forgets the answers of the nodes that `keeps` rejects, such as one that has restarted.
+    pub(crate) fn retain_answers(&mut self, keeps: impl Fn(&str, &Answer) -> bool) {
+        self.answers.retain(|name, answer| keeps(name, answer));
+    }
+
+    /// Advances as far as the answers allow. Returns what to merge into this node's register, if anything.
+    pub(crate) fn advance(&mut self, store: StoreId, register: &Register, facts: &Candidacy<'_>) -> Option<Register> {
+        if self.term().is_some_and(|term| register.promised > term) {
+            let forced_at = self.forced_at;
+            self.resign(facts.now);
+            self.forced_at = forced_at;
+        }
+        match &self.phase {
+            Phase::Surveying => self.survey(store, register, facts),
+            Phase::Preparing(term) => self.prepare(*term, register, facts),
+            Phase::Leading { .. } => {
+                self.commit(facts.now);
+                None
+            }
+        }
+    }
+
+    fn survey(&mut self, store: StoreId, register: &Register, facts: &Candidacy<'_>) -> Option<Register> {
+        if register.active().is_none() && !facts.is_enabled {
+            (self.asking_since, self.forced_at) = (None, None);
+            return None;
+        }
+        let since = self.begin_asking(facts.now);
+        let may_prepare = match register.active() {
+            _ if self.forced_at.is_some() => true,
+            Some(record) => facts.is_endorsed && facts.is_member && self.has_heard(record, since),
+            None => facts.is_endorsed && self.have_all(facts.electors, |answer| answer.at >= since),
+        };
+        if !may_prepare {
+            return None;
+        }
+        let step = if self.forced_at.is_some() { FORCE_TERMS } else { 1 };
+        let promised = Term { number: (register.promised.number + step).min(COUNTER_MAX), proposer: store };
+        self.phase = Phase::Preparing(promised);
+        self.ask_now(facts.now);
+        Some(Register { promised, record: None })
+    }
+
+    fn prepare(&mut self, term: Term, register: &Register, facts: &Candidacy<'_>) -> Option<Register> {
+        let has_promised = |answer: &Answer| answer.promised == term;
+        let alone = || vec![facts.myself.clone()];
+        let newest = register.active();
+        let is_overdue = self.forced_at.is_some_and(|at| facts.now.since(at) >= FORCE_WAIT_US);
+        let mut record = match newest {
+            Some(newest) if newest.has_quorum(|voter| self.answer_of(voter).is_some_and(has_promised)) => {
+                newest.clone()
+            }
+            None if self.have_all(facts.electors, has_promised) || is_overdue => Record::default(),
+            Some(newest) if is_overdue => Record { transfers: newest.transfers.clone(), ..Record::default() },
+            _ => return None,
+        };
+        if record.voters.is_empty() {
+            (record.members, record.voters) = (alone(), self.answering(facts.electors, has_promised));
+        }
+        if self.forced_at.take().is_some() {
+            record.members = if record.voters.is_empty() { Vec::new() } else { alone() };
+            record.transfers.retain(|transfer| transfer.step != TransferStep::Offered);
+        } else if newest.is_some() && !facts.is_member {
+            self.resign(facts.now);
+            return None;
+        }
+        record.version = Version { term, serial: 0 };
+        self.phase = match record.is_active() {
+            true => Phase::Leading { committed: None, proposed: Some(record.clone()) },
+            false => Phase::Surveying,
+        };
+        self.ask_now(facts.now);
+        Some(Register { promised: term, record: Some(record) })
+    }
+
+    fn commit(&mut self, now: MonoTime) {
+        let Some(record) = self.proposed() else { return };
+        let has_stored =
+            |answer: &Answer| answer.promised == record.version.term && answer.version == Some(record.version);
+        if !record.has_quorum(|voter| self.answer_of(voter).is_some_and(has_stored)) {
+            return;
+        }
+        if let Phase::Leading { committed, proposed } = &mut self.phase {
+            *committed = proposed.take();
+        }
+        self.asking_since = None;
+        match self.committed() {
+            Some(record) if !record.is_active() => self.resign(now),
+            // The other shard of a transfer acts only on committed records.
+            Some(record) if !record.transfers.is_empty() => self.ask_now(now),
+            _ => {}
+        }
+    }
+
+    /// Proposes `wanted` as the successor of the committed record, if it differs and no proposal is open. Returns what to merge
+    /// into this node's register.
+    ///
+    /// A quorum must answer a survey first. An isolated master would otherwise store a record without its replicas, which
+    /// disqualifies them if it spreads.
+    pub(crate) fn propose(&mut self, now: MonoTime, mut wanted: Record) -> Option<Register> {
+        let version = self.committed().filter(|_| self.proposed().is_none())?.version;
+        if self.committed() == Some(&wanted) {
+            self.asking_since = None;
+            return None;
+        }
+        let since = self.begin_asking(now);
+        if !self.has_heard(&wanted, since) {
+            // New voters that do not answer must not delay other changes.
+            wanted.next_voters.clone_from(&self.committed()?.next_voters);
+            if self.committed() == Some(&wanted) || !self.has_heard(&wanted, since) {
+                return None;
+            }
+        }
+        wanted.version = Version { serial: version.serial + 1, ..version };
+        if let Phase::Leading { proposed, .. } = &mut self.phase {
+            *proposed = Some(wanted.clone());
+        }
+        self.ask_now(now);
+        Some(Register { promised: version.term, record: Some(wanted) })
+    }
+
+    /// Takes the next step from a record's voters toward the electors: first both lists, then the new one.
+    pub(crate) fn follow_electors(&self, record: &mut Record, electors: &[Elector]) {
+        if !record.next_voters.is_empty() {
+            record.voters = std::mem::take(&mut record.next_voters);
+            return;
+        }
+        let voter = |elector: &Elector| match self.answers.get(&elector.name) {
+            _ if elector.is_unsupported => None,
+            Some(answer) => Some(Voter { name: elector.name.clone(), store: answer.store }),
+            None => record.voters.iter().find(|voter| voter.name == elector.name).cloned(),
+        };
+        let mut voters: Vec<Voter> = electors.iter().filter_map(voter).collect();
+        voters.sort_unstable();
+        if voters != record.voters {
+            record.next_voters = voters;
+        }
+    }
+
+    /// Requests fresh answers until `stop_asking`. Returns the time from which on they count.
+    pub(crate) fn begin_asking(&mut self, now: MonoTime) -> MonoTime {
+        if self.asking_since.is_none() {
+            self.ask_now(now);
+        }
+        *self.asking_since.get_or_insert(now)
+    }
+
+    pub(crate) fn stop_asking(&mut self) {
+        self.asking_since = None;
+    }
+
+    pub(crate) fn ask_now(&mut self, now: MonoTime) {
+        (self.ask_at, self.retry_us) = (now, RETRY_US.0);
+    }
+
+    /// Is a request due? `is_urgent` repeats it quickly even if no answer is needed.
+    pub(crate) fn poll_ask(&mut self, now: MonoTime, is_urgent: bool) -> bool {
+        if now < self.ask_at {
+            return false;
+        }
+        self.ask_at = now.plus_us(if self.is_asking() || is_urgent { self.retry_us.max(RETRY_US.0) } else { IDLE_US });
+        self.retry_us = (self.retry_us * 2).min(RETRY_US.1);
+        true
+    }
+
+    pub(crate) fn ask_at(&self) -> MonoTime {
+        self.ask_at
+    }
+
+    pub(crate) fn is_asking(&self) -> bool {
+        self.asking_since.is_some()
+    }
+
+    pub(crate) fn asking_since(&self) -> Option<MonoTime> {
+        self.asking_since
+    }
+
+    pub(crate) fn is_forced(&self) -> bool {
+        self.forced_at.is_some()
+    }
+
+    /// Has a quorum answered since the answers became necessary?
+    pub(crate) fn has_surveyed(&self, record: &Record) -> bool {
+        self.asking_since.is_some_and(|since| self.has_heard(record, since))
+    }
+
+    /// Has a quorum answered since this time?
+    pub(crate) fn has_heard(&self, record: &Record, since: MonoTime) -> bool {
+        record.has_quorum(|voter| self.answer_of(voter).is_some_and(|answer| answer.at >= since))
+    }
+
+    pub(crate) fn answers(&self) -> &BTreeMap<String, Answer> {
+        &self.answers
+    }
+
+    pub(crate) fn committed(&self) -> Option<&Record> {
+        if let Phase::Leading { committed, .. } = &self.phase { committed.as_ref() } else { None }
+    }
+
+    pub(crate) fn proposed(&self) -> Option<&Record> {
+        if let Phase::Leading { proposed, .. } = &self.phase { proposed.as_ref() } else { None }
+    }
+
+    pub(crate) fn term(&self) -> Option<Term> {
+        match &self.phase {
+            Phase::Surveying => None,
+            Phase::Preparing(term) => Some(*term),
+            Phase::Leading { .. } => self.committed().or(self.proposed()).map(|record| record.version.term),
+        }
+    }
+
+    fn answer_of(&self, voter: &Voter) -> Option<&Answer> {
+        self.answers.get(&voter.name).filter(|answer| answer.store == voter.store)
+    }
+
+    /// Without a record no quorum is defined, so a first record needs every elector.
+    fn have_all(&self, electors: &[Elector], is_wanted: impl Fn(&Answer) -> bool) -> bool {
+        !electors.is_empty() && self.answering(electors, is_wanted).len() == electors.len()
+    }
+
+    fn answering(&self, electors: &[Elector], is_wanted: impl Fn(&Answer) -> bool) -> Vec<Voter> {
+        let voter = |elector: &Elector| {
+            let answer = self.answers.get(&elector.name).filter(|answer| is_wanted(answer))?;
+            Some(Voter { name: elector.name.clone(), store: answer.store })
+        };
+        let mut voters: Vec<Voter> = electors.iter().filter_map(voter).collect();
+        voters.sort_unstable();
+        voters
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::record::CopyId;
+    use super::*;
+
+    /// A proposer with its register, and the registers of four voters.
+    struct Bench {
+        proposer: Proposer,
+        myself: Member,
+        register: Register,
+        now: MonoTime,
+    }
+
+    impl Bench {
+        fn new(copy: u64) -> Bench {
+            let myself = Member { copy: CopyId(copy), address: format!("node-{copy}") };
+            Bench { proposer: Proposer::default(), myself, register: Register::default(), now: MonoTime(1) }
+        }
+
+        /// Exchanges registers with the reachable voters until nothing changes, pursuing these electors.
+        fn run(&mut self, voters: &mut [Register; 4], reachable: &[usize], electors: &[usize]) {
+            let elector = |index: &usize| Elector { name: index.to_string(), is_unsupported: false };
+            let electors: Vec<Elector> = electors.iter().map(elector).collect();
+            for _ in 0..12 {
+                self.now = self.now.plus_us(200_000);
+                let is_member = self.register.active().is_some_and(|record| record.has_member(self.myself.copy));
+                let (now, myself) = (self.now, &self.myself);
+                let facts =
+                    Candidacy { now, myself, is_member, is_enabled: true, is_endorsed: true, electors: &electors };
+                let mut news = self.proposer.advance(StoreId(myself.copy.0), &self.register, &facts);
+                if let Some(mut wanted) = self.proposer.committed().cloned() {
+                    self.proposer.follow_electors(&mut wanted, &electors);
+                    news = self.proposer.propose(now, wanted);
+                }
+                news.iter().for_each(|news| _ = self.register.merge(news));
+                for &index in reachable {
+                    voters[index].merge(&self.register);
+                    self.register.merge(&voters[index]);
+                    let (promised, version) = (voters[index].promised, voters[index].version());
+                    let answer =
+                        Answer { store: StoreId(100 + index as u64), promised, version, at: now, sentinel: None };
+                    self.proposer.handle_answer(&index.to_string(), answer);
+                }
+            }
+        }
+
+        fn voters(&self) -> Option<Vec<&str>> {
+            Some(self.proposer.committed()?.all_voters().map(|voter| voter.name.as_str()).collect())
+        }
+    }
+
+    #[test]
+    fn a_first_record_needs_every_elector_and_later_ones_a_majority() {
+        let (mut voters, mut master) = (Default::default(), Bench::new(1));
+        master.run(&mut voters, &[0, 1], &[0, 1, 2]);
+        assert_eq!(master.voters(), None);
+        master.run(&mut voters, &[0, 1, 2], &[0, 1, 2]);
+        assert_eq!(master.voters(), Some(vec!["0", "1", "2"]));
+        master.run(&mut voters, &[0, 3], &[0, 1, 3]);
+        assert_eq!(master.voters(), Some(vec!["0", "1", "2"]));
+        master.run(&mut voters, &[0, 1, 3], &[0, 1, 3]);
+        assert_eq!(master.voters(), Some(vec!["0", "1", "3"]));
+    }
+
+    #[test]
+    fn a_node_outside_the_set_disturbs_nobody_unless_it_is_forced() {
+        let (mut voters, mut master, mut other) = (Default::default(), Bench::new(1), Bench::new(2));
+        master.run(&mut voters, &[0, 1, 2], &[0, 1, 2]);
+        let before = voters.clone();
+        other.run(&mut voters, &[0, 1, 2], &[0, 1, 2]);
+        assert_eq!((other.voters(), &voters), (None, &before));
+        other.proposer.force(other.now);
+        other.run(&mut voters, &[2], &[0, 1, 2]);
+        assert_eq!(other.voters(), Some(vec!["2"]));
+        master.run(&mut voters, &[0, 1, 2], &[0, 1, 2]);
+        assert_eq!(master.voters(), None);
+    }
+}

@@ -1,0 +1,169 @@
+//! The record of a shard's in-sync set, and the register in which each node keeps its copy.
+
+use serde::{Deserialize, Serialize};
+
+/// Identifies a state file. A node that loses the file becomes another voter, so that nobody relies on what it has forgotten.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct StoreId(pub(crate) u64);
+
+/// Identifies a copy of the data. It changes whenever the node may have lost a write that it acknowledged.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct CopyId(pub(crate) u64);
+
+/// One master's tenure. No two proposers use the same term.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct Term {
+    pub(crate) number: u64,
+    pub(crate) proposer: StoreId,
+}
+
+/// Orders the records of a shard.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct Version {
+    pub(crate) term: Term,
+    pub(crate) serial: u64,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct Voter {
+    /// The beginning of its node id or sentinel id.
+    pub(crate) name: String,
+    pub(crate) store: StoreId,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct Member {
+    pub(crate) copy: CopyId,
+    /// For operators only.
+    pub(crate) address: String,
+}
+
+/// One shard's part in the change of owner of an atomic slot migration.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Transfer {
+    /// The name of the migration.
+    pub(crate) name: String,
+    /// The other shard.
+    pub(crate) peer: String,
+    /// Inclusive ranges.
+    pub(crate) slots: Vec<(u16, u16)>,
+    pub(crate) step: TransferStep,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum TransferStep {
+    /// The source serves the slots no more, unless the target refuses them.
+    Offered,
+    /// The target owns the slots that this version of the source's record offered.
+    Taken(Version),
+    /// The target will never take them.
+    Refused(Version),
+}
+
+/// Who has every acknowledged write of a shard, and who stores that fact.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Record {
+    pub(crate) version: Version,
+    /// Sorted, and including the master. Empty if synchronous replication has been turned off.
+    pub(crate) members: Vec<Member>,
+    /// Sorted.
+    pub(crate) voters: Vec<Voter>,
+    /// The voters that are replacing `voters`. A quorum needs a majority of both lists meanwhile.
+    pub(crate) next_voters: Vec<Voter>,
+    pub(crate) transfers: Vec<Transfer>,
+}
+
+/// What one node has stored about one shard. Both fields only grow, so messages may be lost, repeated or reordered.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Register {
+    /// The highest term that the node has heard of. It counts toward no quorum of a lower term.
+    pub(crate) promised: Term,
+    pub(crate) record: Option<Record>,
+}
+
+impl Voter {
+    /// The name of the node or sentinel with this id.
+    pub(crate) fn name_of(id: &str) -> &str {
+        id.get(..16).unwrap_or(id)
+    }
+}
+
+impl Record {
+    pub(crate) fn is_active(&self) -> bool {
+        !self.members.is_empty()
+    }
+
+    pub(crate) fn has_member(&self, copy: CopyId) -> bool {
+        self.members.iter().any(|member| member.copy == copy)
+    }
+
+    pub(crate) fn has_quorum(&self, agrees: impl Fn(&Voter) -> bool) -> bool {
+        let has_majority = |voters: &[Voter]| voters.iter().filter(|voter| agrees(voter)).count() > voters.len() / 2;
+        has_majority(&self.voters) && (self.next_voters.is_empty() || has_majority(&self.next_voters))
+    }
+
+    pub(crate) fn all_voters(&self) -> impl Iterator<Item = &Voter> {
+        self.voters.iter().chain(&self.next_voters)
+    }
+
+    /// The members' addresses, separated by commas.
+    pub(crate) fn shown_members(&self) -> String {
+        self.members.iter().map(|member| member.address.as_str()).collect::<Vec<_>>().join(",")
+    }
+}
+
+impl Register {
+    /// The record, unless there is none or synchronous replication has been turned off.
+    pub(crate) fn active(&self) -> Option<&Record> {
+        self.record.as_ref().filter(|record| record.is_active())
+    }
+
+    pub(crate) fn version(&self) -> Option<Version> {
+        self.record.as_ref().map(|record| record.version)
+    }
+
+    /// Takes over whatever is newer in `other`. True if anything was.
+    pub(crate) fn merge(&mut self, other: &Register) -> bool {
+        let before = (self.promised, self.version());
+        if other.version() > self.version() {
+            self.record.clone_from(&other.record);
+        }
+        self.promised = self.promised.max(other.promised).max(self.version().unwrap_or_default().term);
+        before != (self.promised, self.version())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn voters(stores: &[u64]) -> Vec<Voter> {
+        stores.iter().map(|store| Voter { name: store.to_string(), store: StoreId(*store) }).collect()
+    }
+
+    #[test]
+    fn a_change_of_voters_needs_a_majority_of_both_lists() {
+        let mut record = Record { voters: voters(&[1, 2, 3]), ..Record::default() };
+        let agrees = |record: &Record, stores: &[u64]| record.has_quorum(|voter| stores.contains(&voter.store.0));
+        assert!(agrees(&record, &[1, 2]) && !agrees(&record, &[1, 4, 5]));
+        record.next_voters = voters(&[3, 4, 5]);
+        assert!(agrees(&record, &[1, 3, 4]) && !agrees(&record, &[1, 2, 3]) && !agrees(&record, &[3, 4, 5]));
+        assert!(!agrees(&Record::default(), &[1]));
+    }
+
+    #[test]
+    fn registers_converge_in_any_order() {
+        let term = |number| Term { number, proposer: StoreId(1) };
+        let with = |number, serial| Register {
+            promised: Term::default(),
+            record: Some(Record { version: Version { term: term(number), serial }, ..Record::default() }),
+        };
+        let all = [with(1, 9), with(2, 0), Register { promised: term(3), record: None }];
+        for order in [[0, 1, 2], [2, 1, 0], [1, 0, 2]] {
+            let mut register = Register::default();
+            order.into_iter().for_each(|index| _ = register.merge(&all[index]));
+            assert_eq!((register.promised, register.version()), (term(3), all[1].version()));
+            assert!(all.iter().all(|other| !register.merge(other)));
+        }
+    }
+}

@@ -1,0 +1,111 @@
+//! The content of a node's state file: its identities, the proof of its data, and its registers. The format is JSON.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::record::{CopyId, Register, StoreId};
+use super::wire;
+
+const FORMAT: u32 = 1;
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Stored {
+    format: u32,
+    pub(crate) store: StoreId,
+    pub(crate) copy: CopyId,
+    /// Lets `copy` survive a restart.
+    pub(crate) proof: Option<Proof>,
+    /// This node's shard. In a cluster it is the shard id; under Sentinel it is random.
+    pub(crate) shard: String,
+    /// By shard.
+    pub(crate) registers: BTreeMap<String, Register>,
+    /// Of a sentinel: the shard of each master, by the master's name.
+    pub(crate) shards: BTreeMap<String, String>,
+}
+
+/// The data files that hold every write which this node has acknowledged.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Proof {
+    /// An AOF that has reached this point. The node acknowledges only what it has fsynced.
+    AofAlways(AofMark),
+    /// An AOF with this base and at least this size, after a shutdown.
+    AofClosed(AofMark),
+    /// The RDB file with this fingerprint, after a shutdown.
+    RdbSaved(String),
+}
+
+/// A point in the life of an AOF. Later points compare as greater.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct AofMark {
+    pub(crate) base_seq: u64,
+    /// Of all its files.
+    pub(crate) bytes: u64,
+}
+
+impl Stored {
+    pub(crate) fn new(store: StoreId, copy: CopyId, shard: String) -> Stored {
+        Stored { format: FORMAT, store, copy, proof: None, shard, registers: BTreeMap::new(), shards: BTreeMap::new() }
+    }
+
+    /// # Errors
+    /// Why the text is no state file.
+    pub(crate) fn parse(text: &[u8]) -> Result<Stored, String> {
+        let stored: Stored = serde_json::from_slice(text).map_err(|error| error.to_string())?;
+        if stored.format != FORMAT {
+            return Err(format!("unknown format {}", stored.format));
+        }
+        let is_valid = wire::is_word(&stored.shard)
+            && stored.registers.iter().all(|(shard, register)| wire::is_word(shard) && wire::is_valid(register));
+        if is_valid { Ok(stored) } else { Err("a value is out of range".to_owned()) }
+    }
+
+    pub(crate) fn emit(&self) -> String {
+        serde_json::to_string(self).unwrap_or_default() + "\n"
+    }
+
+    /// The register of this node's own shard.
+    pub(crate) fn own(&self) -> &Register {
+        const EMPTY: &Register =
+            &Register { promised: super::record::Term { number: 0, proposer: StoreId(0) }, record: None };
+        self.registers.get(&self.shard).unwrap_or(EMPTY)
+    }
+
+    /// Merges a register into that of a shard. True if the file must be written.
+    pub(crate) fn merge(&mut self, shard: &str, other: &Register) -> bool {
+        match self.registers.get_mut(shard) {
+            Some(register) => register.merge(other),
+            None => *other != Register::default() && self.registers.entry(shard.to_owned()).or_default().merge(other),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A file of format 1. Every later version must read it.
+    const SAMPLE: &str = concat!(
+        r#"{"format":1,"store":11,"copy":12,"proof":{"AofAlways":{"base_seq":2,"bytes":99}},"shard":"a","registers":{"a":"#,
+        r#"{"promised":{"number":2,"proposer":11},"record":{"version":{"term":{"number":2,"proposer":11},"serial":4},"#,
+        r#""members":[{"copy":12,"address":"10.0.0.1:6379"}],"voters":[{"name":"n","store":11}],"next_voters":[],"#,
+        r#""transfers":[{"name":"m","peer":"b","slots":[[1,2]],"step":"Offered"}]}}},"shards":{"mymaster":"a"}}"#,
+        "\n"
+    );
+
+    #[test]
+    fn the_first_format_is_read_and_written() {
+        let stored = Stored::parse(SAMPLE.as_bytes()).expect("a valid file");
+        assert!(stored.own().active().is_some_and(|record| record.has_member(stored.copy)));
+        assert_eq!(stored.emit(), SAMPLE);
+    }
+
+    #[test]
+    fn truncated_and_newer_files_are_refused() {
+        assert!((0..SAMPLE.len() - 1).all(|len| Stored::parse(&SAMPLE.as_bytes()[..len]).is_err()));
+        assert_eq!(
+            Stored::parse(SAMPLE.replace(":1,\"store", ":2,\"store").as_bytes()),
+            Err("unknown format 2".into())
+        );
+    }
+}

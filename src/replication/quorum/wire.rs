@@ -1,0 +1,244 @@
+//! The messages of synchronous replication. Those with records are JSON; the frequent ones are short lines.
+
+use serde::{Deserialize, Serialize};
+
+use super::record::{CopyId, Record, Register, StoreId, Term, TransferStep, Voter};
+use crate::base::slot::SLOTS;
+
+/// The longest message. It fits the voters of the largest cluster.
+pub(crate) const MESSAGE_BYTES_MAX: usize = 4 << 20;
+/// The argument of the PING by which a master asks its replicas to open their acknowledgement links.
+pub(crate) const LINK_REQUEST: &[u8] = b"sync-replication";
+/// Counters above this are refused, so that incrementing one never overflows.
+pub(super) const COUNTER_MAX: u64 = 1 << 62;
+const WORD_BYTES_MAX: usize = 300;
+
+/// A register of one shard, sent by a proposer to the voters or by a voter in reply. It leaves only once it is on disk.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Message {
+    pub(crate) from: Voter,
+    pub(crate) shard: String,
+    pub(crate) register: Register,
+    pub(crate) kind: Kind,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Kind {
+    Request {
+        /// Has a quorum stored the register's record?
+        is_committed: bool,
+        /// Is the sender a master that is no member, and so must be replaced?
+        is_excluded: bool,
+    },
+    Reply(Option<SentinelView>),
+}
+
+/// A sentinel's view of the group of the server that asked.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct SentinelView {
+    /// Does it regard that server as the master?
+    pub(crate) is_master: bool,
+    /// The names of all sentinels, each with whether it is reachable.
+    pub(crate) sentinels: Vec<(String, bool)>,
+}
+
+/// From a master to a replica, on the acknowledgement link.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Heartbeat {
+    /// The master's monotonic clock, in microseconds.
+    pub(crate) stamp: u64,
+    pub(crate) copy: CopyId,
+    pub(crate) shard: String,
+    /// The record is left out if this link has carried it before.
+    pub(crate) register: Register,
+}
+
+/// From a replica to its master: the value of `SYNC` in `REPLCONF ACK`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Ack {
+    pub(crate) copy: CopyId,
+    /// A master of a lower term must not count this acknowledgement.
+    pub(crate) promised: Term,
+    /// The replication offset up to which the replica has the stream, on disk if its `appendfsync` is `always`.
+    pub(crate) offset: u64,
+    /// That of the latest heartbeat. The echo grants a lease.
+    pub(crate) stamp: u64,
+}
+
+/// A replica's capability in the handshake. Other servers ignore it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Introduction {
+    /// Names the replication link, for `REPLCONF ack-for`.
+    pub(crate) stream_token: String,
+    /// Empty unless the replica has an active record.
+    pub(crate) shard: String,
+    pub(crate) copy: CopyId,
+    pub(crate) promised: Term,
+}
+
+impl Message {
+    /// None if the bytes are malformed.
+    pub(crate) fn parse(bytes: &[u8]) -> Option<Message> {
+        let message: Message = parse_json(bytes)?;
+        let mut sentinels = match &message.kind {
+            Kind::Reply(Some(view)) => view.sentinels.iter(),
+            _ => [].iter(),
+        };
+        let is_valid = is_word(&message.from.name)
+            && is_word(&message.shard)
+            && is_valid(&message.register)
+            && sentinels.all(|(name, _)| is_word(name));
+        is_valid.then_some(message)
+    }
+
+    pub(crate) fn emit(&self) -> Vec<u8> {
+        serde_json::to_vec(self).unwrap_or_default()
+    }
+}
+
+impl Heartbeat {
+    /// Parses a line without its end. None if it is no heartbeat.
+    pub(crate) fn parse(line: &[u8]) -> Option<Heartbeat> {
+        let heartbeat: Heartbeat = parse_json(line.strip_prefix(b"+SYNC ")?)?;
+        (is_word(&heartbeat.shard) && is_valid(&heartbeat.register)).then_some(heartbeat)
+    }
+
+    pub(crate) fn emit(&self, out: &mut Vec<u8>) {
+        out.extend_from_slice(b"+SYNC ");
+        out.extend(serde_json::to_vec(self).unwrap_or_default());
+        out.extend_from_slice(b"\r\n");
+    }
+}
+
+impl Ack {
+    pub(crate) fn parse(text: &[u8]) -> Option<Ack> {
+        let mut fields = std::str::from_utf8(text).ok()?.split('/');
+        let (copy, promised) = parse_identity(&mut fields)?;
+        Some(Ack { copy, promised, offset: fields.next()?.parse().ok()?, stamp: fields.next()?.parse().ok()? })
+    }
+
+    pub(crate) fn emit(&self) -> String {
+        let Ack { copy, promised, offset, stamp } = self;
+        format!("{}/{}/{}/{offset}/{stamp}", copy.0, promised.number, promised.proposer.0)
+    }
+}
+
+impl Introduction {
+    /// None if this is another capability.
+    pub(crate) fn parse(text: &[u8]) -> Option<Introduction> {
+        let text = std::str::from_utf8(text).ok().filter(|text| is_word(text))?;
+        let mut fields = text.strip_prefix("sync/")?.split('/');
+        let (stream_token, shard) = (fields.next()?.to_owned(), fields.next()?.to_owned());
+        let (copy, promised) = parse_identity(&mut fields)?;
+        Some(Introduction { stream_token, shard, copy, promised })
+    }
+
+    pub(crate) fn emit(&self) -> String {
+        let Introduction { stream_token, shard, copy, promised } = self;
+        format!("sync/{stream_token}/{shard}/{}/{}/{}", copy.0, promised.number, promised.proposer.0)
+    }
+}
+
+fn parse_identity<'a>(fields: &mut impl Iterator<Item = &'a str>) -> Option<(CopyId, Term)> {
+    let mut number = || fields.next()?.parse::<u64>().ok();
+    let (copy, term) = (CopyId(number()?), Term { number: number()?, proposer: StoreId(number()?) });
+    (term.number <= COUNTER_MAX).then_some((copy, term))
+}
+
+fn parse_json<T: serde::de::DeserializeOwned>(bytes: &[u8]) -> Option<T> {
+    if bytes.len() > MESSAGE_BYTES_MAX { None } else { serde_json::from_slice(bytes).ok() }
+}
+
+/// Can this text stand in a log line and in a list of INFO?
+pub(crate) fn is_word(text: &str) -> bool {
+    (1..=WORD_BYTES_MAX).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_graphic() && byte != b',')
+}
+
+pub(super) fn is_valid(register: &Register) -> bool {
+    let is_valid_record = |record: &Record| {
+        let is_range = |(first, last): &(u16, u16)| first <= last && usize::from(*last) < SLOTS;
+        record.version.term.number.max(record.version.serial) <= COUNTER_MAX
+            && record.members.iter().all(|member| is_word(&member.address))
+            && record.all_voters().all(|voter| is_word(&voter.name))
+            && record.transfers.iter().all(|transfer| {
+                let is_disjoint = transfer.slots.is_sorted_by(|one, next| one.1 < next.0);
+                let names_version = match transfer.step {
+                    TransferStep::Offered => true,
+                    TransferStep::Taken(version) | TransferStep::Refused(version) => version.serial <= COUNTER_MAX,
+                };
+                is_word(&transfer.name)
+                    && is_word(&transfer.peer)
+                    && transfer.slots.iter().all(is_range)
+                    && is_disjoint
+                    && names_version
+            })
+    };
+    register.promised.number <= COUNTER_MAX && register.record.as_ref().is_none_or(is_valid_record)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::record::{Member, Transfer};
+    use super::*;
+    use crate::base::rng::Rng;
+
+    fn message() -> Message {
+        let from = Voter { name: "voter".to_owned(), store: StoreId(u64::MAX) };
+        let record = Record {
+            members: vec![Member { copy: CopyId(7), address: "10.0.0.1:6379".to_owned() }],
+            voters: vec![from.clone()],
+            transfers: vec![Transfer {
+                name: "move".to_owned(),
+                peer: "other".to_owned(),
+                slots: vec![(0, 5), (16383, 16383)],
+                step: TransferStep::Offered,
+            }],
+            ..Record::default()
+        };
+        let register = Register { promised: Term { number: 3, proposer: from.store }, record: Some(record) };
+        Message { from, shard: "shard".to_owned(), register, kind: Kind::Reply(None) }
+    }
+
+    #[test]
+    fn parsing_inverts_emitting() {
+        let message = message();
+        assert_eq!(Message::parse(&message.emit()), Some(message.clone()));
+        let (copy, promised) = (CopyId(u64::MAX), message.register.promised);
+        let ack = Ack { copy, promised, offset: 1 << 40, stamp: 5 };
+        assert_eq!(Ack::parse(ack.emit().as_bytes()), Some(ack));
+        let introduction = Introduction { stream_token: "run-1".to_owned(), shard: String::new(), copy, promised };
+        assert_eq!(Introduction::parse(introduction.emit().as_bytes()), Some(introduction));
+        let (heartbeat, mut line) =
+            (Heartbeat { stamp: 9, copy, shard: message.shard, register: message.register }, vec![]);
+        heartbeat.emit(&mut line);
+        assert_eq!(Heartbeat::parse(line.trim_ascii_end()), Some(heartbeat));
+    }
+
+    #[test]
+    fn values_out_of_range_and_unsafe_text_are_refused() {
+        let text = String::from_utf8(message().emit()).expect("JSON");
+        for (valid, invalid) in [
+            ("16383,16383", "16383,16384"),
+            ("[0,5]", "[5,0]"),
+            ("\"number\":3", "\"number\":18446744073709551615"),
+            ("10.0.0.1", "a\\r\\nb"),
+            ("\"shard\":\"shard\"", "\"shard\":\"\""),
+        ] {
+            assert!(text.contains(valid), "{valid}");
+            assert_eq!(Message::parse(text.replace(valid, invalid).as_bytes()), None, "{invalid}");
+        }
+    }
+
+    #[test]
+    fn a_damaged_message_is_refused_or_valid() {
+        let mut rng = Rng::new(1);
+        for _ in 0..2000 {
+            let mut bytes = message().emit();
+            let at = rng.below(bytes.len() as u64) as usize;
+            bytes[at] = b"019\",:{[]} \n"[rng.below(12) as usize];
+            if let Some(parsed) = Message::parse(&bytes) {
+                assert_eq!(Message::parse(&parsed.emit()), Some(parsed));
+            }
+        }
+    }
+}

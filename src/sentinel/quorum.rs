@@ -1,0 +1,69 @@
+//! A sentinel's part in synchronous replication: it carries the requests of servers and the replies of this process as a voter,
+//! and promotes only replicas of the in-sync set.
+
+use super::instance::{Instance, InstanceKey};
+use super::master::Master;
+use super::{Output, Sentinel};
+
+/// Begins a server's request on the hello channel. Other sentinels ignore it as a malformed hello message.
+pub(crate) const QUORUM_PREFIX: &[u8] = b"sync-replication ";
+/// A master that has reported that it is outside its in-sync set counts as down for this long.
+const EXCLUDED_US: u64 = 3_000_000;
+
+impl Sentinel {
+    pub(super) fn handle_quorum_request(&mut self, instance: InstanceKey, payload: &[u8]) {
+        // Other servers let any client publish such a message.
+        let server = self.instances.get(&instance).filter(|server| server.info.is_sync_on.is_some());
+        if let Some(group) = server.and_then(|server| server.master.clone()) {
+            self.outputs.push_back(Output::QuorumRequest { instance, group, payload: payload.to_vec() });
+        }
+    }
+
+    pub(crate) fn send_quorum_reply(&mut self, instance: InstanceKey, payload: &[u8]) {
+        self.ask_plain(instance, &[b"REPLCONF", b"sync-vote", payload]);
+    }
+
+    /// Is this the server that clients are sent to?
+    pub(crate) fn is_master_instance(&self, name: &str, instance: InstanceKey) -> bool {
+        self.masters.get(name).is_some_and(|master| {
+            master.replicas.get(master.current_address()).map_or(master.instance, |promoted| promoted.instance)
+                == instance
+        })
+    }
+
+    /// The ids of all sentinels of a master, each with whether it is reachable.
+    pub(crate) fn sentinels_of(&self, name: &str) -> impl Iterator<Item = (&str, bool)> {
+        let others = self.masters.get(name).into_iter().flat_map(|master| &master.sentinels);
+        others.map(|(id, witness)| (id.as_str(), witness.sdown.is_none())).chain([(self.id.as_str(), true)])
+    }
+
+    /// Notes the shard whose in-sync set governs a master's failovers, if any. False if there is no such master.
+    pub(crate) fn set_in_sync_shard(&mut self, name: &str, shard: Option<&str>) -> bool {
+        self.masters.get_mut(name).map(|master| master.in_sync_shard = shard.map(str::to_owned)).is_some()
+    }
+
+    /// The shard whose in-sync set decides which replica may be promoted. None if the master has returned to asynchronous
+    /// replication without retiring the set, as after a rollback or the loss of its directory.
+    pub(super) fn in_sync_shard<'a>(&self, master: &'a Master) -> Option<&'a str> {
+        let server = self.instances.get(&master.instance).filter(|server| server.info_at.is_some());
+        master.in_sync_shard.as_deref().filter(|_| server.is_none_or(|server| server.info.is_sync_on == Some(true)))
+    }
+
+    /// Notes a server's request, which shows that it takes part whatever its last INFO says.
+    pub(crate) fn note_request(&mut self, name: &str, instance: InstanceKey, is_excluded: bool) {
+        self.instances.get_mut(&instance).into_iter().for_each(|server| server.info.is_sync_on = Some(true));
+        if let Some(master) = self.masters.get_mut(name).filter(|master| master.instance == instance) {
+            master.excluded_at = is_excluded.then_some(self.now.mono);
+        }
+    }
+
+    /// Does the master refuse requests because it may lack acknowledged writes?
+    pub(super) fn is_excluded(&self, master: &Master) -> bool {
+        master.excluded_at.is_some_and(|at| self.now.mono.since(at) < EXCLUDED_US)
+    }
+}
+
+/// Is this server in the in-sync set of the shard?
+pub(super) fn is_in_sync(instance: &Instance, shard: &str) -> bool {
+    instance.info.is_in_sync && instance.info.sync_shard == shard
+}

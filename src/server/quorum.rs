@@ -1,0 +1,258 @@
+//! A server's state for synchronous replication. It exists once the directive is set, a state file is found, or another node has
+//! asked this one to vote. `service::quorum` drives it; `dispatch` reads `Admission`.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use super::metrics::latency::Histogram;
+use super::{Client, ClientFlags, Server};
+use crate::base::time::MonoTime;
+use crate::cluster::slots::SlotSet;
+use crate::persistence::state_file::StateFile;
+use crate::replication::quorum::Rule;
+use crate::replication::quorum::follower::Follower;
+use crate::replication::quorum::members::Members;
+use crate::replication::quorum::proposer::Proposer;
+use crate::replication::quorum::record::{CopyId, Record};
+use crate::replication::quorum::stored::{AofMark, Stored};
+use crate::replication::quorum::wire::Message;
+
+const LATENCY_PERIOD_US: u64 = 30_000_000;
+
+pub(crate) struct Quorum {
+    pub(crate) stored: Stored,
+    pub(crate) saving: Saving,
+    pub(crate) proposer: Proposer,
+    pub(crate) members: Members,
+    pub(crate) follower: Follower,
+    pub(crate) admission: Admission,
+    pub(crate) status: Status,
+    pub(crate) logged_status: Status,
+    /// The last epoch that every member has acknowledged. None while replies do not wait for replicas.
+    pub(crate) committed_epoch: Option<u64>,
+    /// Has this master stored its term and begun to commit its log?
+    pub(crate) is_leading: bool,
+    /// When this node started, changed its role, began to lead, or had the directive set.
+    pub(crate) began_at: MonoTime,
+    /// Since when requests have had to wait.
+    pub(crate) blocked_since: Option<MonoTime>,
+    /// Was this node promoted by its master's FAILOVER, which needs no sentinel's consent?
+    pub(crate) is_successor: bool,
+    /// Has the operator forced a takeover that this node is to begin as soon as it is a master?
+    pub(crate) wants_takeover: bool,
+    /// Has this process not served yet? The voters may know of a record that its lost state file had.
+    pub(crate) is_starting: bool,
+    /// Has a slot been opened or closed since the cluster's outputs were last carried out?
+    pub(crate) has_changed_slots: bool,
+    /// Does nodes.conf lack such a change? Acknowledgements wait, since a successor or a restart must not forget it.
+    pub(crate) awaits_nodes_conf: bool,
+    pub(crate) transfers: Transfers,
+    /// Shards of which no node is known, and since when.
+    pub(crate) orphans: BTreeMap<String, MonoTime>,
+    pub(crate) timers: Timers,
+    pub(crate) stats: Stats,
+}
+
+/// The progress of the state file.
+pub(crate) struct Saving {
+    pub(crate) file: StateFile,
+    pub(crate) is_needed: bool,
+    /// The number of the text with the newest registers.
+    pub(crate) registers_number: u64,
+    /// The number of each text that may be on disk, and what it says about this node's data.
+    pub(crate) claims: VecDeque<(u64, DataClaim)>,
+    /// Messages, each with the number of the text that it waits for.
+    pub(crate) outbox: VecDeque<(u64, Recipient, Message)>,
+    /// A point of the AOF that becomes the proof once this epoch is fsynced.
+    pub(crate) next_mark: Option<(u64, AofMark)>,
+    pub(crate) marked_at: MonoTime,
+}
+
+/// What a restart would conclude from a state file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum DataClaim {
+    /// The node is no member.
+    Nothing,
+    /// This copy has everything that it acknowledged, because it acknowledges only what it has fsynced.
+    Fsynced(CopyId),
+    /// The files of the last shutdown have everything.
+    Closed,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Recipient {
+    /// The voters, and every node that lacks the newest record.
+    Voters,
+    /// A node of the cluster, by its id.
+    Node(String),
+    /// A server that this sentinel monitors.
+    Instance(u64),
+}
+
+/// Which requests for data this master executes now.
+#[derive(Debug, Default)]
+pub(crate) struct Admission {
+    /// Does any of this apply?
+    pub(crate) is_limited: bool,
+    /// Does it hold the record, or run without one?
+    pub(crate) is_open: bool,
+    /// Requests wait from this time on, unless their connection has opted out.
+    pub(crate) lease_until: MonoTime,
+    /// Are there fewer in-sync replicas than `min-sync-replicas`?
+    pub(crate) lacks_replicas: bool,
+    /// Slots that have been offered to another shard.
+    pub(crate) frozen: Option<Box<SlotSet>>,
+    /// Requests have waited for too long, and get this error instead.
+    pub(crate) refusal: Option<String>,
+    pub(crate) has_postponed: bool,
+}
+
+/// The state as INFO shows it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Status {
+    pub(crate) state: State,
+    pub(crate) reason: String,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum State {
+    #[default]
+    Off,
+    /// The directive is set, but replication is asynchronous.
+    Inactive,
+    /// A master that gives the guarantee.
+    Active,
+    /// A master that waits for its replicas, in a cluster or group that has a voter without synchronous replication.
+    Unguaranteed,
+    /// A master whose requests wait.
+    Waiting,
+    /// A master that refuses requests.
+    Down,
+    /// A replica that may be promoted.
+    InSync,
+    /// A replica that may not.
+    OutOfSync,
+}
+
+/// The changes of slot ownership that are in progress.
+#[derive(Debug, Default)]
+pub(crate) struct Transfers {
+    /// The newest committed record of each shard that has a transfer with this one.
+    pub(crate) announced: BTreeMap<String, Record>,
+    /// Imports by name whose keys have become visible in this epoch, which must commit before the slots are taken.
+    pub(crate) finishing: BTreeMap<String, u64>,
+    /// Did the committed record have taken slots at the last step?
+    pub(crate) had_taken: bool,
+    pub(crate) frozen_since: Option<MonoTime>,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Timers {
+    pub(crate) step_at: MonoTime,
+    pub(crate) stepped_at: MonoTime,
+    pub(crate) heartbeat_at: MonoTime,
+    pub(crate) link_request_at: MonoTime,
+}
+
+#[derive(Default)]
+pub(crate) struct Stats {
+    pub(crate) commits: u64,
+    /// Commit latencies of the current and the previous period, and when the current one began.
+    latencies: [Histogram; 2],
+    period_began_at: MonoTime,
+    pub(crate) commit_us: u64,
+    pub(crate) replicas_added: u64,
+    pub(crate) replicas_dropped: u64,
+    pub(crate) clients_closed: u64,
+}
+
+impl Stats {
+    pub(crate) fn note_commit(&mut self, latency_us: u64) {
+        self.commits += 1;
+        self.commit_us += latency_us;
+        self.latencies[0].record(latency_us.saturating_mul(1000));
+    }
+
+    pub(crate) fn begin_period_if_due(&mut self, now: MonoTime) {
+        if now.since(self.period_began_at) >= LATENCY_PERIOD_US {
+            self.period_began_at = now;
+            self.latencies[1] = std::mem::take(&mut self.latencies[0]);
+        }
+    }
+
+    /// The commit latencies of the last one or two periods.
+    pub(crate) fn recent_latency(&self) -> Histogram {
+        let mut recent = self.latencies[0].clone();
+        recent.merge(&self.latencies[1]);
+        recent
+    }
+}
+
+impl State {
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            State::Off => "off",
+            State::Inactive => "inactive",
+            State::Active => "active",
+            State::Unguaranteed => "unguaranteed",
+            State::Waiting => "waiting",
+            State::Down => "down",
+            State::InSync => "in-sync",
+            State::OutOfSync => "out-of-sync",
+        }
+    }
+}
+
+impl Quorum {
+    /// The record that is in force for this node's shard: the one that it has committed as the master, or else the newest it knows.
+    pub(crate) fn record(&self) -> Option<&Record> {
+        self.proposer.committed().or(self.stored.own().active())
+    }
+
+    /// Requests a step at the end of this turn.
+    pub(crate) fn wake(&mut self) {
+        self.timers.step_at = MonoTime(0);
+    }
+}
+
+impl Server {
+    /// Does this node's shard have an in-sync set?
+    pub(crate) fn has_in_sync_set(&self) -> bool {
+        self.quorum.as_ref().is_some_and(|quorum| quorum.record().is_some())
+    }
+
+    /// Is this a master that must not serve or delete keys, because another node may hold its shard's record?
+    pub(crate) fn is_fenced(&self) -> bool {
+        self.quorum.as_ref().is_some_and(|quorum| quorum.admission.is_limited && !quorum.admission.is_open)
+    }
+
+    /// Do the in-sync replicas have the writes of this epoch, which has some?
+    pub(crate) fn is_committed_past(&self, epoch: u64) -> bool {
+        self.quorum.as_ref().and_then(|quorum| quorum.committed_epoch).is_none_or(|committed| committed >= epoch)
+    }
+
+    /// Do the in-sync replicas have all writes up to this epoch? The turn's writes must have been gathered.
+    pub(crate) fn is_committed(&self, epoch: u64) -> bool {
+        self.is_committed_past(epoch.min(self.persistence.aof.epoch - 1))
+    }
+
+    /// Is no write waiting for the in-sync replicas?
+    pub(crate) fn is_all_committed(&self) -> bool {
+        let holds = self.quorum.as_ref().is_some_and(|quorum| quorum.committed_epoch.is_some());
+        !holds || self.propagation.offset() == self.propagation.ended_at() && self.is_committed(u64::MAX)
+    }
+
+    /// Does a reply of this client wait for the in-sync replicas?
+    pub(crate) fn awaits_commit(&self, client: &Client) -> bool {
+        let Some(committed) = self.quorum.as_ref().and_then(|quorum| quorum.committed_epoch) else { return false };
+        // A script's reply is held when the script ends.
+        let script = client.flags.has(ClientFlags::SCRIPT).then_some(u64::MAX);
+        let mut epochs = client.holds.iter().map(|&(_, epoch)| epoch).chain(script);
+        epochs.any(|epoch| epoch > committed && client.is_sync_in(epoch))
+    }
+
+    /// Is this rule of the protocol in force? Only the simulator disables one.
+    #[inline]
+    pub(crate) fn keeps(&self, rule: Rule) -> bool {
+        self.debug.broken_rule != Some(rule)
+    }
+}

@@ -1,0 +1,389 @@
+//! The master's side: takes the record, keeps the in-sync set, commits writes, and decides which requests may run.
+
+use crate::base::log;
+use crate::base::time::MonoTime;
+use crate::cluster::Cluster;
+use crate::replication::quorum::proposer::{Candidacy, Elector};
+use crate::replication::quorum::record::{Member, Record, Register};
+use crate::replication::quorum::wire::{self, Ack, Heartbeat};
+use crate::replication::quorum::{HEARTBEAT_US, Rule};
+use crate::resp::CommandError;
+use crate::server::client::messages::note_output;
+use crate::server::client::wake;
+use crate::server::quorum::Quorum;
+use crate::server::{ClientId, Server};
+
+use super::{proof, status, transfer, voting};
+use crate::service::cluster::setslot;
+use crate::service::replication::master as replicas;
+use crate::service::slot_migration::export;
+use crate::service::{aof, commit};
+
+/// Requests wait this much longer than `sync-replication-timeout` before they are refused.
+const PATIENCE_US: u64 = 2_000_000;
+/// A master without a record waits this long for the voters, which may know of one, before it serves asynchronously.
+const DISCOVERY_US: u64 = 3_000_000;
+/// The interval at which replicas without an acknowledgement link are asked for one.
+const LINK_REQUEST_US: u64 = 1_000_000;
+
+pub(super) fn step(server: &mut Server, now: MonoTime) {
+    if !server.persistence.has_started {
+        return update_admission(server, now);
+    }
+    let electors = voting::electors(server, now);
+    let before = server.quorum.as_ref().and_then(|quorum| quorum.proposer.committed().cloned());
+    pursue_record(server, now, &electors);
+    follow_record(server, now, before.as_ref());
+    if server.quorum.as_ref().is_some_and(|quorum| quorum.is_leading) {
+        propose_changes(server, now, &electors);
+        send_heartbeats(server, now);
+    }
+    update_admission(server, now);
+    status::update_master(server, now, &electors);
+}
+
+fn pursue_record(server: &mut Server, now: MonoTime, electors: &[Elector]) {
+    let is_member = super::is_member(server);
+    let is_endorsed = voting::is_endorsed(server, now) && proof::may_acknowledge(server);
+    let has_nothing_to_lose = !is_member && is_endorsed && transfer::is_empty_shard(server);
+    let (address, is_enabled) = (own_address(server), server.config.sync_replication);
+    let Some(Quorum { proposer, stored, wants_takeover, .. }) = server.quorum.as_deref_mut() else { return };
+    let has_surveyed = stored.own().active().is_some_and(|record| proposer.has_surveyed(record));
+    if std::mem::take(wants_takeover) || has_nothing_to_lose && has_surveyed && !proposer.is_forced() {
+        proposer.force(now);
+    }
+    let myself = &Member { copy: stored.copy, address };
+    let facts = Candidacy { now, myself, is_member, is_enabled, is_endorsed, electors };
+    if let Some(register) = proposer.advance(stored.store, stored.own(), &facts) {
+        voting::merge_own(server, &register);
+    }
+}
+
+/// The writes of a parked script must not be propagated without the rest.
+fn may_propagate(server: &Server) -> bool {
+    server.scripting.parked.is_none()
+}
+
+/// Acts on a change of the committed record.
+fn follow_record(server: &mut Server, now: MonoTime, before: Option<&Record>) {
+    let may_propagate = may_propagate(server);
+    let Some(quorum) = server.quorum.as_deref_mut() else { return };
+    let Some(record) = quorum.proposer.committed().cloned() else {
+        quorum.is_leading = false;
+        return;
+    };
+    if !quorum.is_leading && may_propagate {
+        begin_term(server, now, &record);
+    }
+    list_members(server, now);
+    let Some(before) = before.filter(|before| before.members != record.members) else { return };
+    let Some(quorum) = server.quorum.as_deref_mut() else { return };
+    let missing = |one: &Record, other: &Record| {
+        one.members.iter().filter(|member| !other.has_member(member.copy)).count() as u64
+    };
+    let dropped = missing(before, &record);
+    quorum.stats.replicas_added += missing(&record, before);
+    quorum.stats.replicas_dropped += dropped;
+    // Only an address has changed.
+    if dropped == 0 && before.members.len() == record.members.len() {
+        return;
+    }
+    let text = format!("The in-sync set is now {} (it was {})", record.shown_members(), before.shown_members());
+    if dropped > 0 {
+        log::warning(&text)
+    } else {
+        log::notice(&text)
+    }
+    if dropped > 0 && record.members.len() <= server.config.min_sync_replicas as usize {
+        commit::drop_uncommitted(server, "fewer replicas than min-sync-replicas have its writes");
+    }
+}
+
+/// Begins to lead. This node may have writes that no client has been told of and that other members lack, so all keys count as
+/// uncommitted until the members have acknowledged a PING behind them.
+fn begin_term(server: &mut Server, now: MonoTime, record: &Record) {
+    log::notice(&format!(
+        "Synchronous replication: this master holds term {}; the in-sync set is {}",
+        record.version.term.number,
+        record.shown_members()
+    ));
+    if record.members.len() > 1 {
+        replicas::activate(server);
+    }
+    let Some(quorum) = server.quorum.as_deref_mut() else { return };
+    quorum.members.begin_term();
+    (quorum.is_leading, quorum.is_successor, quorum.began_at) = (true, false, now);
+    (quorum.timers.heartbeat_at, quorum.timers.link_request_at) = (now, now.plus_us(HEARTBEAT_US));
+    update_admission(server, now);
+    if server.keeps(Rule::CommitLogFirst) {
+        server.propagation.tell_replicas(&[b"PING", wire::LINK_REQUEST]);
+        server.keyspace.unsynced.note_all();
+    }
+    export::find_leftovers(server);
+}
+
+/// Waits for the members of every record that may be the stored one.
+fn list_members(server: &mut Server, now: MonoTime) {
+    let stores_first = server.keeps(Rule::StoreBeforeDrop);
+    let Some(Quorum { proposer, members, follower, stored, .. }) = server.quorum.as_deref_mut() else { return };
+    let committed = proposer.committed().filter(|_| stores_first || proposer.proposed().is_none());
+    let records = committed.into_iter().chain(proposer.proposed());
+    let listed: Vec<&Member> =
+        records.flat_map(|record| &record.members).filter(|member| member.copy != stored.copy).collect();
+    // The timeout of a former master runs from its last heartbeat.
+    members.list(now, &listed, |copy| follower.heard_from(copy).unwrap_or(now));
+}
+
+fn propose_changes(server: &mut Server, now: MonoTime, electors: &[Elector]) {
+    let transfers = may_propagate(server).then(|| transfer::review(server));
+    let (timeout_us, address) = (timeout_us(server), own_address(server));
+    let (is_enabled, waits_first) = (server.config.sync_replication, server.keeps(Rule::WaitBeforeAdd));
+    let Some(Quorum { proposer, members, stored, .. }) = server.quorum.as_deref_mut() else { return };
+    let Some(mut wanted) = proposer.committed().cloned() else { return };
+    wanted.members = members.review(now, timeout_us);
+    if !waits_first {
+        wanted.members.extend(members.outsiders());
+    }
+    wanted.members.push(Member { copy: stored.copy, address });
+    wanted.members.sort_unstable();
+    wanted.transfers = transfers.unwrap_or(wanted.transfers);
+    proposer.follow_electors(&mut wanted, electors);
+    if !is_enabled && wanted.transfers.is_empty() {
+        wanted.members.clear();
+    }
+    if let Some(register) = proposer.propose(now, wanted) {
+        voting::merge_own(server, &register);
+        list_members(server, now);
+    }
+}
+
+fn timeout_us(server: &Server) -> u64 {
+    server.config.sync_replication_timeout as u64 * 1000
+}
+
+/// How long requests wait before they are refused.
+pub(super) fn patience_us(server: &Server) -> u64 {
+    timeout_us(server) + PATIENCE_US
+}
+
+/// The address under which the record lists this node: the one that its master or its cluster knows it by.
+fn own_address(server: &Server) -> String {
+    let listed = server.quorum.as_ref().and_then(|quorum| {
+        let member = quorum.record()?.members.iter().find(|member| member.copy == quorum.stored.copy)?;
+        Some(member.address.clone()).filter(|address| !address.starts_with(':'))
+    });
+    let config = &server.config;
+    let local_ip = || match &server.cluster {
+        Some(cluster) => Some(cluster.nodes().myself().address.ip.clone()),
+        None if !config.replica_announce_ip.is_empty() => Some(config.replica_announce_ip.display().into_owned()),
+        None => {
+            let peer = server.clients.iter().find(|client| client.name.starts_with(b"sentinel-"))?;
+            Some(peer.laddr.rsplit_once(':')?.0.trim_matches(['[', ']']).to_owned())
+        }
+    };
+    listed.unwrap_or_else(|| {
+        shown_address(&local_ip().unwrap_or_default(), if config.port == 0 { config.tls_port } else { config.port })
+    })
+}
+
+fn shown_address(host: &str, port: u16) -> String {
+    format!("{}:{port}", if wire::is_word(host) { host } else { "" })
+}
+
+fn send_heartbeats(server: &mut Server, now: MonoTime) {
+    let may_propagate = may_propagate(server);
+    let Server { quorum: Some(quorum), replication, clients, .. } = server else { return };
+    let is_due = now >= quorum.timers.heartbeat_at;
+    if is_due {
+        quorum.timers.heartbeat_at = now.plus_us(HEARTBEAT_US);
+    }
+    quorum.timers.step_at = quorum.timers.step_at.min(quorum.timers.heartbeat_at);
+    let Some(record) = quorum.proposer.committed() else { return };
+    let (mut written, mut lacks_link) = (Vec::new(), false);
+    for (_, replica) in
+        replication.replicas.iter_mut().filter(|(_, replica)| replica.introduction.is_some() && replica.is_online())
+    {
+        let Some(link) = replica.ack_link.and_then(|link| clients.get_mut(ClientId(link))) else {
+            lacks_link = true;
+            continue;
+        };
+        let is_news = replica.told_record != Some(record.version);
+        if (is_due || is_news) && link.out.is_empty() {
+            replica.told_record = Some(record.version);
+            let register = Register { promised: record.version.term, record: is_news.then(|| record.clone()) };
+            Heartbeat { stamp: now.0, copy: quorum.stored.copy, shard: quorum.stored.shard.clone(), register }
+                .emit(link.out.tail());
+            written.push(link.id);
+        }
+    }
+    // A replica in a cluster opens its link unasked.
+    if lacks_link && may_propagate && server.cluster.is_none() && now >= quorum.timers.link_request_at {
+        quorum.timers.link_request_at = now.plus_us(LINK_REQUEST_US);
+        server.propagation.tell_replicas(&[b"PING", wire::LINK_REQUEST]);
+    }
+    written.into_iter().for_each(|link| note_output(server, link));
+}
+
+/// A replica has come online or opened its acknowledgement link.
+pub(crate) fn note_replica(server: &mut Server) {
+    if let Some(quorum) = server.quorum.as_deref_mut().filter(|quorum| quorum.is_leading) {
+        quorum.timers.link_request_at = MonoTime(0);
+        quorum.wake();
+    }
+}
+
+/// Counts an acknowledgement that came on a replica's acknowledgement link.
+pub(crate) fn handle_ack(server: &mut Server, link: ClientId, text: &[u8]) {
+    let Some((client, mut ack)) = server.replication.replicas.of_ack_link(link.0).zip(Ack::parse(text)) else { return };
+    let Some((replica, mut quorum)) = server.replication.replicas.get(client).zip(server.quorum.take()) else { return };
+    let is_superseded = quorum.proposer.term().is_some_and(|term| ack.promised > term);
+    if quorum.is_leading && !is_superseded {
+        ack.offset = ack.offset.min(replica.cursor);
+        let address = || shown_address(server.replica_ip(ClientId(client)), replica.port);
+        let now = MonoTime(server.host.mono_us());
+        if quorum.members.handle_ack(now, &ack, server.replication.offset(), address) {
+            quorum.wake();
+        }
+    }
+    server.quorum = Some(quorum);
+    if is_superseded {
+        voting::merge_own(server, &Register { promised: ack.promised, record: None });
+    }
+}
+
+/// Notes that the writes of this epoch have been passed to the replication log.
+#[inline]
+pub(crate) fn note_epoch(server: &mut Server, epoch: u64) {
+    if let Some(quorum) = server.quorum.as_deref_mut().filter(|quorum| quorum.committed_epoch.is_some()) {
+        quorum.members.push(epoch, server.replication.offset(), MonoTime(server.host.mono_us()));
+    }
+}
+
+/// Commits the writes that every member has acknowledged, and renews the lease. Called in each turn.
+pub(crate) fn commit(server: &mut Server) {
+    if server.quorum.as_ref().is_none_or(|quorum| quorum.committed_epoch.is_none()) {
+        return;
+    }
+    let (now, may_commit) = (MonoTime(server.host.mono_us()), proof::may_acknowledge(server));
+    let Some(quorum) = server.quorum.as_deref_mut().filter(|quorum| quorum.admission.is_open) else { return };
+    let before = (quorum.committed_epoch, quorum.admission.lease_until);
+    while may_commit && let Some((epoch, at)) = quorum.members.poll_commit() {
+        quorum.committed_epoch = Some(epoch);
+        quorum.stats.note_commit(now.since(at));
+    }
+    let lease_until = lease_until(server, now);
+    let Some(quorum) = server.quorum.as_deref_mut() else { return };
+    quorum.admission.lease_until = lease_until;
+    if before == (quorum.committed_epoch, lease_until) {
+        return;
+    }
+    if quorum.blocked_since.is_some() || !quorum.transfers.finishing.is_empty() {
+        quorum.wake();
+    }
+    if std::mem::take(&mut quorum.admission.has_postponed) {
+        wake::let_go_on(server);
+    }
+    setslot::wake(server);
+}
+
+/// Until when requests may run. Just after its promotion, a master gives its replicas time to reach `min-sync-replicas`.
+fn lease_until(server: &Server, now: MonoTime) -> MonoTime {
+    match server.quorum.as_deref() {
+        Some(quorum)
+            if quorum.is_leading && lacks_replicas(server) && now.since(quorum.began_at) < timeout_us(server) =>
+        {
+            MonoTime(0)
+        }
+        Some(quorum) if quorum.is_leading && server.keeps(Rule::Lease) => quorum.members.lease_until(),
+        _ => MonoTime(u64::MAX),
+    }
+}
+
+fn lacks_replicas(server: &Server) -> bool {
+    let committed = server.quorum.as_ref().and_then(|quorum| quorum.proposer.committed());
+    let replicas = committed.map_or(0, |record| record.members.len().saturating_sub(1));
+    server.config.sync_replication && replicas < server.config.min_sync_replicas as usize
+}
+
+/// Derives from the state of the record whether replies are held and which requests may run.
+pub(super) fn update_admission(server: &mut Server, now: MonoTime) {
+    let is_master = !server.is_replica() && server.sentinel.is_none();
+    let holds = is_master && server.has_in_sync_set();
+    let is_isolated = |cluster: &Cluster| cluster.nodes().myself().is_voter() && !cluster.is_ok();
+    let cannot_ask = !server.persistence.has_started || server.cluster.as_deref().is_some_and(is_isolated);
+    let (lacks_replicas, frozen, epoch) =
+        (lacks_replicas(server), transfer::frozen_slots(server), server.persistence.aof.epoch);
+    let (timeout_us, waits_out_leases) = (timeout_us(server), server.keeps(Rule::WaitOutLease));
+    let is_unsupported =
+        is_master && !holds && voting::electors(server, now).iter().any(|elector| elector.is_unsupported);
+    let is_enabled = server.config.sync_replication;
+    let Some(quorum) = server.quorum.as_deref_mut() else { return };
+    if cannot_ask && quorum.is_starting {
+        quorum.began_at = now;
+    }
+    quorum.is_starting &= is_enabled && !holds && !is_unsupported && now.since(quorum.began_at) < DISCOVERY_US;
+    let free_at = if waits_out_leases { quorum.follower.free_at() } else { MonoTime(0) };
+    if holds && now < free_at {
+        quorum.timers.step_at = quorum.timers.step_at.min(free_at);
+    }
+    let is_open = match holds {
+        true => quorum.is_leading && now >= free_at,
+        false => !quorum.is_starting,
+    };
+    let held_before = quorum.committed_epoch.is_some();
+    quorum.committed_epoch = holds.then(|| quorum.committed_epoch.unwrap_or(epoch - 1));
+    if held_before && !holds {
+        quorum.members = Default::default();
+    }
+    let is_settled = is_open && (!holds || now.since(quorum.began_at) >= timeout_us);
+    let admission = &mut quorum.admission;
+    (admission.is_limited, admission.is_open) = (holds || is_master && is_enabled, is_open);
+    (admission.lacks_replicas, admission.frozen) = (admission.is_limited && lacks_replicas && is_settled, frozen);
+    let lease_until = lease_until(server, now);
+    let Some(quorum) = server.quorum.as_deref_mut() else { return };
+    quorum.admission.lease_until = lease_until;
+    let is_blocked = quorum.admission.is_limited && (!is_open || now >= lease_until);
+    quorum.blocked_since = is_blocked.then(|| quorum.blocked_since.unwrap_or(now));
+    if !is_master {
+        quorum.admission.refusal = None;
+    }
+    if std::mem::take(&mut quorum.admission.has_postponed) {
+        wake::let_go_on(server);
+    }
+    if held_before != holds {
+        aof::follow(server);
+    }
+    server.follow_role();
+}
+
+/// The master's check of a request for its data by a replica.
+///
+/// # Errors
+/// If this node may lack acknowledged writes, so that the sync could destroy the last copy of them.
+pub(crate) fn check_sync(server: &mut Server, client: ClientId) -> Result<(), CommandError> {
+    let introduction = server.replication.replicas.get(client.0).and_then(|replica| replica.introduction.clone());
+    let member = introduction.filter(|introduction| !introduction.shard.is_empty());
+    let Some(quorum) = server.quorum.as_deref_mut().filter(|quorum| quorum.admission.is_limited) else { return Ok(()) };
+    let mut is_superseded = false;
+    if let Some(member) = member.as_ref().filter(|member| member.shard == quorum.stored.shard) {
+        quorum.follower.release(member.copy, member.promised);
+        is_superseded = quorum.proposer.term().is_some_and(|term| member.promised > term);
+        quorum.wake();
+        voting::merge_own(server, &Register { promised: member.promised, record: None });
+    }
+    let Some(quorum) = server.quorum.as_deref() else { return Ok(()) };
+    let may_sync = match quorum.record() {
+        Some(_) => quorum.is_leading && !is_superseded,
+        // The replica knows of a record that this node has not found yet, unless that has been retired.
+        None => quorum.admission.is_open && (member.is_none() || quorum.stored.own().record.is_some()),
+    };
+    match &quorum.admission.refusal {
+        _ if may_sync => Ok(()),
+        None if !quorum.admission.is_open => {
+            Err(CommandError::coded("TRYAGAIN This master is taking over the in-sync set"))
+        }
+        _ => Err(CommandError::coded(
+            "MASTERDOWN This master is not known to have all acknowledged writes (sync-replication)",
+        )),
+    }
+}

@@ -1,0 +1,161 @@
+//! Synchronous replication on a server: a master holds replies until its in-sync replicas have the writes, and every node stores
+//! the shards' records as a voter. See docs/design/sync-replication.md.
+//!
+//! Deliberately absent: the protocol's state machines (`replication::quorum`), and the gate for requests (`dispatch::quorum_gate`).
+//! Called by `node`, `commands`, and the services for replication, commit, slot migration and shutdown.
+
+pub(crate) mod master;
+pub(crate) mod proof;
+pub(crate) mod replica;
+pub(crate) mod state_file;
+mod status;
+pub(crate) mod transfer;
+pub(crate) mod voting;
+
+use crate::base::log;
+use crate::base::time::MonoTime;
+use crate::replication::quorum::{HEARTBEAT_US, Rule};
+use crate::resp::CommandError;
+use crate::server::Server;
+use crate::server::quorum::{Quorum, State};
+
+use super::commit;
+
+/// The interval of steps on a node that only votes.
+const VOTER_STEP_US: u64 = 1_000_000;
+
+/// Does what is due. Called in each turn, also while a script is parked, because other shards need this node's vote.
+/// False if nothing was due.
+#[inline]
+pub(crate) fn run(server: &mut Server) -> bool {
+    let is_due = server
+        .quorum
+        .as_deref()
+        .is_some_and(|quorum| server.now.mono >= quorum.timers.step_at || quorum.saving.has_news());
+    if is_due {
+        step(server);
+    }
+    is_due
+}
+
+/// When `run` has work next.
+pub(crate) fn wakes_at(server: &Server) -> Option<MonoTime> {
+    server.quorum.as_ref().map(|quorum| quorum.timers.step_at)
+}
+
+fn step(server: &mut Server) {
+    let now = MonoTime(server.host.mono_us());
+    voting::follow_shard(server);
+    let takes_part = server.sentinel.is_none() && (server.config.sync_replication || server.has_in_sync_set());
+    let Some(quorum) = server.quorum.as_deref_mut() else { return };
+    quorum.timers.step_at = now.plus_us(if takes_part { HEARTBEAT_US } else { VOTER_STEP_US });
+    if now.since(std::mem::replace(&mut quorum.timers.stepped_at, now)) > 3 * HEARTBEAT_US {
+        quorum.members.excuse(now);
+    }
+    quorum.stats.begin_period_if_due(now);
+    state_file::settle(server);
+    voting::send_saved(server, now);
+    if server.sentinel.is_none() {
+        proof::update(server, now);
+        if server.is_replica() {
+            replica::step(server, now)
+        } else {
+            master::step(server, now)
+        }
+        voting::ask_if_due(server, now);
+        voting::tell_cluster(server, now);
+    }
+    voting::forget_orphans(server, now);
+    state_file::save_if_needed(server);
+    voting::send_saved(server, now);
+}
+
+/// Follows the directives after CONFIG SET.
+pub(crate) fn follow_config(server: &mut Server, is_switched: bool) {
+    if server.config.sync_replication && server.sentinel.is_none() {
+        state_file::open(server);
+    }
+    let now = server.now.mono;
+    let Some(quorum) = server.quorum.as_deref_mut() else { return };
+    quorum.wake();
+    if is_switched && !quorum.is_leading {
+        quorum.began_at = now;
+        quorum.proposer.ask_now(now);
+        master::update_admission(server, now);
+    }
+}
+
+/// Called when the server has become a master or a replica, before it executes another request.
+pub(crate) fn follow_role(server: &mut Server) {
+    if server.quorum.is_none() {
+        return;
+    }
+    voting::follow_shard(server);
+    let is_replica = server.is_replica();
+    if is_replica && server.keeps(Rule::CloseUnknown) {
+        commit::drop_uncommitted(server, "this server is no longer the master");
+    }
+    let now = server.now.mono;
+    let Some(quorum) = server.quorum.as_deref_mut() else { return };
+    quorum.proposer.resign(now);
+    (quorum.members, quorum.transfers) = Default::default();
+    (quorum.is_leading, quorum.is_successor) = (false, false);
+    quorum.wants_takeover &= !is_replica;
+    quorum.is_starting &= !is_replica;
+    (quorum.began_at, quorum.blocked_since) = (now, None);
+    quorum.wake();
+    master::update_admission(server, now);
+}
+
+/// Makes this master, or this replica once it is promoted, the only member of its shard's in-sync set.
+pub(crate) fn force(server: &mut Server) {
+    let Some(quorum) = server.quorum.as_deref_mut().filter(|quorum| quorum.record().is_some()) else { return };
+    log::warning("Forced takeover of the in-sync set: acknowledged writes that this node lacks are lost");
+    quorum.wants_takeover = true;
+    quorum.wake();
+}
+
+/// Holds acknowledgements back until nodes.conf shows the slot that has just been opened or closed. A master also holds all
+/// replies until its replicas have acknowledged what it has propagated so far.
+pub(crate) fn note_slot_change(server: &mut Server) {
+    let Server { quorum: Some(quorum), cluster: Some(cluster), .. } = server else { return };
+    if quorum.record().is_some() {
+        cluster.save_config(server.now);
+        (quorum.has_changed_slots, quorum.awaits_nodes_conf) = (true, true);
+        if quorum.committed_epoch.is_some() {
+            server.propagation.tell_replicas(&[b"PING"]);
+            server.keyspace.unsynced.note_all();
+        }
+    }
+}
+
+/// Is this a master that needs a forced takeover to serve, or to change its in-sync set?
+pub(crate) fn is_stuck(server: &Server) -> bool {
+    let is_stuck = |quorum: &Quorum| {
+        quorum.record().is_some() && (quorum.status.state != State::Active || !quorum.status.reason.is_empty())
+    };
+    !server.is_replica() && server.quorum.as_deref().is_some_and(is_stuck)
+}
+
+/// # Errors
+/// If this replica is outside its shard's in-sync set, so that only a forced takeover can promote it.
+pub(crate) fn check_member(server: &Server, remedy: &str) -> Result<(), CommandError> {
+    match server.quorum.as_deref() {
+        Some(quorum) if quorum.record().is_some() && server.is_replica() && !is_member(server) => {
+            Err(CommandError::err(format!(
+                "This replica is not in the in-sync set, and may lack acknowledged writes. {remedy} promotes it anyway"
+            )))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Does the newest record that this node knows list its copy of the data?
+fn is_member(server: &Server) -> bool {
+    let Some(quorum) = &server.quorum else { return false };
+    quorum
+        .stored
+        .own()
+        .active()
+        .is_some_and(|record| record.has_member(quorum.stored.copy) || !server.keeps(Rule::OnlyMembers))
+}

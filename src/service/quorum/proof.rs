@@ -1,0 +1,103 @@
+//! The proof that a node still has every write that it acknowledged, which keeps it in the in-sync set across a restart.
+//!
+//! There is a proof after a shutdown that saved the data, and at any time under `appendfsync always`. A node acknowledges nothing
+//! while its state file could prove more than is true.
+
+use std::path::Path;
+
+use crate::base::time::MonoTime;
+use crate::config::{AppendFsync, Config};
+use crate::persistence::aof::manifest::Manifest;
+use crate::persistence::aof::{Aof, AofState, Trust};
+use crate::persistence::last_run::fingerprint;
+use crate::replication::quorum::stored::{AofMark, Proof};
+use crate::server::Server;
+use crate::server::quorum::{DataClaim, Quorum};
+
+use crate::service::load;
+
+/// The interval at which the proof follows a growing AOF. After a crash, a restored backup that is more recent goes unnoticed.
+const MARK_US: u64 = 5_000_000;
+/// The interval of steps while acknowledgements wait for a first proof.
+const POLL_US: u64 = 5000;
+
+/// Does the configuration promise that every acknowledged write is on disk?
+pub(super) fn is_always(config: &Config) -> bool {
+    config.appendonly && config.appendfsync == AppendFsync::Always && !config.no_appendfsync_on_rewrite
+}
+
+/// Does this node acknowledge only what it has fsynced?
+pub(super) fn fsyncs(server: &Server) -> bool {
+    is_always(&server.config) && server.persistence.aof.state == AofState::On
+}
+
+/// Would a restart draw the right conclusion about a write that this node acknowledges now?
+pub(super) fn may_acknowledge(server: &Server) -> bool {
+    let Some(quorum) = &server.quorum else { return false };
+    let expected = if fsyncs(server) { DataClaim::Fsynced(quorum.stored.copy) } else { DataClaim::Nothing };
+    !quorum.awaits_nodes_conf && quorum.saving.claims.iter().all(|(_, claim)| *claim == expected)
+}
+
+/// Has `appendfsync always` been turned off, while the state file may still claim it?
+pub(crate) fn claims_too_much(server: &Server) -> bool {
+    let claims_fsync =
+        |quorum: &Quorum| quorum.saving.claims.iter().any(|(_, claim)| matches!(claim, DataClaim::Fsynced(_)));
+    server.quorum.as_deref().is_some_and(claims_fsync) && !fsyncs(server)
+}
+
+/// Brings the proof in line with the persistence that is in force.
+pub(super) fn update(server: &mut Server, now: MonoTime) {
+    let is_wanted = fsyncs(server) && (server.config.sync_replication || server.has_in_sync_set());
+    let aof = &server.persistence.aof;
+    let Some(quorum) = server.quorum.as_deref_mut().filter(|_| server.persistence.has_started) else { return };
+    let (saving, proof) = (&mut quorum.saving, &mut quorum.stored.proof);
+    if !is_wanted {
+        saving.next_mark = None;
+        saving.is_needed |= proof.take().is_some();
+        return;
+    }
+    let has_proof = matches!(proof, Some(Proof::AofAlways(_)));
+    if saving.next_mark.is_none() && (!has_proof || now.since(saving.marked_at) >= MARK_US) {
+        saving.next_mark = mark(aof).map(|mark| (aof.epoch, mark));
+    }
+    let is_synced =
+        |epoch: u64| aof.released >= epoch || !aof.unsynced && aof.syncing_since.is_none() && aof.is_released(epoch);
+    if let Some((_, mark)) = saving.next_mark.take_if(|(epoch, _)| aof.trust == Trust::Good && is_synced(*epoch)) {
+        saving.marked_at = now;
+        saving.is_needed |= proof.replace(Proof::AofAlways(mark)) != Some(Proof::AofAlways(mark));
+    } else if !has_proof && saving.next_mark.is_some() {
+        quorum.timers.step_at = quorum.timers.step_at.min(now.plus_us(POLL_US));
+    }
+}
+
+/// The point that the AOF has reached, unless its files are being replaced.
+fn mark(aof: &Aof) -> Option<AofMark> {
+    let is_whole = aof.state == AofState::On && aof.trust == Trust::Good && aof.committing.is_none();
+    is_whole.then(|| AofMark { base_seq: base_seq(&aof.manifest), bytes: aof.current_bytes() })
+}
+
+fn base_seq(manifest: &Manifest) -> u64 {
+    manifest.base.as_ref().map_or(0, |base| base.seq)
+}
+
+/// The proof for the files that a shutdown leaves.
+pub(super) fn at_shutdown(server: &Server, has_saved: bool) -> Option<Proof> {
+    if server.config.appendonly {
+        return mark(&server.persistence.aof).map(Proof::AofClosed);
+    }
+    has_saved.then(|| fingerprint(&*server.host.disk(), &load::rdb_path(server))).flatten().map(Proof::RdbSaved)
+}
+
+/// Are the files that this process is about to load the ones of this proof?
+pub(super) fn holds(server: &Server, proof: &Proof) -> bool {
+    let (disk, aof) = (server.host.disk(), &server.persistence.aof);
+    let size = |name: &[u8]| disk.size(Path::new(&aof.names.path(name))).unwrap_or(0);
+    let found =
+        AofMark { base_seq: base_seq(&aof.manifest), bytes: aof.manifest.files().map(|file| size(&file.name)).sum() };
+    let loads_aof = server.config.appendonly && !aof.manifest.is_empty();
+    match proof {
+        Proof::AofAlways(mark) => loads_aof && found >= *mark,
+        Proof::AofClosed(mark) => loads_aof && found >= *mark && found.base_seq == mark.base_seq,
+        Proof::RdbSaved(saved) => !loads_aof && fingerprint(&*disk, &load::rdb_path(server)).as_ref() == Some(saved),
+    }
+}

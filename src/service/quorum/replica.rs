@@ -1,0 +1,114 @@
+//! The replica's side: acknowledges the stream and its master's heartbeats, and finds out whether it may be promoted.
+
+use crate::base::link::LinkId;
+use crate::base::time::MonoTime;
+use crate::replication::quorum::HEARTBEAT_US;
+use crate::replication::quorum::record::CopyId;
+use crate::replication::quorum::wire::{Ack, Heartbeat, Introduction};
+use crate::server::Server;
+
+use super::{proof, state_file, status, voting};
+
+/// A replica relies on its master's record for this long after a heartbeat. Later it asks the voters.
+const HEARTBEAT_TRUST_US: u64 = 3 * HEARTBEAT_US;
+/// It relies on their answers for this long.
+const SURVEY_TRUST_US: u64 = 2_000_000;
+
+pub(super) fn step(server: &mut Server, now: MonoTime) {
+    let must_ask = !hears_master(server, now) && server.has_in_sync_set();
+    let Some(quorum) = server.quorum.as_deref_mut() else { return };
+    if must_ask {
+        quorum.proposer.begin_asking(now);
+    } else {
+        quorum.proposer.stop_asking();
+    }
+    status::update_replica(server, now);
+}
+
+fn hears_master(server: &Server, now: MonoTime) -> bool {
+    let link =
+        server.replication.master.as_ref().filter(|master| master.is_up()).and_then(|master| master.ack_link.link);
+    let heard_at = server.quorum.as_ref().and_then(|quorum| quorum.follower.heard_on(link));
+    heard_at.is_some_and(|at| now.since(at) < HEARTBEAT_TRUST_US)
+}
+
+/// Does the master or a quorum confirm that this replica is in the in-sync set? None while neither has answered.
+///
+/// This only keeps a useless candidate out of elections. A promoted replica checks again when it takes the record.
+pub(super) fn membership(server: &Server, now: MonoTime) -> Option<bool> {
+    let quorum = server.quorum.as_deref().filter(|_| server.persistence.has_started)?;
+    let record = quorum.record()?;
+    let is_recent = quorum.proposer.has_heard(record, MonoTime(now.0.saturating_sub(SURVEY_TRUST_US)));
+    (hears_master(server, now) || is_recent && quorum.proposer.has_surveyed(record)).then(|| super::is_member(server))
+}
+
+/// The capability by which this replica offers to take part, whatever its own `sync-replication` says.
+pub(crate) fn introduction(server: &Server, stream_token: String) -> Introduction {
+    let Some(quorum) = server.quorum.as_ref().filter(|quorum| quorum.record().is_some()) else {
+        return Introduction { stream_token, ..Introduction::default() };
+    };
+    let stored = &quorum.stored;
+    Introduction { stream_token, shard: stored.shard.clone(), copy: stored.copy, promised: stored.own().promised }
+}
+
+/// Handles a heartbeat that came on the acknowledgement link.
+pub(crate) fn handle_heartbeat(server: &mut Server, link: LinkId, heartbeat: Heartbeat) {
+    state_file::open(server);
+    let now = MonoTime(server.host.mono_us());
+    let Some(quorum) = server.quorum.as_deref_mut() else { return };
+    if heartbeat.shard != quorum.stored.shard {
+        // In a cluster the bus is about to announce the master's shard.
+        if server.cluster.is_some() {
+            return;
+        }
+        voting::join_shard(quorum, heartbeat.shard);
+    }
+    let is_news = quorum.proposer.is_asking() || quorum.follower.heard_on(Some(link)).is_none();
+    quorum.follower.handle_heartbeat(now, link, heartbeat.copy, heartbeat.register.promised, heartbeat.stamp);
+    if is_news {
+        quorum.wake();
+    }
+    voting::merge_own(server, &heartbeat.register);
+}
+
+/// The acknowledgement to send, if one is due.
+pub(crate) fn poll_ack(server: &mut Server) -> Option<Ack> {
+    let saving = &server.quorum.as_ref().filter(|_| !server.replication.has_failed_command)?.saving;
+    let link = server.replication.master.as_ref().filter(|master| master.is_up())?.ack_link.link?;
+    // A member must know after a restart that its shard has a record.
+    let is_saved = saving.file.written() > 0;
+    if !is_saved || !proof::may_acknowledge(server) || proof::is_always(&server.config) && !proof::fsyncs(server) {
+        return None;
+    }
+    let offset = match proof::fsyncs(server) {
+        true => server.replication.fsynced_offset(server.persistence.aof.synced_offset),
+        false => server.replication.offset(),
+    };
+    let quorum = server.quorum.as_deref_mut()?;
+    quorum.follower.poll_ack(link, quorum.stored.copy, quorum.stored.own().promised, offset)
+}
+
+/// Leaves the in-sync set, because this node's data are about to be replaced.
+pub(crate) fn discard_copy(server: &mut Server) {
+    server.replication.has_failed_command = false;
+    leave_set(server);
+    if let Some(quorum) = server.quorum.as_deref_mut().filter(|_| server.cluster.is_none()) {
+        // The new data may be of a master without an in-sync set. Any other master's heartbeats name its shard.
+        voting::join_shard(quorum, server.rng.hex_digits(40));
+    }
+}
+
+/// Leaves the in-sync set until the next full sync, because this node's data may differ from its master's.
+pub(crate) fn note_failed_command(server: &mut Server) {
+    if !std::mem::replace(&mut server.replication.has_failed_command, true) {
+        leave_set(server);
+    }
+}
+
+fn leave_set(server: &mut Server) {
+    if let Some(quorum) = server.quorum.as_deref_mut() {
+        (quorum.stored.copy, quorum.stored.proof) = (CopyId(server.rng.next_u64()), None);
+        (quorum.saving.is_needed, quorum.saving.next_mark) = (true, None);
+        quorum.wake();
+    }
+}

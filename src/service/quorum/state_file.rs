@@ -1,0 +1,169 @@
+//! Opens and writes the state file of synchronous replication (`replication::quorum::stored`).
+
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+
+use crate::base::disk::{self, reason};
+use crate::base::log;
+use crate::persistence::state_file::StateFile;
+use crate::replication::quorum::Rule;
+use crate::replication::quorum::follower::Follower;
+use crate::replication::quorum::record::{CopyId, StoreId};
+use crate::replication::quorum::stored::{Proof, Stored};
+use crate::server::Server;
+use crate::server::quorum::{DataClaim, Quorum, Saving};
+
+use super::proof;
+
+impl Saving {
+    /// Has a text been written since the last step?
+    pub(super) fn has_news(&self) -> bool {
+        self.claims.get(1).is_some_and(|(number, _)| self.file.written() >= *number)
+    }
+
+    /// The number of the text that holds all registers as they are now.
+    pub(super) fn note_register_change(&mut self) {
+        (self.is_needed, self.registers_number) = (true, self.file.ordered() + 1);
+    }
+}
+
+/// Reads the file that an earlier process has left. Called before the data files are loaded.
+///
+/// # Errors
+/// If the file cannot be read or understood.
+pub(crate) fn open_at_start(server: &mut Server) -> Result<(), String> {
+    let path = path(server);
+    let remedy = "Delete the file to start as a new voter that is outside the in-sync set";
+    let mut stored = match disk::read_all(&*server.host.disk(), &path) {
+        Ok(text) => Stored::parse(&text).map_err(|why| format!("{} is corrupt: {why}. {remedy}", path.display()))?,
+        Err(error) if error.kind() == ErrorKind::NotFound => {
+            super::follow_config(server, true);
+            return Ok(());
+        }
+        Err(error) => return Err(format!("Cannot read {}: {}", path.display(), reason(&error))),
+    };
+    let claim = claim_of(&stored);
+    let is_proven = stored.proof.as_ref().is_some_and(|proof| proof::holds(server, proof));
+    if !is_proven && server.keeps(Rule::ProveData) {
+        if stored.own().active().is_some_and(|record| record.has_member(stored.copy)) {
+            log::warning("This node may have lost acknowledged writes in its restart; it has left the in-sync set");
+        }
+        (stored.copy, stored.proof) = (CopyId(server.rng.next_u64()), None);
+    }
+    install(server, stored, claim)?;
+    super::follow_role(server);
+    Ok(())
+}
+
+/// Creates the state, unless it exists.
+pub(super) fn open(server: &mut Server) {
+    if server.quorum.is_some() {
+        return;
+    }
+    let rng = &mut server.rng;
+    let stored = Stored::new(StoreId(rng.next_u64()), CopyId(rng.next_u64()), rng.hex_digits(40));
+    if let Err(why) = install(server, stored, DataClaim::Nothing) {
+        log::warning(&why);
+    }
+}
+
+fn install(server: &mut Server, stored: Stored, on_disk: DataClaim) -> Result<(), String> {
+    let (path, now) = (path(server), server.now.mono);
+    let file = StateFile::open(&mut *server.host, "sync-state", path, "Changes of in-sync sets").map_err(|error| {
+        format!("Cannot start the thread for the state of synchronous replication: {}", reason(&error))
+    })?;
+    let saving = Saving {
+        file,
+        is_needed: true,
+        registers_number: 1,
+        claims: [(0, on_disk)].into(),
+        outbox: Default::default(),
+        next_mark: None,
+        marked_at: now,
+    };
+    server.quorum = Some(Box::new(Quorum {
+        follower: if stored.own().active().is_some() { Follower::after_restart(now) } else { Follower::default() },
+        stored,
+        saving,
+        proposer: Default::default(),
+        members: Default::default(),
+        admission: Default::default(),
+        status: Default::default(),
+        logged_status: Default::default(),
+        committed_epoch: None,
+        is_leading: false,
+        began_at: now,
+        blocked_since: None,
+        is_successor: false,
+        wants_takeover: false,
+        is_starting: !server.persistence.has_started,
+        has_changed_slots: false,
+        awaits_nodes_conf: false,
+        transfers: Default::default(),
+        orphans: Default::default(),
+        timers: Default::default(),
+        stats: Default::default(),
+    }));
+    super::voting::follow_shard(server);
+    Ok(())
+}
+
+/// The file lies beside nodes.conf or sentinel.conf. Other servers may share a directory, so their port is part of the name.
+fn path(server: &Server) -> PathBuf {
+    let config = &server.config;
+    let name = if server.sentinel.is_some() {
+        format!("{}.sync", server.identity.config_file)
+    } else if config.cluster_enabled {
+        format!("{}.sync", config.cluster_config_file.display())
+    } else {
+        format!("replication-{}.sync", if config.port == 0 { config.tls_port } else { config.port })
+    };
+    server.host.disk().absolute(Path::new(&name))
+}
+
+fn claim_of(stored: &Stored) -> DataClaim {
+    match stored.proof {
+        None => DataClaim::Nothing,
+        Some(Proof::AofAlways(_)) => DataClaim::Fsynced(stored.copy),
+        Some(Proof::AofClosed(_) | Proof::RdbSaved(_)) => DataClaim::Closed,
+    }
+}
+
+/// Notes which texts have been written, and repeats a write that has failed.
+pub(super) fn settle(server: &mut Server) {
+    let Some(quorum) = server.quorum.as_deref_mut() else { return };
+    let saving = &mut quorum.saving;
+    while saving.has_news() {
+        saving.claims.pop_front();
+    }
+    saving.is_needed |= saving.file.take_retry(server.now.mono);
+}
+
+pub(super) fn save_if_needed(server: &mut Server) {
+    let Some(Quorum { saving, stored, .. }) = server.quorum.as_deref_mut() else { return };
+    if !std::mem::take(&mut saving.is_needed) {
+        return;
+    }
+    saving.file.save(stored.emit());
+    let (number, claim) = (saving.file.ordered(), claim_of(stored));
+    // While the disk is full, texts with the same claim share an entry.
+    if saving.claims.len() > 8 && saving.claims.back().is_some_and(|(_, last)| *last == claim) {
+        saving.claims.pop_back();
+    }
+    saving.claims.push_back((number, claim));
+}
+
+/// Records which files hold this node's data, after their last write. `has_saved`: the shutdown has saved the RDB file.
+pub(crate) fn note_shutdown(server: &mut Server, has_saved: bool) {
+    let Some(proof) = proof::at_shutdown(server, has_saved).filter(|_| server.has_in_sync_set()) else { return };
+    let Some(quorum) = server.quorum.as_deref_mut() else { return };
+    (quorum.stored.proof, quorum.saving.is_needed) = (Some(proof), true);
+    save_if_needed(server);
+    while server
+        .quorum
+        .as_ref()
+        .is_some_and(|quorum| quorum.saving.file.is_written(quorum.saving.file.ordered()).is_none())
+    {
+        server.host.wait_for_jobs();
+    }
+}

@@ -1,0 +1,137 @@
+//! The state of synchronous replication in words: for INFO, the log, and the error of refused requests.
+
+use crate::base::log;
+use crate::base::time::MonoTime;
+use crate::replication::quorum::proposer::Elector;
+use crate::replication::quorum::record::Record;
+use crate::server::Server;
+use crate::server::quorum::{Quorum, State, Status};
+
+use super::{master, proof, replica, transfer, voting};
+use crate::service::commit;
+
+/// A master reports that the voters do not answer once a change of its record has waited for this long.
+const UNANSWERED_US: u64 = 1_000_000;
+
+pub(super) fn update_master(server: &mut Server, now: MonoTime, electors: &[Elector]) {
+    let (patience_us, is_transferring) = (master::patience_us(server), transfer::is_pending(server));
+    let Some(quorum) = server.quorum.as_deref_mut() else { return };
+    let since = &mut quorum.transfers.frozen_since;
+    *since = is_transferring.then(|| since.unwrap_or(now));
+    let is_overdue = |since: Option<MonoTime>| since.is_some_and(|since| now.since(since) >= patience_us);
+    let (is_down, is_transfer_stuck) = (is_overdue(quorum.blocked_since), is_overdue(quorum.transfers.frozen_since));
+    let Some(quorum) = server.quorum.as_deref() else { return };
+    let unsupported = electors
+        .iter()
+        .find(|elector| elector.is_unsupported)
+        .map(|elector| format!("voter {} cannot take part (Redis, Valkey or an older Russet)", elector.name));
+    let blocked = if is_down { State::Down } else { State::Waiting };
+    let (state, reason) = match (quorum.record(), unsupported) {
+        _ if !quorum.admission.is_limited => (State::Off, String::new()),
+        (Some(record), _) if quorum.blocked_since.is_some() => (blocked, why_blocked(server, quorum, record, now)),
+        (None, _) if !quorum.admission.is_open => (blocked, "asking the voters for the in-sync set".to_owned()),
+        (None, unsupported) => (State::Inactive, unsupported.unwrap_or_else(|| why_inactive(server, quorum, electors))),
+        (Some(_), _) if !server.config.sync_replication => (State::Unguaranteed, "being turned off".to_owned()),
+        (Some(_), Some(unsupported)) => (State::Unguaranteed, unsupported),
+        (Some(_), None) if is_transfer_stuck => {
+            (State::Active, "a slot migration waits for the other shard".to_owned())
+        }
+        (Some(record), None) if !hears_voters(server, quorum, record, now) => (State::Active, no_quorum(server)),
+        (Some(_), None) => (State::Active, String::new()),
+    };
+    let code = if server.cluster.is_some() { "CLUSTERDOWN" } else { "MASTERDOWN" };
+    let refusal = match state {
+        State::Down => Some(format!("{code} Synchronous replication: {reason}")),
+        _ => is_transfer_stuck
+            .then(|| "TRYAGAIN The slot is changing its owner, and the other shard does not answer".to_owned()),
+    };
+    if state == State::Down {
+        commit::drop_uncommitted(server, "the in-sync replicas have not acknowledged its writes");
+    }
+    server.quorum.iter_mut().for_each(|quorum| quorum.admission.refusal.clone_from(&refusal));
+    set(server, Status { state, reason });
+}
+
+fn hears_voters(server: &Server, quorum: &Quorum, record: &Record, now: MonoTime) -> bool {
+    // Sentinels are asked every second, the nodes of a cluster only about changes.
+    let since = match server.cluster {
+        Some(_) => quorum.proposer.asking_since().filter(|since| now.since(*since) >= UNANSWERED_US),
+        None => Some(MonoTime(now.0.saturating_sub(3 * UNANSWERED_US))),
+    };
+    since.is_none_or(|since| quorum.proposer.has_heard(record, since))
+}
+
+fn takeover_command(server: &Server) -> &'static str {
+    if server.cluster.is_some() { "CLUSTER FAILOVER TAKEOVER" } else { "FAILOVER TAKEOVER" }
+}
+
+fn no_quorum(server: &Server) -> String {
+    let command = takeover_command(server);
+    format!(
+        "a majority of the voters does not answer, so the in-sync set cannot change. If they are gone for good, run {command}"
+    )
+}
+
+fn why_blocked(server: &Server, quorum: &Quorum, record: &Record, now: MonoTime) -> String {
+    let (members, command) = (record.shown_members(), takeover_command(server));
+    if quorum.saving.file.is_written(quorum.saving.file.ordered()) == Some(false) {
+        "the state file cannot be written".to_owned()
+    } else if voting::is_excluded(server) {
+        format!(
+            "this master may lack acknowledged writes. Waiting for a node of the in-sync set ({members}) that still has its data; \
+             {command} accepts the loss"
+        )
+    } else if quorum.proposer.is_asking() && !quorum.proposer.has_surveyed(record) {
+        no_quorum(server)
+    } else if quorum.is_leading {
+        format!("waiting for the in-sync set ({members})")
+    } else if !voting::is_endorsed(server, now) {
+        "the voters do not regard this server as the master".to_owned()
+    } else if !proof::may_acknowledge(server) {
+        "waiting for the disk".to_owned()
+    } else {
+        "taking over the in-sync set".to_owned()
+    }
+}
+
+fn why_inactive(server: &Server, quorum: &Quorum, electors: &[Elector]) -> String {
+    match electors.iter().find(|elector| !quorum.proposer.answers().contains_key(&elector.name)) {
+        _ if quorum.saving.file.written() == 0 => "the state file cannot be written".to_owned(),
+        Some(elector) => format!("voter {} does not answer", elector.name),
+        None if electors.is_empty() && server.cluster.is_none() => {
+            "no sentinel that can take part monitors this server as a master (Redis, Valkey and older Russet sentinels cannot, nor can a user without +replconf)".to_owned()
+        }
+        None => "waiting for every voter to answer".to_owned(),
+    }
+}
+
+pub(super) fn update_replica(server: &mut Server, now: MonoTime) {
+    let Some(quorum) = server.quorum.as_deref() else { return };
+    let (state, reason) = match (quorum.record(), replica::membership(server, now)) {
+        (None, _) if server.config.sync_replication => (State::Inactive, "the master has no in-sync set".to_owned()),
+        (None, _) => (State::Off, String::new()),
+        (Some(_), _) if server.replication.has_failed_command => {
+            (State::OutOfSync, "a command from the master has failed here; this replica needs a full sync".to_owned())
+        }
+        (Some(_), Some(true)) => (State::InSync, String::new()),
+        (Some(_), None) if super::is_member(server) => {
+            (State::Waiting, "neither the master nor a majority of the voters answers".to_owned())
+        }
+        (Some(record), _) => (State::OutOfSync, format!("the in-sync set is {}", record.shown_members())),
+    };
+    set(server, Status { state, reason });
+}
+
+/// Logs a change of the status. Short waits are part of normal operation.
+fn set(server: &mut Server, status: Status) {
+    let Some(quorum) = server.quorum.as_deref_mut() else { return };
+    if status.state != State::Waiting && status != quorum.logged_status {
+        let Status { state, reason } = &status;
+        match reason.as_str() {
+            "" => log::notice(&format!("Synchronous replication is {}", state.name())),
+            _ => log::warning(&format!("Synchronous replication is {}: {reason}", state.name())),
+        }
+        quorum.logged_status = status.clone();
+    }
+    quorum.status = status;
+}

@@ -1,0 +1,243 @@
+//! The change of owner in an atomic slot migration between two shards that have in-sync sets: a two-phase commit in their records.
+//!
+//! 1. The target has committed all keys. The source commits `Offered`, and from then on none of its nodes serves the slots.
+//! 2. The target's master sees that record, and commits `Taken`, or `Refused` if its import has ended.
+//! 3. After `Taken` the target claims the slots on the bus. It repeats the claim if a failover has undone it.
+//! 4. The source removes its entry when it has lost the slots or was refused. Then the target removes its own.
+//!
+//! Either shard may fail over at any step, since its next master finds the entry in the record.
+
+use crate::base::slot::Slot;
+use crate::cluster::Cluster;
+use crate::cluster::node::{MYSELF, NodeId};
+use crate::cluster::slots::SlotSet;
+use crate::replication::quorum::Rule;
+use crate::replication::quorum::record::{Record, Transfer, TransferStep};
+use crate::server::Server;
+use crate::server::slot_migration::MoveState;
+
+use crate::service::slot_migration::{export, import};
+
+const REFUSED: &str = "The target shard has refused the slots";
+
+/// Does a migration to this node change the slots' owner through the records?
+pub(crate) fn is_recorded(server: &Server, target: &NodeId) -> bool {
+    let Some((quorum, shard)) = server.quorum.as_ref().zip(shard_of(server, target)) else { return false };
+    let has_set = quorum.stored.registers.get(&shard).is_some_and(|register| register.active().is_some());
+    has_set && quorum.is_leading && server.config.sync_replication && server.keeps(Rule::RecordTransfers)
+}
+
+pub(super) fn shard_of(server: &Server, node: &NodeId) -> Option<String> {
+    let nodes = server.cluster.as_ref()?.nodes();
+    Some(nodes.get(nodes.find(node)?)?.shard_id.to_string())
+}
+
+/// Notes another shard's committed record. True if that shard waits to hear that this one has finished a transfer.
+pub(super) fn note_committed(server: &mut Server, shard: String, record: Record) -> bool {
+    let Some(quorum) = server.quorum.as_deref_mut().filter(|quorum| quorum.is_leading) else { return false };
+    let names_this = record.transfers.iter().any(|transfer| transfer.peer == quorum.stored.shard);
+    let is_named = quorum.record().is_some_and(|own| own.transfers.iter().any(|transfer| transfer.peer == shard));
+    let known = quorum.transfers.announced.get(&shard);
+    if (names_this || is_named || known.is_some()) && known.is_none_or(|known| known.version < record.version) {
+        quorum.transfers.announced.insert(shard, record);
+        quorum.wake();
+    }
+    names_this && !is_named
+}
+
+/// Advances the transfers of a leading master. Returns the entries that its record should have.
+pub(super) fn review(server: &mut Server) -> Vec<Transfer> {
+    let Some(quorum) = server.quorum.as_ref().filter(|_| server.cluster.is_some()) else { return Vec::new() };
+    let Some(record) = quorum.proposer.proposed().or(quorum.proposer.committed()) else { return Vec::new() };
+    let mut transfers = record.transfers.clone();
+    let listed: Vec<String> = transfers.iter().map(|transfer| transfer.name.clone()).collect();
+    claim_slots(server);
+    transfers.retain(|transfer| is_unfinished(server, transfer));
+    let new = new_offers(server).into_iter().chain(decisions(server, &listed));
+    transfers.extend(new.filter(|transfer| !listed.contains(&transfer.name)));
+    transfers
+}
+
+fn is_unfinished(server: &mut Server, transfer: &Transfer) -> bool {
+    let Some((quorum, cluster)) = server.quorum.as_ref().zip(server.cluster.as_deref()) else { return true };
+    // The operator may have forgotten the other shard, or forced it to serve asynchronously.
+    let exists = cluster.nodes().iter().any(|(_, node)| node.shard_id.as_str() == transfer.peer)
+        && quorum.stored.registers.get(&transfer.peer).is_none_or(|register| register.active().is_some());
+    let other = quorum.transfers.announced.get(&transfer.peer);
+    let other_step = other
+        .and_then(|other| other.transfers.iter().find(|entry| entry.name == transfer.name))
+        .map(|entry| entry.step);
+    match (transfer.step, other_step) {
+        (TransferStep::Offered, Some(TransferStep::Taken(_))) if exists => {
+            slots_of(transfer).iter().any(|slot| is_in_own_shard(cluster, slot))
+        }
+        (TransferStep::Offered, None | Some(TransferStep::Offered)) if exists => true,
+        (TransferStep::Offered, _) => {
+            let found = server.slot_moves.exports.iter().find(|(_, export)| export.about.name == transfer.name);
+            if let Some(number) = found.map(|(number, _)| *number) {
+                export::give_up(server, number, REFUSED);
+            }
+            false
+        }
+        (TransferStep::Taken(offer) | TransferStep::Refused(offer), _) => {
+            exists && (other_step.is_some() || other.is_none_or(|other| other.version <= offer))
+        }
+    }
+}
+
+fn new_offers(server: &Server) -> Vec<Transfer> {
+    let offered = server.slot_moves.exports.values().filter(|export| export.is_offered);
+    let offer = |about: &crate::server::slot_migration::SlotMove| {
+        let slots =
+            about.slots.ranges().into_iter().map(|range| (*range.start() as u16, *range.end() as u16)).collect();
+        Some(Transfer {
+            name: about.name.clone(),
+            peer: shard_of(server, &about.target)?,
+            slots,
+            step: TransferStep::Offered,
+        })
+    };
+    offered.filter_map(|export| offer(&export.about)).collect()
+}
+
+/// Decides on the offers to this shard that have no entry yet.
+fn decisions(server: &mut Server, listed: &[String]) -> Vec<Transfer> {
+    let Some(quorum) = server.quorum.as_deref_mut() else { return Vec::new() };
+    quorum.transfers.finishing.retain(|name, _| !listed.contains(name));
+    let mut offers = Vec::new();
+    for (source, record) in &quorum.transfers.announced {
+        let is_open = |transfer: &&Transfer| {
+            transfer.step == TransferStep::Offered
+                && transfer.peer == quorum.stored.shard
+                && !listed.contains(&transfer.name)
+        };
+        offers.extend(
+            record
+                .transfers
+                .iter()
+                .filter(is_open)
+                .map(|offer| (Transfer { peer: source.clone(), ..offer.clone() }, record.version)),
+        );
+    }
+    // The source may have withdrawn an offer by force.
+    quorum.transfers.finishing.retain(|name, _| offers.iter().any(|(offer, _)| offer.name == *name));
+    let mut decided = Vec::new();
+    for (offer, version) in offers {
+        finish_import(server, &offer.name);
+        let step = match server.quorum.as_ref().and_then(|quorum| quorum.transfers.finishing.get(&offer.name)) {
+            None => TransferStep::Refused(version),
+            Some(epoch) if is_durable(server, *epoch) => TransferStep::Taken(version),
+            Some(_) => continue,
+        };
+        decided.push(Transfer { step, ..offer });
+    }
+    decided
+}
+
+/// Makes the keys of a complete import ordinary keys. They are in slots of another shard, so nobody is served from them yet.
+fn finish_import(server: &mut Server, name: &str) {
+    let is_ready = |about: &crate::server::slot_migration::SlotMove| {
+        about.name == name && about.state == MoveState::AskingForSlots
+    };
+    let Some((&number, _)) = server.slot_moves.imports.iter().find(|(_, import)| is_ready(&import.about)) else {
+        return;
+    };
+    if server.slot_moves.prevent_failover {
+        return;
+    }
+    let epoch = server.persistence.aof.epoch;
+    server.quorum.iter_mut().for_each(|quorum| _ = quorum.transfers.finishing.insert(name.to_owned(), epoch));
+    import::finish(server, number, MoveState::Success, "");
+}
+
+fn is_durable(server: &Server, epoch: u64) -> bool {
+    let aof = &server.persistence.aof;
+    let is_gathered = epoch < aof.epoch || !server.propagation.enabled;
+    is_gathered && server.is_committed(epoch) && (!aof.holds_replies || aof.is_released(epoch))
+}
+
+/// Claims the slots that the committed record gives to this master, but that the bus does not.
+fn claim_slots(server: &mut Server) {
+    let Server { quorum: Some(quorum), cluster: Some(cluster), now, .. } = server else { return };
+    let is_current = quorum.admission.is_open && now.mono < quorum.admission.lease_until && cluster.is_up_to_date(*now);
+    let Some(record) = quorum.proposer.committed().filter(|_| is_current) else { return };
+    let taken = union(record.transfers.iter().filter(|transfer| matches!(transfer.step, TransferStep::Taken(_))));
+    let mut missing = taken.clone().unwrap_or_default().without(&cluster.nodes().myself().slots);
+    // A former master keeps the slots that it claimed just before its failover, but the keys are here.
+    if record.members.len() == 1 {
+        let myself = cluster.nodes().myself();
+        let former = cluster
+            .nodes()
+            .iter()
+            .filter(|(key, node)| *key != MYSELF && node.is_voter() && node.shard_id == myself.shard_id);
+        former.flat_map(|(_, node)| node.slots.iter()).for_each(|slot| missing.insert(slot));
+    }
+    if !missing.is_empty() {
+        cluster.claim_slots(*now, &missing);
+    }
+    // A replica of the source may have been elected meanwhile. The voters have reported its epoch by now.
+    if std::mem::replace(&mut quorum.transfers.had_taken, taken.is_some()) && taken.is_none() {
+        cluster.renew_claim(*now);
+    }
+}
+
+fn is_in_own_shard(cluster: &Cluster, slot: Slot) -> bool {
+    let nodes = cluster.nodes();
+    nodes.owner(slot).and_then(|owner| nodes.get(owner)).is_some_and(|owner| owner.shard_id == nodes.myself().shard_id)
+}
+
+fn slots_of(transfer: &Transfer) -> SlotSet {
+    transfer.slots.iter().flat_map(|(first, last)| (*first..=*last).filter_map(|slot| Slot::new(slot.into()))).collect()
+}
+
+fn union<'a>(transfers: impl Iterator<Item = &'a Transfer>) -> Option<SlotSet> {
+    let slots: Vec<Slot> = transfers.flat_map(|transfer| slots_of(transfer).iter().collect::<Vec<_>>()).collect();
+    (!slots.is_empty()).then(|| slots.into_iter().collect())
+}
+
+/// The entries of every record of this shard that may be the stored one.
+fn entries(server: &Server) -> impl Iterator<Item = &Transfer> {
+    let records = server
+        .quorum
+        .iter()
+        .flat_map(|quorum| quorum.proposer.committed().into_iter().chain(quorum.stored.own().active()));
+    records.flat_map(|record| &record.transfers)
+}
+
+/// The slots that this shard has offered, and must not serve.
+pub(super) fn frozen_slots(server: &Server) -> Option<Box<SlotSet>> {
+    union(entries(server).filter(|transfer| transfer.step == TransferStep::Offered)).map(Box::new)
+}
+
+/// The slots that this shard has taken, whatever the bus says about them.
+pub(crate) fn taken_slots(server: &Server) -> Option<SlotSet> {
+    union(entries(server).filter(|transfer| matches!(transfer.step, TransferStep::Taken(_))))
+}
+
+/// The slots whose keys must stay although another node is their owner on the bus.
+pub(crate) fn protected_slots(server: &Server) -> SlotSet {
+    let Some((quorum, cluster)) =
+        server.quorum.as_ref().zip(server.cluster.as_deref()).filter(|_| server.has_in_sync_set())
+    else {
+        return SlotSet::default();
+    };
+    let announced = quorum.transfers.announced.values().flat_map(|record| &record.transfers);
+    let finishing =
+        union(announced.filter(|transfer| quorum.transfers.finishing.contains_key(&transfer.name))).unwrap_or_default();
+    let taken = taken_slots(server).unwrap_or_default();
+    let is_protected = |slot: &Slot| finishing.has(*slot) || taken.has(*slot) || is_in_own_shard(cluster, *slot);
+    server.slot_moves.leftovers.iter().filter(is_protected).collect()
+}
+
+/// Is this shard between two owners of some slots?
+pub(crate) fn is_pending(server: &Server) -> bool {
+    entries(server).next().is_some()
+        || server.quorum.as_ref().is_some_and(|quorum| !quorum.transfers.finishing.is_empty())
+}
+
+/// Is this a cluster master that is responsible for no key?
+pub(super) fn is_empty_shard(server: &Server) -> bool {
+    let is_empty =
+        |cluster: &Cluster| !cluster.nodes().myself().is_voter() && cluster.has_open_slots() == (false, false);
+    server.cluster.as_deref().is_some_and(is_empty) && !is_pending(server)
+}

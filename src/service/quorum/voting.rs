@@ -1,0 +1,355 @@
+//! The exchange of registers between proposers and voters.
+//!
+//! In a cluster the messages travel on the bus, and every node stores every shard's register. Under Sentinel the server has no
+//! connection of its own: it pushes requests to the subscribers of the hello channel, and sentinels reply by `REPLCONF sync-vote`.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::base::time::MonoTime;
+use crate::cluster::QuorumFacts;
+use crate::cluster::node::{MYSELF, Node, NodeFlags, NodeId};
+use crate::pubsub::Kind as ChannelKind;
+use crate::replication::quorum::proposer::{Answer, Elector};
+use crate::replication::quorum::record::{Register, Voter};
+use crate::replication::quorum::wire::{Kind, Message, SentinelView};
+use crate::sentinel::{HELLO_CHANNEL, QUORUM_PREFIX};
+use crate::server::Server;
+use crate::server::client::messages;
+use crate::server::quorum::{Quorum, Recipient};
+
+use super::{replica, state_file, transfer};
+
+/// A sentinel's answer describes its group for this long.
+const SENTINEL_TRUST_US: u64 = 3_000_000;
+/// The register of a shard of which no node is known is dropped after this time.
+const ORPHAN_US: u64 = 600_000_000;
+/// Requests about further shards are ignored.
+const SHARDS_MAX: usize = 32_768;
+/// Messages are dropped while so many wait for the disk. Proposers repeat their requests.
+const OUTBOX_MAX: usize = 4096;
+
+/// Keeps the name of a cluster node's shard up to date.
+pub(super) fn follow_shard(server: &mut Server) {
+    if let Server { quorum: Some(quorum), cluster: Some(cluster), .. } = server
+        && quorum.stored.shard != cluster.nodes().myself().shard_id.as_str()
+    {
+        quorum.stored.shard = cluster.nodes().myself().shard_id.to_string();
+        quorum.proposer = Default::default();
+    }
+}
+
+/// Makes a server outside a cluster a node of this shard. It has no use for its former shard's register.
+pub(super) fn join_shard(quorum: &mut Quorum, shard: String) {
+    quorum.stored.registers.clear();
+    (quorum.stored.shard, quorum.proposer) = (shard, Default::default());
+    quorum.saving.note_register_change();
+}
+
+/// Merges a register into that of this node's shard.
+pub(super) fn merge_own(server: &mut Server, register: &Register) {
+    if let Some(quorum) = server.quorum.as_deref_mut() {
+        merge(quorum, &quorum.stored.shard.clone(), register);
+    }
+}
+
+fn merge(quorum: &mut Quorum, shard: &str, register: &Register) {
+    if quorum.stored.merge(shard, register) {
+        quorum.saving.note_register_change();
+        quorum.wake();
+    }
+}
+
+/// Queues this node's register of a shard.
+fn send(server: &mut Server, to: Recipient, shard: &str, kind: Kind) {
+    let id = match (&server.cluster, &server.sentinel) {
+        (Some(cluster), _) => cluster.nodes().myself().id.as_str(),
+        (None, Some(sentinel)) => sentinel.id(),
+        (None, None) => "server",
+    };
+    let Some(quorum) = server.quorum.as_deref_mut().filter(|quorum| quorum.saving.outbox.len() < OUTBOX_MAX) else {
+        return;
+    };
+    let from = Voter { name: Voter::name_of(id).to_owned(), store: quorum.stored.store };
+    let register = quorum.stored.registers.get(shard).cloned().unwrap_or_default();
+    let message = Message { from, shard: shard.to_owned(), register, kind };
+    quorum.saving.outbox.push_back((quorum.saving.registers_number, to, message));
+    quorum.wake();
+}
+
+/// Sends this node's register to the voters if the proposer wants that.
+pub(super) fn ask_if_due(server: &mut Server, now: MonoTime) {
+    let is_replica = server.is_replica();
+    let Some(quorum) = server.quorum.as_deref_mut() else { return };
+    // A master spreads even a retired record, for voters that have missed it.
+    if !quorum.proposer.is_asking() && (is_replica || quorum.stored.own().record.is_none()) {
+        return;
+    }
+    let has_transfers = quorum.record().is_some_and(|record| !record.transfers.is_empty());
+    if quorum.proposer.poll_ask(now, has_transfers) {
+        request(server, Recipient::Voters);
+    }
+    if let Some(quorum) = server.quorum.as_deref_mut() {
+        quorum.timers.step_at = quorum.timers.step_at.min(quorum.proposer.ask_at());
+    }
+}
+
+fn request(server: &mut Server, to: Recipient) {
+    let is_excluded = is_excluded(server);
+    let Some(quorum) = &server.quorum else { return };
+    let version = quorum.stored.own().version();
+    let is_committed = quorum.proposer.committed().is_some_and(|record| Some(record.version) == version);
+    send(server, to, &quorum.stored.shard.clone(), Kind::Request { is_committed, is_excluded });
+}
+
+/// Is this a master that a quorum has shown to be outside the in-sync set?
+pub(super) fn is_excluded(server: &Server) -> bool {
+    let Some(quorum) = server.quorum.as_ref().filter(|_| !server.is_replica()) else { return false };
+    let has_surveyed = quorum.stored.own().active().is_some_and(|record| quorum.proposer.has_surveyed(record));
+    has_surveyed && !super::is_member(server) && !quorum.proposer.is_forced()
+}
+
+/// Sends the messages whose registers are on disk.
+pub(super) fn send_saved(server: &mut Server, now: MonoTime) {
+    while let Some(quorum) = server.quorum.as_deref_mut()
+        && let written = quorum.saving.file.written()
+        && let Some((_, to, message)) = quorum.saving.outbox.pop_front_if(|(number, ..)| *number <= written)
+    {
+        let nodes = match to {
+            Recipient::Instance(instance) => {
+                server.sentinel.iter_mut().for_each(|sentinel| sentinel.send_quorum_reply(instance, &message.emit()));
+                continue;
+            }
+            _ if server.cluster.is_none() => {
+                messages::publish(
+                    server,
+                    ChannelKind::Channel,
+                    HELLO_CHANNEL,
+                    &[QUORUM_PREFIX, &message.emit()].concat(),
+                    0,
+                );
+                continue;
+            }
+            Recipient::Node(id) => NodeId::parse(id.as_bytes()).into_iter().collect(),
+            Recipient::Voters => {
+                // This node may be a voter itself.
+                count_answer(server, &message, now);
+                recipients(server, &message)
+            }
+        };
+        if let Some(cluster) = server.cluster.as_mut().filter(|_| !nodes.is_empty()) {
+            cluster.send_quorum_message(server.now, &nodes, &message.emit());
+        }
+    }
+}
+
+/// The nodes whose answer is needed, and those that are not known to have this register.
+fn recipients(server: &Server, message: &Message) -> Vec<NodeId> {
+    let Some((quorum, cluster)) = server.quorum.as_ref().zip(server.cluster.as_ref()) else { return Vec::new() };
+    let record = message.register.record.as_ref();
+    let named: BTreeSet<&str> =
+        record.iter().flat_map(|record| record.all_voters()).map(|voter| voter.name.as_str()).collect();
+    let peers: BTreeSet<&str> =
+        record.iter().flat_map(|record| &record.transfers).map(|transfer| transfer.peer.as_str()).collect();
+    let others = cluster.nodes().iter().filter(|(key, _)| *key != MYSELF).map(|(_, node)| node);
+    let wanted = others.filter(|node| {
+        let name = Voter::name_of(node.id.as_str());
+        let answer = quorum.proposer.answers().get(name);
+        let is_outdated = record.is_some() && answer.is_none_or(|answer| answer.version < message.register.version());
+        quorum.proposer.is_asking() && (node.is_voter() || named.contains(name))
+            || !server.is_replica() && (is_outdated || node.is_master() && peers.contains(node.shard_id.as_str()))
+    });
+    wanted.map(|node| node.id).collect()
+}
+
+fn count_answer(server: &mut Server, message: &Message, now: MonoTime) {
+    let Some(quorum) = server.quorum.as_deref_mut().filter(|quorum| quorum.stored.shard == message.shard) else {
+        return;
+    };
+    let Message { from, register, kind, .. } = message;
+    let sentinel = if let Kind::Reply(view) = kind { view.clone() } else { None };
+    let answer =
+        Answer { store: from.store, promised: register.promised, version: register.version(), at: now, sentinel };
+    quorum.proposer.handle_answer(&from.name, answer);
+    if quorum.proposer.is_asking() {
+        quorum.wake();
+    }
+}
+
+/// Stores the register of a message. False if there is no room for another shard.
+fn store(server: &mut Server, message: &Message) -> bool {
+    state_file::open(server);
+    let Some(quorum) = server.quorum.as_deref_mut() else { return false };
+    let has_room = quorum.stored.registers.len() < SHARDS_MAX || quorum.stored.registers.contains_key(&message.shard);
+    if has_room {
+        merge(quorum, &message.shard, &message.register);
+    }
+    has_room
+}
+
+/// Handles a message from another node of the cluster.
+pub(crate) fn handle_bus_message(server: &mut Server, sender: &NodeId, bytes: &[u8]) {
+    let Some(message) = Message::parse(bytes).filter(|message| message.from.name == Voter::name_of(sender.as_str()))
+    else {
+        return;
+    };
+    if !store(server, &message) {
+        return;
+    }
+    let Kind::Request { is_committed, .. } = message.kind else {
+        return count_answer(server, &message, MonoTime(server.host.mono_us()));
+    };
+    send(server, Recipient::Node(sender.to_string()), &message.shard, Kind::Reply(None));
+    if let Some(record) = message.register.record.filter(|_| is_committed)
+        && transfer::note_committed(server, message.shard, record)
+    {
+        request(server, Recipient::Node(sender.to_string()));
+    }
+}
+
+/// A node has restarted, perhaps without its state file and without the directive. It is told of its shard's record.
+pub(crate) fn handle_restart(server: &mut Server, node: &NodeId) {
+    let has_set = |shard: &String| {
+        server.quorum.as_ref().and_then(|quorum| quorum.stored.registers.get(shard)?.active()).is_some()
+    };
+    if let Some(shard) = transfer::shard_of(server, node).filter(has_set) {
+        send(server, Recipient::Node(node.to_string()), &shard, Kind::Reply(None));
+    }
+    if let Some(quorum) = server.quorum.as_deref_mut() {
+        quorum.proposer.retain_answers(|name, _| name != Voter::name_of(node.as_str()));
+        quorum.proposer.ask_now(server.now.mono);
+        quorum.wake();
+    }
+}
+
+/// Handles, on a sentinel, the request of a server that it monitors under the name `group`.
+pub(crate) fn handle_server_request(server: &mut Server, instance: u64, group: &str, bytes: &[u8]) {
+    let Some(message) = Message::parse(bytes) else { return };
+    let Kind::Request { is_excluded, .. } = message.kind else { return };
+    if !store(server, &message) {
+        return;
+    }
+    let Server { sentinel: Some(sentinel), quorum: Some(quorum), .. } = server else { return };
+    let is_master = sentinel.is_master_instance(group, instance);
+    if is_master && message.register.record.is_some() && quorum.stored.shards.get(group) != Some(&message.shard) {
+        quorum.stored.shards.insert(group.to_owned(), message.shard.clone());
+        quorum.saving.note_register_change();
+    }
+    // A server that has lost its state file learns from the reply which shard it belongs to.
+    let known = quorum.stored.shards.get(group).filter(|_| message.register.record.is_none());
+    let shard = known.unwrap_or(&message.shard).clone();
+    sentinel.note_request(group, instance, is_excluded);
+    let sentinels = sentinel.sentinels_of(group).map(|(id, is_up)| (Voter::name_of(id).to_owned(), is_up)).collect();
+    tell_sentinel(server);
+    send(server, Recipient::Instance(instance), &shard, Kind::Reply(Some(SentinelView { is_master, sentinels })));
+}
+
+/// Handles `REPLCONF sync-vote`, a sentinel's reply. False if it is malformed.
+pub(crate) fn handle_sentinel_reply(server: &mut Server, bytes: &[u8]) -> bool {
+    let Some(message) = Message::parse(bytes).filter(|message| matches!(message.kind, Kind::Reply(Some(_)))) else {
+        return false;
+    };
+    let now = MonoTime(server.host.mono_us());
+    let Some(quorum) = server.quorum.as_deref_mut().filter(|_| server.cluster.is_none()) else { return true };
+    if message.shard != quorum.stored.shard && message.register.record.is_some() && quorum.stored.own().record.is_none()
+    {
+        join_shard(quorum, message.shard.clone());
+    }
+    if message.shard == quorum.stored.shard {
+        merge(quorum, &message.shard, &message.register);
+        count_answer(server, &message, now);
+    }
+    true
+}
+
+/// The nodes that should be this shard's voters. Empty if that is unknown.
+pub(super) fn electors(server: &Server, now: MonoTime) -> Vec<Elector> {
+    if let Some(cluster) = &server.cluster {
+        let voters = cluster.nodes().iter().filter(|(_, node)| node.is_voter());
+        let elector = |(key, node): (_, &Node)| Elector {
+            name: Voter::name_of(node.id.as_str()).to_owned(),
+            is_unsupported: cluster.lacks_quorum_support(key),
+        };
+        return voters.map(elector).collect();
+    }
+    let Some(quorum) = &server.quorum else { return Vec::new() };
+    let mut reachable: BTreeMap<&str, bool> = BTreeMap::new();
+    for (name, is_up) in sentinel_views(quorum, now).filter(|view| view.is_master).flat_map(|view| &view.sentinels) {
+        *reachable.entry(name).or_default() |= is_up;
+    }
+    // A sentinel that the others hear, but that has never answered, does not know the protocol.
+    let has_had_time = now.since(quorum.began_at) >= SENTINEL_TRUST_US;
+    let is_named =
+        |name: &str| quorum.record().is_some_and(|record| record.all_voters().any(|voter| voter.name == name));
+    let elector = |(name, is_up): (&str, bool)| Elector {
+        name: name.to_owned(),
+        is_unsupported: is_up && has_had_time && !quorum.proposer.answers().contains_key(name) && !is_named(name),
+    };
+    reachable.into_iter().map(elector).collect()
+}
+
+fn sentinel_views(quorum: &Quorum, now: MonoTime) -> impl Iterator<Item = &SentinelView> {
+    let recent = quorum.proposer.answers().values().filter(move |answer| now.since(answer.at) < SENTINEL_TRUST_US);
+    recent.filter_map(|answer| answer.sentinel.as_ref())
+}
+
+/// Does the cluster, or do most of the sentinels that answer, regard this server as the master of its shard?
+pub(super) fn is_endorsed(server: &Server, now: MonoTime) -> bool {
+    if let Some(cluster) = &server.cluster {
+        let myself = cluster.nodes().myself();
+        // A former master may still own slots that its successor has not claimed.
+        let outranks = |node: &Node| {
+            !myself.is_voter() || node.config_epoch > myself.config_epoch && !node.flags.has(NodeFlags::FAIL)
+        };
+        let is_rival = |node: &Node| node.is_voter() && node.shard_id == myself.shard_id && outranks(node);
+        return !cluster.is_unconfirmed() && !cluster.nodes().iter().any(|(_, node)| is_rival(node));
+    }
+    let Some(quorum) = &server.quorum else { return false };
+    let lead: i64 = sentinel_views(quorum, now).map(|view| if view.is_master { 1 } else { -1 }).sum();
+    quorum.is_successor || lead > 0
+}
+
+/// Passes the facts that elections depend on to the cluster.
+pub(super) fn tell_cluster(server: &mut Server, now: MonoTime) {
+    let Some(quorum) = server.quorum.as_ref().filter(|_| server.cluster.is_some()) else { return };
+    let active = quorum.stored.registers.iter().filter(|(_, register)| register.active().is_some());
+    let facts = QuorumFacts {
+        shards: active.filter_map(|(shard, _)| NodeId::parse(shard.as_bytes())).collect(),
+        is_member: replica::membership(server, now).filter(|_| server.is_replica()),
+        is_excluded: is_excluded(server),
+        has_taken_slots: transfer::taken_slots(server).is_some(),
+    };
+    server.cluster.iter_mut().for_each(|cluster| cluster.set_quorum_facts(server.now, facts.clone()));
+}
+
+/// Tells the sentinel which of its masters have an in-sync set, and forgets the shards of masters that have been removed.
+fn tell_sentinel(server: &mut Server) {
+    let Server { sentinel: Some(sentinel), quorum: Some(quorum), .. } = server else { return };
+    let stored = &mut quorum.stored;
+    let count = stored.shards.len();
+    stored.shards.retain(|group, shard| {
+        sentinel
+            .set_in_sync_shard(group, stored.registers.get(shard).and_then(Register::active).map(|_| shard.as_str()))
+    });
+    quorum.saving.is_needed |= stored.shards.len() != count;
+}
+
+/// Drops the registers of shards that have ceased to exist, and the answers of nodes that have.
+pub(super) fn forget_orphans(server: &mut Server, now: MonoTime) {
+    tell_sentinel(server);
+    let Some(quorum) = server.quorum.as_deref_mut() else { return };
+    let mut shards: BTreeSet<&str> =
+        quorum.stored.shards.values().chain([&quorum.stored.shard]).map(String::as_str).collect();
+    if let Some(cluster) = &server.cluster {
+        shards.extend(cluster.nodes().iter().map(|(_, node)| node.shard_id.as_str()));
+        let names: BTreeSet<&str> = cluster.nodes().iter().map(|(_, node)| Voter::name_of(node.id.as_str())).collect();
+        quorum.proposer.retain_answers(|name, _| names.contains(name));
+    } else {
+        quorum.proposer.retain_answers(|_, answer| now.since(answer.at) < ORPHAN_US);
+    }
+    let orphans = quorum.stored.registers.keys().filter(|shard| !shards.contains(shard.as_str()));
+    quorum.orphans = orphans.map(|shard| (shard.clone(), quorum.orphans.get(shard).copied().unwrap_or(now))).collect();
+    for (shard, _) in quorum.orphans.iter().filter(|(_, since)| now.since(**since) >= ORPHAN_US) {
+        quorum.stored.registers.remove(shard);
+        quorum.saving.is_needed = true;
+    }
+}
