@@ -15,6 +15,7 @@ mod redis_cli;
 mod restore;
 mod rolling;
 mod six;
+mod sync_replication;
 
 #[path = "../support/scripts.rs"]
 mod scripts;

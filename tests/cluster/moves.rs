@@ -47,7 +47,7 @@ impl Writer {
         while left > 0 {
             let request = format!("*2\r\n$4\r\nINCR\r\n${}\r\n{}\r\n", self.key.len(), self.key).repeat(left as usize);
             self.conn().get_mut().write_all(request.as_bytes()).expect("the master reads");
-            let mut moved_to = None;
+            let mut moved_to: Option<u16> = None;
             for _ in 0..left {
                 let mut line = String::new();
                 self.conn().read_line(&mut line).expect("the master answers");

@@ -17,6 +17,7 @@ mod open_slots;
 mod replicas;
 mod sentinels;
 mod slots;
+mod sync;
 mod world;
 
 use std::collections::BTreeMap;

@@ -23,6 +23,7 @@ use russet::base::time::{MonoTime, Now};
 use russet::cluster::Cluster;
 use russet::config::file::{self, ConfigFiles, Role, Sources};
 use russet::node::{LinkAddresses, NewConnection, Node, Turn, TurnStep};
+use russet::replication::quorum;
 use russet::server::{Action, ClientId};
 use russet::service::replication::{in_sync, master};
 use russet::storage::alloc;
@@ -158,6 +159,8 @@ pub struct World {
     /// The events of sentinels: when, by which node, name and text.
     pub said: Vec<(u64, usize, String)>,
     pub watchers: Vec<Watcher>,
+    /// The rule of synchronous replication that all processes ignore.
+    broken_rule: Option<quorum::Rule>,
     outside: u64,
     seed: u64,
 }
@@ -190,6 +193,7 @@ impl World {
             hung_up: BTreeSet::new(),
             said: Vec::new(),
             watchers: Vec::new(),
+            broken_rule: None,
             outside: 0,
             seed,
         };
@@ -199,6 +203,13 @@ impl World {
             world.add_machine(*role, disk);
         }
         world
+    }
+
+    /// Rewrites the configuration file that a node reads at its next start.
+    pub fn edit_config(&self, index: usize, edit: impl FnOnce(&str) -> String) {
+        let disk = &self.machines[index].disk;
+        let text = russet::base::disk::read_all(disk, Path::new(FILE)).expect("a configuration file");
+        disk.put(Path::new(FILE), edit(&String::from_utf8_lossy(&text)).as_bytes());
     }
 
     /// Starts another machine with this disk, and returns its index.
@@ -277,6 +288,7 @@ impl World {
             let lines: Vec<_> = loaded.sentinel.iter().map(|entry| entry.words[1..].to_vec()).collect();
             node.open_sentinel(&lines).expect("right lines");
         }
+        node.server.debug.broken_rule = self.broken_rule;
         node.open_cluster().expect("a nodes.conf of this node's own");
         node.load_at_start();
         machine.running = Some((node, host));
@@ -316,6 +328,13 @@ impl World {
             machine.is_terminating = true;
             node.shut_down_by_signal(false);
         }
+    }
+
+    /// Makes all present and future processes ignore a rule of synchronous replication.
+    pub fn set_broken_rule(&mut self, rule: Option<quorum::Rule>) {
+        self.broken_rule = rule;
+        let running = self.machines.iter_mut().filter_map(|machine| machine.running.as_mut());
+        running.for_each(|(node, _)| node.server.debug.broken_rule = rule);
     }
 
     /// Makes fsync and other background jobs of a node take so long.
@@ -573,10 +592,15 @@ impl World {
         let done = node.server.keyspace.garbage.counter();
         node.take_garbage().into_iter().for_each(|waste| waste.free(&done));
         let persistence = &node.server.persistence;
+        let is_always = node.server.config.appendfsync == russet::config::AppendFsync::Always;
         let works = persistence.running.is_some()
             || persistence.loading.is_some()
             || node.server.sharing.is_some()
             || !node.server.held.is_empty()
+                && persistence.aof.unsynced
+                && persistence.aof.released + 1 < persistence.aof.epoch
+                && is_always
+            || node.is_saving_state()
             || persistence.aof.background.as_ref().is_some_and(|job| job.waiting() > 0);
         let job_us = match (host.is_woken.swap(false, Ordering::Relaxed), works) {
             (true, _) => 0,
