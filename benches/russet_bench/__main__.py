@@ -25,6 +25,7 @@ from .commands import (
     sketches,
     slot_moves,
     stalls,
+    sync_replication,
     values,
     vectors,
 )
@@ -50,6 +51,7 @@ COMMANDS = {
         sketches,
         slot_moves,
         stalls,
+        sync_replication,
         values,
         vectors,
     )

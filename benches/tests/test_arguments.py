@@ -23,6 +23,7 @@ DOCUMENTED = [
     "sketches --binary p --module m --redis r --preload l --scale 0.5",
     "slot-moves --moves 2 --rate 2000 --keys 9 p q",
     "stalls --binary p --keys 9 --realtime",
+    "sync-replication --seconds 1 --program p --valkey v",
     "values --threads 2 --sizes 10,512 --scale 0.5 --program p",
     "vectors a=p --dims 8,16 --elements 99 --quantizations Q8 --port 0",
 ]
