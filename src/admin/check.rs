@@ -215,6 +215,14 @@ impl Checker<'_> {
                 _ if impact == Warning => {
                     format!("Restart the node, or run `russet cluster remove-node ADDR {}`.", node.id())
                 }
+                Some(_)
+                    if survey
+                        .replicas_of(node)
+                        .all(|replica| replica.error.is_some() || survey.is_outside_in_sync_set(replica)) =>
+                {
+                    "Restart the master: no in-sync replica is reachable. If it is lost, see docs/durability.md."
+                        .to_owned()
+                }
                 Some(replica) => format!(
                     "Restart the master. If it is lost, run `russet cluster failover {} --force`.",
                     replica.address
@@ -280,11 +288,18 @@ impl Checker<'_> {
             Some("down") => {
                 (impact, "Restart the nodes of the in-sync set, or follow docs/durability.md to force a takeover.")
             }
-            Some("out-of-sync") if node.is_link_up() => {
-                (Warning, "It rejoins once it has caught up. If this persists, check its CPU load, disk and network.")
+            _ if self.survey.is_outside_in_sync_set(node) => {
+                let remedy = "A current Russet rejoins once it has caught up with its master. If this persists, check its \
+                              version, CPU load, disk and network.";
+                return self.add(
+                    Warning,
+                    "sync-replication",
+                    format!("replica {address} is outside the in-sync set"),
+                    remedy,
+                );
             }
             Some("active" | "inactive" | "unguaranteed") if !reason.is_empty() && !node.member.slots.is_empty() => {
-                (Warning, "Every master must run a Russet that has this feature, and reach the others.")
+                (Warning, "Every master must run a current Russet, and reach its replicas and the other masters.")
             }
             _ => return,
         };

@@ -75,6 +75,14 @@ impl Survey {
         self.masters().fold(all_slots(), |slots, node| slots.without(&node.member.slots))
     }
 
+    /// Is this a replica whose shard has an in-sync set, and which is not known to be in it?
+    pub(crate) fn is_outside_in_sync_set(&self, replica: &Node) -> bool {
+        let has_set = |node: &Node| !node.info.text("sync_replication_set").is_empty();
+        !replica.member.is_master()
+            && replica.info.number("sync_replication_member") == 0
+            && (has_set(replica) || self.master_of(replica).is_some_and(has_set))
+    }
+
     /// How far a connected replica is behind its master.
     pub(crate) fn lag_bytes(&self, replica: &Node) -> Option<u64> {
         let master = self.master_of(replica).filter(|master| master.error.is_none() && replica.is_link_up())?;
@@ -157,11 +165,6 @@ impl Node {
     /// The state of synchronous replication, unless that is off.
     pub(crate) fn sync_state(&self) -> Option<&str> {
         Some(self.info.text("sync_replication_state")).filter(|state| !matches!(*state, "" | "off"))
-    }
-
-    /// Is this a replica that its shard's in-sync set excludes, or may exclude?
-    pub(crate) fn is_outside_in_sync_set(&self) -> bool {
-        !self.member.is_master() && matches!(self.sync_state(), Some("out-of-sync" | "waiting"))
     }
 
     pub(crate) fn is_loading(&self) -> bool {

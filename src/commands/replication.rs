@@ -345,6 +345,7 @@ fn psync(cx: &mut ServerContext<'_>) -> CommandResult {
     if cx.argv.get(3).is_some_and(|word| word.eq_ignore_ascii_case(b"failover")) {
         take_over(cx)?;
     }
+    quorum::master::yield_if_behind(cx.server, cx.client, cx.argv[1], parse_i64(cx.argv[2]).unwrap_or(-1));
     if !may_sync(cx)? {
         return Ok(Outcome::Done);
     }

@@ -50,10 +50,14 @@ impl Sentinel {
     }
 
     /// Notes a server's request, which shows that it takes part whatever its last INFO says.
-    pub(crate) fn note_request(&mut self, name: &str, instance: InstanceKey, is_excluded: bool) {
+    pub(crate) fn note_request(&mut self, name: &str, instance: InstanceKey, members: usize, is_excluded: bool) {
         self.instances.get_mut(&instance).into_iter().for_each(|server| server.info.is_sync_on = Some(true));
         if let Some(master) = self.masters.get_mut(name).filter(|master| master.instance == instance) {
             master.excluded_at = is_excluded.then_some(self.now.mono);
+            // A member that this sentinel has not discovered could neither be promoted nor ask for its vote.
+            if master.replicas.len() + 1 < members {
+                self.ask_info(instance);
+            }
         }
     }
 

@@ -41,6 +41,8 @@ pub(crate) struct Quorum {
     pub(crate) wants_takeover: bool,
     /// Has this process not served yet? The voters may know of a record that its lost state file had.
     pub(crate) is_starting: bool,
+    /// Does this node's membership rest only on an AOF after a crash, which may be a recent backup?
+    pub(crate) may_be_restored: bool,
     /// Has a slot been opened or closed since the cluster's outputs were last carried out?
     pub(crate) has_changed_slots: bool,
     /// Does nodes.conf lack such a change? Acknowledgements wait, since a successor or a restart must not forget it.

@@ -70,6 +70,7 @@ pub fn begin(server: &mut Server, request: ShutdownRequest, place: Option<u32>) 
 fn hands_over(server: &mut Server, request: ShutdownRequest) -> bool {
     let can_wait = (request.failover || request.failover_by_default)
         && can_wait(server)
+        && server.quorum.as_ref().and_then(|quorum| quorum.record()).is_none_or(|record| record.members.len() > 1)
         && online(server).any(|(_, replica)| replica.capa_russet);
     let now = server.now;
     let kept = if request.failover { Durability::None } else { durability(&server.config) };

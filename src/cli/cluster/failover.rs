@@ -39,13 +39,19 @@ pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<
     } else {
         let connected = survey.replicas_of(node).filter(|replica| replica.is_link_up());
         let best = connected.min_by_key(|replica| {
-            (replica.is_outside_in_sync_set(), replica.member.has_flag("nofailover"), survey.lag_bytes(replica))
+            (survey.is_outside_in_sync_set(replica), replica.member.has_flag("nofailover"), survey.lag_bytes(replica))
         });
         best.ok_or_else(|| format!("{address} has no connected replica"))?
     };
     let Some(master) = survey.master_of(replica).filter(|master| !master.member.slots.is_empty()) else {
         bail!("the master of {} owns no slots", replica.address);
     };
+    if survey.is_outside_in_sync_set(replica) {
+        bail!(
+            "{} is outside the in-sync set, and may lack acknowledged writes; see docs/durability.md",
+            replica.address
+        );
+    }
     let mut plan = vec![format!("promote {}, and make {} its replica", replica.address, master.address)];
     let mut command = vec!["CLUSTER", "FAILOVER"];
     if master.error.is_some() || !replica.is_link_up() {
@@ -80,7 +86,7 @@ pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<
     let obstacle = |survey: &Survey| {
         let syncing = survey
             .reachable()
-            .find(|node| node.id() == master.id() && (!node.is_link_up() || node.is_outside_in_sync_set()));
+            .find(|node| node.id() == master.id() && (!node.is_link_up() || survey.is_outside_in_sync_set(node)));
         let syncing = syncing.map(|node| format!("{} has not synced with its new master", node.address));
         Ok(syncing.or_else(|| survey.reachable().find_map(|node| survey.disagreement(node))))
     };

@@ -137,7 +137,8 @@ pub(super) async fn join(
                 Some(node)
                     if index >= first_new
                         && !node.member.is_master()
-                        && (!node.is_link_up() || node.is_outside_in_sync_set()) =>
+                        && (!node.is_link_up()
+                            || node.sync_state().is_some() && survey.is_outside_in_sync_set(node)) =>
                 {
                     Some(format!("replica {address} has not synced"))
                 }

@@ -12,7 +12,7 @@ pub(super) fn write(server: &Server, out: &mut String) {
     fields! { out; "sync_replication_guaranteed": u8::from(state == State::Active); }
     let Some(quorum) = server.quorum.as_deref().filter(|_| state != State::Off) else { return };
     // Clients parse values with commas and equal signs as lists.
-    fields! { out; "sync_replication_reason": quorum.status.reason.replace([',', '='], " "); }
+    fields! { out; "sync_replication_reason": quorum.status.reason.replace([',', '='], ";"); }
     let Some(record) = quorum.record() else { return };
     fields! { out; "sync_replication_shard": quorum.stored.shard; }
     fields! { out; "sync_replication_term": record.version.term.number; }

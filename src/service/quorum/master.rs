@@ -268,7 +268,7 @@ pub(crate) fn commit(server: &mut Server) {
     let Some(quorum) = server.quorum.as_deref_mut().filter(|quorum| quorum.admission.is_open) else { return };
     let before = (quorum.committed_epoch, quorum.admission.lease_until);
     while may_commit && let Some((epoch, at)) = quorum.members.poll_commit() {
-        quorum.committed_epoch = Some(epoch);
+        (quorum.committed_epoch, quorum.may_be_restored) = (Some(epoch), false);
         quorum.stats.note_commit(now.since(at));
     }
     let lease_until = lease_until(server, now);
@@ -354,6 +354,23 @@ pub(super) fn update_admission(server: &mut Server, now: MonoTime) {
         aof::follow(server);
     }
     server.follow_role();
+}
+
+/// Leaves the in-sync set if a member asks for a partial resync from beyond the data that this master loaded after a crash.
+/// `next_offset` counts from one, as in PSYNC.
+pub(crate) fn yield_if_behind(server: &mut Server, client: ClientId, replid: &[u8], next_offset: i64) {
+    let Server { quorum: Some(quorum), replication, .. } = server else { return };
+    let introduction = replication.replicas.get(client.0).and_then(|replica| replica.introduction.as_ref());
+    let register = quorum.stored.own();
+    let is_member = introduction
+        .zip(register.active())
+        .is_some_and(|(replica, record)| record.has_member(replica.copy) && replica.promised <= register.promised);
+    let is_ahead = replid == replication.replid2.as_bytes() && next_offset > replication.second_repl_offset;
+    if quorum.may_be_restored && is_member && is_ahead && replication.master.is_none() {
+        log::warning("An in-sync replica has more data than this master has loaded; this node leaves the in-sync set");
+        super::replica::leave_set(server);
+        super::follow_role(server);
+    }
 }
 
 /// The master's check of a request for its data by a replica.

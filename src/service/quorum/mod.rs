@@ -132,7 +132,9 @@ pub(crate) fn note_slot_change(server: &mut Server) {
 /// Is this a master that needs a forced takeover to serve, or to change its in-sync set?
 pub(crate) fn is_stuck(server: &Server) -> bool {
     let is_stuck = |quorum: &Quorum| {
-        quorum.record().is_some() && (quorum.status.state != State::Active || !quorum.status.reason.is_empty())
+        quorum.record().is_some()
+            && (quorum.status.state != State::Active
+                || !quorum.status.reason.is_empty() && !quorum.admission.lacks_replicas)
     };
     !server.is_replica() && server.quorum.as_deref().is_some_and(is_stuck)
 }

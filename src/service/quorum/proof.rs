@@ -16,8 +16,8 @@ use crate::server::quorum::{DataClaim, Quorum};
 
 use crate::service::load;
 
-/// The interval at which the proof follows a growing AOF. After a crash, a restored backup that is more recent goes unnoticed.
-const MARK_US: u64 = 5_000_000;
+/// The interval at which the proof follows a growing AOF. After a crash, only another member can reveal a more recent backup.
+const MARK_US: u64 = 1_000_000;
 /// The interval of steps while acknowledgements wait for a first proof.
 const POLL_US: u64 = 5000;
 

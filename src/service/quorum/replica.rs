@@ -13,10 +13,13 @@ use super::{proof, state_file, status, voting};
 const HEARTBEAT_TRUST_US: u64 = 3 * HEARTBEAT_US;
 /// It relies on their answers for this long.
 const SURVEY_TRUST_US: u64 = 2_000_000;
+/// A restarted replica that has heard its master for so long no longer depends on the files that it loaded.
+const CAUGHT_UP_US: u64 = 10_000_000;
 
 pub(super) fn step(server: &mut Server, now: MonoTime) {
     let must_ask = !hears_master(server, now) && server.has_in_sync_set();
     let Some(quorum) = server.quorum.as_deref_mut() else { return };
+    quorum.may_be_restored &= must_ask || now.since(quorum.began_at) < CAUGHT_UP_US;
     if must_ask {
         quorum.proposer.begin_asking(now);
     } else {
@@ -105,10 +108,10 @@ pub(crate) fn note_failed_command(server: &mut Server) {
     }
 }
 
-fn leave_set(server: &mut Server) {
+pub(super) fn leave_set(server: &mut Server) {
     if let Some(quorum) = server.quorum.as_deref_mut() {
         (quorum.stored.copy, quorum.stored.proof) = (CopyId(server.rng.next_u64()), None);
-        (quorum.saving.is_needed, quorum.saving.next_mark) = (true, None);
+        (quorum.saving.is_needed, quorum.saving.next_mark, quorum.may_be_restored) = (true, None, false);
         quorum.wake();
     }
 }

@@ -24,7 +24,13 @@ pub(super) fn update_master(server: &mut Server, now: MonoTime, electors: &[Elec
     let unsupported = electors
         .iter()
         .find(|elector| elector.is_unsupported)
-        .map(|elector| format!("voter {} cannot take part (Redis, Valkey or an older Russet)", elector.name));
+        .map(|elector| format!("voter {} cannot take part (Redis or Valkey or an older Russet)", elector.name))
+        .or_else(|| {
+            Some(format!(
+                "sentinel {} does not answer and may be unable to take part",
+                voting::silent_sentinel(quorum, now)?
+            ))
+        });
     let blocked = if is_down { State::Down } else { State::Waiting };
     let (state, reason) = match (quorum.record(), unsupported) {
         _ if !quorum.admission.is_limited => (State::Off, String::new()),
@@ -37,6 +43,9 @@ pub(super) fn update_master(server: &mut Server, now: MonoTime, electors: &[Elec
             (State::Active, "a slot migration waits for the other shard".to_owned())
         }
         (Some(record), None) if !hears_voters(server, quorum, record, now) => (State::Active, no_quorum(server)),
+        (Some(_), None) if quorum.admission.lacks_replicas => {
+            (State::Active, "writes are refused because fewer than min-sync-replicas are in sync".to_owned())
+        }
         (Some(_), None) => (State::Active, String::new()),
     };
     let code = if server.cluster.is_some() { "CLUSTERDOWN" } else { "MASTERDOWN" };
@@ -68,7 +77,7 @@ fn takeover_command(server: &Server) -> &'static str {
 fn no_quorum(server: &Server) -> String {
     let command = takeover_command(server);
     format!(
-        "a majority of the voters does not answer, so the in-sync set cannot change. If they are gone for good, run {command}"
+        "a majority of the voters does not answer and the in-sync set cannot change. Run {command} only if they are gone for good"
     )
 }
 
@@ -99,7 +108,7 @@ fn why_inactive(server: &Server, quorum: &Quorum, electors: &[Elector]) -> Strin
         _ if quorum.saving.file.written() == 0 => "the state file cannot be written".to_owned(),
         Some(elector) => format!("voter {} does not answer", elector.name),
         None if electors.is_empty() && server.cluster.is_none() => {
-            "no sentinel that can take part monitors this server as a master (Redis, Valkey and older Russet sentinels cannot, nor can a user without +replconf)".to_owned()
+            "no sentinel that can take part monitors this server as a master (it must be a current Russet whose user has +replconf)".to_owned()
         }
         None => "waiting for every voter to answer".to_owned(),
     }
@@ -108,7 +117,7 @@ fn why_inactive(server: &Server, quorum: &Quorum, electors: &[Elector]) -> Strin
 pub(super) fn update_replica(server: &mut Server, now: MonoTime) {
     let Some(quorum) = server.quorum.as_deref() else { return };
     let (state, reason) = match (quorum.record(), replica::membership(server, now)) {
-        (None, _) if server.config.sync_replication => (State::Inactive, "the master has no in-sync set".to_owned()),
+        (None, _) if server.config.sync_replication => (State::Inactive, "no in-sync set is known yet".to_owned()),
         (None, _) => (State::Off, String::new()),
         (Some(_), _) if server.replication.has_failed_command => {
             (State::OutOfSync, "a command from the master has failed here; this replica needs a full sync".to_owned())

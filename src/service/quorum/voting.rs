@@ -21,6 +21,8 @@ use super::{replica, state_file, transfer};
 
 /// A sentinel's answer describes its group for this long.
 const SENTINEL_TRUST_US: u64 = 3_000_000;
+/// A running sentinel that has not answered for so long may be unable to.
+const SILENCE_US: u64 = 10_000_000;
 /// The register of a shard of which no node is known is dropped after this time.
 const ORPHAN_US: u64 = 600_000_000;
 /// Requests about further shards are ignored.
@@ -237,7 +239,8 @@ pub(crate) fn handle_server_request(server: &mut Server, instance: u64, group: &
     // A server that has lost its state file learns from the reply which shard it belongs to.
     let known = quorum.stored.shards.get(group).filter(|_| message.register.record.is_none());
     let shard = known.unwrap_or(&message.shard).clone();
-    sentinel.note_request(group, instance, is_excluded);
+    let members = message.register.record.as_ref().map_or(0, |record| record.members.len());
+    sentinel.note_request(group, instance, members, is_excluded);
     let sentinels = sentinel.sentinels_of(group).map(|(id, is_up)| (Voter::name_of(id).to_owned(), is_up)).collect();
     tell_sentinel(server);
     send(server, Recipient::Instance(instance), &shard, Kind::Reply(Some(SentinelView { is_master, sentinels })));
@@ -285,6 +288,13 @@ pub(super) fn electors(server: &Server, now: MonoTime) -> Vec<Elector> {
         is_unsupported: is_up && has_had_time && !quorum.proposer.answers().contains_key(name) && !is_named(name),
     };
     reachable.into_iter().map(elector).collect()
+}
+
+/// A sentinel that the others hear, but that has stopped answering this server. Another program may have taken its file.
+pub(super) fn silent_sentinel(quorum: &Quorum, now: MonoTime) -> Option<&str> {
+    let heard_at = |name: &str| quorum.proposer.answers().get(name).map_or(quorum.began_at, |answer| answer.at);
+    let mut sentinels = sentinel_views(quorum, now).flat_map(|view| &view.sentinels);
+    sentinels.find(|(name, is_up)| *is_up && now.since(heard_at(name)) >= SILENCE_US).map(|(name, _)| name.as_str())
 }
 
 fn sentinel_views(quorum: &Quorum, now: MonoTime) -> impl Iterator<Item = &SentinelView> {

@@ -88,7 +88,6 @@ fn a_new_master_waits_out_the_lease() {
 #[test]
 fn a_member_is_dropped_only_after_a_quorum_has_stored_that() {
     assert_needed(Rule::StoreBeforeDrop, 1, |scene| {
-        scene.run(5200);
         for node in 1..6 {
             scene.world.fill_disk(node, true);
         }

@@ -316,3 +316,19 @@ fn a_replica_that_fails_to_apply_a_command_leaves_the_set() {
     );
     assert!(scene.field(1, "sync_replication_reason").contains("needs a full sync"));
 }
+
+#[test]
+fn a_master_that_restarts_from_a_recent_copy_of_its_aof_yields_to_its_replica() {
+    for mut scene in [Scene::cluster(1, Files::Aof, 1, 0), Scene::sentinels(1, Files::Aof, 1)] {
+        scene.load.pause_us = 10_000;
+        scene.run(300);
+        let disk = scene.world.disk(0);
+        let copy = |name: String| (disk::read_all(&disk, Path::new(&name)).expect("a file"), name);
+        let backup: Vec<_> = disk.names().into_iter().map(copy).collect();
+        scene.run(100);
+        scene.world.kill(0);
+        backup.iter().for_each(|(bytes, name)| scene.world.disk(0).put(Path::new(name), bytes));
+        scene.world.start(0);
+        assert_eq!(scene.finish(), Ok(()));
+    }
+}
