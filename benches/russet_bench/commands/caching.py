@@ -18,7 +18,7 @@ from .. import BenchError, cluster, cluster_tool, options, probes
 from ..client import HOST, Argument, encode
 from ..launcher import IMMEDIATE_SYNC, Program, Server, free_port, launch
 from ..report import Metric, Report, Sample
-from .compare import build, identify, reference_servers
+from .compare import build, identify, newest_reference
 
 # In the slots of the first master.
 HOT_KEY = "{b}hot"
@@ -106,7 +106,7 @@ def run(args: Namespace) -> None:
     _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
     russet = Program("Russet", args.program or build())
-    redis = identify(args.redis) if args.redis else newest_redis()
+    redis = identify(args.redis) if args.redis else newest_reference("Redis")
     report = Report(__doc__, [Program("result", russet.path)], args.rounds)
     measure_stampedes(report, russet, args.clients)
     with launch(russet, pin=True) as server, launch(redis, pin=True) as rival:
@@ -130,13 +130,6 @@ def run(args: Namespace) -> None:
             for _ in report.rounds(f"{', '.join(cases)}; pipeline {pipeline}"):
                 report.add(0, measure_cpu(cases, pipeline, max(1600, int(args.scale * requests))))
     print(report)
-
-
-def newest_redis() -> Program:
-    for program in reference_servers(include_older=False):
-        if program.name.startswith("Redis"):
-            return program
-    raise BenchError("scripts/reference-servers installed no Redis; pass --redis")
 
 
 def measure_stampedes(report: Report, russet: Program, clients: int) -> None:

@@ -84,6 +84,13 @@ def reference_servers(*, include_older: bool) -> list[Program]:
     return programs if include_older else list(newest.values())
 
 
+def newest_reference(product: str) -> Program:
+    for program in reference_servers(include_older=False):
+        if program.name.startswith(product):
+            return program
+    raise BenchError(f"scripts/reference-servers installed no {product}; pass --{product.lower()}")
+
+
 def identify(path: str) -> Program:
     """Names a server after its version. Builds that use the C library's allocator get jemalloc, if it is installed."""
     words = subprocess.check_output([path, "--version"], text=True).split()

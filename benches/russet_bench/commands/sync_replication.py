@@ -16,7 +16,7 @@ from .. import BenchError, cluster, cluster_tool, options
 from ..client import HOST, ReplyError
 from ..launcher import IMMEDIATE_SYNC, LoadError, Program, Server, connect, free_port, launch, spawn, wait_until
 from ..report import Metric, Report, Sample
-from .compare import build, identify, reference_servers
+from .compare import build, identify, newest_reference
 
 KEY = "{b}:__rand_int__"
 SET = ["SET", KEY, "x" * 64]
@@ -32,7 +32,7 @@ def add_arguments(parser: ArgumentParser) -> None:
 
 def run(args: Namespace) -> None:
     russet = Program("Russet", args.program or build())
-    valkey = identify(args.valkey) if args.valkey else reference_valkey()
+    valkey = identify(args.valkey) if args.valkey else newest_reference("Valkey")
     generator = Path(valkey.path).resolve().with_name("valkey-benchmark")
     report = Report(__doc__, [Program("result", russet.path)], args.rounds)
     with (
@@ -57,13 +57,6 @@ def run(args: Namespace) -> None:
                 seconds = outage(nodes[victim], nodes[1 - victim])
             report.add(0, {Metric(f"outage after killing the {role}, s"): seconds})
     print(report)
-
-
-def reference_valkey() -> Program:
-    for program in reference_servers(include_older=False):
-        if program.name.startswith("Valkey"):
-            return program
-    raise BenchError("scripts/reference-servers installed no Valkey; pass --valkey")
 
 
 @contextmanager
