@@ -12,7 +12,7 @@ use crate::base::time::Now;
 /// The module id of the messages.
 const MODULE_ID: [u8; 8] = *b"russetSR";
 
-/// What the server knows about in-sync sets.
+/// The server's knowledge of in-sync sets.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct QuorumFacts {
     /// The shards that have one.

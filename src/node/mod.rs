@@ -458,7 +458,7 @@ impl Node {
     /// Begins to load the data files that an earlier process left on the disk.
     pub fn load_at_start(&mut self) {
         if self.server.sentinel.is_some() {
-            // It has no data, though a server's files may lie in its directory.
+            // A sentinel has no data, though a server's files may lie in its directory.
             return load::open_quorum(&mut self.server);
         }
         load::begin_at_start(&mut self.server);

@@ -48,7 +48,7 @@ pub struct Greeting {
     pub offers: Offers,
     /// Set in cluster mode.
     pub cluster: Option<ClusterGreeting>,
-    /// Its part in synchronous replication.
+    /// The offer to take part in synchronous replication.
     pub introduction: Introduction,
 }
 

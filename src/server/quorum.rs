@@ -69,7 +69,7 @@ pub(crate) struct Saving {
     pub(crate) marked_at: MonoTime,
 }
 
-/// What a restart would conclude from a state file.
+/// The conclusion that a restart would draw from a state file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum DataClaim {
     /// The node is no member.

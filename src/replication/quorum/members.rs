@@ -34,7 +34,7 @@ struct Peer {
     is_listed: bool,
     /// Set from when the master waits for it until it is listed: the offset that was committed without it.
     joins_from: Option<u64>,
-    /// Its lag counts from this time on.
+    /// The lag counts from this time on.
     waited_since: MonoTime,
     /// The end of the log at some time, to measure how quickly it catches up.
     target: Option<(u64, MonoTime)>,

@@ -62,7 +62,7 @@ enum Phase {
     },
 }
 
-/// One node's dealings with the voters about its own shard.
+/// A node's dealings with the voters about its own shard.
 #[derive(Debug, Default)]
 pub(crate) struct Proposer {
     phase: Phase,

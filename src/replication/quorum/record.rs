@@ -10,7 +10,7 @@ pub(crate) struct StoreId(pub(crate) u64);
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct CopyId(pub(crate) u64);
 
-/// One master's tenure. No two proposers use the same term.
+/// A master's tenure. No two proposers use the same term.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Term {
     pub(crate) number: u64,
@@ -38,7 +38,7 @@ pub(crate) struct Member {
     pub(crate) address: String,
 }
 
-/// One shard's part in the change of owner of an atomic slot migration.
+/// A shard's part in the change of owner of an atomic slot migration.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Transfer {
     /// The name of the migration.
@@ -60,7 +60,7 @@ pub(crate) enum TransferStep {
     Refused(Version),
 }
 
-/// Who has every acknowledged write of a shard, and who stores that fact.
+/// The members that have every acknowledged write of a shard, and the voters that store this record.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Record {
     pub(crate) version: Version,
@@ -73,7 +73,7 @@ pub(crate) struct Record {
     pub(crate) transfers: Vec<Transfer>,
 }
 
-/// What one node has stored about one shard. Both fields only grow, so messages may be lost, repeated or reordered.
+/// A node's stored state for one shard. Both fields only grow, so messages may be lost, repeated or reordered.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Register {
     /// The highest term that the node has heard of. It counts toward no quorum of a lower term.

@@ -20,7 +20,7 @@ pub(crate) struct Stored {
     pub(crate) shard: String,
     /// By shard.
     pub(crate) registers: BTreeMap<String, Register>,
-    /// Of a sentinel: the shard of each master, by the master's name.
+    /// On a sentinel, the shard of each master, by the master's name.
     pub(crate) shards: BTreeMap<String, String>,
 }
 
@@ -39,7 +39,7 @@ pub(crate) enum Proof {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct AofMark {
     pub(crate) base_seq: u64,
-    /// Of all its files.
+    /// The total size of the files.
     pub(crate) bytes: u64,
 }
 

@@ -61,7 +61,7 @@ pub(crate) struct Ack {
     pub(crate) promised: Term,
     /// The replication offset up to which the replica has the stream, on disk if its `appendfsync` is `always`.
     pub(crate) offset: u64,
-    /// That of the latest heartbeat. The echo grants a lease.
+    /// The stamp of the latest heartbeat. The echo grants a lease.
     pub(crate) stamp: u64,
 }
 

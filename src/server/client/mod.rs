@@ -174,7 +174,7 @@ pub struct Client {
     /// Pairs of output position and epoch (`service::commit`), in order. Output from the position on is held back
     /// until the epoch is released.
     pub holds: VecDeque<(u64, u64)>,
-    /// Its last held epoch when it opted out of synchronous replication. The replies up to there still wait for the replicas.
+    /// The last held epoch when the client opted out of synchronous replication. Replies up to it still wait for the replicas.
     pub(crate) last_sync_epoch: u64,
     /// The offset of propagation after its last write.
     pub write_offset: u64,

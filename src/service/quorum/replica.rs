@@ -11,7 +11,7 @@ use super::{proof, state_file, status, voting};
 
 /// A replica relies on its master's record for this long after a heartbeat. Later it asks the voters.
 const HEARTBEAT_TRUST_US: u64 = 3 * HEARTBEAT_US;
-/// It relies on their answers for this long.
+/// A replica relies on the voters' answers for this long.
 const SURVEY_TRUST_US: u64 = 2_000_000;
 /// A restarted replica that has heard its master for so long no longer depends on the files that it loaded.
 const CAUGHT_UP_US: u64 = 10_000_000;

@@ -61,9 +61,9 @@ pub enum InsertError {
 /// How far a compaction goes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Compaction {
-    /// It stops at the first layer that cannot be emptied.
+    /// Compaction stops at the first layer that cannot be emptied.
     NewestLayers,
-    /// It moves fingerprints out of every layer but the first.
+    /// Compaction moves fingerprints out of every layer but the first.
     AllLayers,
 }
 

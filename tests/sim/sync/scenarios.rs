@@ -1,4 +1,4 @@
-//! What operators and clients see of synchronous replication. Node 0 is a master, and node 3 (1 under Sentinel) its replica.
+//! Synchronous replication as operators and clients see it. Node 0 is a master, and node 3 (1 under Sentinel) its replica.
 
 use std::path::Path;
 
