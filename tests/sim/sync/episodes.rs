@@ -159,7 +159,10 @@ impl Episode {
                 let state_files =
                     disk.names().into_iter().filter(|name| name.ends_with(".sync") && fault == Fault::Amnesia);
                 state_files.for_each(|name| disk.remove(Path::new(&name)).expect("a file"));
-                return (fault == Fault::Wipe).then(|| remove_data_files(world, node)).unwrap_or(());
+                if fault == Fault::Wipe {
+                    remove_data_files(world, node);
+                }
+                return;
             }
             Fault::PowerLoss => {
                 self.stopping.push((node, us, 0));
