@@ -278,8 +278,12 @@ impl Cluster {
         (self.local.is_master_link_up, self.local.master_link_down_since) = (false, None);
         (self.readiness.has_complete_stream, self.readiness.has_master_yielded) = (false, false);
         (self.quorum.is_member, self.quorum.is_excluded) = (None, false);
-        self.migrating.clear();
-        self.importing.clear();
+        // This node may be promoted before it hears from its new master.
+        self.has_inherited_slots = former == shard_id;
+        if !self.has_inherited_slots {
+            self.migrating.clear();
+            self.importing.clear();
+        }
         self.end_manual_failover();
         self.has_news = true;
         self.touch(SaveNeed::Synced);

@@ -208,6 +208,8 @@ pub struct Cluster {
     migrating: BTreeMap<Slot, NodeKey>,
     /// Slots on their way to this master.
     importing: BTreeMap<Slot, NodeKey>,
+    /// Are this replica's open slots from before its restart or its change of master?
+    has_inherited_slots: bool,
     /// On a replica: importing slots that its master has accepted by SETSLOT NODE, but not yet claimed on the bus.
     accepted: SlotSet,
     /// Forgotten nodes, and until when gossip does not bring them back.
@@ -275,6 +277,7 @@ impl Cluster {
         cluster.last_vote_epoch = file.last_vote_epoch;
         cluster.migrating = file.migrating;
         cluster.importing = file.importing;
+        cluster.has_inherited_slots = true;
         crate::base::log::notice(&format!("Node configuration loaded, I'm {}", cluster.nodes.myself().id));
         cluster.told_slots = cluster.shard_slots();
         cluster.forget_saved_failures();
@@ -306,6 +309,7 @@ impl Cluster {
             last_vote_epoch: 0,
             secret: None,
             migrating: BTreeMap::new(),
+            has_inherited_slots: false,
             importing: BTreeMap::new(),
             banned: BTreeMap::new(),
             links: links::Links::default(),

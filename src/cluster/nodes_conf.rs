@@ -96,8 +96,8 @@ pub(super) fn parse(text: &[u8], now: Now, rng: &mut Rng) -> Result<File, Corrup
         relate(&mut file, line).map_err(|why| CorruptNodesConf { line: line.number, why })?;
     }
     let File { nodes, migrating, importing, .. } = &mut file;
-    migrating.retain(|slot, _| nodes.owner(*slot) == Some(MYSELF));
-    importing.retain(|slot, _| nodes.owner(*slot) != Some(MYSELF));
+    migrating.retain(|slot, _| nodes.owner(*slot) == nodes.my_master());
+    importing.retain(|slot, _| nodes.my_master().is_none_or(|own| nodes.owner(*slot) != Some(own)));
     Ok(file)
 }
 
@@ -204,7 +204,7 @@ fn relate(file: &mut File, line: &Line<'_>) -> Result<(), &'static str> {
         }
     }
     let slot = |text: &str| u64::try_from(parse_leading_integer(text)).ok().and_then(Slot::new).ok_or("invalid slot");
-    for word in line.slots.iter().filter(|_| !is_replica) {
+    for word in line.slots.iter().filter(|word| !is_replica || word.starts_with('[')) {
         if let Some(open) = word.strip_prefix('[').and_then(|word| word.strip_suffix(']')) {
             let (moved, to, id) = if let Some((moved, id)) = open.split_once("->-") {
                 (slot(moved)?, &mut file.migrating, id)

@@ -36,6 +36,17 @@ impl Cluster {
         self.settle();
     }
 
+    /// This replica has connected to its master, which now sends all open slots. Inherited ones may have been closed meanwhile,
+    /// unless the replica is a member of the in-sync set, which gets every change.
+    pub(crate) fn note_master_link_up(&mut self, is_member: bool) {
+        if std::mem::take(&mut self.has_inherited_slots) && !is_member && self.has_open_slots() != (false, false) {
+            self.migrating.clear();
+            self.importing.clear();
+            self.touch(SaveNeed::Lazy);
+            self.settle();
+        }
+    }
+
     /// Opens a slot, or closes it.
     pub(super) fn note(&mut self, slot: Slot, action: SlotAction) {
         if self.accepted.has(slot) {

@@ -153,7 +153,7 @@ pub(crate) fn check_member(server: &Server, remedy: &str) -> Result<(), CommandE
 }
 
 /// Does the newest record that this node knows list its copy of the data?
-fn is_member(server: &Server) -> bool {
+pub(crate) fn is_member(server: &Server) -> bool {
     let Some(quorum) = &server.quorum else { return false };
     quorum
         .stored

@@ -504,6 +504,8 @@ fn be_connected(server: &mut Server) {
         let client = Client { flags, addr, db, created: now, last_interaction: now, ..Client::default() };
         master.client = Some(server.clients.add(client).0.0);
     }
+    let is_member = quorum::is_member(server);
+    server.cluster.iter_mut().for_each(|cluster| cluster.note_master_link_up(is_member));
     server.replication.note_applied(server.propagation.offset());
     acknowledge(server);
     connect_ack_link_if_due(server);

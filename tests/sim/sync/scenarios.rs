@@ -332,3 +332,18 @@ fn a_master_that_restarts_from_a_recent_copy_of_its_aof_yields_to_its_replica() 
         assert_eq!(scene.finish(), Ok(()));
     }
 }
+
+#[test]
+fn a_restarted_replica_that_is_promoted_still_redirects_to_migrated_keys() {
+    let mut scene = Scene::cluster(1, Files::Aof, 1, 0);
+    scene.run(300);
+    let [source, target] = [0, 1].map(|node| scene.ask(node, "CLUSTER MYID"));
+    assert_eq!(scene.ask(1, &format!("CLUSTER SETSLOT 3300 IMPORTING {source}")), "+OK");
+    assert_eq!(scene.ask(0, &format!("CLUSTER SETSLOT 3300 MIGRATING {target}")), "+OK");
+    assert_eq!(scene.ask(0, "MIGRATE 10.0.0.2 6379 b 0 1000"), "+OK");
+    [0, 3].into_iter().for_each(|node| scene.world.kill(node));
+    scene.world.start(3);
+    scene.run(6000);
+    assert!(scene.ask(3, "LLEN b").starts_with("-ASK 3300"));
+    assert_eq!(scene.finish(), Ok(()));
+}
