@@ -536,6 +536,12 @@ impl Cluster {
         };
         let master = self.nodes.find(&master_id).filter(|master| *master != sender);
         if node.is_replica() && node.master == master {
+            // A late header of the new master may have sent this replica back to the former one.
+            if self.nodes.myself().master == Some(sender)
+                && master.and_then(|key| self.nodes.get(key)).is_some_and(Node::is_voter)
+            {
+                self.leave_chain();
+            }
             return;
         }
         if node.is_master() {

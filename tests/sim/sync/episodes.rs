@@ -222,6 +222,13 @@ impl Episode {
         let owns =
             |node: &usize| scene.world.cluster(*node).is_some_and(|cluster| cluster.nodes().myself().slots.has(slot));
         let Some(source) = (0..scene.servers).find(owns) else { return };
+        // Like the tools, the operator moves no slot that is still open on some node.
+        let has_open_slot = |node| {
+            scene.world.cluster(node).is_some_and(|cluster| cluster.open_slots().iter().any(|open| open.0 == slot))
+        };
+        if (0..scene.servers).any(has_open_slot) {
+            return;
+        }
         let shard = if source % 3 == node % 3 { (node + 1) % 3 } else { node % 3 };
         let Some(&target) = scene.nodes(shard, true).first() else { return };
         let [source_id, target_id] =
@@ -304,6 +311,11 @@ pub fn run(seed: u64, is_cluster: bool) -> Result<(), String> {
 #[test]
 fn a_cluster_stays_linearizable_under_overlapping_faults() {
     crate::each_of_seeds(120, |seed| run(seed, true).unwrap_or_else(|why| panic!("{why}")));
+}
+
+#[test]
+fn a_replica_that_was_paused_during_a_failover_follows_the_new_master() {
+    assert_eq!([699, 936].map(|seed| run(seed, true)), [Ok(()), Ok(())]);
 }
 
 #[test]

@@ -122,7 +122,14 @@ impl Load {
             self.clients.iter().all(|client| client.pending.is_none())
         });
         for (key, name) in self.keys.iter().enumerate() {
-            let list = self.final_list(world, name).ok_or(format!("stuck: no master serves {name}"))?;
+            // A master whose disk was full needs some time to notice the free space.
+            let attempt = |_| {
+                self.final_list(world, name).or_else(|| {
+                    world.run_for(1000);
+                    None
+                })
+            };
+            let list = (0..30).find_map(attempt).ok_or(format!("stuck: no master serves {name}"))?;
             check(&self.operations, key, &list).map_err(|why| format!("not linearizable: list {name}: {why}"))?;
         }
         Ok(())
