@@ -99,7 +99,7 @@ fn a_member_is_dropped_only_after_a_quorum_has_stored_that() {
             scene.world.fill_disk(node, false);
             scene.world.start(node);
         }
-        scene.run(8000);
+        scene.run(10_000);
     });
 }
 
