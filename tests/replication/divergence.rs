@@ -15,7 +15,7 @@ fn a_failing_command_of_the_master_is_counted_or_stops_the_replica() {
         let (mut master, mut replica) = (client(&first), client(&second));
         text(&mut replica, &["REPLICAOF", "127.0.0.1", &first.port().to_string()]);
         await_that("the replica is in sync", || is_in_step(&mut master, &mut replica));
-        text(&mut master, &["DEBUG", "REPLICATE", "BF.ADD", "filter", "a"]);
+        text(&mut master, &["DEBUG", "REPLICATE", "TS.ADD", "series", "1", "1"]);
         text(&mut master, &["SET", "key", "1"]);
         if survives {
             assert_eq!(text(&mut master, &["WAIT", "1", "60000"]), "1");
