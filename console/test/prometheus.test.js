@@ -51,9 +51,13 @@ test("every dashboard query and every metric of the rules has data", async () =>
         expr.replaceAll("$job", "russet").replaceAll("$instance", ".*").replaceAll("$__rate_interval", "5m"),
       );
   }
+  for (const node of nodes) await node.cli("CONFIG SET sync-replication yes");
+  await expectData("sum(russet_sync_replication_guaranteed) == 3 and sum(russet_sync_replication_member) == 6");
   // endpoint.test.js covers the metrics of sentinels and TLS.
   for (const [name] of readFileSync(RULES, "utf8").matchAll(/\b(redis|russet)_(?!sentinel|tls)\w+/g))
     await expectData(name);
+  for (const node of nodes) await node.cli("CONFIG SET sync-replication no");
+  await expectData("absent(russet_sync_replication_member)");
 });
 
 test("a migration is counted, and a failover raises alerts", async () => {
