@@ -19,7 +19,7 @@ writeFileSync(
     scrape_configs: [{ job_name: "russet", static_configs: [{ targets }] }],
   }),
 );
-launch(PROMETHEUS, [`--config.file=${config}`, `--web.listen-address=${address}`]);
+launch(PROMETHEUS, [`--config.file=${config}`, `--web.listen-address=${address}`, "--storage.tsdb.path=data"]);
 
 /** Waits until the query returns a number. @param {string} query */
 function expectData(query) {
