@@ -293,6 +293,9 @@ impl Cluster {
             }
             (Body::AuthRequest, Some(sender)) => self.handle_auth_request(sender, &header),
             (Body::AuthAck, Some(sender)) => self.handle_auth_ack(sender, &header),
+            (Body::Update { node, config_epoch: 0, slots }, Some(sender)) if node == self.nodes.myself().id => {
+                self.claim_released(sender, &header, &slots);
+            }
             (Body::Update { node, config_epoch, slots }, Some(_)) => self.handle_update(&node, config_epoch, &slots),
             (Body::MfStart, Some(sender)) => self.handle_mfstart(link, sender),
             (Body::Module { id, payload, .. }, Some(_)) => self.handle_module_message(header.sender, id, payload),
@@ -598,9 +601,7 @@ impl Cluster {
         }
         if is_master {
             self.take_claim(sender, header.config_epoch, &header.slots);
-            if self.nodes.get(sender).is_some_and(|node| node.config_epoch == header.config_epoch) {
-                self.claim_given_up(sender, &header.slots);
-            }
+            self.offer_released(sender, header);
         }
         let newer = header.slots.iter().filter_map(|slot| self.nodes.owner(slot)).find(|owner| {
             let owner = self.nodes.get(*owner).filter(|_| Some(*owner) != claimer);

@@ -212,6 +212,8 @@ pub struct Cluster {
     has_inherited_slots: bool,
     /// On a replica: importing slots that its master has accepted by SETSLOT NODE, but not yet claimed on the bus.
     accepted: SlotSet,
+    /// Slots that SETSLOT NODE has taken from this master, which their new owner may not have claimed yet.
+    released: SlotSet,
     /// Forgotten nodes, and until when gossip does not bring them back.
     banned: BTreeMap<NodeId, MonoTime>,
     links: links::Links,
@@ -300,6 +302,7 @@ impl Cluster {
             candidacy: candidacy::Candidacy::default(),
             quorum: QuorumFacts::default(),
             accepted: SlotSet::default(),
+            released: SlotSet::default(),
             settings,
             now,
             started: now.mono,

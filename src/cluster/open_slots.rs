@@ -5,6 +5,8 @@
 
 use super::admin::SlotAction;
 use super::node::{MYSELF, Node, NodeFlags, NodeId, NodeKey};
+use super::slots::SlotSet;
+use super::wire::{Body, Header};
 use super::{Cluster, SaveNeed};
 use crate::base::log;
 use crate::base::slot::Slot;
@@ -99,16 +101,33 @@ impl Cluster {
         self.nodes.iter().find(|(other, node)| *other != key && is_heir(node)).map(|(other, _)| other)
     }
 
-    /// Claims the slots that were on their way here and that `giver`, whose header this is, has given up: SETSLOT reached it
-    /// before this node.
-    pub(super) fn claim_given_up(&mut self, giver: NodeKey, claimed: &super::slots::SlotSet) {
-        if self.importing.is_empty() || !self.nodes.myself().is_master() {
+    /// Notifies a master, whose header this is, of the slots that SETSLOT NODE has assigned to it here but not yet there.
+    ///
+    /// The message is an UPDATE about its receiver. With epoch 0, Redis and Valkey ignore it.
+    pub(super) fn offer_released(&mut self, target: NodeKey, header: &Header) {
+        if self.released.is_empty() {
             return;
         }
-        let is_given_up = |(slot, from): &(&Slot, &NodeKey)| {
-            **from == giver && self.nodes.owner(**slot) == Some(giver) && !claimed.has(**slot)
+        self.released = self.released.without(&header.slots);
+        let slots: SlotSet = self.released.iter().filter(|slot| self.nodes.owner(*slot) == Some(target)).collect();
+        if !slots.is_empty() {
+            self.send_to(target, Body::Update { node: header.sender, config_epoch: 0, slots: Box::new(slots) });
+        }
+    }
+
+    /// Completes the import of the slots that `source`, whose header this is, has assigned to this node.
+    ///
+    /// A header without a slot is no such proof: the source may have moved the slot to a third node after this import was
+    /// abandoned.
+    pub(super) fn claim_released(&mut self, source: NodeKey, header: &Header, offered: &SlotSet) {
+        let is_current = self.nodes.get(source).is_some_and(|node| node.config_epoch <= header.config_epoch);
+        if !is_current || !self.nodes.myself().is_master() {
+            return;
+        }
+        let is_released = |(slot, from): &(&Slot, &NodeKey)| {
+            **from == source && self.nodes.owner(**slot) == Some(source) && offered.has(**slot)
         };
-        let slots: Vec<Slot> = self.importing.iter().filter(is_given_up).map(|(slot, _)| *slot).collect();
+        let slots: Vec<Slot> = self.importing.iter().filter(is_released).map(|(slot, _)| *slot).collect();
         if slots.is_empty() {
             return;
         }

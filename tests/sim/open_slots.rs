@@ -93,3 +93,55 @@ fn a_write_during_redis_cli_fix_waits_for_its_key() {
     assert_eq!(run(&mut world, 0, "SET {aga}new 1"), "+OK");
     assert_eq!(run(&mut world, 0, "GET {aga}1"), "one,two");
 }
+
+fn run_all(world: &mut World, steps: &[(usize, &str)]) {
+    for (node, line) in steps {
+        assert_eq!(ask(world, *node, &line.split(' ').collect::<Vec<_>>()).as_deref(), Some("+OK"), "{line}");
+    }
+}
+
+#[test]
+fn a_target_claims_a_slot_that_only_its_source_has_assigned_to_it() {
+    let mut world = World::new(13, 6, CONFIG);
+    make_cluster(&mut world);
+    let (source, target) = (id_of(&mut world, 0), id_of(&mut world, 1));
+    run_all(
+        &mut world,
+        &[
+            (0, "SET {aga}1 one"),
+            (1, &format!("CLUSTER SETSLOT {SLOT} IMPORTING {source}")),
+            (0, &format!("CLUSTER SETSLOT {SLOT} MIGRATING {target}")),
+            (0, "MIGRATE 10.0.0.2 6379 {aga}1 0 1000"),
+            (0, &format!("CLUSTER SETSLOT {SLOT} NODE {target}")),
+        ],
+    );
+    assert!(world.run_until(5000, |world| ask(world, 1, &["GET", "{aga}1"]).as_deref() == Some("one")));
+    assert!(!notes(&mut world, 1, "]"));
+}
+
+#[test]
+fn an_abandoned_import_does_not_claim_a_slot_that_has_moved_to_a_third_node() {
+    for is_atomic in [true, false] {
+        let mut world = World::new(14, 6, CONFIG);
+        make_cluster(&mut world);
+        let (source, third) = (id_of(&mut world, 0), id_of(&mut world, 2));
+        run_all(&mut world, &[(0, "SET {aga}1 one"), (1, &format!("CLUSTER SETSLOT {SLOT} IMPORTING {source}"))]);
+        if is_atomic {
+            run_all(&mut world, &[(0, &format!("CLUSTER MIGRATESLOTS SLOTSRANGE {SLOT} {SLOT} NODE {third}"))]);
+        } else {
+            run_all(
+                &mut world,
+                &[
+                    (2, &format!("CLUSTER SETSLOT {SLOT} IMPORTING {source}")),
+                    (0, &format!("CLUSTER SETSLOT {SLOT} MIGRATING {third}")),
+                    (0, "MIGRATE 10.0.0.3 6379 {aga}1 0 1000"),
+                    (2, &format!("CLUSTER SETSLOT {SLOT} NODE {third}")),
+                    (0, &format!("CLUSTER SETSLOT {SLOT} NODE {third}")),
+                ],
+            );
+        }
+        world.run_for(10_000);
+        assert_eq!(ask(&mut world, 2, &["GET", "{aga}1"]).as_deref(), Some("one"), "atomic: {is_atomic}");
+        assert!(ask(&mut world, 1, &["GET", "{aga}1"]).unwrap().starts_with("-MOVED"));
+    }
+}

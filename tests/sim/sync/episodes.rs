@@ -222,11 +222,11 @@ impl Episode {
         let owns =
             |node: &usize| scene.world.cluster(*node).is_some_and(|cluster| cluster.nodes().myself().slots.has(slot));
         let Some(source) = (0..scene.servers).find(owns) else { return };
-        // Like the tools, the operator moves no slot that is still open on some node.
+        // SETSLOT checks nothing, so the tools refuse a slot that is still open on some node. Atomic migration must check itself.
         let has_open_slot = |node| {
             scene.world.cluster(node).is_some_and(|cluster| cluster.open_slots().iter().any(|open| open.0 == slot))
         };
-        if (0..scene.servers).any(has_open_slot) {
+        if is_key_by_key && (0..scene.servers).any(has_open_slot) {
             return;
         }
         let shard = if source % 3 == node % 3 { (node + 1) % 3 } else { node % 3 };
