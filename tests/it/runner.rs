@@ -590,10 +590,11 @@ fn compare(target: &mut dyn Target, got: Option<String>, expected: &str, request
 const UNORDERED: [&str; 12] = [
     "SMEMBERS", "SUNION", "SINTER", "SDIFF", "KEYS", "HGETALL", "HKEYS", "HVALS", "SSCAN", "HSCAN", "PUBSUB", "CONFIG",
 ];
-/// Requests whose replies tell how many milliseconds are left.
-const COUNTING_DOWN: [&str; 2] = ["PTTL", "HPTTL"];
-/// How long a transcript may take between the two, in milliseconds.
-const LATE_MS_MAX: i64 = 10_000;
+/// Requests whose replies follow the clock, and the change of their numbers per second.
+const TIMED: [(&str, i64); 5] =
+    [("PTTL ", -1000), ("HPTTL ", -1000), ("TTL ", -1), ("HTTL ", -1), ("OBJECT IDLETIME ", 1)];
+/// How long a transcript may take between setting a time and reading it.
+const LATE_SECONDS_MAX: i64 = 10;
 
 /// Does a server with a seed and a clock of its own answer what it should?
 fn is_alike(got: &str, expected: &str, request: &str) -> bool {
@@ -603,10 +604,12 @@ fn is_alike(got: &str, expected: &str, request: &str) -> bool {
         text.split(' ').map(|word| word.trim_matches(marks).to_owned()).collect::<Vec<_>>()
     };
     let (mut got, mut expected) = (words(got), words(expected));
-    if COUNTING_DOWN.contains(&command.as_str()) {
-        let is_late = |(got, expected): (&String, &String)| {
-            let late = expected.parse::<i64>().unwrap_or(0) - got.parse::<i64>().unwrap_or(0);
-            got == expected || (0..LATE_MS_MAX).contains(&late)
+    if let Some((_, rate)) = TIMED.iter().find(|(start, _)| request.to_ascii_uppercase().starts_with(start)) {
+        let is_late = |(got, expected): (&String, &String)| match (got.parse::<i64>(), expected.parse::<i64>()) {
+            (Ok(got @ 0..), Ok(expected @ 0..)) => {
+                (0..LATE_SECONDS_MAX * rate.abs()).contains(&((got - expected) * rate.signum()))
+            }
+            _ => got == expected,
         };
         return got.len() == expected.len() && got.iter().zip(&expected).all(is_late);
     }
