@@ -549,6 +549,32 @@ fn room_for_arguments_that_never_come_is_no_used_memory_before_nor_after_their_c
 }
 
 #[test]
+fn a_long_argument_is_read_however_it_is_split_and_short_requests_follow_it() {
+    let server = ours();
+    let (mut conn, mut observer) = (BufReader::new(server.connect()), BufReader::new(server.connect()));
+    conn.get_ref().set_nodelay(true).expect("a TCP socket");
+    ask(&mut conn, "CLIENT SETNAME sender");
+    let mut received = || {
+        let list = ask(&mut observer, "CLIENT LIST");
+        told(list.lines().find(|line| line.contains("name=sender")).expect("the sender"), "tot-net-in") as usize
+    };
+    let len = 3 << 20;
+    let request =
+        [format!("*3\r\n$3\r\nSET\r\n$1\r\nk\r\n${len}\r\n").into_bytes(), vec![b'x'; len], b"\r\n".to_vec()].concat();
+    for ends in [&[100_000][..], &[100_000, 100_001], &[100_000, len - 200_000], &[len - 200_000, len - 10], &[]] {
+        let (before, mut start) = (received(), 0);
+        for &end in ends {
+            conn.get_mut().write_all(&request[start..end]).expect("the server reads");
+            wait_for("the part is read", || received() == before + end);
+            start = end;
+        }
+        conn.get_mut().write_all(&request[start..]).expect("the server reads");
+        assert_eq!(conn.by_ref().lines().next().expect("a reply").expect("text"), "+OK");
+        assert_eq!(ask(&mut conn, "STRLEN k"), format!(":{len}"));
+    }
+}
+
+#[test]
 fn a_long_reply_takes_many_turns_however_fast_it_is_read() {
     const LEN: u64 = 32 << 20;
     const WRITTEN_PER_TURN: u64 = 256 << 10;

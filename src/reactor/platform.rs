@@ -198,6 +198,14 @@ mod linux {
         Some([at(48)?, at(49)?, at(50)?, at(51)?])
     }
 
+    /// Reports a TCP socket as readable only once it holds `bytes`, or can take no more. False if that fails.
+    pub(crate) fn set_low_watermark(socket: BorrowedFd<'_>, bytes: usize) -> bool {
+        let bytes = libc::c_int::try_from(bytes).unwrap_or(libc::c_int::MAX);
+        let (value, len) = ((&raw const bytes).cast(), size_of_val(&bytes) as libc::socklen_t);
+        // SAFETY: the descriptor is open, and the value is a live integer of that length.
+        unsafe { libc::setsockopt(socket.as_raw_fd(), libc::SOL_SOCKET, libc::SO_RCVLOWAT, value, len) == 0 }
+    }
+
     /// Marks a socket for packet filters.
     pub(crate) fn mark_socket(socket: &Socket, id: u32) -> io::Result<()> {
         socket.set_mark(id)
@@ -339,6 +347,10 @@ mod portable {
         None
     }
 
+    pub(crate) fn set_low_watermark(_socket: BorrowedFd<'_>, _bytes: usize) -> bool {
+        false
+    }
+
     pub(crate) fn mark_socket(_socket: &Socket, _id: u32) -> io::Result<()> {
         Err(io::ErrorKind::Unsupported.into())
     }
@@ -360,7 +372,7 @@ mod tests {
         MPTCP lower_priority shorten_slice current_cpu bind_thread_to start_sync disable_thp has_steady_cycles
         thread_id executable_start is_main_thread is_sent_by_process thread_cpu_seconds resident_bytes
         physical_bytes oom_score set_oom_score argument_bounds mark_socket abstract_address
-        CAN_SPLICE SEND_MORE resize_pipe lend_pages splice replace_pages
+        CAN_SPLICE SEND_MORE resize_pipe lend_pages splice replace_pages set_low_watermark
     }
 
     #[test]

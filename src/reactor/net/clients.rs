@@ -110,6 +110,7 @@ impl MainLoop {
         let (Some(connection), Some(batch)) = (&mut self.connections[place], &mut self.gathered) else { return false };
         let end = if let Some(mut argument) = self.node.lend_argument(place as u32) {
             let (_, end) = connection.read_argument(&mut argument);
+            self.watermarks.adjust(self.node.server.now.mono.0, place, connection, argument.missing(), end);
             self.node.return_argument(place as u32, argument);
             end
         } else {

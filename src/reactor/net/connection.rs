@@ -9,6 +9,7 @@ use mio::event::Source;
 use mio::net::{TcpStream, UnixStream};
 use mio::{Interest, Registry, Token};
 
+use super::low_watermark::Watermark;
 use super::zero_copy::{self, SPLICED_BYTES_MIN};
 use crate::node::{READ_BYTES_MAX, ReadBatch};
 use crate::reactor::sys;
@@ -175,6 +176,7 @@ pub(crate) struct Connection {
     pub(crate) sent_long_argument: bool,
     /// Did the last write leave output behind?
     pub(crate) has_backlog: bool,
+    pub(crate) watermark: Watermark,
 }
 
 impl Connection {
@@ -190,6 +192,7 @@ impl Connection {
             resets_on_close: false,
             sent_long_argument: false,
             has_backlog: false,
+            watermark: Watermark::default(),
         }
     }
 

@@ -10,6 +10,7 @@ mod io_threads;
 mod line;
 mod links;
 pub(super) mod listener;
+mod low_watermark;
 pub(super) mod zero_copy;
 
 pub(super) use line::SharedLine;
@@ -42,6 +43,7 @@ use connection::Connection;
 use io_threads::IoThreads;
 use links::{FIRST_LINK, Links};
 use listener::Listener;
+use low_watermark::Watermarks;
 
 /// Reads are gathered until they exceed this many bytes. Longer ones are executed while they are still in the CPU cache.
 const GATHERED_BYTES: usize = 8 * 1024;
@@ -85,6 +87,7 @@ pub(super) struct MainLoop {
     /// ended since.
     handshakes: VecDeque<(u64, usize, ClientId)>,
     handshakes_left: u32,
+    watermarks: Watermarks,
     reload: Reload,
     signals: UnixStream,
     freeing: Freeing,
@@ -136,6 +139,7 @@ impl MainLoop {
             deputy,
             handshakes: VecDeque::new(),
             handshakes_left: HANDSHAKES_PER_TURN,
+            watermarks: Watermarks::default(),
             reload: Reload::default(),
             signals,
             freeing,
@@ -262,6 +266,7 @@ impl MainLoop {
         }
         self.end_late_handshakes(start.mono.0);
         self.end_late_links(start.mono.0);
+        self.expire_watermarks(start.mono.0);
         self.reload_tls(start.mono.0);
         if self.node.server.cluster.is_some() {
             self.apply_bus_policy(start.mono.0);
