@@ -154,7 +154,11 @@ impl Stream {
             return if rest.len() >= 32 { Err(Garbled) } else { Ok(None) };
         };
         let digits = rest[..end].strip_prefix(&[sign]).and_then(|line| line.strip_suffix(b"\r")).ok_or(Garbled)?;
-        let number = std::str::from_utf8(digits).ok().and_then(|digits| digits.parse::<u64>().ok()).ok_or(Garbled)?;
+        let number = match *digits {
+            [ones @ b'0'..=b'9'] => u64::from(ones - b'0'),
+            [tens @ b'0'..=b'9', ones @ b'0'..=b'9'] => u64::from((tens - b'0') * 10 + (ones - b'0')),
+            _ => std::str::from_utf8(digits).ok().and_then(|digits| digits.parse().ok()).ok_or(Garbled)?,
+        };
         if number > COUNT_MAX { Err(Garbled) } else { Ok(Some((number, self.parsed + end + 1))) }
     }
 
@@ -180,6 +184,12 @@ impl Stream {
         let Place { args, end } = self.commands[self.taken].clone();
         self.taken += 1;
         Some((self.args[args].iter().map(|range| &self.bytes[range.clone()]).collect(), end))
+    }
+
+    /// The first argument of each command that follows, which is usually its key.
+    pub fn next_keys(&self, commands_max: usize) -> impl Iterator<Item = &[u8]> {
+        let commands = self.commands[self.taken..].iter().take(commands_max);
+        commands.filter_map(|place| Some(&self.bytes[self.args[place.args.clone()].get(1)?.clone()]))
     }
 
     /// Hands the bytes on that were not handed on before, up to where a command that was applied ends, and forgets them.

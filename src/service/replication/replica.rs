@@ -2,6 +2,8 @@
 
 use std::ops::Bound;
 
+use smallvec::SmallVec;
+
 use crate::base::link::{LinkEnd, LinkId, LinkOwner};
 use crate::base::log;
 use crate::config::OutputBufferLimits;
@@ -17,6 +19,7 @@ use crate::replication::master_link::{
     self, ClusterGreeting, Greeting, Master, Phase, Step, parse_offset, write_request,
 };
 use crate::replication::quorum::wire::{Ack, LINK_REQUEST};
+use crate::replication::stream::Stream;
 use crate::resp::CommandError;
 use crate::server::client::wake::unblock_client;
 use crate::server::metrics::slot_stats::{self, Usage};
@@ -607,7 +610,11 @@ fn apply_stream(server: &mut Server) {
     server.keyspace.now = server.now.unix();
     server.keyspace.no_touch = false;
     let (mut has_refused_write, mut wants_ack_link) = (false, false);
-    while let Some((argv, end)) = stream.next_command() {
+    loop {
+        if count % STEP_COMMANDS == 0 {
+            prefetch(server, place, &stream);
+        }
+        let Some((argv, end)) = stream.next_command() else { break };
         if disk_error.is_some() && may_write(&argv) {
             has_refused_write = true;
             break;
@@ -683,6 +690,15 @@ fn apply_stream(server: &mut Server) {
     if server.replication.master.as_ref().is_some_and(|master| end >= master.acked_offset + ACK_BYTES) {
         acknowledge(server);
     }
+}
+
+/// Prefetches the keys of the stream's next step, so that their cache misses overlap.
+fn prefetch(server: &mut Server, place: u32, stream: &Stream) {
+    let Some(db) = server.clients.at(place).map(|client| client.db) else { return };
+    let (keyspace, count) = (&server.keyspace, STEP_COMMANDS.min(server.config.prefetch_batch_max_size as usize));
+    let hashes: SmallVec<[_; STEP_COMMANDS]> =
+        stream.next_keys(count).map(|key| keyspace.prefetch_bucket(db, key)).collect();
+    hashes.into_iter().for_each(|hash| keyspace.prefetch_entry(db, hash));
 }
 
 /// The persistence failure that forbids applying the master's writes, if there is one.
