@@ -61,8 +61,12 @@ impl Options {
 }
 
 fn get(cx: &mut DataContext<'_>) -> CommandResult {
-    if cx.argv.len() > 2 {
-        Options::parse(cx.argv)?;
+    // A hit needs no options, but rejects bad ones like a miss. The usual form is recognized without parsing.
+    match cx.argv {
+        [_, _] => {}
+        [_, _, b"WAIT" | b"LEASE", [b'1'..=b'9', rest @ ..]]
+            if rest.len() < 9 && rest.iter().all(u8::is_ascii_digit) => {}
+        argv => _ = Options::parse(argv)?,
     }
     let Some(entry) = cx.db.lookup_read(cx.argv[1]) else { return Ok(Outcome::WithServer(miss)) };
     if entry.type_() != Type::String {
