@@ -265,7 +265,7 @@ impl Distribution<'_> {
         if rank > total - 1.0 {
             return self.max;
         }
-        // One observation of each outer centroid is known to be the minimum or the maximum.
+        // The outer centroids contain the minimum and the maximum, whose values are known exactly.
         if rank < first.weight / 2.0 {
             return interpolate(self.min, first.weight / 2.0 - rank, first.mean, rank - 1.0);
         }
