@@ -38,11 +38,13 @@ pub use state::Expiries;
 
 use std::sync::Arc;
 
+use smallvec::SmallVec;
+
 use crate::base::hash::{HashSeed, KeyHasher, KeyOrder};
 use crate::base::rng::Rng;
 use crate::base::slot::Slot;
 use crate::base::time::UnixMillis;
-use crate::storage::EntryRef;
+use crate::storage::{EntryRef, Object};
 
 /// Counters that INFO stats shows.
 #[derive(Clone, Copy, Debug, Default)]
@@ -388,6 +390,17 @@ impl Keyspace {
     #[inline]
     pub fn prefetch_entry(&self, db: DbIndex, hash: u64) {
         self.dbs[usize::from(db.0)].table().prefetch_entry(hash);
+    }
+
+    /// Prefetches the objects of keys after `prefetch_entry`, and then the headers of long strings.
+    pub(crate) fn prefetch_objects(&self, keys: impl Iterator<Item = (DbIndex, u64)>) {
+        let objects: SmallVec<[_; 16]> =
+            keys.filter_map(|(db, hash)| self.dbs[usize::from(db.0)].table().prefetch_object(hash)).collect();
+        for object in objects {
+            if let Object::Blob(blob) = object {
+                blob.prefetch_refs();
+            }
+        }
     }
 }
 

@@ -178,6 +178,10 @@ impl Node {
         for &(db, run) in &runs {
             run.iter().for_each(|request| keyspace.prefetch_entry(db, request.hash));
         }
+        // Between requests without pipelining, the kernel's work evicts more, and a few more instructions matter less.
+        if runs.len() == requests.len() {
+            keyspace.prefetch_objects(runs.iter().map(|(db, run)| (*db, run[0].hash)));
+        }
         stats.prefetch_batches += 1;
         stats.prefetch_entries += requests.len() as u64;
         end

@@ -2,7 +2,7 @@
 //! allocated in full only after its first megabyte has arrived. Capacity that holds no bytes yet has no pages either, so it
 //! does not count as used memory.
 
-use super::alloc;
+use super::{alloc, prefetch_spare_capacity};
 
 /// The first allocation of a longer argument.
 const FIRST_MAX: usize = 1 << 20;
@@ -24,6 +24,7 @@ pub struct Incoming {
     argument_len: usize,
     /// Capacity that is not counted as used.
     aside: usize,
+    is_prefetched: bool,
 }
 
 impl Incoming {
@@ -33,8 +34,14 @@ impl Incoming {
         let (argument, trailer) = beginning.split_at(beginning.len().min(argument_len));
         let mut bytes = Vec::with_capacity(argument_len.min(FIRST_MAX).max(argument.len()));
         bytes.extend_from_slice(argument);
-        let mut incoming =
-            Incoming { bytes, trailer: trailer.to_vec(), filled: beginning.len(), argument_len, aside: 0 };
+        let mut incoming = Incoming {
+            bytes,
+            trailer: trailer.to_vec(),
+            filled: beginning.len(),
+            argument_len,
+            aside: 0,
+            is_prefetched: false,
+        };
         incoming.count_aside();
         incoming
     }
@@ -83,6 +90,10 @@ impl Incoming {
     ) -> Result<usize, E> {
         self.bytes.truncate(self.filled);
         let space = self.reserve();
+        // Not in `new`, which may run on another core.
+        if !std::mem::replace(&mut self.is_prefetched, true) {
+            prefetch_spare_capacity(&self.bytes);
+        }
         let trailer = &mut [0; TRAILER_MAX][..if self.filled + space >= self.argument_len { TRAILER_MAX } else { 0 }];
         let result = read(&mut self.bytes, space, trailer);
         self.count_aside();

@@ -41,6 +41,7 @@ pub use entry::{Encoding, EntryMut, EntryRef, NewValue, Type, Value};
 pub use incoming::Incoming;
 pub use object::Object;
 pub use owned::OwnedEntry;
+pub(crate) use prefetch::prefetch_spare_capacity;
 pub use region::ByteRegion;
 pub use shared::Shared;
 pub use table::Table;

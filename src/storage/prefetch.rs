@@ -11,3 +11,21 @@ pub(super) fn prefetch(address: *const u8) {
     #[cfg(not(all(target_arch = "x86_64", not(miri))))]
     let _ = address;
 }
+
+/// Requests the start of a buffer that is about to be filled into the second-level cache. A fresh allocation is usually the
+/// memory of a long-unused value, and a copy alone keeps fewer cache misses in flight.
+#[inline]
+pub(crate) fn prefetch_spare_capacity(buffer: &Vec<u8>) {
+    /// More would be evicted again before it is written.
+    const BYTES_MAX: usize = 256 * 1024;
+    for offset in (buffer.len()..buffer.capacity().min(BYTES_MAX)).step_by(64) {
+        let address = buffer.as_ptr().wrapping_add(offset);
+        #[cfg(all(target_arch = "x86_64", not(miri)))]
+        // SAFETY: a prefetch has no effect but on caches, whatever the address.
+        unsafe {
+            std::arch::x86_64::_mm_prefetch::<{ std::arch::x86_64::_MM_HINT_T1 }>(address.cast());
+        }
+        #[cfg(not(all(target_arch = "x86_64", not(miri))))]
+        let _ = address;
+    }
+}

@@ -30,6 +30,7 @@ mod walk;
 use super::entry::{self, EntryMut, EntryRef, NewValue, RawEntry, Type};
 use super::owned::OwnedEntry;
 use super::prefetch::prefetch;
+use super::{Object, Value};
 use crate::base::hash::{KeyHasher, KeyOrder};
 
 use places::{Directory, Places, Slots};
@@ -123,15 +124,30 @@ impl Table {
     /// Asks the processor for the entry of this hash, whose bucket was asked for before.
     #[inline]
     pub fn prefetch_entry(&self, hash: u64) {
+        if let Some(entry) = self.likely_entry(hash) {
+            prefetch(entry.as_ptr());
+        }
+    }
+
+    /// The first entry in the home bucket of this hash that has its tag. It may belong to another key.
+    #[inline]
+    fn likely_entry(&self, hash: u64) -> Option<RawEntry> {
         let (segment, home) = self.home_of(hash);
         // SAFETY: buckets of a directory's segment are live; this only reads.
         let bucket = unsafe { &*segment.bucket(home) };
         let matches = match_tags(bucket, tag_of(hash));
-        if matches != 0
-            && let Some(entry) = bucket.slots[(matches.trailing_zeros() / 8) as usize]
-        {
-            prefetch(entry.as_ptr());
-        }
+        if matches == 0 { None } else { bucket.slots[(matches.trailing_zeros() / 8) as usize] }
+    }
+
+    /// Prefetches the object of this hash's entry after `prefetch_entry`, and returns it without reading it.
+    #[inline]
+    pub(crate) fn prefetch_object(&self, hash: u64) -> Option<&Object> {
+        // SAFETY: the table owns its entries, and is borrowed for as long as the result.
+        let Value::Object(object) = unsafe { EntryRef::from_raw(self.likely_entry(hash)?) }.value() else {
+            return None;
+        };
+        prefetch(std::ptr::from_ref(object).cast());
+        Some(object)
     }
 
     #[inline]

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use crate::base::number::{decimal_len, parse_i64};
-use crate::storage::{Encoding, EntryRef, NewValue, Object, Shared, Value};
+use crate::storage::{Encoding, EntryRef, NewValue, Object, Shared, Value, prefetch_spare_capacity};
 
 /// Strings up to this length lie in their entry. Replies share longer ones instead of copying them.
 pub const INLINE_MAX: usize = 4 * 1024 - 1;
@@ -22,8 +22,15 @@ pub fn new_value<'a>(value: &'a [u8], shared: Option<Shared<Vec<u8>>>) -> NewVal
     if value.len() <= INLINE_MAX {
         return NewValue::Bytes(Encoding::Inline, value);
     }
-    let blob = shared.unwrap_or_else(|| Shared::new(value.to_vec()));
+    let blob = shared.unwrap_or_else(|| copy_to_blob(value));
     NewValue::Object(Encoding::Blob, Box::new(Object::Blob(blob)))
+}
+
+fn copy_to_blob(value: &[u8]) -> Shared<Vec<u8>> {
+    let mut bytes = Vec::with_capacity(value.len());
+    prefetch_spare_capacity(&bytes);
+    bytes.extend_from_slice(value);
+    Shared::new(bytes)
 }
 
 /// The bytes of a string, integers in decimal. Empty for other types: callers have looked at the type.
