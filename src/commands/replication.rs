@@ -212,6 +212,7 @@ fn replconf(cx: &mut ServerContext<'_>) -> CommandResult {
     if !options.len().is_multiple_of(2) {
         return Err(CommandError::Syntax);
     }
+    let is_replica = cx.client().flags.has(ClientFlags::REPLICA);
     for pair in options.chunks_exact(2) {
         let (name, value) = (pair[0].to_ascii_lowercase(), pair[1]);
         match name.as_slice() {
@@ -227,6 +228,9 @@ fn replconf(cx: &mut ServerContext<'_>) -> CommandResult {
             b"ack-for" => return Err(CommandError::err("No replica has this stream token")),
             _ => note_option(cx, &name, value)?,
         }
+    }
+    if is_replica {
+        return Err(CommandError::err("REPLCONF options must precede the sync"));
     }
     cx.reply.ok();
     Ok(Outcome::Done)

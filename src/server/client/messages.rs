@@ -9,7 +9,8 @@ use crate::storage::Shared;
 use crate::server::metrics::slot_stats::{self, Usage};
 use crate::server::{ClientFlags, ClientId, Server};
 
-/// Writes an error line to a client and counts it.
+/// Writes an error line to a client and counts it. A replica is disconnected instead: it would take the line for a part of
+/// the replication stream.
 pub fn write_error(server: &mut Server, place: u32, line: &str) {
     if server.stats.count_error(line) {
         crate::base::log::warning(
@@ -18,6 +19,11 @@ pub fn write_error(server: &mut Server, place: u32, line: &str) {
         );
     }
     if let Some(client) = server.clients.at(place) {
+        if client.flags.has(ClientFlags::REPLICA) {
+            let (id, line) = (client.id, line.escape_debug());
+            crate::base::log::warning(&format!("Disconnecting replica id={}, whose request has failed: {line}", id.0));
+            return server.close_client(id, false);
+        }
         let muted = ClientFlags::REPLY_OFF.or(ClientFlags::REPLY_SKIP);
         if !client.flags.has(muted) {
             Reply::new(&mut client.out, client.proto).error(line);

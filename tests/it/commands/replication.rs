@@ -128,6 +128,24 @@ fn a_replica_gets_a_snapshot_and_the_stream_and_goes_on_where_it_was() {
 }
 
 #[test]
+fn no_reply_gets_into_the_stream_of_a_replica() {
+    for request in ["REPLCONF ACK 0", "NOSUCH", "PSYNC", "REPLCONF odd", "REPLCONF listening-port 1"] {
+        let mut node = TestNode::new(&[("repl-diskless-sync-delay", "0")]);
+        send(&mut node, "r", &["REPLCONF", "capa", "eof"]);
+        send(&mut node, "r", &["PSYNC", "?", "-1"]);
+        node.settle();
+        send(&mut node, "r", &["REPLCONF", "ACK", "0"]);
+        text(&mut node, "r");
+        if request.contains("ACK") {
+            assert_eq!(node.ask("ACL SETUSER default -replconf"), "OK");
+        }
+        send(&mut node, "r", &request.split(' ').collect::<Vec<_>>());
+        assert_eq!(text(&mut node, "r"), "", "{request}");
+        assert!(node.ask("INFO replication").contains("connected_slaves:0"), "{request}");
+    }
+}
+
+#[test]
 fn replicas_acknowledge_while_clients_are_paused() {
     let mut node = TestNode::new(&[("repl-diskless-sync-delay", "0")]);
     send(&mut node, "r", &["REPLCONF", "capa", "eof"]);
