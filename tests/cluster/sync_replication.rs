@@ -120,3 +120,19 @@ fn a_busy_script_keeps_its_lease_and_its_connection() {
     script.read_exact(&mut reply).expect("a reply");
     assert_eq!(&reply, b"-ERR");
 }
+
+#[test]
+fn the_tools_refuse_a_replica_outside_the_set() {
+    let mut six = Six::start_with(OPTIONS);
+    await_full_sets(&mut six);
+    six.ask::<()>(3, "CLIENT PAUSE 60000 WRITE");
+    six.ask::<()>(0, "CONFIG SET sync-replication-timeout 300");
+    six.ask::<()>(0, "SET {b}key value");
+    six.until("the replica is dropped", |six| field(six, 3, "state") == "out-of-sync");
+    let replica = format!("127.0.0.1:{}", six.ports()[3]);
+    for words in [&["cluster", "failover", "--yes"][..], &["ping", "--ready"]] {
+        let output = Command::new(RUSSET).args(words).arg(&replica).output().expect("the tool runs");
+        let message = String::from_utf8_lossy(&output.stderr);
+        assert!(!output.status.success() && message.contains("outside the in-sync set"), "{words:?}: {message}");
+    }
+}

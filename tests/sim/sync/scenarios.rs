@@ -347,3 +347,29 @@ fn a_restarted_replica_that_is_promoted_still_redirects_to_migrated_keys() {
     assert!(scene.ask(3, "LLEN b").starts_with("-ASK 3300"));
     assert_eq!(scene.finish(), Ok(()));
 }
+
+#[test]
+fn waitaof_counts_a_member_of_the_set() {
+    for mut scene in [Scene::cluster(1, Files::Aof, 1, 0), Scene::sentinels(1, Files::Aof, 1)] {
+        let connection = scene.send(0, "SET {b}key 1").expect("a connection");
+        scene.world.send(connection, &request(&["WAITAOF", "1", "1", "0"]));
+        scene.run(200);
+        assert_eq!(inbox(&scene, connection), "+OK\r\n*2\r\n:1\r\n:1\r\n");
+    }
+}
+
+#[test]
+fn the_guarantee_is_not_claimed_while_a_running_sentinel_may_not_vote() {
+    let mut scene = Scene::sentinels(1, Files::None, 1);
+    for node in [0, 1] {
+        assert_eq!(scene.ask(node, "ACL SETUSER limited on >secret ~* &* +@all -replconf"), "+OK");
+    }
+    assert_eq!(scene.ask(2, "SENTINEL SET mymaster auth-user limited auth-pass secret"), "+OK");
+    scene.run(15_000);
+    assert_eq!(scene.field(0, STATE), "unguaranteed");
+    assert!(scene.field(0, "sync_replication_reason").contains("sentinel"), "{}", scene.describe());
+    for node in [0, 1] {
+        assert_eq!(scene.ask(node, "ACL SETUSER limited +replconf"), "+OK");
+    }
+    assert_eq!(scene.finish(), Ok(()));
+}
