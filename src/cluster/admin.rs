@@ -276,7 +276,6 @@ impl Cluster {
         let was_importing = to == MYSELF && self.importing.remove(&slot).is_some();
         self.nodes.assign(slot, Some(to));
         if was_mine && to != MYSELF {
-            self.released.insert(slot);
             self.migrating.remove(&slot);
             let follows = self.settings.allow_replica_migration;
             if self.nodes.myself().slot_count == 0 && !follows {

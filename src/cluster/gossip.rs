@@ -594,6 +594,9 @@ impl Cluster {
             node.config_epoch = header.config_epoch;
             self.touch(SaveNeed::Lazy);
         }
+        if is_master {
+            self.offer_released(sender, header);
+        }
         let claimer = if is_master { Some(sender) } else { self.nodes.get(sender).and_then(|node| node.master) };
         let known = claimer.and_then(|claimer| self.nodes.get(claimer));
         if known.is_some_and(|known| known.slots == header.slots) {
@@ -601,7 +604,6 @@ impl Cluster {
         }
         if is_master {
             self.take_claim(sender, header.config_epoch, &header.slots);
-            self.offer_released(sender, header);
         }
         let newer = header.slots.iter().filter_map(|slot| self.nodes.owner(slot)).find(|owner| {
             let owner = self.nodes.get(*owner).filter(|_| Some(*owner) != claimer);
@@ -659,9 +661,12 @@ impl Cluster {
         if let Some(node) = self.nodes.get_mut(claimer).filter(|node| node.slot_count == 0) {
             forget_failure(node);
         }
+        let is_failover = claiming_shard == Some(self.nodes.myself().shard_id);
         for slot in taken {
             self.nodes.assign(slot, Some(claimer));
-            self.migrating.remove(&slot);
+            if !is_failover {
+                self.migrating.remove(&slot);
+            }
         }
         // A master that comes back must not serve slots that it has lost.
         self.touch(if is_mine && my_master == Some(MYSELF) { SaveNeed::Synced } else { SaveNeed::Gathered });

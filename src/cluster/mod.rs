@@ -212,8 +212,8 @@ pub struct Cluster {
     has_inherited_slots: bool,
     /// On a replica: importing slots that its master has accepted by SETSLOT NODE, but not yet claimed on the bus.
     accepted: SlotSet,
-    /// Slots that SETSLOT NODE has taken from this master, which their new owner may not have claimed yet.
-    released: SlotSet,
+    /// Migrating slots whose target may have copies of keys that are still here.
+    in_doubt: SlotSet,
     /// Forgotten nodes, and until when gossip does not bring them back.
     banned: BTreeMap<NodeId, MonoTime>,
     links: links::Links,
@@ -302,7 +302,7 @@ impl Cluster {
             candidacy: candidacy::Candidacy::default(),
             quorum: QuorumFacts::default(),
             accepted: SlotSet::default(),
-            released: SlotSet::default(),
+            in_doubt: SlotSet::default(),
             settings,
             now,
             started: now.mono,

@@ -30,6 +30,10 @@ impl Cluster {
             // The slot stays open until the master's claim arrives. If the master dies first, this replica claims the slot.
             return self.accepted.insert(slot);
         }
+        if matches!(action, SlotAction::Node(target) if self.migrating.get(&slot) == Some(&target)) {
+            // The slot stays open until the target's claim arrives. If promoted before, this replica must redirect to the keys.
+            return;
+        }
         self.note(slot, action);
         if action == SlotAction::Node(master) {
             self.nodes.assign(slot, Some(master));
@@ -49,6 +53,25 @@ impl Cluster {
         }
     }
 
+    /// Notes that the target of this slot's migration may have copies of keys that are still here.
+    pub(crate) fn doubt(&mut self, slot: Slot) {
+        if self.migrating.contains_key(&slot) && !self.in_doubt.has(slot) {
+            log::warning(&format!(
+                "The migration of slot {slot} was interrupted; its remaining keys are read-only until it is completed"
+            ));
+            self.in_doubt.insert(slot);
+        }
+    }
+
+    pub(crate) fn doubt_migrating_slots(&mut self) {
+        self.migrating.keys().copied().collect::<Vec<_>>().into_iter().for_each(|slot| self.doubt(slot));
+    }
+
+    /// Could a change to a key of this migrating slot be undone by an older copy at the target?
+    pub(crate) fn is_in_doubt(&self, slot: Slot) -> bool {
+        self.in_doubt.has(slot)
+    }
+
     /// Opens a slot, or closes it.
     pub(super) fn note(&mut self, slot: Slot, action: SlotAction) {
         if self.accepted.has(slot) {
@@ -57,7 +80,9 @@ impl Cluster {
         }
         match action {
             SlotAction::Migrating(to) => {
-                self.migrating.insert(slot, to);
+                if self.migrating.insert(slot, to).is_none() {
+                    self.in_doubt.remove(slot);
+                }
             }
             SlotAction::Importing(from) => {
                 self.importing.insert(slot, from);
@@ -78,7 +103,10 @@ impl Cluster {
         let heir = |key: &NodeKey| self.heir_of(*key).unwrap_or(*key);
         let mut migrating = self.migrating.clone();
         migrating.values_mut().for_each(|to| *to = heir(to));
-        migrating.retain(|slot, to| own.is_some() && self.nodes.owner(*slot) == own && Some(*to) != own);
+        let is_in_shard =
+            |owner| self.nodes.get(owner).is_some_and(|node| node.shard_id == self.nodes.myself().shard_id);
+        let is_owned = |slot| self.nodes.owner(slot).is_some_and(|owner| Some(owner) == own || is_in_shard(owner));
+        migrating.retain(|slot, to| is_owned(*slot) && Some(*to) != own);
         let mut importing = self.importing.clone();
         importing.values_mut().for_each(|from| *from = heir(from));
         importing.retain(|slot, from| (own.is_none() || self.nodes.owner(*slot) != own) && Some(*from) != own);
@@ -101,17 +129,18 @@ impl Cluster {
         self.nodes.iter().find(|(other, node)| *other != key && is_heir(node)).map(|(other, _)| other)
     }
 
-    /// Notifies a master, whose header this is, of the slots that SETSLOT NODE has assigned to it here but not yet there.
-    ///
-    /// The message is an UPDATE about its receiver. With epoch 0, Redis and Valkey ignore it.
+    /// Notifies a master, whose header this is, of slots that belong to its shard here but not there, as when SETSLOT NODE has
+    /// reached only the source. The message is an UPDATE about its receiver, with epoch 0, and goes only to Russet nodes.
     pub(super) fn offer_released(&mut self, target: NodeKey, header: &Header) {
-        if self.released.is_empty() {
+        let Some(shard_id) = self.nodes.get(target).map(|node| node.shard_id) else { return };
+        if header.status.run.is_none() || !self.nodes.myself().is_master() {
             return;
         }
-        self.released = self.released.without(&header.slots);
-        let slots: SlotSet = self.released.iter().filter(|slot| self.nodes.owner(*slot) == Some(target)).collect();
-        if !slots.is_empty() {
-            self.send_to(target, Body::Update { node: header.sender, config_epoch: 0, slots: Box::new(slots) });
+        let owners = self.nodes.iter().filter(|(_, node)| node.slot_count > 0 && node.shard_id == shard_id);
+        let unclaimed =
+            owners.filter(|(_, node)| node.slots != header.slots).map(|(_, node)| node.slots.without(&header.slots));
+        for slots in unclaimed.filter(|slots| !slots.is_empty()).map(Box::new).collect::<Vec<_>>() {
+            self.send_to(target, Body::Update { node: header.sender, config_epoch: 0, slots });
         }
     }
 
@@ -121,7 +150,8 @@ impl Cluster {
     /// abandoned.
     pub(super) fn claim_released(&mut self, source: NodeKey, header: &Header, offered: &SlotSet) {
         let is_current = self.nodes.get(source).is_some_and(|node| node.config_epoch <= header.config_epoch);
-        if !is_current || !self.nodes.myself().is_master() {
+        // A new epoch would make a replaced master the owner of its former slots.
+        if !is_current || !self.nodes.myself().is_master() || !self.is_up_to_date(self.now) {
             return;
         }
         let is_released = |(slot, from): &(&Slot, &NodeKey)| {

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use super::node::{MYSELF, NodeId, NodeKey};
 use super::wire::{Body, StatusFlags};
 use super::{Cluster, Event};
+use crate::base::slot::Slot;
 use crate::base::time::Now;
 
 /// The module id of the messages.
@@ -51,6 +52,17 @@ impl Cluster {
                 |key: &NodeKey| self.nodes.get(*key).is_some_and(|node| node.process.status.has(StatusFlags::QUORUM));
             if let Some(key) = self.nodes.find(id).filter(supports) {
                 self.send_to(key, Body::Module { id: MODULE_ID, kind: 0, payload: payload.to_vec() });
+            }
+        }
+    }
+
+    /// Sends these nodes the claim of a slot's owner, if that is another node.
+    pub(crate) fn send_owner_of(&mut self, now: Now, to: &[NodeId], slot: Slot) {
+        self.now = now;
+        let Some(owner) = self.nodes.owner(slot).filter(|owner| *owner != MYSELF) else { return };
+        for id in to {
+            if let Some(key) = self.nodes.find(id).filter(|key| *key != owner) {
+                self.send_update(key, owner);
             }
         }
     }

@@ -25,6 +25,8 @@ pub(crate) enum Refusal {
     Down { serves_reads: bool },
     /// The slot is moving, and only some of the keys are here.
     TryAgain,
+    /// The slot's migration was interrupted, and the target may have a copy of the key, which a write would leave behind.
+    InDoubt,
     /// The slot is moving to the node at this address, which may have the key already.
     Ask(Slot, String),
     /// Another node owns the slot.
@@ -51,6 +53,9 @@ impl Refusal {
             Refusal::Down { serves_reads: false } => "CLUSTERDOWN The cluster is down",
             Refusal::Down { serves_reads: true } => "CLUSTERDOWN The cluster is down and only accepts read commands",
             Refusal::TryAgain => "TRYAGAIN Multiple keys request during rehashing of slot",
+            Refusal::InDoubt => {
+                "TRYAGAIN The key is read-only until the interrupted migration of its slot is completed"
+            }
             Refusal::Ask(slot, endpoint) => return CommandError::coded(format!("ASK {slot} {endpoint}")),
             Refusal::Moved(slot, endpoint) => return CommandError::coded(format!("MOVED {slot} {endpoint}")),
             Refusal::ToMaster(endpoint) => return CommandError::coded(format!("REDIRECT {endpoint}")),
@@ -165,7 +170,7 @@ fn decide(server: &mut Server, place: u32, wish: &Wish<'_>, is_asking: bool) -> 
     let is_here = owner_key == MYSELF || reads_here && cluster.nodes().myself().master == Some(owner_key);
     if let Some(target) = leaves_to.filter(|_| is_here) {
         return match count_missing() {
-            0 => None,
+            0 => (wish.writes && cluster.is_in_doubt(slot)).then_some(Refusal::InDoubt),
             missing if missing < wish.keys.len() => Some(Refusal::TryAgain),
             _ => Some(Refusal::Ask(slot, shown_endpoint(cluster, target, clients.at(place)?))),
         };
@@ -250,7 +255,7 @@ pub fn redirect_blocked(server: &mut Server) {
         let Some((place, command)) = server.clients.place(id).zip(find_command(server, &argv).ok()) else { continue };
         // While a slot is moving, its clients go on waiting: their key may still be created here.
         let refusal = match check(server, place, command, &argv) {
-            None | Some(Refusal::Ask(..) | Refusal::TryAgain) => continue,
+            None | Some(Refusal::Ask(..) | Refusal::TryAgain | Refusal::InDoubt) => continue,
             Some(Refusal::Unserved) if server.cluster.as_ref().is_some_and(|cluster| !cluster.is_ok()) => {
                 Refusal::Down { serves_reads: false }
             }

@@ -3,9 +3,12 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use super::ClientId;
 use super::metrics::latency::Histogram;
 use super::{Client, ClientFlags, Server};
+use crate::base::slot::Slot;
 use crate::base::time::MonoTime;
+use crate::cluster::node::NodeId;
 use crate::cluster::slots::SlotSet;
 use crate::persistence::state_file::StateFile;
 use crate::replication::quorum::Rule;
@@ -145,6 +148,19 @@ pub(crate) struct Transfers {
     /// Did the committed record have taken slots at the last step?
     pub(crate) had_taken: bool,
     pub(crate) frozen_since: Option<MonoTime>,
+    /// Slots of a key-by-key migration that this master is to offer, each with the target's shard.
+    pub(crate) requested: BTreeMap<Slot, String>,
+    pub(crate) waits: Vec<SlotWait>,
+}
+
+/// A client whose SETSLOT NODE waits until `shard` owns the slot.
+#[derive(Debug)]
+pub(crate) struct SlotWait {
+    pub(crate) client: ClientId,
+    pub(crate) slot: Slot,
+    pub(crate) shard: NodeId,
+    /// When the target next asks the source for the slot.
+    pub(crate) request_at: MonoTime,
 }
 
 #[derive(Debug, Default)]

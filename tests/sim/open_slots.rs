@@ -145,3 +145,19 @@ fn an_abandoned_import_does_not_claim_a_slot_that_has_moved_to_a_third_node() {
         assert!(ask(&mut world, 1, &["GET", "{aga}1"]).unwrap().starts_with("-MOVED"));
     }
 }
+
+#[test]
+fn a_replica_follows_changes_in_transactions_and_not_those_that_time_out() {
+    let mut world = World::new(15, 6, CONFIG);
+    make_cluster(&mut world);
+    let target = id_of(&mut world, 1);
+    exchange(&mut world, 0, &[&["MULTI"], &["CLUSTER", "SETSLOT", SLOT, "MIGRATING", &target], &["EXEC"]]).unwrap();
+    let is_open = |world: &mut World| !world.cluster(3).unwrap().open_slots().is_empty();
+    assert!(world.run_until(1000, is_open));
+    world.pause(3, 500);
+    assert!(
+        ask(&mut world, 0, &["CLUSTER", "SETSLOT", SLOT, "STABLE", "TIMEOUT", "100"]).unwrap().contains("NOREPLICAS")
+    );
+    world.run_for(3000);
+    assert!(is_open(&mut world));
+}

@@ -9,6 +9,7 @@ use crate::resp::CommandError;
 use crate::server::context;
 use crate::server::{ClientFlags, Command, CommandResult, Handler, Outcome, ServerContext};
 use crate::service::cluster::{repair, setslot};
+use crate::service::quorum;
 use crate::service::slot_migration::export;
 use crate::spec::*;
 
@@ -342,7 +343,7 @@ fn setslot(cx: &mut ServerContext<'_>) -> CommandResult {
     };
     if is_from_master {
         cluster.note_slot(now, slot, action);
-        crate::service::quorum::note_slot_change(cx.server);
+        quorum::note_slot_change(cx.server);
         return Ok(Outcome::Done);
     }
     let (server, client) = (&mut *cx.server, cx.client);
@@ -351,8 +352,10 @@ fn setslot(cx: &mut ServerContext<'_>) -> CommandResult {
     if action == SlotAction::Stable {
         repair::note_stable(cx.server, client, slot);
     }
-    if !cx.deny_blocking
-        && let Some(block) = setslot::begin(cx.server, client, slot, action, argv, timeout_ms)
+    if cx.deny_blocking {
+        setslot::replicate(cx.server, argv);
+    } else if let Some(block) = quorum::open_slots::begin(cx.server, client, slot, action, timeout_ms)
+        .or_else(|| setslot::begin(cx.server, client, slot, action, argv, timeout_ms))
     {
         return Ok(Outcome::Block(block));
     }

@@ -38,7 +38,7 @@ pub(crate) struct Member {
     pub(crate) address: String,
 }
 
-/// A shard's part in the change of owner of an atomic slot migration.
+/// A shard's part in the change of owner of a slot migration.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Transfer {
     /// The name of the migration.

@@ -31,6 +31,8 @@ pub(crate) enum Kind {
         is_excluded: bool,
     },
     Reply(Option<SentinelView>),
+    /// The sender has imported this slot key by key, and asks its owner to offer it.
+    SlotRequest(u16),
 }
 
 /// A sentinel's view of the group of the server that asked.
@@ -74,6 +76,8 @@ pub struct Introduction {
     pub(crate) shard: String,
     pub(crate) copy: CopyId,
     pub(crate) promised: Term,
+    /// May the replica be promoted without an operator?
+    pub(crate) is_eligible: bool,
 }
 
 impl Message {
@@ -130,12 +134,12 @@ impl Introduction {
         let mut fields = text.strip_prefix("sync/")?.split('/');
         let (stream_token, shard) = (fields.next()?.to_owned(), fields.next()?.to_owned());
         let (copy, promised) = parse_identity(&mut fields)?;
-        Some(Introduction { stream_token, shard, copy, promised })
+        Some(Introduction { stream_token, shard, copy, promised, is_eligible: fields.next()?.parse().ok()? })
     }
 
     pub(crate) fn emit(&self) -> String {
-        let Introduction { stream_token, shard, copy, promised } = self;
-        format!("sync/{stream_token}/{shard}/{}/{}/{}", copy.0, promised.number, promised.proposer.0)
+        let Introduction { stream_token, shard, copy, promised, is_eligible } = self;
+        format!("sync/{stream_token}/{shard}/{}/{}/{}/{is_eligible}", copy.0, promised.number, promised.proposer.0)
     }
 }
 
@@ -206,7 +210,8 @@ mod tests {
         let (copy, promised) = (CopyId(u64::MAX), message.register.promised);
         let ack = Ack { copy, promised, offset: 1 << 40, stamp: 5 };
         assert_eq!(Ack::parse(ack.emit().as_bytes()), Some(ack));
-        let introduction = Introduction { stream_token: "run-1".to_owned(), shard: String::new(), copy, promised };
+        let introduction =
+            Introduction { stream_token: "run-1".to_owned(), shard: String::new(), copy, promised, is_eligible: true };
         assert_eq!(Introduction::parse(introduction.emit().as_bytes()), Some(introduction));
         let (heartbeat, mut line) =
             (Heartbeat { stamp: 9, copy, shard: message.shard, register: message.register }, vec![]);

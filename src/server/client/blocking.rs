@@ -34,6 +34,8 @@ pub enum TimeoutReply {
     },
     /// An error: not all replicas know of the change of a slot (CLUSTER SETSLOT).
     SlotUntold,
+    /// An error: the two shards have not agreed on a slot's new owner (CLUSTER SETSLOT).
+    SlotNotTransferred,
     /// An error: the server does not end (SHUTDOWN).
     ShuttingDown,
     /// This integer (WAIT).
@@ -58,8 +60,13 @@ impl TimeoutReply {
 
     /// May CLIENT UNBLOCK end the wait? Not where the reply would claim what is not done yet.
     pub fn may_end_early(self) -> bool {
-        let is_order =
-            matches!(self, TimeoutReply::Migrated { .. } | TimeoutReply::SlotUntold | TimeoutReply::ShuttingDown);
+        let is_order = matches!(
+            self,
+            TimeoutReply::Migrated { .. }
+                | TimeoutReply::SlotUntold
+                | TimeoutReply::SlotNotTransferred
+                | TimeoutReply::ShuttingDown
+        );
         !self.is_afterwards() && !is_order
     }
 }

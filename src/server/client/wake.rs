@@ -27,6 +27,9 @@ pub fn write_timeout(server: &mut Server, place: u32, reply: TimeoutReply) {
             writer.ok()
         }
         TimeoutReply::SlotUntold => writer.error("NOREPLICAS Not enough good replicas to write."),
+        TimeoutReply::SlotNotTransferred => writer.error(
+            "ERR The slot has not changed its owner yet: the source must be empty, the target importing, and both shards up",
+        ),
         TimeoutReply::ShuttingDown => writer.error("ERR Errors trying to SHUTDOWN. Check logs."),
         TimeoutReply::Int(number) => writer.int(number),
         TimeoutReply::Synced { offset } => {

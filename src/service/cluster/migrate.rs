@@ -5,6 +5,7 @@
 
 use crate::base::link::{LinkEnd, LinkId, LinkOwner};
 use crate::base::log;
+use crate::base::slot::Slot;
 use crate::keyspace::Notify;
 use crate::persistence::rdb::encode;
 use crate::replication::master_link::write_request;
@@ -13,6 +14,7 @@ use crate::server::migrate::{Sent, Target, Transfer, Way};
 use crate::server::{Action, Server};
 
 use crate::dispatch::deliver;
+use crate::service::quorum;
 
 /// Bytes of values that may be on the way at a time. A longer value goes alone.
 const WINDOW_BYTES: usize = 1 << 20;
@@ -25,6 +27,7 @@ const IDLE_US_MAX: u64 = 10_000_000;
 
 const NO_CONNECTION: &str = "IOERR error or timeout connecting to the client";
 const NOT_WRITTEN: &str = "IOERR error or timeout writing to target instance";
+const NO_LEASE: &str = "ERR This server has stopped being the master of its in-sync set";
 const NOT_READ: &str = "IOERR error or timeout reading to target instance";
 
 fn link(number: u64) -> LinkId {
@@ -167,9 +170,15 @@ pub fn end_rest(server: &mut Server) {
 /// Writes the first transfer's next keys, as many as the window allows.
 fn send_keys(server: &mut Server, number: u64, bytes: &mut Vec<u8>) {
     let now = server.now.unix();
+    let is_deposed = quorum::lacks_lease(server);
     let Server { migrations, keyspace, config, .. } = server;
     let Some(way) = migrations.ways.get_mut(&number) else { return };
     let Some(transfer) = way.transfers.front_mut() else { return };
+    if is_deposed && !transfer.keys.is_empty() {
+        // A successor may have changed the keys, or moved them already.
+        transfer.error = Some(NO_LEASE.to_owned());
+        return;
+    }
     let size = |sent: &Sent| if let Sent::Restore { bytes, .. } = sent { *bytes } else { 0 };
     let mut on_the_way: usize = way.sent.iter().map(size).sum();
     while on_the_way < WINDOW_BYTES
@@ -209,8 +218,8 @@ pub fn link_received(server: &mut Server, number: u64, bytes: &[u8]) {
         let line = &rest[..end];
         rest = &rest[end + 2..];
         let is_known = matches!(line.first(), Some(b'+' | b'-'));
-        let sent = server.migrations.ways.get_mut(&number).and_then(|way| way.sent.pop_front());
-        let Some(sent) = sent.filter(|_| is_known) else { return give_up(server, number, NOT_READ) };
+        let sent = server.migrations.ways.get_mut(&number).and_then(|way| way.sent.pop_front_if(|_| is_known));
+        let Some(sent) = sent else { return give_up(server, number, NOT_READ) };
         take_reply(server, number, sent, line);
     }
     if rest.len() > REPLY_BYTES_MAX {
@@ -249,6 +258,9 @@ fn take_reply(server: &mut Server, number: u64, sent: Sent, line: &[u8]) {
                 (transfer.db, transfer.number, error.is_none() && !transfer.copies && !is_replica);
             transfer.epoch = if has_moved { epoch } else { transfer.epoch };
             server.migrations.in_flight.unlock(db, &key, number);
+            if line.starts_with(b"-BUSYKEY") {
+                doubt(server, &key);
+            }
             if has_moved && server.keyspace.db(db).delete(&key) {
                 let mut keys = server.keyspace.db(db);
                 keys.modified(&key);
@@ -281,7 +293,10 @@ pub fn link_closed(server: &mut Server, number: u64, end: LinkEnd) {
         }
         (way.is_open, way.is_greeted, way.is_reused, way.selected) = (false, false, false, 0);
         let Some(way) = server.migrations.ways.remove(&number) else { return };
-        freed.iter().for_each(|(db, key, transfer)| server.migrations.in_flight.unlock(*db, key, *transfer));
+        for (db, key, transfer) in &freed {
+            server.migrations.in_flight.unlock(*db, key, *transfer);
+            doubt(server, key);
+        }
         let number = server.migrations.next_number();
         server.migrations.ways.insert(number, way);
         connect(server, number);
@@ -307,6 +322,7 @@ fn give_up(server: &mut Server, number: u64, error: &str) {
         for sent in &way.sent {
             if let Sent::Restore { key, .. } = sent {
                 server.migrations.in_flight.unlock(transfer.db, key, transfer.number);
+                doubt(server, key);
             }
         }
     }
@@ -315,6 +331,13 @@ fn give_up(server: &mut Server, number: u64, error: &str) {
         answer(server, &transfer);
     }
     follow_locks(server);
+}
+
+/// Notes that this key may be on both servers. Under synchronous replication, the copy must not undo a later deletion.
+fn doubt(server: &mut Server, key: &[u8]) {
+    if server.has_in_sync_set() {
+        server.cluster.iter_mut().for_each(|cluster| cluster.doubt(Slot::of_key(key)));
+    }
 }
 
 /// Ends transfers whose server is silent for too long, and closes unused connections.

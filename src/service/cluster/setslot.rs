@@ -19,7 +19,13 @@ const SINCE: [u32; 3] = [8, 0, 0];
 /// Do this master's replicas take slots from the stream?
 fn has_readers(server: &Server) -> bool {
     // A member of the in-sync set must get every change, even if it is disconnected at present.
-    if server.quorum.as_ref().and_then(|quorum| quorum.record()).is_some_and(|record| record.members.len() > 1) {
+    let may_join = || server.replication.replicas.iter().any(|(_, replica)| replica.introduction.is_some());
+    if server
+        .quorum
+        .as_ref()
+        .and_then(|quorum| quorum.record())
+        .is_some_and(|record| record.members.len() > 1 || may_join())
+    {
         return true;
     }
     let mut online = server.replication.replicas.iter().filter(|(_, replica)| replica.is_online()).peekable();
@@ -42,15 +48,26 @@ pub fn begin(
     let offset = server.propagation.offset();
     server.waiters.slot_changes.push(SlotChange { client, slot, action, offset, epoch: server.persistence.aof.epoch });
     server.replication.wants_ack = true;
-    Some(Box::new(Block {
+    Some(block(timeout_ms, TimeoutReply::SlotUntold))
+}
+
+pub(crate) fn block(timeout_ms: u64, timeout_reply: TimeoutReply) -> Box<Block> {
+    Box::new(Block {
         keys: Vec::new(),
         wanted: None,
         timeout_ms,
-        timeout_reply: TimeoutReply::SlotUntold,
+        timeout_reply,
         unblock_on_nokey: false,
         request: None,
         retry_ms: None,
-    }))
+    })
+}
+
+/// Replicates a change that cannot wait for the replicas, because it is part of a transaction.
+pub(crate) fn replicate(server: &mut Server, request: &[&[u8]]) {
+    if has_readers(server) {
+        server.propagation.tell_replicas(request);
+    }
 }
 
 /// Carries a change out. True if it is a claim, which counts once nodes.conf has it.
@@ -71,7 +88,7 @@ pub fn carry_out(server: &mut Server, slot: Slot, action: SlotAction) -> Result<
 }
 
 /// Are there keys in this slot?
-pub fn has_keys(server: &mut Server, slot: Slot) -> bool {
+pub fn has_keys(server: &Server, slot: Slot) -> bool {
     let keyspace = &server.keyspace;
     (0..keyspace.databases()).any(|db| keyspace.count_in_slot(DbIndex(db as u16), slot) > 0)
 }
@@ -86,11 +103,13 @@ pub fn wake(server: &mut Server) {
     let is_told = |server: &Server, change: &SlotChange| {
         server.replication.offset_of(change.offset) <= told && server.is_committed_past(change.epoch)
     };
+    let mut abandoned = Vec::new();
     for change in std::mem::take(&mut server.waiters.slot_changes) {
         let waits = |client: &crate::server::Client| {
             client.blocked.as_ref().is_some_and(|blocked| blocked.block.timeout_reply == TimeoutReply::SlotUntold)
         };
         if !server.clients.get(change.client).is_some_and(waits) {
+            abandoned.push(change.slot);
             continue;
         }
         if !is_told(server, &change) {
@@ -99,6 +118,7 @@ pub fn wake(server: &mut Server) {
         }
         match carry_out(server, change.slot, change.action) {
             Err(error) => {
+                abandoned.push(change.slot);
                 unblock_client(server, change.client, Some(&error.to_string()));
             }
             Ok(is_claim) => {
@@ -110,6 +130,24 @@ pub fn wake(server: &mut Server) {
                 }
             }
         }
+    }
+    abandoned.into_iter().for_each(|slot| revoke(server, slot));
+}
+
+/// Sends replicas the actual state of a slot, after a change that they have applied and this master has not.
+fn revoke(server: &mut Server, slot: Slot) {
+    let Some(cluster) = server.cluster.as_ref().filter(|_| !server.is_replica()) else { return };
+    // A later change of the slot has overtaken this one on the replicas.
+    if server.waiters.slot_changes.iter().any(|change| change.slot == slot) {
+        return;
+    }
+    let open = cluster.open_slots().into_iter().find(|open| open.0 == slot);
+    let (slot, state) = (slot.to_string(), open.map(|(_, action, node)| (action, node.to_string())));
+    match &state {
+        Some((action, node)) => {
+            replicate(server, &[b"CLUSTER", b"SETSLOT", slot.as_bytes(), action.as_bytes(), node.as_bytes()])
+        }
+        None => replicate(server, &[b"CLUSTER", b"SETSLOT", slot.as_bytes(), b"STABLE"]),
     }
 }
 

@@ -13,7 +13,7 @@ use crate::server::client::wake;
 use crate::server::quorum::Quorum;
 use crate::server::{ClientId, Server};
 
-use super::{proof, status, transfer, voting};
+use super::{open_slots, proof, status, transfer, voting};
 use crate::service::cluster::setslot;
 use crate::service::replication::master as replicas;
 use crate::service::slot_migration::export;
@@ -36,6 +36,7 @@ pub(super) fn step(server: &mut Server, now: MonoTime) {
     follow_record(server, now, before.as_ref());
     if server.quorum.as_ref().is_some_and(|quorum| quorum.is_leading) {
         propose_changes(server, now, &electors);
+        open_slots::step(server, now);
         send_heartbeats(server, now);
     }
     update_admission(server, now);
@@ -119,6 +120,8 @@ fn begin_term(server: &mut Server, now: MonoTime, record: &Record) {
         server.propagation.tell_replicas(&[b"PING", wire::LINK_REQUEST]);
         server.keyspace.unsynced.note_all();
     }
+    // A former master may have sent keys whose deletion it did not commit.
+    server.cluster.iter_mut().for_each(|cluster| cluster.doubt_migrating_slots());
     export::find_leftovers(server);
 }
 
@@ -357,12 +360,14 @@ pub(super) fn update_admission(server: &mut Server, now: MonoTime) {
 }
 
 /// Leaves the in-sync set if a member asks for a partial resync from beyond the data that this master loaded after a crash.
-/// `next_offset` counts from one, as in PSYNC.
+/// A member is also ahead after an ordinary power loss, so only one that can take over counts. `next_offset` counts from one,
+/// as in PSYNC.
 pub(crate) fn yield_if_behind(server: &mut Server, client: ClientId, replid: &[u8], next_offset: i64) {
     let Server { quorum: Some(quorum), replication, .. } = server else { return };
     let introduction = replication.replicas.get(client.0).and_then(|replica| replica.introduction.as_ref());
     let register = quorum.stored.own();
     let is_member = introduction
+        .filter(|replica| replica.is_eligible)
         .zip(register.active())
         .is_some_and(|(replica, record)| record.has_member(replica.copy) && replica.promised <= register.promised);
     let is_ahead = replid == replication.replid2.as_bytes() && next_offset > replication.second_repl_offset;

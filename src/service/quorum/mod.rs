@@ -5,6 +5,7 @@
 //! Called by `node`, `commands`, and the services for replication, commit, slot migration and shutdown.
 
 pub(crate) mod master;
+pub(crate) mod open_slots;
 pub(crate) mod proof;
 pub(crate) mod replica;
 pub(crate) mod state_file;
@@ -127,6 +128,13 @@ pub(crate) fn note_slot_change(server: &mut Server) {
             server.keyspace.unsynced.note_all();
         }
     }
+}
+
+/// Does this server's shard have an in-sync set whose data another server may be serving now?
+pub(crate) fn lacks_lease(server: &Server) -> bool {
+    server.quorum.as_ref().filter(|_| server.has_in_sync_set()).is_some_and(|quorum| {
+        server.is_replica() || !quorum.admission.is_open || server.host.mono_us() >= quorum.admission.lease_until.0
+    })
 }
 
 /// Is this a master that needs a forced takeover to serve, or to change its in-sync set?

@@ -50,8 +50,16 @@ pub(crate) fn introduction(server: &Server, stream_token: String) -> Introductio
     let Some(quorum) = server.quorum.as_ref().filter(|quorum| quorum.record().is_some()) else {
         return Introduction { stream_token, ..Introduction::default() };
     };
-    let stored = &quorum.stored;
-    Introduction { stream_token, shard: stored.shard.clone(), copy: stored.copy, promised: stored.own().promised }
+    let (stored, config) = (&quorum.stored, &server.config);
+    let is_eligible =
+        if server.cluster.is_some() { !config.cluster_replica_no_failover } else { config.replica_priority > 0 };
+    Introduction {
+        stream_token,
+        shard: stored.shard.clone(),
+        copy: stored.copy,
+        promised: stored.own().promised,
+        is_eligible,
+    }
 }
 
 /// Handles a heartbeat that came on the acknowledgement link.

@@ -1,4 +1,4 @@
-//! The change of owner in an atomic slot migration between two shards that have in-sync sets: a two-phase commit in their records.
+//! The change of owner in a slot migration between two shards that have in-sync sets: a two-phase commit in their records.
 //!
 //! 1. The target has committed all keys. The source commits `Offered`, and from then on none of its nodes serves the slots.
 //! 2. The target's master sees that record, and commits `Taken`, or `Refused` if its import has ended.
@@ -12,10 +12,11 @@ use crate::cluster::Cluster;
 use crate::cluster::node::{MYSELF, NodeId};
 use crate::cluster::slots::SlotSet;
 use crate::replication::quorum::Rule;
-use crate::replication::quorum::record::{Record, Transfer, TransferStep};
+use crate::replication::quorum::record::{Record, Register, Transfer, TransferStep};
 use crate::server::Server;
 use crate::server::slot_migration::MoveState;
 
+use super::open_slots;
 use crate::service::slot_migration::{export, import};
 
 const REFUSED: &str = "The target shard has refused the slots";
@@ -49,11 +50,12 @@ pub(super) fn note_committed(server: &mut Server, shard: String, record: Record)
 pub(super) fn review(server: &mut Server) -> Vec<Transfer> {
     let Some(quorum) = server.quorum.as_ref().filter(|_| server.cluster.is_some()) else { return Vec::new() };
     let Some(record) = quorum.proposer.proposed().or(quorum.proposer.committed()) else { return Vec::new() };
-    let mut transfers = record.transfers.clone();
+    let (mut transfers, record) = (record.transfers.clone(), record.clone());
     let listed: Vec<String> = transfers.iter().map(|transfer| transfer.name.clone()).collect();
     claim_slots(server);
     transfers.retain(|transfer| is_unfinished(server, transfer));
-    let new = new_offers(server).into_iter().chain(decisions(server, &listed));
+    let new =
+        [new_offers(server), open_slots::new_offers(server, &record), decisions(server, &listed)].concat().into_iter();
     transfers.extend(new.filter(|transfer| !listed.contains(&transfer.name)));
     transfers
 }
@@ -125,6 +127,7 @@ fn decisions(server: &mut Server, listed: &[String]) -> Vec<Transfer> {
     for (offer, version) in offers {
         finish_import(server, &offer.name);
         let step = match server.quorum.as_ref().and_then(|quorum| quorum.transfers.finishing.get(&offer.name)) {
+            None if open_slots::accepts(server, &offer) => TransferStep::Taken(version),
             None => TransferStep::Refused(version),
             Some(epoch) if is_durable(server, *epoch) => TransferStep::Taken(version),
             Some(_) => continue,
@@ -181,12 +184,23 @@ fn claim_slots(server: &mut Server) {
     }
 }
 
+/// Sends the target's claim ahead of a register that ends an offer. A voter that stores that register then elects no replica
+/// that has missed the claim, and would serve the slots again.
+pub(super) fn spread_claims(server: &mut Server, voters: &[NodeId], register: &Register) {
+    let Server { quorum: Some(quorum), cluster: Some(cluster), now, .. } = server else { return };
+    let Some((committed, sent)) = quorum.proposer.committed().zip(register.record.as_ref()) else { return };
+    let has_ended = |transfer: &&Transfer| transfer.step == TransferStep::Offered && !sent.transfers.contains(transfer);
+    for slot in committed.transfers.iter().filter(has_ended).filter_map(|transfer| slots_of(transfer).iter().next()) {
+        cluster.send_owner_of(*now, voters, slot);
+    }
+}
+
 fn is_in_own_shard(cluster: &Cluster, slot: Slot) -> bool {
     let nodes = cluster.nodes();
     nodes.owner(slot).and_then(|owner| nodes.get(owner)).is_some_and(|owner| owner.shard_id == nodes.myself().shard_id)
 }
 
-fn slots_of(transfer: &Transfer) -> SlotSet {
+pub(super) fn slots_of(transfer: &Transfer) -> SlotSet {
     transfer.slots.iter().flat_map(|(first, last)| (*first..=*last).filter_map(|slot| Slot::new(slot.into()))).collect()
 }
 

@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::base::slot::Slot;
 use crate::base::time::MonoTime;
 use crate::cluster::QuorumFacts;
 use crate::cluster::node::{MYSELF, Node, NodeFlags, NodeId};
@@ -17,7 +18,7 @@ use crate::server::Server;
 use crate::server::client::messages;
 use crate::server::quorum::{Quorum, Recipient};
 
-use super::{replica, state_file, transfer};
+use super::{open_slots, replica, state_file, transfer};
 
 /// A sentinel's answer describes its group for this long.
 const SENTINEL_TRUST_US: u64 = 3_000_000;
@@ -103,6 +104,13 @@ fn request(server: &mut Server, to: Recipient) {
     send(server, to, &quorum.stored.shard.clone(), Kind::Request { is_committed, is_excluded });
 }
 
+/// Asks the source of a key-by-key migration to offer the slot.
+pub(super) fn request_slot(server: &mut Server, source: &NodeId, slot: Slot) {
+    if let Some(shard) = server.quorum.as_ref().map(|quorum| quorum.stored.shard.clone()) {
+        send(server, Recipient::Node(source.to_string()), &shard, Kind::SlotRequest(slot.index() as u16));
+    }
+}
+
 /// Is this a master that a quorum has shown to be outside the in-sync set?
 pub(super) fn is_excluded(server: &Server) -> bool {
     let Some(quorum) = server.quorum.as_ref().filter(|_| !server.is_replica()) else { return false };
@@ -135,7 +143,9 @@ pub(super) fn send_saved(server: &mut Server, now: MonoTime) {
             Recipient::Voters => {
                 // This node may be a voter itself.
                 count_answer(server, &message, now);
-                recipients(server, &message)
+                let nodes = recipients(server, &message);
+                transfer::spread_claims(server, &nodes, &message.register);
+                nodes
             }
         };
         if let Some(cluster) = server.cluster.as_mut().filter(|_| !nodes.is_empty()) {
@@ -197,8 +207,14 @@ pub(crate) fn handle_bus_message(server: &mut Server, sender: &NodeId, bytes: &[
     if !store(server, &message) {
         return;
     }
-    let Kind::Request { is_committed, .. } = message.kind else {
-        return count_answer(server, &message, MonoTime(server.host.mono_us()));
+    let is_committed = match message.kind {
+        Kind::Request { is_committed, .. } => is_committed,
+        Kind::Reply(_) => return count_answer(server, &message, MonoTime(server.host.mono_us())),
+        Kind::SlotRequest(slot) => {
+            return Slot::new(slot.into())
+                .into_iter()
+                .for_each(|slot| open_slots::handle_request(server, sender, slot));
+        }
     };
     send(server, Recipient::Node(sender.to_string()), &message.shard, Kind::Reply(None));
     if let Some(record) = message.register.record.filter(|_| is_committed)

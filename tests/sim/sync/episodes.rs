@@ -7,6 +7,7 @@ use russet::base::disk::Disk;
 use russet::base::slot::Slot;
 
 use super::Scene;
+use super::reshard::Reshard;
 use crate::episodes::{BUS_PORT, Files, isolate, remove_data_files};
 use crate::history::KEYS;
 use crate::network::{self, Verdict};
@@ -37,7 +38,7 @@ enum Fault {
     /// A failover that the master does not take part in.
     ForcedFailover,
     MigrateSlot,
-    /// Moves a slot key by key, without further faults until the last step.
+    /// Moves a slot key by key, while further faults occur.
     MigrateKeys,
 }
 
@@ -67,6 +68,7 @@ const FAULTS: &[Fault] = &[
     Fault::MigrateSlot,
     Fault::MigrateSlot,
     Fault::MigrateKeys,
+    Fault::MigrateKeys,
 ];
 
 type Repair = Box<dyn FnOnce(&mut World)>;
@@ -82,6 +84,7 @@ struct Episode {
     /// Nodes that have lost their copy of the data, or may be about to.
     lost: Vec<usize>,
     has_amnesia: bool,
+    reshard: Option<Reshard>,
 }
 
 fn pick<T: Copy>(world: &mut World, choices: &[T]) -> T {
@@ -226,38 +229,23 @@ impl Episode {
         let has_open_slot = |node| {
             scene.world.cluster(node).is_some_and(|cluster| cluster.open_slots().iter().any(|open| open.0 == slot))
         };
-        if is_key_by_key && (0..scene.servers).any(has_open_slot) {
+        if is_key_by_key && (scene.shards == 1 || self.reshard.is_some() || (0..scene.servers).any(has_open_slot)) {
             return;
         }
         let shard = if source % 3 == node % 3 { (node + 1) % 3 } else { node % 3 };
         let Some(&target) = scene.nodes(shard, true).first() else { return };
-        let [source_id, target_id] =
-            [source, target].map(|node| scene.world.cluster(node).expect("a node").nodes().myself().id);
+        let target_id = scene.world.cluster(target).expect("a node").nodes().myself().id;
         if !is_key_by_key {
             scene.send(source, &format!("CLUSTER MIGRATESLOTS SLOTSRANGE {slot} {slot} NODE {target_id}"));
             return;
         }
-        let steps = [
-            (target, format!("CLUSTER SETSLOT {slot} IMPORTING {source_id}")),
-            (source, format!("CLUSTER SETSLOT {slot} MIGRATING {target_id}")),
-            (source, format!("MIGRATE 10.0.0.{} {PORT} {key} 0 1000", target + 1)),
-            (target, format!("CLUSTER SETSLOT {slot} NODE {target_id}")),
-            (source, format!("CLUSTER SETSLOT {slot} NODE {target_id}")),
-        ];
-        // The operator stops at any step, or at an error, and leaves the slot open.
-        let count = 2 + scene.world.rng.below(5) as usize;
-        for (node, command) in steps.into_iter().take(count) {
-            let Some(connection) = scene.send(node, &command) else { return };
-            scene.load.run_until(&mut scene.world, 1500, |world| world.inboxes.contains_key(&connection));
-            if scene.world.inboxes.get(&connection).is_none_or(|reply| reply != b"+OK\r\n") {
-                return;
-            }
-        }
+        let steps = if scene.world.rng.below(2) == 0 { usize::MAX } else { 1 + scene.world.rng.below(4) as usize };
+        self.reshard = Some(Reshard::new(key, source % 3, shard, steps));
     }
 
     /// Runs under load for at most so long, while nodes restart and faults end. True if none is left.
     fn run(&mut self, ms: u64, stops_early: bool) -> bool {
-        let Episode { scene, stopping, repairs, .. } = self;
+        let Episode { scene, stopping, repairs, reshard, .. } = self;
         scene.load.run_until(&mut scene.world, ms, |world| {
             let now_us = world.now_us;
             stopping.retain(|&(node, down_us, kill_us)| {
@@ -275,7 +263,8 @@ impl Episode {
                 false
             });
             repairs.extract_if(.., |(at, _)| *at <= now_us).for_each(|(_, repair)| repair(world));
-            stops_early && stopping.is_empty() && repairs.is_empty()
+            reshard.take_if(|reshard| !reshard.advance(world));
+            stops_early && stopping.is_empty() && repairs.is_empty() && reshard.is_none()
         })
     }
 }
@@ -294,13 +283,17 @@ pub fn run(seed: u64, is_cluster: bool) -> Result<(), String> {
         stopping: Vec::new(),
         lost: Vec::new(),
         has_amnesia: false,
+        reshard: None,
     };
     for _ in 0..2 + episode.scene.world.rng.below(4) {
         let fault = pick(&mut episode.scene.world, FAULTS);
         episode.inject_random(focus, fault);
         // A migration takes some tens of milliseconds.
-        let longest_ms =
-            if fault == Fault::MigrateSlot { 120 } else { pick(&mut episode.scene.world, &[30, 400, 1500, 2500]) };
+        let longest_ms = if matches!(fault, Fault::MigrateSlot | Fault::MigrateKeys) {
+            120
+        } else {
+            pick(&mut episode.scene.world, &[30, 400, 1500, 2500])
+        };
         let ms = episode.scene.world.rng.below(longest_ms);
         episode.run(ms, false);
     }

@@ -2,6 +2,8 @@
 
 mod episodes;
 mod linearizability;
+mod open_slots;
+mod reshard;
 mod rules;
 mod scenarios;
 

@@ -334,21 +334,6 @@ fn a_master_that_restarts_from_a_recent_copy_of_its_aof_yields_to_its_replica() 
 }
 
 #[test]
-fn a_restarted_replica_that_is_promoted_still_redirects_to_migrated_keys() {
-    let mut scene = Scene::cluster(1, Files::Aof, 1, 0);
-    scene.run(300);
-    let [source, target] = [0, 1].map(|node| scene.ask(node, "CLUSTER MYID"));
-    assert_eq!(scene.ask(1, &format!("CLUSTER SETSLOT 3300 IMPORTING {source}")), "+OK");
-    assert_eq!(scene.ask(0, &format!("CLUSTER SETSLOT 3300 MIGRATING {target}")), "+OK");
-    assert_eq!(scene.ask(0, "MIGRATE 10.0.0.2 6379 b 0 1000"), "+OK");
-    [0, 3].into_iter().for_each(|node| scene.world.kill(node));
-    scene.world.start(3);
-    scene.run(6000);
-    assert!(scene.ask(3, "LLEN b").starts_with("-ASK 3300"));
-    assert_eq!(scene.finish(), Ok(()));
-}
-
-#[test]
 fn waitaof_counts_a_member_of_the_set() {
     for mut scene in [Scene::cluster(1, Files::Aof, 1, 0), Scene::sentinels(1, Files::Aof, 1)] {
         let connection = scene.send(0, "SET {b}key 1").expect("a connection");
@@ -364,7 +349,7 @@ fn the_guarantee_is_not_claimed_while_a_running_sentinel_may_not_vote() {
     for node in [0, 1] {
         assert_eq!(scene.ask(node, "ACL SETUSER limited on >secret ~* &* +@all -replconf"), "+OK");
     }
-    assert_eq!(scene.ask(2, "SENTINEL SET mymaster auth-user limited auth-pass secret"), "+OK");
+    scene.send(2, "SENTINEL SET mymaster auth-user limited auth-pass secret");
     scene.run(15_000);
     assert_eq!(scene.field(0, STATE), "unguaranteed");
     assert!(scene.field(0, "sync_replication_reason").contains("sentinel"), "{}", scene.describe());
@@ -372,4 +357,18 @@ fn the_guarantee_is_not_claimed_while_a_running_sentinel_may_not_vote() {
         assert_eq!(scene.ask(node, "ACL SETUSER limited +replconf"), "+OK");
     }
     assert_eq!(scene.finish(), Ok(()));
+}
+
+#[test]
+fn a_master_does_not_yield_to_a_replica_that_may_not_be_promoted() {
+    for seed in 1..=4 {
+        let mut scene = Scene::cluster(seed, Files::Aof, 1, 0);
+        assert_eq!(scene.ask(3, "CONFIG SET cluster-replica-no-failover yes"), "+OK");
+        scene.world.slow_disk(0, 200_000);
+        scene.send(0, "SET {b}unacknowledged 1");
+        scene.run(100);
+        scene.world.crash(0);
+        scene.world.slow_disk(0, 0);
+        assert_eq!((scene.finish(), scene.nodes(0, true)), (Ok(()), vec![0]));
+    }
 }

@@ -1,0 +1,130 @@
+//! The last step of a key-by-key migration between two shards that have in-sync sets.
+//!
+//! A claim by SETSLOT NODE alone could lose to a failover in the source's shard, which would then serve the slot without its keys.
+//! So SETSLOT NODE, on either master, makes the source offer the empty slot, and waits for that transfer (`transfer`).
+
+use crate::base::slot::Slot;
+use crate::base::time::MonoTime;
+use crate::cluster::admin::SlotAction;
+use crate::cluster::node::{MYSELF, NodeId};
+use crate::replication::quorum::HEARTBEAT_US;
+use crate::replication::quorum::record::{Record, Transfer, TransferStep};
+use crate::server::client::blocking::{Block, TimeoutReply};
+use crate::server::client::wake::{change_wait, unblock_client};
+use crate::server::quorum::SlotWait;
+use crate::server::{Client, ClientId, Server};
+
+use super::{master, transfer, voting};
+use crate::service::cluster::setslot;
+
+/// Distinguishes these transfers from those of atomic migrations, whose names are hexadecimal.
+const NAME_PREFIX: &str = "open-slot-";
+
+/// Begins the transfer if this SETSLOT completes such a migration. Returns how the client waits.
+pub(crate) fn begin(
+    server: &mut Server,
+    client: ClientId,
+    slot: Slot,
+    action: SlotAction,
+    timeout_ms: u64,
+) -> Option<Box<Block>> {
+    let (cluster, SlotAction::Node(to)) = (server.cluster.as_deref()?, action) else { return None };
+    let (nodes, owner) = (cluster.nodes(), cluster.nodes().owner(slot)?);
+    let peer = match (owner, to) {
+        (MYSELF, _) => cluster.migrating_to(slot).filter(|target| nodes.find(&target.id) == Some(to)).map(|_| to)?,
+        (_, MYSELF) => cluster.importing_from(slot).map(|_| owner)?,
+        _ => return None,
+    };
+    let (peer, shard) = (nodes.get(peer)?.id, nodes.get(to)?.shard_id);
+    if !transfer::is_recorded(server, &peer) {
+        return None;
+    }
+    if owner == MYSELF {
+        handle_request(server, &peer, slot);
+    }
+    let patience_ms = master::patience_us(server) / 1000;
+    let quorum = server.quorum.as_deref_mut()?;
+    quorum.transfers.waits.push(SlotWait { client, slot, shard, request_at: MonoTime(0) });
+    quorum.wake();
+    let timeout_ms = if timeout_ms == 0 { 0 } else { timeout_ms.saturating_add(patience_ms) };
+    Some(setslot::block(timeout_ms, TimeoutReply::SlotNotTransferred))
+}
+
+/// Notes, on the source, that a master is to get this slot.
+pub(super) fn handle_request(server: &mut Server, target: &NodeId, slot: Slot) {
+    let Some(shard) = transfer::shard_of(server, target).filter(|_| transfer::is_recorded(server, target)) else {
+        return;
+    };
+    if let Some(quorum) = server.quorum.as_deref_mut() {
+        quorum.transfers.requested.insert(slot, shard);
+        quorum.wake();
+    }
+}
+
+/// The entries for requested slots that `record` lacks. A request is dropped once it is listed, or if its slot cannot leave.
+pub(super) fn new_offers(server: &mut Server, record: &Record) -> Vec<Transfer> {
+    let Some(quorum) = server.quorum.as_deref_mut() else { return Vec::new() };
+    let (mut requested, own) = (std::mem::take(&mut quorum.transfers.requested), quorum.stored.shard.clone());
+    requested.retain(|slot, peer| {
+        *peer != own
+            && !record.transfers.iter().any(|transfer| transfer::slots_of(transfer).has(*slot))
+            && may_leave(server, *slot, peer)
+    });
+    let offer = |(slot, peer): (&Slot, &String)| Transfer {
+        name: format!("{NAME_PREFIX}{slot}-{own}-{}-{}", record.version.term.number, record.version.serial),
+        peer: peer.clone(),
+        slots: vec![(slot.index() as u16, slot.index() as u16)],
+        step: TransferStep::Offered,
+    };
+    let offers = requested.iter().map(offer).collect();
+    if let Some(quorum) = server.quorum.as_deref_mut() {
+        quorum.transfers.requested = requested;
+    }
+    offers
+}
+
+/// Is this an empty slot of this master, whose keys have not moved to any other shard?
+fn may_leave(server: &Server, slot: Slot, peer: &str) -> bool {
+    let Some(cluster) = &server.cluster else { return false };
+    cluster.nodes().owner(slot) == Some(MYSELF)
+        && cluster.migrating_to(slot).is_none_or(|target| target.shard_id.as_str() == peer)
+        && server.slot_moves.exports.is_empty()
+        && !setslot::has_keys(server, slot)
+}
+
+/// Is this the offer of a slot that this master is importing key by key?
+pub(super) fn accepts(server: &Server, offer: &Transfer) -> bool {
+    let is_importing = |slot| server.cluster.as_ref().is_some_and(|cluster| cluster.importing_from(slot).is_some());
+    offer.name.starts_with(NAME_PREFIX) && transfer::slots_of(offer).iter().all(is_importing)
+}
+
+/// Replies to the clients whose slot has changed its owner. A target repeats its requests for the others.
+pub(super) fn step(server: &mut Server, now: MonoTime) {
+    let Some(quorum) = server.quorum.as_deref_mut() else { return };
+    let mut waits = std::mem::take(&mut quorum.transfers.waits);
+    waits.retain_mut(|wait| {
+        let is_waiting = |client: &Client| {
+            let blocked = client.blocked.as_ref();
+            blocked.is_some_and(|blocked| blocked.block.timeout_reply == TimeoutReply::SlotNotTransferred)
+        };
+        let nodes = server.cluster.as_ref().map(|cluster| cluster.nodes());
+        let owner = nodes.and_then(|nodes| Some((nodes.get(nodes.owner(wait.slot)?)?, nodes.myself())));
+        let Some((owner, myself)) = owner.filter(|_| server.clients.get(wait.client).is_some_and(is_waiting)) else {
+            return false;
+        };
+        if owner.shard_id == wait.shard {
+            change_wait(server, wait.client, TimeoutReply::NodesSaved);
+            unblock_client(server, wait.client, None);
+            return false;
+        }
+        if myself.shard_id == wait.shard && now >= wait.request_at {
+            let source = owner.id;
+            wait.request_at = now.plus_us(HEARTBEAT_US);
+            voting::request_slot(server, &source, wait.slot);
+        }
+        true
+    });
+    if let Some(quorum) = server.quorum.as_deref_mut() {
+        quorum.transfers.waits = waits;
+    }
+}

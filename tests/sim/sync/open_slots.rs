@@ -1,0 +1,105 @@
+//! Key-by-key migration of slot 3300, which holds the list `b`, from node 0 to node 1.
+
+use super::Scene;
+use crate::episodes::Files;
+
+fn run_all(scene: &mut Scene, steps: &[(usize, &str)]) {
+    let [source, target] = [0, 1].map(|node| scene.ask(node, "CLUSTER MYID"));
+    for (node, step) in steps {
+        assert_eq!(scene.ask(*node, &step.replace("SOURCE", &source).replace("TARGET", &target)), "+OK", "{step}");
+    }
+}
+
+const OPEN: [(usize, &str); 2] =
+    [(1, "CLUSTER SETSLOT 3300 IMPORTING SOURCE"), (0, "CLUSTER SETSLOT 3300 MIGRATING TARGET")];
+
+fn with_migrated_list(replicas: usize) -> Scene {
+    let mut scene = Scene::cluster(1, Files::Aof, replicas, 0);
+    scene.run(300);
+    run_all(&mut scene, &OPEN);
+    run_all(&mut scene, &[(0, "MIGRATE 10.0.0.2 6379 b 0 1000")]);
+    scene
+}
+
+#[test]
+fn a_restarted_replica_that_is_promoted_still_redirects_to_migrated_keys() {
+    let mut scene = with_migrated_list(1);
+    [0, 3].into_iter().for_each(|node| scene.world.kill(node));
+    scene.world.start(3);
+    scene.run(6000);
+    assert!(scene.ask(3, "LLEN b").starts_with("-ASK 3300"));
+    assert_eq!(scene.finish(), Ok(()));
+}
+
+#[test]
+fn a_replica_that_never_reaches_the_new_master_keeps_the_slot_open() {
+    let mut scene = with_migrated_list(2);
+    let rule = crate::network::Rule { from: 6, to: 3, port: Some(6379), verdict: crate::network::Verdict::Drop };
+    scene.world.network.add_rule(rule);
+    scene.send(3, "CLUSTER FAILOVER");
+    scene.run(500);
+    assert_eq!(scene.nodes(0, true), [3]);
+    assert_eq!(scene.world.cluster(6).expect("a node").open_slots().len(), 1);
+    assert_eq!(scene.finish(), Ok(()));
+}
+
+#[test]
+fn either_master_completes_the_migration() {
+    for node in [0, 1] {
+        let mut scene = with_migrated_list(1);
+        let since_us = scene.world.now_us;
+        run_all(&mut scene, &[(node, "CLUSTER SETSLOT 3300 NODE TARGET")]);
+        assert!(scene.ask(1, "LLEN b").starts_with(':'));
+        run_all(&mut scene, &[(1 - node, "CLUSTER SETSLOT 3300 NODE TARGET")]);
+        assert!(scene.world.now_us - since_us < 300_000, "{} us", scene.world.now_us - since_us);
+        assert_eq!(scene.finish(), Ok(()));
+        assert!((0..6).all(|node| scene.world.cluster(node).expect("a node").open_slots().is_empty()));
+    }
+}
+
+#[test]
+fn a_failover_of_the_source_during_the_last_step_loses_nothing() {
+    for delay_ms in [0, 2, 5, 10, 20, 40] {
+        let mut scene = with_migrated_list(1);
+        let target = scene.ask(1, "CLUSTER MYID");
+        scene.send(3, "CLUSTER FAILOVER FORCE");
+        scene.world.cut(1, 3);
+        scene.run(delay_ms);
+        scene.send(1, &format!("CLUSTER SETSLOT 3300 NODE {target}"));
+        scene.run(3000);
+        assert_eq!(scene.finish(), Ok(()), "after {delay_ms} ms");
+    }
+}
+
+#[test]
+fn a_target_does_not_take_a_slot_whose_source_has_keys() {
+    let mut scene = Scene::cluster(1, Files::Aof, 1, 0);
+    scene.run(300);
+    run_all(&mut scene, &OPEN);
+    let target = scene.ask(1, "CLUSTER MYID");
+    let reply = scene.ask(1, &format!("CLUSTER SETSLOT 3300 NODE {target} TIMEOUT 100"));
+    assert!(reply.starts_with("-ERR The slot has not changed its owner yet"), "{reply}");
+    assert_eq!(scene.finish(), Ok(()));
+}
+
+#[test]
+fn a_key_that_may_be_on_both_masters_is_read_only_until_it_has_moved() {
+    let mut scene = Scene::cluster(1, Files::Aof, 1, 0);
+    run_all(&mut scene, &[(0, "SET {b}key 1")]);
+    run_all(&mut scene, &OPEN);
+    // The target's reply waits for its replica.
+    scene.world.pause(4, 400);
+    assert!(scene.ask(0, "MIGRATE 10.0.0.2 6379 {b}key 0 100").starts_with("-IOERR"));
+    scene.run(500);
+    for source in [0, 3] {
+        if source == 3 {
+            scene.send(3, "CLUSTER FAILOVER");
+            scene.run(1000);
+        }
+        assert!(scene.ask(source, "DEL {b}key").starts_with("-TRYAGAIN The key is read-only"));
+        assert_eq!(scene.ask(source, "GET {b}key"), "1");
+    }
+    run_all(&mut scene, &[(3, "MIGRATE 10.0.0.2 6379 {b}key 0 1000 REPLACE")]);
+    assert!(scene.ask(3, "DEL {b}key").starts_with("-ASK"));
+    assert_eq!(scene.finish(), Ok(()));
+}
