@@ -237,7 +237,10 @@ impl Cluster {
         let Some(master) = self.nodes.myself().master else { return };
         assert!(self.nodes.myself().is_replica(), "only a replica is promoted");
         assert!(config_epoch <= self.current_epoch, "no claim in a future epoch");
-        let mut slots = self.nodes.get(master).map(|master| master.slots.clone()).unwrap_or_default();
+        // With an in-sync set, an uncovered slot is better than a claim that makes the slot's new owner delete its keys.
+        let slots_of =
+            |master: &Node| if self.has_in_sync_set() { master.claimed_slots() } else { master.slots.clone() };
+        let mut slots = self.nodes.get(master).map(slots_of).unwrap_or_default();
         let accepted = std::mem::take(&mut self.accepted);
         accepted.iter().filter(|slot| self.importing.contains_key(slot)).for_each(|slot| slots.insert(slot));
         self.become_master();

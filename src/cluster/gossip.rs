@@ -590,6 +590,9 @@ impl Cluster {
     fn update_claim(&mut self, sender: NodeKey, header: &Header) {
         let Some(node) = self.nodes.get_mut(sender) else { return };
         let is_master = header.master.is_none();
+        if is_master {
+            node.note_claim(header.config_epoch, &header.slots);
+        }
         if is_master && header.config_epoch > node.config_epoch {
             node.config_epoch = header.config_epoch;
             self.touch(SaveNeed::Lazy);
@@ -605,9 +608,11 @@ impl Cluster {
         if is_master {
             self.take_claim(sender, header.config_epoch, &header.slots);
         }
-        let newer = header.slots.iter().filter_map(|slot| self.nodes.owner(slot)).find(|owner| {
-            let owner = self.nodes.get(*owner).filter(|_| Some(*owner) != claimer);
-            owner.is_some_and(|owner| owner.config_epoch > header.config_epoch)
+        let newer = header.slots.iter().find_map(|slot| {
+            let is_newer = |owner: &Node| owner.config_epoch > header.config_epoch && owner.claims(slot);
+            self.nodes
+                .owner(slot)
+                .filter(|owner| Some(*owner) != claimer && self.nodes.get(*owner).is_some_and(is_newer))
         });
         if let Some(owner) = newer {
             log::verbose(&format!("Node {} has old slots configuration, sending an UPDATE", header.sender));
@@ -618,7 +623,7 @@ impl Cluster {
     /// Sends a node the claim of `owner`.
     pub(super) fn send_update(&mut self, to: NodeKey, owner: NodeKey) {
         if let Some(owner) = self.nodes.get(owner) {
-            let slots = Box::new(owner.slots.clone());
+            let slots = Box::new(owner.claimed_slots());
             self.send_to(to, Body::Update { node: owner.id, config_epoch: owner.config_epoch, slots });
         }
     }
@@ -627,6 +632,7 @@ impl Cluster {
     fn take_newer_claim(&mut self, master: NodeKey, epoch: u64, slots: &SlotSet) {
         let Some(node) = self.nodes.get_mut(master).filter(|node| node.config_epoch < epoch) else { return };
         node.config_epoch = epoch;
+        node.note_claim(epoch, slots);
         if node.is_replica() {
             self.set_master(master);
         }
@@ -638,8 +644,10 @@ impl Cluster {
     /// slot that is on its way to this node: only another master of its shard can take it.
     fn take_claim(&mut self, claimer: NodeKey, epoch: u64, slots: &SlotSet) {
         let my_master = self.nodes.my_master();
-        let is_older = |owner: Option<NodeKey>| {
-            owner.and_then(|owner| self.nodes.get(owner)).is_none_or(|owner| owner.config_epoch < epoch)
+        let is_older = |slot: Slot, owner: Option<NodeKey>| {
+            owner
+                .and_then(|owner| self.nodes.get(owner))
+                .is_none_or(|owner| owner.config_epoch < epoch || !owner.claims(slot))
         };
         let shard_id = |key: Option<NodeKey>| key.and_then(|key| self.nodes.get(key)).map(|node| node.shard_id);
         let claiming_shard = shard_id(Some(claimer));
@@ -650,7 +658,7 @@ impl Cluster {
             .iter()
             .filter(|slot| {
                 let owner = self.nodes.owner(*slot);
-                owner != Some(claimer) && is_older(owner) && may_take(slot, owner)
+                owner != Some(claimer) && is_older(*slot, owner) && may_take(slot, owner)
             })
             .collect();
         if taken.is_empty() {

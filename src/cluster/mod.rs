@@ -577,8 +577,10 @@ impl Cluster {
         assert!(myself.is_master() != myself.is_replica(), "a node is a master or a replica");
         assert!(myself.is_master() || myself.slot_count == 0, "a replica owns slots");
         assert!(self.last_vote_epoch <= self.current_epoch, "a vote in an epoch to come");
-        let own = self.nodes.my_master();
-        assert!(self.migrating.keys().all(|slot| self.nodes.owner(*slot) == own), "another's slot leaves");
+        assert!(
+            self.migrating.keys().all(|slot| self.nodes.is_in_own_shard(*slot)),
+            "another shard's slot is migrating"
+        );
     }
 }
 

@@ -188,6 +188,9 @@ pub struct Node {
     /// The slots that this node owns (`Nodes::assign` keeps them).
     pub slots: SlotSet,
     pub slot_count: usize,
+    /// Those of `slots` that its latest claim lacks. They have moved to a node whose claim has not been heard yet, and which may
+    /// have a lower epoch by now.
+    pub(super) unclaimed: Option<Box<SlotSet>>,
     pub address: Address,
     pub client_address: ClientAddress,
     pub hostname: String,
@@ -263,6 +266,7 @@ impl Node {
             config_epoch: 0,
             slots: SlotSet::default(),
             slot_count: 0,
+            unclaimed: None,
             address: Address::default(),
             client_address: ClientAddress::default(),
             hostname: String::new(),
@@ -308,6 +312,23 @@ impl Node {
     /// Is it a replica?
     pub fn is_replica(&self) -> bool {
         self.flags.has(NodeFlags::REPLICA)
+    }
+
+    /// The slots that this node owns and still claims.
+    pub(super) fn claimed_slots(&self) -> SlotSet {
+        self.unclaimed.as_ref().map_or_else(|| self.slots.clone(), |unclaimed| self.slots.without(unclaimed))
+    }
+
+    /// Does this owner of the slot still claim it?
+    pub(super) fn claims(&self, slot: Slot) -> bool {
+        self.unclaimed.as_ref().is_none_or(|unclaimed| !unclaimed.has(slot))
+    }
+
+    /// Notes the slots of a claim, unless a newer one is known.
+    pub(super) fn note_claim(&mut self, epoch: u64, slots: &SlotSet) {
+        if epoch >= self.config_epoch {
+            self.unclaimed = (self.slots != *slots).then(|| Box::new(self.slots.without(slots)));
+        }
     }
 
     /// Has it a say in failures and elections? Only masters with slots have.
@@ -472,6 +493,7 @@ impl Nodes {
         if let Some(node) = before.and_then(|key| self.by_key.get_mut(&key)) {
             node.slots.remove(slot);
             node.slot_count -= 1;
+            node.unclaimed.iter_mut().for_each(|unclaimed| unclaimed.remove(slot));
         }
         if let Some(node) = to.and_then(|key| self.by_key.get_mut(&key)) {
             node.slots.insert(slot);
@@ -489,6 +511,14 @@ impl Nodes {
     pub fn my_master(&self) -> Option<NodeKey> {
         let myself = self.myself();
         if myself.is_master() { Some(MYSELF) } else { myself.master }
+    }
+
+    /// Is the slot's owner this node's master, or another node of its shard?
+    pub(crate) fn is_in_own_shard(&self, slot: Slot) -> bool {
+        self.owner(slot).is_some_and(|owner| {
+            Some(owner) == self.my_master()
+                || self.get(owner).is_some_and(|node| node.shard_id == self.myself().shard_id)
+        })
     }
 
     /// The replicas of a master.

@@ -96,7 +96,7 @@ pub(super) fn parse(text: &[u8], now: Now, rng: &mut Rng) -> Result<File, Corrup
         relate(&mut file, line).map_err(|why| CorruptNodesConf { line: line.number, why })?;
     }
     let File { nodes, migrating, importing, .. } = &mut file;
-    migrating.retain(|slot, _| nodes.owner(*slot) == nodes.my_master());
+    migrating.retain(|slot, _| nodes.is_in_own_shard(*slot));
     importing.retain(|slot, _| nodes.my_master().is_none_or(|own| nodes.owner(*slot) != Some(own)));
     Ok(file)
 }

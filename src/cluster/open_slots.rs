@@ -103,10 +103,7 @@ impl Cluster {
         let heir = |key: &NodeKey| self.heir_of(*key).unwrap_or(*key);
         let mut migrating = self.migrating.clone();
         migrating.values_mut().for_each(|to| *to = heir(to));
-        let is_in_shard =
-            |owner| self.nodes.get(owner).is_some_and(|node| node.shard_id == self.nodes.myself().shard_id);
-        let is_owned = |slot| self.nodes.owner(slot).is_some_and(|owner| Some(owner) == own || is_in_shard(owner));
-        migrating.retain(|slot, to| is_owned(*slot) && Some(*to) != own);
+        migrating.retain(|slot, to| self.nodes.is_in_own_shard(*slot) && Some(*to) != own);
         let mut importing = self.importing.clone();
         importing.values_mut().for_each(|from| *from = heir(from));
         importing.retain(|slot, from| (own.is_none() || self.nodes.owner(*slot) != own) && Some(*from) != own);

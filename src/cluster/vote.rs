@@ -84,7 +84,7 @@ impl Cluster {
         let is_newer = |node: &Node| {
             node.is_voter()
                 && node.config_epoch > header.config_epoch
-                && header.slots.without(&node.slots) != header.slots
+                && header.slots.without(&node.claimed_slots()) != header.slots
         };
         self.nodes.iter().find(|(_, node)| is_newer(node)).map(|(key, _)| key)
     }

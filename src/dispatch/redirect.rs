@@ -237,6 +237,7 @@ pub(super) fn check_call(
         Some(Refusal::Down { serves_reads: false }) => {
             return refuse("Script attempted to execute a command while the cluster is down");
         }
+        Some(refusal @ Refusal::InDoubt) => return Err(refusal.error()),
         Some(_) => return refuse("Script attempted to access a non local key in a cluster node"),
     }
     refuse("Script attempted to access keys that do not hash to the same slot")

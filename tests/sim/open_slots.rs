@@ -161,3 +161,26 @@ fn a_replica_follows_changes_in_transactions_and_not_those_that_time_out() {
     world.run_for(3000);
     assert!(is_open(&mut world));
 }
+
+#[test]
+fn a_replica_that_was_down_during_a_migration_does_not_take_the_slot_back() {
+    let mut world = World::new(16, 6, CONFIG);
+    make_cluster(&mut world);
+    let target = id_of(&mut world, 1);
+    world.kill(3);
+    run_all(
+        &mut world,
+        &[(0, "SET {aga}1 one"), (0, &format!("CLUSTER MIGRATESLOTS SLOTSRANGE {SLOT} {SLOT} NODE {target}"))],
+    );
+    world.run_for(3000);
+    assert!(ask(&mut world, 0, &["CLUSTER", "BUMPEPOCH"]).unwrap().starts_with("+BUMPED"));
+    // The replica hears of its master's new epoch first.
+    [1, 2, 4, 5].into_iter().for_each(|other| world.cut(other, 3));
+    world.start(3);
+    world.run_for(1500);
+    world.heal();
+    world.run_for(10_000);
+    run_all(&mut world, &[(3, "CLUSTER FAILOVER")]);
+    world.run_for(5000);
+    assert_eq!(ask(&mut world, 1, &["GET", "{aga}1"]).as_deref(), Some("one"));
+}

@@ -28,7 +28,8 @@ pub fn write_timeout(server: &mut Server, place: u32, reply: TimeoutReply) {
         }
         TimeoutReply::SlotUntold => writer.error("NOREPLICAS Not enough good replicas to write."),
         TimeoutReply::SlotNotTransferred => writer.error(
-            "ERR The slot has not changed its owner yet: the source must be empty, the target importing, and both shards up",
+            "ERR The slot has not changed its owner yet: the source must have no keys in it and no atomic migration running, the \
+             target must be importing it, and both shards must be up",
         ),
         TimeoutReply::ShuttingDown => writer.error("ERR Errors trying to SHUTDOWN. Check logs."),
         TimeoutReply::Int(number) => writer.int(number),

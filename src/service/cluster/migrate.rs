@@ -27,7 +27,7 @@ const IDLE_US_MAX: u64 = 10_000_000;
 
 const NO_CONNECTION: &str = "IOERR error or timeout connecting to the client";
 const NOT_WRITTEN: &str = "IOERR error or timeout writing to target instance";
-const NO_LEASE: &str = "ERR This server has stopped being the master of its in-sync set";
+const NO_LEASE: &str = "TRYAGAIN This server has lost contact with its in-sync set, or is no longer its master";
 const NOT_READ: &str = "IOERR error or timeout reading to target instance";
 
 fn link(number: u64) -> LinkId {

@@ -99,7 +99,7 @@ pub(super) fn accepts(server: &Server, offer: &Transfer) -> bool {
 }
 
 /// Replies to the clients whose slot has changed its owner. A target repeats its requests for the others.
-pub(super) fn step(server: &mut Server, now: MonoTime) {
+pub(crate) fn step(server: &mut Server, now: MonoTime) {
     let Some(quorum) = server.quorum.as_deref_mut() else { return };
     let mut waits = std::mem::take(&mut quorum.transfers.waits);
     waits.retain_mut(|wait| {

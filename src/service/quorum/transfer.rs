@@ -9,7 +9,7 @@
 
 use crate::base::slot::Slot;
 use crate::cluster::Cluster;
-use crate::cluster::node::{MYSELF, NodeId};
+use crate::cluster::node::{MYSELF, Node, NodeId};
 use crate::cluster::slots::SlotSet;
 use crate::replication::quorum::Rule;
 use crate::replication::quorum::record::{Record, Register, Transfer, TransferStep};
@@ -53,6 +53,7 @@ pub(super) fn review(server: &mut Server) -> Vec<Transfer> {
     let (mut transfers, record) = (record.transfers.clone(), record.clone());
     let listed: Vec<String> = transfers.iter().map(|transfer| transfer.name.clone()).collect();
     claim_slots(server);
+    forget_dissolved(server);
     transfers.retain(|transfer| is_unfinished(server, transfer));
     let new =
         [new_offers(server), open_slots::new_offers(server, &record), decisions(server, &listed)].concat().into_iter();
@@ -60,18 +61,38 @@ pub(super) fn review(server: &mut Server) -> Vec<Transfer> {
     transfers
 }
 
+/// Drops the records of shards that will never end their offers.
+fn forget_dissolved(server: &mut Server) {
+    let announced = server.quorum.iter().flat_map(|quorum| quorum.transfers.announced.keys());
+    let dissolved: Vec<String> = announced.filter(|shard| !takes_part(server, shard)).cloned().collect();
+    if let Some(quorum) = server.quorum.as_deref_mut() {
+        quorum.transfers.announced.retain(|shard, _| !dissolved.contains(shard));
+    }
+}
+
+/// False if the shard has been forgotten, serves asynchronously, or has joined another one after losing its last slot.
+fn takes_part(server: &Server, shard: &str) -> bool {
+    let Some((quorum, cluster)) = server.quorum.as_ref().zip(server.cluster.as_deref()) else { return false };
+    let nodes = cluster.nodes();
+    // A replica that is down has not followed its master to the other shard yet.
+    let is_in_shard = |node: &Node| {
+        node.shard_id.as_str() == shard
+            && node.master.and_then(|master| nodes.get(master)).is_none_or(|master| master.shard_id == node.shard_id)
+    };
+    nodes.iter().any(|(_, node)| is_in_shard(node))
+        && quorum.stored.registers.get(shard).is_none_or(|register| register.active().is_some())
+}
+
 fn is_unfinished(server: &mut Server, transfer: &Transfer) -> bool {
     let Some((quorum, cluster)) = server.quorum.as_ref().zip(server.cluster.as_deref()) else { return true };
-    // The operator may have forgotten the other shard, or forced it to serve asynchronously.
-    let exists = cluster.nodes().iter().any(|(_, node)| node.shard_id.as_str() == transfer.peer)
-        && quorum.stored.registers.get(&transfer.peer).is_none_or(|register| register.active().is_some());
+    let exists = takes_part(server, &transfer.peer);
     let other = quorum.transfers.announced.get(&transfer.peer);
     let other_step = other
         .and_then(|other| other.transfers.iter().find(|entry| entry.name == transfer.name))
         .map(|entry| entry.step);
     match (transfer.step, other_step) {
         (TransferStep::Offered, Some(TransferStep::Taken(_))) if exists => {
-            slots_of(transfer).iter().any(|slot| is_in_own_shard(cluster, slot))
+            slots_of(transfer).iter().any(|slot| cluster.nodes().is_in_own_shard(slot))
         }
         (TransferStep::Offered, None | Some(TransferStep::Offered)) if exists => true,
         (TransferStep::Offered, _) => {
@@ -195,11 +216,6 @@ pub(super) fn spread_claims(server: &mut Server, voters: &[NodeId], register: &R
     }
 }
 
-fn is_in_own_shard(cluster: &Cluster, slot: Slot) -> bool {
-    let nodes = cluster.nodes();
-    nodes.owner(slot).and_then(|owner| nodes.get(owner)).is_some_and(|owner| owner.shard_id == nodes.myself().shard_id)
-}
-
 pub(super) fn slots_of(transfer: &Transfer) -> SlotSet {
     transfer.slots.iter().flat_map(|(first, last)| (*first..=*last).filter_map(|slot| Slot::new(slot.into()))).collect()
 }
@@ -239,7 +255,7 @@ pub(crate) fn protected_slots(server: &Server) -> SlotSet {
     let finishing =
         union(announced.filter(|transfer| quorum.transfers.finishing.contains_key(&transfer.name))).unwrap_or_default();
     let taken = taken_slots(server).unwrap_or_default();
-    let is_protected = |slot: &Slot| finishing.has(*slot) || taken.has(*slot) || is_in_own_shard(cluster, *slot);
+    let is_protected = |slot: &Slot| finishing.has(*slot) || taken.has(*slot) || cluster.nodes().is_in_own_shard(*slot);
     server.slot_moves.leftovers.iter().filter(is_protected).collect()
 }
 

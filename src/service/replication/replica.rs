@@ -68,6 +68,8 @@ pub fn follow(server: &mut Server, host: &str, port: u16) {
 
 /// Answers the clients that wait at a master which becomes a replica. In a cluster `redirect` answers those that wait for keys.
 fn end_waits(server: &mut Server, host: &str, port: u16) {
+    // The transfer of this master's last slot may be the cause.
+    quorum::open_slots::step(server, server.now.mono);
     let redirect = Refusal::to_master(host, port).error().to_string();
     for id in server.clients.ids() {
         let Some(client) = server.clients.get(id) else { continue };

@@ -1,5 +1,9 @@
 //! Key-by-key migration of slot 3300, which holds the list `b`, from node 0 to node 1.
 
+use std::path::Path;
+
+use russet::base::disk::read_all;
+
 use super::Scene;
 use crate::episodes::Files;
 
@@ -102,4 +106,38 @@ fn a_key_that_may_be_on_both_masters_is_read_only_until_it_has_moved() {
     run_all(&mut scene, &[(3, "MIGRATE 10.0.0.2 6379 {b}key 0 1000 REPLACE")]);
     assert!(scene.ask(3, "DEL {b}key").starts_with("-ASK"));
     assert_eq!(scene.finish(), Ok(()));
+}
+
+#[test]
+fn a_shard_that_gives_away_its_last_slot_leaves_no_transfer_behind() {
+    for (is_atomic, is_replica_down) in [(true, false), (true, true), (false, false), (false, true)] {
+        let mut scene = Scene::cluster(1, Files::Aof, 1, 0);
+        let last = scene.world.cluster(0).expect("a node").nodes().myself().slot_count - 1;
+        if is_replica_down {
+            scene.world.kill(3);
+            scene.run(2000);
+        }
+        run_all(&mut scene, &[(0, &format!("CLUSTER MIGRATESLOTS SLOTSRANGE 0 3299 3301 {last} NODE TARGET"))]);
+        scene.run(5000);
+        if is_atomic {
+            run_all(&mut scene, &[(0, "CLUSTER MIGRATESLOTS SLOTSRANGE 3300 3300 NODE TARGET")]);
+        } else {
+            run_all(&mut scene, &OPEN);
+            run_all(&mut scene, &[(0, "MIGRATE 10.0.0.2 6379 b 0 1000"), (0, "CLUSTER SETSLOT 3300 NODE TARGET")]);
+        }
+        scene.run(5000);
+        assert_eq!(scene.field(0, "role"), "slave");
+        let state_file = |scene: &Scene| read_all(&scene.world.disk(2), Path::new("nodes.conf.sync")).expect("a file");
+        let before = state_file(&scene);
+        run_all(&mut scene, &[(1, "CLUSTER SETSLOT 3300 STABLE")]);
+        scene.run(500);
+        let registers =
+            |bytes: &[u8]| serde_json::from_slice::<serde_json::Value>(bytes).expect("JSON")["registers"].clone();
+        assert_eq!(
+            registers(&state_file(&scene)),
+            registers(&before),
+            "atomic: {is_atomic}, replica down: {is_replica_down}"
+        );
+        assert_eq!(scene.finish(), Ok(()));
+    }
 }
