@@ -373,8 +373,9 @@ impl Cluster {
             }
         }
         // The two links of a node are not ordered, so a header from before its promotion may come after its claim.
-        let is_outdated =
-            |node: &Node| node.is_voter() && header.master.is_some() && header.current_epoch < node.config_epoch;
+        // A candidate's header already has the epoch that it wins.
+        let epoch_min = header.current_epoch.saturating_add(u64::from(!header.status.has(StatusFlags::ELECTING)));
+        let is_outdated = |node: &Node| node.is_voter() && header.master.is_some() && epoch_min <= node.config_epoch;
         if !self.nodes.get(sender).is_some_and(is_outdated) {
             self.update_role(sender, header);
             self.update_claim(sender, header);
@@ -641,7 +642,7 @@ impl Cluster {
     }
 
     /// Gives a master the slots that it claims, except those whose owner has a claim that is not older. SETSLOT decides about a
-    /// slot that is on its way to this node: only another master of its shard can take it.
+    /// slot that this node is importing: only another master of its owner's shard can take it.
     fn take_claim(&mut self, claimer: NodeKey, epoch: u64, slots: &SlotSet) {
         let my_master = self.nodes.my_master();
         let is_older = |slot: Slot, owner: Option<NodeKey>| {
@@ -651,8 +652,11 @@ impl Cluster {
         };
         let shard_id = |key: Option<NodeKey>| key.and_then(|key| self.nodes.get(key)).map(|node| node.shard_id);
         let claiming_shard = shard_id(Some(claimer));
-        let may_take = |slot: &Slot, owner| {
-            my_master == Some(claimer) || !self.importing.contains_key(slot) || shard_id(owner) == claiming_shard
+        let may_take = |slot: &Slot, owner: Option<NodeKey>| {
+            owner.is_none()
+                || my_master == Some(claimer)
+                || !self.importing.contains_key(slot)
+                || shard_id(owner) == claiming_shard
         };
         let taken: Vec<Slot> = slots
             .iter()

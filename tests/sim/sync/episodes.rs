@@ -312,6 +312,11 @@ fn a_replica_that_was_paused_during_a_failover_follows_the_new_master() {
 }
 
 #[test]
+fn an_importing_master_that_gets_a_late_header_of_a_candidate_keeps_all_slots_covered() {
+    assert_eq!(run(967, true), Ok(()));
+}
+
+#[test]
 fn a_group_under_sentinel_stays_linearizable_under_overlapping_faults() {
     crate::each_of_seeds(60, |seed| run(seed, false).unwrap_or_else(|why| panic!("{why}")));
 }
