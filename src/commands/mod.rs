@@ -14,6 +14,7 @@ pub mod geo;
 pub mod hash;
 mod help;
 pub mod hyperloglog;
+pub mod json;
 pub mod list;
 pub mod pubsub;
 pub mod replication;
@@ -44,6 +45,11 @@ pub const FAMILIES: &[&[Command]] = &[
     geo::COMMANDS,
     hash::COMMANDS,
     hyperloglog::COMMANDS,
+    json::array::COMMANDS,
+    json::get::COMMANDS,
+    json::inspect::COMMANDS,
+    json::scalar::COMMANDS,
+    json::set::COMMANDS,
     list::COMMANDS,
     pubsub::COMMANDS,
     replication::COMMANDS,

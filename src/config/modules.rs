@@ -12,7 +12,8 @@ pub struct BuiltInModule {
 }
 
 /// All built-in modules.
-pub const BUILT_IN_MODULES: [BuiltInModule; 2] = [
+pub const BUILT_IN_MODULES: [BuiltInModule; 3] = [
+    BuiltInModule { name: "ReJSON", version: 81_000, files: &["rejson.so", "librejson.so", "libjson.so"] },
     BuiltInModule { name: "bf", version: 80_800, files: &["redisbloom.so", "rebloom.so"] },
     BuiltInModule { name: "vectorset", version: 1, files: &["vset.so"] },
 ];

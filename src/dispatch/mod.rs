@@ -149,7 +149,7 @@ pub(crate) fn check_arity(server: &Server, id: CommandId, argv: &[&[u8]]) -> Res
 #[cold]
 #[inline(never)]
 fn wrong_arity(entry: &CommandEntry) -> CommandError {
-    // Redis registers the commands of vector sets in capitals, and those of filters and sketches, which have a prefix, not.
+    // Redis registers the commands of vector sets in capitals, and those of other modules, which have a prefix, not.
     let is_capital = entry.info().flags.has(Flags::MODULE) && !entry.full_name.contains('.');
     let name = if is_capital { entry.full_name.to_ascii_uppercase() } else { entry.full_name.clone() };
     CommandError::Arity(name.into())

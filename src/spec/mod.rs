@@ -71,6 +71,7 @@ bits! {
         CMS = 24, "cms";
         TOPK = 25, "topk";
         TDIGEST = 26, "tdigest";
+        JSON = 27, "json";
     }
 }
 

@@ -63,6 +63,7 @@ nibble_enum! {
         CountMin = 10,
         TopK = 11,
         TDigest = 12,
+        Json = 13,
     }
 }
 
@@ -83,6 +84,7 @@ impl Type {
             Type::CountMin => "CMSk-TYPE",
             Type::TopK => "TopK-TYPE",
             Type::TDigest => "TDIS-TYPE",
+            Type::Json => "ReJSON-RL",
         }
     }
 }

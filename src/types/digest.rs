@@ -50,7 +50,7 @@ pub fn mix_value(digest: &mut Digest, entry: EntryRef<'_>) {
         Type::Zset => mix_zset(digest, entry),
         Type::Stream => mix_stream(digest, entry),
         Type::Array => mix_array(digest, entry),
-        Type::VectorSet | Type::Bloom | Type::Cuckoo | Type::CountMin | Type::TopK | Type::TDigest => {
+        Type::VectorSet | Type::Bloom | Type::Cuckoo | Type::CountMin | Type::TopK | Type::TDigest | Type::Json => {
             mix_module(digest, entry)
         }
     }

@@ -8,6 +8,7 @@ pub mod filter;
 pub mod geo;
 pub mod hash;
 pub mod hyperloglog;
+pub mod json;
 pub mod list;
 pub(crate) mod module;
 pub mod set;

@@ -6,7 +6,7 @@ use crate::storage::module::{FieldReader, ModuleValue};
 use crate::storage::{Encoding, EntryMut, EntryRef, NewValue, Object, Type, Value};
 
 use super::sketch::{self, bloom::Bloom, count_min::CountMin, cuckoo::Cuckoo, tdigest::TDigest, topk::TopK};
-use super::vectors;
+use super::{json, vectors};
 
 /// The characters of a type's name in its RDB id.
 const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
@@ -20,6 +20,8 @@ type Load = fn(&mut dyn FieldReader, u64, u64) -> Result<Box<dyn ModuleValue>, &
 pub(crate) struct ModuleType {
     /// The module type's name, and its format version in the ten lowest bits.
     pub(crate) rdb_id: u64,
+    /// The newest version that `load` accepts. It may be newer than the one that is written.
+    pub(crate) version_max: u64,
     pub(crate) load: Load,
 }
 
@@ -33,14 +35,16 @@ impl ModuleType {
             Type::CountMin => Some(sketch::module_type::<CountMin>()),
             Type::TopK => Some(sketch::module_type::<TopK>()),
             Type::TDigest => Some(sketch::module_type::<TDigest>()),
+            Type::Json => Some(json::module_type()),
             Type::String | Type::List | Type::Set | Type::Zset | Type::Hash | Type::Stream | Type::Array => None,
         }
     }
 
     /// The type with this id's name, unless the id's encoding version is newer than the type's.
     pub(crate) fn find(rdb_id: u64) -> Option<(Type, ModuleType)> {
-        let reads =
-            |known: &ModuleType| known.rdb_id >> VERSION_BITS == rdb_id >> VERSION_BITS && rdb_id <= known.rdb_id;
+        let reads = |known: &ModuleType| {
+            known.rdb_id >> VERSION_BITS == rdb_id >> VERSION_BITS && version_of(rdb_id) <= known.version_max
+        };
         Type::ALL.into_iter().find_map(|type_| Some((type_, ModuleType::of(type_).filter(reads)?)))
     }
 }

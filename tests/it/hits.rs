@@ -37,7 +37,7 @@ const ELSEWHERE: [&str; 18] = [
 ];
 
 /// What makes a key of each type.
-pub const TYPES: [(&str, &[&str]); 16] = [
+pub const TYPES: [(&str, &[&str]); 17] = [
     ("string", &["SET {k} a"]),
     ("int", &["SET {k} 5"]),
     ("hll", &["PFADD {k} a b"]),
@@ -54,6 +54,7 @@ pub const TYPES: [(&str, &[&str]); 16] = [
     ("cms", &["CMS.INITBYDIM {k} 8 2"]),
     ("topk", &["TOPK.RESERVE {k} 2"]),
     ("tdigest", &["TDIGEST.CREATE {k}", "TDIGEST.ADD {k} 1 2"]),
+    ("json", &[r#"JSON.SET {k} $ '{"a":1,"r":[1]}'"#]),
 ];
 
 fn ask(target: &mut dyn Target, client: &str, request: &str) -> String {

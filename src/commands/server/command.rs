@@ -276,8 +276,11 @@ fn command_list(cx: &mut ServerContext<'_>) -> CommandResult {
         By::Category(category) => category.is_some_and(|wanted| entry.info().all_categories().has(wanted)),
         By::Pattern(pattern) => glob::is_match(pattern, entry.full_name.as_bytes(), Case::Ignored),
         By::Module(name) => {
-            // Only the commands of the Bloom module have a prefix.
-            let module: &[u8] = if entry.full_name.contains('.') { b"bf" } else { b"vectorset" };
+            let module: &[u8] = match entry.full_name.split_once('.') {
+                Some(("json", _)) => b"ReJSON",
+                Some(_) => b"bf",
+                None => b"vectorset",
+            };
             entry.info().flags.has(Flags::MODULE) && name == module
         }
     };

@@ -380,7 +380,7 @@ fn add_scores(
         for (index, pair) in pairs.chunks_exact(2).enumerate() {
             add_one(entry, pair[1], scores(index)?, flags, limits, seed, &mut outcome)?;
         }
-        Ok(())
+        Ok::<(), CommandError>(())
     };
     match cx.db.lookup_write(key) {
         Some(entry) if entry.type_() != Type::Zset => return Err(CommandError::WrongType),

@@ -143,7 +143,8 @@ impl<'l> Building<'l> {
             | Type::Cuckoo
             | Type::CountMin
             | Type::TopK
-            | Type::TDigest => list::EMPTY,
+            | Type::TDigest
+            | Type::Json => list::EMPTY,
         };
         let mut entry = head.entry(type_, value);
         if type_ == Type::Hash {

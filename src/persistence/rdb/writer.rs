@@ -19,7 +19,7 @@ use crate::base::{crc, log, lzf};
 use crate::keyspace::{CutPiece, CutSize, DbIndex, KeyspacePolicy, lru};
 use crate::persistence::snapshot::PieceSink;
 use crate::storage::module::Fidelity;
-use crate::storage::{Encoding, EntryCopy};
+use crate::storage::{Encoding, EntryCopy, Type};
 
 use super::encode::{self, Compression, Form, Out};
 use super::{
@@ -80,6 +80,7 @@ pub struct RdbOptions {
     /// How access is counted, for `access`.
     pub policy: KeyspacePolicy,
     /// Is the file for a server without vector sets, filters and sketches, which would reject a file that has one?
+    /// JSON documents are never omitted: Valkey and Redis 7 have modules that load them.
     pub omits_module_types: bool,
     /// How values that buffer their input are stored.
     pub fidelity: Fidelity,
@@ -238,7 +239,8 @@ impl PieceSink for RdbWriter {
             if self.db != Some(db) {
                 self.select(db);
             }
-            if self.options.omits_module_types && copy.entry().encoding() == Encoding::Module {
+            let is_optional = copy.entry().encoding() == Encoding::Module && copy.entry().type_() != Type::Json;
+            if self.options.omits_module_types && is_optional {
                 *self.left_out.entry(copy.entry().type_().name()).or_default() += 1;
             } else {
                 self.entry(&mut copy);

@@ -126,6 +126,7 @@ impl Budget {
 pub(super) fn module_type<T: Sketch>() -> ModuleType {
     ModuleType {
         rdb_id: module::rdb_id(T::TYPE.name(), T::VERSION),
+        version_max: T::VERSION,
         load: |fields, version, _| Ok(Box::new(Shared::new(T::load(fields, version)?))),
     }
 }

@@ -10,8 +10,11 @@ use crate::storage::{EntryMut, EntryRef, NewValue};
 
 use super::module::{self, ModuleType};
 
-pub(super) const MODULE_TYPE: ModuleType =
-    ModuleType { rdb_id: 0xbde7_2da2_bb1e_b400, load: |fields, _, salt| Ok(Box::new(rdb::read(fields, salt)?)) };
+pub(super) const MODULE_TYPE: ModuleType = ModuleType {
+    rdb_id: 0xbde7_2da2_bb1e_b400,
+    version_max: 0,
+    load: |fields, _, salt| Ok(Box::new(rdb::read(fields, salt)?)),
+};
 
 /// The most components that a vector has.
 pub const DIM_MAX: usize = 65_536;

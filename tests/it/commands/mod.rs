@@ -9,6 +9,7 @@ mod generic;
 mod geo;
 mod hash;
 mod hyperloglog;
+mod json;
 mod list;
 mod persistence;
 mod pubsub;

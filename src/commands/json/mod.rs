@@ -1,0 +1,159 @@
+//! The commands of RedisJSON, with its replies and error texts. This file holds what they share: key access, the work
+//! budget, and the parsing of paths and values.
+//!
+//! A JSONPath yields one reply element per match, and null for a match of the wrong type. A legacy path yields one value:
+//! that of the first match in a read, and of the last in a write. As in RedisJSON, most commands ignore surplus arguments.
+
+pub mod array;
+pub mod get;
+pub mod inspect;
+mod reply;
+pub mod scalar;
+pub mod set;
+
+use crate::keyspace::{Db, Notify};
+use crate::resp::CommandError;
+use crate::server::DataContext;
+use crate::spec::*;
+use crate::types::json::{self, Budget, Document, Growth, Path, Value};
+use crate::types::module;
+
+const READ_KEY: KeyFlags = KeyFlags::RO.or(KeyFlags::ACCESS);
+/// Every write needs read permission too, because a filter reveals the content of the document.
+const WRITTEN_KEY: KeyFlags = KeyFlags::RW.or(KeyFlags::ACCESS).or(KeyFlags::UPDATE);
+
+const READ: CommandInfo = CommandInfo {
+    group: Group::Module,
+    complexity: "O(1) for a path of names and indexes, O(N) for other paths, N the size of the document",
+    flags: Flags::MODULE.or(Flags::READONLY),
+    categories: Categories::JSON.or(Categories::READ).or(Categories::SLOW),
+    keys: &[KeySpec::first(READ_KEY)],
+    ..INFO
+};
+const WRITE: CommandInfo = CommandInfo {
+    flags: Flags::MODULE.or(Flags::WRITE),
+    categories: Categories::JSON.or(Categories::WRITE).or(Categories::SLOW),
+    keys: &[KeySpec::first(WRITTEN_KEY)],
+    ..READ
+};
+/// A write that is refused when memory is exhausted.
+const GROWING_WRITE: CommandInfo = CommandInfo { flags: WRITE.flags.or(Flags::DENYOOM), ..WRITE };
+
+const KEY_AND_OPTIONAL_PATH: &[Argument] = &[key("key", 0), string("path").optional()];
+
+/// The default path.
+const LEGACY_ROOT: &[u8] = b".";
+
+/// A change of each match of one type.
+struct Update<'a> {
+    path: &'a [u8],
+    applies: fn(Value<'_>) -> bool,
+    growth: Growth,
+    /// The keyspace event.
+    event: &'static str,
+}
+
+impl Update<'_> {
+    /// Changes the document of the command's key. A match of another type has no result.
+    fn run<T>(
+        &self,
+        cx: &mut DataContext<'_>,
+        change: impl FnMut(&mut Document, &mut Budget) -> Result<T, CommandError>,
+    ) -> Result<Vec<Option<T>>, CommandError> {
+        let results = modify(cx, |document, budget| {
+            document.update(&Path::parse(self.path)?, self.applies, self.growth, budget, change)
+        })?;
+        let results = results.ok_or_else(no_key)?;
+        if results.iter().any(Option::is_some) {
+            announce(&mut cx.db, self.event, cx.argv[1]);
+        }
+        Ok(results)
+    }
+}
+
+impl From<json::Error> for CommandError {
+    fn from(error: json::Error) -> CommandError {
+        CommandError::coded(error.to_string())
+    }
+}
+
+/// The document of a key that is read.
+#[inline]
+fn lookup<'a>(db: &'a mut Db<'_>, key: &[u8]) -> Result<Option<&'a Document>, CommandError> {
+    db.lookup_read(key).map(|entry| json::read(entry).ok_or_else(wrong_key_type)).transpose()
+}
+
+/// The document of a key that is about to be written.
+#[inline]
+fn lookup_before_write<'a>(db: &'a mut Db<'_>, key: &[u8]) -> Result<Option<&'a Document>, CommandError> {
+    db.lookup_before_write(key).map(|entry| json::read(entry).ok_or_else(wrong_key_type)).transpose()
+}
+
+/// Calls `change` with the document of the command's key. None if the key does not exist.
+#[inline]
+fn modify<R>(
+    cx: &mut DataContext<'_>,
+    change: impl FnOnce(&mut Document, &mut Budget) -> Result<R, CommandError>,
+) -> Result<Option<R>, CommandError> {
+    let mut budget = budget(cx);
+    let Some(mut entry) = cx.db.lookup_write(cx.argv[1]) else { return Ok(None) };
+    let document = module::write::<Document>(&mut entry).ok_or_else(wrong_key_type)?;
+    budget.add_input(document.size());
+    change(document, &mut budget).map(Some)
+}
+
+fn announce(db: &mut Db<'_>, event: &'static str, key: &[u8]) {
+    db.modified(key);
+    db.notify(Notify::MODULE, event, key);
+}
+
+/// The budget for the command's arguments. The caller adds its documents.
+#[inline]
+fn budget(cx: &mut DataContext<'_>) -> Budget {
+    if cx.is_repeated() { Budget::UNLIMITED } else { Budget::for_input(cx.argv.iter().map(|arg| arg.len()).sum()) }
+}
+
+/// Parses the argument at `index`. RedisJSON ignores text after the value, so a master may have accepted some.
+#[inline]
+fn parse_value(cx: &mut DataContext<'_>, index: usize) -> Result<Document, CommandError> {
+    let text = cx.argv[index];
+    Document::parse(text).or_else(|error| {
+        let prefix = if cx.is_repeated() { Document::parse_prefix(text).ok() } else { None };
+        prefix.map(|(value, _)| value).ok_or_else(|| CommandError::coded(error.to_string()))
+    })
+}
+
+/// Parses an operand that is not stored as a whole. Unlike those of `parse_value`, its errors have an error code.
+fn parse_operand(text: &[u8]) -> Result<Document, CommandError> {
+    Document::parse(text).map_err(|error| CommandError::err(error.to_string()))
+}
+
+fn path_at<'a>(argv: &[&'a [u8]], index: usize) -> &'a [u8] {
+    argv.get(index).copied().unwrap_or(LEGACY_ROOT)
+}
+
+/// The result of a write with a legacy path. `lack` completes the error message if there is none.
+fn last_result<T>(results: Vec<Option<T>>, path: &[u8], lack: &str) -> Result<T, CommandError> {
+    results.into_iter().flatten().last().ok_or_else(|| no_path(&Path::normalize(path), lack))
+}
+
+fn no_key() -> CommandError {
+    CommandError::err("could not perform this operation on a key that doesn't exist")
+}
+
+fn wrong_key_type() -> CommandError {
+    CommandError::coded("Existing key has wrong Redis type")
+}
+
+/// Some messages quote a legacy path as it was given, and others in its normalized form.
+fn no_path(path: &[u8], lack: &str) -> CommandError {
+    CommandError::err(format!("Path '{}' does not exist{lack}", String::from_utf8_lossy(path)))
+}
+
+fn wrong_value_type(expected: &str, found: &str) -> CommandError {
+    CommandError::coded(format!("WRONGTYPE wrong type of path value - expected {expected} but found {found}"))
+}
+
+fn wrong_arity(argv: &[&[u8]]) -> CommandError {
+    CommandError::Arity(String::from_utf8_lossy(argv[0]).to_ascii_lowercase().into())
+}

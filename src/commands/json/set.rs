@@ -1,0 +1,231 @@
+//! Commands that write or remove values of any type.
+
+use std::collections::BTreeMap;
+
+use crate::keyspace::Db;
+use crate::keyspace::lazyfree::LAZYFREE_EFFORT_MAX;
+use crate::resp::CommandError;
+use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};
+use crate::spec::*;
+use crate::storage::module::ModuleValue;
+use crate::storage::{Object, Type};
+use crate::types::json::{Condition, Document, Path, Precision, Write};
+use crate::types::module;
+
+use super::{
+    GROWING_WRITE, KEY_AND_OPTIONAL_PATH, WRITE, WRITTEN_KEY, announce, budget, lookup_before_write, modify, no_key,
+    parse_value, path_at, reply, wrong_arity,
+};
+
+/// The family.
+pub const COMMANDS: &[Command] = &[JSON_CLEAR, JSON_DEL, JSON_FORGET, JSON_MERGE, JSON_MSET, JSON_SET];
+
+const WRITE_COMPLEXITY: &str = "O(M+N), M the size of the old values and N that of the new ones";
+const REMOVE_COMPLEXITY: &str =
+    "O(N), N the size of the values, or of the document for a path with wildcards or filters";
+
+const PRECISIONS: [(&str, Precision); 4] =
+    [("FP16", Precision::Fp16), ("BF16", Precision::Bf16), ("FP32", Precision::Fp32), ("FP64", Precision::Fp64)];
+
+const JSON_SET: Command = Command {
+    info: CommandInfo {
+        name: "json.set",
+        arity: Arity::AtLeast(4),
+        complexity: WRITE_COMPLEXITY,
+        summary: "Sets the values at a path, or creates a document.",
+        arguments: &[
+            key("key", 0),
+            string("path"),
+            string("value"),
+            oneof("condition", &[token("nx", "NX"), token("xx", "XX")]).optional(),
+            oneof(
+                "fpha",
+                &[token("fp16", "FP16"), token("bf16", "BF16"), token("fp32", "FP32"), token("fp64", "FP64")],
+            )
+            .token("FPHA")
+            .optional(),
+        ],
+        ..GROWING_WRITE
+    },
+    handler: Handler::Data(json_set),
+};
+fn json_set(cx: &mut DataContext<'_>) -> CommandResult {
+    let (mut condition, mut precision, mut args) = (Condition::Always, None, cx.argv[4..].iter());
+    while let Some(arg) = args.next() {
+        match arg.to_ascii_uppercase().as_slice() {
+            b"NX" if condition == Condition::Always => condition = Condition::IfAbsent,
+            b"XX" if condition == Condition::Always => condition = Condition::IfPresent,
+            b"FPHA" => {
+                let name = args.next().ok_or(CommandError::Syntax)?;
+                let found = PRECISIONS.iter().find(|(known, _)| name.eq_ignore_ascii_case(known.as_bytes()));
+                precision = Some(found.ok_or(CommandError::err("FPHA must be FP16, BF16, FP32 or FP64"))?);
+            }
+            b"FORMAT" if args.next().is_some() => {}
+            _ => return Err(CommandError::Syntax),
+        }
+    }
+    let exists = lookup_before_write(&mut cx.db, cx.argv[1])?.is_some();
+    let mut value = parse_value(cx, 3)?;
+    if let Some((name, precision)) = precision {
+        let rounded = precision.round_arrays(value.value());
+        value = rounded.ok_or_else(|| CommandError::coded(format!("value out of range for {name}")))?;
+    }
+    write(cx, exists, value, Write::Replace, condition)
+}
+
+const JSON_MERGE: Command = Command {
+    info: CommandInfo {
+        name: "json.merge",
+        arity: Arity::AtLeast(4),
+        since: "2.6.0",
+        complexity: WRITE_COMPLEXITY,
+        summary: "Applies a merge patch to the values at a path.",
+        arguments: &[key("key", 0), string("path"), string("value")],
+        ..GROWING_WRITE
+    },
+    handler: Handler::Data(json_merge),
+};
+fn json_merge(cx: &mut DataContext<'_>) -> CommandResult {
+    match &cx.argv[4..] {
+        [] => {}
+        [keyword, _] if keyword.eq_ignore_ascii_case(b"FORMAT") => {}
+        _ => return Err(CommandError::Syntax),
+    }
+    let exists = lookup_before_write(&mut cx.db, cx.argv[1])?.is_some();
+    let patch = parse_value(cx, 3)?;
+    write(cx, exists, patch, Write::Merge, Condition::Always)
+}
+
+const JSON_MSET: Command = Command {
+    info: CommandInfo {
+        name: "json.mset",
+        arity: Arity::AtLeast(4),
+        since: "2.6.0",
+        complexity: WRITE_COMPLEXITY,
+        summary: "Atomically sets values in several documents.",
+        keys: &[KeySpec::range(1, -1, 3, WRITTEN_KEY)],
+        arguments: &[block("triplet", &[key("key", 0), string("path"), string("value")]).multiple()],
+        ..GROWING_WRITE
+    },
+    handler: Handler::Data(json_mset),
+};
+fn json_mset(cx: &mut DataContext<'_>) -> CommandResult {
+    let (triplets, []) = cx.argv[1..].as_chunks::<3>() else { return Err(wrong_arity(cx.argv)) };
+    // The changes are made to clones, which replace the documents only if all succeed.
+    let (mut staged, mut written, mut budget) = (BTreeMap::new(), Vec::new(), budget(cx));
+    for (index, &[key, path, _]) in triplets.iter().enumerate() {
+        let (path, value) = (Path::parse(path)?, parse_value(cx, 3 * index + 3)?);
+        let stored = lookup_before_write(&mut cx.db, key)?;
+        if path.is_root() {
+            staged.insert(key, value);
+        } else {
+            let stored = stored.ok_or_else(not_at_root)?;
+            let document = staged.entry(key).or_insert_with(|| {
+                budget.add_input(stored.size());
+                stored.clone()
+            });
+            if !document.set(&path, value, Write::Replace, Condition::Always, &mut budget)? {
+                continue;
+            }
+        }
+        written.push(key);
+    }
+    for key in written {
+        if let Some(document) = staged.remove(key) {
+            store(&mut cx.db, key, document);
+        }
+        announce(&mut cx.db, "json.mset", key);
+    }
+    cx.reply.ok();
+    Ok(Outcome::Done)
+}
+
+const JSON_DEL: Command = Command {
+    info: CommandInfo {
+        name: "json.del",
+        arity: Arity::AtLeast(2),
+        complexity: REMOVE_COMPLEXITY,
+        summary: "Deletes the values at a path, or the whole document.",
+        arguments: KEY_AND_OPTIONAL_PATH,
+        ..WRITE
+    },
+    handler: Handler::Data(json_del),
+};
+const JSON_FORGET: Command = Command {
+    info: CommandInfo { name: "json.forget", summary: "An alias of JSON.DEL.", ..JSON_DEL.info },
+    handler: Handler::Data(json_del),
+};
+fn json_del(cx: &mut DataContext<'_>) -> CommandResult {
+    let (key, path) = (cx.argv[1], Path::parse(path_at(cx.argv, 2))?);
+    let count = if path.is_root() {
+        usize::from(lookup_before_write(&mut cx.db, key)?.is_some() && cx.db.delete(key))
+    } else {
+        modify(cx, |document, budget| Ok(document.delete(&path, budget)?))?.unwrap_or(0)
+    };
+    reply_changed(cx, count, "json.del")
+}
+
+const JSON_CLEAR: Command = Command {
+    info: CommandInfo {
+        name: "json.clear",
+        arity: Arity::AtLeast(2),
+        since: "2.0.0",
+        complexity: REMOVE_COMPLEXITY,
+        summary: "Empties the arrays and objects at a path, and sets the numbers to zero.",
+        arguments: KEY_AND_OPTIONAL_PATH,
+        ..WRITE
+    },
+    handler: Handler::Data(json_clear),
+};
+fn json_clear(cx: &mut DataContext<'_>) -> CommandResult {
+    let path = path_at(cx.argv, 2);
+    let count = modify(cx, |document, budget| Ok(document.clear(&Path::parse(path)?, budget)?))?;
+    reply_changed(cx, count.ok_or_else(no_key)?, "json.clear")
+}
+
+/// Writes a value at the command's path. `exists` describes its key.
+#[inline]
+fn write(cx: &mut DataContext<'_>, exists: bool, value: Document, write: Write, condition: Condition) -> CommandResult {
+    let (key, path) = (cx.argv[1], Path::parse(cx.argv[2])?);
+    let is_written = match (exists, path.is_root()) {
+        (false, _) if condition == Condition::IfPresent => false,
+        (false, false) => return Err(not_at_root()),
+        (true, true) if condition == Condition::IfAbsent => false,
+        (_, true) if !exists || write == Write::Replace => {
+            store(&mut cx.db, key, value);
+            true
+        }
+        _ => modify(cx, |document, budget| Ok(document.set(&path, value, write, condition, budget)?))? == Some(true),
+    };
+    if is_written {
+        announce(&mut cx.db, if write == Write::Merge { "json.merge" } else { "json.set" }, key);
+        cx.reply.ok();
+    } else {
+        cx.reply.null();
+    }
+    Ok(Outcome::Done)
+}
+
+/// Replaces or creates the document of a key that has no other type. The key keeps its expiry time.
+fn store(db: &mut Db<'_>, key: &[u8], mut document: Document) {
+    let Some(mut entry) = db.lookup_write(key) else {
+        db.add(key, Type::Json, module::new_value(Box::new(document)), None);
+        return;
+    };
+    std::mem::swap(module::write(&mut entry).expect("a JSON key"), &mut document);
+    if document.free_effort() >= LAZYFREE_EFFORT_MAX {
+        db.discard_part(Box::new(Object::Module(Box::new(document))));
+    }
+}
+
+fn reply_changed(cx: &mut DataContext<'_>, count: usize, event: &'static str) -> CommandResult {
+    if count > 0 {
+        announce(&mut cx.db, event, cx.argv[1]);
+    }
+    reply::count(&mut cx.reply, count);
+    Ok(Outcome::Done)
+}
+
+fn not_at_root() -> CommandError {
+    CommandError::err("new objects must be created at the root")
+}

@@ -1,0 +1,120 @@
+//! The limits on documents, paths and the work of one command, and the errors of this module.
+
+use std::fmt;
+
+/// The most nested arrays and objects. It equals the limit of the text parser, so every document can be loaded again.
+pub const DEPTH_MAX: usize = 127;
+/// The longest path.
+pub const PATH_BYTES_MAX: usize = 64 * 1024;
+/// The most nested filters, parentheses, unary operators and function calls in a path.
+pub const PATH_DEPTH_MAX: usize = 32;
+/// The longest regular expression.
+pub const REGEX_BYTES_MAX: usize = 2048;
+/// The most values that one segment of a path may select.
+pub const MATCHES_MAX: usize = 4_000_000;
+/// The most bytes that one command may add by writing a value to several locations.
+pub const COPIED_BYTES_MAX: usize = 512 << 20;
+
+/// The steps that every command may take. A step costs about as much as skipping one small value.
+const STEPS_MIN: usize = 8_000_000;
+/// Further steps for each byte of the document and the arguments.
+const STEPS_PER_INPUT_BYTE: usize = 16;
+/// Bytes of a reply or of a copy that count as one step.
+const BYTES_PER_STEP: usize = 2;
+
+/// The work that a command may still do.
+#[derive(Clone, Debug)]
+pub struct Budget {
+    steps: usize,
+    is_limited: bool,
+}
+
+/// Why a path is refused, or an operation has failed and changed nothing.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Error {
+    /// The complete description of a malformed path.
+    PathSyntax(String),
+    PathTooLong,
+    PathTooDeep,
+    /// The path computes values where locations are required.
+    Projection,
+    RegexTooLarge,
+    TooDeep,
+    TooManyMatches,
+    TooMuchWork,
+    /// A path that matches nothing does not name a single new member.
+    NotStatic,
+    /// A path that matches nothing ends in an array index.
+    NoSuchIndex,
+    IntegerOverflow,
+    NotFinite,
+}
+
+impl Budget {
+    /// For a command that has already succeeded on a master. Costs depend on the stored form, which differs among servers.
+    pub const UNLIMITED: Budget = Budget { steps: usize::MAX, is_limited: false };
+
+    /// The budget for documents and arguments of so many bytes.
+    pub fn for_input(bytes: usize) -> Budget {
+        let mut budget = Budget { steps: STEPS_MIN, is_limited: true };
+        budget.add_input(bytes);
+        budget
+    }
+
+    /// Raises the budget for further input.
+    pub fn add_input(&mut self, bytes: usize) {
+        self.steps = self.steps.saturating_add(bytes.saturating_mul(STEPS_PER_INPUT_BYTE));
+    }
+
+    /// Deducts the cost of writing or copying so many bytes.
+    pub fn spend_bytes(&mut self, bytes: usize) -> Result<(), Error> {
+        self.spend(bytes / BYTES_PER_STEP)
+    }
+
+    #[inline]
+    pub(super) fn spend(&mut self, steps: usize) -> Result<(), Error> {
+        match self.steps.checked_sub(steps) {
+            Some(left) => self.steps = left,
+            None if self.is_limited => return Err(Error::TooMuchWork),
+            None => {}
+        }
+        Ok(())
+    }
+
+    /// Deducts the cost of writing `bytes` to each of `count` locations.
+    pub(super) fn spend_copies(&mut self, bytes: usize, count: usize) -> Result<(), Error> {
+        let copied = bytes.saturating_mul(count.saturating_sub(1));
+        if self.is_limited && copied > COPIED_BYTES_MAX {
+            return Err(Error::TooMuchWork);
+        }
+        self.spend_bytes(copied)
+    }
+
+    pub(super) fn check_matches(&self, count: usize) -> Result<(), Error> {
+        if self.is_limited && count > MATCHES_MAX { Err(Error::TooManyMatches) } else { Ok(()) }
+    }
+
+    pub(super) fn bytes_left(&self) -> usize {
+        self.steps.saturating_mul(BYTES_PER_STEP)
+    }
+}
+
+/// The error line of a reply. RedisJSON's syntax errors have no error code.
+impl fmt::Display for Error {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Error::PathSyntax(text) => f.write_str(text),
+            Error::PathTooLong => write!(f, "ERR the path is longer than {PATH_BYTES_MAX} bytes"),
+            Error::PathTooDeep => write!(f, "ERR the path is nested deeper than {PATH_DEPTH_MAX} levels"),
+            Error::Projection => f.write_str("ERR only JSON.GET, JSON.MGET and JSON.RESP accept a projection"),
+            Error::RegexTooLarge => f.write_str("ERR the regular expression is too large"),
+            Error::TooDeep => f.write_str("ERR recursion limit exceeded"),
+            Error::TooManyMatches => write!(f, "ERR the path matches more than {MATCHES_MAX} values"),
+            Error::TooMuchWork => f.write_str("ERR the command exceeds the JSON work limit; use a narrower path"),
+            Error::NotStatic => f.write_str("ERR wrong static path"),
+            Error::NoSuchIndex => f.write_str("ERR array index out of range"),
+            Error::IntegerOverflow => f.write_str("ERR numeric overflow"),
+            Error::NotFinite => f.write_str("ERR result is not a number"),
+        }
+    }
+}

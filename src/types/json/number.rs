@@ -1,0 +1,84 @@
+//! JSON numbers and their arithmetic. Integers and floats stay distinct: 1 is not stored as 1.0.
+
+use std::cmp::Ordering;
+
+use super::Error;
+
+/// A number. Equality distinguishes the variants; `compare` does not.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum Number {
+    Int(i64),
+    /// An integer above `i64::MAX`. Arithmetic treats it as a float.
+    Uint(u64),
+    /// Always finite.
+    Float(f64),
+}
+
+/// A binary arithmetic operator.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Operator {
+    Add,
+    Subtract,
+    Multiply,
+    Divide,
+    Remainder,
+    Power,
+}
+
+impl Number {
+    /// The number for an unsigned integer.
+    pub fn unsigned(value: u64) -> Number {
+        i64::try_from(value).map_or(Number::Uint(value), Number::Int)
+    }
+
+    /// None for infinities and NaN.
+    pub fn float(value: f64) -> Option<Number> {
+        value.is_finite().then_some(Number::Float(value))
+    }
+
+    /// The nearest double.
+    pub fn to_f64(self) -> f64 {
+        match self {
+            Number::Int(value) => value as f64,
+            Number::Uint(value) => value as f64,
+            Number::Float(value) => value,
+        }
+    }
+
+    /// The numeric order.
+    pub fn compare(self, other: Number) -> Option<Ordering> {
+        match (self, other) {
+            (Number::Int(left), Number::Int(right)) => Some(left.cmp(&right)),
+            (Number::Uint(left), Number::Uint(right)) => Some(left.cmp(&right)),
+            _ => self.to_f64().partial_cmp(&other.to_f64()),
+        }
+    }
+
+    /// Two integers yield an integer, except in a division.
+    ///
+    /// # Errors
+    /// If an integer result is undefined or does not fit, or a float result is not finite.
+    pub fn apply(self, operator: Operator, other: Number) -> Result<Number, Error> {
+        if let (Number::Int(left), Number::Int(right)) = (self, other) {
+            let result = match operator {
+                Operator::Add => left.checked_add(right),
+                Operator::Subtract => left.checked_sub(right),
+                Operator::Multiply => left.checked_mul(right),
+                Operator::Remainder => left.checked_rem(right),
+                Operator::Power => u32::try_from(right).ok().and_then(|exponent| left.checked_pow(exponent)),
+                Operator::Divide => return Number::Float(left as f64).apply(operator, other),
+            };
+            return result.map(Number::Int).ok_or(Error::IntegerOverflow);
+        }
+        let (left, right) = (self.to_f64(), other.to_f64());
+        let result = match operator {
+            Operator::Add => left + right,
+            Operator::Subtract => left - right,
+            Operator::Multiply => left * right,
+            Operator::Divide => left / right,
+            Operator::Remainder => left % right,
+            Operator::Power => left.powf(right),
+        };
+        Number::float(result).ok_or(Error::NotFinite)
+    }
+}

@@ -1,0 +1,76 @@
+//! Narrow floating-point formats: the FPHA option of JSON.SET, and the typed arrays of Redis's files.
+
+use super::builder::Builder;
+use super::{Document, Number, Value};
+
+/// A floating-point format.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Precision {
+    Fp16,
+    Bf16,
+    Fp32,
+    Fp64,
+}
+
+impl Precision {
+    /// A copy in which every array of numbers that contains a float is rounded. None if a number is out of range.
+    pub fn round_arrays(self, value: Value<'_>) -> Option<Document> {
+        let mut builder = Builder::for_input(value.size());
+        self.copy_rounded(&mut builder, value)?;
+        Some(builder.finish())
+    }
+
+    fn copy_rounded(self, builder: &mut Builder, value: Value<'_>) -> Option<()> {
+        let Some(container) = value.as_container() else {
+            builder.scalar(value);
+            return Some(());
+        };
+        let is_rounded = value.as_array().is_some()
+            && container.values().all(|element| element.as_number().is_some())
+            && container.values().any(|element| matches!(element, Value::Number(Number::Float(_))));
+        let mut open = builder.open(container.kind());
+        for (name, value) in container.items() {
+            builder.name(&mut open, name);
+            match value {
+                Value::Number(number) if is_rounded => builder.scalar(Value::Number(self.round(number.to_f64())?)),
+                _ => self.copy_rounded(builder, value)?,
+            }
+            builder.end_item(&mut open);
+        }
+        builder.close(open);
+        Some(())
+    }
+
+    fn round(self, value: f64) -> Option<Number> {
+        let (fraction_bits, exponent_max) = match self {
+            Precision::Fp16 => (10, 15),
+            Precision::Bf16 => (7, 127),
+            Precision::Fp32 => return Number::float(widen(value as f32)),
+            Precision::Fp64 => return Number::float(value),
+        };
+        let exponent = (value.to_bits() >> 52 & 0x7ff) as i32 - 1023;
+        let unit = power_of_two(exponent.max(1 - exponent_max) - fraction_bits);
+        let rounded = (value / unit).round_ties_even() * unit;
+        (rounded.abs() < power_of_two(exponent_max + 1)).then(|| Number::Float(widen(rounded as f32)))
+    }
+}
+
+/// The double whose text is the shortest text of `value`: 0.1 rather than 0.10000000149011612.
+pub(super) fn widen(value: f32) -> f64 {
+    format!("{value:e}").parse().unwrap_or(value.into())
+}
+
+/// The value of an IEEE 754 half-precision number.
+pub(super) fn half_to_f32(bits: u16) -> f32 {
+    let (exponent, fraction) = (i32::from(bits >> 10 & 31), f64::from(bits & 1023));
+    let magnitude = match exponent {
+        0 => fraction * power_of_two(-24),
+        31 => f64::NAN,
+        _ => (1024.0 + fraction) * power_of_two(exponent - 25),
+    };
+    (if bits >> 15 == 0 { magnitude } else { -magnitude }) as f32
+}
+
+fn power_of_two(exponent: i32) -> f64 {
+    f64::from_bits(((exponent + 1023) as u64) << 52)
+}

@@ -1,0 +1,91 @@
+//! Loads the encoding versions of `ReJSON-RL`.
+
+use crate::storage::module::FieldReader;
+
+use super::builder::Builder;
+use super::limits::DEPTH_MAX;
+use super::{Document, Kind, Number, Value, cbor};
+
+/// Compact text. Russet writes this version, which every RedisJSON since 2.0 and valkey-json read.
+pub(super) const TEXT_VERSION: u64 = 3;
+/// CBOR, which Redis 8.8 and later write.
+pub(super) const CBOR_VERSION: u64 = 4;
+
+pub(super) const MALFORMED: &str = "a malformed JSON document";
+pub(super) const TOO_DEEP: &str = "a JSON document that is nested too deeply";
+
+/// The node kinds of version 0.
+mod node {
+    pub const NULL: u64 = 1;
+    pub const STRING: u64 = 2;
+    pub const FLOAT: u64 = 4;
+    pub const INTEGER: u64 = 8;
+    pub const BOOLEAN: u64 = 16;
+    pub const OBJECT: u64 = 32;
+    pub const ARRAY: u64 = 64;
+    pub const MEMBER: u64 = 128;
+}
+
+pub(super) fn load(fields: &mut dyn FieldReader, version: u64) -> Result<Document, &'static str> {
+    let mut buffer = Vec::new();
+    match version {
+        0 => {
+            let mut builder = Builder::default();
+            load_node(fields, &mut builder, &mut buffer, 0)?;
+            Ok(builder.finish())
+        }
+        2 | TEXT_VERSION => {
+            let document = Document::parse(fields.string(&mut buffer)?)
+                .map_err(|error| if error.to_string().starts_with("recursion") { TOO_DEEP } else { MALFORMED })?;
+            // Version 2 may name a search index and one of its fields.
+            if version == 2 && fields.number()? != 0 {
+                fields.string(&mut buffer)?;
+                fields.string(&mut buffer)?;
+            }
+            Ok(document)
+        }
+        CBOR_VERSION => cbor::decode(fields.string(&mut buffer)?),
+        _ => Err("an unknown encoding version of a JSON document"),
+    }
+}
+
+/// Loads a node of version 0 that `depth` containers enclose.
+fn load_node(
+    fields: &mut dyn FieldReader,
+    builder: &mut Builder,
+    buffer: &mut Vec<u8>,
+    depth: usize,
+) -> Result<(), &'static str> {
+    match fields.number()? {
+        node::NULL => builder.scalar(Value::Null),
+        node::STRING => builder.scalar(Value::String(utf8(fields.string(buffer)?)?)),
+        node::FLOAT => builder.scalar(finite(fields.double()?)?),
+        node::INTEGER => builder.scalar(Value::Number(Number::Int(fields.number()? as i64))),
+        node::BOOLEAN => builder.scalar(Value::Bool(fields.string(buffer)? == b"1")),
+        node::OBJECT | node::ARRAY if depth == DEPTH_MAX => return Err(TOO_DEEP),
+        tag @ (node::OBJECT | node::ARRAY) => {
+            let mut open = builder.open(if tag == node::OBJECT { Kind::Object } else { Kind::Array });
+            for _ in 0..fields.number()? {
+                if tag == node::OBJECT {
+                    if fields.number()? != node::MEMBER {
+                        return Err(MALFORMED);
+                    }
+                    builder.name(&mut open, utf8(fields.string(buffer)?)?);
+                }
+                load_node(fields, builder, buffer, depth + 1)?;
+                builder.end_item(&mut open);
+            }
+            builder.close(open);
+        }
+        _ => return Err(MALFORMED),
+    }
+    Ok(())
+}
+
+pub(super) fn utf8(bytes: &[u8]) -> Result<&[u8], &'static str> {
+    str::from_utf8(bytes).map(str::as_bytes).map_err(|_| "a JSON string that is not UTF-8")
+}
+
+pub(super) fn finite(value: f64) -> Result<Value<'static>, &'static str> {
+    Number::float(value).map(Value::Number).ok_or("a JSON number that is not finite")
+}

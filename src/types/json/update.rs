@@ -1,0 +1,218 @@
+//! Changes at all matches of a path. Each function either succeeds or leaves the document as it was.
+//!
+//! Matches are sequences of positions, which a change of their container invalidates. They are therefore changed in
+//! reverse document order: a value before its container, and before the items that precede it.
+
+use smallvec::SmallVec;
+
+use super::builder::Builder;
+use super::limits::DEPTH_MAX;
+use super::path::LastStep;
+use super::{Budget, Document, Error, Kind, Location, Number, Path, Value};
+
+/// The cost of applying a merge patch once more.
+const MERGE_STEPS_PER_BYTE: usize = 8;
+
+/// The NX and XX options.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Condition {
+    Always,
+    IfAbsent,
+    IfPresent,
+}
+
+/// How a new value is combined with an existing one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Write {
+    Replace,
+    /// As a merge patch (RFC 7396).
+    Merge,
+}
+
+/// The most that a change adds at one match.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Growth {
+    pub bytes: usize,
+    /// The nesting that the matched value may reach.
+    pub depth: usize,
+}
+
+impl Document {
+    /// Writes a value at every match, or else adds it as the member that the path names. False if nothing was written.
+    ///
+    /// # Errors
+    /// If a limit is exceeded, or the path matches nothing and cannot name a new member.
+    pub fn set(
+        &mut self,
+        path: &Path,
+        value: Document,
+        write: Write,
+        condition: Condition,
+        budget: &mut Budget,
+    ) -> Result<bool, Error> {
+        let growth = Growth { bytes: value.size(), depth: value.value().depth() };
+        let mut targets = match condition {
+            Condition::IfAbsent => Vec::new(),
+            Condition::Always | Condition::IfPresent => locations(self, path, budget)?,
+        };
+        if targets.is_empty() {
+            return if condition == Condition::IfPresent { Ok(false) } else { self.add(path, value, growth, budget) };
+        }
+        match write {
+            Write::Replace => targets = outermost(targets),
+            Write::Merge => budget.spend((targets.len() - 1).saturating_mul(growth.bytes * MERGE_STEPS_PER_BYTE))?,
+        }
+        check_growth(&targets.iter().collect::<SmallVec<[_; 1]>>(), growth, budget)?;
+        targets.sort_unstable();
+        targets.dedup();
+        let is_single = targets.len() == 1;
+        for location in targets.iter().rev() {
+            self.edit(location, |old| match write {
+                Write::Merge => old.merge(value.value()),
+                Write::Replace if is_single => *old = value.clone(),
+                Write::Replace => *old = value.deep_copy(),
+            });
+        }
+        Ok(true)
+    }
+
+    /// Deletes all matches and returns their number. A match inside another does not count. The root is never deleted.
+    ///
+    /// # Errors
+    /// If a limit is exceeded.
+    pub fn delete(&mut self, path: &Path, budget: &mut Budget) -> Result<usize, Error> {
+        let targets = outermost(locations(self, path, budget)?);
+        let mut targets: Vec<_> = targets.iter().filter_map(|location| location.split_last()).collect();
+        // The sort is stable, because the order in which members are removed determines the order of the others.
+        targets.sort_by_key(|(_, parent)| std::cmp::Reverse(*parent));
+        for siblings in targets.chunk_by(|left, right| left.1 == right.1) {
+            let positions = siblings.iter().map(|(position, _)| **position).collect();
+            self.edit(siblings[0].1, |parent| parent.remove_items(positions));
+        }
+        Ok(targets.len())
+    }
+
+    /// Empties the matching containers and zeroes the matching numbers. Returns the number of values that changed.
+    ///
+    /// # Errors
+    /// If a limit is exceeded.
+    pub fn clear(&mut self, path: &Path, budget: &mut Budget) -> Result<usize, Error> {
+        let is_clearable = |value: Value<'_>| match value {
+            Value::Array(container) | Value::Object(container) => !container.is_empty(),
+            Value::Number(number) => number.to_f64() != 0.0,
+            Value::Null | Value::Bool(_) | Value::String(_) => false,
+        };
+        let matches = path.locate(self.value(), budget)?.into_iter();
+        let targets = outermost(matches.filter(|(_, value)| is_clearable(*value)).map(|(at, _)| at).collect());
+        for location in &targets {
+            self.edit(location, |value| {
+                *value = match value.value().as_container() {
+                    Some(container) => Document::empty(container.kind()),
+                    None => Value::Number(Number::Int(0)).into(),
+                };
+            });
+        }
+        Ok(targets.len())
+    }
+
+    /// Calls `change` for each match that it `applies` to, and returns a result per match, in the order of the matches.
+    /// `change` must preserve the value's type, and must not modify the value if it fails.
+    ///
+    /// # Errors
+    /// If a limit is exceeded or `change` fails.
+    pub fn update<T, E: From<Error>>(
+        &mut self,
+        path: &Path,
+        applies: fn(Value<'_>) -> bool,
+        growth: Growth,
+        budget: &mut Budget,
+        mut change: impl FnMut(&mut Document, &mut Budget) -> Result<T, E>,
+    ) -> Result<Vec<Option<T>>, E> {
+        let matches = path.locate(self.value(), budget)?;
+        let mut results: Vec<Option<T>> = matches.iter().map(|_| None).collect();
+        let applicable = matches.into_iter().enumerate().filter(|(_, (_, value))| applies(*value));
+        let mut targets: SmallVec<[_; 1]> = applicable.map(|(index, (location, _))| (location, index)).collect();
+        check_growth(&targets.iter().map(|(location, _)| location).collect::<SmallVec<[_; 1]>>(), growth, budget)?;
+        targets.sort_by(|left, right| right.0.cmp(&left.0));
+        let original = (targets.len() > 1).then(|| self.clone());
+        for (location, index) in targets {
+            match self.edit(&location, |value| change(value, budget)) {
+                Ok(result) => results[index] = Some(result),
+                Err(error) => {
+                    if let Some(original) = original {
+                        *self = original;
+                    }
+                    return Err(error);
+                }
+            }
+        }
+        Ok(results)
+    }
+
+    fn add(&mut self, path: &Path, value: Document, growth: Growth, budget: &mut Budget) -> Result<bool, Error> {
+        let (parent, name) = match path.last_step(self.value(), budget)? {
+            LastStep::NewMember(parent, name) => (parent, name),
+            LastStep::Exists | LastStep::NoObject => return Ok(false),
+            LastStep::NoElement => return Err(Error::NoSuchIndex),
+        };
+        check_growth(&[&parent], Growth { depth: growth.depth + 1, ..growth }, budget)?;
+        self.edit(&parent, |object| object.add_member(name, value));
+        Ok(true)
+    }
+
+    fn merge(&mut self, patch: Value<'_>) {
+        let Value::Object(members) = patch else {
+            *self = Builder::copy_of(patch);
+            return;
+        };
+        if self.value().as_object().is_none() {
+            *self = Document::empty(Kind::Object);
+        }
+        for (name, patch) in members.items() {
+            match (patch, self.container().find(name)) {
+                (Value::Null, _) => self.remove_member(name),
+                (_, Some((position, _))) => self.edit(&[position], |member| member.merge(patch)),
+                (_, None) => {
+                    let mut member = Document::from(Value::Null);
+                    member.merge(patch);
+                    self.add_member(name, member);
+                }
+            }
+        }
+    }
+
+    fn remove_items(&mut self, mut positions: Vec<usize>) {
+        if let Value::Object(object) = self.value() {
+            let names = positions.iter().filter_map(|position| object.items_from(*position).next());
+            let names: Vec<Vec<u8>> = names.map(|(name, _)| name.to_vec()).collect();
+            return names.iter().for_each(|name| self.remove_member(name));
+        }
+        positions.sort_unstable();
+        for adjacent in positions.chunk_by(|left, right| left + 1 == *right).rev() {
+            self.remove_range(adjacent[0]..adjacent[0] + adjacent.len());
+        }
+    }
+}
+
+fn locations(document: &Document, path: &Path, budget: &mut Budget) -> Result<Vec<Location>, Error> {
+    Ok(path.locate(document.value(), budget)?.into_iter().map(|(location, _)| location).collect())
+}
+
+/// Drops the locations that repeat another or lie inside one. The others keep their order.
+fn outermost(locations: Vec<Location>) -> Vec<Location> {
+    if locations.len() <= 1 {
+        return locations;
+    }
+    let mut sorted: Vec<(Location, usize)> = locations.into_iter().zip(0..).collect();
+    sorted.sort_unstable();
+    sorted.dedup_by(|inner, outer| inner.0.starts_with(&outer.0));
+    sorted.sort_unstable_by_key(|(_, index)| *index);
+    sorted.into_iter().map(|(location, _)| location).collect()
+}
+
+fn check_growth(targets: &[&Location], growth: Growth, budget: &mut Budget) -> Result<(), Error> {
+    if targets.iter().any(|location| location.len() + growth.depth > DEPTH_MAX) {
+        return Err(Error::TooDeep);
+    }
+    budget.spend_copies(growth.bytes, targets.len())
+}

@@ -1,0 +1,157 @@
+//! Payloads of every encoding version, snapshots and the AOF.
+
+use std::path::Path;
+
+use russet::base::disk::{MemoryDisk, read_all};
+use russet::persistence::rdb::encode::{self, Compression};
+
+use crate::runner::TestNode;
+
+use super::{DEBUG, call, call_raw, joined, node_with};
+
+/// The id of `ReJSON-RL` in version 0.
+const ID: u64 = 0x45e2_5238_df91_2c00;
+
+fn number(value: u64) -> Vec<u8> {
+    let mut field = vec![2];
+    encode::length(&mut field, value);
+    field
+}
+
+fn string(bytes: &[u8]) -> Vec<u8> {
+    let mut field = vec![5];
+    encode::string(&mut field, bytes, Compression::None);
+    field
+}
+
+/// The text of the document that these fields restore, or the error.
+fn restored(version: u64, fields: &[Vec<u8>]) -> String {
+    let payload = [&[7, 0x81][..], &(ID + version).to_be_bytes(), &fields.concat(), &[0, 10, 0], &[0; 8]].concat();
+    let mut node = TestNode::new(&[]);
+    match call(&mut node, &[&b"RESTORE"[..], b"k", b"0", &payload]).as_str() {
+        "+OK" => call(&mut node, &["JSON.GET", "k"]),
+        error => error.to_owned(),
+    }
+}
+
+fn wait_for_snapshot(node: &mut TestNode) {
+    for _ in 0..10_000 {
+        let info = node.ask("INFO persistence");
+        if ["rdb_bgsave_in_progress:0", "aof_rewrite_in_progress:0"].iter().all(|field| info.contains(field)) {
+            return assert!(!info.contains("status:err"), "{info}");
+        }
+        node.advance_ms(1);
+    }
+    panic!("the snapshot does not finish");
+}
+
+#[test]
+fn a_payload_equals_that_of_redisjson() {
+    const RECORDED: &[u8] = b"\x07\x81\x45\xe2\x52\x38\xdf\x91\x2c\x03\x05\x11{\x22a\x22:[1,2.0,\x22x\x22]}\x00\x0f\x00\xc9\x3d\x2b\x59\xac\x54\x47\x8d";
+    const TEXT: &str = r#"{"a":[1,2.0,"x"]}"#;
+    let mut node = node_with(TEXT);
+    let (dump, value) = (call_raw(&mut node, &["DUMP", "k"]), &RECORDED[..RECORDED.len() - 10]);
+    assert!(dump.windows(value.len()).any(|bytes| bytes == value), "{}", dump.escape_ascii());
+    assert_eq!(call(&mut node, &[&b"RESTORE"[..], b"restored", b"0", RECORDED]), "+OK");
+    assert_eq!(call(&mut node, &["JSON.GET", "restored"]), TEXT);
+}
+
+#[test]
+fn older_encoding_versions_load() {
+    assert_eq!(restored(2, &[string(b"[1]"), number(0)]), "[1]");
+    assert_eq!(restored(2, &[string(b"12"), number(1), string(b"index"), string(b"field")]), "12");
+    let double = [&[4][..], &1.5f64.to_le_bytes()].concat();
+    let object = [number(32), number(1), number(128), string(b"a"), number(64), number(5)];
+    let elements =
+        [number(1), number(2), string(b"x"), number(4), double, number(8), number(u64::MAX), number(16), string(b"1")];
+    assert_eq!(restored(0, &[object.concat(), elements.concat()]), r#"{"a":[null,"x",1.5,-1,true]}"#);
+}
+
+/// The inputs follow RFC 8949 and RFC 8746.
+#[test]
+fn cbor_of_redis_8_8_loads() {
+    let cases: [(&[u8], &str); 8] = [
+        (b"\xa2\x61b\x83\xf4\xf5\xf6\x61a\x62\xc3\xa9", r#"{"b":[false,true,null],"a":"é"}"#),
+        (
+            b"\x9f\x17\x19\x03\xe8\x38\x63\x1b\xff\xff\xff\xff\xff\xff\xff\xff\xff",
+            "[23,1000,-100,18446744073709551615]",
+        ),
+        (b"\x83\xf9\xc4\x00\xfa\x47\xc3\x50\x00\xfb\x3f\xf1\x99\x99\x99\x99\x99\x9a", "[-4.0,100000.0,1.1]"),
+        (b"\x82\xd8\x40\x42\x01\xff\xd8\x48\x42\x01\xff", "[[1,255],[1,-1]]"),
+        (b"\x82\xd8\x45\x42\x00\x80\xd8\x4e\x44\xfe\xff\xff\xff", "[[32768],[-2]]"),
+        (b"\xd8\x54\x44\x00\x3e\x00\xc0", "[1.5,-2.0]"),
+        (b"\xd8\x55\x44\xcd\xcc\x8c\x3f", "[1.1]"),
+        (b"\xda\x00\x01\x00\x00\x42\xc0\x3f", "[1.5]"),
+    ];
+    for (cbor, text) in cases {
+        assert_eq!(restored(4, &[string(cbor)]), text);
+    }
+}
+
+#[test]
+fn malformed_payloads_are_refused() {
+    let cbor: [&[u8]; 7] = [
+        b"",
+        b"\x01\x01",
+        b"\x9b\xff\xff\xff\xff\xff\xff\xff\xff",
+        b"\x61\xff",
+        b"\xf9\x7c\x00",
+        b"\xd8\x55\x41\0",
+        &[0x81; 50_000],
+    ];
+    let others = [
+        (3, string(b"{")),
+        (3, string(&[b'['; 50_000])),
+        (1, string(b"1")),
+        (0, [number(64), number(1)].concat().repeat(50_000)),
+    ];
+    for (version, field) in cbor.map(|bytes| (4, string(bytes))).into_iter().chain(others) {
+        assert_eq!(restored(version, &[field]), "-ERR Bad data format");
+    }
+    assert!(restored(5, &[]).contains("'ReJSON-RL' (encoding version 5) is not supported"));
+}
+
+#[test]
+fn writes_during_a_snapshot_do_not_reach_the_file() {
+    let document = format!("[{}]", joined(3000, |n| format!(r#"{{"n":{:?}}}"#, 1.0 / (n + 1) as f64)));
+    let mut node = node_with(&document);
+    node.host.holds_jobs.set(true);
+    node.ask("BGSAVE");
+    assert_eq!(node.ask("JSON.DEL k $[?(@.n<0.1)]"), "(int) 2990");
+    node.host.holds_jobs.set(false);
+    wait_for_snapshot(&mut node);
+    let disk = MemoryDisk::default();
+    disk.put(Path::new("dump.rdb"), &read_all(&node.host.disk, Path::new("dump.rdb")).expect("the file"));
+    assert!(call(&mut TestNode::start_on(disk, &[]), &["JSON.GET", "k"]) == document);
+}
+
+#[test]
+fn a_replayed_command_may_have_text_after_its_value() {
+    let disk = MemoryDisk::default();
+    let request = ["JSON.SET", "k", "$", "[1] ignored"].map(|arg| arg.as_bytes().to_vec());
+    disk.put(Path::new("appendonly.aof"), &crate::runner::encode(&request));
+    assert_eq!(call(&mut TestNode::start_on(disk, &[("appendonly", "yes")]), &["JSON.GET", "k"]), "[1]");
+}
+
+#[test]
+fn an_aof_replays_identically() {
+    for preamble in ["yes", "no"] {
+        let config = [DEBUG, ("appendonly", "yes"), ("aof-use-rdb-preamble", preamble)];
+        let mut node = TestNode::new(&config);
+        call(
+            &mut node,
+            &["JSON.SET", "k", "$", &format!(r#"{{"a":1,"r":[{}],"b":2}}"#, joined(999, |n| n.to_string()))],
+        );
+        node.ask("JSON.SET number $ 12");
+        node.ask("BGREWRITEAOF");
+        wait_for_snapshot(&mut node);
+        let digest = node.ask("DEBUG DIGEST");
+        for request in ["DEL k $.a", "NUMMULTBY k $.r[?(@>9)] 0.1", "ARRPOP k r 5", "MSET l $ [] k $.c 1", "DEL number"]
+        {
+            assert!(!node.ask(&format!("JSON.{request}")).contains("(error)"), "{request}");
+        }
+        let mut restarted = TestNode::start_on(node.host.disk.after_kill(), &config);
+        assert_eq!(restarted.ask("DEBUG DIGEST"), node.ask("DEBUG DIGEST"), "preamble {preamble}");
+        assert_ne!(node.ask("DEBUG DIGEST"), digest);
+    }
+}
