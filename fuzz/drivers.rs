@@ -3,6 +3,7 @@
 
 pub mod bus;
 pub mod handshake;
+pub mod json;
 pub mod sketch;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};

@@ -139,6 +139,30 @@ fn filters_and_sketches_are_usable_or_refused() {
     smoke_changed(drivers::sketch::header, &[&bloom, &cuckoo], 6000);
 }
 
+#[test]
+fn json_texts_payloads_and_paths_are_usable_or_refused() {
+    let long = format!(r#"{{"a":[{}1],"b":"{}","a":{{}}}}"#, "1,".repeat(300), "x".repeat(4090));
+    let texts = [br#"{"a":[1,-2.5e3,"\u00e9\n",null,true],"b":{"a":18446744073709551615}}"#, long.as_bytes()];
+    smoke_changed(drivers::json::text, &texts, 2000);
+    let payloads: [&[u8]; 4] = [
+        b"\x00\x02\x20\x02\x01\x02\x40\x80\x05\x01a\x02\x40\x40\x02\x02\x02\x08\x02\x07\x02\x10\x05\x011",
+        b"\x02\x05\x03[1]\x02\x01\x05\x01i\x05\x01f",
+        b"\x04\xa2\x61b\x9f\xf4\x38\x63\xf9\xc4\x00\xff\x61a\xfa\x47\xc3\x50\x00",
+        b"\x04\x83\xd8\x54\x44\x00\x3e\x00\xc0\xd8\x4e\x44\xfe\xff\xff\xff\xd8\x55\x44\xcd\xcc\x8c\x3f",
+    ];
+    smoke_changed(drivers::json::payload, &payloads, 4000);
+    let paths: [&[u8]; 7] = [
+        b"$..*",
+        b".b['a','c'][-1:9:2][0,0]",
+        b"$..a..[?(@.b < 0 || !(@ in [1,'x']) && @ size 2)]",
+        b"$.*[?@ =~ '(?i)^T.{2}']",
+        b"$.b.c[?@ subsetof $.a && -@[0] * 2 % 3 != 1]",
+        b"$.b.keys().append(concat($.b.a, 'y'), $..b).index(-1).last()",
+        b"($.b.c[1].stddev() + length($.a)) / $..b.count()",
+    ];
+    smoke_changed(drivers::json::path, &paths, 3000);
+}
+
 /// Five entries, a group of four consumers, two entries that were given back.
 const STREAM: &[u8] = b"\x1b\x01\x10\x00\x00\x00\x00\x00\x00\x00\x01\x00\x00\x00\x00\x00\x00\x00\x01\xc3;@D\x11D\x00\x00\x00\
     \x1e\x00\x05\x01\x00\x01\x01\x01\x81a\x02\x00\x01\x02 \n@\x0c\x00\x04 \t\x00\x01 \t\x00\x02`\t@\x15\x00\x03`\t\x00\x03 \x13\
