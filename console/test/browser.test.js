@@ -131,6 +131,19 @@ test("every type is shown completely, in pages", async () => {
   await see("Page 1");
 });
 
+test("a JSON document is shown, and a large one by path", async () => {
+  await cli("JSON.SET", "document", "$", '{"name":"Zoë"}');
+  await openKey("document");
+  const value = page.getByLabel("JSON value");
+  assert.equal(await value.inputValue(), '{\n  "name": "Zoë"\n}');
+  await cli("EVAL", "redis.call('JSON.SET', KEYS[1], 'long', cjson.encode(string.rep('x', 300000)))", "1", "document");
+  await press("Show");
+  await see("Too large to show");
+  await page.getByLabel("JSONPath").fill("$.name");
+  await press("Show");
+  assert.equal(await value.inputValue(), '[\n  "Zoë"\n]');
+});
+
 test("the command line has help, follows redirects and asks before it destroys", async () => {
   await follow("Command line");
   await enter("Command", "help getrange");

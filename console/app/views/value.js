@@ -130,7 +130,9 @@ const DESCRIPTIONS = {
   "TDIS-TYPE": "TDIGEST.INFO",
 };
 
-export const TYPES = [...Object.keys(READERS), ...Object.keys(DESCRIPTIONS)];
+const JSON_TYPE = "ReJSON-RL";
+
+export const TYPES = [...Object.keys(READERS), JSON_TYPE, ...Object.keys(DESCRIPTIONS)];
 
 /** @param {KeyRef} ref @param {() => void} onDelete */
 export function valuePanel({ node, db, key }, onDelete) {
@@ -188,7 +190,9 @@ export function valuePanel({ node, db, key }, onDelete) {
         ? stringEditor(text(await run("GET")), run, change)
         : reader
           ? pager(reader, run, Math.min(ROWS_MAX, Math.ceil((PAGE_BYTES * Number(length)) / memory) || ROWS_MAX))
-          : empty("No viewer for this type", `Use ${DESCRIPTIONS[type] ?? "a command"} on the command line.`),
+          : type === JSON_TYPE
+            ? jsonViewer(run, async (path) => checked(await send(["JSON.DEBUG", "MEMORY", key, path])))
+            : empty("No viewer for this type", `Use ${DESCRIPTIONS[type] ?? "a command"} on the command line.`),
     ];
   };
   const reload = async () => {
@@ -254,6 +258,24 @@ function stringEditor(original, run, change) {
     h("div", "body", editor),
     h("footer", "note", hint, h("button", "primary", "Save")),
   );
+}
+
+/** Shows the values at a path, unless they are large. @param {Run} run @param {(path: Bytes) => Promise<Reply>} sizesAt */
+function jsonViewer(run, sizesAt) {
+  const path = h("input", { value: "$", required: true, spellcheck: false, ariaLabel: "JSONPath" });
+  const content = h("div", "body", loading());
+  const load = async () => {
+    // The legacy root path returns the document without an enclosing array.
+    const query = path.value === "$" ? "." : encode(path.value);
+    const bytes = [await sizesAt(query)].flat().reduce((/** @type {number} */ sum, item) => sum + Number(item), 0);
+    if (bytes > PAGE_BYTES) return empty(`Too large to show: ${size(bytes)}`, "Enter a narrower path, such as $.name.");
+    const json = text(await run("JSON.GET", "INDENT", "  ", "NEWLINE", "\n", "SPACE", " ", query));
+    const value = plainText(json) ?? display(json);
+    return h("textarea", { value, rows: 20, readOnly: true, spellcheck: false, ariaLabel: "JSON value" });
+  };
+  const show = async () => fill(content, await load().catch(failure));
+  show();
+  return [form("controls body", show, path, h("button", {}, "Show")), content];
 }
 
 /** @param {Reader} reader @param {Run} run @param {number} count Rows per page. */
