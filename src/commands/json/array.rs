@@ -92,11 +92,14 @@ const JSON_ARRPOP: Command = Command {
     handler: Handler::Data(json_arrpop),
 };
 fn json_arrpop(cx: &mut DataContext<'_>) -> CommandResult {
-    let (format, args) = match &cx.argv[2..] {
-        [keyword, name, args @ ..] if keyword.eq_ignore_ascii_case(b"FORMAT") => {
-            (Format::parse(&cx.reply, name, "STRINGS")?, args)
-        }
-        args => (Format::Text, args),
+    let (format_name, args) = match &cx.argv[2..] {
+        [keyword, name, args @ ..] if keyword.eq_ignore_ascii_case(b"FORMAT") => (Some(*name), args),
+        args => (None, args),
+    };
+    // FORMAT requires RESP3, which neither a replication link nor the AOF uses.
+    let format = match format_name {
+        Some(name) if !cx.is_repeated() => Format::parse(&cx.reply, name, "STRINGS")?,
+        _ => Format::Text,
     };
     // RedisJSON treats a malformed index as the default.
     let (path, index) = (path_at(args, 0), args.get(1).and_then(|arg| parse_index(arg).ok()).unwrap_or(-1));
@@ -113,6 +116,12 @@ fn json_arrpop(cx: &mut DataContext<'_>) -> CommandResult {
             element
         }))
     })?;
+    if format_name.is_some() && popped.iter().any(Option::is_some) {
+        // A legacy path that reads FORMAT would be parsed as the option.
+        let path = if path.eq_ignore_ascii_case(b"FORMAT") { Path::normalize(path) } else { path.into() };
+        let key = cx.argv[1];
+        cx.propagate_as(&[b"JSON.ARRPOP", key, &path, index.to_string().as_bytes()]);
+    }
     let write = |reply: &mut Reply<'_>, element: Option<Document>| match element {
         Some(element) => format.write(reply, element.value()),
         None => reply.null(),

@@ -113,7 +113,7 @@ fn json_mset(cx: &mut DataContext<'_>) -> CommandResult {
     let (triplets, []) = cx.argv[1..].as_chunks::<3>() else { return Err(wrong_arity(cx.argv)) };
     // The changes are made to clones, which replace the documents only if all succeed.
     let (mut staged, mut written, mut budget) = (BTreeMap::new(), Vec::new(), budget(cx));
-    for (index, &[key, path, _]) in triplets.iter().enumerate() {
+    for (index, triplet @ &[key, path, _]) in triplets.iter().enumerate() {
         let (path, value) = (Path::parse(path)?, parse_value(cx, 3 * index + 3)?);
         let stored = lookup_before_write(&mut cx.db, key)?;
         if path.is_root() {
@@ -128,9 +128,14 @@ fn json_mset(cx: &mut DataContext<'_>) -> CommandResult {
                 continue;
             }
         }
-        written.push(key);
+        written.push(triplet);
     }
-    for key in written {
+    // RedisJSON resolves all paths before the first change, so it must receive the triplets of one key separately.
+    let repeats_key = staged.len() < triplets.len();
+    for &[key, path, value] in written {
+        if repeats_key {
+            cx.propagate_as(&[b"JSON.MSET", key, path, value]);
+        }
         if let Some(document) = staged.remove(key) {
             store(&mut cx.db, key, document);
         }

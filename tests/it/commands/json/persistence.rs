@@ -126,11 +126,37 @@ fn writes_during_a_snapshot_do_not_reach_the_file() {
 }
 
 #[test]
-fn a_replayed_command_may_have_text_after_its_value() {
+fn a_replayed_command_may_have_text_after_its_value_or_a_reply_format() {
     let disk = MemoryDisk::default();
-    let request = ["JSON.SET", "k", "$", "[1] ignored"].map(|arg| arg.as_bytes().to_vec());
-    disk.put(Path::new("appendonly.aof"), &crate::runner::encode(&request));
+    let requests: [&[&str]; 2] =
+        [&["JSON.SET", "k", "$", "[1,2] ignored"], &["JSON.ARRPOP", "k", "FORMAT", "EXPAND", "$"]];
+    let encode =
+        |argv: &[&str]| crate::runner::encode(&argv.iter().map(|arg| arg.as_bytes().to_vec()).collect::<Vec<_>>());
+    disk.put(Path::new("appendonly.aof"), &requests.map(encode).concat());
     assert_eq!(call(&mut TestNode::start_on(disk, &[("appendonly", "yes")]), &["JSON.GET", "k"]), "[1]");
+}
+
+#[test]
+fn writes_that_redisjson_would_replay_differently_are_rewritten() {
+    const FILE: &str = "appendonlydir/appendonly.aof.1.incr.aof";
+    let cases: [(&str, &[&str]); 5] = [
+        ("JSON.ARRPOP k FORMAT EXPAND $.format", &["JSON.ARRPOP k $.format -1"]),
+        ("JSON.ARRPOP k FORMAT STRINGS format 0", &["JSON.ARRPOP k $.format 0"]),
+        ("JSON.ARRPOP k FORMAT EXPAND $.missing", &[]),
+        ("JSON.MSET k $.a {} k $.a.b 1", &["MULTI", "JSON.MSET k $.a {}", "JSON.MSET k $.a.b 1", "EXEC"]),
+        ("JSON.MSET k $.a 1 l $ 2", &["JSON.MSET k $.a 1 l $ 2"]),
+    ];
+    let config = [DEBUG, ("appendonly", "yes")];
+    let mut node = TestNode::new(&config);
+    call(&mut node, &["JSON.SET", "k", "$", r#"{"format":[1,2,3]}"#]);
+    call(&mut node, &["HELLO", "3"]);
+    for (request, expected) in cases {
+        let before = node.commands_of(FILE).len();
+        call(&mut node, &request.split(' ').collect::<Vec<_>>());
+        assert_eq!(node.commands_of(FILE)[before..], *expected, "{request}");
+    }
+    let mut restarted = TestNode::start_on(node.host.disk.after_kill(), &config);
+    assert_eq!(call(&mut restarted, &["JSON.GET", "k"]), r#"{"format":[2],"a":1}"#);
 }
 
 #[test]
