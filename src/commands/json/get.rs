@@ -97,12 +97,16 @@ fn json_mget(cx: &mut DataContext<'_>) -> CommandResult {
         Err(Error::PathSyntax(_)) => None,
         parsed => Some(parsed?),
     };
+    let mut seen = BTreeSet::new();
     all_or_nothing(&mut cx.reply, |reply| {
         reply.array(keys.len());
         for key in keys {
             let text = match (lookup(&mut cx.db, key), &path) {
                 (Ok(Some(document)), Some(path)) => {
-                    budget.add_input(document.size());
+                    // If a repeated key raised the budget again, nothing would limit the reply.
+                    if seen.insert(*key) {
+                        budget.add_input(document.size());
+                    }
                     text_at(document, path, Style::default(), &mut budget)?
                 }
                 _ => None,

@@ -26,6 +26,8 @@ const BYTES_PER_STEP: usize = 2;
 #[derive(Clone, Debug)]
 pub struct Budget {
     steps: usize,
+    /// Bytes that count toward `COPIED_BYTES_MAX`.
+    copied_bytes: usize,
     is_limited: bool,
 }
 
@@ -52,11 +54,11 @@ pub enum Error {
 
 impl Budget {
     /// For a command that has already succeeded on a master. Costs depend on the stored form, which differs among servers.
-    pub const UNLIMITED: Budget = Budget { steps: usize::MAX, is_limited: false };
+    pub const UNLIMITED: Budget = Budget { steps: usize::MAX, copied_bytes: 0, is_limited: false };
 
     /// The budget for documents and arguments of so many bytes.
     pub fn for_input(bytes: usize) -> Budget {
-        let mut budget = Budget { steps: STEPS_MIN, is_limited: true };
+        let mut budget = Budget { steps: STEPS_MIN, copied_bytes: 0, is_limited: true };
         budget.add_input(bytes);
         budget
     }
@@ -82,9 +84,10 @@ impl Budget {
     }
 
     /// Deducts the cost of writing `bytes` to each of `count` locations.
-    pub(super) fn spend_copies(&mut self, bytes: usize, count: usize) -> Result<(), Error> {
+    pub fn spend_copies(&mut self, bytes: usize, count: usize) -> Result<(), Error> {
         let copied = bytes.saturating_mul(count.saturating_sub(1));
-        if self.is_limited && copied > COPIED_BYTES_MAX {
+        self.copied_bytes = self.copied_bytes.saturating_add(copied);
+        if self.is_limited && self.copied_bytes > COPIED_BYTES_MAX {
             return Err(Error::TooMuchWork);
         }
         self.spend_bytes(copied)

@@ -8,7 +8,7 @@ use smallvec::SmallVec;
 use super::builder::Builder;
 use super::limits::DEPTH_MAX;
 use super::path::LastStep;
-use super::{Budget, Document, Error, Kind, Location, Number, Path, Value};
+use super::{Budget, Container, Document, Error, Items, Kind, Location, Number, Path, Value, packed};
 
 /// The cost of applying a merge patch once more.
 const MERGE_STEPS_PER_BYTE: usize = 8;
@@ -65,6 +65,11 @@ impl Document {
         check_growth(&targets.iter().collect::<SmallVec<[_; 1]>>(), growth, budget)?;
         targets.sort_unstable();
         targets.dedup();
+        if write == Write::Merge {
+            for location in &targets {
+                spend_merge_removals(self.value_at(location).as_object(), value.value(), budget)?;
+            }
+        }
         let is_single = targets.len() == 1;
         for location in targets.iter().rev() {
             self.edit(location, |old| match write {
@@ -85,7 +90,13 @@ impl Document {
         let mut targets: Vec<_> = targets.iter().filter_map(|location| location.split_last()).collect();
         // The sort is stable, because the order in which members are removed determines the order of the others.
         targets.sort_by_key(|(_, parent)| std::cmp::Reverse(*parent));
-        for siblings in targets.chunk_by(|left, right| left.1 == right.1) {
+        let groups = || targets.chunk_by(|left, right| left.1 == right.1);
+        for siblings in groups().filter(|siblings| siblings.len() > 1) {
+            if let Value::Object(object) = self.value_at(siblings[0].1) {
+                spend_removals(last_items(object, siblings.len()), siblings.len(), budget)?;
+            }
+        }
+        for siblings in groups() {
             let positions = siblings.iter().map(|(position, _)| **position).collect();
             self.edit(siblings[0].1, |parent| parent.remove_items(positions));
         }
@@ -160,6 +171,11 @@ impl Document {
         Ok(true)
     }
 
+    fn value_at(&self, location: &[usize]) -> Value<'_> {
+        let child = |value, position: &usize| Value::as_container(value)?.get(*position);
+        location.iter().try_fold(self.value(), child).expect("a location in the document")
+    }
+
     fn merge(&mut self, patch: Value<'_>) {
         let Value::Object(members) = patch else {
             *self = Builder::copy_of(patch);
@@ -208,6 +224,34 @@ fn outermost(locations: Vec<Location>) -> Vec<Location> {
     sorted.dedup_by(|inner, outer| inner.0.starts_with(&outer.0));
     sorted.sort_unstable_by_key(|(_, index)| *index);
     sorted.into_iter().map(|(location, _)| location).collect()
+}
+
+/// Pays for the members that a merge patch removes, at all levels.
+fn spend_merge_removals(target: Option<Container<'_>>, patch: Value<'_>, budget: &mut Budget) -> Result<(), Error> {
+    let (Some(target), Value::Object(patch)) = (target, patch) else { return Ok(()) };
+    let count = patch.values().filter(|value| matches!(value, Value::Null)).count();
+    if count > 1 {
+        spend_removals(last_items(target, count).chain(patch.items()), count, budget)?;
+    }
+    for (name, patch) in patch.items().filter(|(_, patch)| patch.as_object().is_some()) {
+        spend_merge_removals(target.find(name).and_then(|(_, member)| member.as_object()), patch, budget)?;
+    }
+    Ok(())
+}
+
+/// Pays for removing `count` members of an object. Each removal copies the name of the last member, which may be the
+/// same long name every time. `candidates` are the members that may become the last.
+fn spend_removals<'a>(
+    candidates: impl Iterator<Item = (&'a [u8], Value<'a>)>,
+    count: usize,
+    budget: &mut Budget,
+) -> Result<(), Error> {
+    let longest = candidates.map(|(name, _)| name.len()).max().unwrap_or(0);
+    budget.spend_bytes(longest.saturating_sub(packed::BYTES_MAX).saturating_mul(count))
+}
+
+fn last_items(container: Container<'_>, count: usize) -> Items<'_> {
+    container.items_from(container.len().saturating_sub(count))
 }
 
 fn check_growth(targets: &[&Location], growth: Growth, budget: &mut Budget) -> Result<(), Error> {

@@ -67,9 +67,8 @@ fn compile(source: &[u8], anchoring: Anchoring, budget: &mut Budget) -> Result<O
         return Err(Error::RegexTooLarge);
     }
     let source = String::from_utf8_lossy(source);
-    let has_flag_i = |group: &str| group.chars().take_while(char::is_ascii_alphabetic).any(|flag| flag == 'i');
     let classes: usize = ["[", "\\p", "\\P"].iter().map(|start| source.matches(start).count()).sum();
-    let folded_classes = if source.split("(?").skip(1).any(has_flag_i) { classes } else { 0 };
+    let folded_classes = if may_ignore_case(&source) { classes } else { 0 };
     let source = if anchoring == Anchoring::Whole { format!("^(?:{source})$").into() } else { source };
     for (size_limit, steps) in ATTEMPTS {
         budget.spend(steps + source.len() * 100 + folded_classes * FOLDED_CLASS_STEPS)?;
@@ -80,6 +79,14 @@ fn compile(source: &[u8], anchoring: Anchoring, budget: &mut Budget) -> Result<O
         }
     }
     Err(Error::RegexTooLarge)
+}
+
+/// Might a group set the flag `i`? With the flag `x`, whitespace and comments may separate its `(` from its `?`.
+fn may_ignore_case(source: &str) -> bool {
+    source.split('?').skip(1).any(|rest| {
+        let (flags, after) = rest.split_at(rest.bytes().take_while(|byte| b"imsuxRU".contains(byte)).count());
+        flags.contains('i') && after.starts_with([')', ':', '-'])
+    })
 }
 
 /// Estimates the states that can be active at once: one per byte of the source, and a copy for each counted repetition.

@@ -1,6 +1,7 @@
 //! Input past a limit is refused and changes nothing. Memory follows the size of the change.
 
 use russet::storage::alloc;
+use russet::types::json::{Budget, Error};
 
 use super::{call, joined, node_with};
 
@@ -70,6 +71,43 @@ fn explosive_paths_replies_and_writes_are_refused() {
         assert_eq!(call(&mut node, &["JSON.GET", "k", &path]), "-ERR the regular expression is too large");
     }
     assert_eq!(call(&mut node, &["JSON.GET", "k"]), document);
+}
+
+#[test]
+fn repeating_a_key_does_not_raise_the_work_limit() {
+    let mut node = node_with(&format!("[{}]", joined(2000, |_| "0".into())));
+    let request = [&["JSON.MGET"][..], &["k"; 1000], &["$[*].missing"]].concat();
+    assert_eq!(call(&mut node, &request), TOO_MUCH_WORK);
+}
+
+#[test]
+fn moving_a_long_name_counts_as_work() {
+    let (members, long) = (joined(1000, |n| format!(r#""{n}":1"#)), "x".repeat(100_000));
+    let document = format!(r#"{{"o":{{{members},"{long}":1}}}}"#);
+    let mut node = node_with(&document);
+    // In descending order, every removal moves the long name.
+    let path = format!("$.o[{}]", joined(1000, |n| format!("'{}'", 999 - n)));
+    let patch = format!(r#"{{"o":{{{}}}}}"#, joined(1000, |n| format!(r#""{}":null"#, 999 - n)));
+    assert_eq!(call(&mut node, &["JSON.DEL", "k", &path]), TOO_MUCH_WORK);
+    assert_eq!(call(&mut node, &["JSON.MERGE", "k", "$", &patch]), TOO_MUCH_WORK);
+    assert!(call(&mut node, &["JSON.GET", "k"]) == document);
+    assert_eq!(call(&mut node, &["JSON.DEL", "k", "$.o['999','998']"]), ":2");
+}
+
+#[test]
+fn case_folding_counts_as_work_however_its_flag_is_written() {
+    let mut node = node_with(r#"["a"]"#);
+    for flags in ["(?i)", "(?si-m)", "(?x)( ?i)"] {
+        let path = format!("$[?@ =~ '{flags}{}']", "[a-z]".repeat(40));
+        assert_eq!(call(&mut node, &["JSON.GET", "k", &path]), TOO_MUCH_WORK, "{flags}");
+    }
+}
+
+#[test]
+fn the_limit_on_added_data_covers_all_writes_of_a_command() {
+    let mut budget = Budget::for_input(1 << 30);
+    assert_eq!(budget.spend_copies(1 << 20, 300), Ok(()));
+    assert_eq!(budget.spend_copies(1 << 20, 300), Err(Error::TooMuchWork));
 }
 
 #[test]
