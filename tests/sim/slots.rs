@@ -100,6 +100,28 @@ fn slots_move_with_their_keys_and_nothing_is_seen_before() {
 }
 
 #[test]
+fn a_json_document_migrates_with_its_expiry_time_and_concurrent_writes() {
+    const KEY: &str = "{6ZJ}:json";
+    let mut world = World::new(5, 6, CONFIG);
+    make_cluster(&mut world);
+    let numbers: Vec<f64> = (1..3000).map(|number| 1.0 / f64::from(number)).collect();
+    assert_eq!(ask(&mut world, 2, &["JSON.SET", KEY, "$", &format!("{numbers:?}")]).as_deref(), Some("+OK"));
+    ask(&mut world, 2, &["PEXPIREAT", KEY, "99999999999999"]);
+    assert!(ask(&mut world, 2, &["JSON.MGET", KEY, "other", "$"]).is_some_and(|reply| reply.contains("CROSSSLOT")));
+    ask(&mut world, 2, &["DEBUG", "SLOTMIGRATION", "PREVENT-PAUSE", "1"]);
+    assert!(begin_move(&mut world, 2, 0, 16383, 16383));
+    let is_sent = |world: &mut World| ask(world, 3, &["CLUSTER", "COUNTKEYSINSLOT", "16383"]).as_deref() == Some(":1");
+    assert!(world.run_until(20_000, is_sent));
+    assert_eq!(ask(&mut world, 2, &["JSON.DEL", KEY, "$[?(@>0.1)]"]).as_deref(), Some(":9"));
+    let digest = ask(&mut world, 2, &["DEBUG", "DIGEST"]);
+    ask(&mut world, 2, &["DEBUG", "SLOTMIGRATION", "PREVENT-PAUSE", "0"]);
+    assert!(world.run_until(20_000, |world| last_end(world, 2) == Some(MoveState::Success)));
+    assert_eq!(ask(&mut world, 0, &["DEBUG", "DIGEST"]), digest);
+    assert_eq!(ask(&mut world, 0, &["PEXPIRETIME", KEY]).as_deref(), Some(":99999999999999"));
+    assert!(world.run_until(5000, |world| ask(world, 3, &["DEBUG", "DIGEST"]) == digest));
+}
+
+#[test]
 fn a_target_that_fails_over_shows_no_part_of_what_was_on_its_way() {
     let mut world = World::new(6, 6, CONFIG);
     make_cluster(&mut world);

@@ -131,10 +131,16 @@ fn a_document_is_a_key_like_any_other() {
          [...json.set...]
          > COMMAND GETKEYS JSON.MGET a b $
          [a b]
-         > ACL SETUSER reader on nopass %R~k +@json
+         > ACL SETUSER reader on nopass %R~k ~own +@json
          OK
          > AUTH reader any
          OK
+         > JSON.MSET own $ 1 k $ 3
+         (error) NOPERM ...
+         > JSON.DEBUG MEMORY other
+         (error) NOPERM ...
+         > JSON.DEBUG HELP
+         [...]
          > JSON.GET k
          2
          > JSON.MGET k other $
