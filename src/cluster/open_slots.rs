@@ -122,8 +122,12 @@ impl Cluster {
         if !node.flags.has(NodeFlags::FAIL) || node.slot_count > 0 {
             return None;
         }
-        let is_heir = |other: &Node| other.is_voter() && other.shard_id == node.shard_id;
-        self.nodes.iter().find(|(other, node)| *other != key && is_heir(node)).map(|(other, _)| other)
+        // The heir has no slots if the shard was importing its first one.
+        let is_heir = |other: &Node| {
+            other.shard_id == node.shard_id && (other.is_voter() || other.is_master() && !other.is_suspect())
+        };
+        let heirs = self.nodes.iter().filter(|(other, node)| *other != key && is_heir(node));
+        heirs.max_by_key(|(_, node)| node.is_voter()).map(|(other, _)| other)
     }
 
     /// Notifies a master, whose header this is, of slots that belong to its shard here but not there, as when SETSLOT NODE has

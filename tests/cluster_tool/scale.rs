@@ -111,6 +111,28 @@ fn fix_completes_a_key_by_key_migration_under_writes() {
 }
 
 #[test]
+fn fix_completes_a_migration_whose_empty_target_was_replaced() {
+    let mut lab = Lab::cluster(3, 0, "--cluster-node-timeout 2000");
+    (3..5).for_each(|node| lab.start(node, RUSSET, "--cluster-node-timeout 2000"));
+    lab.ok("cluster add-node @0 @3 @4 --replicas 1 --no-rebalance --yes --wait 60");
+    let (master, replica) =
+        if lab.call::<String>(3, "INFO replication").contains("role:master") { (3, 4) } else { (4, 3) };
+    let [source, target, successor] = [0, master, replica].map(|node| lab.call::<String>(node, "CLUSTER MYID"));
+    lab.call::<()>(0, "MSET {b}moved 1 {b}left 2");
+    lab.call::<()>(master, &format!("CLUSTER SETSLOT 3300 IMPORTING {source}"));
+    lab.call::<()>(0, &format!("CLUSTER SETSLOT 3300 MIGRATING {target}"));
+    lab.call::<()>(0, &format!("MIGRATE 127.0.0.1 @{master} {{b}}moved 0 60000"));
+    wait_until(|| lab.call::<u64>(replica, "DBSIZE") == 1);
+    lab.stop(master, rustix::process::Signal::KILL);
+    lab.fails("cluster fix @0 --yes", "fail over to its replica");
+    lab.call::<()>(replica, "CLUSTER FAILOVER TAKEOVER");
+    wait_until(|| lab.call::<String>(0, "CLUSTER NODES").contains(&format!("[3300->-{successor}]")));
+    lab.ok("cluster fix @0 --yes --wait 60");
+    assert_eq!(lab.call::<Vec<u64>>(replica, "MGET {b}moved {b}left"), [1, 2]);
+    lab.ok(&format!("cluster remove-node @0 {target} --yes --wait 60"));
+}
+
+#[test]
 fn slots_move_to_and_from_redis_and_valkey() {
     for program in
         ["RUSSET_TEST_VALKEY", "RUSSET_TEST_REDIS_8_10"].into_iter().filter_map(environment::reference_server)

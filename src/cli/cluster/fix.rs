@@ -25,8 +25,9 @@ struct Repair<'a> {
 
 pub(super) async fn run(session: &Session<'_>, seed: &Address) -> Result<Outcome> {
     let obstacle = |survey: &Survey| {
-        survey.masters().try_for_each(|node| {
-            node.require_reachable().map_err(|error| error.with_hint("Every master must be reachable."))
+        involved_masters(survey).try_for_each(|node| {
+            node.require_reachable()
+                .map_err(|error| error.with_hint("Restart this master, or fail over to its replica."))
         })?;
         let claims: usize = survey.owners().map(|node| node.member.slots.len()).sum();
         let is_changing = claims + survey.uncovered_slots().len() != SLOTS
@@ -44,7 +45,7 @@ pub(super) async fn run(session: &Session<'_>, seed: &Address) -> Result<Outcome
         return Ok(Outcome::message("No slot is open or uncovered.".to_owned()).with("fixed_slots", 0));
     }
     let mut key_counts = Vec::new();
-    for node in survey.masters() {
+    for node in involved_masters(&survey) {
         let mut counts = vec![0; SLOTS];
         count_keys(session, node, &affected, &mut counts).await?;
         key_counts.push((node, counts));
@@ -101,6 +102,17 @@ pub(super) async fn run(session: &Session<'_>, seed: &Address) -> Result<Outcome
     session.survey_until(seed, &is_known).await?;
     settled(session, seed).await?;
     Ok(Outcome::message(format!("Fixed {}.", counted(affected.len(), "slot"))).with("fixed_slots", affected.len()))
+}
+
+/// All masters except those that are down, own no slots and are the target of no migration, such as one that has been replaced.
+fn involved_masters(survey: &Survey) -> impl Iterator<Item = &Node> {
+    // Any master may hold the keys of an uncovered slot.
+    let needs_all = !survey.uncovered_slots().is_empty();
+    let is_target =
+        |node: &Node| survey.masters().flat_map(|other| &other.member.migrating).any(|(_, id)| id == node.id());
+    survey
+        .masters()
+        .filter(move |node| needs_all || node.error.is_none() || !node.member.slots.is_empty() || is_target(node))
 }
 
 impl<'a> Repair<'a> {
