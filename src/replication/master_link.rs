@@ -142,6 +142,10 @@ pub enum Phase {
     Connected,
 }
 
+/// A link that closes so soon after it was requested is brief. After so many in a row, the next attempt is delayed.
+const BRIEF_LINK_US: u64 = 100_000;
+const BRIEF_LINKS_MAX: u8 = 5;
+
 /// A master and the way to it.
 pub struct Master {
     /// Where it is.
@@ -154,6 +158,10 @@ pub struct Master {
     pub link: Option<LinkId>,
     /// Not before this time is another connection made.
     pub retry_at: MonoTime,
+    /// When the latest connection attempt began.
+    attempt_at: MonoTime,
+    /// How many consecutive links have closed within `BRIEF_LINK_US`.
+    brief_links: u8,
     /// When anything last came.
     pub last_io: MonoTime,
     /// Since when the link is down, if it was ever up.
@@ -231,6 +239,8 @@ impl Master {
             phase: Phase::Connect,
             link: None,
             retry_at: now,
+            attempt_at: now,
+            brief_links: 0,
             last_io: now,
             down_since: None,
             snapshot_bytes: (None, 0),
@@ -303,7 +313,7 @@ impl Master {
             return None;
         }
         let link = LinkId { owner: LinkOwner::Master, number };
-        (self.phase, self.link, self.last_io) = (Phase::Connecting, Some(link), now);
+        (self.phase, self.link, self.last_io, self.attempt_at) = (Phase::Connecting, Some(link), now, now);
         self.rest.clear();
         Some(link)
     }
@@ -338,9 +348,11 @@ impl Master {
 
     /// The link is gone, or given up. What came of the stream and is not applied is asked for again.
     pub fn handle_closed(&mut self, now: MonoTime) {
-        // A link that was up is made anew at once.
+        // A link that was up is reconnected at once, unless the master keeps closing it, as when an ACL rule refuses its ACKs.
+        let is_brief = self.is_up() && now.since(self.attempt_at) < BRIEF_LINK_US;
+        self.brief_links = if is_brief { self.brief_links.saturating_add(1) } else { 0 };
         let retry_us = if std::mem::take(&mut self.is_nearly_ready) { QUICK_RETRY_US } else { RETRY_US };
-        self.retry_at = if self.is_up() { now } else { now.plus_us(retry_us) };
+        self.retry_at = if self.is_up() && self.brief_links <= BRIEF_LINKS_MAX { now } else { now.plus_us(retry_us) };
         if self.is_up() {
             // What the master did since is unknown, even if nobody noticed that the link was silent.
             self.down_since = Some(self.last_io);

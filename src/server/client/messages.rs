@@ -20,7 +20,7 @@ pub fn write_error(server: &mut Server, place: u32, line: &str) {
     }
     if let Some(client) = server.clients.at(place) {
         if client.flags.has(ClientFlags::REPLICA) {
-            let (id, line) = (client.id, line.escape_debug());
+            let (id, line) = (client.id, line.replace(char::is_control, " "));
             crate::base::log::warning(&format!("Disconnecting replica id={}, whose request has failed: {line}", id.0));
             return server.close_client(id, false);
         }

@@ -372,3 +372,14 @@ fn a_master_does_not_yield_to_a_replica_that_may_not_be_promoted() {
         assert_eq!((scene.finish(), scene.nodes(0, true)), (Ok(()), vec![0]));
     }
 }
+
+#[test]
+fn a_replica_whose_acknowledgements_are_refused_reconnects_slowly_and_recovers() {
+    let mut scene = Scene::sentinels(1, Files::None, 1);
+    assert_eq!(scene.ask(0, "ACL SETUSER default -replconf"), "+OK");
+    scene.run(5000);
+    let resyncs = scene.world.node(0).expect("the master").server.replication.syncs.iter().sum::<u64>();
+    assert!(resyncs < 20, "{resyncs}");
+    assert_eq!(scene.ask(0, "ACL SETUSER default +replconf"), "+OK");
+    assert_eq!(scene.finish(), Ok(()));
+}
