@@ -188,7 +188,7 @@ pub struct Node {
     /// The slots that this node owns (`Nodes::assign` keeps them).
     pub slots: SlotSet,
     pub slot_count: usize,
-    /// Those of `slots` that its latest claim lacks. They have moved to a node whose claim has not been heard yet, and which may
+    /// The owned slots that the node's latest claim lacks. They have moved to a node whose claim has not been heard yet, and which may
     /// have a lower epoch by now.
     pub(super) unclaimed: Option<Box<SlotSet>>,
     pub address: Address,

@@ -77,6 +77,9 @@ fn follow_record(server: &mut Server, now: MonoTime, before: Option<&Record>) {
         begin_term(server, now, &record);
     }
     list_members(server, now);
+    if let Some(before) = before {
+        transfer::announce_ends(server, before, &record);
+    }
     let Some(before) = before.filter(|before| before.members != record.members) else { return };
     let Some(quorum) = server.quorum.as_deref_mut() else { return };
     let missing = |one: &Record, other: &Record| {

@@ -14,9 +14,10 @@ use crate::cluster::slots::SlotSet;
 use crate::replication::quorum::Rule;
 use crate::replication::quorum::record::{Record, Register, Transfer, TransferStep};
 use crate::server::Server;
+use crate::server::quorum::Recipient;
 use crate::server::slot_migration::MoveState;
 
-use super::open_slots;
+use super::{open_slots, voting};
 use crate::service::slot_migration::{export, import};
 
 const REFUSED: &str = "The target shard has refused the slots";
@@ -205,13 +206,30 @@ fn claim_slots(server: &mut Server) {
     }
 }
 
+/// Notifies the targets of the offers that the newly committed record has ended, which would otherwise learn it by polling.
+pub(super) fn announce_ends(server: &mut Server, before: &Record, committed: &Record) {
+    for transfer in ended_offers(before, committed) {
+        let nodes = server.cluster.iter().flat_map(|cluster| cluster.nodes().iter()).map(|(_, node)| node);
+        let targets = nodes.filter(|node| node.is_master() && node.shard_id.as_str() == transfer.peer);
+        for target in targets.map(|node| node.id.to_string()).collect::<Vec<_>>() {
+            voting::request(server, Recipient::Node(target));
+        }
+    }
+}
+
+fn ended_offers<'a>(before: &'a Record, after: &'a Record) -> impl Iterator<Item = &'a Transfer> {
+    before
+        .transfers
+        .iter()
+        .filter(|transfer| transfer.step == TransferStep::Offered && !after.transfers.contains(transfer))
+}
+
 /// Sends the target's claim ahead of a register that ends an offer. A voter that stores that register then elects no replica
 /// that has missed the claim, and would serve the slots again.
 pub(super) fn spread_claims(server: &mut Server, voters: &[NodeId], register: &Register) {
     let Server { quorum: Some(quorum), cluster: Some(cluster), now, .. } = server else { return };
     let Some((committed, sent)) = quorum.proposer.committed().zip(register.record.as_ref()) else { return };
-    let has_ended = |transfer: &&Transfer| transfer.step == TransferStep::Offered && !sent.transfers.contains(transfer);
-    for slot in committed.transfers.iter().filter(has_ended).filter_map(|transfer| slots_of(transfer).iter().next()) {
+    for slot in ended_offers(committed, sent).filter_map(|transfer| slots_of(transfer).iter().next()) {
         cluster.send_owner_of(*now, voters, slot);
     }
 }

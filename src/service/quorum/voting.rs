@@ -96,7 +96,7 @@ pub(super) fn ask_if_due(server: &mut Server, now: MonoTime) {
     }
 }
 
-fn request(server: &mut Server, to: Recipient) {
+pub(super) fn request(server: &mut Server, to: Recipient) {
     let is_excluded = is_excluded(server);
     let Some(quorum) = &server.quorum else { return };
     let version = quorum.stored.own().version();

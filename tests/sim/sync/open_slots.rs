@@ -55,7 +55,8 @@ fn either_master_completes_the_migration() {
         run_all(&mut scene, &[(node, "CLUSTER SETSLOT 3300 NODE TARGET")]);
         assert!(scene.ask(1, "LLEN b").starts_with(':'));
         run_all(&mut scene, &[(1 - node, "CLUSTER SETSLOT 3300 NODE TARGET")]);
-        assert!(scene.world.now_us - since_us < 300_000, "{} us", scene.world.now_us - since_us);
+        run_all(&mut scene, &[(1, "CLUSTER SETSLOT 3300 STABLE")]);
+        assert!(scene.world.now_us - since_us < 100_000, "{} us", scene.world.now_us - since_us);
         assert_eq!(scene.finish(), Ok(()));
         assert!((0..6).all(|node| scene.world.cluster(node).expect("a node").open_slots().is_empty()));
     }
