@@ -116,7 +116,7 @@ fn check_each(server: &mut Server, place: u32, id: CommandId, argv: &[&[u8]]) ->
         match &verdict {
             // These redirections reveal that a key is missing.
             Verdict::Redirect(refusal) if refusal.depends_on_keys() => {
-                return quorum_gate::check(server, place, id, argv).unwrap_or(verdict);
+                return quorum_gate::check_redirect(server, place, id, argv).unwrap_or(verdict);
             }
             Verdict::Redirect(_) => return verdict,
             _ => {}

@@ -36,6 +36,12 @@ pub(super) fn check(server: &mut Server, place: u32, id: CommandId, argv: &[&[u8
     if is_blocked || is_moving { check_request(server, place, id, argv, is_blocked) } else { None }
 }
 
+/// As `check`, for a request whose redirection reveals that a key is missing. Unlike its execution, that is not deferred to EXEC.
+#[cold]
+pub(super) fn check_redirect(server: &mut Server, place: u32, id: CommandId, argv: &[&[u8]]) -> Option<Verdict> {
+    if server.lacks_lease() && !server.is_replica() { delay(server) } else { check(server, place, id, argv) }
+}
+
 #[cold]
 fn check_request(server: &mut Server, place: u32, id: CommandId, argv: &[&[u8]], is_blocked: bool) -> Option<Verdict> {
     let entry = server.commands.entry(id);
@@ -51,7 +57,11 @@ fn check_request(server: &mut Server, place: u32, id: CommandId, argv: &[&[u8]],
         "setslot" if server.quorum.as_ref()?.record().is_some_and(|record| !record.transfers.is_empty()) => true,
         _ => is_unflagged && is_blocked || waits(server, info, argv),
     };
-    let admission = &mut server.quorum.as_mut().filter(|_| must_wait)?.admission;
+    if must_wait { delay(server) } else { None }
+}
+
+fn delay(server: &mut Server) -> Option<Verdict> {
+    let admission = &mut server.quorum.as_mut()?.admission;
     admission.has_postponed = true;
     Some(admission.refusal.clone().map_or(Verdict::Postpone, |error| Verdict::Refuse(CommandError::coded(error))))
 }

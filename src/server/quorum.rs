@@ -233,6 +233,13 @@ impl Quorum {
 }
 
 impl Server {
+    /// Does this server's shard have an in-sync set whose data another server may be serving now?
+    pub(crate) fn lacks_lease(&self) -> bool {
+        self.quorum.as_ref().filter(|_| self.has_in_sync_set()).is_some_and(|quorum| {
+            self.is_replica() || !quorum.admission.is_open || self.host.mono_us() >= quorum.admission.lease_until.0
+        })
+    }
+
     /// Does this node's shard have an in-sync set?
     pub(crate) fn has_in_sync_set(&self) -> bool {
         self.quorum.as_ref().is_some_and(|quorum| quorum.record().is_some())

@@ -14,7 +14,6 @@ use crate::server::migrate::{Sent, Target, Transfer, Way};
 use crate::server::{Action, Server};
 
 use crate::dispatch::deliver;
-use crate::service::quorum;
 
 /// Bytes of values that may be on the way at a time. A longer value goes alone.
 const WINDOW_BYTES: usize = 1 << 20;
@@ -170,7 +169,7 @@ pub fn end_rest(server: &mut Server) {
 /// Writes the first transfer's next keys, as many as the window allows.
 fn send_keys(server: &mut Server, number: u64, bytes: &mut Vec<u8>) {
     let now = server.now.unix();
-    let is_deposed = quorum::lacks_lease(server);
+    let is_deposed = server.lacks_lease();
     let Server { migrations, keyspace, config, .. } = server;
     let Some(way) = migrations.ways.get_mut(&number) else { return };
     let Some(transfer) = way.transfers.front_mut() else { return };

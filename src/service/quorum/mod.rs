@@ -130,13 +130,6 @@ pub(crate) fn note_slot_change(server: &mut Server) {
     }
 }
 
-/// Does this server's shard have an in-sync set whose data another server may be serving now?
-pub(crate) fn lacks_lease(server: &Server) -> bool {
-    server.quorum.as_ref().filter(|_| server.has_in_sync_set()).is_some_and(|quorum| {
-        server.is_replica() || !quorum.admission.is_open || server.host.mono_us() >= quorum.admission.lease_until.0
-    })
-}
-
 /// Is this a master that needs a forced takeover to serve, or to change its in-sync set?
 pub(crate) fn is_stuck(server: &Server) -> bool {
     let is_stuck = |quorum: &Quorum| {

@@ -142,3 +142,16 @@ fn a_shard_that_gives_away_its_last_slot_leaves_no_transfer_behind() {
         assert_eq!(scene.finish(), Ok(()));
     }
 }
+
+#[test]
+fn a_source_that_has_lost_its_data_redirects_no_request_for_a_missing_key() {
+    let mut scene = Scene::cluster(1, Files::None, 1, 0);
+    run_all(&mut scene, &[(0, "SET {b}key 1"), (3, "CONFIG SET cluster-replica-no-failover yes")]);
+    run_all(&mut scene, &OPEN);
+    scene.run(100);
+    scene.world.kill(0);
+    scene.world.start(0);
+    scene.run(500);
+    let lines = crate::exchange(&mut scene.world, 0, &[&["MULTI"], &["GET", "{b}key"], &["EXEC"]]).expect("replies");
+    assert!(lines[1].starts_with("-CLUSTERDOWN"), "{lines:?}");
+}
