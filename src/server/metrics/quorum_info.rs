@@ -19,7 +19,10 @@ pub(super) fn write(server: &Server, out: &mut String) {
     fields! { out; "sync_replication_set": record.shown_members(); }
     fields! { out; "sync_replication_replicas": record.members.len().saturating_sub(1); }
     fields! { out; "sync_replication_voters": record.voters.len(); }
-    let is_promotable = state == State::InSync || quorum.is_leading;
+    // The sentinels may have replaced this master by a server outside the set. They must then be able to choose it again.
+    let is_waiting_member =
+        !server.is_replica() && record.has_member(quorum.stored.copy) && quorum.proposer.has_surveyed(record);
+    let is_promotable = state == State::InSync || quorum.is_leading || is_waiting_member;
     fields! { out; "sync_replication_member": u8::from(is_promotable); }
     let stats = &quorum.stats;
     fields! { out; "sync_replication_uncommitted_bytes": quorum.members.uncommitted_bytes(); }

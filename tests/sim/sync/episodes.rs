@@ -317,6 +317,11 @@ fn an_importing_master_that_gets_a_late_header_of_a_candidate_keeps_all_slots_co
 }
 
 #[test]
+fn sentinels_return_to_the_only_member_after_promoting_a_dropped_replica() {
+    assert_eq!(run(4337, false), Ok(()));
+}
+
+#[test]
 fn a_group_under_sentinel_stays_linearizable_under_overlapping_faults() {
     crate::each_of_seeds(60, |seed| run(seed, false).unwrap_or_else(|why| panic!("{why}")));
 }
