@@ -112,6 +112,7 @@ impl Sentinel {
             self.start_failover(name, Reason::Down);
             self.ask_others(name, true);
         }
+        self.restore_only_member(name);
         // Each step may end the failover or begin the next; a bound holds off mistakes.
         for _ in 0..8 {
             let Some(before) = self.masters.get(name).and_then(|master| master.failover.as_ref()) else { return };

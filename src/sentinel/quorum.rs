@@ -1,9 +1,12 @@
 //! A sentinel's part in synchronous replication: it carries the requests of servers and the replies of this process as a voter,
 //! and promotes only replicas of the in-sync set.
 
+use super::failover::Reason;
+use super::info::Role;
 use super::instance::{Instance, InstanceKey};
 use super::master::Master;
 use super::{Output, Sentinel};
+use crate::base::log;
 
 /// Begins a server's request on the hello channel. Other sentinels ignore it as a malformed hello message.
 pub(crate) const QUORUM_PREFIX: &[u8] = b"sync-replication ";
@@ -58,6 +61,28 @@ impl Sentinel {
             if master.replicas.len() + 1 < members {
                 self.ask_info(instance);
             }
+        }
+    }
+
+    /// Promotes a master that has become a replica, as by a restart with an outdated file, if no other member can replace it.
+    pub(super) fn restore_only_member(&mut self, name: &str) {
+        let is_abandoned = |master: &&Master| master.odown.is_some() && master.failover.is_none();
+        let Some(master) = self.masters.get(name).filter(is_abandoned) else { return };
+        let Some((shard, server)) = self.in_sync_shard(master).zip(self.instances.get(&master.instance)) else {
+            return;
+        };
+        let (key, text, now) = (master.instance, master.text(&self.names), self.now.mono);
+        if server.role_reported == Role::Replica
+            && now.since(server.role_since) > master.down_after_us()
+            && is_in_sync(server, shard)
+            && self.best_replica(name, Reason::Down).is_none()
+            && self.send_slaveof(key, None)
+        {
+            log::warning(&format!(
+                "Promoting {text} again: it has become a replica, and is the only node of its in-sync set"
+            ));
+            // This delays the next attempt.
+            self.instances.get_mut(&key).into_iter().for_each(|server| server.role_since = now);
         }
     }
 

@@ -317,8 +317,8 @@ fn an_importing_master_that_gets_a_late_header_of_a_candidate_keeps_all_slots_co
 }
 
 #[test]
-fn sentinels_return_to_the_only_member_after_promoting_a_dropped_replica() {
-    assert_eq!(run(4337, false), Ok(()));
+fn sentinels_promote_the_only_member_whatever_role_it_reports() {
+    assert_eq!([4075, 4337].map(|seed| run(seed, false)), [Ok(()), Ok(())]);
 }
 
 #[test]
