@@ -138,14 +138,17 @@ impl Load {
     fn final_list(&self, world: &mut World, key: &str) -> Option<Vec<usize>> {
         let masters: Vec<usize> =
             (0..self.servers).filter(|node| world.node(*node).is_some_and(|node| !node.server.is_replica())).collect();
-        let read = |world: &mut World, node, asks: bool| {
-            let first: &[&str] = if asks { &["ASKING"] } else { &["PING"] };
-            crate::exchange(world, node, &[first, &["LRANGE", key, "0", "-1"]])
-                .filter(|lines| lines[1].starts_with('*'))
-        };
-        // An open slot may have moved the list to the importing node.
-        let lines =
-            [false, true].into_iter().find_map(|asks| masters.iter().find_map(|node| read(world, *node, asks)))?;
+        let read =
+            |world: &mut World, node, first| crate::exchange(world, node, &[&[first], &["LRANGE", key, "0", "-1"]]);
+        let lines = masters.into_iter().find_map(|node| {
+            let mut lines = read(world, node, "PING")?;
+            // An open slot may have moved the list to the importing node.
+            if lines[1].starts_with("-ASK") {
+                let target = world.find(lines[1].split([' ', ':']).nth(2)?)?;
+                lines = read(world, target, "ASKING")?;
+            }
+            lines[1].starts_with('*').then_some(lines)
+        })?;
         Some(lines[2..].iter().map(|line| line.parse().expect("a number")).collect())
     }
 
