@@ -314,11 +314,8 @@ fn setslot(cx: &mut ServerContext<'_>) -> CommandResult {
     }
     let slot = slot_in(argv[2])?;
     let opens = argv[3].eq_ignore_ascii_case(b"migrating") || argv[3].eq_ignore_ascii_case(b"importing");
-    if opens && !is_from_master && !cx.server.slot_moves.exports.is_empty() {
-        return Err(CommandError::err("Slot export in progress."));
-    }
-    if opens && !is_from_master && !cx.server.slot_moves.imports.is_empty() {
-        return Err(CommandError::err("Slot import in progress."));
+    if opens && !is_from_master {
+        setslot::check_no_atomic_migration(cx.server)?;
     }
     // Keys that lay here when the slot last left would be taken for those that come.
     export::end_leftovers(cx.server);

@@ -75,6 +75,10 @@ pub(crate) fn replicate(server: &mut Server, request: &[&[u8]]) {
 /// # Errors
 /// If it cannot be made.
 pub fn carry_out(server: &mut Server, slot: Slot, action: SlotAction) -> Result<bool, CommandError> {
+    // An atomic migration may have begun while this change waited for the replicas.
+    if matches!(action, SlotAction::Migrating(_) | SlotAction::Importing(_)) {
+        check_no_atomic_migration(server)?;
+    }
     let now = server.now;
     let has_keys = has_keys(server, slot);
     let Some(cluster) = server.cluster.as_deref_mut() else { return Ok(false) };
@@ -85,6 +89,16 @@ pub fn carry_out(server: &mut Server, slot: Slot, action: SlotAction) -> Result<
         quorum::note_slot_change(server);
     }
     Ok(matches!(action, SlotAction::Node(MYSELF)))
+}
+
+/// # Errors
+/// If an atomic migration is running, during which no slot may be opened.
+pub(crate) fn check_no_atomic_migration(server: &Server) -> Result<(), CommandError> {
+    match (server.slot_moves.exports.is_empty(), server.slot_moves.imports.is_empty()) {
+        (false, _) => Err(CommandError::err("Slot export in progress.")),
+        (_, false) => Err(CommandError::err("Slot import in progress.")),
+        _ => Ok(()),
+    }
 }
 
 /// Are there keys in this slot?

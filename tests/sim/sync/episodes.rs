@@ -317,6 +317,11 @@ fn an_importing_master_that_gets_a_late_header_of_a_candidate_keeps_all_slots_co
 }
 
 #[test]
+fn a_slot_does_not_open_once_its_atomic_migration_has_begun() {
+    assert_eq!(run(7628, true), Ok(()));
+}
+
+#[test]
 fn sentinels_promote_the_only_member_whatever_role_it_reports() {
     assert_eq!([4075, 4337].map(|seed| run(seed, false)), [Ok(()), Ok(())]);
 }
