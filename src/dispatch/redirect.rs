@@ -175,7 +175,9 @@ fn decide(server: &mut Server, place: u32, wish: &Wish<'_>, is_asking: bool) -> 
             _ => Some(Refusal::Ask(slot, shown_endpoint(cluster, target, clients.at(place)?))),
         };
     }
-    if comes_from.is_some() && (is_asking || flags.has(ClientFlags::ASKING)) {
+    // A client that was sent to the target may arrive after its demotion.
+    let may_import = reads_here || cluster.nodes().myself().is_master();
+    if comes_from.is_some() && may_import && (is_asking || flags.has(ClientFlags::ASKING)) {
         let is_torn = wish.keys.windows(2).any(|pair| pair[0] != pair[1]) && count_missing() > 0;
         return is_torn.then_some(Refusal::TryAgain);
     }

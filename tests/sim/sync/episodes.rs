@@ -322,6 +322,11 @@ fn a_slot_does_not_open_once_its_atomic_migration_has_begun() {
 }
 
 #[test]
+fn a_demoted_target_does_not_serve_a_client_that_was_redirected_to_it() {
+    assert_eq!([8403, 8571].map(|seed| run(seed, true)), [Ok(()), Ok(())]);
+}
+
+#[test]
 fn sentinels_promote_the_only_member_whatever_role_it_reports() {
     assert_eq!([4075, 4337].map(|seed| run(seed, false)), [Ok(()), Ok(())]);
 }
