@@ -122,10 +122,10 @@ impl Cluster {
         if !node.flags.has(NodeFlags::FAIL) || node.slot_count > 0 {
             return None;
         }
-        // The heir has no slots if the shard was importing its first one.
-        let is_heir = |other: &Node| {
-            other.shard_id == node.shard_id && (other.is_voter() || other.is_master() && !other.is_suspect())
-        };
+        // The heir has no slots if the shard was importing its first one. A master that it has replaced has a lower epoch.
+        let is_newer =
+            |other: &Node| other.is_master() && !other.is_suspect() && other.config_epoch > node.config_epoch;
+        let is_heir = |other: &Node| other.shard_id == node.shard_id && (other.is_voter() || is_newer(other));
         let heirs = self.nodes.iter().filter(|(other, node)| *other != key && is_heir(node));
         heirs.max_by_key(|(_, node)| node.is_voter()).map(|(other, _)| other)
     }

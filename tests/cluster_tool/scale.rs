@@ -133,6 +133,19 @@ fn fix_completes_a_migration_whose_empty_target_was_replaced() {
 }
 
 #[test]
+fn fix_does_not_move_a_slot_to_the_target_of_an_earlier_migration() {
+    let mut lab = Lab::cluster(3, 0, "");
+    let source = lab.call::<String>(1, "CLUSTER MYID");
+    lab.call::<()>(2, &format!("CLUSTER SETSLOT 3300 IMPORTING {source}"));
+    lab.call::<()>(0, "SET {b}deleted 1");
+    lab.call::<()>(0, "MIGRATE 127.0.0.1 @2 {b}deleted 0 60000");
+    lab.fails("cluster fix @0 --yes", "from an earlier migration");
+    lab.call::<()>(2, "FLUSHALL");
+    lab.call::<()>(2, "CLUSTER SETSLOT 3300 STABLE");
+    assert_eq!(lab.call::<u64>(0, "EXISTS {b}deleted"), 0);
+}
+
+#[test]
 fn slots_move_to_and_from_redis_and_valkey() {
     for program in
         ["RUSSET_TEST_VALKEY", "RUSSET_TEST_REDIS_8_10"].into_iter().filter_map(environment::reference_server)

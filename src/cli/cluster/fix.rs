@@ -115,6 +115,14 @@ fn involved_masters(survey: &Survey) -> impl Iterator<Item = &Node> {
         .filter(move |node| needs_all || node.error.is_none() || !node.member.slots.is_empty() || is_target(node))
 }
 
+/// Is `node` importing the slot from a shard that no longer owns it?
+fn imports_elsewhere(survey: &Survey, node: &Node, slot: Slot, owner: &Node) -> bool {
+    let source = node.member.importing.iter().find(|(open, _)| *open == slot).and_then(|(_, id)| survey.node(id));
+    source
+        .filter(|source| source.error.is_none())
+        .is_some_and(|source| survey.master_of(source).unwrap_or(source).id() != owner.id())
+}
+
 impl<'a> Repair<'a> {
     /// `holders` are the masters that have keys of the slot.
     fn plan(survey: &'a Survey, slot: Slot, owner: &'a Node, holders: &[&'a Node]) -> Result<Repair<'a>> {
@@ -123,6 +131,13 @@ impl<'a> Repair<'a> {
         // The marked target may have failed over.
         let marked = marked.map(|node| survey.master_of(node).unwrap_or(node)).filter(is_other);
         let target = marked.or(holders.iter().copied().find(is_other));
+        if let Some(replaced) = target.filter(|node| marked.is_none() && imports_elsewhere(survey, node, slot, owner)) {
+            bail!(
+                "{} has keys of slot {slot} from an earlier migration, and they may be outdated; if another master has \
+                 replaced it, run FLUSHALL and CLUSTER SETSLOT {slot} STABLE there",
+                replaced.address
+            );
+        }
         let is_party = |node: &Node| target.is_some_and(|target| [owner.id(), target.id()].contains(&node.id()));
         if let Some(third) = holders.iter().copied().filter(is_other).find(|node| !is_party(node)) {
             bail!(
