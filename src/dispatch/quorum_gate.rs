@@ -39,7 +39,9 @@ pub(super) fn check(server: &mut Server, place: u32, id: CommandId, argv: &[&[u8
 /// As `check`, for a request whose redirection reveals that a key is missing. Unlike its execution, that is not deferred to EXEC.
 #[cold]
 pub(super) fn check_redirect(server: &mut Server, place: u32, id: CommandId, argv: &[&[u8]]) -> Option<Verdict> {
-    if server.lacks_lease() && !server.is_replica() { delay(server) } else { check(server, place, id, argv) }
+    let needs_lease = !server.clients.at(place)?.flags.has(ClientFlags::ASYNC_REPLICATION);
+    let may_be_outdated = server.is_fenced() || needs_lease && server.lacks_lease();
+    if may_be_outdated && !server.is_replica() { delay(server) } else { check(server, place, id, argv) }
 }
 
 #[cold]
