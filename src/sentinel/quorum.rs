@@ -79,7 +79,7 @@ impl Sentinel {
             && self.send_slaveof(key, None)
         {
             log::warning(&format!(
-                "Promoting {text} again: it has become a replica, and is the only node of its in-sync set"
+                "Promoting {text} again: it has become a replica, and no other node of its in-sync set can be promoted"
             ));
             // This delays the next attempt.
             self.instances.get_mut(&key).into_iter().for_each(|server| server.role_since = now);
