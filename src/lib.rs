@@ -19,6 +19,7 @@ pub mod reactor;
 pub mod replication;
 pub mod resp;
 pub mod scripting;
+pub mod search;
 pub mod sentinel;
 pub mod server;
 pub mod service;

@@ -11,7 +11,7 @@ const LINES: &[&[&str]] = &[
     &["base"],
     &["storage", "spec", "config"],
     &["resp", "types"],
-    &["keyspace"],
+    &["keyspace", "search"],
     &["persistence", "replication", "cluster", "sentinel", "acl", "pubsub", "scripting", "tracking"],
     &["server"],
     &["dispatch"],

@@ -1,0 +1,65 @@
+//! Search indexes over hashes and JSON documents, compatible with RediSearch: definitions, the query language, the
+//! index structures, and the evaluation of FT.SEARCH and FT.AGGREGATE in bounded steps.
+//!
+//! Deliberately absent: the keyspace, clients and other nodes. The caller reports every changed key to an `Index` and
+//! lends a `Scope` to each step of a query. A query yields one partial result per shard, and the reply merges them.
+
+pub mod aggregate;
+pub mod index;
+pub mod query;
+pub mod results;
+pub mod schema;
+pub mod text;
+pub mod vector;
+
+use crate::storage::EntryRef;
+
+/// The part of the keyspace that one step of a query may read.
+#[derive(Clone, Copy)]
+pub struct Scope<'a> {
+    /// The current time in milliseconds. Documents that expired before it do not match.
+    pub now_ms: i64,
+    /// The entry of a key, with no side effect.
+    pub read: &'a dyn Fn(&[u8]) -> Option<EntryRef<'a>>,
+    /// If set, a document is counted or returned only if this function accepts its key.
+    pub allows: Option<&'a dyn Fn(&[u8]) -> bool>,
+}
+
+/// The work that one step may still do, in estimated nanoseconds. Counting work needs no clock, so a run is reproducible.
+#[derive(Debug)]
+pub struct Budget(usize);
+
+impl Budget {
+    /// The budget of one step.
+    pub fn step() -> Budget {
+        Budget(100_000)
+    }
+
+    /// Accounts for work that was done.
+    #[inline]
+    pub fn spend(&mut self, estimated_ns: usize) {
+        self.0 = self.0.saturating_sub(estimated_ns);
+    }
+
+    /// Must the step return?
+    #[inline]
+    pub fn is_spent(&self) -> bool {
+        self.0 == 0
+    }
+}
+
+/// The state of resumable work after a step.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Progress {
+    /// The budget is spent, and work remains.
+    More,
+    /// The work is complete.
+    Done,
+}
+
+/// How many shards answer a query.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Shards {
+    One,
+    Several,
+}
