@@ -15,12 +15,26 @@ pub enum Quantization {
     Binary = 2,
 }
 
+/// How distances between vectors are measured. Vector sets use `Cosine`; the other metrics need `Quantization::F32`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Metric {
+    /// One minus the dot product of the directions.
+    Cosine,
+    /// One minus the dot product.
+    InnerProduct,
+    /// The square of the Euclidean distance.
+    L2,
+}
+
 /// The product of two stored vectors: of floats the dot product, of bytes that of their numbers, of bits how many differ.
 pub(super) type Product = fn(&[u8], &[u8]) -> f32;
 
 /// Whether a product of floats reads the lower halves of the second vector.
 const EXACT: bool = true;
 const ROUGH: bool = false;
+/// Whether a function of floats sums squared differences or products.
+const SQUARES: bool = true;
+const PRODUCTS: bool = false;
 
 impl Quantization {
     /// Bytes of a vector of so many components.
@@ -37,7 +51,7 @@ impl Quantization {
         #[cfg(target_arch = "x86_64")]
         if avx2::is_there() {
             return match self {
-                Quantization::F32 => avx2::f32s::<EXACT>,
+                Quantization::F32 => avx2::f32s::<EXACT, PRODUCTS>,
                 Quantization::Int8 => avx2::int8s,
                 Quantization::Binary => avx2::bits,
             };
@@ -52,32 +66,49 @@ impl Quantization {
         }
         #[cfg(target_arch = "x86_64")]
         if avx2::is_there() {
-            return Some(avx2::f32s::<ROUGH>);
+            return Some(avx2::f32s::<ROUGH, PRODUCTS>);
         }
-        Some(f32s::<ROUGH>)
+        Some(f32s::<ROUGH, PRODUCTS>)
     }
 
     fn plain_product(self) -> Product {
         match self {
-            Quantization::F32 => f32s::<EXACT>,
+            Quantization::F32 => f32s::<EXACT, PRODUCTS>,
             Quantization::Int8 => int8s,
             Quantization::Binary => bits,
         }
     }
 }
 
-fn f32s<const IS_EXACT: bool>(a: &[u8], b: &[u8]) -> f32 {
-    f32s_from::<IS_EXACT>(a, b, 0)
+/// The fastest functions that sum the squared differences of floats: the exact function, and the rough function, which
+/// reads only the upper halves of the second vector.
+pub(super) fn squared_differences() -> (Product, Product) {
+    #[cfg(target_arch = "x86_64")]
+    if avx2::is_there() {
+        return (avx2::f32s::<EXACT, SQUARES>, avx2::f32s::<ROUGH, SQUARES>);
+    }
+    (f32s::<EXACT, SQUARES>, f32s::<ROUGH, SQUARES>)
+}
+
+/// The lower half that a rough function assumes. `MIDDLE` would turn the difference of two zeros into a subnormal number,
+/// which some processors multiply slowly.
+const fn assumed_lower(is_squares: bool) -> u16 {
+    if is_squares { 0 } else { halves::MIDDLE }
+}
+
+fn f32s<const IS_EXACT: bool, const IS_SQUARES: bool>(a: &[u8], b: &[u8]) -> f32 {
+    f32s_from::<IS_EXACT, IS_SQUARES>(a, b, 0)
 }
 
 /// The product of the components from `first` on.
-fn f32s_from<const IS_EXACT: bool>(a: &[u8], b: &[u8], first: usize) -> f32 {
+fn f32s_from<const IS_EXACT: bool, const IS_SQUARES: bool>(a: &[u8], b: &[u8], first: usize) -> f32 {
     const LANES: usize = 8;
     let (a, b) = (halves::of(a), halves::of(b));
     let parts = [a.0, a.1, b.0, b.1].map(|part| part[first..].as_chunks::<LANES>());
     let product = |[a_upper, a_lower, b_upper, b_lower]: [[u8; 2]; 4]| {
-        let b_lower = if IS_EXACT { b_lower } else { halves::MIDDLE.to_le_bytes() };
-        halves::join(a_upper, a_lower) * halves::join(b_upper, b_lower)
+        let b_lower = if IS_EXACT { b_lower } else { assumed_lower(IS_SQUARES).to_le_bytes() };
+        let (a, b) = (halves::join(a_upper, a_lower), halves::join(b_upper, b_lower));
+        if IS_SQUARES { (a - b) * (a - b) } else { a * b }
     };
     let mut sums = [0.0; LANES];
     for run in 0..parts[0].0.len() {
@@ -104,15 +135,15 @@ fn bits(a: &[u8], b: &[u8]) -> f32 {
 mod avx2 {
     use std::arch::x86_64::*;
 
-    use super::halves;
+    use super::{assumed_lower, halves};
 
     pub fn is_there() -> bool {
         is_x86_feature_detected!("avx2") && is_x86_feature_detected!("fma") && is_x86_feature_detected!("popcnt")
     }
 
-    pub fn f32s<const IS_EXACT: bool>(a: &[u8], b: &[u8]) -> f32 {
-        // SAFETY: `Quantization` names this function only where the processor has AVX2 and FMA.
-        unsafe { f32s_avx2::<IS_EXACT>(a, b) }
+    pub fn f32s<const IS_EXACT: bool, const IS_SQUARES: bool>(a: &[u8], b: &[u8]) -> f32 {
+        // SAFETY: the parent module names this function only where the processor has AVX2 and FMA.
+        unsafe { f32s_avx2::<IS_EXACT, IS_SQUARES>(a, b) }
     }
 
     pub fn int8s(a: &[u8], b: &[u8]) -> f32 {
@@ -126,7 +157,7 @@ mod avx2 {
     }
 
     #[target_feature(enable = "avx2,fma")]
-    fn f32s_avx2<const IS_EXACT: bool>(a: &[u8], b: &[u8]) -> f32 {
+    fn f32s_avx2<const IS_EXACT: bool, const IS_SQUARES: bool>(a: &[u8], b: &[u8]) -> f32 {
         const STEP: usize = 32;
         let mut sums = [_mm256_setzero_ps(); 4];
         let ((a_uppers, a_lowers), (b_uppers, b_lowers)) = (halves::of(a), halves::of(b));
@@ -138,8 +169,12 @@ mod avx2 {
                 let load =
                     |run: &[[u8; 2]; STEP]| unsafe { _mm256_loadu_si256(run.as_ptr().cast::<__m256i>().add(part)) };
                 let (a_upper, a_lower, b_upper) = (load(a.0), load(a.1), load(b.0));
-                let b_lower = if IS_EXACT { load(b.1) } else { _mm256_set1_epi16(halves::MIDDLE as i16) };
-                let add = |a, b, sum| _mm256_fmadd_ps(_mm256_castsi256_ps(a), _mm256_castsi256_ps(b), sum);
+                let b_lower = if IS_EXACT { load(b.1) } else { _mm256_set1_epi16(assumed_lower(IS_SQUARES) as i16) };
+                let add = |a, b, sum| {
+                    let (a, b) = (_mm256_castsi256_ps(a), _mm256_castsi256_ps(b));
+                    let (a, b) = if IS_SQUARES { (_mm256_sub_ps(a, b), _mm256_sub_ps(a, b)) } else { (a, b) };
+                    _mm256_fmadd_ps(a, b, sum)
+                };
                 *front = add(_mm256_unpacklo_epi16(a_lower, a_upper), _mm256_unpacklo_epi16(b_lower, b_upper), *front);
                 *back = add(_mm256_unpackhi_epi16(a_lower, a_upper), _mm256_unpackhi_epi16(b_lower, b_upper), *back);
             }
@@ -150,7 +185,7 @@ mod avx2 {
         let one = _mm_cvtss_f32(_mm_add_ss(pair, _mm_shuffle_ps::<1>(pair, pair)));
         match a_uppers.len() % STEP {
             0 => one,
-            rest => one + super::f32s_from::<IS_EXACT>(a, b, a_uppers.len() - rest),
+            rest => one + super::f32s_from::<IS_EXACT, IS_SQUARES>(a, b, a_uppers.len() - rest),
         }
     }
 
@@ -191,7 +226,7 @@ mod tests {
         // A power of two is as far from the middle of its upper half as a float can be.
         for dim in [1, 4, 16, 64, 1024, 65536] {
             let vector = halves::split(std::iter::repeat_n(1.0 / (dim as f32).sqrt(), dim));
-            for rough in [Quantization::F32.rough_product().expect("floats have one"), f32s::<ROUGH>] {
+            for rough in [Quantization::F32.rough_product().expect("floats have one"), f32s::<ROUGH, PRODUCTS>] {
                 let error = rough(&vector, &vector) - 1.0;
                 assert!((halves::ROUGH_ERROR * 0.9..=halves::ROUGH_ERROR).contains(&error), "{dim}: {error}");
             }
@@ -219,6 +254,16 @@ mod tests {
                 let (a, b) = (vector(), vector());
                 let (fast, plain) = (quantization.product()(&a, &b), quantization.plain_product()(&a, &b));
                 assert!((fast - plain).abs() <= 1e-4 * (1.0 + plain.abs()), "{quantization:?} {dim}: {fast} {plain}");
+                if quantization == Quantization::F32 {
+                    let (exact, rough) = squared_differences();
+                    for (fast, plain) in [
+                        (exact(&a, &b), f32s::<EXACT, SQUARES>(&a, &b)),
+                        (rough(&a, &b), f32s::<ROUGH, SQUARES>(&a, &b)),
+                    ] {
+                        assert!((fast - plain).abs() <= 1e-4 * plain, "squares {dim}: {fast} {plain}");
+                    }
+                    assert_eq!(exact(&a, &a), 0.0);
+                }
                 let same = quantization.product()(&a, &a);
                 assert!(if quantization == Quantization::Binary { same == 0.0 } else { same >= 0.0 });
             }

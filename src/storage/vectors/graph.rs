@@ -8,7 +8,7 @@ use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
 use super::halves::ROUGH_ERROR;
-use super::{Stored, VectorSet};
+use super::{Metric, Stored, VectorSet};
 use crate::base::rng::Rng;
 use crate::storage::prefetch::prefetch;
 
@@ -24,6 +24,8 @@ const DISTANCES_MAX: usize = 20_000;
 const REPAIR_CHOICES: usize = 64;
 /// Bytes of a vector that are fetched ahead; the processor goes on by itself.
 const FETCHED_BYTES: usize = 256;
+/// The sign bit of a float.
+const SIGN: u32 = 1 << 31;
 
 /// An element and its distance, in order of distance, then of number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -31,8 +33,9 @@ pub struct Near(u64);
 
 impl Near {
     pub(super) fn new(distance: f32, id: u32) -> Near {
-        // Bits of positive floats are in order of their values.
-        Near(u64::from(distance.to_bits()) << 32 | u64::from(id))
+        // Setting the sign bit of positive floats and inverting negative floats puts the bits in the order of the values.
+        let bits = distance.to_bits();
+        Near(u64::from(bits ^ ((bits as i32 >> 31) as u32 | SIGN)) << 32 | u64::from(id))
     }
 
     /// The number of the element.
@@ -40,9 +43,10 @@ impl Near {
         self.0 as u32
     }
 
-    /// 0 for the same direction, 2 for the opposite one.
+    /// The distance. For `Metric::Cosine` it is 0 for the same direction and 2 for the opposite one.
     pub fn distance(self) -> f32 {
-        f32::from_bits((self.0 >> 32) as u32)
+        let bits = (self.0 >> 32) as u32;
+        f32::from_bits(bits ^ ((!bits as i32 >> 31) as u32 | SIGN))
     }
 }
 
@@ -116,7 +120,7 @@ impl VectorSet {
     /// The elements nearest to a vector among those that can be reached from `from`, in order: about `ef` of them.
     pub(super) fn search_level(
         &self,
-        vector: &[u8],
+        vector: &Stored,
         from: &[Near],
         ef: usize,
         level: usize,
@@ -128,7 +132,7 @@ impl VectorSet {
         let mut batch: Vec<u32> = from.iter().map(|near| near.id()).filter(|&id| visited.insert(id)).collect();
         loop {
             for &id in &batch {
-                let near = Near::new(self.distance_to(vector, id), id);
+                let near = Near::new(self.distance_to(&vector.bytes, id), id);
                 if found.len() >= ef && found.peek().is_some_and(|farthest| near > *farthest) {
                     continue;
                 }
@@ -166,16 +170,35 @@ impl VectorSet {
     }
 
     /// Takes the elements out of a batch whose upper halves show them to be farther than `distance`.
-    fn drop_farther(&self, vector: &[u8], distance: f32, batch: &mut Vec<u32>) {
+    fn drop_farther(&self, vector: &Stored, distance: f32, batch: &mut Vec<u32>) {
         let Some(rough_product) = self.rough_product else { return };
         batch.retain(|&id| {
             let other = self.vectors.get(id);
-            let may_be_nearer = 1.0 - rough_product(vector, other) - ROUGH_ERROR <= distance;
+            let may_be_nearer = !self.is_farther(vector, rough_product(&vector.bytes, other), distance);
             if may_be_nearer {
                 fetch(&other[other.len() / 2..]);
             }
             may_be_nearer
         });
+    }
+
+    /// Does the rough product of a vector and an element prove that the element is farther than `distance`?
+    #[inline]
+    pub(super) fn is_farther(&self, vector: &Stored, rough: f32, distance: f32) -> bool {
+        match self.metric {
+            Metric::Cosine => 1.0 - rough - ROUGH_ERROR > distance,
+            Metric::InnerProduct => {
+                // The last term covers rounding in the subtraction from 1.
+                1.0 - rough - ROUGH_ERROR * (vector.length * self.length_max) - f32::EPSILON > distance
+            }
+            Metric::L2 => {
+                // Truncation moves an element by at most 2^-7 of its length, and an element within `radius` is at most
+                // that much longer than the vector.
+                let radius = distance.sqrt();
+                let reach = radius + 2.0 * ROUGH_ERROR * (vector.length + radius);
+                rough > reach * reach + f32::MIN_POSITIVE
+            }
+        }
     }
 
     /// Where a search on `level` begins: the element that a walk down the levels above leads to.
@@ -198,7 +221,7 @@ impl VectorSet {
         let level = ((-(1.0 - rng.unit()).ln() / (self.m as f64).ln()) as usize).min(LEVEL_MAX);
         let (first, mut near) = (self.descend(&vector.bytes, level), Vec::<Vec<Near>>::new());
         for level in (0..self.levels_up_to(level)).rev() {
-            near.push(self.search_level(&vector.bytes, near.last().unwrap_or(&first), ef, level, None));
+            near.push(self.search_level(&vector, near.last().unwrap_or(&first), ef, level, None));
         }
         near.reverse();
         Site { vector, level, near, numbering: self.numbering(), len: self.len() }
@@ -383,6 +406,6 @@ impl VectorSet {
 
 /// Asks the processor for the beginning of a vector.
 #[inline]
-fn fetch(vector: &[u8]) {
+pub(super) fn fetch(vector: &[u8]) {
     vector[..vector.len().min(FETCHED_BYTES)].chunks(64).for_each(|line| prefetch(line.as_ptr()));
 }

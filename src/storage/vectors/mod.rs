@@ -2,6 +2,8 @@
 //!
 //! Elements are numbered from 0 without gaps: the last one takes the number of one that is removed. Vectors, links and the rest
 //! stand in arrays of their own (`records`), so that a writer beside a cut copies links, but no vectors.
+//!
+//! Search indexes use the same graph through `UnnamedSet`, which adds other metrics.
 
 mod distance;
 mod graph;
@@ -11,6 +13,7 @@ mod projection;
 mod records;
 #[cfg(test)]
 mod tests;
+mod unnamed;
 
 use std::borrow::Cow;
 use std::collections::BinaryHeap;
@@ -23,12 +26,13 @@ use super::stream::Name;
 use crate::base::rng::Rng;
 
 use distance::Product;
-pub use distance::Quantization;
+pub use distance::{Metric, Quantization};
 use graph::NONE;
 pub use graph::{Filter, Near, Site};
 pub use load::{LOADED_LEVEL_MAX, Loader};
 pub use projection::Projection;
 use records::{RECORDS_MAX, Records};
+pub use unnamed::UnnamedSet;
 
 /// Up to so many elements for each that a search keeps in hand, it compares all instead of following the graph.
 const SCANNED_PER_EF: usize = 16;
@@ -48,7 +52,8 @@ pub struct Shape {
     pub projection: Option<Projection>,
 }
 
-/// A vector as it is stored: the direction by itself, and the length.
+/// A vector as it is stored: the direction by itself, and the length. Metrics other than cosine store the components
+/// as given instead of the direction.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Stored {
     /// Components as `Quantization` has them; behind those of `Int8` the greatest as a float.
@@ -71,6 +76,9 @@ struct Item {
 pub struct VectorSet {
     shape: Shape,
     m: usize,
+    metric: Metric,
+    /// No vector is longer. Only an `UnnamedSet` maintains and needs this bound.
+    length_max: f32,
     product: Product,
     rough_product: Option<Product>,
     vectors: Records<u8>,
@@ -92,6 +100,8 @@ impl VectorSet {
         let trailer = if shape.quantization == Quantization::Int8 { size_of::<f32>() } else { 0 };
         VectorSet {
             m: shape.m,
+            metric: Metric::Cosine,
+            length_max: 0.0,
             product: shape.quantization.product(),
             rough_product: shape.quantization.rough_product(),
             vectors: Records::new(shape.quantization.bytes(shape.dim) + trailer),
@@ -198,12 +208,17 @@ impl VectorSet {
         self.vectors.get(id) == vector.bytes && self.items.get(id)[0].length == vector.length
     }
 
-    /// 0 for the same direction, 2 for the opposite one.
+    /// Never NaN. For `Metric::Cosine` it is 0 for the same direction and 2 for the opposite one.
     #[inline]
     fn distance_to(&self, vector: &[u8], id: u32) -> f32 {
         let other = self.vectors.get(id);
         let distance = match self.shape.quantization {
-            Quantization::F32 => 1.0 - (self.product)(vector, other),
+            Quantization::F32 => match (self.metric, (self.product)(vector, other)) {
+                (Metric::Cosine, product) => 1.0 - product,
+                // A sum that overflows in both directions is NaN, which `min` replaces.
+                (Metric::InnerProduct, product) => return (1.0 - product).min(f32::INFINITY),
+                (Metric::L2, squares) => return squares,
+            },
             Quantization::Int8 => {
                 let ((a, a_greatest), (b, b_greatest)) = (split_greatest(vector), split_greatest(other));
                 // Rounded as Redis does it, so that scores are its to the last digit.
@@ -243,10 +258,15 @@ impl VectorSet {
 
     /// Adds an element without links.
     fn push(&mut self, name: &[u8], vector: &Stored, attributes: Option<&[u8]>, level: usize) -> u32 {
-        let id = self.len() as u32;
         let name = Name::new(name);
-        let old = self.names.insert(name.clone(), id);
+        let old = self.names.insert(name.clone(), self.len() as u32);
         assert!(old.is_none(), "an element is added once");
+        self.push_records(name, vector, attributes, level)
+    }
+
+    /// Appends the records of an element without links.
+    fn push_records(&mut self, name: Name, vector: &Stored, attributes: Option<&[u8]>, level: usize) -> u32 {
+        let id = self.len() as u32;
         let upper = (level > 0).then(|| Shared::new(vec![NONE; level * self.m]));
         self.items.push([Item { name, attributes: attributes.map(Name::new), upper, length: vector.length }]);
         self.vectors.push(vector.bytes.iter().copied());
@@ -259,16 +279,22 @@ impl VectorSet {
     /// Removes an element. False if there is none of this name.
     pub fn remove(&mut self, name: &[u8]) -> bool {
         let Some(id) = self.names.remove(name) else { return false };
+        let last = self.len() as u32 - 1;
+        if let Some(number) = self.names.get_mut(self.items.get(last)[0].name.bytes()) {
+            *number = id;
+        }
+        self.remove_records(id);
+        true
+    }
+
+    /// Removes the records of an element. The last element takes its number.
+    fn remove_records(&mut self, id: u32) {
         self.disconnect(id);
         self.set_attributes(id, None);
         let last = self.len() as u32 - 1;
         if id != last {
             self.renumber(last, id);
-            let item = self.items.get(last)[0].clone();
-            if let Some(number) = self.names.get_mut(item.name.bytes()) {
-                *number = id;
-            }
-            self.items.get_mut(id)[0] = item;
+            self.items.get_mut(id)[0] = self.items.get(last)[0].clone();
             let (vector, links) = (self.vectors.get(last).to_vec(), self.links.get(last).to_vec());
             self.vectors.get_mut(id).copy_from_slice(&vector);
             self.links.get_mut(id).copy_from_slice(&links);
@@ -276,7 +302,6 @@ impl VectorSet {
         self.vectors.pop();
         self.links.pop();
         self.items.pop();
-        true
     }
 
     /// The `count` elements nearest to a vector, in order, as far as a search finds them that keeps the `ef` nearest in hand.
@@ -286,7 +311,7 @@ impl VectorSet {
             return self.scan(vector, count, filter);
         }
         let from = self.descend(&vector.bytes, 0);
-        let mut found = self.search_level(&vector.bytes, &from, ef, 0, filter);
+        let mut found = self.search_level(vector, &from, ef, 0, filter);
         found.truncate(count);
         found
     }
@@ -346,6 +371,10 @@ impl VectorSet {
         assert!(self.names.iter().all(|(name, &id)| self.name(id) == name.bytes()));
         assert_eq!((0..self.len() as u32).filter(|&id| self.attributes(id).is_some()).count(), self.with_attributes);
         assert_eq!(self.entry.is_none(), self.is_empty());
+        self.check_links();
+    }
+
+    fn check_links(&self) {
         for id in 0..self.len() as u32 {
             for level in 0..=self.level(id) {
                 let neighbours = self.neighbours(id, level);
