@@ -1,0 +1,211 @@
+//! The resumable search for the documents nearest to a vector.
+//!
+//! A graph search runs within one step, because a removal renumbers elements; its size is therefore bounded. Larger
+//! searches, and those for which the graph yields too few accepted documents, scan instead. A scan proceeds by document
+//! number, which no removal changes.
+
+use std::cmp::Ordering;
+use std::collections::BinaryHeap;
+
+use super::{Probe, VectorIndex};
+use crate::search::Budget;
+use crate::search::schema::Algorithm;
+use crate::storage::vectors::Filter;
+
+/// The most candidates that a graph search keeps.
+const GRAPH_EF_MAX: usize = 1024;
+/// An index with at most this many vectors per candidate is scanned, which is exact and no slower.
+const SCANNED_PER_EF: usize = 24;
+/// A graph search is abandoned once it has offered this many elements to the filter, or that share of the index.
+const OFFERED_MAX: usize = 8192;
+const OFFERED_SHARE_MAX: usize = 2;
+/// A scan keeps this many documents beyond `k`, to replace results that are removed before it completes.
+const SPARES: usize = 8;
+/// A scan prefetches the vector of the document this far ahead.
+const PREFETCH_DISTANCE: u32 = 4;
+/// The estimated time of a call to the filter, and of an operation on the heap.
+const ACCEPT_NS: usize = 10;
+const HEAP_NS: usize = 60;
+
+/// A KNN search over a whole field.
+pub struct Nearest {
+    probe: Probe,
+    k: usize,
+    phase: Phase,
+    /// The nearest documents so far, with the farthest on top.
+    candidates: BinaryHeap<Candidate>,
+    /// Documents taken from `candidates`, farthest first.
+    results: Vec<(u32, f64)>,
+    /// The version of the index when the search began.
+    version: u64,
+    /// The numbers of documents that the filter accepted and rejected in the scan.
+    accepted: usize,
+    rejected: usize,
+}
+
+#[derive(Clone, Copy)]
+enum Phase {
+    Graph { ef: usize },
+    Scan { next_doc: u32 },
+    Sort,
+}
+
+/// Ordered by distance, then by document.
+struct Candidate {
+    distance: f64,
+    doc: u32,
+}
+
+impl Nearest {
+    /// A search for `k` documents. `ef` overrides the field's EF_RUNTIME.
+    pub fn new(index: &VectorIndex, probe: Probe, k: usize, ef: Option<usize>) -> Nearest {
+        let phase = match index.spec.algorithm {
+            _ if k == 0 => Phase::Sort,
+            Algorithm::Flat => Phase::Scan { next_doc: 0 },
+            Algorithm::Hnsw { ef_runtime, .. } => {
+                Phase::Graph { ef: ef.unwrap_or(ef_runtime).max(k.saturating_mul(index.vectors_per_document())) }
+            }
+        };
+        let (candidates, results) = (BinaryHeap::new(), Vec::new());
+        Nearest { probe, k, phase, candidates, results, version: index.version, accepted: 0, rejected: 0 }
+    }
+
+    /// Continues the search. Once complete, it returns `k` accepted documents with their distances, or all if there
+    /// are fewer, nearest first. `accepts` may be asked about a document more than once.
+    pub fn step(
+        &mut self,
+        index: &VectorIndex,
+        accepts: &mut dyn FnMut(u32) -> bool,
+        budget: &mut Budget,
+    ) -> Option<Vec<(u32, f64)>> {
+        loop {
+            match self.phase {
+                Phase::Graph { ef } => {
+                    if let Some(results) = self.search_graph(index, ef, accepts, budget) {
+                        return Some(results);
+                    }
+                }
+                Phase::Scan { next_doc } => self.scan(index, next_doc, accepts, budget),
+                Phase::Sort => return self.sort(index, accepts, budget),
+            }
+            if budget.is_spent() {
+                return None;
+            }
+        }
+    }
+
+    /// Returns `k` documents, or else chooses the next phase.
+    fn search_graph(
+        &mut self,
+        index: &VectorIndex,
+        ef: usize,
+        accepts: &mut dyn FnMut(u32) -> bool,
+        budget: &mut Budget,
+    ) -> Option<Vec<(u32, f64)>> {
+        self.phase = Phase::Scan { next_doc: 0 };
+        let vector = self.probe.0.as_ref().filter(|_| ef <= GRAPH_EF_MAX && index.set.len() > ef * SCANNED_PER_EF)?;
+        let (effort, mut offered) = (OFFERED_MAX.min(index.set.len() / OFFERED_SHARE_MAX), 0);
+        let accepts_element = &mut |id| {
+            offered += 1;
+            accepts(index.owner.get(id))
+        };
+        let found = index.set.search(vector, ef, Filter { accepts: accepts_element, effort });
+        budget.spend(index.set.search_ns(ef.max(offered / 4)));
+        if offered == effort || found.len() < ef {
+            return None;
+        }
+        let is_single_valued = index.next.allocated == 0;
+        let nearest = found.iter().take(if is_single_valued { self.k } else { ef });
+        let mut docs: Vec<u32> = nearest.map(|near| index.owner.get(near.id())).collect();
+        docs.sort_unstable();
+        docs.dedup();
+        if docs.len() < self.k {
+            self.phase = Phase::Graph { ef: ef * 2 };
+            return None;
+        }
+        budget.spend(docs.len() * index.compare_ns());
+        let candidate = |&doc: &u32| Some(Candidate { distance: index.distance(&self.probe, doc)?, doc });
+        let mut candidates: Vec<Candidate> = docs.iter().filter_map(candidate).collect();
+        candidates.sort_unstable();
+        Some(candidates.iter().take(self.k).map(|candidate| (candidate.doc, candidate.distance)).collect())
+    }
+
+    fn scan(&mut self, index: &VectorIndex, from: u32, accepts: &mut dyn FnMut(u32) -> bool, budget: &mut Budget) {
+        let (capacity, compare_ns) = (self.k.saturating_add(SPARES), index.compare_ns());
+        for doc in (from as usize..index.first.end()).map(|doc| doc as u32) {
+            if budget.is_spent() {
+                self.phase = Phase::Scan { next_doc: doc };
+                return;
+            }
+            budget.spend(ACCEPT_NS);
+            // The test that rejects more documents comes first.
+            let filters_first = self.rejected > self.accepted;
+            if !index.contains(doc) || (filters_first && !self.count(accepts(doc))) {
+                continue;
+            }
+            if !filters_first {
+                index.prefetch(doc.saturating_add(PREFETCH_DISTANCE));
+            }
+            budget.spend(compare_ns);
+            let farthest = self.candidates.peek().filter(|_| self.candidates.len() == capacity);
+            let limit = farthest.map_or(f64::INFINITY, |farthest| farthest.distance);
+            let Some(distance) = index.distance_within(&self.probe, doc, limit) else { continue };
+            if filters_first || self.count(accepts(doc)) {
+                budget.spend(HEAP_NS);
+                self.candidates.push(Candidate { distance, doc });
+                if self.candidates.len() > capacity {
+                    self.candidates.pop();
+                }
+            }
+        }
+        self.phase = Phase::Sort;
+    }
+
+    /// Records an answer of the filter and returns it.
+    fn count(&mut self, is_accepted: bool) -> bool {
+        *(if is_accepted { &mut self.accepted } else { &mut self.rejected }) += 1;
+        is_accepted
+    }
+
+    /// Empties the heap, leaving out documents that changed after the scan had passed them.
+    fn sort(
+        &mut self,
+        index: &VectorIndex,
+        accepts: &mut dyn FnMut(u32) -> bool,
+        budget: &mut Budget,
+    ) -> Option<Vec<(u32, f64)>> {
+        let has_changed = index.version != self.version;
+        while let Some(Candidate { distance, doc }) = self.candidates.pop() {
+            if !has_changed || (index.distance(&self.probe, doc) == Some(distance) && accepts(doc)) {
+                self.results.push((doc, distance));
+            }
+            budget.spend(HEAP_NS + if has_changed { index.compare_ns() } else { 0 });
+            if budget.is_spent() && !self.candidates.is_empty() {
+                return None;
+            }
+        }
+        self.results.reverse();
+        self.results.truncate(self.k);
+        Some(std::mem::take(&mut self.results))
+    }
+}
+
+impl Ord for Candidate {
+    fn cmp(&self, other: &Candidate) -> Ordering {
+        self.distance.total_cmp(&other.distance).then(self.doc.cmp(&other.doc))
+    }
+}
+
+impl PartialOrd for Candidate {
+    fn partial_cmp(&self, other: &Candidate) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl PartialEq for Candidate {
+    fn eq(&self, other: &Candidate) -> bool {
+        self.cmp(other).is_eq()
+    }
+}
+
+impl Eq for Candidate {}
