@@ -5,6 +5,7 @@
 //! lends a `Scope` to each step of a query. A query yields one partial result per shard, and the reply merges them.
 
 pub mod aggregate;
+mod arguments;
 pub mod index;
 pub mod query;
 pub mod results;

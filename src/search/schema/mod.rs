@@ -1,4 +1,43 @@
-//! The definition of an index: the keys that it covers and its fields.
+//! The definition of an index: the keys that it covers and its fields, as arguments, as an RDB record and in FT.INFO.
+//!
+//! Deliberately absent: the catalog of indexes and their contents. Tuning options that change no result are validated
+//! and discarded, so two definitions are equal if they behave equally.
+
+mod create;
+mod field;
+pub mod info;
+pub mod rdb;
+
+use std::sync::Arc;
+
+use super::arguments::{excerpt, keyword_of, lookup, unsupported};
+use crate::resp::CommandError;
+
+/// The most fields of an index.
+pub const FIELDS_MAX: usize = 1024;
+/// The most TEXT fields of an index.
+pub const TEXT_FIELDS_MAX: usize = 128;
+/// The most key prefixes of an index.
+pub const PREFIXES_MAX: usize = 1024;
+/// The most stop words of an index.
+pub const STOP_WORDS_MAX: usize = 1024;
+/// The most bytes in the arguments that define an index.
+pub const DEFINITION_BYTES_MAX: usize = 1 << 20;
+/// The most components of a vector.
+pub const DIM_MAX: usize = 32_768;
+/// The largest M of an HNSW field.
+pub const M_MAX: usize = 512;
+/// The largest EF_CONSTRUCTION of an HNSW field.
+pub const EF_CONSTRUCTION_MAX: usize = 4096;
+/// The largest EF_RUNTIME of an HNSW field or a query.
+pub const EF_RUNTIME_MAX: usize = 1_000_000;
+
+/// An index with its aliases, as it is saved and replicated.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Definition {
+    pub schema: Arc<Schema>,
+    pub aliases: Vec<Vec<u8>>,
+}
 
 /// The position of a field in `Schema::fields`. FT.ALTER only appends fields, so it is stable.
 pub type FieldId = u16;
@@ -128,7 +167,83 @@ impl Schema {
     }
 }
 
+impl KeyType {
+    const NAMES: [(&str, KeyType); 2] = [("HASH", KeyType::Hash), ("JSON", KeyType::Json)];
+}
+
+impl Language {
+    const NAMES: [(&str, Language); 18] = [
+        ("english", Language::English),
+        ("arabic", Language::Arabic),
+        ("danish", Language::Danish),
+        ("dutch", Language::Dutch),
+        ("finnish", Language::Finnish),
+        ("french", Language::French),
+        ("german", Language::German),
+        ("greek", Language::Greek),
+        ("hungarian", Language::Hungarian),
+        ("italian", Language::Italian),
+        ("norwegian", Language::Norwegian),
+        ("portuguese", Language::Portuguese),
+        ("romanian", Language::Romanian),
+        ("russian", Language::Russian),
+        ("spanish", Language::Spanish),
+        ("swedish", Language::Swedish),
+        ("tamil", Language::Tamil),
+        ("turkish", Language::Turkish),
+    ];
+
+    /// The language with this name.
+    pub fn parse(name: &[u8]) -> Result<Language, CommandError> {
+        lookup(&Language::NAMES, name).ok_or_else(|| unsupported(&format!("LANGUAGE {}", excerpt(name))))
+    }
+
+    fn name(self) -> &'static str {
+        keyword_of(&Language::NAMES, self)
+    }
+}
+
+impl FieldKind {
+    /// The keyword of the type.
+    pub fn name(&self) -> &'static str {
+        match self {
+            FieldKind::Text { .. } => "TEXT",
+            FieldKind::Tag { .. } => "TAG",
+            FieldKind::Numeric => "NUMERIC",
+            FieldKind::Geo => "GEO",
+            FieldKind::Vector(_) => "VECTOR",
+        }
+    }
+
+    /// Is the type TEXT?
+    pub fn is_text(&self) -> bool {
+        matches!(self, FieldKind::Text { .. })
+    }
+}
+
+impl Metric {
+    const NAMES: [(&str, Metric); 3] = [("L2", Metric::L2), ("IP", Metric::InnerProduct), ("COSINE", Metric::Cosine)];
+}
+
+impl Algorithm {
+    fn name(self) -> &'static str {
+        match self {
+            Algorithm::Flat => "FLAT",
+            Algorithm::Hnsw { .. } => "HNSW",
+        }
+    }
+}
+
 impl Element {
+    const NAMES: [(&str, Element); 6] = [
+        ("FLOAT32", Element::Float32),
+        ("FLOAT64", Element::Float64),
+        ("BFLOAT16", Element::Bfloat16),
+        ("FLOAT16", Element::Float16),
+        ("INT8", Element::Int8),
+        ("UINT8", Element::Uint8),
+    ];
+
     /// Bytes of one component.
     pub fn size(self) -> usize {
         match self {
@@ -137,5 +252,13 @@ impl Element {
             Element::Bfloat16 | Element::Float16 => 2,
             Element::Int8 | Element::Uint8 => 1,
         }
+    }
+}
+
+#[cfg(test)]
+impl Schema {
+    /// Parses the arguments of FT.CREATE, separated by spaces.
+    pub(crate) fn from_line(line: &str) -> Result<Schema, CommandError> {
+        Schema::parse(&line.split_whitespace().map(str::as_bytes).collect::<Vec<_>>())
     }
 }
