@@ -1,9 +1,35 @@
 //! The query language. A parsed query has its parameters substituted, its field names resolved, its words in lower
 //! case and its stop words removed.
 
+mod attributes;
+mod lexer;
+mod options;
+mod parser;
+mod ranges;
+mod terms;
+#[cfg(test)]
+mod tests;
+
 use std::ops::Bound;
 
+pub use options::QueryOptions;
+
 use super::schema::FieldId;
+
+/// The longest query text.
+pub const QUERY_BYTES_MAX: usize = 1 << 20;
+/// The most terms and operators of a query, including the words of its phrases.
+pub const TOKENS_MAX: usize = 65_536;
+/// The most nested parentheses, negations and field modifiers.
+pub const DEPTH_MAX: usize = 256;
+/// The most bytes that parameters add to a query. Each use of a parameter counts.
+pub const SUBSTITUTED_BYTES_MAX: usize = 4 << 20;
+/// The most parameters of a query.
+pub const PARAMETERS_MAX: usize = 16_384;
+/// The largest k of a KNN search.
+pub const K_MAX: usize = 1_000_000;
+/// The most distances that a query names.
+pub const DISTANCES_MAX: usize = 64;
 
 /// A parsed query.
 #[derive(Clone, Debug, PartialEq)]
@@ -96,4 +122,48 @@ pub enum Scorer {
     TfIdfDocNorm,
     DisMax,
     DocScore,
+}
+
+impl Query {
+    /// Adds a condition to the filter.
+    pub fn restrict(&mut self, condition: Node) {
+        self.filter = match std::mem::replace(&mut self.filter, Node::All) {
+            Node::All => condition,
+            Node::And(mut children) => {
+                children.push(condition);
+                Node::And(children)
+            }
+            filter => Node::And(vec![filter, condition]),
+        };
+    }
+
+    /// The names of the distances that the query yields, that of KNN first.
+    pub fn distance_aliases(&self) -> Vec<&[u8]> {
+        let mut aliases: Vec<&[u8]> = self.knn.iter().map(|knn| &knn.alias[..]).collect();
+        self.filter.visit(&mut |node| {
+            if let Node::VectorRange { alias: Some(alias), .. } = node {
+                aliases.push(alias);
+            }
+        });
+        aliases
+    }
+
+    /// Does the filter search TEXT fields?
+    pub fn has_words(&self) -> bool {
+        let mut has_words = false;
+        self.filter.visit(&mut |node| has_words |= matches!(node, Node::Word { .. } | Node::Phrase { .. }));
+        has_words
+    }
+}
+
+impl Node {
+    /// Passes this node and its descendants to `visitor`, in the order of the query text.
+    fn visit<'a>(&'a self, visitor: &mut impl FnMut(&'a Node)) {
+        visitor(self);
+        match self {
+            Node::And(children) | Node::Or(children) => children.iter().for_each(|child| child.visit(visitor)),
+            Node::Not(child) | Node::Optional(child) | Node::Weighted(_, child) => child.visit(visitor),
+            _ => {}
+        }
+    }
 }

@@ -1,1 +1,5 @@
-//! .
+//! The results of queries.
+
+pub mod load;
+
+pub use load::{Loaded, Projection, all_fields};

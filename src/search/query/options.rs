@@ -1,0 +1,112 @@
+//! The options that FT.SEARCH and FT.AGGREGATE share.
+
+use std::collections::BTreeMap;
+
+use super::{PARAMETERS_MAX, Scorer};
+use crate::resp::CommandError;
+use crate::search::arguments::{
+    check_limit, excerpt, is_keyword, lookup, refuse_unsupported, take_count, take_list, take_value, unsupported,
+};
+use crate::search::schema::{FIELDS_MAX, Language};
+
+const SCORERS: [(&str, Scorer); 6] = [
+    ("BM25STD", Scorer::Bm25Std),
+    ("BM25", Scorer::Bm25),
+    ("TFIDF", Scorer::TfIdf),
+    ("TFIDF.DOCNORM", Scorer::TfIdfDocNorm),
+    ("DISMAX", Scorer::DisMax),
+    ("DOCSCORE", Scorer::DocScore),
+];
+const UNSUPPORTED_SCORERS: [&str; 3] = ["BM25STD.NORM", "BM25STD.TANH", "HAMMING"];
+const UNSUPPORTED_OPTIONS: [&str; 6] =
+    ["SLOP", "INORDER", "EXPANDER", "PAYLOAD", "EXPLAINSCORE", "BM25STD_TANH_FACTOR"];
+
+/// The options that affect how a query is parsed and evaluated.
+#[derive(Clone, Debug)]
+pub struct QueryOptions {
+    pub scorer: Scorer,
+    /// None for the language of the index.
+    pub language: Option<Language>,
+    /// Zero disables the timeout.
+    pub timeout_ms: Option<u64>,
+    /// From 1 to 4.
+    pub dialect: u8,
+    pub(super) is_verbatim: bool,
+    pub(super) keeps_stop_words: bool,
+    /// The names of INFIELDS; empty without the option.
+    pub(super) in_fields: Vec<Vec<u8>>,
+    pub(super) parameters: BTreeMap<Vec<u8>, Vec<u8>>,
+}
+
+impl Default for QueryOptions {
+    fn default() -> QueryOptions {
+        QueryOptions {
+            scorer: Scorer::default(),
+            language: None,
+            timeout_ms: None,
+            dialect: 1,
+            is_verbatim: false,
+            keeps_stop_words: false,
+            in_fields: Vec::new(),
+            parameters: BTreeMap::new(),
+        }
+    }
+}
+
+impl QueryOptions {
+    /// Consumes the shared option at the head of `args`, if it is one.
+    pub fn take(&mut self, args: &mut &[&[u8]]) -> Result<bool, CommandError> {
+        let Some((option, mut rest)) = args.split_first() else { return Ok(false) };
+        match &option.to_ascii_uppercase()[..] {
+            b"VERBATIM" => self.is_verbatim = true,
+            b"NOSTOPWORDS" => self.keeps_stop_words = true,
+            b"LANGUAGE" => self.language = Some(Language::parse(take_value(&mut rest, "LANGUAGE")?)?),
+            b"SCORER" => {
+                let name = take_value(&mut rest, "SCORER")?;
+                refuse_unsupported(name, &UNSUPPORTED_SCORERS)?;
+                self.scorer = lookup(&SCORERS, name)
+                    .ok_or_else(|| CommandError::coded(format!("No such scorer {}", excerpt(name))))?;
+            }
+            b"TIMEOUT" => {
+                let timeout_ms = take_count(&mut rest, "TIMEOUT")
+                    .map_err(|_| CommandError::coded("TIMEOUT requires a non negative integer"))?;
+                self.timeout_ms = Some(timeout_ms as u64);
+            }
+            b"DIALECT" => match take_count(&mut rest, "DIALECT") {
+                Ok(dialect @ 1..=4) => self.dialect = dialect as u8,
+                _ => return Err(CommandError::coded("DIALECT requires a non negative integer >=1 and <= 4")),
+            },
+            b"INFIELDS" => {
+                let names = take_list(&mut rest, "INFIELDS")?;
+                check_limit(names.len(), FIELDS_MAX, "fields in INFIELDS")?;
+                self.in_fields = names.iter().map(|name| name.to_vec()).collect();
+            }
+            b"PARAMS" => self.set_parameters(take_list(&mut rest, "PARAMS")?)?,
+            b"FORMAT" => {
+                let format = take_value(&mut rest, "FORMAT")?;
+                if !is_keyword(format, "STRING") {
+                    return Err(unsupported(&format!("FORMAT {}", excerpt(format))));
+                }
+            }
+            _ => return refuse_unsupported(option, &UNSUPPORTED_OPTIONS).map(|()| false),
+        }
+        *args = rest;
+        Ok(true)
+    }
+
+    fn set_parameters(&mut self, list: &[&[u8]]) -> Result<(), CommandError> {
+        if !self.parameters.is_empty() {
+            return Err(CommandError::coded("Multiple PARAMS are not allowed. Parameters can be defined only once"));
+        }
+        let (pairs @ [_, ..], []) = list.as_chunks() else {
+            return Err(CommandError::coded("Parameters must be specified in PARAM VALUE pairs"));
+        };
+        check_limit(pairs.len(), PARAMETERS_MAX, "parameters")?;
+        for [name, value] in pairs {
+            if self.parameters.insert(name.to_vec(), value.to_vec()).is_some() {
+                return Err(CommandError::coded(format!("Duplicate parameter `{}`", excerpt(name))));
+            }
+        }
+        Ok(())
+    }
+}

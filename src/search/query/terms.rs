@@ -1,0 +1,119 @@
+//! Conditions on TEXT and TAG fields: words, phrases, tags and their patterns.
+
+use super::lexer::{Form, Located, Term, Token, unescape};
+use super::parser::{Parsed, Parser};
+use super::{Node, Pattern, TOKENS_MAX};
+use crate::resp::CommandError;
+use crate::search::arguments::check_limit;
+use crate::search::schema::FieldId;
+use crate::search::text::{is_stop_word, lowercase, words};
+
+const NEEDS_INDEXEMPTY: &str = "Use `INDEXEMPTY` in field creation in order to index and query for empty strings";
+
+impl Parser<'_> {
+    /// Consumes a word, a pattern or a phrase.
+    pub fn text_term(&mut self, fields: &[FieldId]) -> Parsed {
+        let term = self.term()?;
+        if term.form == Form::Quoted && term.is_whole() && !term.text.is_empty() {
+            return self.phrase(term.text, fields).map(Some);
+        }
+        let text = lowercase(&self.pattern_text(term)?).into_owned();
+        if term.form == Form::Bare && term.is_whole() && self.is_ignored(&text) {
+            return Ok(None);
+        }
+        Ok(Some(match pattern(term, text) {
+            _ if fields.is_empty() => Node::Nothing,
+            Pattern::Exact(word) if word.is_empty() => self.empty_text(fields)?,
+            pattern => {
+                let stems = !self.options.is_verbatim && matches!(pattern, Pattern::Exact(_));
+                Node::Word { fields: fields.to_vec(), pattern, stems }
+            }
+        }))
+    }
+
+    /// Is the next token a word without asterisks that is no stop word?
+    pub fn is_at_bare_word(&self) -> bool {
+        matches!(self.peek(), Token::Term(term)
+            if term.form == Form::Bare && term.is_whole() && !self.is_ignored(&lowercase(&unescape(term.text))))
+    }
+
+    /// Consumes `:{a | b}`.
+    pub fn tags(&mut self, name: Located<'_>) -> Result<Node, CommandError> {
+        let resolved = self.resolve(name, "TAG")?;
+        let is_case_sensitive = resolved.is_some_and(|(_, field)| field.is_case_sensitive());
+        self.expect(b':')?;
+        self.expect(b'{')?;
+        let mut patterns = Vec::new();
+        while patterns.is_empty() || self.take(b'|') {
+            let (term, text) = self.tag()?;
+            patterns.push(pattern(term, if is_case_sensitive { text } else { lowercase(&text).into_owned() }));
+        }
+        self.expect(b'}')?;
+        let Some((id, field)) = resolved else { return Ok(Node::Nothing) };
+        if !field.index_empty && patterns.contains(&Pattern::Exact(Vec::new())) {
+            return Err(CommandError::coded(NEEDS_INDEXEMPTY));
+        }
+        Ok(Node::Tag { field: id, patterns })
+    }
+
+    /// Consumes a tag, and returns its first term and its text. Adjacent words are joined by one space.
+    fn tag(&mut self) -> Result<(Term<'_>, Vec<u8>), CommandError> {
+        let is_word = |term: Term<'_>| term.is_whole() && matches!(term.form, Form::Bare | Form::Parameter);
+        let first = self.term()?;
+        let mut text = self.pattern_text(first)?;
+        while is_word(first) && matches!(self.peek(), Token::Term(next) if is_word(next)) {
+            text.push(b' ');
+            text.extend(self.value()?);
+        }
+        Ok((first, text))
+    }
+
+    /// The index has no positions for stop words, so the phrase omits them too.
+    fn phrase(&mut self, text: &[u8], fields: &[FieldId]) -> Result<Node, CommandError> {
+        let mut kept = Vec::new();
+        for word in words(text) {
+            self.term_count += 1;
+            check_limit(self.term_count, TOKENS_MAX, "terms and operators in the query")?;
+            kept.extend((!self.is_ignored(&word)).then(|| word.into_owned()));
+        }
+        Ok(match kept.len() {
+            _ if fields.is_empty() => Node::Nothing,
+            0 => Node::Nothing,
+            1 => Node::Word { fields: fields.to_vec(), pattern: Pattern::Exact(kept.remove(0)), stems: false },
+            _ => Node::Phrase { fields: fields.to_vec(), words: kept },
+        })
+    }
+
+    fn empty_text(&self, fields: &[FieldId]) -> Result<Node, CommandError> {
+        let fields: Vec<_> =
+            fields.iter().copied().filter(|&id| self.schema.fields[usize::from(id)].index_empty).collect();
+        if fields.is_empty() {
+            return Err(CommandError::coded(NEEDS_INDEXEMPTY));
+        }
+        Ok(Node::Word { fields, pattern: Pattern::Exact(Vec::new()), stems: false })
+    }
+
+    /// The value of a term. A wildcard keeps its escapes.
+    fn pattern_text(&mut self, term: Term<'_>) -> Result<Vec<u8>, CommandError> {
+        match (term.form, term.text) {
+            (Form::Wildcard, _) if !term.is_whole() => Err(self.syntax_error()),
+            (Form::Wildcard, [b'$', name @ ..]) => self.parameter(name),
+            (Form::Wildcard, text) => Ok(text.to_vec()),
+            _ => self.value_of(term),
+        }
+    }
+
+    fn is_ignored(&self, word: &[u8]) -> bool {
+        !self.options.keeps_stop_words && is_stop_word(self.schema, word)
+    }
+}
+
+fn pattern(term: Term<'_>, text: Vec<u8>) -> Pattern {
+    match (term.has_leading_star, term.has_trailing_star) {
+        _ if term.form == Form::Wildcard => Pattern::Wildcard(text),
+        (false, false) => Pattern::Exact(text),
+        (false, true) => Pattern::Prefix(text),
+        (true, false) => Pattern::Suffix(text),
+        (true, true) => Pattern::Infix(text),
+    }
+}
