@@ -1,0 +1,319 @@
+//! The index of all TEXT fields. They share one dictionary, because scores count a word across fields.
+//!
+//! Postings have no positions. Instead each document has a record of its words in order, which serves both to verify
+//! phrases and to remove the document exactly:
+//!
+//! ```text
+//! fingerprint of the text (8 bytes), then for each value: field id, byte count, word ids    (all varints)
+//! ```
+
+use std::borrow::Cow;
+
+use rust_stemmers::{Algorithm, Stemmer};
+
+use super::column::{Cell, Column, SmallBytes};
+use super::dictionary::{Dictionary, Posting, TermId};
+use super::interner::NO_ID;
+use super::{DocId, POSTING_NS, varint};
+use crate::search::schema::{FieldId, FieldKind, Language, Schema};
+use crate::search::{Budget, text};
+
+/// Shorter words of a document have no stem.
+const STEMMED_BYTES_MIN: usize = 4;
+/// Longer words are their own stems. Some stemmers take quadratic time.
+const STEMMED_BYTES_MAX: usize = 128;
+/// An occurrence counts for its stem with this share of the field's weight.
+const STEM_WEIGHT: f64 = 0.2;
+const FINGERPRINT_BYTES: usize = 8;
+
+pub struct TextIndex {
+    words: Dictionary,
+    /// Only the stems that differ from their words.
+    stems: Dictionary,
+    /// By word.
+    stem_of: Column<TermId>,
+    /// By stem: the number of words that refer to it.
+    word_counts: Column<u32>,
+    records: Column<Option<SmallBytes>>,
+    lengths: Column<Length>,
+    total_length: u64,
+    /// By field id.
+    fields: Vec<TextField>,
+    language: Language,
+}
+
+/// How the words of a field are indexed. All zero for a field without indexed text.
+#[derive(Clone, Copy, Default)]
+pub struct TextField {
+    /// The bit in `Posting::fields`. The eighth TEXT field and all later ones share the last bit.
+    pub bit: u8,
+    /// The frequency that one occurrence adds to its word.
+    pub word_frequency: u32,
+    /// The frequency that one occurrence adds to its stem; zero with NOSTEM.
+    pub stem_frequency: u32,
+}
+
+/// The size of a document's text, in weighted occurrences.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Length {
+    pub total: u32,
+    /// Of the most frequent term.
+    pub frequency_max: u32,
+}
+
+/// The occurrences of one term in a document.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Count {
+    term: TermId,
+    frequency: u32,
+    fields: u8,
+}
+
+/// The stem of a word in lower case.
+pub fn stem(language: Language, word: &[u8]) -> Cow<'_, [u8]> {
+    let algorithm = match language {
+        Language::English => Algorithm::English,
+        Language::Arabic => Algorithm::Arabic,
+        Language::Danish => Algorithm::Danish,
+        Language::Dutch => Algorithm::Dutch,
+        Language::Finnish => Algorithm::Finnish,
+        Language::French => Algorithm::French,
+        Language::German => Algorithm::German,
+        Language::Greek => Algorithm::Greek,
+        Language::Hungarian => Algorithm::Hungarian,
+        Language::Italian => Algorithm::Italian,
+        Language::Norwegian => Algorithm::Norwegian,
+        Language::Portuguese => Algorithm::Portuguese,
+        Language::Romanian => Algorithm::Romanian,
+        Language::Russian => Algorithm::Russian,
+        Language::Spanish => Algorithm::Spanish,
+        Language::Swedish => Algorithm::Swedish,
+        Language::Tamil => Algorithm::Tamil,
+        Language::Turkish => Algorithm::Turkish,
+    };
+    match str::from_utf8(word) {
+        Ok(text) if word.len() <= STEMMED_BYTES_MAX => match Stemmer::create(algorithm).stem(text) {
+            Cow::Borrowed(stem) => stem.as_bytes().into(),
+            Cow::Owned(stem) => stem.into_bytes().into(),
+        },
+        _ => word.into(),
+    }
+}
+
+impl TextIndex {
+    pub fn new(language: Language, seed: u64) -> TextIndex {
+        TextIndex {
+            words: Dictionary::new(seed),
+            stems: Dictionary::new(seed),
+            stem_of: Column::default(),
+            word_counts: Column::default(),
+            records: Column::default(),
+            lengths: Column::default(),
+            total_length: 0,
+            fields: Vec::new(),
+            language,
+        }
+    }
+
+    /// Adopts the fields of a schema that has the previous fields at its start.
+    pub fn set_fields(&mut self, schema: &Schema) {
+        let mut bits = (0..).map(|ordinal: u32| 1 << ordinal.min(7));
+        let frequency = |weight: f64| (weight as u32).max(1);
+        let fields = schema.fields.iter().map(|field| match field.kind {
+            FieldKind::Text { weight, no_stem } if !field.no_index => TextField {
+                bit: bits.next().unwrap_or_default(),
+                word_frequency: frequency(weight),
+                stem_frequency: if no_stem { 0 } else { frequency(weight * STEM_WEIGHT) },
+            },
+            _ => TextField::default(),
+        });
+        self.fields = fields.collect();
+    }
+
+    pub fn fields(&self) -> &[TextField] {
+        &self.fields
+    }
+
+    pub fn words(&self) -> &Dictionary {
+        &self.words
+    }
+
+    pub fn stems(&self) -> &Dictionary {
+        &self.stems
+    }
+
+    pub fn stem_of(&self, word: TermId) -> Option<TermId> {
+        Some(*self.stem_of.get(word)).filter(|&stem| stem != NO_ID)
+    }
+
+    #[inline]
+    pub fn length(&self, doc: DocId) -> Length {
+        *self.lengths.get(doc)
+    }
+
+    pub fn total_length(&self) -> u64 {
+        self.total_length
+    }
+
+    /// The field and the encoded word ids of each of a document's values.
+    pub fn values(&self, doc: DocId) -> impl Iterator<Item = (FieldId, &[u8])> {
+        let mut rest = self.records.get(doc).as_deref().map_or(&[][..], |record| &record[FINGERPRINT_BYTES..]);
+        std::iter::from_fn(move || {
+            let (field, len) = (varint::take(&mut rest)?, varint::take(&mut rest)?);
+            Some((field as FieldId, rest.split_off(..len)?))
+        })
+    }
+
+    /// Replaces the text of a document.
+    pub fn set(&mut self, schema: &Schema, doc: DocId, values: &[(FieldId, &[u8])], budget: &mut Budget) {
+        let bytes: usize = values.iter().map(|(_, value)| value.len()).sum();
+        budget.spend(bytes / 4);
+        let fingerprint = self.fingerprint(values);
+        if self.records.get(doc).as_deref().map_or(values.is_empty(), |record| record.starts_with(&fingerprint)) {
+            return;
+        }
+        let (old_words, old_stems) = self.counts(doc);
+        let record = (!values.is_empty()).then(|| self.encode(schema, fingerprint, values));
+        self.records.replace(doc, record);
+        let (words, stems) = self.counts(doc);
+        budget.spend(20 * bytes + POSTING_NS * (old_words.len() + old_stems.len() + words.len() + stems.len()));
+
+        let length = Length {
+            total: words.iter().fold(0, |total, count| count.frequency.saturating_add(total)),
+            frequency_max: words.iter().chain(&stems).map(|count| count.frequency).max().unwrap_or(0),
+        };
+        self.total_length += u64::from(length.total);
+        self.total_length -= u64::from(self.lengths.replace(doc, length).total);
+
+        // A stem is released with the last word that refers to it.
+        replace_postings(&mut self.stems, doc, &old_stems, &stems);
+        for word in replace_postings(&mut self.words, doc, &old_words, &words) {
+            self.release_word(word);
+        }
+    }
+
+    pub fn memory_bytes(&self) -> usize {
+        let dictionaries = self.words.memory_bytes() + self.stems.memory_bytes();
+        let links = self.stem_of.memory_bytes() + self.word_counts.memory_bytes();
+        dictionaries + links + self.records.memory_bytes() + self.lengths.memory_bytes()
+    }
+
+    /// A seeded hash, by which unchanged text is recognized without being split again.
+    fn fingerprint(&self, values: &[(FieldId, &[u8])]) -> [u8; FINGERPRINT_BYTES] {
+        let hash = |bytes: &[u8]| self.words.terms().hash(bytes).to_le_bytes();
+        values.iter().fold([0; FINGERPRINT_BYTES], |previous, (field, value)| {
+            hash([previous, u64::from(*field).to_le_bytes(), hash(value)].as_flattened())
+        })
+    }
+
+    /// Builds a record, and adds its words to the dictionary.
+    fn encode(&mut self, schema: &Schema, fingerprint: [u8; 8], values: &[(FieldId, &[u8])]) -> SmallBytes {
+        let (mut record, mut ids) = (fingerprint.to_vec(), Vec::new());
+        for &(field, value) in values {
+            if value.is_empty() && schema.fields[usize::from(field)].index_empty {
+                varint::push(&mut ids, self.intern_word(b"") as usize);
+            }
+            for word in text::words(value).filter(|word| !text::is_stop_word(schema, word)) {
+                varint::push(&mut ids, self.intern_word(&word) as usize);
+            }
+            varint::push(&mut record, usize::from(field));
+            varint::push(&mut record, ids.len());
+            record.append(&mut ids);
+        }
+        record[..].into()
+    }
+
+    fn intern_word(&mut self, word: &[u8]) -> TermId {
+        let (id, is_new) = self.words.intern(word);
+        if is_new && word.len() >= STEMMED_BYTES_MIN {
+            let stem = stem(self.language, word);
+            if *stem != *word {
+                let (stem_id, _) = self.stems.intern(&stem);
+                self.stem_of.replace(id, stem_id);
+                self.word_counts.update(stem_id, |count| *count += 1);
+            }
+        }
+        id
+    }
+
+    fn release_word(&mut self, word: TermId) {
+        self.words.release(word);
+        let stem = self.stem_of.take(word);
+        if stem != NO_ID && self.word_counts.replace(stem, self.word_counts.get(stem) - 1) == 1 {
+            self.stems.release(stem);
+        }
+    }
+
+    /// The distinct words and stems of a document, by ascending id.
+    fn counts(&self, doc: DocId) -> (Vec<Count>, Vec<Count>) {
+        let (mut words, mut stems) = (Vec::new(), Vec::new());
+        for (field, ids) in self.values(doc) {
+            let TextField { bit, word_frequency, stem_frequency } = self.fields[usize::from(field)];
+            for word in varint::ids(ids) {
+                words.push(Count { term: word, frequency: word_frequency, fields: bit });
+                if let Some(stem) = self.stem_of(word).filter(|_| stem_frequency > 0) {
+                    stems.push(Count { term: stem, frequency: stem_frequency, fields: bit });
+                }
+            }
+        }
+        (merged(words), merged(stems))
+    }
+
+    #[cfg(test)]
+    pub fn check_invariants(&self) {
+        let (mut words, mut stems) = (Vec::new(), Vec::new());
+        for (doc, _) in self.records.checked_cells() {
+            let counts = self.counts(doc);
+            words.extend(counts.0.iter().map(|count| (count.term, count.posting(doc))));
+            stems.extend(counts.1.iter().map(|count| (count.term, count.posting(doc))));
+        }
+        words.sort_by_key(|(term, _)| *term);
+        stems.sort_by_key(|(term, _)| *term);
+        assert_eq!(self.words.checked_postings(), words);
+        assert_eq!(self.stems.checked_postings(), stems);
+        words.dedup_by_key(|(term, _)| *term);
+        assert_eq!(self.words.terms().len(), words.len());
+        let word_counts = self.word_counts.checked_cells();
+        assert_eq!(self.stems.terms().len(), word_counts.len());
+        let links = self.stem_of.checked_cells().len();
+        assert_eq!(word_counts.iter().map(|(_, count)| **count as usize).sum::<usize>(), links);
+        let lengths = self.lengths.checked_cells();
+        assert_eq!(lengths.iter().map(|(_, length)| u64::from(length.total)).sum::<u64>(), self.total_length);
+    }
+}
+
+fn merged(mut counts: Vec<Count>) -> Vec<Count> {
+    counts.sort_unstable_by_key(|count| count.term);
+    counts.dedup_by(|next, kept| {
+        if next.term == kept.term {
+            kept.frequency = kept.frequency.saturating_add(next.frequency);
+            kept.fields |= next.fields;
+        }
+        next.term == kept.term
+    });
+    counts
+}
+
+/// Changes the postings that differ. Returns the terms that are left without any.
+fn replace_postings(dictionary: &mut Dictionary, doc: DocId, old: &[Count], new: &[Count]) -> Vec<TermId> {
+    let find = |counts: &[Count], term| counts.binary_search_by_key(&term, |count| count.term).ok();
+    for count in new.iter().filter(|count| find(old, count.term).is_none_or(|index| old[index] != **count)) {
+        dictionary.insert(count.term, count.posting(doc));
+    }
+    let removed = old.iter().map(|count| count.term).filter(|&term| find(new, term).is_none());
+    removed.filter(|&term| dictionary.remove(term, doc)).collect()
+}
+
+impl Count {
+    fn posting(self, doc: DocId) -> Posting {
+        Posting { doc, fields: self.fields, frequency: self.frequency.try_into().unwrap_or(u8::MAX) }
+    }
+}
+
+impl Cell for Length {
+    const VACANT: Length = Length { total: 0, frequency_max: 0 };
+
+    fn is_vacant(&self) -> bool {
+        self.total == 0
+    }
+}

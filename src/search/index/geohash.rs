@@ -1,0 +1,74 @@
+//! Points as the 52-bit geohashes of GEOADD, and the ranges of geohashes that cover a circle.
+
+use std::ops::RangeInclusive;
+
+use crate::types::geo::{LATITUDE_MAX, LONGITUDE_MAX, Point};
+
+const STEP_MAX: u32 = 26;
+/// A cover has at most this many cells, plus one, along each axis.
+const COVER_CELLS: f64 = 6.0;
+/// Slightly less than the true length, so that a cover errs on the large side.
+const METRES_PER_DEGREE: f64 = 111_000.0;
+
+/// The geohash of a valid point, which a double holds exactly.
+pub fn encode(point: Point) -> f64 {
+    // The eastern and northern edges belong to the last cell.
+    let longitude = point.longitude.min(LONGITUDE_MAX - 1e-9);
+    Point { longitude, latitude: point.latitude.min(LATITUDE_MAX - 1e-9) }.score() as f64
+}
+
+/// Ascending, disjoint ranges that contain the geohash of every point in the circle.
+pub fn cover(centre: Point, radius_m: f64) -> Vec<RangeInclusive<u64>> {
+    let half_height = radius_m / METRES_PER_DEGREE + 1e-6;
+    let half_width = if centre.latitude.abs() + half_height < 89.0 {
+        (half_height.to_radians().sin() / centre.latitude.to_radians().cos()).asin().to_degrees()
+    } else {
+        LONGITUDE_MAX
+    };
+    // Coordinates as fractions of the map.
+    let x = |longitude: f64| (longitude + LONGITUDE_MAX) / (2.0 * LONGITUDE_MAX);
+    let y = |latitude: f64| ((latitude + LATITUDE_MAX) / (2.0 * LATITUDE_MAX)).clamp(0.0, 1.0);
+    let (west, east) = (x(centre.longitude - half_width), x(centre.longitude + half_width));
+    let (south, north) = (y(centre.latitude - half_height), y(centre.latitude + half_height));
+    let step = ((COVER_CELLS / (east - west).max(north - south)).log2() as u32).min(STEP_MAX);
+    let side = f64::from(1u32 << step);
+    let cell = |fraction: f64| (fraction * side).floor() as i64;
+    let low_bits = (1 << (2 * (STEP_MAX - step))) - 1;
+
+    let mut starts = Vec::new();
+    for column in cell(west)..=cell(east) {
+        for row in cell(south)..=cell(north).min((1 << step) - 1) {
+            let longitude = ((column.rem_euclid(1 << step) as f64 + 0.5) / side * 2.0 - 1.0) * LONGITUDE_MAX;
+            let latitude = ((row as f64 + 0.5) / side * 2.0 - 1.0) * LATITUDE_MAX;
+            starts.push(Point { longitude, latitude }.score() & !low_bits);
+        }
+    }
+    starts.sort_unstable();
+    starts.dedup();
+    let adjacent = starts.chunk_by(|start, next| start + low_bits + 1 == *next);
+    adjacent.map(|starts| starts[0]..=starts[starts.len() - 1] + low_bits).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::rng::Rng;
+
+    #[test]
+    fn a_cover_contains_the_points_on_its_circle() {
+        let mut rng = Rng::new(1);
+        for _ in 0..5000 {
+            let mut signed = || rng.unit() * 2.0 - 1.0;
+            let reach = 360.0 * 1e-8f64.powf(signed().abs());
+            let longitude = (signed() * 190.0).clamp(-LONGITUDE_MAX, LONGITUDE_MAX);
+            let centre = Point { longitude, latitude: (signed() * 90.0).clamp(-LATITUDE_MAX, LATITUDE_MAX) };
+            let hash = encode(Point {
+                longitude: (centre.longitude + signed() * reach + 180.0).rem_euclid(360.0) - 180.0,
+                latitude: (centre.latitude + signed() * reach).clamp(-LATITUDE_MAX, LATITUDE_MAX),
+            });
+            let ranges = cover(centre, centre.distance(Point::from_score(hash)));
+            assert!(ranges.iter().any(|range| range.contains(&(hash as u64))), "{centre:?} {hash}");
+            assert!(ranges.len() <= 49);
+        }
+    }
+}

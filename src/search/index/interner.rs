@@ -1,0 +1,157 @@
+//! Assigns dense ids to byte strings: to keys, words and tags.
+//!
+//! The table uses linear hashing: each insertion splits at most one bucket, so there is never a full rehash.
+
+use rapidhash::v3::{RapidSecrets, rapidhash_v3_nano_inline};
+
+use super::column::{Cell, Column, SmallBytes};
+use super::id_set::IdSet;
+
+/// The id of no string.
+pub const NO_ID: u32 = 0;
+
+/// A set of strings, each with an id that is stable until its removal. The least free id is assigned first.
+pub struct Interner {
+    secrets: RapidSecrets,
+    slots: Column<Slot>,
+    /// The first id of each chain.
+    buckets: Column<u32>,
+    bucket_count: u32,
+    /// The ids from here on have never been assigned.
+    end: u32,
+    free: IdSet,
+    /// No id below this one is free.
+    free_min: u32,
+}
+
+#[derive(Clone)]
+struct Slot {
+    bytes: Option<SmallBytes>,
+    hash: u32,
+    next: u32,
+}
+
+impl Interner {
+    pub fn new(seed: u64) -> Interner {
+        Interner {
+            secrets: RapidSecrets::seed(seed),
+            slots: Column::default(),
+            buckets: Column::default(),
+            bucket_count: 1,
+            end: 1,
+            free: IdSet::default(),
+            free_min: 1,
+        }
+    }
+
+    pub fn len(&self) -> usize {
+        self.end as usize - 1 - self.free.len()
+    }
+
+    /// An upper bound of the ids.
+    pub fn end(&self) -> u32 {
+        self.end
+    }
+
+    /// The string of an id; empty if the id is free.
+    #[inline]
+    pub fn bytes(&self, id: u32) -> &[u8] {
+        self.slots.get(id).bytes.as_deref().unwrap_or_default()
+    }
+
+    /// The seeded hash of a string.
+    pub fn hash(&self, bytes: &[u8]) -> u64 {
+        rapidhash_v3_nano_inline::<true, true>(bytes, &self.secrets)
+    }
+
+    pub fn find(&self, bytes: &[u8]) -> Option<u32> {
+        self.find_hashed(bytes, self.hash(bytes) as u32)
+    }
+
+    /// The id of a string, and whether the string is new.
+    pub fn intern(&mut self, bytes: &[u8]) -> (u32, bool) {
+        let hash = self.hash(bytes) as u32;
+        if let Some(id) = self.find_hashed(bytes, hash) {
+            return (id, false);
+        }
+        let id = self.free.next(self.free_min).unwrap_or(self.end);
+        self.free.remove(id);
+        self.free_min = id + 1;
+        self.end = self.end.max(id + 1);
+        let next = self.buckets.replace(self.bucket_of(hash), id);
+        self.slots.replace(id, Slot { bytes: Some(bytes.into()), hash, next });
+        if self.len() > self.bucket_count as usize {
+            let split = self.bucket_count - (1 << self.bucket_count.ilog2());
+            self.bucket_count += 1;
+            self.redistribute(split);
+        }
+        (id, true)
+    }
+
+    /// Frees an id that is in use.
+    pub fn remove(&mut self, id: u32) {
+        let Slot { hash, next, .. } = self.slots.take(id);
+        let bucket = self.bucket_of(hash);
+        let previous = self.chain(bucket).find_map(|(other, slot)| (slot.next == id).then_some(other));
+        match previous {
+            Some(previous) => self.slots.update(previous, |slot| slot.next = next),
+            None => self.buckets.update(bucket, |first| *first = next),
+        }
+        self.free.insert(id);
+        self.free_min = self.free_min.min(id);
+        while self.bucket_count as usize > 2 * self.len() + 1 {
+            self.bucket_count -= 1;
+            self.redistribute(self.bucket_count);
+        }
+    }
+
+    pub fn memory_bytes(&self) -> usize {
+        self.slots.memory_bytes() + self.buckets.memory_bytes() + self.free.memory_bytes()
+    }
+
+    fn find_hashed(&self, bytes: &[u8], hash: u32) -> Option<u32> {
+        let is_equal = |slot: &Slot| slot.hash == hash && slot.bytes.as_deref() == Some(bytes);
+        self.chain(self.bucket_of(hash)).find_map(|(id, slot)| is_equal(slot).then_some(id))
+    }
+
+    fn bucket_of(&self, hash: u32) -> u32 {
+        let mask = self.bucket_count.next_power_of_two() - 1;
+        if hash & mask < self.bucket_count { hash & mask } else { hash & (mask >> 1) }
+    }
+
+    fn chain(&self, bucket: u32) -> impl Iterator<Item = (u32, &Slot)> {
+        let link = |id| (id != NO_ID).then(|| (id, self.slots.get(id)));
+        std::iter::successors(link(*self.buckets.get(bucket)), move |(_, slot)| link(slot.next))
+    }
+
+    /// Moves the strings of a bucket to the buckets that they belong to under the current count.
+    fn redistribute(&mut self, bucket: u32) {
+        let mut id = self.buckets.take(bucket);
+        while id != NO_ID {
+            let next = self.buckets.replace(self.bucket_of(self.slots.get(id).hash), id);
+            id = self.slots.update(id, |slot| std::mem::replace(&mut slot.next, next));
+        }
+    }
+
+    /// The ids in use. Panics unless each is found by its string.
+    #[cfg(test)]
+    pub fn checked_ids(&self) -> Vec<u32> {
+        let ids: Vec<u32> = self.slots.checked_cells().into_iter().map(|(id, _)| id).collect();
+        assert_eq!(ids.len(), self.len());
+        assert_eq!((0..self.bucket_count).map(|bucket| self.chain(bucket).count()).sum::<usize>(), ids.len());
+        assert!(ids.iter().all(|&id| self.find(self.bytes(id)) == Some(id)));
+        ids
+    }
+}
+
+impl Cell for Slot {
+    const VACANT: Slot = Slot { bytes: None, hash: 0, next: NO_ID };
+
+    fn is_vacant(&self) -> bool {
+        self.bytes.is_none()
+    }
+
+    fn heap_bytes(&self) -> usize {
+        self.bytes.heap_bytes()
+    }
+}

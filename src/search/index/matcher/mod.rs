@@ -1,0 +1,267 @@
+//! Finds the documents that match a query, in bounded steps.
+//!
+//! A query is compiled into a tree of operators. They evaluate one window of consecutive document ids at a time into
+//! bitmaps, and the documents of the root's bitmap are then visited one by one: to verify what a bitmap cannot tell
+//! (phrases, distances), and to score them. The position of a query is thus only the next document id.
+//!
+//! The index may change between steps. Bitmaps and term ids stay valid for every document that has not changed since
+//! the query began. A document that has changed is judged by its own records instead, and one that was added is skipped.
+
+mod knn;
+mod operator;
+mod pattern;
+mod range;
+mod score;
+mod terms;
+
+use std::ops::{ControlFlow, Range};
+
+use smallvec::SmallVec;
+
+use super::id_set::{BLOCK_IDS, Bitmap};
+use super::{DocId, Index};
+use crate::resp::CommandError;
+use crate::search::query::{Query, Scorer};
+use crate::search::schema::{FieldId, Language};
+use crate::search::{Budget, Progress, Scope};
+use knn::KnnSearch;
+use operator::{Compiler, Operator};
+use score::Scoring;
+
+/// The most terms that the patterns of one query expand to. Further patterns are checked document by document.
+pub const EXPANSIONS_MAX: usize = 65_536;
+/// A window is narrowed until it is expected to hold at most this many postings.
+const WINDOW_POSTINGS_MAX: usize = 8192;
+
+/// A document that matches.
+pub struct Match<'a> {
+    pub doc: DocId,
+    pub score: f64,
+    /// In the order of `Matcher::distance_names`; NaN where a distance does not apply.
+    pub distances: &'a [f64],
+}
+
+/// A running query.
+pub struct Matcher {
+    filter: Filter,
+    knn: Option<KnnSearch>,
+    scoring: Option<Scoring>,
+    distance_names: Vec<Vec<u8>>,
+}
+
+/// The scan over the documents that satisfy the condition of a query.
+struct Filter {
+    root: Operator,
+    /// The version of the index when the query began.
+    version: u64,
+    /// Can the expiry of a hash field make a document match?
+    matches_absence: bool,
+    expansions_left: usize,
+    /// The rest of the current window.
+    window: Range<DocId>,
+    candidates: Bitmap,
+    /// Of the document that was visited last.
+    distances: Vec<f64>,
+}
+
+/// The evaluation of one document.
+struct Visit<'a> {
+    index: &'a Index,
+    doc: DocId,
+    /// Do the operators' bitmaps apply to the document?
+    has_bitmaps: bool,
+    expired_fields: &'a [FieldId],
+    distances: &'a mut [f64],
+    cost_ns: usize,
+}
+
+/// How a document was found.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Origin {
+    CurrentWindow,
+    Elsewhere,
+}
+
+impl Matcher {
+    /// Without a scorer, all scores are zero. `language` is that of the query's stems.
+    ///
+    /// # Errors
+    /// If a wildcard pattern is too long.
+    pub fn new(
+        index: &Index,
+        query: &Query,
+        scorer: Option<Scorer>,
+        language: Language,
+    ) -> Result<Matcher, CommandError> {
+        let distance_names = query.knn.iter().map(|knn| knn.alias.clone()).collect();
+        let mut compiler = Compiler { index, language, distance_names, matches_absence: false };
+        let root = compiler.compile(&query.filter)?;
+        let knn = query.knn.as_ref().map(|knn| KnnSearch::new(index, knn, &query.filter));
+        let filter = Filter {
+            root,
+            version: index.documents.version,
+            matches_absence: compiler.matches_absence,
+            expansions_left: EXPANSIONS_MAX,
+            window: 0..0,
+            candidates: Bitmap::EMPTY,
+            distances: vec![f64::NAN; compiler.distance_names.len()],
+        };
+        // A KNN query without a condition has no score.
+        let scorer =
+            scorer.filter(|&scorer| scorer == Scorer::DocScore || knn.as_ref().is_none_or(KnnSearch::has_filter));
+        let scoring = scorer.map(|scorer| Scoring::new(index, scorer));
+        Ok(Matcher { filter, knn, scoring, distance_names: compiler.distance_names })
+    }
+
+    /// The aliases of KNN and of ranges, in the order of `Match::distances`; that of KNN first.
+    pub fn distance_names(&self) -> &[Vec<u8>] {
+        &self.distance_names
+    }
+
+    /// Passes matches that are unexpired and allowed to `sink`, which may spend budget too. KNN matches come nearest
+    /// first; the scope applies before the k are chosen.
+    pub fn step(
+        &mut self,
+        index: &Index,
+        scope: Scope<'_>,
+        budget: &mut Budget,
+        sink: &mut dyn FnMut(Match<'_>, &mut Budget),
+    ) -> Result<Progress, CommandError> {
+        let scoring = self.scoring.as_ref();
+        if let Some(knn) = &mut self.knn {
+            return Ok(knn.step(&mut self.filter, index, scope, scoring, budget, sink));
+        }
+        Ok(self.filter.scan(index, scope, scoring, budget, |found, budget| {
+            sink(found, budget);
+            ControlFlow::Continue(())
+        }))
+    }
+}
+
+impl Filter {
+    /// Continues the scan until it is complete, the budget is spent, or the sink breaks.
+    fn scan(
+        &mut self,
+        index: &Index,
+        scope: Scope<'_>,
+        scoring: Option<&Scoring>,
+        budget: &mut Budget,
+        mut sink: impl FnMut(Match<'_>, &mut Budget) -> ControlFlow<()>,
+    ) -> Progress {
+        if self.prepare(index, budget) == Progress::More {
+            return Progress::More;
+        }
+        loop {
+            while !self.window.is_empty()
+                && let Some(doc) = self.candidates.next(self.window.start)
+            {
+                self.window.start = doc + 1;
+                let (score, cost_ns) = self.visit(index, scope, scoring, doc, Origin::CurrentWindow);
+                budget.spend(cost_ns);
+                let flow = score.map(|score| sink(Match { doc, score, distances: &self.distances }, budget));
+                if budget.is_spent() || flow.is_some_and(|flow| flow.is_break()) {
+                    return Progress::More;
+                }
+            }
+            if !self.advance(index, scope, scoring, budget) {
+                return Progress::Done;
+            }
+            if budget.is_spent() {
+                return Progress::More;
+            }
+        }
+    }
+
+    fn prepare(&mut self, index: &Index, budget: &mut Budget) -> Progress {
+        self.root.prepare(index, index.documents.live.len(), &mut self.expansions_left, budget)
+    }
+
+    /// Evaluates the next window that may have matches. Returns false if there is none.
+    fn advance(&mut self, index: &Index, scope: Scope<'_>, scoring: Option<&Scoring>, budget: &mut Budget) -> bool {
+        let documents = &index.documents;
+        let from = self.window.end;
+        let expiring = self.matches_absence.then(|| documents.has_field_expiries.next(from)).flatten();
+        let next = self.root.next_candidate(index, from).into_iter().chain(expiring).min();
+        let Some(next) = next.and_then(|next| documents.live.next(next)) else { return false };
+
+        let width = (WINDOW_POSTINGS_MAX * documents.live.len() / self.root.postings().max(1)).max(1);
+        let width = (1 << width.ilog2()).clamp(64, BLOCK_IDS as usize) as u32;
+        let start = next / width * width;
+        self.window = start.max(from)..start + width;
+        let words = (self.window.start % BLOCK_IDS / 64) as usize..((start % BLOCK_IDS + width) / 64) as usize;
+        let mut live = Bitmap::EMPTY;
+        live.0[words.clone()].copy_from_slice(&documents.live.block(start).0[words]);
+
+        self.root.fill(index, &self.window, &live, scoring, budget);
+        self.candidates.clone_from(self.root.bitmap());
+        if expiring.is_some() {
+            let expiring = documents.has_field_expiries.block(start).members(self.window.start);
+            for doc in expiring.take_while(|doc| self.window.contains(doc)) {
+                budget.spend(10);
+                if !expired_fields(index, doc, scope.now_ms).is_empty() {
+                    self.candidates.insert(doc);
+                }
+            }
+        }
+        true
+    }
+
+    /// The score of a document if it matches, and the estimated time of the check.
+    #[inline]
+    fn visit(
+        &mut self,
+        index: &Index,
+        scope: Scope<'_>,
+        scoring: Option<&Scoring>,
+        doc: DocId,
+        origin: Origin,
+    ) -> (Option<f64>, usize) {
+        let documents = &index.documents;
+        let mut has_bitmaps = origin == Origin::CurrentWindow && self.root.bitmap().contains(doc);
+        let mut cost_ns = 8;
+        if documents.version != self.version {
+            let versions = documents.versions.get(doc);
+            // A key that was removed and added again may have been returned under another id.
+            if versions.created > self.version {
+                return (None, cost_ns);
+            }
+            has_bitmaps &= versions.changed <= self.version;
+        }
+        if scope.now_ms > documents.expiries.get(doc).0 {
+            return (None, cost_ns);
+        }
+        let expired_fields = expired_fields(index, doc, scope.now_ms);
+        has_bitmaps &= expired_fields.is_empty();
+
+        let mut score = Some(0.0);
+        if !has_bitmaps || scoring.is_some() || self.root.needs_visit() {
+            self.distances.fill(f64::NAN);
+            let (expired_fields, distances) = (&expired_fields[..], &mut self.distances[..]);
+            let mut visit = Visit { index, doc, has_bitmaps, expired_fields, distances, cost_ns };
+            score = self.root.evaluate(&mut visit, scoring);
+            if let (Some(sum), Some(scoring)) = (score, scoring) {
+                score = Some(scoring.finish(&mut self.root, &mut visit, sum));
+            }
+            cost_ns = visit.cost_ns;
+        }
+        match scope.allows {
+            Some(allows) if score.is_some() => (score.filter(|_| allows(index.key(doc))), cost_ns + 50),
+            _ => (score, cost_ns),
+        }
+    }
+}
+
+/// The indexed hash fields of a document that have expired but have not been removed yet.
+#[inline]
+fn expired_fields(index: &Index, doc: DocId, now_ms: i64) -> SmallVec<[FieldId; 8]> {
+    match index.documents.field_expiries.get(doc) {
+        Some(expiries) => expiries.iter().filter(|(_, at)| now_ms > *at).map(|(field, _)| *field).collect(),
+        None => SmallVec::new(),
+    }
+}
+
+impl Visit<'_> {
+    fn is_expired(&self, field: FieldId) -> bool {
+        self.expired_fields.binary_search(&field).is_ok()
+    }
+}

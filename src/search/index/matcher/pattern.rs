@@ -1,0 +1,125 @@
+//! Patterns that match many terms: prefixes, suffixes, infixes and wildcards.
+
+use memchr::memmem::Finder;
+
+use crate::resp::CommandError;
+use crate::search::query::Pattern;
+
+/// The longest wildcard pattern. Matching takes time proportional to the lengths of both pattern and term.
+pub const WILDCARD_BYTES_MAX: usize = 256;
+
+pub enum TermPattern {
+    Prefix(Vec<u8>),
+    Suffix(Vec<u8>),
+    Infix(Box<Finder<'static>>),
+    /// The literal start, and the rest.
+    Wildcard(Vec<u8>, Vec<Symbol>),
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Symbol {
+    Byte(u8),
+    AnyCharacter,
+    AnyText,
+}
+
+impl TermPattern {
+    /// None for an exact term.
+    pub fn compile(pattern: &Pattern) -> Result<Option<TermPattern>, CommandError> {
+        Ok(Some(match pattern {
+            Pattern::Exact(_) => return Ok(None),
+            Pattern::Prefix(prefix) => TermPattern::Prefix(prefix.clone()),
+            Pattern::Suffix(suffix) => TermPattern::Suffix(suffix.clone()),
+            Pattern::Infix(infix) => TermPattern::Infix(Box::new(Finder::new(infix).into_owned())),
+            Pattern::Wildcard(text) if text.len() > WILDCARD_BYTES_MAX => {
+                return Err(CommandError::err(format!("Wildcard pattern is longer than {WILDCARD_BYTES_MAX} bytes")));
+            }
+            Pattern::Wildcard(text) => parse_wildcard(text),
+        }))
+    }
+
+    /// The bytes that every matching term starts with.
+    pub fn prefix(&self) -> &[u8] {
+        match self {
+            TermPattern::Prefix(prefix) | TermPattern::Wildcard(prefix, _) => prefix,
+            TermPattern::Suffix(_) | TermPattern::Infix(_) => &[],
+        }
+    }
+
+    /// No pattern matches the empty term.
+    pub fn matches(&self, term: &[u8]) -> bool {
+        match self {
+            _ if term.is_empty() => false,
+            TermPattern::Prefix(prefix) => term.starts_with(prefix),
+            TermPattern::Suffix(suffix) => term.ends_with(suffix),
+            TermPattern::Infix(finder) => finder.find(term).is_some(),
+            TermPattern::Wildcard(prefix, symbols) => {
+                term.strip_prefix(&prefix[..]).is_some_and(|rest| matches_wildcard(symbols, rest))
+            }
+        }
+    }
+
+    /// The estimated time of `matches`, including the access to the term.
+    pub fn cost_ns(&self, term: &[u8]) -> usize {
+        match self {
+            TermPattern::Wildcard(_, symbols) => 20 + term.len() * (1 + symbols.len() / 4),
+            _ => 20 + term.len() / 8,
+        }
+    }
+}
+
+fn parse_wildcard(mut text: &[u8]) -> TermPattern {
+    let (mut prefix, mut symbols) = (Vec::new(), Vec::new());
+    while let Some(&byte) = text.split_off_first() {
+        let symbol = match byte {
+            b'*' => Symbol::AnyText,
+            b'?' => Symbol::AnyCharacter,
+            b'\\' => Symbol::Byte(*text.split_off_first().unwrap_or(&byte)),
+            _ => Symbol::Byte(byte),
+        };
+        match symbol {
+            Symbol::Byte(byte) if symbols.is_empty() => prefix.push(byte),
+            _ => symbols.push(symbol),
+        }
+    }
+    TermPattern::Wildcard(prefix, symbols)
+}
+
+/// On a mismatch, it is enough to let the last `*` take one more character.
+fn matches_wildcard(mut symbols: &[Symbol], mut text: &[u8]) -> bool {
+    let mut retry = None;
+    loop {
+        (symbols, text) = match (symbols, text) {
+            ([], []) | ([Symbol::AnyText], _) => return true,
+            ([Symbol::AnyText, rest @ ..], _) => *retry.insert((rest, text)),
+            ([Symbol::AnyCharacter, rest @ ..], [_, ..]) => (rest, after_character(text)),
+            ([Symbol::Byte(expected), rest @ ..], [byte, tail @ ..]) if byte == expected => (rest, tail),
+            _ => match retry {
+                Some((rest, text @ [_, ..])) => *retry.insert((rest, after_character(text))),
+                _ => return false,
+            },
+        };
+    }
+}
+
+/// Skips one UTF-8 character of a text that is not empty.
+fn after_character(text: &[u8]) -> &[u8] {
+    &text[1 + text[1..].iter().take(3).take_while(|&&byte| byte & 0xc0 == 0x80).count()..]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn wildcards_match_characters_and_honour_escapes() {
+        let matches = |pattern: &str, term: &str| parse_wildcard(pattern.as_bytes()).matches(term.as_bytes());
+        assert!(matches("stra?e", "straße"));
+        assert!(!matches("*a??e", "straße"));
+        assert!(matches("*ab*c**", "aabxabc"));
+        assert!(matches(r"a\*?\\", r"a*b\"));
+        assert!(!matches(r"a\*", "ab"));
+        let too_long = Pattern::Wildcard(vec![b'?'; WILDCARD_BYTES_MAX + 1]);
+        assert!(TermPattern::compile(&too_long).is_err());
+    }
+}

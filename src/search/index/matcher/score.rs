@@ -1,0 +1,114 @@
+//! The scoring functions of RediSearch.
+
+use super::Visit;
+use super::operator::Operator;
+use crate::search::index::{DocId, Index};
+use crate::search::query::Scorer;
+
+// RediSearch holds these in single precision, which shows in its scores.
+const K1: f64 = 1.2f32 as f64;
+const K1_PLUS_ONE: f64 = 2.2f32 as f64;
+/// The weight of the document's length in BM25STD, and of the average length in the legacy BM25.
+const B: f64 = 0.75;
+const LEGACY_B: f64 = 0.5;
+
+/// A scorer with the statistics of the index when the query began.
+pub struct Scoring {
+    scorer: Scorer,
+    documents: f64,
+    average_length: f64,
+}
+
+impl Scoring {
+    pub fn new(index: &Index, scorer: Scorer) -> Scoring {
+        let documents = index.documents.live.len().max(1) as f64;
+        Scoring { scorer, documents, average_length: index.text.total_length() as f64 / documents }
+    }
+
+    /// The inverse document frequency of a term that so many documents contain.
+    pub fn idf(&self, documents: usize) -> f64 {
+        let containing = (documents as f64).clamp(1.0, self.documents);
+        match self.scorer {
+            Scorer::Bm25Std => (1.0 + (self.documents - containing + 0.5) / (containing + 0.5)).ln(),
+            _ => (1.0 + (self.documents + 1.0) / containing).log2().floor(),
+        }
+    }
+
+    /// The score of one term in a document.
+    #[inline]
+    pub fn term(&self, index: &Index, doc: DocId, idf: f64, frequency: u32) -> f64 {
+        let frequency = f64::from(frequency);
+        if self.scorer != Scorer::Bm25Std {
+            return self.legacy_term(idf, frequency);
+        }
+        let length = f64::from(index.text.length(doc).total);
+        // In an index without text, every document has the average length.
+        let length_share = if self.average_length > 0.0 { B * length / self.average_length } else { B };
+        idf * frequency * K1_PLUS_ONE / (frequency + K1 * (1.0 - B + length_share))
+    }
+
+    /// The score of a condition on a number, a location or a missing field.
+    pub fn condition(&self) -> f64 {
+        self.legacy_term(1.0, 1.0)
+    }
+
+    /// The score of two alternatives that both match.
+    #[inline]
+    pub fn either(&self, left: f64, right: f64) -> f64 {
+        if self.scorer == Scorer::DisMax { left.max(right) } else { left + right }
+    }
+
+    /// The score of a document, from the sum of the query's operators. Never NaN.
+    #[inline]
+    pub fn finish(&self, root: &mut Operator, visit: &mut Visit<'_>, sum: f64) -> f64 {
+        let index = visit.index;
+        let own_score = *index.documents.scores.get(visit.doc);
+        let document_score = if own_score.is_nan() { index.schema.default_score } else { own_score };
+        let document_score = f64::from(document_score as f32);
+        let normalized = |norm: u32| if norm == 0 { 0.0 } else { sum * document_score / f64::from(norm) };
+        let score = match self.scorer {
+            Scorer::Bm25Std => sum * document_score,
+            Scorer::Bm25 => sum * document_score / slop(root, visit),
+            Scorer::TfIdf => normalized(index.text.length(visit.doc).frequency_max) / slop(root, visit),
+            Scorer::TfIdfDocNorm => normalized(index.text.length(visit.doc).total) / slop(root, visit),
+            Scorer::DisMax => sum,
+            Scorer::DocScore => document_score,
+        };
+        if score.is_nan() { 0.0 } else { score }
+    }
+
+    fn legacy_term(&self, idf: f64, frequency: f64) -> f64 {
+        match self.scorer {
+            Scorer::Bm25 => idf * frequency / (frequency + K1 * (1.0 - LEGACY_B + LEGACY_B * self.average_length)),
+            Scorer::TfIdf | Scorer::TfIdfDocNorm => idf * frequency,
+            Scorer::DisMax => frequency,
+            Scorer::Bm25Std | Scorer::DocScore => 0.0,
+        }
+    }
+}
+
+/// The penalty for words that lie far apart: the root of the summed squares of the least distances between successive
+/// parts of the query. Without any distance, it is the number of parts less one.
+fn slop(root: &mut Operator, visit: &mut Visit<'_>) -> f64 {
+    let (parts, count) = root.parts();
+    let (mut previous, mut squares) = (Vec::new(), 0.0);
+    for part in parts {
+        let mut positions = Vec::new();
+        part.positions(visit, &mut positions);
+        positions.sort_unstable();
+        if !positions.is_empty() {
+            squares += least_distance(&previous, &positions).map_or(0.0, |distance| (distance as f64).powi(2));
+            previous = positions;
+        }
+    }
+    if squares > 0.0 { f64::sqrt(squares).floor() } else { count.max(2) as f64 - 1.0 }
+}
+
+/// Both slices are ascending.
+fn least_distance(left: &[usize], right: &[usize]) -> Option<usize> {
+    let distances = left.iter().flat_map(|&position| {
+        let after = right.partition_point(|&other| other < position);
+        right.iter().skip(after.saturating_sub(1)).take(2).map(move |other| other.abs_diff(position))
+    });
+    distances.min()
+}

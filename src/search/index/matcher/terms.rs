@@ -1,0 +1,464 @@
+//! The operators on words and tags.
+
+use std::cmp::Reverse;
+use std::collections::BinaryHeap;
+use std::collections::binary_heap::PeekMut;
+use std::ops::Range;
+
+use smallvec::SmallVec;
+
+use super::Visit;
+use super::operator::Plan;
+use super::pattern::TermPattern;
+use super::score::Scoring;
+use crate::search::Budget;
+use crate::search::index::dictionary::{Dictionary, Posting, Postings, TermId};
+use crate::search::index::id_set::Bitmap;
+use crate::search::index::{DocId, Index, varint};
+use crate::search::query::Pattern;
+use crate::search::schema::FieldId;
+
+/// Checking one document's record takes about as long as testing this many terms of the dictionary.
+const TERMS_PER_RECORD: usize = 32;
+/// Looking up one document takes about as long as reading this many postings.
+const POSTINGS_PER_LOOKUP: usize = 32;
+const LOOKUP_NS: usize = 80;
+
+/// The dictionary of a term.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Source {
+    Words,
+    Stems,
+    Tags(FieldId),
+}
+
+pub enum Selector {
+    /// Distinct terms.
+    Exact(Vec<Vec<u8>>),
+    Pattern(TermPattern),
+}
+
+/// Matches the documents that have any of the selected terms in any of the fields.
+pub struct TermScan {
+    source: Source,
+    /// Ascending.
+    fields: Vec<FieldId>,
+    /// The fields' bits in `Posting::fields`.
+    field_bits: u8,
+    /// Is one of those bits shared with a field that is not asked for?
+    has_shared_bit: bool,
+    selector: Selector,
+    state: State,
+    terms: Vec<Term>,
+    posting_count: usize,
+    /// For each position in `terms` that has further postings, a lower bound of its next document.
+    queue: BinaryHeap<Reverse<(DocId, u32)>>,
+    /// The postings of the current window, by document, if scores are needed.
+    hits: Vec<Hit>,
+    next_hit: usize,
+    /// The ascending ids of the exact terms at a version of the index, for documents that are judged by their records.
+    resolved: Option<(u64, SmallVec<[TermId; 2]>)>,
+}
+
+enum State {
+    /// The selection of terms continues at this position among the exact terms, or at this id in the dictionary.
+    SelectingAt(usize),
+    /// It continues at this term, having tested so many.
+    SelectingFrom(Vec<u8>, usize),
+    Selected,
+    /// The pattern has too many terms, or the query too few candidates: each candidate's record is checked instead.
+    Abandoned,
+}
+
+struct Term {
+    id: TermId,
+    /// Computed on first use.
+    idf: Option<f64>,
+}
+
+struct Hit {
+    doc: DocId,
+    frequency: u8,
+    idf: f64,
+}
+
+/// Consecutive words within one value of a field.
+pub struct Phrase {
+    fields: Vec<FieldId>,
+    words: Vec<Vec<u8>>,
+    /// The encoded ids of the words at a version of the index; none if a word is unknown.
+    resolved: Option<(u64, Option<Vec<u8>>)>,
+}
+
+impl Selector {
+    /// The exact terms among the patterns.
+    pub fn exact<'a>(patterns: impl IntoIterator<Item = &'a Pattern>) -> Selector {
+        let exact = |pattern: &Pattern| if let Pattern::Exact(term) = pattern { Some(term.clone()) } else { None };
+        let mut terms: Vec<_> = patterns.into_iter().filter_map(exact).collect();
+        terms.sort_unstable();
+        terms.dedup();
+        Selector::Exact(terms)
+    }
+}
+
+impl Source {
+    fn dictionary(self, index: &Index) -> &Dictionary {
+        match self {
+            Source::Words => index.text.words(),
+            Source::Stems => index.text.stems(),
+            Source::Tags(field) => index.tags(field).expect("the compiler has checked the field").dictionary(),
+        }
+    }
+}
+
+impl TermScan {
+    pub fn new(index: &Index, source: Source, fields: &[FieldId], selector: Selector) -> TermScan {
+        let mut fields = fields.to_vec();
+        fields.sort_unstable();
+        let (mut field_bits, mut other_bits) = (0, 0);
+        for (id, field) in (0..).zip(index.text.fields()) {
+            *if fields.binary_search(&id).is_ok() { &mut field_bits } else { &mut other_bits } |= field.bit;
+        }
+        if let Source::Tags(_) = source {
+            (field_bits, other_bits) = (u8::MAX, 0);
+        }
+        let state = match &selector {
+            Selector::Pattern(pattern) if !pattern.prefix().is_empty() => {
+                State::SelectingFrom(pattern.prefix().to_vec(), 0)
+            }
+            _ => State::SelectingAt(0),
+        };
+        TermScan {
+            source,
+            fields,
+            field_bits,
+            has_shared_bit: field_bits & other_bits != 0,
+            selector,
+            state,
+            terms: Vec::new(),
+            posting_count: 0,
+            queue: BinaryHeap::new(),
+            hits: Vec::new(),
+            next_hit: 0,
+            resolved: None,
+        }
+    }
+
+    pub fn has_pattern(&self) -> bool {
+        matches!(self.selector, Selector::Pattern(_))
+    }
+
+    /// Selects the terms. None if the budget is spent first.
+    pub fn prepare(
+        &mut self,
+        index: &Index,
+        bound: usize,
+        expansions: &mut usize,
+        budget: &mut Budget,
+    ) -> Option<Plan> {
+        let dictionary = self.source.dictionary(index);
+        let selected = self.terms.len();
+        self.state = self.select(dictionary, bound.saturating_mul(TERMS_PER_RECORD), expansions, budget);
+        let documents = index.documents.live.len();
+        if let State::Abandoned = self.state {
+            (self.terms, self.queue) = Default::default();
+            return Some(Plan { estimate: documents, postings: 0, is_exact: false });
+        }
+        for (position, term) in (0..).zip(&self.terms).skip(selected) {
+            let postings = dictionary.postings(term.id);
+            self.posting_count += postings.len();
+            self.queue.extend(postings.first_from(0).map(|first| Reverse((first.doc, position))));
+        }
+        let postings = self.posting_count;
+        let plan = Plan { estimate: postings.min(documents), postings, is_exact: !self.has_shared_bit };
+        matches!(self.state, State::Selected).then_some(plan)
+    }
+
+    /// Appends to `terms`, and returns the next state.
+    fn select(
+        &mut self,
+        dictionary: &Dictionary,
+        tested_max: usize,
+        expansions: &mut usize,
+        budget: &mut Budget,
+    ) -> State {
+        let names = dictionary.terms();
+        // Returns false if the query has too many expansions.
+        let mut test = |terms: &mut Vec<Term>, pattern: &TermPattern, id: TermId, budget: &mut Budget| {
+            budget.spend(pattern.cost_ns(names.bytes(id)));
+            if pattern.matches(names.bytes(id)) {
+                let Some(left) = expansions.checked_sub(1) else { return false };
+                *expansions = left;
+                budget.spend(2 * LOOKUP_NS);
+                terms.push(Term { id, idf: None });
+            }
+            true
+        };
+        match (&self.selector, &self.state) {
+            (Selector::Exact(terms), &State::SelectingAt(start)) => {
+                for (position, term) in terms.iter().enumerate().skip(start) {
+                    if budget.is_spent() && position > start {
+                        return State::SelectingAt(position);
+                    }
+                    budget.spend(2 * LOOKUP_NS);
+                    self.terms.extend(names.find(term).map(|id| Term { id, idf: None }));
+                }
+            }
+            (Selector::Pattern(_), State::SelectingAt(_)) if names.len() > tested_max => return State::Abandoned,
+            (Selector::Pattern(pattern), &State::SelectingAt(start)) => {
+                for id in start as TermId..names.end() {
+                    if !test(&mut self.terms, pattern, id, budget) {
+                        return State::Abandoned;
+                    }
+                    if budget.is_spent() {
+                        return State::SelectingAt(id as usize + 1);
+                    }
+                }
+            }
+            (Selector::Pattern(pattern), State::SelectingFrom(from, start)) => {
+                let ids = dictionary.terms_from(from).take_while(|&id| names.bytes(id).starts_with(pattern.prefix()));
+                for (tested, id) in (*start..).zip(ids) {
+                    if budget.is_spent() && tested > *start {
+                        return State::SelectingFrom(names.bytes(id).to_vec(), tested);
+                    }
+                    if tested > tested_max || !test(&mut self.terms, pattern, id, budget) {
+                        return State::Abandoned;
+                    }
+                }
+            }
+            _ => {}
+        }
+        State::Selected
+    }
+
+    pub fn next_candidate(&self, from: DocId) -> Option<DocId> {
+        match self.state {
+            State::Abandoned => Some(from),
+            _ => self.queue.peek().map(|Reverse((next, _))| from.max(*next)),
+        }
+    }
+
+    /// Removes the candidates that have none of the terms.
+    pub fn retain(
+        &mut self,
+        index: &Index,
+        window: &Range<DocId>,
+        bitmap: &mut Bitmap,
+        scoring: Option<&Scoring>,
+        budget: &mut Budget,
+    ) {
+        if let State::Abandoned = self.state {
+            return;
+        }
+        let (dictionary, documents) = (self.source.dictionary(index), index.documents.live.len());
+        let candidates = std::mem::replace(bitmap, Bitmap::EMPTY);
+        let mut term_count = 0;
+        self.hits.clear();
+        self.next_hit = 0;
+        while let Some(mut top) = self.queue.peek_mut()
+            && top.0.0 < window.end
+        {
+            let term = &mut self.terms[top.0.1 as usize];
+            let postings = dictionary.postings(term.id);
+            let idf = scoring.map(|scoring| *term.idf.get_or_insert_with(|| scoring.idf(postings.len())));
+            let expected = postings.len() * window.len() / documents.max(1);
+            let next = read_window(postings, window, &candidates, expected, budget, |posting| {
+                if posting.fields & self.field_bits != 0 {
+                    bitmap.insert(posting.doc);
+                    self.hits.extend(idf.map(|idf| Hit { doc: posting.doc, frequency: posting.frequency, idf }));
+                }
+            });
+            match next {
+                Some(next) => top.0.0 = next,
+                None => drop(PeekMut::pop(top)),
+            }
+            term_count += 1;
+        }
+        if term_count > 1 {
+            budget.spend(15 * self.hits.len());
+            self.hits.sort_by_key(|hit| hit.doc);
+        }
+    }
+
+    /// The score if the document matches. With `is_known`, it is in the exact bitmap of the current window.
+    #[inline]
+    pub fn evaluate(&mut self, visit: &mut Visit<'_>, scoring: Option<&Scoring>, is_known: bool) -> Option<f64> {
+        let from_hits = scoring.filter(|_| is_known).and_then(|scoring| self.score_hits(visit, scoring));
+        from_hits.or_else(|| self.score_posting(visit, scoring).unwrap_or_else(|| self.score_record(visit, scoring)))
+    }
+
+    /// Looks a single word up in its postings, which is faster than reading a long text. None if they cannot tell.
+    fn score_posting(&self, visit: &mut Visit<'_>, scoring: Option<&Scoring>) -> Option<Option<f64>> {
+        let (Source::Words | Source::Stems, Selector::Exact(terms)) = (self.source, &self.selector) else {
+            return None;
+        };
+        let [word] = &terms[..] else { return None };
+        if self.has_shared_bit || !visit.expired_fields.is_empty() {
+            return None;
+        }
+        visit.cost_ns += 2 * LOOKUP_NS;
+        let dictionary = self.source.dictionary(visit.index);
+        let Some(postings) = dictionary.terms().find(word).map(|id| dictionary.postings(id)) else { return Some(None) };
+        let is_match = |posting: &Posting| posting.doc == visit.doc && posting.fields & self.field_bits != 0;
+        let Some(Posting { doc, frequency, .. }) = postings.first_from(visit.doc).filter(is_match) else {
+            return Some(None);
+        };
+        let score = |scoring: &Scoring| scoring.term(visit.index, doc, scoring.idf(postings.len()), frequency.into());
+        (frequency < u8::MAX).then(|| Some(scoring.map_or(0.0, score)))
+    }
+
+    /// None if a frequency has saturated. Documents come in ascending order.
+    #[inline]
+    fn score_hits(&mut self, visit: &mut Visit<'_>, scoring: &Scoring) -> Option<f64> {
+        let mut score = 0.0;
+        while let Some(hit) = self.hits.get(self.next_hit).filter(|hit| hit.doc <= visit.doc) {
+            self.next_hit += 1;
+            if hit.doc == visit.doc {
+                if hit.frequency == u8::MAX {
+                    return None;
+                }
+                visit.cost_ns += 6;
+                score = scoring.either(score, scoring.term(visit.index, hit.doc, hit.idf, hit.frequency.into()));
+            }
+        }
+        Some(score)
+    }
+
+    fn score_record(&mut self, visit: &mut Visit<'_>, scoring: Option<&Scoring>) -> Option<f64> {
+        let mut found = SmallVec::<[Occurrence; 8]>::new();
+        self.occurrences(visit, |occurrence| found.push(occurrence));
+        let Some(scoring) = scoring else { return found.iter().any(|found| found.is_in_fields).then_some(0.0) };
+        found.sort_unstable_by_key(|found| found.term);
+        let dictionary = self.source.dictionary(visit.index);
+        let terms = found.chunk_by(|left, right| left.term == right.term);
+        let scores = terms.filter(|all| all.iter().any(|found| found.is_in_fields)).map(|all| {
+            let frequency = all.iter().fold(0, |sum, found| found.frequency.saturating_add(sum));
+            scoring.term(visit.index, visit.doc, scoring.idf(dictionary.postings(all[0].term).len()), frequency)
+        });
+        scores.reduce(|left, right| scoring.either(left, right))
+    }
+
+    /// Appends the positions of the selected words in the document's text.
+    pub fn positions(&mut self, visit: &mut Visit<'_>, out: &mut Vec<usize>) {
+        if !matches!(self.source, Source::Tags(_)) {
+            self.occurrences(visit, |occurrence| out.push(occurrence.position));
+        }
+    }
+
+    /// Finds the selected terms in the document's record, in any field.
+    fn occurrences(&mut self, visit: &mut Visit<'_>, mut found: impl FnMut(Occurrence)) {
+        let (index, doc) = (visit.index, visit.doc);
+        let names = self.source.dictionary(index).terms();
+        let version = index.documents.version;
+        if let Selector::Exact(terms) = &self.selector
+            && self.resolved.as_ref().is_none_or(|(resolved_at, _)| *resolved_at != version)
+        {
+            let mut ids: SmallVec<_> = terms.iter().filter_map(|term| names.find(term)).collect();
+            ids.sort_unstable();
+            visit.cost_ns += LOOKUP_NS * terms.len();
+            self.resolved = Some((version, ids));
+        }
+        let exact = self.resolved.as_ref().map_or(&[][..], |(_, ids)| ids);
+        let mut cost_ns = 30;
+        let mut is_selected = |term: TermId| match &self.selector {
+            Selector::Exact(_) => {
+                cost_ns += 4;
+                exact.binary_search(&term).is_ok()
+            }
+            Selector::Pattern(pattern) => {
+                cost_ns += pattern.cost_ns(names.bytes(term));
+                pattern.matches(names.bytes(term))
+            }
+        };
+        if let Source::Tags(field) = self.source {
+            let is_in_fields = !visit.is_expired(field);
+            for term in index.tags(field).into_iter().flat_map(|tags| tags.tags(doc)).filter(|&id| is_selected(id)) {
+                found(Occurrence { term, position: 0, frequency: 1, is_in_fields });
+            }
+        } else {
+            let mut positions = 0..;
+            for (field, words) in index.text.values(doc) {
+                let is_in_fields = self.fields.binary_search(&field).is_ok() && !visit.is_expired(field);
+                let options = index.text.fields()[usize::from(field)];
+                for (word, position) in varint::ids(words).zip(&mut positions) {
+                    let (term, frequency) = match self.source {
+                        Source::Stems => (index.text.stem_of(word), options.stem_frequency),
+                        _ => (Some(word), options.word_frequency),
+                    };
+                    if let Some(term) = term.filter(|&term| is_selected(term) && frequency > 0) {
+                        found(Occurrence { term, position, frequency, is_in_fields });
+                    }
+                }
+            }
+        }
+        visit.cost_ns += cost_ns;
+    }
+}
+
+/// One occurrence of a term in a document.
+struct Occurrence {
+    term: TermId,
+    position: usize,
+    frequency: u32,
+    /// Is it in an unexpired field that the query asks for?
+    is_in_fields: bool,
+}
+
+/// Passes on the postings of the candidates. Returns a lower bound of the term's first document after the window.
+#[inline]
+fn read_window(
+    postings: &Postings,
+    window: &Range<DocId>,
+    candidates: &Bitmap,
+    expected: usize,
+    budget: &mut Budget,
+    mut found: impl FnMut(Posting),
+) -> Option<DocId> {
+    budget.spend(2 * LOOKUP_NS);
+    let lookups_max = expected / POSTINGS_PER_LOOKUP;
+    if lookups_max > 0 && candidates.members(window.start).nth(lookups_max).is_none() {
+        for doc in candidates.members(window.start) {
+            budget.spend(LOOKUP_NS);
+            postings.first_from(doc).filter(|posting| posting.doc == doc).into_iter().for_each(&mut found);
+        }
+        return Some(window.end);
+    }
+    for run in postings.runs_from(window.start) {
+        for (count, &posting) in run.iter().enumerate() {
+            if posting.doc >= window.end {
+                budget.spend(3 * count);
+                return Some(posting.doc);
+            }
+            if candidates.contains(posting.doc) {
+                found(posting);
+            }
+        }
+        budget.spend(3 * run.len());
+    }
+    None
+}
+
+impl Phrase {
+    pub fn new(fields: &[FieldId], words: &[Vec<u8>]) -> Phrase {
+        let mut fields = fields.to_vec();
+        fields.sort_unstable();
+        Phrase { fields, words: words.to_vec(), resolved: None }
+    }
+
+    pub fn occurs(&mut self, visit: &mut Visit<'_>) -> bool {
+        let (text, version) = (&visit.index.text, visit.index.documents.version);
+        if self.resolved.as_ref().is_none_or(|(resolved_at, _)| *resolved_at != version) {
+            let encoded = self.words.iter().try_fold(Vec::new(), |mut encoded, word| {
+                varint::push(&mut encoded, text.words().terms().find(word)? as usize);
+                Some(encoded)
+            });
+            visit.cost_ns += LOOKUP_NS * self.words.len();
+            self.resolved = Some((version, encoded));
+        }
+        let Some((_, Some(phrase))) = &self.resolved else { return false };
+        text.values(visit.doc).any(|(field, words)| {
+            visit.cost_ns += 100 + words.len() / 4;
+            self.fields.binary_search(&field).is_ok() && !visit.is_expired(field) && varint::contains(words, phrase)
+        })
+    }
+}

@@ -1,0 +1,57 @@
+//! The integers of per-document records: seven bits per byte, low bits first, with the high bit set on all but the last.
+
+pub fn push(out: &mut Vec<u8>, mut value: usize) {
+    while value >= 0x80 {
+        out.push(value as u8 | 0x80);
+        value >>= 7;
+    }
+    out.push(value as u8);
+}
+
+/// Consumes an integer. None at the end of the bytes.
+#[inline]
+pub fn take(bytes: &mut &[u8]) -> Option<usize> {
+    let (mut value, mut shift) = (0, 0);
+    loop {
+        let byte = *bytes.split_off_first()?;
+        value |= usize::from(byte & 0x7f) << shift;
+        if byte < 0x80 {
+            return Some(value);
+        }
+        shift += 7;
+    }
+}
+
+/// The ids in a sequence of integers.
+pub fn ids(mut bytes: &[u8]) -> impl Iterator<Item = u32> {
+    std::iter::from_fn(move || take(&mut bytes).map(|id| id as u32))
+}
+
+/// Does the sequence `haystack` contain the sequence `needle`?
+pub fn contains(haystack: &[u8], needle: &[u8]) -> bool {
+    let mut from = 0;
+    while let Some(offset) = memchr::memmem::find(&haystack[from..], needle) {
+        let start = from + offset;
+        if start == 0 || haystack[start - 1] < 0x80 {
+            return true;
+        }
+        from = start + 1;
+    }
+    false
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_sequence_does_not_match_from_the_middle_of_an_integer() {
+        let encode = |values: &[usize]| {
+            let mut bytes = Vec::new();
+            values.iter().for_each(|&value| push(&mut bytes, value));
+            bytes
+        };
+        assert!(!contains(&encode(&[5 << 7, 5]), &encode(&[5, 5])));
+        assert!(contains(&encode(&[5 << 7, 5, 5]), &encode(&[5, 5])));
+    }
+}
