@@ -17,6 +17,9 @@ use crate::resp::CommandError;
 use crate::search::arguments::{check_limit, excerpt, is_keyword};
 use crate::search::schema::{Field, FieldId, Schema};
 
+/// The most operands that move up into an enclosing operator of the same kind. Each level of nesting copies them.
+const FLATTENED_MAX: usize = 64;
+
 /// None stands for stop words, which the enclosing expression ignores.
 pub type Parsed = Result<Option<Node>, CommandError>;
 
@@ -85,7 +88,7 @@ impl<'a> Parser<'a> {
         let mut children = Vec::new();
         loop {
             match if self.is_dialect_1() { self.operand(scope)? } else { self.intersection(scope, b"")? } {
-                Some(Node::Or(nested)) => children.extend(nested),
+                Some(Node::Or(nested)) if nested.len() <= FLATTENED_MAX => children.extend(nested),
                 child => children.extend(child),
             }
             if !self.take(b'|') {
@@ -99,7 +102,7 @@ impl<'a> Parser<'a> {
         let mut children = Vec::new();
         loop {
             match if self.is_dialect_1() { self.union(scope)? } else { self.operand(scope)? } {
-                Some(Node::And(nested)) => children.extend(nested),
+                Some(Node::And(nested)) if nested.len() <= FLATTENED_MAX => children.extend(nested),
                 child => children.extend(child),
             }
             let continues = match self.peek() {
@@ -210,8 +213,8 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// The field that a token names. None if no document can match: the field is NOINDEX or, in dialect 1, it is unknown
-    /// or of another type.
+    /// The field that a token names. None if no document can match: the field is NOINDEX or, in dialect 1, it is
+    /// unknown or of another type.
     pub fn resolve(&self, name: Located<'_>, type_name: &str) -> Result<Option<(FieldId, &'a Field)>, CommandError> {
         match self.schema.field(&unescape(name.text())) {
             Some((id, field)) if field.kind.name() == type_name => Ok((!field.no_index).then_some((id, field))),
@@ -265,7 +268,8 @@ impl<'a> Parser<'a> {
 
     /// Is the next token this word, in any case?
     pub fn is_at_keyword(&self, keyword: &str) -> bool {
-        matches!(self.peek(), Token::Term(term) if term.form == Form::Bare && term.is_whole() && is_keyword(term.text, keyword))
+        let Token::Term(term) = self.peek() else { return false };
+        term.form == Form::Bare && term.is_whole() && is_keyword(term.text, keyword)
     }
 
     pub fn is_dialect_1(&self) -> bool {

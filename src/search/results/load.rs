@@ -1,5 +1,7 @@
 //! Reads the fields of a document as RETURN and LOAD show them.
 
+use std::convert::Infallible;
+
 use crate::base::number::{format_g, parse_f64};
 use crate::resp::CommandError;
 use crate::search::arguments::excerpt;
@@ -118,21 +120,30 @@ impl From<Value<'_>> for Loaded {
 /// The names and values of a hash, or a JSON document under the name `$`.
 pub fn all_fields(entry: EntryRef<'_>, now_ms: i64, dialect: u8) -> Vec<(Vec<u8>, Vec<u8>)> {
     let mut fields = Vec::new();
-    visit_fields(entry, now_ms, dialect, |name, value| fields.push((name.to_vec(), value.to_vec())));
+    let Ok(()) = visit_fields(entry, now_ms, dialect, |name, value| {
+        fields.push((name.to_vec(), value.to_vec()));
+        Ok::<_, Infallible>(())
+    });
     fields
 }
 
-/// As `all_fields`, without copies.
-pub fn visit_fields(entry: EntryRef<'_>, now_ms: i64, dialect: u8, mut visit: impl FnMut(&[u8], &[u8])) {
+/// As `all_fields`, without copies. Stops at the first error.
+pub fn visit_fields<E>(
+    entry: EntryRef<'_>,
+    now_ms: i64,
+    dialect: u8,
+    mut visit: impl FnMut(&[u8], &[u8]) -> Result<(), E>,
+) -> Result<(), E> {
     if let Some(hash) = HashRef::of(entry) {
         let (mut name, mut value) = (itoa::Buffer::new(), itoa::Buffer::new());
         for field in hash.iter().filter(|field| is_unexpired(field, now_ms)) {
-            visit(field.name.as_bytes(&mut name), field.value.as_bytes(&mut value));
+            visit(field.name.as_bytes(&mut name), field.value.as_bytes(&mut value))?;
         }
     } else if let Some(document) = json::read(entry) {
         let root = document.value();
-        visit(b"$", &if dialect >= ARRAY_DIALECT { array_text(&[root]) } else { root.to_text() });
+        visit(b"$", &if dialect >= ARRAY_DIALECT { array_text(&[root]) } else { root.to_text() })?;
     }
+    Ok(())
 }
 
 /// A number as RediSearch returns it: an integer in full, any other with 12 significant digits.

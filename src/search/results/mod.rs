@@ -1,5 +1,30 @@
-//! The results of queries.
+//! FT.SEARCH: its arguments, the selection of the best matches on each shard, and the reply.
+//!
+//! Every shard parses the same `Request` and runs a `Collector`, which yields a `Partial`. The coordinator passes the
+//! partial results to a `Merger`. Deliberately absent: highlighting, summaries, payloads and score explanations.
 
+mod collector;
 pub mod load;
+mod merger;
+mod request;
+mod row;
+#[cfg(test)]
+mod tests;
+mod top;
 
+pub use collector::Collector;
 pub use load::{Loaded, Projection, all_fields};
+pub use merger::Merger;
+pub use request::Request;
+pub use row::Partial;
+
+/// The largest offset and the largest count of LIMIT.
+pub const RESULTS_MAX: usize = 1_000_000;
+/// The most bytes of keys, sort values and fields that one shard holds for a query.
+pub const RESULT_BYTES_MAX: usize = 256 << 20;
+/// The most arguments of RETURN.
+pub const RETURN_ARGUMENTS_MAX: usize = 4096;
+/// The most keys of INKEYS.
+pub const INKEYS_MAX: usize = 65_536;
+/// The most FILTER and GEOFILTER options.
+pub const FILTERS_MAX: usize = 1024;

@@ -55,6 +55,9 @@ impl Schema {
         if self.skips_initial_scan {
             out.push("SKIPINITIALSCAN".into());
         }
+        if self.needs_maxtextfields() {
+            out.push("MAXTEXTFIELDS".into());
+        }
         out.push("SCHEMA".into());
         self.fields.iter().for_each(|field| field.push_arguments(&mut out));
         out
@@ -69,6 +72,11 @@ impl Schema {
         let mut out = vec!["SCHEMA".into(), "ADD".into()];
         added.iter().for_each(|field| field.push_arguments(&mut out));
         Some(out)
+    }
+
+    /// Does RediSearch need the option MAXTEXTFIELDS for this many TEXT fields?
+    pub(super) fn needs_maxtextfields(&self) -> bool {
+        self.text_field_count() > 32
     }
 
     /// The result of parsing its own arguments, which applies every limit and default.
@@ -96,7 +104,11 @@ impl Schema {
             self.fields.push(field);
             check_limit(self.fields.len(), FIELDS_MAX, "fields")?;
         }
-        check_limit(self.fields.iter().filter(|field| field.kind.is_text()).count(), TEXT_FIELDS_MAX, "TEXT fields")
+        check_limit(self.text_field_count(), TEXT_FIELDS_MAX, "TEXT fields")
+    }
+
+    fn text_field_count(&self) -> usize {
+        self.fields.iter().filter(|field| field.kind.is_text()).count()
     }
 }
 

@@ -31,8 +31,6 @@ const NO_TEXT_NUMBER: u64 = u16::MAX as u64;
 const NO_TIMEOUT: u64 = -1000_i64 as u64;
 /// RediSearch's default for the initial capacity and the block size of a vector index.
 const VECTOR_BLOCK_SIZE: u64 = 1024;
-/// The most TEXT fields that RediSearch allows without MAXTEXTFIELDS.
-const NARROW_TEXT_FIELDS_MAX: usize = 32;
 /// The length from which a list is certain to exceed the limits of an index.
 const LIST_ITEMS_MAX: usize = 4096;
 
@@ -205,7 +203,7 @@ fn index_flags(schema: &Schema) -> u64 {
     bits(&[
         (TERM_OFFSETS | FIELD_BITS | FREQUENCIES | BYTE_OFFSETS, true),
         (STOP_WORDS, schema.stop_words.is_some()),
-        (MAXTEXTFIELDS, schema.fields.iter().filter(|field| field.kind.is_text()).count() > NARROW_TEXT_FIELDS_MAX),
+        (MAXTEXTFIELDS, schema.needs_maxtextfields()),
         (SKIPINITIALSCAN, schema.skips_initial_scan),
         (FIELD_ALIASES, any(|field| field.name != field.identifier)),
         (VECTORS, any(|field| matches!(field.kind, FieldKind::Vector(_)))),
