@@ -1,4 +1,4 @@
-//! Points as the 52-bit geohashes of GEOADD, and the ranges of geohashes that cover a circle.
+//! Points as the 52-bit geohashes of GEOADD, and the geohashes that lie in a circle.
 
 use std::ops::RangeInclusive;
 
@@ -9,6 +9,44 @@ const STEP_MAX: u32 = 26;
 const COVER_CELLS: f64 = 6.0;
 /// Slightly less than the true length, so that a cover errs on the large side.
 const METRES_PER_DEGREE: f64 = 111_000.0;
+
+/// A circle on the globe, prepared for many tests.
+pub struct Circle {
+    centre: Point,
+    radius_m: f64,
+    /// Of the centre's latitude.
+    sine: f64,
+    cosine: f64,
+    /// The haversines of angles slightly less and slightly greater than the radius.
+    inner: f64,
+    outer: f64,
+}
+
+impl Circle {
+    pub fn new(centre: Point, radius_m: f64) -> Circle {
+        let on_meridian = |latitude| Point { longitude: 0.0, latitude };
+        let degrees = |metres: f64| (metres / on_meridian(0.0).distance(on_meridian(1.0))).clamp(0.0, 180.0);
+        let haversine = |metres| (degrees(metres).to_radians() / 2.0).sin().powi(2);
+        let (sine, cosine) = centre.latitude.to_radians().sin_cos();
+        Circle { centre, radius_m, sine, cosine, inner: haversine(radius_m - 1.0), outer: haversine(radius_m + 1.0) }
+    }
+
+    /// Taylor bounds of the haversine formula decide most points without trigonometry.
+    pub fn contains(&self, hash: f64) -> bool {
+        let point = Point::from_score(hash);
+        let north = (point.latitude - self.centre.latitude).to_radians();
+        let east = (point.longitude - self.centre.longitude).to_radians();
+        let (y, x) = (north * north / 4.0, east * east / 4.0);
+        // The cosine of the point's latitude is within `2 * y` of its tangent line.
+        let cosine = self.cosine - self.sine * north;
+        if y + self.cosine * (cosine + 2.0 * y) * x < self.inner {
+            return true;
+        }
+        let least_sine_squared = |square: f64| (square - square * square * (1.0 / 3.0)).max(0.0);
+        let least = least_sine_squared(y) + self.cosine * (cosine - 2.0 * y).max(0.0) * least_sine_squared(x);
+        least <= self.outer && self.centre.distance(point) <= self.radius_m
+    }
+}
 
 /// The geohash of a valid point, which a double holds exactly.
 pub fn encode(point: Point) -> f64 {
@@ -55,7 +93,7 @@ mod tests {
     use crate::base::rng::Rng;
 
     #[test]
-    fn a_cover_contains_the_points_on_its_circle() {
+    fn a_circle_and_its_cover_contain_the_points_on_its_edge() {
         let mut rng = Rng::new(1);
         for _ in 0..5000 {
             let mut signed = || rng.unit() * 2.0 - 1.0;
@@ -66,7 +104,11 @@ mod tests {
                 longitude: (centre.longitude + signed() * reach + 180.0).rem_euclid(360.0) - 180.0,
                 latitude: (centre.latitude + signed() * reach).clamp(-LATITUDE_MAX, LATITUDE_MAX),
             });
-            let ranges = cover(centre, centre.distance(Point::from_score(hash)));
+            let distance = centre.distance(Point::from_score(hash));
+            for radius_m in [0.5, 0.999, 1.0, 1.001, 2.0].map(|factor| factor * distance) {
+                assert_eq!(Circle::new(centre, radius_m).contains(hash), distance <= radius_m, "{centre:?} {hash}");
+            }
+            let ranges = cover(centre, distance);
             assert!(ranges.iter().any(|range| range.contains(&(hash as u64))), "{centre:?} {hash}");
             assert!(ranges.len() <= 49);
         }

@@ -156,8 +156,8 @@ impl Index {
 
     /// Brings the document of a covered key in line with its entry. Unchanged fields cost little.
     ///
-    /// No entry, or one of another type, removes the document. So does a value that cannot be indexed, which also counts
-    /// as a failure.
+    /// No entry, or one of another type, removes the document. So does a value that cannot be indexed, which also
+    /// counts as a failure.
     pub fn update(&mut self, key: &[u8], entry: Option<EntryRef<'_>>, budget: &mut Budget) {
         budget.spend(200);
         let Index { schema, extractor, documents, text, fields, .. } = self;

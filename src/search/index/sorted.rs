@@ -6,7 +6,8 @@ use smallvec::SmallVec;
 
 const CHUNK_ITEMS_MAX: usize = 256;
 
-/// The list. Each method takes a function that compares an item with the target, so the order may depend on outside data.
+/// The list. Each method takes a function that compares an item with the target, so the order may depend on outside
+/// data.
 #[derive(Clone)]
 pub struct SortedList<T> {
     /// None is empty.

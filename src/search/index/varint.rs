@@ -1,4 +1,8 @@
-//! The integers of per-document records: seven bits per byte, low bits first, with the high bit set on all but the last.
+//! The integers of per-document records: seven bits per byte, low bits first, with the high bit set on all but the
+//! last.
+
+/// For a needle of at most so many bytes, a linear-time search is not worth its setup.
+const SHORT_NEEDLE_BYTES_MAX: usize = 16;
 
 pub fn push(out: &mut Vec<u8>, mut value: usize) {
     while value >= 0x80 {
@@ -29,10 +33,17 @@ pub fn ids(mut bytes: &[u8]) -> impl Iterator<Item = u32> {
 
 /// Does the sequence `haystack` contain the sequence `needle`?
 pub fn contains(haystack: &[u8], needle: &[u8]) -> bool {
+    let starts_integer = |start: usize| start == 0 || haystack[start - 1] < 0x80;
+    if let [first, ..] = needle
+        && needle.len() <= SHORT_NEEDLE_BYTES_MAX
+    {
+        let mut starts = memchr::memchr_iter(*first, haystack);
+        return starts.any(|start| starts_integer(start) && haystack[start..].starts_with(needle));
+    }
     let mut from = 0;
     while let Some(offset) = memchr::memmem::find(&haystack[from..], needle) {
         let start = from + offset;
-        if start == 0 || haystack[start - 1] < 0x80 {
+        if starts_integer(start) {
             return true;
         }
         from = start + 1;
@@ -51,7 +62,10 @@ mod tests {
             values.iter().for_each(|&value| push(&mut bytes, value));
             bytes
         };
-        assert!(!contains(&encode(&[5 << 7, 5]), &encode(&[5, 5])));
-        assert!(contains(&encode(&[5 << 7, 5, 5]), &encode(&[5, 5])));
+        for len in [2, 2 * SHORT_NEEDLE_BYTES_MAX] {
+            let needle = encode(&vec![5; len]);
+            assert!(!contains(&[&encode(&[5 << 7]), &needle[1..]].concat(), &needle));
+            assert!(contains(&[&encode(&[5 << 7]), &needle[..]].concat(), &needle));
+        }
     }
 }

@@ -1,13 +1,14 @@
 //! KNN queries. The condition applies before the nearest documents are chosen.
 //!
-//! The condition is scanned first. If it has few matches, their distances are computed directly, which is exact. Once it
-//! has so many that a graph search is cheaper, the scan is abandoned, and the graph search tests the documents it meets.
+//! The condition is scanned first. If it has few matches, their distances are computed directly, which is exact. Once
+//! it has so many that a graph search is cheaper, the scan is abandoned, and the graph search tests the documents it
+//! meets.
 
 use std::collections::BinaryHeap;
 use std::ops::ControlFlow;
 
 use super::score::Scoring;
-use super::{Filter, Match, Origin, expired_fields};
+use super::{Filter, Match, Origin, due_expiries, is_field_expired};
 use crate::search::index::numbers::{key_of, number_of};
 use crate::search::index::{DocId, Index};
 use crate::search::query::{Knn, Node};
@@ -65,7 +66,8 @@ impl KnnSearch {
                 Phase::Whole(Box::new(Nearest::new(vectors, probe, k, ef_runtime)))
             }
             Some((vectors, probe)) => {
-                // With n of N documents accepted, the graph makes N / n times its usual comparisons, against n directly.
+                // With n of N documents accepted, the graph makes N / n times its usual comparisons, against n
+                // directly.
                 let break_even = graph_ef(index, knn)
                     .map(|ef| ef.saturating_mul(COMPARISONS_PER_EF).saturating_mul(vectors.len()).isqrt())
                     .filter(|&count| count < vectors.len() / 2);
@@ -98,7 +100,9 @@ impl KnnSearch {
     ) -> Progress {
         let Some(vectors) = index.vectors(self.field) else { return Progress::Done };
         let field = self.field;
-        let has_vector = |doc| vectors.contains(doc) && !expired_fields(index, doc, scope.now_ms).contains(&field);
+        let has_vector = |doc| {
+            vectors.contains(doc) && !is_field_expired(due_expiries(index, doc, scope.now_ms), field, scope.now_ms)
+        };
         loop {
             match &mut self.phase {
                 Phase::Direct(direct) if direct.is_batch_complete => {

@@ -5,7 +5,8 @@
 //! (phrases, distances), and to score them. The position of a query is thus only the next document id.
 //!
 //! The index may change between steps. Bitmaps and term ids stay valid for every document that has not changed since
-//! the query began. A document that has changed is judged by its own records instead, and one that was added is skipped.
+//! the query began. A document that has changed is judged by its own records instead, and one that was added is
+//! skipped.
 
 mod knn;
 mod operator;
@@ -15,8 +16,6 @@ mod score;
 mod terms;
 
 use std::ops::{ControlFlow, Range};
-
-use smallvec::SmallVec;
 
 use super::id_set::{BLOCK_IDS, Bitmap};
 use super::{DocId, Index};
@@ -70,7 +69,9 @@ struct Visit<'a> {
     doc: DocId,
     /// Do the operators' bitmaps apply to the document?
     has_bitmaps: bool,
-    expired_fields: &'a [FieldId],
+    /// Empty unless a field has expired.
+    due_expiries: &'a [(FieldId, i64)],
+    now_ms: i64,
     distances: &'a mut [f64],
     cost_ns: usize,
 }
@@ -198,7 +199,7 @@ impl Filter {
             let expiring = documents.has_field_expiries.block(start).members(self.window.start);
             for doc in expiring.take_while(|doc| self.window.contains(doc)) {
                 budget.spend(10);
-                if !expired_fields(index, doc, scope.now_ms).is_empty() {
+                if !due_expiries(index, doc, scope.now_ms).is_empty() {
                     self.candidates.insert(doc);
                 }
             }
@@ -207,7 +208,7 @@ impl Filter {
     }
 
     /// The score of a document if it matches, and the estimated time of the check.
-    #[inline]
+    #[inline(always)]
     fn visit(
         &mut self,
         index: &Index,
@@ -230,14 +231,14 @@ impl Filter {
         if scope.now_ms > documents.expiries.get(doc).0 {
             return (None, cost_ns);
         }
-        let expired_fields = expired_fields(index, doc, scope.now_ms);
-        has_bitmaps &= expired_fields.is_empty();
+        let due_expiries = due_expiries(index, doc, scope.now_ms);
+        has_bitmaps &= due_expiries.is_empty();
 
         let mut score = Some(0.0);
         if !has_bitmaps || scoring.is_some() || self.root.needs_visit() {
             self.distances.fill(f64::NAN);
-            let (expired_fields, distances) = (&expired_fields[..], &mut self.distances[..]);
-            let mut visit = Visit { index, doc, has_bitmaps, expired_fields, distances, cost_ns };
+            let (now_ms, distances) = (scope.now_ms, &mut self.distances[..]);
+            let mut visit = Visit { index, doc, has_bitmaps, due_expiries, now_ms, distances, cost_ns };
             score = self.root.evaluate(&mut visit, scoring);
             if let (Some(sum), Some(scoring)) = (score, scoring) {
                 score = Some(scoring.finish(&mut self.root, &mut visit, sum));
@@ -251,17 +252,20 @@ impl Filter {
     }
 }
 
-/// The indexed hash fields of a document that have expired but have not been removed yet.
+/// Has this indexed hash field expired, without having been removed yet?
+fn is_field_expired(expiries: &[(FieldId, i64)], field: FieldId, now_ms: i64) -> bool {
+    expiries.binary_search_by_key(&field, |(id, _)| *id).is_ok_and(|position| now_ms > expiries[position].1)
+}
+
+/// The expiry times of a document's indexed hash fields if any of them has passed, and otherwise none.
 #[inline]
-fn expired_fields(index: &Index, doc: DocId, now_ms: i64) -> SmallVec<[FieldId; 8]> {
-    match index.documents.field_expiries.get(doc) {
-        Some(expiries) => expiries.iter().filter(|(_, at)| now_ms > *at).map(|(field, _)| *field).collect(),
-        None => SmallVec::new(),
-    }
+fn due_expiries(index: &Index, doc: DocId, now_ms: i64) -> &[(FieldId, i64)] {
+    let expiries = index.documents.field_expiries.get(doc).as_deref();
+    expiries.filter(|expiries| expiries.iter().any(|(_, at)| now_ms > *at)).unwrap_or_default()
 }
 
 impl Visit<'_> {
     fn is_expired(&self, field: FieldId) -> bool {
-        self.expired_fields.binary_search(&field).is_ok()
+        is_field_expired(self.due_expiries, field, self.now_ms)
     }
 }

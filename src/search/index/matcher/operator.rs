@@ -330,7 +330,12 @@ impl Operator {
         if is_known && scoring.is_none() {
             return Some(0.0);
         }
-        Some(self.weight * self.kind.evaluate(visit, scoring, is_known)?)
+        // The most common operator is dispatched here, so that it is inlined into the scan.
+        let score = match &mut self.kind {
+            Kind::Terms(scan) => scan.evaluate(visit, scoring, is_known),
+            kind => kind.evaluate(visit, scoring, is_known),
+        };
+        Some(self.weight * score?)
     }
 
     /// The parts of a query whose distances from each other lower the legacy scores, and how many parts count.

@@ -8,16 +8,17 @@ use std::ops::{Bound, Range, RangeInclusive};
 use super::Visit;
 use super::operator::Plan;
 use crate::search::Budget;
+use crate::search::index::geohash::{self, Circle};
 use crate::search::index::id_set::{Bitmap, IdSet};
 use crate::search::index::numbers::{NumberIndex, key_of, number_of};
 use crate::search::index::sorted::KeyedId;
-use crate::search::index::{DocId, Index, geohash};
+use crate::search::index::{DocId, Index};
 use crate::search::schema::FieldId;
 use crate::types::geo::Point;
 
 /// A numeric range is narrow if it holds at most one in so many documents.
 const NARROW_SHARE: usize = 4;
-const DISTANCE_NS: usize = 80;
+const DISTANCE_NS: usize = 40;
 
 pub struct RangeScan {
     field: FieldId,
@@ -29,8 +30,7 @@ pub struct RangeScan {
 
 enum Condition {
     Between(RangeInclusive<f64>),
-    /// A centre and a radius in metres.
-    Within(Point, f64),
+    Within(Circle),
 }
 
 enum Access {
@@ -56,7 +56,12 @@ impl RangeScan {
     pub fn within(field: FieldId, centre: Point, radius_m: f64) -> RangeScan {
         let cover = if centre.is_valid() && radius_m >= 0.0 { geohash::cover(centre, radius_m) } else { Vec::new() };
         let spans = cover.iter().rev().map(|hashes| span(*hashes.start() as f64, *hashes.end() as f64)).collect();
-        RangeScan { field, condition: Condition::Within(centre, radius_m), spans, access: Access::Undecided }
+        RangeScan {
+            field,
+            condition: Condition::Within(Circle::new(centre, radius_m)),
+            spans,
+            access: Access::Undecided,
+        }
     }
 
     /// None if the budget is spent first.
@@ -126,7 +131,7 @@ impl Condition {
     fn accepts(&self, value: f64) -> bool {
         match self {
             Condition::Between(range) => range.contains(&value),
-            Condition::Within(centre, radius_m) => centre.distance(Point::from_score(value)) <= *radius_m,
+            Condition::Within(circle) => circle.contains(value),
         }
     }
 }

@@ -288,12 +288,13 @@ impl TermScan {
     }
 
     /// Looks a single word up in its postings, which is faster than reading a long text. None if they cannot tell.
+    #[inline(never)]
     fn score_posting(&self, visit: &mut Visit<'_>, scoring: Option<&Scoring>) -> Option<Option<f64>> {
         let (Source::Words | Source::Stems, Selector::Exact(terms)) = (self.source, &self.selector) else {
             return None;
         };
         let [word] = &terms[..] else { return None };
-        if self.has_shared_bit || !visit.expired_fields.is_empty() {
+        if self.has_shared_bit || !visit.due_expiries.is_empty() {
             return None;
         }
         visit.cost_ns += 2 * LOOKUP_NS;
@@ -324,6 +325,7 @@ impl TermScan {
         Some(score)
     }
 
+    #[inline(never)]
     fn score_record(&mut self, visit: &mut Visit<'_>, scoring: Option<&Scoring>) -> Option<f64> {
         let mut found = SmallVec::<[Occurrence; 8]>::new();
         self.occurrences(visit, |occurrence| found.push(occurrence));

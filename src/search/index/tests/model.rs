@@ -351,9 +351,10 @@ impl Document {
                     _ => matches_pattern(pattern, word),
                 })
             }),
-            Node::Phrase { fields, words } => fields.iter().flat_map(|field| self.values(*field)).any(|value| {
-                value.words().windows(words.len()).any(|run| run.iter().map(String::as_bytes).eq(words))
-            }),
+            Node::Phrase { fields, words } => fields
+                .iter()
+                .flat_map(|field| self.values(*field))
+                .any(|value| value.words().windows(words.len()).any(|run| run.iter().map(String::as_bytes).eq(words))),
             Node::Tag { field, patterns } => {
                 words(field).any(|tag| patterns.iter().any(|pattern| matches_pattern(pattern, tag)))
             }
@@ -362,7 +363,8 @@ impl Document {
             }
             &Node::Geo { field, longitude, latitude, radius_m } => self.values(field).iter().any(|value| {
                 let stored = |point: &Point| Point::from_score(point.score() as f64);
-                matches!(value, Value::Place(point) if Point { longitude, latitude }.distance(stored(point)) <= radius_m)
+                let centre = Point { longitude, latitude };
+                matches!(value, Value::Place(point) if centre.distance(stored(point)) <= radius_m)
             }),
             Node::Missing(field) => self.values(*field).is_empty(),
             Node::VectorRange { vector, radius, .. } => self.distance(vector).is_some_and(|found| found <= *radius),
