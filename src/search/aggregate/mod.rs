@@ -1,1 +1,102 @@
-//! .
+//! FT.AGGREGATE: a pipeline of steps over the rows of the matching documents.
+//!
+//! Each shard's `Collector` runs the steps up to the first GROUPBY, SORTBY or LIMIT, and that step on its own rows, so
+//! its `Partial` holds reducer states or the best rows only. The `Merger` completes that step and runs the others. A
+//! KNN query has an implicit first step that keeps the k nearest rows, so its whole pipeline runs in the merger.
+//!
+//! Deliberately absent: the table of cursors and all timing, which belong to the caller.
+
+mod arguments;
+mod arrange;
+mod collector;
+mod expression;
+mod group;
+mod merger;
+mod plan;
+mod records;
+mod reducer;
+#[cfg(test)]
+mod tests;
+mod value;
+
+use super::query::{Query, QueryOptions};
+use super::schema::Schema;
+use crate::resp::CommandError;
+
+use arguments::Arguments;
+pub use collector::Collector;
+pub use merger::Merger;
+use plan::Plan;
+pub use records::Partial;
+
+/// The most rows of a reply without a cursor, of a sort, and of a GROUPBY; also the most values of a TOLIST.
+pub const ROWS_MAX: usize = 1_000_000;
+/// The most bytes that a result, a sort or a GROUPBY may hold.
+pub const BYTES_MAX: usize = 256 << 20;
+/// The most bytes of one row.
+pub const ROW_BYTES_MAX: usize = 64 << 20;
+/// The most bytes that functions, comparisons and grouping may read or produce for one row.
+pub const ROW_WORK_MAX: usize = 16 << 20;
+/// The most steps of a pipeline, and the most GROUPBY steps among them.
+pub const STEPS_MAX: usize = 256;
+pub const GROUPINGS_MAX: usize = 16;
+/// The most properties of a row, and the most arguments of a step.
+pub const PROPERTIES_MAX: usize = 1024;
+/// The most bytes of all expressions of a request.
+pub const EXPRESSION_BYTES_MAX: usize = 128 << 10;
+/// The deepest nesting in an expression.
+pub const EXPRESSION_DEPTH_MAX: usize = 64;
+/// The most values of a RANDOM_SAMPLE.
+pub const SAMPLE_LEN_MAX: usize = 1000;
+
+/// A parsed FT.AGGREGATE command.
+pub struct Request {
+    query: Query,
+    options: QueryOptions,
+    cursor: Option<CursorOptions>,
+    plan: Plan,
+}
+
+/// The arguments of WITHCURSOR.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct CursorOptions {
+    /// The number of rows in a page.
+    pub count: usize,
+    /// The idle time after which the cursor may be deleted.
+    pub max_idle_ms: u64,
+}
+
+impl Request {
+    /// Parses the arguments from the query text on.
+    pub fn parse(schema: &Schema, argv: &[&[u8]]) -> Result<Request, CommandError> {
+        let Some(text) = argv.first() else { return Err(error("No query string provided")) };
+        let arguments = Arguments::parse(argv)?;
+        let query = Query::parse(text, schema, &arguments.options)?;
+        let plan = Plan::new(schema, &query, &arguments)?;
+        Ok(Request { query, options: arguments.options, cursor: arguments.cursor, plan })
+    }
+
+    /// The argument of TIMEOUT.
+    pub fn timeout_ms(&self) -> Option<u64> {
+        self.options.timeout_ms
+    }
+
+    /// The arguments of WITHCURSOR.
+    pub fn cursor(&self) -> Option<CursorOptions> {
+        self.cursor
+    }
+
+    /// The most rows of the result. With a cursor only its bytes are limited.
+    fn rows_max(&self) -> usize {
+        if self.cursor.is_some() { usize::MAX } else { ROWS_MAX }
+    }
+}
+
+/// An error without a code, as RediSearch sends them.
+fn error(text: impl Into<std::borrow::Cow<'static, str>>) -> CommandError {
+    CommandError::coded(text)
+}
+
+fn malformed() -> CommandError {
+    CommandError::err("malformed partial aggregation result")
+}

@@ -100,6 +100,9 @@ fn the_graph_finds_most_neighbours_before_and_after_churn() {
             }
             index.check_invariants();
             sizes.push(index.memory_bytes());
+            // A scan would need more than one step.
+            let mut search = Nearest::new(&index, probe(&index, &vector(&mut rng, DIM)), 10, Some(30));
+            assert!(search.step(&index, &mut |_| true, &mut Budget(1)).is_some());
             let filters: [fn(u32) -> bool; 3] = [|_| true, |doc| doc % 2 == 0, |doc| doc % 90 == 0];
             for accepts in filters {
                 let mut hits = 0;

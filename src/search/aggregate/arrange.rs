@@ -1,0 +1,151 @@
+//! SORTBY and LIMIT: a bounded heap of encoded rows, or a window on the rows as they arrive.
+
+use std::cmp::Ordering;
+use std::collections::BinaryHeap;
+
+use super::ROWS_MAX;
+use super::plan::ID_SLOT;
+use super::records::check_bytes;
+use super::value::Value;
+use crate::resp::CommandError;
+use crate::search::arguments::check_limit;
+use crate::search::{Budget, Progress};
+
+/// The estimated time of an operation on the heap.
+const HEAP_NS: usize = 150;
+
+/// A step that keeps a range of the rows.
+pub struct Arrange {
+    /// None if the rows keep their order.
+    pub keys: Option<Vec<SortKey>>,
+    pub offset: usize,
+    pub count: usize,
+    /// If false, the rows after the range are not counted, so a shard stops at the end of the range.
+    pub counts_all: bool,
+}
+
+#[derive(Clone, Copy)]
+pub struct SortKey {
+    pub slot: usize,
+    pub is_descending: bool,
+}
+
+/// The first rows in sort order.
+#[derive(Default)]
+pub struct Sorter {
+    /// The last row is on top.
+    heap: BinaryHeap<Entry>,
+    /// Rows taken from the heap, last first.
+    sorted: Vec<Entry>,
+    bytes: usize,
+    /// The sort key of the row that was last offered.
+    buffer: Vec<u8>,
+}
+
+/// A sort key that ends with the row's identifier, followed by the row.
+pub struct Entry {
+    bytes: Box<[u8]>,
+    key_len: usize,
+}
+
+impl Arrange {
+    /// The position after the last row of the range.
+    pub fn end(&self) -> usize {
+        self.offset.saturating_add(self.count)
+    }
+}
+
+impl Sorter {
+    /// May a row be among the first `capacity`? Only the slots of `keys` are read.
+    pub fn offer(
+        &mut self,
+        keys: &[SortKey],
+        capacity: usize,
+        row: &[Value],
+        budget: &mut Budget,
+    ) -> Result<bool, CommandError> {
+        self.buffer.clear();
+        for key in keys {
+            row[key.slot].encode_sort_key(key.is_descending, &mut self.buffer)?;
+        }
+        budget.spend(20 + self.buffer.len());
+        Ok(self.heap.len() < capacity || self.heap.peek().is_some_and(|last| &self.buffer[..] <= last.key()))
+    }
+
+    /// Adds the row that was last offered, and drops the last row if there are more than `capacity`.
+    pub fn insert(&mut self, capacity: usize, row: &[Value], budget: &mut Budget) -> Result<(), CommandError> {
+        row[ID_SLOT].encode(&mut self.buffer)?;
+        let key_len = self.buffer.len();
+        row.iter().try_for_each(|value| value.encode(&mut self.buffer))?;
+        budget.spend(HEAP_NS + self.buffer.len());
+        let entry = Entry { bytes: self.buffer[..].into(), key_len };
+        self.bytes += entry.size();
+        self.heap.push(entry);
+        if self.heap.len() > capacity {
+            self.take_last();
+        }
+        check_limit(self.heap.len(), ROWS_MAX, "sorted rows")?;
+        check_bytes(self.bytes)
+    }
+
+    /// Takes the last row in sort order.
+    pub fn take_last(&mut self) -> Option<Entry> {
+        self.heap.pop().inspect(|entry| self.bytes -= entry.size())
+    }
+
+    /// Prepares `take_first`.
+    pub fn sort(&mut self, budget: &mut Budget) -> Progress {
+        while let Some(entry) = self.heap.pop() {
+            self.sorted.push(entry);
+            budget.spend(HEAP_NS);
+            if budget.is_spent() {
+                return Progress::More;
+            }
+        }
+        Progress::Done
+    }
+
+    /// Takes the first row in sort order, once `sort` is done.
+    pub fn take_first(&mut self) -> Option<Entry> {
+        self.sorted.pop().inspect(|entry| self.bytes -= entry.size())
+    }
+
+    pub fn memory_bytes(&self) -> usize {
+        self.bytes
+    }
+}
+
+impl Entry {
+    /// The encoded row.
+    pub fn row(&self) -> &[u8] {
+        &self.bytes[self.key_len..]
+    }
+
+    fn key(&self) -> &[u8] {
+        &self.bytes[..self.key_len]
+    }
+
+    fn size(&self) -> usize {
+        size_of::<Entry>() + self.bytes.len()
+    }
+}
+
+impl Ord for Entry {
+    fn cmp(&self, other: &Entry) -> Ordering {
+        self.key().cmp(other.key())
+    }
+}
+
+impl PartialOrd for Entry {
+    fn partial_cmp(&self, other: &Entry) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl PartialEq for Entry {
+    fn eq(&self, other: &Entry) -> bool {
+        self.key() == other.key()
+    }
+}
+
+impl Eq for Entry {}

@@ -1,0 +1,298 @@
+//! The pipeline with its names resolved. A row is an array of values, and a property is a slot in it. Each GROUPBY
+//! starts a new array. No step overwrites a slot, so a field may be loaded at any time before its first use.
+
+use super::arguments::{Arguments, Arrangement, Clause, Reduction};
+use super::arrange::{Arrange, SortKey};
+use super::expression::Expression;
+use super::group::Group;
+use super::reducer::{Operation, Reducer};
+use super::value::{Value, Work};
+use super::{PROPERTIES_MAX, error};
+use crate::resp::CommandError;
+use crate::search::arguments::{check_limit, excerpt};
+use crate::search::query::Query;
+use crate::search::results::Projection;
+use crate::search::schema::{Field, FieldId, FieldKind, KeyType, Schema};
+
+/// The slot that identifies a row and breaks ties in sorts: the key of a document, or the properties of a group.
+pub const ID_SLOT: usize = 0;
+/// The number of rows that SORTBY keeps if it has neither MAX nor LIMIT.
+const SORTED_ROWS_DEFAULT: usize = 10;
+/// From this dialect on, a JSON path yields the array of all its matches.
+const ARRAY_DIALECT: u8 = 3;
+
+pub struct Plan {
+    pub loads: Vec<Load>,
+    /// The number of slots of a document's row.
+    pub width: usize,
+    pub steps: Vec<Step>,
+    /// The properties of the result, in the order of the reply.
+    pub columns: Vec<Column>,
+    /// For `LOAD *`: the slot of the result that lists the names and values of all fields.
+    pub all_fields: Option<usize>,
+    /// The step whose number of input rows is the reply's total. If None, the total is the number of result rows.
+    pub counted_step: Option<usize>,
+}
+
+pub enum Step {
+    Apply { expression: Expression, slot: usize },
+    Filter(Expression),
+    Arrange(Arrange),
+    Group(Group),
+}
+
+pub struct Column {
+    pub name: Vec<u8>,
+    pub slot: usize,
+}
+
+/// A slot that is filled from the document.
+pub struct Load {
+    pub slot: usize,
+    pub source: Source,
+    /// Whether a step reads the slot. Other slots are filled only for rows that pass the shard's steps.
+    pub is_read: bool,
+}
+
+pub enum Source {
+    Key,
+    Score,
+    /// The distance with this alias.
+    Distance(Vec<u8>),
+    /// The value that the index holds for sorting.
+    Stored(FieldId),
+    /// A field of the document. With `is_array`, its text is the JSON array of the matches of a path.
+    Document {
+        projection: Projection,
+        is_array: bool,
+    },
+    AllFields,
+}
+
+struct Planner<'a> {
+    schema: &'a Schema,
+    arguments: &'a Arguments<'a>,
+    plan: Plan,
+    /// The number of slots of the current rows.
+    width: usize,
+    is_grouped: bool,
+}
+
+impl Plan {
+    pub fn new(schema: &Schema, query: &Query, arguments: &Arguments<'_>) -> Result<Plan, CommandError> {
+        let (loads, steps, columns) = (Vec::new(), Vec::new(), Vec::new());
+        let plan = Plan { loads, width: 0, steps, columns, all_fields: None, counted_step: None };
+        let mut planner = Planner { schema, arguments, plan, width: 0, is_grouped: false };
+        planner.add_query(query)?;
+        for clause in &arguments.clauses {
+            planner.add_clause(clause)?;
+        }
+        let mut plan = planner.plan;
+        if planner.is_grouped {
+            plan.loads.retain(|load| load.is_read || load.slot == ID_SLOT);
+        }
+        Ok(plan)
+    }
+
+    /// The first step that needs the rows of all shards, or the number of steps.
+    pub fn split(&self) -> usize {
+        let is_row_wise = |step: &&Step| matches!(step, Step::Apply { .. } | Step::Filter(_));
+        self.steps.iter().take_while(is_row_wise).count()
+    }
+
+    /// The number of slots of the rows that reach a step.
+    pub fn width_at(&self, index: usize) -> usize {
+        let width = |step: &Step| if let Step::Group(group) = step { Some(group.width) } else { None };
+        self.steps[..index].iter().rev().find_map(width).unwrap_or(self.width)
+    }
+}
+
+impl Step {
+    /// Runs the step on a row if it is APPLY or FILTER. False if the row is filtered out.
+    pub fn evaluate(&self, row: &mut [Value], work: &mut Work) -> Result<bool, CommandError> {
+        match self {
+            Step::Apply { expression, slot } => row[*slot] = expression.evaluate(row, work)?,
+            Step::Filter(expression) => return Ok(expression.evaluate(row, work)?.is_true()),
+            Step::Arrange(_) | Step::Group(_) => {}
+        }
+        Ok(true)
+    }
+}
+
+impl Planner<'_> {
+    /// Adds the properties that need no LOAD, and the step that chooses the nearest rows.
+    fn add_query(&mut self, query: &Query) -> Result<(), CommandError> {
+        self.add_load(Source::Key)?;
+        for alias in query.distance_aliases() {
+            self.load_column(alias, Source::Distance(alias.to_vec()))?;
+        }
+        if let Some(knn) = &query.knn {
+            let nearest = Arrangement { keys: Some(vec![(&knn.alias, false)]), offset: 0, count: Some(knn.k) };
+            let step = Step::Arrange(self.arrange(&nearest)?);
+            self.plan.steps.push(step);
+        }
+        if self.arguments.adds_scores {
+            self.load_column(b"__score", Source::Score)?;
+        }
+        if self.arguments.loads_all {
+            self.plan.all_fields = Some(self.add_load(Source::AllFields)?);
+        }
+        Ok(())
+    }
+
+    fn add_clause(&mut self, clause: &Clause<'_>) -> Result<(), CommandError> {
+        let step = match clause {
+            Clause::Load { path, name } => {
+                let is_stored = |slot| self.load(slot).is_some_and(|load| matches!(load.source, Source::Stored(_)));
+                // An explicit LOAD shows the original text, not the form that an earlier step sorted by.
+                if self.column(name).is_none_or(is_stored) {
+                    self.load_column(name, self.source(path)?)?;
+                }
+                return Ok(());
+            }
+            Clause::Apply { expression, name } => {
+                let expression = self.expression(expression)?;
+                let slot = self.add_slot()?;
+                self.set_column(name, slot);
+                Step::Apply { expression, slot }
+            }
+            Clause::Filter(expression) => Step::Filter(self.expression(expression)?),
+            Clause::Arrange(arrangement) => {
+                self.plan.counted_step = Some(self.plan.steps.len());
+                Step::Arrange(self.arrange(arrangement)?)
+            }
+            Clause::Group { properties, reductions } => return self.add_group(properties, reductions),
+        };
+        self.plan.steps.push(step);
+        Ok(())
+    }
+
+    fn expression(&mut self, text: &[u8]) -> Result<Expression, CommandError> {
+        Expression::parse(text, &mut |name| {
+            self.read(name)?.ok_or_else(|| property_error(name, "not loaded nor in pipeline"))
+        })
+    }
+
+    fn arrange(&mut self, arrangement: &Arrangement<'_>) -> Result<Arrange, CommandError> {
+        let key = |&(name, is_descending): &(&[u8], bool)| {
+            let slot = self.read(name)?.ok_or_else(|| property_error(name, "not loaded nor in schema"))?;
+            Ok::<_, CommandError>(SortKey { slot, is_descending })
+        };
+        let keys = arrangement.keys.as_ref().map(|keys| keys.iter().map(key).collect()).transpose()?;
+        let count = arrangement.count.unwrap_or(SORTED_ROWS_DEFAULT);
+        let counts_all = keys.is_some() || count == 0 || self.arguments.with_count || self.is_grouped;
+        Ok(Arrange { keys, offset: arrangement.offset, count, counts_all })
+    }
+
+    fn add_group(&mut self, properties: &[&[u8]], reductions: &[Reduction<'_>]) -> Result<(), CommandError> {
+        let key = |name: &&[u8]| self.read(name)?.ok_or_else(|| error(format!("No such property `{}`", excerpt(name))));
+        let keys = properties.iter().map(key).collect::<Result<_, _>>()?;
+        let reducers = reductions.iter().map(|reduction| self.reducer(reduction)).collect::<Result<_, _>>()?;
+        self.plan.steps.push(Step::Group(Group { keys, reducers, width: ID_SLOT + 1 }));
+        self.plan.columns.clear();
+        (self.plan.all_fields, self.plan.counted_step, self.width, self.is_grouped) = (None, None, ID_SLOT + 1, true);
+        for name in properties.iter().copied().chain(reductions.iter().map(|reduction| &reduction.name[..])) {
+            if self.column(name).is_some() {
+                return Err(property_error(name, "specified more than once"));
+            }
+            let slot = self.add_slot()?;
+            self.set_column(name, slot);
+        }
+        Ok(())
+    }
+
+    fn reducer(&mut self, reduction: &Reduction<'_>) -> Result<Reducer, CommandError> {
+        if reduction.by.is_some() || matches!(reduction.operation, Operation::RandomSample(_)) {
+            self.mark_read(ID_SLOT);
+        }
+        let mut read =
+            |name| self.read(name)?.ok_or_else(|| property_error(name, "not present in document or pipeline"));
+        let slot = reduction.property.map_or(Ok(ID_SLOT), &mut read)?;
+        let by = reduction.by.map(|(name, is_descending)| read(name).map(|slot| SortKey { slot, is_descending }));
+        Ok(Reducer { operation: reduction.operation, slot, by: by.transpose()? })
+    }
+
+    /// The slot of a property that a step reads. Fields of the schema, and any field after `LOAD *`, load implicitly.
+    fn read(&mut self, name: &[u8]) -> Result<Option<usize>, CommandError> {
+        let slot = match (self.column(name), self.schema.field(name)) {
+            (Some(slot), _) => slot,
+            _ if self.is_grouped => return Ok(None),
+            (None, Some((id, field))) if self.prefers_stored(field) => self.load_column(name, Source::Stored(id))?,
+            (None, None) if !self.arguments.loads_all => return Ok(None),
+            _ => self.load_column(name, self.source(name)?)?,
+        };
+        self.mark_read(slot);
+        Ok(Some(slot))
+    }
+
+    /// Does an implicit load use the index's value of a field, which for text is in lower case?
+    fn prefers_stored(&self, field: &Field) -> bool {
+        match field.kind {
+            FieldKind::Numeric => field.is_sortable || !field.no_index,
+            FieldKind::Text { .. } | FieldKind::Tag { .. } => field.is_sortable && !self.arguments.loads_all,
+            FieldKind::Geo | FieldKind::Vector(_) => false,
+        }
+    }
+
+    /// The source of the argument of a LOAD.
+    fn source(&self, path: &[u8]) -> Result<Source, CommandError> {
+        let (dialect, is_json) = (self.arguments.options.dialect, self.schema.key_type == KeyType::Json);
+        Ok(match self.schema.field(path) {
+            None if path == b"__key" => Source::Key,
+            Some((id, field)) if field.kind == FieldKind::Numeric && !is_json && !field.no_index => Source::Stored(id),
+            _ => Source::Document {
+                projection: Projection::new(self.schema, path, dialect)?,
+                is_array: is_json && dialect >= ARRAY_DIALECT,
+            },
+        })
+    }
+
+    fn column(&self, name: &[u8]) -> Option<usize> {
+        self.plan.columns.iter().find(|column| column.name == name).map(|column| column.slot)
+    }
+
+    /// Names a slot. A name that exists keeps its position in the reply.
+    fn set_column(&mut self, name: &[u8], slot: usize) {
+        match self.plan.columns.iter_mut().find(|column| column.name == name) {
+            Some(column) => column.slot = slot,
+            None => self.plan.columns.push(Column { name: name.to_vec(), slot }),
+        }
+    }
+
+    fn load(&self, slot: usize) -> Option<&Load> {
+        self.plan.loads.iter().find(|load| load.slot == slot)
+    }
+
+    fn mark_read(&mut self, slot: usize) {
+        if let Some(load) = self.plan.loads.iter_mut().find(|load| load.slot == slot).filter(|_| !self.is_grouped) {
+            load.is_read = true;
+        }
+    }
+
+    fn load_column(&mut self, name: &[u8], source: Source) -> Result<usize, CommandError> {
+        let slot = self.add_load(source)?;
+        self.set_column(name, slot);
+        Ok(slot)
+    }
+
+    fn add_load(&mut self, source: Source) -> Result<usize, CommandError> {
+        let slot = self.add_slot()?;
+        self.plan.loads.push(Load { slot, source, is_read: false });
+        Ok(slot)
+    }
+
+    fn add_slot(&mut self) -> Result<usize, CommandError> {
+        check_limit(self.width, PROPERTIES_MAX, "properties")?;
+        self.width += 1;
+        let mut groups = self.plan.steps.iter_mut().filter_map(|step| match step {
+            Step::Group(group) => Some(&mut group.width),
+            _ => None,
+        });
+        *groups.next_back().unwrap_or(&mut self.plan.width) = self.width;
+        Ok(self.width - 1)
+    }
+}
+
+fn property_error(name: &[u8], reason: &str) -> CommandError {
+    error(format!("Property `{}` {reason}", excerpt(name)))
+}
