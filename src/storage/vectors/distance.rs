@@ -163,6 +163,11 @@ mod avx2 {
         let ((a_uppers, a_lowers), (b_uppers, b_lowers)) = (halves::of(a), halves::of(b));
         let a_runs = a_uppers.as_chunks::<STEP>().0.iter().zip(a_lowers.as_chunks::<STEP>().0);
         let b_runs = b_uppers.as_chunks::<STEP>().0.iter().zip(b_lowers.as_chunks::<STEP>().0);
+        let add = |a, b, sum| {
+            let (a, b) = (_mm256_castsi256_ps(a), _mm256_castsi256_ps(b));
+            let (a, b) = if IS_SQUARES { (_mm256_sub_ps(a, b), _mm256_sub_ps(a, b)) } else { (a, b) };
+            _mm256_fmadd_ps(a, b, sum)
+        };
         for (a, b) in a_runs.zip(b_runs) {
             for (part, [front, back]) in sums.as_chunks_mut().0.iter_mut().enumerate() {
                 // SAFETY: `part` is 0 or 1, and a run has twice 32 bytes.
@@ -170,23 +175,27 @@ mod avx2 {
                     |run: &[[u8; 2]; STEP]| unsafe { _mm256_loadu_si256(run.as_ptr().cast::<__m256i>().add(part)) };
                 let (a_upper, a_lower, b_upper) = (load(a.0), load(a.1), load(b.0));
                 let b_lower = if IS_EXACT { load(b.1) } else { _mm256_set1_epi16(assumed_lower(IS_SQUARES) as i16) };
-                let add = |a, b, sum| {
-                    let (a, b) = (_mm256_castsi256_ps(a), _mm256_castsi256_ps(b));
-                    let (a, b) = if IS_SQUARES { (_mm256_sub_ps(a, b), _mm256_sub_ps(a, b)) } else { (a, b) };
-                    _mm256_fmadd_ps(a, b, sum)
-                };
                 *front = add(_mm256_unpacklo_epi16(a_lower, a_upper), _mm256_unpacklo_epi16(b_lower, b_upper), *front);
                 *back = add(_mm256_unpackhi_epi16(a_lower, a_upper), _mm256_unpackhi_epi16(b_lower, b_upper), *back);
             }
+        }
+        let mut done = a_uppers.len() - a_uppers.len() % STEP;
+        // The exact product keeps its order of additions, on which the scores of vector sets depend.
+        while (IS_SQUARES || !IS_EXACT) && done + 8 <= a_uppers.len() {
+            let load = |halves: &[[u8; 2]]| {
+                // SAFETY: eight halves have 16 bytes.
+                _mm256_cvtepu16_epi32(unsafe { _mm_loadu_si128(halves[done..done + 8].as_ptr().cast()) })
+            };
+            let join = |upper, lower| _mm256_or_si256(_mm256_slli_epi32::<16>(upper), lower);
+            let b_lower = if IS_EXACT { load(b_lowers) } else { _mm256_set1_epi32(assumed_lower(IS_SQUARES).into()) };
+            sums[0] = add(join(load(a_uppers), load(a_lowers)), join(load(b_uppers), b_lower), sums[0]);
+            done += 8;
         }
         let sum = _mm256_add_ps(_mm256_add_ps(sums[0], sums[1]), _mm256_add_ps(sums[2], sums[3]));
         let half = _mm_add_ps(_mm256_castps256_ps128(sum), _mm256_extractf128_ps::<1>(sum));
         let pair = _mm_add_ps(half, _mm_movehl_ps(half, half));
         let one = _mm_cvtss_f32(_mm_add_ss(pair, _mm_shuffle_ps::<1>(pair, pair)));
-        match a_uppers.len() % STEP {
-            0 => one,
-            rest => one + super::f32s_from::<IS_EXACT, IS_SQUARES>(a, b, a_uppers.len() - rest),
-        }
+        if done == a_uppers.len() { one } else { one + super::f32s_from::<IS_EXACT, IS_SQUARES>(a, b, done) }
     }
 
     /// Sums of pairs of products fit into 16 bits, since no stored number is -128.
@@ -263,6 +272,9 @@ mod tests {
                         assert!((fast - plain).abs() <= 1e-4 * plain, "squares {dim}: {fast} {plain}");
                     }
                     assert_eq!(exact(&a, &a), 0.0);
+                    let fast = quantization.rough_product().expect("floats have one")(&a, &b);
+                    let plain = f32s::<ROUGH, PRODUCTS>(&a, &b);
+                    assert!((fast - plain).abs() <= 1e-4 * (1.0 + plain.abs()), "rough {dim}: {fast} {plain}");
                 }
                 let same = quantization.product()(&a, &a);
                 assert!(if quantization == Quantization::Binary { same == 0.0 } else { same >= 0.0 });

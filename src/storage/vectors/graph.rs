@@ -406,6 +406,6 @@ impl VectorSet {
 
 /// Asks the processor for the beginning of a vector.
 #[inline]
-pub(super) fn fetch(vector: &[u8]) {
+fn fetch(vector: &[u8]) {
     vector[..vector.len().min(FETCHED_BYTES)].chunks(64).for_each(|line| prefetch(line.as_ptr()));
 }

@@ -14,9 +14,14 @@ pub(super) const MIDDLE: u16 = 0x8000;
 pub(super) const ROUGH_ERROR: f32 = 1.05 / 256.0;
 
 /// The bytes that keep these components.
-pub(super) fn split(components: impl Iterator<Item = f32> + Clone) -> Vec<u8> {
-    let halves = |shift: u32| components.clone().flat_map(move |one| ((one.to_bits() >> shift) as u16).to_le_bytes());
-    halves(16).chain(halves(0)).collect()
+pub(super) fn split(components: impl ExactSizeIterator<Item = f32>) -> Vec<u8> {
+    let mut halves = vec![[0; 2]; components.len() * 2];
+    let (uppers, lowers) = halves.split_at_mut(components.len());
+    for (component, (upper, lower)) in components.zip(uppers.iter_mut().zip(lowers)) {
+        let bits = component.to_bits();
+        (*upper, *lower) = (((bits >> 16) as u16).to_le_bytes(), (bits as u16).to_le_bytes());
+    }
+    halves.into_flattened()
 }
 
 /// The components that these bytes keep.

@@ -1,9 +1,9 @@
 //! The vectors of a search index: the records and graph of a vector set, without names and with a choice of metric.
 
 use super::distance::{Product, squared_differences};
-use super::graph::fetch;
 use super::{Filter, Metric, Name, Near, Quantization, Shape, Stored, VectorSet, halves};
 use crate::base::rng::Rng;
+use crate::storage::prefetch::prefetch;
 
 /// Below this cosine distance, one minus the dot product has lost too many digits to cancellation.
 const COSINE_CANCELLED: f32 = 1.0 / 16.0;
@@ -106,11 +106,11 @@ impl UnnamedSet {
         Some(self.distance(vector, id)).filter(|&distance| distance <= limit)
     }
 
-    /// Requests the first cache lines of an element's vector.
+    /// Requests the upper halves of an element's vector.
     #[inline]
     pub fn prefetch(&self, id: u32) {
         let vector = self.set.vectors.get(id);
-        fetch(&vector[..vector.len() / 2]);
+        vector[..vector.len() / 2].chunks(64).for_each(|line| prefetch(line.as_ptr()));
     }
 
     /// Up to `ef` elements near a vector, found through the graph, nearest first.
