@@ -15,7 +15,7 @@ const GROUP_BYTES: usize = 80;
 /// The estimated time to find a group.
 const GROUP_NS: usize = 80;
 
-/// A GROUPBY step. Its rows hold the identifier, the properties, the results of the reducers, and slots for later steps.
+/// A GROUPBY step. Its rows hold the identifier, the properties, the reducers' results, and slots for later steps.
 pub struct Group {
     /// The slots of the properties in the input rows.
     pub keys: Vec<usize>,

@@ -106,7 +106,7 @@ impl Merger {
         }
     }
 
-    /// Writes the next part of the reply. With a cursor the reply is one page, without the outer array and the cursor id.
+    /// Writes the next part of the reply. With a cursor it is one page, without the outer array and the cursor id.
     pub fn write(&mut self, reply: &mut Reply<'_>, budget: &mut Budget) -> Progress {
         if !std::mem::replace(&mut self.is_header_written, true) {
             self.page_rows = self.page_len.min(self.pipeline.produced - self.pipeline.written);

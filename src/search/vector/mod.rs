@@ -1,7 +1,7 @@
 //! The index of a VECTOR field, FLAT or HNSW, on the graph and distance functions of vector sets.
 //!
 //! Components of every element type are held as 32-bit floats. A vector with no defined distance (a NaN or infinite
-//! component, or zero length under COSINE) is not stored: it is infinitely far from every other vector, so it comes last
+//! component, or zero length under COSINE) is not stored: it is infinitely far from all vectors, so it comes last
 //! in a KNN query and lies in no finite range.
 
 mod element;
