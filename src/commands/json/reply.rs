@@ -90,7 +90,7 @@ pub(super) fn count(reply: &mut Reply<'_>, count: usize) {
     reply.int(count as i64);
 }
 
-/// One element per match.
+/// An array with an element per match.
 pub(super) fn each<T>(
     reply: &mut Reply<'_>,
     results: impl IntoIterator<Item = Option<T>, IntoIter: ExactSizeIterator>,

@@ -27,7 +27,7 @@ pub(super) struct Open {
     len: usize,
     /// Items that have been moved out of `bytes`.
     leaves: Vec<Child>,
-    /// One bit for the hash of each name.
+    /// A bitmap of the hashes of the names.
     name_bits: [u64; 4],
     may_repeat_name: bool,
 }
