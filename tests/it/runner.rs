@@ -182,6 +182,18 @@ impl TestNode {
         self.settle();
     }
 
+    /// Runs turns until a running BGSAVE or BGREWRITEAOF has succeeded.
+    pub fn finish_snapshot(&mut self) {
+        for _ in 0..10_000 {
+            let info = self.ask("INFO persistence");
+            if ["rdb_bgsave_in_progress:0", "aof_rewrite_in_progress:0"].iter().all(|field| info.contains(field)) {
+                return assert!(!info.contains("status:err"), "{info}");
+            }
+            self.advance_ms(1);
+        }
+        panic!("the snapshot does not finish");
+    }
+
     fn end_turn(&mut self) {
         // What the turn leaves to be written and done is looked at when nothing goes on any more.
         let mut turn = Turn::default();

@@ -34,17 +34,6 @@ fn restored(version: u64, fields: &[Vec<u8>]) -> String {
     }
 }
 
-fn wait_for_snapshot(node: &mut TestNode) {
-    for _ in 0..10_000 {
-        let info = node.ask("INFO persistence");
-        if ["rdb_bgsave_in_progress:0", "aof_rewrite_in_progress:0"].iter().all(|field| info.contains(field)) {
-            return assert!(!info.contains("status:err"), "{info}");
-        }
-        node.advance_ms(1);
-    }
-    panic!("the snapshot does not finish");
-}
-
 #[test]
 fn a_payload_equals_that_of_redisjson() {
     const RECORDED: &[u8] = b"\x07\x81\x45\xe2\x52\x38\xdf\x91\x2c\x03\x05\x11{\x22a\x22:[1,2.0,\x22x\x22]}\x00\x0f\x00\xc9\x3d\x2b\x59\xac\x54\x47\x8d";
@@ -119,7 +108,7 @@ fn writes_during_a_snapshot_do_not_reach_the_file() {
     node.ask("BGSAVE");
     assert_eq!(node.ask("JSON.DEL k $[?(@.n<0.1)]"), "(int) 2990");
     node.host.holds_jobs.set(false);
-    wait_for_snapshot(&mut node);
+    node.finish_snapshot();
     let disk = MemoryDisk::default();
     disk.put(Path::new("dump.rdb"), &read_all(&node.host.disk, Path::new("dump.rdb")).expect("the file"));
     assert!(call(&mut TestNode::start_on(disk, &[]), &["JSON.GET", "k"]) == document);
@@ -170,7 +159,7 @@ fn an_aof_replays_identically() {
         );
         node.ask("JSON.SET number $ 12");
         node.ask("BGREWRITEAOF");
-        wait_for_snapshot(&mut node);
+        node.finish_snapshot();
         let digest = node.ask("DEBUG DIGEST");
         for request in ["DEL k $.a", "NUMMULTBY k $.r[?(@>9)] 0.1", "ARRPOP k r 5", "MSET l $ [] k $.c 1", "DEL number"]
         {

@@ -61,17 +61,6 @@ fn fields(value: &[u8]) -> Vec<Vec<u8>> {
     }
 }
 
-fn wait_for_snapshot(node: &mut TestNode) {
-    for _ in 0..10_000 {
-        let info = node.ask("INFO persistence");
-        if ["rdb_bgsave_in_progress:0", "aof_rewrite_in_progress:0"].iter().all(|field| info.contains(field)) {
-            return assert!(!info.contains("status:err"), "{info}");
-        }
-        node.advance_ms(1);
-    }
-    panic!("the snapshot does not finish");
-}
-
 #[test]
 fn a_file_of_redisbloom_gives_the_recorded_answers() {
     let mut node = start_with_file(SAMPLE);
@@ -149,7 +138,7 @@ fn an_aof_replays_identically_under_other_settings() {
         let mut node = TestNode::new(&[AOF, DEBUG, ("aof-use-rdb-preamble", preamble)]);
         build_sample(&mut node);
         ask_all(&mut node, &["BF.INSERT large CAPACITY 900000 ITEMS a b c", "CF.RESERVE empty 10", "BGREWRITEAOF"]);
-        wait_for_snapshot(&mut node);
+        node.finish_snapshot();
         for round in 0..8 {
             let some = items("more", round * 50..round * 50 + 100);
             let requests = [
@@ -183,7 +172,7 @@ fn writes_during_a_snapshot_neither_copy_the_filter_nor_reach_the_file() {
     let grown = alloc::thread_balance() - before;
     assert!(grown < 1_000_000, "{grown} bytes for a filter of 4 MB");
     node.host.holds_jobs.set(false);
-    wait_for_snapshot(&mut node);
+    node.finish_snapshot();
     let file = read_all(&node.host.disk, Path::new("dump.rdb")).expect("the file");
     assert_eq!(start_with_file(&file).ask("DEBUG DIGEST"), digest);
     ask_all(&mut node, &[format!("BF.MADD b {}", items("after", 0..10))]);
