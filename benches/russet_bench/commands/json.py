@@ -6,15 +6,13 @@ cores. Memory is the growth of `used_memory` and of the resident set, per key.
 """
 
 import json
-import os
 from argparse import ArgumentParser, Namespace
 from functools import partial
-from pathlib import Path
 
-from .. import BenchError, options, probes
-from ..launcher import Program, launch
+from .. import modules, probes
+from ..launcher import Program
+from ..modules import cpu_us, start
 from ..report import Metric, Report, Sample
-from .sketches import cpu_us
 
 KEY_COUNTS = (100_000, 1_000_000)
 REQUESTS = 500_000
@@ -42,31 +40,18 @@ LOADS = {
 
 
 def add_arguments(parser: ArgumentParser) -> None:
-    options.add_rounds(parser)
-    options.add_binary(parser)
-    parser.add_argument("--module", type=Path, required=True, help="the path of rejson.so")
-    parser.add_argument(
-        "--redis",
-        default=os.environ.get("RUSSET_TEST_REDIS_8_10", "redis-server"),
-        help="the server that loads the module (default: $RUSSET_TEST_REDIS_8_10, or redis-server)",
-    )
-    options.add_preload(parser)
-    parser.add_argument("--scale", type=options.scale, default=1.0, help="factor for key and request counts")
+    modules.add_arguments(parser, "rejson.so")
 
 
 def run(args: Namespace) -> None:
-    if not args.module.is_file():
-        raise BenchError(f"{args.module} is not a file")
-    programs = options.with_preload([args.binary, Program(RIVAL, args.redis)], args.preload)
-    report = Report(__doc__, programs, args.rounds)
+    report = Report(__doc__, modules.programs(args, RIVAL), args.rounds)
     for count in (max(1, int(count * args.scale)) for count in KEY_COUNTS):
         report.measure(partial(measure, args=args, count=count), f"{count:,} documents")
     print(report)
 
 
 def measure(program: Program, args: Namespace, count: int) -> Sample:
-    module = ["--loadmodule", str(args.module.resolve())] if program.name == RIVAL else []
-    with launch(program, module, pin=True) as server:
+    with start(program, args) as server:
         # Buffers and command statistics are allocated before memory is measured.
         server.client.fill(("JSON.SET", "warmup", "$", DOCUMENT) for _ in range(1000))
         used, resident = probes.used_memory(server), probes.resident_bytes(server)

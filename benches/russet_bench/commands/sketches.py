@@ -6,14 +6,12 @@ items are present, and nearly all added items are new. The server and the load a
 the growth of `used_memory` and of the resident set.
 """
 
-import os
 from argparse import ArgumentParser, Namespace
-from contextlib import AbstractContextManager
 from functools import partial
-from pathlib import Path
 
-from .. import BenchError, options, probes
-from ..launcher import Program, Server, launch
+from .. import modules, probes
+from ..launcher import Program
+from ..modules import cpu_us, start
 from ..report import Metric, Report, Sample
 
 CAPACITIES = (3_000_000, 30_000_000)
@@ -24,31 +22,15 @@ RIVAL = "RedisBloom"
 
 
 def add_arguments(parser: ArgumentParser) -> None:
-    options.add_rounds(parser)
-    options.add_binary(parser)
-    parser.add_argument("--module", type=Path, required=True, help="the path of redisbloom.so")
-    parser.add_argument(
-        "--redis",
-        default=os.environ.get("RUSSET_TEST_REDIS_8_10", "redis-server"),
-        help="the server that loads the module (default: $RUSSET_TEST_REDIS_8_10, or redis-server)",
-    )
-    options.add_preload(parser)
-    parser.add_argument("--scale", type=options.scale, default=1.0, help="factor for capacities and request counts")
+    modules.add_arguments(parser, "redisbloom.so")
 
 
 def run(args: Namespace) -> None:
-    if not args.module.is_file():
-        raise BenchError(f"{args.module} is not a file")
-    programs = options.with_preload([args.binary, Program(RIVAL, args.redis)], args.preload)
-    report = Report(__doc__, programs, args.rounds)
+    report = Report(__doc__, modules.programs(args, RIVAL), args.rounds)
     for capacity in (int(capacity * args.scale) for capacity in CAPACITIES):
         report.measure(partial(measure_filter, args=args, capacity=capacity), f"capacity {capacity:,}")
     report.measure(partial(measure_small_filters, args=args), "default filters")
     print(report)
-
-
-def start(program: Program, args: Namespace) -> AbstractContextManager[Server]:
-    return launch(program, ["--loadmodule", str(args.module.resolve())] if program.name == RIVAL else [], pin=True)
 
 
 def measure_filter(program: Program, args: Namespace, capacity: int) -> Sample:
@@ -72,12 +54,6 @@ def measure_filter(program: Program, args: Namespace, capacity: int) -> Sample:
                 arguments = f"-c 50 -P {pipeline} {load} {command} filter item:__rand_int__"
                 sample[Metric(f"{command}, pipeline {pipeline}")] = cpu_us(server, count, arguments)
         return sample
-
-
-def cpu_us(server: Server, requests: int, load: str) -> float:
-    commands, before = probes.commands_processed(server), probes.cpu_seconds(server)
-    server.load(f"-n {requests} {load}")
-    return (probes.cpu_seconds(server) - before) / (probes.commands_processed(server) - commands) * 1e6
 
 
 def measure_small_filters(program: Program, args: Namespace) -> Sample:
