@@ -4,6 +4,7 @@
 pub mod bus;
 pub mod handshake;
 pub mod json;
+pub mod search;
 pub mod sketch;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -763,7 +764,13 @@ fn load_rdb(file: Vec<u8>, checksum: bool) {
         match loader.next_item() {
             Ok(Some(RdbItem::Key(key))) => keys.push(key),
             Ok(Some(RdbItem::Room(_, count))) => assert!(count <= file.len()),
-            Ok(Some(RdbItem::Aux(..) | RdbItem::Selected(_) | RdbItem::Function(_) | RdbItem::Arrival(..))) => {}
+            Ok(Some(
+                RdbItem::Aux(..)
+                | RdbItem::Selected(_)
+                | RdbItem::Function(_)
+                | RdbItem::Catalog(_)
+                | RdbItem::Arrival(..),
+            )) => {}
             Ok(None) => break,
             Err(error) => {
                 assert!(!error.to_string().is_empty());

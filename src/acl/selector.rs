@@ -192,6 +192,20 @@ impl Selector {
                 .any(|known| is_enough(known.access) && glob::is_match(&known.pattern, key, Case::Sensitive))
     }
 
+    /// Does one pattern give this access to every key that begins with `prefix`?
+    pub fn allows_prefix(&self, prefix: &[u8], access: KeyAccess) -> bool {
+        let is_enough = |given: KeyAccess| (given.reads || !access.reads) && (given.writes || !access.writes);
+        let ends_in_star = |pattern: &[u8]| match pattern {
+            // In an unclosed class, the star is a literal.
+            [head @ .., b'*'] => !head.ends_with(b"\\") && !head.contains(&b'['),
+            _ => false,
+        };
+        self.allows_every_key(access)
+            || self.keys.iter().any(|KeyPattern { pattern, access }| {
+                is_enough(*access) && ends_in_star(pattern) && glob::is_match(pattern, prefix, Case::Sensitive)
+            })
+    }
+
     /// May every key be touched so?
     pub fn allows_every_key(&self, access: KeyAccess) -> bool {
         let is_enough = |given: KeyAccess| (given.reads || !access.reads) && (given.writes || !access.writes);

@@ -13,6 +13,8 @@ pub enum LinkOwner {
     Migration,
     /// Whole slots that move to the master at the other end, or are asked of it.
     Slots,
+    /// Search requests to the master at the other end.
+    Search,
 }
 
 /// A connection between servers. Its owner numbers its links, the ones that it asks for and the ones that it accepts.

@@ -114,7 +114,9 @@ fn node(seed: u64) -> io::Result<Node> {
     let clock = Clock::new();
     let (now, host) = (clock.now(), Box::new(RealHost::without_sockets(clock)?));
     let config = Config { databases: DATABASES_MAX, ..Config::default() };
-    Ok(Node::new(config, seed, now, Identity::default(), host))
+    let mut node = Node::new(config, seed, now, Identity::default(), host);
+    node.server.keyspace.indexes.is_disabled = true;
+    Ok(node)
 }
 
 /// Loads all data of these files into the node's keyspace.
@@ -149,7 +151,8 @@ fn convert_files(input: &Path, output: &Path, form: Option<Form>, seed: u64) -> 
     let (files, bytes) = convert::files_of(&RealDisk, input).map_err(failed)?;
     let mut node = node(seed).map_err(|error| reason(&error))?;
     let report = load(&mut node, files, bytes).map_err(failed)?;
-    let functions = node.server.scripting.libraries.codes();
+    let (functions, catalog) =
+        (node.server.scripting.libraries.codes(), node.server.keyspace.indexes.catalog().clone());
     let (keyspace, now) = (&mut node.server.keyspace, node.server.now.unix());
     let size = keyspace.begin_cut();
     if form == Some(Form::Redis70) && size.has_field_expiry {
@@ -182,9 +185,11 @@ fn convert_files(input: &Path, output: &Path, form: Option<Form>, seed: u64) -> 
     let sink = FileSink::new(Arc::new(RealDisk), Path::new(&temp), output, true, Arc::new(|| {}));
     let mut writer: Box<dyn PieceSink> = match form {
         Some(form) => {
-            Box::new(RdbWriter::new(convert::rdb_options(form, aux, functions, size, &report, now), Box::new(sink)))
+            let mut options = convert::rdb_options(form, aux, functions, size, &report, now);
+            options.catalog = catalog;
+            Box::new(RdbWriter::new(options, Box::new(sink)))
         }
-        None => Box::new(CommandSink::new(Box::new(sink), None, functions)),
+        None => Box::new(CommandSink::new(Box::new(sink), None, functions).with_catalog(&catalog)),
     };
     let written = convert::write(keyspace, &mut *writer, &mut |keys| bar.set_position(keys));
     bar.finish_and_clear();

@@ -19,6 +19,7 @@ pub mod list;
 pub mod pubsub;
 pub mod replication;
 pub mod scripting;
+pub mod search;
 pub mod sentinel;
 pub mod server;
 pub mod set;
@@ -54,6 +55,9 @@ pub const FAMILIES: &[&[Command]] = &[
     pubsub::COMMANDS,
     replication::COMMANDS,
     scripting::COMMANDS,
+    search::definitions::COMMANDS,
+    search::query::COMMANDS,
+    search::shard::COMMANDS,
     server::COMMANDS,
     set::COMMANDS,
     sketch::bloom::COMMANDS,

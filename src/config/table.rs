@@ -594,6 +594,10 @@ directives! {
         /// Search vector sets on the main thread wherever that takes less than half a millisecond.
         "vset-force-single-threaded-execution" => vset_force_single_threaded_execution: bool = false, MODIFIABLE;
     }
+    section "Search" {
+        /// Milliseconds after which a query without TIMEOUT fails (0 disables). Partial results are never returned.
+        "search-timeout" => search_timeout: u32 = 10_000, MODIFIABLE, int(0, i32::MAX as i64);
+    }
     section "Bloom and cuckoo filters" {
         /// False positive rate of a Bloom filter that is created without one.
         "bf-error-rate" => bf_error_rate: ErrorRate = ErrorRate(0.01), MODIFIABLE;

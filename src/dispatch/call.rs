@@ -5,7 +5,8 @@ use crate::resp::output::Mark;
 use crate::resp::{CommandError, Output, Reply};
 use crate::server::client::blocking::Block;
 use crate::server::client::wake::{
-    prepare, wait_for_freeing, wait_for_nodes_conf, wait_for_orders, work_long, write_timeout,
+    end_wait, prepare, wait_for_freeing, wait_for_nodes_conf, wait_for_orders, wait_for_search, work_long,
+    write_timeout,
 };
 use crate::server::client::{messages, tracking};
 use crate::server::context::BigArg;
@@ -153,6 +154,7 @@ pub(super) fn call(
         if refused {
             // A client that would have waited has got the error instead.
             called = Called::Done;
+            end_wait(server, client_id);
         }
     }
     let request = argv;
@@ -424,6 +426,7 @@ fn apply_outcome(
         Outcome::Block(block) => called = Called::Block(block),
         Outcome::WhenFreed => wait_for_freeing(server, place),
         Outcome::Later(work) => work_long(server, place, work, deny_blocking),
+        Outcome::WhenSearched(number) => wait_for_search(server, place, number),
         Outcome::Sliced(reply) => sliced::begin(server, place, *reply, argv, us),
         Outcome::Prepare(work) => {
             prepare(server, place, work);

@@ -21,6 +21,7 @@ pub fn after_command(server: &mut Server) {
     }
     // Serving a waiting client changes keys again, so this repeats until the queues are empty.
     while !server.keyspace.events.is_quiet() {
+        server.keyspace.index_changed_keys();
         propagate_vanished(server);
         if server.tracking.is_active() {
             tell_trackers(server, None);

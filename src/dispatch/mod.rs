@@ -13,7 +13,7 @@ pub mod script_libraries;
 pub(crate) mod sliced;
 pub mod transaction;
 pub mod unblock;
-mod unsynced;
+pub(crate) mod unsynced;
 
 // Paths of version 0.1.0.
 #[doc(hidden)]

@@ -12,7 +12,7 @@ use super::{gates, write_error};
 /// (INFO, CONFIG, CLIENT, BGSAVE) see nothing and are answered at once; the numbers of keys in INFO and MEMORY STATS
 /// are gauges.
 #[inline(never)]
-pub(super) fn hold_reply(server: &mut Server, place: u32, position: u64, wrote: bool) {
+pub(crate) fn hold_reply(server: &mut Server, place: u32, position: u64, wrote: bool) {
     let seen = server.keyspace.unsynced.take_seen();
     let until = match wrote {
         true if server.keeps(Rule::HoldWrites) => server.persistence.aof.epoch,
@@ -28,7 +28,7 @@ pub(super) fn hold_reply(server: &mut Server, place: u32, position: u64, wrote: 
 /// for that is replaced by an error. The reply begins at `mark`. Returns whether it was replaced. `changed`: the
 /// command changed something itself, such as deleting an expired key.
 #[cold]
-pub(super) fn refuse_unsynced(server: &mut Server, place: u32, mark: Mark, changed: bool) -> bool {
+pub(crate) fn refuse_unsynced(server: &mut Server, place: u32, mark: Mark, changed: bool) -> bool {
     let seen = server.keyspace.unsynced.seen();
     let aof = &server.persistence.aof;
     let waits = aof.holds_replies && (changed || (seen > 0 && !aof.is_released(seen)));

@@ -167,7 +167,7 @@ impl Db<'_> {
     #[inline]
     pub(super) fn find_to_change(&mut self, key: &[u8]) -> Option<Found<'_>> {
         let hash = self.keyspace.hash_of(key);
-        self.keyspace.before_change(self.index, hash);
+        self.keyspace.before_change(self.index, hash, key);
         self.find(hash, key, Purpose::Change)
     }
 
@@ -187,6 +187,7 @@ impl Db<'_> {
             unsynced,
             changes_announced,
             leases,
+            indexes,
             ..
         } = &mut *self.keyspace;
         let count = matches!(purpose, Purpose::Read | Purpose::Look | Purpose::Inspect);
@@ -224,6 +225,7 @@ impl Db<'_> {
             }
             Lookup::Refused(mut keys) => {
                 if policy.on_due == OnDue::Delete {
+                    indexes.note_change(events, index, key);
                     if let Some(cut) = announce_change(changes_announced, unsynced, cut, hash) {
                         cut.take_before_change(&mut keys, index, hash);
                     }
@@ -254,7 +256,7 @@ impl Db<'_> {
     /// Deletes a key that has expired.
     pub fn expire(&mut self, key: &[u8]) {
         let hash = self.keyspace.hash_of(key);
-        self.keyspace.before_expiry(self.index, hash);
+        self.keyspace.before_expiry(self.index, hash, key);
         let Some(entry) = self.state().keys().remove(hash, key) else { return };
         let keyspace = &mut *self.keyspace;
         announce_expired(&mut keyspace.stats, &mut keyspace.events, self.index, key);
@@ -292,7 +294,7 @@ impl Db<'_> {
         self.drop_hidden(key);
         let index = self.index;
         let hash = self.keyspace.hash_of(key);
-        self.keyspace.before_change(index, hash);
+        self.keyspace.before_change(index, hash, key);
         let Keyspace { dbs, now, policy, events, queues, .. } = &mut *self.keyspace;
         announce_new(events, index, key, type_);
         let bits = queues.bits_of_new(policy, *now, hash);
@@ -311,7 +313,7 @@ impl Db<'_> {
     pub fn set_value(&mut self, key: &[u8], type_: Type, value: NewValue<'_>, ttl: KeepTtl) {
         let index = self.index;
         let hash = self.keyspace.hash_of(key);
-        self.keyspace.before_change(index, hash);
+        self.keyspace.before_change(index, hash, key);
         let Keyspace { dbs, now, no_touch, policy, events, garbage, rng, queues, .. } = &mut *self.keyspace;
         let may_overwrite =
             |entry: &mut EntryMut<'_>| policy.on_due != OnDue::Delete || !is_due(entry.read().expire_at(), now.0);
@@ -361,7 +363,7 @@ impl Db<'_> {
     /// Sets or removes the expiry of a key. False if the key does not exist.
     pub fn set_expire(&mut self, key: &[u8], expire: Option<i64>) -> bool {
         let hash = self.keyspace.hash_of(key);
-        self.keyspace.before_change(self.index, hash);
+        self.keyspace.before_change(self.index, hash, key);
         let Some(mut found) = self.state().get_mut(hash, key) else { return false };
         found.set_expire(expire);
         true
@@ -390,7 +392,7 @@ impl Db<'_> {
     /// Removes a key from the database and returns its entry.
     pub fn take(&mut self, key: &[u8]) -> Option<OwnedEntry> {
         let hash = self.keyspace.hash_of(key);
-        self.keyspace.before_change(self.index, hash);
+        self.keyspace.before_change(self.index, hash, key);
         self.state().keys().remove(hash, key)
     }
 
@@ -399,7 +401,7 @@ impl Db<'_> {
         self.drop_hidden(key);
         self.keyspace.note_type(&entry);
         let hash = self.keyspace.hash_of(key);
-        self.keyspace.before_change(self.index, hash);
+        self.keyspace.before_change(self.index, hash, key);
         let entry = if entry.read().key() == key { entry } else { entry.with_key(key) };
         announce_new(&mut self.keyspace.events, self.index, key, entry.read().type_());
         self.state().keys().insert_owned(hash, Expiries::of(entry.read()), entry);

@@ -2,6 +2,8 @@
 //! that may serve waiting clients, expired and evicted keys. They are queued while a command runs; dispatch delivers
 //! them afterwards.
 
+use std::collections::VecDeque;
+
 pub use crate::base::notify::Notify;
 
 use super::DbIndex;
@@ -75,6 +77,8 @@ pub struct Events {
     pub vanished: Vec<(DbIndex, Vec<u8>, Vanished)>,
     /// Must deleted keys be queued in `vanished`?
     pub propagate_vanished: bool,
+    /// Changed keys whose documents in the search indexes are outdated.
+    pub unindexed: VecDeque<Vec<u8>>,
 }
 
 impl Events {
@@ -87,9 +91,10 @@ impl Events {
             && self.vanished.is_empty()
             && self.flushed.is_empty()
             && self.swapped.is_empty()
+            && self.unindexed.is_empty()
     }
 
-    /// Empties the queues.
+    /// Empties the queues, except `unindexed`.
     pub fn forget(&mut self) {
         self.touched.clear();
         self.touched_told = 0;

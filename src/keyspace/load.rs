@@ -50,7 +50,9 @@ impl Keyspace {
     pub fn fill_aside<R>(&mut self, aside: &mut Aside, fill: impl FnOnce(&mut Keyspace) -> R) -> R {
         let cut = self.cut.take();
         std::mem::swap(&mut self.dbs, &mut aside.0);
+        self.indexes.is_exchanged = true;
         let result = fill(self);
+        self.indexes.is_exchanged = false;
         std::mem::swap(&mut self.dbs, &mut aside.0);
         self.cut = cut;
         result
@@ -110,7 +112,7 @@ impl Keyspace {
                 state.keys().insert_owned(hash, expiries, entry);
                 continue;
             }
-            self.before_change(db, hash);
+            self.before_change(db, hash, entry.read().key());
             if self.dbs[usize::from(db.0)].table().get(hash, entry.read().key()).is_some() {
                 if on_existing == OnExisting::Refuse {
                     return Err((db, entry.read().key().to_vec()));

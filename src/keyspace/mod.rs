@@ -14,6 +14,7 @@ pub mod event;
 pub mod evict;
 pub mod expire;
 pub mod fields;
+pub mod indexes;
 mod key_scan;
 pub mod lazyfree;
 pub mod leases;
@@ -127,6 +128,8 @@ pub struct Keyspace {
     pub unsynced: unsynced::Unsynced,
     /// Leases, stale copies and absent markers.
     pub leases: leases::LeaseTable,
+    /// Search indexes.
+    pub indexes: indexes::Indexes,
     /// The source of random choices.
     pub rng: Rng,
     pub(crate) evict_pool: evict::Pool,
@@ -173,6 +176,7 @@ impl Keyspace {
             system_memory: 0,
             unsynced: unsynced::Unsynced::default(),
             leases: leases::LeaseTable::default(),
+            indexes: indexes::Indexes::default(),
             rng: Rng::new(seed ^ 0x5eed),
             evict_pool: evict::Pool::default(),
             queues: s3fifo::Queues::default(),
@@ -274,18 +278,19 @@ impl Keyspace {
     }
 
     /// Every change calls this before it happens. If a cut is running and has not taken the entry of `hash` in database
-    /// `db`, it takes the entry here. The key's record in the lease table is dropped.
+    /// `db`, it takes the entry here. The key's record in the lease table is dropped, and the key is queued for indexing.
     #[inline]
-    pub(crate) fn before_change(&mut self, db: DbIndex, hash: u64) {
+    pub(crate) fn before_change(&mut self, db: DbIndex, hash: u64, key: &[u8]) {
         if self.leases.is_active() {
             self.leases.invalidate(&mut self.events, db, hash);
         }
-        self.before_expiry(db, hash);
+        self.before_expiry(db, hash, key);
     }
 
     /// As `before_change`, but the key keeps its record in the lease table.
     #[inline]
-    fn before_expiry(&mut self, db: DbIndex, hash: u64) {
+    fn before_expiry(&mut self, db: DbIndex, hash: u64, key: &[u8]) {
+        self.indexes.note_change(&mut self.events, db, key);
         if let Some(cut) = announce_change(&mut self.changes_announced, &mut self.unsynced, &mut self.cut, hash) {
             cut.take_before_change(&mut self.dbs[usize::from(db.0)].keys(), db, hash);
         }
@@ -333,6 +338,9 @@ impl Keyspace {
                 self.garbage.push_db(old);
             }
         }
+        if which.is_none_or(|db| db == indexes::INDEXED_DB) {
+            self.flush_indexes();
+        }
         removed
     }
 
@@ -351,6 +359,9 @@ impl Keyspace {
         self.clear_leases(Some(b));
         self.swap_in_cut(a, b);
         self.dbs.swap(usize::from(a.0), usize::from(b.0));
+        if a != b && [a, b].contains(&indexes::INDEXED_DB) {
+            self.rebuild_indexes();
+        }
         self.restart_access_walk(a, b);
         self.events.swapped(a, b);
     }

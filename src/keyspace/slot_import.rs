@@ -78,6 +78,7 @@ impl Keyspace {
     pub fn exchange_arrival(&mut self, number: u64) {
         let Some(arrival) = self.arrivals.all.get_mut(&number) else { return };
         std::mem::swap(&mut self.dbs, &mut arrival.dbs);
+        self.indexes.is_exchanged ^= true;
         if let Some(cut) = &mut self.cut {
             cut.within = if cut.within.is_some() { None } else { Some(number) };
         }
@@ -102,6 +103,7 @@ impl Keyspace {
         for (state, arrived) in self.dbs.iter_mut().zip(arrival.dbs) {
             state.adopt(arrived, &arrival.slots);
         }
+        self.index_slots(&arrival.slots);
         self.changes_announced += 1;
         if self.unsynced.is_active() {
             self.unsynced.note_all();

@@ -10,6 +10,7 @@ use crate::server::{ClientFlags, ClientId, Server};
 use crate::service::aof::backup;
 use crate::service::cluster::{migrate, repair};
 use crate::service::replication::{master, replica};
+use crate::service::search;
 use crate::service::slot_migration::export;
 use crate::service::{aof, last_run, quorum, shutdown, snapshot};
 
@@ -70,6 +71,9 @@ impl Node {
             wait = wait.min(at.since(now));
         }
         if let Some(at) = quorum::wakes_at(server) {
+            wait = wait.min(at.since(now));
+        }
+        if let Some(at) = search::scheduler::wakes_at(server) {
             wait = wait.min(at.since(now));
         }
         if let Some((deadline, _)) = server.blocking.next_deadline() {
@@ -224,6 +228,7 @@ impl Node {
         migrate::cron(&mut self.server);
         repair::cron(&mut self.server);
         export::cron(&mut self.server);
+        search::cron(&mut self.server);
         let server = &mut self.server;
         server.stats.eventloop_duration_cron_sum_us += server.host.mono_us().saturating_sub(start);
     }

@@ -8,6 +8,7 @@ use crate::base::time::Now;
 use crate::cluster::Cluster;
 use crate::service::cluster::migrate;
 use crate::service::replication::replica;
+use crate::service::search;
 use crate::service::slot_migration::{export, import_redis};
 
 use super::Node;
@@ -32,6 +33,7 @@ impl Node {
             LinkOwner::Sentinel => self.sentinel_link_opened(link, addresses),
             LinkOwner::Migration => migrate::link_opened(&mut self.server, link.number),
             LinkOwner::Slots => export::link_opened(&mut self.server, link.number),
+            LinkOwner::Search => search::links::opened(&mut self.server, link.number),
         }
     }
 
@@ -53,6 +55,7 @@ impl Node {
             LinkOwner::Sentinel => self.with_sentinel(|sentinel, now| sentinel.handle_received(now, link, bytes)),
             LinkOwner::Migration => migrate::link_received(&mut self.server, link.number, bytes),
             LinkOwner::Slots => export::link_received(&mut self.server, link.number, bytes),
+            LinkOwner::Search => search::links::received(&mut self.server, link.number, bytes),
         }
     }
 
@@ -64,6 +67,7 @@ impl Node {
             LinkOwner::Sentinel => self.with_sentinel(|sentinel, now| sentinel.handle_closed(now, link, end)),
             LinkOwner::Migration => migrate::link_closed(&mut self.server, link.number, end),
             LinkOwner::Slots => export::link_closed(&mut self.server, link.number, end),
+            LinkOwner::Search => search::links::closed(&mut self.server, link.number),
         }
     }
 
@@ -88,7 +92,7 @@ impl Node {
         match link.owner {
             LinkOwner::Master => replica::takes_from(&self.server, link),
             LinkOwner::Slots => import_redis::takes_from(&self.server, link.number),
-            LinkOwner::Bus | LinkOwner::Sentinel | LinkOwner::Migration => true,
+            LinkOwner::Bus | LinkOwner::Sentinel | LinkOwner::Migration | LinkOwner::Search => true,
         }
     }
 }

@@ -44,6 +44,7 @@ use crate::server::{
 };
 use crate::service::cluster::migrate;
 use crate::service::replication::{failover, full_sync, master, replica};
+use crate::service::search;
 use crate::service::slot_migration::{export, import};
 use crate::service::{aof, commit, load, quorum, sentinel as sentinel_service, shutdown, snapshot};
 use crate::tracking::Tracking;
@@ -144,6 +145,7 @@ impl Node {
             unblocked: Vec::new(),
             awaiting_freed: Default::default(),
             long_works: Default::default(),
+            search: Default::default(),
             sliced_replies: Default::default(),
             awaiting_nodes_conf: Default::default(),
             held: Vec::new(),
@@ -364,6 +366,10 @@ impl Node {
             self.renew_access();
             self.evict_left_over();
             ended("eviction-cycle");
+        }
+        if search::scheduler::wakes_at(&self.server).is_some_and(|at| at <= now) {
+            search::scheduler::run(&mut self.server);
+            ended("search");
         }
         self.end_pause();
         if !self.server.unblocked.is_empty() {

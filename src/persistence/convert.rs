@@ -100,6 +100,7 @@ pub fn rdb_options(
         checksum: true,
         aux,
         functions,
+        catalog: Default::default(),
         arrivals: Vec::new(),
         size,
         access,

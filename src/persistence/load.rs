@@ -7,6 +7,7 @@ use std::sync::mpsc::{Receiver, SyncSender, TryRecvError, TrySendError, sync_cha
 use crate::base::job::{Job, Progress, Sleep, Wait, Wake};
 use crate::keyspace::DbIndex;
 use crate::keyspace::load::LoadedKey;
+use crate::search::catalog::Catalog;
 use crate::storage::{Table, alloc};
 
 use super::aof::loader::FileToLoad;
@@ -36,6 +37,8 @@ pub enum Loaded {
     Keys(Vec<LoadedKey>),
     /// A library of functions of an RDB file.
     Function(Vec<u8>),
+    /// The index definitions of an RDB file.
+    Catalog(Arc<Catalog>),
     /// Slots that were on their way to the server that wrote the file: the name of their move, and first and last slot of each range.
     /// Their keys are among those that follow.
     Arrival(Vec<u8>, Vec<(u64, u64)>),
@@ -113,6 +116,7 @@ impl LoadSource for RdbSource {
                     Loaded::Room(db, table)
                 }
                 Ok(Some(Item::Function(code))) => Loaded::Function(code),
+                Ok(Some(Item::Catalog(catalog))) => Loaded::Catalog(Arc::new(catalog)),
                 Ok(Some(Item::Arrival(name, ranges))) => Loaded::Arrival(name, ranges),
                 // The others are not asked for.
                 Ok(Some(Item::Aux(..) | Item::Selected(_))) => continue,

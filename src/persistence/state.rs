@@ -72,6 +72,8 @@ pub struct LoadedAside {
     pub dbs: Aside,
     /// The code of the libraries of functions.
     pub libraries: Vec<Vec<u8>>,
+    /// The definitions of the search indexes.
+    pub catalog: std::sync::Arc<crate::search::catalog::Catalog>,
     /// Are clients served from the old data meanwhile?
     pub serves: bool,
 }

@@ -1,4 +1,4 @@
-//! The client side of RESP2: encodes requests and parses replies, for Sentinel's links.
+//! The client side of RESP2: encodes requests and parses replies, for the links of Sentinel and search.
 
 /// A reply.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -32,11 +32,16 @@ impl Reply {
 
     /// The reply that a stream begins with, and its length. None if more bytes are needed.
     pub fn parse(stream: &[u8]) -> Result<Option<(Reply, usize)>, BrokenReply> {
-        parse(stream, 0)
+        Reply::parse_up_to(stream, REPLY_BYTES_MAX)
+    }
+
+    /// As `parse`, with another limit for bulk strings.
+    pub fn parse_up_to(stream: &[u8], bulk_bytes_max: usize) -> Result<Option<(Reply, usize)>, BrokenReply> {
+        parse(stream, 0, bulk_bytes_max)
     }
 }
 
-fn parse(stream: &[u8], depth: usize) -> Result<Option<(Reply, usize)>, BrokenReply> {
+fn parse(stream: &[u8], depth: usize, bulk_bytes_max: usize) -> Result<Option<(Reply, usize)>, BrokenReply> {
     let Some(end) = stream.windows(2).position(|bytes| bytes == b"\r\n") else {
         return if stream.len() > REPLY_BYTES_MAX { Err(BrokenReply) } else { Ok(None) };
     };
@@ -50,7 +55,7 @@ fn parse(stream: &[u8], depth: usize) -> Result<Option<(Reply, usize)>, BrokenRe
         b'$' | b'*' if number()? == -1 => Reply::Null,
         b'$' => {
             let length = usize::try_from(number()?).map_err(|_| BrokenReply)?;
-            if length > REPLY_BYTES_MAX {
+            if length > bulk_bytes_max {
                 return Err(BrokenReply);
             }
             let Some(text) = stream.get(after..after + length + 2) else { return Ok(None) };
@@ -66,7 +71,7 @@ fn parse(stream: &[u8], depth: usize) -> Result<Option<(Reply, usize)>, BrokenRe
             }
             let (mut elements, mut at) = (Vec::new(), after);
             for _ in 0..count {
-                let Some((element, length)) = parse(&stream[at..], depth + 1)? else { return Ok(None) };
+                let Some((element, length)) = parse(&stream[at..], depth + 1, bulk_bytes_max)? else { return Ok(None) };
                 elements.push(element);
                 at += length;
             }

@@ -79,6 +79,11 @@ impl<'a> Reply<'a> {
         write_header(tail, kind, number);
     }
 
+    /// Moves a reply that was written elsewhere to the end of this one.
+    pub fn append(&mut self, other: &mut Output) {
+        self.out.append(other);
+    }
+
     /// `+OK`.
     #[inline]
     pub fn ok(&mut self) {

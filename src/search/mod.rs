@@ -6,7 +6,9 @@
 
 pub mod aggregate;
 mod arguments;
+pub mod catalog;
 pub mod index;
+pub mod plan;
 pub mod query;
 pub mod results;
 pub mod schema;
@@ -14,6 +16,7 @@ pub mod text;
 pub mod vector;
 
 use crate::storage::EntryRef;
+use crate::types::json;
 
 /// The part of the keyspace that one step of a query may read.
 #[derive(Clone, Copy)]
@@ -23,8 +26,11 @@ pub struct Scope<'a> {
     /// The entry of a key, with no side effect.
     pub read: &'a dyn Fn(&[u8]) -> Option<EntryRef<'a>>,
     /// If set, a document is counted or returned only if this function accepts its key.
-    pub allows: Option<&'a dyn Fn(&[u8]) -> bool>,
+    pub allows: Option<KeyFilter<'a>>,
 }
+
+/// Accepts or rejects a key.
+pub type KeyFilter<'a> = &'a dyn Fn(&[u8]) -> bool;
 
 /// The work that one step may still do, in estimated nanoseconds. Counting work needs no clock, so a run is reproducible.
 #[derive(Debug)]
@@ -40,6 +46,16 @@ impl Budget {
     #[inline]
     pub fn spend(&mut self, estimated_ns: usize) {
         self.0 = self.0.saturating_sub(estimated_ns);
+    }
+
+    /// Accounts for the work of a JSON path in `evaluate`, on a document of `bytes`.
+    fn spend_on_path<R>(&mut self, bytes: usize, evaluate: impl FnOnce(&mut json::Budget) -> R) -> R {
+        const STEP_NS: usize = 10;
+        let mut limit = json::Budget::for_input(bytes);
+        let before = limit.steps();
+        let result = evaluate(&mut limit);
+        self.spend(before.saturating_sub(limit.steps()) * STEP_NS);
+        result
     }
 
     /// Must the step return?

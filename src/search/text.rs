@@ -37,10 +37,10 @@ pub fn lowercase(text: &[u8]) -> Cow<'_, [u8]> {
     lower.into()
 }
 
-/// Does the index omit this word? The word and the index's own stop words are in lower case.
+/// Does the index omit this word? The word and the index's own stop words are in lower case, and those are in order.
 pub fn is_stop_word(schema: &Schema, word: &[u8]) -> bool {
     match &schema.stop_words {
-        Some(stop_words) => stop_words.iter().any(|stop_word| stop_word == word),
+        Some(stop_words) => stop_words.binary_search_by(|stop_word| stop_word[..].cmp(word)).is_ok(),
         None => is_default_stop_word(word),
     }
 }

@@ -32,6 +32,8 @@ pub enum Outcome {
     /// Nothing is written: the reply is OK once the append-only file's job has carried out this many orders. In MULTI
     /// the reply comes at once.
     WhenCarriedOut(u64),
+    /// Nothing is written: the search task with this number writes the reply. Never where the command may not wait.
+    WhenSearched(u64),
     /// The client gets OK once nodes.conf holds what the command changed.
     WhenNodesSaved,
     /// Nothing is written or changed: this function completes the command. For a data command whose rare case needs the

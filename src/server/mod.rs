@@ -14,6 +14,7 @@ pub mod permission;
 pub mod propagation;
 pub(crate) mod quorum;
 pub mod scripting;
+pub mod search;
 pub(crate) mod sliced;
 pub mod slot_migration;
 pub mod table;
@@ -257,6 +258,8 @@ pub struct Server {
     pub awaiting_freed: VecDeque<(u64, ClientId)>,
     /// Replies that other threads find.
     pub long_works: workers::LongWorks,
+    /// Search commands in progress, and their cursors and links.
+    pub search: search::Search,
     /// Large replies that are being serialized.
     pub(crate) sliced_replies: sliced::SlicedReplies,
     /// Clients whose changes of the cluster are on their way to nodes.conf, in order. The number says which text of the file

@@ -141,7 +141,13 @@ pub(super) fn drop_unacknowledged(server: &mut Server) {
 /// Closes the connections of clients whose replies wait for the in-sync replicas. Their writes may or may not survive, and an
 /// error would make a client repeat them.
 pub(super) fn drop_uncommitted(server: &mut Server, why: &str) {
-    let count = close_held(server, Server::awaits_commit).len();
+    let mut count = close_held(server, Server::awaits_commit).len();
+    // A running search may have read writes that are now lost.
+    let searching = server.search.tasks.values().filter_map(|running| running.caller).map(|(client, _)| client);
+    for client in searching.collect::<Vec<_>>() {
+        count += usize::from(server.clients.get(client).is_some_and(|client| !client.is_gone()));
+        server.close_client(client, false);
+    }
     if let Some(quorum) = server.quorum.as_deref_mut().filter(|_| count > 0) {
         quorum.stats.clients_closed += count as u64;
         log::warning(&format!("Closing {count} client connections without a reply: {why}"));

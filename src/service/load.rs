@@ -8,8 +8,8 @@ use crate::base::disk::{self, parent, reason};
 use crate::base::log;
 use crate::base::time::MonoTime;
 use crate::config::RdbVersionCheck;
-use crate::keyspace::DbIndex;
 use crate::keyspace::load::OnExisting;
+use crate::keyspace::{DbIndex, indexes};
 use crate::persistence::aof::AofState;
 use crate::persistence::aof::loader::{AofSource, FileToLoad, TornEnd};
 use crate::persistence::aof::manifest::{Manifest, path_of};
@@ -20,6 +20,7 @@ use crate::persistence::rdb::build::BuildLimits;
 use crate::persistence::rdb::load::{LoadError, LoadOptions, LoadReport, RdbLoader};
 use crate::persistence::rdb::reader::Reader;
 use crate::persistence::state::{LoadedAside, LoadedFrom, LoadingState};
+use crate::search::Budget;
 use crate::server::scripting::Freeing;
 use crate::server::{Client, ClientFlags, Server};
 
@@ -194,6 +195,14 @@ pub fn slice(server: &mut Server, budget_us: u64) -> Option<Result<LoadReport, L
     let start = server.host.mono_us();
     loop {
         let state = server.persistence.loading.as_mut()?;
+        // Keys are indexed as they are loaded, so that the indexes are complete when clients are served.
+        while !server.keyspace.events.unindexed.is_empty() {
+            server.keyspace.index_some_changed_keys(&mut Budget::step());
+            if server.host.mono_us() - start >= budget_us {
+                state.has_more = true;
+                return None;
+            }
+        }
         state.has_more = false;
         let next = match state.commands.take() {
             Some(batch) => Loaded::Commands(batch),
@@ -229,6 +238,13 @@ pub fn slice(server: &mut Server, budget_us: u64) -> Option<Result<LoadReport, L
             Loaded::Function(code) => {
                 let added = script_libraries::add_library_of_file(server, &code, on_existing);
                 added.err().map(|why| Err(LoadError::Function(format!("Failed loading functions: {why}"))))
+            }
+            Loaded::Catalog(catalog) => {
+                match &mut state.aside {
+                    Some(aside) => aside.catalog = catalog,
+                    None => keyspace.set_catalog(catalog, indexes::Origin::Copy),
+                }
+                None
             }
             Loaded::Commands(batch) => repeat_commands(server, batch).err().map(Err),
             Loaded::FileEnd(file) => {
@@ -271,7 +287,11 @@ fn take_place(
         Ok(report)
     });
     match end {
-        Ok(_) => server.keyspace.replace_by(aside.dbs),
+        Ok(_) => {
+            server.keyspace.clear_catalog();
+            server.keyspace.replace_by(aside.dbs);
+            server.keyspace.set_catalog(aside.catalog, indexes::Origin::Copy);
+        }
         Err(_) => server.keyspace.discard_aside(aside.dbs),
     }
     deliver::after_command(server);
@@ -371,6 +391,7 @@ pub fn reload_aof(server: &mut Server) -> Result<(), LoadError> {
     }
     rewrite::begin_anew(server);
     server.keyspace.flush(None, false);
+    server.keyspace.clear_catalog();
     script_libraries::flush_libraries(server, Freeing::Sync);
     server.keyspace.events.forget();
     let result = begin_aof(server).and_then(|begun| if begun { run_to_end(server).map(drop) } else { Ok(()) });

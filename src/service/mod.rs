@@ -1,4 +1,4 @@
-//! Services apply the subsystems' state machines to a `Server`: persistence, replication, the cluster, Sentinel and
+//! Services apply the subsystems' state machines to a `Server`: persistence, replication, the cluster, Sentinel, search and
 //! shutdown. Deliberately absent: the protocols themselves (lower layers), request routing (`dispatch`) and sockets.
 //! Called by `commands` and `node`.
 
@@ -10,6 +10,7 @@ pub mod load;
 mod propagation_error;
 pub(crate) mod quorum;
 pub mod replication;
+pub(crate) mod search;
 pub mod sentinel;
 pub mod shutdown;
 pub mod slot_migration;

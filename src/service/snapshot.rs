@@ -237,6 +237,7 @@ pub fn rdb_options(server: &Server, size: CutSize, is_aof_base: bool) -> RdbOpti
         compression: if config.rdbcompression { Compression::Lzf } else { Compression::None },
         checksum: config.rdbchecksum,
         functions: server.scripting.libraries.codes(),
+        catalog: server.keyspace.indexes.catalog().clone(),
         arrivals: Vec::new(),
         aux,
         size,

@@ -72,6 +72,7 @@ bits! {
         TOPK = 25, "topk";
         TDIGEST = 26, "tdigest";
         JSON = 27, "json";
+        SEARCH = 28, "search";
     }
 }
 

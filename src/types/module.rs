@@ -50,7 +50,7 @@ impl ModuleType {
 }
 
 /// The RDB id of a name of nine characters and an encoding version.
-pub(super) fn rdb_id(name: &str, version: u64) -> u64 {
+pub(crate) fn rdb_id(name: &str, version: u64) -> u64 {
     let digit = |character| ALPHABET.iter().position(|known| *known == character).expect("a valid type name") as u64;
     name.bytes().fold(0, |id, character| id << 6 | digit(character)) << VERSION_BITS | version
 }

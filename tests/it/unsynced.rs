@@ -189,6 +189,13 @@ const OF_DATA: &[&str] = &[
     "DEBUG DIGEST",
     "DEBUG DIGEST-VALUE k",
     "DEBUG HTSTATS 0",
+    "FT.AGGREGATE idx *",
+    "FT.ALIASLIST idx",
+    "FT.CURSOR READ idx 1",
+    "FT.INFO idx",
+    "FT.SEARCH idx *",
+    "FT._LIST",
+    "_FT.READ 1 x",
     "DEBUG OBJECT k",
     "EVAL \"return redis.call('DBSIZE')\" 0",
     "EVAL_RO \"return redis.call('KEYS', '*')\" 0",
@@ -225,6 +232,13 @@ const OF_THE_KEY: &[&str] = &[
 const CHANGES: &[&str] = &[
     "FLUSHALL",
     "FLUSHDB",
+    "FT.ALIASADD a idx",
+    "FT.ALIASDEL a",
+    "FT.ALIASUPDATE a idx",
+    "FT.ALTER idx SCHEMA ADD f TAG",
+    "FT.CREATE idx SCHEMA f TAG",
+    "FT.DROP idx",
+    "FT.DROPINDEX idx",
     "FUNCTION DELETE lib",
     "FUNCTION FLUSH",
     "FUNCTION LOAD code",
@@ -318,6 +332,8 @@ fn every_command_that_names_no_keys_is_known_to_tell_of_data_or_not() {
     let unknown: Vec<&str> = table
         .iter()
         .filter(|(id, entry)| entry.info().keys.is_empty() && !is_container(entry) && !known.contains(id))
+        // Other servers send these forms of the FT commands in `CHANGES`.
+        .filter(|(_, entry)| !(entry.info().is_internal && entry.full_name.contains("ft.")))
         .map(|(_, entry)| entry.full_name.as_str())
         .collect();
     assert!(unknown.is_empty(), "they are to be put into one of the lists: {unknown:?}");
@@ -482,6 +498,19 @@ fn who_would_wait_for_a_key_is_refused_once_and_waits_for_nothing() {
     assert_eq!(ask(&mut node, "w", "XADD s 2-1 f v"), None);
     assert_eq!(ask(&mut node, "b", "XREAD BLOCK 100 STREAMS s $").as_deref(), Some(MISCONF));
     assert_eq!(ask(&mut node, "b", "CLIENT GETNAME").as_deref(), Some("(nil)"));
+    node.advance_ms(300);
+    assert_eq!(node.read("b"), None, "one request has two replies");
+    assert_eq!(ask(&mut node, "b", "ECHO x").as_deref(), Some("x"));
+}
+
+#[test]
+fn a_search_that_would_continue_later_is_refused_once() {
+    let mut node = start();
+    run(&mut node, "> FT.CREATE long SCHEMA n NUMERIC\nOK");
+    run(&mut node, "> EVAL \"for n = 1, 5000 do redis.call('HSET', 'doc' .. n, 'n', n) end\" 0\n(nil)");
+    node.host.disk.set_full(true);
+    assert_eq!(ask(&mut node, "w", "DEL doc1"), None);
+    assert_eq!(ask(&mut node, "b", "FT.SEARCH long * LIMIT 0 5000").as_deref(), Some(MISCONF));
     node.advance_ms(300);
     assert_eq!(node.read("b"), None, "one request has two replies");
     assert_eq!(ask(&mut node, "b", "ECHO x").as_deref(), Some("x"));

@@ -16,6 +16,7 @@ use crate::persistence::convert;
 use crate::persistence::rdb::load::{Item, RdbLoader};
 use crate::persistence::rdb::reader::Reader;
 use crate::reactor::start::random_seed;
+use crate::search::catalog::Catalog;
 
 pub(super) struct RdbFile {
     path: PathBuf,
@@ -23,6 +24,8 @@ pub(super) struct RdbFile {
     slots: SlotSet,
     /// The source of the function libraries read so far.
     pub(super) libraries: Vec<Vec<u8>>,
+    /// The index definitions, once they have been read.
+    pub(super) catalog: Catalog,
 }
 
 impl RdbFile {
@@ -33,7 +36,13 @@ impl RdbFile {
         let seed = HashSeed::new(u128::from_le_bytes(random_seed()) as u64);
         let options = convert::load_options(seed, usize::from(u16::MAX), UnixMillis(0));
         let loader = RdbLoader::new(Reader::of_stream(Box::new(bar.wrap_read(file)), Some(size)), options);
-        Ok(RdbFile { path: path.to_owned(), loader, slots: slots.clone(), libraries: Vec::new() })
+        Ok(RdbFile {
+            path: path.to_owned(),
+            loader,
+            slots: slots.clone(),
+            libraries: Vec::new(),
+            catalog: Catalog::default(),
+        })
     }
 
     /// The next key, expired or not. None once the file's checksum has been verified.
@@ -47,6 +56,7 @@ impl RdbFile {
                     }
                 }
                 Some(Item::Function(code)) => self.libraries.push(code),
+                Some(Item::Catalog(catalog)) => self.catalog = catalog,
                 // The node was importing these slots, and had only some of their keys.
                 Some(Item::Arrival(_, ranges)) => {
                     let indexes = ranges.into_iter().flat_map(|(first, last)| first..=last.min(SLOTS as u64));

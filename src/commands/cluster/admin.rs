@@ -9,8 +9,8 @@ use crate::cluster::{BUS_PORT_DISTANCE, Failover};
 use crate::resp::CommandError;
 use crate::server::context;
 use crate::server::{Command, CommandResult, Handler, Outcome, ServerContext};
-use crate::service::quorum;
 use crate::service::replication::replica;
+use crate::service::{quorum, search};
 use crate::spec::*;
 
 pub(super) const CLUSTER_BUMPEPOCH: Command = Command {
@@ -211,6 +211,7 @@ fn reset(cx: &mut ServerContext<'_>) -> CommandResult {
     if was_replica {
         replica::drop_copy(cx.server);
     }
+    search::definitions::forget(cx.server);
     done(cx)
 }
 

@@ -278,6 +278,7 @@ fn command_list(cx: &mut ServerContext<'_>) -> CommandResult {
         By::Module(name) => {
             let module: &[u8] = match entry.full_name.split_once('.') {
                 Some(("json", _)) => b"ReJSON",
+                Some(("ft" | "_ft", _)) => b"search",
                 Some(_) => b"bf",
                 None => b"vectorset",
             };

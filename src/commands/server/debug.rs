@@ -136,6 +136,7 @@ fn reload(cx: &mut ServerContext<'_>, options: &[&[u8]]) -> Result<(), CommandEr
     }
     if flush {
         cx.server.keyspace.flush(None, false);
+        cx.server.keyspace.clear_catalog();
         script_libraries::flush_libraries(cx.server, Freeing::Sync);
     }
     let path = load::rdb_path(cx.server);

@@ -45,7 +45,7 @@ fn module_help(cx: &mut ServerContext<'_>) -> CommandResult {
         &mut cx.reply,
         "MODULE",
         &[
-            ("LIST", &["The built-in modules: JSON, filters and sketches, and vector sets."]),
+            ("LIST", &["The built-in modules: JSON, search, filters and sketches, and vector sets."]),
             ("LOAD <path> [<arg> ...]", &["Refused: this server loads no modules."]),
             ("LOADEX <path> [CONFIG <name> <value> ...] [ARGS <arg> ...]", &["Refused, as LOAD."]),
             ("UNLOAD <name>", &["Refused: there is no module to unload."]),

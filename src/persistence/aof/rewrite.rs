@@ -8,6 +8,7 @@ use crate::keyspace::{CutPiece, DbIndex};
 use crate::persistence::rdb::encode;
 use crate::persistence::rdb::writer::ByteSink;
 use crate::persistence::snapshot::PieceSink;
+use crate::search::catalog::{Catalog, Words};
 use crate::storage::array::{INDEX_MAX, Order};
 use crate::storage::listpack::Element;
 use crate::storage::paged::is_zero;
@@ -37,12 +38,19 @@ pub struct CommandSink {
     timestamp: Option<i64>,
     /// The code of the libraries of functions, until it is written.
     functions: Vec<Vec<u8>>,
+    /// The commands that define the search indexes, until they are written.
+    definitions: Vec<Words>,
 }
 
 impl CommandSink {
     /// A base that goes to `sink`, with these libraries of functions, each by its code.
     pub fn new(sink: Box<dyn ByteSink>, timestamp: Option<i64>, functions: Vec<Vec<u8>>) -> CommandSink {
-        CommandSink { sink, buffer: Vec::new(), written: 0, db: None, timestamp, functions }
+        CommandSink { sink, buffer: Vec::new(), written: 0, db: None, timestamp, functions, definitions: Vec::new() }
+    }
+
+    /// Makes the base begin with these index definitions.
+    pub fn with_catalog(self, catalog: &Catalog) -> CommandSink {
+        CommandSink { definitions: catalog.commands(), ..self }
     }
 
     fn head(&mut self, args: usize) {
@@ -120,6 +128,10 @@ impl CommandSink {
             self.arg(b"FUNCTION");
             self.arg(b"LOAD");
             self.arg(&code);
+        }
+        for words in std::mem::take(&mut self.definitions) {
+            self.head(words.len());
+            words.iter().for_each(|word| self.arg(word));
         }
     }
 

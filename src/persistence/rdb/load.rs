@@ -9,11 +9,13 @@ use crate::base::time::UnixMillis;
 use crate::keyspace::load::LoadedKey;
 use crate::keyspace::lru::AccessNotes;
 use crate::keyspace::{AccessPolicy, DbIndex, KeyspacePolicy};
+use crate::search::catalog::Catalog;
 use crate::types::module;
 
 use super::build::{BuildLimits, Head};
 use super::check::kind_name;
 use super::decode::Decoder;
+use super::indexes;
 use super::reader::Reader;
 use super::{BadFormat, VERSION_MAX, VERSION_VALKEY, code, opcode};
 
@@ -153,6 +155,8 @@ pub enum Item {
     Key(LoadedKey),
     /// The code of a library of functions.
     Function(Vec<u8>),
+    /// The definitions of the search indexes. A later item replaces an earlier one.
+    Catalog(Catalog),
     /// Slots that were on their way to the server that wrote the file: the name of their move, and first and last slot of each range.
     Arrival(Vec<u8>, Vec<(u64, u64)>),
     /// An AUX field, if all is to be told.
@@ -214,6 +218,7 @@ pub struct RdbLoader<'a> {
     begun: bool,
     /// May replicas go on from the file's history? They have the keys that are due, and must hear that they are deleted.
     has_replicas: bool,
+    catalog_version: u64,
     report: LoadReport,
     tells_all: bool,
     doing: Doing,
@@ -234,6 +239,7 @@ impl<'a> RdbLoader<'a> {
             key: Vec::new(),
             begun: false,
             has_replicas: false,
+            catalog_version: 0,
             report: LoadReport::default(),
             tells_all: false,
             doing: Doing::Start,
@@ -394,11 +400,17 @@ impl<'a> RdbLoader<'a> {
                     if self.tells_all {
                         return Ok(Some(Item::Aux(name, value)));
                     }
+                    if name == indexes::VERSION_FIELD {
+                        self.catalog_version = String::from_utf8_lossy(&value).parse().unwrap_or(0);
+                        return Ok(Some(Item::Catalog(Catalog::new(self.catalog_version, Vec::new()))));
+                    }
                     self.note_aux(name, value);
                 }
                 opcode::MODULE_AUX => {
                     self.doing = Doing::ReadModuleAux;
-                    self.skip_module_aux()?;
+                    if let Some(catalog) = self.module_aux()? {
+                        return Ok(Some(Item::Catalog(catalog)));
+                    }
                 }
                 opcode::FUNCTION => {
                     self.doing = Doing::ReadFunctions;
@@ -446,23 +458,15 @@ impl<'a> RdbLoader<'a> {
         self.report.aux.push((name, value));
     }
 
-    /// The data of a module that is not here: a row of tagged values up to a zero.
-    fn skip_module_aux(&mut self) -> Result<(), LoadError> {
+    /// Reads a module's AUX record. Only index definitions are kept.
+    fn module_aux(&mut self) -> Result<Option<Catalog>, LoadError> {
         let id = self.reader.number()?;
-        log::notice(&format!("Skipping AUX data of an unsupported module (id {id:x})"));
-        // When it was written: an opcode and a number.
-        self.reader.number()?;
-        self.reader.number()?;
-        loop {
-            match self.reader.number()? {
-                0 => return Ok(()),
-                1 | 2 => drop(self.reader.number()?),
-                3 => drop(self.reader.array::<4>()?),
-                4 => drop(self.reader.array::<8>()?),
-                5 => drop(self.reader.string()?),
-                _ => return Err(self.reader.bad("corrupt module data").into()),
-            }
+        if indexes::is_known(id) {
+            return Ok(Some(indexes::read(&mut self.reader, id, self.catalog_version)?));
         }
+        log::notice(&format!("Skipping AUX data of the unsupported module type '{}'", module::name_of(id)));
+        super::module::read_aux(&mut self.reader, drop)?;
+        Ok(None)
     }
 
     /// Reads a key with its value. None if it is left out.

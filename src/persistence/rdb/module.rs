@@ -12,7 +12,9 @@ use super::reader::Reader;
 use super::{BadFormat, code};
 
 const END: u64 = 0;
+const SIGNED: u64 = 1;
 const NUMBER: u64 = 2;
+const FLOAT: u64 = 3;
 const DOUBLE: u64 = 4;
 const STRING: u64 = 5;
 
@@ -58,6 +60,57 @@ pub(super) fn read(reader: &mut Reader<'_>, limits: &BuildLimits) -> Result<(Typ
     let value = (module_type.load)(&mut fields, module::version_of(id), limits.salt())
         .and_then(|value| fields.expect(END).map(|()| value));
     Ok((type_, value.map_err(|what| reader.bad(what))?))
+}
+
+/// Appends a module AUX record after its opcode.
+pub(super) fn write_aux(out: &mut impl Out, id: u64, write: impl FnOnce(&mut dyn FieldWriter)) {
+    length(out, id);
+    write(&mut TaggedWriter { out, compression: Compression::None });
+    length(out, END);
+}
+
+/// Reads the fields of a module AUX record after its ID, and passes each to `keep`.
+pub(super) fn read_aux(reader: &mut Reader<'_>, mut keep: impl FnMut(AuxField)) -> Result<(), BadFormat> {
+    loop {
+        keep(match reader.number()? {
+            END => return Ok(()),
+            SIGNED | NUMBER => AuxField::Number(reader.number()?),
+            FLOAT => AuxField::Double(f64::from(f32::from_le_bytes(reader.array()?))),
+            DOUBLE => AuxField::Double(f64::from_le_bytes(reader.array()?)),
+            STRING => AuxField::String(reader.string()?),
+            _ => return Err(reader.bad("corrupt module data")),
+        });
+    }
+}
+
+/// A field of a module AUX record.
+pub(super) enum AuxField {
+    Number(u64),
+    Double(f64),
+    String(Vec<u8>),
+}
+
+const UNEXPECTED_FIELD: &str = "a module value with an unexpected field";
+
+impl FieldReader for std::vec::IntoIter<AuxField> {
+    fn number(&mut self) -> Result<u64, &'static str> {
+        if let Some(AuxField::Number(number)) = self.next() { Ok(number) } else { Err(UNEXPECTED_FIELD) }
+    }
+
+    fn double(&mut self) -> Result<f64, &'static str> {
+        if let Some(AuxField::Double(number)) = self.next() { Ok(number) } else { Err(UNEXPECTED_FIELD) }
+    }
+
+    /// No AUX record has such a field.
+    fn paged(&mut self) -> Result<PagedBytes, &'static str> {
+        Err(UNEXPECTED_FIELD)
+    }
+
+    fn string<'b>(&mut self, buffer: &'b mut Vec<u8>) -> Result<&'b [u8], &'static str> {
+        let Some(AuxField::String(bytes)) = self.next() else { return Err(UNEXPECTED_FIELD) };
+        *buffer = bytes;
+        Ok(buffer)
+    }
 }
 
 struct TaggedWriter<'a, O> {
@@ -138,7 +191,7 @@ struct TaggedReader<'a, 'r> {
 impl TaggedReader<'_, '_> {
     fn expect(&mut self, tag: u64) -> Result<(), &'static str> {
         let found = self.reader.number().map_err(|bad| bad.what)?;
-        if found == tag { Ok(()) } else { Err("a module value with an unexpected field") }
+        if found == tag { Ok(()) } else { Err(UNEXPECTED_FIELD) }
     }
 }
 

@@ -13,17 +13,20 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::ops::RangeInclusive;
+use std::sync::Arc;
 
 use crate::base::time::UnixMillis;
 use crate::base::{crc, log, lzf};
 use crate::keyspace::{CutPiece, CutSize, DbIndex, KeyspacePolicy, lru};
 use crate::persistence::snapshot::PieceSink;
+use crate::search::catalog::Catalog;
 use crate::storage::module::Fidelity;
 use crate::storage::{Encoding, EntryCopy, Type};
 
 use super::encode::{self, Compression, Form, Out};
 use super::{
-    VERSION_FIELD_TTL, VERSION_OLDEST, VERSION_SET_LISTPACK, VERSION_STREAM_5, VERSION_VALKEY, functions, opcode,
+    VERSION_FIELD_TTL, VERSION_OLDEST, VERSION_SET_LISTPACK, VERSION_STREAM_5, VERSION_VALKEY, functions, indexes,
+    opcode,
 };
 
 /// Bytes that gather before they are handed on: some hundred microseconds of work at most, since the sink breathes then.
@@ -70,6 +73,8 @@ pub struct RdbOptions {
     pub aux: Vec<(&'static str, Vec<u8>)>,
     /// The code of the libraries of functions.
     pub functions: Vec<Vec<u8>>,
+    /// The definitions of the search indexes.
+    pub catalog: Arc<Catalog>,
     /// Slots that are on their way to this server, by the name of their move: their keys are among the others. Only Valkey 9 and
     /// this server understand it.
     pub arrivals: Vec<(String, Vec<RangeInclusive<usize>>)>,
@@ -79,7 +84,7 @@ pub struct RdbOptions {
     pub access: AccessNote,
     /// How access is counted, for `access`.
     pub policy: KeyspacePolicy,
-    /// Is the file for a server without vector sets, filters and sketches, which would reject a file that has one?
+    /// Is the file for a server without vector sets, filters, sketches and indexes, which would reject a file that has one?
     /// JSON documents are never omitted: Valkey and Redis 7 have modules that load them.
     pub omits_module_types: bool,
     /// How values that buffer their input are stored.
@@ -178,6 +183,9 @@ impl RdbWriter {
             self.buffer.push(opcode::AUX);
             encode::string(self, name.as_bytes(), Compression::None);
             encode::string(self, &value, Compression::None);
+        }
+        if !self.options.omits_module_types {
+            indexes::write(self, &self.options.catalog.clone());
         }
         for (name, ranges) in std::mem::take(&mut self.options.arrivals) {
             self.buffer.push(opcode::ARRIVAL);

@@ -386,7 +386,7 @@ impl MainLoop {
         let Some(&place) = self.links.by_id.get(&id) else { return };
         let limit = match id.owner {
             LinkOwner::Bus => self.node.server.config.cluster_link_sendbuf_limit as usize,
-            LinkOwner::Master | LinkOwner::Sentinel | LinkOwner::Migration | LinkOwner::Slots => 0,
+            LinkOwner::Master | LinkOwner::Sentinel | LinkOwner::Migration | LinkOwner::Slots | LinkOwner::Search => 0,
         };
         let Some(link) = self.links.at(place) else { return };
         let mut line = link.line.lock();

@@ -228,7 +228,7 @@ impl<'b> Document<'_, 'b> {
                 SortValue::Text(text) => Value::text(text),
             }),
             Source::Document { projection, is_array } => {
-                let loaded = self.entry(budget).map(|entry| projection.value(entry, now_ms)).transpose()?;
+                let loaded = self.entry(budget).map(|entry| projection.value(entry, now_ms, budget)).transpose()?;
                 loaded.flatten().map(|loaded| match loaded {
                     Loaded::Null => Value::Null,
                     Loaded::Number(number) => Value::Number(number),

@@ -133,7 +133,7 @@ impl Reducer {
                     value.or_null().encode(first)?;
                     work.charge(first.len())?;
                 }
-                work.charge(buffer.len())
+                work.charge(size_of::<Value>() + buffer.len())
             }
         }
     }

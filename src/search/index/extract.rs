@@ -82,18 +82,18 @@ impl Extractor {
         document: &'a json::Document,
         budget: &mut Budget,
     ) -> Result<Content<'a>, String> {
-        let select = |path: &'a Option<Path>| {
+        let select = |path: &'a Option<Path>, budget: &mut Budget| {
             let Some(path) = path else { return Ok(SmallVec::new()) };
-            let matches = path.select(document.value(), &mut json::Budget::for_input(document.size()));
+            let matches = budget.spend_on_path(document.size(), |limit| path.select(document.value(), limit));
             matches.map_err(|_| "The JSON path is a projection or exceeds a limit".to_string())
         };
         let mut content = Content::default();
         for (field, path) in schema.fields.iter().zip(&self.paths) {
-            let matches = select(path)?;
+            let matches = select(path, budget)?;
             budget.spend(30 * matches.len());
             content.fields.push(from_json(field, &matches)?);
         }
-        content.score = select(&self.score_path)?.first().and_then(|value| Some(value.as_number()?.to_f64()));
+        content.score = select(&self.score_path, budget)?.first().and_then(|value| Some(value.as_number()?.to_f64()));
         Ok(content)
     }
 }

@@ -73,13 +73,11 @@ struct Count {
 pub fn stem(language: Language, word: &[u8]) -> Cow<'_, [u8]> {
     let algorithm = match language {
         Language::English => Algorithm::English,
-        Language::Arabic => Algorithm::Arabic,
         Language::Danish => Algorithm::Danish,
         Language::Dutch => Algorithm::Dutch,
         Language::Finnish => Algorithm::Finnish,
         Language::French => Algorithm::French,
         Language::German => Algorithm::German,
-        Language::Greek => Algorithm::Greek,
         Language::Hungarian => Algorithm::Hungarian,
         Language::Italian => Algorithm::Italian,
         Language::Norwegian => Algorithm::Norwegian,

@@ -40,15 +40,26 @@ pub fn contains(haystack: &[u8], needle: &[u8]) -> bool {
         let mut starts = memchr::memchr_iter(*first, haystack);
         return starts.any(|start| starts_integer(start) && haystack[start..].starts_with(needle));
     }
-    let mut from = 0;
-    while let Some(offset) = memchr::memmem::find(&haystack[from..], needle) {
-        let start = from + offset;
-        if starts_integer(start) {
-            return true;
-        }
-        from = start + 1;
+    if needle.is_empty() || haystack.len() < needle.len() {
+        return needle.is_empty();
     }
-    false
+    // Knuth-Morris-Pratt over the integers takes linear time, however often the bytes match inside an integer.
+    let needle: Vec<u32> = ids(needle).collect();
+    let advance = |borders: &[usize], mut len: usize, id: u32| {
+        while len > 0 && needle[len] != id {
+            len = borders[len - 1];
+        }
+        len + usize::from(needle[len] == id)
+    };
+    let mut borders = vec![0];
+    for at in 1..needle.len() {
+        borders.push(advance(&borders, borders[at - 1], needle[at]));
+    }
+    let mut len = 0;
+    ids(haystack).any(|id| {
+        len = advance(&borders, len, id);
+        len == needle.len()
+    })
 }
 
 #[cfg(test)]

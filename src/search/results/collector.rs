@@ -185,7 +185,7 @@ impl Collector {
                     distance => push(name, Some(format_number(distance).as_bytes()))?,
                 },
                 Column::Field(projection) => {
-                    if let Some(value) = projection.value(entry, now_ms)? {
+                    if let Some(value) = projection.value(entry, now_ms, budget)? {
                         push(name, value.into_text().as_deref())?;
                     }
                 }
@@ -215,7 +215,7 @@ fn load_sort_value(
     scope: Scope<'_>,
     budget: &mut Budget,
 ) -> Result<Option<Loaded>, CommandError> {
-    let value = read(key, scope).map_or(Ok(None), |entry| projection.value(entry, scope.now_ms))?;
+    let value = read(key, scope).map_or(Ok(None), |entry| projection.value(entry, scope.now_ms, budget))?;
     budget.spend(LOOKUP_NS + FIELD_NS + if let Some(Loaded::Text(text)) = &value { text.len() } else { 0 });
     Ok(value)
 }

@@ -4,6 +4,7 @@ use std::convert::Infallible;
 
 use crate::base::number::{format_g, parse_f64};
 use crate::resp::CommandError;
+use crate::search::Budget;
 use crate::search::arguments::excerpt;
 use crate::search::schema::{FieldKind, KeyType, Schema};
 use crate::storage::EntryRef;
@@ -65,7 +66,7 @@ impl Projection {
     ///
     /// # Errors
     /// If a JSON path exceeds its limits.
-    pub fn value(&self, entry: EntryRef<'_>, now_ms: i64) -> Result<Option<Loaded>, CommandError> {
+    pub fn value(&self, entry: EntryRef<'_>, now_ms: i64, budget: &mut Budget) -> Result<Option<Loaded>, CommandError> {
         Ok(match &self.0 {
             Source::Absent => None,
             Source::Key => Some(Loaded::Text(entry.key().to_vec())),
@@ -75,11 +76,16 @@ impl Projection {
             }
             Source::FirstMatch(path) | Source::AllMatches(path) => {
                 let Some(document) = json::read(entry) else { return Ok(None) };
-                let mut budget = json::Budget::for_input(document.size());
                 let failed = |error: json::Error| CommandError::err(format!("cannot load a JSON path: {error}"));
-                let matches = path.select(document.value(), &mut budget).map_err(failed)?;
+                let matches = budget
+                    .spend_on_path(document.size(), |limit| path.select(document.value(), limit))
+                    .map_err(failed)?;
                 if matches!(self.0, Source::AllMatches(_)) && !matches.is_empty() {
-                    matches.iter().try_for_each(|value| budget.spend_bytes(value.size())).map_err(failed)?;
+                    budget
+                        .spend_on_path(document.size(), |limit| {
+                            matches.iter().try_for_each(|value| limit.spend_bytes(value.size()))
+                        })
+                        .map_err(failed)?;
                     Some(Loaded::Text(array_text(&matches)))
                 } else {
                     matches.first().copied().map(Loaded::from)
@@ -90,7 +96,7 @@ impl Projection {
 
     /// The value as text. None if the document lacks the field, or it is null or cannot be loaded.
     pub fn read(&self, entry: EntryRef<'_>, now_ms: i64) -> Option<Vec<u8>> {
-        self.value(entry, now_ms).ok()??.into_text()
+        self.value(entry, now_ms, &mut Budget::step()).ok()??.into_text()
     }
 }
 

@@ -49,18 +49,17 @@ pub enum KeyType {
     Json,
 }
 
-/// The language of stems, numbered as in the RDB format.
+/// The language of stems, numbered as in the RDB format. Greek and Arabic are left out: in rust-stemmers 1.2, the first panics on
+/// some words, and the second is too slow for the event loop.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Language {
     #[default]
     English = 0,
-    Arabic = 1,
     Danish = 5,
     Dutch = 6,
     Finnish = 7,
     French = 8,
     German = 9,
-    Greek = 10,
     Hungarian = 12,
     Italian = 13,
     Norwegian = 18,
@@ -172,15 +171,13 @@ impl KeyType {
 }
 
 impl Language {
-    const NAMES: [(&str, Language); 18] = [
+    const NAMES: [(&str, Language); 16] = [
         ("english", Language::English),
-        ("arabic", Language::Arabic),
         ("danish", Language::Danish),
         ("dutch", Language::Dutch),
         ("finnish", Language::Finnish),
         ("french", Language::French),
         ("german", Language::German),
-        ("greek", Language::Greek),
         ("hungarian", Language::Hungarian),
         ("italian", Language::Italian),
         ("norwegian", Language::Norwegian),

@@ -26,6 +26,11 @@ const PREFETCH_DISTANCE: u32 = 4;
 /// The estimated time of a call to the filter, and of an operation on the heap.
 const ACCEPT_NS: usize = 10;
 const HEAP_NS: usize = 60;
+/// The most time that the filter may take in a graph search, which is one step. A slower filter gets a scan.
+const GRAPH_FILTER_NS_MAX: usize = 2_000_000;
+
+/// A filter on documents, which accounts for its own work.
+type Accepts<'a> = dyn FnMut(u32, &mut Budget) -> bool + 'a;
 
 /// A KNN search over a whole field.
 pub struct Nearest {
@@ -75,7 +80,7 @@ impl Nearest {
     pub fn step(
         &mut self,
         index: &VectorIndex,
-        accepts: &mut dyn FnMut(u32) -> bool,
+        accepts: &mut Accepts<'_>,
         budget: &mut Budget,
     ) -> Option<Vec<(u32, f64)>> {
         loop {
@@ -99,19 +104,20 @@ impl Nearest {
         &mut self,
         index: &VectorIndex,
         ef: usize,
-        accepts: &mut dyn FnMut(u32) -> bool,
+        accepts: &mut Accepts<'_>,
         budget: &mut Budget,
     ) -> Option<Vec<(u32, f64)>> {
         self.phase = Phase::Scan { next_doc: 0 };
         let vector = self.probe.0.as_ref().filter(|_| ef <= GRAPH_EF_MAX && index.set.len() > ef * SCANNED_PER_EF)?;
         let (effort, mut offered) = (OFFERED_MAX.min(index.set.len() / OFFERED_SHARE_MAX), 0);
+        let mut filter_budget = Budget(GRAPH_FILTER_NS_MAX);
         let accepts_element = &mut |id| {
             offered += 1;
-            accepts(index.owner.get(id))
+            !filter_budget.is_spent() && accepts(index.owner.get(id), &mut filter_budget)
         };
         let found = index.set.search(vector, ef, Filter { accepts: accepts_element, effort });
-        budget.spend(index.set.search_ns(ef.max(offered / 4)));
-        if offered == effort || found.len() < ef {
+        budget.spend(index.set.search_ns(ef.max(offered / 4)) + GRAPH_FILTER_NS_MAX - filter_budget.0);
+        if offered == effort || filter_budget.is_spent() || found.len() < ef {
             return None;
         }
         let is_single_valued = index.next.allocated == 0;
@@ -130,7 +136,7 @@ impl Nearest {
         Some(candidates.iter().take(self.k).map(|candidate| (candidate.doc, candidate.distance)).collect())
     }
 
-    fn scan(&mut self, index: &VectorIndex, from: u32, accepts: &mut dyn FnMut(u32) -> bool, budget: &mut Budget) {
+    fn scan(&mut self, index: &VectorIndex, from: u32, accepts: &mut Accepts<'_>, budget: &mut Budget) {
         let (capacity, compare_ns) = (self.k.saturating_add(SPARES), index.compare_ns());
         for doc in (from as usize..index.first.end()).map(|doc| doc as u32) {
             if budget.is_spent() {
@@ -140,7 +146,7 @@ impl Nearest {
             budget.spend(ACCEPT_NS);
             // The test that rejects more documents comes first.
             let filters_first = self.rejected > self.accepted;
-            if !index.contains(doc) || (filters_first && !self.count(accepts(doc))) {
+            if !index.contains(doc) || (filters_first && !self.count(accepts(doc, budget))) {
                 continue;
             }
             if !filters_first {
@@ -150,7 +156,7 @@ impl Nearest {
             let farthest = self.candidates.peek().filter(|_| self.candidates.len() == capacity);
             let limit = farthest.map_or(f64::INFINITY, |farthest| farthest.distance);
             let Some(distance) = index.distance_within(&self.probe, doc, limit) else { continue };
-            if filters_first || self.count(accepts(doc)) {
+            if filters_first || self.count(accepts(doc, budget)) {
                 budget.spend(HEAP_NS);
                 self.candidates.push(Candidate { distance, doc });
                 if self.candidates.len() > capacity {
@@ -168,15 +174,10 @@ impl Nearest {
     }
 
     /// Empties the heap, leaving out documents that changed after the scan had passed them.
-    fn sort(
-        &mut self,
-        index: &VectorIndex,
-        accepts: &mut dyn FnMut(u32) -> bool,
-        budget: &mut Budget,
-    ) -> Option<Vec<(u32, f64)>> {
+    fn sort(&mut self, index: &VectorIndex, accepts: &mut Accepts<'_>, budget: &mut Budget) -> Option<Vec<(u32, f64)>> {
         let has_changed = index.version != self.version;
         while let Some(Candidate { distance, doc }) = self.candidates.pop() {
-            if !has_changed || (index.distance(&self.probe, doc) == Some(distance) && accepts(doc)) {
+            if !has_changed || (index.distance(&self.probe, doc) == Some(distance) && accepts(doc, budget)) {
                 self.results.push((doc, distance));
             }
             budget.spend(HEAP_NS + if has_changed { index.compare_ns() } else { 0 });

@@ -49,10 +49,10 @@ fn brute_force(model: &Model, metric: Metric, query: &[f32], k: usize, accepts: 
     all
 }
 
-fn nearest(index: &VectorIndex, query: &[f32], k: usize, ef: usize, mut accepts: fn(u32) -> bool) -> Vec<(u32, f64)> {
+fn nearest(index: &VectorIndex, query: &[f32], k: usize, ef: usize, accepts: fn(u32) -> bool) -> Vec<(u32, f64)> {
     let mut search = Nearest::new(index, probe(index, query), k, Some(ef));
     loop {
-        if let Some(results) = search.step(index, &mut accepts, &mut Budget::step()) {
+        if let Some(results) = search.step(index, &mut |doc, _| accepts(doc), &mut Budget::step()) {
             return results;
         }
     }
@@ -102,7 +102,7 @@ fn the_graph_finds_most_neighbours_before_and_after_churn() {
             sizes.push(index.memory_bytes());
             // A scan would need more than one step.
             let mut search = Nearest::new(&index, probe(&index, &vector(&mut rng, DIM)), 10, Some(30));
-            assert!(search.step(&index, &mut |_| true, &mut Budget(1)).is_some());
+            assert!(search.step(&index, &mut |_, _| true, &mut Budget(1)).is_some());
             let filters: [fn(u32) -> bool; 3] = [|_| true, |doc| doc % 2 == 0, |doc| doc % 90 == 0];
             for accepts in filters {
                 let mut hits = 0;
@@ -193,7 +193,7 @@ fn a_scan_sees_unchanged_documents_once_while_others_are_removed() {
     let mut search = Nearest::new(&index, probe(&index, &[0.0; 4]), 600, None);
     let mut removed = (0..100).map(|n| n * 2);
     let found = loop {
-        if let Some(found) = search.step(&index, &mut |_| true, &mut Budget(300)) {
+        if let Some(found) = search.step(&index, &mut |_, _| true, &mut Budget(300)) {
             break found;
         }
         removed.next().into_iter().for_each(|doc| set(&mut index, &mut model, doc, Vec::new()));

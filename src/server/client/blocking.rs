@@ -24,6 +24,10 @@ pub enum TimeoutReply {
     Found {
         number: u64,
     },
+    /// The reply of the search task with this number.
+    Searched {
+        number: u64,
+    },
     /// OK, once the append-only file's job has carried out the client's orders.
     CarriedOut,
     /// OK, once nodes.conf holds the client's change.
@@ -55,7 +59,7 @@ impl TimeoutReply {
     /// Had the command done its work when its client began to wait? Then it is counted already, and nothing else ends the wait.
     pub fn is_afterwards(self) -> bool {
         matches!(self, TimeoutReply::Freed | TimeoutReply::CarriedOut | TimeoutReply::NodesSaved)
-            || matches!(self, TimeoutReply::Found { .. })
+            || matches!(self, TimeoutReply::Found { .. } | TimeoutReply::Searched { .. })
     }
 
     /// May CLIENT UNBLOCK end the wait? Not where the reply would claim what is not done yet.

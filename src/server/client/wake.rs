@@ -14,8 +14,8 @@ pub fn write_timeout(server: &mut Server, place: u32, reply: TimeoutReply) {
     let Some(client) = server.clients.at(place) else { return };
     let mut writer = Reply::new(&mut client.out, client.proto);
     match reply {
-        // The reply itself is written by `wake_found`.
-        TimeoutReply::Null | TimeoutReply::Found { .. } => writer.null(),
+        // The reply itself is written by `wake_found`, or by the search task.
+        TimeoutReply::Null | TimeoutReply::Found { .. } | TimeoutReply::Searched { .. } => writer.null(),
         TimeoutReply::NullArray => writer.null_array(),
         TimeoutReply::CacheMiss => {
             writer.array(3);
@@ -137,10 +137,29 @@ fn wait_for(server: &mut Server, place: u32, reply: TimeoutReply) -> Option<Clie
 
 /// Ends the wait of a client that waits for this reply, with the reply or with `error`.
 fn answer(server: &mut Server, id: ClientId, reply: TimeoutReply, error: Option<&str>) {
-    let waits = |client: &Client| client.blocked.as_ref().is_some_and(|blocked| blocked.block.timeout_reply == reply);
-    if server.clients.get(id).is_some_and(waits) {
+    if waits_for(server, id, reply) {
         unblock_client(server, id, error);
     }
+}
+
+/// Is the client blocked until this reply?
+pub(crate) fn waits_for(server: &Server, id: ClientId, reply: TimeoutReply) -> bool {
+    let waits = |client: &Client| client.blocked.as_ref().is_some_and(|blocked| blocked.block.timeout_reply == reply);
+    server.clients.get(id).is_some_and(waits)
+}
+
+/// Unblocks a client whose reply is in its output.
+pub(crate) fn end_wait(server: &mut Server, id: ClientId) {
+    let Some(client) = server.clients.get_mut(id) else { return };
+    let Some(blocked) = client.blocked.take() else { return };
+    client.flags = client.flags.without(ClientFlags::BLOCKED);
+    server.blocking.remove(id, &blocked);
+    woken(server, id);
+}
+
+/// Blocks a client until its search task has ended.
+pub(crate) fn wait_for_search(server: &mut Server, place: u32, number: u64) {
+    wait_for(server, place, TimeoutReply::Searched { number });
 }
 
 /// Makes a client wait until all values discarded so far are freed.
@@ -202,11 +221,10 @@ pub fn wake_found(server: &mut Server) {
             client.flags = client.flags.without(ClientFlags::PAUSED);
             server.unblocked.push(client.id);
         }
-        let Some(blocked) = client.blocked.take_if(|blocked| blocked.block.timeout_reply == reply) else { continue };
-        client.flags = client.flags.without(ClientFlags::BLOCKED);
-        Reply::new(&mut client.out, client.proto).raw(&found.reply);
-        server.blocking.remove(found.client, &blocked);
-        woken(server, found.client);
+        if client.blocked.as_ref().is_some_and(|blocked| blocked.block.timeout_reply == reply) {
+            Reply::new(&mut client.out, client.proto).raw(&found.reply);
+            end_wait(server, found.client);
+        }
     }
 }
 

@@ -45,6 +45,7 @@ const SECTIONS: &[Section] = &[
     ("replication", "Replication", Shown::Default, replication_info::write),
     ("cpu", "CPU", Shown::Default, write_cpu),
     ("modules", "Modules", Shown::Default, write_modules),
+    ("search", "Search", Shown::All, write_search),
     ("commandstats", "Commandstats", Shown::All, write_commandstats),
     ("errorstats", "Errorstats", Shown::Default, write_errorstats),
     ("latencystats", "Latencystats", Shown::All, write_latencystats),
@@ -576,6 +577,19 @@ fn write_modules(_: &mut Server, out: &mut String) {
         fields! { out;
             "module": format_args!("name={name},ver={version},api=1,filters=0,usedby=[],using=[],options=[handle-io-errors]");
         }
+    }
+}
+
+fn write_search(server: &mut Server, out: &mut String) {
+    let indexes = server.keyspace.indexes.all();
+    let stats: Vec<_> = indexes.iter().map(|live| live.index.stats()).collect();
+    fields! { out;
+        "search_number_of_indexes": indexes.len();
+        "search_number_of_active_indexes_indexing": indexes.iter().filter(|live| live.is_backfilling()).count();
+        "search_total_num_docs_in_indexes": stats.iter().map(|stats| stats.documents).sum::<usize>();
+        "search_used_memory_indexes": stats.iter().map(|stats| stats.memory_bytes).sum::<usize>();
+        "search_errors_indexing_failures": stats.iter().map(|stats| stats.failures).sum::<u64>();
+        "search_global_total_user": server.search.cursors.len();
     }
 }
 

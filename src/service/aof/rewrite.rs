@@ -108,7 +108,8 @@ fn try_begin(server: &mut Server) -> Result<(), String> {
         Box::new(RdbWriter::new(options, file))
     } else {
         let now = server.config.aof_timestamp_enabled.then_some(server.now.unix().seconds());
-        let mut sink = CommandSink::new(file, now, server.scripting.libraries.codes());
+        let mut sink = CommandSink::new(file, now, server.scripting.libraries.codes())
+            .with_catalog(server.keyspace.indexes.catalog());
         sink.pass(&import::arrivals_as_commands(server));
         Box::new(sink)
     };

@@ -86,12 +86,12 @@ impl LoadSource for SnapshotSource {
         if std::mem::replace(&mut self.has_begun, true) {
             return self.read.pop_front().unwrap_or_else(|| self.read());
         }
-        // Functions stand before all keys.
+        // Functions and index definitions precede all keys.
         loop {
             let loaded = self.read();
             let has_keys = match &loaded {
                 Loaded::Failed(_) => return loaded,
-                Loaded::Function(_) | Loaded::Arrival(..) => None,
+                Loaded::Function(_) | Loaded::Catalog(_) | Loaded::Arrival(..) => None,
                 Loaded::End(_) => Some(false),
                 _ => Some(true),
             };
@@ -247,7 +247,12 @@ fn begin_loading(server: &mut Server, source: Box<dyn LoadSource>, size: u64) {
         return fail(server, &error);
     }
     if let (Some(state), true) = (&mut server.persistence.loading, keeps_old) {
-        state.aside = Some(LoadedAside { dbs: server.keyspace.aside(), libraries: Vec::new(), serves });
+        state.aside = Some(LoadedAside {
+            dbs: server.keyspace.aside(),
+            libraries: Vec::new(),
+            catalog: Default::default(),
+            serves,
+        });
         server.follow_role();
     }
 }
@@ -304,6 +309,7 @@ fn leave_old_data(server: &mut Server) {
 
 fn empty(server: &mut Server) {
     server.keyspace.flush(None, true);
+    server.keyspace.clear_catalog();
     script_libraries::flush_libraries(server, Freeing::Async);
     deliver::after_command(server);
 }

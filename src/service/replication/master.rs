@@ -727,6 +727,7 @@ pub fn begin_snapshot(server: &mut Server) {
     options.arrivals = import::arrivals(server);
     if !wants.0 {
         options.functions.clear();
+        options.catalog = Default::default();
     }
     options.aux[0] = match form {
         Form::Valkey => snapshot::version_aux(RdbDialect::Valkey),

@@ -63,6 +63,11 @@ impl Budget {
         budget
     }
 
+    /// The steps that are left.
+    pub fn steps(&self) -> usize {
+        self.steps
+    }
+
     /// Raises the budget for further input.
     pub fn add_input(&mut self, bytes: usize) {
         self.steps = self.steps.saturating_add(bytes.saturating_mul(STEPS_PER_INPUT_BYTE));

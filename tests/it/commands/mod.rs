@@ -16,6 +16,7 @@ mod pubsub;
 mod replication;
 mod rewriting;
 mod scripting;
+mod search;
 mod sentinel;
 mod server;
 mod set;

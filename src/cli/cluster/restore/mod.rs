@@ -111,6 +111,12 @@ async fn plan(session: &Session<'_>, survey: &Survey, source: &Source, arguments
             source.libraries.len()
         ));
     }
+    if !source.catalog.definitions().is_empty() {
+        plan.push(format!(
+            "create the search indexes ({}), keeping those with the same name",
+            source.catalog.definitions().len()
+        ));
+    }
     if source.has_library_conflict {
         plan.push("warning: the files have different versions of a library; the last file's is used".to_owned());
     }
@@ -166,6 +172,11 @@ async fn write(session: &Session<'_>, survey: &Survey, source: &Source, argument
             result => result?,
         }
     }
+    // So must an index that cannot be created. A flush keeps the definitions.
+    match create_indexes(session, marker_owner(survey)?, source).await {
+        Err(error) if arguments.flush && error.message.contains(": OOM") => {}
+        result => result?,
+    }
     let marker_address = &marker_owner(survey)?.address;
     // The marker's master is flushed first, so that a partly flushed cluster is marked too.
     let mut flushed: Vec<&Node> = masters().filter(|_| arguments.flush).collect();
@@ -177,6 +188,7 @@ async fn write(session: &Session<'_>, survey: &Survey, source: &Source, argument
         load_libraries(session, master, source).await?;
     }
     client.call(marker_address, &["SET", MARKER, &source.fingerprint]).await?;
+    create_indexes(session, marker_owner(survey)?, source).await?;
     if let Err(error) = write_keys(session, survey, source, arguments).await {
         // The marker itself may have been evicted.
         let _ = client.call(marker_address, &["SET", MARKER, &source.fingerprint]).await;
@@ -198,6 +210,18 @@ async fn load_libraries(session: &Session<'_>, master: &Node, source: &Source) -
     let mut connection = session.client.connect(&master.address).await?;
     for code in source.libraries.values() {
         connection.call_bytes(&[b"FUNCTION", b"LOAD", b"REPLACE", code]).await?;
+    }
+    Ok(())
+}
+
+/// Any node passes the definitions to the others.
+async fn create_indexes(session: &Session<'_>, master: &Node, source: &Source) -> Result<()> {
+    let mut connection = session.client.connect(&master.address).await?;
+    for words in source.catalog.commands_since(&Default::default()) {
+        match connection.call_bytes(&words.iter().map(Vec::as_slice).collect::<Vec<_>>()).await {
+            Err(error) if error.message.contains("Index already exists") => {}
+            result => drop(result?),
+        }
     }
     Ok(())
 }

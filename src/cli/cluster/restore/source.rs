@@ -16,6 +16,7 @@ use crate::cli::cluster::manifest::{self, Entry};
 use crate::cli::cluster::rdb_file::{self, RdbFile};
 use crate::cli::output::{BYTES, PathContext, bar};
 use crate::cluster::slots::SlotSet;
+use crate::search::catalog::Catalog;
 use crate::storage::{EntryRef, Value};
 
 /// Approximate bytes per key in the server's key table.
@@ -48,6 +49,8 @@ pub(super) struct Source {
     /// The source of each function library, by its first line, which names it.
     pub(super) libraries: BTreeMap<Vec<u8>, Vec<u8>>,
     pub(super) has_library_conflict: bool,
+    /// The newest index definitions of any file.
+    pub(super) catalog: Catalog,
     /// A file that has keys in the same slot as an earlier file.
     pub(super) overlapping: Option<PathBuf>,
     occupied: SlotSet,
@@ -113,6 +116,9 @@ impl Source {
         }
         if let Some(entry) = file.entry.as_ref().filter(|entry| entry.keys != keys) {
             bail!("{} has {keys} keys in its slots, but the manifest lists {}", file.path.display(), entry.keys);
+        }
+        if rdb.catalog.stamp() > self.catalog.stamp() {
+            self.catalog = rdb.catalog;
         }
         for code in rdb.libraries {
             let header = code.split(|byte| *byte == b'\n').next().unwrap_or_default().to_vec();

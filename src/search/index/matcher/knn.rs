@@ -129,15 +129,12 @@ impl KnnSearch {
                     }
                 }
                 Phase::Whole(nearest) => {
-                    let mut total_ns = 0;
-                    let mut accepts = |doc| {
+                    let mut accepts = |doc, budget: &mut Budget| {
                         let (score, cost_ns) = filter.visit(index, scope, None, doc, Origin::Elsewhere);
-                        total_ns += cost_ns;
+                        budget.spend(cost_ns);
                         score.is_some() && has_vector(doc)
                     };
-                    let results = nearest.step(vectors, &mut accepts, budget);
-                    budget.spend(total_ns);
-                    let Some(results) = results else { return Progress::More };
+                    let Some(results) = nearest.step(vectors, &mut accepts, budget) else { return Progress::More };
                     self.results = results;
                     self.results.reverse();
                     self.phase = Phase::Emitting;

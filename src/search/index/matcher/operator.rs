@@ -250,7 +250,7 @@ impl Operator {
             }
             Kind::Phrase(_, child) => Some(Plan { is_exact: false, ..plan_of(child, bound, budget)? }),
             Kind::Terms(scan) => scan.prepare(index, bound, expansions, budget),
-            Kind::Range(scan) => scan.prepare(index, bound, budget),
+            Kind::Range(scan) => scan.prepare(index, bound, expansions, budget),
             Kind::Missing(field) => Some(Plan { estimate: index.fields[usize::from(*field)].missing.len(), ..all }),
             Kind::VectorRange { .. } => Some(Plan { is_exact: false, ..all }),
         }

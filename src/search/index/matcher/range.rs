@@ -3,6 +3,7 @@
 //! A narrow range is collected from the ordered values before the scan begins. For a wide range, or beside a more
 //! selective condition, it is cheaper to check the values of each candidate.
 
+use crate::search::index::id_set::BLOCK_IDS;
 use std::ops::{Bound, Range, RangeInclusive};
 
 use super::Visit;
@@ -64,8 +65,14 @@ impl RangeScan {
         }
     }
 
-    /// None if the budget is spent first.
-    pub fn prepare(&mut self, index: &Index, bound: usize, budget: &mut Budget) -> Option<Plan> {
+    /// None if the budget is spent first. Each block of collected documents counts as an expansion, which bounds their memory.
+    pub fn prepare(
+        &mut self,
+        index: &Index,
+        bound: usize,
+        expansions: &mut usize,
+        budget: &mut Budget,
+    ) -> Option<Plan> {
         let documents = index.documents.live.len();
         let Some(numbers) = index.numbers(self.field) else {
             self.access = Access::Collected(IdSet::default());
@@ -74,8 +81,11 @@ impl RangeScan {
         let is_numeric = matches!(self.condition, Condition::Between(_));
         if let Access::Undecided = self.access {
             let count_max = if is_numeric { bound.min(documents / NARROW_SHARE) } else { bound };
-            let is_narrow = self.has_at_most(numbers, count_max, budget);
-            self.access = if is_narrow { Access::Collected(IdSet::default()) } else { Access::ByDocument };
+            let blocks =
+                self.count_up_to(numbers, count_max, budget).map(|count| count.min(documents / BLOCK_IDS as usize + 1));
+            let left = blocks.and_then(|blocks| expansions.checked_sub(blocks));
+            *expansions = left.unwrap_or(*expansions);
+            self.access = if left.is_some() { Access::Collected(IdSet::default()) } else { Access::ByDocument };
         }
         let Access::Collected(docs) = &mut self.access else {
             return Some(Plan { estimate: documents, postings: numbers.len() / 4, is_exact: is_numeric });
@@ -97,14 +107,15 @@ impl RangeScan {
         Some(Plan { estimate: docs.len(), postings: 0, is_exact: true })
     }
 
-    fn has_at_most(&self, numbers: &NumberIndex, count_max: usize, budget: &mut Budget) -> bool {
+    fn count_up_to(&self, numbers: &NumberIndex, count_max: usize, budget: &mut Budget) -> Option<usize> {
         let mut count = 0;
         budget.spend(300 * self.spans.len());
-        self.spans.iter().flat_map(|span| runs_in(numbers, span)).all(|run| {
+        let is_within = self.spans.iter().flat_map(|span| runs_in(numbers, span)).all(|run| {
             budget.spend(10);
             count += run.len();
             count <= count_max
-        })
+        });
+        is_within.then_some(count)
     }
 
     pub fn next_candidate(&self, from: DocId) -> Option<DocId> {

@@ -1,0 +1,71 @@
+//! Search: the parsers of definitions and requests, and the decoders of RDB records and of the results of other shards.
+
+use std::sync::Arc;
+
+use russet::base::hash::HashSeed;
+use russet::base::time::UnixMillis;
+use russet::persistence::convert;
+use russet::persistence::rdb::load::{Item, RdbLoader};
+use russet::persistence::rdb::reader::Reader;
+use russet::resp::{Output, Proto, Reply};
+use russet::search::catalog::Catalog;
+use russet::search::index::Index;
+use russet::search::plan::{Kind, Partial, Plan};
+use russet::search::schema::{Definition, Schema};
+use russet::search::{Budget, Progress, Scope, Shards};
+
+const SCHEMA: &[u8] =
+    b"idx\nSCHEMA\nt\nTEXT\nSORTABLE\nc\nTAG\nINDEXMISSING\nn\nNUMERIC\ng\nGEO\nv\nVECTOR\nFLAT\n6\nTYPE\nFLOAT32\nDIM\n1\nDISTANCE_METRIC\nL2";
+/// The start of a file, up to the fields of an `ft_index0` record. The last byte is the encoding version.
+const RECORD_HEAD: &[u8] = b"REDIS0011\xf7\x81\x7e\xdf\xe2\x9d\xd7\xb1\xd0";
+
+fn lines(data: &[u8]) -> Vec<&[u8]> {
+    data.split(|byte| *byte == b'\n').collect()
+}
+
+/// The arguments of FT.CREATE, one per line. An accepted definition is reproduced by its own arguments.
+pub fn definition(data: &[u8]) {
+    if let Ok(schema) = Schema::parse(&lines(data)) {
+        check_definitions(&Catalog::new(0, vec![Definition { schema: Arc::new(schema), aliases: Vec::new() }]));
+    }
+}
+
+/// One byte that selects the encoding version, then the fields of an RDB record.
+pub fn record(data: &[u8]) {
+    let Some((selector, fields)) = data.split_first() else { return };
+    let file = [RECORD_HEAD, &[21 + selector % 7], fields].concat();
+    let options = convert::load_options(HashSeed::new(1), 1, UnixMillis(0));
+    if let Ok(Some(Item::Catalog(catalog))) = RdbLoader::new(Reader::of_bytes(&file), options).next_item() {
+        for definition in catalog.definitions() {
+            check_definitions(&Catalog::new(0, vec![Definition { aliases: Vec::new(), ..definition.clone() }]));
+        }
+    }
+}
+
+/// The arguments of FT.SEARCH and FT.AGGREGATE after the index name, one per line. After a zero byte, the result of a shard.
+pub fn request(data: &[u8]) {
+    let (text, remote) = data.split_at(data.iter().position(|byte| *byte == 0).unwrap_or(data.len()));
+    let definition =
+        Definition { schema: Arc::new(Schema::parse(&lines(SCHEMA)).expect("a schema")), aliases: Vec::new() };
+    let index = Index::new(definition.schema.clone(), 1);
+    for kind in [Kind::Search, Kind::Aggregate] {
+        let Ok(plan) = Plan::parse(kind, &definition.schema, &lines(text)) else { continue };
+        let Ok(Some(mut collector)) = plan.collector(&index, Shards::Several) else { continue };
+        let scope = Scope { now_ms: 0, read: &|_| None, allows: None };
+        let local =
+            std::iter::repeat_with(|| collector.step(&index, scope, &mut Budget::step())).find_map(Result::transpose);
+        let remote = remote.get(1..).and_then(|bytes| postcard::from_bytes::<Partial>(bytes).ok());
+        let partials = local.and_then(Result::ok).into_iter().chain(remote).collect();
+        let Ok(mut merger) = plan.merger(&definition, partials) else { continue };
+        let mut steps = std::iter::repeat_with(|| merger.step(&mut Budget::step()));
+        if steps.find(|step| !matches!(step, Ok(Progress::More))).is_some_and(|step| step.is_ok()) {
+            let mut out = Output::default();
+            while merger.write(&mut Reply::new(&mut out, Proto::Resp3), &mut Budget::step()) == Progress::More {}
+            assert!(!out.is_empty());
+        }
+    }
+}
+
+fn check_definitions(catalog: &Catalog) {
+    assert_eq!(Catalog::decode(&catalog.encode()).ok().map(|copy| copy.stamp()), Some(catalog.stamp()));
+}

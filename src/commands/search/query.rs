@@ -1,0 +1,123 @@
+//! Commands that read an index.
+
+use crate::resp::CommandError;
+use crate::search::plan::Kind;
+use crate::server::context::{self, Args};
+use crate::server::{Command, CommandResult, Handler, Outcome, ServerContext};
+use crate::service::search::access::Caller;
+use crate::service::search::cursor::{self, Page};
+use crate::service::search::query::QueryTask;
+use crate::service::search::{is_alone, scheduler};
+use crate::spec::*;
+
+use super::READ;
+
+pub const COMMANDS: &[Command] = &[FT_SEARCH, FT_AGGREGATE, FT_INFO, FT_CURSOR];
+
+const PARAMS: Argument =
+    block("params", &[integer("count"), string("name-and-value").multiple()]).token("PARAMS").optional();
+const LIMIT: Argument = block("limit", &[integer("offset"), integer("count")]).token("LIMIT").optional();
+const TIMEOUT: Argument = integer("milliseconds").token("TIMEOUT").optional();
+const DIALECT: Argument = integer("dialect").token("DIALECT").optional();
+
+const FT_SEARCH: Command = Command {
+    info: CommandInfo {
+        name: "ft.search",
+        arity: Arity::AtLeast(3),
+        complexity: "O(N), N the number of matches",
+        summary: "Returns the documents that match a query.",
+        arguments: &[
+            string("index"),
+            string("query"),
+            token("nocontent", "NOCONTENT").optional(),
+            token("withscores", "WITHSCORES").optional(),
+            block("return", &[integer("count"), string("field").multiple()]).token("RETURN").optional(),
+            block(
+                "sortby",
+                &[string("field"), oneof("order", &[token("asc", "ASC"), token("desc", "DESC")]).optional()],
+            )
+            .token("SORTBY")
+            .optional(),
+            LIMIT,
+            PARAMS,
+            TIMEOUT,
+            DIALECT,
+        ],
+        ..READ
+    },
+    handler: Handler::Server(|cx| query(cx, Kind::Search)),
+};
+
+const FT_AGGREGATE: Command = Command {
+    info: CommandInfo {
+        name: "ft.aggregate",
+        summary: "Groups, transforms and sorts the documents that match a query.",
+        arguments: &[
+            string("index"),
+            string("query"),
+            string("step").optional().multiple(),
+            token("withcursor", "WITHCURSOR").optional(),
+            PARAMS,
+            TIMEOUT,
+            DIALECT,
+        ],
+        ..FT_SEARCH.info
+    },
+    handler: Handler::Server(|cx| query(cx, Kind::Aggregate)),
+};
+
+const FT_INFO: Command = Command {
+    info: CommandInfo {
+        name: "ft.info",
+        arity: Arity::Exactly(2),
+        summary: "Returns the definition and the statistics of an index.",
+        arguments: &[string("index")],
+        ..READ
+    },
+    handler: Handler::Server(|cx| query(cx, Kind::Info)),
+};
+
+fn query(cx: &mut ServerContext<'_>, kind: Kind) -> CommandResult {
+    if !is_alone(cx.server) && !scheduler::may_wait(cx) {
+        return Err(scheduler::cannot_wait());
+    }
+    let caller = Caller::of(cx);
+    let task = QueryTask::new(cx.server, kind, caller, &cx.argv[1..])?;
+    scheduler::run_command(cx, task)
+}
+
+const FT_CURSOR: Command = Command {
+    info: CommandInfo {
+        name: "ft.cursor",
+        arity: Arity::AtLeast(4),
+        complexity: "O(N), N the number of rows returned",
+        summary: "Reads or deletes a cursor of FT.AGGREGATE.",
+        arguments: &[
+            oneof("action", &[token("read", "READ"), token("del", "DEL")]),
+            string("index"),
+            integer("cursor"),
+            integer("count").token("COUNT").optional(),
+        ],
+        tips: &["request_policy:special"],
+        ..READ
+    },
+    handler: Handler::Server(ft_cursor),
+};
+fn ft_cursor(cx: &mut ServerContext<'_>) -> CommandResult {
+    let id = context::integer(cx.argv[3]).map_err(|_| CommandError::coded("Bad cursor ID"))? as u64;
+    let (caller, mut args) = (Caller::of(cx), Args::new(cx.argv, 4));
+    let count = if args.take_word("COUNT") { Some(args.integer()?) } else { None };
+    let count = count.map(|count| usize::try_from(count).map_err(|_| CommandError::NotPositive)).transpose()?;
+    match (&cx.argv[1].to_ascii_uppercase()[..], args.left()) {
+        (b"READ", 0) => {
+            let page = Page::next(cx.server, &caller, id, count)?;
+            scheduler::run_command(cx, page)
+        }
+        (b"DEL", 0) => {
+            cursor::take(cx.server, &caller.user, id).ok_or(CommandError::coded("Cursor does not exist"))?;
+            cx.reply.ok();
+            Ok(Outcome::Done)
+        }
+        _ => Err(CommandError::Syntax),
+    }
+}

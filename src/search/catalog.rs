@@ -1,0 +1,304 @@
+//! The definitions of all indexes, and the commands that change them.
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use crate::resp::CommandError;
+
+use super::schema::{Definition, Schema};
+
+/// The most indexes on one server.
+pub const INDEXES_MAX: usize = 1024;
+/// The most aliases of one index.
+pub const ALIASES_MAX: usize = 1024;
+
+/// A command with its arguments.
+pub type Words = Vec<Vec<u8>>;
+
+/// The definitions of all indexes.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Catalog {
+    /// In a cluster, the number of changes so far. Zero elsewhere.
+    pub version: u64,
+    /// In the order of their names, each with its aliases in order.
+    definitions: Vec<Definition>,
+}
+
+/// Identifies the content of a catalog. Of two catalogs, that with the greater stamp is kept.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Stamp {
+    pub version: u64,
+    indexes: usize,
+    digest: u64,
+}
+
+/// A catalog as it is sent to another node.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Encoded {
+    version: u64,
+    commands: Vec<Words>,
+}
+
+/// What a command does to the catalog.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Change {
+    Create,
+    Alter,
+    Drop,
+    AddAlias,
+    UpdateAlias,
+    DeleteAlias,
+}
+
+impl Change {
+    const ALL: [Change; 6] =
+        [Change::Create, Change::Alter, Change::Drop, Change::AddAlias, Change::UpdateAlias, Change::DeleteAlias];
+
+    fn command(self) -> &'static [u8] {
+        match self {
+            Change::Create => b"FT.CREATE",
+            Change::Alter => b"FT.ALTER",
+            Change::Drop => b"FT.DROPINDEX",
+            Change::AddAlias => b"FT.ALIASADD",
+            Change::UpdateAlias => b"FT.ALIASUPDATE",
+            Change::DeleteAlias => b"FT.ALIASDEL",
+        }
+    }
+
+    fn words(self, name: &[u8], rest: impl IntoIterator<Item = Vec<u8>>) -> Words {
+        [self.command().to_vec(), name.to_vec()].into_iter().chain(rest).collect()
+    }
+}
+
+impl Catalog {
+    /// A catalog of definitions from a file. Of several with one name, the first is kept.
+    pub fn new(version: u64, mut definitions: Vec<Definition>) -> Catalog {
+        definitions.sort_by(|a, b| a.schema.name.cmp(&b.schema.name));
+        definitions.dedup_by(|a, b| a.schema.name == b.schema.name);
+        for definition in &mut definitions {
+            definition.aliases.sort();
+            definition.aliases.dedup();
+        }
+        Catalog { version, definitions }
+    }
+
+    /// All definitions, in the order of their names.
+    pub fn definitions(&self) -> &[Definition] {
+        &self.definitions
+    }
+
+    /// The position of the index with this name.
+    pub fn position(&self, name: &[u8]) -> Option<usize> {
+        self.search(name).ok()
+    }
+
+    /// The position of the index with this name or alias.
+    ///
+    /// # Errors
+    /// If there is none.
+    pub fn resolve(&self, name: &[u8]) -> Result<usize, CommandError> {
+        self.position(name).or_else(|| Some(self.find_alias(name)?.0)).ok_or_else(|| not_found(name))
+    }
+
+    /// The index with this name or alias.
+    ///
+    /// # Errors
+    /// If there is none.
+    pub fn find(&self, name: &[u8]) -> Result<&Definition, CommandError> {
+        Ok(&self.definitions[self.resolve(name)?])
+    }
+
+    /// Applies a command, given its arguments. Returns the schema of the index that it concerns.
+    ///
+    /// # Errors
+    /// The command's error. The catalog is then unchanged.
+    pub fn apply(&mut self, change: Change, args: &[&[u8]]) -> Result<Arc<Schema>, CommandError> {
+        let [name, rest @ ..] = args else { return Err(CommandError::Syntax) };
+        let position = match (change, rest) {
+            (Change::Create, _) => self.create(args)?,
+            (Change::Alter, _) => {
+                let position = self.resolve(name)?;
+                let schema = &mut self.definitions[position].schema;
+                *schema = Arc::new(schema.altered(rest)?);
+                position
+            }
+            (Change::Drop, _) => {
+                let position = self.resolve(name)?;
+                return Ok(self.definitions.remove(position).schema);
+            }
+            (Change::AddAlias, [_]) if self.find_alias(name).is_some() => {
+                return Err(CommandError::coded("Alias already exists"));
+            }
+            (Change::AddAlias | Change::UpdateAlias, [index]) => self.set_alias(name, index)?,
+            (Change::DeleteAlias, []) => self.remove_alias(name).ok_or(CommandError::coded("Alias does not exist"))?,
+            _ => return Err(CommandError::Syntax),
+        };
+        Ok(self.definitions[position].schema.clone())
+    }
+
+    /// The commands that turn the definitions of `older` into these.
+    pub fn commands_since(&self, older: &Catalog) -> Vec<Words> {
+        let (mut removals, mut schemas, mut aliases) = (Vec::new(), Vec::new(), Vec::new());
+        let counterpart = |catalog: &'_ Catalog, schema: &Schema| catalog.position(&schema.name);
+        for old in older.definitions.iter().filter(|old| counterpart(self, &old.schema).is_none()) {
+            removals.push(Change::Drop.words(&old.schema.name, []));
+        }
+        for new in &self.definitions {
+            let name = &new.schema.name;
+            let mut old = counterpart(older, &new.schema).map(|position| &older.definitions[position]);
+            if let Some(changed) = old.filter(|old| !is_same(&old.schema, &new.schema)) {
+                match new.schema.alter_arguments(&changed.schema) {
+                    Some(arguments) => schemas.push(Change::Alter.words(name, arguments)),
+                    None => {
+                        removals.push(Change::Drop.words(name, []));
+                        old = None;
+                    }
+                }
+            }
+            if old.is_none() {
+                schemas.push(Change::Create.words(name, new.schema.arguments().into_iter().skip(1)));
+            }
+            let old_aliases = old.map_or(&[][..], |old| &old.aliases);
+            for alias in old_aliases.iter().filter(|alias| new.aliases.binary_search(alias).is_err()) {
+                removals.push(Change::DeleteAlias.words(alias, []));
+            }
+            for alias in new.aliases.iter().filter(|alias| old_aliases.binary_search(alias).is_err()) {
+                aliases.push(Change::UpdateAlias.words(alias, [name.clone()]));
+            }
+        }
+        [removals, schemas, aliases].concat()
+    }
+
+    /// The commands that recreate this catalog on a server that has none.
+    pub fn commands(&self) -> Vec<Words> {
+        let mut commands = self.commands_since(&Catalog::default());
+        commands.extend((self.version > 0).then(|| self.version_command()));
+        commands
+    }
+
+    /// The command that passes the version to replicas and the AOF.
+    pub fn version_command(&self) -> Words {
+        vec![b"_FT.VERSION".to_vec(), self.version.to_string().into_bytes()]
+    }
+
+    /// The stamp of this content. It takes time proportional to the size of all definitions.
+    pub fn stamp(&self) -> Stamp {
+        let digest = self
+            .commands_since(&Catalog::default())
+            .iter()
+            .flatten()
+            .fold(0, |digest, word| xxhash_rust::xxh3::xxh3_64_with_seed(word, digest));
+        Stamp { version: self.version, indexes: self.definitions.len(), digest }
+    }
+
+    /// The form that is sent to another node.
+    pub fn encode(&self) -> Encoded {
+        Encoded { version: self.version, commands: self.commands_since(&Catalog::default()) }
+    }
+
+    /// The inverse of `encode`.
+    ///
+    /// # Errors
+    /// If the catalog uses a feature that this server lacks.
+    pub fn decode(encoded: &Encoded) -> Result<Catalog, CommandError> {
+        let mut catalog = Catalog { version: encoded.version, definitions: Vec::new() };
+        for words in &encoded.commands {
+            let words: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
+            let (name, args) = words.split_first().ok_or(CommandError::Syntax)?;
+            let change = Change::ALL.into_iter().find(|change| change.command() == *name);
+            catalog.apply(change.ok_or(CommandError::Syntax)?, args)?;
+        }
+        Ok(catalog)
+    }
+
+    fn search(&self, name: &[u8]) -> Result<usize, usize> {
+        self.definitions.binary_search_by(|definition| definition.schema.name.as_slice().cmp(name))
+    }
+
+    /// The position of the index with this alias, and that of the alias in its list.
+    fn find_alias(&self, alias: &[u8]) -> Option<(usize, usize)> {
+        self.definitions.iter().enumerate().find_map(|(position, definition)| {
+            Some((position, definition.aliases.binary_search_by(|known| known.as_slice().cmp(alias)).ok()?))
+        })
+    }
+
+    fn create(&mut self, args: &[&[u8]]) -> Result<usize, CommandError> {
+        let Err(position) = self.search(args[0]) else {
+            return Err(CommandError::coded("SEARCH_INDEX_EXISTS Index already exists"));
+        };
+        if self.definitions.len() >= INDEXES_MAX {
+            return Err(CommandError::err(format!("There can be at most {INDEXES_MAX} indexes")));
+        }
+        if self.find_alias(args[0]).is_some() {
+            return Err(CommandError::err("An alias with this name exists"));
+        }
+        self.definitions.insert(position, Definition { schema: Arc::new(Schema::parse(args)?), aliases: Vec::new() });
+        Ok(position)
+    }
+
+    fn set_alias(&mut self, alias: &[u8], index: &[u8]) -> Result<usize, CommandError> {
+        let position = self.position(index).ok_or_else(|| not_found(index))?;
+        if self.position(alias).is_some() {
+            return Err(CommandError::coded("Alias conflicts with an existing index name"));
+        }
+        if self.definitions[position].aliases.len() >= ALIASES_MAX {
+            return Err(CommandError::err(format!("An index can have at most {ALIASES_MAX} aliases")));
+        }
+        self.remove_alias(alias);
+        let aliases = &mut self.definitions[position].aliases;
+        aliases.insert(aliases.partition_point(|known| known.as_slice() < alias), alias.to_vec());
+        Ok(position)
+    }
+
+    fn remove_alias(&mut self, alias: &[u8]) -> Option<usize> {
+        let (position, at) = self.find_alias(alias)?;
+        self.definitions[position].aliases.remove(at);
+        Some(position)
+    }
+}
+
+/// Are two schemas equal? Most are shared, which is quick to see.
+pub fn is_same(a: &Arc<Schema>, b: &Arc<Schema>) -> bool {
+    Arc::ptr_eq(a, b) || a == b
+}
+
+/// The error for a name that is neither an index nor an alias.
+pub fn not_found(name: &[u8]) -> CommandError {
+    let name = String::from_utf8_lossy(&name[..name.len().min(128)]);
+    CommandError::coded(format!("SEARCH_INDEX_NOT_FOUND Index not found: {name}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::rng::Rng;
+
+    fn random_catalog(rng: &mut Rng) -> Catalog {
+        let mut catalog = Catalog::default();
+        for _ in 0..rng.below(12) {
+            let [name, other, field] = [(); 3].map(|()| rng.below(5));
+            let (change, text) = match rng.below(4) {
+                0 | 1 => (Change::Create, format!("{name} SCHEMA f{field} TAG")),
+                2 => (Change::Alter, format!("{name} SCHEMA ADD f{field} NUMERIC")),
+                _ => (Change::UpdateAlias, format!("{name} {other}")),
+            };
+            let before = catalog.clone();
+            if catalog.apply(change, &text.split(' ').map(str::as_bytes).collect::<Vec<_>>()).is_err() {
+                assert_eq!(catalog, before);
+            }
+        }
+        catalog
+    }
+
+    #[test]
+    fn the_commands_since_an_older_catalog_reproduce_the_newer_one() {
+        let mut rng = Rng::new(1);
+        for _ in 0..2000 {
+            let (older, newer) = (random_catalog(&mut rng), random_catalog(&mut rng));
+            let commands = [older.commands(), newer.commands_since(&older)].concat();
+            assert_eq!(Catalog::decode(&Encoded { version: 0, commands }).unwrap(), newer);
+            assert_eq!(older.stamp() == newer.stamp(), older == newer);
+        }
+    }
+}

@@ -1,0 +1,159 @@
+//! FT.SEARCH, FT.AGGREGATE and FT.INFO behind one interface, so that scheduling and the cluster treat them alike.
+
+use std::rc::Rc;
+
+use serde::{Deserialize, Serialize};
+
+use crate::resp::{CommandError, Reply};
+
+use super::index::Index;
+use super::schema::info::{self, Summary};
+use super::schema::{Definition, Schema};
+use super::{Budget, Progress, Scope, Shards, aggregate, results};
+
+/// The command that reads an index.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Kind {
+    Search,
+    Aggregate,
+    Info,
+}
+
+/// A parsed request.
+#[derive(Clone)]
+pub enum Plan {
+    Search(Rc<results::Request>),
+    Aggregate(Rc<aggregate::Request>),
+    Info,
+}
+
+/// Computes the result of one shard.
+pub enum Collector {
+    Search(Box<results::Collector>),
+    Aggregate(Box<aggregate::Collector>),
+}
+
+/// The result of one shard.
+#[derive(Serialize, Deserialize)]
+pub enum Partial {
+    Search(results::Partial),
+    Aggregate(aggregate::Partial),
+    Info(Summary),
+}
+
+/// Combines the results of all shards and writes the reply.
+pub enum Merger {
+    Search(Box<results::Merger>),
+    Aggregate(Box<aggregate::Merger>),
+    Info(Definition, Box<Summary>),
+}
+
+impl Plan {
+    /// Parses the arguments after the index name.
+    ///
+    /// # Errors
+    /// The command's error.
+    pub fn parse(kind: Kind, schema: &Schema, args: &[&[u8]]) -> Result<Plan, CommandError> {
+        Ok(match kind {
+            Kind::Search => Plan::Search(Rc::new(results::Request::parse(schema, args)?)),
+            Kind::Aggregate => Plan::Aggregate(Rc::new(aggregate::Request::parse(schema, args)?)),
+            Kind::Info => Plan::Info,
+        })
+    }
+
+    /// The argument of TIMEOUT.
+    pub fn timeout_ms(&self) -> Option<u64> {
+        match self {
+            Plan::Search(request) => request.timeout_ms(),
+            Plan::Aggregate(request) => request.timeout_ms(),
+            Plan::Info => None,
+        }
+    }
+
+    /// The options of WITHCURSOR.
+    pub fn cursor(&self) -> Option<aggregate::CursorOptions> {
+        if let Plan::Aggregate(request) = self { request.cursor() } else { None }
+    }
+
+    /// None for FT.INFO, which reads no documents.
+    ///
+    /// # Errors
+    /// If the query exceeds a limit on this index.
+    pub fn collector(&self, index: &Index, shards: Shards) -> Result<Option<Collector>, CommandError> {
+        Ok(match self.clone() {
+            Plan::Search(request) => {
+                Some(Collector::Search(Box::new(results::Collector::new(request, index, shards)?)))
+            }
+            Plan::Aggregate(request) => {
+                Some(Collector::Aggregate(Box::new(aggregate::Collector::new(request, index, shards)?)))
+            }
+            Plan::Info => None,
+        })
+    }
+
+    /// # Errors
+    /// If a partial result does not fit the request.
+    pub fn merger(&self, definition: &Definition, partials: Vec<Partial>) -> Result<Merger, CommandError> {
+        let (mut searches, mut aggregates, mut summary) = (Vec::new(), Vec::new(), None::<Summary>);
+        for partial in partials {
+            match (self, partial) {
+                (Plan::Search(_), Partial::Search(partial)) => searches.push(partial),
+                (Plan::Aggregate(_), Partial::Aggregate(partial)) => aggregates.push(partial),
+                (Plan::Info, Partial::Info(shard)) => match &mut summary {
+                    Some(summary) => summary.merge(shard),
+                    None => summary = Some(shard),
+                },
+                _ => return Err(CommandError::err("A shard has sent the result of another command")),
+            }
+        }
+        Ok(match self.clone() {
+            Plan::Search(request) => Merger::Search(Box::new(results::Merger::new(request, searches)?)),
+            Plan::Aggregate(request) => Merger::Aggregate(Box::new(aggregate::Merger::new(request, aggregates)?)),
+            Plan::Info => Merger::Info(definition.clone(), Box::new(summary.unwrap_or_default())),
+        })
+    }
+}
+
+impl Collector {
+    /// Continues for about `budget`. Returns the result once it is complete.
+    ///
+    /// # Errors
+    /// If the result exceeds a limit, or an expression fails.
+    pub fn step(
+        &mut self,
+        index: &Index,
+        scope: Scope<'_>,
+        budget: &mut Budget,
+    ) -> Result<Option<Partial>, CommandError> {
+        Ok(match self {
+            Collector::Search(collector) => collector.step(index, scope, budget)?.map(Partial::Search),
+            Collector::Aggregate(collector) => collector.step(index, scope, budget)?.map(Partial::Aggregate),
+        })
+    }
+}
+
+impl Merger {
+    /// Continues merging for about `budget`.
+    ///
+    /// # Errors
+    /// If the result exceeds a limit, or an expression fails.
+    pub fn step(&mut self, budget: &mut Budget) -> Result<Progress, CommandError> {
+        match self {
+            Merger::Search(merger) => merger.step(budget),
+            Merger::Aggregate(merger) => merger.step(budget),
+            Merger::Info(..) => Ok(Progress::Done),
+        }
+    }
+
+    /// Writes the next part of the reply, after `step` is done.
+    pub fn write(&mut self, reply: &mut Reply<'_>, budget: &mut Budget) -> Progress {
+        match self {
+            Merger::Search(merger) => merger.write(reply, budget),
+            Merger::Aggregate(merger) => merger.write(reply, budget),
+            Merger::Info(definition, summary) => {
+                info::write(definition, summary, reply);
+                Progress::Done
+            }
+        }
+    }
+}

@@ -1,0 +1,101 @@
+//! The state of search commands that take more than one turn: tasks, cursors, and links to the other shards.
+//! `service::search` runs them; the indexes are in the keyspace.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::rc::Rc;
+
+use crate::base::time::MonoTime;
+use crate::cluster::node::NodeId;
+use crate::resp::{CommandError, Output, Proto, Reply};
+use crate::search::aggregate;
+
+use super::{ClientId, CommandId, Server};
+
+/// Work that runs in steps.
+pub(crate) trait Task {
+    /// Runs one step. A task that fails has written nothing.
+    fn step(&mut self, server: &mut Server, reply: &mut Reply<'_>) -> Result<Step<()>, CommandError>;
+
+    /// Does the task continue after its client has disconnected?
+    fn outlives_client(&self) -> bool {
+        false
+    }
+}
+
+/// The state of work after a step.
+#[derive(Debug)]
+pub(crate) enum Step<T> {
+    Done(T),
+    /// It can continue at once.
+    More,
+    /// It continues when another node replies, or at this time.
+    Wait(MonoTime),
+}
+
+/// A task that continues in later turns.
+pub(crate) struct Running {
+    pub task: Box<dyn Task>,
+    /// The client that is blocked until the task ends, and its command. None for the server's own task.
+    pub caller: Option<(ClientId, CommandId)>,
+    pub proto: Proto,
+    pub out: Output,
+    /// None while the task is in `Search::runnable`.
+    pub wakes_at: Option<MonoTime>,
+}
+
+/// The unread rows of an FT.AGGREGATE WITHCURSOR.
+pub(crate) struct Cursor {
+    pub rows: Box<aggregate::Merger>,
+    pub index: Vec<u8>,
+    pub user: Vec<u8>,
+    pub idle_us_max: u64,
+    pub used_at: MonoTime,
+}
+
+/// Where the reply of another node is put: its payload, or its error line.
+pub(crate) type Inbox = Rc<RefCell<Option<Result<Vec<u8>, String>>>>;
+
+/// A connection to the client port of another master.
+pub(crate) struct Link {
+    pub node: NodeId,
+    /// Requests that wait for the connection to open. None once it is open.
+    pub unsent: Option<Vec<u8>>,
+    pub received: Vec<u8>,
+    /// For each request in flight, its task and inbox. None for AUTH.
+    pub awaited: VecDeque<Option<(u64, Inbox)>>,
+    pub active_at: MonoTime,
+}
+
+/// See the file's head.
+#[derive(Default)]
+pub struct Search {
+    pub(crate) tasks: BTreeMap<u64, Running>,
+    pub(crate) runnable: VecDeque<u64>,
+    pub(crate) timers: BTreeSet<(MonoTime, u64)>,
+    /// The number of the task whose step is running.
+    pub(crate) current: u64,
+    pub(crate) cursors: BTreeMap<u64, Cursor>,
+    pub(crate) links: BTreeMap<u64, Link>,
+    /// The task that last compared the catalogs of all masters in the background, and when it began.
+    pub(crate) last_sync: (u64, MonoTime),
+    /// Are backfills paused, because eviction could not make room below `maxmemory`?
+    pub(crate) lacks_memory: bool,
+    last_number: u64,
+}
+
+impl Search {
+    /// A number for a task or a link.
+    pub(crate) fn next_number(&mut self) -> u64 {
+        self.last_number += 1;
+        self.last_number
+    }
+
+    /// Lets a waiting task continue.
+    pub(crate) fn wake(&mut self, number: u64) {
+        if let Some(at) = self.tasks.get_mut(&number).and_then(|running| running.wakes_at.take()) {
+            self.timers.remove(&(at, number));
+            self.runnable.push_back(number);
+        }
+    }
+}

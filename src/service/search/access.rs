@@ -1,0 +1,42 @@
+//! Permissions on indexes. As in Redis 8, a user may use an index only if its key patterns cover all prefixes of the index,
+//! so no result, count or statistic reveals a key that the user cannot read.
+
+use std::borrow::Cow;
+
+use serde::{Deserialize, Serialize};
+
+use crate::acl::selector::{KeyAccess, Selector};
+use crate::resp::CommandError;
+use crate::search::schema::Schema;
+use crate::server::{Server, ServerContext};
+
+pub(super) const READ: KeyAccess = KeyAccess { reads: true, writes: false };
+pub(super) const WRITE: KeyAccess = KeyAccess { reads: true, writes: true };
+
+/// The user and the command that an index is accessed for, by names that every node knows.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct Caller {
+    pub user: Vec<u8>,
+    command: Cow<'static, str>,
+}
+
+impl Caller {
+    pub(crate) fn of(cx: &mut ServerContext<'_>) -> Caller {
+        Caller { user: cx.client().user.clone(), command: cx.server.commands.entry(cx.command).info().name.into() }
+    }
+
+    /// Checks that one selector allows the command, and this access to every key that the index can contain.
+    pub(super) fn check(&self, server: &Server, schema: &Schema, access: KeyAccess) -> Result<(), CommandError> {
+        // A renamed command is not found by its original name.
+        let command = server.commands.lookup(self.command.as_bytes());
+        let is_enough = |selector: &Selector| {
+            command.is_none_or(|id| selector.allows_command(id.0, Some(&schema.name)))
+                && selector.allows_db(0)
+                && schema.prefixes.iter().all(|prefix| selector.allows_prefix(prefix, access))
+        };
+        match server.acl.user(&self.user).is_some_and(|user| user.all_selectors().any(is_enough)) {
+            true => Ok(()),
+            false => Err(CommandError::coded("NOPERM User does not have the required permissions to query the index")),
+        }
+    }
+}

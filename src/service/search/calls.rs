@@ -1,0 +1,192 @@
+//! Requests to several masters at once, this node included, and the policy for trying again.
+
+use crate::base::slot::SLOTS;
+use crate::base::time::MonoTime;
+use crate::cluster::Cluster;
+use crate::cluster::node::{Node, NodeId};
+use crate::resp::CommandError;
+use crate::server::Server;
+use crate::server::search::{Inbox, Step};
+
+use super::links;
+use super::protocol::{self, Failure, Request, Response};
+use super::shard::Execution;
+
+/// How often a waiting task checks its deadline and the health of the nodes, in microseconds.
+const CHECK_US: u64 = 100_000;
+/// For how long a command is tried again while a shard is unavailable. It covers a fast failover.
+const RETRY_US_MAX: u64 = 2_000_000;
+
+/// Requests in flight.
+#[derive(Default)]
+pub(super) struct Calls(Vec<(NodeId, Call)>);
+
+enum Call {
+    Local(Box<Execution>),
+    Remote(Inbox),
+    Done(Result<Response, Failure>),
+}
+
+/// The outcome of each request.
+pub(super) type Results = Vec<(NodeId, Result<Response, Failure>)>;
+
+impl Calls {
+    /// Sends one request to each of these nodes.
+    pub(super) fn to(server: &mut Server, nodes: &[NodeId], request: &Request) -> Calls {
+        let mut calls = Calls::default();
+        calls.add(server, nodes, request);
+        calls
+    }
+
+    pub(super) fn add(&mut self, server: &mut Server, nodes: &[NodeId], request: &Request) {
+        let myself = server.cluster.as_ref().map(|cluster| cluster.nodes().myself().id);
+        let (name, payload) = (if request.writes() { "_FT.WRITE" } else { "_FT.READ" }, protocol::encode(request));
+        for &node in nodes {
+            let call = if Some(node) == myself {
+                Call::Local(Box::new(Execution::new(server, request.clone())))
+            } else {
+                let inbox = links::send(server, node, &[name.as_bytes(), protocol::VERSION, &payload]);
+                inbox.map_or_else(|| Call::Done(Err(unavailable(server, node, "its address is unknown"))), Call::Remote)
+            };
+            self.0.push((node, call));
+        }
+    }
+
+    /// Is done when every request has a result. After `deadline`, the missing ones fail.
+    pub(super) fn step(&mut self, server: &mut Server, deadline: MonoTime) -> Step<Results> {
+        let (now, mut state) = (server.now.mono, Step::Done(()));
+        for (node, call) in &mut self.0 {
+            let result = match call {
+                Call::Done(_) => continue,
+                Call::Local(execution) if execution.must_wait(server) => None,
+                Call::Local(execution) => {
+                    let Some(result) = execution.step_locally(server).transpose() else {
+                        state = Step::More;
+                        continue;
+                    };
+                    Some(result)
+                }
+                Call::Remote(inbox) => inbox.take().map(|reply| match reply {
+                    Ok(payload) => protocol::decode(&payload).unwrap_or_else(|error| Err(error.into())),
+                    Err(line) => Err(refusal(server, *node, &line)),
+                }),
+            };
+            match result {
+                Some(result) => *call = Call::Done(result),
+                None if !is_healthy(server, *node) => {
+                    *call = Call::Done(Err(unavailable(server, *node, "it is failing")))
+                }
+                None if now >= deadline => *call = Call::Done(Err(unavailable(server, *node, "no reply in time"))),
+                None if matches!(state, Step::Done(())) => state = Step::Wait(deadline.min(now.plus_us(CHECK_US))),
+                None => {}
+            }
+        }
+        let result = |(node, call)| if let Call::Done(result) = call { Some((node, result)) } else { None };
+        match state {
+            Step::Done(()) => Step::Done(self.0.drain(..).filter_map(result).collect()),
+            Step::More => Step::More,
+            Step::Wait(until) => Step::Wait(until),
+        }
+    }
+}
+
+/// The deadline of a command, and the delays between its attempts.
+pub(super) struct Attempts {
+    started: MonoTime,
+    pub deadline: MonoTime,
+    failures: u32,
+    next_at: MonoTime,
+}
+
+impl Attempts {
+    pub(super) fn new(server: &Server) -> Attempts {
+        let started = server.now.mono;
+        let mut attempts = Attempts { started, deadline: started, failures: 0, next_at: started };
+        attempts.set_timeout(server.config.search_timeout as u64);
+        attempts
+    }
+
+    /// Zero means no timeout.
+    pub(super) fn set_timeout(&mut self, ms: u64) {
+        let us = if ms == 0 { u64::MAX } else { ms.saturating_mul(1000) };
+        self.deadline = MonoTime(self.started.0.saturating_add(us));
+    }
+
+    /// The time of the next attempt, if it has not come yet.
+    pub(super) fn delayed_until(&self, server: &Server) -> Option<MonoTime> {
+        (server.now.mono < self.next_at).then_some(self.next_at)
+    }
+
+    /// Schedules another attempt, or returns the command's error.
+    pub(super) fn retry(&mut self, server: &Server, failure: Failure) -> Result<(), CommandError> {
+        let now = server.now.mono;
+        // A slow attempt does not use up the retries.
+        let has_time = now < self.deadline && (now.since(self.started) < RETRY_US_MAX || self.failures < 3);
+        if matches!(failure, Failure::Error(_)) || !has_time {
+            return Err(failure.into());
+        }
+        self.next_at = now.plus_us(if self.failures == 0 { 0 } else { 1000 << self.failures.min(6) });
+        self.failures += 1;
+        Ok(())
+    }
+}
+
+/// The masters that own slots.
+pub(super) fn owners(server: &Server) -> Result<Vec<NodeId>, Failure> {
+    let owners = cluster_of(server)?.nodes().iter().map(|(_, node)| node).filter(|node| node.slot_count > 0);
+    let (mut ids, mut slots) = (Vec::new(), 0);
+    for owner in owners {
+        if !is_healthy(server, owner.id) {
+            return Err(unavailable(server, owner.id, "it is failing"));
+        }
+        ids.push(owner.id);
+        slots += owner.slot_count;
+    }
+    if slots < SLOTS {
+        return Err(Failure::Unavailable("some slots have no master".to_owned()));
+    }
+    Ok(ids)
+}
+
+pub(super) fn cluster_of(server: &Server) -> Result<&Cluster, Failure> {
+    server.cluster.as_deref().ok_or_else(|| CommandError::err("This instance has cluster support disabled").into())
+}
+
+/// The failure for a response of the wrong kind.
+pub(super) fn unexpected() -> Failure {
+    CommandError::err("A shard has sent the response to another request").into()
+}
+
+fn node_of(server: &Server, id: NodeId) -> Option<&Node> {
+    let nodes = server.cluster.as_ref()?.nodes();
+    nodes.get(nodes.find(&id)?)
+}
+
+fn is_healthy(server: &Server, id: NodeId) -> bool {
+    node_of(server, id).is_some_and(|node| !node.is_suspect())
+}
+
+fn name_of(server: &Server, id: NodeId) -> String {
+    node_of(server, id)
+        .map_or_else(|| id.as_str().to_owned(), |node| format!("{}:{}", node.address.ip, node.address.port))
+}
+
+fn unavailable(server: &Server, node: NodeId, why: &str) -> Failure {
+    Failure::Unavailable(format!("{}: {why}", name_of(server, node)))
+}
+
+/// The failure for an error line of another node, or of the link to it.
+fn refusal(server: &Server, node: NodeId, line: &str) -> Failure {
+    let name = name_of(server, node);
+    let error = match line.split(' ').next() {
+        Some("NOAUTH" | "WRONGPASS" | "NOPERM") => {
+            format!("ERR {name} refuses this node's search requests; check masteruser and masterauth ({line})")
+        }
+        Some("ERR") if line.starts_with("ERR unknown command") => {
+            format!("ERR {name} does not support Russet's search; upgrade every master")
+        }
+        Some("ERR" | "MISCONF" | "NOREPLICAS") => format!("{line} (at {name})"),
+        _ => return unavailable(server, node, line),
+    };
+    Failure::Error(error)
+}

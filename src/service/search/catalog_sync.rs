@@ -1,0 +1,238 @@
+//! Keeps the catalog the same on all masters of a cluster.
+//!
+//! Any node can change it: it pulls the newest catalog from the masters with slots, edits it, commits the result at the
+//! owner of slot 0, which accepts each version once, and pushes it to the others. Without an edit, the same steps
+//! repair masters that have missed a change.
+
+use std::sync::Arc;
+
+use crate::base::slot::Slot;
+use crate::base::time::MonoTime;
+use crate::cluster::node::{MYSELF, NodeId};
+use crate::keyspace::indexes::Origin;
+use crate::resp::{CommandError, Reply};
+use crate::search::catalog::{Catalog, Stamp};
+use crate::server::Server;
+use crate::server::search::{Step, Task};
+
+use super::calls::{self, Attempts, Calls, Results, cluster_of};
+use super::definitions::{Edit, Listing};
+use super::protocol::{Failure, Request, Response, Rule};
+use super::{ready, scheduler};
+
+/// Microseconds between two background repairs.
+const REPAIR_US: u64 = 1_000_000;
+
+/// Finds the newest catalog, and passes it to the masters that lack it.
+pub(super) struct Repair {
+    /// Masters without slots that get the catalog too. Their own catalogs and failures are ignored.
+    spares: Vec<NodeId>,
+    newest: Arc<Catalog>,
+    stamp: Stamp,
+    has_pushed: bool,
+    calls: Calls,
+}
+
+impl Repair {
+    pub(super) fn new(server: &mut Server, spares: Vec<NodeId>) -> Result<Repair, Failure> {
+        let owners = calls::owners(server)?;
+        // A node without slots may have the catalog of another cluster.
+        let (newest, stamp) = match owners.contains(&cluster_of(server)?.nodes().myself().id) {
+            true => (server.keyspace.indexes.catalog().clone(), server.keyspace.indexes.stamp()),
+            false => (Arc::default(), Catalog::default().stamp()),
+        };
+        let calls = Calls::to(server, &[&owners[..], &spares].concat(), &Request::Pull(stamp));
+        Ok(Repair { spares, newest, stamp, has_pushed: false, calls })
+    }
+
+    pub(super) fn step(&mut self, server: &mut Server, deadline: MonoTime) -> Result<Step<Arc<Catalog>>, Failure> {
+        let results = ready!(self.calls.step(server, deadline));
+        let mut stamps = Vec::new();
+        for (node, result) in results {
+            match (result, self.spares.contains(&node)) {
+                (Ok(Response::Catalog(stamp, catalog)), is_spare) => {
+                    stamps.push((node, stamp));
+                    if let Some(catalog) = catalog.filter(|_| !is_spare && stamp > self.stamp) {
+                        (self.newest, self.stamp) = (Arc::new(Catalog::decode(&catalog)?), stamp);
+                    }
+                }
+                (Err(failure), false) => return Err(failure),
+                _ => {}
+            }
+        }
+        let behind: Vec<NodeId> =
+            stamps.iter().filter(|(_, stamp)| *stamp != self.stamp).map(|(node, _)| *node).collect();
+        if behind.is_empty() || self.has_pushed {
+            return Ok(Step::Done(self.newest.clone()));
+        }
+        self.has_pushed = true;
+        let request = Request::Install { catalog: self.newest.encode(), rule: Rule::Stamp, origin: Origin::Copy };
+        self.calls = Calls::to(server, &behind, &request);
+        // The local part must not run within the command that began the task.
+        Ok(Step::Wait(server.now.mono))
+    }
+}
+
+/// What a `CatalogTask` is for.
+pub(crate) enum Purpose {
+    Edit(Edit),
+    List(Listing),
+    /// The periodic repair.
+    Repair,
+}
+
+/// Reads or changes the catalog of a cluster.
+pub(crate) struct CatalogTask {
+    purpose: Purpose,
+    attempts: Attempts,
+    stage: Stage,
+    /// Has any shard been asked to delete documents?
+    has_purged: bool,
+}
+
+enum Stage {
+    Start,
+    Repair(Box<Repair>),
+    /// FT.DROPINDEX DD deletes the documents while every shard still has the index.
+    Purge(Calls, Catalog),
+    Commit(Calls, Catalog),
+    Push(Calls, Stamp),
+}
+
+impl CatalogTask {
+    pub(crate) fn new(server: &Server, purpose: Purpose) -> CatalogTask {
+        CatalogTask { purpose, attempts: Attempts::new(server), stage: Stage::Start, has_purged: false }
+    }
+
+    fn advance(&mut self, server: &mut Server, reply: &mut Reply<'_>) -> Result<Step<()>, Failure> {
+        let deadline = self.attempts.deadline;
+        self.stage = match &mut self.stage {
+            Stage::Start => {
+                let spares = if matches!(self.purpose, Purpose::Repair) { spare_masters(server)? } else { Vec::new() };
+                Stage::Repair(Box::new(Repair::new(server, spares)?))
+            }
+            Stage::Repair(repair) => {
+                let newest = ready!(repair.step(server, deadline)?);
+                match &self.purpose {
+                    Purpose::Edit(edit) => begin_edit(server, edit, &newest)?,
+                    Purpose::List(listing) => {
+                        listing.write(server, &newest, reply)?;
+                        return Ok(Step::Done(()));
+                    }
+                    Purpose::Repair => return Ok(Step::Done(())),
+                }
+            }
+            Stage::Purge(calls, catalog) => {
+                self.has_purged = true;
+                ready!(calls.step(server, deadline)).into_iter().try_for_each(|(_, result)| result.map(drop))?;
+                commit(server, std::mem::take(catalog))?
+            }
+            Stage::Commit(calls, catalog) => {
+                let stamp = catalog.stamp();
+                if !kept_stamps(ready!(calls.step(server, deadline)), "may or may not have been made")?.is_empty() {
+                    return Err(Failure::Outdated);
+                }
+                let request =
+                    Request::Install { catalog: catalog.encode(), rule: Rule::Stamp, origin: Origin::Command };
+                let owners = calls::owners(server).map_err(|failure| uncertain(failure, NOT_PUSHED))?;
+                Stage::Push(Calls::to(server, &owners, &request), stamp)
+            }
+            Stage::Push(calls, stamp) => {
+                let stamps = kept_stamps(ready!(calls.step(server, deadline)), NOT_PUSHED)?;
+                if stamps.iter().any(|other| other.version == stamp.version && other != stamp) {
+                    return Err(uncertain(Failure::Outdated, "was overwritten by a concurrent one"));
+                }
+                reply.ok();
+                return Ok(Step::Done(()));
+            }
+        };
+        Ok(Step::Wait(server.now.mono))
+    }
+}
+
+const NOT_PUSHED: &str = "was made, but has not reached every shard yet";
+
+impl Task for CatalogTask {
+    fn step(&mut self, server: &mut Server, reply: &mut Reply<'_>) -> Result<Step<()>, CommandError> {
+        if let Some(until) = self.attempts.delayed_until(server) {
+            return Ok(Step::Wait(until));
+        }
+        self.advance(server, reply).or_else(|failure| {
+            self.stage = Stage::Start;
+            match self.attempts.retry(server, failure) {
+                Ok(()) => Ok(Step::Wait(server.now.mono)),
+                Err(error) if self.has_purged => {
+                    Err(CommandError::coded(format!("{error} (some documents may have been deleted)")))
+                }
+                Err(error) => Err(error),
+            }
+        })
+    }
+
+    fn outlives_client(&self) -> bool {
+        matches!(self.purpose, Purpose::Edit(_))
+    }
+}
+
+/// Starts the periodic repair on the owner of slot 0, if the cluster has ever had an index.
+pub(super) fn cron(server: &mut Server) {
+    let (Some(cluster), catalog) = (&server.cluster, server.keyspace.indexes.catalog()) else { return };
+    let (nodes, (task, started)) = (cluster.nodes(), server.search.last_sync);
+    if nodes.len() == 1 && nodes.myself().slot_count == 0 && catalog.version > 0 {
+        // The node may join another cluster, whose catalog must win.
+        let mut catalog = Catalog::clone(catalog);
+        catalog.version = 0;
+        return server.keyspace.set_catalog(Arc::new(catalog), Origin::Copy);
+    }
+    if nodes.owner(Slot::default()) == Some(MYSELF)
+        && nodes.len() > 1
+        && **catalog != Catalog::default()
+        && server.now.mono.since(started) >= REPAIR_US
+        && !server.search.tasks.contains_key(&task)
+    {
+        let task = CatalogTask::new(server, Purpose::Repair);
+        server.search.last_sync = (scheduler::spawn(server, task), server.now.mono);
+    }
+}
+
+fn spare_masters(server: &Server) -> Result<Vec<NodeId>, Failure> {
+    // Any process can join an open bus, and must not get `masterauth` for that. A master then learns the catalog with its first slot.
+    if !server.config.masterauth.is_empty() && !server.config.is_bus_authenticated() {
+        return Ok(Vec::new());
+    }
+    let nodes = cluster_of(server)?.nodes().iter().map(|(_, node)| node);
+    Ok(nodes
+        .filter(|node| node.is_master() && node.slot_count == 0 && !node.is_suspect())
+        .map(|node| node.id)
+        .collect())
+}
+
+fn begin_edit(server: &mut Server, edit: &Edit, newest: &Catalog) -> Result<Stage, Failure> {
+    let (catalog, index) = edit.apply(server, newest)?;
+    let Some(caller) = edit.caller.clone().filter(|_| edit.deletes_documents) else { return commit(server, catalog) };
+    let owners = calls::owners(server)?;
+    Ok(Stage::Purge(Calls::to(server, &owners, &Request::Purge { caller, index }), catalog))
+}
+
+fn commit(server: &mut Server, catalog: Catalog) -> Result<Stage, Failure> {
+    let nodes = cluster_of(server)?.nodes();
+    let leader = nodes.owner(Slot::default()).and_then(|key| nodes.get(key)).map(|node| node.id);
+    let leader = leader.ok_or_else(|| Failure::Unavailable("slot 0 has no master".to_owned()))?;
+    let request = Request::Install { catalog: catalog.encode(), rule: Rule::Version, origin: Origin::Command };
+    Ok(Stage::Commit(Calls::to(server, &[leader], &request), catalog))
+}
+
+/// The stamps of the nodes that have not taken a catalog. A failure is final, because the edit must not be applied twice.
+fn kept_stamps(results: Results, outcome: &str) -> Result<Vec<Stamp>, Failure> {
+    let stamp = |(_, result)| match result {
+        Ok(Response::Installed) => None,
+        Ok(Response::Kept(stamp)) => Some(Ok(stamp)),
+        Ok(_) => Some(Err(calls::unexpected())),
+        Err(failure) => Some(Err(uncertain(failure, outcome))),
+    };
+    results.into_iter().filter_map(stamp).collect()
+}
+
+fn uncertain(failure: Failure, outcome: &str) -> Failure {
+    Failure::Error(format!("{}. The change {outcome}.", CommandError::from(failure).to_string().trim_end_matches('.')))
+}

@@ -1,0 +1,89 @@
+//! Cursors of FT.AGGREGATE. The result is complete before the first page, and stays on the node that the client asked.
+
+use crate::resp::{CommandError, Reply};
+use crate::search::aggregate::{CursorOptions, Merger};
+use crate::search::{Budget, Progress};
+use crate::server::Server;
+use crate::server::search::{Cursor, Step, Task};
+
+use super::access::{self, Caller};
+
+/// The most open cursors on one index.
+const CURSORS_PER_INDEX_MAX: usize = 128;
+/// The most bytes in all open cursors.
+const BYTES_MAX: usize = 1 << 30;
+
+/// Writes one page, and then keeps the cursor if it has rows left.
+pub(crate) struct Page {
+    id: u64,
+    cursor: Option<Cursor>,
+    has_begun: bool,
+}
+
+impl Page {
+    pub(super) fn first(
+        server: &mut Server,
+        rows: Box<Merger>,
+        index: &[u8],
+        user: &[u8],
+        options: CursorOptions,
+    ) -> Result<Page, CommandError> {
+        let cursors = || server.search.cursors.values();
+        if cursors().filter(|cursor| cursor.index == index).count() >= CURSORS_PER_INDEX_MAX {
+            return Err(CommandError::err(format!("An index can have at most {CURSORS_PER_INDEX_MAX} open cursors")));
+        }
+        if cursors().map(|cursor| cursor.rows.memory_bytes()).sum::<usize>() + rows.memory_bytes() > BYTES_MAX {
+            return Err(CommandError::err("The open cursors would exceed 1 GB; read or delete some first"));
+        }
+        let idle_us_max = options.max_idle_ms * 1000;
+        let cursor = Cursor { rows, index: index.to_vec(), user: user.to_vec(), idle_us_max, used_at: server.now.mono };
+        // The ID is exact as a double, for clients in JavaScript and Lua.
+        Ok(Page { id: 1 + server.rng.below(1 << 52), cursor: Some(cursor), has_begun: false })
+    }
+
+    /// FT.CURSOR READ.
+    pub(crate) fn next(
+        server: &mut Server,
+        caller: &Caller,
+        id: u64,
+        count: Option<usize>,
+    ) -> Result<Page, CommandError> {
+        let mut cursor =
+            take(server, &caller.user, id).ok_or_else(|| CommandError::coded(format!("Cursor not found, id: {id}")))?;
+        // A node without slots may lack the catalog.
+        if let Ok(definition) = server.keyspace.indexes.catalog().find(&cursor.index) {
+            caller.check(server, &definition.schema, access::READ)?;
+        }
+        cursor.rows.next_page(count);
+        Ok(Page { id, cursor: Some(cursor), has_begun: false })
+    }
+}
+
+impl Task for Page {
+    fn step(&mut self, server: &mut Server, reply: &mut Reply<'_>) -> Result<Step<()>, CommandError> {
+        if !std::mem::replace(&mut self.has_begun, true) {
+            reply.array(2);
+        }
+        let write = |cursor: &mut Cursor| cursor.rows.write(reply, &mut Budget::step()) == Progress::Done;
+        let Some(cursor) = self.cursor.take_if(write) else { return Ok(Step::More) };
+        if cursor.rows.has_rows() {
+            server.search.cursors.insert(self.id, Cursor { used_at: server.now.mono, ..cursor });
+            reply.int(self.id as i64);
+        } else {
+            reply.int(0);
+        }
+        Ok(Step::Done(()))
+    }
+}
+
+/// Removes a cursor of this user.
+pub(crate) fn take(server: &mut Server, user: &[u8], id: u64) -> Option<Cursor> {
+    server.search.cursors.get(&id).filter(|cursor| cursor.user == user)?;
+    server.search.cursors.remove(&id)
+}
+
+/// Removes the cursors that have been idle for too long.
+pub(super) fn expire(server: &mut Server) {
+    let now = server.now.mono;
+    server.search.cursors.retain(|_, cursor| now.since(cursor.used_at) <= cursor.idle_us_max);
+}

@@ -1,0 +1,61 @@
+//! Collects the results of a query from all shards, so that every document is seen once.
+//!
+//! Each shard reports the slots that it has answered for, and these must partition all slots. The keys of a slot in a
+//! key-by-key migration move only from the source to the target, so the target is asked afterwards, for the keys that
+//! the source no longer had.
+
+use std::ops::RangeInclusive;
+
+use crate::base::slot::SLOTS;
+use crate::base::time::MonoTime;
+use crate::cluster::node::NodeId;
+use crate::search::plan::Partial;
+use crate::server::Server;
+use crate::server::search::Step;
+
+use super::calls::{self, Calls};
+use super::protocol::{Failure, Query, Request, Response};
+use super::ready;
+
+pub(super) struct Gather {
+    query: Query,
+    calls: Calls,
+    /// The results of the first round, once it is complete.
+    partials: Vec<Partial>,
+}
+
+impl Gather {
+    pub(super) fn new(server: &mut Server, query: Query) -> Result<Gather, Failure> {
+        let owners = calls::owners(server)?;
+        Ok(Gather { calls: Calls::to(server, &owners, &Request::Query(query.clone())), query, partials: Vec::new() })
+    }
+
+    pub(super) fn step(&mut self, server: &mut Server, deadline: MonoTime) -> Result<Step<Vec<Partial>>, Failure> {
+        let is_first_round = self.partials.is_empty();
+        let (mut ranges, mut all_moved) = (Vec::new(), Vec::new());
+        for (_, result) in ready!(self.calls.step(server, deadline)) {
+            let Response::Rows { partial, slots, moved } = result? else { return Err(calls::unexpected()) };
+            self.partials.push(partial);
+            ranges.extend(slots);
+            all_moved.extend(moved);
+        }
+        if is_first_round && !is_partition(ranges) {
+            return Err(Failure::Unavailable("the masters disagree about the owners of some slots".to_owned()));
+        }
+        if !is_first_round || all_moved.is_empty() {
+            return Ok(Step::Done(std::mem::take(&mut self.partials)));
+        }
+        for moved in all_moved {
+            let target = NodeId::parse(&moved.target).ok_or_else(calls::unexpected)?;
+            self.calls.add(server, &[target], &Request::Query(Query { moved: Some(moved), ..self.query.clone() }));
+        }
+        Ok(Step::More)
+    }
+}
+
+/// Is every slot in exactly one of the ranges?
+fn is_partition(mut ranges: Vec<RangeInclusive<usize>>) -> bool {
+    ranges.sort_unstable_by_key(|range| *range.start());
+    let end = ranges.iter().try_fold(0, |next, range| range.end().checked_add(1).filter(|_| *range.start() == next));
+    end == Some(SLOTS)
+}

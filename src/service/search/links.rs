@@ -1,0 +1,125 @@
+//! Connections to the client ports of the other masters. They authenticate with `masteruser` and `masterauth`.
+
+use std::collections::VecDeque;
+use std::rc::Rc;
+
+use crate::base::link::{LinkId, LinkOwner};
+use crate::cluster::node::NodeId;
+use crate::resp::client::{Reply, write_request};
+use crate::server::search::{Inbox, Link};
+use crate::server::{Action, Server};
+
+/// The most links to one node. A long query delays the requests behind it, so each has its own link up to this number.
+const LINKS_PER_NODE_MAX: usize = 16;
+/// An unused link is closed after so many microseconds.
+const IDLE_US: u64 = 30_000_000;
+/// The largest response.
+const RESPONSE_BYTES_MAX: usize = 1 << 30;
+
+/// Sends a request for the current task. None if the node's address is unknown.
+pub(super) fn send(server: &mut Server, node: NodeId, request: &[&[u8]]) -> Option<Inbox> {
+    let links = || server.search.links.iter().filter(|(_, link)| link.node == node);
+    let number = match links().min_by_key(|(_, link)| link.awaited.len()) {
+        Some((number, link)) if link.awaited.is_empty() || links().count() >= LINKS_PER_NODE_MAX => *number,
+        _ => connect(server, node)?,
+    };
+    let (link, inbox) = (server.search.links.get_mut(&number)?, Inbox::default());
+    link.awaited.push_back(Some((server.search.current, inbox.clone())));
+    link.active_at = server.now.mono;
+    match &mut link.unsent {
+        Some(unsent) => write_request(unsent, request),
+        None => {
+            let mut bytes = Vec::new();
+            write_request(&mut bytes, request);
+            server.actions.push(Action::Send { link: id(number), bytes });
+        }
+    }
+    Some(inbox)
+}
+
+pub(crate) fn opened(server: &mut Server, number: u64) {
+    if let Some(bytes) = server.search.links.get_mut(&number).and_then(|link| link.unsent.take()) {
+        server.actions.push(Action::Send { link: id(number), bytes });
+    }
+}
+
+pub(crate) fn received(server: &mut Server, number: u64, bytes: &[u8]) {
+    let Some(link) = server.search.links.get_mut(&number) else { return };
+    link.received.extend_from_slice(bytes);
+    link.active_at = server.now.mono;
+    while let Some(link) = server.search.links.get_mut(&number) {
+        let (reply, len) = match Reply::parse_up_to(&link.received, RESPONSE_BYTES_MAX) {
+            Ok(Some(parsed)) => parsed,
+            Ok(None) => return,
+            Err(_) => return close(server, number, "protocol error"),
+        };
+        link.received = link.received.split_off(len);
+        let result = match reply {
+            Reply::Error(line) => Err(String::from_utf8_lossy(&line).into_owned()),
+            Reply::Bulk(payload) | Reply::Simple(payload) => Ok(payload),
+            _ => return close(server, number, "protocol error"),
+        };
+        match (link.awaited.pop_front(), result) {
+            (Some(Some((task, inbox))), result) => {
+                inbox.replace(Some(result));
+                server.search.wake(task);
+            }
+            (Some(None), Ok(_)) => {}
+            // A node without a password rejects AUTH, and serves the link all the same.
+            (Some(None), Err(line)) if line.starts_with("ERR AUTH") => {}
+            (Some(None), Err(line)) => return close(server, number, &line),
+            (None, Err(line)) => return close(server, number, &line),
+            (None, Ok(_)) => return close(server, number, "protocol error"),
+        }
+    }
+}
+
+pub(crate) fn closed(server: &mut Server, number: u64) {
+    fail(server, number, "the connection failed");
+}
+
+/// Closes idle links, and those whose requests have all been abandoned, as on a link to a node that hangs.
+pub(super) fn close_unused(server: &mut Server) {
+    let is_unused = |link: &Link| match link.awaited.is_empty() {
+        true => server.now.mono.since(link.active_at) > IDLE_US,
+        false => link.awaited.iter().flatten().all(|(_, inbox)| Rc::strong_count(inbox) == 1),
+    };
+    let unused: Vec<u64> =
+        server.search.links.iter().filter(|(_, link)| is_unused(link)).map(|(number, _)| *number).collect();
+    unused.into_iter().for_each(|number| close(server, number, "the connection was closed"));
+}
+
+fn connect(server: &mut Server, node: NodeId) -> Option<u64> {
+    let nodes = server.cluster.as_ref()?.nodes();
+    let (address, config) = (&nodes.get(nodes.find(&node)?)?.address, &server.config);
+    let host = Some(address.ip.clone()).filter(|ip| !ip.is_empty())?;
+    let port = if config.tls_cluster { address.tls_port } else { address.port };
+    let number = server.search.next_number();
+    server.actions.push(Action::Connect { link: id(number), host, port, is_tls: config.tls_cluster });
+    let (mut unsent, mut awaited) = (Vec::new(), VecDeque::new());
+    if !config.masterauth.is_empty() {
+        let words = [b"AUTH", &config.masteruser[..], &config.masterauth[..]];
+        write_request(&mut unsent, &words.into_iter().filter(|word| !word.is_empty()).collect::<Vec<_>>());
+        awaited.push_back(None);
+    }
+    let link = Link { node, unsent: Some(unsent), received: Vec::new(), awaited, active_at: server.now.mono };
+    server.search.links.insert(number, link);
+    Some(number)
+}
+
+fn close(server: &mut Server, number: u64, why: &str) {
+    server.actions.push(Action::CloseLink { link: id(number), flush: false });
+    fail(server, number, why);
+}
+
+fn fail(server: &mut Server, number: u64, why: &str) {
+    let Some(link) = server.search.links.remove(&number) else { return };
+    for (task, inbox) in link.awaited.into_iter().flatten() {
+        inbox.replace(Some(Err(why.to_owned())));
+        server.search.wake(task);
+    }
+}
+
+fn id(number: u64) -> LinkId {
+    LinkId { owner: LinkOwner::Search, number }
+}

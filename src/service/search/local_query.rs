@@ -1,0 +1,123 @@
+//! Runs a query on this server's index.
+
+use crate::base::slot::Slot;
+use crate::base::time::MonoTime;
+use crate::cluster::slots::SlotSet;
+use crate::keyspace::db::is_due;
+use crate::keyspace::indexes::{INDEXED_DB, LiveIndex};
+use crate::resp::CommandError;
+use crate::search::catalog::not_found;
+use crate::search::plan::{Collector, Partial, Plan};
+use crate::search::schema::info::Summary;
+use crate::search::{Budget, KeyFilter, Scope, Shards};
+use crate::server::Server;
+
+/// For how many microseconds a query helps to build a new index, before it is answered from the part that exists.
+const NEW_INDEX_WAIT_US: u64 = 100_000;
+
+/// The keys of a cluster node that a query covers.
+pub(super) struct Coverage<'a> {
+    pub slots: &'a SlotSet,
+    /// In order.
+    pub except: &'a [Vec<u8>],
+}
+
+/// A query on one index of this server.
+pub(super) struct LocalQuery {
+    index: Vec<u8>,
+    plan: Plan,
+    shards: Shards,
+    started: MonoTime,
+    /// The generation of the index that `plan` was parsed for.
+    generation: u64,
+    collector: Option<Collector>,
+}
+
+impl LocalQuery {
+    pub(super) fn new(server: &Server, index: &[u8], plan: Plan, shards: Shards) -> LocalQuery {
+        let generation = server.keyspace.indexes.get(index).map_or(0, |live| live.generation);
+        LocalQuery { index: index.to_vec(), plan, shards, started: server.now.mono, generation, collector: None }
+    }
+
+    /// Does the query still wait for a backfill? If so, this call has continued the backfill.
+    pub(super) fn prepare(&mut self, server: &mut Server, deadline: MonoTime) -> Result<bool, CommandError> {
+        server.keyspace.index_changed_keys();
+        let live = self.live(server)?;
+        if !live.is_backfilling() || self.collector.is_some() || matches!(self.plan, Plan::Info) {
+            return Ok(false);
+        }
+        let (now, percent) = (MonoTime(server.host.mono_us()), (live.scanned_share() * 100.0) as u32);
+        if server.search.lacks_memory {
+            return Err(CommandError::coded(format!(
+                "OOM The index is {percent}% built, and the rest exceeds 'maxmemory'"
+            )));
+        }
+        if live.is_new() && (now.since(self.started) >= NEW_INDEX_WAIT_US || now >= deadline) {
+            return Ok(false);
+        }
+        if now >= deadline {
+            return Err(CommandError::coded(format!("TRYAGAIN The index is being rebuilt ({percent}% done)")));
+        }
+        server.keyspace.backfill(Some(&self.index), &mut Budget::step());
+        Ok(true)
+    }
+
+    /// Discards the progress.
+    pub(super) fn restart(&mut self) {
+        self.collector = None;
+    }
+
+    /// Runs one step, after `prepare`. Returns the result once it is complete.
+    pub(super) fn step(
+        &mut self,
+        server: &mut Server,
+        coverage: Option<Coverage<'_>>,
+        deadline: MonoTime,
+    ) -> Result<Option<Partial>, CommandError> {
+        let coverage = coverage.filter(|coverage| {
+            !coverage.except.is_empty() || server.keyspace.has_documents_outside(coverage.slots.as_bytes())
+        });
+        let live = self.live(server)?;
+        if self.collector.is_none() {
+            self.collector = self.plan.collector(&live.index, self.shards)?;
+        } else if server.host.mono_us() >= deadline.0 {
+            return Err(CommandError::coded("SEARCH_TIMEOUT Timeout limit was reached"));
+        }
+        let Some(collector) = &mut self.collector else { return Ok(Some(Partial::Info(summary(server, live)))) };
+        let (keyspace, now_ms) = (&server.keyspace, server.now.unix().0);
+        let read = |key: &[u8]| keyspace.inspect(INDEXED_DB, key).filter(|entry| !is_due(entry.expire_at(), now_ms));
+        let allows = coverage.map(|Coverage { slots, except }| {
+            move |key: &[u8]| {
+                slots.has(Slot::of_key(key)) && except.binary_search_by(|known| known[..].cmp(key)).is_err()
+            }
+        });
+        let allows = allows.as_ref().map(|allows| allows as KeyFilter<'_>);
+        collector.step(&live.index, Scope { now_ms, read: &read, allows }, &mut Budget::step())
+    }
+
+    fn live<'a>(&self, server: &'a Server) -> Result<&'a LiveIndex, CommandError> {
+        let live = server.keyspace.indexes.get(&self.index).ok_or_else(|| not_found(&self.index))?;
+        if live.generation != self.generation {
+            return Err(CommandError::coded("TRYAGAIN The index was altered or flushed during the query"));
+        }
+        Ok(live)
+    }
+}
+
+fn summary(server: &Server, live: &LiveIndex) -> Summary {
+    let name = &live.index.schema().name;
+    let cursors = server.search.cursors.values().filter(|cursor| cursor.index == *name).count();
+    let stats = live.index.stats();
+    Summary {
+        documents: stats.documents as u64,
+        terms: stats.terms as u64,
+        records: stats.records as u64,
+        memory_bytes: stats.memory_bytes as u64,
+        vector_bytes: stats.vector_bytes as u64,
+        failures: stats.failures,
+        last_error: stats.last_error,
+        is_indexing: live.is_backfilling(),
+        percent_indexed: live.scanned_share(),
+        cursors: cursors as u64,
+    }
+}

@@ -1,0 +1,47 @@
+//! Search commands as tasks that run in steps, on this node and on the other shards (docs/design/search.md).
+//! Deliberately absent: the indexes and the query language (`search`), and keeping indexes current (`keyspace::indexes`).
+//! Called by `commands::search` and, for scheduling and links, by `node`.
+
+pub(crate) mod access;
+mod calls;
+pub(crate) mod catalog_sync;
+pub(crate) mod cursor;
+pub(crate) mod definitions;
+mod gather;
+pub(crate) mod links;
+mod local_query;
+pub(crate) mod protocol;
+pub(crate) mod query;
+pub(crate) mod scheduler;
+pub(crate) mod shard;
+
+use crate::base::slot::SLOTS;
+use crate::server::Server;
+
+/// Evaluates to the result of a step that is done. Otherwise the enclosing function returns the step.
+macro_rules! ready {
+    ($step:expr) => {
+        match $step {
+            Step::Done(result) => result,
+            Step::More => return Ok(Step::More),
+            Step::Wait(until) => return Ok(Step::Wait(until)),
+        }
+    };
+}
+use ready;
+
+/// Does this server answer search commands without asking another?
+pub(crate) fn is_alone(server: &Server) -> bool {
+    server
+        .cluster
+        .as_ref()
+        .is_none_or(|cluster| cluster.nodes().myself().slot_count == SLOTS && cluster.open_slots().is_empty())
+}
+
+/// Periodic work.
+pub(crate) fn cron(server: &mut Server) {
+    scheduler::check_memory(server);
+    cursor::expire(server);
+    links::close_unused(server);
+    catalog_sync::cron(server);
+}

@@ -1,0 +1,171 @@
+//! FT.SEARCH, FT.AGGREGATE and FT.INFO at the node that the client has asked.
+
+use std::sync::Arc;
+
+use crate::base::time::MonoTime;
+use crate::resp::{CommandError, Reply};
+use crate::search::catalog::{Catalog, Stamp};
+use crate::search::plan::{Kind, Merger, Partial, Plan};
+use crate::search::schema::Definition;
+use crate::search::{Budget, Progress, Shards};
+use crate::server::Server;
+use crate::server::search::{Step, Task};
+
+use super::access::{self, Caller};
+use super::calls::Attempts;
+use super::catalog_sync::Repair;
+use super::cursor::Page;
+use super::gather::Gather;
+use super::local_query::LocalQuery;
+use super::protocol::{Failure, Query};
+use super::ready;
+
+/// Microseconds after the deadline in which a shard's own timeout error, which is more informative, can arrive.
+const GRACE_US: u64 = 100_000;
+
+/// A query from its arguments to its reply.
+pub(crate) struct QueryTask {
+    kind: Kind,
+    caller: Caller,
+    /// Where other shards take part: the arguments from the index name on, for another attempt.
+    args: Vec<Vec<u8>>,
+    attempts: Attempts,
+    stage: Stage,
+}
+
+enum Stage {
+    /// This server has all documents.
+    Local(Parsed, LocalQuery),
+    /// The next attempt uses this node's catalog.
+    Start,
+    /// The next attempt first compares the catalogs.
+    StartRepair,
+    Repair(Box<Repair>),
+    Gather(Parsed, Box<Gather>),
+    Merge(Parsed, Merger),
+    Write(Merger),
+    Page(Page),
+}
+
+#[derive(Clone)]
+struct Parsed {
+    definition: Definition,
+    plan: Plan,
+}
+
+impl QueryTask {
+    /// `args` begin with the index name.
+    pub(crate) fn new(server: &Server, kind: Kind, caller: Caller, args: &[&[u8]]) -> Result<QueryTask, CommandError> {
+        let mut task =
+            QueryTask { kind, caller, args: Vec::new(), attempts: Attempts::new(server), stage: Stage::Start };
+        if super::is_alone(server) {
+            let parsed = task.parse(server, server.keyspace.indexes.catalog(), args)?;
+            let local = LocalQuery::new(server, &parsed.definition.schema.name, parsed.plan.clone(), Shards::One);
+            task.stage = Stage::Local(parsed, local);
+        } else {
+            task.args = args.iter().map(|arg| arg.to_vec()).collect();
+        }
+        Ok(task)
+    }
+
+    fn parse(&mut self, server: &Server, catalog: &Catalog, args: &[&[u8]]) -> Result<Parsed, CommandError> {
+        let definition = catalog.find(args[0])?.clone();
+        self.caller.check(server, &definition.schema, access::READ)?;
+        let plan = Plan::parse(self.kind, &definition.schema, &args[1..])?;
+        plan.timeout_ms().into_iter().for_each(|ms| self.attempts.set_timeout(ms));
+        Ok(Parsed { definition, plan })
+    }
+
+    fn gather(&mut self, server: &mut Server, catalog: &Arc<Catalog>, stamp: Stamp) -> Result<Stage, Failure> {
+        let owned = self.args.clone();
+        let parsed = self.parse(server, catalog, &owned.iter().map(Vec::as_slice).collect::<Vec<_>>())?;
+        let query = Query {
+            kind: self.kind,
+            stamp,
+            caller: self.caller.clone(),
+            index: parsed.definition.schema.name.clone(),
+            args: owned.into_iter().skip(1).collect(),
+            moved: None,
+            timeout_us: self.attempts.deadline.since(server.now.mono),
+        };
+        Ok(Stage::Gather(parsed, Box::new(Gather::new(server, query)?)))
+    }
+
+    /// Runs stages until one takes a step of work or waits.
+    fn advance(&mut self, server: &mut Server, reply: &mut Reply<'_>) -> Result<Step<()>, Failure> {
+        let (deadline, mut budget) = (self.attempts.deadline, Budget::step());
+        loop {
+            self.stage = match &mut self.stage {
+                Stage::Local(parsed, local) => {
+                    if !super::is_alone(server) {
+                        return Err(Failure::Error("TRYAGAIN Slots have moved during the query".to_owned()));
+                    }
+                    if local.prepare(server, deadline)? {
+                        return Ok(Step::More);
+                    }
+                    let Some(partial) = local.step(server, None, deadline)? else { return Ok(Step::More) };
+                    merge(parsed, vec![partial])?
+                }
+                Stage::Start => {
+                    let (catalog, stamp) = (server.keyspace.indexes.catalog().clone(), server.keyspace.indexes.stamp());
+                    match self.gather(server, &catalog, stamp) {
+                        // The index, or a field that the query names, may be newer than this node's catalog.
+                        Err(Failure::Error(_)) => Stage::StartRepair,
+                        result => result?,
+                    }
+                }
+                Stage::StartRepair => Stage::Repair(Box::new(Repair::new(server, Vec::new())?)),
+                Stage::Repair(repair) => {
+                    let catalog = ready!(repair.step(server, deadline)?);
+                    self.gather(server, &catalog, catalog.stamp())?
+                }
+                Stage::Gather(parsed, gather) => {
+                    let partials = ready!(gather.step(server, MonoTime(deadline.0.saturating_add(GRACE_US)))?);
+                    merge(parsed, partials)?
+                }
+                Stage::Merge(_, merger) => {
+                    if merger.step(&mut budget)? == Progress::More {
+                        return Ok(Step::More);
+                    }
+                    let Stage::Merge(parsed, merger) = std::mem::replace(&mut self.stage, Stage::Start) else {
+                        continue;
+                    };
+                    match (merger, parsed.plan.cursor()) {
+                        (Merger::Aggregate(rows), Some(options)) => Stage::Page(Page::first(
+                            server,
+                            rows,
+                            &parsed.definition.schema.name,
+                            &self.caller.user,
+                            options,
+                        )?),
+                        (merger, _) => Stage::Write(merger),
+                    }
+                }
+                Stage::Write(merger) => {
+                    return Ok(if merger.write(reply, &mut budget) == Progress::Done {
+                        Step::Done(())
+                    } else {
+                        Step::More
+                    });
+                }
+                Stage::Page(page) => return Ok(page.step(server, reply)?),
+            };
+        }
+    }
+}
+
+impl Task for QueryTask {
+    fn step(&mut self, server: &mut Server, reply: &mut Reply<'_>) -> Result<Step<()>, CommandError> {
+        if let Some(until) = self.attempts.delayed_until(server) {
+            return Ok(Step::Wait(until));
+        }
+        self.advance(server, reply).or_else(|failure| {
+            self.stage = if matches!(failure, Failure::Outdated) { Stage::StartRepair } else { Stage::Start };
+            self.attempts.retry(server, failure).map(|()| Step::Wait(server.now.mono))
+        })
+    }
+}
+
+fn merge(parsed: &Parsed, partials: Vec<Partial>) -> Result<Stage, CommandError> {
+    Ok(Stage::Merge(parsed.clone(), parsed.plan.merger(&parsed.definition, partials)?))
+}

@@ -1,0 +1,164 @@
+//! Runs search tasks and backfills within a time budget per turn, and delivers the replies.
+
+use crate::base::time::MonoTime;
+use crate::dispatch::memory::{self, Room};
+use crate::dispatch::unsynced;
+use crate::resp::{CommandError, Output, Proto, Reply};
+use crate::search::Budget;
+use crate::server::client::messages::write_error;
+use crate::server::client::wake;
+use crate::server::search::{Running, Step, Task};
+use crate::server::{ClientFlags, ClientId, CommandId, CommandResult, Outcome, Server, ServerContext, TimeoutReply};
+
+/// Steps that a task runs within its command.
+const INLINE_STEPS: usize = 3;
+/// Microseconds of tasks in one turn, and as many of backfill.
+const TURN_US: u64 = 200;
+/// Bounds the steps of one turn where the clock is simulated.
+const TURN_STEPS_MAX: usize = 64;
+
+/// Can the client of this command be blocked?
+pub(crate) fn may_wait(cx: &mut ServerContext<'_>) -> bool {
+    !cx.deny_blocking && !cx.client().flags.has(ClientFlags::REPLY_OFF.or(ClientFlags::REPLY_SKIP))
+}
+
+/// Runs a task as the rest of a command. Unless `may_wait`, it runs to its end at once, and must not ask another node.
+pub(crate) fn run_command(cx: &mut ServerContext<'_>, mut task: impl Task + 'static) -> CommandResult {
+    let (number, proto, may_wait) = (cx.server.search.next_number(), cx.reply.proto(), may_wait(cx));
+    cx.server.search.current = number;
+    let (mut out, mut steps) = (Output::default(), 0);
+    let wakes_at = loop {
+        steps += 1;
+        match task.step(cx.server, &mut Reply::new(&mut out, proto))? {
+            Step::Done(()) => {
+                cx.reply.append(&mut out);
+                return Ok(Outcome::Done);
+            }
+            Step::Wait(_) if !may_wait => return Err(cannot_wait()),
+            Step::Wait(until) => break Some(until),
+            Step::More if may_wait && steps >= INLINE_STEPS => break None,
+            Step::More => {}
+        }
+    };
+    let caller = Some((cx.client, cx.command));
+    schedule(cx.server, number, Running { task: Box::new(task), caller, proto, out, wakes_at });
+    Ok(Outcome::WhenSearched(number))
+}
+
+/// The error for a command that needs other shards where its client cannot be blocked.
+pub(crate) fn cannot_wait() -> CommandError {
+    CommandError::err("In a cluster, this command cannot run in a transaction or a script")
+}
+
+/// Starts a task that no client waits for. Returns its number.
+pub(super) fn spawn(server: &mut Server, task: impl Task + 'static) -> u64 {
+    let number = server.search.next_number();
+    let (task, out) = (Box::new(task), Output::default());
+    schedule(server, number, Running { task, caller: None, proto: Proto::Resp2, out, wakes_at: None });
+    number
+}
+
+/// When `run` next has work.
+#[inline]
+pub(crate) fn wakes_at(server: &Server) -> Option<MonoTime> {
+    let is_ready = !server.search.runnable.is_empty() || may_backfill(server);
+    if is_ready { Some(MonoTime(0)) } else { server.search.timers.first().map(|(at, _)| *at) }
+}
+
+/// Continues tasks in turn, and then backfills.
+#[cold]
+pub(crate) fn run(server: &mut Server) {
+    while let Some(&(at, number)) = server.search.timers.first()
+        && at <= server.now.mono
+    {
+        server.search.wake(number);
+    }
+    let (mut now_us, mut steps) = (server.host.mono_us(), 0);
+    let end_us = now_us + TURN_US;
+    while now_us < end_us
+        && steps < TURN_STEPS_MAX
+        && let Some(number) = server.search.runnable.pop_front()
+    {
+        let command = step(server, number);
+        let start_us = std::mem::replace(&mut now_us, server.host.mono_us());
+        if let Some(command) = command {
+            server.commands.entry_mut(command).stats.usec += now_us - start_us;
+        }
+        steps += 1;
+    }
+    for _ in 0..TURN_STEPS_MAX {
+        if !may_backfill(server) || server.host.mono_us() >= now_us + TURN_US {
+            break;
+        }
+        match memory::make_room(server) {
+            Room::Enough => server.keyspace.backfill(None, &mut Budget::step()),
+            Room::Coming => break,
+            Room::None => server.search.lacks_memory = true,
+        }
+    }
+}
+
+/// Resumes backfills that have paused, if there is memory again.
+pub(super) fn check_memory(server: &mut Server) {
+    server.search.lacks_memory = server.search.lacks_memory && memory::make_room(server) == Room::None;
+}
+
+fn may_backfill(server: &Server) -> bool {
+    server.keyspace.indexes.is_backfilling() && !server.search.lacks_memory
+}
+
+/// Runs one step of a task. Returns the command that it belongs to.
+fn step(server: &mut Server, number: u64) -> Option<CommandId> {
+    let mut running = server.search.tasks.remove(&number)?;
+    let has_left =
+        running.caller.take_if(|(client, _)| !wake::waits_for(server, *client, TimeoutReply::Searched { number }));
+    if has_left.is_some() && !running.task.outlives_client() {
+        return None;
+    }
+    let caller = running.caller;
+    server.search.current = number;
+    let offset = server.propagation.offset();
+    let result = running.task.step(server, &mut Reply::new(&mut running.out, running.proto));
+    if server.propagation.offset() != offset
+        && let Some(client) = caller.and_then(|(client, _)| server.clients.get_mut(client))
+    {
+        client.write_offset = server.propagation.offset();
+    }
+    match (result, caller) {
+        (Ok(Step::More), _) => schedule(server, number, running),
+        (Ok(Step::Wait(until)), _) => schedule(server, number, Running { wakes_at: Some(until), ..running }),
+        (Ok(Step::Done(())), Some((client, _))) => deliver(server, client, Ok(running.out)),
+        (Err(error), Some((client, command))) => {
+            server.commands.entry_mut(command).stats.failed_calls += 1;
+            deliver(server, client, Err(error));
+        }
+        (_, None) => {}
+    }
+    caller.map(|(_, command)| command)
+}
+
+fn schedule(server: &mut Server, number: u64, running: Running) {
+    match running.wakes_at {
+        Some(at) => drop(server.search.timers.insert((at, number))),
+        None => server.search.runnable.push_back(number),
+    }
+    server.search.tasks.insert(number, running);
+}
+
+/// Unblocks a client. The reply may reveal any write so far, so it is held until those are durable.
+fn deliver(server: &mut Server, id: ClientId, result: Result<Output, CommandError>) {
+    let Some(place) = server.clients.place(id) else { return };
+    let Some(client) = server.clients.at(place) else { return };
+    let (position, mark) = (client.out.position(), client.out.mark());
+    match result {
+        Ok(mut out) => client.out.append(&mut out),
+        Err(error) => write_error(server, place, &error.to_string()),
+    }
+    if server.keyspace.unsynced.is_active() {
+        server.keyspace.unsynced.see_all();
+        if !unsynced::refuse_unsynced(server, place, mark, false) {
+            unsynced::hold_reply(server, place, position, false);
+        }
+    }
+    wake::end_wait(server, id);
+}

@@ -1,0 +1,78 @@
+//! Definitions in snapshots and the AOF.
+
+use std::path::Path;
+
+use russet::base::disk::MemoryDisk;
+
+use crate::runner::{TestNode, encode};
+
+use super::{CREATE, DEBUG, ask, count, fill};
+
+const EDITS: [&str; 5] = [
+    "FT.CREATE dropped PREFIX 1 temp: SCHEMA f TEXT",
+    "HSET temp:1 f x",
+    "FT.DROPINDEX dropped DD",
+    "FT.ALTER idx SCHEMA ADD title TEXT WEIGHT 2 SORTABLE embedding VECTOR HNSW 6 TYPE FLOAT32 DIM 2 DISTANCE_METRIC L2",
+    "FT.ALIASADD alias idx",
+];
+
+fn assert_restarts_identically(node: &mut TestNode, config: &[(&str, &str)]) {
+    let mut restarted = TestNode::start_on(node.host.disk.after_kill(), config);
+    assert_eq!(restarted.node.server.keyspace.indexes.catalog(), node.node.server.keyspace.indexes.catalog());
+    assert_eq!((count(&mut restarted, "@color:{red}"), restarted.ask("DBSIZE")), (1000, "(int) 2000".to_owned()));
+}
+
+fn node_with_edits(config: &[(&str, &str)]) -> TestNode {
+    let mut node = TestNode::new(config);
+    node.ask(CREATE);
+    fill(&mut node, 2000);
+    EDITS.iter().for_each(|request| assert!(!node.ask(request).starts_with("(error)"), "{request}"));
+    node
+}
+
+#[test]
+fn a_snapshot_restores_the_indexes() {
+    let mut node = node_with_edits(&[DEBUG]);
+    assert_eq!(node.ask("DEBUG RELOAD"), "OK");
+    assert!(!node.node.server.keyspace.indexes.is_backfilling());
+    assert_eq!(ask(&mut node, "FT.SEARCH alias * LIMIT 0 0"), "[(int) 2000]");
+    assert_restarts_identically(&mut node, &[]);
+}
+
+#[test]
+fn an_aof_restores_the_indexes_before_and_after_a_rewrite() {
+    for preamble in ["yes", "no"] {
+        let config = [("appendonly", "yes"), ("aof-use-rdb-preamble", preamble)];
+        let mut node = node_with_edits(&config);
+        assert_restarts_identically(&mut node, &config);
+        node.ask("BGREWRITEAOF");
+        node.finish_snapshot();
+        assert_restarts_identically(&mut node, &config);
+    }
+}
+
+#[test]
+fn the_commands_that_redis_propagates_are_replayed() {
+    for prefix in ["FT.", "_FT."] {
+        let lines = [
+            "@_CREATEIFNX idx SCHEMA color TAG",
+            "@_CREATEIFNX idx SCHEMA color TAG",
+            "@_CREATEIFNX other SCHEMA f TAG",
+            "HSET doc:1 size 1",
+            "@_ALTERIFNX idx SCHEMA ADD size NUMERIC",
+            "@_ALTERIFNX idx SCHEMA ADD size NUMERIC",
+            "@_ALIASADDIFNX alias idx",
+            "@_ALIASDELIFX missing",
+            "@_DROPINDEXIFX other _FORCEKEEPDOCS",
+            "@_DROPINDEXIFX other _FORCEKEEPDOCS",
+        ];
+        let words =
+            |line: &str| line.replace('@', prefix).split(' ').map(|word| word.as_bytes().to_vec()).collect::<Vec<_>>();
+        let disk = MemoryDisk::default();
+        disk.put(Path::new("appendonly.aof"), &lines.map(|line| encode(&words(line))).concat());
+        let mut node = TestNode::start_on(disk, &[("appendonly", "yes")]);
+        assert_eq!(node.ask("FT.SEARCH alias '@size:[1 1]' NOCONTENT"), "[(int) 1 doc:1]");
+        assert_eq!(node.ask("FT._LIST"), "[idx]");
+        assert_eq!(node.node.server.stats.unexpected_error_replies, 0);
+    }
+}

@@ -1,0 +1,107 @@
+//! Backfills and long queries run beside other clients; cursors keep their rows.
+
+use crate::runner::{TestNode, encode};
+
+use super::{CREATE, ask, count, fill};
+
+const DOCUMENTS: usize = 20_000;
+const LONG_QUERY: &str = "FT.AGGREGATE idx * LOAD 1 @size GROUPBY 0 REDUCE SUM 1 @size AS sum";
+
+/// A node on which each step of background work uses up a turn.
+fn slow_node() -> TestNode {
+    let mut node = TestNode::new(&[]);
+    fill(&mut node, DOCUMENTS);
+    node.host.tick_us.set(100);
+    node
+}
+
+fn ask_as_b(node: &mut TestNode, request: &str) -> Option<String> {
+    node.send("b", &encode(&request.split(' ').map(|word| word.as_bytes().to_vec()).collect::<Vec<_>>()));
+    node.read("b")
+}
+
+fn finish_backfill(node: &mut TestNode) {
+    while node.node.server.keyspace.indexes.is_backfilling() {
+        node.turn();
+    }
+}
+
+#[test]
+fn writes_during_a_backfill_are_indexed() {
+    let mut node = slow_node();
+    assert_eq!(node.ask(CREATE), "OK");
+    assert!(node.node.server.keyspace.indexes.is_backfilling());
+    node.ask("HSET doc:new color green");
+    node.ask("DEL doc:1 doc:2");
+    assert_eq!(count(&mut node, "@color:{green}"), 1);
+    finish_backfill(&mut node);
+    assert_eq!(count(&mut node, "*"), DOCUMENTS - 1);
+}
+
+#[test]
+fn a_rebuilt_index_answers_only_when_it_is_complete() {
+    let mut node = slow_node();
+    node.ask("SWAPDB 0 1");
+    node.ask(CREATE);
+    node.ask("SWAPDB 0 1");
+    assert!(ask(&mut node, "FT.SEARCH idx * TIMEOUT 1").starts_with("(error) TRYAGAIN The index is being rebuilt"));
+    assert_eq!(count(&mut node, "*"), DOCUMENTS);
+}
+
+#[test]
+fn a_backfill_pauses_at_maxmemory() {
+    let mut node = slow_node();
+    node.ask(CREATE);
+    node.ask("CONFIG SET maxmemory 1");
+    assert!(ask(&mut node, "FT.SEARCH idx *").starts_with("(error) OOM The index is"));
+    node.ask("CONFIG SET maxmemory 0");
+    node.advance_ms(200);
+    finish_backfill(&mut node);
+    assert_eq!(count(&mut node, "*"), DOCUMENTS);
+}
+
+#[test]
+fn other_clients_are_served_during_a_long_query() {
+    let mut node = slow_node();
+    node.ask(CREATE);
+    finish_backfill(&mut node);
+    assert_eq!(ask_as_b(&mut node, LONG_QUERY), None);
+    assert_eq!(node.ask("PING"), "PONG");
+    let reply = (0..100_000).find_map(|_| {
+        node.turn();
+        node.read("b")
+    });
+    assert_eq!(reply, Some(format!("[(int) 1 [sum {}]]", DOCUMENTS * (DOCUMENTS + 1) / 2)));
+
+    assert!(ask(&mut node, &format!("{LONG_QUERY} TIMEOUT 1")).starts_with("(error) SEARCH_TIMEOUT"));
+    assert_eq!(ask_as_b(&mut node, LONG_QUERY), None);
+    node.ask("FT.DROPINDEX idx");
+    assert_eq!(node.read("b").as_deref(), Some("(error) SEARCH_INDEX_NOT_FOUND Index not found: idx"));
+}
+
+/// The cursor at the end of a reply.
+pub(super) fn cursor_of(reply: &str) -> u64 {
+    let id = reply.rsplit(' ').next().and_then(|last| last.strip_suffix(']')?.parse().ok());
+    id.unwrap_or_else(|| panic!("{reply}"))
+}
+
+#[test]
+fn a_cursor_returns_every_row_once_and_expires() {
+    const OPEN: &str = "FT.AGGREGATE idx * LOAD 1 @size WITHCURSOR COUNT 4 MAXIDLE 1000";
+    let mut node = TestNode::new(&[]);
+    node.ask(CREATE);
+    fill(&mut node, 10);
+    let mut pages = vec![node.ask(OPEN)];
+    while let id @ 1.. = cursor_of(&pages[pages.len() - 1]) {
+        pages.push(node.ask(&format!("FT.CURSOR READ idx {id}")));
+    }
+    let rows = pages.concat();
+    assert!((1..=10).all(|size| rows.matches(&format!("[size {size}]")).count() == 1), "{pages:?}");
+
+    let [deleted, expired] = [(); 2].map(|()| cursor_of(&node.ask(OPEN)));
+    assert_eq!(node.ask(&format!("FT.CURSOR DEL idx {deleted}")), "OK");
+    node.advance_ms(1200);
+    for id in [deleted, expired] {
+        assert!(node.ask(&format!("FT.CURSOR READ idx {id}")).starts_with("(error) Cursor not found"));
+    }
+}
