@@ -15,6 +15,7 @@ mod network;
 mod node;
 mod open_slots;
 mod replicas;
+mod search;
 mod sentinels;
 mod slots;
 mod sync;
