@@ -140,6 +140,24 @@ fn filters_and_sketches_are_usable_or_refused() {
 }
 
 #[test]
+fn search_definitions_records_and_requests_are_usable_or_refused() {
+    let definitions = [
+        "i ON JSON PREFIX 2 a b LANGUAGE german STOPWORDS 1 x SCHEMA $.t AS t TEXT WEIGHT 2 SORTABLE $.c[*] AS c TAG",
+        "i SCORE 0.5 SCHEMA v VECTOR HNSW 8 TYPE FLOAT16 DIM 4 DISTANCE_METRIC IP M 4 n NUMERIC INDEXMISSING g GEO",
+    ];
+    let definitions = definitions.map(|words| words.replace(' ', "\n"));
+    smoke_changed(drivers::search::definition, &definitions.each_ref().map(String::as_bytes), 3000);
+    smoke_changed(drivers::search::record, &[include_bytes!("data/search_record.bin")], 4000);
+    let requests = [
+        "(a|b*) -@c:{x\\ y|*z} ~\"p q\"=>{$weight:2} ismissing(@c)\nSORTBY\nt\nDESC\nRETURN\n3\nn\nAS\nm\nDIALECT\n2",
+        "(@n:[(1 +inf] @g:[1 2 3 km])=>[KNN $k @v $v AS d]\nPARAMS\n4\nk\n3\nv\nabcd\nLIMIT\n1\n5\nDIALECT\n2",
+        "*\nLOAD\n1\n@n\nAPPLY\nsubstr(upper(@t),1,-2)\nAS\nu\nFILTER\n@n^2%3>=1&&!exists(@t)\nSORTBY\n2\n@u\nASC",
+        "*\nGROUPBY\n1\n@c\nREDUCE\nQUANTILE\n2\n@n\n0.5\nREDUCE\nCOUNT\n0\nAS\nk\0\x01\x01\x01\x01\x01\x01\x01\x01",
+    ];
+    smoke_changed(drivers::search::request, &requests.map(str::as_bytes), 6000);
+}
+
+#[test]
 fn json_texts_payloads_and_paths_are_usable_or_refused() {
     let long = format!(r#"{{"a":[{}1],"b":"{}","a":{{}}}}"#, "1,".repeat(300), "x".repeat(4090));
     let texts = [br#"{"a":[1,-2.5e3,"\u00e9\n",null,true],"b":{"a":18446744073709551615}}"#, long.as_bytes()];
