@@ -40,7 +40,7 @@ pub struct Encoded {
     commands: Vec<Words>,
 }
 
-/// What a command does to the catalog.
+/// The kind of command that changes the catalog.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Change {
     Create,

@@ -67,7 +67,7 @@ pub(crate) struct Link {
     pub active_at: MonoTime,
 }
 
-/// See the file's head.
+/// All tasks, cursors and links.
 #[derive(Default)]
 pub struct Search {
     pub(crate) tasks: BTreeMap<u64, Running>,

@@ -1,6 +1,6 @@
 //! The values of rows, and their encoding.
 //!
-//! One encoding serves for sort keys, group keys, stored rows and partial results. Encodings compare bytewise as their
+//! Sort keys, group keys, stored rows and partial results share an encoding. Encodings compare bytewise as their
 //! values sort, and none is a prefix of another.
 //!
 //! ```text

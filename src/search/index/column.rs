@@ -19,7 +19,7 @@ pub trait Cell: Clone {
 pub struct Column<T> {
     pages: Vec<Page<T>>,
     vacant: T,
-    /// Of the pages and of their cells' allocations.
+    /// The memory of the pages and of their cells' allocations.
     bytes: usize,
 }
 

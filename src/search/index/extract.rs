@@ -27,7 +27,7 @@ pub struct Extractor {
     score_path: Option<Path>,
 }
 
-/// What an index stores of one key.
+/// The indexed content of one key.
 #[derive(Default)]
 pub struct Content<'a> {
     /// By field id.
@@ -42,9 +42,9 @@ pub struct Content<'a> {
 pub struct Values<'a> {
     /// A JSON null or empty array is present, but has no values.
     pub is_present: bool,
-    /// Of a TEXT, TAG or GEO field.
+    /// The values of a TEXT, TAG or GEO field.
     pub texts: SmallVec<[Text<'a>; 1]>,
-    /// Of a NUMERIC or GEO field.
+    /// The values of a NUMERIC or GEO field.
     pub numbers: SmallVec<[f64; 1]>,
     pub vectors: Vec<Vec<f32>>,
 }

@@ -73,7 +73,7 @@ impl Repair {
     }
 }
 
-/// What a `CatalogTask` is for.
+/// The purpose of a `CatalogTask`.
 pub(crate) enum Purpose {
     Edit(Edit),
     List(Listing),

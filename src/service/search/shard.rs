@@ -171,7 +171,7 @@ impl View {
         Ok(View { slots, migrating: Vec::new() })
     }
 
-    /// What the coordinator must ask the targets of the migrating slots.
+    /// The keys for which the coordinator must ask the targets of the migrating slots.
     fn moved(&self, server: &Server, index: &[u8]) -> Vec<Moved> {
         let Some(schema) = server.keyspace.indexes.get(index).map(|live| live.index.schema()) else {
             return Vec::new();
