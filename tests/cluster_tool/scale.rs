@@ -134,7 +134,7 @@ fn fix_completes_a_migration_whose_empty_target_was_replaced() {
 
 #[test]
 fn fix_does_not_move_a_slot_to_the_target_of_an_earlier_migration() {
-    let mut lab = Lab::cluster(3, 0, "");
+    let lab = Lab::cluster(3, 0, "");
     let source = lab.call::<String>(1, "CLUSTER MYID");
     lab.call::<()>(2, &format!("CLUSTER SETSLOT 3300 IMPORTING {source}"));
     lab.call::<()>(0, "SET {b}deleted 1");
