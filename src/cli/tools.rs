@@ -167,6 +167,9 @@ fn convert_files(input: &Path, output: &Path, form: Option<Form>, seed: u64) -> 
     if form.is_some_and(|form| form != Form::Redis) && size.has_arrays {
         eprintln!("Arrays require Redis 8.8 or later: other servers reject a file that contains one.");
     }
+    if form.is_some_and(|form| form != Form::Redis) && !catalog.definitions().is_empty() {
+        eprintln!("The target format lacks search indexes: their definitions are omitted.");
+    }
     let keys = size.keys();
     let bar = bar("writing", keys as u64, "{pos} of {len} keys");
     let version = match form {

@@ -14,7 +14,7 @@ use crate::search::catalog::{self, Catalog, Stamp};
 use crate::search::index::Index;
 use crate::search::schema::Schema;
 
-use super::{DbIndex, Events, Keyspace};
+use super::{DbIndex, Events, Keyspace, OnDue};
 
 /// The only database that has indexes.
 pub const INDEXED_DB: DbIndex = DbIndex(0);
@@ -273,9 +273,11 @@ impl Keyspace {
     /// Follows a flush of database 0. The definitions of a cluster belong to all its nodes, so they stay.
     pub(super) fn flush_indexes(&mut self) {
         self.events.unindexed.clear();
-        match self.hasher.order() {
-            KeyOrder::BySlot => self.rebuild_indexes(),
-            KeyOrder::ByHash => self.clear_catalog(),
+        let replays_cluster = self.indexes.catalog.version > 0 && self.policy.on_due == OnDue::Ignore;
+        if self.hasher.order() == KeyOrder::BySlot || replays_cluster {
+            self.rebuild_indexes();
+        } else {
+            self.clear_catalog();
         }
     }
 

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use crate::base::log;
 use crate::resp::CommandError;
 
 use super::schema::{Definition, Schema};
@@ -72,15 +73,22 @@ impl Change {
 }
 
 impl Catalog {
-    /// A catalog of definitions from a file. Of several with one name, the first is kept.
-    pub fn new(version: u64, mut definitions: Vec<Definition>) -> Catalog {
-        definitions.sort_by(|a, b| a.schema.name.cmp(&b.schema.name));
-        definitions.dedup_by(|a, b| a.schema.name == b.schema.name);
-        for definition in &mut definitions {
-            definition.aliases.sort();
-            definition.aliases.dedup();
+    /// A catalog of definitions from a file. Those that no command could add are skipped with a warning.
+    pub fn new(version: u64, definitions: Vec<Definition>) -> Catalog {
+        let mut catalog = Catalog { version, definitions: Vec::new() };
+        let warn = |name: &[u8], result: Result<usize, CommandError>| {
+            if let Err(error) = result {
+                let name = name.escape_ascii().to_string();
+                log::warning(&format!("Search index or alias '{}' was not loaded: {error}", log::user_data(&name)));
+            }
+        };
+        for Definition { schema, .. } in &definitions {
+            warn(&schema.name, catalog.create(&schema.name, || Ok(schema.clone())));
         }
-        Catalog { version, definitions }
+        for Definition { schema, aliases } in &definitions {
+            aliases.iter().for_each(|alias| warn(alias, catalog.set_alias(alias, &schema.name)));
+        }
+        catalog
     }
 
     /// All definitions, in the order of their names.
@@ -116,7 +124,7 @@ impl Catalog {
     pub fn apply(&mut self, change: Change, args: &[&[u8]]) -> Result<Arc<Schema>, CommandError> {
         let [name, rest @ ..] = args else { return Err(CommandError::Syntax) };
         let position = match (change, rest) {
-            (Change::Create, _) => self.create(args)?,
+            (Change::Create, _) => self.create(name, || Schema::parse(args).map(Arc::new))?,
             (Change::Alter, _) => {
                 let position = self.resolve(name)?;
                 let schema = &mut self.definitions[position].schema;
@@ -223,17 +231,21 @@ impl Catalog {
         })
     }
 
-    fn create(&mut self, args: &[&[u8]]) -> Result<usize, CommandError> {
-        let Err(position) = self.search(args[0]) else {
+    fn create(
+        &mut self,
+        name: &[u8],
+        schema: impl FnOnce() -> Result<Arc<Schema>, CommandError>,
+    ) -> Result<usize, CommandError> {
+        let Err(position) = self.search(name) else {
             return Err(CommandError::coded("SEARCH_INDEX_EXISTS Index already exists"));
         };
         if self.definitions.len() >= INDEXES_MAX {
             return Err(CommandError::err(format!("There can be at most {INDEXES_MAX} indexes")));
         }
-        if self.find_alias(args[0]).is_some() {
+        if self.find_alias(name).is_some() {
             return Err(CommandError::err("An alias with this name exists"));
         }
-        self.definitions.insert(position, Definition { schema: Arc::new(Schema::parse(args)?), aliases: Vec::new() });
+        self.definitions.insert(position, Definition { schema: schema()?, aliases: Vec::new() });
         Ok(position)
     }
 

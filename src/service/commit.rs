@@ -144,7 +144,7 @@ pub(super) fn drop_uncommitted(server: &mut Server, why: &str) {
     let mut count = close_held(server, Server::awaits_commit).len();
     // A running search may have read writes that are now lost.
     let searching = server.search.tasks.values().filter_map(|running| running.caller).map(|(client, _)| client);
-    for client in searching.collect::<Vec<_>>() {
+    for client in searching.filter(|_| !server.is_all_committed()).collect::<Vec<_>>() {
         count += usize::from(server.clients.get(client).is_some_and(|client| !client.is_gone()));
         server.close_client(client, false);
     }

@@ -213,6 +213,11 @@ pub fn rdb_options(server: &Server, size: CutSize, is_aof_base: bool) -> RdbOpti
     if config.rdb_dialect != RdbDialect::Redis && size.has_arrays {
         log::warning("Arrays require rdb-dialect redis: other servers reject a file that contains one.");
     }
+    if config.rdb_dialect != RdbDialect::Redis && !server.keyspace.indexes.all().is_empty() {
+        log::warning(
+            "The file has search indexes, so only Russet and Redis with RediSearch can load it; `russet convert` omits them.",
+        );
+    }
     let mut aux = vec![
         version_aux(config.rdb_dialect),
         ("redis-bits", number(usize::BITS as usize)),

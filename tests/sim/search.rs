@@ -116,6 +116,14 @@ impl Scene {
         self.world.run_for(1000);
     }
 
+    fn add_master(&mut self) -> usize {
+        let disk = MemoryDisk::default();
+        disk.put("/node.conf".as_ref(), b"cluster-enabled yes\n");
+        let new = self.world.add_machine(Role::Server, disk);
+        self.ask(new, &format!("CLUSTER MEET 10.0.0.1 {PORT}"));
+        new
+    }
+
     /// A slot with documents, its owner, and another master with its ID.
     fn choose_move(&mut self) -> (Slot, usize, usize, String) {
         let slot = Slot::of_key(self.world.rng.below(HASH_TAGS).to_string().as_bytes());
@@ -234,10 +242,7 @@ fn definitions_survive_a_flush_and_a_restart_and_reach_a_new_node() {
     scene.run_with_queries(10, 0);
     assert_eq!(scene.finish_queries(), [""; 0]);
 
-    let disk = MemoryDisk::default();
-    disk.put("/node.conf".as_ref(), b"cluster-enabled yes\n");
-    let new = scene.world.add_machine(Role::Server, disk);
-    scene.ask(new, &format!("CLUSTER MEET 10.0.0.1 {PORT}"));
+    let new = scene.add_master();
     let has_catalog =
         |world: &mut World| world.node(new).is_some_and(|node| node.server.keyspace.indexes.catalog().version == 2);
     assert!(scene.world.run_until(10_000, has_catalog));
@@ -246,6 +251,23 @@ fn definitions_survive_a_flush_and_a_restart_and_reach_a_new_node() {
     scene.world.run_for(100);
     (0..6).for_each(|node| assert_eq!(scene.ask(node, "DBSIZE"), ":0"));
     assert_eq!(scene.ask(new, "FT._LIST"), "*0");
+}
+
+#[test]
+fn a_query_reaches_a_master_that_is_importing_its_first_slot() {
+    let mut scene = Scene::new(5);
+    assert_eq!(scene.ask(0, CREATE), "+OK");
+    assert_eq!(scene.ask(0, "HSET doc:{b} color red"), ":1");
+    // With a password and an open bus, the periodic repair leaves out masters without slots.
+    (0..3).for_each(|node| assert_eq!(scene.ask(node, "CONFIG SET masterauth unused"), "+OK"));
+    let new = scene.add_master();
+    scene.world.run_for(5000);
+    let [source, target] = [0, new].map(|node| scene.ask(node, "CLUSTER MYID"));
+    assert_eq!(scene.ask(new, &format!("CLUSTER SETSLOT 3300 IMPORTING {source}")), "+OK");
+    assert_eq!(scene.ask(0, &format!("CLUSTER SETSLOT 3300 MIGRATING {target}")), "+OK");
+    assert_eq!(scene.ask(0, &format!("MIGRATE 10.0.0.{} {PORT} doc:{{b}} 0 5000", new + 1)), "+OK");
+    assert_eq!(scene.ask(1, "FT.SEARCH idx * NOCONTENT"), "*2\n:1\ndoc:{b}");
+    assert!(scene.ask(1, "FT.DROPINDEX idx DD").contains("a slot migration is running"));
 }
 
 #[test]

@@ -6,7 +6,7 @@ use crate::search::catalog::Change;
 use crate::server::{Command, CommandResult, Handler, Outcome, ServerContext};
 use crate::service::search::access::Caller;
 use crate::service::search::catalog_sync::{CatalogTask, Purpose};
-use crate::service::search::definitions::{Edit, Listing};
+use crate::service::search::definitions::{Edit, Framing, Listing};
 use crate::service::search::{is_alone, scheduler};
 use crate::spec::*;
 
@@ -62,7 +62,7 @@ fn create(cx: &mut ServerContext<'_>) -> CommandResult {
     }
     if is_replayed(cx) && cx.server.keyspace.indexes.get(cx.argv[1]).is_some() {
         // The master's definition replaces one that a Redis master's FLUSHALL has left here.
-        edit_of(cx, Change::Drop, 2).run_locally(cx.server)?;
+        edit_of(cx, Change::Drop, 2).run_locally(cx.server, Framing::Together)?;
     }
     edit(cx, Change::Create)
 }
@@ -235,7 +235,8 @@ fn edit_of(cx: &mut ServerContext<'_>, change: Change, end: usize) -> Edit {
 
 fn run(cx: &mut ServerContext<'_>, edit: Edit) -> CommandResult {
     if edit.caller.is_none() || is_alone(cx.server) {
-        edit.run_locally(cx.server)?;
+        let framing = if cx.deny_blocking || edit.caller.is_none() { Framing::Together } else { Framing::Apart };
+        edit.run_locally(cx.server, framing)?;
         return succeed(cx);
     }
     if !scheduler::may_wait(cx) {

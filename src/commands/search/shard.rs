@@ -78,7 +78,7 @@ fn set_version(cx: &mut ServerContext<'_>) -> CommandResult {
     }
     let mut catalog = Catalog::clone(cx.server.keyspace.indexes.catalog());
     catalog.version = u64::try_from(context::integer(cx.argv[1])?).map_err(|_| CommandError::NotPositive)?;
-    definitions::install(cx.server, Arc::new(catalog), Origin::Copy);
+    definitions::install(cx.server, Arc::new(catalog), Origin::Copy, definitions::Framing::Together);
     cx.reply.ok();
     Ok(Outcome::Done)
 }

@@ -1,5 +1,7 @@
 //! Requests to several masters at once, this node included, and the policy for trying again.
 
+use std::ops::RangeInclusive;
+
 use crate::base::slot::SLOTS;
 use crate::base::time::MonoTime;
 use crate::cluster::Cluster;
@@ -146,6 +148,15 @@ pub(super) fn owners(server: &Server) -> Result<Vec<NodeId>, Failure> {
         return Err(Failure::Unavailable("some slots have no master".to_owned()));
     }
     Ok(ids)
+}
+
+/// Checks that every slot is in exactly one of the ranges that the shards have reported.
+pub(super) fn check_partition(mut ranges: Vec<RangeInclusive<usize>>) -> Result<(), Failure> {
+    ranges.sort_unstable_by_key(|range| *range.start());
+    match ranges.iter().try_fold(0, |next, range| range.end().checked_add(1).filter(|_| *range.start() == next)) {
+        Some(SLOTS) => Ok(()),
+        _ => Err(Failure::Unavailable("the masters disagree about the owners of some slots".to_owned())),
+    }
 }
 
 pub(super) fn cluster_of(server: &Server) -> Result<&Cluster, Failure> {

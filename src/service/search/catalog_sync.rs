@@ -34,8 +34,9 @@ pub(super) struct Repair {
 }
 
 impl Repair {
-    pub(super) fn new(server: &mut Server, spares: Vec<NodeId>) -> Result<Repair, Failure> {
+    pub(super) fn new(server: &mut Server, mut spares: Vec<NodeId>) -> Result<Repair, Failure> {
         let owners = calls::owners(server)?;
+        spares.retain(|node| !owners.contains(node));
         // A node without slots may have the catalog of another cluster.
         let (newest, stamp) = match owners.contains(&cluster_of(server)?.nodes().myself().id) {
             true => (server.keyspace.indexes.catalog().clone(), server.keyspace.indexes.stamp()),
@@ -124,7 +125,12 @@ impl CatalogTask {
             }
             Stage::Purge(calls, catalog) => {
                 self.has_purged = true;
-                ready!(calls.step(server, deadline)).into_iter().try_for_each(|(_, result)| result.map(drop))?;
+                let mut ranges = Vec::new();
+                for (_, result) in ready!(calls.step(server, deadline)) {
+                    let Response::Purged(slots) = result? else { return Err(calls::unexpected()) };
+                    ranges.extend(slots);
+                }
+                calls::check_partition(ranges)?;
                 commit(server, std::mem::take(catalog))?
             }
             Stage::Commit(calls, catalog) => {
@@ -174,7 +180,8 @@ impl Task for CatalogTask {
     }
 }
 
-/// Starts the periodic repair on the owner of slot 0, if the cluster has ever had an index.
+/// Starts the periodic repair if the cluster has ever had an index. The owners of the first and the last slot run it,
+/// in case one of them has lost its catalog.
 pub(super) fn cron(server: &mut Server) {
     let (Some(cluster), catalog) = (&server.cluster, server.keyspace.indexes.catalog()) else { return };
     let (nodes, (task, started)) = (cluster.nodes(), server.search.last_sync);
@@ -184,7 +191,7 @@ pub(super) fn cron(server: &mut Server) {
         catalog.version = 0;
         return server.keyspace.set_catalog(Arc::new(catalog), Origin::Copy);
     }
-    if nodes.owner(Slot::default()) == Some(MYSELF)
+    if [Slot::all().next(), Slot::all().next_back()].into_iter().flatten().any(|slot| nodes.owner(slot) == Some(MYSELF))
         && nodes.len() > 1
         && **catalog != Catalog::default()
         && server.now.mono.since(started) >= REPAIR_US

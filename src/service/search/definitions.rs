@@ -37,57 +37,86 @@ impl Edit {
     }
 
     /// Applies this edit to this server alone, within a command.
-    pub(crate) fn run_locally(&self, server: &mut Server) -> Result<(), CommandError> {
+    pub(crate) fn run_locally(&self, server: &mut Server, framing: Framing) -> Result<(), CommandError> {
         let (catalog, index) = self.apply(server, server.keyspace.indexes.catalog())?;
-        if self.deletes_documents {
-            delete_documents_of(server, &index);
-        }
+        let mut commands = if self.deletes_documents { delete_documents_of(server, &index) } else { Vec::new() };
         let origin = if server.persistence.loading.is_some() { Origin::Log } else { Origin::Command };
-        install(server, Arc::new(catalog), origin);
+        commands.extend(replace_catalog(server, Arc::new(catalog), origin));
+        propagate(server, &commands, framing);
         Ok(())
     }
 }
 
+/// How the commands of one change are propagated.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Framing {
+    /// Without MULTI. A replica that does not know one of them would discard the whole transaction.
+    Apart,
+    /// In the transaction that the running command may be part of.
+    Together,
+}
+
 /// Replaces the catalog, and propagates the difference.
-pub(crate) fn install(server: &mut Server, catalog: Arc<Catalog>, origin: Origin) {
-    let old = server.keyspace.indexes.catalog();
-    let mut commands = catalog.commands_since(old);
-    commands.extend((catalog.version != old.version).then(|| catalog.version_command()));
-    for words in &commands {
-        server.propagation.instead(INDEXED_DB, &words.iter().map(Vec::as_slice).collect::<Vec<_>>());
-    }
-    server.keyspace.dirty += commands.len() as u64;
-    server.keyspace.set_catalog(catalog, origin);
-    // A small database is indexed before the reply.
-    server.keyspace.backfill(None, &mut Budget::step());
+pub(crate) fn install(server: &mut Server, catalog: Arc<Catalog>, origin: Origin, framing: Framing) {
+    let commands = replace_catalog(server, catalog, origin);
+    propagate(server, &commands, framing);
 }
 
 /// Drops the definitions of the cluster that this node has left.
 pub(crate) fn forget(server: &mut Server) {
-    if **server.keyspace.indexes.catalog() != Catalog::default() {
-        install(server, Arc::default(), Origin::Copy);
-    }
+    install(server, Arc::default(), Origin::Copy, Framing::Together);
 }
 
 /// Deletes the documents of an index on behalf of a user.
 pub(super) fn delete_documents(server: &mut Server, caller: &Caller, index: &[u8]) -> Result<(), CommandError> {
     let schema = &server.keyspace.indexes.catalog().find(index)?.schema;
     caller.check(server, schema, access::WRITE)?;
-    delete_documents_of(server, index);
+    let commands = delete_documents_of(server, index);
+    propagate(server, &commands, Framing::Apart);
     Ok(())
 }
 
-fn delete_documents_of(server: &mut Server, index: &[u8]) {
+/// Returns the commands that do the same.
+fn replace_catalog(server: &mut Server, catalog: Arc<Catalog>, origin: Origin) -> Vec<Words> {
+    let old = server.keyspace.indexes.catalog();
+    let mut commands = catalog.commands_since(old);
+    commands.extend((catalog.version != old.version).then(|| catalog.version_command()));
+    server.keyspace.dirty += commands.len() as u64;
+    server.keyspace.set_catalog(catalog, origin);
+    // A small database is indexed before the reply.
+    server.keyspace.backfill(None, &mut Budget::step());
+    commands
+}
+
+/// Returns the commands that do the same.
+fn delete_documents_of(server: &mut Server, index: &[u8]) -> Vec<Words> {
     server.keyspace.index_changed_keys();
     while server.keyspace.indexes.get(index).is_some_and(|live| live.is_backfilling() && !live.is_new()) {
         server.keyspace.backfill(Some(index), &mut Budget::step());
     }
-    for key in server.keyspace.documents_of(index) {
-        let mut db = server.keyspace.db(INDEXED_DB);
+    let keys = server.keyspace.documents_of(index);
+    let mut db = server.keyspace.db(INDEXED_DB);
+    let delete = |key: Vec<u8>| {
         db.delete_by(&key, Freeing::Lazy);
         db.modified(&key);
         db.notify(Notify::GENERIC, "del", &key);
-        server.propagation.instead(INDEXED_DB, &[b"DEL", &key]);
+        vec![b"DEL".to_vec(), key]
+    };
+    keys.into_iter().map(delete).collect()
+}
+
+/// Propagates these commands instead of the running one.
+fn propagate(server: &mut Server, commands: &[Words], framing: Framing) {
+    let propagation = &mut server.propagation;
+    for (position, words) in commands.iter().enumerate() {
+        let argv: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
+        if framing == Framing::Apart && propagation.enabled && position + 1 < commands.len() {
+            propagation.command(INDEXED_DB, &argv);
+            propagation.end_unit();
+            propagation.begin_unit();
+        } else {
+            propagation.instead(INDEXED_DB, &argv);
+        }
     }
 }
 

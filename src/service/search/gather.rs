@@ -4,9 +4,6 @@
 //! key-by-key migration move only from the source to the target, so the target is asked afterwards, for the keys that
 //! the source no longer had.
 
-use std::ops::RangeInclusive;
-
-use crate::base::slot::SLOTS;
 use crate::base::time::MonoTime;
 use crate::cluster::node::NodeId;
 use crate::search::plan::Partial;
@@ -22,12 +19,19 @@ pub(super) struct Gather {
     calls: Calls,
     /// The results of the first round, once it is complete.
     partials: Vec<Partial>,
+    /// The masters of the second round, which may own no slots yet.
+    pub targets: Vec<NodeId>,
 }
 
 impl Gather {
     pub(super) fn new(server: &mut Server, query: Query) -> Result<Gather, Failure> {
         let owners = calls::owners(server)?;
-        Ok(Gather { calls: Calls::to(server, &owners, &Request::Query(query.clone())), query, partials: Vec::new() })
+        Ok(Gather {
+            calls: Calls::to(server, &owners, &Request::Query(query.clone())),
+            query,
+            partials: Vec::new(),
+            targets: Vec::new(),
+        })
     }
 
     pub(super) fn step(&mut self, server: &mut Server, deadline: MonoTime) -> Result<Step<Vec<Partial>>, Failure> {
@@ -39,23 +43,17 @@ impl Gather {
             ranges.extend(slots);
             all_moved.extend(moved);
         }
-        if is_first_round && !is_partition(ranges) {
-            return Err(Failure::Unavailable("the masters disagree about the owners of some slots".to_owned()));
+        if is_first_round {
+            calls::check_partition(ranges)?;
         }
         if !is_first_round || all_moved.is_empty() {
             return Ok(Step::Done(std::mem::take(&mut self.partials)));
         }
         for moved in all_moved {
             let target = NodeId::parse(&moved.target).ok_or_else(calls::unexpected)?;
+            self.targets.push(target);
             self.calls.add(server, &[target], &Request::Query(Query { moved: Some(moved), ..self.query.clone() }));
         }
         Ok(Step::More)
     }
-}
-
-/// Is every slot in exactly one of the ranges?
-fn is_partition(mut ranges: Vec<RangeInclusive<usize>>) -> bool {
-    ranges.sort_unstable_by_key(|range| *range.start());
-    let end = ranges.iter().try_fold(0, |next, range| range.end().checked_add(1).filter(|_| *range.start() == next));
-    end == Some(SLOTS)
 }

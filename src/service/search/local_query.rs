@@ -81,7 +81,7 @@ impl LocalQuery {
         if self.collector.is_none() {
             self.collector = self.plan.collector(&live.index, self.shards)?;
         } else if server.host.mono_us() >= deadline.0 {
-            return Err(CommandError::coded("SEARCH_TIMEOUT Timeout limit was reached"));
+            return Err(timed_out());
         }
         let Some(collector) = &mut self.collector else { return Ok(Some(Partial::Info(summary(server, live)))) };
         let (keyspace, now_ms) = (&server.keyspace, server.now.unix().0);
@@ -102,6 +102,10 @@ impl LocalQuery {
         }
         Ok(live)
     }
+}
+
+pub(super) fn timed_out() -> CommandError {
+    CommandError::coded("SEARCH_TIMEOUT Timeout limit was reached")
 }
 
 fn summary(server: &Server, live: &LiveIndex) -> Summary {

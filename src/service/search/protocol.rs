@@ -78,7 +78,8 @@ pub(crate) enum Response {
     /// The node has kept its own catalog, which has this stamp.
     Kept(Stamp),
     Installed,
-    Purged,
+    /// The documents of these slots are deleted.
+    Purged(Vec<RangeInclusive<usize>>),
 }
 
 #[derive(Debug, Serialize, Deserialize)]

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use crate::base::time::MonoTime;
+use crate::cluster::node::NodeId;
 use crate::resp::{CommandError, Reply};
 use crate::search::catalog::{Catalog, Stamp};
 use crate::search::plan::{Kind, Merger, Partial, Plan};
@@ -16,7 +17,7 @@ use super::calls::Attempts;
 use super::catalog_sync::Repair;
 use super::cursor::Page;
 use super::gather::Gather;
-use super::local_query::LocalQuery;
+use super::local_query::{LocalQuery, timed_out};
 use super::protocol::{Failure, Query};
 use super::ready;
 
@@ -38,8 +39,8 @@ enum Stage {
     Local(Parsed, LocalQuery),
     /// The next attempt uses this node's catalog.
     Start,
-    /// The next attempt first compares the catalogs.
-    StartRepair,
+    /// The next attempt first compares the catalogs, also with these targets of migrations.
+    StartRepair(Vec<NodeId>),
     Repair(Box<Repair>),
     Gather(Parsed, Box<Gather>),
     Merge(Parsed, Merger),
@@ -110,11 +111,11 @@ impl QueryTask {
                     let (catalog, stamp) = (server.keyspace.indexes.catalog().clone(), server.keyspace.indexes.stamp());
                     match self.gather(server, &catalog, stamp) {
                         // The index, or a field that the query names, may be newer than this node's catalog.
-                        Err(Failure::Error(_)) => Stage::StartRepair,
+                        Err(Failure::Error(_)) => Stage::StartRepair(Vec::new()),
                         result => result?,
                     }
                 }
-                Stage::StartRepair => Stage::Repair(Box::new(Repair::new(server, Vec::new())?)),
+                Stage::StartRepair(targets) => Stage::Repair(Box::new(Repair::new(server, std::mem::take(targets))?)),
                 Stage::Repair(repair) => {
                     let catalog = ready!(repair.step(server, deadline)?);
                     self.gather(server, &catalog, catalog.stamp())?
@@ -125,7 +126,11 @@ impl QueryTask {
                 }
                 Stage::Merge(_, merger) => {
                     if merger.step(&mut budget)? == Progress::More {
-                        return Ok(Step::More);
+                        return if server.host.mono_us() < deadline.0 {
+                            Ok(Step::More)
+                        } else {
+                            Err(timed_out().into())
+                        };
                     }
                     let Stage::Merge(parsed, merger) = std::mem::replace(&mut self.stage, Stage::Start) else {
                         continue;
@@ -160,7 +165,10 @@ impl Task for QueryTask {
             return Ok(Step::Wait(until));
         }
         self.advance(server, reply).or_else(|failure| {
-            self.stage = if matches!(failure, Failure::Outdated) { Stage::StartRepair } else { Stage::Start };
+            self.stage = match (&failure, &self.stage) {
+                (Failure::Outdated, Stage::Gather(_, gather)) => Stage::StartRepair(gather.targets.clone()),
+                _ => Stage::Start,
+            };
             self.attempts.retry(server, failure).map(|()| Step::Wait(server.now.mono))
         })
     }

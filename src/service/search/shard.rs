@@ -96,8 +96,16 @@ impl Execution {
             }
             Request::Install { catalog, rule, origin } => install(server, catalog, *rule, *origin)?,
             Request::Purge { caller, index } => {
+                let cluster = cluster_of(server)?;
+                if !cluster.open_slots().is_empty()
+                    || !server.slot_moves.exports.is_empty()
+                    || server.keyspace.has_arrivals()
+                {
+                    return Err(Failure::Unavailable("a slot migration is running".to_owned()));
+                }
+                let slots = cluster.nodes().myself().slots.ranges();
                 definitions::delete_documents(server, caller, index)?;
-                Response::Purged
+                Response::Purged(slots)
             }
         }))
     }
@@ -202,6 +210,6 @@ fn install(server: &mut Server, encoded: &Encoded, rule: Rule, origin: Origin) -
     if !is_newer {
         return Ok(Response::Kept(own));
     }
-    definitions::install(server, Arc::new(catalog), origin);
+    definitions::install(server, Arc::new(catalog), origin, definitions::Framing::Apart);
     Ok(Response::Installed)
 }

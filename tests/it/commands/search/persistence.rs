@@ -52,6 +52,24 @@ fn an_aof_restores_the_indexes_before_and_after_a_rewrite() {
 }
 
 #[test]
+fn deletions_are_propagated_apart_from_the_drop_unless_the_client_has_a_transaction() {
+    let mut node = TestNode::new(&[("appendonly", "yes")]);
+    let mut written_by = |requests: &[&str]| {
+        node.ask(CREATE);
+        fill(&mut node, 1);
+        let file = "appendonlydir/appendonly.aof.1.incr.aof";
+        let before = node.commands_of(file).len();
+        requests.iter().for_each(|request| drop(node.ask(request)));
+        node.commands_of(file).split_off(before)
+    };
+    assert_eq!(written_by(&["FT.DROPINDEX idx DD"]), ["DEL doc:1", "FT.DROPINDEX idx"]);
+    assert_eq!(
+        written_by(&["MULTI", "FT.DROPINDEX idx DD", "EXEC"]),
+        ["MULTI", "DEL doc:1", "FT.DROPINDEX idx", "EXEC"]
+    );
+}
+
+#[test]
 fn the_commands_that_redis_propagates_are_replayed() {
     for prefix in ["FT.", "_FT."] {
         let lines = [
