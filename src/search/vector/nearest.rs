@@ -43,6 +43,8 @@ pub struct Nearest {
     results: Vec<(u32, f64)>,
     /// The version of the index when the search began.
     version: u64,
+    /// Has the filter rejected a result of the graph? Until then it is asked only about results, which saves a cache miss per candidate.
+    filters_graph: bool,
     /// The numbers of documents that the filter accepted and rejected in the scan.
     accepted: usize,
     rejected: usize,
@@ -72,7 +74,17 @@ impl Nearest {
             }
         };
         let (candidates, results) = (BinaryHeap::new(), Vec::new());
-        Nearest { probe, k, phase, candidates, results, version: index.version, accepted: 0, rejected: 0 }
+        Nearest {
+            probe,
+            k,
+            phase,
+            candidates,
+            results,
+            version: index.version,
+            filters_graph: false,
+            accepted: 0,
+            rejected: 0,
+        }
     }
 
     /// Continues the search. Once complete, it returns `k` accepted documents with their distances, or all if there
@@ -113,7 +125,7 @@ impl Nearest {
         let mut filter_budget = Budget(GRAPH_FILTER_NS_MAX);
         let accepts_element = &mut |id| {
             offered += 1;
-            !filter_budget.is_spent() && accepts(index.owner.get(id), &mut filter_budget)
+            !self.filters_graph || !filter_budget.is_spent() && accepts(index.owner.get(id), &mut filter_budget)
         };
         let found = index.set.search(vector, ef, Filter { accepts: accepts_element, effort });
         budget.spend(index.set.search_ns(ef.max(offered / 4)) + GRAPH_FILTER_NS_MAX - filter_budget.0);
@@ -128,6 +140,14 @@ impl Nearest {
         if docs.len() < self.k {
             self.phase = Phase::Graph { ef: ef * 2 };
             return None;
+        }
+        if !self.filters_graph {
+            let are_accepted = docs.iter().all(|&doc| !filter_budget.is_spent() && accepts(doc, &mut filter_budget));
+            budget.spend(GRAPH_FILTER_NS_MAX - filter_budget.0);
+            if !are_accepted {
+                (self.filters_graph, self.phase) = (true, Phase::Graph { ef });
+                return None;
+            }
         }
         budget.spend(docs.len() * index.compare_ns());
         let candidate = |&doc: &u32| Some(Candidate { distance: index.distance(&self.probe, doc)?, doc });
