@@ -240,7 +240,8 @@ fn replconf(cx: &mut ServerContext<'_>) -> CommandResult {
 fn acknowledge(cx: &mut ServerContext<'_>, options: &[&[u8]]) {
     let value_of =
         |name: &[u8]| options.chunks_exact(2).find(|pair| pair[0].eq_ignore_ascii_case(name)).map(|pair| pair[1]);
-    let offset_of = |name: &[u8]| parse_i64(value_of(name)?).and_then(|offset| u64::try_from(offset).ok());
+    // After SYNC, Redis and Valkey know no offset and acknowledge the snapshot with -1.
+    let offset_of = |name: &[u8]| parse_i64(value_of(name)?).map(|offset| offset.max(0) as u64);
     if cx.client().flags.has(ClientFlags::REPLICA)
         && let Some(offset) = offset_of(b"ack")
     {
@@ -346,6 +347,18 @@ const PSYNC: Command = Command {
 };
 
 fn psync(cx: &mut ServerContext<'_>) -> CommandResult {
+    try_psync(cx).map_err(|error| {
+        // Redis and Valkey repeat PSYNC only after NOMASTERLINK or LOADING. After any other error they fall back to SYNC, which
+        // leaves them without an offset.
+        let is_russet = cx.server.replication.replicas.get(cx.client.0).is_some_and(|replica| replica.capa_russet);
+        match error.to_string().split_once(' ') {
+            Some(("TRYAGAIN" | "MASTERDOWN", why)) if !is_russet => CommandError::coded(format!("NOMASTERLINK {why}")),
+            _ => error,
+        }
+    })
+}
+
+fn try_psync(cx: &mut ServerContext<'_>) -> CommandResult {
     if cx.argv.get(3).is_some_and(|word| word.eq_ignore_ascii_case(b"failover")) {
         take_over(cx)?;
     }
