@@ -27,9 +27,9 @@ pub(crate) trait Task {
 #[derive(Debug)]
 pub(crate) enum Step<T> {
     Done(T),
-    /// It can continue at once.
+    /// The work can continue at once.
     More,
-    /// It continues when another node replies, or at this time.
+    /// The work continues when another node replies, or at this time.
     Wait(MonoTime),
 }
 

@@ -154,7 +154,7 @@ fn parse_blob(spec: &VectorSpec, blob: &[u8]) -> Result<Vec<f32>, String> {
     Ok(vector::components(spec.element, blob))
 }
 
-/// One match may be a scalar or an array of scalars. Several matches are treated as the elements of an array.
+/// A single match may be a scalar or an array of scalars. Several matches are treated as the elements of an array.
 fn from_json<'a>(field: &Field, matches: &[Value<'a>]) -> Result<Values<'a>, String> {
     let mut values = Values { is_present: !matches.is_empty(), ..Values::default() };
     match (&field.kind, matches) {

@@ -57,7 +57,7 @@ pub struct TextField {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Length {
     pub total: u32,
-    /// Of the most frequent term.
+    /// The frequency of the most frequent term.
     pub frequency_max: u32,
 }
 

@@ -14,7 +14,7 @@ const METRES_PER_DEGREE: f64 = 111_000.0;
 pub struct Circle {
     centre: Point,
     radius_m: f64,
-    /// Of the centre's latitude.
+    /// The sine of the centre's latitude.
     sine: f64,
     cosine: f64,
     /// The haversines of angles slightly less and slightly greater than the radius.

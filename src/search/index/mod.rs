@@ -74,7 +74,7 @@ pub struct IndexStats {
     pub terms: usize,
     /// Postings, numbers and vectors.
     pub records: usize,
-    /// Of the whole index, including `vector_bytes`.
+    /// The memory of the whole index, including `vector_bytes`.
     pub memory_bytes: usize,
     pub vector_bytes: usize,
     pub failures: u64,

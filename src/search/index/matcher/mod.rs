@@ -59,7 +59,7 @@ struct Filter {
     /// The rest of the current window.
     window: Range<DocId>,
     candidates: Bitmap,
-    /// Of the document that was visited last.
+    /// The distances of the document that was visited last.
     distances: Vec<f64>,
 }
 

@@ -28,7 +28,7 @@ pub struct Operator {
     plan: Option<Plan>,
 }
 
-/// What is known about a prepared operator.
+/// The estimates for a prepared operator.
 #[derive(Clone, Copy)]
 pub struct Plan {
     /// An upper bound of the number of documents in its bitmaps.

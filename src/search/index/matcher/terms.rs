@@ -63,7 +63,7 @@ pub struct TermScan {
 enum State {
     /// The selection of terms continues at this position among the exact terms, or at this id in the dictionary.
     SelectingAt(usize),
-    /// It continues at this term, having tested so many.
+    /// The selection continues at this term, having tested so many.
     SelectingFrom(Vec<u8>, usize),
     Selected,
     /// The pattern has too many terms, or the query too few candidates: each candidate's record is checked instead.
