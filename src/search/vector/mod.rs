@@ -9,6 +9,8 @@ mod nearest;
 #[cfg(test)]
 mod tests;
 
+use std::ops::Range;
+
 use smallvec::SmallVec;
 
 use super::Budget;
@@ -23,6 +25,8 @@ pub use nearest::Nearest;
 const NONE: u32 = u32::MAX;
 /// In place of a document's first element: the document has vectors, but none with a defined distance.
 const UNDEFINED: u32 = u32::MAX - 1;
+/// A scan prefetches the vector of the document this far ahead.
+const PREFETCH_DISTANCE: u32 = 4;
 /// Entries in a page of a `Table`.
 const PAGE_LEN: usize = 256;
 
@@ -130,10 +134,25 @@ impl VectorIndex {
         distances.reduce(f32::min).map(f64::from).filter(|&distance| distance <= limit)
     }
 
+    /// The first of these documents that may be within `limit`, or else their end.
+    fn skip_farther(&self, probe: &Probe, docs: Range<u32>, limit: f64) -> u32 {
+        let is_single_valued = self.next.allocated == 0;
+        let Some(vector) = probe.0.as_ref().filter(|_| is_single_valued && limit < f64::INFINITY) else {
+            return docs.start;
+        };
+        let may_be_within = |&doc: &u32| {
+            self.prefetch(doc.saturating_add(PREFETCH_DISTANCE));
+            let id = self.first.get(doc);
+            id < UNDEFINED && !self.set.is_farther(vector, id, limit as f32)
+        };
+        docs.clone().find(may_be_within).unwrap_or(docs.end)
+    }
+
     /// Requests the cache lines that a later comparison with the document reads first.
     #[inline]
     pub fn prefetch(&self, doc: u32) {
-        if let Some(id) = self.elements(doc).next() {
+        let id = self.first.get(doc);
+        if id < UNDEFINED {
             self.set.prefetch(id);
         }
     }

@@ -21,8 +21,8 @@ const OFFERED_MAX: usize = 8192;
 const OFFERED_SHARE_MAX: usize = 2;
 /// A scan keeps this many documents beyond `k`, to replace results that are removed before it completes.
 const SPARES: usize = 8;
-/// A scan prefetches the vector of the document this far ahead.
-const PREFETCH_DISTANCE: u32 = 4;
+/// A scan skips at most this many documents between two checks of its budget.
+const SKIPPED_MAX: u32 = 64;
 /// The estimated time of a call to the filter, and of an operation on the heap.
 const ACCEPT_NS: usize = 10;
 const HEAP_NS: usize = 60;
@@ -158,23 +158,27 @@ impl Nearest {
 
     fn scan(&mut self, index: &VectorIndex, from: u32, accepts: &mut Accepts<'_>, budget: &mut Budget) {
         let (capacity, compare_ns) = (self.k.saturating_add(SPARES), index.compare_ns());
-        for doc in (from as usize..index.first.end()).map(|doc| doc as u32) {
+        let (mut next_doc, end) = (from, index.first.end().min(u32::MAX as usize) as u32);
+        while next_doc < end {
             if budget.is_spent() {
-                self.phase = Phase::Scan { next_doc: doc };
+                self.phase = Phase::Scan { next_doc };
                 return;
             }
-            budget.spend(ACCEPT_NS);
+            let farthest = self.candidates.peek().filter(|_| self.candidates.len() == capacity);
+            let limit = farthest.map_or(f64::INFINITY, |farthest| farthest.distance);
             // The test that rejects more documents comes first.
             let filters_first = self.rejected > self.accepted;
+            let mut doc = next_doc;
+            if !filters_first {
+                doc = index.skip_farther(&self.probe, doc..doc.saturating_add(SKIPPED_MAX).min(end), limit);
+                budget.spend((doc - next_doc) as usize * compare_ns);
+            }
+            next_doc = doc.saturating_add(1);
+            budget.spend(ACCEPT_NS);
             if !index.contains(doc) || (filters_first && !self.count(accepts(doc, budget))) {
                 continue;
             }
-            if !filters_first {
-                index.prefetch(doc.saturating_add(PREFETCH_DISTANCE));
-            }
             budget.spend(compare_ns);
-            let farthest = self.candidates.peek().filter(|_| self.candidates.len() == capacity);
-            let limit = farthest.map_or(f64::INFINITY, |farthest| farthest.distance);
             let Some(distance) = index.distance_within(&self.probe, doc, limit) else { continue };
             if filters_first || self.count(accepts(doc, budget)) {
                 budget.spend(HEAP_NS);

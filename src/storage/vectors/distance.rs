@@ -1,7 +1,7 @@
 //! How alike two stored vectors are. Each function has a plain form and one of AVX2 instructions, chosen when the server runs.
 //! The compiler turns the plain forms into the vector instructions that every processor of a kind has: SSE2, NEON.
 
-use super::halves;
+use super::halves::{self, Halves};
 
 /// How the components of vectors are kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -15,19 +15,10 @@ pub enum Quantization {
     Binary = 2,
 }
 
-/// How distances between vectors are measured. Vector sets use `Cosine`; the other metrics need `Quantization::F32`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Metric {
-    /// One minus the dot product of the directions.
-    Cosine,
-    /// One minus the dot product.
-    InnerProduct,
-    /// The square of the Euclidean distance.
-    L2,
-}
-
-/// The product of two stored vectors: of floats the dot product, of bytes that of their numbers, of bits how many differ.
+/// The product of two quantized vectors: of bytes that of their numbers, of bits how many differ.
 pub(super) type Product = fn(&[u8], &[u8]) -> f32;
+/// The dot product of two vectors of floats, or the sum of their squared differences.
+pub(super) type FloatProduct = fn(&[u8], Halves<'_>) -> f32;
 
 /// Whether a product of floats reads the lower halves of the second vector.
 const EXACT: bool = true;
@@ -45,44 +36,39 @@ impl Quantization {
             Quantization::Binary => dim.div_ceil(64) * 8,
         }
     }
+}
 
-    /// The fastest function for this processor.
-    pub(super) fn product(self) -> Product {
-        #[cfg(target_arch = "x86_64")]
-        if avx2::is_there() {
-            return match self {
-                Quantization::F32 => avx2::f32s::<EXACT, PRODUCTS>,
-                Quantization::Int8 => avx2::int8s,
-                Quantization::Binary => avx2::bits,
-            };
-        }
-        self.plain_product()
+/// The fastest function for `Quantization::Int8`.
+pub(super) fn int8_product() -> Product {
+    #[cfg(target_arch = "x86_64")]
+    if avx2::is_there() {
+        return avx2::int8s;
     }
+    int8s
+}
 
-    /// A function that reads half of the second vector, and is off by `halves::ROUGH_ERROR` at most. Only floats have one.
-    pub(super) fn rough_product(self) -> Option<Product> {
-        if self != Quantization::F32 {
-            return None;
-        }
-        #[cfg(target_arch = "x86_64")]
-        if avx2::is_there() {
-            return Some(avx2::f32s::<ROUGH, PRODUCTS>);
-        }
-        Some(f32s::<ROUGH, PRODUCTS>)
+/// The fastest function for `Quantization::Binary`.
+pub(super) fn bit_product() -> Product {
+    #[cfg(target_arch = "x86_64")]
+    if avx2::is_there() {
+        return avx2::bits;
     }
+    bits
+}
 
-    fn plain_product(self) -> Product {
-        match self {
-            Quantization::F32 => f32s::<EXACT, PRODUCTS>,
-            Quantization::Int8 => int8s,
-            Quantization::Binary => bits,
-        }
+/// The fastest dot products of floats: the exact function, and the rough function, which reads only the upper halves of
+/// the second vector and is off by `halves::ROUGH_ERROR` at most.
+pub(super) fn dot_products() -> (FloatProduct, FloatProduct) {
+    #[cfg(target_arch = "x86_64")]
+    if avx2::is_there() {
+        return (avx2::f32s::<EXACT, PRODUCTS>, avx2::f32s::<ROUGH, PRODUCTS>);
     }
+    (f32s::<EXACT, PRODUCTS>, f32s::<ROUGH, PRODUCTS>)
 }
 
 /// The fastest functions that sum the squared differences of floats: the exact function, and the rough function, which
 /// reads only the upper halves of the second vector.
-pub(super) fn squared_differences() -> (Product, Product) {
+pub(super) fn squared_differences() -> (FloatProduct, FloatProduct) {
     #[cfg(target_arch = "x86_64")]
     if avx2::is_there() {
         return (avx2::f32s::<EXACT, SQUARES>, avx2::f32s::<ROUGH, SQUARES>);
@@ -96,14 +82,14 @@ const fn assumed_lower(is_squares: bool) -> u16 {
     if is_squares { 0 } else { halves::MIDDLE }
 }
 
-fn f32s<const IS_EXACT: bool, const IS_SQUARES: bool>(a: &[u8], b: &[u8]) -> f32 {
+fn f32s<const IS_EXACT: bool, const IS_SQUARES: bool>(a: &[u8], b: Halves<'_>) -> f32 {
     f32s_from::<IS_EXACT, IS_SQUARES>(a, b, 0)
 }
 
 /// The product of the components from `first` on.
-fn f32s_from<const IS_EXACT: bool, const IS_SQUARES: bool>(a: &[u8], b: &[u8], first: usize) -> f32 {
+fn f32s_from<const IS_EXACT: bool, const IS_SQUARES: bool>(a: &[u8], b: Halves<'_>, first: usize) -> f32 {
     const LANES: usize = 8;
-    let (a, b) = (halves::of(a), halves::of(b));
+    let a = halves::of(a);
     let parts = [a.0, a.1, b.0, b.1].map(|part| part[first..].as_chunks::<LANES>());
     let product = |[a_upper, a_lower, b_upper, b_lower]: [[u8; 2]; 4]| {
         let b_lower = if IS_EXACT { b_lower } else { assumed_lower(IS_SQUARES).to_le_bytes() };
@@ -135,13 +121,13 @@ fn bits(a: &[u8], b: &[u8]) -> f32 {
 mod avx2 {
     use std::arch::x86_64::*;
 
-    use super::{assumed_lower, halves};
+    use super::{Halves, assumed_lower, halves};
 
     pub fn is_there() -> bool {
         is_x86_feature_detected!("avx2") && is_x86_feature_detected!("fma") && is_x86_feature_detected!("popcnt")
     }
 
-    pub fn f32s<const IS_EXACT: bool, const IS_SQUARES: bool>(a: &[u8], b: &[u8]) -> f32 {
+    pub fn f32s<const IS_EXACT: bool, const IS_SQUARES: bool>(a: &[u8], b: Halves<'_>) -> f32 {
         // SAFETY: the parent module names this function only where the processor has AVX2 and FMA.
         unsafe { f32s_avx2::<IS_EXACT, IS_SQUARES>(a, b) }
     }
@@ -157,10 +143,10 @@ mod avx2 {
     }
 
     #[target_feature(enable = "avx2,fma")]
-    fn f32s_avx2<const IS_EXACT: bool, const IS_SQUARES: bool>(a: &[u8], b: &[u8]) -> f32 {
+    fn f32s_avx2<const IS_EXACT: bool, const IS_SQUARES: bool>(a: &[u8], b: Halves<'_>) -> f32 {
         const STEP: usize = 32;
         let mut sums = [_mm256_setzero_ps(); 4];
-        let ((a_uppers, a_lowers), (b_uppers, b_lowers)) = (halves::of(a), halves::of(b));
+        let ((a_uppers, a_lowers), (b_uppers, b_lowers)) = (halves::of(a), b);
         let a_runs = a_uppers.as_chunks::<STEP>().0.iter().zip(a_lowers.as_chunks::<STEP>().0);
         let b_runs = b_uppers.as_chunks::<STEP>().0.iter().zip(b_lowers.as_chunks::<STEP>().0);
         let add = |a, b, sum| {
@@ -235,8 +221,8 @@ mod tests {
         // A power of two is as far from the middle of its upper half as a float can be.
         for dim in [1, 4, 16, 64, 1024, 65536] {
             let vector = halves::split(std::iter::repeat_n(1.0 / (dim as f32).sqrt(), dim));
-            for rough in [Quantization::F32.rough_product().expect("floats have one"), f32s::<ROUGH, PRODUCTS>] {
-                let error = rough(&vector, &vector) - 1.0;
+            for rough in [dot_products().1, f32s::<ROUGH, PRODUCTS>] {
+                let error = rough(&vector, halves::of(&vector)) - 1.0;
                 assert!((halves::ROUGH_ERROR * 0.9..=halves::ROUGH_ERROR).contains(&error), "{dim}: {error}");
             }
         }
@@ -261,23 +247,27 @@ mod tests {
                     }
                 };
                 let (a, b) = (vector(), vector());
-                let (fast, plain) = (quantization.product()(&a, &b), quantization.plain_product()(&a, &b));
-                assert!((fast - plain).abs() <= 1e-4 * (1.0 + plain.abs()), "{quantization:?} {dim}: {fast} {plain}");
-                if quantization == Quantization::F32 {
-                    let (exact, rough) = squared_differences();
-                    for (fast, plain) in [
-                        (exact(&a, &b), f32s::<EXACT, SQUARES>(&a, &b)),
-                        (rough(&a, &b), f32s::<ROUGH, SQUARES>(&a, &b)),
-                    ] {
-                        assert!((fast - plain).abs() <= 1e-4 * plain, "squares {dim}: {fast} {plain}");
+                let pairs = match quantization {
+                    Quantization::F32 => {
+                        let ((dot, rough_dot), (squares, rough_squares)) = (dot_products(), squared_differences());
+                        assert_eq!(squares(&a, halves::of(&a)), 0.0);
+                        let b = halves::of(&b);
+                        vec![
+                            (dot(&a, b), f32s::<EXACT, PRODUCTS>(&a, b)),
+                            (rough_dot(&a, (b.0, b.0)), f32s::<ROUGH, PRODUCTS>(&a, b)),
+                            (squares(&a, b), f32s::<EXACT, SQUARES>(&a, b)),
+                            (rough_squares(&a, (b.0, b.0)), f32s::<ROUGH, SQUARES>(&a, b)),
+                        ]
                     }
-                    assert_eq!(exact(&a, &a), 0.0);
-                    let fast = quantization.rough_product().expect("floats have one")(&a, &b);
-                    let plain = f32s::<ROUGH, PRODUCTS>(&a, &b);
-                    assert!((fast - plain).abs() <= 1e-4 * (1.0 + plain.abs()), "rough {dim}: {fast} {plain}");
+                    Quantization::Int8 => vec![(int8_product()(&a, &b), int8s(&a, &b))],
+                    Quantization::Binary => vec![(bit_product()(&a, &b), bits(&a, &b)), (bit_product()(&a, &a), 0.0)],
+                };
+                for (fast, plain) in pairs {
+                    assert!(
+                        (fast - plain).abs() <= 1e-4 * (1.0 + plain.abs()),
+                        "{quantization:?} {dim}: {fast} {plain}"
+                    );
                 }
-                let same = quantization.product()(&a, &a);
-                assert!(if quantization == Quantization::Binary { same == 0.0 } else { same >= 0.0 });
             }
         }
     }

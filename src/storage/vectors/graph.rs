@@ -7,8 +7,7 @@
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
-use super::halves::ROUGH_ERROR;
-use super::{Metric, Stored, VectorSet};
+use super::{Kernel, Stored, VectorSet, halves};
 use crate::base::rng::Rng;
 use crate::storage::prefetch::prefetch;
 
@@ -72,14 +71,19 @@ impl Visited {
         Visited(vec![0; len.div_ceil(64)])
     }
 
-    /// True the first time.
+    /// Replaces `unvisited` with the elements of a list of links that are met for the first time.
     #[inline]
-    fn insert(&mut self, id: u32) -> bool {
-        let word = &mut self.0[id as usize / 64];
-        let bit = 1 << (id % 64);
-        let is_new = *word & bit == 0;
-        *word |= bit;
-        is_new
+    fn visit(&mut self, links: &[u32], unvisited: &mut Vec<u32>) {
+        unvisited.resize(links.len(), 0);
+        let mut count = 0;
+        for &id in links.iter().take_while(|&&id| id != NONE) {
+            let (word, bit) = (&mut self.0[id as usize / 64], 1 << (id % 64));
+            // A branch here would be unpredictable.
+            unvisited[count] = id;
+            count += usize::from(*word & bit == 0);
+            *word |= bit;
+        }
+        unvisited.truncate(count);
     }
 }
 
@@ -127,9 +131,10 @@ impl VectorSet {
         mut filter: Option<Filter<'_>>,
     ) -> Vec<Near> {
         let mut visited = Visited::new(self.len());
-        let mut to_expand: BinaryHeap<Reverse<Near>> = BinaryHeap::new();
+        let mut to_expand: BinaryHeap<Reverse<Near>> = BinaryHeap::with_capacity(ef.min(self.len()) * 4);
         let mut found: BinaryHeap<Near> = BinaryHeap::with_capacity(ef.min(self.len()) + 1);
-        let mut batch: Vec<u32> = from.iter().map(|near| near.id()).filter(|&id| visited.insert(id)).collect();
+        let mut batch = Vec::with_capacity(self.m * 2);
+        visited.visit(&from.iter().map(|near| near.id()).collect::<Vec<_>>(), &mut batch);
         loop {
             for &id in &batch {
                 let near = Near::new(self.distance_to(&vector.bytes, id), id);
@@ -156,13 +161,15 @@ impl VectorSet {
             if found.len() >= ef && found.peek().is_some_and(|farthest| next > *farthest) {
                 break;
             }
-            batch.clear();
-            batch.extend(self.neighbours(next.id(), level).iter().filter(|&&id| visited.insert(id)));
-            batch.iter().for_each(|&id| fetch(self.vectors.get(id)));
+            visited.visit(self.links(next.id(), level), &mut batch);
+            let farthest = found.peek().filter(|_| found.len() >= ef && matches!(self.kernel, Kernel::F32(_)));
+            for other in batch.iter().map(|&id| self.vectors.get(id)) {
+                fetch(if farthest.is_some() { &other[..other.len() / 2] } else { other });
+            }
             if let Some(Reverse(after)) = to_expand.peek() {
                 self.links(after.id(), level).chunks(16).take(4).for_each(|line| prefetch(line.as_ptr().cast()));
             }
-            if let Some(farthest) = found.peek().filter(|_| found.len() >= ef) {
+            if let Some(farthest) = farthest {
                 self.drop_farther(vector, farthest.distance(), &mut batch);
             }
         }
@@ -171,34 +178,15 @@ impl VectorSet {
 
     /// Takes the elements out of a batch whose upper halves show them to be farther than `distance`.
     fn drop_farther(&self, vector: &Stored, distance: f32, batch: &mut Vec<u32>) {
-        let Some(rough_product) = self.rough_product else { return };
+        let Kernel::F32(measure) = &self.kernel else { return };
         batch.retain(|&id| {
             let other = self.vectors.get(id);
-            let may_be_nearer = !self.is_farther(vector, rough_product(&vector.bytes, other), distance);
+            let may_be_nearer = !measure.is_farther(vector, halves::of(other).0, distance);
             if may_be_nearer {
                 fetch(&other[other.len() / 2..]);
             }
             may_be_nearer
         });
-    }
-
-    /// Does the rough product of a vector and an element prove that the element is farther than `distance`?
-    #[inline]
-    pub(super) fn is_farther(&self, vector: &Stored, rough: f32, distance: f32) -> bool {
-        match self.metric {
-            Metric::Cosine => 1.0 - rough - ROUGH_ERROR > distance,
-            Metric::InnerProduct => {
-                // The last term covers rounding in the subtraction from 1.
-                1.0 - rough - ROUGH_ERROR * (vector.length * self.length_max) - f32::EPSILON > distance
-            }
-            Metric::L2 => {
-                // Truncation moves an element by at most 2^-7 of its length, and an element within `radius` is at most
-                // that much longer than the vector.
-                let radius = distance.sqrt();
-                let reach = radius + 2.0 * ROUGH_ERROR * (vector.length + radius);
-                rough > reach * reach + f32::MIN_POSITIVE
-            }
-        }
     }
 
     /// Where a search on `level` begins: the element that a walk down the levels above leads to.
@@ -207,7 +195,11 @@ impl VectorSet {
         let near = |id| Near::new(self.distance_to(vector, id), id);
         let mut nearest = near(entry);
         for level in (level + 1..=self.level(entry)).rev() {
-            let next = |from: Near| self.neighbours(from.id(), level).iter().map(|&id| near(id)).min();
+            let next = |from: Near| {
+                let neighbours = self.neighbours(from.id(), level);
+                neighbours.iter().for_each(|&id| fetch(self.vectors.get(id)));
+                neighbours.iter().map(|&id| near(id)).min()
+            };
             while let Some(nearer) = next(nearest).filter(|next| *next < nearest) {
                 nearest = nearer;
             }

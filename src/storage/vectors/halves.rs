@@ -8,6 +8,11 @@
 //! 2^-8 of itself at most, and so is the product of two vectors of length 1 (Cauchy and Schwarz). A search waits for memory, not
 //! for arithmetic, and most vectors that it meets are too far by more than that.
 
+/// Sixteen bits of a component, little-endian.
+pub(super) type Half = [u8; 2];
+/// The upper and the lower halves of a vector.
+pub(super) type Halves<'a> = (&'a [Half], &'a [Half]);
+
 /// The lower half that is nearest to all others.
 pub(super) const MIDDLE: u16 = 0x8000;
 /// By how much a product from upper halves alone is off at most, with room for rounding.
@@ -32,12 +37,12 @@ pub(super) fn joined(bytes: &[u8]) -> impl Iterator<Item = f32> {
 
 /// The upper and the lower halves of a vector.
 #[inline]
-pub(super) fn of(bytes: &[u8]) -> (&[[u8; 2]], &[[u8; 2]]) {
+pub(super) fn of(bytes: &[u8]) -> Halves<'_> {
     let halves = bytes.as_chunks().0;
     halves.split_at(halves.len() / 2)
 }
 
 #[inline]
-pub(super) fn join(upper: [u8; 2], lower: [u8; 2]) -> f32 {
+pub(super) fn join(upper: Half, lower: Half) -> f32 {
     f32::from_bits(u32::from(u16::from_le_bytes(upper)) << 16 | u32::from(u16::from_le_bytes(lower)))
 }

@@ -9,6 +9,7 @@ mod distance;
 mod graph;
 mod halves;
 mod load;
+mod measure;
 mod projection;
 mod records;
 #[cfg(test)]
@@ -26,10 +27,12 @@ use super::stream::Name;
 use crate::base::rng::Rng;
 
 use distance::Product;
-pub use distance::{Metric, Quantization};
+pub use distance::Quantization;
 use graph::NONE;
 pub use graph::{Filter, Near, Site};
 pub use load::{LOADED_LEVEL_MAX, Loader};
+pub use measure::Metric;
+use measure::{Measure, clamp_cosine};
 pub use projection::Projection;
 use records::{RECORDS_MAX, Records};
 pub use unnamed::UnnamedSet;
@@ -71,16 +74,20 @@ struct Item {
     length: f32,
 }
 
+/// The distance function of a quantization.
+#[derive(Clone, Copy)]
+enum Kernel {
+    F32(Measure),
+    Int8(Product),
+    Binary(Product),
+}
+
 /// A vector set.
 #[derive(Clone)]
 pub struct VectorSet {
     shape: Shape,
     m: usize,
-    metric: Metric,
-    /// No vector is longer. Only an `UnnamedSet` maintains and needs this bound.
-    length_max: f32,
-    product: Product,
-    rough_product: Option<Product>,
+    kernel: Kernel,
     vectors: Records<u8>,
     links: Records<u32>,
     items: Records<Item>,
@@ -100,10 +107,11 @@ impl VectorSet {
         let trailer = if shape.quantization == Quantization::Int8 { size_of::<f32>() } else { 0 };
         VectorSet {
             m: shape.m,
-            metric: Metric::Cosine,
-            length_max: 0.0,
-            product: shape.quantization.product(),
-            rough_product: shape.quantization.rough_product(),
+            kernel: match shape.quantization {
+                Quantization::F32 => Kernel::F32(Measure::new(Metric::Cosine)),
+                Quantization::Int8 => Kernel::Int8(distance::int8_product()),
+                Quantization::Binary => Kernel::Binary(distance::bit_product()),
+            },
             vectors: Records::new(shape.quantization.bytes(shape.dim) + trailer),
             links: Records::new(shape.m * 2),
             items: Records::new(1),
@@ -212,21 +220,15 @@ impl VectorSet {
     #[inline]
     fn distance_to(&self, vector: &[u8], id: u32) -> f32 {
         let other = self.vectors.get(id);
-        let distance = match self.shape.quantization {
-            Quantization::F32 => match (self.metric, (self.product)(vector, other)) {
-                (Metric::Cosine, product) => 1.0 - product,
-                // A sum that overflows in both directions is NaN, which `min` replaces.
-                (Metric::InnerProduct, product) => return (1.0 - product).min(f32::INFINITY),
-                (Metric::L2, squares) => return squares,
-            },
-            Quantization::Int8 => {
+        match &self.kernel {
+            Kernel::F32(measure) => measure.distance(vector, halves::of(other)),
+            Kernel::Int8(product) => {
                 let ((a, a_greatest), (b, b_greatest)) = (split_greatest(vector), split_greatest(other));
                 // Rounded as Redis does it, so that scores are its to the last digit.
-                1.0 - (self.product)(a, b) * ((a_greatest / 127.0) * (b_greatest / 127.0))
+                clamp_cosine(1.0 - product(a, b) * ((a_greatest / 127.0) * (b_greatest / 127.0)))
             }
-            Quantization::Binary => (self.product)(vector, other) * 2.0 / self.shape.dim as f32,
-        };
-        if distance > 2.0 { 2.0 } else { distance.max(0.0) }
+            Kernel::Binary(product) => clamp_cosine(product(vector, other) * 2.0 / self.shape.dim as f32),
+        }
     }
 
     /// How far an element's vector is from this one.
@@ -248,7 +250,7 @@ impl VectorSet {
 
     /// About how many nanoseconds one comparison of vectors takes on a usual processor.
     pub fn compare_ns(&self) -> usize {
-        20 + self.shape.quantization.bytes(self.shape.dim) / 16
+        compare_ns(self.shape.quantization.bytes(self.shape.dim))
     }
 
     /// About how many elements a search compares that keeps `ef` in hand.
@@ -294,14 +296,10 @@ impl VectorSet {
         let last = self.len() as u32 - 1;
         if id != last {
             self.renumber(last, id);
-            self.items.get_mut(id)[0] = self.items.get(last)[0].clone();
-            let (vector, links) = (self.vectors.get(last).to_vec(), self.links.get(last).to_vec());
-            self.vectors.get_mut(id).copy_from_slice(&vector);
-            self.links.get_mut(id).copy_from_slice(&links);
         }
-        self.vectors.pop();
-        self.links.pop();
-        self.items.pop();
+        self.vectors.swap_remove(id);
+        self.links.swap_remove(id);
+        self.items.swap_remove(id);
     }
 
     /// The `count` elements nearest to a vector, in order, as far as a search finds them that keeps the `ef` nearest in hand.
@@ -386,6 +384,11 @@ impl VectorSet {
             }
         }
     }
+}
+
+/// The estimated time to compare vectors of so many bytes, in nanoseconds.
+fn compare_ns(bytes: usize) -> usize {
+    20 + bytes / 16
 }
 
 /// The components of a vector of bytes, and the greatest of them.

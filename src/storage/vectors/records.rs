@@ -12,7 +12,33 @@ const CHUNK_BLOCKS: usize = 1 << CHUNK_SHIFT;
 pub(super) const RECORDS_MAX: usize = 1 << 31;
 const RECIPROCAL_SHIFT: u32 = 48;
 
-type Block<T> = Shared<Vec<T>>;
+/// Consecutive records.
+#[derive(Clone)]
+struct Block<T> {
+    items: Shared<Vec<T>>,
+    /// Always `items.as_ptr()`. Reading the address through `items` would cost a second cache miss per record.
+    start: *const T,
+}
+
+// SAFETY: `start` only aliases the buffer of `items`, so the bounds are those of `Shared`.
+unsafe impl<T: Send + Sync> Send for Block<T> {}
+// SAFETY: as above.
+unsafe impl<T: Send + Sync> Sync for Block<T> {}
+
+impl<T: Clone> Block<T> {
+    fn new() -> Block<T> {
+        let items = Shared::<Vec<T>>::default();
+        Block { start: items.as_ptr(), items }
+    }
+
+    /// The items, unshared and with a capacity of at least `capacity`. The caller must not reallocate them.
+    fn make_mut(&mut self, capacity: usize) -> &mut Vec<T> {
+        let items = self.items.make_mut();
+        items.reserve_exact(capacity.saturating_sub(items.len()));
+        self.start = items.as_ptr();
+        items
+    }
+}
 
 /// An array of records, each of `stride` items.
 #[derive(Clone)]
@@ -49,15 +75,20 @@ impl<T: Clone> Records<T> {
     /// A record.
     #[inline]
     pub fn get(&self, index: u32) -> &[T] {
+        assert!((index as usize) < self.len);
         let (block, at) = self.place(index);
-        &self.chunks[block >> CHUNK_SHIFT][block % CHUNK_BLOCKS][at..at + self.stride]
+        let block = &self.chunks[block >> CHUNK_SHIFT][block % CHUNK_BLOCKS];
+        debug_assert_eq!(block.start, block.items.as_ptr());
+        // SAFETY: `start` is the buffer of `items` (`Block::make_mut`), which holds every record below `len` that
+        // `place` assigns to the block (`push`, `pop`). A shared buffer is never changed.
+        unsafe { std::slice::from_raw_parts(block.start.add(at), self.stride) }
     }
 
     /// A record, to change. Its block is copied first if somebody else holds it too.
     pub fn get_mut(&mut self, index: u32) -> &mut [T] {
         let (block, at) = self.place(index);
         let block = &mut self.chunks[block >> CHUNK_SHIFT].make_mut()[block % CHUNK_BLOCKS];
-        &mut block.make_mut()[at..at + self.stride]
+        &mut block.make_mut(0)[at..at + self.stride]
     }
 
     /// Adds a record behind the last.
@@ -68,26 +99,34 @@ impl<T: Clone> Records<T> {
             if block.is_multiple_of(CHUNK_BLOCKS) {
                 self.chunks.push(Shared::default());
             }
-            self.chunks[block >> CHUNK_SHIFT].make_mut().push(Shared::default());
+            self.chunks[block >> CHUNK_SHIFT].make_mut().push(Block::new());
         }
-        let items = self.chunks[block >> CHUNK_SHIFT].make_mut()[block % CHUNK_BLOCKS].make_mut();
-        if items.len() + self.stride > items.capacity() {
-            // Small arrays stay small, and no block has room that it never uses.
-            let room = (items.len() * 2).clamp(self.stride, self.per_block * self.stride);
-            items.reserve_exact(room - items.len());
-        }
-        items.extend(record);
+        let block = &mut self.chunks[block >> CHUNK_SHIFT].make_mut()[block % CHUNK_BLOCKS];
+        let is_full = block.make_mut(0).capacity() < at + self.stride;
+        // Small arrays stay small, and no block has capacity that it never uses.
+        let items = block.make_mut(if is_full { (at * 2).clamp(self.stride, self.per_block * self.stride) } else { 0 });
+        items.extend(record.into_iter().take(self.stride));
         assert_eq!(items.len(), at + self.stride);
         self.len += 1;
     }
 
+    /// Removes a record. The last record takes its index.
+    pub fn swap_remove(&mut self, index: u32) {
+        let last = self.len as u32 - 1;
+        if index != last {
+            let record = self.get(last).to_vec();
+            self.get_mut(index).clone_from_slice(&record);
+        }
+        self.pop();
+    }
+
     /// Removes the last record.
-    pub fn pop(&mut self) {
+    fn pop(&mut self) {
         self.len -= 1;
         let (block, at) = self.place(self.len as u32);
         let chunk = self.chunks[block >> CHUNK_SHIFT].make_mut();
         if at > 0 {
-            chunk[block % CHUNK_BLOCKS].make_mut().truncate(at);
+            chunk[block % CHUNK_BLOCKS].make_mut(0).truncate(at);
             return;
         }
         chunk.pop();
@@ -98,8 +137,8 @@ impl<T: Clone> Records<T> {
 
     /// Bytes of all blocks.
     pub fn memory_bytes(&self) -> usize {
-        let block = |items: usize| good_size(items * size_of::<T>()) + size_of::<Vec<T>>() + 16;
-        let last = self.chunks.last().and_then(|chunk| chunk.last()).map_or(0, |last| block(last.capacity()));
+        let block = |items: usize| good_size(items * size_of::<T>()) + size_of::<Vec<T>>() + 24;
+        let last = self.chunks.last().and_then(|chunk| chunk.last()).map_or(0, |last| block(last.items.capacity()));
         (self.len / self.per_block) * block(self.per_block * self.stride) + last
     }
 }
@@ -121,8 +160,9 @@ mod tests {
                     records.push(vec![step; stride]);
                     model.push(vec![step; stride]);
                 } else if rng.below(2) == 0 {
-                    records.pop();
-                    model.pop();
+                    let at = rng.below(model.len() as u64) as usize;
+                    records.swap_remove(at as u32);
+                    model.swap_remove(at);
                 } else {
                     let at = rng.below(model.len() as u64) as usize;
                     records.get_mut(at as u32)[stride / 2] = step;

@@ -175,7 +175,10 @@ fn upper_halves_change_no_answer_even_among_vectors_that_are_nearly_equal() {
             let stored = set.store(&draw(&mut rng));
             set.insert(&n.to_string().into_bytes(), &stored, None, 20, &mut rng);
         }
-        let exact = VectorSet { rough_product: None, ..set.clone() };
+        let exact = VectorSet {
+            kernel: Kernel::F32(Measure { rough: |_, _| f32::INFINITY, ..Measure::new(Metric::Cosine) }),
+            ..set.clone()
+        };
         for _ in 0..50 {
             let query = set.store(&draw(&mut rng));
             assert_eq!(set.search(&query, 10, 10, None), exact.search(&query, 10, 10, None));

@@ -1,0 +1,75 @@
+//! Distances between vectors of floats under a metric, and the test that rejects a far vector by its upper halves alone.
+
+use super::Stored;
+use super::distance::{self, FloatProduct};
+use super::halves::{Half, Halves, ROUGH_ERROR};
+
+/// How distances between vectors are measured. Vector sets use `Cosine`; the other metrics need `Quantization::F32`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Metric {
+    /// One minus the dot product of the directions.
+    Cosine,
+    /// One minus the dot product.
+    InnerProduct,
+    /// The square of the Euclidean distance.
+    L2,
+}
+
+/// A metric with its functions for this processor.
+#[derive(Clone, Copy)]
+pub(super) struct Measure {
+    pub metric: Metric,
+    pub exact: FloatProduct,
+    pub rough: FloatProduct,
+    /// No stored vector is longer. Only `Metric::InnerProduct` needs this bound.
+    pub length_max: f32,
+}
+
+impl Measure {
+    pub fn new(metric: Metric) -> Measure {
+        let (exact, rough) = match metric {
+            Metric::L2 => distance::squared_differences(),
+            Metric::Cosine | Metric::InnerProduct => distance::dot_products(),
+        };
+        Measure { metric, exact, rough, length_max: 0.0 }
+    }
+
+    /// Never NaN. For `Metric::Cosine` it is 0 for the same direction and 2 for the opposite one.
+    #[inline]
+    pub fn distance(&self, vector: &[u8], other: Halves<'_>) -> f32 {
+        let product = (self.exact)(vector, other);
+        match self.metric {
+            Metric::Cosine => clamp_cosine(1.0 - product),
+            // A sum that overflows in both directions is NaN, which `min` replaces.
+            Metric::InnerProduct => (1.0 - product).min(f32::INFINITY),
+            Metric::L2 => product,
+        }
+    }
+
+    /// Do the upper halves of a stored vector prove that it is farther from `vector` than `distance`?
+    #[inline]
+    pub fn is_farther(&self, vector: &Stored, uppers: &[Half], distance: f32) -> bool {
+        // The rough function ignores the values of the lower halves.
+        let rough = (self.rough)(&vector.bytes, (uppers, uppers));
+        match self.metric {
+            Metric::Cosine => 1.0 - rough - ROUGH_ERROR > distance,
+            Metric::InnerProduct => {
+                // The last term covers rounding in the subtraction from 1.
+                1.0 - rough - ROUGH_ERROR * (vector.length * self.length_max) - f32::EPSILON > distance
+            }
+            Metric::L2 => {
+                // Truncation moves an element by at most 2^-7 of its length, and an element within `radius` is at most
+                // that much longer than the vector.
+                let radius = distance.sqrt();
+                let reach = radius + 2.0 * ROUGH_ERROR * (vector.length + radius);
+                rough > reach * reach + f32::MIN_POSITIVE
+            }
+        }
+    }
+}
+
+/// Limits a rounded cosine distance to its range. NaN becomes 0.
+#[inline]
+pub(super) fn clamp_cosine(distance: f32) -> f32 {
+    if distance > 2.0 { 2.0 } else { distance.max(0.0) }
+}
