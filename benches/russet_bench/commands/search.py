@@ -13,6 +13,7 @@ import struct
 from argparse import ArgumentParser, Namespace
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import ExitStack
+from functools import partial
 
 from .. import BenchError, modules, probes
 from ..client import Request, checked
@@ -30,6 +31,7 @@ DIMENSIONS = 64
 CLUSTERS = 100
 RECALL = 0.95
 RECALL_QUERIES = 100
+FLAT_QUERIES = 96
 
 
 def add_arguments(parser: ArgumentParser) -> None:
@@ -76,12 +78,17 @@ def measure_vectors(report: Report, servers: Sequence[Server], count: int) -> No
         server.client.call(*vector_index("idx", "HNSW"))
         writes = (("HSET", f"doc:{number}", "vector", vector) for number, vector in enumerate(stored))
         sample = load(server, writes, count)
+        server.client.call(*vector_index("exact", "FLAT"))
+        wait_until("the FLAT index to be built", partial(is_built, server, "exact"))
         ef, recall = tune(server, queries[:RECALL_QUERIES])
         report.add(column, labelled(case, sample | {Metric("EF_RUNTIME", 0): ef, Metric("recall", 3): recall}))
         requests_by_server.append([knn("idx", vector, f"EF_RUNTIME {ef}") for vector in queries])
+    flat = [knn("exact", vector) for vector in queries[:FLAT_QUERIES]]
     for _ in report.rounds(case):
         for column, (server, requests) in enumerate(zip(servers, requests_by_server, strict=True)):
-            report.add(column, labelled(case, {Metric("KNN 10", 1): cpu_us(server, requests, len(requests))}))
+            report.add(column, labelled(case, {Metric("KNN 10, HNSW", 1): cpu_us(server, requests, len(requests))}))
+        for column, server in enumerate(servers):
+            report.add(column, labelled(case, {Metric("KNN 10, FLAT", 1): cpu_us(server, flat, len(flat))}))
 
 
 def documents(count: int) -> Iterator[Request]:
@@ -131,16 +138,13 @@ def knn(index: str, vector: bytes, options: str = "") -> Request:
 
 
 def tune(server: Server, queries: Sequence[bytes]) -> tuple[int, float]:
-    """The least EF_RUNTIME that reaches RECALL, and its recall. A FLAT index supplies the true neighbours."""
+    """The least EF_RUNTIME that reaches RECALL, and its recall. The FLAT index supplies the true neighbours."""
 
     def neighbours(index: str, options: str = "") -> list[set[str]]:
         replies = map(checked, server.client.pipeline([knn(index, vector, options) for vector in queries]))
         return [set(map(str, reply[1:])) for reply in replies if isinstance(reply, list)]
 
-    server.client.call(*vector_index("exact", "FLAT"))
-    wait_until("the FLAT index to be built", lambda: not is_indexing(server, "exact"))
     truth = neighbours("exact")
-    server.client.call("FT.DROPINDEX", "exact")
     for ef in range(10, 1000, 2):
         found = neighbours("idx", f"EF_RUNTIME {ef}")
         recall = sum(len(a & b) for a, b in zip(truth, found, strict=True)) / sum(map(len, truth))
@@ -149,9 +153,9 @@ def tune(server: Server, queries: Sequence[bytes]) -> tuple[int, float]:
     raise BenchError(f"no EF_RUNTIME reaches a recall of {RECALL}")
 
 
-def is_indexing(server: Server, index: str) -> bool:
+def is_built(server: Server, index: str) -> bool:
     info = server.client.call("FT.INFO", index)
-    return isinstance(info, list) and info[info.index(b"indexing") + 1] not in (0, b"0")
+    return isinstance(info, list) and info[info.index(b"indexing") + 1] in (0, b"0")
 
 
 def load(server: Server, writes: Iterable[Request], count: int) -> Sample:
