@@ -90,6 +90,19 @@ fn a_replica_refuses_writes_and_says_whom_it_follows() {
 }
 
 #[test]
+fn the_stream_begins_for_a_replica_that_acknowledges_sync_without_an_offset() {
+    let mut node = TestNode::new(&[("repl-diskless-sync-delay", "0")]);
+    send(&mut node, "r", &["REPLCONF", "capa", "eof"]);
+    send(&mut node, "r", &["SYNC"]);
+    node.settle();
+    assert!(text(&mut node, "r").contains("$EOF:"));
+    assert_eq!(node.ask("SET after 2"), "OK");
+    assert_eq!(text(&mut node, "r"), "");
+    send(&mut node, "r", &["REPLCONF", "ACK", "-1"]);
+    assert!(text(&mut node, "r").ends_with("$3 SET $5 after $1 2 "));
+}
+
+#[test]
 fn a_replica_gets_a_snapshot_and_the_stream_and_goes_on_where_it_was() {
     let mut node = TestNode::new(&[("repl-diskless-sync-delay", "0"), ("min-replicas-to-write", "0")]);
     assert_eq!(node.ask("SET before 1"), "OK");

@@ -125,6 +125,13 @@ fn lose_the_only_member(scene: &mut Scene, replica: usize) {
 }
 
 #[test]
+fn a_postponed_psync_gets_an_error_after_which_redis_repeats_it() {
+    let mut scene = Scene::cluster(1, Files::None, 1, 0);
+    lose_the_only_member(&mut scene, 3);
+    assert!(scene.ask(0, "PSYNC ? -1").starts_with("-NOMASTERLINK This master is not known to have"));
+}
+
+#[test]
 fn a_shard_without_a_member_stays_down_until_a_takeover() {
     for node in [0, 3] {
         let mut scene = Scene::cluster(1, Files::None, 1, 0);
