@@ -1,12 +1,15 @@
 //! Commands that create, change, drop and list indexes and aliases.
 
-use crate::keyspace::indexes::INDEXED_DB;
+use std::sync::Arc;
+
+use crate::keyspace::indexes::{INDEXED_DB, Origin};
+use crate::persistence::rdb::indexes;
 use crate::resp::CommandError;
-use crate::search::catalog::Change;
-use crate::server::{Command, CommandResult, Handler, Outcome, ServerContext};
+use crate::search::catalog::{Catalog, Change};
+use crate::server::{ClientFlags, Command, CommandResult, Handler, Outcome, ServerContext, context};
 use crate::service::search::access::Caller;
 use crate::service::search::catalog_sync::{CatalogTask, Purpose};
-use crate::service::search::definitions::{Edit, Framing, Listing};
+use crate::service::search::definitions::{self, Edit, Framing, Listing};
 use crate::service::search::{is_alone, scheduler};
 use crate::spec::*;
 
@@ -36,6 +39,8 @@ pub const COMMANDS: &[Command] = &[
     idempotent("_ft.aliasupdate", FT_ALIASUPDATE, aliasupdate),
     idempotent("ft._aliasdelifx", FT_ALIASDEL, aliasdel_if_present),
     idempotent("_ft._aliasdelifx", FT_ALIASDEL, aliasdel_if_present),
+    FT_RESTOREIFNX,
+    idempotent("ft._restoreifnx", FT_RESTOREIFNX, restore_if_missing),
 ];
 
 const GROWING_WRITE: CommandInfo = CommandInfo { flags: WRITE.flags.or(Flags::DENYOOM), ..WRITE };
@@ -188,6 +193,36 @@ fn list(cx: &mut ServerContext<'_>) -> CommandResult {
     }
     listing.write(cx.server, cx.server.keyspace.indexes.catalog(), &mut cx.reply)?;
     Ok(Outcome::Done)
+}
+
+const FT_RESTOREIFNX: Command = Command {
+    info: CommandInfo {
+        name: "_ft._restoreifnx",
+        arity: Arity::Exactly(4),
+        complexity: "O(K), K the number of fields; existing keys are indexed in the background",
+        summary: "Creates an index whose definition a Redis node sends with migrating slots.",
+        arguments: &[integer("version").token("SCHEMA"), string("definition")],
+        is_internal: true,
+        ..WRITE
+    },
+    handler: Handler::Server(restore_if_missing),
+};
+fn restore_if_missing(cx: &mut ServerContext<'_>) -> CommandResult {
+    if !is_replayed(cx) && !cx.client().flags.has(ClientFlags::SLOT_SOURCE) {
+        return Err(CommandError::err("Only a master or the source of a slot migration can send this command"));
+    }
+    if !cx.argv[1].eq_ignore_ascii_case(b"SCHEMA") {
+        return Err(CommandError::Syntax);
+    }
+    let version = u64::try_from(context::integer(cx.argv[2])?).map_err(|_| CommandError::NotPositive)?;
+    let catalog = cx.server.keyspace.indexes.catalog();
+    if let Some(new) = indexes::read_one(cx.argv[3], version).filter(|new| catalog.position(&new.schema.name).is_none())
+    {
+        // The version stays: of two catalogs with the same version, that with more indexes spreads.
+        let catalog = Catalog::new(catalog.version, [catalog.definitions(), &[new]].concat());
+        definitions::install(cx.server, Arc::new(catalog), Origin::Copy, Framing::Together);
+    }
+    succeed(cx)
 }
 
 const fn idempotent(name: &'static str, like: Command, run: fn(&mut ServerContext<'_>) -> CommandResult) -> Command {

@@ -2,11 +2,12 @@
 
 use crate::base::log;
 use crate::search::catalog::Catalog;
-use crate::search::schema::rdb;
+use crate::search::schema::{Definition, rdb};
 use crate::storage::module::FieldReader;
 use crate::types::module::{name_of, rdb_id, version_of};
 
 use super::encode::{self, Compression, Out};
+use super::module::AuxField;
 use super::reader::Reader;
 use super::{BadFormat, module, opcode};
 
@@ -32,23 +33,40 @@ pub(super) fn write(out: &mut impl Out, catalog: &Catalog) {
     }
 }
 
-/// Is this the ID of a record that `read` understands?
+/// Is this the ID of the record with index definitions?
 pub(super) fn is_known(id: u64) -> bool {
-    name_of(id) == MODULE_TYPE && rdb::VERSIONS_LOADED.contains(&version_of(id))
+    name_of(id) == MODULE_TYPE
 }
 
 /// Reads the record after its ID. Definitions that cannot be read are skipped with a warning, so that the keys still load.
 pub(super) fn read(reader: &mut Reader<'_>, id: u64, version: u64) -> Result<Catalog, BadFormat> {
-    let (mut fields, mut warnings) = (Vec::new(), Vec::new());
+    let mut fields = Vec::new();
     module::read_aux(reader, |field| fields.push(field))?;
     let mut fields = fields.into_iter();
-    let definitions = fields.number().and_then(|_| rdb::load(&mut fields, version_of(id), &mut warnings));
+    let definitions = fields.number().and_then(|_| load(fields, version_of(id)));
+    Ok(Catalog::new(version, or_warn(definitions, "the RDB file")))
+}
+
+/// Reads the payload of `_FT._RESTOREIFNX`: the fields of one index, as in the record. None after a warning.
+pub(crate) fn read_one(payload: &[u8], version: u64) -> Option<Definition> {
+    // Whether or not the payload has a terminator, `read_aux` stops at the first one.
+    let (payload, mut fields) = ([payload, &[0]].concat(), vec![AuxField::Number(1)]);
+    let definitions = module::read_aux(&mut Reader::of_bytes(&payload), |field| fields.push(field))
+        .map_err(|_| "corrupt module data")
+        .and_then(|()| load(fields.into_iter(), version));
+    or_warn(definitions, "a slot migration").pop()
+}
+
+fn load(mut fields: std::vec::IntoIter<AuxField>, version: u64) -> Result<Vec<Definition>, &'static str> {
+    let mut warnings = Vec::new();
+    let definitions = rdb::load(&mut fields, version, &mut warnings);
     warnings.iter().for_each(|warning| log::warning(warning));
-    let definitions = definitions.unwrap_or_else(|what| {
-        log::warning(&format!(
-            "Skipping the search indexes in the RDB file ({what}); create them again with FT.CREATE"
-        ));
+    definitions
+}
+
+fn or_warn(definitions: Result<Vec<Definition>, &'static str>, source: &str) -> Vec<Definition> {
+    definitions.unwrap_or_else(|what| {
+        log::warning(&format!("Skipping the search indexes in {source} ({what}); create them again with FT.CREATE"));
         Vec::new()
-    });
-    Ok(Catalog::new(version, definitions))
+    })
 }

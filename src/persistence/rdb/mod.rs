@@ -6,7 +6,7 @@ pub mod check;
 pub mod decode;
 pub mod encode;
 pub mod functions;
-mod indexes;
+pub(crate) mod indexes;
 pub mod legacy;
 pub mod load;
 pub(crate) mod module;

@@ -22,8 +22,8 @@ use crate::storage::module::{FieldReader, FieldWriter};
 
 /// The version of RediSearch 2.8 and 2.10, which Redis 8 loads too.
 pub const VERSION_WRITTEN: u64 = 23;
-/// The versions that `load` reads: RediSearch 2.6 to Redis 8.10.
-pub const VERSIONS_LOADED: RangeInclusive<u64> = 21..=27;
+/// The versions that `load` reads: RediSearch 2.2 to Redis 8.10.
+pub const VERSIONS_LOADED: RangeInclusive<u64> = 18..=27;
 
 const MALFORMED: &str = "a malformed search index definition";
 const NO_SORT_POSITION: u64 = u64::MAX;
@@ -326,7 +326,7 @@ impl Loader<'_> {
             field_type::GEO => Some(FieldKind::Geo),
             field_type::VECTOR => self.vector()?.map(FieldKind::Vector),
             field_type::GEOSHAPE => {
-                self.skip_numbers(1)?;
+                self.skip_numbers(usize::from(self.version >= 22))?;
                 self.block("GEOSHAPE");
                 None
             }
@@ -351,7 +351,9 @@ impl Loader<'_> {
         if algorithm_number == algorithm::TIERED {
             [algorithm_number, _] = self.numbers()?;
         }
-        let [element, dim, metric, _is_multi_value] = self.numbers()?;
+        let [element, dim, metric] = self.numbers()?;
+        let has_multi_value_flag = self.version >= 21;
+        self.skip_numbers(usize::from(has_multi_value_flag))?;
         let has_capacities = self.version <= 24;
         let algorithm = match algorithm_number {
             algorithm::FLAT => {
@@ -566,14 +568,15 @@ mod tests {
              f VECTOR FLAT 6 TYPE FLOAT64 DIM 3 DISTANCE_METRIC L2",
         );
         let layouts = [
-            (21, "1 0 2 1 0 1000 8 200 10", "1000 1024", ""),
-            (24, "2 1 0 0 2 1 0 1000 8 200 10", "1000 1024", "0"),
-            (25, "2 1 0 0 2 1 0 8 200 10 d0.01", "", "0"),
-            (27, "2 1 0 0 2 1 0 8 200 10 d0.01 1", "", "1"),
+            (20, "1 0 2 1 1000 8 200 10", "1000 1024", ""),
+            (21, "1 0 2 1 0 1000 8 200 10", "0 1000 1024", ""),
+            (24, "2 1 0 0 2 1 0 1000 8 200 10", "0 1000 1024", "0"),
+            (25, "2 1 0 0 2 1 0 8 200 10 d0.01", "0", "0"),
+            (27, "2 1 0 0 2 1 0 8 200 10 d0.01 1", "0", "1"),
         ];
-        for (version, hnsw, capacities, index_all) in layouts {
+        for (version, hnsw, flat, index_all) in layouts {
             let record = format!(
-                "1 'i~ 32851 2 'h~ 0 16 0 -1 8 {hnsw} 'f~ 0 16 0 -1 24 0 1 3 0 0 {capacities} \
+                "1 'i~ 32851 2 'h~ 0 16 0 -1 8 {hnsw} 'f~ 0 16 0 -1 24 0 1 3 0 {flat} \
                  'HASH~ 1 '~ 0 0 0 0 d1.0 0 {index_all} -1000 0"
             );
             assert_eq!(load_all(words(&record), version), (vec![expected.clone()], Vec::new()));

@@ -231,7 +231,8 @@ pub(crate) fn take(server: &mut Server, place: u32, id: CommandId, argv: &[&[u8]
         "cluster|syncslots" => take_word(server, number, &argv[2].to_ascii_uppercase()),
         "multi" | "exec" | "ping" => {}
         "select" => drop(call::replay(server, place, id, argv)),
-        "function|restore" if import.fetch.is_some() => take_libraries(server, place, id, argv),
+        "function|restore" if import.fetch.is_some() => take_definitions(server, place, id, argv, "functions"),
+        "_ft._restoreifnx" | "ft._restoreifnx" => take_definitions(server, place, id, argv, "search indexes"),
         _ => take_write(server, place, number, id, argv),
     }
 }
@@ -335,13 +336,13 @@ pub(crate) fn ask_when_safe(server: &mut Server) {
     }
 }
 
-/// The functions of a source of Redis are to be where its keys are.
-fn take_libraries(server: &mut Server, place: u32, id: CommandId, argv: &[&[u8]]) {
+/// Applies the functions or index definitions that a Redis source sends with its keys.
+fn take_definitions(server: &mut Server, place: u32, id: CommandId, argv: &[&[u8]], kind: &str) {
     let dirty = server.keyspace.dirty;
     server.propagation.begin_unit();
-    // A library that is not understood here keeps no keys from coming.
+    // A definition that this server cannot use does not prevent the import of keys.
     if let Err(error) = call::replay(server, place, id, argv) {
-        log::warning(&format!("Cannot import the functions of the source node: {error}"));
+        log::warning(&format!("Cannot import the {kind} of the source node: {error}"));
     } else if server.propagation.enabled {
         deliver::propagate(server, DbIndex(0), argv, server.keyspace.dirty != dirty);
     }
