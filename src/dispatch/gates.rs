@@ -184,6 +184,9 @@ fn check_each(server: &mut Server, place: u32, id: CommandId, argv: &[&[u8]]) ->
     if !server.migrations.repairs.is_empty() && migration_gates::awaits_repair(server, place, id, argv) {
         return Verdict::Postpone;
     }
+    if !server.search.holds.is_empty() && !in_multi && migration_gates::awaits_queries(server, id, argv) {
+        return Verdict::Postpone;
+    }
     if server.slot_moves.is_handing_over() && migration_gates::must_wait(server, place, id, argv) {
         return Verdict::Postpone;
     }

@@ -82,6 +82,17 @@ pub(super) fn awaits_repair(server: &mut Server, place: u32, id: CommandId, argv
     }
 }
 
+/// Must this request wait, because it would move keys or a slot away from a query that has already started again for that reason?
+#[cold]
+pub(super) fn awaits_queries(server: &mut Server, id: CommandId, argv: &[&[u8]]) -> bool {
+    let continues_migration = match server.commands.entry(id).full_name.as_str() {
+        "migrate" => true,
+        "cluster|setslot" => argv.get(3).is_some_and(|action| action.eq_ignore_ascii_case(b"MIGRATING")),
+        _ => false,
+    };
+    continues_migration && server.search.holds.postpones()
+}
+
 /// May this connection of another node send this request? It is no user: it moves slots and does nothing else.
 pub(super) fn admits(full_name: &str) -> bool {
     matches!(full_name, "cluster|syncslots" | "auth" | "ping" | "quit")

@@ -381,6 +381,7 @@ impl Server {
             || self.config.min_replicas_to_write > 0
             || self.migrations.in_flight.has_any()
             || !self.migrations.repairs.is_empty()
+            || !self.search.holds.is_empty()
             || self.quorum.as_ref().is_some_and(|quorum| quorum.admission.is_limited)
             || hands_over;
     }

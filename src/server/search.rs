@@ -3,7 +3,7 @@
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 
 use crate::base::time::MonoTime;
 use crate::cluster::node::NodeId;
@@ -59,12 +59,30 @@ pub(crate) type Inbox = Rc<RefCell<Option<Result<Vec<u8>, String>>>>;
 /// A connection to the client port of another master.
 pub(crate) struct Link {
     pub node: NodeId,
+    /// The credentials that the link was opened with. After a change, the link is left to become idle.
+    pub masteruser: Vec<u8>,
+    pub masterauth: Vec<u8>,
     /// Requests that wait for the connection to open. None once it is open.
     pub unsent: Option<Vec<u8>>,
     pub received: Vec<u8>,
     /// For each request in flight, its task and inbox. None for AUTH.
     pub awaited: VecDeque<Option<(u64, Inbox)>>,
     pub active_at: MonoTime,
+}
+
+/// Keeps a key-by-key migration from starting its next command until this value is dropped.
+pub(crate) struct MigrationHold {
+    _token: Rc<()>,
+}
+
+/// The holds of queries. A command waits only for the holds that exist when it arrives, so it cannot starve.
+#[derive(Default)]
+pub(crate) struct MigrationHolds {
+    all: Vec<Weak<()>>,
+    /// The holds that postponed commands wait for.
+    awaited: Vec<Weak<()>>,
+    /// Have the awaited holds ended since a command last passed?
+    admits_next: bool,
 }
 
 /// All tasks, cursors and links.
@@ -81,6 +99,7 @@ pub struct Search {
     pub(crate) last_sync: (u64, MonoTime),
     /// Are backfills paused, because eviction could not make room below `maxmemory`?
     pub(crate) lacks_memory: bool,
+    pub(crate) holds: MigrationHolds,
     last_number: u64,
 }
 
@@ -97,5 +116,38 @@ impl Search {
             self.timers.remove(&(at, number));
             self.runnable.push_back(number);
         }
+    }
+}
+
+impl MigrationHolds {
+    /// Takes effect with `Server::follow_role`.
+    pub(crate) fn acquire(&mut self) -> MigrationHold {
+        let token = Rc::new(());
+        self.all.push(Rc::downgrade(&token));
+        MigrationHold { _token: token }
+    }
+
+    #[inline]
+    pub(crate) fn is_empty(&self) -> bool {
+        self.all.is_empty()
+    }
+
+    /// Must a migration command that arrives now wait?
+    pub(crate) fn postpones(&mut self) -> bool {
+        if self.awaited.is_empty() && !std::mem::take(&mut self.admits_next) {
+            self.awaited.clone_from(&self.all);
+        }
+        !self.awaited.is_empty()
+    }
+
+    /// Forgets the holds that have been dropped. Returns whether postponed commands can resume.
+    pub(crate) fn remove_dropped(&mut self) -> bool {
+        let was_awaited = !self.awaited.is_empty();
+        for holds in [&mut self.all, &mut self.awaited] {
+            holds.retain(|hold| hold.strong_count() > 0);
+        }
+        let resumes = was_awaited && self.awaited.is_empty();
+        self.admits_next = (self.admits_next || resumes) && !self.all.is_empty();
+        resumes
     }
 }

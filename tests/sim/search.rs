@@ -1,6 +1,8 @@
 //! Search in a cluster: a reply equals a scan of the data or is an error, while slots move and masters fail.
 
-use std::collections::BTreeMap;
+use std::cell::Cell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
 
 use russet::base::disk::MemoryDisk;
 use russet::base::slot::Slot;
@@ -196,6 +198,98 @@ fn a_query_sees_each_document_once_during_migrations_and_failovers() {
     assert!(each_of_seeds(6, history).into_iter().all(|answered| answered > 50));
 }
 
+/// Moves slots as `redis-cli --cluster reshard` does, or atomically, beside queries that take many turns.
+/// Returns the number of turns in which a query held back the migration.
+fn reshard_beside_long_queries(seed: u64) -> usize {
+    const DOCUMENTS: usize = 4500;
+    let mut scene = Scene::new(seed);
+    assert_eq!(scene.ask(0, CREATE), "+OK");
+    let text = "x".repeat(2000);
+    let keys: Vec<String> = (0..DOCUMENTS).map(|number| format!("doc:{{{}}}{number}", number / 2)).collect();
+    for (size, key) in keys.iter().enumerate() {
+        let connection = scene.world.connect(scene.owner(Slot::of_key(key.as_bytes()))).expect("a connection");
+        scene.world.send(connection, &request(&["HSET", key, "size", &size.to_string(), "text", &text]));
+        scene.world.run_for(1);
+        scene.world.leave(connection);
+    }
+    (0..3).for_each(|node| scene.world.slow(node, 1500));
+    let held_turns = Rc::new(Cell::new(0));
+    let counter = held_turns.clone();
+    scene.world.watchers.push(Box::new(move |world| {
+        // Only a hold limits the writes of a master that has no keys in flight.
+        let server = &world.node(0).expect("the source").server;
+        counter.set(counter.get() + usize::from(server.limits_writes && !server.migrations.in_flight.has_any()));
+        true
+    }));
+
+    let slow = ["strlen(@text)"; 50].join("+");
+    let line = format!("FT.AGGREGATE idx * LOAD 2 @text @size APPLY {slow} AS x GROUPBY 0 REDUCE SUM 1 @size AS sum");
+    let query = [request(&line.split(' ').collect::<Vec<_>>()), request(&["RESET"])].concat();
+    let mut expected = ["*2", ":1", "*2", "sum", &(0..DOCUMENTS).sum::<usize>().to_string()].map(str::to_owned);
+    expected.sort();
+    let [source, target] = [0, 1].map(|node| scene.ask(node, "CLUSTER MYID"));
+    let slots: BTreeSet<Slot> = keys.iter().map(|key| Slot::of_key(key.as_bytes())).collect();
+    for slot in slots.into_iter().take(8) {
+        if scene.world.rng.below(3) > 0 {
+            let connection = scene.world.connect(seed as usize % 6).expect("a connection");
+            scene.world.send(connection, &query);
+            scene.queries.push((connection, expected.to_vec()));
+        }
+        let mut steps = vec![
+            (1, format!("CLUSTER SETSLOT {slot} IMPORTING {source}")),
+            (0, format!("CLUSTER SETSLOT {slot} MIGRATING {target}")),
+        ];
+        let moving = keys.iter().filter(|key| Slot::of_key(key.as_bytes()) == slot);
+        steps.extend(moving.map(|key| (0, format!("MIGRATE 10.0.0.2 {PORT} {key} 0 5000"))));
+        steps.extend([1, 0].map(|node| (node, format!("CLUSTER SETSLOT {slot} NODE {target}"))));
+        if scene.world.rng.below(4) == 0 {
+            steps = vec![(0, format!("CLUSTER MIGRATESLOTS SLOTSRANGE {slot} {slot} NODE {target}"))];
+        }
+        for (node, line) in steps {
+            assert_eq!(scene.ask(node, &line), "+OK", "{line}");
+        }
+        assert!(
+            scene.world.run_until(5000, |world| !world.cluster(0).expect("a node").nodes().myself().slots.has(slot))
+        );
+    }
+    assert_eq!(scene.finish_queries(), [""; 0]);
+    assert!(!scene.world.node(0).expect("the source").server.limits_writes);
+    held_turns.get()
+}
+
+#[test]
+fn long_queries_pause_a_reshard_instead_of_blocking_the_source() {
+    assert!(each_of_seeds(2, reshard_beside_long_queries).into_iter().sum::<usize>() > 10);
+}
+
+#[test]
+fn definitions_from_the_source_of_a_slot_migration_reach_every_node() {
+    // The fields of `FT.CREATE i SCHEMA a NUMERIC` in version 23, each after its tag.
+    const PAYLOAD: &[u8] = b"\x05\x02i\0\x02\x40\x53\x02\x01\x05\x02a\0\x02\0\x02\x02\x02\0\x02\0\x05\x05HASH\0\
+        \x02\x01\x05\x01\0\x02\0\x02\0\x02\0\x02\0\x04\0\0\0\0\0\0\xf0\x3f\x02\0\x02\0\x02\0";
+    let mut scene = Scene::new(6);
+    assert_eq!(scene.ask(0, CREATE), "+OK");
+    assert_eq!(scene.ask(0, "HSET {b} a 1"), ":1");
+    assert!(scene.ask(1, "_FT._RESTOREIFNX SCHEMA 23 x").starts_with("-ERR Only a master or the source"));
+    let source = scene.ask(0, "CLUSTER MYID");
+    let connection = scene.world.connect(1).expect("a connection");
+    let line = format!("CLUSTER SYNCSLOTS ESTABLISH SOURCE {source} NAME {source} SLOTSRANGE 0 0");
+    scene.world.send(connection, &request(&line.split(' ').collect::<Vec<_>>()));
+    for payload in [&PAYLOAD[..20], PAYLOAD, PAYLOAD] {
+        let head = format!("*4\r\n$16\r\n_FT._RESTOREIFNX\r\n$6\r\nSCHEMA\r\n$2\r\n23\r\n${}\r\n", payload.len());
+        scene.world.send(connection, &[head.as_bytes(), payload, b"\r\n"].concat());
+    }
+    scene.world.run_for(100);
+    assert!(!scene.world.hung_up.contains(&connection));
+    scene.world.leave(connection);
+    scene.world.run_for(2500);
+    for node in 0..6 {
+        let catalog = scene.world.node(node).expect("a node").server.keyspace.indexes.catalog();
+        assert_eq!(catalog.definitions().len(), 2, "node {node}");
+    }
+    assert_eq!(scene.ask(2, "FT.SEARCH i * NOCONTENT"), "*2\n:1\n{b}");
+}
+
 #[test]
 fn a_missing_shard_is_an_error() {
     let mut scene = Scene::new(1);
@@ -268,6 +362,17 @@ fn a_query_reaches_a_master_that_is_importing_its_first_slot() {
     assert_eq!(scene.ask(0, &format!("MIGRATE 10.0.0.{} {PORT} doc:{{b}} 0 5000", new + 1)), "+OK");
     assert_eq!(scene.ask(1, "FT.SEARCH idx * NOCONTENT"), "*2\n:1\ndoc:{b}");
     assert!(scene.ask(1, "FT.DROPINDEX idx DD").contains("a slot migration is running"));
+}
+
+#[test]
+fn corrected_credentials_take_effect_at_once() {
+    let mut scene = Scene::new(7);
+    assert_eq!(scene.ask(1, "ACL SETUSER weak on >secret +ping"), "+OK");
+    assert_eq!(scene.ask(2, "ACL SETUSER weak on >secret +@all"), "+OK");
+    assert_eq!(scene.ask(0, "CONFIG SET masteruser weak masterauth secret"), "+OK");
+    assert!(scene.ask(0, CREATE).contains("check masteruser and masterauth (NOPERM"));
+    assert_eq!(scene.ask(0, "CONFIG SET masteruser default"), "+OK");
+    assert_eq!(scene.ask(0, CREATE), "+OK");
 }
 
 #[test]

@@ -261,6 +261,7 @@ fn take_reply(server: &mut Server, number: u64, sent: Sent, line: &[u8]) {
                 doubt(server, &key);
             }
             if has_moved && server.keyspace.db(db).delete(&key) {
+                server.migrations.moved_keys += 1;
                 let mut keys = server.keyspace.db(db);
                 keys.modified(&key);
                 keys.notify(Notify::GENERIC, "del", &key);

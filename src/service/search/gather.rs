@@ -2,7 +2,7 @@
 //!
 //! Each shard reports the slots that it has answered for, and these must partition all slots. The keys of a slot in a
 //! key-by-key migration move only from the source to the target, so the target is asked afterwards, for the keys that
-//! the source no longer had.
+//! the source no longer had. So is the new owner of a slot that a shard has lost during the query.
 
 use crate::base::time::MonoTime;
 use crate::cluster::node::NodeId;

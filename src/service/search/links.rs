@@ -18,7 +18,9 @@ const RESPONSE_BYTES_MAX: usize = 1 << 30;
 
 /// Sends a request for the current task. None if the node's address is unknown.
 pub(super) fn send(server: &mut Server, node: NodeId, request: &[&[u8]]) -> Option<Inbox> {
-    let links = || server.search.links.iter().filter(|(_, link)| link.node == node);
+    let config = &server.config;
+    let is_current = |link: &Link| *link.masteruser == *config.masteruser && *link.masterauth == *config.masterauth;
+    let links = || server.search.links.iter().filter(|(_, link)| link.node == node && is_current(link));
     let number = match links().min_by_key(|(_, link)| link.awaited.len()) {
         Some((number, link)) if link.awaited.is_empty() || links().count() >= LINKS_PER_NODE_MAX => *number,
         _ => connect(server, node)?,
@@ -55,6 +57,9 @@ pub(crate) fn received(server: &mut Server, number: u64, bytes: &[u8]) {
         };
         link.received = link.received.split_off(len);
         let result = match reply {
+            Reply::Error(line) if line.starts_with(b"NOAUTH") => {
+                return close(server, number, &String::from_utf8_lossy(&line));
+            }
             Reply::Error(line) => Err(String::from_utf8_lossy(&line).into_owned()),
             Reply::Bulk(payload) | Reply::Simple(payload) => Ok(payload),
             _ => return close(server, number, "protocol error"),
@@ -102,7 +107,16 @@ fn connect(server: &mut Server, node: NodeId) -> Option<u64> {
         write_request(&mut unsent, &words.into_iter().filter(|word| !word.is_empty()).collect::<Vec<_>>());
         awaited.push_back(None);
     }
-    let link = Link { node, unsent: Some(unsent), received: Vec::new(), awaited, active_at: server.now.mono };
+    let (masteruser, masterauth) = (config.masteruser.to_vec(), config.masterauth.to_vec());
+    let link = Link {
+        node,
+        masteruser,
+        masterauth,
+        unsent: Some(unsent),
+        received: Vec::new(),
+        awaited,
+        active_at: server.now.mono,
+    };
     server.search.links.insert(number, link);
     Some(number)
 }

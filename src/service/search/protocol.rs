@@ -56,10 +56,10 @@ pub(crate) struct Query {
     pub timeout_us: u64,
 }
 
-/// The keys of some slots that a key-by-key migration has already moved.
+/// The keys of some slots that have left the shard which accounts for them.
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct Moved {
-    /// The ID of the master that is importing them.
+    /// The ID of the master that is importing them, or now owns them.
     pub target: Vec<u8>,
     pub slots: Vec<u16>,
     /// The documents that the source has answered for, in order.

@@ -86,6 +86,12 @@ pub(crate) fn run(server: &mut Server) {
         }
         steps += 1;
     }
+    if !server.search.holds.is_empty() {
+        if server.search.holds.remove_dropped() {
+            wake::let_go_on(server);
+        }
+        server.follow_role();
+    }
     for _ in 0..TURN_STEPS_MAX {
         if !may_backfill(server) || server.host.mono_us() >= now_us + TURN_US {
             break;

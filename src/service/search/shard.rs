@@ -15,15 +15,15 @@ use crate::search::Shards;
 use crate::search::catalog::{Catalog, Encoded};
 use crate::search::plan::{Kind, Plan};
 use crate::server::Server;
-use crate::server::search::{Step, Task};
+use crate::server::search::{MigrationHold, Step, Task};
 
 use super::calls::cluster_of;
-use super::local_query::{Coverage, LocalQuery};
+use super::local_query::{Coverage, LocalQuery, timed_out};
 use super::protocol::{self, Failure, Moved, Query, Request, Response, Rule};
 use super::{access, definitions};
 
-/// After its slots have changed so often, a query runs to its end in one step.
-const RESTARTS_MAX: u32 = 2;
+/// After so many restarts, a query pauses a key-by-key migration.
+const RESTARTS_BEFORE_HOLD: u32 = 2;
 
 /// A request that is being executed.
 pub(crate) struct Execution {
@@ -34,17 +34,20 @@ pub(crate) struct Execution {
 
 struct ShardQuery {
     local: LocalQuery,
-    /// The state of the slots when the current attempt began.
+    /// The slots that this shard accounts for: those that it owned when the query began, or those of `Query::moved`.
+    slots: SlotSet,
+    /// The state when the current attempt began.
     view: Option<View>,
     restarts: u32,
+    hold: Option<MigrationHold>,
 }
 
-/// The slots that a query covers. The result is valid only if they were the same throughout.
+/// The documents that an attempt covers. Its result is valid only if this state was the same throughout.
 #[derive(PartialEq)]
 struct View {
+    /// The query's slots, without those that this node has lost since.
     slots: SlotSet,
-    /// Slots in a key-by-key migration, each with its target and its number of keys.
-    migrating: Vec<(Slot, NodeId, usize)>,
+    moved_keys: u64,
 }
 
 impl Execution {
@@ -127,76 +130,95 @@ impl ShardQuery {
         let schema = &server.keyspace.indexes.catalog().find(&query.index)?.schema;
         query.caller.check(server, schema, access::READ)?;
         let plan = Plan::parse(query.kind, schema, &query.args.iter().map(Vec::as_slice).collect::<Vec<_>>())?;
-        Ok(ShardQuery { local: LocalQuery::new(server, &schema.name, plan, Shards::Several), view: None, restarts: 0 })
+        let local = LocalQuery::new(server, &schema.name, plan, Shards::Several);
+        let mut slots = SlotSet::default();
+        match &query.moved {
+            Some(moved) => {
+                moved.slots.iter().filter_map(|slot| Slot::new(u64::from(*slot))).for_each(|slot| slots.insert(slot));
+            }
+            None => slots.clone_from(&cluster_of(server)?.nodes().myself().slots),
+        }
+        Ok(ShardQuery { local, slots, view: None, restarts: 0, hold: None })
     }
 
     fn step(&mut self, server: &mut Server, query: &Query, deadline: MonoTime) -> Result<Option<Response>, Failure> {
-        let view = View::new(server, query)?;
-        if self.view.as_ref().is_some_and(|before| *before != view) {
+        let view = self.current_view(server, query)?;
+        if self.view.take().is_some_and(|before| before != view) {
+            if server.now.mono >= deadline {
+                return Err(timed_out().into());
+            }
             self.local.restart();
-            (self.view, self.restarts) = (None, self.restarts + 1);
+            self.restarts += 1;
+            if self.restarts >= RESTARTS_BEFORE_HOLD && self.hold.is_none() {
+                self.hold = Some(server.search.holds.acquire());
+            }
         }
         if self.local.prepare(server, deadline)? {
             return Ok(None);
         }
         let except = query.moved.as_ref().map_or(&[][..], |moved| &moved.except);
-        loop {
-            if let Some(partial) = self.local.step(server, Some(Coverage { slots: &view.slots, except }), deadline)? {
-                let moved = if query.kind == Kind::Info { Vec::new() } else { view.moved(server, &query.index) };
-                return Ok(Some(Response::Rows { partial, slots: view.slots.ranges(), moved }));
-            }
-            if self.restarts < RESTARTS_MAX {
-                self.view = Some(view);
-                return Ok(None);
-            }
-        }
+        let Some(partial) = self.local.step(server, Some(Coverage { slots: &view.slots, except }), deadline)? else {
+            self.view = Some(view);
+            return Ok(None);
+        };
+        let is_complete = query.kind == Kind::Info || query.moved.is_some();
+        let moved = if is_complete { Vec::new() } else { self.moved(server, &view, &query.index)? };
+        Ok(Some(Response::Rows { partial, slots: self.slots.ranges(), moved }))
     }
-}
 
-impl View {
-    fn new(server: &Server, query: &Query) -> Result<View, Failure> {
+    fn current_view(&self, server: &Server, query: &Query) -> Result<View, Failure> {
         let cluster = cluster_of(server)?;
         if !cluster.is_ok() && !cluster.settings().allow_reads_when_down {
             return Err(Failure::Unavailable("the cluster is down".to_owned()));
         }
         let owned = &cluster.nodes().myself().slots;
-        let Some(moved) = &query.moved else {
-            let open = cluster.open_slots().into_iter();
-            let migrating = open
-                .filter(|(slot, ..)| owned.has(*slot) && cluster.migrating_to(*slot).is_some())
-                .map(|(slot, _, target)| (slot, target, server.keyspace.count_in_slot(INDEXED_DB, slot)));
-            return Ok(View { slots: owned.clone(), migrating: migrating.collect() });
-        };
-        let mut slots = SlotSet::default();
-        for slot in moved.slots.iter().filter_map(|slot| Slot::new(u64::from(*slot))) {
-            let has_keys =
-                owned.has(slot) && cluster.migrating_to(slot).is_none() || cluster.importing_from(slot).is_some();
-            if !has_keys {
-                return Err(Failure::Unavailable(format!("the target of slot {slot} is not importing it")));
-            }
-            slots.insert(slot);
+        let foreign = self.slots.without(owned);
+        if query.moved.is_none() {
+            return Ok(View { slots: self.slots.without(&foreign), moved_keys: server.migrations.moved_keys });
         }
-        Ok(View { slots, migrating: Vec::new() })
+        let mut lacking = foreign;
+        for (slot, ..) in cluster.open_slots() {
+            match cluster.importing_from(slot) {
+                Some(_) => lacking.remove(slot),
+                None if self.slots.has(slot) => lacking.insert(slot),
+                None => {}
+            }
+        }
+        if let Some(slot) = lacking.ranges().first().map(|range| *range.start()) {
+            return Err(Failure::Unavailable(format!("the target of slot {slot} is not importing it")));
+        }
+        // MIGRATE takes no keys from these slots.
+        Ok(View { slots: self.slots.clone(), moved_keys: 0 })
     }
 
-    /// The keys for which the coordinator must ask the targets of the migrating slots.
-    fn moved(&self, server: &Server, index: &[u8]) -> Vec<Moved> {
-        let Some(schema) = server.keyspace.indexes.get(index).map(|live| live.index.schema()) else {
-            return Vec::new();
-        };
+    /// The keys for which the coordinator must ask other nodes: the targets of migrating slots, and the new owners of lost ones.
+    fn moved(&self, server: &Server, view: &View, index: &[u8]) -> Result<Vec<Moved>, Failure> {
+        let (cluster, schema) = (cluster_of(server)?, &server.keyspace.indexes.catalog().find(index)?.schema);
         let mut by_target = BTreeMap::new();
-        for (slot, target, _) in &self.migrating {
-            let moved = by_target.entry(target.as_bytes()).or_insert_with(|| Moved {
-                target: target.as_bytes().to_vec(),
-                slots: Vec::new(),
-                except: Vec::new(),
-            });
+        let mut add = |target: NodeId, slot: Slot, except: Vec<Vec<u8>>| {
+            let target = target.as_bytes().to_vec();
+            let moved =
+                by_target.entry(target.clone()).or_insert(Moved { target, slots: Vec::new(), except: Vec::new() });
             moved.slots.push(slot.index() as u16);
-            let keys = server.keyspace.keys_in_slot(INDEXED_DB, *slot, usize::MAX);
-            moved.except.extend(keys.into_iter().filter(|key| schema.covers(key)));
+            moved.except.extend(except.into_iter().filter(|key| schema.covers(key)));
+        };
+        for (slot, _, target) in cluster.open_slots() {
+            if view.slots.has(slot) && cluster.migrating_to(slot).is_some() {
+                add(target, slot, server.keyspace.keys_in_slot(INDEXED_DB, slot, usize::MAX));
+            }
+        }
+        if view.slots != self.slots {
+            for slot in self.slots.without(&view.slots).iter() {
+                let owner = cluster.nodes().owner(slot).and_then(|key| cluster.nodes().get(key));
+                add(
+                    owner.ok_or_else(|| Failure::Unavailable(format!("slot {slot} has no master")))?.id,
+                    slot,
+                    Vec::new(),
+                );
+            }
         }
         by_target.values_mut().for_each(|moved| moved.except.sort_unstable());
-        by_target.into_values().collect()
+        Ok(by_target.into_values().collect())
     }
 }
 
