@@ -1,10 +1,15 @@
 //! What applications build on a server, unmodified: queues, locks, rate limiters and sessions, each with a suite, a server and
 //! processes of its own. `scripts/test` installs them at the versions that requirements.txt and package.json name.
 
+mod search;
+
 #[path = "../support/scripts.rs"]
 mod scripts;
 #[path = "../support/server.rs"]
 mod server;
+#[allow(dead_code)]
+#[path = "../cluster/six.rs"]
+mod six;
 #[path = "../support/suite.rs"]
 mod suite;
 

@@ -6,16 +6,21 @@ use std::process::Command;
 use super::server::Server;
 
 /// Runs a script against a server of its own; it ends with a status of zero if all is well, and the server goes on.
-pub fn run(mut command: Command, what: &str) {
+pub fn run(command: Command, what: &str) {
     let server = Server::start(env!("CARGO_BIN_EXE_russet"), &[]);
-    let output = command.arg(server.port().to_string()).output().unwrap_or_else(|error| panic!("{what}: {error}"));
-    let text = String::from_utf8_lossy(&output.stdout).into_owned() + &String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{what} failed:\n{text}");
-    assert!(text.contains("checks passed"), "{what} ran no check:\n{text}");
+    run_against(server.port(), command, what);
     let mut conn = server.connect();
     conn.write_all(b"PING\r\n").expect("the server still reads");
     let mut pong = [0; 7];
     conn.read_exact(&mut pong).expect("the server still answers");
     assert_eq!(&pong, b"+PONG\r\n");
+}
+
+/// Runs a script against the server on `port`, and asserts that the script succeeds and reports its checks.
+pub fn run_against(port: u16, mut command: Command, what: &str) {
+    let output = command.arg(port.to_string()).output().unwrap_or_else(|error| panic!("{what}: {error}"));
+    let text = String::from_utf8_lossy(&output.stdout).into_owned() + &String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{what} failed:\n{text}");
+    assert!(text.contains("checks passed"), "{what} ran no check:\n{text}");
     println!("{what}: {}", text.lines().last().unwrap_or_default());
 }
