@@ -82,11 +82,11 @@ pub(super) fn awaits_repair(server: &mut Server, place: u32, id: CommandId, argv
     }
 }
 
-/// Must this request wait, because it would move keys or a slot away from a query that has already started again for that reason?
+/// Must this request wait, because it would move keys or a slot away from a query that has already restarted for that reason?
 #[cold]
 pub(super) fn awaits_queries(server: &mut Server, id: CommandId, argv: &[&[u8]]) -> bool {
     let continues_migration = match server.commands.entry(id).full_name.as_str() {
-        "migrate" => true,
+        "migrate" | "cluster|migrateslots" => true,
         "cluster|setslot" => argv.get(3).is_some_and(|action| action.eq_ignore_ascii_case(b"MIGRATING")),
         _ => false,
     };

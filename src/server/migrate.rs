@@ -120,7 +120,7 @@ pub struct Migrations {
     pub holds_clients: bool,
     /// Does one of them wait until no key is in flight? No further keys are sent before it has gone on.
     pub is_resting: bool,
-    /// The number of keys that have left this server. A search query starts again when it changes.
+    /// The number of keys that have left this server. A search query restarts when it changes.
     pub(crate) moved_keys: u64,
     /// The last number given to a link or a transfer.
     pub last_number: u64,

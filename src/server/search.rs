@@ -70,7 +70,7 @@ pub(crate) struct Link {
     pub active_at: MonoTime,
 }
 
-/// Keeps a key-by-key migration from starting its next command until this value is dropped.
+/// Postpones the commands that move keys or slots away until this value is dropped.
 pub(crate) struct MigrationHold {
     _token: Rc<()>,
 }
@@ -81,8 +81,8 @@ pub(crate) struct MigrationHolds {
     all: Vec<Weak<()>>,
     /// The holds that postponed commands wait for.
     awaited: Vec<Weak<()>>,
-    /// Have the awaited holds ended since a command last passed?
-    admits_next: bool,
+    /// Did the awaited holds end in the last call of `remove_dropped`? All postponed commands pass before the next call.
+    is_open: bool,
 }
 
 /// All tasks, cursors and links.
@@ -120,7 +120,7 @@ impl Search {
 }
 
 impl MigrationHolds {
-    /// Takes effect with `Server::follow_role`.
+    /// The gates check for holds only after the next `Server::follow_role`.
     pub(crate) fn acquire(&mut self) -> MigrationHold {
         let token = Rc::new(());
         self.all.push(Rc::downgrade(&token));
@@ -134,7 +134,7 @@ impl MigrationHolds {
 
     /// Must a migration command that arrives now wait?
     pub(crate) fn postpones(&mut self) -> bool {
-        if self.awaited.is_empty() && !std::mem::take(&mut self.admits_next) {
+        if self.awaited.is_empty() && !self.is_open {
             self.awaited.clone_from(&self.all);
         }
         !self.awaited.is_empty()
@@ -147,7 +147,25 @@ impl MigrationHolds {
             holds.retain(|hold| hold.strong_count() > 0);
         }
         let resumes = was_awaited && self.awaited.is_empty();
-        self.admits_next = (self.admits_next || resumes) && !self.all.is_empty();
+        self.is_open = resumes && !self.all.is_empty();
         resumes
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn postponed_commands_wait_only_for_the_holds_that_preceded_them() {
+        let mut holds = MigrationHolds::default();
+        let first = holds.acquire();
+        assert_eq!([holds.postpones(), holds.postpones(), holds.remove_dropped()], [true, true, false]);
+        let second = holds.acquire();
+        drop(first);
+        assert_eq!([holds.remove_dropped(), holds.postpones(), holds.postpones()], [true, false, false]);
+        assert_eq!([holds.remove_dropped(), holds.postpones()], [false, true]);
+        drop(second);
+        assert_eq!([holds.remove_dropped(), holds.is_empty()], [true, true]);
     }
 }

@@ -216,8 +216,9 @@ fn restore_if_missing(cx: &mut ServerContext<'_>) -> CommandResult {
     }
     let version = u64::try_from(context::integer(cx.argv[2])?).map_err(|_| CommandError::NotPositive)?;
     let catalog = cx.server.keyspace.indexes.catalog();
-    if let Some(new) = indexes::read_one(cx.argv[3], version).filter(|new| catalog.position(&new.schema.name).is_none())
-    {
+    let is_unused = |name: &Vec<u8>| catalog.find(name).is_err();
+    if let Some(mut new) = indexes::read_one(cx.argv[3], version).filter(|new| is_unused(&new.schema.name)) {
+        new.aliases.retain(is_unused);
         // The version stays: of two catalogs with the same version, that with more indexes spreads.
         let catalog = Catalog::new(catalog.version, [catalog.definitions(), &[new]].concat());
         definitions::install(cx.server, Arc::new(catalog), Origin::Copy, Framing::Together);

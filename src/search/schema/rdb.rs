@@ -118,7 +118,7 @@ pub fn load(
     for _ in 0..count {
         let mut loader = Loader { fields, version, buffer: Vec::new(), blocker: None, ignored: Vec::new() };
         let schema = loader.schema()?;
-        let aliases = loader.aliases()?;
+        let aliases = loader.list(Loader::text)?;
         let name = excerpt(&schema.name);
         let checked = match loader.blocker {
             Some(feature) => Err(format!("{feature} is not supported")),
@@ -400,10 +400,6 @@ impl Loader<'_> {
             }
         }
         Ok(count)
-    }
-
-    fn aliases(&mut self) -> Result<Vec<Vec<u8>>, &'static str> {
-        (0..self.fields.number()?).map(|_| self.text()).collect()
     }
 
     /// Reads a whole list, but keeps no more items than needed to find that it exceeds a limit.

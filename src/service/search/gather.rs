@@ -16,6 +16,8 @@ use super::ready;
 
 pub(super) struct Gather {
     query: Query,
+    /// The end of the query's timeout.
+    expires_at: MonoTime,
     calls: Calls,
     /// The results of the first round, once it is complete.
     partials: Vec<Partial>,
@@ -28,6 +30,7 @@ impl Gather {
         let owners = calls::owners(server)?;
         Ok(Gather {
             calls: Calls::to(server, &owners, &Request::Query(query.clone())),
+            expires_at: MonoTime(server.now.mono.0.saturating_add(query.timeout_us)),
             query,
             partials: Vec::new(),
             targets: Vec::new(),
@@ -49,6 +52,7 @@ impl Gather {
         if !is_first_round || all_moved.is_empty() {
             return Ok(Step::Done(std::mem::take(&mut self.partials)));
         }
+        self.query.timeout_us = self.expires_at.since(server.now.mono);
         for moved in all_moved {
             let target = NodeId::parse(&moved.target).ok_or_else(calls::unexpected)?;
             self.targets.push(target);

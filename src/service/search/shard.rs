@@ -22,7 +22,7 @@ use super::local_query::{Coverage, LocalQuery, timed_out};
 use super::protocol::{self, Failure, Moved, Query, Request, Response, Rule};
 use super::{access, definitions};
 
-/// After so many restarts, a query pauses a key-by-key migration.
+/// After so many restarts, a query postpones further migration commands.
 const RESTARTS_BEFORE_HOLD: u32 = 2;
 
 /// A request that is being executed.
@@ -172,9 +172,9 @@ impl ShardQuery {
             return Err(Failure::Unavailable("the cluster is down".to_owned()));
         }
         let owned = &cluster.nodes().myself().slots;
-        let foreign = self.slots.without(owned);
+        let (foreign, moved_keys) = (self.slots.without(owned), server.migrations.moved_keys);
         if query.moved.is_none() {
-            return Ok(View { slots: self.slots.without(&foreign), moved_keys: server.migrations.moved_keys });
+            return Ok(View { slots: self.slots.without(&foreign), moved_keys });
         }
         let mut lacking = foreign;
         for (slot, ..) in cluster.open_slots() {
@@ -187,8 +187,7 @@ impl ShardQuery {
         if let Some(slot) = lacking.ranges().first().map(|range| *range.start()) {
             return Err(Failure::Unavailable(format!("the target of slot {slot} is not importing it")));
         }
-        // MIGRATE takes no keys from these slots.
-        Ok(View { slots: self.slots.clone(), moved_keys: 0 })
+        Ok(View { slots: self.slots.clone(), moved_keys })
     }
 
     /// The keys for which the coordinator must ask other nodes: the targets of migrating slots, and the new owners of lost ones.

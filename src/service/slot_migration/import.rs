@@ -15,7 +15,7 @@ use crate::replication::replicas::Replica;
 use crate::resp::CommandError;
 use crate::server::client::messages::note_output;
 use crate::server::slot_migration::{Import, MoveState, Pull, SlotMove};
-use crate::server::{ClientFlags, ClientId, CommandId, Server};
+use crate::server::{ClientFlags, ClientId, CommandId, Server, permission};
 use crate::spec::Flags;
 
 use super::{export, export_redis, import_redis};
@@ -226,13 +226,19 @@ pub(crate) fn take(server: &mut Server, place: u32, id: CommandId, argv: &[&[u8]
     if import.about.state == MoveState::AwaitingAck {
         import.about.state = MoveState::ReceivingSnapshot;
     }
-    let entry = server.commands.entry(id);
-    match entry.full_name.as_str() {
+    let is_from_redis = import.fetch.is_some();
+    let name = server.commands.entry(id).full_name.as_str();
+    if matches!(name, "_ft._restoreifnx" | "ft._restoreifnx") {
+        if is_from_redis || permission::check(server, place, id, argv).is_ok() {
+            return take_definitions(server, place, id, argv, "search indexes");
+        }
+        return give_up(server, number, "The source may not create search indexes");
+    }
+    match name {
         "cluster|syncslots" => take_word(server, number, &argv[2].to_ascii_uppercase()),
         "multi" | "exec" | "ping" => {}
         "select" => drop(call::replay(server, place, id, argv)),
-        "function|restore" if import.fetch.is_some() => take_definitions(server, place, id, argv, "functions"),
-        "_ft._restoreifnx" | "ft._restoreifnx" => take_definitions(server, place, id, argv, "search indexes"),
+        "function|restore" if is_from_redis => take_definitions(server, place, id, argv, "functions"),
         _ => take_write(server, place, number, id, argv),
     }
 }
