@@ -9,8 +9,6 @@ mod nearest;
 #[cfg(test)]
 mod tests;
 
-use std::ops::Range;
-
 use smallvec::SmallVec;
 
 use super::Budget;
@@ -25,8 +23,8 @@ pub use nearest::Nearest;
 const NONE: u32 = u32::MAX;
 /// In place of a document's first element: the document has vectors, but none with a defined distance.
 const UNDEFINED: u32 = u32::MAX - 1;
-/// A scan prefetches the vector of the document this far ahead.
-const PREFETCH_DISTANCE: u32 = 4;
+/// A scan tests so many documents at once.
+const WINDOW: usize = 64;
 /// Entries in a page of a `Table`.
 const PAGE_LEN: usize = 256;
 
@@ -134,18 +132,15 @@ impl VectorIndex {
         distances.reduce(f32::min).map(f64::from).filter(|&distance| distance <= limit)
     }
 
-    /// The first of these documents that may be within `limit`, or else their end.
-    fn skip_farther(&self, probe: &Probe, docs: Range<u32>, limit: f64) -> u32 {
+    /// Sets a bit for each of the `WINDOW` documents from `start` on that may be within `limit`. `start` is a multiple of `WINDOW`.
+    fn may_be_within(&self, probe: &Probe, start: u32, limit: f64) -> u64 {
+        let Some(Some(page)) = self.first.pages.get(start as usize / PAGE_LEN) else { return 0 };
+        let ids = &page.as_chunks::<WINDOW>().0[start as usize % PAGE_LEN / WINDOW];
         let is_single_valued = self.next.allocated == 0;
-        let Some(vector) = probe.0.as_ref().filter(|_| is_single_valued && limit < f64::INFINITY) else {
-            return docs.start;
-        };
-        let may_be_within = |&doc: &u32| {
-            self.prefetch(doc.saturating_add(PREFETCH_DISTANCE));
-            let id = self.first.get(doc);
-            id < UNDEFINED && !self.set.is_farther(vector, id, limit as f32)
-        };
-        docs.clone().find(may_be_within).unwrap_or(docs.end)
+        match probe.0.as_ref().filter(|_| is_single_valued && limit < f64::INFINITY) {
+            Some(vector) => self.set.may_be_within(vector, ids, limit as f32),
+            None => ids.iter().rfold(0, |bits, &id| bits << 1 | u64::from(id != NONE)),
+        }
     }
 
     /// Requests the cache lines that a later comparison with the document reads first.

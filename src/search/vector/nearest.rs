@@ -7,7 +7,7 @@
 use std::cmp::Ordering;
 use std::collections::BinaryHeap;
 
-use super::{Probe, VectorIndex};
+use super::{Probe, VectorIndex, WINDOW};
 use crate::search::Budget;
 use crate::search::schema::Algorithm;
 use crate::storage::vectors::Filter;
@@ -21,8 +21,6 @@ const OFFERED_MAX: usize = 8192;
 const OFFERED_SHARE_MAX: usize = 2;
 /// A scan keeps this many documents beyond `k`, to replace results that are removed before it completes.
 const SPARES: usize = 8;
-/// A scan skips at most this many documents between two checks of its budget.
-const SKIPPED_MAX: u32 = 64;
 /// The estimated time of a call to the filter, and of an operation on the heap.
 const ACCEPT_NS: usize = 10;
 const HEAP_NS: usize = 60;
@@ -156,39 +154,48 @@ impl Nearest {
         Some(candidates.iter().take(self.k).map(|candidate| (candidate.doc, candidate.distance)).collect())
     }
 
+    /// Scans the rest of the window that `from` is in, or as much of it as the budget allows.
     fn scan(&mut self, index: &VectorIndex, from: u32, accepts: &mut Accepts<'_>, budget: &mut Budget) {
-        let (capacity, compare_ns) = (self.k.saturating_add(SPARES), index.compare_ns());
-        let (mut next_doc, end) = (from, index.first.end().min(u32::MAX as usize) as u32);
-        while next_doc < end {
-            if budget.is_spent() {
-                self.phase = Phase::Scan { next_doc };
-                return;
-            }
-            let farthest = self.candidates.peek().filter(|_| self.candidates.len() == capacity);
-            let limit = farthest.map_or(f64::INFINITY, |farthest| farthest.distance);
-            // The test that rejects more documents comes first.
-            let filters_first = self.rejected > self.accepted;
-            let mut doc = next_doc;
-            if !filters_first {
-                doc = index.skip_farther(&self.probe, doc..doc.saturating_add(SKIPPED_MAX).min(end), limit);
-                budget.spend((doc - next_doc) as usize * compare_ns);
-            }
-            next_doc = doc.saturating_add(1);
+        let (start, compare_ns) = (from - from % WINDOW as u32, index.compare_ns());
+        // The test that rejects more documents comes first.
+        let filters_first = self.rejected > self.accepted;
+        let limit = if filters_first { f64::INFINITY } else { self.limit() };
+        let mut docs = index.may_be_within(&self.probe, start, limit) & u64::MAX << (from - start);
+        budget.spend(WINDOW * if limit < f64::INFINITY { compare_ns } else { 1 });
+        while docs != 0 {
+            let doc = start + docs.trailing_zeros();
+            docs &= docs - 1;
             budget.spend(ACCEPT_NS);
-            if !index.contains(doc) || (filters_first && !self.count(accepts(doc, budget))) {
-                continue;
-            }
-            budget.spend(compare_ns);
-            let Some(distance) = index.distance_within(&self.probe, doc, limit) else { continue };
-            if filters_first || self.count(accepts(doc, budget)) {
-                budget.spend(HEAP_NS);
-                self.candidates.push(Candidate { distance, doc });
-                if self.candidates.len() > capacity {
-                    self.candidates.pop();
+            if !filters_first || self.count(accepts(doc, budget)) {
+                budget.spend(compare_ns);
+                if let Some(distance) = index.distance_within(&self.probe, doc, self.limit())
+                    && (filters_first || self.count(accepts(doc, budget)))
+                {
+                    budget.spend(HEAP_NS);
+                    self.candidates.push(Candidate { distance, doc });
+                    if self.candidates.len() > self.capacity() {
+                        self.candidates.pop();
+                    }
                 }
             }
+            if docs != 0 && budget.is_spent() {
+                self.phase = Phase::Scan { next_doc: doc + 1 };
+                return;
+            }
         }
-        self.phase = Phase::Sort;
+        let next_doc = start.checked_add(WINDOW as u32).filter(|&doc| (doc as usize) < index.first.end());
+        self.phase = next_doc.map_or(Phase::Sort, |next_doc| Phase::Scan { next_doc });
+    }
+
+    /// The number of candidates that a scan keeps.
+    fn capacity(&self) -> usize {
+        self.k.saturating_add(SPARES)
+    }
+
+    /// A scan needs no document that is farther than this.
+    fn limit(&self) -> f64 {
+        let farthest = self.candidates.peek().filter(|_| self.candidates.len() == self.capacity());
+        farthest.map_or(f64::INFINITY, |farthest| farthest.distance)
     }
 
     /// Records an answer of the filter and returns it.

@@ -1,7 +1,7 @@
 //! How alike two stored vectors are. Each function has a plain form and one of AVX2 instructions, chosen when the server runs.
 //! The compiler turns the plain forms into the vector instructions that every processor of a kind has: SSE2, NEON.
 
-use super::halves::{self, Halves};
+use super::halves::{self, Half, Halves};
 
 /// How the components of vectors are kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -19,6 +19,11 @@ pub enum Quantization {
 pub(super) type Product = fn(&[u8], &[u8]) -> f32;
 /// The dot product of two vectors of floats, or the sum of their squared differences.
 pub(super) type FloatProduct = fn(&[u8], Halves<'_>) -> f32;
+
+/// The rough products of a vector with the upper halves of several others.
+pub(super) type GroupProduct = fn(&[u8], &[&[Half]; GROUP]) -> [f32; GROUP];
+/// A `GroupProduct` shares its overhead, and the decoding of the first vector, among so many others.
+pub(super) const GROUP: usize = 4;
 
 /// Whether a product of floats reads the lower halves of the second vector.
 const EXACT: bool = true;
@@ -76,6 +81,24 @@ pub(super) fn squared_differences() -> (FloatProduct, FloatProduct) {
     (f32s::<EXACT, SQUARES>, f32s::<ROUGH, SQUARES>)
 }
 
+/// The rough function of `dot_products` for groups.
+pub(super) fn group_dot_products() -> GroupProduct {
+    group_product::<PRODUCTS>()
+}
+
+/// The rough function of `squared_differences` for groups.
+pub(super) fn group_squared_differences() -> GroupProduct {
+    group_product::<SQUARES>()
+}
+
+fn group_product<const IS_SQUARES: bool>() -> GroupProduct {
+    #[cfg(target_arch = "x86_64")]
+    if avx2::is_there() {
+        return avx2::group::<IS_SQUARES>;
+    }
+    |a, group| group.map(|b| f32s::<ROUGH, IS_SQUARES>(a, (b, b)))
+}
+
 /// The lower half that a rough function assumes. `MIDDLE` would turn the difference of two zeros into a subnormal number,
 /// which some processors multiply slowly.
 const fn assumed_lower(is_squares: bool) -> u16 {
@@ -121,7 +144,7 @@ fn bits(a: &[u8], b: &[u8]) -> f32 {
 mod avx2 {
     use std::arch::x86_64::*;
 
-    use super::{Halves, assumed_lower, halves};
+    use super::{GROUP, Half, Halves, assumed_lower, halves};
 
     pub fn is_there() -> bool {
         is_x86_feature_detected!("avx2") && is_x86_feature_detected!("fma") && is_x86_feature_detected!("popcnt")
@@ -130,6 +153,11 @@ mod avx2 {
     pub fn f32s<const IS_EXACT: bool, const IS_SQUARES: bool>(a: &[u8], b: Halves<'_>) -> f32 {
         // SAFETY: the parent module names this function only where the processor has AVX2 and FMA.
         unsafe { f32s_avx2::<IS_EXACT, IS_SQUARES>(a, b) }
+    }
+
+    pub fn group<const IS_SQUARES: bool>(a: &[u8], group: &[&[Half]; GROUP]) -> [f32; GROUP] {
+        // SAFETY: as above.
+        unsafe { group_avx2::<IS_SQUARES>(a, group) }
     }
 
     pub fn int8s(a: &[u8], b: &[u8]) -> f32 {
@@ -182,6 +210,43 @@ mod avx2 {
         let pair = _mm_add_ps(half, _mm_movehl_ps(half, half));
         let one = _mm_cvtss_f32(_mm_add_ss(pair, _mm_shuffle_ps::<1>(pair, pair)));
         if done == a_uppers.len() { one } else { one + super::f32s_from::<IS_EXACT, IS_SQUARES>(a, b, done) }
+    }
+
+    #[target_feature(enable = "avx2,fma")]
+    fn group_avx2<const IS_SQUARES: bool>(a: &[u8], group: &[&[Half]; GROUP]) -> [f32; GROUP] {
+        const STEP: usize = 16;
+        let (a_uppers, a_lowers) = halves::of(a);
+        let (dim, b_lower) = (a_uppers.len(), _mm256_set1_epi16(assumed_lower(IS_SQUARES) as i16));
+        assert!(group.iter().all(|b| b.len() == dim));
+        let add = |a, b, sum| {
+            let (a, b) = (_mm256_castsi256_ps(a), _mm256_castsi256_ps(b));
+            let (a, b) = if IS_SQUARES { (_mm256_sub_ps(a, b), _mm256_sub_ps(a, b)) } else { (a, b) };
+            _mm256_fmadd_ps(a, b, sum)
+        };
+        let (mut sums, mut done) = ([_mm256_setzero_ps(); GROUP], 0);
+        while done + STEP <= dim {
+            // SAFETY: each slice has at least `dim` halves, and `STEP` halves have 32 bytes.
+            let load = |halves: &[Half]| unsafe { _mm256_loadu_si256(halves.as_ptr().add(done).cast()) };
+            let (a_upper, a_lower) = (load(a_uppers), load(a_lowers));
+            let (front, back) = (_mm256_unpacklo_epi16(a_lower, a_upper), _mm256_unpackhi_epi16(a_lower, a_upper));
+            for (sum, b) in sums.iter_mut().zip(group) {
+                let b_upper = load(b);
+                *sum = add(front, _mm256_unpacklo_epi16(b_lower, b_upper), *sum);
+                *sum = add(back, _mm256_unpackhi_epi16(b_lower, b_upper), *sum);
+            }
+            done += STEP;
+        }
+        let lanes = _mm256_hadd_ps(_mm256_hadd_ps(sums[0], sums[1]), _mm256_hadd_ps(sums[2], sums[3]));
+        let mut products = [0.0; GROUP];
+        let totals = _mm_add_ps(_mm256_castps256_ps128(lanes), _mm256_extractf128_ps::<1>(lanes));
+        // SAFETY: `products` has four floats.
+        unsafe { _mm_storeu_ps(products.as_mut_ptr(), totals) };
+        if done < dim {
+            for (product, b) in products.iter_mut().zip(group) {
+                *product += super::f32s_from::<{ super::ROUGH }, IS_SQUARES>(a, (b, b), done);
+            }
+        }
+        products
     }
 
     /// Sums of pairs of products fit into 16 bits, since no stored number is -128.
@@ -251,8 +316,11 @@ mod tests {
                     Quantization::F32 => {
                         let ((dot, rough_dot), (squares, rough_squares)) = (dot_products(), squared_differences());
                         assert_eq!(squares(&a, halves::of(&a)), 0.0);
-                        let b = halves::of(&b);
+                        let (b, mut group) = (halves::of(&b), [halves::of(&a).0; GROUP]);
+                        group[dim % GROUP] = b.0;
                         vec![
+                            (group_dot_products()(&a, &group)[dim % GROUP], f32s::<ROUGH, PRODUCTS>(&a, b)),
+                            (group_squared_differences()(&a, &group)[dim % GROUP], f32s::<ROUGH, SQUARES>(&a, b)),
                             (dot(&a, b), f32s::<EXACT, PRODUCTS>(&a, b)),
                             (rough_dot(&a, (b.0, b.0)), f32s::<ROUGH, PRODUCTS>(&a, b)),
                             (squares(&a, b), f32s::<EXACT, SQUARES>(&a, b)),

@@ -1,7 +1,7 @@
 //! Distances between vectors of floats under a metric, and the test that rejects a far vector by its upper halves alone.
 
 use super::Stored;
-use super::distance::{self, FloatProduct};
+use super::distance::{self, FloatProduct, GROUP, GroupProduct};
 use super::halves::{Half, Halves, ROUGH_ERROR};
 
 /// How distances between vectors are measured. Vector sets use `Cosine`; the other metrics need `Quantization::F32`.
@@ -21,17 +21,18 @@ pub(super) struct Measure {
     pub metric: Metric,
     pub exact: FloatProduct,
     pub rough: FloatProduct,
+    pub rough_group: GroupProduct,
     /// No stored vector is longer. Only `Metric::InnerProduct` needs this bound.
     pub length_max: f32,
 }
 
 impl Measure {
     pub fn new(metric: Metric) -> Measure {
-        let (exact, rough) = match metric {
-            Metric::L2 => distance::squared_differences(),
-            Metric::Cosine | Metric::InnerProduct => distance::dot_products(),
+        let ((exact, rough), rough_group) = match metric {
+            Metric::L2 => (distance::squared_differences(), distance::group_squared_differences()),
+            Metric::Cosine | Metric::InnerProduct => (distance::dot_products(), distance::group_dot_products()),
         };
-        Measure { metric, exact, rough, length_max: 0.0 }
+        Measure { metric, exact, rough, rough_group, length_max: 0.0 }
     }
 
     /// Never NaN. For `Metric::Cosine` it is 0 for the same direction and 2 for the opposite one.
@@ -50,7 +51,19 @@ impl Measure {
     #[inline]
     pub fn is_farther(&self, vector: &Stored, uppers: &[Half], distance: f32) -> bool {
         // The rough function ignores the values of the lower halves.
-        let rough = (self.rough)(&vector.bytes, (uppers, uppers));
+        self.proves_farther(vector, (self.rough)(&vector.bytes, (uppers, uppers)), distance)
+    }
+
+    /// As `is_farther`, with one bit for each vector of a group.
+    #[inline]
+    pub fn are_farther(&self, vector: &Stored, group: &[&[Half]; GROUP], distance: f32) -> u64 {
+        let products = (self.rough_group)(&vector.bytes, group);
+        (0..GROUP)
+            .fold(0, |bits, index| bits | u64::from(self.proves_farther(vector, products[index], distance)) << index)
+    }
+
+    #[inline(always)]
+    fn proves_farther(&self, vector: &Stored, rough: f32, distance: f32) -> bool {
         match self.metric {
             Metric::Cosine => 1.0 - rough - ROUGH_ERROR > distance,
             Metric::InnerProduct => {

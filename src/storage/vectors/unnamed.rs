@@ -1,6 +1,6 @@
 //! The vectors of a search index: without names, with a choice of metric, and with or without a vector set's graph.
 
-use super::distance::{FloatProduct, squared_differences};
+use super::distance::{FloatProduct, GROUP, squared_differences};
 use super::halves::{self, Half, Halves};
 use super::records::{RECORDS_MAX, Records};
 use super::{Filter, Kernel, Measure, Metric, Name, Near, Quantization, Shape, Stored, VectorSet, compare_ns};
@@ -121,16 +121,29 @@ impl UnnamedSet {
         distance
     }
 
-    /// Do the upper halves of an element prove that it is farther than `limit`?
-    #[inline]
-    pub fn is_farther(&self, vector: &Stored, id: u32, limit: f32) -> bool {
-        limit < f32::INFINITY && self.measure.is_farther(vector, self.uppers(id), limit)
+    /// Sets a bit for each of these elements that may be within `limit`, judging by the upper halves. Numbers that
+    /// belong to no element are ignored.
+    pub fn may_be_within(&self, vector: &Stored, ids: &[u32; 64], limit: f32) -> u64 {
+        let (len, own) = (self.len(), halves::of(&vector.bytes).0);
+        let (mut rows, mut present) = ([own; 64], 0);
+        for (index, &id) in ids.iter().enumerate().filter(|(_, id)| (**id as usize) < len) {
+            rows[index] = self.uppers(id);
+            present |= 1 << index;
+        }
+        let (groups, mut farther) = (rows.as_chunks::<GROUP>().0, 0);
+        for (index, group) in groups.iter().enumerate() {
+            groups.get(index + 1).into_iter().flatten().for_each(|row| prefetch_all(row));
+            if present >> (index * GROUP) & ((1 << GROUP) - 1) != 0 {
+                farther |= self.measure.are_farther(vector, group, limit) << (index * GROUP);
+            }
+        }
+        present & !farther
     }
 
     /// The distance, if it is at most `limit`. Only the upper halves of most farther elements are read.
     #[inline]
     pub fn distance_within(&self, vector: &Stored, id: u32, limit: f32) -> Option<f32> {
-        if self.is_farther(vector, id, limit) {
+        if limit < f32::INFINITY && self.measure.is_farther(vector, self.uppers(id), limit) {
             return None;
         }
         Some(self.distance(vector, id)).filter(|&distance| distance <= limit)
@@ -139,7 +152,7 @@ impl UnnamedSet {
     /// Requests the upper halves of an element's vector.
     #[inline]
     pub fn prefetch(&self, id: u32) {
-        self.uppers(id).as_flattened().chunks(64).for_each(|line| prefetch(line.as_ptr()));
+        prefetch_all(self.uppers(id));
     }
 
     /// Up to `ef` elements near a vector, found through the graph, nearest first.
@@ -194,7 +207,7 @@ impl UnnamedSet {
         }
     }
 
-    #[inline]
+    #[inline(always)]
     fn uppers(&self, id: u32) -> &[Half] {
         match &self.elements {
             Elements::Graph { set, .. } => halves::of(set.vectors.get(id)).0,
@@ -209,4 +222,9 @@ impl UnnamedSet {
             Elements::Flat { uppers, lowers } => (uppers.get(id), lowers.get(id)),
         }
     }
+}
+
+#[inline]
+fn prefetch_all(halves: &[Half]) {
+    halves.as_flattened().iter().step_by(64).for_each(|byte| prefetch(byte));
 }
