@@ -119,7 +119,7 @@ fn rewrite(conn: &mut Connection) {
             return;
         }
         assert!(begun.elapsed() < Duration::from_secs(60), "the rewrite does not end: {info}");
-        std::thread::yield_now();
+        crate::process::pause();
     }
 }
 

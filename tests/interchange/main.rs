@@ -202,7 +202,7 @@ fn append(kind: &Kind, requests: &data::Requests, preamble: &'static str, root: 
     text(&mut conn, &["BGREWRITEAOF"]);
     let is = |conn: &mut Connection, field: &str| text(conn, &["INFO", "persistence"]).contains(field);
     while is(&mut conn, "aof_rewrite_in_progress:1") || is(&mut conn, "aof_rewrite_scheduled:1") {
-        std::thread::yield_now();
+        process::pause();
     }
     assert!(is(&mut conn, "aof_last_bgrewrite_status:ok"), "{by}: {}", server.log());
     requests.send_half(&mut conn, 1);

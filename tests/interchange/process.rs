@@ -68,7 +68,7 @@ impl Process {
             {
                 return Some(conn);
             }
-            std::thread::yield_now();
+            pause();
         }
         panic!("a server neither answers nor ends: {}", self.log());
     }
@@ -78,7 +78,7 @@ impl Process {
         let begun = Instant::now();
         while !self.child.borrow_mut().try_wait().is_ok_and(|ended| ended.is_some()) {
             assert!(begun.elapsed() < Duration::from_secs(60), "a server does not end: {}", self.log());
-            std::thread::yield_now();
+            pause();
         }
     }
 
@@ -96,4 +96,9 @@ impl Drop for Process {
         let _ = self.child.borrow_mut().kill();
         let _ = self.child.borrow_mut().wait();
     }
+}
+
+/// Waits between two checks of a condition. A busy loop would take CPU time from the servers.
+pub fn pause() {
+    std::thread::sleep(Duration::from_millis(5));
 }

@@ -12,7 +12,7 @@ fn await_that(what: &str, mut is_so: impl FnMut() -> bool) {
     let begun = Instant::now();
     while !is_so() {
         assert!(begun.elapsed() < Duration::from_secs(30), "{what}: not within 30 seconds");
-        std::thread::yield_now();
+        crate::process::pause();
     }
 }
 
