@@ -133,12 +133,16 @@ impl VectorIndex {
     }
 
     /// Sets a bit for each of the `WINDOW` documents from `start` on that may be within `limit`. `start` is a multiple of `WINDOW`.
-    fn may_be_within(&self, probe: &Probe, start: u32, limit: f64) -> u64 {
+    fn may_be_within(&self, probe: &Probe, start: u32, limit: f64, budget: &mut Budget) -> u64 {
+        budget.spend(WINDOW);
         let Some(Some(page)) = self.first.pages.get(start as usize / PAGE_LEN) else { return 0 };
         let ids = &page.as_chunks::<WINDOW>().0[start as usize % PAGE_LEN / WINDOW];
         let is_single_valued = self.next.allocated == 0;
         match probe.0.as_ref().filter(|_| is_single_valued && limit < f64::INFINITY) {
-            Some(vector) => self.set.may_be_within(vector, ids, limit as f32),
+            Some(vector) => {
+                budget.spend(WINDOW * self.set.compare_ns());
+                self.set.may_be_within(vector, ids, limit as f32)
+            }
             None => ids.iter().rfold(0, |bits, &id| bits << 1 | u64::from(id != NONE)),
         }
     }

@@ -50,8 +50,14 @@ pub struct Nearest {
 
 #[derive(Clone, Copy)]
 enum Phase {
-    Graph { ef: usize },
-    Scan { next_doc: u32 },
+    Graph {
+        ef: usize,
+    },
+    /// `remaining` has a bit for each document of the window that is still to be compared. None before the rough pass.
+    Scan {
+        start: u32,
+        remaining: Option<u64>,
+    },
     Sort,
 }
 
@@ -66,7 +72,7 @@ impl Nearest {
     pub fn new(index: &VectorIndex, probe: Probe, k: usize, ef: Option<usize>) -> Nearest {
         let phase = match index.spec.algorithm {
             _ if k == 0 => Phase::Sort,
-            Algorithm::Flat => Phase::Scan { next_doc: 0 },
+            Algorithm::Flat => Phase::Scan { start: 0, remaining: None },
             Algorithm::Hnsw { ef_runtime, .. } => {
                 Phase::Graph { ef: ef.unwrap_or(ef_runtime).max(k.saturating_mul(index.vectors_per_document())) }
             }
@@ -100,7 +106,7 @@ impl Nearest {
                         return Some(results);
                     }
                 }
-                Phase::Scan { next_doc } => self.scan(index, next_doc, accepts, budget),
+                Phase::Scan { start, remaining } => self.scan(index, start, remaining, accepts, budget),
                 Phase::Sort => return self.sort(index, accepts, budget),
             }
             if budget.is_spent() {
@@ -117,7 +123,7 @@ impl Nearest {
         accepts: &mut Accepts<'_>,
         budget: &mut Budget,
     ) -> Option<Vec<(u32, f64)>> {
-        self.phase = Phase::Scan { next_doc: 0 };
+        self.phase = Phase::Scan { start: 0, remaining: None };
         let vector = self.probe.0.as_ref().filter(|_| ef <= GRAPH_EF_MAX && index.set.len() > ef * SCANNED_PER_EF)?;
         let (effort, mut offered) = (OFFERED_MAX.min(index.set.len() / OFFERED_SHARE_MAX), 0);
         let mut filter_budget = Budget(GRAPH_FILTER_NS_MAX);
@@ -154,19 +160,25 @@ impl Nearest {
         Some(candidates.iter().take(self.k).map(|candidate| (candidate.doc, candidate.distance)).collect())
     }
 
-    /// Scans the rest of the window that `from` is in, or as much of it as the budget allows.
-    fn scan(&mut self, index: &VectorIndex, from: u32, accepts: &mut Accepts<'_>, budget: &mut Budget) {
-        let (start, compare_ns) = (from - from % WINDOW as u32, index.compare_ns());
+    /// Scans the rest of a window, or as much of it as the budget allows.
+    fn scan(
+        &mut self,
+        index: &VectorIndex,
+        start: u32,
+        remaining: Option<u64>,
+        accepts: &mut Accepts<'_>,
+        budget: &mut Budget,
+    ) {
+        let compare_ns = index.compare_ns();
         // The test that rejects more documents comes first.
         let filters_first = self.rejected > self.accepted;
         let limit = if filters_first { f64::INFINITY } else { self.limit() };
-        let mut docs = index.may_be_within(&self.probe, start, limit) & u64::MAX << (from - start);
-        budget.spend(WINDOW * if limit < f64::INFINITY { compare_ns } else { 1 });
+        let mut docs = remaining.unwrap_or_else(|| index.may_be_within(&self.probe, start, limit, budget));
         while docs != 0 {
             let doc = start + docs.trailing_zeros();
             docs &= docs - 1;
             budget.spend(ACCEPT_NS);
-            if !filters_first || self.count(accepts(doc, budget)) {
+            if index.contains(doc) && (!filters_first || self.count(accepts(doc, budget))) {
                 budget.spend(compare_ns);
                 if let Some(distance) = index.distance_within(&self.probe, doc, self.limit())
                     && (filters_first || self.count(accepts(doc, budget)))
@@ -179,12 +191,12 @@ impl Nearest {
                 }
             }
             if docs != 0 && budget.is_spent() {
-                self.phase = Phase::Scan { next_doc: doc + 1 };
+                self.phase = Phase::Scan { start, remaining: Some(docs) };
                 return;
             }
         }
-        let next_doc = start.checked_add(WINDOW as u32).filter(|&doc| (doc as usize) < index.first.end());
-        self.phase = next_doc.map_or(Phase::Sort, |next_doc| Phase::Scan { next_doc });
+        let next = start.checked_add(WINDOW as u32).filter(|&doc| (doc as usize) < index.first.end());
+        self.phase = next.map_or(Phase::Sort, |start| Phase::Scan { start, remaining: None });
     }
 
     /// The number of candidates that a scan keeps.

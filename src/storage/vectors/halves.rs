@@ -16,7 +16,7 @@ pub(super) type Halves<'a> = (&'a [Half], &'a [Half]);
 /// The lower half that is nearest to all others.
 pub(super) const MIDDLE: u16 = 0x8000;
 /// By how much a product from upper halves alone is off at most, with room for rounding.
-pub(super) const ROUGH_ERROR: f32 = 1.05 / 256.0;
+pub(super) const ROUGH_ERROR: f32 = 1.08 / 256.0;
 
 /// The bytes that keep these components.
 pub(super) fn split(components: impl ExactSizeIterator<Item = f32>) -> Vec<u8> {
