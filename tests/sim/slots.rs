@@ -329,3 +329,15 @@ fn what_was_acknowledged_survives_moves_of_slots_and_faults_at_once() {
     println!("{ends:?}");
     assert!(ends.contains_key("success") || ends.values().sum::<u32>() < 10, "{ends:?}");
 }
+
+#[test]
+fn a_source_cannot_start_the_migration_of_a_canceled_import() {
+    let mut world = World::new(1, 6, CONFIG);
+    make_cluster(&mut world);
+    let source = ask(&mut world, 0, &["CLUSTER", "MYID"]).expect("an ID");
+    world.pause(0, 100);
+    let task = ask(&mut world, 1, &["CLUSTER", "MIGRATION", "IMPORT", "0", "0"]).expect("a task");
+    assert_eq!(ask(&mut world, 1, &["CLUSTER", "MIGRATION", "CANCEL", "ALL"]).as_deref(), Some(":1"));
+    let establish = ["CLUSTER", "SYNCSLOTS", "ESTABLISH", "SOURCE", &source, "NAME", &task, "SLOTSRANGE", "0", "0"];
+    assert_eq!(ask(&mut world, 1, &establish).as_deref(), Some("-ERR The migration was canceled on the target"));
+}

@@ -166,8 +166,8 @@ impl<'a> Repair<'a> {
         }
         let Some(target) = self.target else { return Ok(()) };
         client.call(&target.address, &["CLUSTER", "SETSLOT", slot, "IMPORTING", owner.id()]).await?;
-        client.call(&owner.address, &["CLUSTER", "SETSLOT", slot, "MIGRATING", target.id()]).await?;
         let mut connection = session.transfer_connection(&owner.address).await?;
+        connection.call(&["CLUSTER", "SETSLOT", slot, "MIGRATING", target.id()]).await?;
         let (host, port) = (target.address.host.as_bytes(), target.address.port.to_string());
         for (db, _) in client.fields(&owner.address, &["INFO", "keyspace"]).await?.databases() {
             connection.call(&["SELECT", db]).await?;

@@ -239,7 +239,8 @@ async fn migrate(session: &Session<'_>, source: &Node, target: &Node, slots: &Sl
             [&["CLUSTER", "MIGRATESLOTS", "SLOTSRANGE"], &bounds[..], &["NODE", target.id()]].concat(),
         )
     };
-    client.call(&driver.address, &command).await?;
+    // A search query can postpone this command.
+    session.transfer_connection(&driver.address).await?.call(&command).await?;
     // The nodes abort a stalled migration after repl-timeout, so only the time after its end is limited.
     let mut deadline = Deadline::after(1);
     loop {

@@ -147,6 +147,11 @@ pub fn establish(
     if proposal.slots.iter().any(|slot| server.keyspace.arrival_of(slot).is_some()) {
         return Err(CommandError::err("Slot is already being imported on the target by a different migration"));
     }
+    // The source may have received the request for a task before the task was canceled here.
+    let is_canceled_task = |about: &&SlotMove| about.retries.is_some() && about.state == MoveState::Cancelled;
+    if server.slot_moves.ended.iter().filter(is_canceled_task).any(|about| about.is_named(&proposal.name)) {
+        return Err(CommandError::err("The migration was canceled on the target"));
+    }
     // Keys that lay here when the slots last left would be taken for those that come.
     export::end_leftovers(server);
     export::follow_flushes(server);
