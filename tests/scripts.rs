@@ -19,6 +19,20 @@ fn the_benchmark_package_passes_its_tests() {
 }
 
 #[test]
+fn a_full_cluster_keeps_its_hit_ratio_through_routine_operations() {
+    let python = environment::text("RUSSET_TEST_PYTHON").unwrap_or_else(|| "python3".to_owned());
+    let mut command = Command::new(python);
+    command.args(["-m", "russet_bench", "full-cluster", "--megabytes=24", "--rate=4000", "--rounds=1"]);
+    command.args(["--server", concat!("Russet=", env!("CARGO_BIN_EXE_russet"))]);
+    let (passed, output) = run(command.current_dir(format!("{ROOT}/benches")));
+    if output.contains("package index is missing") {
+        return environment::skip("Debian's package index is missing; `apt-get update` downloads it");
+    }
+    assert!(passed, "{output}");
+    assert!(output.contains("| overall: refused writes | 0 "), "{output}");
+}
+
+#[test]
 fn a_skip_is_listed_and_can_fail_the_run() {
     if let Some(path) = environment::text(EXAMPLE) {
         return assert_eq!(environment::reference_server(EXAMPLE).is_none(), path.is_empty());

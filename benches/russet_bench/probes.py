@@ -37,18 +37,27 @@ def used_memory(server: Server) -> int:
     return int(server.client.info("memory")["used_memory"])
 
 
+def evicted_keys(server: Server) -> int:
+    return int(server.client.info("stats")["evicted_keys"])
+
+
 def resident_bytes(server: Server) -> int:
     return _proc_bytes(server.process.pid, "status", "VmRSS:")
+
+
+def resident_bytes_with_children(server: Server) -> int:
+    """Cheap enough to poll: it reads the PSS only while the server has a child."""
+    return proportional_bytes(server) if _children(server.process.pid) else resident_bytes(server)
 
 
 def proportional_bytes(server: Server) -> int:
     """PSS of the server and its children, in which pages shared after a fork count once. Briefly blocks the server."""
     pid = server.process.pid
     total = _proc_bytes(pid, "smaps_rollup", "Pss:")
-    for child in Path(f"/proc/{pid}/task/{pid}/children").read_text().split():
+    for child in _children(pid):
         # The child may have exited.
         with suppress(OSError):
-            total += _proc_bytes(int(child), "smaps_rollup", "Pss:")
+            total += _proc_bytes(child, "smaps_rollup", "Pss:")
     return total
 
 
@@ -69,6 +78,10 @@ def stall_counters(server: Server) -> Sample:
             if value.isdigit():
                 sample[Metric(f"`{field}` {name}".rstrip(), 0)] = int(value)
     return sample
+
+
+def _children(pid: int) -> list[int]:
+    return [int(child) for child in Path(f"/proc/{pid}/task/{pid}/children").read_text().split()]
 
 
 def _proc_bytes(pid: int, file: str, field: str) -> int:

@@ -10,6 +10,7 @@ DOCUMENTED = [
     "backup --binary p --megabytes 9",
     "caching --clients 9 --scale 0.5 --program p --redis r",
     "defrag --binary p --megabytes 9 --kind hash --load --option hz=9",
+    "full-cluster --server a=p --server b=q --megabytes 24 --rate 4000 --seed 2",
     "full-sync --server a=p --keys 9 --readers 2 --preload l",
     "hits a=p b=q --policies allkeys-lru --shapes zipf,once --requests 1000",
     "http-endpoint --binary p --keys 9 --clients 9",
