@@ -245,7 +245,7 @@ test("one user's unread replies and unfinished requests neither evict keys nor s
   } finally {
     for (const socket of sockets) socket.destroy();
   }
-  await eventually(async () => assert.match(await node.cli("INFO memory"), /mem_not_counted_for_evict:0/));
+  await eventually(async () => assert.match(await node.cli("INFO memory"), /mem_account_http:used=0,/));
   assert.equal(await node.cli("DBSIZE"), "1001");
 });
 

@@ -80,7 +80,7 @@ groups:
           description: A failover could lose these writes. Check the replica's CPU and network.
       - alert: RussetMemoryNearlyFull
         expr: >-
-          redis_memory_used_bytes / (redis_memory_max_bytes > 0) > 0.9
+          (redis_memory_used_bytes - redis_mem_not_counted_for_eviction_bytes) / (redis_memory_max_bytes > 0) > 0.9
           and on (job, instance) redis_instance_info{maxmemory_policy="noeviction"}
         for: 5m
         labels: { severity: warning }

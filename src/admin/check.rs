@@ -274,8 +274,8 @@ impl Checker<'_> {
             self.add(impact, "persistence", format!("{address} reports {field}:err"), remedy);
         }
         if info.text("maxmemory_policy") == "noeviction"
-            && let Some(percent @ 90..) =
-                info.number("used_memory").saturating_mul(100).checked_div(info.number("maxmemory"))
+            && let counted = info.number("used_memory").saturating_sub(info.number("mem_not_counted_for_evict"))
+            && let Some(percent @ 90..) = counted.saturating_mul(100).checked_div(info.number("maxmemory"))
         {
             let message = format!("{address} uses {percent} % of maxmemory and cannot evict");
             self.add(Warning, "memory", message, "Raise maxmemory, set maxmemory-policy, or add a shard.");

@@ -64,6 +64,16 @@ pub trait Host {
     /// Facts about the process.
     fn process_facts(&mut self) -> ProcessFacts;
 
+    /// The lower of the machine's memory and the limit of the process's cgroup, in bytes. Zero if unknown.
+    fn memory_limit(&mut self) -> usize {
+        self.process_facts().total_memory
+    }
+
+    /// Resident memory without the pages of files, which the kernel can reclaim. Zero if unknown.
+    fn anonymous_memory(&mut self) -> usize {
+        self.process_facts().rss
+    }
+
     /// Stops the whole server for a while (DEBUG SLEEP).
     fn sleep_us(&mut self, us: u64);
 

@@ -2,6 +2,7 @@
 //! Deliberately absent: IO, clocks, anything that
 //! knows of Redis commands. Everybody calls it.
 
+pub mod account;
 pub mod bits;
 pub mod crc;
 pub mod disk;

@@ -1,6 +1,7 @@
 //! What the table says of one directive, and the macro that turns the table into a struct with typed fields.
 
-use super::setting::{Line, Origin, Shape};
+use super::setting::{Line, Origin, Setting, Shape};
+use super::special::MemoryOrPercent;
 use super::table::{Config, DIRECTIVES};
 
 /// When and by whom a directive may be changed, and who may see it.
@@ -77,6 +78,17 @@ impl Directive {
 
     /// Sets the field from words. On an error the field is unspecified: work on a copy.
     pub fn read(&self, config: &mut Config, words: &[&[u8]], origin: Origin) -> Result<(), String> {
+        if self.takes_share() {
+            config.maxmemory_percent = 0;
+            if words.iter().any(|word| word.ends_with(b"%")) {
+                let mut share = MemoryOrPercent::Bytes(0);
+                share.read(words, &Shape::MemoryOrPercent, origin)?;
+                // The server computes the bytes, since only it knows its limit.
+                config.maxmemory = 0;
+                config.maxmemory_percent = share.bytes(100) as u8;
+                return Ok(());
+            }
+        }
         (self.read)(config, words, &self.shape, origin)
     }
 
@@ -87,6 +99,9 @@ impl Directive {
 
     /// The lines that a file needs for this value; `default` is what the server does without them.
     pub fn lines(&self, config: &Config, default: &Config) -> Vec<Line> {
+        if self.takes_share() && config.maxmemory_percent > 0 {
+            return vec![Line { words: format!("{}%", config.maxmemory_percent).into_bytes(), is_forced: true }];
+        }
         (self.lines)(config, default, &self.shape)
     }
 
@@ -112,7 +127,11 @@ impl Directive {
 
     /// Whether both configurations agree on this directive.
     pub fn is_equal(&self, one: &Config, other: &Config) -> bool {
-        (self.is_equal)(one, other)
+        (self.is_equal)(one, other) && (!self.takes_share() || one.maxmemory_percent == other.maxmemory_percent)
+    }
+
+    fn takes_share(&self) -> bool {
+        matches!(self.shape, Shape::MemoryOrShareOfProcess)
     }
 }
 
@@ -134,11 +153,13 @@ macro_rules! directives {
                 #[doc = $doc]
                 pub $field: $type,
             )*)*
+            /// The percentage from which `maxmemory` is computed; zero if it was given in bytes.
+            pub maxmemory_percent: u8,
         }
 
         impl Default for Config {
             fn default() -> Config {
-                Config { $($($field: $default,)*)* }
+                Config { $($($field: $default,)*)* maxmemory_percent: 0 }
             }
         }
 

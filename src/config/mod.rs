@@ -23,6 +23,9 @@ pub use setting::{Line, Origin, Setting, Shape, Text};
 pub use special::*;
 pub use table::{Config, DIRECTIVES};
 
+/// The default of `active-defrag-ignore-bytes`.
+pub const DEFRAG_IGNORE_BYTES_DEFAULT: u64 = 100 << 20;
+
 /// A shorter secret could be guessed from one recorded handshake.
 const BUS_SECRET_BYTES_MIN: usize = 16;
 

@@ -76,6 +76,9 @@ fn takes(shape: &Shape) -> String {
         }
         Shape::Memory { .. } => "A size, such as 4096 or 64mb.".to_owned(),
         Shape::MemoryOrPercent => "A size, such as 64mb, or a percentage, such as 5%.".to_owned(),
+        Shape::MemoryOrShareOfProcess => {
+            "A size, such as 2gb, or a percentage of the container's or machine's memory, such as 75%.".to_owned()
+        }
         Shape::Words(grammar) => format!("Takes {grammar}."),
         _ => String::new(),
     }

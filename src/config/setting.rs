@@ -36,6 +36,8 @@ pub enum Shape {
     },
     /// Bytes, or a percentage of maxmemory.
     MemoryOrPercent,
+    /// Bytes, or a percentage of the process's memory limit. Only `maxmemory` has this shape.
+    MemoryOrShareOfProcess,
     /// Permission bits in octal.
     Octal {
         /// Greatest value.
@@ -128,7 +130,7 @@ macro_rules! number_settings {
 
             fn lines(&self, default: &Self, shape: &Shape) -> Vec<Line> {
                 let words = match shape {
-                    Shape::Memory { .. } => format_memory(*self as i64).into_bytes(),
+                    Shape::Memory { .. } | Shape::MemoryOrShareOfProcess => format_memory(*self as i64).into_bytes(),
                     _ => self.show(shape),
                 };
                 vec![Line { words, is_forced: self != default }]
@@ -148,6 +150,9 @@ number_settings! {
 /// Reads a number and holds it against its bounds. Unsigned fields word a negative value differently.
 fn read_number(word: &[u8], shape: &Shape, is_unsigned: bool) -> Result<i64, String> {
     let (value, min, max) = match *shape {
+        Shape::MemoryOrShareOfProcess => {
+            return read_number(word, &Shape::Memory { min: 0, max: i64::MAX }, is_unsigned);
+        }
         // Redis reads no digits as zero here.
         Shape::Memory { min, max } if word.is_empty() => (0, min, max),
         Shape::Memory { min, max } => match parse_memory(word) {

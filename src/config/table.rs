@@ -217,8 +217,12 @@ directives! {
         "acl-pubsub-default" => acl_pubsub_default: AclPubsubDefault = AclPubsubDefault::ResetChannels, MODIFIABLE;
     }
     section "Memory" {
-        /// Memory limit, above which maxmemory-policy applies (0 is no limit).
-        "maxmemory" => maxmemory: u64 = 0, MODIFIABLE, memory(0, LONG_MAX);
+        /// Limit of the data, above which maxmemory-policy applies (0 is no limit).
+        "maxmemory" => maxmemory: u64 = 0, MODIFIABLE, Shape::MemoryOrShareOfProcess;
+        /// Budget for buffers and snapshots beyond maxmemory (0 is 64 MB or 10 % of maxmemory, whichever is more).
+        "working-memory" => working_memory: u64 = 0, MODIFIABLE, memory(0, LONG_MAX);
+        /// Limit of the whole process, if it is lower than that of the machine and the cgroup (0 is no further limit).
+        "process-memory-limit" => process_memory_limit: u64 = 0, MODIFIABLE, memory(0, LONG_MAX);
         /// Eviction policy at the memory limit.
         "maxmemory-policy" => maxmemory_policy: MaxmemoryPolicy = MaxmemoryPolicy::NoEviction, MODIFIABLE;
         /// Number of keys sampled for each eviction.
@@ -270,7 +274,7 @@ directives! {
         /// Enable active defragmentation.
         "activedefrag" => activedefrag: bool = true, MODIFIABLE;
         /// Minimum fragmented memory at which defragmentation starts.
-        "active-defrag-ignore-bytes" => active_defrag_ignore_bytes: u64 = 100 << 20, MODIFIABLE, memory(1, LONG_MAX);
+        "active-defrag-ignore-bytes" => active_defrag_ignore_bytes: u64 = super::DEFRAG_IGNORE_BYTES_DEFAULT, MODIFIABLE, memory(1, LONG_MAX);
         /// Fragmentation percentage at which defragmentation starts.
         "active-defrag-threshold-lower" => active_defrag_threshold_lower: i32 = 10, MODIFIABLE, int(0, 1000);
         /// Fragmentation percentage at which defragmentation uses maximum effort.

@@ -10,7 +10,7 @@ use crate::server::client::tracking;
 use crate::server::{Client, ClientFlags, CommandId, Server, permission};
 use crate::spec::{CommandInfo, Flags};
 
-use super::{deliver, memory, migration_gates, quorum_gate, redirect, script};
+use super::{backpressure, deliver, memory, migration_gates, quorum_gate, redirect, script};
 
 /// The result of the gates.
 pub(super) enum Verdict {
@@ -67,7 +67,7 @@ fn is_usual(server: &mut Server, place: u32, info: &CommandInfo) -> bool {
     client.flags.of(LOOKED_AT) == ClientFlags::AUTHENTICATED
         && client.subscriptions.is_none()
         && !info.flags.has(Flags::ADMIN)
-        && server.config.maxmemory == 0
+        && !server.memory.is_gated
         && server.tracking.clients == 0
         && server.scripting.parked.is_none()
         && server.persistence.loading.is_none()
@@ -127,8 +127,8 @@ fn check_each(server: &mut Server, place: u32, id: CommandId, argv: &[&[u8]]) ->
         return verdict;
     }
     // Nothing is evicted while a script is parked: the script, or the transaction around it, may have seen the keys.
-    if server.config.maxmemory > 0 && server.scripting.parked.is_none() {
-        server.eviction.is_exhausted = memory::make_room(server) == memory::Room::None;
+    if server.memory.data_limit > 0 && server.scripting.parked.is_none() {
+        server.eviction.is_exhausted = memory::make_room_for(server, Some(place)) == memory::Room::None;
         if server.eviction.is_exhausted && is_of_kind(server, place, id, argv, Flags::DENYOOM) {
             return Verdict::Refuse(CommandError::coded("OOM command not allowed when used memory > 'maxmemory'."));
         }
@@ -188,6 +188,9 @@ fn check_each(server: &mut Server, place: u32, id: CommandId, argv: &[&[u8]]) ->
         return Verdict::Postpone;
     }
     if server.slot_moves.is_handing_over() && migration_gates::must_wait(server, place, id, argv) {
+        return Verdict::Postpone;
+    }
+    if server.memory.delays_writers() && backpressure::delays_write(server, place, id, argv) {
         return Verdict::Postpone;
     }
     if in_multi && !NEVER_QUEUED.contains(&info.name) {

@@ -2,7 +2,7 @@
 //! back: when entries move together (`activedefrag`).
 
 use crate::base::time::MonoTime;
-use crate::config::{Config, MaxmemoryPolicy};
+use crate::config::{Config, DEFRAG_IGNORE_BYTES_DEFAULT, MaxmemoryPolicy};
 use crate::keyspace::evict::{EvictionPolicy, VictimOrder};
 use crate::server::{ClientFlags, ClientId, Server};
 use crate::storage::alloc;
@@ -20,6 +20,8 @@ fn slice_us(tenacity: i32) -> u64 {
 /// Microseconds until the allocator is asked again whether moving entries is worth it: usually, and when that was no use.
 const DEFRAG_LOOK_US: u64 = 1_000_000;
 const DEFRAG_REST_US: u64 = 60_000_000;
+/// The allocator's partly used slabs waste about this much in any process.
+const DEFRAG_IGNORE_BYTES_MIN: u64 = 8 << 20;
 /// Steps of moving between two looks at the clock.
 const DEFRAG_STEPS: usize = 2;
 /// A server that works for more microseconds of a second than this is busy, and spends no more than so many percent of its time on
@@ -58,15 +60,30 @@ pub fn eviction_policy(server: &Server) -> Option<EvictionPolicy> {
     Some(EvictionPolicy { order, volatile_only, samples: server.config.maxmemory_samples.max(1) as usize })
 }
 
-/// Evicts until memory is below `maxmemory`, or for a slice of time. The commands of a turn share one slice for what was
-/// left over before; beside it, each evicts as much as was added since the last of them, so that what is left over does not
-/// grow. While a file is loaded nothing is evicted: a later command of the file would make a key anew that was there.
+/// Evicts until the data are within their limit, or for a slice of time. The commands of a turn share one slice for what
+/// was left over before; beside it, each evicts as much as was added since the last of them, so that what is left over does
+/// not grow. While a file is loaded nothing is evicted: a later command of the file would create a key again.
 pub fn make_room(server: &mut Server) -> Room {
-    let limit = server.config.maxmemory as usize;
+    make_room_for(server, None)
+}
+
+/// As `make_room`, before a request of this client, whose earlier replies may not be counted yet.
+#[inline]
+pub(super) fn make_room_for(server: &mut Server, client: Option<u32>) -> Room {
+    if alloc::used_memory() <= server.eviction.safe_below && server.eviction.left_over == 0 {
+        return Room::Enough;
+    }
+    client.into_iter().for_each(|place| server.clients.recount_output(place));
+    evict(server)
+}
+
+fn evict(server: &mut Server) -> Room {
+    let limit = server.memory.data_limit;
     // The master decides for its replicas.
     let is_spared =
         server.persistence.loading.is_some() || (server.is_replica() && server.config.replica_ignore_maxmemory);
-    if limit == 0 || is_spared || counted_memory(server) <= limit {
+    let mut used = if limit == 0 || is_spared { Counted::default() } else { count(server) };
+    if used.bytes <= limit {
         note_left_over(server, 0);
         return Room::Enough;
     }
@@ -75,11 +92,7 @@ pub fn make_room(server: &mut Server) -> Room {
     let before = server.eviction;
     let mut evicted = 0u32;
     let room = loop {
-        let used = counted_memory(server);
-        if used <= limit {
-            break Room::Enough;
-        }
-        let is_old_excess = used <= before.left_over;
+        let is_old_excess = used.bytes <= before.left_over;
         if is_old_excess && before.spent_us > slice_us / 2 {
             break Room::Coming;
         }
@@ -91,21 +104,39 @@ pub fn make_room(server: &mut Server) -> Room {
             }
         }
         if !evict_one(server, policy, limit) {
-            // What another thread is about to free counts for the room to come.
-            let freeing = server.keyspace.garbage.pending() > 0;
-            break if freeing { Room::Coming } else { Room::None };
+            // Only the data cause OOM errors. The size of a value that another thread is freeing is an estimate.
+            break match used.data > limit {
+                false => Room::Enough,
+                true if server.keyspace.garbage.pending() > 0 => Room::Coming,
+                true => Room::None,
+            };
         }
-        // What the eviction left to be told takes memory itself, sometimes more than the key did. It is on its way out with
-        // the end of the turn: were it counted before that, keys would be evicted for the news of keys.
-        let untold = server.used_memory();
         super::deliver::after_command(server);
-        server.eviction.told_bytes += server.used_memory().saturating_sub(untold);
         evicted += 1;
+        used = count(server);
+        if used.bytes <= limit {
+            break Room::Enough;
+        }
     };
     server.eviction.spent_us += server.host.mono_us() - start;
-    let left_over = if room == Room::Coming { counted_memory(server) } else { 0 };
-    note_left_over(server, left_over);
+    note_left_over(server, if room == Room::Coming { used.bytes } else { 0 });
     room
+}
+
+/// The memory that eviction keeps within the limit.
+#[derive(Clone, Copy, Default)]
+struct Counted {
+    data: usize,
+    /// The data, and the working memory that displaces them.
+    bytes: usize,
+}
+
+fn count(server: &mut Server) -> Counted {
+    let usage = server.memory_usage();
+    let displacing = server.displacing_bytes(&usage);
+    server.eviction.safe_below = server.memory.data_limit.saturating_add(usage.working - displacing);
+    server.keyspace.working_memory = usage.working;
+    Counted { data: usage.data, bytes: usage.data + displacing }
 }
 
 /// Evicts a key, or a record of the lease table if that table exceeds its share of `limit` or no key may be evicted.
@@ -128,17 +159,19 @@ pub fn renew_access(server: &mut Server) {
 /// Moves entries out of nearly empty pages for a slice of time, where `activedefrag` asks for it and it is worth it.
 pub fn defragment(server: &mut Server) {
     let now = server.now.mono.0;
+    let defrag = &server.keyspace.defrag;
+    if defrag.running_percent == 0 && (!server.config.activedefrag || now < defrag.look_at_us) {
+        return;
+    }
+    let ignored_bytes = defrag_ignored_bytes(server);
     let defrag = &mut server.keyspace.defrag;
     if defrag.running_percent == 0 {
-        if !server.config.activedefrag || now < defrag.look_at_us {
-            return;
-        }
         defrag.look_at_us = now + DEFRAG_LOOK_US;
         // So little memory cannot hold what would be worth it, and asking the allocator costs some microseconds.
-        if (server.stats.peak_memory as u64) < server.config.active_defrag_ignore_bytes {
+        if (server.stats.peak_memory as u64) < ignored_bytes {
             return;
         }
-        defrag.running_percent = defrag_percent(&server.config);
+        defrag.running_percent = defrag_percent(&server.config, ignored_bytes);
         defrag.before_walk = (defrag.mover.moved, defrag.mover.stayed);
         defrag.since_us = now;
     }
@@ -149,7 +182,7 @@ pub fn defragment(server: &mut Server) {
     if now >= defrag.look_at_us {
         // Pages may have become much emptier since the walk began.
         defrag.look_at_us = now + DEFRAG_LOOK_US;
-        defrag.running_percent = defrag.running_percent.max(defrag_percent(&server.config));
+        defrag.running_percent = defrag.running_percent.max(defrag_percent(&server.config, ignored_bytes));
     }
     let start = server.host.mono_us();
     let slice_us = server.config.active_defrag_cycle_us.max(0) as u64;
@@ -176,7 +209,7 @@ pub fn defragment(server: &mut Server) {
     let (moved, stayed) = (counts.0 - before.0, counts.1 - before.1);
     let is_fruitless = moved * 100 <= moved + stayed;
     defrag.running_percent =
-        if is_fruitless || !server.config.activedefrag { 0 } else { defrag_percent(&server.config) };
+        if is_fruitless || !server.config.activedefrag { 0 } else { defrag_percent(&server.config, ignored_bytes) };
     if defrag.running_percent == 0 {
         defrag.total_us += now - defrag.since_us;
         // Where there were no keys it says nothing of those to come.
@@ -190,14 +223,24 @@ pub fn defragments_at(server: &Server) -> Option<MonoTime> {
     is_running.then_some(MonoTime(server.keyspace.defrag.next_at_us))
 }
 
+/// The fragmentation that is never worth removing. The default suits large servers, so a smaller limit lowers it.
+fn defrag_ignored_bytes(server: &Server) -> u64 {
+    let configured = server.config.active_defrag_ignore_bytes;
+    let limits = [server.memory.data_limit, server.memory.process_limit].into_iter().filter(|&limit| limit > 0);
+    match limits.min().filter(|_| configured == DEFRAG_IGNORE_BYTES_DEFAULT) {
+        Some(limit) => (limit as u64 / 10).clamp(DEFRAG_IGNORE_BYTES_MIN, configured),
+        None => configured,
+    }
+}
+
 /// The share of time to be spent on moving entries, in percent; zero if too little memory is wasted.
-fn defrag_percent(config: &Config) -> u32 {
+fn defrag_percent(config: &Config, ignored_bytes: u64) -> u32 {
     let stats = alloc::allocator_stats();
     let wasted = stats.active.saturating_sub(stats.allocated);
     let percent = wasted.saturating_mul(100) / stats.allocated.max(1);
     let [lower, upper] =
         [config.active_defrag_threshold_lower, config.active_defrag_threshold_upper].map(|percent| percent as usize);
-    if (wasted as u64) < config.active_defrag_ignore_bytes || percent < lower {
+    if (wasted as u64) < ignored_bytes || percent < lower {
         return 0;
     }
     let (least, most) = (config.active_defrag_cycle_min as usize, config.active_defrag_cycle_max as usize);
@@ -208,12 +251,7 @@ fn defrag_percent(config: &Config) -> u32 {
 /// Was there no room when the request in hand came? Nothing is evicted while it is executed: what a transaction or a script has seen
 /// stays, and what it began is not refused in its middle.
 pub fn is_exhausted(server: &Server) -> bool {
-    server.config.maxmemory > 0 && server.eviction.is_exhausted
-}
-
-/// The memory that eviction keeps within bounds. What waits for slow replicas is no data: evicting would add to it.
-fn counted_memory(server: &Server) -> usize {
-    server.used_memory().saturating_sub(server.eviction.told_bytes + server.mem_not_counted_for_evict())
+    server.memory.data_limit > 0 && server.eviction.is_exhausted
 }
 
 /// Notes how much memory was in use when eviction stopped above `maxmemory`, and since when it does.
@@ -261,6 +299,7 @@ pub fn evict_clients(server: &mut Server) {
 
 /// Brings the sum of client memory up to date with one client.
 pub fn count_client(server: &mut Server, place: u32) {
+    server.clients.recount(place);
     if let Some(client) = server.clients.at(place) {
         let bytes = if client.is_gone() { 0 } else { client.memory_bytes() };
         server.client_memory = server.client_memory + bytes - client.counted_memory;

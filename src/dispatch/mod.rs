@@ -1,6 +1,7 @@
 //! From a request to its effects: find the command, pass the gates in Redis's order, call the handler, deliver the
 //! effects. Deliberately absent: what commands do (`commands`), bytes of the wire (`resp`), sockets. Called by `node`.
 
+pub mod backpressure;
 pub mod call;
 pub mod deliver;
 pub mod gates;
@@ -28,6 +29,7 @@ use crate::server::context::BigArg;
 use crate::server::table::CommandEntry;
 use crate::server::{ClientFlags, CommandId, Server, ShutdownRequest};
 use crate::spec::Flags;
+use crate::storage::alloc::good_size;
 
 /// What the connection does after a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -119,8 +121,11 @@ fn execute(server: &mut Server, place: u32, argv: &[&[u8]], bigs: &[BigArg]) -> 
 
 /// Does the client take further requests?
 pub(crate) fn flow_of(server: &mut Server, place: u32) -> Flow {
-    let stopped =
-        ClientFlags::CLOSING.or(ClientFlags::CLOSE_AFTER_REPLY).or(ClientFlags::BLOCKED).or(ClientFlags::SCRIPT);
+    let stopped = ClientFlags::CLOSING
+        .or(ClientFlags::CLOSE_AFTER_REPLY)
+        .or(ClientFlags::BLOCKED)
+        .or(ClientFlags::SCRIPT)
+        .or(ClientFlags::OUTPUT_PAUSED);
     match server.clients.at(place) {
         Some(client) if !client.flags.has(stopped) => Flow::Next,
         _ => Flow::Stop,
@@ -234,6 +239,7 @@ fn queue(server: &mut Server, place: u32, id: CommandId, argv: &[&[u8]]) -> Flow
     if !client.flags.has(ClientFlags::DIRTY_EXEC.or(ClientFlags::DIRTY_CAS)) {
         let multi = client.multi.get_or_insert_default();
         multi.bytes += argv.iter().map(|arg| arg.len() + 24).sum::<usize>();
+        multi.allocated += argv.iter().map(|arg| good_size(arg.len())).sum::<usize>() + good_size(24 * argv.len());
         multi.queue.push(QueuedCommand { id, argv: argv.iter().map(|arg| arg.to_vec()).collect() });
     }
     if !client.flags.has(ClientFlags::REPLY_OFF.or(ClientFlags::REPLY_SKIP)) {

@@ -92,7 +92,9 @@ fn replace_all(server: &mut Server, libraries: Libraries, engine: Option<Box<Eng
     let scripting = &mut server.scripting;
     let old = std::mem::replace(&mut scripting.libraries, libraries);
     let count = freeing.count(old.function_count());
-    server.keyspace.garbage.push_other((std::mem::replace(&mut scripting.functions, engine), old), count);
+    let old_engine = std::mem::replace(&mut scripting.functions, engine);
+    let bytes = old_engine.as_deref().map_or(0, Engine::allocated_bytes) + old.bytes();
+    server.keyspace.garbage.push_sized((old_engine, old), count, bytes);
 }
 
 /// Adds serialised libraries: all of them or none.

@@ -7,7 +7,7 @@ use crate::server::metrics::slot_stats::{self, Usage};
 use crate::server::sliced::{Call, SlicedReply, Task, WINDOW_BYTES};
 use crate::server::{ClientFlags, Server};
 
-use super::{call, deliver, memory};
+use super::{backpressure, call, deliver, memory};
 
 /// Microseconds of serialization in one turn, for all clients together.
 const TURN_US: u64 = 250;
@@ -55,7 +55,9 @@ pub(super) fn begin(server: &mut Server, place: u32, reply: SlicedReply, argv: &
         let pinned_bytes_max = left(config.maxmemory_clients.bytes(config.maxmemory), server.client_memory + own_bytes)
             .min(left(limit.hard_bytes, own_bytes))
             .min(left(limit.soft_bytes, own_bytes));
+        task.hold_snapshot(&mut server.keyspace);
         server.sliced_replies.add(task, &mut client.out, pinned_bytes_max);
+        backpressure::pause_if_backlogged(server, place);
     }
 }
 

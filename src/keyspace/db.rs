@@ -5,7 +5,7 @@ use crate::storage::{EntryMut, EntryRef, NewValue, Type, Value};
 use crate::storage::{Object, OwnedEntry};
 
 use super::event::Vanished;
-use super::lazyfree::{LAZYFREE_EFFORT_MAX, LAZYFREE_EFFORT_MIN};
+use super::lazyfree::LAZYFREE_EFFORT_MAX;
 use super::state::{Expiries, Found, Lookup};
 use super::{DbState, Keyspace, KeyspaceStats, Notify, announce_change, lru};
 
@@ -168,6 +168,9 @@ impl Db<'_> {
     pub(super) fn find_to_change(&mut self, key: &[u8]) -> Option<Found<'_>> {
         let hash = self.keyspace.hash_of(key);
         self.keyspace.before_change(self.index, hash, key);
+        if self.keyspace.garbage.retention.has_holds() {
+            self.keyspace.garbage.retention.open(key);
+        }
         self.find(hash, key, Purpose::Change)
     }
 
@@ -227,12 +230,12 @@ impl Db<'_> {
                 if policy.on_due == OnDue::Delete {
                     indexes.note_change(events, index, key);
                     if let Some(cut) = announce_change(changes_announced, unsynced, cut, hash) {
-                        cut.take_before_change(&mut keys, index, hash);
+                        cut.take_before_change(&mut garbage.retention, &mut keys, index, hash);
                     }
                     if let Some(entry) = keys.remove(hash, key) {
                         announce_expired(stats, events, index, key);
                         if let Some(entry) = leases.keep_expired(events, index, hash, entry) {
-                            discard(entry, policy.lazyfree_lazy_expire, garbage);
+                            garbage.discard_entry(entry, policy.lazyfree_lazy_expire);
                         }
                     }
                 }
@@ -261,7 +264,7 @@ impl Db<'_> {
         let keyspace = &mut *self.keyspace;
         announce_expired(&mut keyspace.stats, &mut keyspace.events, self.index, key);
         if let Some(entry) = keyspace.leases.keep_expired(&mut keyspace.events, self.index, hash, entry) {
-            discard(entry, keyspace.policy.lazyfree_lazy_expire, &mut keyspace.garbage);
+            keyspace.garbage.discard_entry(entry, keyspace.policy.lazyfree_lazy_expire);
         }
     }
 
@@ -273,7 +276,7 @@ impl Db<'_> {
         keyspace.events.vanished(self.index, key, Vanished::Evicted);
         keyspace.events.notify(Notify::EVICTED, "evicted", key, self.index);
         keyspace.events.touched_by_nobody(self.index, key);
-        discard(entry, keyspace.policy.lazyfree_lazy_eviction, &mut keyspace.garbage);
+        keyspace.garbage.discard_entry(entry, keyspace.policy.lazyfree_lazy_eviction);
         true
     }
 
@@ -353,10 +356,8 @@ impl Db<'_> {
             KeepTtl::Clear => found.set_expire(None),
             KeepTtl::At(at) => found.set_expire(Some(at)),
         }
-        if let Some(object) = found.set_value(type_, value)
-            && object.free_effort() >= least_effort(policy.lazyfree_lazy_server_del)
-        {
-            garbage.push_object(object);
+        if let Some(object) = found.set_value(type_, value) {
+            garbage.discard_object(key, object, policy.lazyfree_lazy_server_del);
         }
     }
 
@@ -378,14 +379,15 @@ impl Db<'_> {
     /// Deletes a key, expired or not; false if it has no entry. Subscribers and watchers are not told.
     pub fn delete_by(&mut self, key: &[u8], freeing: Freeing) -> bool {
         let Some(entry) = self.take(key) else { return false };
-        discard(entry, freeing == Freeing::Lazy, &mut self.keyspace.garbage);
+        self.keyspace.garbage.discard_entry(entry, freeing == Freeing::Lazy);
         true
     }
 
     /// Frees a part that was taken out of a value, on another thread if that takes long.
     pub fn discard_part(&mut self, part: Box<Object>) {
         if part.free_effort() >= LAZYFREE_EFFORT_MAX {
-            self.keyspace.garbage.push_object(part);
+            let bytes = part.memory_bytes();
+            self.keyspace.garbage.push_sized(part, 1, bytes);
         }
     }
 
@@ -410,8 +412,7 @@ impl Db<'_> {
     /// Tells watchers and trackers that a key changed (Redis: signalModifiedKey), and counts one change.
     #[inline]
     pub fn modified(&mut self, key: &[u8]) {
-        self.keyspace.dirty += 1;
-        self.keyspace.events.touched(self.index, key);
+        self.modified_times(key, 1);
     }
 
     /// As `modified`, for a command that makes several changes.
@@ -419,6 +420,21 @@ impl Db<'_> {
     pub fn modified_times(&mut self, key: &[u8], changes: u64) {
         self.keyspace.dirty += changes;
         self.keyspace.events.touched(self.index, key);
+        if self.keyspace.garbage.retention.has_holds() {
+            self.charge_holder(key);
+        }
+    }
+
+    #[cold]
+    fn charge_holder(&mut self, key: &[u8]) {
+        let hash = self.keyspace.hash_of(key);
+        let Keyspace { dbs, garbage, .. } = &mut *self.keyspace;
+        garbage.retention.close(key, || {
+            match dbs[usize::from(self.index.0)].table().get(hash, key).map(EntryRef::value) {
+                Some(Value::Object(object)) => object.memory_bytes(),
+                _ => 0,
+            }
+        });
     }
 
     /// Counts changes that are not announced to watchers and tracking clients: changes of consumer groups, which leave
@@ -535,22 +551,6 @@ fn announce_new(events: &mut super::Events, index: DbIndex, key: &[u8], type_: T
     events.notify(Notify::NEW, "new", key, index);
     if is_waited_for(type_) {
         events.ready(index, key);
-    }
-}
-
-/// The number of allocations from which on another thread frees a value.
-fn least_effort(lazy: bool) -> usize {
-    if lazy { LAZYFREE_EFFORT_MIN } else { LAZYFREE_EFFORT_MAX }
-}
-
-/// Frees an entry here, or queues it for the lazy-free thread if it is large enough. `lazy` lowers that bound.
-pub(super) fn discard(entry: OwnedEntry, lazy: bool, garbage: &mut super::Garbage) {
-    let effort = match entry.read().value() {
-        Value::Object(object) => object.free_effort(),
-        Value::Int(_) | Value::Bytes(_) => 1,
-    };
-    if effort >= least_effort(lazy) {
-        garbage.push_entry(entry);
     }
 }
 

@@ -184,7 +184,10 @@ impl Keyspace {
             }
             self.indexes.all.push(live);
         }
-        old.into_iter().flatten().for_each(|live| self.garbage.push_other(live.index, 1));
+        for live in old.into_iter().flatten() {
+            let bytes = live.index.stats().memory_bytes;
+            self.garbage.push_sized(live.index, 1, bytes);
+        }
         (self.indexes.catalog, self.indexes.stamp) = (catalog, None);
         self.indexes.sort_prefixes();
     }

@@ -5,9 +5,12 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use crate::storage::{EntryRef, Object, OwnedEntry};
+use crate::base::account::{Account, Ledger};
+use crate::base::hash::HashSeed;
+use crate::storage::{EntryRef, Object, OwnedEntry, Value};
 
 use super::DbState;
+use super::retention::Retention;
 
 /// A value with this many allocations or more can be freed by another thread.
 pub const LAZYFREE_EFFORT_MIN: usize = 64;
@@ -17,15 +20,10 @@ pub const LAZYFREE_EFFORT_MIN: usize = 64;
 pub const LAZYFREE_EFFORT_MAX: usize = 1024;
 
 /// One thing to free.
-pub enum Waste {
-    /// A removed entry.
-    Entry(OwnedEntry),
-    /// A replaced value.
-    Object(Box<Object>),
-    /// A whole database.
-    Db(Box<dyn Send>, u64),
-    /// Something that is no data but also takes long to free, and the number of keys as which it counts.
-    Other(Box<dyn Send>, u64),
+pub struct Waste {
+    value: Box<dyn Send>,
+    /// The number of keys as which it counts.
+    keys: u64,
 }
 
 /// Collects copies of entries that outlive their command, when they are dropped.
@@ -60,8 +58,9 @@ impl Drop for KeptEntry {
 }
 
 /// Values that wait to be freed, and their number of keys.
-#[derive(Default)]
 pub struct Garbage {
+    /// Values that cannot be freed yet.
+    pub retention: Retention,
     waiting: Vec<Waste>,
     bin: Bin,
     /// Number of keys discarded since the start.
@@ -73,6 +72,11 @@ pub struct Garbage {
 }
 
 impl Garbage {
+    pub(super) fn new(ledger: Ledger, seed: HashSeed) -> Garbage {
+        let (retention, bin) = (Retention::new(ledger, seed), Bin::default());
+        Garbage { retention, waiting: Vec::new(), bin, thrown: 0, done: Arc::default(), done_before: 0 }
+    }
+
     /// Is the queue empty?
     #[inline]
     pub fn is_empty(&self) -> bool {
@@ -109,26 +113,46 @@ impl Garbage {
         self.done.clone()
     }
 
-    pub(super) fn push_entry(&mut self, entry: OwnedEntry) {
-        self.thrown += 1;
-        self.waiting.push(Waste::Entry(entry));
+    /// Frees a removed entry, or queues it if it is large enough. `lazy` lowers that bound.
+    #[inline]
+    pub(super) fn discard_entry(&mut self, entry: OwnedEntry, lazy: bool) {
+        if let Value::Object(object) = entry.read().value()
+            && let Some(bytes) = self.note_removal(entry.read().key(), object, lazy)
+        {
+            self.push_sized(entry, 1, bytes);
+        }
     }
 
-    pub(super) fn push_object(&mut self, object: Box<Object>) {
-        self.thrown += 1;
-        self.waiting.push(Waste::Object(object));
+    /// As `discard_entry`, for the replaced value of `key`.
+    pub(super) fn discard_object(&mut self, key: &[u8], object: Box<Object>, lazy: bool) {
+        if let Some(bytes) = self.note_removal(key, &object, lazy) {
+            self.push_sized(object, 1, bytes);
+        }
+    }
+
+    /// If the lazy-free thread should free this value: the bytes that no holder has been charged.
+    #[inline]
+    fn note_removal(&mut self, key: &[u8], object: &Object, lazy: bool) -> Option<usize> {
+        let is_charged = self.retention.note_removal(key, object);
+        let effort_min = if lazy { LAZYFREE_EFFORT_MIN } else { LAZYFREE_EFFORT_MAX };
+        (object.free_effort() >= effort_min).then(|| if is_charged { 0 } else { object.memory_bytes() })
     }
 
     pub(super) fn push_db(&mut self, db: DbState) {
-        let keys = db.table().len() as u64;
-        self.thrown += keys;
-        self.waiting.push(Waste::Db(Box::new(db), keys));
+        self.retention.note_flush();
+        let (keys, bytes) = (db.table().len() as u64, db.estimated_bytes());
+        self.push_sized(db, keys, bytes);
     }
 
-    /// Queues something that is no data: a Lua state with all that scripts left in it. It counts as `count` keys.
+    /// Queues a value of about `bytes`, which stop being data now. It counts as `keys` keys.
+    pub fn push_sized(&mut self, value: impl Send + 'static, keys: u64, bytes: usize) {
+        self.push_other((value, self.retention.ledger().charge(Account::LazyFree, bytes)), keys);
+    }
+
+    /// As `push_sized`, for a value that is small or carries its own charge.
     pub fn push_other(&mut self, other: impl Send + 'static, count: u64) {
         self.thrown += count;
-        self.waiting.push(Waste::Other(Box::new(other), count));
+        self.waiting.push(Waste { value: Box::new(other), keys: count });
     }
 
     /// The bin for copies of entries.
@@ -139,7 +163,7 @@ impl Garbage {
     /// Takes all waiting values. Another thread drops them with `free`.
     pub fn take(&mut self) -> Vec<Waste> {
         while let Some(entry) = self.take_from_bin() {
-            self.push_entry(entry);
+            self.push_other(entry, 1);
         }
         std::mem::take(&mut self.waiting)
     }
@@ -150,18 +174,9 @@ impl Garbage {
 }
 
 impl Waste {
-    /// How many keys this counts as.
-    fn keys(&self) -> u64 {
-        match self {
-            Waste::Entry(_) | Waste::Object(_) => 1,
-            Waste::Db(_, keys) | Waste::Other(_, keys) => *keys,
-        }
-    }
-
     /// Drops the value and counts its keys. Called on the lazy-free thread.
     pub fn free(self, done: &AtomicU64) {
-        let keys = self.keys();
-        drop(self);
-        done.fetch_add(keys, Ordering::Relaxed);
+        drop(self.value);
+        done.fetch_add(self.keys, Ordering::Relaxed);
     }
 }

@@ -20,6 +20,8 @@ pub mod lazyfree;
 pub mod leases;
 pub mod load;
 pub mod lru;
+mod piece;
+pub mod retention;
 pub mod s3fifo;
 mod slot_export;
 mod slot_import;
@@ -41,6 +43,7 @@ use std::sync::Arc;
 
 use smallvec::SmallVec;
 
+use crate::base::account::Ledger;
 use crate::base::hash::{HashSeed, KeyHasher, KeyOrder};
 use crate::base::rng::Rng;
 use crate::base::slot::Slot;
@@ -122,8 +125,10 @@ pub struct Keyspace {
     pub has_stream_extras: bool,
     /// Was there ever an array? Files of old versions cannot hold one.
     pub has_arrays: bool,
-    /// Bytes of physical memory, which bound the size of a filter or sketch. Zero if unknown.
+    /// The process's memory limit, which bounds the size of a filter or sketch. Zero if unknown.
     pub system_memory: usize,
+    /// Allocated bytes that are not data, as last measured.
+    pub working_memory: usize,
     /// Changes that are not safe on the disk yet. A reply that reveals one must wait.
     pub unsynced: unsynced::Unsynced,
     /// Leases, stale copies and absent markers.
@@ -139,7 +144,7 @@ pub struct Keyspace {
     /// The running cut, slot walk and key scans. Boxed, so that each change tests only one word.
     cut: Option<Box<snapshot::Cut>>,
     /// The memory of complete pieces that are not dropped yet.
-    cut_in_flight: Arc<snapshot::InFlight>,
+    cut_in_flight: Arc<piece::InFlight>,
     /// The last pieces of a cut that has ended.
     cut_pieces: Vec<CutPiece>,
     /// Number of calls of `flush`.
@@ -170,10 +175,11 @@ impl Keyspace {
             stats: KeyspaceStats::default(),
             dirty: 0,
             events: Events::default(),
-            garbage: Garbage::default(),
+            garbage: Garbage::new(Ledger::default(), hash_seed),
             has_stream_extras: false,
             has_arrays: false,
             system_memory: 0,
+            working_memory: 0,
             unsynced: unsynced::Unsynced::default(),
             leases: leases::LeaseTable::default(),
             indexes: indexes::Indexes::default(),
@@ -197,6 +203,12 @@ impl Keyspace {
     /// Number of databases.
     pub fn databases(&self) -> usize {
         self.dbs.len()
+    }
+
+    /// The accounts of the server's working memory.
+    #[inline]
+    pub fn ledger(&self) -> &Ledger {
+        self.garbage.retention.ledger()
     }
 
     /// The seed of all hashes, for the data structures inside values.
@@ -292,7 +304,7 @@ impl Keyspace {
     fn before_expiry(&mut self, db: DbIndex, hash: u64, key: &[u8]) {
         self.indexes.note_change(&mut self.events, db, key);
         if let Some(cut) = announce_change(&mut self.changes_announced, &mut self.unsynced, &mut self.cut, hash) {
-            cut.take_before_change(&mut self.dbs[usize::from(db.0)].keys(), db, hash);
+            cut.take_before_change(&mut self.garbage.retention, &mut self.dbs[usize::from(db.0)].keys(), db, hash);
         }
     }
 
@@ -331,11 +343,10 @@ impl Keyspace {
                 }
             }
             removed += keys;
-            if let Some(old) = self.keep_for_cut(db, old)
-                && lazy
-                && keys > 0
-            {
-                self.garbage.push_db(old);
+            match self.keep_for_cut(db, old).filter(|_| keys > 0) {
+                Some(old) if lazy => self.garbage.push_db(old),
+                Some(_) => self.garbage.retention.note_flush(),
+                None => {}
             }
         }
         if which.is_none_or(|db| db == indexes::INDEXED_DB) {

@@ -5,9 +5,12 @@
 
 use std::collections::BTreeSet;
 
-use super::snapshot::{Cut, CutPiece, CutStep};
+use super::piece::{CutPiece, Pieces};
+use super::retention::Retention;
+use super::snapshot::{Cut, CutStep};
 use super::state::Keys;
 use super::{DbIndex, Keyspace};
+use crate::base::account::Account;
 use crate::base::hash::KeyHasher;
 use crate::base::slot::Slot;
 use crate::storage::EntryRef;
@@ -24,8 +27,7 @@ pub(super) struct SlotWalk {
     /// Places behind it whose entries were taken already, or born since.
     taken: BTreeSet<(u16, u64)>,
     now: i64,
-    filling: CutPiece,
-    full: Vec<CutPiece>,
+    pieces: Pieces,
 }
 
 /// What has expired is as gone: the one who deletes it tells so.
@@ -35,24 +37,23 @@ fn is_there(entry: EntryRef<'_>, now: i64) -> bool {
 
 impl SlotWalk {
     #[cold]
-    pub(super) fn take_before_change(&mut self, keys: &mut Keys<'_>, db: DbIndex, hash: u64) {
+    pub(super) fn take_before_change(
+        &mut self,
+        retention: &mut Retention,
+        keys: &mut Keys<'_>,
+        db: DbIndex,
+        hash: u64,
+    ) {
         let place = (db.0, hash);
         if KeyHasher::slot_of(hash) != self.slot || place < self.next || !self.taken.insert(place) {
             return;
         }
-        let SlotWalk { filling, now, .. } = self;
+        let SlotWalk { pieces, now, .. } = self;
         keys.visit_hash(hash, |entry| {
             if is_there(entry, *now) {
-                filling.push(db, entry);
+                pieces.push(retention, db, entry);
             }
         });
-        self.hand_on_if_full();
-    }
-
-    fn hand_on_if_full(&mut self) {
-        if self.filling.is_full() {
-            self.full.push(self.filling.complete());
-        }
     }
 }
 
@@ -66,8 +67,7 @@ impl Keyspace {
             next: (0, first_hash_of(slot)),
             taken: BTreeSet::new(),
             now: self.now.0,
-            filling: CutPiece::new(&self.cut_in_flight),
-            full: Vec::new(),
+            pieces: Pieces::new(Account::SlotMigration, &self.cut_in_flight),
         });
     }
 
@@ -78,7 +78,7 @@ impl Keyspace {
         };
         let (db, hash) = walk.next;
         let table = self.dbs[usize::from(db)].table();
-        let SlotWalk { taken, filling, now, .. } = walk;
+        let SlotWalk { taken, pieces, now, .. } = walk;
         let (mut shown, mut of_this_step) = (0, Vec::new());
         let next = table.visit_segment(hash, |hash, entry| {
             if !taken.is_empty() && taken.contains(&(db, hash)) {
@@ -90,7 +90,7 @@ impl Keyspace {
             shown += entry.used() + entry.shared_bytes();
             of_this_step.push((db, hash));
             if is_there(entry, *now) {
-                filling.push(DbIndex(db), entry);
+                pieces.push(&mut self.garbage.retention, DbIndex(db), entry);
             }
             true
         });
@@ -102,14 +102,11 @@ impl Keyspace {
             Some(next) => (db, next),
             None => (db + 1, first_hash_of(walk.slot)),
         };
-        walk.hand_on_if_full();
-        let mut pieces = std::mem::take(&mut walk.full);
         if usize::from(walk.next.0) < self.dbs.len() {
-            return (CutStep::More, pieces);
+            return (CutStep::More, walk.pieces.take_full());
         }
-        if !walk.filling.is_empty() {
-            pieces.push(walk.filling.complete());
-        }
+        walk.pieces.complete();
+        let pieces = walk.pieces.take_full();
         self.end_slot_walk();
         (CutStep::Done, pieces)
     }

@@ -11,112 +11,17 @@
 //! Deliberately absent: time slices, threads, and writing the pieces.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::Ordering;
 
-use crate::storage::{EntryCopies, EntryCopy, EntryRef};
+use crate::base::account::{Account, Charge};
 
 use super::key_scan::KeyScans;
+pub use super::piece::CutPiece;
+use super::piece::{InFlight, Pieces};
+use super::retention::Retention;
 use super::slot_export::SlotWalk;
 use super::state::Keys;
 use super::{DbIndex, DbState, Keyspace};
-
-/// A piece is full when it holds this many bytes.
-const PIECE_BYTES: usize = 128 * 1024;
-
-/// A long string that the cut shares counts with at most this many bytes, so that a single string never reaches the
-/// bound.
-const HELD_MAX: usize = 256 * 1024;
-
-/// Some entries of a cut, in runs of one database each.
-pub struct CutPiece {
-    /// Runs of consecutive entries of the same database: its number and the number of entries.
-    runs: Vec<(DbIndex, usize)>,
-    entries: EntryCopies,
-    /// Bytes of this piece that are included in `in_flight`.
-    counted: usize,
-    /// Bytes of long strings that the piece shares with their keys. If a command changes such a string, it makes a
-    /// copy, and the piece alone keeps the old one.
-    held: usize,
-    in_flight: Arc<InFlight>,
-}
-
-/// The memory of all complete pieces that are not dropped yet.
-#[derive(Debug, Default)]
-pub(super) struct InFlight {
-    /// Bytes of copied entries.
-    copies: AtomicUsize,
-    /// Bytes of long strings, which are not copied but kept from being freed.
-    held: AtomicUsize,
-}
-
-impl CutPiece {
-    pub(super) fn new(in_flight: &Arc<InFlight>) -> CutPiece {
-        CutPiece {
-            runs: Vec::new(),
-            entries: EntryCopies::with_capacity(PIECE_BYTES + PIECE_BYTES / 8),
-            counted: 0,
-            held: 0,
-            in_flight: in_flight.clone(),
-        }
-    }
-
-    /// Is there enough in it to hand it on?
-    pub(super) fn is_full(&self) -> bool {
-        self.entries.bytes() + self.held >= PIECE_BYTES
-    }
-
-    /// The complete piece, whose memory counts from here on. An empty one takes its place.
-    pub(super) fn complete(&mut self) -> CutPiece {
-        let next = CutPiece::new(&self.in_flight);
-        let mut piece = std::mem::replace(self, next);
-        piece.counted = piece.entries.bytes();
-        piece.in_flight.copies.fetch_add(piece.counted, Ordering::Relaxed);
-        piece.in_flight.held.fetch_add(piece.held, Ordering::Relaxed);
-        piece
-    }
-
-    pub(super) fn push(&mut self, db: DbIndex, entry: EntryRef<'_>) {
-        match self.runs.last_mut() {
-            Some((last, count)) if *last == db => *count += 1,
-            _ => self.runs.push((db, 1)),
-        }
-        self.entries.push(entry);
-        self.held += entry.shared_bytes().min(HELD_MAX);
-    }
-
-    /// The entries with the numbers that their databases had when the cut began.
-    pub fn iter(&self) -> impl Iterator<Item = (DbIndex, EntryRef<'_>)> {
-        dbs_of(&self.runs).zip(self.entries.iter())
-    }
-
-    /// As `iter`, with write access: taking large values out of their entries allows freeing them part by part.
-    pub fn iter_mut(&mut self) -> impl Iterator<Item = (DbIndex, EntryCopy<'_>)> {
-        dbs_of(&self.runs).zip(self.entries.iter_mut())
-    }
-
-    /// Number of entries.
-    pub fn len(&self) -> usize {
-        self.entries.len()
-    }
-
-    /// Is the piece empty?
-    pub fn is_empty(&self) -> bool {
-        self.entries.is_empty()
-    }
-}
-
-fn dbs_of(runs: &[(DbIndex, usize)]) -> impl Iterator<Item = DbIndex> + '_ {
-    runs.iter().flat_map(|&(db, count)| std::iter::repeat_n(db, count))
-}
-
-impl Drop for CutPiece {
-    fn drop(&mut self) {
-        if self.counted > 0 {
-            self.in_flight.copies.fetch_sub(self.counted, Ordering::Relaxed);
-            self.in_flight.held.fetch_sub(self.held, Ordering::Relaxed);
-        }
-    }
-}
 
 /// What a cut contains, as known when it begins.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -160,16 +65,22 @@ enum Place {
     At(DbIndex),
     /// In the database of this number that an arrival has.
     Arriving(u64, DbIndex),
-    Flushed(Box<DbState>),
+    Flushed(Box<DbState>, Charge),
+}
+
+impl Place {
+    /// Retains a database that is no longer data.
+    fn flushed(retention: &Retention, state: DbState) -> Place {
+        let charge = retention.ledger().charge(Account::Snapshots, state.estimated_bytes());
+        Place::Flushed(Box::new(state), charge)
+    }
 }
 
 /// A running cut.
 pub(crate) struct Cut {
     /// Databases that are not completely taken; the walk is in the last of them.
     parts: Vec<Part>,
-    filling: CutPiece,
-    full: Vec<CutPiece>,
-    in_flight: Arc<InFlight>,
+    pieces: Pieces,
     /// The rest of the cut is not wanted: the walk goes on, but copies nothing.
     discarding: bool,
     /// Does a cut go on? Otherwise this is here only for a slot walk or key scans.
@@ -186,9 +97,7 @@ impl Cut {
     pub(super) fn idle(in_flight: &Arc<InFlight>) -> Cut {
         Cut {
             parts: Vec::new(),
-            filling: CutPiece::new(in_flight),
-            full: Vec::new(),
-            in_flight: in_flight.clone(),
+            pieces: Pieces::new(Account::Snapshots, in_flight),
             discarding: false,
             is_cut: false,
             slot: None,
@@ -207,40 +116,33 @@ impl Cut {
         self.parts.iter_mut().find(|part| match part.place {
             Place::At(at) => within.is_none() && at == db,
             Place::Arriving(number, at) => within == Some(number) && at == db,
-            Place::Flushed(_) => false,
+            Place::Flushed(..) => false,
         })
     }
 
     /// Takes the entries that a change of an entry with this hash may touch. `keys` are the keys of `db`.
     #[cold]
-    pub(super) fn take_before_change(&mut self, keys: &mut Keys<'_>, db: DbIndex, hash: u64) {
+    pub(super) fn take_before_change(
+        &mut self,
+        retention: &mut Retention,
+        keys: &mut Keys<'_>,
+        db: DbIndex,
+        hash: u64,
+    ) {
         if let Some(walk) = self.slot.as_mut().filter(|_| self.within.is_none()) {
-            walk.take_before_change(keys, db, hash);
+            walk.take_before_change(retention, keys, db, hash);
         }
         if !self.key_scans.is_empty() && self.within.is_none() {
             self.key_scans.before_change(keys, db, hash);
         }
         let Some(Part { db: number, .. }) = self.part_at(db) else { return };
         let number = *number;
-        let Cut { filling, discarding, .. } = self;
+        let Cut { pieces, discarding, .. } = self;
         keys.take_before_change(hash, |entry| {
             if !*discarding {
-                filling.push(number, entry);
+                pieces.push(retention, number, entry);
             }
         });
-        self.close_full_piece();
-    }
-
-    fn close_full_piece(&mut self) {
-        if self.filling.is_full() {
-            self.close_piece();
-        }
-    }
-
-    fn close_piece(&mut self) {
-        if !self.filling.is_empty() {
-            self.full.push(self.filling.complete());
-        }
     }
 }
 
@@ -316,7 +218,7 @@ impl Keyspace {
     pub(super) fn keep_arrived_for_cut(&mut self, number: u64, db: DbIndex, state: DbState) -> Option<DbState> {
         let is_it = |part: &&mut Part| matches!(part.place, Place::Arriving(of, at) if (of, at) == (number, db));
         let Some(part) = self.cut.as_mut().and_then(|cut| cut.parts.iter_mut().find(is_it)) else { return Some(state) };
-        part.place = Place::Flushed(Box::new(state));
+        part.place = Place::flushed(&self.garbage.retention, state);
         None
     }
 
@@ -324,31 +226,31 @@ impl Keyspace {
     /// After `Done` the cut has ended.
     pub fn cut_step(&mut self) -> CutStep {
         let Some(cut) = self.cut.as_mut().filter(|cut| cut.is_cut) else { return CutStep::Done };
-        let Cut { parts, filling, discarding, .. } = &mut **cut;
+        let Cut { parts, pieces, discarding, .. } = &mut **cut;
         if let Some(Part { db, place, cursor }) = parts.last_mut() {
             let state = match place {
                 Place::At(at) => &mut self.dbs[usize::from(at.0)],
                 Place::Arriving(number, at) => self.arrivals.db(*number, *at),
-                Place::Flushed(state) => &mut **state,
+                Place::Flushed(state, _) => &mut **state,
             };
             *cursor = state.take_segments(*cursor, |entry| {
                 if !*discarding {
-                    filling.push(*db, entry);
+                    pieces.push(&mut self.garbage.retention, *db, entry);
                 }
             });
             if *cursor == 0
-                && let Some(Part { place: Place::Flushed(state), .. }) = parts.pop()
+                && let Some(Part { place: Place::Flushed(state, charge), .. }) = parts.pop()
             {
-                self.garbage.push_db(*state);
+                let keys = state.table().len() as u64;
+                self.garbage.retention.note_flush();
+                self.garbage.push_sized(state, keys, charge.bytes());
             }
-            cut.close_full_piece();
         }
         if !cut.parts.is_empty() {
             return CutStep::More;
         }
-        cut.close_piece();
-        let full = std::mem::take(&mut cut.full);
-        self.cut_pieces.extend(full);
+        cut.pieces.complete();
+        self.cut_pieces.extend(cut.pieces.take_full());
         (cut.is_cut, cut.discarding) = (false, false);
         if cut.is_idle() {
             self.cut = None;
@@ -360,7 +262,7 @@ impl Keyspace {
     pub fn take_cut_pieces(&mut self) -> Vec<CutPiece> {
         let mut pieces = std::mem::take(&mut self.cut_pieces);
         if let Some(cut) = &mut self.cut {
-            pieces.append(&mut cut.full);
+            pieces.extend(cut.pieces.take_full());
         }
         pieces
     }
@@ -371,8 +273,7 @@ impl Keyspace {
         self.cut_pieces.clear();
         if let Some(cut) = self.cut.as_mut().filter(|cut| cut.is_cut) {
             cut.discarding = true;
-            cut.full.clear();
-            cut.filling = CutPiece::new(&cut.in_flight);
+            cut.pieces.clear();
         }
     }
 
@@ -383,22 +284,27 @@ impl Keyspace {
 
     /// Bytes of copied entries in all pieces that are not dropped yet.
     pub fn cut_bytes_in_flight(&self) -> usize {
-        let filling = self.cut.as_ref().map_or(0, |cut| cut.filling.entries.bytes());
+        let filling = self.cut.as_ref().map_or(0, |cut| cut.pieces.filling_bytes().0);
         self.cut_in_flight.copies.load(Ordering::Relaxed) + filling
     }
 
-    /// As `cut_bytes_in_flight`, with long strings, which are not copied but kept from being freed. Nodes of large
-    /// collections are not counted: while a cut shares them, commands copy each node that they change.
+    /// As `cut_bytes_in_flight`, with the values that the pieces share with their keys.
     pub fn cut_bytes_held(&self) -> usize {
-        let filling = self.cut.as_ref().map_or(0, |cut| cut.filling.held);
-        self.cut_bytes_in_flight() + self.cut_in_flight.held.load(Ordering::Relaxed) + filling
+        let filling = self.cut.as_ref().map_or(0, |cut| cut.pieces.filling_bytes().1);
+        self.cut_bytes_in_flight() + self.cut_in_flight.shared.load(Ordering::Relaxed) + filling
+    }
+
+    /// Does this key exist, and can it change without adding to the memory of the running snapshot?
+    pub fn is_captured(&self, db: DbIndex, key: &[u8]) -> bool {
+        let table = self.dbs[usize::from(db.0)].table();
+        table.is_taken(self.hash_of(key), key) && !self.garbage.retention.is_held(key)
     }
 
     /// Keeps the content of a database that is being emptied if the cut still needs it. Otherwise returns it.
     pub(super) fn keep_for_cut(&mut self, db: DbIndex, state: DbState) -> Option<DbState> {
         match self.cut.as_mut().filter(|cut| !cut.discarding).and_then(|cut| cut.part_at(db)) {
             Some(part) => {
-                part.place = Place::Flushed(Box::new(state));
+                part.place = Place::flushed(&self.garbage.retention, state);
                 None
             }
             None => {

@@ -12,7 +12,7 @@ use crate::storage::expiry::ExpiryIndex;
 use crate::storage::mover::Mover;
 use crate::storage::table::defrag::Unfinished;
 use crate::storage::table::{self, prefix_of_hash};
-use crate::storage::{EntryMut, EntryRef, NewValue, Object, OwnedEntry, Table, Type};
+use crate::storage::{EntryMut, EntryRef, NewValue, Object, OwnedEntry, Table, Type, Value};
 use crate::types::hash::next_field_expiry;
 
 /// One database.
@@ -65,6 +65,19 @@ pub(super) enum Lookup<'s> {
 }
 
 impl DbState {
+    /// The memory of the whole database, extrapolated from a sample of its keys.
+    pub(super) fn estimated_bytes(&self) -> usize {
+        const PLACES: u64 = 16;
+        let (mut bytes, mut keys) = (0, 0);
+        for place in 0..PLACES {
+            self.table.sample(place * (u64::MAX / PLACES), 4, |entry| {
+                let value = if let Value::Object(object) = entry.value() { object.memory_bytes() } else { 0 };
+                (bytes, keys) = (bytes + entry.allocated_bytes() + value, keys + 1);
+            });
+        }
+        bytes / keys.max(1) * self.table.len() + self.table.capacity().1 + self.index_bytes()
+    }
+
     pub(super) fn new(hasher: KeyHasher) -> DbState {
         DbState { table: Table::new(hasher), indexes: Indexes::default() }
     }

@@ -2,7 +2,7 @@
 //! limits.
 
 use crate::base::time::{MonoTime, Now};
-use crate::dispatch::memory;
+use crate::dispatch::{backpressure, memory};
 use crate::keyspace::OnDue;
 use crate::server::client::tracking;
 use crate::server::metrics::history;
@@ -22,7 +22,7 @@ const EXPIRE_SLICE_KEYS: usize = 64;
 /// The owner sleeps for whole milliseconds. If clients are waiting and less than this is left, it should not sleep at
 /// all.
 const LEAST_SLEEP_US: u64 = 500;
-/// Microseconds until the next check whether discarded values are freed that clients wait for.
+/// Microseconds until the next check of memory that clients wait for: discarded values, or a backlog.
 const FREED_LOOK_US: u64 = 200;
 /// A snapshot pauses while requests come. After this many microseconds without requests it checks whether it can
 /// continue.
@@ -110,7 +110,7 @@ impl Node {
             let left = until.since(now);
             wait = wait.min(if left < LEAST_SLEEP_US { 0 } else { left });
         }
-        if !server.awaiting_freed.is_empty() {
+        if !server.awaiting_freed.is_empty() || server.memory.delays_writers() {
             wait = wait.min(FREED_LOOK_US);
         }
         if server.eviction.left_over > 0 {
@@ -212,7 +212,8 @@ impl Node {
         stats.io_threads.iter_mut().for_each(|thread| thread.busy_rate.sample(thread.busy_us, now.mono));
         let used = server.used_memory();
         server.stats.peak_memory = server.stats.peak_memory.max(used);
-        if server.config.maxmemory > 0 {
+        crate::service::memory::cron(server);
+        if server.memory.data_limit > 0 {
             memory::make_room(server);
             settle(server);
         }
@@ -246,6 +247,7 @@ impl Node {
             let Some(place) = server.clients.place(id) else { continue };
             crate::dispatch::deliver::check_output_limit(server, place);
             memory::count_client(server, place);
+            backpressure::note_output_sent(server, place);
             let Some(client) = server.clients.at(place) else { continue };
             let spared = ClientFlags::BLOCKED.or(ClientFlags::MONITOR).or(ClientFlags::PEER);
             let output = client.out.len() + client.detached_bytes();

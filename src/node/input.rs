@@ -4,7 +4,7 @@
 
 use smallvec::SmallVec;
 
-use crate::dispatch::{self, Dispatched, Flow, deliver, memory};
+use crate::dispatch::{self, Dispatched, Flow, backpressure, deliver, memory};
 use crate::resp::parser::{ArgAt, RequestLimits, Status};
 use crate::resp::{Parser, ProtocolError};
 use crate::server::client::Partial;
@@ -23,6 +23,8 @@ const BATCH_MAX: usize = 64;
 const BATCH_ARGS_KEPT: usize = 64 * 1024;
 /// With this many bytes of pending output or more, the output limit is checked after each request.
 const OUTPUT_WATCH: usize = 64 * 1024;
+/// Beyond that, the budget of replies is checked once in this many bytes.
+const OUTPUT_CHECK_BYTES: u64 = 16 * 1024;
 /// Microseconds of requests in one turn, all clients together. Clients that are not reached are served first in the
 /// next turn.
 const TURN_US: u64 = 500;
@@ -218,6 +220,11 @@ impl Node {
         self.server.clients.at(place).is_some_and(|client| client.flags.has(ClientFlags::INPUT_LEFT))
     }
 
+    /// Does a write of the client at `place` wait for a backlog? Then the caller reads nothing more from it.
+    pub fn is_delayed(&mut self, place: u32) -> bool {
+        self.server.clients.at(place).is_some_and(|client| client.flags.has(ClientFlags::DELAYED))
+    }
+
     fn begin_slice(&mut self, may_yield: bool) {
         let now = self.server.host.mono_us();
         self.batch.slice_start_us = now;
@@ -244,6 +251,8 @@ impl Node {
 
     /// Executes a client's kept input: all of it, or one slice if it is longer than `bytes_max`.
     fn resume_yielding_above(&mut self, place: u32, bytes_max: usize) {
+        // Eviction must not take the input for data while it is lent out.
+        self.server.clients.recount(place);
         let Some(client) = self.server.clients.at(place) else { return };
         if !client.flags.has(stopped())
             && let Some(partial) = client.partial.take()
@@ -363,8 +372,8 @@ impl Node {
                     self.server.metrics.slot_stats.inline_bytes = None;
                     parser.reset();
                     match flow {
-                        Flow::Next => pos += consumed,
-                        Flow::Stop => return Used::Stopped(pos + consumed),
+                        Flow::Next if !self.must_stop_for_output(place) => pos += consumed,
+                        Flow::Next | Flow::Stop => return Used::Stopped(pos + consumed),
                         Flow::Postpone => {
                             self.mark_paused(place);
                             return Used::Stopped(pos);
@@ -415,15 +424,32 @@ impl Node {
                 return Some(Used::Stopped(start));
             }
         }
-        if let Some(client) = self.server.clients.at(place)
-            && client.out.len() > OUTPUT_WATCH
-        {
-            deliver::check_output_limit(&mut self.server, place);
-            if self.server.clients.at(place).is_none_or(|client| client.flags.has(ClientFlags::CLOSING)) {
-                return Some(Used::Stopped(end));
-            }
+        if self.must_stop_for_output(place) {
+            return Some(Used::Stopped(end));
         }
         (self.server.clock_us >= self.batch.slice_end_us && self.end_slice(&buf[end..])).then_some(Used::Later(end))
+    }
+
+    /// Called after each request. Must the client stop, because of the output that it has not read?
+    #[inline(always)]
+    fn must_stop_for_output(&mut self, place: u32) -> bool {
+        self.server.clients.at(place).is_some_and(|client| client.out.len() > OUTPUT_WATCH) && self.limit_output(place)
+    }
+
+    #[inline(never)]
+    fn limit_output(&mut self, place: u32) -> bool {
+        deliver::check_output_limit(&mut self.server, place);
+        let Some(client) = self.server.clients.at(place).filter(|client| !client.flags.has(ClientFlags::CLOSING))
+        else {
+            return true;
+        };
+        client.out.limit_tail();
+        let position = client.out.position();
+        if position < client.next_output_check {
+            return false;
+        }
+        client.next_output_check = position + OUTPUT_CHECK_BYTES;
+        backpressure::pause_if_backlogged(&mut self.server, place)
     }
 
     /// Prefetches the buckets, then the entries, of the keys that the batch will look up.
@@ -585,12 +611,13 @@ impl Node {
             self.put_back(place, partial);
             return None;
         }
+        let must_stop = flow != Flow::Next || self.must_stop_for_output(place);
         let buf = partial.buf.split_off(partial.parser.parsed());
         if buf.is_empty() {
             return None;
         }
         let rest = Box::new(Partial { buf, ..Partial::default() });
-        if flow == Flow::Next {
+        if !must_stop {
             return Some(rest);
         }
         self.put_back(place, rest);
@@ -611,11 +638,14 @@ impl Node {
         let server: &mut Server = &mut self.server;
         deliver::note_output_at(server, place);
         let Some(client) = server.clients.at(place) else { return };
-        let query = client.query_bytes();
+        let (query, had_input) = (client.query_bytes(), client.usage.input > 0);
+        let has_state = client.multi.is_some() || !client.watched.is_empty();
         self.keep_query_limit(place);
         let server: &mut Server = &mut self.server;
         if server.config.maxmemory_clients.bytes(server.config.maxmemory) > 0 || query > 0 {
             memory::count_sender(server, place);
+        } else if had_input || server.memory.is_gated && has_state {
+            server.clients.recount(place);
         }
     }
 }
@@ -647,6 +677,7 @@ fn stopped() -> ClientFlags {
         .or(ClientFlags::CLOSING)
         .or(ClientFlags::CLOSE_AFTER_REPLY)
         .or(ClientFlags::PAUSED)
+        .or(ClientFlags::OUTPUT_PAUSED)
         .or(ClientFlags::PROTOCOL_ERROR)
         .or(ClientFlags::SCRIPT)
 }

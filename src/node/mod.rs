@@ -133,6 +133,7 @@ impl Node {
             monitors: Vec::new(),
             pause: Pause::default(),
             eviction: Eviction::default(),
+            memory: Default::default(),
             debug: DebugSwitches::default(),
             identity,
             certificates: Default::default(),
@@ -161,7 +162,7 @@ impl Node {
         };
         server.keyspace.now = now.unix();
         server.keyspace.leases.set_run_id(&server.identity.run_id);
-        server.keyspace.system_memory = server.host.process_facts().total_memory;
+        server.memory.host_limit = server.host.memory_limit();
         server.replication.replid = server.rng.hex_digits(40);
         server.startup_memory = server.used_memory();
         apply_config(&mut server);
@@ -245,11 +246,15 @@ impl Node {
     /// reply to wait for, or it waits for keys, whose elements would be lost if it had disconnected. Otherwise the
     /// connection is closed after all replies are sent.
     pub fn end_input(&mut self, id: ClientId) -> bool {
-        const WAITS: ClientFlags =
-            ClientFlags::BLOCKED.or(ClientFlags::PAUSED).or(ClientFlags::SCRIPT).or(ClientFlags::INPUT_LEFT);
+        const WAITS: ClientFlags = ClientFlags::BLOCKED
+            .or(ClientFlags::PAUSED)
+            .or(ClientFlags::OUTPUT_PAUSED)
+            .or(ClientFlags::SCRIPT)
+            .or(ClientFlags::INPUT_LEFT);
         let Some(client) = self.server.clients.get_mut(id) else { return true };
         let awaits_keys = client.blocked.as_ref().is_some_and(|blocked| !blocked.block.keys.is_empty());
-        let is_awaited = client.flags.has(WAITS) && !awaits_keys;
+        let is_resuming = client.partial.is_some() && self.server.unblocked.contains(&id);
+        let is_awaited = (client.flags.has(WAITS) || is_resuming) && !awaits_keys;
         if client.out.is_empty() && client.bytes_in_flight == 0 && !is_awaited {
             return !client.flags.has(ClientFlags::CLOSING);
         }
@@ -311,7 +316,7 @@ impl Node {
         self.server.keyspace.now = now.unix();
         self.server.clock_us = now.mono.0;
         self.server.eviction.spent_us = 0;
-        self.server.eviction.told_bytes = 0;
+        self.server.eviction.safe_below = 0;
         self.server.stats.eventloop_cycles += 1;
         self.commands_before_turn = self.server.stats.total_commands_processed;
     }
@@ -370,6 +375,10 @@ impl Node {
         if search::scheduler::wakes_at(&self.server).is_some_and(|at| at <= now) {
             search::scheduler::run(&mut self.server);
             ended("search");
+        }
+        if crate::service::memory::is_due(&self.server) {
+            crate::service::memory::regulate(&mut self.server);
+            ended("memory");
         }
         self.end_pause();
         if !self.server.unblocked.is_empty() {

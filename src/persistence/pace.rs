@@ -1,5 +1,5 @@
-//! How much of the time a cut may have. Where nobody asks for anything it gets all of it; under load a small part, since what it
-//! copies must also be encoded and written by a processor that the load may want as well.
+//! The share of the event loop's time that a snapshot's scan gets: all of it on an idle server, and a quarter on a
+//! saturated one, however long its commands take.
 //!
 //! Deliberately absent: a clock (times are handed in, in microseconds).
 
@@ -7,12 +7,12 @@
 const EMPTY_TURN_US: u64 = 5;
 /// How long load is watched before the share follows it.
 const WINDOW_US: u64 = 2000;
-/// Shares of the time, in thousandths.
+/// The scan's time for each unit of other time, in thousandths.
 const WHOLE: u64 = 1000;
-const SHARE_MIN: u64 = 40;
+const SHARE_MIN: u64 = 333;
 /// Below this load a cut gets all the time that is left.
 const CALM: u64 = 150;
-/// The most that a cut is owed, and so the longest slice.
+/// The most that a scan is owed, and so the longest slice, unless the preceding turn alone has earned more.
 const CREDIT_MAX_US: i64 = 200;
 
 /// The pace of one cut.
@@ -45,7 +45,8 @@ impl Pace {
             (self.window_us, self.busy_us) = (0, 0);
         }
         let owed = if self.share == WHOLE { CREDIT_MAX_US } else { (passed * self.share / WHOLE) as i64 };
-        self.credit_us = self.credit_us.saturating_add(owed).min(CREDIT_MAX_US);
+        let credit_max_us = CREDIT_MAX_US.max((turn_us * SHARE_MIN / WHOLE) as i64);
+        self.credit_us = self.credit_us.saturating_add(owed).min(credit_max_us);
     }
 
     /// May the cut go on now? A step may take longer than what it is owed; the next ones wait for that.
@@ -78,7 +79,7 @@ mod tests {
     /// The part of the time, in thousandths, that a cut gets beside turns of so many microseconds with pauses between them.
     fn part_beside(turn_us: u64, pause_us: u64) -> u64 {
         let (mut pace, mut now, mut spent) = (Pace::new(), 0, 0);
-        for _ in 0..20_000 {
+        for _ in 0..2000 {
             now += pause_us + turn_us;
             pace.turn(now, turn_us);
             while pace.may_go_on() {
@@ -94,11 +95,9 @@ mod tests {
     fn the_share_follows_the_load() {
         assert!(part_beside(1, 1) > 950, "nobody asks for anything");
         assert!(part_beside(10, 990) > 150, "calm, with a millisecond between requests");
-        let half = part_beside(100, 100);
-        assert!((150..250).contains(&half), "{half}");
-        let full = part_beside(300, 0);
-        assert!((25..=40).contains(&full), "{full}");
-        let swamped = part_beside(5000, 10);
-        assert!((12..=40).contains(&swamped), "{swamped}");
+        for (turn_us, pause_us) in [(100, 100), (300, 0), (5000, 10), (100_000, 10)] {
+            let share = part_beside(turn_us, pause_us);
+            assert!((230..=260).contains(&share), "{share} beside turns of {turn_us} us");
+        }
     }
 }

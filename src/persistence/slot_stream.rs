@@ -4,17 +4,18 @@
 use std::io;
 use std::sync::mpsc::{Receiver, Sender, TryRecvError, channel};
 
+use crate::base::account::{Account, Charge, Ledger};
 use crate::base::job::{Job, Progress, Received, Sleep, Wait, Wake, receive};
 use crate::keyspace::CutPiece;
 use crate::storage::alloc;
 
 use super::aof::rewrite::CommandSink;
 use super::rdb::writer::ByteSink;
-use super::snapshot::PieceSink;
+use super::snapshot::write_charged;
 
 enum Order {
     Piece(CutPiece),
-    Commands(Vec<u8>),
+    Commands(Vec<u8>, Charge),
 }
 
 /// The node's end.
@@ -22,11 +23,12 @@ pub struct SlotStream {
     /// None once all was sent.
     orders: Option<Sender<Order>>,
     made: Receiver<Made>,
+    ledger: Ledger,
 }
 
 enum Made {
     /// A part of the commands of a piece: more follow, perhaps of the same command.
-    Part(Vec<u8>),
+    Part(Vec<u8>, Charge),
     /// The last part was the end of a command.
     Whole,
     End,
@@ -49,11 +51,13 @@ pub enum Encoded {
 
 impl SlotStream {
     /// A stream, and the job that writes it. `key_delay_us`: how long it sleeps at each key, for tests.
-    pub fn new(key_delay_us: u64, wake: Wake, sleep: Sleep) -> (SlotStream, Box<dyn Job>) {
+    pub fn new(ledger: &Ledger, key_delay_us: u64, wake: Wake, sleep: Sleep) -> (SlotStream, Box<dyn Job>) {
         let ((orders, received), (sender, made)) = (channel(), channel());
-        let sink = CommandSink::new(Box::new(ToNode { sender: sender.clone() }), None, Vec::new());
-        let job = StreamJob { orders: received, sink, sender, wake, sleep, key_delay_us };
-        (SlotStream { orders: Some(orders), made }, Box::new(job))
+        let sink =
+            CommandSink::new(Box::new(ToNode { sender: sender.clone(), ledger: ledger.clone() }), None, Vec::new());
+        let buffers = ledger.charge(Account::SlotMigration, 0);
+        let job = StreamJob { orders: received, sink, buffers, sender, wake, sleep, key_delay_us };
+        (SlotStream { orders: Some(orders), made, ledger: ledger.clone() }, Box::new(job))
     }
 
     /// Sends keys.
@@ -63,7 +67,9 @@ impl SlotStream {
 
     /// Sends commands as they are. They begin with a SELECT, unless they need none.
     pub fn send_commands(&self, commands: Vec<u8>) {
-        self.send(Order::Commands(commands));
+        // The job copies them into its buffer.
+        let charge = self.ledger.charge(Account::SlotMigration, commands.capacity() + commands.len());
+        self.send(Order::Commands(commands, charge));
     }
 
     fn send(&self, order: Order) {
@@ -86,7 +92,7 @@ impl SlotStream {
     /// What came out next.
     pub fn poll(&self) -> Encoded {
         match self.made.try_recv() {
-            Ok(Made::Part(bytes)) => Encoded::Bytes(bytes),
+            Ok(Made::Part(bytes, _charge)) => Encoded::Bytes(bytes),
             Ok(Made::Whole) => Encoded::Whole,
             Ok(Made::End) => Encoded::End,
             Err(TryRecvError::Empty) => Encoded::Nothing,
@@ -97,12 +103,14 @@ impl SlotStream {
 
 struct ToNode {
     sender: Sender<Made>,
+    ledger: Ledger,
 }
 
 impl ByteSink for ToNode {
     fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
         if !bytes.is_empty() {
-            let sent = self.sender.send(Made::Part(bytes.to_vec()));
+            let charge = self.ledger.charge(Account::SlotMigration, alloc::good_size(bytes.len()));
+            let sent = self.sender.send(Made::Part(bytes.to_vec(), charge));
             sent.map_err(|_| io::Error::other("nobody wants these keys any more"))?;
         }
         Ok(())
@@ -118,6 +126,7 @@ impl ByteSink for ToNode {
 struct StreamJob {
     orders: Receiver<Order>,
     sink: CommandSink,
+    buffers: Charge,
     sender: Sender<Made>,
     wake: Wake,
     sleep: Sleep,
@@ -126,17 +135,21 @@ struct StreamJob {
 
 impl StreamJob {
     fn write(&mut self, order: Order) -> io::Result<()> {
-        match order {
+        let _charge = match order {
             Order::Piece(mut piece) => {
                 let (sleep, delay) = (&self.sleep, self.key_delay_us);
-                self.sink.piece(&mut piece, &mut || {
+                write_charged(&mut self.sink, &mut piece, &mut self.buffers, &mut || {
                     if delay > 0 {
                         sleep(delay);
                     }
                 })?;
+                None
             }
-            Order::Commands(commands) => self.sink.pass(&commands),
-        }
+            Order::Commands(commands, charge) => {
+                self.sink.pass(&commands);
+                Some(charge)
+            }
+        };
         self.sink.flush()?;
         // A node that is gone shows at the next piece.
         let _ = self.sender.send(Made::Whole);
@@ -181,7 +194,7 @@ mod tests {
     fn keys_and_commands_keep_their_order() {
         let mut keyspace = Keyspace::new(2, 3, KeyOrder::BySlot);
         keyspace.db(DbIndex(1)).set_value(b"{tag}", Type::String, NewValue::Int(5), KeepTtl::At(77));
-        let (mut stream, mut job) = SlotStream::new(0, Arc::new(|| {}), Arc::new(|_| {}));
+        let (mut stream, mut job) = SlotStream::new(keyspace.ledger(), 0, Arc::new(|| {}), Arc::new(|_| {}));
         for _ in 0..2 {
             keyspace.begin_slot_walk(Slot::of_key(b"{tag}"));
             let pieces = std::iter::repeat_with(|| keyspace.slot_walk_step().1).take(2);

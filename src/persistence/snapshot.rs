@@ -6,10 +6,40 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use crate::base::account::Charge;
 use crate::base::disk::reason;
 use crate::base::job::{Job, Progress, Received, Sleep, Urgency, Wait, Wake, receive};
 use crate::keyspace::CutPiece;
-use crate::storage::alloc;
+use crate::storage::{Type, Value, alloc};
+
+/// A sink may buffer a string of up to this length. It passes longer ones on in chunks.
+pub(super) const BUFFERED_STRING_MAX: usize = 1 << 20;
+
+/// Writes a piece, and charges for the sink's buffers before they are allocated: the event loop would otherwise take
+/// them for data.
+pub(super) fn write_charged(
+    sink: &mut dyn PieceSink,
+    piece: &mut CutPiece,
+    charge: &mut Charge,
+    after_key: &mut dyn FnMut(),
+) -> io::Result<()> {
+    const BASE_BYTES: usize = 256 * 1024;
+    let (mut kept, mut temporary) = (charge.bytes().max(BASE_BYTES), 0);
+    for entry in piece.shared_entries() {
+        kept = kept.max(BASE_BYTES + 2 * entry.shared_bytes().min(BUFFERED_STRING_MAX));
+        if let Value::Object(object) = entry.value()
+            && sink.serializes_whole(entry.type_())
+        {
+            // The text of a value can be longer than its memory, and its buffer grows by doubling.
+            temporary = temporary.max(3 * object.memory_bytes());
+        }
+    }
+    charge.set(kept + temporary);
+    let result = sink.piece(piece, after_key);
+    alloc::publish_thread();
+    charge.set(kept);
+    result
+}
 
 /// What becomes of the pieces of a cut: a file, commands, a stream to replicas.
 pub trait PieceSink: Send {
@@ -18,6 +48,11 @@ pub trait PieceSink: Send {
     /// # Errors
     /// As the disk's or the link's.
     fn piece(&mut self, piece: &mut CutPiece, after_key: &mut dyn FnMut()) -> io::Result<()>;
+
+    /// Does it build the whole serialization of a value of this type in memory?
+    fn serializes_whole(&self, type_: Type) -> bool {
+        type_ == Type::Json
+    }
 
     /// That was all. Returns the bytes written.
     ///
@@ -103,9 +138,10 @@ pub struct Snapshot {
 }
 
 impl Snapshot {
-    /// A snapshot that goes to `sink`, and the job that writes it.
+    /// A snapshot that goes to `sink`, and the job that writes it. `buffers` is the charge for the sink's memory.
     pub fn new(
         sink: Box<dyn PieceSink>,
+        buffers: Charge,
         options: SnapshotOptions,
         wake: Wake,
         sleep: Sleep,
@@ -113,7 +149,7 @@ impl Snapshot {
         let (sender, orders) = channel();
         let shared = Arc::new(Shared::default());
         shared.key_delay_us.store(i64::from(options.key_delay_us) as u64, Ordering::Relaxed);
-        let job = SnapshotJob { orders, sink: Some(sink), shared: shared.clone(), options, wake, sleep };
+        let job = SnapshotJob { orders, sink: Some(sink), buffers, shared: shared.clone(), options, wake, sleep };
         (Snapshot { orders: sender, shared }, Box::new(job))
     }
 
@@ -153,6 +189,7 @@ struct SnapshotJob {
     orders: Receiver<Order>,
     /// None once it failed: what comes is dropped.
     sink: Option<Box<dyn PieceSink>>,
+    buffers: Charge,
     shared: Arc<Shared>,
     options: SnapshotOptions,
     wake: Wake,
@@ -193,7 +230,7 @@ impl SnapshotJob {
             let done = shared.keys.fetch_add(1, Ordering::Relaxed) as u64 + 1;
             shared.delay(done, sleep);
         };
-        if let Err(error) = sink.piece(piece, &mut after_key) {
+        if let Err(error) = write_charged(&mut **sink, piece, &mut self.buffers, &mut after_key) {
             self.fail(&error);
         }
     }

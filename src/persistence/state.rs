@@ -19,9 +19,6 @@ use super::snapshot::Snapshot;
 /// Seconds after a failed save before a save point tries again.
 const RETRY_SECONDS: i64 = 5;
 
-/// See `Persistence::copies_max`.
-const COPIES_MAX: usize = 64 << 20;
-
 /// What a snapshot is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Purpose {
@@ -49,7 +46,7 @@ pub struct Running {
     pub dirty: u64,
     /// Is the cut complete, so that only the writing is left?
     pub all_taken: bool,
-    /// The most bytes of copies that were on their way at a time.
+    /// The peak of the snapshot's working memory.
     pub copied_peak: usize,
     /// Keys written when that number was last seen to change, and when, in microseconds of the host's clock.
     pub last_sign: (usize, u64),
@@ -139,8 +136,8 @@ pub struct Persistence {
     pub rdb_waits: bool,
     /// Is a command at work whose changes are in the data, but not in the log yet?
     pub is_ahead: bool,
-    /// Bytes that a snapshot may cost at most, where a part of the memory in use is not more: beyond that it is given up.
-    pub copies_max: usize,
+    /// No background save begins before this time, after one was aborted for lack of memory.
+    pub saves_resume_at: MonoTime,
     /// Changes of the keyspace that the last save holds.
     pub dirty_saved: u64,
     /// When the last successful save ended (or the server began), seconds since the epoch: what clients are told.
@@ -182,7 +179,7 @@ impl Persistence {
             rdb_scheduled: false,
             rdb_waits: false,
             is_ahead: false,
-            copies_max: COPIES_MAX,
+            saves_resume_at: MonoTime(0),
             dirty_saved: 0,
             last_save: now.unix().seconds(),
             last_save_at: now.mono,

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::base::glob::{self, Case};
+use crate::storage::alloc::good_size;
 
 /// A listener: the number of a client.
 pub type Listener = u64;
@@ -66,6 +67,8 @@ pub struct Pubsub {
     channels: Listeners,
     patterns: Listeners,
     shard_channels: Listeners,
+    /// See `memory_bytes`.
+    bytes: usize,
 }
 
 impl Pubsub {
@@ -87,18 +90,29 @@ impl Pubsub {
 
     /// Notes a subscription.
     pub fn subscribe(&mut self, kind: Kind, name: &[u8], listener: Listener) {
-        self.of_mut(kind).entry(name.to_vec()).or_default().insert(listener);
+        let listeners = self.of_mut(kind).entry(name.to_vec()).or_default();
+        let is_first = listeners.is_empty();
+        if listeners.insert(listener) {
+            self.bytes += subscription_bytes(name) + if is_first { name_bytes(name) } else { 0 };
+        }
     }
 
     /// Forgets a subscription.
     pub fn unsubscribe(&mut self, kind: Kind, name: &[u8], listener: Listener) {
         let all = self.of_mut(kind);
-        if let Some(listeners) = all.get_mut(name) {
-            listeners.remove(&listener);
-            if listeners.is_empty() {
-                all.remove(name);
-            }
+        let Some(listeners) = all.get_mut(name) else { return };
+        let mut freed = if listeners.remove(&listener) { subscription_bytes(name) } else { 0 };
+        if listeners.is_empty() {
+            all.remove(name);
+            freed += name_bytes(name);
         }
+        self.bytes -= freed;
+    }
+
+    /// An estimate of the memory of all subscriptions, here and in the clients' `Subscriptions`.
+    #[inline]
+    pub fn memory_bytes(&self) -> usize {
+        self.bytes
     }
 
     /// The listeners of one channel, by its name.
@@ -121,4 +135,14 @@ impl Pubsub {
     pub fn is_empty(&self) -> bool {
         self.channels.is_empty() && self.patterns.is_empty() && self.shard_channels.is_empty()
     }
+}
+
+/// The memory of a name that has listeners: the name, a B-tree entry, and the first node of its set.
+fn name_bytes(name: &[u8]) -> usize {
+    good_size(name.len()) + 96 + 112
+}
+
+/// The memory of one subscription: the client's copy of the name, and two B-tree entries.
+fn subscription_bytes(name: &[u8]) -> usize {
+    good_size(name.len()) + 48 + 16
 }

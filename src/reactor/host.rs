@@ -280,6 +280,15 @@ impl Host for RealHost {
         ProcessFacts { rss: sys::resident_bytes(), total_memory: sys::physical_bytes(), cpu: sys::cpu_seconds() }
     }
 
+    fn memory_limit(&mut self) -> usize {
+        let cgroup = super::cgroup::memory_limit(|path| std::fs::read_to_string(path).ok());
+        cgroup.into_iter().chain([sys::physical_bytes()]).filter(|&limit| limit > 0).min().unwrap_or(0)
+    }
+
+    fn anonymous_memory(&mut self) -> usize {
+        sys::anonymous_bytes()
+    }
+
     fn process_exists(&mut self, id: u32) -> Option<bool> {
         Some(sys::process_exists(id))
     }

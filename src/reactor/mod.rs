@@ -4,6 +4,7 @@
 
 mod affinity;
 mod bus_auth;
+mod cgroup;
 mod crash;
 mod deputy;
 mod descriptors;

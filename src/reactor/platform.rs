@@ -171,6 +171,13 @@ mod linux {
         second_field("/proc/self/statm").unwrap_or(0) * sys::page_bytes()
     }
 
+    /// The resident set size without file-backed pages; zero if unknown.
+    pub(crate) fn anonymous_bytes() -> usize {
+        let text = fs::read_to_string("/proc/self/statm").unwrap_or_default();
+        let pages = |index: usize| text.split_whitespace().nth(index).and_then(|word| word.parse().ok()).unwrap_or(0);
+        usize::saturating_sub(pages(1), pages(2)) * sys::page_bytes()
+    }
+
     /// The machine's memory; zero if unknown.
     pub(crate) fn physical_bytes() -> usize {
         second_field("/proc/meminfo").unwrap_or(0) * 1024
@@ -330,6 +337,10 @@ mod portable {
         alloc::allocator_stats().resident
     }
 
+    pub(crate) fn anonymous_bytes() -> usize {
+        resident_bytes()
+    }
+
     pub(crate) fn physical_bytes() -> usize {
         // SAFETY: sysconf only takes a number.
         usize::try_from(unsafe { libc::sysconf(libc::_SC_PHYS_PAGES) }).unwrap_or(0).saturating_mul(sys::page_bytes())
@@ -370,7 +381,7 @@ mod tests {
     }
     same_types! {
         MPTCP lower_priority shorten_slice current_cpu bind_thread_to start_sync disable_thp has_steady_cycles
-        thread_id executable_start is_main_thread is_sent_by_process thread_cpu_seconds resident_bytes
+        thread_id executable_start is_main_thread is_sent_by_process thread_cpu_seconds resident_bytes anonymous_bytes
         physical_bytes oom_score set_oom_score argument_bounds mark_socket abstract_address
         CAN_SPLICE SEND_MORE resize_pipe lend_pages splice replace_pages set_low_watermark
     }

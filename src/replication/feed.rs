@@ -58,7 +58,12 @@ impl Feed {
 
     /// Is there room for more?
     pub fn has_room(&self) -> bool {
-        self.shared.unread.load(Ordering::Relaxed) < UNREAD_MAX
+        self.memory_bytes() < UNREAD_MAX
+    }
+
+    /// Bytes that wait for the loader.
+    pub(super) fn memory_bytes(&self) -> usize {
+        self.shared.unread.load(Ordering::Relaxed)
     }
 }
 

@@ -34,6 +34,14 @@ impl Incoming {
         }
     }
 
+    /// Received bytes that are still in memory.
+    pub(crate) fn memory_bytes(&self) -> usize {
+        match &self.destination {
+            Destination::File(file) => file.memory_bytes(),
+            Destination::Loader(feed) => feed.as_ref().map_or(0, Feed::memory_bytes),
+        }
+    }
+
     /// The file that the snapshot is received into, if there is one.
     pub fn file_mut(&mut self) -> Option<&mut IncomingFile> {
         match &mut self.destination {

@@ -71,7 +71,12 @@ impl IncomingFile {
 
     /// Is there room for more?
     pub fn has_room(&self) -> bool {
-        self.unwritten.bytes.load(Ordering::Relaxed) < UNWRITTEN_MAX
+        self.memory_bytes() < UNWRITTEN_MAX
+    }
+
+    /// Bytes that wait for the disk.
+    pub(super) fn memory_bytes(&self) -> usize {
+        self.unwritten.bytes.load(Ordering::Relaxed)
     }
 
     /// Is all that came in the file?

@@ -19,7 +19,7 @@ const FILE_BYTES: u64 = 64 << 20;
 /// The most files, each of which takes a descriptor. At the bound the last file keeps growing.
 pub(super) const FILES_MAX: usize = 8;
 /// Bytes read at a time from a file.
-const READ_BYTES: u64 = 256 << 10;
+pub(crate) const READ_BYTES: u64 = 256 << 10;
 /// Bytes that the disk is handed at a time, at most: whoever reads from it waits behind them.
 const HANDED_MAX: u64 = 8 << 20;
 
@@ -84,6 +84,8 @@ pub struct Log {
     start: u64,
     end: u64,
     overflow: Option<Overflow>,
+    /// Forgotten blocks that the disk's queue still holds.
+    forgotten: VecDeque<Arc<Vec<u8>>>,
 }
 
 impl Log {
@@ -109,9 +111,9 @@ impl Log {
         self.blocks.len() * BLOCK_BYTES - filed as usize
     }
 
-    /// Memory of the index of blocks, which `memory_bytes` leaves out because it cannot be spilled.
-    pub(crate) fn index_bytes(&self) -> usize {
-        self.blocks.capacity() * size_of::<Block>()
+    /// Memory that `memory_bytes` leaves out because it cannot be spilled: the index of blocks, and forgotten blocks.
+    pub(crate) fn overhead_bytes(&self) -> usize {
+        self.blocks.capacity() * size_of::<Block>() + self.forgotten.len() * BLOCK_BYTES
     }
 
     /// The offset before which the log is in files or being written to them, if it has files.
@@ -238,11 +240,14 @@ impl Log {
         self.start = self.start.max(offset.min(self.end));
         while self.blocks_start + BLOCK_BYTES as u64 <= self.start {
             self.blocks_start += BLOCK_BYTES as u64;
-            self.blocks.pop_front();
+            if let Some(Block::Handed(block)) = self.blocks.pop_front() {
+                self.forgotten.push_back(block);
+            }
             if self.blocks.len() < self.blocks.capacity() / 4 {
                 self.blocks.shrink_to(self.blocks.capacity() / 2);
             }
         }
+        while self.forgotten.pop_front_if(|block| Arc::strong_count(block) == 1).is_some() {}
         let Some(overflow) = &mut self.overflow else { return };
         if overflow.handed <= self.blocks_start {
             self.overflow = None;

@@ -13,6 +13,7 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use crate::base::disk::{Disk, reason};
 use crate::base::log;
 use crate::storage::Shared;
+use crate::storage::alloc::good_size;
 
 use super::temp_file::{DiskQueue, ReadBack, TempFile};
 
@@ -53,7 +54,7 @@ struct Counted {
 
 impl Drop for Counted {
     fn drop(&mut self) {
-        self.in_memory.fetch_sub(self.bytes.len(), Ordering::Relaxed);
+        self.in_memory.fetch_sub(good_size(self.bytes.len()), Ordering::Relaxed);
     }
 }
 
@@ -74,8 +75,9 @@ impl SpoolSink {
     /// # Errors
     /// As the disk's, or when no replica reads any more.
     pub fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
-        let chunk = if self.in_memory.load(Ordering::Relaxed) + bytes.len() <= MEMORY_MAX || !self.spill(bytes)? {
-            self.in_memory.fetch_add(bytes.len(), Ordering::Relaxed);
+        let fits = self.in_memory.load(Ordering::Relaxed) + good_size(bytes.len()) <= MEMORY_MAX;
+        let chunk = if fits || !self.spill(bytes)? {
+            self.in_memory.fetch_add(good_size(bytes.len()), Ordering::Relaxed);
             Chunk::Memory(Counted { bytes: Shared::new(bytes.to_vec()), in_memory: self.in_memory.clone() })
         } else {
             self.file_len += bytes.len() as u64;

@@ -54,6 +54,12 @@ impl Stream {
         self.has_news |= !bytes.is_empty();
     }
 
+    /// The memory of the buffers.
+    pub(crate) fn memory_bytes(&self) -> usize {
+        let parsed = self.args.capacity() * size_of::<Range<usize>>() + self.commands.capacity() * size_of::<Place>();
+        self.bytes.capacity() + parsed
+    }
+
     /// Bytes that are not applied.
     pub fn len(&self) -> usize {
         self.bytes.len() - self.done

@@ -149,6 +149,11 @@ impl ReadBack {
         self.asked.is_some()
     }
 
+    /// The memory of the bytes that are there or being read. No read is longer than `read_bytes_max`.
+    pub(crate) fn memory_bytes(&self, read_bytes_max: usize) -> usize {
+        if self.is_asked() { read_bytes_max } else { self.bytes.capacity() }
+    }
+
     /// Asks for bytes, which lie from `from` on.
     pub fn ask(&mut self, from: u64, queue: &DiskQueue, read: impl FnOnce() -> io::Result<Vec<u8>> + Send + 'static) {
         let (sender, receiver) = channel();

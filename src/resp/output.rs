@@ -9,7 +9,7 @@ use std::collections::VecDeque;
 use std::fmt::Debug;
 use std::io::IoSlice;
 
-use crate::storage::Shared;
+use crate::storage::{Shared, alloc};
 
 /// Smaller buffers are not reused. Each message to a replica or subscriber allocates one, and they would fill the pool.
 const LENT_MIN: usize = 1024;
@@ -18,6 +18,8 @@ const LENT_MAX: usize = 16 * 1024;
 /// When more of the tail than this is sent and something is left, the tail becomes a piece, which goes once it is sent whole:
 /// nothing that waits is ever moved.
 const SENT_MAX: usize = 64 * 1024;
+/// A tail of this length becomes a piece between two replies, so that a backlog never grows by doubling one buffer.
+const TAIL_MAX: usize = 96 * 1024;
 /// Up to this many bytes before a shared value are copied into a piece of their own.
 const HEADER_MAX: usize = 256;
 /// The memory of more pieces than this is taken to be their length, which is known without visiting them.
@@ -34,6 +36,10 @@ pub trait LongReply: Debug {
     fn left_bytes_min(&self) -> u64;
     /// Bytes of memory that it holds on to.
     fn memory_bytes(&self) -> usize;
+    /// The part of `memory_bytes` that it does not share with a key.
+    fn owned_bytes(&self) -> usize {
+        0
+    }
 }
 
 /// About how much of a long reply is written at a time.
@@ -53,6 +59,10 @@ impl Piece {
             Piece::Blob(blob) => blob,
             Piece::Long(_) => &[],
         }
+    }
+
+    fn owned_bytes(&self) -> usize {
+        if let Piece::Bytes(bytes) = self { alloc::good_size(bytes.capacity()) } else { 0 }
     }
 
     fn memory_bytes(&self) -> usize {
@@ -82,6 +92,8 @@ pub struct Output {
     sent: usize,
     /// Bytes in `pieces`, sent or not.
     queued: usize,
+    /// The sum of `Piece::owned_bytes` over `pieces`.
+    owned: usize,
     /// Long replies among the pieces.
     long_replies: usize,
     /// Bytes sent since the beginning.
@@ -155,6 +167,22 @@ impl Output {
         self.memory_bytes() + self.tail.capacity().min(LENT_MAX)
     }
 
+    /// The memory that dropping this output would free, without shared strings.
+    #[inline]
+    pub(crate) fn owned_bytes(&self) -> usize {
+        let long = if self.long_replies == 0 { 0 } else { self.long_pieces().map(LongReply::owned_bytes).sum() };
+        let tail = if self.tail.capacity() == 0 { 0 } else { alloc::good_size(self.tail.capacity()) };
+        tail + self.pieces.capacity() * size_of::<Piece>() + self.owned + long
+    }
+
+    /// Keeps the buffers of a backlog short. Call it between replies.
+    #[inline]
+    pub(crate) fn limit_tail(&mut self) {
+        if self.tail.len() >= TAIL_MAX {
+            self.seal();
+        }
+    }
+
     /// Number of separate pieces, as CLIENT LIST's `oll` counts reply nodes.
     pub fn piece_count(&self) -> usize {
         self.pieces.len()
@@ -179,6 +207,7 @@ impl Output {
             return None;
         }
         self.sent = 0;
+        self.pieces.shrink_to(MEASURED_PIECES_MAX);
         let mut buffer = std::mem::take(&mut self.tail);
         buffer.clear();
         (buffer.capacity() >= LENT_MIN).then_some(buffer)
@@ -188,13 +217,33 @@ impl Output {
     pub fn push_blob(&mut self, blob: Shared<Vec<u8>>) {
         if (1..=HEADER_MAX).contains(&self.tail.len()) {
             // The tail's buffer stays for what follows, and returns to the pool.
-            self.queued += self.tail.len();
-            self.pieces.push_back(Piece::Bytes(self.tail.clone()));
+            self.push_bytes(self.tail.clone());
             self.tail.clear();
         }
         self.seal();
         self.queued += blob.len();
         self.pieces.push_back(Piece::Blob(blob));
+    }
+
+    /// Appends a long buffer without copying it.
+    pub(crate) fn push_buffer(&mut self, bytes: Vec<u8>) {
+        self.seal();
+        self.push_bytes(bytes);
+    }
+
+    fn push_bytes(&mut self, bytes: Vec<u8>) {
+        let piece = Piece::Bytes(bytes);
+        self.queued += piece.bytes().len();
+        self.owned += piece.owned_bytes();
+        self.pieces.push_back(piece);
+    }
+
+    fn pop_piece(&mut self) -> Option<Piece> {
+        let piece = self.pieces.pop_front()?;
+        self.queued -= piece.bytes().len();
+        self.owned -= piece.owned_bytes();
+        self.first_piece += 1;
+        Some(piece)
     }
 
     /// Appends a reply that is written when it is its turn.
@@ -224,14 +273,15 @@ impl Output {
             self.long_replies -= 1;
         }
         self.queued += slice.queued;
+        self.owned += slice.owned;
         slice.pieces.into_iter().rev().for_each(|piece| self.pieces.push_front(piece));
     }
 
     /// Moves the tail into the queue, so that what follows starts a piece of its own.
     fn seal(&mut self) {
         if !self.tail.is_empty() {
-            self.queued += self.tail.len();
-            self.pieces.push_back(Piece::Bytes(std::mem::take(&mut self.tail)));
+            let tail = std::mem::take(&mut self.tail);
+            self.push_bytes(tail);
         }
     }
 
@@ -239,6 +289,7 @@ impl Output {
     pub fn append(&mut self, other: &mut Output) {
         for piece in other.pieces.drain(..) {
             match piece {
+                Piece::Bytes(bytes) if bytes.len() >= TAIL_MAX => self.push_buffer(bytes),
                 Piece::Bytes(bytes) => self.tail.extend_from_slice(&bytes),
                 Piece::Blob(blob) => self.push_blob(blob),
                 Piece::Long(long) => self.push_long(long),
@@ -264,11 +315,13 @@ impl Output {
         if let Some(Piece::Bytes(piece)) = self.pieces.get_mut(index)
             && mark.offset <= piece.len()
         {
+            self.owned -= alloc::good_size(piece.capacity());
             piece.splice(mark.offset..mark.offset, bytes.iter().copied());
         } else {
             // The tail was empty at the mark, so another piece took its place: the header goes before it.
             self.pieces.insert(index, Piece::Bytes(bytes.to_vec()));
         }
+        self.owned += self.pieces[index].owned_bytes();
     }
 
     /// Drops everything from a mark on.
@@ -277,6 +330,7 @@ impl Output {
         if index < self.pieces.len() {
             let mut cut: Vec<Piece> = self.pieces.drain(index..).collect();
             self.queued -= cut.iter().map(|piece| piece.bytes().len()).sum::<usize>();
+            self.owned -= cut.iter().map(Piece::owned_bytes).sum::<usize>();
             self.long_replies -= cut.iter().filter(|piece| matches!(piece, Piece::Long(_))).count();
             self.tail = match cut.swap_remove(0) {
                 Piece::Bytes(bytes) => bytes,
@@ -318,17 +372,14 @@ impl Output {
                 assert!(count == 0);
                 return;
             }
-            let size = first.bytes().len();
-            let left = size - self.sent;
+            let left = first.bytes().len() - self.sent;
             if count < left {
                 self.sent += count;
                 return;
             }
             count -= left;
             self.sent = 0;
-            self.queued -= size;
-            self.first_piece += 1;
-            self.pieces.pop_front();
+            self.pop_piece();
         }
         self.sent += count;
         assert!(self.sent <= self.tail.len());

@@ -152,9 +152,20 @@ impl<'a> Reply<'a> {
         self.raw(b"\r\n");
     }
 
-    /// Bytes that already are RESP, shared instead of copied if they are long.
+    /// A long bulk string, whose buffer becomes a part of the output.
+    pub(crate) fn bulk_owned(&mut self, bytes: Vec<u8>) {
+        self.header(b'$', bytes.len() as i64);
+        self.out.push_buffer(bytes);
+        self.raw(b"\r\n");
+    }
+
+    /// Bytes that already are RESP. They are shared instead of copied if they are long, or if the client has a backlog:
+    /// then many clients may keep them for a long time.
     pub(crate) fn raw_shared(&mut self, bytes: &Shared<Vec<u8>>) {
-        if bytes.len() < SHARE_MIN { self.raw(bytes) } else { self.out.push_blob(bytes.clone()) }
+        const BACKLOG_MIN: usize = 64 * 1024;
+        const BACKLOG_SHARE_MIN: usize = 256;
+        let share_min = if self.out.len() < BACKLOG_MIN { SHARE_MIN } else { BACKLOG_SHARE_MIN };
+        if bytes.len() < share_min { self.raw(bytes) } else { self.out.push_blob(bytes.clone()) }
     }
 
     /// Elements that are written while they are sent.

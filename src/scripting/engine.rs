@@ -17,6 +17,7 @@ use super::ffi::machine::{self, Exchange, Machine};
 use crate::base::number::format_g;
 use crate::base::texts::Texts;
 use crate::resp::Proto;
+use crate::storage::alloc;
 
 use super::convert::up_to_nul;
 use super::raise::{self, Raised, value_of};
@@ -161,6 +162,8 @@ pub(super) const CALM_BYTES: usize = 8 << 20;
 const LOOK_INSTRUCTIONS_MIN: usize = 10;
 /// Garbage that scripts leave until all of it is collected, if they may use much more.
 const GARBAGE_MAX: usize = 64 << 20;
+/// The same bound for a small state. Garbage takes its share of the working memory from clients and snapshots.
+const GARBAGE_SMALL_MAX: usize = 8 << 20;
 /// Garbage that may be left by scripts that leave little each.
 const GARBAGE_MIN: usize = 128 << 10;
 /// Scripts run or compiled between two collections of some garbage, and steps of one: two kilobytes each.
@@ -173,6 +176,8 @@ const STACK_BYTES: usize = if cfg!(any(fuzzing, debug_assertions)) { 64 << 20 } 
 pub struct Engine {
     machine: Machine<Order, Pause>,
     used_memory: usize,
+    /// See `allocated_bytes`.
+    allocated: i64,
     is_running: bool,
     /// Slots that were used, and those of them that are free again.
     slots: u32,
@@ -188,8 +193,14 @@ impl Engine {
                 crate::base::log::warning(&format!("Cannot create a Lua state: {error}"));
             }
         });
-        let mut engine =
-            Engine { machine: machine.ok()?, used_memory: 0, is_running: false, slots: 0, free: Vec::new() };
+        let mut engine = Engine {
+            machine: machine.ok()?,
+            used_memory: 0,
+            allocated: 0,
+            is_running: false,
+            slots: 0,
+            free: Vec::new(),
+        };
         engine.resume(Order::GoOn);
         (!engine.machine.is_done()).then_some(engine)
     }
@@ -199,12 +210,20 @@ impl Engine {
         self.used_memory
     }
 
+    /// The state's memory as the allocator counts it: `used_memory`, rounded up to size classes.
+    #[inline]
+    pub fn allocated_bytes(&self) -> usize {
+        self.allocated.max(0) as usize
+    }
+
     /// Compiles a script and keeps it.
     ///
     /// # Errors
     /// Why it cannot be compiled.
     pub fn compile(&mut self, code: &[u8]) -> Result<Slot, Vec<u8>> {
         let slot = self.free_slot();
+        // The state frees this copy of the code.
+        self.allocated += alloc::good_size(code.len()) as i64;
         match self.carry_out(Order::Compile { slot, code: code.to_vec() }) {
             End::Compiled(Some(why)) => {
                 self.free.push(slot);
@@ -234,6 +253,7 @@ impl Engine {
 
     /// Begins to load a library; what it registers counts only once it is adopted.
     pub fn load(&mut self, code: &[u8]) -> Step {
+        self.allocated += alloc::good_size(code.len()) as i64;
         self.resume(Order::Load(code.to_vec()))
     }
 
@@ -282,11 +302,16 @@ impl Engine {
             let line = b"ERR The Lua state is gone".to_vec();
             return Step::End(End::Failed { line, is_counted: false });
         }
-        let pause = self.machine.resume(order).unwrap_or(Pause::Idle(End::Done, 0));
+        let (pause, growth) = alloc::measure(|| self.machine.resume(order).unwrap_or(Pause::Idle(End::Done, 0)));
+        self.allocated += growth;
         self.is_running = !matches!(pause, Pause::Idle(..));
         match pause {
             Pause::Idle(end, used_memory) => {
                 self.used_memory = used_memory;
+                // Arguments and replies cross the measured span, so the sum is kept within what rounding can explain.
+                let reply = if let End::Reply(bytes) = &end { alloc::good_size(bytes.capacity()) } else { 0 };
+                let used = used_memory as i64;
+                self.allocated = (self.allocated - reply as i64).clamp(used, used + used / 3);
                 Step::End(end)
             }
             Pause::Call(call) => Step::Call(call),
@@ -681,7 +706,8 @@ fn finish(lua: &Lua, mode: &SharedMode, engine: &Parts, watcher: &Rc<Watch>, mem
     // What a script leaves behind must not keep the next one from its memory: Lua itself collects only at its own pace. Half of
     // what is not kept is never left to garbage.
     let kept = watcher.collected.get();
-    let garbage_max = GARBAGE_MAX.min(memory_max.saturating_sub(kept) / 2).min(memory_max / 4);
+    let garbage_max =
+        kept.clamp(GARBAGE_SMALL_MAX, GARBAGE_MAX).min(memory_max.saturating_sub(kept) / 2).min(memory_max / 4);
     if lua.used_memory().saturating_sub(kept) > garbage_max {
         if engine.let_go.call::<()>(()).and_then(|()| collect_all(lua)).is_err() {
             crate::base::log::warning("Lua garbage collection failed for a script");

@@ -46,6 +46,7 @@ pub fn apply_config(server: &mut Server) {
     server.keyspace.leases.bytes_max = config.lease_table_max_memory as usize;
     server.keyspace.reset_eviction_pool();
     server.metrics.hotkeys.look_again();
+    server.follow_memory_limits();
     server.follow_role();
 }
 

@@ -127,6 +127,12 @@ pub struct Migrations {
 }
 
 impl Migrations {
+    /// An upper bound of the memory of the values that MIGRATE is sending.
+    pub(crate) fn memory_bytes(&self) -> usize {
+        let of = |sent: &Sent| if let Sent::Restore { bytes, .. } = sent { *bytes } else { 0 };
+        self.ways.values().flat_map(|way| &way.sent).map(of).sum()
+    }
+
     /// A number for a link or a transfer.
     pub fn next_number(&mut self) -> u64 {
         self.last_number += 1;

@@ -3,11 +3,12 @@
 
 mod absent;
 pub mod apply;
-pub(crate) mod buffer_memory;
+mod buffer_memory;
 pub mod certificates;
 pub mod client;
 pub mod command;
 pub mod context;
+pub mod memory;
 pub mod metrics;
 pub mod migrate;
 pub mod permission;
@@ -137,9 +138,8 @@ pub enum HandOver {
 pub struct Eviction {
     /// Microseconds spent on eviction in this turn.
     pub spent_us: u64,
-    /// Memory taken in this turn by messages about evicted keys, such as invalidations for tracking clients. It does
-    /// not count as used memory, or keys would be evicted to make room for these messages.
-    pub told_bytes: usize,
+    /// While the allocator's total is at most this, the data are within their limit. Reset in every turn.
+    pub safe_below: usize,
     /// Bytes in use if eviction last stopped above `maxmemory` although more keys could be evicted; 0 otherwise.
     pub left_over: usize,
     /// Since when memory has been above `maxmemory` for that reason.
@@ -239,6 +239,7 @@ pub struct Server {
     pub monitors: Vec<ClientId>,
     pub pause: Pause,
     pub eviction: Eviction,
+    pub memory: memory::Memory,
     pub debug: DebugSwitches,
     pub identity: Identity,
     pub certificates: certificates::Certificates,
@@ -335,6 +336,9 @@ impl Server {
                 client.deferred = None;
             }
             self.actions.push(Action::Close { client: id, flush });
+            if let Some(place) = self.clients.place(id) {
+                self.clients.recount_output(place);
+            }
         }
     }
 
@@ -400,9 +404,8 @@ impl Server {
         self.keyspace.now = self.now.unix();
     }
 
-    /// Bytes in use as `maxmemory` counts them.
+    /// `used_memory` of INFO. As in Redis, whose child process holds them, it omits the copies for a snapshot.
     pub fn used_memory(&self) -> usize {
-        // Copies that a snapshot is about to write are not data either: no key is evicted to make room for them.
         let aside = self.pooled_bytes + self.keyspace.cut_bytes_in_flight() + self.slot_moves.waiting_bytes();
         crate::storage::alloc::used_memory().saturating_sub(aside)
     }

@@ -111,6 +111,12 @@ fn insert_for_all(marks: &mut Vec<(usize, Listeners)>, start: usize, len: usize)
 }
 
 impl Propagation {
+    /// The memory of the buffers.
+    #[inline]
+    pub(crate) fn memory_bytes(&self) -> usize {
+        self.bytes.capacity() + self.instead.capacity()
+    }
+
     /// Repeats this command instead of the request. After several calls all their commands are repeated.
     pub fn instead(&mut self, db: DbIndex, argv: &[&[u8]]) {
         if self.enabled {

@@ -157,6 +157,16 @@ impl Scripting {
         }
     }
 
+    /// The memory of all Lua states and sources, for the account of scripts.
+    #[inline]
+    pub(crate) fn allocated_bytes(&self) -> usize {
+        let of = |engine: Option<&Engine>| engine.map_or(0, Engine::allocated_bytes);
+        let parked = of(self.parked.as_ref().map(|running| &*running.engine));
+        // Size classes add up to a quarter to the sources.
+        let sources = (self.scripts.bytes() + self.libraries.bytes()) / 4 * 5;
+        of(self.eval.as_deref()) + of(self.functions.as_deref()) + parked + sources
+    }
+
     /// Bytes that scripts and functions take.
     pub fn memory(&self) -> ScriptMemory {
         let of = |engine: &Option<Box<Engine>>| engine.as_ref().map_or(0, |engine| engine.used_memory());
@@ -200,7 +210,7 @@ impl Freeing {
 impl Server {
     /// A fresh Lua state. None if there is no memory for it.
     pub fn new_engine(&mut self, kind: Kind) -> Option<Box<Engine>> {
-        let total = self.host.process_facts().total_memory;
+        let total = self.memory.process_limit;
         let memory_max = if total == 0 { MEMORY_MAX } else { MEMORY_MAX.min(total / 2) };
         let versions = Versions { redis: REDIS_VERSION, server: env!("CARGO_PKG_VERSION"), server_name: "russet" };
         Engine::new(kind, memory_max, versions, self.scripting.random.clone()).map(Box::new)

@@ -5,6 +5,7 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::{Rc, Weak};
 
+use crate::base::account::Charge;
 use crate::base::time::MonoTime;
 use crate::cluster::node::NodeId;
 use crate::resp::{CommandError, Output, Proto, Reply};
@@ -16,6 +17,11 @@ use super::{ClientId, CommandId, Server};
 pub(crate) trait Task {
     /// Runs one step. A task that fails has written nothing.
     fn step(&mut self, server: &mut Server, reply: &mut Reply<'_>) -> Result<Step<()>, CommandError>;
+
+    /// Is the memory that its steps allocate its own? The steps of other tasks change data.
+    fn is_query(&self) -> bool {
+        false
+    }
 
     /// Does the task continue after its client has disconnected?
     fn outlives_client(&self) -> bool {
@@ -42,6 +48,8 @@ pub(crate) struct Running {
     pub out: Output,
     /// None while the task is in `Search::runnable`.
     pub wakes_at: Option<MonoTime>,
+    /// The memory of a query, including `out`.
+    pub charge: Charge,
 }
 
 /// The unread rows of an FT.AGGREGATE WITHCURSOR.
@@ -51,6 +59,7 @@ pub(crate) struct Cursor {
     pub user: Vec<u8>,
     pub idle_us_max: u64,
     pub used_at: MonoTime,
+    pub charge: Charge,
 }
 
 /// Where the reply of another node is put: its payload, or its error line.
@@ -65,6 +74,8 @@ pub(crate) struct Link {
     /// Requests that wait for the connection to open. None once it is open.
     pub unsent: Option<Vec<u8>>,
     pub received: Vec<u8>,
+    /// The memory of `received`.
+    pub charge: Charge,
     /// For each request in flight, its task and inbox. None for AUTH.
     pub awaited: VecDeque<Option<(u64, Inbox)>>,
     pub active_at: MonoTime,
@@ -99,6 +110,8 @@ pub struct Search {
     pub(crate) last_sync: (u64, MonoTime),
     /// Are backfills paused, because eviction could not make room below `maxmemory`?
     pub(crate) lacks_memory: bool,
+    /// By how many bytes the running step has grown the indexes.
+    pub(crate) indexed_bytes: i64,
     pub(crate) holds: MigrationHolds,
     last_number: u64,
 }

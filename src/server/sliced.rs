@@ -7,12 +7,15 @@ use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::fmt;
 use std::rc::Rc;
+use std::sync::Arc;
 
+use crate::base::account::Account;
 use crate::base::texts::Texts;
+use crate::keyspace::retention::Hold;
 use crate::keyspace::{Db, DbIndex, Keyspace};
 use crate::resp::output::{LongReply, SLICE_BYTES};
 use crate::resp::{Output, Proto, Reply};
-use crate::storage::{EntryRef, OwnedEntry, Shared, Value};
+use crate::storage::{EntryRef, OwnedEntry, Value};
 
 use super::{ClientId, CommandId, Outcome};
 
@@ -65,10 +68,14 @@ pub(crate) struct Task {
     step: Step,
     slices: VecDeque<Output>,
     buffered_bytes: usize,
+    /// The memory of `slices`.
+    allocated_bytes: usize,
     /// Bytes of all slices so far.
     pub total_bytes: usize,
     /// What the snapshot counts toward the client's limits.
     snapshot_bytes: usize,
+    /// The memory of the snapshot that the keyspace no longer shares.
+    hold: Option<Hold>,
     /// Does serialization pause while the client does not read?
     is_paced: bool,
     is_queued: bool,
@@ -173,11 +180,21 @@ impl Task {
             step: Step::Counting { memory_bytes: 0 },
             slices: VecDeque::new(),
             buffered_bytes: 0,
+            allocated_bytes: 0,
             total_bytes: 0,
             snapshot_bytes: 0,
+            hold: None,
             is_paced: false,
             is_queued: false,
             is_abandoned: false,
+        }
+    }
+
+    /// Registers the snapshot, which is about to outlive its command.
+    pub(crate) fn hold_snapshot(&mut self, keyspace: &mut Keyspace) {
+        if let Some(source @ SlicedReply { snapshot: Some(snapshot), .. }) = &self.source {
+            let hold = self.hold.insert(Arc::new(keyspace.ledger().charge(Account::ClientOutput, 0)));
+            keyspace.garbage.retention.hold(snapshot.read().key(), source.snapshot_bytes(), hold);
         }
     }
 
@@ -192,6 +209,7 @@ impl Task {
             if slice.tail().len() < slice.tail().capacity() / 4 * 3 {
                 slice.tail().shrink_to_fit();
             }
+            self.allocated_bytes += slice.owned_bytes();
             self.slices.push_back(slice);
         }
         if let Step::Done(header) = self.step {
@@ -205,6 +223,7 @@ impl Task {
             }
             if !first.is_empty() {
                 bytes += first.len();
+                self.allocated_bytes += first.owned_bytes();
                 self.slices.push_front(first);
             }
         }
@@ -229,19 +248,19 @@ impl Task {
     }
 
     /// Drops the producer of a finished task and returns its snapshot, which may be the last owner of a large value.
-    pub(crate) fn release(&mut self, keyspace: &mut Keyspace) -> Option<OwnedEntry> {
+    pub(crate) fn release(&mut self, keyspace: &mut Keyspace) -> Option<(OwnedEntry, Option<Hold>)> {
         let SlicedReply { producer, snapshot } = self.source.take()?;
         drop(producer);
         keyspace.remove_dropped_key_scans();
         self.snapshot_bytes = 0;
-        Rc::into_inner(snapshot?)
+        Some((Rc::into_inner(snapshot?)?, self.hold.take()))
     }
 
     /// Appends the whole reply of a finished task.
     pub(crate) fn append_to(&mut self, out: &mut Output) {
         out.tail().reserve(self.slices.iter_mut().map(|slice| slice.tail().len()).sum());
         self.slices.drain(..).for_each(|mut slice| out.append(&mut slice));
-        self.buffered_bytes = 0;
+        (self.buffered_bytes, self.allocated_bytes) = (0, 0);
     }
 }
 
@@ -253,8 +272,9 @@ impl LongReply for Placeholder {
             && let Some(mut slice) = task.slices.pop_front()
         {
             task.buffered_bytes -= slice.len();
+            task.allocated_bytes -= slice.owned_bytes();
             if slice.piece_count() == 0 {
-                out.push_blob(Shared::new(slice.into_vec()));
+                out.push_buffer(slice.into_vec());
             } else {
                 out.append(&mut slice);
             }
@@ -274,6 +294,11 @@ impl LongReply for Placeholder {
             Step::Counting { memory_bytes } => task.buffered_bytes + memory_bytes,
             _ => task.buffered_bytes + task.snapshot_bytes,
         }
+    }
+
+    fn owned_bytes(&self) -> usize {
+        let task = self.task.borrow();
+        task.allocated_bytes + if let Step::Counting { memory_bytes } = task.step { memory_bytes } else { 0 }
     }
 }
 

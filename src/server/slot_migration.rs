@@ -141,6 +141,7 @@ impl Commands {
 
     /// Takes all. What comes next begins with a SELECT.
     pub fn take(&mut self) -> Vec<u8> {
+        self.bytes.shrink_to_fit();
         std::mem::take(self).bytes
     }
 
@@ -375,6 +376,14 @@ impl SlotMoves {
     /// Bytes that wait to be sent. They are no data.
     pub fn waiting_bytes(&self) -> usize {
         self.exports.values().map(Export::waiting_bytes).sum()
+    }
+
+    /// The memory of `waiting_bytes`. Chunks are rounded up to their size class, by an eighth on average.
+    pub(crate) fn memory_bytes(&self) -> usize {
+        let of = |export: &Export| {
+            (export.outbox_bytes + export.unsent) / 8 * 9 + export.tail.bytes.capacity() + export.held.bytes.capacity()
+        };
+        self.exports.values().map(of).sum()
     }
 
     /// All moves, the newest first.

@@ -7,6 +7,7 @@ pub mod cluster;
 pub(crate) mod commit;
 pub(crate) mod last_run;
 pub mod load;
+pub(crate) mod memory;
 mod propagation_error;
 pub(crate) mod quorum;
 pub mod replication;

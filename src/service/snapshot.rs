@@ -3,6 +3,7 @@
 
 use std::path::{Path, PathBuf};
 
+use crate::base::account::Account;
 use crate::base::disk::reason;
 use crate::base::job::Urgency;
 use crate::base::log;
@@ -16,6 +17,7 @@ use crate::persistence::rdb::save::FileSink;
 use crate::persistence::rdb::writer::{AccessNote, RdbOptions, RdbWriter};
 use crate::persistence::snapshot::{PieceSink, Snapshot, SnapshotEnd, SnapshotOptions};
 use crate::persistence::state::{Purpose, Running};
+use crate::server::memory::SCAN_WINDOW_MAX;
 use crate::server::{REDIS_VERSION, Server, VALKEY_VERSION};
 use crate::storage::module::Fidelity;
 
@@ -23,17 +25,8 @@ use super::aof::{backup, rewrite};
 use super::commit;
 use super::replication::master;
 
-/// With this many bytes of copies on their way, the walk waits for the writer.
-const IN_FLIGHT_MAX: usize = 8 << 20;
-/// With this many bytes of copies on their way, commands slow down too, so that the memory of a snapshot stays bounded.
-/// The first value is the pause after a turn, the second the pause with twice as many bytes.
-const FALLING_BEHIND: usize = 16 << 20;
-const PAUSES_US: [u64; 2] = [100, 500];
-/// A snapshot may use this fraction of the memory in use, or `Persistence::copies_max` if that is more.
-const COPIES_PART: usize = 50;
-/// If the writer has shown no progress for this long, it is waiting for the disk rather than for a processor, and
-/// commands do not pause for it.
-const SIGN_OF_LIFE_US: u64 = 20_000;
+/// How long after a save was aborted for lack of memory the next one may begin.
+const RESUME_US: u64 = 5_000_000;
 
 /// Why a save does not begin.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -109,7 +102,7 @@ pub fn give_back_claims(server: &mut Server) {
 /// was given up, its cut must be walked to the end, which takes a few slices, and its copies must be written or
 /// dropped; a disk that hangs delays that.
 pub(super) fn is_free(server: &Server) -> bool {
-    let has_room = server.keyspace.cut_bytes_held() < IN_FLIGHT_MAX / 2;
+    let has_room = server.keyspace.cut_bytes_held() < SCAN_WINDOW_MAX / 2;
     let is_whole = server.persistence.loading.is_none();
     is_whole && server.persistence.running.is_none() && !server.keyspace.is_cutting() && has_room
 }
@@ -137,7 +130,8 @@ pub(super) fn start(
             }
         },
     };
-    let (snapshot, job) = Snapshot::new(sink, options, server.host.wake(), server.host.sleep());
+    let buffers = server.keyspace.ledger().charge(Account::Snapshots, 0);
+    let (snapshot, job) = Snapshot::new(sink, buffers, options, server.host.wake(), server.host.sleep());
     if let Err(error) = server.host.spawn("snapshot", job) {
         server.keyspace.discard_cut();
         return Err(reason(&error));
@@ -150,7 +144,7 @@ pub(super) fn start(
         dirty,
         all_taken: false,
         copied_peak: 0,
-        last_sign: (0, 0),
+        last_sign: (0, server.now.mono.0),
     });
     Ok(())
 }
@@ -307,7 +301,7 @@ fn take_all(server: &mut Server) {
             return finish(server, SnapshotEnd::Failed("a foreground save cannot wait for a slow replica".to_owned()));
         }
         take_step(server);
-        if server.keyspace.cut_bytes_held() >= IN_FLIGHT_MAX {
+        if server.keyspace.cut_bytes_held() >= server.memory.scan_window() {
             server.host.wait_for_jobs();
         }
     }
@@ -334,7 +328,7 @@ fn take_step(server: &mut Server) -> CutStep {
 /// Sends the full pieces to the writer: entries taken by the walk, and by commands before their changes.
 fn send_pieces(server: &mut Server) {
     let Some(running) = &mut server.persistence.running else { return };
-    running.copied_peak = running.copied_peak.max(server.keyspace.cut_bytes_in_flight());
+    running.copied_peak = running.copied_peak.max(server.keyspace.ledger().bytes(Account::Snapshots));
     server.keyspace.take_cut_pieces().into_iter().for_each(|piece| running.snapshot.send(piece));
 }
 
@@ -342,7 +336,7 @@ fn send_pieces(server: &mut Server) {
 pub fn wants_slice(server: &Server) -> bool {
     let has_cut =
         server.keyspace.is_discarding_cut() || (server.persistence.running.is_some() && server.keyspace.is_cutting());
-    has_cut && server.keyspace.cut_bytes_held() < IN_FLIGHT_MAX && !awaits_replicas(server)
+    has_cut && server.keyspace.cut_bytes_held() < server.memory.scan_window() && !awaits_replicas(server)
 }
 
 /// Is the running snapshot paused until replicas have read more of it?
@@ -358,8 +352,7 @@ pub fn is_held_back(server: &Server) -> bool {
 
 /// Called after a turn of `turn_us` microseconds: continues the cut for as long as its pace allows.
 pub fn slice(server: &mut Server, turn_us: u64) {
-    keep_pace(server);
-    give_up_beyond_bound(server);
+    watch_writer(server);
     if !server.keyspace.is_cutting() {
         server.persistence.pace = Pace::new();
         return;
@@ -378,34 +371,39 @@ pub fn slice(server: &mut Server, turn_us: u64) {
     }
 }
 
-/// Gives processor time to the writer of a snapshot that has fallen behind: yields if both share a processor, and
-/// pauses if the copies made for commands pile up.
-fn keep_pace(server: &mut Server) {
-    let in_flight = server.keyspace.cut_bytes_in_flight();
-    let Some(running) = server.persistence.running.as_mut().filter(|_| in_flight >= IN_FLIGHT_MAX / 2) else { return };
-    let now = server.host.mono_us();
+/// Notes the writer's progress, and yields the CPU to it if both share one and it has fallen behind.
+fn watch_writer(server: &mut Server) {
+    let Some(running) = &mut server.persistence.running else { return };
     let written = running.snapshot.keys_written();
     if written != running.last_sign.0 {
-        running.last_sign = (written, now);
+        running.last_sign = (written, server.now.mono.0);
     }
-    if in_flight < FALLING_BEHIND {
+    if server.keyspace.cut_bytes_held() >= server.memory.scan_window() / 2 {
         server.host.give_way();
-    } else if now - running.last_sign.1 < SIGN_OF_LIFE_US {
-        server.host.sleep_us(PAUSES_US[usize::from(in_flight >= 2 * FALLING_BEHIND)]);
     }
 }
 
-/// Gives up a snapshot that would exceed its memory limit. Entries that commands change are copied while it runs, and
-/// commands do not wait for a disk that is too slow.
-fn give_up_beyond_bound(server: &mut Server) {
-    if server.persistence.running.is_none() || !server.keyspace.is_cutting() {
-        return;
-    }
-    let bytes = server.keyspace.cut_bytes_held();
-    if bytes >= server.persistence.copies_max.max(server.used_memory() / COPIES_PART) {
-        let why = format!("the disk cannot keep up with concurrent writes ({bytes} bytes are queued)");
+/// Fails a snapshot that delays writers if it has not written a key for `us` microseconds.
+pub(super) fn abort_if_stopped(server: &mut Server, us: u64) {
+    let Some(running) = &server.persistence.running else { return };
+    if server.now.mono.0.saturating_sub(running.last_sign.1) >= us {
+        let why =
+            format!("nothing was written for {} seconds, and no memory is left for further changes", us / 1_000_000);
         finish(server, SnapshotEnd::Failed(why));
     }
+}
+
+/// Aborts the snapshot, because the process is near its memory limit. The disk is not at fault, so a save is repeated
+/// later and does not count as failed.
+pub(super) fn abort_for_memory(server: &mut Server) {
+    const WHY: &str = "the process is near its memory limit";
+    if !server.persistence.is_running(Purpose::Rdb) {
+        return finish(server, SnapshotEnd::Failed(WHY.to_owned()));
+    }
+    log::warning(&format!("Background saving postponed: {WHY}"));
+    cancel(server);
+    server.persistence.rdb_scheduled = true;
+    server.persistence.saves_resume_at = server.now.mono.plus_us(RESUME_US);
 }
 
 /// Handles the end of running operations, and begins the next ones.
@@ -419,7 +417,7 @@ pub fn settle(server: &mut Server) {
     }
     backup::begin_pending(server);
     rewrite::begin_scheduled(server);
-    if server.persistence.rdb_scheduled && is_free(server) {
+    if server.persistence.rdb_scheduled && server.now.mono >= server.persistence.saves_resume_at && is_free(server) {
         server.persistence.rdb_scheduled = false;
         if begin_rdb(server).is_ok() {
             log::notice("Background saving started");
@@ -516,10 +514,10 @@ pub fn cron(server: &mut Server) {
         }
         return;
     }
-    if server.persistence.rdb_waits {
+    let now = server.now.mono;
+    if server.persistence.rdb_waits || now < server.persistence.saves_resume_at {
         return;
     }
-    let now = server.now.mono;
     if let Some((changes, seconds)) = server.persistence.due_save_point(&server.config.save, server.keyspace.dirty, now)
     {
         log::notice(&format!("{changes} changes in {seconds} seconds. Saving..."));

@@ -267,6 +267,14 @@ pub fn used_memory() -> usize {
     (thread_balance() - ELSEWHERE.get() + OTHERS.load(Ordering::Relaxed)).max(0) as usize
 }
 
+/// Runs `work`, and returns by how many bytes it has changed this thread's balance.
+#[inline]
+pub fn measure<T>(work: impl FnOnce() -> T) -> (T, i64) {
+    let before = thread_balance();
+    let result = work();
+    (result, thread_balance() - before)
+}
+
 /// Lets this thread's balance begin at `bytes`, as far as `used_memory` tells. For a simulator that runs several nodes on one
 /// thread: each goes on from what it used before.
 pub fn count_from(bytes: i64) {
@@ -301,21 +309,24 @@ pub fn allocator_stats() -> AllocatorStats {
     unsafe {
         ffi::mallctl(c"epoch".as_ptr(), (&raw mut epoch).cast(), &mut len, (&raw mut epoch).cast(), len);
     }
-    let read = |name: &std::ffi::CStr| {
-        let mut value: usize = 0;
-        let mut len = size_of::<usize>();
-        // SAFETY: the statistics named below are of type size_t.
-        unsafe {
-            ffi::mallctl(name.as_ptr(), (&raw mut value).cast(), &mut len, std::ptr::null_mut(), 0);
-        }
-        value
-    };
     AllocatorStats {
-        allocated: read(c"stats.allocated"),
-        active: read(c"stats.active"),
-        resident: read(c"stats.resident"),
-        retained: read(c"stats.retained"),
+        allocated: read_statistic(c"stats.allocated"),
+        active: read_statistic(c"stats.active"),
+        resident: read_statistic(c"stats.resident"),
+        retained: read_statistic(c"stats.retained"),
     }
+}
+
+/// A statistic of type `size_t`, as of the last epoch.
+#[cfg(not(any(miri, fuzzing)))]
+fn read_statistic(name: &std::ffi::CStr) -> usize {
+    let mut value: usize = 0;
+    let mut len = size_of::<usize>();
+    // SAFETY: the name is NUL-terminated, and the control writes at most `len` bytes.
+    unsafe {
+        ffi::mallctl(name.as_ptr(), (&raw mut value).cast(), &mut len, std::ptr::null_mut(), 0);
+    }
+    value
 }
 
 /// Without jemalloc there is nothing to report.
@@ -404,6 +415,19 @@ pub(super) unsafe fn relocate(pointer: NonNull<u8>, layout: Layout) -> NonNull<u
         std::alloc::dealloc(pointer.as_ptr(), layout);
     }
     new
+}
+
+/// Bytes of resident pages that hold no allocation, which `purge` would return.
+#[cfg(not(any(miri, fuzzing)))]
+pub fn dirty_bytes() -> usize {
+    let stats = allocator_stats();
+    stats.resident.saturating_sub(stats.active + read_statistic(c"stats.metadata"))
+}
+
+/// Without jemalloc there are none.
+#[cfg(any(miri, fuzzing))]
+pub fn dirty_bytes() -> usize {
+    0
 }
 
 /// Gives unused pages back to the system (MEMORY PURGE).

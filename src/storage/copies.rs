@@ -40,6 +40,18 @@ impl EntryCopies {
         self.bytes.len()
     }
 
+    /// Bytes of the buffer.
+    pub fn capacity(&self) -> usize {
+        self.bytes.capacity()
+    }
+
+    /// Frees the unused part of the buffer, if that is the greater part.
+    pub fn trim(&mut self) {
+        if self.bytes.len() < self.bytes.capacity() / 2 {
+            self.bytes.shrink_to_fit();
+        }
+    }
+
     /// The entries.
     pub fn iter(&self) -> impl Iterator<Item = EntryRef<'_>> {
         entries(&self.bytes)

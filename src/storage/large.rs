@@ -41,7 +41,7 @@ impl LargeEntry {
 
     /// Bytes of its allocations.
     pub fn memory_bytes(&self) -> usize {
-        size_of::<usize>() + size_of::<LargeEntry>() + self.bytes.len()
+        size_of::<usize>() + size_of::<LargeEntry>() + super::alloc::good_size(self.bytes.len())
     }
 }
 

@@ -30,7 +30,7 @@ impl OwnedEntry {
     pub(crate) fn snapshot_of(entry: EntryRef<'_>) -> OwnedEntry {
         let Value::Object(object) = entry.value() else { return OwnedEntry::copy_of(entry) };
         let value = NewValue::Object(entry.encoding(), Box::new(object.clone_for_cut()));
-        OwnedEntry::new(b"", value, entry.type_(), None, 0)
+        OwnedEntry::new(entry.key(), value, entry.type_(), None, 0)
     }
 
     /// Read access.

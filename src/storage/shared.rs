@@ -52,6 +52,11 @@ impl<T> Shared<T> {
         self.inner().refs.load(Ordering::Acquire) == 1
     }
 
+    /// The number of owners. Other threads may lower it at any time.
+    pub(crate) fn owners(&self) -> usize {
+        (self.inner().refs.load(Ordering::Acquire) & !FROZEN) as usize
+    }
+
     /// Asks the processor for the reference count, which cloning writes.
     #[inline]
     pub fn prefetch_refs(&self) {

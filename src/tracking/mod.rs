@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::base::hash::HashSeed;
 use crate::base::rng::Rng;
+use crate::storage::alloc::good_size;
 
 /// A client, by its number.
 pub type Reader = u64;
@@ -40,6 +41,8 @@ pub struct Tracking {
     /// In the order of their hashes, so that a random one is soon found.
     keys: Keys,
     items: usize,
+    /// Bytes of the names in `keys`.
+    key_bytes: usize,
     prefixes: BTreeMap<Vec<u8>, Prefix>,
     /// How many prefixes have each length.
     lengths: BTreeMap<usize, usize>,
@@ -57,6 +60,7 @@ impl Tracking {
             seed: HashSeed::new(seed),
             keys: BTreeMap::new(),
             items: 0,
+            key_bytes: 0,
             prefixes: BTreeMap::new(),
             lengths: BTreeMap::new(),
             has_changes: false,
@@ -75,6 +79,14 @@ impl Tracking {
         (self.keys.len(), self.items, self.prefixes.len())
     }
 
+    /// An estimate of the memory of the table.
+    #[inline]
+    pub fn memory_bytes(&self) -> usize {
+        /// A B-tree entry at the usual load of two thirds, and the smallest list of readers.
+        const KEY_BYTES: usize = 128;
+        self.keys.len() * KEY_BYTES + self.key_bytes + (self.items - self.keys.len()) * 12
+    }
+
     fn place_of(&self, key: &[u8]) -> (u64, Vec<u8>) {
         (self.seed.hash(key), key.to_vec())
     }
@@ -83,6 +95,9 @@ impl Tracking {
     pub fn note_read(&mut self, key: &[u8], reader: Reader) {
         let place = self.place_of(key);
         let readers = self.keys.entry(place).or_default();
+        if readers.is_empty() {
+            self.key_bytes += good_size(key.len());
+        }
         if !readers.contains(&reader) {
             readers.push(reader);
             self.items += 1;
@@ -95,7 +110,8 @@ impl Tracking {
             return Vec::new();
         }
         let place = self.place_of(key);
-        let readers = self.keys.remove(&place).unwrap_or_default();
+        let Some(readers) = self.keys.remove(&place) else { return Vec::new() };
+        self.key_bytes -= good_size(key.len());
         self.items -= readers.len();
         readers
     }
@@ -109,13 +125,14 @@ impl Tracking {
         let place =
             self.keys.range(from..).next().or_else(|| self.keys.iter().next()).map(|(place, _)| place.clone())?;
         let readers = self.keys.remove(&place)?;
+        self.key_bytes -= good_size(place.1.len());
         self.items -= readers.len();
         Some((place.1, readers))
     }
 
     /// Forgets all keys, and gives what was known of them to be freed elsewhere.
     pub fn take_keys(&mut self) -> Keys {
-        self.items = 0;
+        (self.items, self.key_bytes) = (0, 0);
         std::mem::take(&mut self.keys)
     }
 

@@ -12,7 +12,7 @@ use crate::resp::CommandError;
 use crate::server::context::{self, Args};
 use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::spec::*;
-use crate::storage::{Encoding, NewValue, Type, Value};
+use crate::storage::{Encoding, NewValue, Object, Shared, Type, Value};
 
 /// The family.
 pub const COMMANDS: &[Command] = &[
@@ -372,6 +372,10 @@ fn copy(cx: &mut DataContext<'_>) -> CommandResult {
     let copied = match entry.value() {
         Value::Int(number) => Copied::Int(number),
         Value::Bytes(bytes) => Copied::Bytes(entry.encoding(), bytes.to_vec()),
+        // A string belongs to one key at most: when its key is deleted, any other owner is taken for a reply.
+        Value::Object(Object::Blob(blob)) => {
+            Copied::Object(Encoding::Blob, Box::new(Object::Blob(Shared::new(blob.to_vec()))))
+        }
         // The nodes are shared until one of the two changes.
         Value::Object(object) => Copied::Object(entry.encoding(), Box::new(object.clone())),
     };

@@ -2,7 +2,6 @@
 
 use crate::commands::elements::reply_double;
 use crate::resp::{CommandError, Reply};
-use crate::storage::Shared;
 use crate::types::json::{Number, Value};
 
 /// A longer text is sent from its own allocation.
@@ -76,7 +75,7 @@ pub(super) fn tagged(reply: &mut Reply<'_>, value: Value<'_>) {
 }
 
 pub(super) fn text(reply: &mut Reply<'_>, text: Vec<u8>) {
-    if text.len() <= COPIED_TEXT_BYTES_MAX { reply.bulk(&text) } else { reply.bulk_shared(&Shared::new(text)) }
+    if text.len() <= COPIED_TEXT_BYTES_MAX { reply.bulk(&text) } else { reply.bulk_owned(text) }
 }
 
 pub(super) fn number(reply: &mut Reply<'_>, number: Number) {

@@ -253,7 +253,8 @@ fn script_flush(cx: &mut ServerContext<'_>) -> CommandResult {
     };
     let Server { scripting, keyspace, .. } = cx.server;
     let count = freeing.count(scripting.scripts.len());
-    keyspace.garbage.push_other((scripting.eval.take(), std::mem::take(&mut scripting.scripts)), count);
+    let bytes = scripting.eval.as_ref().map_or(0, |engine| engine.allocated_bytes()) + scripting.scripts.bytes();
+    keyspace.garbage.push_sized((scripting.eval.take(), std::mem::take(&mut scripting.scripts)), count, bytes);
     cx.reply.ok();
     Ok(Outcome::Done)
 }

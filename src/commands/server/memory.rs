@@ -286,6 +286,10 @@ fn memory_stats(cx: &mut ServerContext<'_>) -> CommandResult {
     int(reply, "rss-overhead.bytes", excess(rss, allocator.resident));
     float(reply, "fragmentation", ratio(rss, memory.used));
     int(reply, "fragmentation.bytes", excess(rss, memory.used));
+    for (name, used, budget) in memory.accounts(server) {
+        int(reply, &format!("account.{name}.used"), used as i64);
+        int(reply, &format!("account.{name}.budget"), budget as i64);
+    }
     reply.map_at(mark, count + ratios + databases);
     Ok(Outcome::Done)
 }

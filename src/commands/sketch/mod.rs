@@ -50,6 +50,7 @@ const SYSTEM_MEMORY_DEFAULT: usize = 4 << 30;
 #[derive(Clone, Copy)]
 pub(super) struct MemoryLimit {
     system_memory: usize,
+    working_memory: usize,
     /// Zero if there is no limit.
     maxmemory: usize,
     /// Does eviction make room afterwards?
@@ -62,6 +63,7 @@ impl MemoryLimit {
     pub(super) fn of(cx: &mut DataContext<'_>) -> MemoryLimit {
         MemoryLimit {
             system_memory: cx.db.keyspace().system_memory,
+            working_memory: cx.db.keyspace().working_memory,
             maxmemory: if cx.is_repeated() { 0 } else { cx.config.maxmemory as usize },
             evicts: cx.config.maxmemory_policy != MaxmemoryPolicy::NoEviction,
         }
@@ -72,9 +74,10 @@ impl MemoryLimit {
     pub(super) fn budget(self, value_bytes: usize) -> Budget {
         let used = alloc::used_memory();
         let system_memory = if self.system_memory == 0 { SYSTEM_MEMORY_DEFAULT } else { self.system_memory };
+        let data = used.saturating_sub(self.working_memory);
         let allowed = match self.maxmemory {
             0 => usize::MAX,
-            maxmemory => maxmemory.saturating_sub(if self.evicts { value_bytes } else { used }),
+            maxmemory => maxmemory.saturating_sub(if self.evicts { value_bytes } else { data }),
         };
         Budget(allowed.min(system_memory.saturating_sub(used)))
     }

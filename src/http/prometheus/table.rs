@@ -131,6 +131,9 @@ pub(super) const SCALARS: &[Metric] = metrics! {
     Gauge "redis_mem_total_replication_buffers_bytes" = "mem_total_replication_buffers",
         "Memory of the replication log.";
     Gauge "redis_mem_not_counted_for_eviction_bytes" = "mem_not_counted_for_evict", "Memory exempt from maxmemory.";
+    Gauge "russet_process_memory_limit_bytes" = "process_memory_limit", "Memory limit of the container or machine.";
+    Counter "russet_client_output_pauses_total" = "client_output_pauses", "Pauses of clients with unread replies.";
+    Counter "russet_delayed_writes_total" = "delayed_writes", "Writes that waited for working memory.";
     Gauge "redis_number_of_cached_scripts" = "number_of_cached_scripts", "Cached scripts.";
     Gauge "redis_number_of_functions" = "number_of_functions", "Loaded functions.";
     Gauge "redis_lazyfree_pending_objects" = "lazyfree_pending_objects", "Values that wait to be freed.";
@@ -345,6 +348,14 @@ pub(super) const LISTS: &[List] = &[
         metrics: metrics! {
             Gauge "redis_latency_spike_last" = "at", "Unix time of the last latency event.";
             Gauge "redis_latency_spike_duration_seconds" = "ms" / 1e3, "Duration of the last latency event.";
+        },
+    },
+    List {
+        prefix: "mem_account_",
+        labels: &[("account", Suffix)],
+        metrics: metrics! {
+            Gauge "russet_memory_account_bytes" = "used", "Memory of the data, of all working memory, or of one account.";
+            Gauge "russet_memory_account_budget_bytes" = "budget", "The budget of an account; 0 is no limit.";
         },
     },
     List {

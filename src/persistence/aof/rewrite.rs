@@ -26,7 +26,7 @@ use crate::types::{array, module};
 /// Elements of one command.
 const ITEMS_MAX: usize = 64;
 /// Bytes that gather before they are handed on.
-const SPILL_BYTES: usize = 256 * 1024;
+const SPILL_BYTES: usize = 64 * 1024;
 
 /// Writes one base.
 pub struct CommandSink {
@@ -65,6 +65,17 @@ impl CommandSink {
         self.buffer.extend_from_slice(b"\r\n");
         self.buffer.extend_from_slice(arg);
         self.buffer.extend_from_slice(b"\r\n");
+    }
+
+    /// As `arg`, without buffering the whole argument.
+    fn long_arg(&mut self, arg: &[u8]) -> io::Result<()> {
+        self.buffer.extend_from_slice(format!("${}\r\n", arg.len()).as_bytes());
+        for chunk in arg.chunks(SPILL_BYTES) {
+            self.buffer.extend_from_slice(chunk);
+            self.spill()?;
+        }
+        self.buffer.extend_from_slice(b"\r\n");
+        Ok(())
     }
 
     fn number(&mut self, number: i64) {
@@ -116,6 +127,7 @@ impl CommandSink {
         self.written += self.buffer.len() as u64;
         let result = self.sink.write(&self.buffer);
         self.buffer.clear();
+        self.buffer.shrink_to(4 * SPILL_BYTES);
         result
     }
 
@@ -150,7 +162,7 @@ impl CommandSink {
                 match entry.value() {
                     Value::Int(number) => self.number(number),
                     Value::Bytes(bytes) => self.arg(bytes),
-                    Value::Object(Object::Blob(blob)) => self.arg(blob),
+                    Value::Object(Object::Blob(blob)) => self.long_arg(blob)?,
                     Value::Object(_) => self.arg(b""),
                 }
             }
@@ -341,6 +353,10 @@ impl CommandSink {
 }
 
 impl PieceSink for CommandSink {
+    fn serializes_whole(&self, type_: Type) -> bool {
+        matches!(type_, Type::VectorSet | Type::CountMin | Type::TopK | Type::TDigest | Type::Json)
+    }
+
     fn piece(&mut self, piece: &mut CutPiece, after_key: &mut dyn FnMut()) -> io::Result<()> {
         self.begin();
         for (db, entry) in piece.iter() {

@@ -75,6 +75,11 @@ impl Writer {
         self.pending.len()
     }
 
+    /// The memory of the buffer.
+    pub(crate) fn memory_bytes(&self) -> usize {
+        self.pending.capacity()
+    }
+
     /// Forgets what waits to be written.
     pub fn forget_pending(&mut self) {
         self.pending = Vec::new();

@@ -44,6 +44,12 @@ pub trait Out {
     /// Takes away what has gathered, if it is much.
     fn spill(&mut self);
 
+    /// Appends bytes of any length.
+    #[inline]
+    fn raw(&mut self, bytes: &[u8]) {
+        self.buffer().extend_from_slice(bytes);
+    }
+
     /// Appends a compressed string, if that saves anything.
     fn compressed(&mut self, bytes: &[u8]) -> bool;
 
@@ -254,7 +260,7 @@ impl<O: Out> Writer<'_, O> {
             return;
         }
         self.len(bytes.len() as u64);
-        self.out.buffer().extend_from_slice(bytes);
+        self.out.raw(bytes);
     }
 
     fn element(&mut self, element: Element<'_>) {

@@ -18,7 +18,7 @@ use std::sync::Arc;
 use crate::base::time::UnixMillis;
 use crate::base::{crc, log, lzf};
 use crate::keyspace::{CutPiece, CutSize, DbIndex, KeyspacePolicy, lru};
-use crate::persistence::snapshot::PieceSink;
+use crate::persistence::snapshot::{BUFFERED_STRING_MAX, PieceSink};
 use crate::search::catalog::Catalog;
 use crate::storage::module::Fidelity;
 use crate::storage::{Encoding, EntryCopy, Type};
@@ -31,6 +31,9 @@ use super::{
 
 /// Bytes that gather before they are handed on: some hundred microseconds of work at most, since the sink breathes then.
 const SPILL_BYTES: usize = 16 * 1024;
+
+/// A string above `BUFFERED_STRING_MAX` is written in chunks of this size.
+const CHUNK_BYTES: usize = 128 * 1024;
 
 /// Where the bytes of the file go.
 pub trait ByteSink: Send {
@@ -135,8 +138,22 @@ impl Out for RdbWriter {
         }
     }
 
+    #[inline]
+    fn raw(&mut self, bytes: &[u8]) {
+        if bytes.len() <= BUFFERED_STRING_MAX {
+            return self.buffer.extend_from_slice(bytes);
+        }
+        for chunk in bytes.chunks(CHUNK_BYTES) {
+            self.buffer.extend_from_slice(chunk);
+            self.spill();
+        }
+    }
+
     fn compressed(&mut self, bytes: &[u8]) -> bool {
-        encode::compress_to(&mut self.buffer, &mut self.lzf, bytes)
+        if bytes.len() <= BUFFERED_STRING_MAX {
+            return encode::compress_to(&mut self.buffer, &mut self.lzf, bytes);
+        }
+        self.compressed_in_chunks(bytes)
     }
 }
 
@@ -156,6 +173,24 @@ impl RdbWriter {
             begun: false,
             left_out: BTreeMap::new(),
         }
+    }
+
+    /// Writes a long string as one LZF stream without buffering it. The length comes first, so it is compressed twice.
+    #[cold]
+    fn compressed_in_chunks(&mut self, bytes: &[u8]) -> bool {
+        let packed_len: usize = bytes.chunks(CHUNK_BYTES).map(|chunk| self.lzf.compress_chunk(chunk).len()).sum();
+        // Redis unpacks less than 4 GiB.
+        if packed_len + 4 > bytes.len() || u32::try_from(bytes.len()).is_err() {
+            return false;
+        }
+        self.buffer.push(0xc3);
+        encode::length(self, packed_len as u64);
+        encode::length(self, bytes.len() as u64);
+        for chunk in bytes.chunks(CHUNK_BYTES) {
+            self.buffer.extend_from_slice(self.lzf.compress_chunk(chunk));
+            self.spill();
+        }
+        true
     }
 
     fn flush(&mut self) {

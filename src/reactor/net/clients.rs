@@ -7,10 +7,12 @@ use mio::event::Event;
 
 use super::connection::{Connection, ReadEnd, Socket};
 use super::{MainLoop, SLICES, WRITTEN_PER_TURN};
+use crate::dispatch::backpressure;
 use crate::node::{Read, ReadBatch};
 use crate::resp::Output;
 use crate::server::{ClientFlags, ClientId};
 use crate::service::replication::{in_sync, master};
+use crate::storage::alloc;
 
 /// How many output buffers are kept for the next turn, the largest capacity of a kept buffer, and the capacity of a new
 /// one.
@@ -78,6 +80,15 @@ impl MainLoop {
         }
     }
 
+    /// Stops reading a connection until its delayed write has resumed, so that its input stays in the socket.
+    #[cold]
+    fn read_after_delay(&mut self, place: usize) {
+        if let Some(Some(connection)) = self.connections.get_mut(place) {
+            connection.more_to_read = true;
+            self.delayed.push((place, connection.client));
+        }
+    }
+
     /// Reads a connection. If the read ends within a long argument, its next part is read without another poll.
     fn read(&mut self, place: usize) {
         if !self.read_once(place) {
@@ -100,9 +111,15 @@ impl MainLoop {
         let (id, is_handshaking) = (connection.client, connection.socket.is_handshaking());
         let is_full = self.gathered.as_ref().is_some_and(|batch| batch.is_full());
         let must_execute_first = is_full || connection.ended || client.partial.is_some();
-        if must_execute_first && (!self.execute_gathered() || self.node.has_input_left(place as u32)) {
-            self.read_later(place);
-            return false;
+        if must_execute_first {
+            if !self.execute_gathered() || self.node.has_input_left(place as u32) {
+                self.read_later(place);
+                return false;
+            }
+            if self.node.is_delayed(place as u32) {
+                self.read_after_delay(place);
+                return false;
+            }
         }
         if is_handshaking && !self.shake_hands(place) {
             return false;
@@ -196,6 +213,10 @@ impl MainLoop {
     pub(super) fn keep_buffer(&mut self, mut buffer: Vec<u8>) {
         if self.pool.len() < POOL_MAX && buffer.capacity() <= POOL_BUFFER_MAX {
             buffer.clear();
+            if !buffer.capacity().is_power_of_two() {
+                // The rest of the size class is allocated anyway, and must be counted.
+                buffer.reserve_exact(alloc::good_size(buffer.capacity()));
+            }
             self.node.server.pooled_bytes += buffer.capacity();
             self.pool.push(buffer);
         }
@@ -244,6 +265,16 @@ impl MainLoop {
     /// Writes a client's output until the socket takes no more or the turn's limit is reached. True if the socket would
     /// take more.
     pub(super) fn write(&mut self, place: usize) -> bool {
+        let takes_more = self.write_output(place);
+        let server = &mut self.node.server;
+        if server.clients.at(place as u32).is_some_and(|client| client.usage.has_output()) {
+            backpressure::note_output_sent(server, place as u32);
+        }
+        takes_more
+    }
+
+    #[inline(always)]
+    fn write_output(&mut self, place: usize) -> bool {
         let Some(Some(connection)) = self.connections.get_mut(place) else { return self.write_remote(place) };
         let Some(client) = self.node.server.clients.at(place as u32) else { return false };
         let id = connection.client;

@@ -98,6 +98,8 @@ pub(super) struct MainLoop {
     io: IoThreads,
     /// Connections that have more to read than fitted the buffer, or than could be executed in one turn.
     unread: VecDeque<(usize, ClientId)>,
+    /// Connections that are not read while their writes are delayed.
+    delayed: Vec<(usize, ClientId)>,
     turns: u64,
     /// The last turn in which a client got more than `WRITTEN_PER_TURN`.
     last_long_write_turn: u64,
@@ -147,6 +149,7 @@ impl MainLoop {
             gathered: Some(Box::new(ReadBatch::new(GATHERED_BYTES))),
             io: IoThreads::default(),
             unread: VecDeque::new(),
+            delayed: Vec::new(),
             turns: 0,
             last_long_write_turn: 0,
             unaccepted: false,
@@ -249,6 +252,10 @@ impl MainLoop {
                     }
                 }
             }
+        }
+        if !self.delayed.is_empty() {
+            let resumed = self.delayed.extract_if(.., |(place, _)| !self.node.is_delayed(*place as u32));
+            self.unread.extend(resumed);
         }
         // Established clients come before new ones.
         if accepts {

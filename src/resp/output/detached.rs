@@ -92,14 +92,7 @@ impl Output {
     }
 
     fn detach_front(&mut self) -> Chunk {
-        let piece = match self.pieces.pop_front() {
-            Some(piece) => {
-                self.queued -= piece.bytes().len();
-                self.first_piece += 1;
-                piece
-            }
-            None => Piece::Bytes(std::mem::take(&mut self.tail)),
-        };
+        let piece = self.pop_piece().unwrap_or_else(|| Piece::Bytes(std::mem::take(&mut self.tail)));
         let range = std::mem::take(&mut self.sent)..piece.bytes().len();
         self.sent_total += range.len() as u64;
         let source = match piece {
@@ -133,6 +126,7 @@ mod tests {
             to.chunks.iter_mut().for_each(|chunk| taken.extend_from_slice(chunk.take(&to.copied).bytes(&[])));
             assert!(count <= sendable && taken.len() == before + count);
             assert_eq!(out.position(), appended.len() as u64);
+            assert_eq!(out.owned, out.pieces.iter().map(Piece::owned_bytes).sum::<usize>());
         }
         assert!(taken.len() > appended.len() / 2);
         assert!([taken, out.to_vec()].concat() == appended);

@@ -8,6 +8,7 @@ use crate::base::time::MonoTime;
 use crate::cluster::admin::SlotAction;
 use crate::keyspace::DbIndex;
 use crate::storage::Type;
+use crate::storage::alloc::good_size;
 
 use super::ClientId;
 
@@ -145,6 +146,18 @@ pub struct Blocked {
 }
 
 impl Blocked {
+    /// An estimate of the memory of the request, and of its keys here and in `Blocking`.
+    fn memory_bytes(&self) -> usize {
+        const KEY_ENTRY_BYTES: usize = 112;
+        // A wait without keys is small, and need not pass `Blocking::add`.
+        if self.block.keys.is_empty() {
+            return 0;
+        }
+        let of = |text: &Vec<u8>| good_size(text.len()) + size_of::<Vec<u8>>();
+        let keys: usize = self.block.keys.iter().map(|key| 2 * of(key) + KEY_ENTRY_BYTES).sum();
+        size_of::<Blocked>() + keys + self.argv.iter().map(of).sum::<usize>()
+    }
+
     /// The next time at which the client needs attention: its timeout or its retry.
     fn wakes_at(&self) -> Option<MonoTime> {
         self.deadline.into_iter().chain(self.retry_at).min()
@@ -157,11 +170,20 @@ pub struct Blocking {
     by_key: BTreeMap<(DbIndex, Vec<u8>), VecDeque<ClientId>>,
     deadlines: BTreeSet<(MonoTime, ClientId)>,
     on_nokey: usize,
+    /// The sum of `Blocked::memory_bytes`.
+    bytes: usize,
 }
 
 impl Blocking {
+    /// The memory of all waiting requests.
+    #[inline]
+    pub(crate) fn memory_bytes(&self) -> usize {
+        self.bytes
+    }
+
     /// Notes that a client waits.
     pub fn add(&mut self, client: ClientId, blocked: &Blocked) {
+        self.bytes += blocked.memory_bytes();
         for key in &blocked.block.keys {
             let waiting = self.by_key.entry((blocked.db, key.clone())).or_default();
             // A request may name a key twice.
@@ -177,6 +199,7 @@ impl Blocking {
 
     /// Notes that a client has stopped waiting.
     pub fn remove(&mut self, client: ClientId, blocked: &Blocked) {
+        self.bytes = self.bytes.saturating_sub(blocked.memory_bytes());
         for key in &blocked.block.keys {
             let place = (blocked.db, key.clone());
             let Some(waiting) = self.by_key.get_mut(&place) else { continue };

@@ -1,5 +1,6 @@
 //! Writing to clients: errors to the client that asks, messages to any client, and the limits on pending output.
 
+use crate::base::account::Account;
 pub use crate::base::quote::quoted;
 use crate::base::slot::Slot;
 use crate::pubsub::{Kind, Listener};
@@ -8,6 +9,11 @@ use crate::storage::Shared;
 
 use crate::server::metrics::slot_stats::{self, Usage};
 use crate::server::{ClientFlags, ClientId, Server};
+
+/// A client with this many unsent bytes has a backlog.
+pub(crate) const BACKLOG_MIN: usize = 64 * 1024;
+/// The account of pushes is checked after this many bytes for clients with a backlog.
+const PUSH_CHECK_BYTES: usize = 256 * 1024;
 
 /// Writes an error line to a client and counts it. A replica is disconnected instead: it would take the line for a part of
 /// the replication stream.
@@ -71,15 +77,26 @@ fn send_to_all(server: &mut Server, listeners: &[Listener], epoch: u64, elements
     if listeners.is_empty() {
         return 0;
     }
-    let mut encoded = Output::default();
-    encoded.lend(Vec::with_capacity(elements.iter().map(|element| element.len() + 26).sum()));
-    elements.iter().for_each(|element| Reply::new(&mut encoded, Proto::Resp2).bulk(element));
-    let encoded = Shared::new(encoded.into_vec());
-    let write = |reply: &mut Reply<'_>| {
-        reply.push(elements.len());
-        reply.raw_shared(&encoded);
+    // The header depends on the protocol, so there is one encoding for each that a recipient uses.
+    let mut encodings: [Option<Shared<Vec<u8>>>; 2] = [None, None];
+    let mut write = |reply: &mut Reply<'_>| {
+        let encoded = encodings[usize::from(reply.is_resp3())].get_or_insert_with(|| encode(reply.proto(), elements));
+        reply.raw_shared(encoded);
     };
-    listeners.iter().filter(|&&listener| send(server, ClientId(listener), epoch, write)).count()
+    let count = listeners.iter().filter(|&&listener| send(server, ClientId(listener), epoch, &mut write)).count();
+    for encoded in encodings.into_iter().flatten().filter(|encoded| encoded.owners() > 1) {
+        server.keyspace.garbage.retention.keep_string(encoded, Account::Pushes);
+    }
+    count
+}
+
+fn encode(proto: Proto, elements: &[&[u8]]) -> Shared<Vec<u8>> {
+    let mut encoded = Output::default();
+    encoded.lend(Vec::with_capacity(4 + elements.iter().map(|element| element.len() + 16).sum::<usize>()));
+    let mut reply = Reply::new(&mut encoded, proto);
+    reply.push(elements.len());
+    elements.iter().for_each(|element| reply.bulk(element));
+    Shared::new(encoded.into_vec())
 }
 
 /// Sends a message to any client: at once, or after the reply of EXEC if the client's transaction is running. The
@@ -118,9 +135,44 @@ fn send_now_at(server: &mut Server, place: u32, epoch: u64, write: impl FnOnce(&
     }
     let Some(client) = server.clients.at(place) else { return false };
     // CLIENT REPLY mutes replies, not messages.
+    let before = client.out.len();
     write(&mut Reply::new(&mut client.out, client.proto));
+    let bytes = client.out.len() - before;
+    client.unread_pushes = client.unread_pushes.min(before) + bytes;
+    let has_backlog = before >= BACKLOG_MIN;
+    client.out.limit_tail();
     note_output_at(server, place);
+    if has_backlog {
+        server.clients.recount_output(place);
+        server.memory.pushed_bytes += bytes;
+        if server.memory.pushed_bytes >= PUSH_CHECK_BYTES {
+            limit_pushes(server);
+        }
+    }
     true
+}
+
+/// Disconnects the clients with the most unread pushes while their account is exhausted. Pushes are never dropped, and
+/// their sender cannot wait for every recipient.
+#[cold]
+pub(crate) fn limit_pushes(server: &mut Server) {
+    server.memory.pushed_bytes = 0;
+    while server.memory_budget().is_exhausted(Account::Pushes) {
+        server.keyspace.garbage.retention.sweep_all();
+        let recipients = server.clients.iter().filter(|client| !client.is_gone());
+        let worst = recipients.map(|client| (client.unread_pushes.min(client.out.len()), client.id)).max();
+        let Some((bytes, id)) = worst.filter(|(bytes, _)| *bytes >= BACKLOG_MIN) else { return };
+        if !server.memory_budget().is_exhausted(Account::Pushes) {
+            return;
+        }
+        let addr = server.clients.get(id).map_or("", |client| &client.addr);
+        crate::base::log::warning(&format!(
+            "Closing client id={} addr={addr}: its {bytes} bytes of unread messages exceed working-memory",
+            id.0
+        ));
+        server.stats.client_output_buffer_limit_disconnections += 1;
+        server.close_client(id, false);
+    }
 }
 
 /// Adds a client to the list of clients whose output is written at the end of the turn, and checks its output limit.
@@ -140,6 +192,9 @@ pub fn note_output_at(server: &mut Server, place: u32) {
     if !client.pending_write {
         client.pending_write = true;
         server.pending_writes.push(place);
+    }
+    if server.memory.is_gated {
+        server.clients.recount_output(place);
     }
     check_output_limit(server, place);
 }

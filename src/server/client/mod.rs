@@ -8,6 +8,7 @@ pub mod messages;
 pub(super) mod pause;
 pub mod tracking;
 pub mod transaction;
+mod usage;
 pub mod wake;
 pub mod watch;
 
@@ -26,6 +27,7 @@ use super::workers::Prepared;
 use blocking::Blocked;
 use fieldset::Fieldsets;
 use tracking::TrackingOptions;
+pub use usage::ClientUsage;
 use watch::WatchedKey;
 
 /// An I/O thread reports a client's written bytes only when they exceed this, so that short replies need no report.
@@ -71,6 +73,8 @@ bits! {
         SLOT_SOURCE = 30, "i";
         SLOT_TARGET = 31, "E";
         FLUSHING = 32, "";
+        OUTPUT_PAUSED = 33, "";
+        DELAYED = 34, "";
         ASYNC_REPLICATION = 40, "";
     }
 }
@@ -107,6 +111,8 @@ pub struct MultiState {
     pub queue: Vec<QueuedCommand>,
     /// Bytes of their arguments.
     pub bytes: usize,
+    /// The same, as the allocator counts them.
+    pub allocated: usize,
 }
 
 /// Input that is not executed yet: whole requests that must wait, or the beginning of a request.
@@ -171,6 +177,12 @@ pub struct Client {
     pub soft_limit_since: Option<MonoTime>,
     /// The memory of this client that is included in the sum for maxmemory-clients.
     pub counted_memory: usize,
+    /// Its part of `Clients::usage`.
+    pub usage: ClientUsage,
+    /// The output position from which a backlog is next checked against its budget.
+    pub next_output_check: u64,
+    /// An upper bound of the pushes in its output.
+    pub unread_pushes: usize,
     /// Pairs of output position and epoch (`service::commit`), in order. Output from the position on is held back
     /// until the epoch is released.
     pub holds: VecDeque<(u64, u64)>,
@@ -305,6 +317,8 @@ pub struct Clients {
     /// Place of each client, in order of their numbers.
     by_id: std::collections::BTreeMap<ClientId, u32>,
     next_id: u64,
+    /// The sum of all clients' `usage`.
+    usage: ClientUsage,
 }
 
 impl Clients {
@@ -313,6 +327,8 @@ impl Clients {
         self.next_id += 1;
         let id = ClientId(self.next_id);
         client.id = id;
+        client.usage = client.measure();
+        self.usage.replace(&ClientUsage::default(), &client.usage);
         let place = self.free.pop().unwrap_or(self.places.len() as u32);
         if place as usize == self.places.len() {
             self.places.push(None);
@@ -326,7 +342,31 @@ impl Clients {
     pub fn remove(&mut self, id: ClientId) -> Option<Box<Client>> {
         let place = self.by_id.remove(&id)?;
         self.free.push(place);
-        self.places[place as usize].take()
+        self.places[place as usize].take().inspect(|client| self.usage.replace(&client.usage, &ClientUsage::default()))
+    }
+
+    /// The working memory of all clients, as last counted.
+    #[inline]
+    pub fn usage(&self) -> &ClientUsage {
+        &self.usage
+    }
+
+    /// Counts the working memory of a client again. Not while its requests execute: its input is lent out then.
+    pub fn recount(&mut self, place: u32) {
+        self.update(place, Client::measure);
+    }
+
+    /// Counts the output of a client again.
+    pub fn recount_output(&mut self, place: u32) {
+        self.update(place, |client| client.measure_output(client.usage));
+    }
+
+    #[inline]
+    fn update(&mut self, place: u32, measure: impl FnOnce(&mut Client) -> ClientUsage) {
+        if let Some(Some(client)) = self.places.get_mut(place as usize) {
+            let new = measure(client);
+            self.usage.replace(&std::mem::replace(&mut client.usage, new), &new);
+        }
     }
 
     /// The place of a client.

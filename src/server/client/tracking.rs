@@ -149,9 +149,9 @@ pub fn invalidate(server: &mut Server, key: &[u8], by: Option<ClientId>) {
 
 /// Empties the table of keys and their readers. It may have a million entries, so another thread frees it.
 fn forget_keys(server: &mut Server) {
-    let keys = server.tracking.take_keys();
+    let (bytes, keys) = (server.tracking.memory_bytes(), server.tracking.take_keys());
     if !keys.is_empty() {
-        server.keyspace.garbage.push_other(keys, 0);
+        server.keyspace.garbage.push_sized(keys, 0, bytes);
     }
 }
 

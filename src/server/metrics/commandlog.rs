@@ -2,6 +2,8 @@
 
 use std::collections::VecDeque;
 
+use crate::storage::alloc::good_size;
+
 /// Which log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LogKind {
@@ -29,6 +31,8 @@ pub struct LogEntry {
 pub struct Log {
     entries: VecDeque<LogEntry>,
     next_id: u64,
+    /// The memory of the entries.
+    bytes: usize,
 }
 
 /// The three logs.
@@ -40,7 +44,20 @@ pub struct CommandLog {
     pub large_reply: Log,
 }
 
+impl LogEntry {
+    fn memory_bytes(&self) -> usize {
+        let args: usize = self.argv.iter().map(|arg| good_size(arg.capacity()) + size_of::<Vec<u8>>()).sum();
+        2 * size_of::<LogEntry>() + args + self.client_addr.len() + self.client_name.len()
+    }
+}
+
 impl CommandLog {
+    /// The memory of all three logs.
+    #[inline]
+    pub(crate) fn memory_bytes(&self) -> usize {
+        self.slow.bytes + self.large_request.bytes + self.large_reply.bytes
+    }
+
     /// The log of this kind.
     pub fn of(&mut self, kind: LogKind) -> &mut Log {
         match kind {
@@ -57,9 +74,12 @@ impl Log {
         if threshold < 0 || value < threshold as u64 || len_max == 0 {
             return;
         }
-        self.entries.push_front(LogEntry { id: self.next_id, value, ..entry() });
+        let entry = LogEntry { id: self.next_id, value, ..entry() };
+        self.bytes += entry.memory_bytes();
+        self.entries.push_front(entry);
         self.next_id += 1;
-        self.entries.truncate(len_max);
+        let dropped = self.entries.drain(len_max.min(self.entries.len())..);
+        self.bytes -= dropped.map(|entry| entry.memory_bytes()).sum::<usize>();
     }
 
     /// The entries, the latest first.
@@ -69,7 +89,7 @@ impl Log {
 
     /// Removes all entries.
     pub fn reset(&mut self) {
-        self.entries.clear();
+        (self.entries, self.bytes) = (VecDeque::new(), 0);
     }
 }
 

@@ -2,12 +2,14 @@
 
 use std::fmt::Write;
 
+use crate::base::account::Account;
 use crate::base::host::ProcessFacts;
 use crate::config::modules::{BUILT_IN_MODULES, BuiltInModule};
 use crate::keyspace::DbIndex;
 use crate::persistence::aof::AofState;
 use crate::persistence::state::{LoadingState, Purpose};
 use crate::pubsub::Kind;
+use crate::server::memory::{Budget, UNLIMITED};
 use crate::storage::alloc::{self, AllocatorStats};
 
 use super::stats::IoThreadStats;
@@ -236,12 +238,16 @@ pub struct MemoryUse {
     pub keys: usize,
     pub allocator: AllocatorStats,
     pub process: ProcessFacts,
+    pub budget: Budget,
+    /// The data, without the answer that is being written.
+    pub data: usize,
 }
 
 impl MemoryUse {
     /// Measures the server. `answer_bytes`, the memory of the answer that is being written, is left out.
     pub fn of(server: &mut Server, answer_bytes: usize) -> MemoryUse {
         let used = server.used_memory().saturating_sub(answer_bytes);
+        let budget = server.memory_budget();
         let process = server.host.process_facts();
         let clients_normal = mem_clients_normal(server);
         let startup = server.startup_memory;
@@ -258,7 +264,21 @@ impl MemoryUse {
             keys: server.keyspace.total_keys(),
             allocator: alloc::allocator_stats(),
             process,
+            budget,
+            data: budget.usage.data.saturating_sub(answer_bytes),
         }
+    }
+
+    /// The name, the bytes and the budget of the data, of all working memory, and of each account. A budget of zero is
+    /// no limit.
+    pub fn accounts(&self, server: &Server) -> impl Iterator<Item = (&'static str, usize, usize)> + use<> {
+        let budget = self.budget;
+        let shown = move |bytes: usize| if budget.bytes == UNLIMITED { 0 } else { bytes };
+        let totals =
+            [("data", self.data, server.memory.data_limit), ("working", budget.usage.working, shown(budget.bytes))];
+        let accounts =
+            Account::ALL.map(|account| (account.name(), budget.usage.of(account), shown(budget.limit_of(account))));
+        totals.into_iter().chain(accounts)
     }
 
     /// Percent of the memory gained since the start that is data.
@@ -344,7 +364,7 @@ fn write_memory(server: &mut Server, out: &mut String) {
         "rss_overhead_bytes": excess(rss, allocator.resident);
         "mem_fragmentation_ratio": format_args!("{:.2}", ratio(rss, memory.used));
         "mem_fragmentation_bytes": excess(rss, memory.used);
-        "mem_not_counted_for_evict": server.mem_not_counted_for_evict();
+        "mem_not_counted_for_evict": memory.used.saturating_sub(memory.data + server.displacing_bytes(&memory.budget.usage));
         "mem_replication_backlog": server.mem_replication_backlog();
         "mem_total_replication_buffers": log_bytes;
         "mem_clients_slaves": server.mem_clients_slaves();
@@ -357,6 +377,10 @@ fn write_memory(server: &mut Server, out: &mut String) {
         "active_defrag_running": server.keyspace.defrag.running_percent;
         "lazyfree_pending_objects": server.keyspace.garbage.pending();
         "lazyfreed_objects": server.keyspace.garbage.freed();
+        "process_memory_limit": server.memory.process_limit;
+    }
+    for (name, used, budget) in memory.accounts(server) {
+        out.push_str(&format!("mem_account_{name}:used={used},budget={budget}\r\n"));
     }
 }
 
@@ -374,7 +398,7 @@ fn write_persistence(server: &mut Server, out: &mut String) {
         "loading": u8::from(persistence.loading.as_ref().is_some_and(|loading| !loading.serves()));
         "async_loading": u8::from(persistence.loading.as_ref().is_some_and(LoadingState::serves));
         "current_cow_peak": running.map_or(0, |running| running.copied_peak);
-        "current_cow_size": running.map_or(0, |_| server.keyspace.cut_bytes_in_flight());
+        "current_cow_size": running.map_or(0, |_| server.keyspace.ledger().bytes(Account::Snapshots));
         "current_cow_size_age": 0;
         "current_fork_perc": format_args!("{:.2}", ratio(keys, keys_total) * 100.0);
         "current_save_keys_processed": keys;
@@ -483,6 +507,8 @@ fn write_stats(server: &mut Server, out: &mut String) {
         "expire_cycle_cpu_milliseconds": keyspace.expire_cycle_cpu_us / 1000;
         "evicted_keys": keyspace.evicted_keys;
         "evicted_clients": stats.evicted_clients;
+        "client_output_pauses": stats.client_output_pauses;
+        "delayed_writes": stats.delayed_writes;
         "evicted_scripts": server.scripting.evicted_scripts;
         "total_eviction_exceeded_time": (stats.eviction_exceeded_us + exceeded_us) / 1000;
         "current_eviction_exceeded_time": exceeded_us / 1000;

@@ -116,6 +116,10 @@ pub struct Stats {
     pub client_query_buffer_limit_disconnections: u64,
     pub client_output_buffer_limit_disconnections: u64,
     pub evicted_clients: u64,
+    /// How often a client was paused because of its unread replies.
+    pub client_output_pauses: u64,
+    /// How often a write has waited for a snapshot, the AOF or a slot migration.
+    pub delayed_writes: u64,
     pub throttled_requests: u64,
     /// Time during which memory was above `maxmemory` with more keys to evict. A period that still lasts is not
     /// included.

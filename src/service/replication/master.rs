@@ -4,6 +4,7 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
+use crate::base::account::Account;
 use crate::base::disk::reason;
 use crate::base::log;
 use crate::base::time::MonoTime;
@@ -30,7 +31,8 @@ use crate::service::{aof, quorum, snapshot};
 
 /// Bytes put into a replica's output at a time: about what one turn writes to a client.
 const FED_MAX: usize = 256 * 1024;
-/// Bytes of the log beyond its backlog that memory holds.
+/// Bytes of the log beyond its backlog that memory holds: between these two, as the budget allows.
+const EXCESS_MIN: usize = 2 << 20;
 const EXCESS_MAX: usize = 24 << 20;
 /// Bytes beyond those at which a turn waits a little for the disk, and how many microseconds at most.
 const BEHIND_MAX: usize = 16 << 20;
@@ -324,8 +326,15 @@ pub(crate) fn disk_queue(server: &mut Server) -> io::Result<Arc<DiskQueue>> {
 
 /// Keeps what the log holds for slow replicas out of memory.
 fn spill(server: &mut Server) {
-    let memory_max = server.config.repl_backlog_size as usize + EXCESS_MAX;
-    if server.replication.log.memory_bytes() <= memory_max || server.now.mono < server.replication.spill_again_at {
+    let (backlog, bytes) = (server.config.repl_backlog_size as usize, server.replication.log.memory_bytes());
+    if bytes <= backlog + EXCESS_MIN || server.now.mono < server.replication.spill_again_at {
+        return;
+    }
+    let budget = server.memory_budget();
+    let others = budget.usage.of(Account::Replication).saturating_sub(bytes - backlog);
+    let memory_max =
+        backlog + budget.limit_of(Account::Replication).saturating_sub(others).clamp(EXCESS_MIN, EXCESS_MAX);
+    if bytes <= memory_max {
         return;
     }
     let disk = server.host.disk();
@@ -652,6 +661,21 @@ fn keep_limits(server: &mut Server, now: MonoTime) {
     }
 }
 
+/// Frees the log that the most lagging replica needs, because the process is near its memory limit.
+pub(crate) fn release_log(server: &mut Server) {
+    if !server.replication.places.is_empty() {
+        spill::forget_lost_replicas(server, u64::MAX);
+        server.replication.trim(server.config.repl_backlog_size as u64);
+    }
+    let offsets =
+        server.replication.replicas.iter().filter_map(|(client, replica)| Some((replica.lacks_from()?, client)));
+    if let Some((_, client)) = offsets.min().filter(|_| server.replication.excess_bytes(&server.config) > EXCESS_MIN) {
+        let name = name_of(server, client);
+        log::warning(&format!("Disconnecting lagging replica {name}: the process is near its memory limit"));
+        server.close_client(ClientId(client), false);
+    }
+}
+
 /// The form that a replica surely reads, and the oldest that holds the data.
 fn form_for(replica: &Replica, has_newer: bool) -> Form {
     let is_redis_8 = replica.capa_rdb_channel || matches!(replica.channel, Channel::Snapshot(_));
@@ -696,7 +720,7 @@ pub fn begin_snapshot(server: &mut Server) {
     let by_length = !config.repl_diskless_sync;
     let delivery = match waits {
         // One large value may be most of the data. Redis's copy-on-write has the same worst case.
-        true => Delivery::Streamed { memory_max: server.persistence.copies_max.max(server.used_memory()) },
+        true => Delivery::Streamed { memory_max: server.working_allowance().max(server.used_memory()) },
         false => Delivery::Whole,
     };
     let wants = all[0].wants;

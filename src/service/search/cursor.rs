@@ -1,5 +1,6 @@
 //! Cursors of FT.AGGREGATE. The result is complete before the first page, and stays on the node that the client asked.
 
+use crate::base::account::Account;
 use crate::resp::{CommandError, Reply};
 use crate::search::aggregate::{CursorOptions, Merger};
 use crate::search::{Budget, Progress};
@@ -7,6 +8,7 @@ use crate::server::Server;
 use crate::server::search::{Cursor, Step, Task};
 
 use super::access::{self, Caller};
+use super::scheduler;
 
 /// The most open cursors on one index.
 const CURSORS_PER_INDEX_MAX: usize = 128;
@@ -35,8 +37,13 @@ impl Page {
         if cursors().map(|cursor| cursor.rows.memory_bytes()).sum::<usize>() + rows.memory_bytes() > BYTES_MAX {
             return Err(CommandError::err("The open cursors would exceed 1 GB; read or delete some first"));
         }
-        let idle_us_max = options.max_idle_ms * 1000;
-        let cursor = Cursor { rows, index: index.to_vec(), user: user.to_vec(), idle_us_max, used_at: server.now.mono };
+        if server.memory_budget().is_exhausted(Account::Queries) {
+            return Err(scheduler::out_of_memory());
+        }
+        let (idle_us_max, used_at) = (options.max_idle_ms * 1000, server.now.mono);
+        // The query is charged for the rows until the first page is written.
+        let charge = server.keyspace.ledger().charge(Account::Queries, 0);
+        let cursor = Cursor { rows, index: index.to_vec(), user: user.to_vec(), idle_us_max, used_at, charge };
         // The ID is exact as a double, for clients in JavaScript and Lua.
         Ok(Page { id: 1 + server.rng.below(1 << 52), cursor: Some(cursor), has_begun: false })
     }
@@ -60,13 +67,19 @@ impl Page {
 }
 
 impl Task for Page {
+    fn is_query(&self) -> bool {
+        true
+    }
+
     fn step(&mut self, server: &mut Server, reply: &mut Reply<'_>) -> Result<Step<()>, CommandError> {
         if !std::mem::replace(&mut self.has_begun, true) {
             reply.array(2);
         }
         let write = |cursor: &mut Cursor| cursor.rows.write(reply, &mut Budget::step()) == Progress::Done;
-        let Some(cursor) = self.cursor.take_if(write) else { return Ok(Step::More) };
+        let Some(mut cursor) = self.cursor.take_if(write) else { return Ok(Step::More) };
         if cursor.rows.has_rows() {
+            // The estimate omits the rounding to size classes.
+            cursor.charge.set(cursor.rows.memory_bytes() / 8 * 9);
             server.search.cursors.insert(self.id, Cursor { used_at: server.now.mono, ..cursor });
             reply.int(self.id as i64);
         } else {

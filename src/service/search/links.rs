@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::rc::Rc;
 
+use crate::base::account::Account;
 use crate::base::link::{LinkId, LinkOwner};
 use crate::cluster::node::NodeId;
 use crate::resp::client::{Reply, write_request};
@@ -48,6 +49,7 @@ pub(crate) fn opened(server: &mut Server, number: u64) {
 pub(crate) fn received(server: &mut Server, number: u64, bytes: &[u8]) {
     let Some(link) = server.search.links.get_mut(&number) else { return };
     link.received.extend_from_slice(bytes);
+    link.charge.set(link.received.capacity());
     link.active_at = server.now.mono;
     while let Some(link) = server.search.links.get_mut(&number) {
         let (reply, len) = match Reply::parse_up_to(&link.received, RESPONSE_BYTES_MAX) {
@@ -56,6 +58,7 @@ pub(crate) fn received(server: &mut Server, number: u64, bytes: &[u8]) {
             Err(_) => return close(server, number, "protocol error"),
         };
         link.received = link.received.split_off(len);
+        link.charge.set(link.received.capacity());
         let result = match reply {
             Reply::Error(line) if line.starts_with(b"NOAUTH") => {
                 return close(server, number, &String::from_utf8_lossy(&line));
@@ -66,6 +69,9 @@ pub(crate) fn received(server: &mut Server, number: u64, bytes: &[u8]) {
         };
         match (link.awaited.pop_front(), result) {
             (Some(Some((task, inbox))), result) => {
+                if let (Some(running), Ok(payload)) = (server.search.tasks.get(&task), &result) {
+                    running.charge.add(payload.capacity());
+                }
                 inbox.replace(Some(result));
                 server.search.wake(task);
             }
@@ -114,6 +120,7 @@ fn connect(server: &mut Server, node: NodeId) -> Option<u64> {
         masterauth,
         unsent: Some(unsent),
         received: Vec::new(),
+        charge: server.keyspace.ledger().charge(Account::Queries, 0),
         awaited,
         active_at: server.now.mono,
     };

@@ -11,6 +11,7 @@ use crate::search::plan::{Collector, Partial, Plan};
 use crate::search::schema::info::Summary;
 use crate::search::{Budget, KeyFilter, Scope, Shards};
 use crate::server::Server;
+use crate::storage::alloc;
 
 /// For how many microseconds a query helps to build a new index, before it is answered from the part that exists.
 const NEW_INDEX_WAIT_US: u64 = 100_000;
@@ -41,7 +42,7 @@ impl LocalQuery {
 
     /// Does the query still wait for a backfill? If so, this call has continued the backfill.
     pub(super) fn prepare(&mut self, server: &mut Server, deadline: MonoTime) -> Result<bool, CommandError> {
-        server.keyspace.index_changed_keys();
+        server.search.indexed_bytes += alloc::measure(|| server.keyspace.index_changed_keys()).1;
         let live = self.live(server)?;
         if !live.is_backfilling() || self.collector.is_some() || matches!(self.plan, Plan::Info) {
             return Ok(false);
@@ -58,7 +59,8 @@ impl LocalQuery {
         if now >= deadline {
             return Err(CommandError::coded(format!("TRYAGAIN The index is being rebuilt ({percent}% done)")));
         }
-        server.keyspace.backfill(Some(&self.index), &mut Budget::step());
+        let backfill = || server.keyspace.backfill(Some(&self.index), &mut Budget::step());
+        server.search.indexed_bytes += alloc::measure(backfill).1;
         Ok(true)
     }
 

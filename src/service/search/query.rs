@@ -160,6 +160,10 @@ impl QueryTask {
 }
 
 impl Task for QueryTask {
+    fn is_query(&self) -> bool {
+        true
+    }
+
     fn step(&mut self, server: &mut Server, reply: &mut Reply<'_>) -> Result<Step<()>, CommandError> {
         if let Some(until) = self.attempts.delayed_until(server) {
             return Ok(Step::Wait(until));

@@ -1,5 +1,6 @@
 //! Runs search tasks and backfills within a time budget per turn, and delivers the replies.
 
+use crate::base::account::{Account, Charge};
 use crate::base::time::MonoTime;
 use crate::dispatch::memory::{self, Room};
 use crate::dispatch::unsynced;
@@ -9,6 +10,7 @@ use crate::server::client::messages::write_error;
 use crate::server::client::wake;
 use crate::server::search::{Running, Step, Task};
 use crate::server::{ClientFlags, ClientId, CommandId, CommandResult, Outcome, Server, ServerContext, TimeoutReply};
+use crate::storage::alloc;
 
 /// Steps that a task runs within its command.
 const INLINE_STEPS: usize = 3;
@@ -16,6 +18,9 @@ const INLINE_STEPS: usize = 3;
 const TURN_US: u64 = 200;
 /// Bounds the steps of one turn where the clock is simulated.
 const TURN_STEPS_MAX: usize = 64;
+
+/// A query with less memory than this is never refused or made to wait for lack of it.
+const SMALL_QUERY_BYTES: usize = 1 << 20;
 
 /// Can the client of this command be blocked?
 pub(crate) fn may_wait(cx: &mut ServerContext<'_>) -> bool {
@@ -27,9 +32,10 @@ pub(crate) fn run_command(cx: &mut ServerContext<'_>, mut task: impl Task + 'sta
     let (number, proto, may_wait) = (cx.server.search.next_number(), cx.reply.proto(), may_wait(cx));
     cx.server.search.current = number;
     let (mut out, mut steps) = (Output::default(), 0);
+    let charge = cx.server.keyspace.ledger().charge(Account::Queries, 0);
     let wakes_at = loop {
         steps += 1;
-        match task.step(cx.server, &mut Reply::new(&mut out, proto))? {
+        match charged_step(cx.server, &mut task, &mut Reply::new(&mut out, proto), &charge)? {
             Step::Done(()) => {
                 cx.reply.append(&mut out);
                 return Ok(Outcome::Done);
@@ -41,7 +47,7 @@ pub(crate) fn run_command(cx: &mut ServerContext<'_>, mut task: impl Task + 'sta
         }
     };
     let caller = Some((cx.client, cx.command));
-    schedule(cx.server, number, Running { task: Box::new(task), caller, proto, out, wakes_at });
+    schedule(cx.server, number, Running { task: Box::new(task), caller, proto, out, wakes_at, charge });
     Ok(Outcome::WhenSearched(number))
 }
 
@@ -50,11 +56,17 @@ pub(crate) fn cannot_wait() -> CommandError {
     CommandError::err("In a cluster, this command cannot run in a transaction or a script")
 }
 
+/// The error for a query or cursor that does not fit into the working memory.
+pub(super) fn out_of_memory() -> CommandError {
+    CommandError::coded("OOM The query needs more than 'working-memory'; request fewer rows or close cursors")
+}
+
 /// Starts a task that no client waits for. Returns its number.
 pub(super) fn spawn(server: &mut Server, task: impl Task + 'static) -> u64 {
     let number = server.search.next_number();
     let (task, out) = (Box::new(task), Output::default());
-    schedule(server, number, Running { task, caller: None, proto: Proto::Resp2, out, wakes_at: None });
+    let charge = server.keyspace.ledger().charge(Account::Queries, 0);
+    schedule(server, number, Running { task, caller: None, proto: Proto::Resp2, out, wakes_at: None, charge });
     number
 }
 
@@ -77,7 +89,7 @@ pub(crate) fn run(server: &mut Server) {
     let end_us = now_us + TURN_US;
     while now_us < end_us
         && steps < TURN_STEPS_MAX
-        && let Some(number) = server.search.runnable.pop_front()
+        && let Some(number) = next_task(server)
     {
         let command = step(server, number);
         let start_us = std::mem::replace(&mut now_us, server.host.mono_us());
@@ -113,6 +125,32 @@ fn may_backfill(server: &Server) -> bool {
     server.keyspace.indexes.is_backfilling() && !server.search.lacks_memory
 }
 
+/// Tasks take turns. Near the budget of queries the oldest runs alone, so that it finishes and frees its memory.
+fn next_task(server: &mut Server) -> Option<u64> {
+    let is_near = server.keyspace.ledger().bytes(Account::Queries) >= SMALL_QUERY_BYTES
+        && server.memory_budget().is_near(Account::Queries);
+    let runnable = &mut server.search.runnable;
+    let index = if is_near { (0..runnable.len()).min_by_key(|&index| runnable[index])? } else { 0 };
+    runnable.remove(index)
+}
+
+/// Runs one step, and charges a query for what the step has allocated.
+fn charged_step(
+    server: &mut Server,
+    task: &mut dyn Task,
+    reply: &mut Reply<'_>,
+    charge: &Charge,
+) -> Result<Step<()>, CommandError> {
+    server.search.indexed_bytes = 0;
+    let (result, growth) = alloc::measure(|| task.step(server, reply));
+    match growth - server.search.indexed_bytes {
+        _ if !task.is_query() => {}
+        own @ 0.. => charge.add(own as usize),
+        own => charge.subtract(own.unsigned_abs() as usize),
+    }
+    result
+}
+
 /// Runs one step of a task. Returns the command that it belongs to.
 fn step(server: &mut Server, number: u64) -> Option<CommandId> {
     let mut running = server.search.tasks.remove(&number)?;
@@ -124,7 +162,15 @@ fn step(server: &mut Server, number: u64) -> Option<CommandId> {
     let caller = running.caller;
     server.search.current = number;
     let offset = server.propagation.offset();
-    let result = running.task.step(server, &mut Reply::new(&mut running.out, running.proto));
+    let (before, reply) = (running.charge.bytes(), &mut Reply::new(&mut running.out, running.proto));
+    let mut result = charged_step(server, &mut *running.task, reply, &running.charge);
+    running.out.limit_tail();
+    if matches!(result, Ok(Step::More | Step::Wait(_)))
+        && running.charge.bytes() > before.max(SMALL_QUERY_BYTES)
+        && server.memory_budget().is_exhausted(Account::Queries)
+    {
+        result = Err(out_of_memory());
+    }
     if server.propagation.offset() != offset
         && let Some(client) = caller.and_then(|(client, _)| server.clients.get_mut(client))
     {
@@ -166,5 +212,6 @@ fn deliver(server: &mut Server, id: ClientId, result: Result<Output, CommandErro
             unsynced::hold_reply(server, place, position, false);
         }
     }
+    server.clients.recount_output(place);
     wake::end_wait(server, id);
 }

@@ -115,6 +115,10 @@ impl Execution {
 }
 
 impl Task for Execution {
+    fn is_query(&self) -> bool {
+        matches!(self.request, Request::Query(_))
+    }
+
     fn step(&mut self, server: &mut Server, reply: &mut Reply<'_>) -> Result<Step<()>, CommandError> {
         let Some(result) = self.advance(server).transpose() else { return Ok(Step::More) };
         reply.bulk(&protocol::encode(&result));

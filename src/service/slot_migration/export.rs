@@ -35,8 +35,6 @@ use crate::service::quorum::transfer;
 const SLICE_US: u64 = 200;
 /// Microseconds of deleting keys whose slots others have, in one turn.
 const DELETE_US: u64 = 200;
-/// With so many bytes on their way, the walk waits for the link.
-const WAITING_MAX: usize = 8 << 20;
 /// Bytes that the link holds at a time.
 const UNSENT_MAX: usize = 1 << 20;
 /// Longest line of a reply.
@@ -47,6 +45,7 @@ pub(crate) const LOST_TARGET: &str =
     "Connection lost to target. Check CLUSTER GETSLOTMIGRATIONS on the target node for more information.";
 pub(crate) const SILENT: &str = "Timed out after too long with no interaction";
 const TAKEN_BACK: &str = "Unpaused before migration completed (migration may have succeeded with lost writes)";
+pub(crate) const NO_MEMORY: &str = "OOM: the source has no memory for the writes that the target has not read";
 pub(crate) const FLUSHED: &str = "Data was flushed";
 
 pub(crate) fn link(number: u64) -> LinkId {
@@ -435,7 +434,7 @@ fn may_delete(server: &Server) -> bool {
 }
 
 fn may_walk(server: &Server, export: &Export) -> bool {
-    let has_room = export.waiting_bytes() + server.keyspace.cut_bytes_held() < WAITING_MAX;
+    let has_room = export.waiting_bytes() + server.keyspace.cut_bytes_held() < server.memory.scan_window();
     match export.about.state {
         MoveState::Snapshotting => has_room && export.encoder.as_ref().is_some_and(SlotStream::is_open),
         MoveState::WaitingToSnapshot => !is_walking(server),
@@ -457,7 +456,7 @@ fn walk(server: &mut Server, number: u64) {
     let delay = server.config.rdb_key_save_delay.max(0) as u64;
     let Some(export) = server.slot_moves.exports.get_mut(&number) else { return };
     if export.about.state == MoveState::WaitingToSnapshot {
-        let (encoder, job) = SlotStream::new(delay, server.host.wake(), server.host.sleep());
+        let (encoder, job) = SlotStream::new(server.keyspace.ledger(), delay, server.host.wake(), server.host.sleep());
         if let Err(error) = server.host.spawn("slots", job) {
             return give_up(server, number, &format!("No thread for the keys: {error}"));
         }
@@ -613,7 +612,7 @@ pub fn cancel(server: &mut Server, name: Option<&str>) -> usize {
 }
 
 /// Ends all moves to others.
-fn give_all_up(server: &mut Server, message: &str) {
+pub(crate) fn give_all_up(server: &mut Server, message: &str) {
     let numbers: Vec<u64> = server.slot_moves.exports.keys().copied().collect();
     numbers.into_iter().for_each(|number| give_up(server, number, message));
 }

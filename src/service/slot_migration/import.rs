@@ -368,7 +368,7 @@ fn take_write(server: &mut Server, place: u32, number: u64, id: CommandId, argv:
     if keys.is_empty() || !keys.iter().all(is_of_slots) || info.flags.has(Flags::SCRIPT_RUNNER) {
         return give_up(server, number, "The source sent a command that does not belong to the slots");
     }
-    let is_full = |server: &mut Server| server.config.maxmemory > 0 && memory::make_room(server) == memory::Room::None;
+    let is_full = |server: &mut Server| memory::make_room(server) == memory::Room::None;
     if info.flags.has(Flags::DENYOOM) && is_full(server) {
         return give_up(server, number, "OOM: the target has no memory for further keys");
     }

@@ -95,6 +95,14 @@ impl Table {
         }
     }
 
+    /// Does this key exist, and has the running cut already taken it or no need for it?
+    pub fn is_taken(&self, hash: u64, key: &[u8]) -> bool {
+        let (segment, index) = self.home_of(hash);
+        // SAFETY: the segment is live, and `index` is one of its buckets.
+        let is_walked = unsafe { (*segment.bucket(index)).meta } & CUT == self.parity;
+        self.get(hash, key).is_some_and(|entry| is_walked || entry.is_taken())
+    }
+
     /// Marks the entry that was placed here while a cut goes on.
     #[cold]
     pub(super) fn mark_born(&mut self, position: Position) {

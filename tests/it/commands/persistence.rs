@@ -312,40 +312,6 @@ fn a_save_right_after_a_cancelled_one_is_in_progress_at_once() {
 }
 
 #[test]
-fn a_save_that_a_hanging_disk_would_make_too_dear_is_given_up() {
-    // Strings that are copied, and longer ones that are held.
-    for bytes in [10_000, 40_000] {
-        let mut node = TestNode::new(&[("save", ""), ("rdbcompression", "no")]);
-        let bound = 16 << 20;
-        node.node.server.persistence.copies_max = bound;
-        let keys = (24 << 20) / bytes;
-        let set = |node: &mut TestNode, key: usize, byte: u8| {
-            let argv = [b"SET".to_vec(), format!("k{key}").into_bytes(), vec![byte; bytes]];
-            node.send("a", &encode(&argv));
-            assert_eq!(node.read("a").as_deref(), Some("OK"));
-        };
-        (0..keys).for_each(|key| set(&mut node, key, b'1'));
-        node.host.holds_jobs.set(true);
-        assert_eq!(node.ask("BGSAVE"), "Background saving started");
-        let mut most = 0;
-        for key in 0..keys {
-            set(&mut node, key, b'2');
-            most = most.max(node.node.server.keyspace.cut_bytes_held());
-        }
-        let near = bound - (1 << 20)..bound + (1 << 20);
-        assert!(near.contains(&most), "{most} bytes are held for a disk that hangs");
-        let text = node.ask("INFO persistence");
-        assert!(text.contains("rdb_bgsave_in_progress:0") && text.contains("rdb_last_bgsave_status:err"), "{text}");
-        node.host.holds_jobs.set(false);
-        node.advance_ms(10);
-        assert_eq!(node.node.server.keyspace.cut_bytes_held(), 0);
-        assert_eq!(node.ask("BGSAVE"), "Background saving started");
-        (0..100).for_each(|_| node.turn());
-        assert!(node.ask("INFO persistence").contains("rdb_last_bgsave_status:ok"));
-    }
-}
-
-#[test]
 fn no_snapshot_begins_before_what_another_copied_is_written_or_dropped() {
     let mut node = TestNode::new(&[("save", ""), ("appendonly", "no")]);
     let value = "v".repeat(10_000);

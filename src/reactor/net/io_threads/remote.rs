@@ -126,7 +126,7 @@ impl MainLoop {
         let Some(flags) = self.node.server.clients.at(address.index).map(|client| client.flags) else { return };
         if flags.has(ClientFlags::PEER) {
             self.node.server.schedule_write(address.index);
-        } else if flags.has(ClientFlags::INPUT_LEFT) {
+        } else if flags.has(ClientFlags::INPUT_LEFT.or(ClientFlags::DELAYED)) {
             self.io.paused.push(address);
         } else if !remote.is_closing {
             let argument = if remote.phase == Phase::Open { self.node.lend_argument(address.index) } else { None };

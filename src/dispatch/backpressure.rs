@@ -1,0 +1,102 @@
+//! Waiting instead of allocating: a client that does not read its replies is paused, and writers are delayed while a
+//! backlog is at its budget. Deliberately absent: when a backlog delays writers (`service::memory`).
+
+use crate::base::account::Account;
+use crate::base::slot::Slot;
+use crate::keyspace::DbIndex;
+use crate::server::client::messages::BACKLOG_MIN;
+use crate::server::{ClientFlags, CommandId, Server};
+use crate::spec::{CommandInfo, Flags};
+
+use super::{gates, script};
+
+/// Pauses the execution of a client's requests if it has many unread replies and their account is near its budget. Its
+/// socket is still read, because many libraries write a whole pipeline before they read. Returns whether it is paused.
+#[cold]
+pub(crate) fn pause_if_backlogged(server: &mut Server, place: u32) -> bool {
+    server.clients.recount_output(place);
+    let is_backlogged = server.clients.at(place).is_some_and(|client| client.usage.unread >= BACKLOG_MIN);
+    if !is_backlogged || !lacks_memory_for_replies(server) {
+        return false;
+    }
+    if let Some(client) = server.clients.at(place).filter(|client| !client.flags.has(ClientFlags::OUTPUT_PAUSED)) {
+        client.flags = client.flags.or(ClientFlags::OUTPUT_PAUSED);
+        server.stats.client_output_pauses += 1;
+    }
+    true
+}
+
+/// Counts a client's output after some of it was sent, and resumes the client if it no longer has to pause.
+pub fn note_output_sent(server: &mut Server, place: u32) {
+    server.clients.recount_output(place);
+    let Some(client) = server.clients.at(place).filter(|client| client.flags.has(ClientFlags::OUTPUT_PAUSED)) else {
+        return;
+    };
+    let (id, has_read) = (client.id, client.usage.unread < BACKLOG_MIN);
+    if (has_read || !lacks_memory_for_replies(server))
+        && let Some(client) = server.clients.at(place)
+    {
+        client.flags = client.flags.without(ClientFlags::OUTPUT_PAUSED);
+        server.unblocked.push(id);
+    }
+}
+
+fn lacks_memory_for_replies(server: &Server) -> bool {
+    server.memory_budget().is_near_for_replies(server.clients.usage().unread)
+}
+
+/// Must this request wait, because it would add to a backlog that is at its budget? If so, the client is noted.
+#[cold]
+pub(super) fn delays_write(server: &mut Server, place: u32, id: CommandId, argv: &[&[u8]]) -> bool {
+    let info = server.commands.entry(id).info();
+    let Some((db, flags)) = server.clients.at(place).map(|client| (client.db, client.flags)) else { return false };
+    let adds = |server: &Server, info: &CommandInfo, argv: &[&[u8]]| adds_to_backlog(server, db, info, argv);
+    let must_wait = match info.name {
+        "exec" => gates::any_queued(server, place, adds),
+        _ => !flags.has(ClientFlags::MULTI) && adds(server, info, argv),
+    };
+    if must_wait && let Some(client) = server.clients.at(place).filter(|_| !flags.has(ClientFlags::DELAYED)) {
+        client.flags = client.flags.or(ClientFlags::DELAYED);
+        server.memory.delayed.push(client.id);
+        server.stats.delayed_writes += 1;
+    }
+    must_wait
+}
+
+fn adds_to_backlog(server: &Server, db: DbIndex, info: &CommandInfo, argv: &[&[u8]]) -> bool {
+    let is_script = info.flags.has(Flags::SCRIPT_RUNNER);
+    let writes = match is_script {
+        true => gates::leaves_something(server, info, argv),
+        false => info.flags.has(Flags::WRITE),
+    };
+    if !writes {
+        return false;
+    }
+    let found = info.find_keys(argv).unwrap_or_default();
+    let keys = || found.iter().filter_map(|(at, _)| argv.get(*at));
+    let memory = &server.memory;
+    if found.is_empty() || memory.is_delayed_by(Account::Aof) {
+        return true;
+    }
+    let is_migrating = |slot| server.slot_moves.exports.values().any(|export| export.about.slots.has(slot));
+    if memory.is_delayed_by(Account::SlotMigration) && keys().any(|key| is_migrating(Slot::of_key(key))) {
+        return true;
+    }
+    // A captured key costs the snapshot nothing, but its growth may evict keys that are not captured yet.
+    let may_evict = || {
+        script::admission_flags(server, info, argv).has(Flags::DENYOOM)
+            && server.memory_budget().is_exhausted(Account::Snapshots)
+    };
+    memory.is_delayed_by(Account::Snapshots)
+        && (is_script || !keys().all(|key| server.keyspace.is_captured(db, key)) || may_evict())
+}
+
+/// Lets the delayed writers try again.
+pub(crate) fn resume_writers(server: &mut Server) {
+    for id in std::mem::take(&mut server.memory.delayed) {
+        if let Some(client) = server.clients.get_mut(id) {
+            client.flags = client.flags.without(ClientFlags::DELAYED.or(ClientFlags::PAUSED));
+            server.unblocked.push(id);
+        }
+    }
+}

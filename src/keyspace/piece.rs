@@ -1,0 +1,152 @@
+//! The entries that a snapshot has captured, in pieces that another thread writes. A piece carries the charge for its
+//! copies and for the values that only it retains.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use crate::base::account::Account;
+use crate::storage::{EntryCopies, EntryCopy, EntryRef, Value, alloc};
+
+use super::DbIndex;
+use super::retention::{Hold, Retention};
+
+/// A piece is full when it holds this many bytes.
+const PIECE_BYTES: usize = 128 * 1024;
+/// A shared value counts with at most this many bytes, so that the writer always has several values queued.
+const SHARED_MAX: usize = 256 * 1024;
+/// An upper bound of the memory with which `Retention` tracks one key.
+const HOLD_BYTES: usize = 160;
+
+/// Some entries of a snapshot, in runs of one database each.
+pub struct CutPiece {
+    /// Runs of consecutive entries of the same database: its number and the number of entries.
+    runs: Vec<(DbIndex, usize)>,
+    entries: EntryCopies,
+    /// Bytes of the values that the piece shares with their keys.
+    shared: usize,
+    /// Declared after `entries`, so that the memory is freed before its charge ends.
+    hold: Hold,
+    /// Set once the piece is complete.
+    queued: Option<Queued>,
+}
+
+/// The size of all complete pieces that are not dropped yet, for flow control.
+#[derive(Debug, Default)]
+pub(super) struct InFlight {
+    /// Bytes of copied entries.
+    pub(super) copies: AtomicUsize,
+    /// Bytes of shared values.
+    pub(super) shared: AtomicUsize,
+}
+
+/// A piece's part of `InFlight`.
+struct Queued {
+    in_flight: Arc<InFlight>,
+    copies: usize,
+    shared: usize,
+}
+
+/// The pieces of one snapshot that have not been passed to its writer.
+pub(super) struct Pieces {
+    account: Account,
+    in_flight: Arc<InFlight>,
+    filling: Option<CutPiece>,
+    full: Vec<CutPiece>,
+}
+
+impl CutPiece {
+    /// The entries with the numbers that their databases had when the snapshot began.
+    pub fn iter(&self) -> impl Iterator<Item = (DbIndex, EntryRef<'_>)> {
+        dbs_of(&self.runs).zip(self.entries.iter())
+    }
+
+    /// As `iter`, with write access: taking large values out of their entries allows freeing them part by part.
+    pub fn iter_mut(&mut self) -> impl Iterator<Item = (DbIndex, EntryCopy<'_>)> {
+        dbs_of(&self.runs).zip(self.entries.iter_mut())
+    }
+
+    /// Number of entries.
+    pub fn len(&self) -> usize {
+        self.entries.len()
+    }
+
+    /// Is the piece empty?
+    pub fn is_empty(&self) -> bool {
+        self.entries.is_empty()
+    }
+
+    /// The entries whose values are shared with their keys.
+    pub(crate) fn shared_entries(&self) -> impl Iterator<Item = EntryRef<'_>> {
+        let count = if self.shared == 0 { 0 } else { self.len() };
+        self.entries.iter().take(count).filter(|entry| matches!(entry.value(), Value::Object(_)))
+    }
+}
+
+fn dbs_of(runs: &[(DbIndex, usize)]) -> impl Iterator<Item = DbIndex> + '_ {
+    runs.iter().flat_map(|&(db, count)| std::iter::repeat_n(db, count))
+}
+
+impl Drop for Queued {
+    fn drop(&mut self) {
+        self.in_flight.copies.fetch_sub(self.copies, Ordering::Relaxed);
+        self.in_flight.shared.fetch_sub(self.shared, Ordering::Relaxed);
+    }
+}
+
+impl Pieces {
+    pub(super) fn new(account: Account, in_flight: &Arc<InFlight>) -> Pieces {
+        Pieces { account, in_flight: in_flight.clone(), filling: None, full: Vec::new() }
+    }
+
+    /// Captures an entry.
+    pub(super) fn push(&mut self, retention: &mut Retention, db: DbIndex, entry: EntryRef<'_>) {
+        let piece = self.filling.get_or_insert_with(|| {
+            let entries = EntryCopies::with_capacity(PIECE_BYTES + PIECE_BYTES / 8);
+            let hold = Arc::new(retention.ledger().charge(self.account, entries.capacity()));
+            CutPiece { runs: Vec::new(), entries, shared: 0, hold, queued: None }
+        });
+        match piece.runs.last_mut() {
+            Some((last, count)) if *last == db => *count += 1,
+            _ => piece.runs.push((db, 1)),
+        }
+        if let Value::Object(object) = entry.value() {
+            let ((), bytes) = alloc::measure(|| piece.entries.push(entry));
+            piece.hold.add(bytes.max(0) as usize + HOLD_BYTES);
+            let bytes = object.memory_bytes();
+            piece.shared += bytes.min(SHARED_MAX);
+            retention.hold(entry.key(), bytes, &piece.hold);
+        } else {
+            piece.entries.push(entry);
+        }
+        if piece.entries.bytes() + piece.shared >= PIECE_BYTES {
+            self.complete();
+        }
+    }
+
+    /// Completes the piece that is being filled, if there is one.
+    pub(super) fn complete(&mut self) {
+        let Some(mut piece) = self.filling.take() else { return };
+        let capacity = piece.entries.capacity();
+        piece.entries.trim();
+        piece.hold.subtract(capacity - piece.entries.capacity());
+        let (copies, shared) = (piece.entries.bytes(), piece.shared);
+        self.in_flight.copies.fetch_add(copies, Ordering::Relaxed);
+        self.in_flight.shared.fetch_add(shared, Ordering::Relaxed);
+        piece.queued = Some(Queued { in_flight: self.in_flight.clone(), copies, shared });
+        self.full.push(piece);
+    }
+
+    /// Takes the complete pieces.
+    pub(super) fn take_full(&mut self) -> Vec<CutPiece> {
+        std::mem::take(&mut self.full)
+    }
+
+    pub(super) fn clear(&mut self) {
+        (self.filling, self.full) = (None, Vec::new());
+    }
+
+    /// Bytes of copies and of shared values in the piece that is being filled.
+    pub(super) fn filling_bytes(&self) -> (usize, usize) {
+        self.filling.as_ref().map_or((0, 0), |piece| (piece.entries.bytes(), piece.shared))
+    }
+}

@@ -1,0 +1,226 @@
+//! Values that have left the keyspace but cannot be freed, because a snapshot or a reply still refers to them. Their
+//! memory moves from the data to the account of that holder at once, so that eviction sees its own progress.
+//!
+//! - A holder that clones a value registers a `Hold` under its key. When the value is deleted or overwritten, or a
+//!   command replaces some of its nodes, the bytes are added to the hold. They are released with the holder.
+//! - Replies share long strings too often for that. A string that is still shared when its key is deleted stays in a
+//!   queue here, until the queue is its last owner.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::{Arc, Weak};
+
+use smallvec::SmallVec;
+
+use crate::base::account::{Account, Charge, Ledger};
+use crate::base::hash::HashSeed;
+use crate::storage::{Object, Shared, alloc};
+
+/// Keys of dropped holds are not removed while there are fewer keys than this.
+const PRUNED_MIN: usize = 1024;
+/// Queued strings that one sweep examines, besides two for each that was added since the last.
+const SWEPT_MIN: usize = 64;
+
+/// The size of a changing value is estimated again after commands have allocated or freed this much.
+const ESTIMATE_STEP_BYTES: u64 = 16 * 1024;
+
+/// The memory that one holder keeps alive.
+pub type Hold = Arc<Charge>;
+
+/// The holds of all keys, and the strings that only replies and pushes refer to.
+pub struct Retention {
+    ledger: Ledger,
+    seed: HashSeed,
+    /// By the hash of the key, in any database. A collision only overstates an account for a while.
+    holds: BTreeMap<u64, HeldKey>,
+    /// The number of keys at which those of dropped holds are removed.
+    prune_at: usize,
+    strings: VecDeque<(Shared<Vec<u8>>, Charge)>,
+    strings_added: usize,
+    /// The memory of `strings` itself.
+    queue: Charge,
+}
+
+#[derive(Default)]
+struct HeldKey {
+    /// The oldest first.
+    holders: SmallVec<[Holder; 1]>,
+    /// The thread's balance when a command obtained write access, until it reports its change.
+    opened_at: Option<i64>,
+}
+
+/// One holder's part in one value.
+struct Holder {
+    hold: Weak<Charge>,
+    /// The size of the value that it shares, and the part that it has been charged.
+    bytes: usize,
+    charged: usize,
+    /// What commands have allocated for the value since. The part by which the value has not grown is retained.
+    allocated: i64,
+    /// `allocated` when the growth was last estimated, and that growth.
+    estimate: (i64, i64),
+}
+
+impl Retention {
+    pub(super) fn new(ledger: Ledger, seed: HashSeed) -> Retention {
+        let (holds, strings) = (BTreeMap::new(), VecDeque::new());
+        let queue = ledger.charge(Account::ClientOutput, 0);
+        Retention { ledger, seed, holds, prune_at: PRUNED_MIN, strings, strings_added: 0, queue }
+    }
+
+    pub(super) fn ledger(&self) -> &Ledger {
+        &self.ledger
+    }
+
+    /// May any value be held?
+    #[inline]
+    pub(super) fn has_holds(&self) -> bool {
+        !self.holds.is_empty()
+    }
+
+    /// Notes that the owner of `hold` shares the current value of `key`, which has about `bytes`.
+    pub fn hold(&mut self, key: &[u8], bytes: usize, hold: &Hold) {
+        if self.holds.len() >= self.prune_at {
+            self.prune();
+        }
+        let held = self.holds.entry(self.seed.hash(key)).or_default();
+        held.has_holders();
+        held.holders.push(Holder { hold: Arc::downgrade(hold), bytes, charged: 0, allocated: 0, estimate: (0, 0) });
+    }
+
+    /// Does a holder share the value of `key`?
+    pub(super) fn is_held(&self, key: &[u8]) -> bool {
+        self.holds.get(&self.seed.hash(key)).is_some_and(|held| held.holders.iter().any(Holder::is_alive))
+    }
+
+    /// Notes that a command has obtained write access to the value of `key`.
+    #[cold]
+    pub(super) fn open(&mut self, key: &[u8]) {
+        if let Some(held) = self.holds.get_mut(&self.seed.hash(key)) {
+            held.opened_at = Some(alloc::thread_balance());
+        }
+    }
+
+    /// Charges the parts that the command has copied or replaced to their holder. `size` estimates the new value.
+    #[cold]
+    pub(super) fn close(&mut self, key: &[u8], size: impl Fn() -> usize) {
+        let Some(held) = self.holds.get_mut(&self.seed.hash(key)) else { return };
+        let Some(opened_at) = held.opened_at.take() else { return };
+        let growth = alloc::thread_balance() - opened_at;
+        for holder in held.charged_holders() {
+            holder.allocated += growth;
+            if holder.allocated.abs_diff(holder.estimate.0) >= ESTIMATE_STEP_BYTES {
+                holder.estimate = (holder.allocated, size() as i64 - holder.bytes as i64);
+            }
+            holder.charge((holder.allocated - holder.estimate.1).max(0) as usize);
+        }
+    }
+
+    /// Charges every held value to its holder, because a whole database is about to be dropped.
+    pub(super) fn note_flush(&mut self) {
+        for mut held in std::mem::take(&mut self.holds).into_values() {
+            held.charged_holders().for_each(|holder| holder.charge(usize::MAX));
+        }
+    }
+
+    /// Notes that the keyspace is about to drop the value of `key`. Returns whether its memory has been charged.
+    #[inline]
+    pub(super) fn note_removal(&mut self, key: &[u8], object: &Object) -> bool {
+        match object {
+            Object::Blob(string) if string.owners() == 1 => false,
+            Object::Blob(_) => self.charge_removed(key, object),
+            _ => self.has_holds() && self.charge_removed(key, object),
+        }
+    }
+
+    #[cold]
+    fn charge_removed(&mut self, key: &[u8], object: &Object) -> bool {
+        let mut held = self.holds.remove(&self.seed.hash(key)).unwrap_or_default();
+        match (held.has_holders(), object) {
+            // A reply refers to it, alone or beside a holder.
+            (is_held, Object::Blob(string)) if string.owners() > 1 + usize::from(is_held) => {
+                self.keep_string(string.clone(), Account::ClientOutput);
+            }
+            (true, _) => held.charged_holders().for_each(|holder| holder.charge(usize::MAX)),
+            (false, _) => return false,
+        }
+        true
+    }
+
+    /// Charges a string that belongs to no key until its other owners have dropped it. Call it once for a string.
+    pub fn keep_string(&mut self, string: Shared<Vec<u8>>, account: Account) {
+        const HEADER_BYTES: usize = 32;
+        let charge = self.ledger.charge(account, alloc::good_size(string.capacity()) + HEADER_BYTES);
+        self.strings.push_back((string, charge));
+        self.strings_added += 1;
+        self.charge_queue();
+    }
+
+    fn charge_queue(&mut self) {
+        self.queue.set(self.strings.capacity() * size_of::<(Shared<Vec<u8>>, Charge)>());
+    }
+
+    /// Is there anything for `sweep` to examine?
+    #[inline]
+    pub fn has_strings(&self) -> bool {
+        !self.strings.is_empty()
+    }
+
+    /// Frees some of the strings that have no other owner. Returns whether there were any.
+    pub fn sweep(&mut self) -> bool {
+        let count = SWEPT_MIN + 2 * std::mem::take(&mut self.strings_added);
+        self.sweep_up_to(count)
+    }
+
+    /// Frees all strings that have no other owner.
+    pub fn sweep_all(&mut self) {
+        self.sweep_up_to(usize::MAX);
+    }
+
+    fn sweep_up_to(&mut self, count: usize) -> bool {
+        let before = self.strings.len();
+        for _ in 0..count.min(before) {
+            let still_shared = self.strings.pop_front().filter(|(string, _)| string.owners() > 1);
+            self.strings.extend(still_shared);
+        }
+        if self.strings.len() < self.strings.capacity() / 4 {
+            self.strings.shrink_to(SWEPT_MIN.max(2 * self.strings.len()));
+            self.charge_queue();
+        }
+        self.strings.len() < before
+    }
+
+    /// Forgets the keys whose holders are gone.
+    pub fn prune(&mut self) {
+        self.holds.retain(|_, held| held.has_holders());
+        self.prune_at = PRUNED_MIN.max(2 * self.holds.len());
+    }
+}
+
+impl HeldKey {
+    /// Forgets the holders that are gone, and returns whether any are left.
+    fn has_holders(&mut self) -> bool {
+        self.holders.retain(|holder| holder.is_alive());
+        !self.holders.is_empty()
+    }
+
+    /// The oldest and the newest holder. The oldest tends to stay longest, and only the newest is sure to share the
+    /// current value. Charging all would overstate a value that many clients read.
+    fn charged_holders(&mut self) -> impl Iterator<Item = &mut Holder> {
+        self.has_holders();
+        let mut holders = self.holders.iter_mut();
+        [holders.next(), holders.next_back()].into_iter().flatten()
+    }
+}
+
+impl Holder {
+    fn is_alive(&self) -> bool {
+        self.hold.strong_count() > 0
+    }
+
+    /// Sets the charge for the value, at most to its whole size.
+    fn charge(&mut self, bytes: usize) {
+        let (Some(hold), bytes) = (self.hold.upgrade(), bytes.min(self.bytes)) else { return };
+        hold.add(bytes);
+        hold.subtract(std::mem::replace(&mut self.charged, bytes));
+    }
+}

@@ -1,0 +1,89 @@
+//! The working memory of one client, and the sum over all clients. Each figure takes constant time.
+
+use super::{Client, ClientFlags};
+
+/// An estimate of a connection's memory outside `Client`: its addresses, names and table entries.
+const CONNECTION_BYTES: usize = 256;
+/// The same for a TLS session with its read buffer.
+const TLS_SESSION_BYTES: usize = 12 * 1024;
+/// The same for a watched key, here and in the table of all watches.
+const WATCH_BYTES: usize = 288;
+/// The most that one client's unwritten replies count as unread, so that sums do not overflow.
+const UNWRITTEN_MAX: u64 = 1 << 30;
+
+/// Bytes by purpose.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ClientUsage {
+    /// The connection itself.
+    pub connection: usize,
+    /// Unexecuted requests, including a queued transaction.
+    pub input: usize,
+    /// The part of `input` that cannot wait: the request that is arriving, and a queued transaction.
+    pub unfinished: usize,
+    /// The memory of unsent replies, without the strings that they share.
+    pub replies: usize,
+    /// The same for pushes.
+    pub pushes: usize,
+    /// The output of a replica or another node.
+    pub peer: usize,
+    /// The length of unsent replies: the memory that they could come to retain.
+    pub unread: usize,
+}
+
+impl ClientUsage {
+    /// Is any output counted?
+    #[inline]
+    pub fn has_output(&self) -> bool {
+        self.replies | self.pushes | self.peer > 0
+    }
+
+    /// Replaces one client's part of this sum.
+    #[inline]
+    pub(super) fn replace(&mut self, old: &ClientUsage, new: &ClientUsage) {
+        self.connection = self.connection + new.connection - old.connection;
+        self.input = self.input + new.input - old.input;
+        self.unfinished = self.unfinished + new.unfinished - old.unfinished;
+        self.replies = self.replies + new.replies - old.replies;
+        self.pushes = self.pushes + new.pushes - old.pushes;
+        self.peer = self.peer + new.peer - old.peer;
+        self.unread = self.unread + new.unread - old.unread;
+    }
+}
+
+impl Client {
+    /// Bytes of replies and pushes that wait for this client to read, whether or not they are serialized yet.
+    #[inline]
+    pub(crate) fn unread_bytes(&self) -> usize {
+        self.sendable() + self.out.unwritten_bytes_min().min(UNWRITTEN_MAX) as usize
+    }
+
+    /// `usage`, with the output measured again.
+    #[inline]
+    pub(super) fn measure_output(&mut self, usage: ClientUsage) -> ClientUsage {
+        let bytes = self.out.owned_bytes() + self.detached_bytes();
+        if self.flags.has(ClientFlags::PEER) {
+            return ClientUsage { replies: 0, pushes: 0, peer: bytes, unread: 0, ..usage };
+        }
+        self.unread_pushes = self.unread_pushes.min(self.out.len());
+        // The output does not record which of its bytes are pushes, so its memory is divided in proportion.
+        let pushes = match self.unread_pushes {
+            0 => 0,
+            unread => (bytes as u128 * unread as u128 / self.out.len() as u128) as usize,
+        };
+        let unread = self.unread_bytes().saturating_sub(self.unread_pushes);
+        ClientUsage { replies: bytes - pushes, pushes, peer: 0, unread, ..usage }
+    }
+
+    /// All figures, measured again.
+    pub(super) fn measure(&mut self) -> ClientUsage {
+        let tls = if self.flags.has(ClientFlags::TLS) { TLS_SESSION_BYTES } else { 0 };
+        let prefixes = self.tracking.as_ref().map_or(0, |options| options.prefix_bytes);
+        let connection = size_of::<Client>() + CONNECTION_BYTES + tls + self.watched.len() * WATCH_BYTES + prefixes;
+        let queued = self.multi.as_ref().map_or(0, |multi| multi.allocated + multi.queue.capacity() * 32);
+        let (input, waiting) = self.partial.as_ref().map_or((0, 0), |partial| {
+            (self.query_capacity(), partial.buf.capacity().saturating_sub(partial.parser.parsed()))
+        });
+        let (input, unfinished) = (input + queued, input - waiting + queued);
+        self.measure_output(ClientUsage { connection, input, unfinished, ..ClientUsage::default() })
+    }
+}

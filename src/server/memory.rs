@@ -1,0 +1,257 @@
+//! How the allocated memory divides into data and the accounts of working memory, and the budget of each account.
+//! Deliberately absent: the reactions to pressure (`dispatch::{memory, backpressure}`, `service::memory`).
+//!
+//! The allocator's total is exact, and each owner reports its own memory, so the data are the difference. Unlike a sum
+//! over all writes, this cannot drift. An owner that cannot be exact overstates its memory, which evicts nothing.
+
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use crate::base::account::Account;
+use crate::base::time::MonoTime;
+use crate::replication::log;
+use crate::storage::alloc;
+
+use super::{ClientId, Server};
+
+/// The web console's buffers, which have their own limit. Process-wide, like the allocator's counters.
+pub(crate) static CONSOLE_BYTES: AtomicUsize = AtomicUsize::new(0);
+
+/// The default of `working-memory`: this many bytes, or this fraction of `maxmemory` if that is more.
+const ALLOWANCE_MIN: usize = 64 << 20;
+const ALLOWANCE_DIVISOR: usize = 10;
+/// The budget never falls below this, however close the process is to its limit.
+const BUDGET_MIN: usize = 4 << 20;
+const SCAN_WINDOW_MIN: usize = 512 << 10;
+pub(crate) const SCAN_WINDOW_MAX: usize = 8 << 20;
+/// Stands for no limit, with room for sums.
+pub(crate) const UNLIMITED: usize = usize::MAX / 4;
+
+/// The limits in force, and the state of the reactions to them.
+#[derive(Debug, Default)]
+pub struct Memory {
+    /// The limit of the data: `maxmemory`, or `data_cap` if that is lower. Zero is no limit.
+    pub data_limit: usize,
+    /// The lowest of the machine's memory, the cgroup's limit and `process-memory-limit`. Zero if unknown.
+    pub process_limit: usize,
+    /// The same without the directive.
+    pub(crate) host_limit: usize,
+    /// Must every request pass the memory gates? Caches `data_limit > 0 || delays_writers()`.
+    pub(crate) is_gated: bool,
+    /// The limit of the data while the process is near its own.
+    pub(crate) data_cap: Option<usize>,
+    /// The allocator's total at which the process would come near its limit. None if unknown.
+    pub(crate) allocatable: Option<usize>,
+    /// The backlogs of `BACKLOGGED`.
+    pub(crate) backlogs: [Backlog; 3],
+    /// Clients whose writes wait for a backlog to shrink.
+    pub(crate) delayed: Vec<ClientId>,
+    /// Bytes of pushes since their account was last checked.
+    pub(crate) pushed_bytes: usize,
+    /// The memory of the cluster bus, as cron last measured it.
+    pub(crate) bus_bytes: usize,
+    /// `Budget::bytes`, as last computed.
+    pub(crate) budget_bytes: usize,
+    pub(crate) probe: Probe,
+}
+
+/// The accounts that grow with writes, and delay writers instead of discarding anything.
+pub(crate) const BACKLOGGED: [Account; 3] = [Account::Snapshots, Account::Aof, Account::SlotMigration];
+
+/// The state of one account of `BACKLOGGED`.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Backlog {
+    /// Since when writers are delayed.
+    pub(crate) delayed_since: Option<MonoTime>,
+    /// The free memory that the account may use beyond its budget, because its consumer is slow.
+    pub(crate) overdraft: usize,
+}
+
+/// When the process's resident memory is next read, and the result of earlier readings.
+#[derive(Debug, Default)]
+pub(crate) struct Probe {
+    /// The allocator's total above which it is read before the next run of cron.
+    pub(crate) above: usize,
+    pub(crate) limit_read_at: MonoTime,
+    pub(crate) purged_at: MonoTime,
+    /// The resident memory for which memory has been released already. Zero below the high-water mark.
+    pub(crate) relieved_bytes: usize,
+}
+
+/// The memory of a server at one moment.
+#[derive(Clone, Copy, Debug)]
+pub struct Usage {
+    accounts: [usize; Account::ALL.len()],
+    /// The sum of all accounts.
+    pub working: usize,
+    /// Keys, values, their tables, indexes and leases, and the server's fixed structures.
+    pub data: usize,
+}
+
+/// A `Usage` with its limits.
+#[derive(Clone, Copy, Debug)]
+pub struct Budget {
+    pub usage: Usage,
+    /// For all accounts together.
+    pub bytes: usize,
+    /// The working memory that the process could hold, whatever `maxmemory` is.
+    process_bytes: usize,
+    /// `bytes` without the unused part of `maxmemory`, which the data may claim at any time.
+    firm_bytes: usize,
+}
+
+impl Memory {
+    /// Does any backlog delay writers?
+    #[inline]
+    pub(crate) fn delays_writers(&self) -> bool {
+        self.backlogs.iter().any(|backlog| backlog.delayed_since.is_some())
+    }
+
+    /// Does the backlog of this account delay writers?
+    pub(crate) fn is_delayed_by(&self, account: Account) -> bool {
+        BACKLOGGED.iter().zip(&self.backlogs).any(|(of, backlog)| *of == account && backlog.delayed_since.is_some())
+    }
+
+    /// The bytes that the scan of a snapshot or a slot migration may have in flight.
+    pub(crate) fn scan_window(&self) -> usize {
+        (self.budget_bytes / 8).clamp(SCAN_WINDOW_MIN, SCAN_WINDOW_MAX)
+    }
+
+    /// Updates `is_gated`.
+    pub(crate) fn update_gate(&mut self) {
+        self.is_gated = self.data_limit > 0 || self.delays_writers();
+    }
+}
+
+impl Usage {
+    /// The bytes of one account.
+    #[inline]
+    pub fn of(&self, account: Account) -> usize {
+        self.accounts[account as usize]
+    }
+}
+
+impl Budget {
+    /// The size at which an account's owner waits or spills: what the others leave of three quarters of the budget, or
+    /// else its reserve.
+    pub fn limit_of(&self, account: Account) -> usize {
+        self.share_of(account, self.bytes / 4 * 3).max(self.reserve_of(account))
+    }
+
+    /// As `limit_of`, if the owner may use all memory that the process has free.
+    pub(crate) fn free_limit_of(&self, account: Account) -> usize {
+        self.share_of(account, self.process_bytes / 4 * 3).max(self.limit_of(account))
+    }
+
+    /// Must the account's owner wait or spill?
+    pub(crate) fn is_near(&self, account: Account) -> bool {
+        self.usage.of(account) >= self.limit_of(account)
+    }
+
+    /// Must the account's owner refuse work? An account is safe from that up to a quarter of the budget, whatever the
+    /// others hold.
+    pub(crate) fn is_exhausted(&self, account: Account) -> bool {
+        self.usage.of(account) > self.share_of(account, self.bytes).max(self.bytes / 4)
+    }
+
+    /// Must clients with many unread replies pause, given the length of all unread replies? That costs them nothing, so
+    /// it begins at half of the budget, and leaves room for the requests that they continue to send.
+    pub(crate) fn is_near_for_replies(&self, unread_bytes: usize) -> bool {
+        let limit = self.share_of(Account::ClientOutput, self.firm_bytes / 2).max(self.firm_bytes / 16);
+        unread_bytes.max(self.usage.of(Account::ClientOutput)) >= limit
+    }
+
+    fn share_of(&self, account: Account, bytes: usize) -> usize {
+        bytes.saturating_sub(self.usage.working - self.usage.of(account))
+    }
+
+    fn reserve_of(&self, account: Account) -> usize {
+        // A snapshot's scan alone keeps an eighth of the budget in flight.
+        if account == Account::Snapshots { self.bytes / 4 } else { self.bytes / 16 }
+    }
+}
+
+impl Server {
+    /// Measures the data and all accounts.
+    pub fn memory_usage(&self) -> Usage {
+        let ledger = self.keyspace.ledger();
+        let mut accounts = Account::ALL.map(|account| ledger.bytes(account));
+        let clients = self.clients.usage();
+        let propagated = if self.persistence.aof.writer.is_some() { Account::Aof } else { Account::Replication };
+        let mut add = |account: Account, bytes: usize| accounts[account as usize] += bytes;
+        add(propagated, self.propagation.memory_bytes());
+        add(Account::Replication, self.replication_bytes() + clients.peer);
+        add(Account::Aof, self.persistence.aof.writer.as_ref().map_or(0, |writer| writer.memory_bytes()));
+        if !self.slot_moves.exports.is_empty() || !self.migrations.ways.is_empty() {
+            add(Account::SlotMigration, self.slot_moves.memory_bytes() + self.migrations.memory_bytes());
+        }
+        let tables = self.tracking.memory_bytes() + self.pubsub.memory_bytes() + self.blocking.memory_bytes();
+        add(Account::Connections, clients.connection + tables);
+        add(Account::ClientInput, clients.input);
+        add(Account::ClientOutput, clients.replies + self.pooled_bytes);
+        add(Account::Pushes, clients.pushes);
+        add(Account::Scripts, self.scripting.allocated_bytes());
+        add(Account::CommandLog, self.metrics.commandlog.memory_bytes());
+        add(Account::Http, CONSOLE_BYTES.load(Ordering::Relaxed));
+        let working = accounts.iter().sum();
+        Usage { accounts, working, data: alloc::used_memory().saturating_sub(working) }
+    }
+
+    /// Measures the memory, and computes its limits.
+    pub fn memory_budget(&self) -> Budget {
+        let usage = self.memory_usage();
+        let process_bytes = self.memory.allocatable.map_or(UNLIMITED, |bytes| bytes.saturating_sub(usage.data));
+        let (firm, unused) = match self.memory.data_limit {
+            0 => (UNLIMITED, 0),
+            // The operator has asked for the backlog, so it does not take the place of other accounts.
+            limit => {
+                let backlog = self.mem_total_replication_buffers().min(self.config.repl_backlog_size as usize);
+                (self.working_allowance().saturating_add(backlog), limit.saturating_sub(usage.data))
+            }
+        };
+        let bounded = |bytes: usize| bytes.min(process_bytes).clamp(BUDGET_MIN, UNLIMITED);
+        Budget { usage, bytes: bounded(firm.saturating_add(unused)), process_bytes, firm_bytes: bounded(firm) }
+    }
+
+    /// The effective value of `working-memory`.
+    #[inline]
+    pub fn working_allowance(&self) -> usize {
+        match self.config.working_memory as usize {
+            0 => ALLOWANCE_MIN.max(self.config.maxmemory as usize / ALLOWANCE_DIVISOR),
+            bytes => bytes.max(BUDGET_MIN),
+        }
+    }
+
+    /// The part of the working memory that displaces data, as in Redis: the excess over `working-memory` of everything
+    /// that clients have caused and that cannot wait.
+    #[inline]
+    pub(crate) fn displacing_bytes(&self, usage: &Usage) -> usize {
+        let clients = self.clients.usage();
+        (clients.unfinished + clients.replies + usage.of(Account::Connections)).saturating_sub(self.working_allowance())
+    }
+
+    /// Derives the limits from the configuration and the host's limit.
+    pub(crate) fn follow_memory_limits(&mut self) {
+        let lowest = |one: usize, other: usize| [one, other].into_iter().filter(|&limit| limit > 0).min().unwrap_or(0);
+        let (config, memory) = (&mut self.config, &mut self.memory);
+        memory.process_limit = lowest(memory.host_limit, config.process_memory_limit as usize);
+        if config.maxmemory_percent > 0 {
+            config.maxmemory = (memory.process_limit as u128 * u128::from(config.maxmemory_percent) / 100) as u64;
+        }
+        memory.data_limit = lowest(config.maxmemory as usize, memory.data_cap.map_or(0, |cap| cap.max(1)));
+        memory.update_gate();
+        self.keyspace.system_memory = memory.process_limit;
+        self.eviction.safe_below = 0;
+        self.memory.budget_bytes = self.memory_budget().bytes;
+    }
+
+    fn replication_bytes(&self) -> usize {
+        let spooled = self.sharing.as_ref().map_or(0, |sharing| sharing.spool.memory_bytes());
+        let received = self.replication.master.as_ref().map_or(0, |master| {
+            let snapshot = master.incoming.as_ref().map_or(0, |incoming| incoming.memory_bytes());
+            master.stream.memory_bytes() + master.early.bytes() + snapshot
+        });
+        let replicas = self.replication.replicas.iter();
+        let read: usize = replicas.map(|(_, replica)| replica.read_back.memory_bytes(log::READ_BYTES as usize)).sum();
+        self.mem_total_replication_buffers() + spooled + read + received + self.memory.bus_bytes
+    }
+}

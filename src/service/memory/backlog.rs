@@ -1,0 +1,88 @@
+//! Snapshots, the AOF and slot migrations grow with writes, and cannot discard anything. At their budget, writers wait.
+//!
+//! A healthy disk or link drains a backlog within milliseconds. If it does not, the backlog uses the memory that the
+//! process has free instead, as Redis's child process would. Only without that do writers keep waiting, and only a
+//! consumer that has stopped is aborted.
+
+use crate::base::account::Account;
+use crate::base::log;
+use crate::dispatch::backpressure;
+use crate::server::Server;
+use crate::server::memory::{BACKLOGGED, Backlog, Budget};
+use crate::service::slot_migration::export;
+use crate::service::snapshot;
+
+/// Writers resume once a backlog is this far below its limit, or a quarter of the limit if that is less.
+const DRAIN_BYTES: usize = 2 << 20;
+/// A consumer that needs longer for that is slow.
+const PATIENCE_US: u64 = 200_000;
+/// The first overdraft of a slow consumer. Each further one is four times as large.
+const OVERDRAFT_MIN: usize = 8 << 20;
+/// A consumer that has not drained its backlog after this long has stopped.
+const STOPPED_US: u64 = 10_000_000;
+
+/// Decides which backlogs delay writers.
+pub(super) fn regulate(server: &mut Server) {
+    let is_any_active = BACKLOGGED.iter().any(|&account| is_active(server, account));
+    let budget = is_any_active.then(|| server.memory_budget());
+    let mut has_ended = false;
+    for (index, account) in BACKLOGGED.into_iter().enumerate() {
+        let before = server.memory.backlogs[index];
+        let after = match &budget {
+            Some(budget) if is_active(server, account) => advance(server, budget, account, before),
+            _ => Backlog::default(),
+        };
+        has_ended |= before.delayed_since.is_some() && after.delayed_since.is_none();
+        server.memory.backlogs[index] = after;
+    }
+    if let Some(budget) = budget {
+        server.memory.budget_bytes = budget.bytes;
+    }
+    server.memory.update_gate();
+    if has_ended {
+        backpressure::resume_writers(server);
+    }
+}
+
+/// Would a write add to this account, and will the account drain by itself?
+fn is_active(server: &Server, account: Account) -> bool {
+    match account {
+        Account::Snapshots => server.persistence.running.is_some() && server.keyspace.is_cutting(),
+        Account::Aof => {
+            let aof = &server.persistence.aof;
+            aof.syncing_since.is_some() && aof.writer.as_ref().is_some_and(|writer| writer.pending() > 0)
+        }
+        _ => !server.slot_moves.exports.is_empty(),
+    }
+}
+
+fn advance(server: &mut Server, budget: &Budget, account: Account, mut backlog: Backlog) -> Backlog {
+    let (bytes, now) = (budget.usage.of(account), server.now.mono);
+    let free_limit = budget.free_limit_of(account);
+    let limit = |backlog: &Backlog| budget.limit_of(account).saturating_add(backlog.overdraft).min(free_limit);
+    let Some(since) = backlog.delayed_since else {
+        return Backlog { delayed_since: (bytes >= limit(&backlog)).then_some(now), ..backlog };
+    };
+    if now.since(since) >= PATIENCE_US && limit(&backlog) < free_limit {
+        if backlog.overdraft == 0 && account != Account::Aof {
+            log::notice(&format!(
+                "The {} account drains slowly; using free memory beyond working-memory instead of delaying writes",
+                account.name()
+            ));
+        }
+        let needed = bytes.saturating_sub(budget.limit_of(account));
+        backlog.overdraft = backlog.overdraft.saturating_mul(4).max(needed + OVERDRAFT_MIN);
+    }
+    if bytes + DRAIN_BYTES.min(limit(&backlog) / 4) <= limit(&backlog) {
+        backlog.delayed_since = None;
+    } else if now.since(since) >= STOPPED_US {
+        backlog.delayed_since = Some(now);
+        match account {
+            Account::Snapshots => snapshot::abort_if_stopped(server, STOPPED_US),
+            Account::SlotMigration => export::give_all_up(server, export::NO_MEMORY),
+            // The AOF stops waiting for its fsync after two seconds.
+            _ => {}
+        }
+    }
+    backlog
+}

@@ -1,0 +1,47 @@
+//! Keeps the working memory within its budget, and the process within its limit. Deliberately absent: the accounts
+//! themselves (`server::memory`) and eviction (`dispatch::memory`). Called by `node`.
+
+mod backlog;
+mod process_limit;
+
+use crate::server::Server;
+use crate::server::client::messages;
+use crate::storage::alloc;
+
+/// Microseconds of freeing retained strings in one run of cron.
+const SWEEP_US: u64 = 200;
+
+/// Does `regulate` have anything to do in this turn?
+#[inline]
+pub(crate) fn is_due(server: &Server) -> bool {
+    server.persistence.running.is_some()
+        || server.persistence.aof.syncing_since.is_some()
+        || !server.slot_moves.exports.is_empty()
+        || server.memory.delays_writers()
+        || server.keyspace.garbage.retention.has_strings()
+        || alloc::used_memory() > server.memory.probe.above
+}
+
+/// The work of one turn.
+pub(crate) fn regulate(server: &mut Server) {
+    server.keyspace.garbage.retention.sweep();
+    if alloc::used_memory() > server.memory.probe.above {
+        process_limit::probe(server);
+    }
+    backlog::regulate(server);
+}
+
+/// The periodic work.
+pub(crate) fn cron(server: &mut Server) {
+    let retention = &mut server.keyspace.garbage.retention;
+    retention.prune();
+    if retention.has_strings() {
+        let end_us = server.host.mono_us() + SWEEP_US;
+        while retention.sweep() && server.host.mono_us() < end_us {}
+    }
+    server.memory.bus_bytes = server.cluster.as_ref().map_or(0, |cluster| cluster.links_memory());
+    process_limit::read_limit(server);
+    process_limit::probe(server);
+    backlog::regulate(server);
+    messages::limit_pushes(server);
+}

@@ -1,0 +1,183 @@
+//! Keeps the process below the limit of its container or machine, where the kernel would kill it.
+//!
+//! ```text
+//! target       high        critical     limit
+//!   |------------|------------|------------|      each step is half of the margin
+//! ```
+//! Above `target` the allocator's unused pages are purged. Above `high`, cursors and the backlogs of clients are
+//! released, and then the data are capped: evicted if the policy allows, and otherwise kept from growing. Above
+//! `critical`, lagging replicas, slot migrations and the snapshot are aborted as well.
+//!
+//! Freeing memory need not lower the resident size, because other allocations pin its pages. So each byte of excess is
+//! relieved once, and nothing waits for the resident size to fall.
+
+use crate::base::account::Account;
+use crate::base::log;
+use crate::server::memory::UNLIMITED;
+use crate::server::{ClientFlags, Server};
+use crate::service::replication::master;
+use crate::service::slot_migration::export;
+use crate::service::snapshot;
+use crate::storage::alloc;
+
+/// The margin between `high` and the limit is this fraction of the limit, within these bounds.
+const MARGIN_DIVISOR: usize = 16;
+const MARGIN_MIN: usize = 4 << 20;
+const MARGIN_MAX: usize = 512 << 20;
+/// The limit of a container can change while the process runs.
+const LIMIT_READ_US: u64 = 5_000_000;
+/// The shortest interval between two purges below `high`.
+const PURGE_US: u64 = 100_000;
+/// Nothing is disconnected or aborted for less than this.
+const RELEASED_MIN: usize = 2 << 20;
+
+/// Reads the host's limit again, if that is due.
+pub(super) fn read_limit(server: &mut Server) {
+    if server.now.mono.since(server.memory.probe.limit_read_at) < LIMIT_READ_US {
+        return;
+    }
+    server.memory.probe.limit_read_at = server.now.mono;
+    // A failed read, for example without a free descriptor, changes nothing.
+    let limit = server.host.memory_limit();
+    if limit > 0 && limit != server.memory.host_limit {
+        log::notice(&format!("The memory limit of the container or machine has changed to {limit} bytes"));
+        server.memory.host_limit = limit;
+        server.follow_memory_limits();
+    }
+}
+
+/// Compares the resident memory with the limit, and reacts.
+pub(super) fn probe(server: &mut Server) {
+    let limit = server.memory.process_limit;
+    let mut resident = if limit == 0 { 0 } else { server.host.anonymous_memory() };
+    if resident == 0 {
+        (server.memory.probe.above, server.memory.allocatable) = (UNLIMITED, None);
+        return set_cap(server, None);
+    }
+    let margin = (limit / MARGIN_DIVISOR).clamp(MARGIN_MIN, MARGIN_MAX).min(limit / 2);
+    let (high, critical) = (limit - margin, limit - margin / 2);
+    let target = high - margin / 2;
+    let relieved = server.memory.probe.relieved_bytes.max(high);
+    let may_purge = resident > relieved || server.now.mono.since(server.memory.probe.purged_at) >= PURGE_US;
+    if resident > target && may_purge && alloc::dirty_bytes() >= margin / 8 {
+        alloc::purge();
+        server.memory.probe.purged_at = server.now.mono;
+        resident = server.host.anonymous_memory();
+    }
+    purge_beyond_budget(server, resident);
+    let used = alloc::used_memory();
+    server.memory.probe.above = used + margin.min(server.working_allowance()) / 8;
+    server.memory.allocatable = Some((used + high).saturating_sub(resident));
+    if resident <= high {
+        server.memory.probe.relieved_bytes = 0;
+        let allowed = server.memory_usage().data + target.saturating_sub(resident);
+        let cap = server.memory.data_cap.filter(|_| resident + margin > target);
+        return set_cap(server, cap.map(|cap| cap.max(allowed)));
+    }
+    if resident > critical {
+        abort_backlogs(server);
+    }
+    if resident > relieved {
+        server.memory.probe.relieved_bytes = resident;
+        relieve(server, resident - if relieved == high { target } else { relieved });
+    }
+}
+
+/// The allocator keeps unused pages for ten seconds. Has the lazy-free thread return them now if they are many, and take
+/// the process beyond `maxmemory` and `working-memory`.
+fn purge_beyond_budget(server: &mut Server, resident: usize) {
+    struct Purge;
+    impl Drop for Purge {
+        fn drop(&mut self) {
+            alloc::purge();
+        }
+    }
+    let (data_limit, allowance) = (server.memory.data_limit, server.working_allowance());
+    let is_due = server.now.mono.since(server.memory.probe.purged_at) >= PURGE_US;
+    if data_limit > 0
+        && resident > data_limit.saturating_add(allowance)
+        && is_due
+        && alloc::dirty_bytes() >= allowance / 4
+    {
+        server.memory.probe.purged_at = server.now.mono;
+        server.keyspace.garbage.push_other(Purge, 0);
+    }
+}
+
+/// Releases `excess` bytes of working memory, or else of data.
+fn relieve(server: &mut Server, excess: usize) {
+    let excess = close_cursors(server, excess);
+    let excess = close_clients(server, excess);
+    if excess == 0 {
+        return;
+    }
+    // These drain by themselves, since their budget has shrunk.
+    let usage = server.memory_usage();
+    let draining = [Account::Snapshots, Account::Aof, Account::SlotMigration, Account::LazyFree];
+    let excess = excess.saturating_sub(draining.into_iter().map(|account| usage.of(account)).sum());
+    let cap = server.memory.data_cap.unwrap_or(UNLIMITED).min(usage.data);
+    set_cap(server, Some(cap.saturating_sub(excess)));
+}
+
+/// Closes the largest search cursors. Returns the rest of `excess`.
+fn close_cursors(server: &mut Server, mut excess: usize) -> usize {
+    while excess > 0
+        && let Some((bytes, id)) = server.search.cursors.iter().map(|(id, cursor)| (cursor.charge.bytes(), *id)).max()
+        && bytes >= RELEASED_MIN
+    {
+        log::warning(&format!("Closing search cursor {id} of {bytes} bytes: the process is near its memory limit"));
+        server.search.cursors.remove(&id);
+        excess = excess.saturating_sub(bytes);
+    }
+    excess
+}
+
+/// Closes the clients with the largest backlogs of input and output. Returns the rest of `excess`.
+fn close_clients(server: &mut Server, mut excess: usize) -> usize {
+    let spared = ClientFlags::PEER.or(ClientFlags::NO_EVICT);
+    let clients = server.clients.iter().filter(|client| !client.is_gone() && !client.flags.has(spared));
+    let backlogs = clients.map(|client| {
+        let waiting = client.usage.input - client.usage.unfinished;
+        (waiting + client.out.len().max(client.out.owned_bytes()), client.id)
+    });
+    let mut backlogs: Vec<_> = backlogs.filter(|(bytes, _)| *bytes >= RELEASED_MIN).collect();
+    backlogs.sort_unstable();
+    while excess > 0
+        && let Some((bytes, id)) = backlogs.pop()
+    {
+        log::warning(&format!(
+            "Closing client id={} with a backlog of {bytes} bytes: the process is near its memory limit",
+            id.0
+        ));
+        server.close_client(id, false);
+        server.stats.evicted_clients += 1;
+        excess = excess.saturating_sub(bytes);
+    }
+    excess
+}
+
+/// Aborts one kind of background work that holds much memory, a snapshot last.
+fn abort_backlogs(server: &mut Server) {
+    let usage = server.memory_usage();
+    if server.replication.excess_bytes(&server.config) >= 2 * RELEASED_MIN {
+        master::release_log(server);
+    } else if usage.of(Account::SlotMigration) >= 2 * RELEASED_MIN && !server.slot_moves.exports.is_empty() {
+        export::give_all_up(server, export::NO_MEMORY);
+    } else if usage.of(Account::Snapshots) >= 2 * RELEASED_MIN {
+        snapshot::abort_for_memory(server);
+    }
+}
+
+fn set_cap(server: &mut Server, cap: Option<usize>) {
+    let limit = server.memory.process_limit;
+    match (std::mem::replace(&mut server.memory.data_cap, cap), cap) {
+        (None, None) => return,
+        (None, Some(cap)) => log::warning(&format!(
+            "The process is near its memory limit of {limit} bytes; limiting the data to {cap} bytes. Lower maxmemory \
+             or raise the limit."
+        )),
+        (Some(_), None) => log::notice("The process is no longer near its memory limit"),
+        (Some(_), Some(_)) => {}
+    }
+    server.follow_memory_limits();
+}
