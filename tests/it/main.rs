@@ -12,6 +12,7 @@ mod hits;
 mod keyspace;
 mod large_replies;
 mod lua;
+mod memory;
 mod migrate;
 #[path = "../support/node.rs"]
 mod node;

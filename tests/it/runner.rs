@@ -24,7 +24,7 @@ use std::path::Path;
 use russet::base::disk::{MemoryDisk, read_all};
 use russet::base::link::LinkEnd;
 use russet::base::time::{MonoTime, Now};
-use russet::dispatch::replicating;
+use russet::dispatch::{backpressure, replicating};
 use russet::keyspace::DbIndex;
 use russet::node::{NewConnection, Node, Turn};
 use russet::resp::Parser;
@@ -249,6 +249,7 @@ impl TestNode {
                     client.out.advance(inbox.len() - before);
                 }
             }
+            backpressure::note_output_sent(&mut self.node.server, *place);
         }
         for action in self.node.take_actions() {
             match action {

@@ -44,7 +44,7 @@ pub fn ask(server: &Server, line: &str) -> String {
 }
 
 #[track_caller]
-fn wait_for(server: &Server, line: &str, text: &str) {
+pub fn wait_for(server: &Server, line: &str, text: &str) {
     let deadline = Instant::now() + Duration::from_secs(60);
     while !ask(server, line).contains(text) {
         assert!(Instant::now() < deadline, "no {text:?} in {}", ask(server, line));

@@ -1,5 +1,6 @@
 //! Many clients, slow clients and hostile ones against our program, over real sockets.
 
+mod full_cache;
 mod io_threads;
 #[path = "../support/server.rs"]
 mod server;

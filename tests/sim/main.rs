@@ -7,6 +7,7 @@ mod empty_master;
 mod environment;
 mod episodes;
 mod failover;
+mod full_cache;
 mod handover;
 mod history;
 mod network;

@@ -22,6 +22,7 @@ use russet::base::rng::Rng;
 use russet::base::time::{MonoTime, Now};
 use russet::cluster::Cluster;
 use russet::config::file::{self, ConfigFiles, Role, Sources};
+use russet::dispatch::backpressure;
 use russet::node::{LinkAddresses, NewConnection, Node, Turn, TurnStep};
 use russet::replication::quorum;
 use russet::server::{Action, ClientId};
@@ -29,6 +30,7 @@ use russet::service::replication::{in_sync, master};
 use russet::storage::alloc;
 
 use crate::network::{End, Network, Rule, Segment, SocketId, Verdict};
+use crate::node::uncounted::uncounted;
 use crate::node::{self, EPOCH_US, TestHost};
 
 /// The port of clients; that of the bus is 10,000 more.
@@ -118,7 +120,7 @@ fn listen_to_logs() {
                 println!("{}.{:06} {node}: {text}", us / 1_000_000, us % 1_000_000);
             }
             if text.starts_with(['+', '-']) {
-                SAID.with_borrow_mut(|said| said.push(text.to_owned()));
+                uncounted(|| SAID.with_borrow_mut(|said| said.push(text.to_owned())));
             }
         };
         russet::base::log::set_sink(Box::new(sink));
@@ -265,6 +267,11 @@ impl World {
         self.machines[index].running.as_mut().map(|(node, _)| node)
     }
 
+    /// The data and the accounts of a running node.
+    pub fn memory_usage(&mut self, index: usize) -> Option<russet::server::memory::Usage> {
+        self.counted_for(index, |node| node.server.memory_usage())
+    }
+
     /// A node's part in the cluster, if it runs.
     pub fn cluster(&self, index: usize) -> Option<&Cluster> {
         self.machines[index].running.as_ref()?.0.server.cluster.as_deref()
@@ -393,6 +400,21 @@ impl World {
         let client = self.accept_client(index, "192.168.0.1".parse().expect("an address"))?;
         self.network.establish(self.now_us, End::Outside(outside), client, PORT);
         Some(outside)
+    }
+
+    /// Adds a client that sends these bytes and whose socket never takes a reply.
+    pub fn connect_without_reading(&mut self, index: usize, bytes: &[u8]) -> ClientId {
+        let Some(End::Client(_, client)) = self.accept_client(index, Ipv4Addr::LOCALHOST) else { panic!("a client") };
+        self.with_node(index, |node| {
+            let place = node.server.clients.place(client).expect("the client");
+            node.receive(place, bytes);
+        });
+        client
+    }
+
+    /// Closes a client of `connect_without_reading`.
+    pub fn disconnect_reader(&mut self, index: usize, client: ClientId) {
+        self.with_node(index, |node| node.disconnect(client));
     }
 
     /// Somebody outside hangs up.
@@ -529,7 +551,7 @@ impl World {
             (Some(to), (None, None)) if port == PORT => self.accept_client(to, self.machines[from].ip),
             (Some(to), (None, None)) => {
                 let addresses = self.addresses(to, from);
-                self.node(to).and_then(|node| node.accept_link(addresses)).map(|link| End::Link(to, link))
+                self.counted_for(to, |node| node.accept_link(addresses)).flatten().map(|link| End::Link(to, link))
             }
             _ if self.now_us < attempt.deadline_us => return self.after(SYN_RETRY_US, Event::Syn(attempt)),
             _ => return self.after(0, Event::ConnectFailed { attempt, is_refused: false }),
@@ -549,8 +571,18 @@ impl World {
             is_loopback: true,
             ..NewConnection::default()
         };
-        let (client, _) = self.node(index)?.accept(connection).ok()?;
+        let (client, _) = self.counted_for(index, |node| node.accept(connection.clone()).ok())??;
         Some(End::Client(index, client))
+    }
+
+    /// Calls a running node outside a turn.
+    fn counted_for<T>(&mut self, index: usize, call: impl FnOnce(&mut Node) -> T) -> Option<T> {
+        let machine = &mut self.machines[index];
+        let (node, _) = machine.running.as_mut()?;
+        alloc::count_from(machine.memory);
+        let result = call(node);
+        machine.memory = alloc::counted();
+        Some(result)
     }
 
     fn with_node(&mut self, index: usize, handle: impl FnOnce(&mut Node)) {
@@ -571,6 +603,9 @@ impl World {
         let now = Now { mono: MonoTime(mono_us), unix_us: EPOCH_US + self.now_us as i64 - 1_000_000 + skew_us };
         node.begin_turn(now);
         if let Some(input) = input {
+            // The call frees the closure, which the node has not allocated.
+            let bytes = size_of_val(&*input);
+            alloc::set_aside(if bytes == 0 { 0 } else { -(alloc::good_size(bytes) as i64) });
             input(node);
         }
         let mut actions = Vec::new();
@@ -609,8 +644,8 @@ impl World {
         };
         let sleep_us = job_us.min(node.sleep_us(MonoTime(mono_us))).max(JOB_US);
         let has_shut_down = node.server.shutdown.is_some();
-        self.network.due.extend(std::mem::take(&mut machine.unread).into_iter().map(|socket| (self.now_us, socket)));
         machine.memory = alloc::counted();
+        self.network.due.extend(std::mem::take(&mut machine.unread).into_iter().map(|socket| (self.now_us, socket)));
         self.said.extend(SAID.take().into_iter().map(|text| (self.now_us, index, text)));
         machine.wakes += 1;
         machine.busy_until = self.now_us + machine.turn_us;
@@ -632,9 +667,7 @@ impl World {
                 let resets = self.node(index).is_some_and(|node| is_tracked(node, client));
                 self.network.set_reset_on_close(End::Client(index, client), resets);
                 self.network.close(self.now_us, End::Client(index, client));
-                if let Some(node) = self.node(index) {
-                    node.disconnect(client);
-                }
+                self.counted_for(index, |node| node.disconnect(client));
             }
             Action::Exit { code: 0 } if self.machines[index].is_terminating => self.kill(index),
             Action::Exit { code } => panic!("node {index} exits by itself with code {code}"),
@@ -678,15 +711,16 @@ fn write_output(node: &mut Node, index: usize, network: &mut Network, now_us: u6
                 break;
             }
             let (slices, count) = client.out.slices::<64>(client.sendable().min(network.room(end) - before));
-            slices[..count].iter().for_each(|slice| bytes.extend_from_slice(slice));
+            uncounted(|| slices[..count].iter().for_each(|slice| bytes.extend_from_slice(slice)));
             if bytes.len() == before {
                 break;
             }
             client.out.advance(bytes.len() - before);
         }
         if !bytes.is_empty() {
-            network.send(now_us, end, bytes);
+            uncounted(|| network.send(now_us, end, bytes));
         }
+        backpressure::note_output_sent(&mut node.server, place);
         if is_tracked(node, id) {
             network.set_reset_on_close(end, !in_sync::check(&mut node.server, id));
         }
@@ -704,6 +738,6 @@ fn take_actions(node: &mut Node, actions: &mut Vec<Action>) {
         if let Action::Send { link, bytes } = &action {
             node.link_sent(*link, bytes.len());
         }
-        actions.push(action);
+        uncounted(|| actions.push(action.clone()));
     }
 }

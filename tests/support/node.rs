@@ -16,6 +16,9 @@ use russet::config::{Config, Directive, Origin};
 use russet::node::Node;
 use russet::server::Identity;
 
+#[path = "uncounted.rs"]
+pub mod uncounted;
+
 /// The time at which every in-process test begins, microseconds since the epoch.
 pub const EPOCH_US: i64 = 1_700_000_000_000_000;
 
@@ -40,6 +43,8 @@ pub struct TestHost {
     pub quick_jobs: Rc<Cell<bool>>,
     /// Has a job asked for a turn?
     pub is_woken: Arc<AtomicBool>,
+    /// If set, the process's resident memory is what it has allocated and this much.
+    pub resident_overhead: Rc<Cell<Option<usize>>>,
 }
 
 impl TestHost {
@@ -59,7 +64,7 @@ impl Host for TestHost {
     }
 
     fn replace_file(&mut self, path: &Path, content: &[u8]) -> io::Result<()> {
-        self.disk.put(path, content);
+        uncounted::uncounted(|| self.disk.put(path, content));
         Ok(())
     }
 
@@ -76,12 +81,16 @@ impl Host for TestHost {
         ProcessFacts::default()
     }
 
+    fn anonymous_memory(&mut self) -> usize {
+        self.resident_overhead.get().map_or(0, |overhead| russet::storage::alloc::used_memory() + overhead)
+    }
+
     fn sleep_us(&mut self, us: u64) {
         *self.clock_us.borrow_mut() += us;
     }
 
     fn disk(&self) -> Arc<dyn Disk> {
-        Arc::new(self.disk.clone())
+        Arc::new(uncounted::UncountedDisk(self.disk.clone()))
     }
 
     fn spawn(&mut self, name: &'static str, job: Box<dyn Job>) -> io::Result<()> {
