@@ -171,6 +171,8 @@ test("markup and binary data stay text in every view", async () => {
   await follow("Memory");
   await press("Analyze");
   await see(MARKUP, "section:has-text('Biggest keys')");
+  await follow("Accounts");
+  await see(/^client_output$/);
   await follow("Slow log");
   await see(MARKUP, "section:has-text('Slow commands')");
   await follow("Pauses");

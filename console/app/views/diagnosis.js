@@ -26,6 +26,7 @@ const REFRESH_MS = 3000;
 const TABS = [
   { id: "hot-keys", title: "Hot keys", view: hotKeys },
   { id: "memory", title: "Memory", view: memory },
+  { id: "accounts", title: "Accounts", view: accounts },
   { id: "slow-log", title: "Slow log", view: slowLog },
   { id: "pauses", title: "Pauses", view: pauses },
   { id: "clients", title: "Clients", view: clients },
@@ -118,6 +119,37 @@ function slowLog(signal, query) {
     ];
   };
   return card("Slow commands", "the newest 50 of each node", live(signal, REFRESH_MS, load));
+}
+
+/** @type {Tab} */
+function accounts(signal, query) {
+  const load = async () => {
+    const { replies, errors } = await query(["INFO", "memory"]);
+    const all = replies.flatMap(({ node, reply }) =>
+      infoRows(reply, /^mem_account_/).map(({ name, values }) => ({
+        node,
+        account: name.slice("mem_account_".length),
+        used: Number(values.used),
+        budget: Number(values.budget),
+      })),
+    );
+    const rows = [...new Set(all.map((row) => row.account))].map((account) => {
+      const [{ used, budget, node }] = all.filter((row) => row.account === account).sort((a, b) => b.used - a.used);
+      const share = budget > 0 ? meter(Math.min(100, (100 * used) / budget)) : "";
+      return [code(account), size(used), budget > 0 ? size(budget) : "no limit", share, node];
+    });
+    return [
+      incomplete(errors),
+      rows.length > 0
+        ? table(["Account", ">Used", ">Budget", "Share of budget", "On node"], rows)
+        : empty("No accounts", "These nodes do not report memory accounts."),
+    ];
+  };
+  return card(
+    "Memory accounts",
+    "data and working memory, each on the node that uses most",
+    live(signal, REFRESH_MS, load),
+  );
 }
 
 /** @type {Tab} */
