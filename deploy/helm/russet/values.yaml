@@ -25,7 +25,7 @@ tls:
   # Require certificates from clients.
   authClients: false
 
-# Keep the memory limit about 50 % above maxmemory.
+# A size, or a percentage of the memory limit such as "75%". Keep the limit at 1.25 x maxmemory + 64 MB or more.
 maxmemory: 1gb
 resources:
   requests: { cpu: 500m, memory: 1536Mi }
