@@ -128,7 +128,7 @@ fn check_each(server: &mut Server, place: u32, id: CommandId, argv: &[&[u8]]) ->
     }
     // Nothing is evicted while a script is parked: the script, or the transaction around it, may have seen the keys.
     if server.memory.data_limit > 0 && server.scripting.parked.is_none() {
-        server.eviction.is_exhausted = memory::make_room_for(server, Some(place)) == memory::Room::None;
+        server.eviction.is_exhausted = memory::evict_before_request(server, Some(place)) == memory::Room::None;
         if server.eviction.is_exhausted && is_of_kind(server, place, id, argv, Flags::DENYOOM) {
             return Verdict::Refuse(CommandError::coded("OOM command not allowed when used memory > 'maxmemory'."));
         }

@@ -64,12 +64,12 @@ pub fn eviction_policy(server: &Server) -> Option<EvictionPolicy> {
 /// was left over before; beside it, each evicts as much as was added since the last of them, so that what is left over does
 /// not grow. While a file is loaded nothing is evicted: a later command of the file would create a key again.
 pub fn make_room(server: &mut Server) -> Room {
-    make_room_for(server, None)
+    evict_before_request(server, None)
 }
 
 /// As `make_room`, before a request of this client, whose earlier replies may not be counted yet.
 #[inline]
-pub(super) fn make_room_for(server: &mut Server, client: Option<u32>) -> Room {
+pub(super) fn evict_before_request(server: &mut Server, client: Option<u32>) -> Room {
     if alloc::used_memory() <= server.eviction.safe_below && server.eviction.left_over == 0 {
         return Room::Enough;
     }

@@ -404,6 +404,9 @@ impl Db<'_> {
         self.keyspace.note_type(&entry);
         let hash = self.keyspace.hash_of(key);
         self.keyspace.before_change(self.index, hash, key);
+        if self.keyspace.garbage.retention.has_holds() {
+            self.keyspace.garbage.retention.rename(entry.read().key(), key);
+        }
         let entry = if entry.read().key() == key { entry } else { entry.with_key(key) };
         announce_new(&mut self.keyspace.events, self.index, key, entry.read().type_());
         self.state().keys().insert_owned(hash, Expiries::of(entry.read()), entry);

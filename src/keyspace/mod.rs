@@ -125,8 +125,10 @@ pub struct Keyspace {
     pub has_stream_extras: bool,
     /// Was there ever an array? Files of old versions cannot hold one.
     pub has_arrays: bool,
-    /// The process's memory limit, which bounds the size of a filter or sketch. Zero if unknown.
+    /// Bytes of physical memory, which bound the size of a filter or sketch. Zero if unknown.
     pub system_memory: usize,
+    /// The process's memory limit, which bounds one that a client creates. Zero if unknown.
+    pub process_limit: usize,
     /// Allocated bytes that are not data, as last measured.
     pub working_memory: usize,
     /// Changes that are not safe on the disk yet. A reply that reveals one must wait.
@@ -179,6 +181,7 @@ impl Keyspace {
             has_stream_extras: false,
             has_arrays: false,
             system_memory: 0,
+            process_limit: 0,
             working_memory: 0,
             unsynced: unsynced::Unsynced::default(),
             leases: leases::LeaseTable::default(),

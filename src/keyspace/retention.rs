@@ -87,6 +87,14 @@ impl Retention {
         held.holders.push(Holder { hold: Arc::downgrade(hold), bytes, charged: 0, allocated: 0, estimate: (0, 0) });
     }
 
+    /// Notes that the value of `old` now belongs to `new`.
+    #[cold]
+    pub(super) fn rename(&mut self, old: &[u8], new: &[u8]) {
+        if let Some(held) = self.holds.remove(&self.seed.hash(old)) {
+            self.holds.entry(self.seed.hash(new)).or_default().holders.extend(held.holders);
+        }
+    }
+
     /// Does a holder share the value of `key`?
     pub(super) fn is_held(&self, key: &[u8]) -> bool {
         self.holds.get(&self.seed.hash(key)).is_some_and(|held| held.holders.iter().any(Holder::is_alive))

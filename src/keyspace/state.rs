@@ -67,15 +67,17 @@ pub(super) enum Lookup<'s> {
 impl DbState {
     /// The memory of the whole database, extrapolated from a sample of its keys.
     pub(super) fn estimated_bytes(&self) -> usize {
-        const PLACES: u64 = 16;
+        const SAMPLES: u64 = 16;
         let (mut bytes, mut keys) = (0, 0);
-        for place in 0..PLACES {
-            self.table.sample(place * (u64::MAX / PLACES), 4, |entry| {
+        for index in 0..SAMPLES {
+            self.table.sample(index * (u64::MAX / SAMPLES), 4, |entry| {
                 let value = if let Value::Object(object) = entry.value() { object.memory_bytes() } else { 0 };
                 (bytes, keys) = (bytes + entry.allocated_bytes() + value, keys + 1);
             });
         }
-        bytes / keys.max(1) * self.table.len() + self.table.capacity().1 + self.index_bytes()
+        let entries = (bytes / keys.max(1)).saturating_mul(self.table.len());
+        // One huge value in the sample would be taken for typical.
+        entries.min(crate::storage::alloc::used_memory()) + self.table.capacity().1 + self.index_bytes()
     }
 
     pub(super) fn new(hasher: KeyHasher) -> DbState {

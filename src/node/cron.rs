@@ -249,7 +249,7 @@ impl Node {
             memory::count_client(server, place);
             backpressure::note_output_sent(server, place);
             let Some(client) = server.clients.at(place) else { continue };
-            let spared = ClientFlags::BLOCKED.or(ClientFlags::MONITOR).or(ClientFlags::PEER);
+            let spared = ClientFlags::BLOCKED.or(ClientFlags::DELAYED).or(ClientFlags::MONITOR).or(ClientFlags::PEER);
             let output = client.out.len() + client.detached_bytes();
             let reset_ms = server.debug.replybuffer_peak_reset_ms;
             if server.debug.replybuffer_resizing

@@ -94,7 +94,8 @@ impl Node {
             self.keep_rest(place, bytes, parser, used);
             self.finish_input(place);
         } else {
-            client.partial.get_or_insert_default().buf.extend_from_slice(bytes);
+            let is_stopped = client.flags.has(stopped());
+            client.partial.get_or_insert_default().append(bytes, is_stopped);
             self.resume(place);
         }
     }
@@ -498,8 +499,15 @@ impl Node {
     }
 
     /// Keeps the part of a client's kept input that could not be executed yet.
-    fn keep_rest_of(&mut self, place: u32, mut partial: Box<Partial>, used: Used) {
+    fn keep_rest_of(&mut self, place: u32, mut partial: Box<Partial>, mut used: Used) {
+        let has_backlog = !partial.backlog.is_empty();
         match used {
+            // A long argument stays in the buffer if its rest is already in the backlog.
+            Used::Until(done) | Used::Big { start: done, .. } if has_backlog => {
+                partial.refill(done);
+                used = Used::Later(0);
+            }
+            Used::Stopped(done) | Used::Later(done) if has_backlog && done == partial.buf.len() => partial.refill(done),
             Used::Until(done) | Used::Stopped(done) | Used::Later(done) => {
                 if done == partial.buf.len() {
                     return;

@@ -162,6 +162,7 @@ impl Node {
         };
         server.keyspace.now = now.unix();
         server.keyspace.leases.set_run_id(&server.identity.run_id);
+        server.keyspace.system_memory = server.host.process_facts().total_memory;
         server.memory.host_limit = server.host.memory_limit();
         server.replication.replid = server.rng.hex_digits(40);
         server.startup_memory = server.used_memory();

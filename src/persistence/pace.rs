@@ -1,5 +1,5 @@
 //! The share of the event loop's time that a snapshot's scan gets: all of it on an idle server, and a quarter on a
-//! saturated one, however long its commands take.
+//! saturated one, also beside slow commands.
 //!
 //! Deliberately absent: a clock (times are handed in, in microseconds).
 
@@ -14,6 +14,8 @@ const SHARE_MIN: u64 = 333;
 const CALM: u64 = 150;
 /// The most that a scan is owed, and so the longest slice, unless the preceding turn alone has earned more.
 const CREDIT_MAX_US: i64 = 200;
+/// The longest slice after a long turn: about the time in which the scan fills its window.
+const SLICE_MAX_US: i64 = 5000;
 
 /// The pace of one cut.
 pub struct Pace {
@@ -45,7 +47,7 @@ impl Pace {
             (self.window_us, self.busy_us) = (0, 0);
         }
         let owed = if self.share == WHOLE { CREDIT_MAX_US } else { (passed * self.share / WHOLE) as i64 };
-        let credit_max_us = CREDIT_MAX_US.max((turn_us * SHARE_MIN / WHOLE) as i64);
+        let credit_max_us = ((turn_us * SHARE_MIN / WHOLE) as i64).clamp(CREDIT_MAX_US, SLICE_MAX_US);
         self.credit_us = self.credit_us.saturating_add(owed).min(credit_max_us);
     }
 
@@ -95,7 +97,7 @@ mod tests {
     fn the_share_follows_the_load() {
         assert!(part_beside(1, 1) > 950, "nobody asks for anything");
         assert!(part_beside(10, 990) > 150, "calm, with a millisecond between requests");
-        for (turn_us, pause_us) in [(100, 100), (300, 0), (5000, 10), (100_000, 10)] {
+        for (turn_us, pause_us) in [(100, 100), (300, 0), (5000, 10), (15_000, 10)] {
             let share = part_beside(turn_us, pause_us);
             assert!((230..=260).contains(&share), "{share} beside turns of {turn_us} us");
         }

@@ -49,6 +49,11 @@ pub trait PieceSink: Send {
     /// As the disk's or the link's.
     fn piece(&mut self, piece: &mut CutPiece, after_key: &mut dyn FnMut()) -> io::Result<()>;
 
+    /// A counter of the bytes that it has written, which advances within a large value too.
+    fn written_bytes(&self) -> Arc<AtomicU64> {
+        Arc::default()
+    }
+
     /// Does it build the whole serialization of a value of this type in memory?
     fn serializes_whole(&self, type_: Type) -> bool {
         type_ == Type::Json
@@ -134,6 +139,7 @@ pub struct SnapshotOptions {
 /// The node's end of a snapshot.
 pub struct Snapshot {
     orders: Sender<Order>,
+    written_bytes: Arc<AtomicU64>,
     shared: Arc<Shared>,
 }
 
@@ -149,8 +155,9 @@ impl Snapshot {
         let (sender, orders) = channel();
         let shared = Arc::new(Shared::default());
         shared.key_delay_us.store(i64::from(options.key_delay_us) as u64, Ordering::Relaxed);
+        let written_bytes = sink.written_bytes();
         let job = SnapshotJob { orders, sink: Some(sink), buffers, shared: shared.clone(), options, wake, sleep };
-        (Snapshot { orders: sender, shared }, Box::new(job))
+        (Snapshot { orders: sender, written_bytes, shared }, Box::new(job))
     }
 
     /// Sends the next piece. If the job is gone, its end says why.
@@ -166,6 +173,11 @@ impl Snapshot {
     /// Keys written so far.
     pub fn keys_written(&self) -> usize {
         self.shared.keys.load(Ordering::Relaxed)
+    }
+
+    /// A number that grows as long as the writer works.
+    pub(crate) fn progress(&self) -> u64 {
+        self.keys_written() as u64 + self.written_bytes.load(Ordering::Relaxed)
     }
 
     /// Changes how long it sleeps at each key.

@@ -48,8 +48,6 @@ pub struct Running {
     pub all_taken: bool,
     /// The peak of the snapshot's working memory.
     pub copied_peak: usize,
-    /// Keys written when that number was last seen to change, and when, in microseconds of the host's clock.
-    pub last_sign: (usize, u64),
 }
 
 /// What is being loaded.
@@ -136,7 +134,7 @@ pub struct Persistence {
     pub rdb_waits: bool,
     /// Is a command at work whose changes are in the data, but not in the log yet?
     pub is_ahead: bool,
-    /// No background save begins before this time, after one was aborted for lack of memory.
+    /// When a save that was aborted for lack of memory may begin again.
     pub saves_resume_at: MonoTime,
     /// Changes of the keyspace that the last save holds.
     pub dirty_saved: u64,

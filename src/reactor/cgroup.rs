@@ -44,8 +44,10 @@ impl Mount {
     fn directory_of(&self, line: &str) -> Option<PathBuf> {
         let (controllers, group) = line.split_once(':')?.1.split_once(':')?;
         let is_meant = if self.is_unified { controllers.is_empty() } else { has_memory(controllers) };
-        // Some container runtimes mount the container's own cgroup but report the host's path.
-        is_meant.then(|| self.point.join(Path::new(group).strip_prefix(&self.root).unwrap_or(Path::new(""))))
+        // Some container runtimes mount the container's own cgroup at the usual mount point, but report the host's path.
+        let own = self.point.starts_with("/sys/fs/cgroup").then_some(Path::new(""));
+        let relative = Path::new(group).strip_prefix(&self.root).ok().or(own)?;
+        is_meant.then(|| self.point.join(relative))
     }
 
     fn limit_file(&self) -> &'static str {
@@ -74,6 +76,8 @@ mod tests {
         assert_eq!(limit_of("0::/pod/app\n", V2, &files), Some(4096));
         assert_eq!(limit_of("0::/\n", V2, &[("/sys/fs/cgroup/memory.max", "8192\n")]), Some(8192));
         assert_eq!(limit_of("0::/other\n", V2, &files), None);
+        let foreign = "31 25 0:26 /other /mnt/other rw - cgroup2 cgroup2 rw";
+        assert_eq!(limit_of("0::/pod\n", foreign, &[("/mnt/other/memory.max", "4096")]), None);
     }
 
     #[test]

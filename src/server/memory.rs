@@ -23,7 +23,7 @@ const ALLOWANCE_DIVISOR: usize = 10;
 const BUDGET_MIN: usize = 4 << 20;
 const SCAN_WINDOW_MIN: usize = 512 << 10;
 pub(crate) const SCAN_WINDOW_MAX: usize = 8 << 20;
-/// Stands for no limit, with room for sums.
+/// Stands for no limit, and does not overflow in sums.
 pub(crate) const UNLIMITED: usize = usize::MAX / 4;
 
 /// The limits in force, and the state of the reactions to them.
@@ -64,6 +64,8 @@ pub(crate) struct Backlog {
     pub(crate) delayed_since: Option<MonoTime>,
     /// The free memory that the account may use beyond its budget, because its consumer is slow.
     pub(crate) overdraft: usize,
+    /// The consumer's progress at `delayed_since`.
+    pub(crate) progress: u64,
 }
 
 /// When the process's resident memory is next read, and the result of earlier readings.
@@ -91,12 +93,16 @@ pub struct Usage {
 #[derive(Clone, Copy, Debug)]
 pub struct Budget {
     pub usage: Usage,
-    /// For all accounts together.
+    /// For all accounts together, without the replication backlog.
     pub bytes: usize,
+    /// The operator has asked for the replication backlog, so it does not take the place of other working memory.
+    pub backlog_bytes: usize,
     /// The working memory that the process could hold, whatever `maxmemory` is.
     process_bytes: usize,
     /// `bytes` without the unused part of `maxmemory`, which the data may claim at any time.
     firm_bytes: usize,
+    /// The part of the budget that is kept for what cannot wait.
+    slack_bytes: usize,
 }
 
 impl Memory {
@@ -131,15 +137,15 @@ impl Usage {
 }
 
 impl Budget {
-    /// The size at which an account's owner waits or spills: what the others leave of three quarters of the budget, or
-    /// else its reserve.
+    /// The size at which an account's owner waits or spills: what the others leave of the budget, or else its reserve.
     pub fn limit_of(&self, account: Account) -> usize {
-        self.share_of(account, self.bytes / 4 * 3).max(self.reserve_of(account))
+        let backlog = if account == Account::Replication { self.backlog_bytes } else { 0 };
+        self.share_of(account, self.bytes - self.slack_bytes).max(self.reserve_of(account) + backlog)
     }
 
     /// As `limit_of`, if the owner may use all memory that the process has free.
     pub(crate) fn free_limit_of(&self, account: Account) -> usize {
-        self.share_of(account, self.process_bytes / 4 * 3).max(self.limit_of(account))
+        self.share_of(account, self.process_bytes.saturating_sub(self.slack_bytes)).max(self.limit_of(account))
     }
 
     /// Must the account's owner wait or spill?
@@ -154,19 +160,21 @@ impl Budget {
     }
 
     /// Must clients with many unread replies pause, given the length of all unread replies? That costs them nothing, so
-    /// it begins at half of the budget, and leaves room for the requests that they continue to send.
+    /// it begins at half of the budget, and leaves the rest for the requests that they continue to send.
     pub(crate) fn is_near_for_replies(&self, unread_bytes: usize) -> bool {
         let limit = self.share_of(Account::ClientOutput, self.firm_bytes / 2).max(self.firm_bytes / 16);
         unread_bytes.max(self.usage.of(Account::ClientOutput)) >= limit
     }
 
     fn share_of(&self, account: Account, bytes: usize) -> usize {
-        bytes.saturating_sub(self.usage.working - self.usage.of(account))
+        (bytes + self.backlog_bytes).saturating_sub(self.usage.working - self.usage.of(account))
     }
 
     fn reserve_of(&self, account: Account) -> usize {
-        // A snapshot's scan alone keeps an eighth of the budget in flight.
-        if account == Account::Snapshots { self.bytes / 4 } else { self.bytes / 16 }
+        /// The buffers of a snapshot's writer, and the smallest window of its scan.
+        const SNAPSHOT_RESERVE_MIN: usize = 3 << 20;
+        // The scan alone keeps up to an eighth of the budget in flight.
+        if account == Account::Snapshots { SNAPSHOT_RESERVE_MIN.max(self.bytes / 4) } else { self.bytes / 16 }
     }
 }
 
@@ -199,17 +207,17 @@ impl Server {
     /// Measures the memory, and computes its limits.
     pub fn memory_budget(&self) -> Budget {
         let usage = self.memory_usage();
-        let process_bytes = self.memory.allocatable.map_or(UNLIMITED, |bytes| bytes.saturating_sub(usage.data));
+        let backlog_bytes = self.mem_total_replication_buffers().min(self.config.repl_backlog_size as usize);
+        let process_bytes =
+            self.memory.allocatable.map_or(UNLIMITED, |bytes| bytes.saturating_sub(usage.data + backlog_bytes));
         let (firm, unused) = match self.memory.data_limit {
             0 => (UNLIMITED, 0),
-            // The operator has asked for the backlog, so it does not take the place of other accounts.
-            limit => {
-                let backlog = self.mem_total_replication_buffers().min(self.config.repl_backlog_size as usize);
-                (self.working_allowance().saturating_add(backlog), limit.saturating_sub(usage.data))
-            }
+            limit => (self.working_allowance(), limit.saturating_sub(usage.data)),
         };
         let bounded = |bytes: usize| bytes.min(process_bytes).clamp(BUDGET_MIN, UNLIMITED);
-        Budget { usage, bytes: bounded(firm.saturating_add(unused)), process_bytes, firm_bytes: bounded(firm) }
+        let (bytes, firm_bytes) = (bounded(firm.saturating_add(unused)), bounded(firm));
+        let slack_bytes = firm_bytes.min(self.working_allowance()) / 4;
+        Budget { usage, bytes, backlog_bytes, process_bytes, firm_bytes, slack_bytes }
     }
 
     /// The effective value of `working-memory`.
@@ -239,7 +247,7 @@ impl Server {
         }
         memory.data_limit = lowest(config.maxmemory as usize, memory.data_cap.map_or(0, |cap| cap.max(1)));
         memory.update_gate();
-        self.keyspace.system_memory = memory.process_limit;
+        self.keyspace.process_limit = memory.process_limit;
         self.eviction.safe_below = 0;
         self.memory.budget_bytes = self.memory_budget().bytes;
     }

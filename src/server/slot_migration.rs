@@ -306,6 +306,8 @@ pub struct Trim {
 #[derive(Default)]
 #[allow(missing_docs)]
 pub struct SlotMoves {
+    /// Bytes that all exports have passed to their connections.
+    pub(crate) sent_bytes: u64,
     pub exports: BTreeMap<u64, Export>,
     pub imports: BTreeMap<u64, Import>,
     pub pulls: BTreeMap<u64, Pull>,

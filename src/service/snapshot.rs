@@ -144,7 +144,6 @@ pub(super) fn start(
         dirty,
         all_taken: false,
         copied_peak: 0,
-        last_sign: (0, server.now.mono.0),
     });
     Ok(())
 }
@@ -352,7 +351,10 @@ pub fn is_held_back(server: &Server) -> bool {
 
 /// Called after a turn of `turn_us` microseconds: continues the cut for as long as its pace allows.
 pub fn slice(server: &mut Server, turn_us: u64) {
-    watch_writer(server);
+    if server.persistence.running.is_some() && server.keyspace.cut_bytes_held() >= server.memory.scan_window() / 2 {
+        // The writer has fallen behind, perhaps because it shares this CPU.
+        server.host.give_way();
+    }
     if !server.keyspace.is_cutting() {
         server.persistence.pace = Pace::new();
         return;
@@ -371,30 +373,14 @@ pub fn slice(server: &mut Server, turn_us: u64) {
     }
 }
 
-/// Notes the writer's progress, and yields the CPU to it if both share one and it has fallen behind.
-fn watch_writer(server: &mut Server) {
-    let Some(running) = &mut server.persistence.running else { return };
-    let written = running.snapshot.keys_written();
-    if written != running.last_sign.0 {
-        running.last_sign = (written, server.now.mono.0);
-    }
-    if server.keyspace.cut_bytes_held() >= server.memory.scan_window() / 2 {
-        server.host.give_way();
-    }
-}
-
-/// Fails a snapshot that delays writers if it has not written a key for `us` microseconds.
-pub(super) fn abort_if_stopped(server: &mut Server, us: u64) {
-    let Some(running) = &server.persistence.running else { return };
-    if server.now.mono.0.saturating_sub(running.last_sign.1) >= us {
-        let why =
-            format!("nothing was written for {} seconds, and no memory is left for further changes", us / 1_000_000);
-        finish(server, SnapshotEnd::Failed(why));
-    }
+/// Fails a snapshot that has delayed writers for `us` microseconds without writing anything.
+pub(super) fn fail_as_stopped(server: &mut Server, us: u64) {
+    let why = format!("nothing was written for {} seconds, and no memory is left for further changes", us / 1_000_000);
+    finish(server, SnapshotEnd::Failed(why));
 }
 
 /// Aborts the snapshot, because the process is near its memory limit. The disk is not at fault, so a save is repeated
-/// later and does not count as failed.
+/// later. Until then it counts as in progress.
 pub(super) fn abort_for_memory(server: &mut Server) {
     const WHY: &str = "the process is near its memory limit";
     if !server.persistence.is_running(Purpose::Rdb) {
@@ -402,7 +388,7 @@ pub(super) fn abort_for_memory(server: &mut Server) {
     }
     log::warning(&format!("Background saving postponed: {WHY}"));
     cancel(server);
-    server.persistence.rdb_scheduled = true;
+    server.persistence.rdb_waits = true;
     server.persistence.saves_resume_at = server.now.mono.plus_us(RESUME_US);
 }
 
@@ -411,13 +397,14 @@ pub fn settle(server: &mut Server) {
     master::share(server);
     end_if_written(server);
     master::begin_snapshot(server);
-    if server.persistence.rdb_waits && is_free(server) && std::mem::take(&mut server.persistence.rdb_waits) {
+    if server.persistence.rdb_waits && server.now.mono >= server.persistence.saves_resume_at && is_free(server) {
+        server.persistence.rdb_waits = false;
         // If the save does not begin, the log tells why.
         let _ = begin_rdb(server);
     }
     backup::begin_pending(server);
     rewrite::begin_scheduled(server);
-    if server.persistence.rdb_scheduled && server.now.mono >= server.persistence.saves_resume_at && is_free(server) {
+    if server.persistence.rdb_scheduled && is_free(server) {
         server.persistence.rdb_scheduled = false;
         if begin_rdb(server).is_ok() {
             log::notice("Background saving started");
@@ -514,10 +501,10 @@ pub fn cron(server: &mut Server) {
         }
         return;
     }
-    let now = server.now.mono;
-    if server.persistence.rdb_waits || now < server.persistence.saves_resume_at {
+    if server.persistence.rdb_waits {
         return;
     }
+    let now = server.now.mono;
     if let Some((changes, seconds)) = server.persistence.due_save_point(&server.config.save, server.keyspace.dirty, now)
     {
         log::notice(&format!("{changes} changes in {seconds} seconds. Saving..."));

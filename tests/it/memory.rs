@@ -109,6 +109,29 @@ fn a_flushed_database_that_a_snapshot_retains_is_not_data() {
 }
 
 #[test]
+fn a_flush_during_a_save_leaves_the_free_memory_to_writers() {
+    let (mut node, written) = full_node(Shape::String, &[("process-memory-limit", "48mb")]);
+    node.host.resident_overhead.set(Some(0));
+    begin_stalled_save(&mut node);
+    node.advance_ms(200);
+    assert_eq!(node.ask("FLUSHDB"), "OK");
+    let accepted = write_until_delayed(&mut node, Shape::String, written) - written;
+    assert!(accepted * VALUE_BYTES > 4 * MB, "{accepted}");
+    finish_save(&mut node);
+}
+
+#[test]
+fn a_renamed_value_stays_charged_to_its_holder() {
+    let mut node = new_node(&[]);
+    node.ask("EVAL \"for i = 1, 20000 do redis.call('HSET', 'old', i, string.rep('v', 100)) end\" 0");
+    let before = node.node.server.memory_usage().data;
+    begin_stalled_save(&mut node);
+    assert_eq!([node.ask("RENAME old new"), node.ask("DEL new")], ["OK", "(int) 1"]);
+    assert!(node.node.server.memory_usage().data + 2 * MB < before);
+    finish_save(&mut node);
+}
+
+#[test]
 fn deleting_much_during_a_save_does_not_fail_it() {
     let mut node = new_node(&[]);
     let names: Vec<Vec<u8>> = (0..900).map(|key| format!("k{key}").into_bytes()).collect();
@@ -257,9 +280,10 @@ fn a_save_that_the_process_limit_aborts_is_repeated_without_misconf() {
     begin_stalled_save(&mut node);
     write_until_delayed(&mut node, Shape::String, written);
     node.host.resident_overhead.set(Some(63 * MB - alloc::used_memory()));
-    node.advance_ms(110);
+    node.advance_ms(210);
     assert_eq!(node.read("writer").as_deref(), Some("OK"));
-    assert_eq!([field(&mut node, "rdb_saves"), field(&mut node, "rdb_last_bgsave_status")], ["0", "ok"]);
+    let fields = ["rdb_saves", "rdb_last_bgsave_status", "rdb_bgsave_in_progress"];
+    assert_eq!(fields.map(|name| field(&mut node, name)), ["0", "ok", "1"]);
     node.host.resident_overhead.set(Some(0));
     node.host.holds_jobs.set(false);
     node.advance_ms(5100);

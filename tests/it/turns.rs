@@ -144,7 +144,7 @@ fn eviction_of_what_is_left_over_is_shared_by_the_commands_of_a_turn() {
     for n in 0..20_000 {
         node.ask(&format!("SET key:{n} {}", "x".repeat(100)));
     }
-    let used = node.node.server.used_memory();
+    let used = node.node.server.memory_usage().data;
     node.ask(&format!("CONFIG SET maxmemory {}", used - 1_000_000));
     // The clock is read once for many evictions.
     node.host.tick_us.set(30);
@@ -167,7 +167,7 @@ fn eviction_of_what_is_left_over_is_shared_by_the_commands_of_a_turn() {
         turns += 1;
     }
     assert_eq!(answered + replies(&mut node, "a").len(), 150);
-    assert!(turns > 5 && node.node.server.used_memory() <= used - 1_000_000);
+    assert!(turns > 5 && node.node.server.memory_usage().data <= used - 1_000_000);
     // INFO tells how long that took.
     node.send("a", b"INFO stats\r\n");
     let stats = String::from_utf8(node.take_bulk("a")).expect("text");
@@ -188,7 +188,7 @@ fn nothing_is_evicted_for_the_news_of_evictions() {
         node.ask(&format!("SET {key} v"));
         readers.iter().for_each(|reader| node.send(reader, &requests(&[&format!("GET {key}")])));
     }
-    let limit = node.node.server.used_memory() - 40_000;
+    let limit = node.node.server.memory_usage().data - 40_000;
     node.send("a", &requests(&[&format!("CONFIG SET maxmemory {limit}"), "PING", "PING"]));
     let evicted = node.node.server.keyspace.stats.evicted_keys;
     assert!((10..80).contains(&evicted), "{evicted} of 300 keys");
@@ -370,4 +370,33 @@ fn entries_are_not_moved_for_ever_where_there_are_none() {
     node.advance_ms(2000);
     assert!(node.node.server.keyspace.defrag.look_at_us > 0, "it was looked whether it is worth it");
     assert_eq!(node.node.server.keyspace.defrag.running_percent, 0);
+}
+
+#[test]
+fn a_long_backlog_behind_a_blocked_command_is_executed_whole_and_in_order() {
+    let mut node = TestNode::new(&[]);
+    node.send("c", &requests(&["BLPOP l 0"]));
+    let lengths = || (0..3000).map(|n| if n % 500 == 250 { 300 * n } else { n % 400 });
+    let append = |len| encode(&[b"APPEND".to_vec(), b"k".to_vec(), vec![b'x'; len]]);
+    let pipeline: Vec<u8> = lengths().flat_map(append).collect();
+    for piece in pipeline.chunks(16_001) {
+        node.send("c", piece);
+    }
+    let listed = node.ask("CLIENT LIST");
+    assert!(listed.contains(&format!(" qbuf={} ", pipeline.len())), "{listed}");
+    let place = node.client("c");
+    let capacity = node.node.server.clients.at(place).unwrap().query_capacity();
+    assert!(capacity < pipeline.len() + (600 << 10), "{capacity} bytes hold {}", pipeline.len());
+
+    node.send("b", &requests(&["RPUSH l x"]));
+    node.send("c", &requests(&["PING"]));
+    while node.node.sleep_us(node.now().mono) == 0 {
+        node.turn();
+    }
+    let totals = lengths().scan(0, |total, len| {
+        *total += len;
+        Some(format!("(int) {total}"))
+    });
+    let expected: Vec<String> = ["[l x]".to_owned()].into_iter().chain(totals).chain(["PONG".to_owned()]).collect();
+    assert_eq!(replies(&mut node, "c"), expected);
 }

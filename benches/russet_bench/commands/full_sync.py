@@ -59,6 +59,7 @@ def synchronize(master: Server, replica: Server) -> Sample:
         elapsed, sync_rate = time.monotonic() - start, rate.read()
     return {
         Metric("time until in sync (s)", 1): elapsed if elapsed < TIMEOUT_SECONDS else float("inf"),
+        Metric("writes/s", 0, higher_is_better=True): sync_rate,
         Metric("write throughput (% of baseline)", 0, higher_is_better=True): 100 * sync_rate / baseline_rate,
         Metric("peak memory / baseline"): max(memory) / memory[0],
         **latency,

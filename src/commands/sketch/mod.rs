@@ -58,13 +58,15 @@ pub(super) struct MemoryLimit {
 }
 
 impl MemoryLimit {
-    /// `maxmemory` does not apply to a command from a master or the AOF, which has succeeded before.
+    /// Only the machine's memory bounds a command from a master or the AOF, which has succeeded before.
     #[inline]
     pub(super) fn of(cx: &mut DataContext<'_>) -> MemoryLimit {
+        let is_repeated = cx.is_repeated();
+        let keyspace = cx.db.keyspace();
         MemoryLimit {
-            system_memory: cx.db.keyspace().system_memory,
-            working_memory: cx.db.keyspace().working_memory,
-            maxmemory: if cx.is_repeated() { 0 } else { cx.config.maxmemory as usize },
+            system_memory: if is_repeated { keyspace.system_memory } else { keyspace.process_limit },
+            working_memory: keyspace.working_memory,
+            maxmemory: if is_repeated { 0 } else { cx.config.maxmemory as usize },
             evicts: cx.config.maxmemory_policy != MaxmemoryPolicy::NoEviction,
         }
     }

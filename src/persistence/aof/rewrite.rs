@@ -2,6 +2,8 @@
 
 use std::io;
 use std::ops::ControlFlow;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use super::reader::ARGUMENT_MAX;
 use crate::keyspace::{CutPiece, DbIndex};
@@ -32,7 +34,7 @@ const SPILL_BYTES: usize = 64 * 1024;
 pub struct CommandSink {
     sink: Box<dyn ByteSink>,
     buffer: Vec<u8>,
-    written: u64,
+    written: Arc<AtomicU64>,
     db: Option<DbIndex>,
     /// Seconds since the epoch, if the time is to be noted at the head.
     timestamp: Option<i64>,
@@ -45,7 +47,15 @@ pub struct CommandSink {
 impl CommandSink {
     /// A base that goes to `sink`, with these libraries of functions, each by its code.
     pub fn new(sink: Box<dyn ByteSink>, timestamp: Option<i64>, functions: Vec<Vec<u8>>) -> CommandSink {
-        CommandSink { sink, buffer: Vec::new(), written: 0, db: None, timestamp, functions, definitions: Vec::new() }
+        CommandSink {
+            sink,
+            buffer: Vec::new(),
+            written: Arc::default(),
+            db: None,
+            timestamp,
+            functions,
+            definitions: Vec::new(),
+        }
     }
 
     /// Makes the base begin with these index definitions.
@@ -124,7 +134,7 @@ impl CommandSink {
     /// # Errors
     /// As the sink's.
     pub fn flush(&mut self) -> io::Result<()> {
-        self.written += self.buffer.len() as u64;
+        self.written.fetch_add(self.buffer.len() as u64, Relaxed);
         let result = self.sink.write(&self.buffer);
         self.buffer.clear();
         self.buffer.shrink_to(4 * SPILL_BYTES);
@@ -353,6 +363,10 @@ impl CommandSink {
 }
 
 impl PieceSink for CommandSink {
+    fn written_bytes(&self) -> Arc<AtomicU64> {
+        self.written.clone()
+    }
+
     fn serializes_whole(&self, type_: Type) -> bool {
         matches!(type_, Type::VectorSet | Type::CountMin | Type::TopK | Type::TDigest | Type::Json)
     }
@@ -376,7 +390,7 @@ impl PieceSink for CommandSink {
         self.begin();
         self.flush()?;
         self.sink.commit()?;
-        Ok(self.written)
+        Ok(self.written.load(Relaxed))
     }
 
     fn abandon(&mut self) {

@@ -14,6 +14,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use crate::base::time::UnixMillis;
 use crate::base::{crc, log, lzf};
@@ -118,7 +119,7 @@ pub struct RdbWriter {
     buffer: Vec<u8>,
     lzf: lzf::Compressor,
     crc: u64,
-    written: u64,
+    written: Arc<AtomicU64>,
     /// The first error; nothing is written after it.
     failed: Option<io::Error>,
     db: Option<DbIndex>,
@@ -167,7 +168,7 @@ impl RdbWriter {
             buffer,
             lzf: lzf::Compressor::default(),
             crc: 0,
-            written: 0,
+            written: Arc::default(),
             failed: None,
             db: None,
             begun: false,
@@ -198,7 +199,7 @@ impl RdbWriter {
             self.crc = crc::crc64(self.crc, &self.buffer);
         }
         if self.failed.is_none() {
-            self.written += self.buffer.len() as u64;
+            self.written.fetch_add(self.buffer.len() as u64, Relaxed);
             self.failed = self.sink.write(&self.buffer).err();
         }
         self.buffer.clear();
@@ -276,6 +277,10 @@ impl RdbWriter {
 }
 
 impl PieceSink for RdbWriter {
+    fn written_bytes(&self) -> Arc<AtomicU64> {
+        self.written.clone()
+    }
+
     fn piece(&mut self, piece: &mut CutPiece, after_key: &mut dyn FnMut()) -> io::Result<()> {
         self.begin();
         for (db, mut copy) in piece.iter_mut() {
@@ -305,7 +310,7 @@ impl PieceSink for RdbWriter {
         self.flush();
         self.outcome()?;
         self.sink.commit()?;
-        Ok(self.written)
+        Ok(self.written.load(Relaxed))
     }
 
     fn abandon(&mut self) {

@@ -157,21 +157,30 @@ fn send_now_at(server: &mut Server, place: u32, epoch: u64, write: impl FnOnce(&
 #[cold]
 pub(crate) fn limit_pushes(server: &mut Server) {
     server.memory.pushed_bytes = 0;
-    while server.memory_budget().is_exhausted(Account::Pushes) {
+    if !server.memory_budget().is_exhausted(Account::Pushes) {
+        return;
+    }
+    let recipients = server.clients.iter().filter(|client| !client.is_gone());
+    let backlogs = recipients.map(|client| (client.unread_pushes.min(client.out.len()), client.id));
+    let mut backlogs: Vec<_> = backlogs.filter(|(bytes, _)| *bytes >= BACKLOG_MIN).collect();
+    backlogs.sort_unstable();
+    let mut closed = 0;
+    while !backlogs.is_empty() {
         server.keyspace.garbage.retention.sweep_all();
-        let recipients = server.clients.iter().filter(|client| !client.is_gone());
-        let worst = recipients.map(|client| (client.unread_pushes.min(client.out.len()), client.id)).max();
-        let Some((bytes, id)) = worst.filter(|(bytes, _)| *bytes >= BACKLOG_MIN) else { return };
         if !server.memory_budget().is_exhausted(Account::Pushes) {
             return;
         }
-        let addr = server.clients.get(id).map_or("", |client| &client.addr);
-        crate::base::log::warning(&format!(
-            "Closing client id={} addr={addr}: its {bytes} bytes of unread messages exceed working-memory",
-            id.0
-        ));
-        server.stats.client_output_buffer_limit_disconnections += 1;
-        server.close_client(id, false);
+        // Recipients share messages, so it may take many to free any. Growing batches keep the sweeps few.
+        for (bytes, id) in backlogs.split_off(backlogs.len().saturating_sub(1 + closed / 4)) {
+            let addr = server.clients.get(id).map_or("", |client| &client.addr);
+            crate::base::log::warning(&format!(
+                "Closing client id={} addr={addr}: its {bytes} bytes of unread messages exceed working-memory",
+                id.0
+            ));
+            server.stats.client_output_buffer_limit_disconnections += 1;
+            server.close_client(id, false);
+            closed += 1;
+        }
     }
 }
 

@@ -4,6 +4,7 @@
 pub mod blocking;
 pub mod describe;
 pub mod fieldset;
+mod input;
 pub mod messages;
 pub(super) mod pause;
 pub mod tracking;
@@ -19,13 +20,14 @@ use crate::base::time::MonoTime;
 use crate::cluster::ClientTransport;
 use crate::keyspace::DbIndex;
 use crate::pubsub::Subscriptions;
-use crate::resp::{Output, Parser, Proto};
-use crate::storage::{Incoming, Shared};
+use crate::resp::{Output, Proto};
+use crate::storage::Incoming;
 
 use super::table::CommandId;
 use super::workers::Prepared;
 use blocking::Blocked;
 use fieldset::Fieldsets;
+pub use input::Partial;
 use tracking::TrackingOptions;
 pub use usage::ClientUsage;
 use watch::WatchedKey;
@@ -113,21 +115,6 @@ pub struct MultiState {
     pub bytes: usize,
     /// The same, as the allocator counts them.
     pub allocated: usize,
-}
-
-/// Input that is not executed yet: whole requests that must wait, or the beginning of a request.
-#[derive(Debug, Default)]
-pub struct Partial {
-    /// The bytes.
-    pub buf: Vec<u8>,
-    /// Bytes of `buf` that are executed: the next request begins here. Zero while it has long arguments.
-    pub done: usize,
-    /// How far the next request is parsed.
-    pub parser: Parser,
-    /// Long arguments complete so far.
-    pub bigs: Vec<Shared<Vec<u8>>>,
-    /// The long argument being read, with its line end.
-    pub big: Option<Incoming>,
 }
 
 /// A connection.
@@ -236,7 +223,7 @@ impl Client {
     /// Bytes of requests that are read but not executed.
     pub fn query_bytes(&self) -> usize {
         self.partial.as_ref().map_or(0, |partial| {
-            partial.buf.len() - partial.done
+            partial.buffered_bytes()
                 + partial.big.as_ref().map_or(0, Incoming::len)
                 + partial.bigs.iter().map(|big| big.len()).sum::<usize>()
         })
@@ -246,14 +233,14 @@ impl Client {
     pub fn unparsed_bytes(&self) -> usize {
         self.partial.as_ref().map_or(0, |partial| match &partial.big {
             Some(big) => big.len(),
-            None => (partial.buf.len() - partial.done).saturating_sub(partial.parser.parsed()),
+            None => partial.buffered_bytes().saturating_sub(partial.parser.parsed()),
         })
     }
 
     /// Bytes of memory held for requests.
     pub fn query_capacity(&self) -> usize {
         self.partial.as_ref().map_or(0, |partial| {
-            partial.buf.capacity()
+            partial.buffer_capacity()
                 + partial.parser.args.capacity() * 24
                 + partial.big.as_ref().map_or(0, Incoming::len)
                 + partial.bigs.iter().map(|big| big.capacity()).sum::<usize>()
@@ -266,8 +253,6 @@ impl Client {
         let watched: usize = self.watched.iter().map(|(_, key)| key.capacity() + 64).sum();
         let subscribed = self.subscriptions.as_ref().map_or(0, |subscriptions| subscriptions.memory_bytes());
         let prefixes = self.tracking.as_ref().map_or(0, |options| options.prefix_bytes);
-        let fieldsets = self.fieldsets.iter().flat_map(|sets| sets.iter());
-        let prepared: usize = fieldsets.map(|(name, set)| name.capacity() + set.memory_bytes + 64).sum();
         let announced = self.partial.as_ref().and_then(|partial| partial.big.as_ref()).map_or(0, Incoming::missing);
         size_of::<Client>()
             + self.query_capacity()
@@ -278,12 +263,17 @@ impl Client {
             + watched
             + subscribed
             + prefixes
-            + prepared
+            + self.fieldset_bytes()
             + self.name.capacity()
             + self.lib_name.capacity()
             + self.lib_ver.capacity()
             + self.addr.capacity()
             + self.laddr.capacity()
+    }
+
+    fn fieldset_bytes(&self) -> usize {
+        let fieldsets = self.fieldsets.iter().flat_map(|sets| sets.iter());
+        fieldsets.map(|(name, set)| name.capacity() + set.memory_bytes + 64).sum()
     }
 
     /// Will it be closed in this turn? A client that is closed only after its output is written can stay for any time, so

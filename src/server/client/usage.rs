@@ -1,8 +1,8 @@
-//! The working memory of one client, and the sum over all clients. Each figure takes constant time.
+//! The working memory of one client, and the sum over all clients.
 
 use super::{Client, ClientFlags};
 
-/// An estimate of a connection's memory outside `Client`: its addresses, names and table entries.
+/// An estimate of a connection's memory outside `Client`: its addresses and table entries.
 const CONNECTION_BYTES: usize = 256;
 /// The same for a TLS session with its read buffer.
 const TLS_SESSION_BYTES: usize = 12 * 1024;
@@ -78,10 +78,12 @@ impl Client {
     pub(super) fn measure(&mut self) -> ClientUsage {
         let tls = if self.flags.has(ClientFlags::TLS) { TLS_SESSION_BYTES } else { 0 };
         let prefixes = self.tracking.as_ref().map_or(0, |options| options.prefix_bytes);
-        let connection = size_of::<Client>() + CONNECTION_BYTES + tls + self.watched.len() * WATCH_BYTES + prefixes;
+        let names = self.name.capacity() + self.lib_name.capacity() + self.lib_ver.capacity();
+        let state = self.watched.len() * WATCH_BYTES + prefixes + names + self.fieldset_bytes();
+        let connection = size_of::<Client>() + CONNECTION_BYTES + tls + state;
         let queued = self.multi.as_ref().map_or(0, |multi| multi.allocated + multi.queue.capacity() * 32);
         let (input, waiting) = self.partial.as_ref().map_or((0, 0), |partial| {
-            (self.query_capacity(), partial.buf.capacity().saturating_sub(partial.parser.parsed()))
+            (self.query_capacity(), partial.buffer_capacity().saturating_sub(partial.parser.parsed()))
         });
         let (input, unfinished) = (input + queued, input - waiting + queued);
         self.measure_output(ClientUsage { connection, input, unfinished, ..ClientUsage::default() })

@@ -274,8 +274,10 @@ impl MemoryUse {
     pub fn accounts(&self, server: &Server) -> impl Iterator<Item = (&'static str, usize, usize)> + use<> {
         let budget = self.budget;
         let shown = move |bytes: usize| if budget.bytes == UNLIMITED { 0 } else { bytes };
-        let totals =
-            [("data", self.data, server.memory.data_limit), ("working", budget.usage.working, shown(budget.bytes))];
+        let totals = [
+            ("data", self.data, server.memory.data_limit),
+            ("working", budget.usage.working, shown(budget.bytes + budget.backlog_bytes)),
+        ];
         let accounts =
             Account::ALL.map(|account| (account.name(), budget.usage.of(account), shown(budget.limit_of(account))));
         totals.into_iter().chain(accounts)

@@ -18,7 +18,7 @@ const DRAIN_BYTES: usize = 2 << 20;
 const PATIENCE_US: u64 = 200_000;
 /// The first overdraft of a slow consumer. Each further one is four times as large.
 const OVERDRAFT_MIN: usize = 8 << 20;
-/// A consumer that has not drained its backlog after this long has stopped.
+/// A consumer that makes no progress for this long has stopped.
 const STOPPED_US: u64 = 10_000_000;
 
 /// Decides which backlogs delay writers.
@@ -61,7 +61,8 @@ fn advance(server: &mut Server, budget: &Budget, account: Account, mut backlog: 
     let free_limit = budget.free_limit_of(account);
     let limit = |backlog: &Backlog| budget.limit_of(account).saturating_add(backlog.overdraft).min(free_limit);
     let Some(since) = backlog.delayed_since else {
-        return Backlog { delayed_since: (bytes >= limit(&backlog)).then_some(now), ..backlog };
+        let delayed_since = (bytes >= limit(&backlog)).then_some(now);
+        return Backlog { delayed_since, progress: progress(server, account), ..backlog };
     };
     if now.since(since) >= PATIENCE_US && limit(&backlog) < free_limit {
         if backlog.overdraft == 0 && account != Account::Aof {
@@ -76,13 +77,23 @@ fn advance(server: &mut Server, budget: &Budget, account: Account, mut backlog: 
     if bytes + DRAIN_BYTES.min(limit(&backlog) / 4) <= limit(&backlog) {
         backlog.delayed_since = None;
     } else if now.since(since) >= STOPPED_US {
+        let before = std::mem::replace(&mut backlog.progress, progress(server, account));
         backlog.delayed_since = Some(now);
         match account {
-            Account::Snapshots => snapshot::abort_if_stopped(server, STOPPED_US),
-            Account::SlotMigration => export::give_all_up(server, export::NO_MEMORY),
+            _ if backlog.progress != before => {}
+            Account::Snapshots => snapshot::fail_as_stopped(server, STOPPED_US),
+            Account::SlotMigration => export::abort_for_memory(server),
             // The AOF stops waiting for its fsync after two seconds.
             _ => {}
         }
     }
     backlog
+}
+
+/// A counter that changes while the account's consumer works.
+fn progress(server: &Server, account: Account) -> u64 {
+    match account {
+        Account::Snapshots => server.persistence.running.as_ref().map_or(0, |running| running.snapshot.progress()),
+        _ => server.slot_moves.sent_bytes,
+    }
 }

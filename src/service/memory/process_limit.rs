@@ -51,14 +51,20 @@ pub(super) fn probe(server: &mut Server) {
     let limit = server.memory.process_limit;
     let mut resident = if limit == 0 { 0 } else { server.host.anonymous_memory() };
     if resident == 0 {
-        (server.memory.probe.above, server.memory.allocatable) = (UNLIMITED, None);
-        return set_cap(server, None);
+        // A failed read, for example without a free descriptor, changes nothing.
+        server.memory.probe.above = UNLIMITED;
+        if limit == 0 {
+            server.memory.allocatable = None;
+            set_cap(server, None);
+        }
+        return;
     }
     let margin = (limit / MARGIN_DIVISOR).clamp(MARGIN_MIN, MARGIN_MAX).min(limit / 2);
     let (high, critical) = (limit - margin, limit - margin / 2);
     let target = high - margin / 2;
     let relieved = server.memory.probe.relieved_bytes.max(high);
-    let may_purge = resident > relieved || server.now.mono.since(server.memory.probe.purged_at) >= PURGE_US;
+    let may_purge =
+        resident > relieved.min(critical) || server.now.mono.since(server.memory.probe.purged_at) >= PURGE_US;
     if resident > target && may_purge && alloc::dirty_bytes() >= margin / 8 {
         alloc::purge();
         server.memory.probe.purged_at = server.now.mono;
@@ -74,7 +80,8 @@ pub(super) fn probe(server: &mut Server) {
         let cap = server.memory.data_cap.filter(|_| resident + margin > target);
         return set_cap(server, cap.map(|cap| cap.max(allowed)));
     }
-    if resident > critical {
+    // Only once releasing other memory has not helped.
+    if resident > critical && relieved > critical {
         abort_backlogs(server);
     }
     if resident > relieved {
@@ -114,7 +121,8 @@ fn relieve(server: &mut Server, excess: usize) {
     // These drain by themselves, since their budget has shrunk.
     let usage = server.memory_usage();
     let draining = [Account::Snapshots, Account::Aof, Account::SlotMigration, Account::LazyFree];
-    let excess = excess.saturating_sub(draining.into_iter().map(|account| usage.of(account)).sum());
+    let draining: usize = draining.into_iter().map(|account| usage.of(account)).sum();
+    let excess = excess.saturating_sub(draining + server.replication.excess_bytes(&server.config));
     let cap = server.memory.data_cap.unwrap_or(UNLIMITED).min(usage.data);
     set_cap(server, Some(cap.saturating_sub(excess)));
 }
@@ -161,8 +169,10 @@ fn abort_backlogs(server: &mut Server) {
     let usage = server.memory_usage();
     if server.replication.excess_bytes(&server.config) >= 2 * RELEASED_MIN {
         master::release_log(server);
-    } else if usage.of(Account::SlotMigration) >= 2 * RELEASED_MIN && !server.slot_moves.exports.is_empty() {
-        export::give_all_up(server, export::NO_MEMORY);
+    } else if usage.of(Account::SlotMigration) >= 2 * RELEASED_MIN
+        && server.slot_moves.exports.values().any(|export| export.paused_at.is_none())
+    {
+        export::abort_for_memory(server);
     } else if usage.of(Account::Snapshots) >= 2 * RELEASED_MIN {
         snapshot::abort_for_memory(server);
     }

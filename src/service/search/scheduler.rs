@@ -19,7 +19,7 @@ const TURN_US: u64 = 200;
 /// Bounds the steps of one turn where the clock is simulated.
 const TURN_STEPS_MAX: usize = 64;
 
-/// A query with less memory than this is never refused or made to wait for lack of it.
+/// A running query with less memory than this is never refused for lack of it.
 const SMALL_QUERY_BYTES: usize = 1 << 20;
 
 /// Can the client of this command be blocked?

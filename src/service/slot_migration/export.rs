@@ -45,7 +45,6 @@ pub(crate) const LOST_TARGET: &str =
     "Connection lost to target. Check CLUSTER GETSLOTMIGRATIONS on the target node for more information.";
 pub(crate) const SILENT: &str = "Timed out after too long with no interaction";
 const TAKEN_BACK: &str = "Unpaused before migration completed (migration may have succeeded with lost writes)";
-pub(crate) const NO_MEMORY: &str = "OOM: the source has no memory for the writes that the target has not read";
 pub(crate) const FLUSHED: &str = "Data was flushed";
 
 pub(crate) fn link(number: u64) -> LinkId {
@@ -341,6 +340,7 @@ fn flush(server: &mut Server, number: u64) {
     {
         export.outbox_bytes -= bytes.len();
         export.unsent += bytes.len();
+        server.slot_moves.sent_bytes += bytes.len() as u64;
         server.actions.push(Action::Send { link: link(number), bytes });
     }
 }
@@ -611,8 +611,16 @@ pub fn cancel(server: &mut Server, name: Option<&str>) -> usize {
     meant.len()
 }
 
+/// Aborts the migrations that still accept writes. A paused one does not grow, and its target may own the slots already.
+pub(crate) fn abort_for_memory(server: &mut Server) {
+    let growing = server.slot_moves.exports.iter().filter(|(_, export)| export.paused_at.is_none());
+    for number in growing.map(|(number, _)| *number).collect::<Vec<_>>() {
+        give_up(server, number, "OOM: the source has no memory for the writes that the target has not read");
+    }
+}
+
 /// Ends all moves to others.
-pub(crate) fn give_all_up(server: &mut Server, message: &str) {
+fn give_all_up(server: &mut Server, message: &str) {
     let numbers: Vec<u64> = server.slot_moves.exports.keys().copied().collect();
     numbers.into_iter().for_each(|number| give_up(server, number, message));
 }

@@ -161,6 +161,7 @@ pub(crate) fn flush(server: &mut Server, number: u64, is_end_of_keys: bool) {
         && let Some(bytes) = export.outbox.pop_front()
     {
         export.outbox_bytes -= bytes.len();
+        server.slot_moves.sent_bytes += bytes.len() as u64;
         client.out.tail().extend_from_slice(&bytes);
     }
     export.unsent = client.out.len();
