@@ -142,8 +142,12 @@ fn linux_only_calls_stay_in_platform() {
         "libc::epoll_",
         "libc::eventfd",
     ];
-    let has_fallback =
-        |name: &str| matches!(name, "src/reactor/platform.rs" | "src/cli/local/process.rs" | "src/base/host.rs");
+    let has_fallback = |name: &str| {
+        matches!(
+            name,
+            "src/reactor/platform.rs" | "src/reactor/cgroup.rs" | "src/cli/local/process.rs" | "src/base/host.rs"
+        )
+    };
     forbid(&words, has_fallback, "Linux-only calls without a portable fallback");
 }
 
