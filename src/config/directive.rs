@@ -4,6 +4,9 @@ use super::setting::{Line, Origin, Setting, Shape};
 use super::special::MemoryOrPercent;
 use super::table::{Config, DIRECTIVES};
 
+/// The lowest `process-memory-limit` other than zero.
+const PROCESS_LIMIT_MIN: u64 = 16 << 20;
+
 /// When and by whom a directive may be changed, and who may see it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Flags(u8);
@@ -89,7 +92,12 @@ impl Directive {
                 return Ok(());
             }
         }
-        (self.read)(config, words, &self.shape, origin)
+        (self.read)(config, words, &self.shape, origin)?;
+        // Such a value lacks its unit, and would evict every key.
+        if (1..PROCESS_LIMIT_MIN).contains(&config.process_memory_limit) {
+            return Err("argument must be 0 or at least 16mb".to_owned());
+        }
+        Ok(())
     }
 
     /// The value as CONFIG GET shows it.

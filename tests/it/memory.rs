@@ -274,6 +274,33 @@ fn near_the_process_limit_backlogs_go_first_and_then_writes_are_refused() {
 }
 
 #[test]
+fn near_the_process_limit_unfinished_requests_do_not_empty_the_cache() {
+    for (clients, bytes, are_closed) in [(5, 6 * MB, true), (30, MB, false)] {
+        let limits = [("maxmemory", "24mb"), ("working-memory", "16mb"), ("process-memory-limit", "64mb")];
+        let mut node = new_node(&[&limits[..], &[("maxmemory-policy", "allkeys-lru")]].concat());
+        node.host.resident_overhead.set(Some(0));
+        for key in 0..3000 {
+            write(&mut node, Shape::String, key, b'1');
+        }
+        for client in 0..clients {
+            let request = encode(&[b"SET".to_vec(), b"k".to_vec(), vec![b'x'; bytes]]);
+            node.send(&format!("sender{client}"), &request[..bytes]);
+        }
+        node.advance_ms(200);
+        node.ask("PING");
+        let before = keys(&node);
+        node.host.resident_overhead.set(Some(61 * MB - alloc::used_memory()));
+        node.advance_ms(500);
+        assert_eq!(field(&mut node, "evicted_clients") != "0", are_closed);
+        let evicted_bytes = (before - keys(&node)) * VALUE_BYTES;
+        assert!(
+            before > 500 && evicted_bytes < if are_closed { MB } else { 4 * MB },
+            "{evicted_bytes} of {before} keys"
+        );
+    }
+}
+
+#[test]
 fn a_save_that_the_process_limit_aborts_is_repeated_without_misconf() {
     let (mut node, written) = full_node(Shape::String, &[("process-memory-limit", "64mb")]);
     node.host.resident_overhead.set(Some(0));
@@ -301,6 +328,7 @@ fn maxmemory_can_be_a_percentage_of_the_process_limit() {
     assert_eq!(node.ask("CONFIG REWRITE"), "OK");
     let file = russet::base::disk::read_all(&node.host.disk, "russet.conf".as_ref()).unwrap();
     assert!(String::from_utf8(file).unwrap().contains("\nmaxmemory 75%\n"));
+    assert!(node.ask("CONFIG SET process-memory-limit 2").contains("at least 16mb"));
     assert!(node.ask("CONFIG SET maxmemory 101%").contains("less or equal to 100"));
     assert_eq!(node.ask("CONFIG SET maxmemory 100mb process-memory-limit 1gb"), "OK");
     assert_eq!(field(&mut node, "maxmemory"), (100 * MB).to_string());

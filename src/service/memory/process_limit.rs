@@ -76,7 +76,7 @@ pub(super) fn probe(server: &mut Server) {
     server.memory.allocatable = Some((used + high).saturating_sub(resident));
     if resident <= high {
         server.memory.probe.relieved_bytes = 0;
-        let allowed = server.memory_usage().data + target.saturating_sub(resident);
+        let allowed = capped_bytes(server) + target.saturating_sub(resident);
         let cap = server.memory.data_cap.filter(|_| resident + margin > target);
         return set_cap(server, cap.map(|cap| cap.max(allowed)));
     }
@@ -123,8 +123,14 @@ fn relieve(server: &mut Server, excess: usize) {
     let draining = [Account::Snapshots, Account::Aof, Account::SlotMigration, Account::LazyFree];
     let draining: usize = draining.into_iter().map(|account| usage.of(account)).sum();
     let excess = excess.saturating_sub(draining + server.replication.excess_bytes(&server.config));
-    let cap = server.memory.data_cap.unwrap_or(UNLIMITED).min(usage.data);
+    let cap = server.memory.data_cap.unwrap_or(UNLIMITED).min(capped_bytes(server));
     set_cap(server, Some(cap.saturating_sub(excess)));
+}
+
+/// What eviction compares with the cap.
+fn capped_bytes(server: &Server) -> usize {
+    let usage = server.memory_usage();
+    usage.data + server.displacing_bytes(&usage)
 }
 
 /// Closes the largest search cursors. Returns the rest of `excess`.
@@ -143,9 +149,11 @@ fn close_cursors(server: &mut Server, mut excess: usize) -> usize {
 /// Closes the clients with the largest backlogs of input and output. Returns the rest of `excess`.
 fn close_clients(server: &mut Server, mut excess: usize) -> usize {
     let spared = ClientFlags::PEER.or(ClientFlags::NO_EVICT);
+    // A full cache makes room for an ordinary large write, so unfinished requests count only beyond `working-memory`.
+    let spares_unfinished = server.clients.usage().unfinished <= server.working_allowance();
     let clients = server.clients.iter().filter(|client| !client.is_gone() && !client.flags.has(spared));
     let backlogs = clients.map(|client| {
-        let waiting = client.usage.input - client.usage.unfinished;
+        let waiting = client.usage.input - if spares_unfinished { client.usage.unfinished } else { 0 };
         (waiting + client.out.len().max(client.out.owned_bytes()), client.id)
     });
     let mut backlogs: Vec<_> = backlogs.filter(|(bytes, _)| *bytes >= RELEASED_MIN).collect();
