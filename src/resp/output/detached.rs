@@ -55,8 +55,12 @@ impl Chunk {
         count - dropped
     }
 
-    /// Moves the remaining bytes into a chunk that can outlive its `Detached`.
+    /// Moves the remaining bytes into a chunk that can outlive its `Detached`. It keeps no spare capacity, because the
+    /// client's account counts only the bytes.
     pub(crate) fn take(&mut self, copied: &[u8]) -> Chunk {
+        if let Source::Owned(bytes) = &mut self.source {
+            bytes.shrink_to_fit();
+        }
         match self.source {
             Source::Copied => Chunk { source: Source::Owned(self.bytes(copied).to_vec()), range: 0..self.range.len() },
             Source::Owned(_) | Source::Blob(_) => std::mem::take(self),
@@ -73,7 +77,7 @@ impl Output {
     /// Moves waiting bytes to `to` and counts them as sent: at most `sendable`, and no further piece once there are `enough`.
     /// Stops at a long reply. Returns the number of bytes.
     pub(crate) fn detach(&mut self, sendable: usize, enough: usize, to: &mut Detached) -> usize {
-        let mut total = 0;
+        let (mut total, first) = (0, to.chunks.len());
         while total < sendable.min(enough) && !self.awaits_writing() {
             let front = &self.pieces.front().map_or(self.tail.as_slice(), Piece::bytes)[self.sent..];
             let count = front.len().min(sendable - total);
@@ -83,7 +87,10 @@ impl Output {
             } else {
                 let (start, count) = (to.copied.len(), count.min(enough));
                 to.copied.extend_from_slice(&front[..count]);
-                to.chunks.push(Chunk { source: Source::Copied, range: start..start + count });
+                match to.chunks[first..].last_mut() {
+                    Some(Chunk { source: Source::Copied, range }) => range.end += count,
+                    _ => to.chunks.push(Chunk { source: Source::Copied, range: start..start + count }),
+                }
                 self.advance(count);
                 total += count;
             }

@@ -97,12 +97,12 @@ impl Thread {
 
     /// Sends the collected orders if a batch is free.
     fn submit(&mut self, pooled_bytes: &mut usize) {
+        self.next.count_as_pooled(pooled_bytes);
         if (!self.next.orders.is_empty() || self.next.is_last)
             && let Some(spare) = self.spare.pop_back()
         {
             let mut outbound = std::mem::replace(&mut self.next, spare);
             outbound.is_awaited = self.spare.is_empty();
-            outbound.count_as_pooled(pooled_bytes);
             self.send(Message::Outbound(outbound));
         }
         if std::mem::take(&mut self.needs_wake) {
@@ -112,10 +112,10 @@ impl Thread {
 }
 
 impl Outbound {
-    /// Like the pool of reply buffers, the reusable part of the copy buffer does not count as used memory.
+    /// Like the pool of reply buffers, the buffers of a batch are working memory.
     fn count_as_pooled(&mut self, pooled_bytes: &mut usize) {
-        let kept = self.output.copied.capacity().min(COPIED_BYTES_KEPT);
-        *pooled_bytes = *pooled_bytes + kept - std::mem::replace(&mut self.pooled_bytes, kept);
+        let bytes = self.output.copied.capacity() + self.output.chunks.capacity() * size_of::<Chunk>();
+        *pooled_bytes = *pooled_bytes + bytes - std::mem::replace(&mut self.pooled_bytes, bytes);
     }
 }
 
@@ -167,6 +167,7 @@ impl MainLoop {
                 output.copied.shrink_to(COPIED_BYTES_KEPT);
                 output.chunks.shrink_to(ORDERS_KEPT);
                 outbound.orders.shrink_to(ORDERS_KEPT);
+                outbound.count_as_pooled(&mut self.node.server.pooled_bytes);
                 self.io.threads[thread].spare.push_back(outbound);
             }
         }
