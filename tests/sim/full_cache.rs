@@ -14,6 +14,8 @@ const MAXMEMORY: usize = 12 << 20;
 /// The least that `working-memory` can be, so that writers are delayed.
 const WORKING_MEMORY: usize = 4 << 20;
 const BATCH: usize = 40;
+/// Some small buffers have no account, and take up to 300 KB of this small cache.
+const KEPT_PERCENT: usize = 97;
 
 #[derive(Clone, Copy, Debug)]
 enum Operation {
@@ -97,17 +99,17 @@ impl Shard {
         match operation {
             Operation::Save | Operation::Rewrite => {
                 ask(world, master, &[if matches!(operation, Operation::Save) { "BGSAVE" } else { "BGREWRITEAOF" }]);
-                self.write_until(world, 98, is_idle);
+                self.write_until(world, KEPT_PERCENT, is_idle);
             }
             Operation::ReplaceReplica => {
                 world.kill(replica);
                 remove_data_files(world, replica);
                 world.start(replica);
-                self.write_until(world, 98, is_whole);
+                self.write_until(world, KEPT_PERCENT, is_whole);
             }
             Operation::StallReplica => {
                 world.pause(replica, 3000);
-                (0..3).for_each(|_| self.write_until(world, 98, |_| true));
+                (0..3).for_each(|_| self.write_until(world, KEPT_PERCENT, |_| true));
             }
             Operation::Migrate if !self.has_migrated => {
                 let slot = Slot::of_key(self.key(0).as_bytes()).to_string();
@@ -133,7 +135,7 @@ impl Shard {
                 ask(world, replica, &["CLUSTER", "FAILOVER"]);
                 assert!(world.run_until(30_000, |world| is_master(world, replica) && is_whole(world)));
                 (self.master, self.replica) = (replica, master);
-                self.write_until(world, 98, |_| true);
+                self.write_until(world, KEPT_PERCENT, |_| true);
             }
             Operation::StuckReader => self.run_beside_stuck_reader(world),
         }
@@ -142,7 +144,7 @@ impl Shard {
     fn run_beside_stuck_reader(&mut self, world: &mut World) {
         let gets = (0..5000).flat_map(|index| request(&["GET", &self.key(self.written - index % 900)]));
         let client = world.connect_without_reading(self.master, &gets.collect::<Vec<u8>>());
-        (0..3).for_each(|_| self.write_until(world, 98, |_| true));
+        (0..3).for_each(|_| self.write_until(world, KEPT_PERCENT, |_| true));
         let usage = world.memory_usage(self.master).expect("the master runs");
         assert!(usage.of(Account::ClientOutput) <= WORKING_MEMORY, "{usage:?}");
         world.disconnect_reader(self.master, client);
@@ -179,6 +181,8 @@ fn run(seed: u64) {
         shard.run(world, OPERATIONS[index]);
     }
     (0..6).for_each(|node| world.slow_disk(node, 0));
+    // Otherwise the request for a digest could evict a key.
+    assert_eq!(ask(world, shard.master, &["CONFIG", "SET", "maxmemory", "0"]).as_deref(), Some("+OK"));
     assert!(world.run_until(60_000, is_in_sync), "{}", describe(world));
     assert!(!ask(world, shard.master, &["INFO", "persistence"]).expect("INFO").contains("status:err"));
     check_copies(world, seed);
