@@ -267,7 +267,7 @@ impl MainLoop {
     pub(super) fn write(&mut self, place: usize) -> bool {
         let takes_more = self.write_output(place);
         let server = &mut self.node.server;
-        if server.clients.at(place as u32).is_some_and(|client| client.usage.has_output()) {
+        if server.clients.at(place as u32).is_some_and(|client| client.usage.has_output() || !client.out.is_empty()) {
             backpressure::note_output_sent(server, place as u32);
         }
         takes_more
