@@ -127,7 +127,7 @@ fn relieve(server: &mut Server, excess: usize) {
     set_cap(server, Some(cap.saturating_sub(excess)));
 }
 
-/// What eviction compares with the cap.
+/// The bytes that eviction compares with the cap.
 fn capped_bytes(server: &Server) -> usize {
     let usage = server.memory_usage();
     usage.data + server.displacing_bytes(&usage)
