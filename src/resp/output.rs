@@ -170,9 +170,14 @@ impl Output {
     /// The memory that dropping this output would free, without shared strings.
     #[inline]
     pub(crate) fn owned_bytes(&self) -> usize {
-        let long = if self.long_replies == 0 { 0 } else { self.long_pieces().map(LongReply::owned_bytes).sum() };
+        let long = if self.long_replies == 0 { 0 } else { self.long_owned_bytes() };
         let tail = if self.tail.capacity() == 0 { 0 } else { alloc::good_size(self.tail.capacity()) };
         tail + self.pieces.capacity() * size_of::<Piece>() + self.owned + long
+    }
+
+    #[cold]
+    fn long_owned_bytes(&self) -> usize {
+        self.long_pieces().map(LongReply::owned_bytes).sum()
     }
 
     /// Keeps the buffers of a backlog short. Call it between replies.
@@ -202,12 +207,15 @@ impl Output {
     }
 
     /// Takes the buffer back once everything is sent. Frees it instead if it is too small to be lent again.
+    #[inline]
     pub fn reclaim(&mut self) -> Option<Vec<u8>> {
         if !self.is_empty() || self.tail.capacity() == 0 {
             return None;
         }
         self.sent = 0;
-        self.pieces.shrink_to(MEASURED_PIECES_MAX);
+        if self.pieces.capacity() > MEASURED_PIECES_MAX {
+            self.pieces = VecDeque::new();
+        }
         let mut buffer = std::mem::take(&mut self.tail);
         buffer.clear();
         (buffer.capacity() >= LENT_MIN).then_some(buffer)

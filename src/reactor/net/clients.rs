@@ -17,6 +17,7 @@ use crate::storage::alloc;
 /// How many output buffers are kept for the next turn, the largest capacity of a kept buffer, and the capacity of a new
 /// one.
 const POOL_MAX: usize = 256;
+const POOL_BYTES: usize = 1 << 20;
 const POOL_BUFFER_MAX: usize = 64 * 1024;
 const POOL_BUFFER_FIRST: usize = 1024;
 /// One client per turn may get this much in one write if that is all its output: a value of 1 MiB and its header.
@@ -211,7 +212,11 @@ impl MainLoop {
 
     /// Puts an output buffer into the pool, if it fits there.
     pub(super) fn keep_buffer(&mut self, mut buffer: Vec<u8>) {
-        if self.pool.len() < POOL_MAX && buffer.capacity() <= POOL_BUFFER_MAX {
+        // The pool is working memory, so it keeps few of the large buffers that backlogs leave.
+        if buffer.capacity() <= POOL_BUFFER_MAX
+            && self.pool.len() < POOL_MAX
+            && self.pool.len() * buffer.capacity() < POOL_BYTES
+        {
             buffer.clear();
             if !buffer.capacity().is_power_of_two() {
                 // The rest of the size class is allocated anyway, and must be counted.

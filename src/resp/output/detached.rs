@@ -3,13 +3,16 @@
 use std::ops::Range;
 
 use super::{Output, Piece, SHARE_MIN};
-use crate::storage::Shared;
+use crate::base::account::{Account, Charge, Ledger};
+use crate::storage::{Shared, alloc};
 
 /// The output of several clients. Short pieces are copied into one buffer, and long ones are moved.
 #[derive(Debug, Default)]
 pub(crate) struct Detached {
     pub(crate) copied: Vec<u8>,
     pub(crate) chunks: Vec<Chunk>,
+    /// Where the buffers of chunks are charged.
+    pub(crate) ledger: Ledger,
 }
 
 /// Consecutive bytes of one client's output.
@@ -24,8 +27,29 @@ enum Source {
     /// `Detached::copied`.
     #[default]
     Copied,
-    Owned(Vec<u8>),
+    Owned(Buffer),
     Blob(Shared<Vec<u8>>),
+}
+
+/// A buffer that is working memory until it is freed, however much of it has been written, and even if its client is gone.
+#[derive(Debug)]
+struct Buffer {
+    bytes: Vec<u8>,
+    _charge: Charge,
+}
+
+impl Buffer {
+    fn new(ledger: &Ledger, bytes: Vec<u8>) -> Buffer {
+        Buffer { _charge: ledger.charge(Account::ClientOutput, alloc::good_size(bytes.capacity())), bytes }
+    }
+}
+
+impl Drop for Buffer {
+    /// The allocator's total must fall before the account does, or the difference would evict keys.
+    fn drop(&mut self) {
+        self.bytes = Vec::new();
+        alloc::publish_thread();
+    }
 }
 
 impl Chunk {
@@ -33,7 +57,7 @@ impl Chunk {
     pub(crate) fn bytes<'a>(&'a self, copied: &'a [u8]) -> &'a [u8] {
         let source = match &self.source {
             Source::Copied => copied,
-            Source::Owned(bytes) => bytes,
+            Source::Owned(buffer) => &buffer.bytes,
             Source::Blob(blob) => blob.as_slice(),
         };
         &source[self.range.clone()]
@@ -55,21 +79,15 @@ impl Chunk {
         count - dropped
     }
 
-    /// Moves the remaining bytes into a chunk that can outlive its `Detached`. It keeps no spare capacity, because the
-    /// client's account counts only the bytes.
-    pub(crate) fn take(&mut self, copied: &[u8]) -> Chunk {
-        if let Source::Owned(bytes) = &mut self.source {
-            bytes.shrink_to_fit();
-        }
-        match self.source {
-            Source::Copied => Chunk { source: Source::Owned(self.bytes(copied).to_vec()), range: 0..self.range.len() },
-            Source::Owned(_) | Source::Blob(_) => std::mem::take(self),
-        }
+    /// Moves the remaining bytes into a chunk that can outlive its `Detached`, whose buffer and ledger these are.
+    pub(crate) fn take(&mut self, copied: &[u8], ledger: &Ledger) -> Chunk {
+        let Source::Copied = self.source else { return std::mem::take(self) };
+        Chunk { source: Source::Owned(Buffer::new(ledger, self.bytes(copied).to_vec())), range: 0..self.range.len() }
     }
 
     /// The chunk's own buffer, for reuse.
     pub(crate) fn into_buffer(self) -> Option<Vec<u8>> {
-        if let Source::Owned(buffer) = self.source { Some(buffer) } else { None }
+        if let Source::Owned(mut buffer) = self.source { Some(std::mem::take(&mut buffer.bytes)) } else { None }
     }
 }
 
@@ -82,7 +100,7 @@ impl Output {
             let front = &self.pieces.front().map_or(self.tail.as_slice(), Piece::bytes)[self.sent..];
             let count = front.len().min(sendable - total);
             if count >= SHARE_MIN && count == front.len() {
-                to.chunks.push(self.detach_front());
+                to.chunks.push(self.detach_front(&to.ledger));
                 total += count;
             } else {
                 let (start, count) = (to.copied.len(), count.min(enough));
@@ -98,12 +116,12 @@ impl Output {
         total
     }
 
-    fn detach_front(&mut self) -> Chunk {
+    fn detach_front(&mut self, ledger: &Ledger) -> Chunk {
         let piece = self.pop_piece().unwrap_or_else(|| Piece::Bytes(std::mem::take(&mut self.tail)));
         let range = std::mem::take(&mut self.sent)..piece.bytes().len();
         self.sent_total += range.len() as u64;
         let source = match piece {
-            Piece::Bytes(bytes) => Source::Owned(bytes),
+            Piece::Bytes(bytes) => Source::Owned(Buffer::new(ledger, bytes)),
             Piece::Blob(blob) => Source::Blob(blob),
             Piece::Long(_) => unreachable!("a long reply has no bytes to detach"),
         };
@@ -130,12 +148,26 @@ mod tests {
             }
             let (sendable, mut to) = (out.len().min(rng.below(20_000) as usize), Detached::default());
             let (before, count) = (taken.len(), out.detach(sendable, rng.below(20_000) as usize, &mut to));
-            to.chunks.iter_mut().for_each(|chunk| taken.extend_from_slice(chunk.take(&to.copied).bytes(&[])));
+            to.chunks
+                .iter_mut()
+                .for_each(|chunk| taken.extend_from_slice(chunk.take(&to.copied, &to.ledger).bytes(&[])));
             assert!(count <= sendable && taken.len() == before + count);
             assert_eq!(out.position(), appended.len() as u64);
             assert_eq!(out.owned, out.pieces.iter().map(Piece::owned_bytes).sum::<usize>());
         }
         assert!(taken.len() > appended.len() / 2);
         assert!([taken, out.to_vec()].concat() == appended);
+    }
+
+    #[test]
+    fn a_buffer_is_charged_in_full_until_it_is_dropped() {
+        let (mut out, mut to) = (Output::default(), Detached::default());
+        out.push_buffer(vec![1; 1 << 20]);
+        out.detach(usize::MAX, 1, &mut to);
+        to.chunks[0].advance(1_000_000);
+        let rest = to.chunks[0].take(&to.copied, &to.ledger);
+        assert_eq!(to.ledger.bytes(Account::ClientOutput), 1 << 20);
+        drop(rest);
+        assert_eq!(to.ledger.bytes(Account::ClientOutput), 0);
     }
 }

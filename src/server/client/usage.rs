@@ -57,21 +57,23 @@ impl Client {
         self.sendable() + self.out.unwritten_bytes_min().min(UNWRITTEN_MAX) as usize
     }
 
-    /// `usage`, with the output measured again.
-    #[inline]
+    /// `usage`, with the output measured again. Buffers that an I/O thread holds carry their own charge.
+    #[inline(always)]
     pub(super) fn measure_output(&mut self, usage: ClientUsage) -> ClientUsage {
-        let bytes = self.out.owned_bytes() + self.detached_bytes();
+        let bytes = self.out.owned_bytes();
         if self.flags.has(ClientFlags::PEER) {
             return ClientUsage { replies: 0, pushes: 0, peer: bytes, unread: 0, ..usage };
         }
-        self.unread_pushes = self.unread_pushes.min(self.out.len());
-        // The output does not record which of its bytes are pushes, so its memory is divided in proportion.
-        let pushes = match self.unread_pushes {
-            0 => 0,
-            unread => (bytes as u128 * unread as u128 / self.out.len() as u128) as usize,
-        };
+        let pushes = if self.unread_pushes == 0 { 0 } else { self.share_of_pushes(bytes) };
         let unread = self.unread_bytes().saturating_sub(self.unread_pushes);
         ClientUsage { replies: bytes - pushes, pushes, peer: 0, unread, ..usage }
+    }
+
+    /// The output does not record which of its bytes are pushes, so its memory is divided in proportion.
+    #[inline(never)]
+    fn share_of_pushes(&mut self, bytes: usize) -> usize {
+        self.unread_pushes = self.unread_pushes.min(self.out.len());
+        (bytes as u128 * self.unread_pushes as u128 / self.out.len().max(1) as u128) as usize
     }
 
     /// All figures, measured again.

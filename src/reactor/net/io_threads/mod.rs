@@ -18,11 +18,13 @@ use std::time::{Duration, Instant};
 use mio::{Poll, Waker};
 
 use super::MainLoop;
+use crate::base::account::Ledger;
 use crate::base::hash::KeyHasher;
 use crate::base::log;
 use crate::reactor::logging::emergency;
 use crate::reactor::threads;
-use crate::resp::output::Chunk;
+use crate::resp::output::{Chunk, Detached};
+use crate::storage::alloc;
 use messages::{Address, INBOUND_BATCHES, Inbound, Message, OUTBOUND_BATCHES, Order, Outbound};
 use remote::Remote;
 use worker::Worker;
@@ -74,7 +76,7 @@ impl IoThreads {
 }
 
 impl Thread {
-    fn start(number: usize, main: Arc<Waker>, hasher: KeyHasher) -> io::Result<Thread> {
+    fn start(number: usize, main: Arc<Waker>, hasher: KeyHasher, ledger: &Ledger) -> io::Result<Thread> {
         let poll = Poll::new()?;
         let waker = Waker::new(poll.registry(), worker::WAKE)?;
         let ((to_thread, from_main), (to_main, from_thread)) = (sync_channel(QUEUE_MAX), sync_channel(QUEUE_MAX));
@@ -86,8 +88,12 @@ impl Thread {
             }
             std::process::abort();
         })?;
-        let spare = (0..OUTBOUND_BATCHES).map(|_| Box::default()).collect();
-        Ok(Thread { to_thread, from_thread, waker, next: Box::default(), spare, needs_wake: false })
+        let outbound = || {
+            let output = Detached { ledger: ledger.clone(), ..Detached::default() };
+            Box::new(Outbound { output, ..Outbound::default() })
+        };
+        let spare = (0..OUTBOUND_BATCHES).map(|_| outbound()).collect();
+        Ok(Thread { to_thread, from_thread, waker, next: outbound(), spare, needs_wake: false })
     }
 
     fn send(&mut self, message: Message) {
@@ -114,7 +120,9 @@ impl Thread {
 impl Outbound {
     /// Like the pool of reply buffers, the buffers of a batch are working memory.
     fn count_as_pooled(&mut self, pooled_bytes: &mut usize) {
-        let bytes = self.output.copied.capacity() + self.output.chunks.capacity() * size_of::<Chunk>();
+        let lists =
+            self.output.chunks.capacity() * size_of::<Chunk>() + self.orders.capacity() * size_of::<(Address, Order)>();
+        let bytes = alloc::good_size(self.output.copied.capacity()) + lists;
         *pooled_bytes = *pooled_bytes + bytes - std::mem::replace(&mut self.pooled_bytes, bytes);
     }
 }
@@ -125,7 +133,12 @@ impl MainLoop {
         let server = &mut self.node.server;
         let count = server.config.io_threads.count(std::thread::available_parallelism().map_or(1, usize::from));
         for number in 1..count {
-            self.io.threads.push(Thread::start(number, waker.clone(), server.keyspace.key_hasher())?);
+            self.io.threads.push(Thread::start(
+                number,
+                waker.clone(),
+                server.keyspace.key_hasher(),
+                server.keyspace.ledger(),
+            )?);
             server.stats.io_threads.push(Default::default());
             server.pooled_bytes += worker::BUFFER_BYTES;
         }

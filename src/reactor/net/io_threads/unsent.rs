@@ -2,13 +2,14 @@
 //! thread does not know yet.
 
 use std::io::{ErrorKind, IoSlice};
+use std::ops::Range;
 
 use smallvec::SmallVec;
 
 use crate::reactor::net::clients::REMAINDER_MAX;
 use crate::reactor::net::connection::Socket;
 use crate::reactor::net::{SLICES, WRITTEN_PER_TURN};
-use crate::resp::output::Chunk;
+use crate::resp::output::{Chunk, Detached};
 use crate::server::client::UNREPORTED_BYTES_MAX;
 
 #[derive(Default)]
@@ -31,9 +32,16 @@ pub(super) enum Written {
 
 impl Unsent {
     /// Writes chunks of a batch and queues the rest. None if they have to wait for earlier output.
-    pub(super) fn write_new(&mut self, socket: &mut Socket, chunks: &mut [Chunk], copied: &[u8]) -> Option<Written> {
+    pub(super) fn write_new(
+        &mut self,
+        socket: &mut Socket,
+        output: &mut Detached,
+        range: Range<u32>,
+    ) -> Option<Written> {
+        let Detached { copied, chunks, ledger } = output;
+        let chunks = &mut chunks[range.start as usize..range.end as usize];
         let written = self.queue.is_empty().then(|| write(socket, chunks, copied, &mut self.unreported_bytes));
-        self.queue.extend(chunks.iter_mut().filter(|chunk| !chunk.is_empty()).map(|chunk| chunk.take(copied)));
+        self.queue.extend(chunks.iter_mut().filter(|chunk| !chunk.is_empty()).map(|chunk| chunk.take(copied, ledger)));
         written
     }
 

@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind};
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender};
 use std::time::{Duration, Instant};
@@ -15,7 +16,7 @@ use crate::base::hash::KeyHasher;
 use crate::node::{READ_BYTES_MAX, ReadBatch};
 use crate::reactor::net::connection::{Connection, ReadEnd};
 use crate::reactor::net::{HANDSHAKES_PER_TURN, WRITES_AT_END};
-use crate::resp::output::Chunk;
+use crate::resp::output::Detached;
 use crate::storage::{Incoming, alloc};
 
 pub(super) const WAKE: Token = Token(usize::MAX);
@@ -177,9 +178,7 @@ impl Worker {
         let Outbound { orders, output, .. } = &mut *outbound;
         for (address, order) in orders.drain(..) {
             match order {
-                Order::Write(chunks) => {
-                    self.write(address, &mut output.chunks[chunks.start as usize..chunks.end as usize], &output.copied);
-                }
+                Order::Write(chunks) => self.write(address, output, chunks),
                 Order::Flush => {
                     find(&mut self.sockets, address).into_iter().for_each(|owned| owned.unsent.request_report());
                     self.note_written(address);
@@ -250,9 +249,9 @@ impl Worker {
         }
     }
 
-    fn write(&mut self, address: Address, chunks: &mut [Chunk], copied: &[u8]) {
+    fn write(&mut self, address: Address, output: &mut Detached, chunks: Range<u32>) {
         let Some(owned) = find(&mut self.sockets, address) else { return };
-        if let Some(written) = owned.unsent.write_new(&mut owned.connection.socket, chunks, copied) {
+        if let Some(written) = owned.unsent.write_new(&mut owned.connection.socket, output, chunks) {
             self.after_write(address, written);
         }
     }
