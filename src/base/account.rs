@@ -120,7 +120,7 @@ impl Charge {
 
     pub fn set(&mut self, bytes: usize) {
         let old = std::mem::replace(self.bytes.get_mut(), bytes);
-        // One operation, so that another thread never sees the account without this charge.
+        // The ledger changes in one operation, so that another thread never sees the account without this charge.
         self.ledger.0[self.account as usize].fetch_add(bytes.wrapping_sub(old), Relaxed);
     }
 }

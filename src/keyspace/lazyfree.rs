@@ -20,10 +20,15 @@ pub const LAZYFREE_EFFORT_MIN: usize = 64;
 pub const LAZYFREE_EFFORT_MAX: usize = 1024;
 
 /// One thing to free.
-pub struct Waste {
-    value: Box<dyn Send>,
-    /// The number of keys as which it counts.
-    keys: u64,
+pub enum Waste {
+    /// A removed entry.
+    Entry(OwnedEntry),
+    /// A replaced value.
+    Object(Box<Object>),
+    /// A whole database, and its number of keys.
+    Db(Box<dyn Send>, u64),
+    /// Any value, with the charge for its memory, and the number of keys as which it counts.
+    Other(Box<dyn Send>, u64),
 }
 
 /// Collects copies of entries that outlive their command, when they are dropped.
@@ -152,7 +157,7 @@ impl Garbage {
     /// As `push_sized`, for a value that is small or carries its own charge.
     pub fn push_other(&mut self, other: impl Send + 'static, count: u64) {
         self.thrown += count;
-        self.waiting.push(Waste { value: Box::new(other), keys: count });
+        self.waiting.push(Waste::Other(Box::new(other), count));
     }
 
     /// The bin for copies of entries.
@@ -176,7 +181,11 @@ impl Garbage {
 impl Waste {
     /// Drops the value and counts its keys. Called on the lazy-free thread.
     pub fn free(self, done: &AtomicU64) {
-        drop(self.value);
-        done.fetch_add(self.keys, Ordering::Relaxed);
+        let keys = match self {
+            Waste::Entry(_) | Waste::Object(_) => 1,
+            Waste::Db(_, keys) | Waste::Other(_, keys) => keys,
+        };
+        drop(self);
+        done.fetch_add(keys, Ordering::Relaxed);
     }
 }

@@ -48,13 +48,13 @@ struct HeldKey {
     opened_at: Option<i64>,
 }
 
-/// One holder's part in one value.
+/// A snapshot, reply or query that shares a value, and what it has been charged for that value.
 struct Holder {
     hold: Weak<Charge>,
     /// The size of the value that it shares, and the part that it has been charged.
     bytes: usize,
     charged: usize,
-    /// What commands have allocated for the value since. The part by which the value has not grown is retained.
+    /// The bytes that commands have allocated for the value since the hold began. Those beyond its growth are retained.
     allocated: i64,
     /// `allocated` when the growth was last estimated, and that growth.
     estimate: (i64, i64),

@@ -76,7 +76,7 @@ impl DbState {
             });
         }
         let entries = (bytes / keys.max(1)).saturating_mul(self.table.len());
-        // One huge value in the sample would be taken for typical.
+        // The estimate is far too high if the sample has one huge value, so the allocator's total bounds it.
         entries.min(crate::storage::alloc::used_memory()) + self.table.capacity().1 + self.index_bytes()
     }
 
@@ -109,7 +109,8 @@ impl DbState {
     /// Are there any keys or fields that expire?
     #[inline]
     pub(super) fn has_expiries(&self) -> bool {
-        !(self.indexes.keys.is_empty() && self.indexes.fields.is_empty())
+        // Most databases are empty, which takes one test.
+        self.table.len() != 0 && !(self.indexes.keys.is_empty() && self.indexes.fields.is_empty())
     }
 
     /// The earliest time at which a key or a field expires.

@@ -317,7 +317,7 @@ impl Node {
         self.server.keyspace.now = now.unix();
         self.server.clock_us = now.mono.0;
         self.server.eviction.spent_us = 0;
-        self.server.eviction.safe_below = 0;
+        self.server.eviction.safe_below = self.server.memory.data_limit;
         self.server.stats.eventloop_cycles += 1;
         self.commands_before_turn = self.server.stats.total_commands_processed;
     }

@@ -51,7 +51,12 @@ pub enum Encoded {
 
 impl SlotStream {
     /// A stream, and the job that writes it. `key_delay_us`: how long it sleeps at each key, for tests.
-    pub fn new(ledger: &Ledger, key_delay_us: u64, wake: Wake, sleep: Sleep) -> (SlotStream, Box<dyn Job>) {
+    pub fn new(key_delay_us: u64, wake: Wake, sleep: Sleep) -> (SlotStream, Box<dyn Job>) {
+        SlotStream::with_ledger(&Ledger::default(), key_delay_us, wake, sleep)
+    }
+
+    /// As `new`, with the buffers charged to `ledger`.
+    pub fn with_ledger(ledger: &Ledger, key_delay_us: u64, wake: Wake, sleep: Sleep) -> (SlotStream, Box<dyn Job>) {
         let ((orders, received), (sender, made)) = (channel(), channel());
         let sink =
             CommandSink::new(Box::new(ToNode { sender: sender.clone(), ledger: ledger.clone() }), None, Vec::new());
@@ -194,7 +199,7 @@ mod tests {
     fn keys_and_commands_keep_their_order() {
         let mut keyspace = Keyspace::new(2, 3, KeyOrder::BySlot);
         keyspace.db(DbIndex(1)).set_value(b"{tag}", Type::String, NewValue::Int(5), KeepTtl::At(77));
-        let (mut stream, mut job) = SlotStream::new(keyspace.ledger(), 0, Arc::new(|| {}), Arc::new(|_| {}));
+        let (mut stream, mut job) = SlotStream::with_ledger(keyspace.ledger(), 0, Arc::new(|| {}), Arc::new(|_| {}));
         for _ in 0..2 {
             keyspace.begin_slot_walk(Slot::of_key(b"{tag}"));
             let pieces = std::iter::repeat_with(|| keyspace.slot_walk_step().1).take(2);

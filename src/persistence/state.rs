@@ -48,6 +48,8 @@ pub struct Running {
     pub all_taken: bool,
     /// The peak of the snapshot's working memory.
     pub copied_peak: usize,
+    /// Has no effect: `service::memory` watches the progress of the writer.
+    pub last_sign: (usize, u64),
 }
 
 /// What is being loaded.
@@ -132,6 +134,8 @@ pub struct Persistence {
     pub rdb_scheduled: bool,
     /// Has a save begun that waits for an abandoned cut to be walked to its end?
     pub rdb_waits: bool,
+    /// Has no effect: `working-memory` bounds a snapshot.
+    pub copies_max: usize,
     /// Is a command at work whose changes are in the data, but not in the log yet?
     pub is_ahead: bool,
     /// When a save that was aborted for lack of memory may begin again.
@@ -176,6 +180,7 @@ impl Persistence {
             running: None,
             rdb_scheduled: false,
             rdb_waits: false,
+            copies_max: 0,
             is_ahead: false,
             saves_resume_at: MonoTime(0),
             dirty_saved: 0,
@@ -206,6 +211,12 @@ impl Persistence {
     /// Is a save going on in the background, or about to as soon as the last cut is out of the way?
     pub fn is_saving(&self) -> bool {
         self.rdb_waits || self.is_running(Purpose::Rdb)
+    }
+
+    /// Does a running snapshot prevent a save? A save waits for an automatic AOF rewrite, which nobody can foresee.
+    pub(crate) fn refuses_saves(&self) -> bool {
+        let is_automatic = self.aof.rewrite.as_ref().is_some_and(|rewrite| rewrite.is_automatic);
+        self.running.is_some() && !(self.is_running(Purpose::AofRewrite) && is_automatic)
     }
 
     /// The save point that is reached after `dirty` changes in all: its changes and seconds.

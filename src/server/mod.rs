@@ -138,8 +138,11 @@ pub enum HandOver {
 pub struct Eviction {
     /// Microseconds spent on eviction in this turn.
     pub spent_us: u64,
-    /// While the allocator's total is at most this, the data are within their limit. Reset in every turn.
+    /// While the allocator's total is at most this, the data are within their limit. Every turn resets it to
+    /// that limit, because working memory may have been freed.
     pub safe_below: usize,
+    /// Has no effect: messages about evicted keys are working memory.
+    pub told_bytes: usize,
     /// Bytes in use if eviction last stopped above `maxmemory` although more keys could be evicted; 0 otherwise.
     pub left_over: usize,
     /// Since when memory has been above `maxmemory` for that reason.

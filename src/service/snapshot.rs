@@ -55,7 +55,7 @@ pub(super) enum Waiting {
 }
 
 fn begin(server: &mut Server, how: Waiting) -> Result<(), SaveRefusal> {
-    if server.persistence.running.is_some() || server.persistence.rdb_waits {
+    if server.persistence.refuses_saves() || server.persistence.rdb_waits {
         return Err(SaveRefusal::Busy);
     }
     claim(server, Written::Rdb).map_err(SaveRefusal::Taken)?;
@@ -131,12 +131,13 @@ pub(super) fn start(
         },
     };
     let buffers = server.keyspace.ledger().charge(Account::Snapshots, 0);
-    let (snapshot, job) = Snapshot::new(sink, buffers, options, server.host.wake(), server.host.sleep());
+    let (snapshot, job) = Snapshot::with_charge(sink, buffers, options, server.host.wake(), server.host.sleep());
     if let Err(error) = server.host.spawn("snapshot", job) {
         server.keyspace.discard_cut();
         return Err(reason(&error));
     }
     server.persistence.running = Some(Running {
+        last_sign: (0, 0),
         snapshot,
         purpose,
         started: server.now.mono,

@@ -945,6 +945,27 @@ fn files_are_rewritten_when_they_have_grown() {
 }
 
 #[test]
+fn a_save_waits_for_an_automatic_rewrite() {
+    let mut node = start(&[YES, ("auto-aof-rewrite-min-size", "1000")]);
+    let has = |node: &mut TestNode, fields: &[&str]| {
+        let text = node.ask("INFO persistence");
+        assert!(fields.iter().all(|field| text.contains(field)), "{text}");
+    };
+    (0..60).for_each(|_| assert_eq!(node.ask("SET k aaaaaaaaaaaaaaaaaaaa"), "OK"));
+    node.host.holds_jobs.set(true);
+    node.advance_ms(1000);
+    assert_eq!(node.ask("BGSAVE"), "Background saving started");
+    has(&mut node, &["aof_rewrite_in_progress:1", "rdb_bgsave_in_progress:1", "rdb_saves:0"]);
+    node.host.holds_jobs.set(false);
+    (0..3).for_each(|_| node.advance_ms(100));
+    has(&mut node, &["aof_rewrites:1", "aof_last_bgrewrite_status:ok", "rdb_bgsave_in_progress:0", "rdb_saves:1"]);
+
+    node.host.holds_jobs.set(true);
+    node.ask("BGREWRITEAOF");
+    assert!(node.ask("BGSAVE").contains("Another child process is active"));
+}
+
+#[test]
 fn the_files_may_lie_on_another_disk_than_the_data() {
     let mut node = start(&[DEBUG]);
     node.host.disk.mount(Path::new("appendonlydir"));

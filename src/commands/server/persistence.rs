@@ -60,16 +60,16 @@ fn bgsave(cx: &mut ServerContext<'_>) -> CommandResult {
     if persistence.is_saving() {
         return Err(CommandError::err(IN_PROGRESS));
     }
-    if persistence.running.is_some() {
-        if !schedule {
-            return Err(CommandError::err(
-                "Another child process is active (AOF?): can't BGSAVE right now. Use BGSAVE SCHEDULE in order to schedule a \
-                 BGSAVE whenever possible.",
-            ));
-        }
+    if schedule && persistence.running.is_some() {
         persistence.rdb_scheduled = true;
         cx.reply.simple("Background saving scheduled");
         return Ok(Outcome::Done);
+    }
+    if persistence.refuses_saves() {
+        return Err(CommandError::err(
+            "Another child process is active (AOF?): can't BGSAVE right now. Use BGSAVE SCHEDULE in order to schedule a \
+             BGSAVE whenever possible.",
+        ));
     }
     match snapshot::begin_rdb(cx.server) {
         Ok(()) => {

@@ -61,6 +61,8 @@ pub struct Rewrite {
     pub temp_base: std::path::PathBuf,
     /// The checksum of the new base.
     pub(crate) checksum: SharedChecksum,
+    /// Did the growth of the files start it, and not a command?
+    pub(crate) is_automatic: bool,
 }
 
 /// A rewrite whose files are there, while the manifest is put in place.

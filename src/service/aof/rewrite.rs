@@ -116,8 +116,16 @@ fn try_begin(server: &mut Server) -> Result<(), String> {
     let dirty = server.keyspace.dirty;
     let started = server.now.mono;
     let epoch = server.persistence.aof.epoch - 1;
-    server.persistence.aof.rewrite =
-        Some(Rewrite { base_is_rdb, incremental_is_temp, epoch, offset, started, temp_base, checksum });
+    server.persistence.aof.rewrite = Some(Rewrite {
+        base_is_rdb,
+        incremental_is_temp,
+        epoch,
+        offset,
+        started,
+        temp_base,
+        checksum,
+        is_automatic: false,
+    });
     if let Err(why) = snapshot::start(server, sink, Purpose::AofRewrite, Waiting::No, &size, dirty) {
         server.persistence.aof.rewrite = None;
         drop_temp_incremental(server, incremental_is_temp);
@@ -410,6 +418,7 @@ pub(crate) fn cron(server: &mut Server) {
             log::notice(&format!("Starting automatic rewriting of AOF on {growth}% growth"));
             // If the rewrite does not begin, the log tells why.
             let _ = begin(server);
+            server.persistence.aof.rewrite.iter_mut().for_each(|rewrite| rewrite.is_automatic = true);
         }
     }
 }

@@ -40,6 +40,7 @@ pub(crate) fn cron(server: &mut Server) {
         while retention.sweep() && server.host.mono_us() < end_us {}
     }
     server.memory.bus_bytes = server.cluster.as_ref().map_or(0, |cluster| cluster.links_memory());
+    server.keyspace.working_memory = server.memory_usage().working;
     process_limit::read_limit(server);
     process_limit::probe(server);
     backlog::regulate(server);

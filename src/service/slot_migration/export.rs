@@ -456,7 +456,8 @@ fn walk(server: &mut Server, number: u64) {
     let delay = server.config.rdb_key_save_delay.max(0) as u64;
     let Some(export) = server.slot_moves.exports.get_mut(&number) else { return };
     if export.about.state == MoveState::WaitingToSnapshot {
-        let (encoder, job) = SlotStream::new(server.keyspace.ledger(), delay, server.host.wake(), server.host.sleep());
+        let (encoder, job) =
+            SlotStream::with_ledger(server.keyspace.ledger(), delay, server.host.wake(), server.host.sleep());
         if let Err(error) = server.host.spawn("slots", job) {
             return give_up(server, number, &format!("No thread for the keys: {error}"));
         }
