@@ -917,7 +917,7 @@ fn the_buffers_of_a_stalled_replica_cause_no_eviction() {
     let write = format!("SETRANGE k 0 {}", "x".repeat(4000));
     ask(&mut conn, &write);
     let info = ask(&mut conn, "INFO memory");
-    let limit = told(&info, "used_memory") - told(&info, "mem_not_counted_for_evict") + (1 << 20);
+    let limit = told(&info, "used_memory") - told(&info, "mem_not_counted_for_evict") + 64 * 1024;
     assert_eq!(ask(&mut conn, &format!("CONFIG SET maxmemory-policy allkeys-random maxmemory {limit}")), "+OK");
     while told(&ask(&mut conn, "INFO memory"), "mem_clients_slaves") < 2 << 20 {
         (0..100).for_each(|_| assert_eq!(ask(&mut conn, &write), ":4000"));

@@ -275,7 +275,7 @@ fn near_the_process_limit_backlogs_go_first_and_then_writes_are_refused() {
 
 #[test]
 fn near_the_process_limit_unfinished_requests_do_not_empty_the_cache() {
-    for (clients, bytes, are_closed) in [(5, 6 * MB, true), (30, MB, false)] {
+    for (clients, bytes, are_closed) in [(5, 6 * MB, true), (30, MB, true), (12, MB, false)] {
         let limits = [("maxmemory", "24mb"), ("working-memory", "16mb"), ("process-memory-limit", "64mb")];
         let mut node = new_node(&[&limits[..], &[("maxmemory-policy", "allkeys-lru")]].concat());
         node.host.resident_overhead.set(Some(0));

@@ -13,6 +13,7 @@
 
 use crate::base::account::Account;
 use crate::base::log;
+use crate::server::client::messages::BACKLOG_MIN;
 use crate::server::memory::UNLIMITED;
 use crate::server::{ClientFlags, Server};
 use crate::service::replication::master;
@@ -28,7 +29,7 @@ const MARGIN_MAX: usize = 512 << 20;
 const LIMIT_READ_US: u64 = 5_000_000;
 /// The shortest interval between two purges below `high`.
 const PURGE_US: u64 = 100_000;
-/// Nothing is disconnected or aborted for less than this.
+/// The least memory for which a client is closed, or background work is aborted.
 const RELEASED_MIN: usize = 2 << 20;
 
 /// Reads the host's limit again, if that is due.
@@ -154,9 +155,11 @@ fn close_clients(server: &mut Server, mut excess: usize) -> usize {
     let clients = server.clients.iter().filter(|client| !client.is_gone() && !client.flags.has(spared));
     let backlogs = clients.map(|client| {
         let waiting = client.usage.input - if spares_unfinished { client.usage.unfinished } else { 0 };
-        (waiting + client.out.len().max(client.out.owned_bytes()), client.id)
+        (waiting + client.out.len().max(client.out.owned_bytes()) + client.detached_bytes(), client.id)
     });
-    let mut backlogs: Vec<_> = backlogs.filter(|(bytes, _)| *bytes >= RELEASED_MIN).collect();
+    // Many small unfinished requests displace as much data as one large request.
+    let bytes_min = if spares_unfinished { RELEASED_MIN } else { BACKLOG_MIN };
+    let mut backlogs: Vec<_> = backlogs.filter(|(bytes, _)| *bytes >= bytes_min).collect();
     backlogs.sort_unstable();
     while excess > 0
         && let Some((bytes, id)) = backlogs.pop()
