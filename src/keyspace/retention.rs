@@ -16,7 +16,7 @@ use crate::base::hash::HashSeed;
 use crate::storage::{Object, Shared, alloc};
 
 /// Keys of dropped holds are not removed while there are fewer keys than this.
-const PRUNED_MIN: usize = 1024;
+const PRUNED_MIN: usize = 128;
 /// Queued strings that one sweep examines, besides two for each that was added since the last.
 const SWEPT_MIN: usize = 64;
 

@@ -14,8 +14,7 @@ const MAXMEMORY: usize = 12 << 20;
 /// The least that `working-memory` can be, so that writers are delayed.
 const WORKING_MEMORY: usize = 4 << 20;
 const BATCH: usize = 40;
-/// Some small buffers have no account, and take up to 300 KB of this small cache.
-const KEPT_PERCENT: usize = 97;
+const KEPT_PERCENT: usize = 98;
 
 #[derive(Clone, Copy, Debug)]
 enum Operation {
@@ -131,8 +130,14 @@ impl Shard {
             }
             Operation::Migrate => {}
             Operation::Failover => {
-                assert!(world.run_until(30_000, is_in_sync), "{}", describe(world));
-                ask(world, replica, &["CLUSTER", "FAILOVER"]);
+                // The replica reads what it lacks from the master's spill files, at the pace of that disk.
+                let offset = |world: &mut World| world.node(replica).map(|node| node.server.replication.offset());
+                while let before = offset(world)
+                    && !world.run_until(5000, is_in_sync)
+                {
+                    assert!(offset(world) > before, "{}", describe(world));
+                }
+                assert_eq!(ask(world, replica, &["CLUSTER", "FAILOVER"]).as_deref(), Some("+OK"));
                 assert!(world.run_until(30_000, |world| is_master(world, replica) && is_whole(world)));
                 (self.master, self.replica) = (replica, master);
                 self.write_until(world, KEPT_PERCENT, |_| true);
