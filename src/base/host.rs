@@ -127,6 +127,12 @@ pub trait Host {
     /// its last save takes.
     fn set_ending(&mut self, _is_ending: bool) {}
 
+    /// Closes the TCP and TLS ports for clients. Open connections stay.
+    fn refuse_clients(&mut self) {}
+
+    /// Undoes `refuse_clients`, if it was called.
+    fn accept_clients(&mut self, _config: &dyn std::any::Any) {}
+
     /// Stops the process until somebody lets it continue, for tests.
     fn stop_process(&mut self) {}
 

@@ -75,6 +75,8 @@ fn replicaof(cx: &mut ServerContext<'_>) -> CommandResult {
         return Ok(Outcome::Done);
     }
     replica::follow(cx.server, &host, port);
+    let is_operator = !cx.client().is_sentinel();
+    cx.server.replication.master.iter_mut().for_each(|master| master.is_operators_choice = is_operator);
     cx.server.config.replicaof = crate::config::ReplicaOf { host: host.as_str().into(), port };
     log::notice(&format!("REPLICAOF {host}:{port} enabled (user request)"));
     cx.reply.ok();
@@ -220,8 +222,9 @@ fn replconf(cx: &mut ServerContext<'_>) -> CommandResult {
                 acknowledge(cx, options);
                 return Ok(Outcome::Done);
             }
-            b"sync-vote" if quorum::voting::handle_sentinel_reply(cx.server, value) => {}
+            b"sync-vote" if quorum::voting::handle_sentinel_reply(cx.server, cx.client, value) => {}
             b"sync-vote" => return Err(CommandError::err("Malformed vote")),
+            b"sync-shard" => quorum::master::check_shard(cx.server, cx.client, value)?,
             b"getack" => return Ok(Outcome::Done),
             b"cluster-master" => in_sync::check_node_id(cx.server, value)?,
             b"ack-for" if master::add_ack_link(cx.server, cx.client, value) => {}

@@ -421,6 +421,8 @@ directives! {
     section "Shutdown" {
         /// Seconds to wait for lagging replicas at shutdown.
         "shutdown-timeout" => shutdown_timeout: i32 = 10, MODIFIABLE, int(0, INT_MAX);
+        /// Milliseconds for which a master that has failed over keeps redirecting its connected clients before it exits.
+        "shutdown-linger" => shutdown_linger: i32 = 2000, MODIFIABLE, int(0, INT_MAX);
         /// SHUTDOWN options applied on SIGINT.
         "shutdown-on-sigint" => shutdown_on_sigint: ShutdownFlags = ShutdownFlags(0), MODIFIABLE;
         /// SHUTDOWN options applied on SIGTERM.

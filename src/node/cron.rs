@@ -196,7 +196,8 @@ impl Node {
         if server.debug.pause_cron {
             return;
         }
-        if let Some(request) = server.shutdown_asap.take() {
+        if let Some(request) = server.shutdown_asap.filter(|request| !shutdown::awaits_first_aof(server, *request)) {
+            server.shutdown_asap = None;
             shutdown::begin(server, request, None);
             if server.is_over {
                 return;

@@ -516,6 +516,9 @@ impl Node {
             full_sync::remove_file(&mut self.server);
             return self.server.exit(0);
         }
+        if shutdown::awaits_first_aof(&self.server, request) {
+            log::warning("Writing initial AOF; shutting down when it is complete.");
+        }
         self.server.shutdown_asap = Some(request);
     }
 

@@ -402,6 +402,22 @@ impl Host for RealHost {
         self.deputy.set_ending(is_ending);
     }
 
+    fn refuse_clients(&mut self) {
+        let mut changes = self.changes.borrow_mut();
+        changes.listeners.retain(|listener| !matches!(listener.kind(), Kind::Tcp | Kind::Tls));
+        changes.has_new_listeners = true;
+    }
+
+    fn accept_clients(&mut self, config: &dyn Any) {
+        let Some(config) = config.downcast_ref() else { return };
+        for kind in [Kind::Tcp, Kind::Tls] {
+            if self.changes.borrow().listeners.iter().all(|listener| listener.kind() != kind) {
+                // A failure is logged.
+                let _ = self.listen(kind, config);
+            }
+        }
+    }
+
     #[inline]
     fn mono_us(&self) -> u64 {
         self.clock.mono_us()

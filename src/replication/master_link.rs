@@ -14,8 +14,8 @@ use super::stream::Stream;
 const RETRY_US: u64 = 1_000_000;
 /// The same after a master has replied that it is about to be ready.
 const QUICK_RETRY_US: u64 = 50_000;
-/// The first and the longest delay after a snapshot that cannot be loaded. Every attempt costs the master a snapshot.
-const UNSUPPORTED_RETRY_US: (u64, u64) = (5_000_000, 120_000_000);
+/// The first and the longest delay after a full sync that was in vain. Every attempt costs the master a snapshot.
+const SNAPSHOT_RETRY_US: (u64, u64) = (5_000_000, 120_000_000);
 /// The largest offset that is accepted from a master or a file. It leaves headroom for signed arithmetic.
 const OFFSET_MAX: u64 = 1 << 62;
 /// Longest line of a reply.
@@ -50,6 +50,8 @@ pub struct Greeting {
     pub cluster: Option<ClusterGreeting>,
     /// The offer to take part in synchronous replication.
     pub introduction: Introduction,
+    /// Is this replica in its shard's in-sync set, and has `sync-replication`?
+    pub is_member: bool,
 }
 
 /// What a replica offers to a master that has restarted with less data. Each is a capability in the handshake.
@@ -126,6 +128,8 @@ pub enum Phase {
     Greeted { auth: bool, left: usize },
     /// `REPLCONF cluster-master` was sent.
     Identifying,
+    /// `REPLCONF sync-shard` was sent.
+    CheckingShard,
     /// CLUSTER MYID was sent, since the master does not know that option.
     AskingId,
     /// PSYNC was sent.
@@ -197,6 +201,14 @@ pub struct Master {
     pub(crate) needs_safety_copy: bool,
     /// Did it answer the last PSYNC by yielding to this replica?
     pub(crate) has_yielded: bool,
+    /// Has an operator named this master? Then it may belong to any shard.
+    pub(crate) is_operators_choice: bool,
+    /// Did it fail to confirm, on the last link, that it belongs to this replica's shard?
+    is_unconfirmed: bool,
+    /// Full syncs in a row that this replica has refused for that reason.
+    pub(crate) foreign_syncs: u32,
+    /// Full syncs in quick succession that failed commands have caused.
+    repairs: u32,
     /// Did it answer the last PSYNC with `-TRYAGAIN`, because it is taking over the in-sync set?
     is_nearly_ready: bool,
     /// Does it close this link cleanly only when this replica has all acknowledged writes (`service::replication::in_sync`)?
@@ -223,6 +235,11 @@ pub fn write_request(out: &mut Vec<u8>, argv: &[&[u8]]) {
         out.extend_from_slice(arg);
         out.extend_from_slice(b"\r\n");
     }
+}
+
+/// The delay after a full sync that was in vain, given the number of such syncs before it.
+fn snapshot_retry_us(earlier: u32) -> u64 {
+    SNAPSHOT_RETRY_US.0.saturating_mul(2u64.saturating_pow(earlier)).min(SNAPSHOT_RETRY_US.1)
 }
 
 /// Parses a replication offset.
@@ -259,6 +276,10 @@ impl Master {
             refusal: Refusal::None,
             needs_safety_copy: false,
             has_yielded: false,
+            is_operators_choice: false,
+            is_unconfirmed: false,
+            foreign_syncs: 0,
+            repairs: 0,
             is_nearly_ready: false,
             proves_sync: false,
             has_eof: false,
@@ -275,9 +296,9 @@ impl Master {
         self.phase == Phase::Connected
     }
 
-    /// Does this replica keep its data instead of syncing with a master that has lost them?
+    /// Does this replica keep its data instead of syncing with a master that lacks them?
     pub(crate) fn is_refused(&self, now: MonoTime) -> bool {
-        self.has_yielded || matches!(self.refusal, Refusal::Until(until) if now < until)
+        self.has_yielded || self.foreign_syncs > 0 || matches!(self.refusal, Refusal::Until(until) if now < until)
     }
 
     /// Is a second connection offered for the next full sync? A master that twice did not serve two may serve one.
@@ -301,7 +322,8 @@ impl Master {
         match self.phase {
             Phase::Connect => "connect",
             Phase::Connecting => "connecting",
-            Phase::Ping | Phase::Greeted { .. } | Phase::Identifying | Phase::AskingId | Phase::Psync => "handshake",
+            Phase::Ping | Phase::Greeted { .. } | Phase::Psync => "handshake",
+            Phase::Identifying | Phase::CheckingShard | Phase::AskingId => "handshake",
             Phase::Connected => "connected",
             _ => "sync",
         }
@@ -351,7 +373,12 @@ impl Master {
         // A link that was up is reconnected at once, unless the master keeps closing it, as when an ACL rule refuses its ACKs.
         let is_brief = self.is_up() && now.since(self.attempt_at) < BRIEF_LINK_US;
         self.brief_links = if is_brief { self.brief_links.saturating_add(1) } else { 0 };
-        let retry_us = if std::mem::take(&mut self.is_nearly_ready) { QUICK_RETRY_US } else { RETRY_US };
+        let retry_us = match std::mem::take(&mut self.is_nearly_ready) {
+            true => QUICK_RETRY_US,
+            // A refused full sync has cost the other server a snapshot.
+            false if self.phase == Phase::Psync && self.foreign_syncs > 1 => snapshot_retry_us(self.foreign_syncs - 2),
+            false => RETRY_US,
+        };
         self.retry_at = if self.is_up() && self.brief_links <= BRIEF_LINKS_MAX { now } else { now.plus_us(retry_us) };
         if self.is_up() {
             // What the master did since is unknown, even if nobody noticed that the link was silent.
@@ -370,11 +397,19 @@ impl Master {
 
     /// Delays the next attempt after a snapshot that this server cannot load. Returns the delay in seconds.
     pub(crate) fn back_off(&mut self, now: MonoTime) -> u64 {
-        let (first, longest) = UNSUPPORTED_RETRY_US;
-        let delay = first.saturating_mul(2u64.saturating_pow(self.unsupported_snapshots)).min(longest);
+        let delay = snapshot_retry_us(self.unsupported_snapshots);
         self.unsupported_snapshots = self.unsupported_snapshots.saturating_add(1);
         self.retry_at = now.plus_us(delay);
         delay / 1_000_000
+    }
+
+    /// Schedules the full sync after a failed command: at once, unless the last one has helped only briefly.
+    pub(crate) fn schedule_repair(&mut self, now: MonoTime) {
+        if self.up_since.is_some_and(|since| now.since(since) > SNAPSHOT_RETRY_US.1) {
+            self.repairs = 0;
+        }
+        self.retry_at = now.plus_us(self.repairs.checked_sub(1).map_or(0, snapshot_retry_us));
+        self.repairs = self.repairs.saturating_add(1);
     }
 
     /// Has nothing come for longer than `timeout_us`?
@@ -510,7 +545,14 @@ impl Master {
                 (*left == 0).then(|| self.identify(greeting))
             }
             Phase::Identifying | Phase::AskingId => self.handle_identity(line, greeting),
+            Phase::CheckingShard => {
+                self.is_unconfirmed = error.is_some();
+                Some(self.ask(greeting))
+            }
             Phase::Psync => {
+                if self.refuses_full_sync(line, greeting) {
+                    return Some(Step::GiveUp);
+                }
                 let step = self.handle_answer(line, greeting);
                 if !greeting.is_failover || step != Some(Step::GiveUp) {
                     return step;
@@ -540,10 +582,20 @@ impl Master {
         }
     }
 
-    /// In a cluster, checks that the master's address still belongs to the master.
+    /// Checks that the master's address still belongs to the master, or outside a cluster to the shard of the in-sync set.
     fn identify(&mut self, greeting: &Greeting) -> Step {
-        let Some(cluster) = greeting.cluster.as_ref().filter(|_| self.early.way.is_none()) else {
+        if self.early.way.is_some() {
             return self.ask(greeting);
+        }
+        let Some(cluster) = &greeting.cluster else {
+            self.is_unconfirmed = false;
+            if greeting.introduction.shard.is_empty() || greeting.is_failover || self.is_operators_choice {
+                return self.ask(greeting);
+            }
+            self.phase = Phase::CheckingShard;
+            let mut out = Vec::new();
+            write_request(&mut out, &[b"REPLCONF", b"sync-shard", greeting.introduction.shard.as_bytes()]);
+            return Step::Send(out);
         };
         self.phase = Phase::Identifying;
         let ClusterGreeting { master_id, node_id, stream_token } = cluster;
@@ -579,6 +631,23 @@ impl Master {
             return Some(Step::GiveUp);
         }
         Some(self.ask(greeting))
+    }
+
+    /// Would this reply to PSYNC replace a member's data by those of a server that may belong to another shard? An older
+    /// master of the same shard cannot confirm it either, but soon drops this replica from the set.
+    fn refuses_full_sync(&mut self, line: &str, greeting: &Greeting) -> bool {
+        let is_full_sync = line.starts_with('+') && !line.starts_with("+CONTINUE");
+        if !(is_full_sync && self.is_unconfirmed && greeting.is_member) {
+            self.foreign_syncs *= u32::from(self.is_unconfirmed && line.starts_with('-'));
+            return false;
+        }
+        let (host, port) = (&self.host, self.port);
+        log::warning(&format!(
+            "Refusing a full sync: this replica is in an in-sync set, and {host}:{port} does not confirm that it belongs to \
+             the same shard. REPLICAOF {host} {port} discards this replica's data and syncs anyway"
+        ));
+        self.foreign_syncs = self.foreign_syncs.saturating_add(1);
+        true
     }
 
     fn ask(&mut self, greeting: &Greeting) -> Step {

@@ -181,10 +181,15 @@ impl Replication {
         if self.is_incomplete { 0 } else { self.offset() }
     }
 
+    /// May a file name the history of its data? After a failed command, a restart must not lead to a partial resync.
+    pub(crate) fn is_resumable(&self) -> bool {
+        self.is_active && self.has_history && !self.has_failed_command
+    }
+
     /// The history and the offset of the data that are here, if other servers could go on from them, and the database that the stream
     /// has selected.
     pub fn position(&self) -> Option<(&str, u64, u16)> {
-        let is_known = self.is_active && self.has_history && !self.is_incomplete && !self.is_applying;
+        let is_known = self.is_resumable() && !self.is_incomplete && !self.is_applying;
         let db = self.master.as_ref().map_or(0, |master| master.db);
         is_known.then(|| (self.replid.as_str(), self.log.end(), db))
     }

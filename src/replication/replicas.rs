@@ -119,6 +119,8 @@ pub struct Replica {
     pub(crate) introduction: Option<Introduction>,
     /// The record of the in-sync set that its acknowledgement link has carried.
     pub(crate) told_record: Option<Version>,
+    /// The copy of the data that its last synchronous acknowledgement has named.
+    pub(crate) acknowledged_copy: Option<super::quorum::record::CopyId>,
 }
 
 impl Replica {
@@ -154,6 +156,7 @@ impl Replica {
             keeps_up: false,
             introduction: None,
             told_record: None,
+            acknowledged_copy: None,
         }
     }
 

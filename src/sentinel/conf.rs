@@ -6,7 +6,7 @@ use super::master::Master;
 use super::settings::parse_yes_or_no;
 use super::{Address, DOWN_AFTER_MS, FAILOVER_TIMEOUT_MS, MonitorRefusal, Period, Sentinel, Settings};
 use crate::base::number::parse_leading_integer;
-use crate::base::time::Now;
+use crate::base::time::{MonoTime, Now};
 use crate::config::words::quote_if_needed;
 
 const PARALLEL_SYNCS: usize = 1;
@@ -221,6 +221,7 @@ impl Sentinel {
             last_hello: None,
             failover: None,
             last_failover: None,
+            stands_at: MonoTime(0),
             in_sync_shard: None,
             excluded_at: None,
         };

@@ -7,12 +7,14 @@ use std::collections::BTreeMap;
 use super::candidates::RECENT_START_SECONDS;
 use super::info::{Role, ServerInfo};
 use super::instance::{InstanceKey, KILL_NORMAL, KILL_PUBSUB, REWRITE};
-use super::master::Replica;
+use super::master::{Master, Replica, Witness};
 use super::{Address, Crash, EPOCH_MAX, Output, Period, Sentinel};
 use crate::base::time::MonoTime;
 
 /// Microseconds by which a failover is put off at random at most, so that two sentinels rarely want to lead at once.
 const DESYNC_US: u64 = 1_000_000;
+/// A sentinel stands for election after a random part of this time, because all may learn of a failure at the same moment.
+pub(super) const CANDIDACY_DELAY_US: u64 = 200_000;
 /// Replicas of one master that are watched. A server that names more has gone mad.
 const REPLICAS_MAX: usize = 1000;
 /// The candidates' last word is waited for so long at most.
@@ -105,7 +107,7 @@ impl Sentinel {
         let now = self.now.mono;
         let Some(master) = self.masters.get(name) else { return };
         let pause_us = master.failover_timeout_us().saturating_mul(2);
-        let is_free = master.last_failover.is_none_or(|last| now.since(last) > pause_us);
+        let is_free = master.last_failover.is_none_or(|last| now.since(last) > pause_us) && now >= master.stands_at;
         // An attempt without a member of the in-sync set would fail, and delay the next one by twice the failover timeout.
         let has_candidate = || self.in_sync_shard(master).is_none() || self.best_replica(name, Reason::Down).is_some();
         if master.failover.is_none() && master.odown.is_some() && is_free && has_candidate() {
@@ -204,8 +206,7 @@ impl Sentinel {
     /// Whom enough sentinels have voted for in this epoch, this one's vote included.
     fn elected(&mut self, name: &str, epoch: u64) -> Option<String> {
         let master = self.masters.get(name)?;
-        let voters = master.sentinels.len() + 1;
-        let needed = master.quorum.max(voters / 2 + 1);
+        let needed = master.votes_needed();
         let mut votes: BTreeMap<String, usize> = BTreeMap::new();
         for (leader, of) in master.sentinels.values().filter_map(|witness| witness.vote.as_ref()) {
             if *of == epoch {
@@ -239,9 +240,29 @@ impl Sentinel {
             self.crash_if_told(Crash::AfterElection);
             self.go_to(name, Step::SelectSlave);
             self.tell(name, "+failover-state-select-slave", &text);
+        } else if self.is_split(name, failover.epoch) {
+            self.abort(name, "-failover-abort-not-elected", &text);
+            let retry_at = now.plus_us(CANDIDACY_DELAY_US + self.rng.below(DESYNC_US));
+            if let Some(master) = self.masters.get_mut(name) {
+                (master.last_failover, master.stands_at) = (None, retry_at);
+            }
         } else if now.since(failover.since) > timeout_us {
             self.abort(name, "-failover-abort-not-elected", &text);
         }
+    }
+
+    /// Have enough sentinels voted in this epoch to elect a leader, but so differently that the reachable rest cannot?
+    fn is_split(&self, name: &str, epoch: u64) -> bool {
+        let Some(master) = self.masters.get(name) else { return false };
+        let votes = master.sentinels.values().filter_map(|witness| witness.vote.as_ref()).chain(&master.vote);
+        let leaders: Vec<&String> = votes.filter(|(_, of)| *of == epoch).map(|(leader, _)| leader).collect();
+        let may_vote =
+            |witness: &&Witness| witness.sdown.is_none() && witness.vote.as_ref().is_none_or(|(_, of)| *of != epoch);
+        let undecided = master.sentinels.values().filter(may_vote).count();
+        let can_win = |leader: &&String| {
+            leaders.iter().filter(|other| *other == leader).count() + undecided >= master.votes_needed()
+        };
+        leaders.len() >= master.votes_needed() && !leaders.iter().any(can_win)
     }
 
     /// Crashes here if an operator has asked for it.
@@ -350,11 +371,16 @@ impl Sentinel {
         let now = self.now.mono;
         let reconf_us = self.period_us(Period::SlaveReconf);
         let Some((_, promoted, _)) = self.promoted(name) else { return };
+        let instances = self.masters.get(name).into_iter().flat_map(Master::instances);
+        let foreign: Vec<InstanceKey> = instances.filter(|key| self.is_foreign_server(name, *key)).collect();
         let Some(master) = self.masters.get_mut(name) else { return };
         let Some(failover) = &master.failover else { return };
         let is_late = now.since(failover.since) > master.failover_timeout_us();
         let mut late = Vec::new();
         for (address, replica) in &mut master.replicas {
+            if foreign.contains(&replica.instance) {
+                replica.reconf = Reconf::Done;
+            }
             if replica.reconf == Reconf::Sent && now.since(replica.reconf_at) > reconf_us {
                 replica.reconf = Reconf::Done;
                 late.push(address.clone());
@@ -458,7 +484,7 @@ impl Sentinel {
     /// Notes a replica that was not known. False if it was.
     pub(super) fn add_replica(&mut self, name: &str, address: &Address) -> bool {
         let names = &self.names;
-        let is_known = |master: &super::master::Master| {
+        let is_known = |master: &Master| {
             master.replicas.len() >= REPLICAS_MAX
                 || std::iter::once(&master.address)
                     .chain(master.replicas.keys())
@@ -529,7 +555,7 @@ impl Sentinel {
         }
         self.has_news = true;
         match address {
-            None if role == Role::Master => {
+            None if role == Role::Master && !self.is_foreign_server(&name, key) => {
                 for address in info.replicas.iter().filter(|address| self.names.takes(address)).collect::<Vec<_>>() {
                     self.needs_save |= self.add_replica(&name, address);
                 }
@@ -565,7 +591,12 @@ impl Sentinel {
         let role_us = now.since(instance.role_since);
         // A server that rejects SLAVEOF answers with the same INFO at once.
         let is_too_soon = now.since(replica.reconf_at) < self.period_us(Period::Ping);
-        if self.tilt_since.is_some() || is_down || is_too_soon || !self.is_sane(name) {
+        if self.tilt_since.is_some()
+            || is_down
+            || is_too_soon
+            || !self.is_sane(name)
+            || self.is_foreign_server(name, key)
+        {
             return;
         }
         let (target, text) = (self.names.told(&master.address), master.replica_text(address, &self.names));
@@ -611,7 +642,7 @@ impl Sentinel {
             }
         }
         self.send_hellos(name);
-        if has_master_lost_data {
+        if has_master_lost_data && !self.is_foreign_server(name, old.0) {
             // The old master is running, and every further write that it accepts is lost.
             self.send_slaveof(old.0, Some(&self.names.told(address)));
         }

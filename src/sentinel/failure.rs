@@ -1,7 +1,7 @@
 //! Who is down: first in this sentinel's own eyes (sdown), then, for masters, in those of enough sentinels (odown). The same
 //! question that asks others about a master also asks for their vote.
 
-use super::failover::Reason;
+use super::failover::{CANDIDACY_DELAY_US, Reason};
 use super::info::Role;
 use super::instance::{InstanceKey, Question};
 use super::{Address, Period, Sentinel};
@@ -62,7 +62,11 @@ impl Sentinel {
         let is_down = is_silent(&master.instance) || is_demoted || loads_for_too_long || has_lost_data;
         if has_lost_data && master.sdown.is_none() {
             let text = master.text(&self.names);
-            log::warning(&format!("{text} restarted without the data that a replica still holds; treating it as down"));
+            let why = match master.in_sync_shard {
+                Some(_) => "is outside its in-sync set or shutting down",
+                None => "restarted without the data that a replica still holds",
+            };
+            log::warning(&format!("{text} {why}; treating it as down"));
         }
         if let Some(event) = change(&mut master.sdown, is_down, now) {
             changes.push((event, master.text(&self.names)));
@@ -96,6 +100,9 @@ impl Sentinel {
         let text = master.text(&self.names);
         if is_down && master.odown.is_none() {
             master.odown = Some(now);
+            if !master.sentinels.is_empty() {
+                master.stands_at = master.stands_at.max(now.plus_us(self.rng.below(CANDIDACY_DELAY_US)));
+            }
             let quorum = master.quorum;
             self.tell(name, "+odown", &format!("{text} #quorum {votes}/{quorum}"));
         } else if !is_down && master.odown.take().is_some() {

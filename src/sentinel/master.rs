@@ -73,6 +73,8 @@ pub(super) struct Master {
     pub(super) failover: Option<Failover>,
     /// When a failover was last begun, here or by whoever got this sentinel's vote. May lie a little ahead.
     pub(super) last_failover: Option<MonoTime>,
+    /// This sentinel starts no election before this time.
+    pub(super) stands_at: MonoTime,
     /// The shard of the in-sync set that this sentinel has stored for it.
     pub(super) in_sync_shard: Option<String>,
     /// When the master last reported that it is outside the set.
@@ -86,6 +88,12 @@ impl Master {
 
     pub(super) fn failover_timeout_us(&self) -> u64 {
         self.failover_timeout_ms.saturating_mul(1000)
+    }
+
+    /// The votes that elect the leader of a failover.
+    pub(super) fn votes_needed(&self) -> usize {
+        let voters = self.sentinels.len() + 1;
+        self.quorum.max(voters / 2 + 1)
     }
 
     /// Where clients find the master: the promoted replica as soon as it says that it is one.

@@ -86,9 +86,27 @@ impl Sentinel {
         }
     }
 
-    /// Does the master refuse requests because it may lack acknowledged writes?
+    /// Is this another shard than the master's, of which a server last reported to be a member? Its server has then taken
+    /// over an address.
+    pub(crate) fn is_foreign(&self, name: &str, shard: &str) -> bool {
+        let Some((master, own)) =
+            self.masters.get(name).and_then(|master| Some((master, master.in_sync_shard.as_ref()?)))
+        else {
+            return false;
+        };
+        let mut servers = master.instances().into_iter().filter_map(|key| self.instances.get(&key));
+        !shard.is_empty() && shard != own && servers.any(|server| is_in_sync(server, own))
+    }
+
+    /// Does this server belong to the in-sync set of another group?
+    pub(super) fn is_foreign_server(&self, name: &str, key: InstanceKey) -> bool {
+        self.instances.get(&key).is_some_and(|server| self.is_foreign(name, &server.info.sync_shard))
+    }
+
+    /// Must the master be replaced, because it may lack acknowledged writes or is shutting down?
     pub(super) fn is_excluded(&self, master: &Master) -> bool {
         master.excluded_at.is_some_and(|at| self.now.mono.since(at) < EXCLUDED_US)
+            || self.is_foreign_server(&master.name, master.instance)
     }
 }
 

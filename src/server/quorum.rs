@@ -1,7 +1,7 @@
 //! A server's state for synchronous replication. It exists once the directive is set, a state file is found, or another node has
 //! asked this one to vote. `service::quorum` drives it; `dispatch` reads `Admission`.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::ClientId;
 use super::metrics::latency::Histogram;
@@ -51,6 +51,8 @@ pub(crate) struct Quorum {
     /// Does nodes.conf lack such a change? Acknowledgements wait, since a successor or a restart must not forget it.
     pub(crate) awaits_nodes_conf: bool,
     pub(crate) transfers: Transfers,
+    /// The connections on which sentinels have voted.
+    pub(crate) voter_clients: BTreeSet<ClientId>,
     /// Shards of which no node is known, and since when.
     pub(crate) orphans: BTreeMap<String, MonoTime>,
     pub(crate) timers: Timers,
@@ -169,6 +171,10 @@ pub(crate) struct Timers {
     pub(crate) stepped_at: MonoTime,
     pub(crate) heartbeat_at: MonoTime,
     pub(crate) link_request_at: MonoTime,
+    /// When a member that may be promoted last asked for a sync, or the register last changed.
+    pub(crate) member_seen_at: MonoTime,
+    /// Until when this master asks the sentinels to replace it, because it is shutting down.
+    pub(crate) leaving_until: MonoTime,
 }
 
 #[derive(Default)]

@@ -31,7 +31,7 @@ pub(super) fn report(server: &mut Server, origin: Origin, name: &str, error: &Co
         "== CRITICAL == This {role} is sending an error to its {peer}: '-{}' after processing the command '{name}'",
         log::user_data(&error)
     ));
-    if matches!(origin, Origin::Master) {
+    if origin == Origin::Master || server.has_in_sync_set() {
         super::quorum::replica::note_failed_command(server);
     }
     let behavior = server.config.propagation_error_behavior;

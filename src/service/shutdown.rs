@@ -1,5 +1,5 @@
-//! Graceful shutdown: a cluster master fails over, any other master waits for its replicas to catch up, and then the
-//! data are saved.
+//! Graceful shutdown: a master in a cluster or with an in-sync set fails over, any other master waits for its replicas to
+//! catch up, and then the data are saved.
 
 use crate::base::log;
 use crate::base::time::MonoTime;
@@ -10,18 +10,17 @@ use crate::replication::replicas::Replica;
 use crate::server::client::blocking::TimeoutReply;
 use crate::server::client::messages::write_error;
 use crate::server::client::wake::{unblock_client, wait_for_end};
-use crate::server::{ClientId, HandOver, PauseCause, Server, ShutdownRequest, ShutdownWait};
+use crate::server::{Client, ClientFlags, ClientId, HandOver, PauseCause, Server, ShutdownRequest, ShutdownWait};
 
 use super::aof::rewrite;
 use super::cluster::durability;
 use super::replication::{full_sync, master};
-use super::{aof, snapshot};
+use super::{aof, quorum, snapshot};
 
 /// The answer to SHUTDOWN where the server does not end.
 const FAILED: &str = "ERR Errors trying to SHUTDOWN. Check logs.";
-/// Once a replica has taken over, clients are redirected to it for so many microseconds before their connections end: most
-/// clients learn of the new master by that, and none by an error.
-const FAREWELL_US: u64 = 300_000;
+/// Without clients, a former master lingers only this long, for the other nodes to learn of its successor.
+const IDLE_LINGER_US: u64 = 300_000;
 
 /// Ends the server, for the client at `place` or for a signal. A client is only answered if the server does not end.
 pub fn begin(server: &mut Server, request: ShutdownRequest, place: Option<u32>) {
@@ -30,21 +29,16 @@ pub fn begin(server: &mut Server, request: ShutdownRequest, place: Option<u32>) 
         Some(wait) => wait.request = request,
         None => log::warning("User requested shutdown..."),
     }
+    let is_leaving = !request.now && server.shutdown_wait.is_none() && hands_over(server, request);
     if !request.now
-        && (server.shutdown_wait.is_some()
-            || hands_over(server, request)
-            || awaits_sync(server, request)
-            || awaits_replicas(server))
+        && (server.shutdown_wait.is_some() || is_leaving || awaits_sync(server, request) || awaits_replicas(server))
     {
         if server.shutdown_wait.is_none() {
             let until = server.now.mono.plus_us(server.config.shutdown_timeout as u64 * 1_000_000);
-            let is_leaving = server.cluster.as_ref().is_some_and(|cluster| cluster.is_handing_over());
             let hand_over = if is_leaving {
                 HandOver::Asked
             } else if awaits_sync(server, request) {
-                log::notice(
-                    "Waiting for a replica to finish its full sync before shutting down: it will hold the only copy.",
-                );
+                log::notice("Waiting for a replica to finish its sync before shutting down, so that it can take over.");
                 HandOver::AwaitingSync
             } else {
                 HandOver::None
@@ -66,23 +60,37 @@ pub fn begin(server: &mut Server, request: ShutdownRequest, place: Option<u32>) 
     }
 }
 
-/// Does a replica take over this node's slots before it ends? Only servers like this one can be asked to.
+/// Starts a failover, if one is wanted and possible. In a cluster, only a Russet replica can be asked to take over.
 fn hands_over(server: &mut Server, request: ShutdownRequest) -> bool {
-    let can_wait = (request.failover || request.failover_by_default)
-        && can_wait(server)
-        && server.quorum.as_ref().and_then(|quorum| quorum.record()).is_none_or(|record| record.members.len() > 1)
-        && online(server).any(|(_, replica)| replica.capa_russet);
     let now = server.now;
+    let has_successor = match server.has_in_sync_set() {
+        true => quorum::master::has_successor(server),
+        false => online(server).any(|(_, replica)| replica.capa_russet),
+    };
     let kept = if request.failover { Durability::None } else { durability(&server.config) };
-    can_wait && server.cluster.as_mut().is_some_and(|cluster| cluster.hand_over_keeping(now, kept))
+    wants_failover(server, request)
+        && has_successor
+        && match &mut server.cluster {
+            Some(cluster) => cluster.hand_over_keeping(now, kept),
+            None => quorum::voting::ask_for_failover(server),
+        }
 }
 
-/// Would this cluster master's data be lost, unless it waits for a full sync that has been requested?
+fn wants_failover(server: &Server, request: ShutdownRequest) -> bool {
+    (request.failover || request.failover_by_default) && can_wait(server)
+}
+
+/// Would the shard lose its data or stay down, unless this master waits for a replica that has requested a sync?
 fn awaits_sync(server: &Server, request: ShutdownRequest) -> bool {
-    let is_syncing =
-        server.replication.replicas.attached().any(|(_, replica)| !replica.node_id.is_empty() && !replica.is_online());
-    let is_volatile = durability(&server.config) == Durability::None && !request.save;
-    (request.failover || request.failover_by_default) && can_wait(server) && is_volatile && is_syncing
+    let mut replicas = server.replication.replicas.attached().map(|(_, replica)| replica);
+    let is_needed = match server.has_in_sync_set() {
+        true => quorum::master::expects_successor(server),
+        false => {
+            let is_volatile = durability(&server.config) == Durability::None && !request.save;
+            is_volatile && replicas.any(|replica| !replica.node_id.is_empty() && !replica.is_online())
+        }
+    };
+    wants_failover(server, request) && is_needed
 }
 
 /// Waits until the replicas have everything that was written so far.
@@ -129,29 +137,56 @@ pub fn go_on(server: &mut Server) {
             false
         }
         HandOver::Asked => !go_on_leaving(server),
-        HandOver::Done(farewell) => now >= farewell,
+        HandOver::Done(until) => has_lingered(server, until),
         HandOver::None => !has_lagging(server),
     };
-    if now >= until || is_over {
+    if (now >= until || is_over) && !(server.is_replica() && awaits_first_aof(server, request)) {
         finish(server, request);
     }
 }
 
 /// Looks whether a replica has taken over. False if there is nothing left to wait for.
 fn go_on_leaving(server: &mut Server) -> bool {
-    if server.cluster.as_ref().is_some_and(|cluster| cluster.is_handing_over()) {
+    if server.cluster.as_ref().is_some_and(|cluster| cluster.is_handing_over())
+        || quorum::voting::awaits_failover(server)
+    {
         return true;
     }
     let is_replica = server.is_replica();
-    let farewell = server.now.mono.plus_us(FAREWELL_US);
+    let lingers_until = server.now.mono.plus_us(linger_us(server));
     if let Some(wait) = &mut server.shutdown_wait {
-        wait.hand_over = if is_replica { HandOver::Done(farewell) } else { HandOver::None };
+        wait.hand_over = if is_replica { HandOver::Done(lingers_until) } else { HandOver::None };
     }
     if is_replica {
+        // A client that is cut off in its first request, as in a topology refresh, may wait for a long timeout.
+        server.host.refuse_clients();
         return true;
     }
     hold_writes(server);
     has_lagging(server)
+}
+
+fn linger_us(server: &Server) -> u64 {
+    server.config.shutdown_linger as u64 * 1000
+}
+
+/// Have the clients had time to learn of the new master? Most do so from a redirection, and none from a closed connection.
+fn has_lingered(server: &Server, until: MonoTime) -> bool {
+    let now = server.now.mono;
+    let is_application =
+        |client: &Client| !client.flags.has(ClientFlags::PEER) && !client.is_sentinel() && !awaits_exit(client);
+    let may_end_early = now.plus_us(linger_us(server).saturating_sub(IDLE_LINGER_US)) >= until;
+    now >= until || may_end_early && !server.clients.iter().any(is_application)
+}
+
+fn awaits_exit(client: &Client) -> bool {
+    client.blocked.as_ref().is_some_and(|blocked| blocked.block.timeout_reply == TimeoutReply::ShuttingDown)
+}
+
+/// Must a shutdown by a signal wait? The first rewrite of the AOF cannot be abandoned.
+pub(crate) fn awaits_first_aof(server: &Server, request: ShutdownRequest) -> bool {
+    let aof = &server.persistence.aof;
+    aof.state == AofState::WaitRewrite && aof.is_rewriting() && !request.force
 }
 
 /// SHUTDOWN ABORT. False if the server is not about to end.
@@ -169,14 +204,14 @@ pub fn abort(server: &mut Server) -> bool {
 fn stay(server: &mut Server) {
     server.shutdown_wait = None;
     server.host.set_ending(false);
+    server.host.accept_clients(&server.config);
     let now = server.now;
     server.cluster.iter_mut().for_each(|cluster| cluster.keep_slots(now));
+    server.quorum.iter_mut().for_each(|quorum| quorum.timers.leaving_until = MonoTime(0));
     server.end_pause_of(PauseCause::Shutdown);
-    let waits = |id: &ClientId| {
-        let blocked = server.clients.get(*id).and_then(|client| client.blocked.as_ref());
-        blocked.is_some_and(|blocked| blocked.block.timeout_reply == TimeoutReply::ShuttingDown)
-    };
-    for id in server.clients.ids().into_iter().filter(waits).collect::<Vec<_>>() {
+    let waiting: Vec<ClientId> =
+        server.clients.iter().filter(|client| awaits_exit(client)).map(|client| client.id).collect();
+    for id in waiting {
         unblock_client(server, id, Some(FAILED));
     }
 }

@@ -220,9 +220,11 @@ pub fn rdb_options(server: &Server, size: CutSize, is_aof_base: bool) -> RdbOpti
     ];
     let continues_history = server.replication.is_active && server.replication.has_history && !is_aof_base;
     if continues_history {
-        // With these fields, a server that starts from the file continues the same replication history.
         let db = master::selected_db(server).map_or("-1".to_owned(), |db| db.0.to_string());
         aux.push(("repl-stream-db", db.into_bytes()));
+    }
+    if server.replication.is_resumable() && !is_aof_base {
+        // With these fields, a server that starts from the file continues the same replication history.
         aux.push(("repl-id", server.replication.replid.clone().into_bytes()));
         aux.push(("repl-offset", server.replication.offset().to_string().into_bytes()));
     }
@@ -423,6 +425,8 @@ fn end_if_written(server: &mut Server) {
 
 fn finish(server: &mut Server, end: SnapshotEnd) {
     let Some(running) = server.persistence.running.take() else { return };
+    // The keys that the snapshot has held have no account.
+    server.keyspace.garbage.retention.prune();
     if running.purpose == Purpose::AofRewrite {
         return rewrite::finish(server, &running, end);
     }

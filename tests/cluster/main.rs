@@ -14,6 +14,7 @@ mod namespaces;
 mod redis_cli;
 mod restore;
 mod rolling;
+mod shutdown;
 mod six;
 mod sync_replication;
 

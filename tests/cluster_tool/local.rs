@@ -116,7 +116,7 @@ fn a_removed_node_restarts_outside_the_cluster() {
 }
 
 #[test]
-fn stop_repeats_a_shutdown_that_the_node_refused() {
+fn stop_waits_for_a_node_that_writes_its_first_aof() {
     let lab = Lab::new();
     lab.ok("cluster local start --port @0 --masters 1 --replicas 0 --appendonly no --enable-debug-command yes");
     lab.call::<()>(0, "DEBUG POPULATE 1000");

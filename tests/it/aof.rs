@@ -945,6 +945,21 @@ fn files_are_rewritten_when_they_have_grown() {
 }
 
 #[test]
+fn a_signal_during_the_first_rewrite_is_remembered() {
+    let mut node = start(&[]);
+    node.ask("SET a 1");
+    node.host.holds_jobs.set(true);
+    assert_eq!(node.ask("CONFIG SET appendonly yes"), "OK");
+    node.node.shut_down_by_signal(false);
+    node.advance_ms(1000);
+    assert!(!node.node.server.is_over);
+    node.host.holds_jobs.set(false);
+    (0..5).for_each(|_| node.advance_ms(100));
+    assert!(node.node.server.is_over);
+    assert_eq!(found_on(node.host.disk.after_kill(), &[YES]).ask("GET a"), "1");
+}
+
+#[test]
 fn a_save_waits_for_an_automatic_rewrite() {
     let mut node = start(&[YES, ("auto-aof-rewrite-min-size", "1000")]);
     let has = |node: &mut TestNode, fields: &[&str]| {

@@ -43,7 +43,7 @@ const SYN_RETRY_US: u64 = 1_000_000;
 const JOB_US: u64 = 200;
 
 /// The configuration that a node is started with.
-const FILE: &str = "/node.conf";
+pub const FILE: &str = "/node.conf";
 
 /// What happens to a node at the beginning of a turn.
 type Input<'a> = Box<dyn FnOnce(&mut Node) + 'a>;
@@ -258,6 +258,16 @@ impl World {
         self.machines[a].ip = std::mem::replace(&mut self.machines[b].ip, ip);
     }
 
+    pub fn address(&self, index: usize) -> Ipv4Addr {
+        self.machines[index].ip
+    }
+
+    /// Gives a stopped machine an address that has never been in use.
+    pub fn change_address(&mut self, index: usize) {
+        let highest = self.machines.iter().map(|machine| machine.ip.to_bits()).max().unwrap_or(0);
+        self.machines[index].ip = Ipv4Addr::from_bits(highest.max(Ipv4Addr::new(10, 0, 1, 0).to_bits()) + 1);
+    }
+
     pub fn nodes(&self) -> usize {
         self.machines.len()
     }
@@ -294,6 +304,9 @@ impl World {
         if machine.role == Role::Sentinel {
             let lines: Vec<_> = loaded.sentinel.iter().map(|entry| entry.words[1..].to_vec()).collect();
             node.open_sentinel(&lines).expect("right lines");
+        }
+        for entry in &loaded.rename_commands {
+            assert!(node.server.commands.rename(&entry.words[1], &entry.words[2]));
         }
         node.server.debug.broken_rule = self.broken_rule;
         node.open_cluster().expect("a nodes.conf of this node's own");

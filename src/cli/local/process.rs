@@ -23,7 +23,7 @@ const OUTPUT: &str = "output";
 const PID: &str = "pid";
 /// Absent on macOS and BSD, where `find` relies on the lock and the pid file.
 const PROCESSES_DIR: &str = "/proc";
-/// A node refuses to shut down while it writes its initial AOF, as a replica does after a full sync.
+/// A node ignores the signal if its last save fails, and an older release also while it writes its initial AOF.
 const SIGNAL_INTERVAL: Duration = Duration::from_secs(2);
 
 pub(super) fn is_node_dir(dir: &Path) -> bool {

@@ -93,11 +93,12 @@ impl Members {
     /// Counts an acknowledgement while the log ends at `end`. True if the set may have to change.
     pub(crate) fn handle_ack(&mut self, now: MonoTime, ack: &Ack, end: u64, address: impl FnOnce() -> String) -> bool {
         let peer = self.peers.entry(ack.copy).or_default();
-        if peer.acknowledged.is_none() {
-            peer.address = address();
+        let lease_until = MonoTime(ack.stamp.min(now.0)).plus_us(LEASE_US);
+        // Once for each heartbeat: a member can return at another address.
+        if lease_until > peer.lease_until {
+            (peer.lease_until, peer.address) = (lease_until, address());
         }
         peer.acknowledged = peer.acknowledged.max(Some(ack.offset));
-        peer.lease_until = peer.lease_until.max(MonoTime(ack.stamp.min(now.0)).plus_us(LEASE_US));
         let is_timely = now.plus_us(HEARTBEAT_US) < peer.lease_until;
         if is_timely {
             peer.heard_at = now;
@@ -154,6 +155,11 @@ impl Members {
             peer.is_listed || !is_silent || now < peer.may_join_at
         });
         wanted
+    }
+
+    /// Has this replica answered one of the last heartbeats?
+    pub(crate) fn is_present(&self, now: MonoTime, copy: CopyId) -> bool {
+        self.peers.get(&copy).is_some_and(|peer| peer.acknowledged.is_some() && now.since(peer.heard_at) <= REPLACED_US)
     }
 
     /// The replicas that the master does not wait for, however far behind they are.

@@ -27,7 +27,7 @@ pub(crate) enum Kind {
     Request {
         /// Has a quorum stored the register's record?
         is_committed: bool,
-        /// Is the sender a master that is no member, and so must be replaced?
+        /// Is the sender a master that must be replaced, because it is no member or is shutting down?
         is_excluded: bool,
     },
     Reply(Option<SentinelView>),

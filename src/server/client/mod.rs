@@ -287,6 +287,11 @@ impl Client {
         self.subscriptions.as_ref().is_some_and(|subscriptions| !subscriptions.is_empty())
     }
 
+    /// Has it named itself as sentinels do?
+    pub(crate) fn is_sentinel(&self) -> bool {
+        self.name.starts_with(b"sentinel-")
+    }
+
     /// Does it come from this machine?
     pub fn is_local(&self) -> bool {
         let is_loopback = self.addr.starts_with("127.") || self.addr.starts_with("[::1]");

@@ -87,6 +87,8 @@ fn write_master(server: &Server, master: &Master, now: MonoTime, out: &mut Strin
         fields! { out; "master_link_down_since_seconds": master.down_since.map_or(-1, |since| seconds_since(since) as i64); }
         if master.awaits_disk {
             fields! { out; "master_link_down_reason": "disk-write-error"; }
+        } else if master.foreign_syncs > 0 {
+            fields! { out; "master_link_down_reason": "master-of-another-shard"; }
         } else if master.is_refused(now) {
             fields! { out; "master_link_down_reason": "master-lost-data"; }
         } else if master.unsupported_snapshots > 0 {

@@ -29,7 +29,7 @@ const MARGIN_MAX: usize = 512 << 20;
 const LIMIT_READ_US: u64 = 5_000_000;
 /// The shortest interval between two purges below `high`.
 const PURGE_US: u64 = 100_000;
-/// The least memory for which a client is closed, or background work is aborted.
+/// Cursors, backlogs and background work that hold less than this are spared.
 const RELEASED_MIN: usize = 2 << 20;
 
 /// Reads the host's limit again, if that is due.

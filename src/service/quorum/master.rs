@@ -5,8 +5,9 @@ use crate::base::time::MonoTime;
 use crate::cluster::Cluster;
 use crate::replication::quorum::proposer::{Candidacy, Elector};
 use crate::replication::quorum::record::{Member, Record, Register};
-use crate::replication::quorum::wire::{self, Ack, Heartbeat};
+use crate::replication::quorum::wire::{self, Ack, Heartbeat, Introduction};
 use crate::replication::quorum::{HEARTBEAT_US, Rule};
+use crate::replication::replicas::Replica;
 use crate::resp::CommandError;
 use crate::server::client::messages::note_output;
 use crate::server::client::wake;
@@ -46,7 +47,8 @@ pub(super) fn step(server: &mut Server, now: MonoTime) {
 fn pursue_record(server: &mut Server, now: MonoTime, electors: &[Elector]) {
     let is_member = super::is_member(server);
     let is_endorsed = voting::is_endorsed(server, now) && proof::may_acknowledge(server);
-    let has_nothing_to_lose = !is_member && is_endorsed && transfer::is_empty_shard(server);
+    let has_nothing_to_lose =
+        !is_member && is_endorsed && (transfer::is_empty_shard(server) || is_abandoned(server, now));
     let (address, is_enabled) = (own_address(server), server.config.sync_replication);
     let Some(Quorum { proposer, stored, wants_takeover, .. }) = server.quorum.as_deref_mut() else { return };
     let has_surveyed = stored.own().active().is_some_and(|record| proposer.has_surveyed(record));
@@ -58,6 +60,13 @@ fn pursue_record(server: &mut Server, now: MonoTime, electors: &[Elector]) {
     if let Some(register) = proposer.advance(stored.store, stored.own(), &facts) {
         voting::merge_own(server, &register);
     }
+}
+
+/// Has the operator turned the guarantee off, while no member of the set turns up that could take over and retire it?
+fn is_abandoned(server: &Server, now: MonoTime) -> bool {
+    let is_quiet =
+        |quorum: &Quorum| now.since(quorum.began_at.max(quorum.timers.member_seen_at)) >= patience_us(server);
+    !server.config.sync_replication && server.quorum.as_deref().is_some_and(is_quiet)
 }
 
 /// The writes of a parked script must not be propagated without the rest.
@@ -117,6 +126,7 @@ fn begin_term(server: &mut Server, now: MonoTime, record: &Record) {
     let Some(quorum) = server.quorum.as_deref_mut() else { return };
     quorum.members.begin_term();
     (quorum.is_leading, quorum.is_successor, quorum.began_at) = (true, false, now);
+    server.replication.has_failed_command = false;
     (quorum.timers.heartbeat_at, quorum.timers.link_request_at) = (now, now.plus_us(HEARTBEAT_US));
     update_admission(server, now);
     if server.keeps(Rule::CommitLogFirst) {
@@ -172,24 +182,25 @@ pub(super) fn patience_us(server: &Server) -> u64 {
     timeout_us(server) + PATIENCE_US
 }
 
-/// The address under which the record lists this node: the one that its master or its cluster knows it by.
+/// The address under which the record lists this node: the one that its cluster or its sentinels know it by.
 fn own_address(server: &Server) -> String {
     let listed = server.quorum.as_ref().and_then(|quorum| {
-        let member = quorum.record()?.members.iter().find(|member| member.copy == quorum.stored.copy)?;
-        Some(member.address.clone()).filter(|address| !address.starts_with(':'))
+        Some(&quorum.record()?.members.iter().find(|member| member.copy == quorum.stored.copy)?.address)
     });
     let config = &server.config;
-    let local_ip = || match &server.cluster {
-        Some(cluster) => Some(cluster.nodes().myself().address.ip.clone()),
-        None if !config.replica_announce_ip.is_empty() => Some(config.replica_announce_ip.display().into_owned()),
+    let at = |host: &str| shown_address(host, if config.port == 0 { config.tls_port } else { config.port });
+    let known: Vec<String> = match &server.cluster {
+        Some(cluster) => vec![at(&cluster.nodes().myself().address.ip)],
+        None if !config.replica_announce_ip.is_empty() => vec![at(&config.replica_announce_ip.display())],
         None => {
-            let peer = server.clients.iter().find(|client| client.name.starts_with(b"sentinel-"))?;
-            Some(peer.laddr.rsplit_once(':')?.0.trim_matches(['[', ']']).to_owned())
+            let voters = server.quorum.iter().flat_map(|quorum| &quorum.voter_clients);
+            let hosts = voters.filter_map(|id| server.clients.get(*id)?.laddr.rsplit_once(':'));
+            hosts.map(|(host, _)| at(host.trim_matches(['[', ']']))).collect()
         }
     };
-    listed.unwrap_or_else(|| {
-        shown_address(&local_ip().unwrap_or_default(), if config.port == 0 { config.tls_port } else { config.port })
-    })
+    // Sentinels may reach this server at several addresses.
+    let current = known.iter().find(|address| Some(*address) == listed).or(known.first());
+    current.filter(|address| !address.starts_with(':')).or(listed).cloned().unwrap_or_else(|| at(""))
 }
 
 fn shown_address(host: &str, port: u16) -> String {
@@ -230,6 +241,27 @@ fn send_heartbeats(server: &mut Server, now: MonoTime) {
     written.into_iter().for_each(|link| note_output(server, link));
 }
 
+/// Does the committed record list a running replica that may be promoted?
+pub(crate) fn has_successor(server: &Server) -> bool {
+    let Some(quorum) = server.quorum.as_deref().filter(|quorum| quorum.is_leading) else { return false };
+    let is_listed = |copy| quorum.proposer.committed().is_some_and(|record| record.has_member(copy));
+    let mut copies = eligible_replicas(server).filter_map(|replica| replica.acknowledged_copy);
+    copies.any(|copy| is_listed(copy) && quorum.members.is_present(server.now.mono, copy))
+}
+
+/// Is there no successor yet, but a replica that can become one?
+pub(crate) fn expects_successor(server: &Server) -> bool {
+    let is_leading = server.quorum.as_ref().is_some_and(|quorum| quorum.is_leading);
+    is_leading && eligible_replicas(server).next().is_some() && !has_successor(server)
+}
+
+fn eligible_replicas(server: &Server) -> impl Iterator<Item = &Replica> {
+    // A replica that knew of no set when it connected has not said whether it may be promoted.
+    let is_eligible = |introduction: &Introduction| introduction.is_eligible || introduction.shard.is_empty();
+    let replicas = server.replication.replicas.attached().map(|(_, replica)| replica);
+    replicas.filter(move |replica| replica.introduction.as_ref().is_some_and(is_eligible))
+}
+
 /// A replica has come online or opened its acknowledgement link.
 pub(crate) fn note_replica(server: &mut Server) {
     if let Some(quorum) = server.quorum.as_deref_mut().filter(|quorum| quorum.is_leading) {
@@ -252,6 +284,12 @@ pub(crate) fn handle_ack(server: &mut Server, link: ClientId, text: &[u8]) {
         }
     }
     server.quorum = Some(quorum);
+    server
+        .replication
+        .replicas
+        .get_mut(client)
+        .into_iter()
+        .for_each(|replica| replica.acknowledged_copy = Some(ack.copy));
     if is_superseded {
         voting::merge_own(server, &Register { promised: ack.promised, record: None });
     }
@@ -327,7 +365,11 @@ pub(super) fn update_admission(server: &mut Server, now: MonoTime) {
     if cannot_ask && quorum.is_starting {
         quorum.began_at = now;
     }
-    quorum.is_starting &= is_enabled && !holds && !is_unsupported && now.since(quorum.began_at) < DISCOVERY_US;
+    // A term without a record shows that a replica has named a set, or that this master is creating one.
+    let Register { promised, record } = quorum.stored.own();
+    let is_set_named = server.cluster.is_none() && promised.number > 0 && record.is_none();
+    let may_discover = is_set_named || now.since(quorum.began_at) < DISCOVERY_US;
+    quorum.is_starting &= is_enabled && !holds && !is_unsupported && may_discover;
     let free_at = if waits_out_leases { quorum.follower.free_at() } else { MonoTime(0) };
     if holds && now < free_at {
         quorum.timers.step_at = quorum.timers.step_at.min(free_at);
@@ -381,6 +423,33 @@ pub(crate) fn yield_if_behind(server: &mut Server, client: ClientId, replid: &[u
     }
 }
 
+/// Handles `REPLCONF sync-shard`, by which a replica names the shard whose in-sync set it knows. If this master knows of
+/// none, it has lost its state file, and serves nothing until the voters answer.
+///
+/// # Errors
+/// If this server belongs to another shard.
+pub(crate) fn check_shard(server: &mut Server, client: ClientId, shard: &[u8]) -> Result<(), CommandError> {
+    let introduction = server.replication.replicas.get(client.0).and_then(|replica| replica.introduction.as_ref());
+    let promised = introduction.map(|introduction| introduction.promised).filter(|_| !server.is_replica());
+    let Some(quorum) = server.quorum.as_deref_mut().filter(|_| server.cluster.is_none()) else {
+        return Err(other_shard());
+    };
+    if quorum.stored.shard.as_bytes() == shard {
+        return Ok(());
+    }
+    if let Some(promised) = promised.filter(|_| server.config.sync_replication && quorum.stored.own().record.is_none())
+    {
+        quorum.is_starting = true;
+        voting::merge_own(server, &Register { promised, record: None });
+        update_admission(server, server.now.mono);
+    }
+    Err(other_shard())
+}
+
+fn other_shard() -> CommandError {
+    CommandError::coded("WRONGNODE This server belongs to another shard")
+}
+
 /// The master's check of a request for its data by a replica.
 ///
 /// # Errors
@@ -392,6 +461,9 @@ pub(crate) fn check_sync(server: &mut Server, client: ClientId) -> Result<(), Co
     let mut is_superseded = false;
     if let Some(member) = member.as_ref().filter(|member| member.shard == quorum.stored.shard) {
         quorum.follower.release(member.copy, member.promised);
+        if member.is_eligible && quorum.record().is_some_and(|record| record.has_member(member.copy)) {
+            quorum.timers.member_seen_at = server.now.mono;
+        }
         is_superseded = quorum.proposer.term().is_some_and(|term| member.promised > term);
         quorum.wake();
         voting::merge_own(server, &Register { promised: member.promised, record: None });

@@ -79,6 +79,10 @@ pub(crate) fn follow_config(server: &mut Server, is_switched: bool) {
     let now = server.now.mono;
     let Some(quorum) = server.quorum.as_deref_mut() else { return };
     quorum.wake();
+    if !server.config.sync_replication && server.cluster.is_none() && quorum.stored.own().record.is_none() {
+        // Forgets that a replica has named a set.
+        quorum.saving.is_needed |= quorum.stored.registers.remove(&quorum.stored.shard).is_some();
+    }
     if is_switched && !quorum.is_leading {
         quorum.began_at = now;
         quorum.proposer.ask_now(now);

@@ -101,6 +101,7 @@ fn install(server: &mut Server, stored: Stored, on_disk: DataClaim) -> Result<()
         has_changed_slots: false,
         awaits_nodes_conf: false,
         transfers: Default::default(),
+        voter_clients: Default::default(),
         orphans: Default::default(),
         timers: Default::default(),
         stats: Default::default(),

@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::base::log;
 use crate::base::slot::Slot;
 use crate::base::time::MonoTime;
 use crate::cluster::QuorumFacts;
@@ -13,15 +14,21 @@ use crate::pubsub::Kind as ChannelKind;
 use crate::replication::quorum::proposer::{Answer, Elector};
 use crate::replication::quorum::record::{Register, Voter};
 use crate::replication::quorum::wire::{Kind, Message, SentinelView};
-use crate::sentinel::{HELLO_CHANNEL, QUORUM_PREFIX};
-use crate::server::Server;
+use crate::sentinel::{HELLO_CHANNEL, QUORUM_PREFIX, Sentinel};
 use crate::server::client::messages;
 use crate::server::quorum::{Quorum, Recipient};
+use crate::server::{ClientId, Server};
 
-use super::{open_slots, replica, state_file, transfer};
+use super::{master, open_slots, replica, state_file, transfer};
 
 /// A sentinel's answer describes its group for this long.
 const SENTINEL_TRUST_US: u64 = 3_000_000;
+/// A master that shuts down waits this long for the sentinels to replace it.
+const LEAVING_US: u64 = 3_000_000;
+/// Before that it waits this long, because servers that are stopped together should keep their roles.
+const JOINT_STOP_US: u64 = 500_000;
+/// A sentinel that does not answer stays a voter unless so many others do.
+const VOTERS_MIN: usize = 3;
 /// A running sentinel that has not answered for so long may be unable to.
 const SILENCE_US: u64 = 10_000_000;
 /// The register of a shard of which no node is known is dropped after this time.
@@ -57,6 +64,9 @@ pub(super) fn merge_own(server: &mut Server, register: &Register) {
 
 fn merge(quorum: &mut Quorum, shard: &str, register: &Register) {
     if quorum.stored.merge(shard, register) {
+        if shard == quorum.stored.shard {
+            quorum.timers.member_seen_at = quorum.timers.stepped_at;
+        }
         quorum.saving.note_register_change();
         quorum.wake();
     }
@@ -88,7 +98,7 @@ pub(super) fn ask_if_due(server: &mut Server, now: MonoTime) {
         return;
     }
     let has_transfers = quorum.record().is_some_and(|record| !record.transfers.is_empty());
-    if quorum.proposer.poll_ask(now, has_transfers) {
+    if quorum.proposer.poll_ask(now, has_transfers || now < quorum.timers.leaving_until) {
         request(server, Recipient::Voters);
     }
     if let Some(quorum) = server.quorum.as_deref_mut() {
@@ -97,11 +107,35 @@ pub(super) fn ask_if_due(server: &mut Server, now: MonoTime) {
 }
 
 pub(super) fn request(server: &mut Server, to: Recipient) {
-    let is_excluded = is_excluded(server);
+    let is_excluded = is_excluded(server) || awaits_failover(server) && !may_stop_jointly(server);
     let Some(quorum) = &server.quorum else { return };
     let version = quorum.stored.own().version();
     let is_committed = quorum.proposer.committed().is_some_and(|record| Some(record.version) == version);
     send(server, to, &quorum.stored.shard.clone(), Kind::Request { is_committed, is_excluded });
+}
+
+/// Asks the sentinels to replace this master, as they replace one that is outside the set. False if too few of them answer.
+pub(crate) fn ask_for_failover(server: &mut Server) -> bool {
+    let now = server.now.mono;
+    let since = MonoTime(now.0.saturating_sub(SENTINEL_TRUST_US));
+    let is_heard =
+        |quorum: &&mut Quorum| quorum.record().is_some_and(|record| quorum.proposer.has_heard(record, since));
+    let Some(quorum) = server.quorum.as_deref_mut().filter(is_heard) else { return false };
+    log::notice("Asking the sentinels for a failover before shutting down.");
+    quorum.timers.leaving_until = now.plus_us(JOINT_STOP_US + LEAVING_US);
+    quorum.proposer.ask_now(now);
+    quorum.wake();
+    true
+}
+
+/// Is this a master that waits for the failover that it has asked for?
+pub(crate) fn awaits_failover(server: &Server) -> bool {
+    let is_leaving = server.quorum.as_ref().is_some_and(|quorum| server.now.mono < quorum.timers.leaving_until);
+    is_leaving && !server.is_replica() && (!may_stop_jointly(server) || master::has_successor(server))
+}
+
+fn may_stop_jointly(server: &Server) -> bool {
+    server.quorum.as_ref().is_some_and(|quorum| server.now.mono.plus_us(LEAVING_US) < quorum.timers.leaving_until)
 }
 
 /// Asks the source of a key-by-key migration to offer the slot.
@@ -243,7 +277,9 @@ pub(crate) fn handle_restart(server: &mut Server, node: &NodeId) {
 pub(crate) fn handle_server_request(server: &mut Server, instance: u64, group: &str, bytes: &[u8]) {
     let Some(message) = Message::parse(bytes) else { return };
     let Kind::Request { is_excluded, .. } = message.kind else { return };
-    if !store(server, &message) {
+    let is_foreign =
+        |sentinel: &Sentinel| message.register.record.is_some() && sentinel.is_foreign(group, &message.shard);
+    if server.sentinel.as_deref().is_some_and(is_foreign) || !store(server, &message) {
         return;
     }
     let Server { sentinel: Some(sentinel), quorum: Some(quorum), .. } = server else { return };
@@ -263,12 +299,13 @@ pub(crate) fn handle_server_request(server: &mut Server, instance: u64, group: &
 }
 
 /// Handles `REPLCONF sync-vote`, a sentinel's reply. False if it is malformed.
-pub(crate) fn handle_sentinel_reply(server: &mut Server, bytes: &[u8]) -> bool {
+pub(crate) fn handle_sentinel_reply(server: &mut Server, client: ClientId, bytes: &[u8]) -> bool {
     let Some(message) = Message::parse(bytes).filter(|message| matches!(message.kind, Kind::Reply(Some(_)))) else {
         return false;
     };
     let now = MonoTime(server.host.mono_us());
     let Some(quorum) = server.quorum.as_deref_mut().filter(|_| server.cluster.is_none()) else { return true };
+    quorum.voter_clients.insert(client);
     if message.shard != quorum.stored.shard && message.register.record.is_some() && quorum.stored.own().record.is_none()
     {
         join_shard(quorum, message.shard.clone());
@@ -303,7 +340,23 @@ pub(super) fn electors(server: &Server, now: MonoTime) -> Vec<Elector> {
         name: name.to_owned(),
         is_unsupported: is_up && has_had_time && !quorum.proposer.answers().contains_key(name) && !is_named(name),
     };
-    reachable.into_iter().map(elector).collect()
+    let is_live =
+        |name: &str| quorum.proposer.answers().get(name).is_some_and(|answer| now.since(answer.at) < SENTINEL_TRUST_US);
+    // Sentinels never forget each other, and replaced ones would in time outnumber the others.
+    let has_enough = has_had_time && reachable.keys().filter(|name| is_live(name)).count() >= VOTERS_MIN;
+    let counts = |Elector { name, is_unsupported }: &Elector| {
+        quorum.record().is_none() || *is_unsupported || is_live(name) || is_named(name) && !has_enough
+    };
+    reachable.into_iter().map(elector).filter(counts).collect()
+}
+
+/// Can this sentinel reach a majority of the voters of the master's in-sync set? True if it has none.
+pub(crate) fn reaches_voters(server: &Server, group: &str) -> bool {
+    let Server { sentinel: Some(sentinel), quorum: Some(quorum), .. } = server else { return true };
+    let record = quorum.stored.shards.get(group).and_then(|shard| quorum.stored.registers.get(shard)?.active());
+    let is_up =
+        |voter: &Voter| sentinel.sentinels_of(group).any(|(id, is_up)| is_up && Voter::name_of(id) == voter.name);
+    record.is_none_or(|record| record.has_quorum(is_up))
 }
 
 /// A sentinel that the others hear, but that has stopped answering this server. Another program may have taken its file.
@@ -371,6 +424,7 @@ pub(super) fn forget_orphans(server: &mut Server, now: MonoTime) {
         quorum.proposer.retain_answers(|name, _| names.contains(name));
     } else {
         quorum.proposer.retain_answers(|_, answer| now.since(answer.at) < ORPHAN_US);
+        quorum.voter_clients.retain(|id| server.clients.get(*id).is_some());
     }
     let orphans = quorum.stored.registers.keys().filter(|shard| !shards.contains(shard.as_str()));
     quorum.orphans = orphans.map(|shard| (shard.clone(), quorum.orphans.get(shard).copied().unwrap_or(now))).collect();

@@ -148,7 +148,7 @@ pub fn promote(server: &mut Server) {
     server.replication.restored_db = None;
     leave_master(server);
     server.host.set_replica(false, &server.config);
-    if std::mem::replace(&mut server.replication.has_history, true) {
+    if std::mem::replace(&mut server.replication.has_history, true) && !needs_repair(server) {
         server.replication.shift_replid(&mut server.rng);
     } else {
         // Nobody who had a part of the master's data may go on from here.
@@ -232,15 +232,30 @@ fn greeting(server: &mut Server) -> Greeting {
         version: VALKEY_VERSION,
         // The successor compares the name with its master's.
         replid: if is_failover { &server.replication.replid } else { known_replid(&server.replication) }.to_owned(),
-        offset: server.replication.has_history.then(|| server.replication.offset()),
+        offset: (server.replication.has_history && !needs_repair(server)).then(|| server.replication.offset()),
         is_failover,
         offers,
         cluster: cluster_greeting(server),
         introduction: quorum::replica::introduction(server, stream_token(server)),
+        is_member: config.sync_replication && quorum::is_member(server),
         second_connection: (
             can_have_two && config.repl_rdb_channel,
             can_have_two && config.dual_channel_replication_enabled,
         ),
+    }
+}
+
+/// Must this replica replace its data before it can join the in-sync set?
+fn needs_repair(server: &Server) -> bool {
+    server.replication.has_failed_command && server.has_in_sync_set()
+}
+
+/// Closes the link of a replica that needs a full sync, which the next link requests.
+fn repair_if_needed(server: &mut Server) {
+    if needs_repair(server) && server.replication.master.as_ref().is_some_and(|master| master.is_up()) {
+        log::warning("Requesting a full sync, because a command from the MASTER has failed on this replica");
+        give_up(server);
+        server.replication.master.iter_mut().for_each(|master| master.schedule_repair(server.now.mono));
     }
 }
 
@@ -286,6 +301,10 @@ fn ack_link_of(server: &mut Server, link: LinkId) -> Option<&mut AckLink> {
 }
 
 pub(crate) fn connect_if_due(server: &mut Server) {
+    // A master that the sentinels have replaced at its shutdown is ahead of its successor, and would begin a full sync.
+    if server.shutdown_wait.is_some() && server.cluster.is_none() && server.has_in_sync_set() {
+        return;
+    }
     // What the last run left comes first.
     if server.persistence.loading.is_some() || awaits_disk(server) || safety_copy::is_pending(server) {
         return;
@@ -499,6 +518,7 @@ fn be_connected(server: &mut Server) {
     master.up_since = Some(now);
     (master.awaits_disk, master.unsupported_snapshots) = (false, 0);
     (master.is_trusted_with_data, master.refusal) = (true, master_link::Refusal::None);
+    master.is_operators_choice = false;
     let addr = format!("{}:{}", master.host, master.port);
     if master.client.is_none() {
         let flags = ClientFlags::AUTHENTICATED
@@ -571,6 +591,7 @@ fn acknowledge_at(server: &mut Server, offset: u64, sync: Option<Ack>) {
 /// Executes what has come of the stream, for a slice of time.
 pub fn apply(server: &mut Server) {
     apply_stream(server);
+    repair_if_needed(server);
     if let Some(master) = &server.replication.master
         && master.has_ended
         && !can_go_on(master)

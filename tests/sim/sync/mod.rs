@@ -2,10 +2,14 @@
 
 mod episodes;
 mod linearizability;
+mod maintenance;
 mod open_slots;
 mod reshard;
 mod rules;
 mod scenarios;
+
+use std::net::Ipv4Addr;
+use std::ops::Range;
 
 use russet::config::file::Role;
 
@@ -19,7 +23,7 @@ use linearizability::Load;
 pub struct Scene {
     pub world: World,
     pub load: Load,
-    /// The first machines are servers; any others are sentinels.
+    /// The first machines are servers. Under Sentinel, the next three are the sentinels.
     pub servers: usize,
     pub shards: usize,
 }
@@ -31,6 +35,13 @@ fn server_config(files: Files) -> String {
         Files::Aof => "appendonly yes\nappendfsync always",
     };
     format!("sync-replication yes\nenable-debug-command yes\nrepl-diskless-sync-delay 0\n{files}\n")
+}
+
+fn sentinel_config(name: &str, master: Ipv4Addr, quorum: usize) -> String {
+    format!(
+        "port {PORT}\nsentinel monitor {name} {master} {PORT} {quorum}\nsentinel down-after-milliseconds {name} 1000\n\
+         sentinel failover-timeout {name} 5000\n"
+    )
 }
 
 impl Scene {
@@ -46,10 +57,7 @@ impl Scene {
     /// One shard under three sentinels.
     pub fn sentinels(seed: u64, files: Files, replicas: usize) -> Scene {
         let server = server_config(files);
-        let sentinel = format!(
-            "port {PORT}\nsentinel monitor mymaster 10.0.0.1 {PORT} 2\nsentinel down-after-milliseconds mymaster 1000\n\
-             sentinel failover-timeout mymaster 5000\n"
-        );
+        let sentinel = sentinel_config("mymaster", Ipv4Addr::new(10, 0, 0, 1), 2);
         let servers = 1 + replicas;
         let mut files = vec![(Role::Server, server.clone())];
         files.resize(servers, (Role::Server, format!("{server}replicaof 10.0.0.1 {PORT}\n")));
@@ -61,6 +69,10 @@ impl Scene {
     fn started(mut self) -> Scene {
         assert!(self.settle(30_000), "the in-sync sets form\n{}", self.describe());
         self
+    }
+
+    fn sentinel_nodes(&self) -> Range<usize> {
+        self.servers..self.servers + if self.shards == 1 { 3 } else { 0 }
     }
 
     pub fn run(&mut self, ms: u64) {
@@ -105,7 +117,7 @@ impl Scene {
     /// Heals the network, starts what has stopped, waits for the deployment to recover by itself, and checks the history.
     pub fn finish(&mut self) -> Result<(), String> {
         self.world.heal();
-        for node in 0..self.world.nodes() {
+        for node in 0..self.sentinel_nodes().end {
             if self.world.node(node).is_none() {
                 self.world.start(node);
             }
@@ -160,6 +172,6 @@ fn is_settled(world: &mut World, servers: usize) -> bool {
         fields.is_some_and(|fields| wanted.iter().all(|field| fields.contains(field)))
     };
     (0..servers).all(|node| is_ready(world, node))
-        && (servers..world.nodes()).all(|node| knows_all(world, node))
+        && (is_cluster || (servers..servers + 3).all(|node| knows_all(world, node)))
         && (is_cluster || (0..servers).all(|node| field(world, node, "sync_replication_voters") == "3"))
 }

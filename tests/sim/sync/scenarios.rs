@@ -310,11 +310,12 @@ fn a_master_that_returns_without_its_files_and_the_directive_is_replaced() {
 }
 
 #[test]
-fn a_replica_that_fails_to_apply_a_command_leaves_the_set() {
+fn a_replica_that_fails_to_apply_a_command_leaves_the_set_until_its_full_sync() {
     let mut scene = Scene::sentinels(1, Files::None, 1);
     assert_eq!(scene.ask(1, "CONFIG SET replica-read-only no"), "+OK");
     scene.load.remove_clients(&mut scene.world);
     assert_eq!(scene.ask(1, "SET key text"), "+OK");
+    scene.world.hold_job(1, Some("load"));
     assert_eq!(scene.ask(0, "LPUSH key element"), ":1");
     scene.run(3000);
     assert_eq!(
@@ -322,6 +323,9 @@ fn a_replica_that_fails_to_apply_a_command_leaves_the_set() {
         ("0".into(), "out-of-sync".into())
     );
     assert!(scene.field(1, "sync_replication_reason").contains("needs a full sync"));
+    scene.world.hold_job(1, None);
+    scene.run(3000);
+    assert_eq!((scene.field(1, STATE), scene.ask(1, "LLEN key")), ("in-sync".into(), ":1".into()));
 }
 
 #[test]
