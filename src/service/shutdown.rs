@@ -162,8 +162,11 @@ fn go_on_leaving(server: &mut Server) -> bool {
         server.host.refuse_clients();
         return true;
     }
-    hold_writes(server);
-    has_lagging(server)
+    let must_wait = has_lagging(server);
+    if must_wait {
+        hold_writes(server);
+    }
+    must_wait
 }
 
 fn linger_us(server: &Server) -> u64 {
