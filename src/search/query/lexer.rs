@@ -2,7 +2,7 @@
 
 use super::TOKENS_MAX;
 use crate::resp::CommandError;
-use crate::search::arguments::{check_limit, unsupported};
+use crate::search::arguments::{check_limit, is_keyword, unsupported};
 
 /// A token with its offset in the query.
 #[derive(Clone, Copy, Debug)]
@@ -54,11 +54,13 @@ struct Lexer<'a> {
     dialect: u8,
     /// Inside square brackets, a number may begin with its decimal point.
     is_in_brackets: bool,
+    /// Inside the braces of tags, the sign of a number is part of the tag.
+    is_in_tags: bool,
 }
 
 /// The tokens of a query, the last of which is `End`.
 pub fn tokenize(text: &[u8], dialect: u8) -> Result<Vec<Located<'_>>, CommandError> {
-    let mut lexer = Lexer { text, offset: 0, dialect, is_in_brackets: false };
+    let mut lexer = Lexer { text, offset: 0, dialect, is_in_brackets: false, is_in_tags: false };
     let mut tokens: Vec<Located<'_>> = Vec::with_capacity(16);
     while lexer.offset < text.len() {
         let offset = lexer.offset;
@@ -112,8 +114,12 @@ impl<'a> Lexer<'a> {
             [symbol, ..] if b"(){}[]|-~:;*".contains(symbol) => (Some(Token::Symbol(*symbol)), 1),
             _ => (None, 1),
         };
-        if let Some(Token::Symbol(bracket @ (b'[' | b']'))) = token {
-            self.is_in_brackets = bracket == b'[';
+        match token {
+            Some(Token::Symbol(bracket @ (b'[' | b']'))) => self.is_in_brackets = bracket == b'[',
+            Some(Token::Symbol(brace @ (b'{' | b'}'))) => {
+                self.is_in_tags = brace == b'{' && previous != Some(Token::Arrow);
+            }
+            _ => {}
         }
         self.offset += len;
         Ok(token)
@@ -131,6 +137,13 @@ impl<'a> Lexer<'a> {
             [b'\'', ..] if may_quote => quoted(rest).map(|text| (Form::Quoted, text, text.len() + 2))?,
             [b'w', b'\'', ..] if may_quote && quoted(&rest[1..]).is_some() => {
                 quoted(&rest[1..]).map(|text| (Form::Wildcard, text, text.len() + 3))?
+            }
+            [b'+' | b'-', word @ ..] if self.is_in_tags && is_keyword(&word[..word_len(word)], "inf") => {
+                (Form::Bare, &rest[..4], 4)
+            }
+            [b'+', number @ ..] if self.is_in_tags && number.first().is_some_and(u8::is_ascii_digit) => {
+                let len = 1 + number_len(number, false);
+                (Form::Bare, &rest[..len], len)
             }
             _ => {
                 let len = word_len(rest).max(number_len(rest, allows_fraction));

@@ -206,6 +206,19 @@ fn russet_differs_from_redisearch_2_10() {
     check("DIALECT 1", &[("@zz:{x} | @t:[1 2] | @g:aa", "(nothing|nothing|nothing)")]);
 }
 
+/// In dialect 1, RediSearch drops the plus sign of a number.
+#[test]
+fn a_tag_keeps_the_sign_of_a_number() {
+    let cases = [
+        ("@g:{+4930123456}", "@g:{+4930123456}"),
+        ("@g:{+49* | -5 | +1.5e3 | 1 +2}", "@g:{+49*|-5|+1.5e3|1 +2}"),
+        ("@g:{+inf | -inf | +info | +a}", "@g:{+inf|-inf|info|a}"),
+        ("@g:{+1}=>{$weight:+2} +3 @n:[+4 +inf]", "((@g:{+1})=>{$weight:2} 3 @n:[4 inf])"),
+    ];
+    check("DIALECT 1", &cases);
+    check("DIALECT 2", &cases);
+}
+
 #[test]
 fn options_affect_words() {
     check("VERBATIM NOSTOPWORDS", &[("the aa", "(\"the\" \"aa\")")]);
