@@ -2,7 +2,7 @@
 
 use super::builder::Builder;
 use super::limits::DEPTH_MAX;
-use super::precision::{half_to_f32, widen};
+use super::precision::{Precision, half_to_f32};
 use super::rdb::{MALFORMED, TOO_DEEP, finite, utf8};
 use super::{Document, Kind, Number, Value};
 
@@ -88,10 +88,10 @@ impl<'a> Decoder<'a> {
             self.builder.scalar(match tag {
                 64..=71 => Value::Number(Number::unsigned(bits)),
                 72..=79 => Value::Number(Number::Int((bits << unused_bits) as i64 >> unused_bits)),
-                84 => finite(widen(half_to_f32(bits as u16)))?,
-                85 => finite(widen(f32::from_bits(bits as u32)))?,
+                84 => finite(Precision::Fp16.shortest(half_to_f32(bits as u16).into()))?,
+                85 => finite(Precision::Fp32.shortest(f32::from_bits(bits as u32).into()))?,
                 86 => finite(f64::from_bits(bits))?,
-                _ => finite(widen(f32::from_bits((bits as u32) << 16)))?,
+                _ => finite(Precision::Bf16.shortest(f32::from_bits((bits as u32) << 16).into()))?,
             });
             self.builder.end_item(&mut open);
         }

@@ -42,21 +42,39 @@ impl Precision {
     }
 
     fn round(self, value: f64) -> Option<Number> {
+        Number::float(self.shortest(self.nearest(value)))
+    }
+
+    /// The double with the shortest text that rounds to `value`, a number of this format.
+    pub(super) fn shortest(self, value: f64) -> f64 {
+        match self {
+            Precision::Fp64 => value,
+            Precision::Fp32 => widen(value as f32),
+            // Five digits distinguish all numbers of 16 bits.
+            Precision::Fp16 | Precision::Bf16 => (0..5)
+                .filter_map(|decimals| format!("{value:.decimals$e}").parse().ok())
+                .find(|candidate| self.nearest(*candidate) == value)
+                .unwrap_or(value),
+        }
+    }
+
+    /// The nearest number of this format; infinite if `value` is out of range.
+    fn nearest(self, value: f64) -> f64 {
         let (fraction_bits, exponent_max) = match self {
             Precision::Fp16 => (10, 15),
             Precision::Bf16 => (7, 127),
-            Precision::Fp32 => return Number::float(widen(value as f32)),
-            Precision::Fp64 => return Number::float(value),
+            Precision::Fp32 => return f64::from(value as f32),
+            Precision::Fp64 => return value,
         };
         let exponent = (value.to_bits() >> 52 & 0x7ff) as i32 - 1023;
         let unit = power_of_two(exponent.max(1 - exponent_max) - fraction_bits);
         let rounded = (value / unit).round_ties_even() * unit;
-        (rounded.abs() < power_of_two(exponent_max + 1)).then(|| Number::Float(widen(rounded as f32)))
+        if rounded.abs() < power_of_two(exponent_max + 1) { rounded } else { f64::INFINITY }
     }
 }
 
 /// The double whose text is the shortest text of `value`: 0.1 rather than 0.10000000149011612.
-pub(super) fn widen(value: f32) -> f64 {
+fn widen(value: f32) -> f64 {
     format!("{value:e}").parse().unwrap_or(value.into())
 }
 
@@ -73,4 +91,24 @@ pub(super) fn half_to_f32(bits: u16) -> f32 {
 
 fn power_of_two(exponent: i32) -> f64 {
     f64::from_bits(((exponent + 1023) as u64) << 52)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_shortest_text_of_a_16_bit_float_identifies_it() {
+        for bits in (0..=u16::MAX).step_by(7) {
+            let bfloat = f32::from_bits(u32::from(bits) << 16);
+            for (precision, value) in [(Precision::Fp16, half_to_f32(bits)), (Precision::Bf16, bfloat)] {
+                let shortest = precision.shortest(value.into());
+                assert_eq!(shortest.is_finite(), value.is_finite());
+                if value.is_finite() {
+                    assert_eq!(precision.nearest(shortest), f64::from(value));
+                    assert!(format!("{:e}", shortest.abs()).find('e') <= Some("1.2345".len()), "{shortest}");
+                }
+            }
+        }
+    }
 }

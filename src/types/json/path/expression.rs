@@ -57,7 +57,14 @@ impl<'a> Evaluator<'a, '_> {
             }
             Expression::Relation(relation, operands) => {
                 let (left, right) = (self.evaluate(&operands[0], current)?, self.evaluate(&operands[1], current)?);
-                Value::Bool(self.relate(*relation, &left, &right)?).into()
+                // The matches of a query are tested one by one, whereas a computed list is one collection.
+                let holds = match (&operands[0], left) {
+                    (Expression::Query(..), Term::List(matches)) if relation.tests_collection() => {
+                        any(matches, |found| self.relate(*relation, &Term::One(found), &right))?
+                    }
+                    (_, left) => self.relate(*relation, &left, &right)?,
+                };
+                Value::Bool(holds).into()
             }
             Expression::Not(operand) => Value::Bool(!self.test(operand, current)?).into(),
             Expression::And(operands) => {
@@ -131,6 +138,13 @@ impl<'a> Evaluator<'a, '_> {
             Some(value) => value.as_container().map(|container| container.len()),
             None => Some(term.items().len()).filter(|len| *len > 0),
         })
+    }
+}
+
+impl Relation {
+    /// Is its left operand a collection?
+    fn tests_collection(self) -> bool {
+        matches!(self, Relation::SubsetOf | Relation::AnyOf | Relation::NoneOf | Relation::Size | Relation::Empty)
     }
 }
 

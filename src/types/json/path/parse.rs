@@ -241,6 +241,9 @@ impl Parser<'_> {
     fn query(&mut self, origin: Origin) -> Result<Expression> {
         self.offset += 1;
         let mut segments = Vec::new();
+        if self.filters > 0 && self.is_at_undotted_segment() {
+            segments.push(Segment { is_recursive: false, selector: self.dotted()? });
+        }
         while matches!(self.peek(), Some(b'.' | b'[')) && !self.is_at_method() {
             let is_recursive = self.take("..");
             if !is_recursive {
@@ -303,6 +306,19 @@ impl Parser<'_> {
             indexes.push(self.integer().ok_or_else(|| self.expected("'<number>'"))?);
         }
         Ok(Selector::Indexes(indexes))
+    }
+
+    /// In a filter, the first segment may omit its dot: `@name` or `@*`. An operator is no such segment.
+    fn is_at_undotted_segment(&mut self) -> bool {
+        let start = self.offset;
+        match self.peek() {
+            Some(b'*') => self.rest()[1..].trim_ascii_start().first().is_some_and(|byte| b"=!<>&|)].".contains(byte)),
+            Some(byte) if byte.is_ascii_alphanumeric() || byte == b'_' || !byte.is_ascii() => {
+                let name = &self.rest()[..name_len(self.rest())];
+                self.offset == start || RELATIONS.iter().all(|(operator, _)| operator.as_bytes() != name)
+            }
+            _ => false,
+        }
     }
 
     fn is_at_method(&self) -> bool {

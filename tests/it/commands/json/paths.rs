@@ -47,6 +47,34 @@ fn filters_have_operators() {
 }
 
 #[test]
+fn the_first_segment_in_a_filter_may_omit_its_dot() {
+    assert_results(&[
+        ("$.rows[?(@id==1)].id", "[1]"),
+        ("$.rows[?(@ id>1&&@id<3)].id", "[2]"),
+        ("$.rows[?(@tags[0]=='x')].id", "[1]"),
+        ("$.rows[?(@size)].id", "[3]"),
+        ("$.rows[?(@ size 3)].id", "[1]"),
+        ("$.rows[?(@*==false)].id", "[1]"),
+        ("$.nums[?(@>$n)]", "[8]"),
+        ("$.nums[?(@*2==6)]", "[3]"),
+    ]);
+}
+
+#[test]
+fn collection_operators_test_each_match() {
+    assert_results(&[
+        ("$[?@[*] sizeof 1]", "[[[1,2],[1,5],[],[9]]]"),
+        ("$[?@[*] sizeof 4]", "[]"),
+        ("$.rows[?@.* empty true].id", "[2]"),
+        ("$.rows[?@.* empty false].id", "[1]"),
+        ("$.rows[?@.* anyof ['y', 3]].id", "[1]"),
+        ("$.rows[?@.* noneof ['y']].id", "[2]"),
+        ("$.rows[?@.* subsetof ['x', 'y']].id", "[1,2]"),
+        ("$.rows[?@.keys() anyof ['size']].id", "[3]"),
+    ]);
+}
+
+#[test]
 fn projections_compute_values() {
     assert_results(&[
         ("$.n + 1", "[7]"),

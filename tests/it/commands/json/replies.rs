@@ -89,13 +89,21 @@ fn fpha_rounds_arrays_of_floats() {
          > JSON.SET k $ [[1,2049,4e3,1.1],[2049],[0.5,null],1.1] FPHA fp16
          OK
          > JSON.GET k
-         "[[1.0,2048.0,4000.0,1.0996094],[2049],[0.5,null],1.1]"
+         "[[1.0,2048.0,4000.0,1.1],[2049],[0.5,null],1.1]"
          > JSON.SET k $[0] [1.1,0.123456789012] XX FPHA FP32
          OK
          > JSON.SET k $[1] [1.1,1e-50] FPHA BF16
          OK
          > JSON.GET k $[0,1]
-         "[[1.1,0.12345679],[1.1015625,0.0]]"
+         "[[1.1,0.12345679],[1.1,0.0]]"
+         > JSON.SET k $ [0.3,-0.1,0.7,100.0,0.33333] FPHA FP16
+         OK
+         > JSON.GET k
+         "[0.3,-0.1,0.7,100.0,0.3333]"
+         > JSON.SET k $ [0.3,-0.1,0.7,100.0,0.33333] FPHA BF16
+         OK
+         > JSON.GET k
+         "[0.3,-0.1,0.7,100.0,0.334]"
          > JSON.SET k $ [65520.0] FPHA FP16
          (error) value out of range for FP16
          > JSON.SET k $ [1e39] FPHA FP32
