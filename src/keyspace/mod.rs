@@ -76,6 +76,8 @@ pub struct KeyspacePolicy {
     pub lazyfree_lazy_user_del: bool,
     /// What happens to an expired key when a command finds it.
     pub on_due: OnDue,
+    /// Does a replayed JSON.DEL keep a document that it empties, as the server that first ran it may have done?
+    pub replay_keeps_empty_json: bool,
 }
 
 impl Default for KeyspacePolicy {
@@ -89,6 +91,7 @@ impl Default for KeyspacePolicy {
             lazyfree_lazy_server_del: false,
             lazyfree_lazy_user_del: false,
             on_due: OnDue::Delete,
+            replay_keeps_empty_json: false,
         }
     }
 }

@@ -246,12 +246,19 @@ pub fn slice(server: &mut Server, budget_us: u64) -> Option<Result<LoadReport, L
                 }
                 None
             }
-            Loaded::Commands(batch) => repeat_commands(server, batch).err().map(Err),
+            Loaded::Commands(batch) => {
+                keyspace.policy.replay_keeps_empty_json = true;
+                repeat_commands(server, batch).err().map(Err)
+            }
             Loaded::FileEnd(file) => {
                 note_file(server, &file);
                 None
             }
-            Loaded::End(report) => Some(Ok(report)),
+            Loaded::End(report) => {
+                // A master's stream follows its snapshot.
+                keyspace.policy.replay_keeps_empty_json = report.predates_redis_8();
+                Some(Ok(report))
+            }
             Loaded::Failed(error) => Some(Err(error)),
         };
         if let Some(end) = end {

@@ -15,7 +15,7 @@ use crate::keyspace::{Db, Notify};
 use crate::resp::CommandError;
 use crate::server::DataContext;
 use crate::spec::*;
-use crate::types::json::{self, Budget, Document, Growth, Path, Value};
+use crate::types::json::{self, Budget, Document, Growth, Kind, Path, Value};
 use crate::types::module;
 
 const READ_KEY: KeyFlags = KeyFlags::RO.or(KeyFlags::ACCESS);
@@ -58,10 +58,19 @@ impl Update<'_> {
     fn run<T>(
         &self,
         cx: &mut DataContext<'_>,
-        change: impl FnMut(&mut Document, &mut Budget) -> Result<T, CommandError>,
+        mut change: impl FnMut(&mut Document, &mut Budget) -> Result<T, CommandError>,
+    ) -> Result<Vec<Option<T>>, CommandError> {
+        self.run_with_container(cx, |value, _, budget| change(value, budget))
+    }
+
+    /// As `run`. `change` also receives the kind of the match's container.
+    fn run_with_container<T>(
+        &self,
+        cx: &mut DataContext<'_>,
+        change: impl FnMut(&mut Document, Option<Kind>, &mut Budget) -> Result<T, CommandError>,
     ) -> Result<Vec<Option<T>>, CommandError> {
         let results = modify(cx, |document, budget| {
-            document.update(&Path::parse(self.path)?, self.applies, self.growth, budget, change)
+            document.update_with_container(&Path::parse(self.path)?, self.applies, self.growth, budget, change)
         })?;
         let results = results.ok_or_else(no_key)?;
         if results.iter().any(Option::is_some) {

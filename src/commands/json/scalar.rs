@@ -38,8 +38,14 @@ fn calculate(cx: &mut DataContext<'_>, operator: Operator, event: &'static str) 
     let operand = parse_operand(cx.argv[3])
         .and_then(|operand| operand.value().as_number().ok_or(CommandError::coded("bad input number")));
     let update = Update { path, applies: |value| value.as_number().is_some(), growth: Growth::default(), event };
-    let results = update.run(cx, |number, _| {
-        let result = number.value().as_number().expect("a number").apply(operator, operand.clone()?)?;
+    let is_repeated = cx.is_repeated();
+    let results = update.run_with_container(cx, |number, container, _| {
+        let (old, operand) = (number.value().as_number().expect("a number"), operand.clone()?);
+        let result = match (container == Some(Kind::Array)).then(|| old.apply_in_array(operator, operand)) {
+            // RedisJSON 2.8 computes a float where an unsigned integer overflows.
+            Some(result) if result.is_ok() || !is_repeated => result?,
+            _ => old.apply(operator, operand)?,
+        };
         *number = Value::Number(result).into();
         Ok(result)
     })?;

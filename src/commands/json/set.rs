@@ -9,7 +9,7 @@ use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::spec::*;
 use crate::storage::module::ModuleValue;
 use crate::storage::{Object, Type};
-use crate::types::json::{Condition, Document, Path, Precision, Write};
+use crate::types::json::{Condition, Container, Document, Path, Precision, Write};
 use crate::types::module;
 
 use super::{
@@ -132,6 +132,11 @@ fn json_mset(cx: &mut DataContext<'_>) -> CommandResult {
     }
     // RedisJSON resolves all paths before the first change, so it must receive the triplets of one key separately.
     let repeats_key = staged.len() < triplets.len();
+    if written.len() == triplets.len() {
+        cx.reply.ok()
+    } else {
+        cx.reply.null()
+    }
     for &[key, path, value] in written {
         if repeats_key {
             cx.propagate_as(&[b"JSON.MSET", key, path, value]);
@@ -141,7 +146,6 @@ fn json_mset(cx: &mut DataContext<'_>) -> CommandResult {
         }
         announce(&mut cx.db, "json.mset", key);
     }
-    cx.reply.ok();
     Ok(Outcome::Done)
 }
 
@@ -162,11 +166,24 @@ const JSON_FORGET: Command = Command {
 };
 fn json_del(cx: &mut DataContext<'_>) -> CommandResult {
     let (key, path) = (cx.argv[1], Path::parse(path_at(cx.argv, 2))?);
-    let count = if path.is_root() {
-        usize::from(lookup_before_write(&mut cx.db, key)?.is_some() && cx.db.delete(key))
-    } else {
-        modify(cx, |document, budget| Ok(document.delete(&path, budget)?))?.unwrap_or(0)
-    };
+    if path.is_root() {
+        let is_deleted = lookup_before_write(&mut cx.db, key)?.is_some() && cx.db.delete(key);
+        return reply_changed(cx, is_deleted.into(), "json.del");
+    }
+    let deleted = modify(cx, |document, budget| {
+        let count = document.delete(&path, budget)?;
+        Ok((count, count > 0 && document.value().as_container().is_some_and(Container::is_empty)))
+    })?;
+    let (count, is_emptied) = deleted.unwrap_or_default();
+    // Older servers keep an emptied root, and their later commands rely on the key. Neither result is propagated as
+    // JSON.DEL, so that every replica gets the same.
+    if is_emptied && !(cx.is_repeated() && cx.db.keyspace().policy.replay_keeps_empty_json) {
+        cx.db.delete(key);
+        cx.propagate_as(&[b"DEL", key]);
+    } else if is_emptied {
+        let root = lookup_before_write(&mut cx.db, key)?.map(|document| document.value().to_text());
+        cx.propagate_as(&[b"JSON.SET", key, b"$", &root.unwrap_or_default()]);
+    }
     reply_changed(cx, count, "json.del")
 }
 

@@ -147,6 +147,13 @@ pub struct LoadReport {
     pub bytes: u64,
 }
 
+impl LoadReport {
+    /// Does the file name an older Redis as its writer?
+    pub fn predates_redis_8(&self) -> bool {
+        self.aux.iter().any(|(name, version)| name == b"redis-ver" && matches!(version[..], [..b'8', b'.', ..]))
+    }
+}
+
 /// What a file holds, in order.
 pub enum Item {
     /// A database is to have about so many keys.

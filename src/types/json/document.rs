@@ -4,9 +4,9 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use super::builder::Builder;
-use super::tree::{self, NewItem, Tree};
+use super::tree::{self, ItemChange, NewItem, Tree};
 use super::value::Form;
-use super::{Container, Kind, Value, packed};
+use super::{Container, Kind, Location, Value, packed};
 
 /// A document, or a value that is being moved into or out of one. A clone copies at most `packed::BYTES_MAX` bytes.
 #[derive(Clone)]
@@ -18,6 +18,12 @@ pub(super) enum Node {
     String(Arc<Vec<u8>>),
     Tree(Arc<Tree>),
 }
+
+/// A value to change, and the caller's number for it.
+pub(super) type Target = (Location, usize);
+
+/// Receives a value, the number of its target, and the kind of its container.
+type Change<'a> = &'a mut dyn FnMut(&mut Document, usize, Option<Kind>);
 
 impl Document {
     /// An empty array or object.
@@ -100,22 +106,50 @@ impl Document {
     }
 
     /// Calls `change` with the value that a sequence of positions leads to.
-    pub(super) fn edit<R>(&mut self, location: &[usize], change: impl FnOnce(&mut Document) -> R) -> R {
-        let (mut change, mut result) = (Some(change), None);
-        self.edit_dyn(location, &mut |value| result = change.take().map(|change| change(value)));
-        result.expect("the change was called")
+    pub(super) fn edit(&mut self, location: Location, change: impl FnOnce(&mut Document)) {
+        let mut change = Some(change);
+        self.edit_each(&[(location, 0)], &mut |value, _, _| change.take().expect("one target")(value));
     }
 
-    fn edit_dyn(&mut self, location: &[usize], change: &mut dyn FnMut(&mut Document)) {
-        let Some((&position, rest)) = location.split_first() else { return change(self) };
-        if let Node::Tree(tree) = &mut self.0 {
-            Arc::make_mut(tree).edit(position, &mut |child| child.edit_dyn(rest, change));
-            return self.pack_if_small();
+    /// Calls `change` for each of the sorted targets, for a value before its container. A run of packed items is
+    /// copied once for all of its targets.
+    pub(super) fn edit_each(&mut self, targets: &[Target], change: Change<'_>) {
+        debug_assert!(targets.is_sorted());
+        self.edit_below(targets, 0, None, change);
+    }
+
+    /// The first `depth` positions of every target lead to this value.
+    fn edit_below(&mut self, targets: &[Target], depth: usize, parent: Option<Kind>, change: Change<'_>) {
+        let (own, mut inner) = targets.split_at(targets.partition_point(|(location, _)| location.len() == depth));
+        while let [(location, _), ..] = inner {
+            let (kind, position) = (self.container().kind(), location[depth]);
+            let edit_next = &mut |child: &mut Document| {
+                let count = inner.iter().take_while(|(location, _)| location[depth] == inner[0].0[depth]).count();
+                child.edit_below(&inner[..count], depth + 1, Some(kind), change);
+                inner = &inner[count..];
+                inner.first().map(|(location, _)| location[depth])
+            };
+            if let Node::Tree(tree) = &mut self.0 {
+                Arc::make_mut(tree).edit(position, edit_next);
+                self.pack_if_small();
+            } else {
+                *self = self.edited(position, edit_next);
+            }
         }
-        let (name, child) = self.container().items_from(position).next().expect("a position in the container");
-        let mut child = Document::from(child);
-        child.edit_dyn(rest, change);
-        *self = self.spliced(position..position + 1, Some((name, child)));
+        own.iter().for_each(|(_, number)| change(self, *number, parent));
+    }
+
+    /// A packed container after the changes of its items from a position on.
+    fn edited(&self, position: usize, change: ItemChange<'_>) -> Document {
+        let Form::Packed { kind, len, items } = self.container().0 else { unreachable!("the container is packed") };
+        let (mut leaves, items) = tree::edit_run(kind, items, 0, position, change);
+        if leaves.is_empty() && packed::fits(len.into(), items.len()) {
+            return Document(Node::Packed(
+                [&packed::header(kind, len.into(), items.len())[..], &items].concat().into(),
+            ));
+        }
+        tree::push_runs(&mut leaves, kind, &items);
+        Document(Node::Tree(Arc::new(Tree::new(kind, leaves))))
     }
 
     fn splice(&mut self, range: Range<usize>, item: Option<NewItem<'_>>) {

@@ -8,7 +8,7 @@ use super::Error;
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Number {
     Int(i64),
-    /// An integer above `i64::MAX`. Arithmetic treats it as a float.
+    /// An integer above `i64::MAX`. `apply` treats it as a float.
     Uint(u64),
     /// Always finite.
     Float(f64),
@@ -47,9 +47,8 @@ impl Number {
 
     /// The numeric order.
     pub fn compare(self, other: Number) -> Option<Ordering> {
-        match (self, other) {
-            (Number::Int(left), Number::Int(right)) => Some(left.cmp(&right)),
-            (Number::Uint(left), Number::Uint(right)) => Some(left.cmp(&right)),
+        match (self.to_integer(), other.to_integer()) {
+            (Some(left), Some(right)) => Some(left.cmp(&right)),
             _ => self.to_f64().partial_cmp(&other.to_f64()),
         }
     }
@@ -59,15 +58,10 @@ impl Number {
     /// # Errors
     /// If an integer result is undefined or does not fit, or a float result is not finite.
     pub fn apply(self, operator: Operator, other: Number) -> Result<Number, Error> {
-        if let (Number::Int(left), Number::Int(right)) = (self, other) {
-            let result = match operator {
-                Operator::Add => left.checked_add(right),
-                Operator::Subtract => left.checked_sub(right),
-                Operator::Multiply => left.checked_mul(right),
-                Operator::Remainder => left.checked_rem(right),
-                Operator::Power => u32::try_from(right).ok().and_then(|exponent| left.checked_pow(exponent)),
-                Operator::Divide => return Number::Float(left as f64).apply(operator, other),
-            };
+        if let (Number::Int(left), Number::Int(right)) = (self, other)
+            && operator != Operator::Divide
+        {
+            let result = operator.on_integers(left.into(), right.into()).and_then(|result| result.try_into().ok());
             return result.map(Number::Int).ok_or(Error::IntegerOverflow);
         }
         let (left, right) = (self.to_f64(), other.to_f64());
@@ -80,5 +74,40 @@ impl Number {
             Operator::Power => left.powf(right),
         };
         Number::float(result).ok_or(Error::NotFinite)
+    }
+
+    /// As `apply`, for an element of an array, where Redis 8.10 also keeps integers above `i64::MAX` exact.
+    ///
+    /// # Errors
+    /// As `apply`.
+    pub fn apply_in_array(self, operator: Operator, other: Number) -> Result<Number, Error> {
+        let is_unsigned = matches!(self, Number::Uint(_)) || matches!(other, Number::Uint(_));
+        let integers = self.to_integer().zip(other.to_integer());
+        let Some((left, right)) = integers.filter(|_| is_unsigned && operator != Operator::Divide) else {
+            return self.apply(operator, other);
+        };
+        let result = operator.on_integers(left, right).ok_or(Error::IntegerOverflow)?;
+        result.try_into().map(Number::Int).or(result.try_into().map(Number::Uint)).or(Err(Error::IntegerOverflow))
+    }
+
+    fn to_integer(self) -> Option<i128> {
+        match self {
+            Number::Int(value) => Some(value.into()),
+            Number::Uint(value) => Some(value.into()),
+            Number::Float(_) => None,
+        }
+    }
+}
+
+impl Operator {
+    fn on_integers(self, left: i128, right: i128) -> Option<i128> {
+        match self {
+            Operator::Add => left.checked_add(right),
+            Operator::Subtract => left.checked_sub(right),
+            Operator::Multiply => left.checked_mul(right),
+            Operator::Divide => left.checked_div(right),
+            Operator::Remainder => left.checked_rem(right),
+            Operator::Power => left.checked_pow(right.try_into().ok()?),
+        }
     }
 }

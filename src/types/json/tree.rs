@@ -16,6 +16,8 @@ const ARC_BYTES: usize = 2 * size_of::<usize>();
 
 /// The name and value of an item that is about to be stored.
 pub(super) type NewItem<'a> = (&'a [u8], Document);
+/// Changes the value of an item, and returns the next position to change, which is greater.
+pub(super) type ItemChange<'a> = &'a mut dyn FnMut(&mut Document) -> Option<usize>;
 type ItemRef<'a> = (&'a [u8], Value<'a>);
 
 #[derive(Clone)]
@@ -104,15 +106,14 @@ impl Tree {
         self.items.splice(self.kind, range, item);
     }
 
-    /// Calls `change` with the value at a position.
-    pub(super) fn edit(&mut self, position: usize, change: &mut dyn FnMut(&mut Document)) {
+    /// Calls `change` with the value at a position, and possibly with further values of the same leaf.
+    pub(super) fn edit(&mut self, position: usize, change: ItemChange<'_>) {
         let kind = self.kind;
         self.items.update_root(position, &mut |leaf, offset| match leaf {
             Child::Run { items, .. } => {
-                let (name, value) = packed::take_item(kind, &mut packed::skip(kind, &items, offset));
-                let mut value = Document::from(value);
-                change(&mut value);
-                splice_run(kind, &items, offset, 1, Some((name, value)))
+                let (mut leaves, items) = edit_run(kind, &items, position - offset, position, change);
+                push_runs(&mut leaves, kind, &items);
+                leaves
             }
             Child::Single(mut single) => {
                 let (name, value) = Arc::make_mut(&mut single);
@@ -343,21 +344,49 @@ fn splice_run(kind: Kind, items: &[u8], offset: usize, count: usize, item: Optio
     let (before, after) = packed::split_around(kind, items, offset, count);
     let (mut leaves, mut pending) = (Vec::new(), Vec::with_capacity(items.len() + 64));
     pending.extend_from_slice(before);
-    match item {
-        Some((name, Document(Node::Packed(value)))) => {
-            packed::write_name(&mut pending, kind, name);
-            pending.extend_from_slice(&value);
-        }
-        Some((name, value)) => {
-            push_runs(&mut leaves, kind, &pending);
-            leaves.push(Child::single(name, value));
-            pending.clear();
-        }
-        None => {}
+    if let Some(item) = item {
+        push_item(&mut leaves, &mut pending, kind, item);
     }
     pending.extend_from_slice(after);
     push_runs(&mut leaves, kind, &pending);
     leaves
+}
+
+/// Changes items of a run that begins at the position `first`, from `position` on. It stops once the run has
+/// overflowed, so that few leaves replace it. Returns leaves, and the packed items that follow them.
+pub(super) fn edit_run(
+    kind: Kind,
+    mut items: &[u8],
+    mut first: usize,
+    position: usize,
+    change: ItemChange<'_>,
+) -> (Vec<Child>, Vec<u8>) {
+    let (mut leaves, mut pending) = (Vec::new(), Vec::with_capacity(items.len() + 64));
+    let mut next = Some(position);
+    while let Some(position) = next.filter(|_| leaves.is_empty() && pending.len() <= 2 * packed::BYTES_MAX)
+        && let mut rest @ [_, ..] = packed::skip(kind, items, position - first)
+    {
+        pending.extend_from_slice(&items[..items.len() - rest.len()]);
+        let (name, value) = packed::take_item(kind, &mut rest);
+        let mut value = Document::from(value);
+        next = change(&mut value);
+        push_item(&mut leaves, &mut pending, kind, (name, value));
+        (items, first) = (rest, position + 1);
+    }
+    pending.extend_from_slice(items);
+    (leaves, pending)
+}
+
+/// Appends an item after `leaves` and the packed items in `pending`.
+fn push_item(leaves: &mut Vec<Child>, pending: &mut Vec<u8>, kind: Kind, (name, value): NewItem<'_>) {
+    if let Node::Packed(value) = &value.0 {
+        packed::write_name(pending, kind, name);
+        pending.extend_from_slice(value);
+    } else {
+        push_runs(leaves, kind, pending);
+        leaves.push(Child::single(name, value));
+        pending.clear();
+    }
 }
 
 /// The tree of names for the leaves of an object. A repeated name appears once.

@@ -1,11 +1,12 @@
 //! Changes at all matches of a path. Each function either succeeds or leaves the document as it was.
 //!
-//! Matches are sequences of positions, which a change of their container invalidates. They are therefore changed in
-//! reverse document order: a value before its container, and before the items that precede it.
+//! Matches are sequences of positions, which a change of their container invalidates. A value is therefore changed
+//! before its container.
 
-use smallvec::SmallVec;
+use smallvec::{SmallVec, smallvec};
 
 use super::builder::Builder;
+use super::document::Target;
 use super::limits::DEPTH_MAX;
 use super::path::LastStep;
 use super::{Budget, Container, Document, Error, Items, Kind, Location, Number, Path, Value, packed};
@@ -71,13 +72,11 @@ impl Document {
             }
         }
         let is_single = targets.len() == 1;
-        for location in targets.iter().rev() {
-            self.edit(location, |old| match write {
-                Write::Merge => old.merge(value.value()),
-                Write::Replace if is_single => *old = value.clone(),
-                Write::Replace => *old = value.deep_copy(),
-            });
-        }
+        self.edit_each(&numbered(targets), &mut |old, _, _| match write {
+            Write::Merge => old.merge(value.value()),
+            Write::Replace if is_single => *old = value.clone(),
+            Write::Replace => *old = value.deep_copy(),
+        });
         Ok(true)
     }
 
@@ -89,17 +88,17 @@ impl Document {
         let targets = outermost(locations(self, path, budget)?);
         let mut targets: Vec<_> = targets.iter().filter_map(|location| location.split_last()).collect();
         // The sort is stable, because the order in which members are removed determines the order of the others.
-        targets.sort_by_key(|(_, parent)| std::cmp::Reverse(*parent));
-        let groups = || targets.chunk_by(|left, right| left.1 == right.1);
-        for siblings in groups().filter(|siblings| siblings.len() > 1) {
+        targets.sort_by_key(|(_, parent)| *parent);
+        let groups: Vec<_> = targets.chunk_by(|left, right| left.1 == right.1).collect();
+        for siblings in groups.iter().filter(|siblings| siblings.len() > 1) {
             if let Value::Object(object) = self.value_at(siblings[0].1) {
                 spend_removals(last_items(object, siblings.len()), siblings.len(), budget)?;
             }
         }
-        for siblings in groups() {
-            let positions = siblings.iter().map(|(position, _)| **position).collect();
-            self.edit(siblings[0].1, |parent| parent.remove_items(positions));
-        }
+        let parents = numbered(groups.iter().map(|siblings| siblings[0].1.into()));
+        self.edit_each(&parents, &mut |parent, group, _| {
+            parent.remove_items(groups[group].iter().map(|(position, _)| **position).collect());
+        });
         Ok(targets.len())
     }
 
@@ -114,15 +113,14 @@ impl Document {
             Value::Null | Value::Bool(_) | Value::String(_) => false,
         };
         let matches = path.locate(self.value(), budget)?.into_iter();
-        let targets = outermost(matches.filter(|(_, value)| is_clearable(*value)).map(|(at, _)| at).collect());
-        for location in &targets {
-            self.edit(location, |value| {
-                *value = match value.value().as_container() {
-                    Some(container) => Document::empty(container.kind()),
-                    None => Value::Number(Number::Int(0)).into(),
-                };
-            });
-        }
+        let targets =
+            numbered(outermost(matches.filter(|(_, value)| is_clearable(*value)).map(|(at, _)| at).collect()));
+        self.edit_each(&targets, &mut |value, _, _| {
+            *value = match value.value().as_container() {
+                Some(container) => Document::empty(container.kind()),
+                None => Value::Number(Number::Int(0)).into(),
+            };
+        });
         Ok(targets.len())
     }
 
@@ -139,25 +137,37 @@ impl Document {
         budget: &mut Budget,
         mut change: impl FnMut(&mut Document, &mut Budget) -> Result<T, E>,
     ) -> Result<Vec<Option<T>>, E> {
+        self.update_with_container(path, applies, growth, budget, |value, _, budget| change(value, budget))
+    }
+
+    /// As `update`. `change` also receives the kind of the match's container, which is None for the root.
+    ///
+    /// # Errors
+    /// If a limit is exceeded or `change` fails.
+    pub fn update_with_container<T, E: From<Error>>(
+        &mut self,
+        path: &Path,
+        applies: fn(Value<'_>) -> bool,
+        growth: Growth,
+        budget: &mut Budget,
+        mut change: impl FnMut(&mut Document, Option<Kind>, &mut Budget) -> Result<T, E>,
+    ) -> Result<Vec<Option<T>>, E> {
         let matches = path.locate(self.value(), budget)?;
         let mut results: Vec<Option<T>> = matches.iter().map(|_| None).collect();
         let applicable = matches.into_iter().enumerate().filter(|(_, (_, value))| applies(*value));
         let mut targets: SmallVec<[_; 1]> = applicable.map(|(index, (location, _))| (location, index)).collect();
         check_growth(&targets.iter().map(|(location, _)| location).collect::<SmallVec<[_; 1]>>(), growth, budget)?;
-        targets.sort_by(|left, right| right.0.cmp(&left.0));
-        let original = (targets.len() > 1).then(|| self.clone());
-        for (location, index) in targets {
-            match self.edit(&location, |value| change(value, budget)) {
-                Ok(result) => results[index] = Some(result),
-                Err(error) => {
-                    if let Some(original) = original {
-                        *self = original;
-                    }
-                    return Err(error);
-                }
+        targets.sort_unstable();
+        let (original, mut outcome) = ((targets.len() > 1).then(|| self.clone()), Ok(()));
+        self.edit_each(&targets, &mut |value, index, container| {
+            if outcome.is_ok() {
+                outcome = change(value, container, budget).map(|result| results[index] = Some(result));
             }
+        });
+        if let (Err(_), Some(original)) = (&outcome, original) {
+            *self = original;
         }
-        Ok(results)
+        outcome.map(|()| results)
     }
 
     fn add(&mut self, path: &Path, value: Document, growth: Growth, budget: &mut Budget) -> Result<bool, Error> {
@@ -167,7 +177,7 @@ impl Document {
             LastStep::NoElement => return Err(Error::NoSuchIndex),
         };
         check_growth(&[&parent], Growth { depth: growth.depth + 1, ..growth }, budget)?;
-        self.edit(&parent, |object| object.add_member(name, value));
+        self.edit(parent, |object| object.add_member(name, value));
         Ok(true)
     }
 
@@ -187,7 +197,7 @@ impl Document {
         for (name, patch) in members.items() {
             match (patch, self.container().find(name)) {
                 (Value::Null, _) => self.remove_member(name),
-                (_, Some((position, _))) => self.edit(&[position], |member| member.merge(patch)),
+                (_, Some((position, _))) => self.edit(smallvec![position], |member| member.merge(patch)),
                 (_, None) => {
                     let mut member = Document::from(Value::Null);
                     member.merge(patch);
@@ -212,6 +222,13 @@ impl Document {
 
 fn locations(document: &Document, path: &Path, budget: &mut Budget) -> Result<Vec<Location>, Error> {
     Ok(path.locate(document.value(), budget)?.into_iter().map(|(location, _)| location).collect())
+}
+
+/// Sorted targets, each with the index of its location.
+fn numbered(locations: impl IntoIterator<Item = Location>) -> SmallVec<[Target; 1]> {
+    let mut targets: SmallVec<_> = locations.into_iter().zip(0..).collect();
+    targets.sort_unstable();
+    targets
 }
 
 /// Drops the locations that repeat another or lie inside one. The others keep their order.

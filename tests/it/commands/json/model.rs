@@ -36,6 +36,14 @@ impl Model {
         }
     }
 
+    fn is_empty(&self) -> bool {
+        match self {
+            Model::Scalar(_) => false,
+            Model::Array(items) => items.is_empty(),
+            Model::Object(items) => items.is_empty(),
+        }
+    }
+
     /// Changes this value, or one inside it. `path` is its legacy path, and empty for the root.
     fn change(&mut self, node: &mut TestNode, rng: &mut Rng, path: &str) {
         let depth = if pick(rng, 40) == 0 { 2 } else { 1 };
@@ -104,12 +112,19 @@ fn documents_agree_with_the_model_and_copies_stay_unchanged() {
         for round in 0..4 {
             let before = model.text();
             node.ask("COPY k copy REPLACE");
-            (0..10 << (2 * round)).for_each(|_| model.change(&mut node, &mut rng, ""));
+            for _ in 0..10 << (2 * round) {
+                model.change(&mut node, &mut rng, "");
+                // JSON.DEL deletes the key with the last item.
+                if model.is_empty() {
+                    call(&mut node, &["JSON.SET", "k", "$", &model.text(), "NX"]);
+                }
+            }
             assert!(call(&mut node, &["JSON.GET", "k"]) == model.text(), "seed {seed}, round {round}");
             assert!(call(&mut node, &["JSON.GET", "copy"]) == before, "seed {seed}, round {round}");
         }
-        assert_eq!(call(&mut node, &["JSON.DEL", "k", "$.*"]).as_bytes()[0], b':');
-        assert_eq!(node.ask("JSON.DEBUG MEMORY k"), "(int) 5", "an emptied tree is packed again");
+        call(&mut node, &["JSON.SET", "nested", "$", &format!("[{}]", model.text())]);
+        assert_eq!(call(&mut node, &["JSON.DEL", "nested", "$[0].*"]).as_bytes()[0], b':');
+        assert_eq!(node.ask("JSON.DEBUG MEMORY nested"), "(int) 10", "an emptied tree is packed again");
     }
 }
 
@@ -123,6 +138,28 @@ fn trees_of_several_levels_shrink_from_both_ends() {
         node.ask(&format!("JSON.ARRTRIM k . {} {}", if kept == 0 { 1 } else { cut }, (cut + kept).max(1) - 1));
         (first, len) = (first + cut, kept);
         assert!(call(&mut node, &["JSON.GET", "k"]) == format!("[{}]", joined(len, |n| element(first + n))), "{len}");
+    }
+}
+
+#[test]
+fn a_write_to_many_matches_changes_each_once() {
+    for (count, padding) in [(3, 0), (200, 30), (3000, 0), (300, 3000), (300, 5000)] {
+        let document = |ids: &dyn Fn(usize) -> String, text: &str| {
+            format!("[{}]", joined(count, |n| format!(r#"{{"id":{},"s":"{text}"}}"#, ids(n))))
+        };
+        let (original, text) = (document(&|n| n.to_string(), ""), "x".repeat(padding));
+        let mut node = node_with(&original);
+        node.ask("COPY k copy");
+        call(&mut node, &["JSON.STRAPPEND", "k", "$[*].s", &format!("\"{text}\"")]);
+        let sums = format!("[{}]", joined(count, |n| (n + 70_000).to_string()));
+        assert!(call(&mut node, &["JSON.NUMINCRBY", "k", "$[*].id", "70000"]) == sums, "{count}");
+        assert_eq!(call(&mut node, &["JSON.NUMINCRBY", "k", "$[2,0,2].id", "0"]), "[70002,70000,70002]");
+        assert!(call(&mut node, &["JSON.GET", "k"]) == document(&|n| (n + 70_000).to_string(), &text), "{count}");
+        call(&mut node, &["JSON.SET", "k", "$[::2].id", "null"]);
+        call(&mut node, &["JSON.CLEAR", "k", "$[*].id"]);
+        call(&mut node, &["JSON.SET", "k", "$..s", "\"\""]);
+        assert!(call(&mut node, &["JSON.GET", "k"]) == document(&|n| ["null", "0"][n % 2].into(), ""), "{count}");
+        assert!(call(&mut node, &["JSON.GET", "copy"]) == original, "{count}");
     }
 }
 

@@ -3,7 +3,9 @@
 use std::path::Path;
 
 use russet::base::disk::{MemoryDisk, read_all};
+use russet::node::LinkAddresses;
 use russet::persistence::rdb::encode::{self, Compression};
+use russet::server::Action;
 
 use crate::runner::TestNode;
 
@@ -146,6 +148,50 @@ fn writes_that_redisjson_would_replay_differently_are_rewritten() {
     }
     let mut restarted = TestNode::start_on(node.host.disk.after_kill(), &config);
     assert_eq!(call(&mut restarted, &["JSON.GET", "k"]), r#"{"format":[2],"a":1}"#);
+}
+
+#[test]
+fn a_deletion_that_empties_the_root_is_propagated_as_del() {
+    let mut node = TestNode::new(&[("appendonly", "yes")]);
+    for request in ["JSON.SET k $ [1,2]", "JSON.DEL k $[0]", "JSON.DEL k $[0]"] {
+        node.ask(request);
+    }
+    let commands = node.commands_of("appendonlydir/appendonly.aof.1.incr.aof");
+    assert_eq!(commands[commands.len() - 2..], ["JSON.DEL k $[0]", "DEL k"]);
+}
+
+#[test]
+fn the_aof_of_an_older_server_may_refill_an_emptied_root() {
+    let disk = MemoryDisk::default();
+    let requests = ["JSON.SET k $ [1]", "JSON.DEL k $[0]", "JSON.ARRAPPEND k $ 2"];
+    let encode = |line: &str| crate::runner::encode(&line.split(' ').map(Vec::from).collect::<Vec<_>>());
+    disk.put(Path::new("appendonly.aof"), &requests.map(encode).concat());
+    let mut node = TestNode::start_on(disk, &[("appendonly", "yes")]);
+    assert_eq!(call(&mut node, &["JSON.GET", "k"]), "[2]");
+    assert_eq!([node.ask("JSON.DEL k $[0]"), node.ask("EXISTS k")], ["(int) 1", "(int) 0"]);
+}
+
+#[test]
+fn a_replica_deletes_an_emptied_root_if_its_master_does() {
+    for (version, exists) in [("8.0.0", "(int) 0"), ("7.4.1", "(int) 1")] {
+        let mut node = TestNode::new(&[]);
+        node.links = Some(Vec::new());
+        node.ask("REPLICAOF 127.0.0.1 1");
+        node.advance_ms(100);
+        let link_of = |action| if let Action::Connect { link, .. } = action { Some(link) } else { None };
+        let link = node.links.replace(Vec::new()).into_iter().flatten().find_map(link_of).expect("a link");
+        let ip = std::net::Ipv4Addr::LOCALHOST.into();
+        node.node.link_opened(link, LinkAddresses { peer: ip, local: ip });
+        let snapshot = [b"REDIS0011\xfa\x09redis-ver\x05", version.as_bytes(), b"\xff", &[0; 8]].concat();
+        let head = format!("+FULLRESYNC {} 0\r\n${}\r\n", "a".repeat(40), snapshot.len());
+        let stream = ["JSON.SET k $ [1]", "JSON.DEL k $[0]", "SET done 1"]
+            .map(|line| crate::runner::encode(&line.split(' ').map(Vec::from).collect::<Vec<_>>()));
+        for bytes in [b"+PONG\r\n", &b"+OK\r\n+OK\r\n+OK\r\n"[..], head.as_bytes(), &snapshot, &stream.concat()] {
+            node.node.link_received(link, bytes);
+            (0..5).for_each(|_| node.advance_ms(10));
+        }
+        assert_eq!([node.ask("GET done"), node.ask("EXISTS k")], ["1", exists], "{version}");
+    }
 }
 
 #[test]

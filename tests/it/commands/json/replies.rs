@@ -2,7 +2,7 @@
 
 use crate::runner::{TestNode, check, check_with, check3};
 
-use super::{call, call_raw};
+use super::{call, call_raw, node_with};
 
 const RECORDED: &str = include_str!("../../../data/json_replies.tsv");
 const DOCUMENT: &str =
@@ -80,6 +80,53 @@ fn mset_applies_its_triplets_in_order() {
          > JSON.GET k
          "{\"a\":{\"b\":[2]}}""#,
     );
+}
+
+#[test]
+fn mset_replies_null_if_a_path_matches_nothing() {
+    check(
+        r#"!reference ends: it has no JSON module
+         > JSON.SET k $ {}
+         OK
+         > JSON.MSET k $.a 2 k $.zz.y 3 l $ 4
+         (nil)
+         > JSON.MGET k l $
+         ["[{\"a\":2}]" "[4]"]"#,
+    );
+}
+
+#[test]
+fn deleting_the_last_item_of_the_root_deletes_the_key() {
+    for (document, request, reply, exists) in [
+        (DOCUMENT, "JSON.DEL k $.*", ":7", ":0"),
+        (DOCUMENT, "JSON.DEL k .*", ":7", ":0"),
+        (DOCUMENT, "JSON.DEL k $..*", ":7", ":0"),
+        ("[1]", "JSON.FORGET k $[0]", ":1", ":0"),
+        ("[[1]]", "JSON.DEL k $[0][0]", ":1", ":1"),
+        ("{}", "JSON.DEL k $.a", ":0", ":1"),
+        ("[1]", "JSON.CLEAR k $", ":1", ":1"),
+    ] {
+        let mut node = node_with(document);
+        assert_eq!(call(&mut node, &request.split(' ').collect::<Vec<_>>()), reply, "{request}");
+        assert_eq!(call(&mut node, &["EXISTS", "k"]), exists, "{request}");
+    }
+}
+
+#[test]
+fn integers_of_64_unsigned_bits_stay_exact_in_arrays() {
+    let mut node = node_with(r#"{"r":[9223372036854775808,5,18446744073709551615],"n":9223372036854775808}"#);
+    for (request, reply) in [
+        ("JSON.NUMINCRBY k .r[0] 1", "9223372036854775809"),
+        ("JSON.NUMINCRBY k .r[0] -2", "9223372036854775807"),
+        ("JSON.NUMINCRBY k .r[1] 9223372036854775808", "9223372036854775813"),
+        ("JSON.NUMMULTBY k .r[2] 1", "18446744073709551615"),
+        ("JSON.NUMINCRBY k $.r[1:] 1", "-ERR numeric overflow"),
+        ("JSON.NUMPOWBY k .r[2] 3", "-ERR numeric overflow"),
+        ("JSON.GET k $.r[?(@>9223372036854775807)]", "[9223372036854775813,18446744073709551615]"),
+        ("JSON.NUMINCRBY k .n 1", "9.223372036854776e18"),
+    ] {
+        assert_eq!(call(&mut node, &request.split(' ').collect::<Vec<_>>()), reply, "{request}");
+    }
 }
 
 #[test]
