@@ -46,6 +46,8 @@ pub struct Indexes {
 /// An index, and the keys that it has yet to scan.
 pub struct LiveIndex {
     pub index: Index,
+    /// Changes when the index is emptied or replaced by another of the same name, which invalidates its cursors.
+    pub id: u64,
     /// Changes when the index is emptied or altered, which invalidates running queries.
     pub generation: u64,
     /// Ranges of scan cursors.
@@ -81,6 +83,11 @@ impl Indexes {
         self.all.get(self.catalog.position(name)?)
     }
 
+    /// The `LiveIndex::id` of the index with this name.
+    pub fn id_of(&self, name: &[u8]) -> Option<u64> {
+        self.get(name).map(|live| live.id)
+    }
+
     /// All indexes, in the order of their names.
     pub fn all(&self) -> &[LiveIndex] {
         &self.all
@@ -114,7 +121,13 @@ impl Indexes {
     fn new_index(&mut self, schema: &Arc<Schema>, seed: u64) -> LiveIndex {
         self.last_generation += 1;
         let index = Index::new(schema.clone(), seed);
-        LiveIndex { index, generation: self.last_generation, backfill: VecDeque::new(), is_new: false }
+        LiveIndex {
+            index,
+            id: self.last_generation,
+            generation: self.last_generation,
+            backfill: VecDeque::new(),
+            is_new: false,
+        }
     }
 
     fn sort_prefixes(&mut self) {
@@ -262,15 +275,8 @@ impl Keyspace {
 
     /// The keys of the documents in the named index.
     pub fn documents_of(&self, name: &[u8]) -> Vec<Vec<u8>> {
-        let mut keys = Vec::new();
-        if let Some(LiveIndex { index, .. }) = self.indexes.get(name) {
-            self.dbs[0].table().for_each(|entry| {
-                if index.schema().covers(entry.key()) && index.contains(entry.key()) {
-                    keys.push(entry.key().to_vec());
-                }
-            });
-        }
-        keys
+        let Some(LiveIndex { index, .. }) = self.indexes.get(name) else { return Vec::new() };
+        index.documents_from(0).map(|doc| index.key(doc).to_vec()).collect()
     }
 
     /// Follows a flush of database 0. The definitions of a cluster belong to all its nodes, so they stay.

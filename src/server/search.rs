@@ -8,6 +8,7 @@ use std::rc::{Rc, Weak};
 use crate::base::account::Charge;
 use crate::base::time::MonoTime;
 use crate::cluster::node::NodeId;
+use crate::keyspace::indexes::Indexes;
 use crate::resp::{CommandError, Output, Proto, Reply};
 use crate::search::aggregate;
 
@@ -56,6 +57,8 @@ pub(crate) struct Running {
 pub(crate) struct Cursor {
     pub rows: Box<aggregate::Merger>,
     pub index: Vec<u8>,
+    /// The `LiveIndex::id` when the query began. None on a node without slots that lacks the index.
+    pub index_id: Option<u64>,
     pub user: Vec<u8>,
     pub idle_us_max: u64,
     pub used_at: MonoTime,
@@ -129,6 +132,13 @@ impl Search {
             self.timers.remove(&(at, number));
             self.runnable.push_back(number);
         }
+    }
+}
+
+impl Cursor {
+    /// Has its index been dropped or flushed?
+    pub(crate) fn is_stale(&self, indexes: &Indexes) -> bool {
+        self.index_id.is_some() && self.index_id != indexes.id_of(&self.index)
     }
 }
 

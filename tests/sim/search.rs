@@ -291,6 +291,22 @@ fn definitions_from_the_source_of_a_slot_migration_reach_every_node() {
 }
 
 #[test]
+fn every_shard_deletes_its_documents_in_steps_and_its_replica_follows() {
+    let mut scene = Scene::new(8);
+    assert_eq!(scene.ask(0, CREATE), "+OK");
+    for tag in ["a", "b", "c"] {
+        let key = format!("doc:{{{tag}}}");
+        let owner = scene.owner(Slot::of_key(key.as_bytes()));
+        let script = "for n = 1, 1000 do redis.call('HSET', KEYS[1] .. n, 'size', n) end return 1";
+        assert_eq!(ask(&mut scene.world, owner, &["EVAL", script, "1", &key]).as_deref(), Some(":1"));
+    }
+    assert_eq!(scene.ask(0, "FT.SEARCH idx * LIMIT 0 0"), "*1\n:3000");
+    assert_eq!(scene.ask(0, "FT.DROPINDEX idx DD"), "+OK");
+    scene.world.run_for(100);
+    (0..6).for_each(|node| assert_eq!(scene.ask(node, "DBSIZE"), ":0"));
+}
+
+#[test]
 fn a_missing_shard_is_an_error() {
     let mut scene = Scene::new(1);
     assert_eq!(scene.ask(0, CREATE), "+OK");

@@ -10,6 +10,7 @@ use crate::server::{ClientFlags, Command, CommandResult, Handler, Outcome, Serve
 use crate::service::search::access::Caller;
 use crate::service::search::catalog_sync::{CatalogTask, Purpose};
 use crate::service::search::definitions::{self, Edit, Framing, Listing};
+use crate::service::search::purge::DropTask;
 use crate::service::search::{is_alone, scheduler};
 use crate::spec::*;
 
@@ -88,7 +89,7 @@ const FT_DROPINDEX: Command = Command {
     info: CommandInfo {
         name: "ft.dropindex",
         arity: Arity::AtLeast(2),
-        complexity: "O(1), or O(N) with DD, N the number of keys",
+        complexity: "O(1), or O(N) with DD, N the number of documents",
         summary: "Drops an index, and with DD deletes its documents.",
         categories: WRITE.categories.or(Categories::SLOW).or(Categories::DANGEROUS),
         arguments: &[string("index"), token("dd", "DD").optional()],
@@ -110,7 +111,7 @@ fn dropindex(cx: &mut ServerContext<'_>) -> CommandResult {
 const FT_DROP: Command = Command {
     info: CommandInfo {
         name: "ft.drop",
-        complexity: "O(N), N the number of keys",
+        complexity: "O(N), N the number of documents",
         summary: "Drops an index, and without KEEPDOCS deletes its documents.",
         deprecated: Some(("2.0.0", "`FT.DROPINDEX`")),
         arguments: &[string("index"), token("keepdocs", "KEEPDOCS").optional()],
@@ -271,6 +272,12 @@ fn edit_of(cx: &mut ServerContext<'_>, change: Change, end: usize) -> Edit {
 
 fn run(cx: &mut ServerContext<'_>, edit: Edit) -> CommandResult {
     if edit.caller.is_none() || is_alone(cx.server) {
+        if edit.caller.is_some()
+            && scheduler::may_wait(cx)
+            && let Some(task) = DropTask::new(cx.server, &edit)?
+        {
+            return scheduler::run_command(cx, task);
+        }
         let framing = if cx.deny_blocking || edit.caller.is_none() { Framing::Together } else { Framing::Apart };
         edit.run_locally(cx.server, framing)?;
         return succeed(cx);

@@ -194,6 +194,16 @@ impl Index {
         self.documents.keys.find(key).is_some()
     }
 
+    /// The documents from an id on, in ascending order.
+    pub fn documents_from(&self, from: DocId) -> impl Iterator<Item = DocId> {
+        std::iter::successors(self.documents.live.next(from), |doc| self.documents.live.next(doc + 1))
+    }
+
+    /// An upper bound of the ids of the documents.
+    pub fn documents_end(&self) -> DocId {
+        self.documents.keys.end()
+    }
+
     /// The key of a document; empty if the id is free.
     #[inline]
     pub fn key(&self, doc: DocId) -> &[u8] {

@@ -114,6 +114,11 @@ impl Attempts {
         self.deadline = MonoTime(self.started.0.saturating_add(us));
     }
 
+    /// Counts `search-timeout` from now on. Retries remain limited by the start of the command.
+    pub(super) fn restart_timeout(&mut self, server: &Server) {
+        self.deadline = Attempts::new(server).deadline;
+    }
+
     /// The time of the next attempt, if it has not come yet.
     pub(super) fn delayed_until(&self, server: &Server) -> Option<MonoTime> {
         (server.now.mono < self.next_at).then_some(self.next_at)

@@ -126,11 +126,13 @@ impl CatalogTask {
             Stage::Purge(calls, catalog) => {
                 self.has_purged = true;
                 let mut ranges = Vec::new();
-                for (_, result) in ready!(calls.step(server, deadline)) {
+                // Its duration depends on the number of documents, so this stage has no timeout.
+                for (_, result) in ready!(calls.step(server, MonoTime(u64::MAX))) {
                     let Response::Purged(slots) = result? else { return Err(calls::unexpected()) };
                     ranges.extend(slots);
                 }
                 calls::check_partition(ranges)?;
+                self.attempts.restart_timeout(server);
                 commit(server, std::mem::take(catalog))?
             }
             Stage::Commit(calls, catalog) => {

@@ -27,9 +27,11 @@ impl Page {
         server: &mut Server,
         rows: Box<Merger>,
         index: &[u8],
+        index_id: Option<u64>,
         user: &[u8],
         options: CursorOptions,
     ) -> Result<Page, CommandError> {
+        expire(server);
         let cursors = || server.search.cursors.values();
         if cursors().filter(|cursor| cursor.index == index).count() >= CURSORS_PER_INDEX_MAX {
             return Err(CommandError::err(format!("An index can have at most {CURSORS_PER_INDEX_MAX} open cursors")));
@@ -43,7 +45,8 @@ impl Page {
         let (idle_us_max, used_at) = (options.max_idle_ms * 1000, server.now.mono);
         // The query is charged for the rows until the first page is written.
         let charge = server.keyspace.ledger().charge(Account::Queries, 0);
-        let cursor = Cursor { rows, index: index.to_vec(), user: user.to_vec(), idle_us_max, used_at, charge };
+        let cursor =
+            Cursor { rows, index: index.to_vec(), index_id, user: user.to_vec(), idle_us_max, used_at, charge };
         // The ID is exact as a double, for clients in JavaScript and Lua.
         Ok(Page { id: 1 + server.rng.below(1 << 52), cursor: Some(cursor), has_begun: false })
     }
@@ -92,11 +95,14 @@ impl Task for Page {
 /// Removes a cursor of this user.
 pub(crate) fn take(server: &mut Server, user: &[u8], id: u64) -> Option<Cursor> {
     server.search.cursors.get(&id).filter(|cursor| cursor.user == user)?;
-    server.search.cursors.remove(&id)
+    server.search.cursors.remove(&id).filter(|cursor| !cursor.is_stale(&server.keyspace.indexes))
 }
 
-/// Removes the cursors that have been idle for too long.
+/// Removes the cursors that have been idle for too long, or whose index has been dropped or flushed.
 pub(super) fn expire(server: &mut Server) {
-    let now = server.now.mono;
-    server.search.cursors.retain(|_, cursor| now.since(cursor.used_at) <= cursor.idle_us_max);
+    let (now, indexes) = (server.now.mono, &server.keyspace.indexes);
+    server
+        .search
+        .cursors
+        .retain(|_, cursor| now.since(cursor.used_at) <= cursor.idle_us_max && !cursor.is_stale(indexes));
 }

@@ -39,9 +39,11 @@ impl Edit {
     /// Applies this edit to this server alone, within a command.
     pub(crate) fn run_locally(&self, server: &mut Server, framing: Framing) -> Result<(), CommandError> {
         let (catalog, index) = self.apply(server, server.keyspace.indexes.catalog())?;
-        let mut commands = if self.deletes_documents { delete_documents_of(server, &index) } else { Vec::new() };
+        let keys = if self.deletes_documents { documents_of(server, &index) } else { Vec::new() };
         let origin = if server.persistence.loading.is_some() { Origin::Log } else { Origin::Command };
-        commands.extend(replace_catalog(server, Arc::new(catalog), origin));
+        // The index is dropped first, which saves removing each document from it.
+        let changes = replace_catalog(server, Arc::new(catalog), origin);
+        let commands: Vec<_> = keys.into_iter().map(|key| delete_document(server, key)).chain(changes).collect();
         propagate(server, &commands, framing);
         Ok(())
     }
@@ -67,15 +69,6 @@ pub(crate) fn forget(server: &mut Server) {
     install(server, Arc::default(), Origin::Copy, Framing::Together);
 }
 
-/// Deletes the documents of an index on behalf of a user.
-pub(super) fn delete_documents(server: &mut Server, caller: &Caller, index: &[u8]) -> Result<(), CommandError> {
-    let schema = &server.keyspace.indexes.catalog().find(index)?.schema;
-    caller.check(server, schema, access::WRITE)?;
-    let commands = delete_documents_of(server, index);
-    propagate(server, &commands, Framing::Apart);
-    Ok(())
-}
-
 /// Returns the commands that do the same.
 fn replace_catalog(server: &mut Server, catalog: Arc<Catalog>, origin: Origin) -> Vec<Words> {
     let old = server.keyspace.indexes.catalog();
@@ -88,25 +81,26 @@ fn replace_catalog(server: &mut Server, catalog: Arc<Catalog>, origin: Origin) -
     commands
 }
 
-/// Returns the commands that do the same.
-fn delete_documents_of(server: &mut Server, index: &[u8]) -> Vec<Words> {
+/// The keys of all documents, after completing a backfill that queries would wait for.
+fn documents_of(server: &mut Server, index: &[u8]) -> Vec<Vec<u8>> {
     server.keyspace.index_changed_keys();
     while server.keyspace.indexes.get(index).is_some_and(|live| live.is_backfilling() && !live.is_new()) {
         server.keyspace.backfill(Some(index), &mut Budget::step());
     }
-    let keys = server.keyspace.documents_of(index);
+    server.keyspace.documents_of(index)
+}
+
+/// Returns the command that does the same.
+pub(super) fn delete_document(server: &mut Server, key: Vec<u8>) -> Words {
     let mut db = server.keyspace.db(INDEXED_DB);
-    let delete = |key: Vec<u8>| {
-        db.delete_by(&key, Freeing::Lazy);
-        db.modified(&key);
-        db.notify(Notify::GENERIC, "del", &key);
-        vec![b"DEL".to_vec(), key]
-    };
-    keys.into_iter().map(delete).collect()
+    db.delete_by(&key, Freeing::Lazy);
+    db.modified(&key);
+    db.notify(Notify::GENERIC, "del", &key);
+    vec![b"DEL".to_vec(), key]
 }
 
 /// Propagates these commands instead of the running one.
-fn propagate(server: &mut Server, commands: &[Words], framing: Framing) {
+pub(super) fn propagate(server: &mut Server, commands: &[Words], framing: Framing) {
     let propagation = &mut server.propagation;
     for (position, words) in commands.iter().enumerate() {
         let argv: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();

@@ -111,8 +111,7 @@ pub(super) fn timed_out() -> CommandError {
 }
 
 fn summary(server: &Server, live: &LiveIndex) -> Summary {
-    let name = &live.index.schema().name;
-    let cursors = server.search.cursors.values().filter(|cursor| cursor.index == *name).count();
+    let cursors = server.search.cursors.values().filter(|cursor| cursor.index_id == Some(live.id)).count();
     let stats = live.index.stats();
     Summary {
         documents: stats.documents as u64,

@@ -11,9 +11,11 @@ mod gather;
 pub(crate) mod links;
 mod local_query;
 pub(crate) mod protocol;
+pub(crate) mod purge;
 pub(crate) mod query;
 pub(crate) mod scheduler;
 pub(crate) mod shard;
+mod writes;
 
 use crate::base::slot::SLOTS;
 use crate::server::Server;

@@ -51,6 +51,8 @@ enum Stage {
 #[derive(Clone)]
 struct Parsed {
     definition: Definition,
+    /// The `LiveIndex::id` on this node.
+    index_id: Option<u64>,
     plan: Plan,
 }
 
@@ -74,7 +76,7 @@ impl QueryTask {
         self.caller.check(server, &definition.schema, access::READ)?;
         let plan = Plan::parse(self.kind, &definition.schema, &args[1..])?;
         plan.timeout_ms().into_iter().for_each(|ms| self.attempts.set_timeout(ms));
-        Ok(Parsed { definition, plan })
+        Ok(Parsed { index_id: server.keyspace.indexes.id_of(&definition.schema.name), definition, plan })
     }
 
     fn gather(&mut self, server: &mut Server, catalog: &Arc<Catalog>, stamp: Stamp) -> Result<Stage, Failure> {
@@ -140,6 +142,7 @@ impl QueryTask {
                             server,
                             rows,
                             &parsed.definition.schema.name,
+                            parsed.index_id,
                             &self.caller.user,
                             options,
                         )?),

@@ -7,20 +7,19 @@ use crate::base::slot::Slot;
 use crate::base::time::MonoTime;
 use crate::cluster::node::NodeId;
 use crate::cluster::slots::SlotSet;
-use crate::dispatch::{deliver, gates};
-use crate::keyspace::OnDue;
 use crate::keyspace::indexes::{INDEXED_DB, Origin};
 use crate::resp::{CommandError, Reply};
-use crate::search::Shards;
 use crate::search::catalog::{Catalog, Encoded};
 use crate::search::plan::{Kind, Plan};
+use crate::search::{Progress, Shards};
 use crate::server::Server;
 use crate::server::search::{MigrationHold, Step, Task};
 
 use super::calls::cluster_of;
 use super::local_query::{Coverage, LocalQuery, timed_out};
 use super::protocol::{self, Failure, Moved, Query, Request, Response, Rule};
-use super::{access, definitions};
+use super::purge::Purge;
+use super::{access, definitions, writes};
 
 /// After so many restarts, a query postpones further migration commands.
 const RESTARTS_BEFORE_HOLD: u32 = 2;
@@ -30,6 +29,9 @@ pub(crate) struct Execution {
     request: Request,
     deadline: MonoTime,
     query: Option<ShardQuery>,
+    purge: Option<Purge>,
+    /// Has the command that carried the request ended?
+    has_left_command: bool,
 }
 
 struct ShardQuery {
@@ -53,35 +55,29 @@ struct View {
 impl Execution {
     pub(crate) fn new(server: &Server, request: Request) -> Execution {
         let timeout_us = if let Request::Query(query) = &request { query.timeout_us } else { 0 };
-        Execution { request, deadline: MonoTime(server.now.mono.0.saturating_add(timeout_us)), query: None }
+        let deadline = MonoTime(server.now.mono.0.saturating_add(timeout_us));
+        Execution { request, deadline, query: None, purge: None, has_left_command: false }
     }
 
-    /// Would the gates postpone this request of this node?
+    /// Would the gates postpone the next step?
     pub(super) fn must_wait(&self, server: &Server) -> bool {
-        let is_paused = server.keyspace.policy.on_due != OnDue::Delete || server.lacks_lease();
-        // Only the deletion of documents can touch a key that MIGRATE is sending.
-        let is_locked = matches!(self.request, Request::Purge { .. }) && server.migrations.in_flight.has_any();
-        self.request.writes() && !server.is_replica() && (is_paused || is_locked)
+        !server.is_replica()
+            && match self.request {
+                Request::Query(_) | Request::Pull(_) => false,
+                Request::Install { .. } => writes::must_postpone(server),
+                Request::Purge { .. } => writes::must_postpone_deletions(server),
+            }
     }
 
-    /// As `advance`, for a request of this node, which has passed no gates and belongs to no running command.
+    /// As `advance`, for a step that has passed no gates and belongs to no running command.
     pub(super) fn step_locally(&mut self, server: &mut Server) -> Result<Option<Response>, Failure> {
         if !self.request.writes() || server.is_replica() {
             return self.advance(server);
         }
-        if let Some(error) = gates::disk_refusal(server).or_else(|| gates::not_writable(server)) {
-            return Err(error.into());
-        }
-        let dirty = server.keyspace.dirty;
-        server.propagation.begin_unit();
-        let result = self.advance(server);
-        deliver::propagate(server, INDEXED_DB, &[], server.keyspace.dirty != dirty);
-        server.propagation.end_unit();
-        deliver::after_command(server);
-        result
+        writes::run(server, |server| self.advance(server))
     }
 
-    /// Runs one step. A request that writes takes only one.
+    /// Runs one step.
     fn advance(&mut self, server: &mut Server) -> Result<Option<Response>, Failure> {
         if !cluster_of(server)?.nodes().myself().is_master() {
             return Err(Failure::Unavailable("a master has become a replica".to_owned()));
@@ -106,9 +102,11 @@ impl Execution {
                 {
                     return Err(Failure::Unavailable("a slot migration is running".to_owned()));
                 }
-                let slots = cluster.nodes().myself().slots.ranges();
-                definitions::delete_documents(server, caller, index)?;
-                Response::Purged(slots)
+                caller.check(server, &server.keyspace.indexes.catalog().find(index)?.schema, access::WRITE)?;
+                if self.purge.get_or_insert_with(|| Purge::new(server, index)).step(server)? == Progress::More {
+                    return Ok(None);
+                }
+                Response::Purged(cluster_of(server)?.nodes().myself().slots.ranges())
             }
         }))
     }
@@ -120,7 +118,15 @@ impl Task for Execution {
     }
 
     fn step(&mut self, server: &mut Server, reply: &mut Reply<'_>) -> Result<Step<()>, CommandError> {
-        let Some(result) = self.advance(server).transpose() else { return Ok(Step::More) };
+        let result = match self.request {
+            Request::Purge { .. } if !std::mem::replace(&mut self.has_left_command, true) => {
+                return Ok(Step::Wait(server.now.mono));
+            }
+            Request::Purge { .. } if self.must_wait(server) => return Ok(writes::wait(server)),
+            Request::Purge { .. } => self.step_locally(server),
+            _ => self.advance(server),
+        };
+        let Some(result) = result.transpose() else { return Ok(Step::More) };
         reply.bulk(&protocol::encode(&result));
         Ok(Step::Done(()))
     }

@@ -70,6 +70,18 @@ fn deletions_are_propagated_apart_from_the_drop_unless_the_client_has_a_transact
 }
 
 #[test]
+fn deletions_in_steps_are_propagated_before_the_drop() {
+    let mut node = TestNode::new(&[("appendonly", "yes")]);
+    node.ask(CREATE);
+    fill(&mut node, 1000);
+    let file = "appendonlydir/appendonly.aof.1.incr.aof";
+    let before = node.commands_of(file).len();
+    assert_eq!(ask(&mut node, "FT.DROPINDEX idx DD"), "OK");
+    let expected: Vec<_> = (1..=1000).map(|n| format!("DEL doc:{n}")).chain(["FT.DROPINDEX idx".into()]).collect();
+    assert_eq!(node.commands_of(file)[before..], expected);
+}
+
+#[test]
 fn the_commands_that_redis_propagates_are_replayed() {
     for prefix in ["FT.", "_FT."] {
         let lines = [

@@ -105,3 +105,74 @@ fn a_cursor_returns_every_row_once_and_expires() {
         assert!(node.ask(&format!("FT.CURSOR READ idx {id}")).starts_with("(error) Cursor not found"));
     }
 }
+
+#[test]
+fn a_cursor_does_not_outlive_the_documents_of_its_index() {
+    for (requests, is_readable) in [
+        (&["FLUSHALL"][..], false),
+        (&["FLUSHDB", CREATE], false),
+        (&["FT.DROPINDEX idx", CREATE], false),
+        (&["SWAPDB 0 1"], false),
+        (&["FT.ALTER idx SCHEMA ADD title TEXT", "FT.CREATE other SCHEMA f TAG"], true),
+    ] {
+        let mut node = TestNode::new(&[]);
+        node.ask(CREATE);
+        fill(&mut node, 10);
+        let id = cursor_of(&node.ask("FT.AGGREGATE idx * LOAD 1 @size WITHCURSOR COUNT 4"));
+        requests.iter().for_each(|request| assert_eq!(ask(&mut node, request), "OK"));
+        let reply = node.ask(&format!("FT.CURSOR READ idx {id}"));
+        assert_eq!(reply.starts_with("(error) Cursor not found"), !is_readable, "{requests:?}: {reply}");
+    }
+}
+
+fn reply_of_b(node: &mut TestNode) -> String {
+    let next = |_| {
+        node.turn();
+        node.read("b")
+    };
+    (0..100_000).find_map(next).expect("a reply")
+}
+
+fn key_count(node: &mut TestNode) -> usize {
+    node.ask("DBSIZE")["(int) ".len()..].parse().expect("a count")
+}
+
+#[test]
+fn other_clients_are_served_while_the_documents_of_an_index_are_deleted() {
+    for is_complete in [true, false] {
+        let mut node = slow_node();
+        node.ask("SET doc:text 1");
+        node.ask(CREATE);
+        if is_complete {
+            finish_backfill(&mut node);
+        }
+        assert_eq!(ask_as_b(&mut node, "FT.DROPINDEX idx DD"), None);
+        (0..10).for_each(|_| node.turn());
+        assert!((DOCUMENTS / 2..DOCUMENTS).contains(&key_count(&mut node)));
+        assert_eq!(reply_of_b(&mut node), "OK");
+        assert_eq!((node.ask("KEYS *"), node.ask("FT._LIST")), ("[doc:text]".to_owned(), "[]".to_owned()));
+    }
+}
+
+#[test]
+fn the_deletion_of_documents_obeys_a_pause_and_stops_with_its_index_or_role() {
+    for (requests, error) in [
+        (&["FT.DROPINDEX idx"][..], "(error) SEARCH_INDEX_NOT_FOUND"),
+        (&["MULTI", "FT.DROPINDEX idx", CREATE, "EXEC"], "(error) TRYAGAIN The index was replaced"),
+        (&["REPLICAOF 127.0.0.1 1"], "(error)"),
+    ] {
+        let mut node = slow_node();
+        node.ask(CREATE);
+        assert_eq!(ask_as_b(&mut node, "FT.DROP idx"), None);
+        node.ask("CLIENT PAUSE 1000000 WRITE");
+        let before = key_count(&mut node);
+        (0..10).for_each(|_| node.advance_ms(20));
+        assert_eq!(key_count(&mut node), before);
+        node.ask("CLIENT UNPAUSE");
+        requests.iter().for_each(|request| drop(node.ask(request)));
+        let before = key_count(&mut node);
+        assert!(reply_of_b(&mut node).starts_with(error), "{requests:?}");
+        (0..10).for_each(|_| node.advance_ms(20));
+        assert_eq!(key_count(&mut node), before);
+    }
+}

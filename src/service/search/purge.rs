@@ -1,0 +1,136 @@
+//! FT.DROPINDEX DD in steps. The index is dropped only after its documents, so an interrupted command can be repeated,
+//! and no document of a later index with the same name is deleted.
+
+use std::ops::Range;
+
+use crate::keyspace::indexes::LiveIndex;
+use crate::resp::{CommandError, Reply};
+use crate::search::catalog::not_found;
+use crate::search::index::{DocId, Index};
+use crate::search::{Budget, Progress};
+use crate::server::Server;
+use crate::server::search::{Step, Task};
+
+use super::definitions::{self, Edit, Framing};
+use super::{is_alone, writes};
+
+/// An index with at most this many documents is dropped within its command.
+const INLINE_DOCUMENTS_MAX: usize = 256;
+/// Estimated nanoseconds to delete a key and propagate that, without the upkeep of indexes.
+const DELETE_NS: usize = 1000;
+
+/// Deletes this server's documents of an index. A document that is added meanwhile may remain.
+pub(super) struct Purge {
+    index: Vec<u8>,
+    index_id: Option<u64>,
+    /// The documents that are left. None until the index has no backfill.
+    left: Option<Range<DocId>>,
+}
+
+/// FT.DROPINDEX DD on a server that has all documents.
+pub(crate) struct DropTask {
+    purge: Purge,
+    /// Drops the index alone.
+    edit: Edit,
+    has_left_command: bool,
+    progress: Progress,
+}
+
+impl Purge {
+    pub(super) fn new(server: &Server, index: &[u8]) -> Purge {
+        Purge { index: index.to_vec(), index_id: server.keyspace.indexes.id_of(index), left: None }
+    }
+
+    /// Runs within `writes::run`.
+    pub(super) fn step(&mut self, server: &mut Server) -> Result<Progress, CommandError> {
+        server.keyspace.index_changed_keys();
+        let live = self.live(server)?;
+        let all = 0..live.index.documents_end();
+        let mut left = self.left.take().unwrap_or(all);
+        let is_complete = !live.is_backfilling();
+        let (mut budget, mut commands) = (Budget::step(), Vec::new());
+        while !budget.is_spent()
+            && let Some(key) = take_key(&self.live(server)?.index, &mut left)
+        {
+            commands.push(definitions::delete_document(server, key));
+            server.keyspace.index_some_changed_keys(&mut budget);
+            budget.spend(DELETE_NS);
+        }
+        definitions::propagate(server, &commands, Framing::Apart);
+        if !is_complete {
+            // The backfill reuses the ids that have been freed, so the next step begins at the first again.
+            server.keyspace.backfill(Some(&self.index), &mut budget);
+            return Ok(Progress::More);
+        }
+        self.left = Some(left);
+        Ok(if budget.is_spent() { Progress::More } else { Progress::Done })
+    }
+
+    fn live<'a>(&self, server: &'a Server) -> Result<&'a LiveIndex, CommandError> {
+        let live = server.keyspace.indexes.get(&self.index).ok_or_else(|| not_found(&self.index))?;
+        if Some(live.id) != self.index_id {
+            return Err(CommandError::coded("TRYAGAIN The index was replaced or flushed during the command"));
+        }
+        Ok(live)
+    }
+}
+
+impl DropTask {
+    /// None unless the edit deletes too many documents to run at once.
+    ///
+    /// # Errors
+    /// The command's error.
+    pub(crate) fn new(server: &Server, edit: &Edit) -> Result<Option<DropTask>, CommandError> {
+        if !edit.deletes_documents {
+            return Ok(None);
+        }
+        let (_, name) = edit.apply(server, server.keyspace.indexes.catalog())?;
+        let is_large = server.keyspace.indexes.get(&name).is_some_and(|live| {
+            live.is_backfilling() || live.index.documents_from(0).nth(INLINE_DOCUMENTS_MAX).is_some()
+        });
+        Ok(is_large.then(|| DropTask {
+            purge: Purge::new(server, &name),
+            edit: Edit { args: vec![name], deletes_documents: false, caller: edit.caller.clone(), ..*edit },
+            has_left_command: false,
+            progress: Progress::More,
+        }))
+    }
+}
+
+impl Task for DropTask {
+    fn step(&mut self, server: &mut Server, reply: &mut Reply<'_>) -> Result<Step<()>, CommandError> {
+        if !std::mem::replace(&mut self.has_left_command, true) {
+            return Ok(Step::Wait(server.now.mono));
+        }
+        if server.is_replica() || !is_alone(server) {
+            return Err(CommandError::coded(
+                "TRYAGAIN The role or the slots of this server changed during the command",
+            ));
+        }
+        if writes::must_postpone_deletions(server) {
+            return Ok(writes::wait(server));
+        }
+        writes::run(server, |server| {
+            if self.progress == Progress::More {
+                self.progress = self.purge.step(server)?;
+                return Ok(Step::More);
+            }
+            // In a step of its own, the drop is not propagated in a transaction with the last deletion.
+            self.purge.live(server)?;
+            self.edit.run_locally(server, Framing::Apart)?;
+            reply.ok();
+            Ok(Step::Done(()))
+        })
+    }
+
+    fn outlives_client(&self) -> bool {
+        true
+    }
+}
+
+/// The key of the first document in a range, which then begins after it.
+fn take_key(index: &Index, range: &mut Range<DocId>) -> Option<Vec<u8>> {
+    let doc = index.documents_from(range.start).next().filter(|doc| range.contains(doc))?;
+    range.start = doc + 1;
+    Some(index.key(doc).to_vec())
+}

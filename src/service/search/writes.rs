@@ -1,0 +1,43 @@
+//! Writes of tasks. They belong to no running command, so they apply the gates and deliver their effects themselves.
+
+use crate::dispatch::{deliver, gates};
+use crate::keyspace::OnDue;
+use crate::keyspace::indexes::INDEXED_DB;
+use crate::resp::CommandError;
+use crate::server::Server;
+use crate::server::search::Step;
+
+/// Microseconds after which a postponed write is tried again.
+const RETRY_US: u64 = 10_000;
+
+/// Would the gates of a master postpone a write?
+pub(super) fn must_postpone(server: &Server) -> bool {
+    server.keyspace.policy.on_due != OnDue::Delete || server.lacks_lease()
+}
+
+/// As `must_postpone`, for the deletion of keys that MIGRATE may be sending.
+pub(super) fn must_postpone_deletions(server: &Server) -> bool {
+    must_postpone(server) || server.migrations.in_flight.has_any()
+}
+
+/// The step of a task whose write is postponed.
+pub(super) fn wait(server: &Server) -> Step<()> {
+    Step::Wait(server.now.mono.plus_us(RETRY_US))
+}
+
+/// Runs `write` on a master, unless the server refuses writes.
+pub(super) fn run<T, E: From<CommandError>>(
+    server: &mut Server,
+    write: impl FnOnce(&mut Server) -> Result<T, E>,
+) -> Result<T, E> {
+    if let Some(error) = gates::disk_refusal(server).or_else(|| gates::not_writable(server)) {
+        return Err(error.into());
+    }
+    let dirty = server.keyspace.dirty;
+    server.propagation.begin_unit();
+    let result = write(server);
+    deliver::propagate(server, INDEXED_DB, &[], server.keyspace.dirty != dirty);
+    server.propagation.end_unit();
+    deliver::after_command(server);
+    result
+}
