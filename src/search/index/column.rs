@@ -1,6 +1,8 @@
 //! Sparse arrays indexed by document or term id. They grow and shrink by pages, so no change moves a whole array.
 
 const PAGE_CELLS: usize = 1024;
+/// A page becomes dense once one in so many of its cells is occupied, and sparse again below half of that share.
+const DENSE_ONE_IN: usize = 4;
 const INLINE_BYTES_MAX: usize = 22;
 
 /// A value of a column. One of its values is vacant: it stands for "nothing stored".
@@ -15,7 +17,7 @@ pub trait Cell: Clone {
     }
 }
 
-/// An array in which every cell is vacant until it is set. A page of vacant cells is freed.
+/// An array in which every cell is vacant until it is set. Its memory is proportional to the occupied cells.
 pub struct Column<T> {
     pages: Vec<Page<T>>,
     vacant: T,
@@ -23,8 +25,12 @@ pub struct Column<T> {
     bytes: usize,
 }
 
+/// At most one of the vectors is in use.
 struct Page<T> {
-    cells: Vec<T>,
+    /// All cells up to the last occupied one, and possibly more.
+    dense: Vec<T>,
+    /// The occupied cells, by ascending offset.
+    sparse: Vec<(u16, T)>,
     occupied: usize,
 }
 
@@ -44,15 +50,15 @@ impl<T: Cell> Default for Column<T> {
 impl<T: Cell> Column<T> {
     #[inline]
     pub fn get(&self, id: u32) -> &T {
-        let page = self.pages.get(id as usize / PAGE_CELLS);
-        page.and_then(|page| page.cells.get(id as usize % PAGE_CELLS)).unwrap_or(&self.vacant)
+        let (page, offset) = (self.pages.get(id as usize / PAGE_CELLS), id as usize % PAGE_CELLS);
+        page.and_then(|page| page.dense.get(offset).or_else(|| page.sparse_cell(offset))).unwrap_or(&self.vacant)
     }
 
-    /// The cells from `id` to the end of its page. Vacant cells at the end may be left out.
+    /// The cells from `id` to the end of its page, unless that is sparse. Vacant cells at the end may be left out.
     #[inline]
-    pub fn run(&self, id: u32) -> &[T] {
-        let page = self.pages.get(id as usize / PAGE_CELLS);
-        page.and_then(|page| page.cells.get(id as usize % PAGE_CELLS..)).unwrap_or(&[])
+    pub fn run(&self, id: u32) -> Option<&[T]> {
+        let Some(page) = self.pages.get(id as usize / PAGE_CELLS) else { return Some(&[]) };
+        page.sparse.is_empty().then(|| page.dense.get(id as usize % PAGE_CELLS..).unwrap_or(&[]))
     }
 
     /// Stores a value and returns the previous one.
@@ -72,23 +78,25 @@ impl<T: Cell> Column<T> {
     pub fn update<R>(&mut self, id: u32, change: impl FnOnce(&mut T) -> R) -> R {
         let (page_index, offset) = (id as usize / PAGE_CELLS, id as usize % PAGE_CELLS);
         if page_index >= self.pages.len() {
-            self.pages.resize_with(page_index + 1, || Page { cells: Vec::new(), occupied: 0 });
+            self.pages.resize_with(page_index + 1, || Page { dense: Vec::new(), sparse: Vec::new(), occupied: 0 });
         }
         let page = &mut self.pages[page_index];
-        self.bytes -= page.cells.capacity() * size_of::<T>();
-        if offset >= page.cells.len() {
-            page.cells.resize((offset + 1).next_power_of_two(), T::VACANT);
-        }
-        let cell = &mut page.cells[offset];
+        self.bytes -= page.memory_bytes();
+        let cell = page.cell_mut(offset);
         self.bytes -= cell.heap_bytes();
-        page.occupied -= usize::from(!cell.is_vacant());
+        let was_vacant = cell.is_vacant();
         let result = change(cell);
         self.bytes += cell.heap_bytes();
-        page.occupied += usize::from(!cell.is_vacant());
-        if page.occupied == 0 {
-            page.cells = Vec::new();
+        match (was_vacant, cell.is_vacant()) {
+            (false, false) => {}
+            (true, false) => page.note_insertion(),
+            (_, true) => page.note_vacancy(offset, usize::from(!was_vacant)),
         }
-        self.bytes += page.cells.capacity() * size_of::<T>();
+        self.bytes += page.memory_bytes();
+        if page.occupied == 0 {
+            self.pages.truncate(self.pages.iter().rposition(|page| page.occupied > 0).map_or(0, |last| last + 1));
+            shrink_if_mostly_unused(&mut self.pages);
+        }
         result
     }
 
@@ -102,12 +110,83 @@ impl<T: Cell> Column<T> {
         let (mut found, mut bytes) = (Vec::new(), 0);
         for (first, page) in (0..).step_by(PAGE_CELLS).zip(&self.pages) {
             let before = found.len();
-            found.extend((first..).zip(&page.cells).filter(|(_, cell)| !cell.is_vacant()));
+            let sparse = page.sparse.iter().map(|(offset, cell)| (first + u32::from(*offset), cell));
+            found.extend((first..).zip(&page.dense).filter(|(_, cell)| !cell.is_vacant()).chain(sparse));
             assert_eq!(found.len() - before, page.occupied);
-            bytes += page.cells.capacity() * size_of::<T>() + page.cells.iter().map(T::heap_bytes).sum::<usize>();
+            assert!(page.dense.is_empty() || page.sparse.is_empty());
+            bytes += page.memory_bytes() + found[before..].iter().map(|(_, cell)| cell.heap_bytes()).sum::<usize>();
         }
         assert_eq!(bytes, self.bytes);
         found
+    }
+}
+
+impl<T: Cell> Page<T> {
+    fn sparse_cell(&self, offset: usize) -> Option<&T> {
+        self.search(offset).ok().map(|index| &self.sparse[index].1)
+    }
+
+    fn search(&self, offset: usize) -> Result<usize, usize> {
+        self.sparse.binary_search_by_key(&offset, |(offset, _)| usize::from(*offset))
+    }
+
+    /// Adds the cell if necessary. If it is or becomes vacant, the caller must note that.
+    fn cell_mut(&mut self, offset: usize) -> &mut T {
+        if offset >= self.dense.len() && !self.dense.is_empty() {
+            let len = (offset + 1).next_power_of_two();
+            if self.is_too_sparse_for(len) { self.make_sparse() } else { self.dense.resize(len, T::VACANT) }
+        }
+        if offset < self.dense.len() {
+            return &mut self.dense[offset];
+        }
+        let index = self.search(offset).unwrap_or_else(|index| {
+            self.sparse.insert(index, (offset as u16, T::VACANT));
+            index
+        });
+        &mut self.sparse[index].1
+    }
+
+    fn note_insertion(&mut self) {
+        self.occupied += 1;
+        let Some(len) = self.sparse.last().map(|(last, _)| (usize::from(*last) + 1).next_power_of_two()) else {
+            return;
+        };
+        if self.occupied * DENSE_ONE_IN >= len {
+            self.dense = vec![T::VACANT; len];
+            for (offset, cell) in std::mem::take(&mut self.sparse) {
+                self.dense[usize::from(offset)] = cell;
+            }
+        }
+    }
+
+    /// `removed` is 1 if the cell was occupied, and otherwise 0.
+    fn note_vacancy(&mut self, offset: usize, removed: usize) {
+        self.occupied -= removed;
+        if let Ok(index) = self.search(offset) {
+            self.sparse.remove(index);
+            shrink_if_mostly_unused(&mut self.sparse);
+        } else if self.is_too_sparse_for(self.dense.len()) {
+            self.make_sparse();
+        }
+    }
+
+    fn is_too_sparse_for(&self, dense_len: usize) -> bool {
+        self.occupied * 2 * DENSE_ONE_IN < dense_len
+    }
+
+    fn make_sparse(&mut self) {
+        self.sparse.reserve_exact(self.occupied);
+        self.sparse.extend((0..).zip(std::mem::take(&mut self.dense)).filter(|(_, cell)| !cell.is_vacant()));
+    }
+
+    fn memory_bytes(&self) -> usize {
+        self.dense.capacity() * size_of::<T>() + self.sparse.capacity() * size_of::<(u16, T)>()
+    }
+}
+
+fn shrink_if_mostly_unused<T>(items: &mut Vec<T>) {
+    if items.len() * 3 <= items.capacity() {
+        items.shrink_to_fit();
     }
 }
 
@@ -171,5 +250,33 @@ impl<T: Copy> Cell for Option<Box<[T]>> {
 
     fn heap_bytes(&self) -> usize {
         self.as_deref().map_or(0, size_of_val)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use super::*;
+    use crate::base::rng::Rng;
+
+    #[test]
+    fn a_column_equals_a_map_and_its_memory_follows_the_occupied_cells() {
+        let (mut rng, mut column, mut model) = (Rng::new(1), Column::<u32>::default(), BTreeMap::new());
+        for (ids, occupied_percent) in [(40, 90), (3000, 5), (3000, 90), (3000, 20), (3000, 1)] {
+            for _ in 0..15_000 {
+                let (id, value) = (rng.below(ids) as u32, 1 + rng.below(9) as u32);
+                let (old, expected) = match rng.below(100) < occupied_percent {
+                    true => (column.replace(id, value), model.insert(id, value)),
+                    false => (column.update(id, std::mem::take), model.remove(&id)),
+                };
+                assert_eq!(old, expected.unwrap_or(0));
+                assert_eq!(column.get(id + 1), model.get(&(id + 1)).unwrap_or(&0));
+            }
+            assert!(column.checked_cells().into_iter().eq(model.iter().map(|(id, value)| (*id, value))));
+            assert!(column.memory_bytes() < 512 + 32 * model.len());
+        }
+        model.keys().for_each(|&id| assert_ne!(column.take(id), 0));
+        assert_eq!(column.memory_bytes(), 0);
     }
 }

@@ -49,7 +49,7 @@ pub struct VectorIndex {
 #[derive(Clone, Debug)]
 pub struct Probe(Option<Stored>);
 
-/// An array of numbers that are `NONE` by default. Pages are allocated on demand, so growth copies no entries.
+/// An array of numbers that are `NONE` by default. Only pages with other entries are allocated, so growth copies none.
 #[derive(Default)]
 struct Table {
     pages: Vec<Option<Box<[u32; PAGE_LEN]>>>,
@@ -229,6 +229,9 @@ impl VectorIndex {
         if moved != id {
             self.attach(id, self.owner.get(moved), self.previous.get(moved), self.next.get(moved));
         }
+        for table in [&mut self.owner, &mut self.previous, &mut self.next] {
+            table.set(moved, NONE);
+        }
         if previous == moved { id } else { previous }
     }
 }
@@ -251,7 +254,12 @@ impl Table {
             self.pages.resize_with(page + 1, || None);
         }
         self.allocated += usize::from(self.pages[page].is_none());
-        self.pages[page].get_or_insert_with(|| Box::new([NONE; PAGE_LEN]))[index as usize % PAGE_LEN] = value;
+        let entries = self.pages[page].get_or_insert_with(|| Box::new([NONE; PAGE_LEN]));
+        entries[index as usize % PAGE_LEN] = value;
+        if value == NONE && **entries == [NONE; PAGE_LEN] {
+            self.pages[page] = None;
+            self.allocated -= 1;
+        }
     }
 
     /// Every entry from this index on is `NONE`.

@@ -175,11 +175,13 @@ fn retain_between(
         if *word == 0 {
             continue;
         }
-        // A few candidates are checked singly, and so are documents with several values.
+        // A few candidates are checked singly, and so are documents with several values or in a sparse page.
         let mut singly = *word;
-        if word.count_ones() > 8 {
+        if word.count_ones() > 8
+            && let Some(run) = numbers.first().run(first)
+        {
             budget.spend(64);
-            let values = numbers.first().run(first).iter().take(64).enumerate();
+            let values = run.iter().take(64).enumerate();
             *word &= values.fold(0, |bits, (bit, &value)| bits | u64::from((min <= value) & (value <= max)) << bit);
             singly &= has_several.0[position];
         }

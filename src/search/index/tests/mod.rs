@@ -244,3 +244,32 @@ fn memory_does_not_grow_under_churn_and_is_freed_with_the_documents() {
     assert_eq!((stats.documents, stats.terms, stats.records), (0, 0, 0));
     assert!(stats.memory_bytes < 8192, "{stats:?}");
 }
+
+#[test]
+fn memory_follows_the_documents_that_remain_after_scattered_deletions() {
+    let mut index =
+        index_of("SCHEMA t TEXT SORTABLE g TAG n NUMERIC v VECTOR FLAT 6 TYPE FLOAT32 DIM 2 DISTANCE_METRIC L2");
+    for id in 0..10_000 {
+        let fields = [("t", &*format!("words{id}ing text")), ("g", &format!("all,{id}")), ("n", &id.to_string())];
+        put_hash(&mut index, &format!("key:{id}"), &[&fields[..], &[("v", "AAAABBBB")]].concat());
+    }
+    let full = index.stats().memory_bytes;
+    for id in (0..10_000).filter(|id| id % 100 != 0) {
+        index.update(format!("key:{id}").as_bytes(), None, &mut Budget::step());
+    }
+    index.check_invariants();
+    assert!(index.stats().memory_bytes < full / 25, "{:?} of {full}", index.stats());
+    assert_eq!(keys(&index, "text @g:{all} @n:[100 +inf]").len(), 99);
+}
+
+#[test]
+fn a_document_pays_only_for_the_fields_that_it_has() {
+    let fields: Vec<_> = (0..300).map(|n| format!("f{n} {}", ["TAG SORTABLE", "NUMERIC"][n % 10 / 9])).collect();
+    let mut index = index_of(&format!("SCHEMA {}", fields.join(" ")));
+    for id in 0..3000 {
+        put_hash(&mut index, &format!("key:{id}"), &[(&format!("f{}", id % 300), "1")]);
+    }
+    index.check_invariants();
+    assert!(index.stats().memory_bytes < 400 * 3000, "{:?}", index.stats());
+    assert_eq!(keys(&index, "@f7:{1} | @f9:[0 2]").len(), 20);
+}
