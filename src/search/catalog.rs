@@ -67,6 +67,18 @@ impl Change {
         }
     }
 
+    /// The form that the shards of a Redis 8 cluster propagate. There, the public command is the coordinator's.
+    fn shard_command(self) -> &'static [u8] {
+        match self {
+            Change::Create => b"_FT._CREATEIFNX",
+            Change::Alter => b"_FT._ALTERIFNX",
+            Change::Drop => b"_FT._DROPINDEXIFX",
+            Change::AddAlias => b"_FT._ALIASADDIFNX",
+            Change::UpdateAlias => b"_FT.ALIASUPDATE",
+            Change::DeleteAlias => b"_FT._ALIASDELIFX",
+        }
+    }
+
     fn words(self, name: &[u8], rest: impl IntoIterator<Item = Vec<u8>>) -> Words {
         [self.command().to_vec(), name.to_vec()].into_iter().chain(rest).collect()
     }
@@ -267,6 +279,15 @@ impl Catalog {
         let (position, at) = self.find_alias(alias)?;
         self.definitions[position].aliases.remove(at);
         Some(position)
+    }
+}
+
+/// Renames a command of `Catalog::commands_since` for the replicas in a cluster.
+pub fn rename_for_shard(words: &mut Words) {
+    if let Some(change) =
+        Change::ALL.into_iter().find(|change| words.first().is_some_and(|name| name == change.command()))
+    {
+        words[0] = change.shard_command().to_vec();
     }
 }
 

@@ -6,7 +6,7 @@ use crate::keyspace::indexes::{INDEXED_DB, Origin};
 use crate::keyspace::{Freeing, Notify};
 use crate::resp::{CommandError, Reply};
 use crate::search::Budget;
-use crate::search::catalog::{Catalog, Change, Words, not_found};
+use crate::search::catalog::{Catalog, Change, Words, not_found, rename_for_shard};
 use crate::server::Server;
 
 use super::access::{self, Caller};
@@ -73,6 +73,9 @@ pub(crate) fn forget(server: &mut Server) {
 fn replace_catalog(server: &mut Server, catalog: Arc<Catalog>, origin: Origin) -> Vec<Words> {
     let old = server.keyspace.indexes.catalog();
     let mut commands = catalog.commands_since(old);
+    if server.cluster.is_some() {
+        commands.iter_mut().for_each(rename_for_shard);
+    }
     commands.extend((catalog.version != old.version).then(|| catalog.version_command()));
     server.keyspace.dirty += commands.len() as u64;
     server.keyspace.set_catalog(catalog, origin);

@@ -1,8 +1,8 @@
 use std::path::Path;
 
 use russet::base::disk::MemoryDisk;
-use russet::base::link::LinkEnd;
-use russet::cluster::wire::{Body, Header, Kind, MessageFlags, Packet};
+use russet::base::link::{LinkEnd, LinkOwner};
+use russet::cluster::wire::{Body, Extension, Header, Kind, MessageFlags, Packet};
 use russet::node::LinkAddresses;
 use russet::server::Action;
 
@@ -239,6 +239,11 @@ const B: &str = "bbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbb";
 
 /// A node of a cluster of two masters, by these lines about itself and the other one. Two seconds have passed.
 fn member(myself: &str, other: &str) -> TestNode {
+    member_beside(myself, other, Vec::new())
+}
+
+/// As `member`. The other master sends these extensions.
+fn member_beside(myself: &str, other: &str, extensions: Vec<Extension>) -> TestNode {
     let disk = MemoryDisk::default();
     let text = format!(
         "{A} 127.0.0.1:7000@17000 myself,{myself}\n{B} 127.0.0.1:7001@17001,b.example {other}\n\
@@ -248,13 +253,13 @@ fn member(myself: &str, other: &str) -> TestNode {
     let mut node = TestNode::start_on(disk, CLUSTER);
     node.links = Some(Vec::new());
     node.advance_ms(200);
-    answer_once(&mut node);
+    answer_once(&mut node, extensions);
     node.advance_ms(1900);
     node
 }
 
 /// Plays the other master for one pong, without which a restarted master would not serve.
-fn answer_once(node: &mut TestNode) {
+fn answer_once(node: &mut TestNode, extensions: Vec<Extension>) {
     let link_of = |action| if let Action::Connect { link, .. } = action { Some(link) } else { None };
     let links: Vec<_> = node.links.take().into_iter().flatten().filter_map(link_of).collect();
     let (_, other) =
@@ -275,10 +280,10 @@ fn answer_once(node: &mut TestNode) {
         message_flags: MessageFlags::EXTENSIONS,
         status: Default::default(),
     };
-    let body = Body::Heartbeat { kind: Kind::Pong, gossip: Vec::new(), extensions: Vec::new() };
+    let body = Body::Heartbeat { kind: Kind::Pong, gossip: Vec::new(), extensions };
     let (pong, ip) = (Packet { header: Some(Box::new(header)), body }.emit(), [127, 0, 0, 1].into());
     for link in links {
-        if link.owner == russet::base::link::LinkOwner::Bus {
+        if link.owner == LinkOwner::Bus {
             node.node.link_opened(link, LinkAddresses { peer: ip, local: ip });
             node.node.link_received(link, &pong);
         }
@@ -616,6 +621,33 @@ fn moves_of_whole_slots_are_refused_in_the_words_of_the_real_servers() {
             "
         ),
     );
+}
+
+#[test]
+fn an_import_from_redis_skips_search_dictionaries_but_no_unknown_write() {
+    for (command, continues) in [("_FT.DICTADD", true), ("_FT.SYNUPDATE", true), ("FT.SUGADD", false)] {
+        let secret = vec![Extension::Ambiguous(vec![b'a'; 40])];
+        let mut node = member_beside("master - 0 0 1 connected 0-8191", "master - 0 0 2 connected 8192-16383", secret);
+        node.links = Some(Vec::new());
+        node.ask("CLUSTER MIGRATION IMPORT 9000 9000");
+        // Plays the source on the link for writes, and then on the link for keys.
+        let accept = |node: &mut TestNode, replies: &[&str]| {
+            node.advance_ms(100);
+            let link_of = |action| if let Action::Connect { link, .. } = action { Some(link) } else { None };
+            let mut links = node.links.replace(Vec::new()).into_iter().flatten().filter_map(link_of);
+            let link = links.find(|link| link.owner == LinkOwner::Slots).expect("a link");
+            let ip = std::net::Ipv4Addr::LOCALHOST.into();
+            node.node.link_opened(link, LinkAddresses { peer: ip, local: ip });
+            replies.iter().for_each(|reply| node.node.link_received(link, reply.as_bytes()));
+            node.turn();
+        };
+        accept(&mut node, &["+OK\r\n", "+OK\r\n", "+RDBCHANNELSYNCSLOTS\r\n"]);
+        let request = format!("*3\r\n${}\r\n{command}\r\n$1\r\nd\r\n$1\r\nw\r\n", command.len());
+        accept(&mut node, &["+OK\r\n", "+SLOTSSNAPSHOT\r\n", &request]);
+        let status = node.ask("CLUSTER MIGRATION STATUS ALL");
+        assert_eq!(status.contains("unknown command"), !continues, "{command}: {status}");
+        assert_eq!(node.node.server.slot_moves.imports.len(), usize::from(continues), "{command}: {status}");
+    }
 }
 
 /// As Valkey 9.1 answers, with its cursors. `0` belongs to a slot of the other node.

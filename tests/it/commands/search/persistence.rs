@@ -82,6 +82,29 @@ fn deletions_in_steps_are_propagated_before_the_drop() {
 }
 
 #[test]
+fn a_cluster_node_propagates_the_commands_of_a_redis_shard() {
+    let config = [("appendonly", "yes"), ("cluster-enabled", "yes")];
+    let mut node = TestNode::new(&config);
+    assert_eq!(node.ask("CLUSTER ADDSLOTSRANGE 0 16383"), "OK");
+    (0..30).for_each(|_| node.advance_ms(100));
+    for (request, propagated) in [
+        ("FT.CREATE idx SCHEMA f TAG", "_FT._CREATEIFNX idx "),
+        ("FT.CREATE other SCHEMA f TAG", "_FT._CREATEIFNX other "),
+        ("FT.ALTER idx SCHEMA ADD g TAG", "_FT._ALTERIFNX idx SCHEMA ADD g TAG"),
+        ("FT.ALIASADD a idx", "_FT.ALIASUPDATE a idx"),
+        ("FT.ALIASADD b idx", "_FT.ALIASUPDATE b idx"),
+        ("FT.ALIASDEL a", "_FT._ALIASDELIFX a"),
+        ("FT.DROPINDEX other", "_FT._DROPINDEXIFX other"),
+    ] {
+        assert_eq!(node.ask(request), "OK");
+        let commands = node.commands_of("appendonlydir/appendonly.aof.1.incr.aof");
+        assert!(commands[commands.len() - 2].starts_with(propagated), "{commands:?}");
+    }
+    let restarted = TestNode::start_on(node.host.disk.after_kill(), &config);
+    assert_eq!(restarted.node.server.keyspace.indexes.catalog(), node.node.server.keyspace.indexes.catalog());
+}
+
+#[test]
 fn the_commands_that_redis_propagates_are_replayed() {
     for prefix in ["FT.", "_FT."] {
         let lines = [
