@@ -9,7 +9,7 @@
 
 use std::borrow::Cow;
 
-use rust_stemmers::{Algorithm, Stemmer};
+use frostem::{Algorithm, Stemmer};
 
 use super::column::{Cell, Column, SmallBytes};
 use super::dictionary::{Dictionary, Posting, TermId};
@@ -73,24 +73,37 @@ struct Count {
 pub fn stem(language: Language, word: &[u8]) -> Cow<'_, [u8]> {
     let algorithm = match language {
         Language::English => Algorithm::English,
+        Language::Arabic => Algorithm::Arabic,
+        Language::Armenian => Algorithm::Armenian,
+        Language::Basque => Algorithm::Basque,
+        Language::Catalan => Algorithm::Catalan,
         Language::Danish => Algorithm::Danish,
-        Language::Dutch => Algorithm::Dutch,
+        // Snowball 3 has another default for Dutch. RediSearch uses this one.
+        Language::Dutch => Algorithm::DutchPorter,
         Language::Finnish => Algorithm::Finnish,
         Language::French => Algorithm::French,
         Language::German => Algorithm::German,
+        Language::Greek => Algorithm::Greek,
+        Language::Hindi => Algorithm::Hindi,
         Language::Hungarian => Algorithm::Hungarian,
+        Language::Indonesian => Algorithm::Indonesian,
+        Language::Irish => Algorithm::Irish,
         Language::Italian => Algorithm::Italian,
+        Language::Lithuanian => Algorithm::Lithuanian,
+        Language::Nepali => Algorithm::Nepali,
         Language::Norwegian => Algorithm::Norwegian,
         Language::Portuguese => Algorithm::Portuguese,
         Language::Romanian => Algorithm::Romanian,
         Language::Russian => Algorithm::Russian,
+        Language::Serbian => Algorithm::Serbian,
         Language::Spanish => Algorithm::Spanish,
         Language::Swedish => Algorithm::Swedish,
         Language::Tamil => Algorithm::Tamil,
         Language::Turkish => Algorithm::Turkish,
+        Language::Yiddish => Algorithm::Yiddish,
     };
     match str::from_utf8(word) {
-        Ok(text) if word.len() <= STEMMED_BYTES_MAX => match Stemmer::create(algorithm).stem(text) {
+        Ok(text) if word.len() <= STEMMED_BYTES_MAX => match Stemmer::new(algorithm).stem(text) {
             Cow::Borrowed(stem) => stem.as_bytes().into(),
             Cow::Owned(stem) => stem.into_bytes().into(),
         },

@@ -49,19 +49,27 @@ pub enum KeyType {
     Json,
 }
 
-/// The language of stems, numbered as in the RDB format. Greek and Arabic are left out: in rust-stemmers 1.2, the first panics on
-/// some words, and the second is too slow for the event loop.
+/// The language of a text, numbered as in the RDB format.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Language {
     #[default]
     English = 0,
+    Arabic = 1,
+    Basque = 2,
+    Catalan = 3,
     Danish = 5,
     Dutch = 6,
     Finnish = 7,
     French = 8,
     German = 9,
+    Greek = 10,
+    Hindi = 11,
     Hungarian = 12,
     Italian = 13,
+    Indonesian = 14,
+    Irish = 15,
+    Lithuanian = 16,
+    Nepali = 17,
     Norwegian = 18,
     Portuguese = 19,
     Romanian = 20,
@@ -70,6 +78,9 @@ pub enum Language {
     Swedish = 23,
     Tamil = 24,
     Turkish = 25,
+    Armenian = 26,
+    Serbian = 27,
+    Yiddish = 28,
 }
 
 /// The definition of an index.
@@ -171,23 +182,35 @@ impl KeyType {
 }
 
 impl Language {
-    const NAMES: [(&str, Language); 16] = [
+    pub(super) const NAMES: [(&str, Language); 28] = [
         ("english", Language::English),
+        ("arabic", Language::Arabic),
+        ("armenian", Language::Armenian),
+        ("basque", Language::Basque),
+        ("catalan", Language::Catalan),
         ("danish", Language::Danish),
         ("dutch", Language::Dutch),
         ("finnish", Language::Finnish),
         ("french", Language::French),
         ("german", Language::German),
+        ("greek", Language::Greek),
+        ("hindi", Language::Hindi),
         ("hungarian", Language::Hungarian),
+        ("indonesian", Language::Indonesian),
+        ("irish", Language::Irish),
         ("italian", Language::Italian),
+        ("lithuanian", Language::Lithuanian),
+        ("nepali", Language::Nepali),
         ("norwegian", Language::Norwegian),
         ("portuguese", Language::Portuguese),
         ("romanian", Language::Romanian),
         ("russian", Language::Russian),
+        ("serbian", Language::Serbian),
         ("spanish", Language::Spanish),
         ("swedish", Language::Swedish),
         ("tamil", Language::Tamil),
         ("turkish", Language::Turkish),
+        ("yiddish", Language::Yiddish),
     ];
 
     /// The language with this name.

@@ -6,7 +6,9 @@ use std::sync::{Arc, LazyLock};
 
 use super::*;
 use crate::base::hash::HashSeed;
+use crate::base::rng::Rng;
 use crate::search::query::{Query, QueryOptions, Scorer};
+use crate::search::schema::Language;
 use crate::search::{Progress, Scope};
 use crate::storage::{Encoding, NewValue, Object, OwnedEntry, Type};
 use crate::types::hash::{self, FieldTtl};
@@ -272,4 +274,45 @@ fn a_document_pays_only_for_the_fields_that_it_has() {
     index.check_invariants();
     assert!(index.stats().memory_bytes < 400 * 3000, "{:?}", index.stats());
     assert_eq!(keys(&index, "@f7:{1} | @f9:[0 2]").len(), 20);
+}
+
+#[test]
+fn a_word_finds_its_other_forms() {
+    for (language, text, query) in [
+        ("russian", "самолёт", "самолет"),
+        ("russian", "самолеты", "самолёт"),
+        ("dutch", "lichamelijke", "lichamelijk"),
+        ("greek", "ανθρώπους", "άνθρωποι"),
+        ("arabic", "الكتاب", "كتاب"),
+        ("indonesian", "bukunya", "buku"),
+    ] {
+        let mut index = index_of(&format!("LANGUAGE {language} SCHEMA t TEXT"));
+        put_hash(&mut index, "k", &[("t", text)]);
+        assert_eq!(keys(&index, query), ["k"], "{language}");
+    }
+}
+
+#[test]
+fn no_word_makes_a_stemmer_panic() {
+    let scripts = [
+        "aeinrstuyklm",
+        "aeiışğüçélànr",
+        "αεηιοςσυντμάέ",
+        "аеёиймнотья",
+        "الونيهةتمكب",
+        "அகமளனி்ுைாத",
+        "ािेोंकनरहत",
+        "աեիոնրւց",
+        "אװױײןעטנג",
+    ];
+    let mut rng = Rng::new(1);
+    for (name, language) in Language::NAMES {
+        for script in scripts.map(|script| script.chars().chain(['a']).collect::<Vec<_>>()) {
+            for _ in 0..300 {
+                let word: String =
+                    (0..rng.below(10)).map(|_| script[rng.below(script.len() as u64) as usize]).collect();
+                assert!(str::from_utf8(&full_text::stem(language, word.as_bytes())).is_ok(), "{name}: {word}");
+            }
+        }
+    }
 }
