@@ -2,7 +2,7 @@
 
 use super::TOKENS_MAX;
 use crate::resp::CommandError;
-use crate::search::arguments::{check_limit, is_keyword, unsupported};
+use crate::search::arguments::{check_limit, is_keyword};
 
 /// A token with its offset in the query.
 #[derive(Clone, Copy, Debug)]
@@ -21,7 +21,7 @@ pub enum Token<'a> {
     Comparison(&'a [u8]),
     /// `=>`.
     Arrow,
-    /// One of `(){}[]|-~:;*`, or a quote that is never closed.
+    /// One of `(){}[]|-~:;*%`, or a quote that is never closed.
     Symbol(u8),
     End,
 }
@@ -64,7 +64,7 @@ pub fn tokenize(text: &[u8], dialect: u8) -> Result<Vec<Located<'_>>, CommandErr
     let mut tokens: Vec<Located<'_>> = Vec::with_capacity(16);
     while lexer.offset < text.len() {
         let offset = lexer.offset;
-        if let Some(token) = lexer.next(tokens.last().map(|previous| previous.token))? {
+        if let Some(token) = lexer.next(tokens.last().map(|previous| previous.token)) {
             tokens.push(Located { token, offset });
             check_limit(tokens.len(), TOKENS_MAX, "terms and operators in the query")?;
         }
@@ -93,12 +93,12 @@ impl Term<'_> {
 
 impl<'a> Lexer<'a> {
     /// Consumes a token, or one byte that separates tokens.
-    fn next(&mut self, previous: Option<Token<'_>>) -> Result<Option<Token<'a>>, CommandError> {
+    fn next(&mut self, previous: Option<Token<'_>>) -> Option<Token<'a>> {
         let rest = &self.text[self.offset..];
         let allows_fraction =
             self.is_in_brackets || matches!(previous, Some(Token::Comparison(_) | Token::Symbol(b':')));
         if let Some(term) = self.term(allows_fraction) {
-            return Ok(Some(Token::Term(term)));
+            return Some(Token::Term(term));
         }
         let may_compare = self.dialect > 1 && matches!(previous, Some(Token::Field(_)));
         let (token, len) = match rest {
@@ -108,10 +108,9 @@ impl<'a> Lexer<'a> {
             [b'=', b'>', ..] => (Some(Token::Arrow), 2),
             [b'<' | b'>' | b'=' | b'!', b'=', ..] if may_compare => (Some(Token::Comparison(&rest[..2])), 2),
             [b'<' | b'>', ..] if may_compare => (Some(Token::Comparison(&rest[..1])), 1),
-            [b'%', ..] => return Err(unsupported("fuzzy matching (%)")),
             // The rest of the query is invalid, so no further quote has to search for its end.
             [b'"', ..] => (Some(Token::Symbol(b'"')), rest.len()),
-            [symbol, ..] if b"(){}[]|-~:;*".contains(symbol) => (Some(Token::Symbol(*symbol)), 1),
+            [symbol, ..] if b"(){}[]|-~:;*%".contains(symbol) => (Some(Token::Symbol(*symbol)), 1),
             _ => (None, 1),
         };
         match token {
@@ -122,7 +121,7 @@ impl<'a> Lexer<'a> {
             _ => {}
         }
         self.offset += len;
-        Ok(token)
+        token
     }
 
     fn term(&mut self, allows_fraction: bool) -> Option<Term<'a>> {

@@ -98,6 +98,8 @@ pub enum Pattern {
     Infix(Vec<u8>),
     /// `w'…'`, with `*`, `?` and backslash escapes.
     Wildcard(Vec<u8>),
+    /// `%word%`: the words within this Levenshtein distance, which is the number of percent signs on each side.
+    Fuzzy(Vec<u8>, usize),
 }
 
 /// A search for nearest neighbours.

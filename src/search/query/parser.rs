@@ -108,7 +108,7 @@ impl<'a> Parser<'a> {
             let continues = match self.peek() {
                 Token::Term(Term { form: Form::Quoted, .. }) => !terminators.contains(&b'"'),
                 Token::Term(_) | Token::Field(_) => true,
-                Token::Symbol(symbol @ (b'(' | b'-' | b'~')) => !terminators.contains(&symbol),
+                Token::Symbol(symbol @ (b'(' | b'-' | b'~' | b'%')) => !terminators.contains(&symbol),
                 _ => false,
             };
             if !continues {
@@ -125,6 +125,7 @@ impl<'a> Parser<'a> {
             Token::Symbol(b'-') => self.unary(scope, b"-~\"")?.map(|child| Node::Not(Box::new(child))),
             Token::Symbol(b'~') => self.unary(scope, b"~")?.map(|child| Node::Optional(Box::new(child))),
             Token::Symbol(b'(') => self.group(scope)?,
+            Token::Symbol(b'%') => Some(self.fuzzy_term(scope.fields)?),
             Token::Field(_) => self.field_condition(scope)?,
             _ if self.is_at_ismissing() => Some(self.ismissing()?),
             _ => self.words(scope)?,

@@ -8,6 +8,8 @@ use crate::search::arguments::check_limit;
 use crate::search::schema::FieldId;
 use crate::search::text::{is_stop_word, lowercase, words};
 
+/// The greatest Levenshtein distance of a fuzzy term.
+const EDITS_MAX: usize = 3;
 const NEEDS_INDEXEMPTY: &str = "Use `INDEXEMPTY` in field creation in order to index and query for empty strings";
 
 impl Parser<'_> {
@@ -29,6 +31,17 @@ impl Parser<'_> {
                 Node::Word { fields: fields.to_vec(), pattern, stems }
             }
         }))
+    }
+
+    /// Consumes `%word%`, with up to three percent signs on each side.
+    pub fn fuzzy_term(&mut self, fields: &[FieldId]) -> Result<Node, CommandError> {
+        let edits = (0..EDITS_MAX).take_while(|_| self.take(b'%')).count();
+        let word = lowercase(&self.value()?).into_owned();
+        (0..edits).try_for_each(|_| self.expect(b'%'))?;
+        Ok(match fields {
+            [] => Node::Nothing,
+            _ => Node::Word { fields: fields.to_vec(), pattern: Pattern::Fuzzy(word, edits), stems: false },
+        })
     }
 
     /// Is the next token a word without asterisks that is no stop word?

@@ -80,6 +80,7 @@ fn show_pattern(pattern: &Pattern) -> String {
         Pattern::Suffix(text) => ("*", text, ""),
         Pattern::Infix(text) => ("*", text, "*"),
         Pattern::Wildcard(text) => ("w'", text, "'"),
+        Pattern::Fuzzy(text, edits) => (&"%%%"[..*edits], text, &"%%%"[..*edits]),
     };
     format!("{before}{}{after}", String::from_utf8_lossy(text))
 }
@@ -135,6 +136,11 @@ fn terms_are_the_same_in_every_dialect() {
         ("12ab 1.5x 1e-3", "(12ab 1.5 x 1e-3)"),
         ("aa*bb *cc *dd*", "(aa* bb *cc *dd*)"),
         ("\"Aa\"", "\"aa\""),
+        ("%Aa%%%bb%% @t:% the % %%%12%%%", "(%aa% %%bb%% @t:%the% %%%12%%%)"),
+        ("%aa bb%", "Syntax error at offset 4 near bb"),
+        ("%aa*%", "Syntax error at offset 1 near aa"),
+        ("%%%%aa%%%%", "Syntax error at offset 3 near "),
+        ("@g:{%aa%}", "Syntax error at offset 4 near g"),
         ("@t:(the) @g:{x} -the", "@g:{x}"),
         ("@t|u : aa", "aa"),
         (r"@g:{Aa   bb | cc\ d\@e | the | 1.50 | a.b}", "@g:{aa bb|cc d@e|the|1.50|a b}"),
@@ -198,7 +204,6 @@ fn russet_differs_from_redisearch_2_10() {
             ("aa bb=>[KNN 2 @v $p AS d]", "(aa bb) KNN 2 None d"),
             ("aa @zz:{x}", "Unknown field at offset 3 near zz"),
             ("@t:[1 2]", "Expected a NUMERIC field at offset 0 near t"),
-            ("%aa%", "ERR fuzzy matching (%) is not supported"),
             ("(aa bb)=>{$slop:1}", "ERR $slop is not supported"),
             ("@loc:[within $p]", "ERR WITHIN is not supported"),
         ],
@@ -277,7 +282,7 @@ fn random_queries_round_trip() {
 #[test]
 fn random_text_never_panics() {
     let fragments: Vec<_> =
-        r#"( ) { } [ ] | - ~ : ; * " ' w' \ $ @ . 1 e aa the é $p $k @t @t: @g:{ @n:[ @n >= => =>[KNN
+        r#"( ) { } [ ] | - ~ : ; * % " ' w' \ $ @ . 1 e aa the é $p $k @t @t: @g:{ @n:[ @n >= => =>[KNN
         =>{$weight: @v @v:[VECTOR_RANGE inf ismissing( AS km"#
             .split_whitespace()
             .chain([" "; 8])

@@ -1,12 +1,15 @@
-//! Patterns that match many terms: prefixes, suffixes, infixes and wildcards.
+//! Patterns that match many terms: prefixes, suffixes, infixes, wildcards and fuzzy terms.
 
 use memchr::memmem::Finder;
 
 use crate::resp::CommandError;
+use crate::search::arguments::check_limit;
 use crate::search::query::Pattern;
 
 /// The longest wildcard pattern. Matching takes time proportional to the lengths of both pattern and term.
 pub const WILDCARD_BYTES_MAX: usize = 256;
+/// The longest fuzzy term.
+const FUZZY_BYTES_MAX: usize = 256;
 
 pub enum TermPattern {
     Prefix(Vec<u8>),
@@ -14,6 +17,8 @@ pub enum TermPattern {
     Infix(Box<Finder<'static>>),
     /// The literal start, and the rest.
     Wildcard(Vec<u8>, Vec<Symbol>),
+    /// A word, and the most edits.
+    Fuzzy(Vec<u8>, usize),
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -35,6 +40,10 @@ impl TermPattern {
                 return Err(CommandError::err(format!("Wildcard pattern is longer than {WILDCARD_BYTES_MAX} bytes")));
             }
             Pattern::Wildcard(text) => parse_wildcard(text),
+            Pattern::Fuzzy(word, edits) => {
+                check_limit(word.len(), FUZZY_BYTES_MAX, "bytes in a fuzzy term")?;
+                TermPattern::Fuzzy(word.clone(), *edits)
+            }
         }))
     }
 
@@ -42,7 +51,7 @@ impl TermPattern {
     pub fn prefix(&self) -> &[u8] {
         match self {
             TermPattern::Prefix(prefix) | TermPattern::Wildcard(prefix, _) => prefix,
-            TermPattern::Suffix(_) | TermPattern::Infix(_) => &[],
+            TermPattern::Suffix(_) | TermPattern::Infix(_) | TermPattern::Fuzzy(..) => &[],
         }
     }
 
@@ -56,6 +65,7 @@ impl TermPattern {
             TermPattern::Wildcard(prefix, symbols) => {
                 term.strip_prefix(&prefix[..]).is_some_and(|rest| matches_wildcard(symbols, rest))
             }
+            TermPattern::Fuzzy(word, edits) => is_within_edits(word, term, *edits),
         }
     }
 
@@ -63,6 +73,7 @@ impl TermPattern {
     pub fn cost_ns(&self, term: &[u8]) -> usize {
         match self {
             TermPattern::Wildcard(_, symbols) => 20 + term.len() * (1 + symbols.len() / 4),
+            TermPattern::Fuzzy(word, edits) => 20 + ((8 + word.len().min(term.len()) / 4) << (2 * edits.min(&3))),
             _ => 20 + term.len() / 8,
         }
     }
@@ -102,14 +113,51 @@ fn matches_wildcard(mut symbols: &[Symbol], mut text: &[u8]) -> bool {
     }
 }
 
-/// Skips one UTF-8 character of a text that is not empty.
+/// Do so many insertions, deletions and substitutions of characters make the texts equal? A common prefix needs no
+/// edit, so only the first difference has alternatives.
+fn is_within_edits(mut left: &[u8], mut right: &[u8], edits: usize) -> bool {
+    loop {
+        let (left_rest, right_rest) = (after_character(left), after_character(right));
+        let (left_first, right_first) =
+            (&left[..left.len() - left_rest.len()], &right[..right.len() - right_rest.len()]);
+        if !left_first.iter().eq(right_first) {
+            let alternatives = [(left_rest, right_rest), (left_rest, right), (left, right_rest)];
+            return edits > 0 && alternatives.into_iter().any(|(left, right)| is_within_edits(left, right, edits - 1));
+        }
+        if left.is_empty() {
+            return true;
+        }
+        (left, right) = (left_rest, right_rest);
+    }
+}
+
+/// Skips one UTF-8 character, if there is any.
 fn after_character(text: &[u8]) -> &[u8] {
-    &text[1 + text[1..].iter().take(3).take_while(|&&byte| byte & 0xc0 == 0x80).count()..]
+    let [_, rest @ ..] = text else { return text };
+    &rest[rest.iter().take(3).take_while(|&&byte| byte & 0xc0 == 0x80).count()..]
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn fuzzy_terms_count_edits_of_characters() {
+        for (left, right, distance) in [
+            ("dog", "dog", 0),
+            ("", "ab", 2),
+            ("dogs", "dgos", 2),
+            ("kitten", "sitting", 3),
+            ("ёж", "еж", 1),
+            ("é", "è", 1),
+        ] {
+            for edits in 0..=3 {
+                assert_eq!(is_within_edits(left.as_bytes(), right.as_bytes(), edits), distance <= edits, "{left}");
+                assert_eq!(is_within_edits(right.as_bytes(), left.as_bytes(), edits), distance <= edits, "{right}");
+            }
+        }
+        assert!(TermPattern::compile(&Pattern::Fuzzy(vec![b'a'; FUZZY_BYTES_MAX + 1], 1)).is_err());
+    }
 
     #[test]
     fn wildcards_match_characters_and_honour_escapes() {

@@ -149,6 +149,7 @@ impl Model {
             2 => Pattern::Suffix(word[cut..].into()),
             3 => Pattern::Infix(word[1..=cut].into()),
             4 => Pattern::Wildcard([&word[..cut - 1], b"?*", &word[word.len() - 1..]].concat()),
+            5 => Pattern::Fuzzy(word, 1 + cut % 3),
             _ => Pattern::Exact(word),
         }
     }
@@ -272,7 +273,20 @@ fn matches_pattern(pattern: &Pattern, term: &str) -> bool {
         Pattern::Suffix(text) => term.ends_with(text),
         Pattern::Infix(text) => term.windows(text.len()).any(|part| part == text),
         Pattern::Wildcard(text) => glob::is_match(text, term, Case::Sensitive),
+        Pattern::Fuzzy(text, edits) => levenshtein(text, term) <= *edits,
     }
+}
+
+fn levenshtein(left: &[u8], right: &[u8]) -> usize {
+    let mut row: Vec<usize> = (0..=right.len()).collect();
+    for byte in left {
+        let mut next = vec![row[0] + 1];
+        for (at, other) in right.iter().enumerate() {
+            next.push((row[at] + usize::from(byte != other)).min(row[at + 1] + 1).min(next[at] + 1));
+        }
+        row = next;
+    }
+    row[right.len()]
 }
 
 impl Value {
