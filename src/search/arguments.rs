@@ -84,6 +84,7 @@ fn missing_value(option: &str) -> CommandError {
     CommandError::coded(format!("Bad arguments for {option}: Expected an argument, but none provided"))
 }
 
-fn invalid_value(option: &str) -> CommandError {
+/// The error for a value of the wrong type.
+pub fn invalid_value(option: &str) -> CommandError {
     CommandError::coded(format!("Bad arguments for {option}: Could not convert argument to expected type"))
 }

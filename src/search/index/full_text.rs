@@ -24,6 +24,8 @@ const STEMMED_BYTES_MIN: usize = 4;
 const STEMMED_BYTES_MAX: usize = 128;
 /// An occurrence counts for its stem with this share of the field's weight.
 const STEM_WEIGHT: f64 = 0.2;
+/// The distance between the last word of a value and the first word of the field's next value, as in RediSearch.
+const VALUE_DISTANCE: usize = 100;
 const FINGERPRINT_BYTES: usize = 8;
 
 pub struct TextIndex {
@@ -172,6 +174,16 @@ impl TextIndex {
         std::iter::from_fn(move || {
             let (field, len) = (varint::take(&mut rest)?, varint::take(&mut rest)?);
             Some((field as FieldId, rest.split_off(..len)?))
+        })
+    }
+
+    /// As `values`, with the position of each value's first word in the whole document.
+    pub fn positioned_values(&self, doc: DocId) -> impl Iterator<Item = (FieldId, usize, &[u8])> {
+        let (mut previous, mut end) = (None, 0);
+        self.values(doc).map(move |(field, words)| {
+            let first = if previous.replace(field) == Some(field) { end + VALUE_DISTANCE - 1 } else { end };
+            end = first + varint::count(words);
+            (field, first, words)
         })
     }
 

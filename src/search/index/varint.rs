@@ -43,23 +43,33 @@ pub fn contains(haystack: &[u8], needle: &[u8]) -> bool {
     if needle.is_empty() || haystack.len() < needle.len() {
         return needle.is_empty();
     }
+    find_all(haystack, needle).next().is_some()
+}
+
+/// The positions, counted in integers, at which a sequence that is not empty begins in `haystack`.
+pub fn find_all<'a>(haystack: &'a [u8], needle: &[u8]) -> impl Iterator<Item = usize> + use<'a> {
     // Knuth-Morris-Pratt over the integers takes linear time, however often the bytes match inside an integer.
     let needle: Vec<u32> = ids(needle).collect();
-    let advance = |borders: &[usize], mut len: usize, id: u32| {
-        while len > 0 && needle[len] != id {
+    let advance = |needle: &[u32], borders: &[usize], mut len: usize, id: u32| {
+        while len > 0 && needle.get(len) != Some(&id) {
             len = borders[len - 1];
         }
         len + usize::from(needle[len] == id)
     };
     let mut borders = vec![0];
     for at in 1..needle.len() {
-        borders.push(advance(&borders, borders[at - 1], needle[at]));
+        borders.push(advance(&needle, &borders, borders[at - 1], needle[at]));
     }
     let mut len = 0;
-    ids(haystack).any(|id| {
-        len = advance(&borders, len, id);
-        len == needle.len()
+    ids(haystack).enumerate().filter_map(move |(at, id)| {
+        len = advance(&needle, &borders, len, id);
+        (len == needle.len()).then(|| at + 1 - len)
     })
+}
+
+/// The number of integers in a sequence.
+pub fn count(bytes: &[u8]) -> usize {
+    bytes.iter().filter(|&&byte| byte < 0x80).count()
 }
 
 #[cfg(test)]

@@ -2,12 +2,13 @@
 
 use super::lexer::{Form, Term, Token, unescape};
 use super::parser::{Parsed, Parser};
-use super::{K_MAX, Knn, Node};
+use super::{K_MAX, Knn, Node, Proximity};
 use crate::base::number::parse_f64;
 use crate::resp::CommandError;
 use crate::search::arguments::{check_limit, excerpt, is_keyword, lookup, parse_count, unsupported};
 use crate::search::schema::EF_RUNTIME_MAX;
 
+const BOOLEANS: [(&str, bool); 4] = [("true", true), ("1", true), ("false", false), ("0", false)];
 const HYBRID_POLICIES: [(&str, ()); 2] = [("BATCHES", ()), ("ADHOC_BF", ())];
 
 /// A name and its value.
@@ -19,19 +20,27 @@ struct Attribute<'a> {
 impl<'a> Parser<'a> {
     /// Consumes the attributes of a node, if it has any.
     pub fn with_attributes(&mut self, mut node: Option<Node>) -> Parsed {
-        let mut weight = None;
+        let (mut weight, mut proximity) = (None, Proximity::default());
         for attribute in self.attributes()? {
             match (&attribute.name.to_ascii_lowercase()[..], &mut node) {
                 (b"weight", _) => weight = Some(attribute.number()?),
                 (b"yield_distance_as", Some(Node::VectorRange { alias, .. })) => *alias = Some(attribute.value),
                 (b"epsilon", Some(Node::VectorRange { epsilon, .. })) => *epsilon = Some(attribute.number()?),
                 (_, Some(Node::VectorRange { .. })) => attribute.check_hint()?,
-                (b"inorder" | b"phonetic", _) if is_keyword(&attribute.value, "false") => {}
-                (b"slop" | b"inorder" | b"phonetic", _) => {
-                    return Err(unsupported(&format!("${}", excerpt(attribute.name))));
+                (b"slop", _) => proximity.slop = (attribute.value != b"-1").then(|| attribute.count()).transpose()?,
+                (b"inorder", _) => {
+                    proximity.is_ordered = lookup(&BOOLEANS, &attribute.value).ok_or_else(|| attribute.invalid())?;
                 }
+                (b"phonetic", _) if is_keyword(&attribute.value, "false") => {}
+                (b"phonetic", _) => return Err(unsupported("$phonetic")),
                 _ => return Err(attribute.unknown()),
             }
+        }
+        // As in RediSearch, a phrase stays exact.
+        if let Some(Node::And(children)) = &mut node
+            && proximity != Proximity::default()
+        {
+            node = Some(Node::Near(proximity, std::mem::take(children)));
         }
         Ok(match weight {
             Some(weight) => node.map(|node| Node::Weighted(weight, Box::new(node))),

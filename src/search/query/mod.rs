@@ -14,7 +14,9 @@ use std::ops::Bound;
 
 pub use options::QueryOptions;
 
+use super::arguments::check_limit;
 use super::schema::FieldId;
+use crate::resp::CommandError;
 
 /// The longest query text.
 pub const QUERY_BYTES_MAX: usize = 1 << 20;
@@ -30,6 +32,8 @@ pub const PARAMETERS_MAX: usize = 16_384;
 pub const K_MAX: usize = 1_000_000;
 /// The most distances that a query names.
 pub const DISTANCES_MAX: usize = 64;
+/// The most operands of an intersection with SLOP or INORDER.
+pub const NEAR_OPERANDS_MAX: usize = 256;
 
 /// A parsed query.
 #[derive(Clone, Debug, PartialEq)]
@@ -45,6 +49,8 @@ pub enum Node {
     All,
     Nothing,
     And(Vec<Node>),
+    /// An intersection whose words must also lie close together or in order.
+    Near(Proximity, Vec<Node>),
     Or(Vec<Node>),
     Not(Box<Node>),
     /// `~`: matches every document, and adds to the score of those that match the child.
@@ -87,6 +93,14 @@ pub enum Node {
         epsilon: Option<f64>,
         alias: Option<Vec<u8>>,
     },
+}
+
+/// SLOP and INORDER. The default restricts nothing.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Proximity {
+    /// The most other words between the operands, in total.
+    pub slop: Option<usize>,
+    pub is_ordered: bool,
 }
 
 /// The words or tags that a term matches. An empty `Exact` matches the empty value of an INDEXEMPTY field.
@@ -159,11 +173,33 @@ impl Query {
 }
 
 impl Node {
+    /// Applies the query's SLOP and INORDER to every intersection. The slop of an attribute takes precedence.
+    fn apply_proximity(&mut self, default: Proximity) -> Result<(), CommandError> {
+        if let Node::And(children) = self
+            && default != Proximity::default()
+        {
+            *self = Node::Near(default, std::mem::take(children));
+        }
+        if let Node::Near(own, children) = self {
+            check_limit(children.len(), NEAR_OPERANDS_MAX, "operands with SLOP or INORDER")?;
+            *own = Proximity { slop: own.slop.or(default.slop), is_ordered: own.is_ordered || default.is_ordered };
+        }
+        match self {
+            Node::And(children) | Node::Near(_, children) | Node::Or(children) => {
+                children.iter_mut().try_for_each(|child| child.apply_proximity(default))
+            }
+            Node::Not(child) | Node::Optional(child) | Node::Weighted(_, child) => child.apply_proximity(default),
+            _ => Ok(()),
+        }
+    }
+
     /// Passes this node and its descendants to `visitor`, in the order of the query text.
     fn visit<'a>(&'a self, visitor: &mut impl FnMut(&'a Node)) {
         visitor(self);
         match self {
-            Node::And(children) | Node::Or(children) => children.iter().for_each(|child| child.visit(visitor)),
+            Node::And(children) | Node::Near(_, children) | Node::Or(children) => {
+                children.iter().for_each(|child| child.visit(visitor));
+            }
             Node::Not(child) | Node::Optional(child) | Node::Weighted(_, child) => child.visit(visitor),
             _ => {}
         }

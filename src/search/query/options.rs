@@ -2,10 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use super::{PARAMETERS_MAX, Scorer};
+use super::{PARAMETERS_MAX, Proximity, Scorer};
+use crate::base::number::parse_i64;
 use crate::resp::CommandError;
 use crate::search::arguments::{
-    check_limit, excerpt, is_keyword, lookup, refuse_unsupported, take_count, take_list, take_value, unsupported,
+    check_limit, excerpt, invalid_value, is_keyword, lookup, refuse_unsupported, take_count, take_list, take_value,
+    unsupported,
 };
 use crate::search::schema::{FIELDS_MAX, Language};
 
@@ -18,8 +20,7 @@ const SCORERS: [(&str, Scorer); 6] = [
     ("DOCSCORE", Scorer::DocScore),
 ];
 const UNSUPPORTED_SCORERS: [&str; 3] = ["BM25STD.NORM", "BM25STD.TANH", "HAMMING"];
-const UNSUPPORTED_OPTIONS: [&str; 6] =
-    ["SLOP", "INORDER", "EXPANDER", "PAYLOAD", "EXPLAINSCORE", "BM25STD_TANH_FACTOR"];
+const UNSUPPORTED_OPTIONS: [&str; 4] = ["EXPANDER", "PAYLOAD", "EXPLAINSCORE", "BM25STD_TANH_FACTOR"];
 
 /// The options that affect how a query is parsed and evaluated.
 #[derive(Clone, Debug)]
@@ -33,6 +34,7 @@ pub struct QueryOptions {
     pub dialect: u8,
     pub(super) is_verbatim: bool,
     pub(super) keeps_stop_words: bool,
+    pub(super) proximity: Proximity,
     /// The names of INFIELDS; empty without the option.
     pub(super) in_fields: Vec<Vec<u8>>,
     pub(super) parameters: BTreeMap<Vec<u8>, Vec<u8>>,
@@ -47,6 +49,7 @@ impl Default for QueryOptions {
             dialect: 1,
             is_verbatim: false,
             keeps_stop_words: false,
+            proximity: Proximity::default(),
             in_fields: Vec::new(),
             parameters: BTreeMap::new(),
         }
@@ -60,6 +63,11 @@ impl QueryOptions {
         match &option.to_ascii_uppercase()[..] {
             b"VERBATIM" => self.is_verbatim = true,
             b"NOSTOPWORDS" => self.keeps_stop_words = true,
+            b"SLOP" => {
+                let slop = parse_i64(take_value(&mut rest, "SLOP")?).ok_or_else(|| invalid_value("SLOP"))?;
+                self.proximity.slop = slop.try_into().ok();
+            }
+            b"INORDER" => self.proximity.is_ordered = true,
             b"LANGUAGE" => self.language = Some(Language::parse(take_value(&mut rest, "LANGUAGE")?)?),
             b"SCORER" => {
                 let name = take_value(&mut rest, "SCORER")?;

@@ -58,7 +58,8 @@ impl Query {
         };
         let fields: Vec<_> =
             (0..).zip(&schema.fields).filter(|(_, field)| is_searched(field)).map(|(id, _)| id).collect();
-        let query = parser.query(TextScope { fields: &fields, is_explicit: false })?;
+        let mut query = parser.query(TextScope { fields: &fields, is_explicit: false })?;
+        query.filter.apply_proximity(options.proximity)?;
         check_aliases(&query, schema)?;
         Ok(query)
     }

@@ -50,6 +50,10 @@ fn show(node: &Node, schema: &Schema) -> String {
         Node::All => "(*)".to_owned(),
         Node::Nothing => "nothing".to_owned(),
         Node::And(children) => join(children, " "),
+        Node::Near(Proximity { slop, is_ordered }, children) => {
+            let slop = slop.map_or("-1".to_owned(), |slop| slop.to_string());
+            format!("{}=>{{$slop:{slop};$inorder:{is_ordered}}}", join(children, " "))
+        }
         Node::Or(children) => join(children, "|"),
         Node::Not(child) => format!("-{}", show(child, schema)),
         Node::Optional(child) => format!("~{}", show(child, schema)),
@@ -155,6 +159,9 @@ fn terms_are_the_same_in_every_dialect() {
         ("@g:{a|}", "Syntax error at offset 6 near a"),
         ("@loc:[200 2 3 km]", "Invalid GeoFilter lat/lon"),
         ("@loc:[1 2 0 km]", "Invalid GeoFilter radius"),
+        ("(aa bb)=>{$slop:-1;$inorder:1}", "(aa bb)=>{$slop:-1;$inorder:true}"),
+        ("(aa bb)=>{$slop:-2}", "Invalid value (-2) for `slop`"),
+        ("(aa bb)=>{$inorder:x}", "Invalid value (x) for `inorder`"),
         ("aa=>{$foo:2}", "Invalid attribute foo"),
         ("aa=>{$weight:-2}", "Invalid value (-2) for `weight`"),
     ];
@@ -204,7 +211,8 @@ fn russet_differs_from_redisearch_2_10() {
             ("aa bb=>[KNN 2 @v $p AS d]", "(aa bb) KNN 2 None d"),
             ("aa @zz:{x}", "Unknown field at offset 3 near zz"),
             ("@t:[1 2]", "Expected a NUMERIC field at offset 0 near t"),
-            ("(aa bb)=>{$slop:1}", "ERR $slop is not supported"),
+            ("(aa bb)=>{$slop:1} cc", "((aa bb)=>{$slop:1;$inorder:false} cc)"),
+            ("aa=>{$phonetic:true}", "ERR $phonetic is not supported"),
             ("@loc:[within $p]", "ERR WITHIN is not supported"),
         ],
     );
@@ -234,7 +242,8 @@ fn options_affect_words() {
         ("SCORER x", "No such scorer x"),
         ("PARAMS 3 a b c", "Parameters must be specified in PARAM VALUE pairs"),
         ("PARAMS 4 a b a c", "Duplicate parameter `a`"),
-        ("slop 1", "ERR SLOP is not supported"),
+        ("slop x", "Bad arguments for SLOP: Could not convert argument to expected type"),
+        ("expander x", "ERR EXPANDER is not supported"),
     ] {
         assert_eq!(options(line).unwrap_err().to_string(), expected);
     }
@@ -250,6 +259,7 @@ fn limits_are_refused() {
         assert!(explain(&"b ".repeat(TOKENS_MAX + 1), dialect).contains("too many terms"));
     }
     assert!(explain(&format!("\"{}\"", "b ".repeat(TOKENS_MAX)), "").contains("too many terms"));
+    assert!(explain(&"b ".repeat(NEAR_OPERANDS_MAX + 1), "SLOP 1").contains("too many operands"));
     assert!(explain(&"b".repeat(QUERY_BYTES_MAX + 1), "").contains("too many bytes"));
     assert!(explain("*=>[KNN 1000001 @v $p]", "DIALECT 2").contains("too many neighbors"));
     let large = options(&format!("DIALECT 2 PARAMS 2 p {}", "x".repeat(SUBSTITUTED_BYTES_MAX / 2 + 1))).unwrap();

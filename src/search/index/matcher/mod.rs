@@ -11,6 +11,7 @@
 mod knn;
 mod operator;
 mod pattern;
+mod proximity;
 mod range;
 mod score;
 mod terms;
@@ -87,7 +88,7 @@ impl Matcher {
     /// Without a scorer, all scores are zero. `language` is that of the query's stems.
     ///
     /// # Errors
-    /// If a wildcard pattern is too long.
+    /// If a wildcard pattern or a fuzzy term is too long.
     pub fn new(
         index: &Index,
         query: &Query,

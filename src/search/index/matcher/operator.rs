@@ -4,13 +4,14 @@ use std::ops::Range;
 
 use super::Visit;
 use super::pattern::TermPattern;
+use super::proximity::{self, Spans};
 use super::range::RangeScan;
 use super::score::Scoring;
 use super::terms::{Phrase, Selector, Source, TermScan};
 use crate::resp::CommandError;
 use crate::search::index::id_set::Bitmap;
 use crate::search::index::{DocId, Index, full_text};
-use crate::search::query::{Node, Pattern};
+use crate::search::query::{Node, Pattern, Proximity};
 use crate::search::schema::{FieldId, Language};
 use crate::search::vector::Probe;
 use crate::search::{Budget, Progress};
@@ -22,6 +23,8 @@ const WINDOW_NS: usize = 80;
 pub struct Operator {
     kind: Kind,
     weight: f64,
+    /// Its position among its siblings in the query. Intersections reorder their children.
+    ordinal: usize,
     /// The candidates of the current window that may match.
     bitmap: Box<Bitmap>,
     /// None until the operator is prepared.
@@ -47,6 +50,8 @@ enum Kind {
     Optional(Box<Operator>),
     /// The child matches the documents that contain all words.
     Phrase(Phrase, Box<Operator>),
+    /// The child is the intersection.
+    Near(Proximity, Box<Operator>),
     Terms(Box<TermScan>),
     Range(Box<RangeScan>),
     Missing(FieldId),
@@ -72,12 +77,8 @@ impl Compiler<'_> {
         Ok(Operator::new(match node {
             Node::All => Kind::All,
             Node::Nothing => Kind::Or(Vec::new()),
-            Node::And(nodes) => {
-                let mut children = self.compile_all(nodes)?;
-                // Exact terms know their sizes at once, and those decide how the other children are evaluated.
-                children.sort_by_key(|child| !matches!(&child.kind, Kind::Terms(scan) if !scan.has_pattern()));
-                Kind::And(children)
-            }
+            Node::And(nodes) => self.intersection(nodes)?,
+            Node::Near(proximity, nodes) => Kind::Near(*proximity, Box::new(Operator::new(self.intersection(nodes)?))),
             Node::Or(nodes) => Kind::Or(self.compile_all(nodes)?),
             Node::Not(node) => {
                 self.matches_absence = true;
@@ -133,7 +134,14 @@ impl Compiler<'_> {
     }
 
     fn compile_all(&mut self, nodes: &[Node]) -> Result<Vec<Operator>, CommandError> {
-        nodes.iter().map(|node| self.compile(node)).collect()
+        nodes.iter().zip(0..).map(|(node, ordinal)| Ok(Operator { ordinal, ..self.compile(node)? })).collect()
+    }
+
+    fn intersection(&mut self, nodes: &[Node]) -> Result<Kind, CommandError> {
+        let mut children = self.compile_all(nodes)?;
+        // Exact terms know their sizes at once, and those decide how the other children are evaluated.
+        children.sort_by_key(|child| !matches!(&child.kind, Kind::Terms(scan) if !scan.has_pattern()));
+        Ok(Kind::And(children))
     }
 
     fn is_indexed(&self, field: FieldId) -> bool {
@@ -181,7 +189,7 @@ fn any_of(kinds: impl IntoIterator<Item = Kind>) -> Kind {
 
 impl Operator {
     fn new(kind: Kind) -> Operator {
-        Operator { kind, weight: 1.0, bitmap: Box::new(Bitmap::EMPTY), plan: None }
+        Operator { kind, weight: 1.0, ordinal: 0, bitmap: Box::new(Bitmap::EMPTY), plan: None }
     }
 
     pub fn bitmap(&self) -> &Bitmap {
@@ -248,7 +256,9 @@ impl Operator {
             Kind::Not(child) | Kind::Optional(child) => {
                 Some(Plan { estimate: documents, ..plan_of(child, bound, budget)? })
             }
-            Kind::Phrase(_, child) => Some(Plan { is_exact: false, ..plan_of(child, bound, budget)? }),
+            Kind::Phrase(_, child) | Kind::Near(_, child) => {
+                Some(Plan { is_exact: false, ..plan_of(child, bound, budget)? })
+            }
             Kind::Terms(scan) => scan.prepare(index, bound, expansions, budget),
             Kind::Range(scan) => scan.prepare(index, bound, expansions, budget),
             Kind::Missing(field) => Some(Plan { estimate: index.fields[usize::from(*field)].missing.len(), ..all }),
@@ -262,7 +272,7 @@ impl Operator {
             Kind::All | Kind::Not(_) | Kind::Optional(_) | Kind::VectorRange { .. } => Some(from),
             Kind::And(children) => children.iter().try_fold(from, |from, child| child.next_candidate(index, from)),
             Kind::Or(children) => children.iter().filter_map(|child| child.next_candidate(index, from)).min(),
-            Kind::Phrase(_, child) => child.next_candidate(index, from),
+            Kind::Phrase(_, child) | Kind::Near(_, child) => child.next_candidate(index, from),
             Kind::Terms(scan) => scan.next_candidate(from),
             Kind::Range(scan) => scan.next_candidate(from),
             Kind::Missing(field) => index.fields[usize::from(*field)].missing.next(from),
@@ -306,7 +316,7 @@ impl Operator {
                 }
             }
             Kind::Optional(child) => child.fill(index, window, candidates, scoring, budget),
-            Kind::Phrase(_, child) => {
+            Kind::Phrase(_, child) | Kind::Near(_, child) => {
                 child.fill(index, window, candidates, scoring, budget);
                 bitmap.clone_from(&child.bitmap);
             }
@@ -346,7 +356,7 @@ impl Operator {
                 (children, count)
             }
             Kind::Or(children) => (children, 0),
-            Kind::Phrase(_, child) => child.parts(),
+            Kind::Phrase(_, child) | Kind::Near(_, child) => child.parts(),
             _ => (&mut [], 0),
         }
     }
@@ -355,10 +365,45 @@ impl Operator {
     pub fn positions(&mut self, visit: &mut Visit<'_>, out: &mut Vec<usize>) {
         match &mut self.kind {
             Kind::And(children) | Kind::Or(children) => children.iter_mut().for_each(|c| c.positions(visit, out)),
-            Kind::Optional(child) | Kind::Phrase(_, child) => child.positions(visit, out),
+            Kind::Optional(child) | Kind::Phrase(_, child) | Kind::Near(_, child) => child.positions(visit, out),
             Kind::Terms(scan) => scan.positions(visit, out),
             _ => {}
         }
+    }
+
+    /// Where the operator's words occur in the fields that it searches. None if words that it requires are missing.
+    /// Conditions on other types of fields have no spans, and are assumed to hold.
+    pub fn spans(&mut self, visit: &mut Visit<'_>) -> Option<Spans> {
+        let needs_all = matches!(self.kind, Kind::And(_));
+        match &mut self.kind {
+            Kind::And(children) | Kind::Or(children) => {
+                let mut all = None::<Spans>;
+                for child in children {
+                    match child.spans(visit) {
+                        Some(spans) => all = Some(proximity::normalized([all.unwrap_or_default(), spans].concat())),
+                        None if needs_all => return None,
+                        None => {}
+                    }
+                    visit.cost_ns += 20 + 10 * all.as_ref().map_or(0, Vec::len);
+                }
+                all
+            }
+            Kind::Near(_, child) => child.spans(visit),
+            Kind::Optional(child) => Some(child.spans(visit).unwrap_or_default()),
+            Kind::Phrase(phrase, _) => phrase.spans(visit),
+            Kind::Terms(scan) => scan.spans(visit),
+            Kind::All | Kind::Not(_) | Kind::Range(_) | Kind::Missing(_) | Kind::VectorRange { .. } => Some(Vec::new()),
+        }
+    }
+
+    /// Do the words of a matching intersection satisfy SLOP and INORDER?
+    fn is_near(&mut self, visit: &mut Visit<'_>, proximity: Proximity) -> bool {
+        let mut children: Vec<_> = self.parts().0.iter_mut().collect();
+        children.sort_unstable_by_key(|child| child.ordinal);
+        let operands: Vec<_> =
+            children.into_iter().filter_map(|child| child.spans(visit)).filter(|spans| !spans.is_empty()).collect();
+        visit.cost_ns += 100 + (20 + 2 * operands.len()) * operands.iter().map(Vec::len).sum::<usize>();
+        proximity::holds(proximity, &operands)
     }
 }
 
@@ -379,6 +424,7 @@ impl Kind {
             Kind::Not(child) => (is_known || child.evaluate(visit, None).is_none()).then_some(0.0),
             Kind::Optional(child) => child.evaluate(visit, scoring).or(Some(0.0)),
             Kind::Phrase(phrase, child) => phrase.occurs(visit).then(|| child.evaluate(visit, scoring))?,
+            Kind::Near(proximity, child) => child.evaluate(visit, scoring).filter(|_| child.is_near(visit, *proximity)),
             Kind::Terms(scan) => scan.evaluate(visit, scoring, is_known),
             Kind::Range(scan) => (is_known || scan.matches(visit)).then(condition_score),
             Kind::Missing(field) => {

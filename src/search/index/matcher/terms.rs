@@ -10,6 +10,7 @@ use smallvec::SmallVec;
 use super::Visit;
 use super::operator::Plan;
 use super::pattern::TermPattern;
+use super::proximity::{self, Spans};
 use super::score::Scoring;
 use crate::search::Budget;
 use crate::search::index::dictionary::{Dictionary, Posting, Postings, TermId};
@@ -347,6 +348,16 @@ impl TermScan {
         }
     }
 
+    /// As `Operator::spans`.
+    pub fn spans(&mut self, visit: &mut Visit<'_>) -> Option<Spans> {
+        if matches!(self.source, Source::Tags(_)) {
+            return Some(Vec::new());
+        }
+        let mut spans = Vec::new();
+        self.occurrences(visit, |found| spans.extend(found.is_in_fields.then_some(found.position..found.position + 1)));
+        (!spans.is_empty()).then_some(spans)
+    }
+
     /// Finds the selected terms in the document's record, in any field.
     fn occurrences(&mut self, visit: &mut Visit<'_>, mut found: impl FnMut(Occurrence)) {
         let (index, doc) = (visit.index, visit.doc);
@@ -378,11 +389,10 @@ impl TermScan {
                 found(Occurrence { term, position: 0, frequency: 1, is_in_fields });
             }
         } else {
-            let mut positions = 0..;
-            for (field, words) in index.text.values(doc) {
+            for (field, first, words) in index.text.positioned_values(doc) {
                 let is_in_fields = self.fields.binary_search(&field).is_ok() && !visit.is_expired(field);
                 let options = index.text.fields()[usize::from(field)];
-                for (word, position) in varint::ids(words).zip(&mut positions) {
+                for (word, position) in varint::ids(words).zip(first..) {
                     let (term, frequency) = match self.source {
                         Source::Stems => (index.text.stem_of(word), options.stem_frequency),
                         _ => (Some(word), options.word_frequency),
@@ -448,6 +458,33 @@ impl Phrase {
     }
 
     pub fn occurs(&mut self, visit: &mut Visit<'_>) -> bool {
+        self.resolve(visit);
+        let Some((_, Some(phrase))) = &self.resolved else { return false };
+        visit.index.text.values(visit.doc).any(|(field, words)| {
+            visit.cost_ns += 100 + words.len() / 4;
+            self.searches(visit, field) && varint::contains(words, phrase)
+        })
+    }
+
+    /// As `Operator::spans`.
+    pub fn spans(&mut self, visit: &mut Visit<'_>) -> Option<Spans> {
+        self.resolve(visit);
+        let Some((_, Some(phrase))) = &self.resolved else { return None };
+        let mut spans = Vec::new();
+        for (field, first, words) in visit.index.text.positioned_values(visit.doc) {
+            visit.cost_ns += 100 + 4 * words.len();
+            if self.searches(visit, field) && words.len() >= phrase.len() {
+                spans.extend(varint::find_all(words, phrase).map(|at| first + at..first + at + self.words.len()));
+            }
+        }
+        (!spans.is_empty()).then(|| proximity::normalized(spans))
+    }
+
+    fn searches(&self, visit: &Visit<'_>, field: FieldId) -> bool {
+        self.fields.binary_search(&field).is_ok() && !visit.is_expired(field)
+    }
+
+    fn resolve(&mut self, visit: &mut Visit<'_>) {
         let (text, version) = (&visit.index.text, visit.index.documents.version);
         if self.resolved.as_ref().is_none_or(|(resolved_at, _)| *resolved_at != version) {
             let encoded = self.words.iter().try_fold(Vec::new(), |mut encoded, word| {
@@ -457,10 +494,5 @@ impl Phrase {
             visit.cost_ns += LOOKUP_NS * self.words.len();
             self.resolved = Some((version, encoded));
         }
-        let Some((_, Some(phrase))) = &self.resolved else { return false };
-        text.values(visit.doc).any(|(field, words)| {
-            visit.cost_ns += 100 + words.len() / 4;
-            self.fields.binary_search(&field).is_ok() && !visit.is_expired(field) && varint::contains(words, phrase)
-        })
     }
 }
