@@ -1,24 +1,38 @@
 //! Splits text into words as RediSearch does. Documents and queries use the same rules.
+//!
+//! Chinese is split without a dictionary: each ideograph is a word, and queries ask for adjacent ones.
 
 use std::borrow::Cow;
+use std::ops::Range;
 
-use super::schema::Schema;
+use super::schema::{Language, Schema};
 
 /// The words of a text, unescaped and in lower case.
 ///
 /// A word ends at a space, a tab, or ASCII punctuation other than the underscore. A backslash makes the next character
 /// part of the word. Control characters are dropped, so a line feed alone does not separate words.
 pub fn words(text: &[u8]) -> impl Iterator<Item = Cow<'_, [u8]>> {
+    tokens(Language::default(), text).map(|(_, word)| word)
+}
+
+/// The words of a text in a language, each with the bytes that it was made from.
+pub fn tokens(language: Language, text: &[u8]) -> impl Iterator<Item = (Range<usize>, Cow<'_, [u8]>)> {
     let mut rest = text;
     std::iter::from_fn(move || {
         loop {
             rest = &rest[rest.iter().position(|&byte| !is_separator(byte))?..];
-            let word = take_word(&mut rest);
+            let start = text.len() - rest.len();
+            let word = if language == Language::Chinese { take_chinese_word(&mut rest) } else { take_word(&mut rest) };
             if !word.is_empty() {
-                return Some(word);
+                return Some((start..text.len() - rest.len(), word));
             }
         }
     })
+}
+
+/// Does the text begin with a character of a script that has no spaces: Han, kana or bopomofo?
+pub fn starts_with_ideograph(text: &[u8]) -> bool {
+    first_character(text).is_some_and(is_ideograph)
 }
 
 /// The text in lower case, character by character. Bytes that are not valid UTF-8 are unchanged.
@@ -57,6 +71,45 @@ fn is_default_stop_word(word: &[u8]) -> bool {
 
 fn is_separator(byte: u8) -> bool {
     matches!(byte, b' ' | b'\t') || byte.is_ascii_punctuation() && !matches!(byte, b'_' | b'\\')
+}
+
+fn is_ideograph(character: char) -> bool {
+    matches!(u32::from(character), 0x3005..=0x312f | 0x3400..=0x9fff | 0xf900..=0xfaff | 0x2_0000..=0x3_ffff)
+        && character.is_alphanumeric()
+}
+
+/// None if the text is empty or begins with invalid UTF-8.
+fn first_character(text: &[u8]) -> Option<char> {
+    text[..text.len().min(4)].utf8_chunks().next()?.valid().chars().next()
+}
+
+/// Consumes an ideograph, a word of another script, or a separator, for which the result is empty. Line ends and the
+/// punctuation of all scripts are separators, and full-width letters and digits become ASCII.
+fn take_chinese_word<'a>(rest: &mut &'a [u8]) -> Cow<'a, [u8]> {
+    let (mut len, mut word) = (0, Vec::new());
+    while let tail @ [_, ..] = &rest[len..] {
+        let character = first_character(tail);
+        let mut bytes = &tail[..character.map_or(1, char::len_utf8)];
+        match character {
+            Some('\\') if tail.get(1).is_some_and(u8::is_ascii) => (bytes, len) = (&tail[1..2], len + 1),
+            None | Some('_' | '\u{300}'..='\u{36f}') => {}
+            Some(wide @ ('０'..='９' | 'Ａ'..='Ｚ' | 'ａ'..='ｚ')) => {
+                word.push((u32::from(wide) - u32::from('０')) as u8 + b'0');
+                len += bytes.len();
+                continue;
+            }
+            Some(other) if other.is_alphanumeric() && !is_ideograph(other) => {}
+            Some(_) if len > 0 => break,
+            Some(other) => {
+                *rest = &tail[bytes.len()..];
+                return if is_ideograph(other) { bytes } else { &[] }.into();
+            }
+        }
+        word.extend_from_slice(bytes);
+        len += bytes.len();
+    }
+    *rest = &rest[len..];
+    lowercase(&word).into_owned().into()
 }
 
 /// Consumes the text up to the next unescaped separator.
@@ -100,6 +153,15 @@ mod tests {
             let found: Vec<_> = words(text.as_bytes()).map(|word| String::from_utf8(word.into()).unwrap()).collect();
             assert_eq!(found, expected, "{text:?}");
         }
+    }
+
+    #[test]
+    fn chinese_is_split_into_ideographs_and_the_words_of_other_scripts() {
+        let text = ["新iPhone15手机，Ｗｉ－Ｆｉ６。a\\-b\nÉté・カ😀𠮷\\".as_bytes(), b"\xffx\\"].concat();
+        let (ranges, found): (Vec<_>, Vec<_>) = tokens(Language::Chinese, &text).unzip();
+        let found: Vec<_> = found.iter().map(|word| String::from_utf8_lossy(word)).collect();
+        assert_eq!(found, ["新", "iphone15", "手", "机", "wi", "fi6", "a-b", "été", "カ", "𠮷", "\u{fffd}x"]);
+        assert_eq!(ranges[..3], [0..3, 3..11, 11..14]);
     }
 
     #[test]

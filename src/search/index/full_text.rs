@@ -79,6 +79,7 @@ pub fn stem(language: Language, word: &[u8]) -> Cow<'_, [u8]> {
         Language::Armenian => Algorithm::Armenian,
         Language::Basque => Algorithm::Basque,
         Language::Catalan => Algorithm::Catalan,
+        Language::Chinese => return word.into(),
         Language::Danish => Algorithm::Danish,
         // Snowball 3 has another default for Dutch. RediSearch uses this one.
         Language::Dutch => Algorithm::DutchPorter,
@@ -236,7 +237,7 @@ impl TextIndex {
             if value.is_empty() && schema.fields[usize::from(field)].index_empty {
                 varint::push(&mut ids, self.intern_word(b"") as usize);
             }
-            for word in text::words(value).filter(|word| !text::is_stop_word(schema, word)) {
+            for (_, word) in text::tokens(self.language, value).filter(|(_, word)| !text::is_stop_word(schema, word)) {
                 varint::push(&mut ids, self.intern_word(&word) as usize);
             }
             varint::push(&mut record, usize::from(field));

@@ -68,6 +68,12 @@ pub enum Node {
         fields: Vec<FieldId>,
         words: Vec<Vec<u8>>,
     },
+    /// Three or more ideographs, which may be several words. Each must occur next to one of its neighbors, in one of
+    /// these TEXT fields.
+    Ideographs {
+        fields: Vec<FieldId>,
+        characters: Vec<Vec<u8>>,
+    },
     /// Any of these tags. They are in lower case unless the field is case-sensitive.
     Tag {
         field: FieldId,
@@ -167,7 +173,9 @@ impl Query {
     /// Does the filter search TEXT fields?
     pub fn has_words(&self) -> bool {
         let mut has_words = false;
-        self.filter.visit(&mut |node| has_words |= matches!(node, Node::Word { .. } | Node::Phrase { .. }));
+        self.filter.visit(&mut |node| {
+            has_words |= matches!(node, Node::Word { .. } | Node::Phrase { .. } | Node::Ideographs { .. })
+        });
         has_words
     }
 }

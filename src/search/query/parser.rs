@@ -326,7 +326,8 @@ fn error_at(message: &str, token: Located<'_>) -> CommandError {
     CommandError::coded(format!("{message} at offset {} near {}", token.offset, excerpt(token.text())))
 }
 
-fn combine(mut children: Vec<Node>, operator: fn(Vec<Node>) -> Node) -> Option<Node> {
+/// The operator over several children, or the only child.
+pub fn combine(mut children: Vec<Node>, operator: fn(Vec<Node>) -> Node) -> Option<Node> {
     if children.len() > 1 { Some(operator(children)) } else { children.pop() }
 }
 

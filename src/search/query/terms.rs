@@ -1,15 +1,19 @@
 //! Conditions on TEXT and TAG fields: words, phrases, tags and their patterns.
 
+use std::ops::Range;
+
 use super::lexer::{Form, Located, Term, Token, unescape};
-use super::parser::{Parsed, Parser};
+use super::parser::{Parsed, Parser, combine};
 use super::{Node, Pattern, TOKENS_MAX};
 use crate::resp::CommandError;
 use crate::search::arguments::check_limit;
-use crate::search::schema::FieldId;
-use crate::search::text::{is_stop_word, lowercase, words};
+use crate::search::schema::{FieldId, Language};
+use crate::search::text::{is_stop_word, lowercase, starts_with_ideograph, tokens};
 
 /// The greatest Levenshtein distance of a fuzzy term.
 const EDITS_MAX: usize = 3;
+/// An ideograph counts as so many terms, because it is compiled into several phrases.
+const TERMS_PER_IDEOGRAPH: usize = 8;
 const NEEDS_INDEXEMPTY: &str = "Use `INDEXEMPTY` in field creation in order to index and query for empty strings";
 
 impl Parser<'_> {
@@ -20,6 +24,9 @@ impl Parser<'_> {
             return self.phrase(term.text, fields).map(Some);
         }
         let text = lowercase(&self.pattern_text(term)?).into_owned();
+        if self.schema.language == Language::Chinese && term.form != Form::Wildcard && !text.is_ascii() {
+            return self.chinese_term(term, if term.form == Form::Parameter { &text } else { term.text }, fields);
+        }
         if term.form == Form::Bare && term.is_whole() && self.is_ignored(&text) {
             return Ok(None);
         }
@@ -38,6 +45,13 @@ impl Parser<'_> {
         let edits = (0..EDITS_MAX).take_while(|_| self.take(b'%')).count();
         let word = lowercase(&self.value()?).into_owned();
         (0..edits).try_for_each(|_| self.expect(b'%'))?;
+        // Any ideograph is one edit from any other, so a term with ideographs is not fuzzy.
+        if self.schema.language == Language::Chinese
+            && tokens(Language::Chinese, &word).any(|(_, word)| starts_with_ideograph(&word))
+        {
+            let term = Term { form: Form::Bare, text: &word, has_leading_star: false, has_trailing_star: false };
+            return Ok(self.chinese_term(term, &word, fields)?.unwrap_or(Node::Nothing));
+        }
         Ok(match fields {
             [] => Node::Nothing,
             _ => Node::Word { fields: fields.to_vec(), pattern: Pattern::Fuzzy(word, edits), stems: false },
@@ -84,17 +98,47 @@ impl Parser<'_> {
     /// The index has no positions for stop words, so the phrase omits them too.
     fn phrase(&mut self, text: &[u8], fields: &[FieldId]) -> Result<Node, CommandError> {
         let mut kept = Vec::new();
-        for word in words(text) {
-            self.term_count += 1;
-            check_limit(self.term_count, TOKENS_MAX, "terms and operators in the query")?;
+        for (_, word) in tokens(self.schema.language, text) {
+            self.count_terms(1)?;
             kept.extend((!self.is_ignored(&word)).then(|| word.into_owned()));
         }
-        Ok(match kept.len() {
-            _ if fields.is_empty() => Node::Nothing,
-            0 => Node::Nothing,
-            1 => Node::Word { fields: fields.to_vec(), pattern: Pattern::Exact(kept.remove(0)), stems: false },
-            _ => Node::Phrase { fields: fields.to_vec(), words: kept },
-        })
+        Ok(sequence(fields, kept))
+    }
+
+    /// Chinese has no spaces, so a term may hold several words. Its asterisks apply only to words of other scripts.
+    fn chinese_term(&mut self, term: Term<'_>, text: &[u8], fields: &[FieldId]) -> Parsed {
+        let (mut children, mut tokens) = (Vec::new(), tokens(Language::Chinese, text).peekable());
+        while let Some((Range { start, mut end }, word)) = tokens.next() {
+            self.count_terms(1)?;
+            if !starts_with_ideograph(&word) {
+                let has_leading_star = term.has_leading_star && start == 0;
+                let has_trailing_star = term.has_trailing_star && end == text.len();
+                if has_leading_star || has_trailing_star || !self.is_ignored(&word) {
+                    let pattern = pattern(Term { has_leading_star, has_trailing_star, ..term }, word.into_owned());
+                    children.push(Node::Word { fields: fields.to_vec(), pattern, stems: false });
+                }
+                continue;
+            }
+            let mut characters = vec![word.into_owned()];
+            while let Some((range, next)) = tokens.next_if(|(at, next)| at.start == end && starts_with_ideograph(next))
+            {
+                self.count_terms(TERMS_PER_IDEOGRAPH)?;
+                characters.push(next.into_owned());
+                end = range.end;
+            }
+            characters.retain(|character| !self.is_ignored(character));
+            children.extend(match characters.len() {
+                0 => None,
+                1 | 2 => Some(sequence(fields, characters)),
+                _ => Some(Node::Ideographs { fields: fields.to_vec(), characters }),
+            });
+        }
+        Ok(combine(children, Node::And))
+    }
+
+    fn count_terms(&mut self, count: usize) -> Result<(), CommandError> {
+        self.term_count += count;
+        check_limit(self.term_count, TOKENS_MAX, "terms and operators in the query")
     }
 
     fn empty_text(&self, fields: &[FieldId]) -> Result<Node, CommandError> {
@@ -118,6 +162,16 @@ impl Parser<'_> {
 
     fn is_ignored(&self, word: &[u8]) -> bool {
         !self.options.keeps_stop_words && is_stop_word(self.schema, word)
+    }
+}
+
+/// Consecutive words, without their stems.
+fn sequence(fields: &[FieldId], mut words: Vec<Vec<u8>>) -> Node {
+    match words.len() {
+        _ if fields.is_empty() => Node::Nothing,
+        0 => Node::Nothing,
+        1 => Node::Word { fields: fields.to_vec(), pattern: Pattern::Exact(words.remove(0)), stems: false },
+        _ => Node::Phrase { fields: fields.to_vec(), words },
     }
 }
 

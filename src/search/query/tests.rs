@@ -63,6 +63,7 @@ fn show(node: &Node, schema: &Schema) -> String {
         }
         Node::Word { fields, pattern, .. } => format!("{}{}", modifier(fields), show_pattern(pattern)),
         Node::Phrase { fields, words } => format!("{}\"{}\"", modifier(fields), words.join(&b' ').escape_ascii()),
+        Node::Ideographs { characters, .. } => String::from_utf8_lossy(&characters.concat()).into_owned(),
         Node::Tag { field, patterns } => {
             format!("@{}:{{{}}}", name(field), patterns.iter().map(show_pattern).collect::<Vec<_>>().join("|"))
         }

@@ -273,7 +273,7 @@ pub(super) mod tests {
             ),
             ("k SCHEMA a VECTOR FLAT 2 DIM 32769", "ERR DIM must be between 1 and 32768"),
             ("k FILTER 1 SCHEMA a TEXT", "ERR FILTER is not supported"),
-            ("k LANGUAGE chinese SCHEMA a TEXT", "ERR LANGUAGE chinese is not supported"),
+            ("k LANGUAGE klingon SCHEMA a TEXT", "ERR LANGUAGE klingon is not supported"),
             ("k SCHEMA a TEXT PHONETIC dm:en", "ERR PHONETIC is not supported"),
             ("k SCHEMA a GEOSHAPE", "ERR GEOSHAPE is not supported"),
             ("k SCHEMA a VECTOR SVS-VAMANA 0", "ERR SVS-VAMANA is not supported"),

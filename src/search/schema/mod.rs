@@ -57,6 +57,7 @@ pub enum Language {
     Arabic = 1,
     Basque = 2,
     Catalan = 3,
+    Chinese = 4,
     Danish = 5,
     Dutch = 6,
     Finnish = 7,
@@ -182,12 +183,13 @@ impl KeyType {
 }
 
 impl Language {
-    pub(super) const NAMES: [(&str, Language); 28] = [
+    pub(super) const NAMES: [(&str, Language); 29] = [
         ("english", Language::English),
         ("arabic", Language::Arabic),
         ("armenian", Language::Armenian),
         ("basque", Language::Basque),
         ("catalan", Language::Catalan),
+        ("chinese", Language::Chinese),
         ("danish", Language::Danish),
         ("dutch", Language::Dutch),
         ("finnish", Language::Finnish),

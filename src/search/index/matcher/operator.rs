@@ -94,11 +94,8 @@ impl Compiler<'_> {
                 (None, Pattern::Exact(word)) if *stems && !word.is_empty() => self.stemmed_word(fields, word),
                 (None, _) => self.terms(Source::Words, fields, Selector::exact([pattern])),
             },
-            Node::Phrase { fields, words } if !words.is_empty() => {
-                let all = words.iter().map(|word| Operator::new(self.term(Source::Words, fields, word)));
-                Kind::Phrase(Phrase::new(fields, words), Box::new(Operator::new(Kind::And(all.collect()))))
-            }
-            Node::Phrase { .. } => Kind::Or(Vec::new()),
+            Node::Phrase { fields, words } => self.phrase(fields, words),
+            Node::Ideographs { fields, characters } => self.ideographs(fields, characters),
             Node::Tag { field, patterns } if self.index.tags(*field).is_some() => {
                 let mut selectors = Vec::new();
                 for pattern in patterns {
@@ -162,6 +159,24 @@ impl Compiler<'_> {
             forms.push(self.term(Source::Words, &stemmed, &stem));
         }
         any_of(forms)
+    }
+
+    fn phrase(&self, fields: &[FieldId], words: &[Vec<u8>]) -> Kind {
+        if words.is_empty() {
+            return Kind::Or(Vec::new());
+        }
+        let all = words.iter().map(|word| Operator::new(self.term(Source::Words, fields, word)));
+        Kind::Phrase(Phrase::new(fields, words), Box::new(Operator::new(Kind::And(all.collect()))))
+    }
+
+    /// Requires the first and the last pair, and for each ideograph between those, one of its two pairs. A document
+    /// that has the whole sequence scores higher.
+    fn ideographs(&self, fields: &[FieldId], characters: &[Vec<u8>]) -> Kind {
+        let pairs = |characters: &[Vec<u8>]| any_of(characters.windows(2).map(|pair| self.phrase(fields, pair)));
+        let [_, inner @ .., _] = characters else { return self.phrase(fields, characters) };
+        let ends = [&characters[..2], &characters[characters.len() - 2..]];
+        let whole = Kind::Optional(Box::new(Operator::new(self.phrase(fields, characters))));
+        Kind::And(ends.into_iter().chain(inner.windows(3)).map(pairs).chain([whole]).map(Operator::new).collect())
     }
 
     fn term(&self, source: Source, fields: &[FieldId], term: &[u8]) -> Kind {

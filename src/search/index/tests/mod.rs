@@ -316,3 +316,38 @@ fn no_word_makes_a_stemmer_panic() {
         }
     }
 }
+
+/// RediSearch has a dictionary, so it finds only whole words.
+#[test]
+fn chinese_is_found_without_a_dictionary() {
+    let mut index = index_of("LANGUAGE chinese SCHEMA t TEXT u TEXT");
+    put_hash(&mut index, "a", &[("t", "这款手机支持无线充电，电池很耐用")]);
+    put_hash(&mut index, "b", &[("t", "新款iPhone15手机\nＵＳＢ接口"), ("u", "池塘边的电线")]);
+    put_hash(&mut index, "c", &[("t", "这款充电电池耐用，支持无人机和手电")]);
+    for (query, expected) in [
+        ("电池", "ac"),
+        ("池", "abc"),
+        ("池电", ""),
+        ("@t:电线", ""),
+        ("无线充电", "a"),
+        ("手机电池", "a"),
+        ("耐用电池", "ac"),
+        ("支持无线充电器", ""),
+        ("支持很无线", ""),
+        ("\"电池耐用\"", "c"),
+        ("手机，电池。", "a"),
+        ("手机 -电池", "b"),
+        ("iphone15 usb", "b"),
+        ("ｉＰｈｏｎｅ15手机", "b"),
+        ("新款iph*", "b"),
+        ("电池*", "ac"),
+        ("%电池% | %iphone16%", "abc"),
+        ("(手机 支持无线充电 电池)=>{$slop:0;$inorder:true}", "a"),
+        ("(手机 电池)=>{$slop:5}", ""),
+    ] {
+        assert_eq!(keys(&index, query).concat(), expected, "{query}");
+    }
+    let (found, _) = run(&index, matcher_of(&index, "电池耐用", Some(Scorer::Bm25Std)));
+    assert!(found[1].1 > 1.5 * found[0].1, "{found:?}");
+    index.check_invariants();
+}

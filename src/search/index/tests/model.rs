@@ -352,7 +352,7 @@ impl Document {
             Node::All | Node::Optional(_) => true,
             Node::Nothing => false,
             Node::And(nodes) => nodes.iter().all(|node| self.satisfies(node)),
-            Node::Near(..) => unreachable!(),
+            Node::Near(..) | Node::Ideographs { .. } => unreachable!(),
             Node::Or(nodes) => nodes.iter().any(|node| self.satisfies(node)),
             Node::Not(node) => !self.satisfies(node),
             Node::Weighted(_, node) => self.satisfies(node),
