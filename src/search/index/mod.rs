@@ -23,7 +23,7 @@ mod varint;
 
 use std::sync::Arc;
 
-pub use matcher::{Match, Matcher};
+pub use matcher::{Match, Matcher, Word};
 
 use super::schema::{Field, FieldId, FieldKind, KeyType, Schema};
 use super::vector::VectorIndex;

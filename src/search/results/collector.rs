@@ -17,12 +17,13 @@ use crate::storage::EntryRef;
 const ROW_NS: usize = 100;
 const LOOKUP_NS: usize = 150;
 const FIELD_NS: usize = 100;
+const MARKUP_BYTE_NS: usize = 10;
 
 /// The state of FT.SEARCH on one shard.
 pub struct Collector {
     request: Rc<Request>,
-    /// None once all matches have been seen.
-    matcher: Option<Matcher>,
+    matcher: Matcher,
+    has_all_matches: bool,
     /// For each of `Query::distance_aliases`, its position in `Match::distances`.
     distance_positions: Vec<Option<usize>>,
     top: Top,
@@ -45,7 +46,8 @@ impl Collector {
         let is_page = shards == Shards::One;
         Ok(Collector {
             distance_positions: request.query.distance_aliases().iter().map(position_of).collect(),
-            matcher: Some(matcher),
+            matcher,
+            has_all_matches: false,
             top: Top::new(request.reordered_k().filter(|_| !is_page).unwrap_or(request.page_end())),
             seen_keys: None,
             skip_count: if is_page { request.offset } else { 0 },
@@ -63,12 +65,12 @@ impl Collector {
         scope: Scope<'_>,
         budget: &mut Budget,
     ) -> Result<Option<Partial>, CommandError> {
-        if self.matcher.is_some() {
+        if !self.has_all_matches {
             if self.select(index, scope, budget)? == Progress::More {
                 self.seen_keys.get_or_insert_default();
                 return Ok(None);
             }
-            self.matcher = None;
+            self.has_all_matches = true;
             self.partial.rows.reserve_exact(self.top.len().saturating_sub(self.skip_count));
         }
         while !budget.is_spent() {
@@ -84,8 +86,7 @@ impl Collector {
 
     /// One step of the matcher.
     fn select(&mut self, index: &Index, scope: Scope<'_>, budget: &mut Budget) -> Result<Progress, CommandError> {
-        let Some(matcher) = &mut self.matcher else { return Ok(Progress::Done) };
-        let request = &*self.request;
+        let (matcher, request) = (&mut self.matcher, &*self.request);
         let is_listed = |key: &[u8]| {
             request.in_keys.as_ref().is_some_and(|keys| keys.contains(key))
                 && scope.allows.is_none_or(|allows| allows(key))
@@ -173,7 +174,17 @@ impl Collector {
         budget: &mut Budget,
     ) -> Result<Content, CommandError> {
         let mut bytes = self.partial_bytes;
+        let words = (!layout.marked.is_empty()).then(|| self.matcher.words(index, entry.key(), now_ms, budget));
+        let mut marked_bytes = 0;
         let mut push = |name: &[u8], value: Option<&[u8]>| {
+            let marked = match (&words, layout.marked.get(name), value) {
+                (Some(words), Some(&field), Some(text)) => {
+                    marked_bytes += text.len();
+                    Some(self.request.markup.apply(index.schema().language, field, text, words)?)
+                }
+                _ => None,
+            };
+            let value = marked.as_deref().or(value);
             bytes += name.len() + value.map_or(0, <[u8]>::len);
             check_bytes(bytes).map(|()| self.buffer.push(name, value))
         };
@@ -199,6 +210,7 @@ impl Collector {
                 if is_shown { push(name, Some(value)) } else { Ok(()) }
             })?;
         }
+        budget.spend(MARKUP_BYTE_NS * marked_bytes);
         Ok(self.buffer.take())
     }
 }

@@ -1,16 +1,17 @@
 //! The arguments of FT.SEARCH.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
+use super::highlight::Markup;
 use super::{FILTERS_MAX, INKEYS_MAX, Projection, RESULTS_MAX, RETURN_ARGUMENTS_MAX};
 use crate::resp::CommandError;
 use crate::search::arguments::{
     Arguments, check_limit, excerpt, refuse_unsupported, take_count, take_keyword, take_list, take_value,
 };
 use crate::search::query::{Node, Query, QueryOptions};
-use crate::search::schema::{FieldId, FieldKind, KeyType, Schema};
+use crate::search::schema::{Field, FieldId, FieldKind, KeyType, Schema};
 
-const UNSUPPORTED_OPTIONS: [&str; 3] = ["HIGHLIGHT", "SUMMARIZE", "WITHPAYLOADS"];
+const UNSUPPORTED_OPTIONS: [&str; 1] = ["WITHPAYLOADS"];
 const DEFAULT_COUNT: usize = 10;
 
 /// A parsed FT.SEARCH.
@@ -27,6 +28,7 @@ pub struct Request {
     pub(super) with_sort_keys: bool,
     /// None for NOCONTENT.
     pub(super) layout: Option<Layout>,
+    pub(super) markup: Markup,
 }
 
 /// The value by which matches are ranked.
@@ -45,6 +47,8 @@ pub(super) struct Layout {
     pub columns: Vec<(Vec<u8>, Column)>,
     /// Without RETURN, the columns are followed by all other fields of the document.
     pub has_all_fields: bool,
+    /// The TEXT fields that are highlighted or summarized, by their names in the reply.
+    pub marked: BTreeMap<Vec<u8>, FieldId>,
 }
 
 /// The source of a field in the reply.
@@ -64,6 +68,7 @@ struct Clauses<'a, 'b> {
     sort_by: Option<&'b [u8]>,
     is_descending: bool,
     limit: Option<(usize, usize)>,
+    markup: Markup,
     no_content: bool,
     with_scores: bool,
     with_sort_keys: bool,
@@ -110,6 +115,7 @@ impl Request {
             with_scores: clauses.with_scores,
             with_sort_keys: clauses.with_sort_keys,
             layout,
+            markup: clauses.markup,
             options: clauses.options,
         })
     }
@@ -158,6 +164,8 @@ impl<'a, 'b> Clauses<'a, 'b> {
                 }
                 self.is_descending = !take_keyword(args, "ASC") && take_keyword(args, "DESC");
             }
+            b"HIGHLIGHT" => self.markup.take_highlight(args, schema)?,
+            b"SUMMARIZE" => self.markup.take_summary(args, schema)?,
             b"LIMIT" => self.limit = Some(take_limit(args)?),
             _ => return refuse_unsupported(option, &UNSUPPORTED_OPTIONS).map(|()| false),
         }
@@ -172,7 +180,7 @@ impl<'a, 'b> Clauses<'a, 'b> {
         aliases: &[&[u8]],
         mut args: Arguments<'_, '_>,
     ) -> Result<Layout, CommandError> {
-        let (mut columns, mut names) = (Vec::new(), BTreeSet::new());
+        let (mut columns, mut names, mut marked) = (Vec::new(), BTreeSet::new(), BTreeMap::new());
         while let Some(&source) = args.split_off_first() {
             let name = if take_keyword(&mut args, "AS") { args.split_off_first().copied() } else { Some(source) };
             let name = name.ok_or(CommandError::coded("RETURN path AS name - must be accompanied with NAME"))?;
@@ -182,10 +190,13 @@ impl<'a, 'b> Clauses<'a, 'b> {
             };
             if names.insert(name) {
                 columns.push((name.to_vec(), column));
+                let identifier = schema.field(source).map_or(source, |(_, field)| &field.identifier);
+                let field = self.marked_fields(schema).find(|(_, field)| field.identifier == identifier);
+                marked.extend(field.map(|(id, _)| (name.to_vec(), id)));
             }
         }
         columns.sort_by_key(|(name, column)| (matches!(column, Column::Field(_)), self.sort_by != Some(name)));
-        Ok(Layout { columns, has_all_fields: false })
+        Ok(Layout { columns, has_all_fields: false, marked })
     }
 
     fn default_layout(&self, schema: &Schema, aliases: &[&[u8]]) -> Result<Layout, CommandError> {
@@ -198,7 +209,16 @@ impl<'a, 'b> Clauses<'a, 'b> {
             };
             columns.push((field.name.clone(), Column::Field(projection)));
         }
-        Ok(Layout { columns, has_all_fields: true })
+        let mut marked = BTreeMap::new();
+        for (id, field) in self.marked_fields(schema) {
+            marked.extend((schema.key_type == KeyType::Hash).then(|| (field.identifier.clone(), id)));
+            marked.extend((self.sort_by == Some(&field.name)).then(|| (field.name.clone(), id)));
+        }
+        Ok(Layout { columns, has_all_fields: true, marked })
+    }
+
+    fn marked_fields<'s>(&self, schema: &'s Schema) -> impl Iterator<Item = (FieldId, &'s Field)> {
+        (0..).zip(&schema.fields).filter(|(id, field)| field.kind.is_text() && self.markup.applies_to(*id))
     }
 }
 

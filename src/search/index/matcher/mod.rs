@@ -19,7 +19,7 @@ mod terms;
 use std::ops::{ControlFlow, Range};
 
 use super::id_set::{BLOCK_IDS, Bitmap};
-use super::{DocId, Index};
+use super::{DocId, Index, varint};
 use crate::resp::CommandError;
 use crate::search::query::{Query, Scorer};
 use crate::search::schema::{FieldId, Language};
@@ -39,6 +39,14 @@ pub struct Match<'a> {
     pub score: f64,
     /// In the order of `Matcher::distance_names`; NaN where a distance does not apply.
     pub distances: &'a [f64],
+}
+
+/// An indexed word of a document.
+pub struct Word<'a> {
+    pub field: FieldId,
+    pub bytes: &'a [u8],
+    /// Does the query ask for this occurrence?
+    pub is_match: bool,
 }
 
 /// A running query.
@@ -137,6 +145,24 @@ impl Matcher {
             sink(found, budget);
             ControlFlow::Continue(())
         }))
+    }
+
+    /// The indexed words of a key, by field and then in the order of the text.
+    pub fn words<'a>(&mut self, index: &'a Index, key: &[u8], now_ms: i64, budget: &mut Budget) -> Vec<Word<'a>> {
+        let Some(doc) = index.documents.keys.find(key) else { return Vec::new() };
+        let due_expiries = due_expiries(index, doc, now_ms);
+        let mut visit = Visit { index, doc, has_bitmaps: false, due_expiries, now_ms, distances: &mut [], cost_ns: 0 };
+        let spans = self.filter.root.spans(&mut visit).unwrap_or_default();
+        let (mut spans, mut words) = (spans.iter().peekable(), Vec::new());
+        for (field, first, ids) in index.text.positioned_values(doc) {
+            for (id, position) in varint::ids(ids).zip(first..) {
+                while spans.next_if(|span| span.end <= position).is_some() {}
+                let is_match = spans.peek().is_some_and(|span| span.contains(&position));
+                words.push(Word { field, bytes: index.text.words().terms().bytes(id), is_match });
+            }
+        }
+        budget.spend(visit.cost_ns + 20 * words.len());
+        words
     }
 }
 

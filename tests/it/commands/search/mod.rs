@@ -1,6 +1,7 @@
 //! Search indexes on one server. The query language has unit tests, and tests/sim covers clusters.
 
 mod access;
+mod highlight;
 mod persistence;
 mod replies;
 mod scheduling;
