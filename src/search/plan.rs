@@ -1,4 +1,4 @@
-//! FT.SEARCH, FT.AGGREGATE and FT.INFO behind one interface, so that scheduling and the cluster treat them alike.
+//! The commands that read an index behind one interface, so that scheduling and the cluster treat them alike.
 
 use std::rc::Rc;
 
@@ -6,9 +6,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::resp::{CommandError, Reply};
 
-use super::index::Index;
+use super::arguments::take_value;
+use super::index::{Index, tag_values};
 use super::schema::info::{self, Summary};
-use super::schema::{Definition, Schema};
+use super::schema::{Definition, FieldId, Schema};
 use super::{Budget, Progress, Scope, Shards, aggregate, results};
 
 /// The command that reads an index.
@@ -17,6 +18,7 @@ pub enum Kind {
     Search,
     Aggregate,
     Info,
+    TagValues,
 }
 
 /// A parsed request.
@@ -25,12 +27,14 @@ pub enum Plan {
     Search(Rc<results::Request>),
     Aggregate(Rc<aggregate::Request>),
     Info,
+    TagValues(FieldId),
 }
 
 /// Computes the result of one shard.
 pub enum Collector {
     Search(Box<results::Collector>),
     Aggregate(Box<aggregate::Collector>),
+    TagValues(tag_values::Collector),
 }
 
 /// The result of one shard.
@@ -39,6 +43,7 @@ pub enum Partial {
     Search(results::Partial),
     Aggregate(aggregate::Partial),
     Info(Summary),
+    TagValues(tag_values::Partial),
 }
 
 /// Combines the results of all shards and writes the reply.
@@ -46,6 +51,7 @@ pub enum Merger {
     Search(Box<results::Merger>),
     Aggregate(Box<aggregate::Merger>),
     Info(Definition, Box<Summary>),
+    TagValues(tag_values::Merger),
 }
 
 impl Plan {
@@ -58,6 +64,9 @@ impl Plan {
             Kind::Search => Plan::Search(Rc::new(results::Request::parse(schema, args)?)),
             Kind::Aggregate => Plan::Aggregate(Rc::new(aggregate::Request::parse(schema, args)?)),
             Kind::Info => Plan::Info,
+            Kind::TagValues => {
+                Plan::TagValues(tag_values::parse_field(schema, take_value(&mut { args }, "the field")?)?)
+            }
         })
     }
 
@@ -66,7 +75,7 @@ impl Plan {
         match self {
             Plan::Search(request) => request.timeout_ms(),
             Plan::Aggregate(request) => request.timeout_ms(),
-            Plan::Info => None,
+            Plan::Info | Plan::TagValues(_) => None,
         }
     }
 
@@ -88,17 +97,20 @@ impl Plan {
                 Some(Collector::Aggregate(Box::new(aggregate::Collector::new(request, index, shards)?)))
             }
             Plan::Info => None,
+            Plan::TagValues(field) => Some(Collector::TagValues(tag_values::Collector::new(field))),
         })
     }
 
     /// # Errors
     /// If a partial result does not fit the request.
     pub fn merger(&self, definition: &Definition, partials: Vec<Partial>) -> Result<Merger, CommandError> {
-        let (mut searches, mut aggregates, mut summary) = (Vec::new(), Vec::new(), None::<Summary>);
+        let (mut searches, mut aggregates, mut tags) = (Vec::new(), Vec::new(), Vec::new());
+        let mut summary = None::<Summary>;
         for partial in partials {
             match (self, partial) {
                 (Plan::Search(_), Partial::Search(partial)) => searches.push(partial),
                 (Plan::Aggregate(_), Partial::Aggregate(partial)) => aggregates.push(partial),
+                (Plan::TagValues(_), Partial::TagValues(partial)) => tags.push(partial),
                 (Plan::Info, Partial::Info(shard)) => match &mut summary {
                     Some(summary) => summary.merge(shard),
                     None => summary = Some(shard),
@@ -110,6 +122,7 @@ impl Plan {
             Plan::Search(request) => Merger::Search(Box::new(results::Merger::new(request, searches)?)),
             Plan::Aggregate(request) => Merger::Aggregate(Box::new(aggregate::Merger::new(request, aggregates)?)),
             Plan::Info => Merger::Info(definition.clone(), Box::new(summary.unwrap_or_default())),
+            Plan::TagValues(_) => Merger::TagValues(tag_values::Merger::new(tags)),
         })
     }
 }
@@ -128,6 +141,7 @@ impl Collector {
         Ok(match self {
             Collector::Search(collector) => collector.step(index, scope, budget)?.map(Partial::Search),
             Collector::Aggregate(collector) => collector.step(index, scope, budget)?.map(Partial::Aggregate),
+            Collector::TagValues(collector) => collector.step(index, scope, budget)?.map(Partial::TagValues),
         })
     }
 }
@@ -141,6 +155,7 @@ impl Merger {
         match self {
             Merger::Search(merger) => merger.step(budget),
             Merger::Aggregate(merger) => merger.step(budget),
+            Merger::TagValues(merger) => Ok(merger.step(budget)),
             Merger::Info(..) => Ok(Progress::Done),
         }
     }
@@ -150,6 +165,7 @@ impl Merger {
         match self {
             Merger::Search(merger) => merger.write(reply, budget),
             Merger::Aggregate(merger) => merger.write(reply, budget),
+            Merger::TagValues(merger) => merger.write(reply, budget),
             Merger::Info(definition, summary) => {
                 info::write(definition, summary, reply);
                 Progress::Done

@@ -194,6 +194,7 @@ const OF_DATA: &[&str] = &[
     "FT.CURSOR READ idx 1",
     "FT.INFO idx",
     "FT.SEARCH idx *",
+    "FT.TAGVALS idx f",
     "FT._LIST",
     "_FT.READ 1 x",
     "DEBUG OBJECT k",

@@ -307,6 +307,17 @@ fn every_shard_deletes_its_documents_in_steps_and_its_replica_follows() {
 }
 
 #[test]
+fn the_tag_values_of_all_shards_are_merged() {
+    let mut scene = Scene::new(9);
+    assert_eq!(scene.ask(0, CREATE), "+OK");
+    for (key, colors) in [("doc:{a}", "red,blue"), ("doc:{b}", "red"), ("doc:{c}", "green,red")] {
+        let owner = scene.owner(Slot::of_key(key.as_bytes()));
+        assert_eq!(scene.ask(owner, &format!("HSET {key} color {colors}")), ":1");
+    }
+    assert_eq!(scene.ask(1, "FT.TAGVALS idx color"), "*3\nblue\ngreen\nred");
+}
+
+#[test]
 fn a_missing_shard_is_an_error() {
     let mut scene = Scene::new(1);
     assert_eq!(scene.ask(0, CREATE), "+OK");

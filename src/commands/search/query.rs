@@ -12,7 +12,7 @@ use crate::spec::*;
 
 use super::READ;
 
-pub const COMMANDS: &[Command] = &[FT_SEARCH, FT_AGGREGATE, FT_INFO, FT_CURSOR];
+pub const COMMANDS: &[Command] = &[FT_SEARCH, FT_AGGREGATE, FT_INFO, FT_TAGVALS, FT_CURSOR];
 
 const PARAMS: Argument =
     block("params", &[integer("count"), string("name-and-value").multiple()]).token("PARAMS").optional();
@@ -75,6 +75,19 @@ const FT_INFO: Command = Command {
         ..READ
     },
     handler: Handler::Server(|cx| query(cx, Kind::Info)),
+};
+
+const FT_TAGVALS: Command = Command {
+    info: CommandInfo {
+        name: "ft.tagvals",
+        arity: Arity::Exactly(3),
+        complexity: "O(N), N the number of distinct tags",
+        summary: "Returns the distinct tags of a field.",
+        categories: READ.categories.or(Categories::SLOW).or(Categories::DANGEROUS),
+        arguments: &[string("index"), string("field")],
+        ..READ
+    },
+    handler: Handler::Server(|cx| query(cx, Kind::TagValues)),
 };
 
 fn query(cx: &mut ServerContext<'_>, kind: Kind) -> CommandResult {

@@ -16,6 +16,7 @@ mod interner;
 mod matcher;
 mod numbers;
 mod sorted;
+pub mod tag_values;
 mod tags;
 #[cfg(test)]
 mod tests;

@@ -1,6 +1,6 @@
 //! The messages between a coordinating node and the shards. A request is the argument of `_FT.READ` or `_FT.WRITE`, after
 //! the protocol version, and the response is a bulk string. Both are in the postcard format, so a change of these types needs a
-//! new `VERSION`.
+//! new `VERSION`, unless it appends a variant: an older node then refuses only that message.
 
 use std::ops::RangeInclusive;
 

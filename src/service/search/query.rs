@@ -1,4 +1,4 @@
-//! FT.SEARCH, FT.AGGREGATE and FT.INFO at the node that the client has asked.
+//! The commands that read an index, at the node that the client has asked.
 
 use std::sync::Arc;
 

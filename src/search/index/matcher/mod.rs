@@ -279,6 +279,13 @@ impl Filter {
     }
 }
 
+/// Could a query match the value that the index holds for this field of a document?
+pub(super) fn has_value(index: &Index, scope: Scope<'_>, doc: DocId, field: FieldId) -> bool {
+    scope.now_ms <= index.documents.expiries.get(doc).0
+        && !is_field_expired(due_expiries(index, doc, scope.now_ms), field, scope.now_ms)
+        && scope.allows.is_none_or(|allows| allows(index.key(doc)))
+}
+
 /// Has this indexed hash field expired, without having been removed yet?
 fn is_field_expired(expiries: &[(FieldId, i64)], field: FieldId, now_ms: i64) -> bool {
     expiries.binary_search_by_key(&field, |(id, _)| *id).is_ok_and(|position| now_ms > expiries[position].1)

@@ -26,9 +26,14 @@ fn the_key_patterns_must_cover_the_prefixes() {
     assert_eq!(node.ask("FT.SEARCH idx *"), REFUSED);
     for keys in ["~doc:", "~doc:1*", "%W~doc:*", "~doc:?", "~*:"] {
         let mut node = node_with_user(&format!("+@search {keys}"));
-        for request in
-            ["FT.SEARCH idx *", "FT.AGGREGATE idx *", "FT.INFO idx", "FT.DROPINDEX idx", "FT.CREATE new SCHEMA f TAG"]
-        {
+        for request in [
+            "FT.SEARCH idx *",
+            "FT.AGGREGATE idx *",
+            "FT.INFO idx",
+            "FT.TAGVALS idx color",
+            "FT.DROPINDEX idx",
+            "FT.CREATE new SCHEMA f TAG",
+        ] {
             assert_eq!(node.ask(request), REFUSED, "{keys}: {request}");
         }
         assert_eq!(node.ask("FT._LIST"), "[]");

@@ -176,3 +176,20 @@ fn the_deletion_of_documents_obeys_a_pause_and_stops_with_its_index_or_role() {
         assert_eq!(key_count(&mut node), before);
     }
 }
+
+#[test]
+fn tag_values_are_listed_in_steps_and_omit_expired_documents() {
+    let mut node = TestNode::new(&[super::DEBUG]);
+    node.ask("FT.CREATE idx SCHEMA color TAG size TAG");
+    fill(&mut node, 5000);
+    node.ask("DEBUG SET-ACTIVE-EXPIRE 0");
+    node.ask("EVAL \"for n = 1, 4999 do redis.call('HPEXPIRE', 'doc:' .. n, 10, 'FIELDS', 1, 'color') end\" 0");
+    node.ask("PEXPIRE doc:1 10");
+    node.advance_ms(20);
+    node.host.tick_us.set(100);
+    assert_eq!(ask(&mut node, "FT.TAGVALS idx color"), "[red]");
+    let mut sizes: Vec<_> = (2..=5000).map(|size| size.to_string()).collect();
+    sizes.sort();
+    assert_eq!(ask_as_b(&mut node, "FT.TAGVALS idx size"), None);
+    assert!(reply_of_b(&mut node) == format!("[{}]", sizes.join(" ")));
+}
