@@ -70,6 +70,24 @@ impl Document {
         self.splice(range, None);
     }
 
+    /// Removes the elements at these ascending positions from an array.
+    pub(super) fn remove_elements(&mut self, positions: &[usize]) {
+        let ranges = || positions.chunk_by(|left, right| left + 1 == *right);
+        // Removing a range copies a run, so with more ranges than runs it is cheaper to copy the array once.
+        if !matches!(self.0, Node::Tree(_)) || ranges().count() <= 1 + self.size() / packed::BYTES_MAX {
+            return ranges().rev().for_each(|range| self.remove_range(range[0]..range[0] + range.len()));
+        }
+        let (mut leaves, mut pending, mut removed) = (Vec::new(), Vec::new(), positions.iter().copied().peekable());
+        for (position, element) in self.container().values().enumerate() {
+            if removed.next_if_eq(&position).is_none() {
+                tree::push_item(&mut leaves, &mut pending, Kind::Array, (b"", element.into()));
+            }
+        }
+        tree::push_runs(&mut leaves, Kind::Array, &pending);
+        self.0 = Node::Tree(Arc::new(Tree::new(Kind::Array, leaves)));
+        self.pack_if_small();
+    }
+
     /// Appends to a string, and returns its new length in bytes.
     pub fn append_string(&mut self, suffix: &[u8]) -> usize {
         if let Node::String(bytes) = &mut self.0 {

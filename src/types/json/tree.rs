@@ -378,7 +378,7 @@ pub(super) fn edit_run(
 }
 
 /// Appends an item after `leaves` and the packed items in `pending`.
-fn push_item(leaves: &mut Vec<Child>, pending: &mut Vec<u8>, kind: Kind, (name, value): NewItem<'_>) {
+pub(super) fn push_item(leaves: &mut Vec<Child>, pending: &mut Vec<u8>, kind: Kind, (name, value): NewItem<'_>) {
     if let Node::Packed(value) = &value.0 {
         packed::write_name(pending, kind, name);
         pending.extend_from_slice(value);

@@ -214,9 +214,7 @@ impl Document {
             return names.iter().for_each(|name| self.remove_member(name));
         }
         positions.sort_unstable();
-        for adjacent in positions.chunk_by(|left, right| left + 1 == *right).rev() {
-            self.remove_range(adjacent[0]..adjacent[0] + adjacent.len());
-        }
+        self.remove_elements(&positions);
     }
 }
 

@@ -160,6 +160,9 @@ fn a_write_to_many_matches_changes_each_once() {
         call(&mut node, &["JSON.SET", "k", "$..s", "\"\""]);
         assert!(call(&mut node, &["JSON.GET", "k"]) == document(&|n| ["null", "0"][n % 2].into(), ""), "{count}");
         assert!(call(&mut node, &["JSON.GET", "copy"]) == original, "{count}");
+        call(&mut node, &["JSON.DEL", "copy", "$[::2]"]);
+        let odd = format!("[{}]", joined(count / 2, |n| (2 * n + 1).to_string()));
+        assert!(call(&mut node, &["JSON.GET", "copy", "$[*].id"]) == odd, "{count}");
     }
 }
 
