@@ -9,7 +9,7 @@
 
 use std::borrow::Cow;
 
-use rust_stemmers::{Algorithm, Stemmer};
+use frostem::{Algorithm, Stemmer};
 
 use super::column::{Cell, Column, SmallBytes};
 use super::dictionary::{Dictionary, Posting, TermId};
@@ -24,6 +24,8 @@ const STEMMED_BYTES_MIN: usize = 4;
 const STEMMED_BYTES_MAX: usize = 128;
 /// An occurrence counts for its stem with this share of the field's weight.
 const STEM_WEIGHT: f64 = 0.2;
+/// The distance between the last word of a value and the first word of the field's next value, as in RediSearch.
+const VALUE_DISTANCE: usize = 100;
 const FINGERPRINT_BYTES: usize = 8;
 
 pub struct TextIndex {
@@ -73,24 +75,38 @@ struct Count {
 pub fn stem(language: Language, word: &[u8]) -> Cow<'_, [u8]> {
     let algorithm = match language {
         Language::English => Algorithm::English,
+        Language::Arabic => Algorithm::Arabic,
+        Language::Armenian => Algorithm::Armenian,
+        Language::Basque => Algorithm::Basque,
+        Language::Catalan => Algorithm::Catalan,
+        Language::Chinese => return word.into(),
         Language::Danish => Algorithm::Danish,
-        Language::Dutch => Algorithm::Dutch,
+        // Snowball 3 has another default for Dutch. RediSearch uses this one.
+        Language::Dutch => Algorithm::DutchPorter,
         Language::Finnish => Algorithm::Finnish,
         Language::French => Algorithm::French,
         Language::German => Algorithm::German,
+        Language::Greek => Algorithm::Greek,
+        Language::Hindi => Algorithm::Hindi,
         Language::Hungarian => Algorithm::Hungarian,
+        Language::Indonesian => Algorithm::Indonesian,
+        Language::Irish => Algorithm::Irish,
         Language::Italian => Algorithm::Italian,
+        Language::Lithuanian => Algorithm::Lithuanian,
+        Language::Nepali => Algorithm::Nepali,
         Language::Norwegian => Algorithm::Norwegian,
         Language::Portuguese => Algorithm::Portuguese,
         Language::Romanian => Algorithm::Romanian,
         Language::Russian => Algorithm::Russian,
+        Language::Serbian => Algorithm::Serbian,
         Language::Spanish => Algorithm::Spanish,
         Language::Swedish => Algorithm::Swedish,
         Language::Tamil => Algorithm::Tamil,
         Language::Turkish => Algorithm::Turkish,
+        Language::Yiddish => Algorithm::Yiddish,
     };
     match str::from_utf8(word) {
-        Ok(text) if word.len() <= STEMMED_BYTES_MAX => match Stemmer::create(algorithm).stem(text) {
+        Ok(text) if word.len() <= STEMMED_BYTES_MAX => match Stemmer::new(algorithm).stem(text) {
             Cow::Borrowed(stem) => stem.as_bytes().into(),
             Cow::Owned(stem) => stem.into_bytes().into(),
         },
@@ -162,6 +178,16 @@ impl TextIndex {
         })
     }
 
+    /// As `values`, with the position of each value's first word in the whole document.
+    pub fn positioned_values(&self, doc: DocId) -> impl Iterator<Item = (FieldId, usize, &[u8])> {
+        let (mut previous, mut end) = (None, 0);
+        self.values(doc).map(move |(field, words)| {
+            let first = if previous.replace(field) == Some(field) { end + VALUE_DISTANCE - 1 } else { end };
+            end = first + varint::count(words);
+            (field, first, words)
+        })
+    }
+
     /// Replaces the text of a document.
     pub fn set(&mut self, schema: &Schema, doc: DocId, values: &[(FieldId, &[u8])], budget: &mut Budget) {
         let bytes: usize = values.iter().map(|(_, value)| value.len()).sum();
@@ -211,7 +237,7 @@ impl TextIndex {
             if value.is_empty() && schema.fields[usize::from(field)].index_empty {
                 varint::push(&mut ids, self.intern_word(b"") as usize);
             }
-            for word in text::words(value).filter(|word| !text::is_stop_word(schema, word)) {
+            for (_, word) in text::tokens(self.language, value).filter(|(_, word)| !text::is_stop_word(schema, word)) {
                 varint::push(&mut ids, self.intern_word(&word) as usize);
             }
             varint::push(&mut record, usize::from(field));

@@ -16,6 +16,7 @@ mod interner;
 mod matcher;
 mod numbers;
 mod sorted;
+pub mod tag_values;
 mod tags;
 #[cfg(test)]
 mod tests;
@@ -23,7 +24,7 @@ mod varint;
 
 use std::sync::Arc;
 
-pub use matcher::{Match, Matcher};
+pub use matcher::{Match, Matcher, Word};
 
 use super::schema::{Field, FieldId, FieldKind, KeyType, Schema};
 use super::vector::VectorIndex;
@@ -192,6 +193,16 @@ impl Index {
     /// Is the key indexed?
     pub fn contains(&self, key: &[u8]) -> bool {
         self.documents.keys.find(key).is_some()
+    }
+
+    /// The documents from an id on, in ascending order.
+    pub fn documents_from(&self, from: DocId) -> impl Iterator<Item = DocId> {
+        std::iter::successors(self.documents.live.next(from), |doc| self.documents.live.next(doc + 1))
+    }
+
+    /// An upper bound of the ids of the documents.
+    pub fn documents_end(&self) -> DocId {
+        self.documents.keys.end()
     }
 
     /// The key of a document; empty if the id is free.

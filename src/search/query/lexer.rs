@@ -2,7 +2,7 @@
 
 use super::TOKENS_MAX;
 use crate::resp::CommandError;
-use crate::search::arguments::{check_limit, unsupported};
+use crate::search::arguments::{check_limit, is_keyword};
 
 /// A token with its offset in the query.
 #[derive(Clone, Copy, Debug)]
@@ -21,7 +21,7 @@ pub enum Token<'a> {
     Comparison(&'a [u8]),
     /// `=>`.
     Arrow,
-    /// One of `(){}[]|-~:;*`, or a quote that is never closed.
+    /// One of `(){}[]|-~:;*%`, or a quote that is never closed.
     Symbol(u8),
     End,
 }
@@ -54,15 +54,17 @@ struct Lexer<'a> {
     dialect: u8,
     /// Inside square brackets, a number may begin with its decimal point.
     is_in_brackets: bool,
+    /// Inside the braces of tags, the sign of a number is part of the tag.
+    is_in_tags: bool,
 }
 
 /// The tokens of a query, the last of which is `End`.
 pub fn tokenize(text: &[u8], dialect: u8) -> Result<Vec<Located<'_>>, CommandError> {
-    let mut lexer = Lexer { text, offset: 0, dialect, is_in_brackets: false };
+    let mut lexer = Lexer { text, offset: 0, dialect, is_in_brackets: false, is_in_tags: false };
     let mut tokens: Vec<Located<'_>> = Vec::with_capacity(16);
     while lexer.offset < text.len() {
         let offset = lexer.offset;
-        if let Some(token) = lexer.next(tokens.last().map(|previous| previous.token))? {
+        if let Some(token) = lexer.next(tokens.last().map(|previous| previous.token)) {
             tokens.push(Located { token, offset });
             check_limit(tokens.len(), TOKENS_MAX, "terms and operators in the query")?;
         }
@@ -91,12 +93,12 @@ impl Term<'_> {
 
 impl<'a> Lexer<'a> {
     /// Consumes a token, or one byte that separates tokens.
-    fn next(&mut self, previous: Option<Token<'_>>) -> Result<Option<Token<'a>>, CommandError> {
+    fn next(&mut self, previous: Option<Token<'_>>) -> Option<Token<'a>> {
         let rest = &self.text[self.offset..];
         let allows_fraction =
             self.is_in_brackets || matches!(previous, Some(Token::Comparison(_) | Token::Symbol(b':')));
         if let Some(term) = self.term(allows_fraction) {
-            return Ok(Some(Token::Term(term)));
+            return Some(Token::Term(term));
         }
         let may_compare = self.dialect > 1 && matches!(previous, Some(Token::Field(_)));
         let (token, len) = match rest {
@@ -106,17 +108,20 @@ impl<'a> Lexer<'a> {
             [b'=', b'>', ..] => (Some(Token::Arrow), 2),
             [b'<' | b'>' | b'=' | b'!', b'=', ..] if may_compare => (Some(Token::Comparison(&rest[..2])), 2),
             [b'<' | b'>', ..] if may_compare => (Some(Token::Comparison(&rest[..1])), 1),
-            [b'%', ..] => return Err(unsupported("fuzzy matching (%)")),
             // The rest of the query is invalid, so no further quote has to search for its end.
             [b'"', ..] => (Some(Token::Symbol(b'"')), rest.len()),
-            [symbol, ..] if b"(){}[]|-~:;*".contains(symbol) => (Some(Token::Symbol(*symbol)), 1),
+            [symbol, ..] if b"(){}[]|-~:;*%".contains(symbol) => (Some(Token::Symbol(*symbol)), 1),
             _ => (None, 1),
         };
-        if let Some(Token::Symbol(bracket @ (b'[' | b']'))) = token {
-            self.is_in_brackets = bracket == b'[';
+        match token {
+            Some(Token::Symbol(bracket @ (b'[' | b']'))) => self.is_in_brackets = bracket == b'[',
+            Some(Token::Symbol(brace @ (b'{' | b'}'))) => {
+                self.is_in_tags = brace == b'{' && previous != Some(Token::Arrow);
+            }
+            _ => {}
         }
         self.offset += len;
-        Ok(token)
+        token
     }
 
     fn term(&mut self, allows_fraction: bool) -> Option<Term<'a>> {
@@ -131,6 +136,13 @@ impl<'a> Lexer<'a> {
             [b'\'', ..] if may_quote => quoted(rest).map(|text| (Form::Quoted, text, text.len() + 2))?,
             [b'w', b'\'', ..] if may_quote && quoted(&rest[1..]).is_some() => {
                 quoted(&rest[1..]).map(|text| (Form::Wildcard, text, text.len() + 3))?
+            }
+            [b'+' | b'-', word @ ..] if self.is_in_tags && is_keyword(&word[..word_len(word)], "inf") => {
+                (Form::Bare, &rest[..4], 4)
+            }
+            [b'+', number @ ..] if self.is_in_tags && number.first().is_some_and(u8::is_ascii_digit) => {
+                let len = 1 + number_len(number, false);
+                (Form::Bare, &rest[..len], len)
             }
             _ => {
                 let len = word_len(rest).max(number_len(rest, allows_fraction));

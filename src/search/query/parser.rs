@@ -58,7 +58,8 @@ impl Query {
         };
         let fields: Vec<_> =
             (0..).zip(&schema.fields).filter(|(_, field)| is_searched(field)).map(|(id, _)| id).collect();
-        let query = parser.query(TextScope { fields: &fields, is_explicit: false })?;
+        let mut query = parser.query(TextScope { fields: &fields, is_explicit: false })?;
+        query.filter.apply_proximity(options.proximity)?;
         check_aliases(&query, schema)?;
         Ok(query)
     }
@@ -108,7 +109,7 @@ impl<'a> Parser<'a> {
             let continues = match self.peek() {
                 Token::Term(Term { form: Form::Quoted, .. }) => !terminators.contains(&b'"'),
                 Token::Term(_) | Token::Field(_) => true,
-                Token::Symbol(symbol @ (b'(' | b'-' | b'~')) => !terminators.contains(&symbol),
+                Token::Symbol(symbol @ (b'(' | b'-' | b'~' | b'%')) => !terminators.contains(&symbol),
                 _ => false,
             };
             if !continues {
@@ -125,6 +126,7 @@ impl<'a> Parser<'a> {
             Token::Symbol(b'-') => self.unary(scope, b"-~\"")?.map(|child| Node::Not(Box::new(child))),
             Token::Symbol(b'~') => self.unary(scope, b"~")?.map(|child| Node::Optional(Box::new(child))),
             Token::Symbol(b'(') => self.group(scope)?,
+            Token::Symbol(b'%') => Some(self.fuzzy_term(scope.fields)?),
             Token::Field(_) => self.field_condition(scope)?,
             _ if self.is_at_ismissing() => Some(self.ismissing()?),
             _ => self.words(scope)?,
@@ -324,7 +326,8 @@ fn error_at(message: &str, token: Located<'_>) -> CommandError {
     CommandError::coded(format!("{message} at offset {} near {}", token.offset, excerpt(token.text())))
 }
 
-fn combine(mut children: Vec<Node>, operator: fn(Vec<Node>) -> Node) -> Option<Node> {
+/// The operator over several children, or the only child.
+pub fn combine(mut children: Vec<Node>, operator: fn(Vec<Node>) -> Node) -> Option<Node> {
     if children.len() > 1 { Some(operator(children)) } else { children.pop() }
 }
 

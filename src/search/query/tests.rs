@@ -50,6 +50,10 @@ fn show(node: &Node, schema: &Schema) -> String {
         Node::All => "(*)".to_owned(),
         Node::Nothing => "nothing".to_owned(),
         Node::And(children) => join(children, " "),
+        Node::Near(Proximity { slop, is_ordered }, children) => {
+            let slop = slop.map_or("-1".to_owned(), |slop| slop.to_string());
+            format!("{}=>{{$slop:{slop};$inorder:{is_ordered}}}", join(children, " "))
+        }
         Node::Or(children) => join(children, "|"),
         Node::Not(child) => format!("-{}", show(child, schema)),
         Node::Optional(child) => format!("~{}", show(child, schema)),
@@ -59,6 +63,7 @@ fn show(node: &Node, schema: &Schema) -> String {
         }
         Node::Word { fields, pattern, .. } => format!("{}{}", modifier(fields), show_pattern(pattern)),
         Node::Phrase { fields, words } => format!("{}\"{}\"", modifier(fields), words.join(&b' ').escape_ascii()),
+        Node::Ideographs { characters, .. } => String::from_utf8_lossy(&characters.concat()).into_owned(),
         Node::Tag { field, patterns } => {
             format!("@{}:{{{}}}", name(field), patterns.iter().map(show_pattern).collect::<Vec<_>>().join("|"))
         }
@@ -80,6 +85,7 @@ fn show_pattern(pattern: &Pattern) -> String {
         Pattern::Suffix(text) => ("*", text, ""),
         Pattern::Infix(text) => ("*", text, "*"),
         Pattern::Wildcard(text) => ("w'", text, "'"),
+        Pattern::Fuzzy(text, edits) => (&"%%%"[..*edits], text, &"%%%"[..*edits]),
     };
     format!("{before}{}{after}", String::from_utf8_lossy(text))
 }
@@ -135,6 +141,11 @@ fn terms_are_the_same_in_every_dialect() {
         ("12ab 1.5x 1e-3", "(12ab 1.5 x 1e-3)"),
         ("aa*bb *cc *dd*", "(aa* bb *cc *dd*)"),
         ("\"Aa\"", "\"aa\""),
+        ("%Aa%%%bb%% @t:% the % %%%12%%%", "(%aa% %%bb%% @t:%the% %%%12%%%)"),
+        ("%aa bb%", "Syntax error at offset 4 near bb"),
+        ("%aa*%", "Syntax error at offset 1 near aa"),
+        ("%%%%aa%%%%", "Syntax error at offset 3 near "),
+        ("@g:{%aa%}", "Syntax error at offset 4 near g"),
         ("@t:(the) @g:{x} -the", "@g:{x}"),
         ("@t|u : aa", "aa"),
         (r"@g:{Aa   bb | cc\ d\@e | the | 1.50 | a.b}", "@g:{aa bb|cc d@e|the|1.50|a b}"),
@@ -149,6 +160,9 @@ fn terms_are_the_same_in_every_dialect() {
         ("@g:{a|}", "Syntax error at offset 6 near a"),
         ("@loc:[200 2 3 km]", "Invalid GeoFilter lat/lon"),
         ("@loc:[1 2 0 km]", "Invalid GeoFilter radius"),
+        ("(aa bb)=>{$slop:-1;$inorder:1}", "(aa bb)=>{$slop:-1;$inorder:true}"),
+        ("(aa bb)=>{$slop:-2}", "Invalid value (-2) for `slop`"),
+        ("(aa bb)=>{$inorder:x}", "Invalid value (x) for `inorder`"),
         ("aa=>{$foo:2}", "Invalid attribute foo"),
         ("aa=>{$weight:-2}", "Invalid value (-2) for `weight`"),
     ];
@@ -198,12 +212,25 @@ fn russet_differs_from_redisearch_2_10() {
             ("aa bb=>[KNN 2 @v $p AS d]", "(aa bb) KNN 2 None d"),
             ("aa @zz:{x}", "Unknown field at offset 3 near zz"),
             ("@t:[1 2]", "Expected a NUMERIC field at offset 0 near t"),
-            ("%aa%", "ERR fuzzy matching (%) is not supported"),
-            ("(aa bb)=>{$slop:1}", "ERR $slop is not supported"),
+            ("(aa bb)=>{$slop:1} cc", "((aa bb)=>{$slop:1;$inorder:false} cc)"),
+            ("aa=>{$phonetic:true}", "ERR $phonetic is not supported"),
             ("@loc:[within $p]", "ERR WITHIN is not supported"),
         ],
     );
     check("DIALECT 1", &[("@zz:{x} | @t:[1 2] | @g:aa", "(nothing|nothing|nothing)")]);
+}
+
+/// In dialect 1, RediSearch drops the plus sign of a number.
+#[test]
+fn a_tag_keeps_the_sign_of_a_number() {
+    let cases = [
+        ("@g:{+4930123456}", "@g:{+4930123456}"),
+        ("@g:{+49* | -5 | +1.5e3 | 1 +2}", "@g:{+49*|-5|+1.5e3|1 +2}"),
+        ("@g:{+inf | -inf | +info | +a}", "@g:{+inf|-inf|info|a}"),
+        ("@g:{+1}=>{$weight:+2} +3 @n:[+4 +inf]", "((@g:{+1})=>{$weight:2} 3 @n:[4 inf])"),
+    ];
+    check("DIALECT 1", &cases);
+    check("DIALECT 2", &cases);
 }
 
 #[test]
@@ -216,7 +243,8 @@ fn options_affect_words() {
         ("SCORER x", "No such scorer x"),
         ("PARAMS 3 a b c", "Parameters must be specified in PARAM VALUE pairs"),
         ("PARAMS 4 a b a c", "Duplicate parameter `a`"),
-        ("slop 1", "ERR SLOP is not supported"),
+        ("slop x", "Bad arguments for SLOP: Could not convert argument to expected type"),
+        ("expander x", "ERR EXPANDER is not supported"),
     ] {
         assert_eq!(options(line).unwrap_err().to_string(), expected);
     }
@@ -232,6 +260,7 @@ fn limits_are_refused() {
         assert!(explain(&"b ".repeat(TOKENS_MAX + 1), dialect).contains("too many terms"));
     }
     assert!(explain(&format!("\"{}\"", "b ".repeat(TOKENS_MAX)), "").contains("too many terms"));
+    assert!(explain(&"b ".repeat(NEAR_OPERANDS_MAX + 1), "SLOP 1").contains("too many operands"));
     assert!(explain(&"b".repeat(QUERY_BYTES_MAX + 1), "").contains("too many bytes"));
     assert!(explain("*=>[KNN 1000001 @v $p]", "DIALECT 2").contains("too many neighbors"));
     let large = options(&format!("DIALECT 2 PARAMS 2 p {}", "x".repeat(SUBSTITUTED_BYTES_MAX / 2 + 1))).unwrap();
@@ -264,7 +293,7 @@ fn random_queries_round_trip() {
 #[test]
 fn random_text_never_panics() {
     let fragments: Vec<_> =
-        r#"( ) { } [ ] | - ~ : ; * " ' w' \ $ @ . 1 e aa the é $p $k @t @t: @g:{ @n:[ @n >= => =>[KNN
+        r#"( ) { } [ ] | - ~ : ; * % " ' w' \ $ @ . 1 e aa the é $p $k @t @t: @g:{ @n:[ @n >= => =>[KNN
         =>{$weight: @v @v:[VECTOR_RANGE inf ismissing( AS km"#
             .split_whitespace()
             .chain([" "; 8])

@@ -6,7 +6,9 @@ use std::sync::{Arc, LazyLock};
 
 use super::*;
 use crate::base::hash::HashSeed;
+use crate::base::rng::Rng;
 use crate::search::query::{Query, QueryOptions, Scorer};
+use crate::search::schema::Language;
 use crate::search::{Progress, Scope};
 use crate::storage::{Encoding, NewValue, Object, OwnedEntry, Type};
 use crate::types::hash::{self, FieldTtl};
@@ -243,4 +245,109 @@ fn memory_does_not_grow_under_churn_and_is_freed_with_the_documents() {
     let stats = index.stats();
     assert_eq!((stats.documents, stats.terms, stats.records), (0, 0, 0));
     assert!(stats.memory_bytes < 8192, "{stats:?}");
+}
+
+#[test]
+fn memory_follows_the_documents_that_remain_after_scattered_deletions() {
+    let mut index =
+        index_of("SCHEMA t TEXT SORTABLE g TAG n NUMERIC v VECTOR FLAT 6 TYPE FLOAT32 DIM 2 DISTANCE_METRIC L2");
+    for id in 0..10_000 {
+        let fields = [("t", &*format!("words{id}ing text")), ("g", &format!("all,{id}")), ("n", &id.to_string())];
+        put_hash(&mut index, &format!("key:{id}"), &[&fields[..], &[("v", "AAAABBBB")]].concat());
+    }
+    let full = index.stats().memory_bytes;
+    for id in (0..10_000).filter(|id| id % 100 != 0) {
+        index.update(format!("key:{id}").as_bytes(), None, &mut Budget::step());
+    }
+    index.check_invariants();
+    assert!(index.stats().memory_bytes < full / 25, "{:?} of {full}", index.stats());
+    assert_eq!(keys(&index, "text @g:{all} @n:[100 +inf]").len(), 99);
+}
+
+#[test]
+fn a_document_pays_only_for_the_fields_that_it_has() {
+    let fields: Vec<_> = (0..300).map(|n| format!("f{n} {}", ["TAG SORTABLE", "NUMERIC"][n % 10 / 9])).collect();
+    let mut index = index_of(&format!("SCHEMA {}", fields.join(" ")));
+    for id in 0..3000 {
+        put_hash(&mut index, &format!("key:{id}"), &[(&format!("f{}", id % 300), "1")]);
+    }
+    index.check_invariants();
+    assert!(index.stats().memory_bytes < 400 * 3000, "{:?}", index.stats());
+    assert_eq!(keys(&index, "@f7:{1} | @f9:[0 2]").len(), 20);
+}
+
+#[test]
+fn a_word_finds_its_other_forms() {
+    for (language, text, query) in [
+        ("russian", "самолёт", "самолет"),
+        ("russian", "самолеты", "самолёт"),
+        ("dutch", "lichamelijke", "lichamelijk"),
+        ("greek", "ανθρώπους", "άνθρωποι"),
+        ("arabic", "الكتاب", "كتاب"),
+        ("indonesian", "bukunya", "buku"),
+    ] {
+        let mut index = index_of(&format!("LANGUAGE {language} SCHEMA t TEXT"));
+        put_hash(&mut index, "k", &[("t", text)]);
+        assert_eq!(keys(&index, query), ["k"], "{language}");
+    }
+}
+
+#[test]
+fn no_word_makes_a_stemmer_panic() {
+    let scripts = [
+        "aeinrstuyklm",
+        "aeiışğüçélànr",
+        "αεηιοςσυντμάέ",
+        "аеёиймнотья",
+        "الونيهةتمكب",
+        "அகமளனி்ுைாத",
+        "ािेोंकनरहत",
+        "աեիոնրւց",
+        "אװױײןעטנג",
+    ];
+    let mut rng = Rng::new(1);
+    for (name, language) in Language::NAMES {
+        for script in scripts.map(|script| script.chars().chain(['a']).collect::<Vec<_>>()) {
+            for _ in 0..300 {
+                let word: String =
+                    (0..rng.below(10)).map(|_| script[rng.below(script.len() as u64) as usize]).collect();
+                assert!(str::from_utf8(&full_text::stem(language, word.as_bytes())).is_ok(), "{name}: {word}");
+            }
+        }
+    }
+}
+
+/// RediSearch has a dictionary, so it finds only whole words.
+#[test]
+fn chinese_is_found_without_a_dictionary() {
+    let mut index = index_of("LANGUAGE chinese SCHEMA t TEXT u TEXT");
+    put_hash(&mut index, "a", &[("t", "这款手机支持无线充电，电池很耐用")]);
+    put_hash(&mut index, "b", &[("t", "新款iPhone15手机\nＵＳＢ接口"), ("u", "池塘边的电线")]);
+    put_hash(&mut index, "c", &[("t", "这款充电电池耐用，支持无人机和手电")]);
+    for (query, expected) in [
+        ("电池", "ac"),
+        ("池", "abc"),
+        ("池电", ""),
+        ("@t:电线", ""),
+        ("无线充电", "a"),
+        ("手机电池", "a"),
+        ("耐用电池", "ac"),
+        ("支持无线充电器", ""),
+        ("支持很无线", ""),
+        ("\"电池耐用\"", "c"),
+        ("手机，电池。", "a"),
+        ("手机 -电池", "b"),
+        ("iphone15 usb", "b"),
+        ("ｉＰｈｏｎｅ15手机", "b"),
+        ("新款iph*", "b"),
+        ("电池*", "ac"),
+        ("%电池% | %iphone16%", "abc"),
+        ("(手机 支持无线充电 电池)=>{$slop:0;$inorder:true}", "a"),
+        ("(手机 电池)=>{$slop:5}", ""),
+    ] {
+        assert_eq!(keys(&index, query).concat(), expected, "{query}");
+    }
+    let (found, _) = run(&index, matcher_of(&index, "电池耐用", Some(Scorer::Bm25Std)));
+    assert!(found[1].1 > 1.5 * found[0].1, "{found:?}");
+    index.check_invariants();
 }
