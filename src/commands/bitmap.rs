@@ -228,15 +228,16 @@ fn string_of<'a>(entry: Option<EntryRef<'a>>) -> Result<std::borrow::Cow<'a, [u8
     }
 }
 
-/// A bit offset; with `#` before it, one that counts in fields of `bits`.
-fn bit_offset(cx: &DataContext<'_>, arg: &[u8], bits: Option<u32>) -> Result<u64, CommandError> {
+/// A bit offset; with `#` before it, one that counts in fields of `bits`. As in Redis, only the first bit of a field must
+/// be within `proto-max-bulk-len`.
+fn bit_offset(cx: &mut DataContext<'_>, arg: &[u8], bits: Option<u32>) -> Result<u64, CommandError> {
     let refusal = || CommandError::err("bit offset is not an integer or out of range");
     let (digits, scale) = match (arg.strip_prefix(b"#"), bits) {
         (Some(rest), Some(bits)) => (rest, i64::from(bits)),
         _ => (arg, 1),
     };
     let offset = parse_i64(digits).and_then(|n| n.checked_mul(scale)).filter(|&n| n >= 0).ok_or_else(refusal)?;
-    if (offset >> 3) as u64 >= cx.config.proto_max_bulk_len {
+    if !cx.allows_string((offset >> 3) as u64 + 1) {
         return Err(refusal());
     }
     Ok(offset as u64)
@@ -416,7 +417,7 @@ fn bitfield_ro(cx: &mut DataContext<'_>) -> CommandResult {
     run_steps(cx, &steps)
 }
 
-fn parse_steps(cx: &DataContext<'_>) -> Result<Vec<FieldStep>, CommandError> {
+fn parse_steps(cx: &mut DataContext<'_>) -> Result<Vec<FieldStep>, CommandError> {
     let mut args = crate::server::context::Args::new(cx.argv, 2);
     let mut overflow = Overflow::Wrap;
     let mut steps = Vec::new();
@@ -462,9 +463,6 @@ fn run_steps(cx: &mut DataContext<'_>, steps: &[FieldStep]) -> CommandResult {
         steps.iter().for_each(|step| cx.reply.int(step.field.read(&bytes, step.offset)));
         return Ok(Outcome::Done);
     };
-    if (last >> 3) >= cx.config.proto_max_bulk_len {
-        return Err(CommandError::err("bit offset is not an integer or out of range"));
-    }
     let (len_before, exists) = prepare(cx, key)?;
     let len = last.div_ceil(8) as usize;
     let mut changes = 0;

@@ -11,9 +11,9 @@ use crate::server::scripting::Freeing;
 /// Microseconds that the code of a library may run when it is loaded. Redis sets no limit for FUNCTION RESTORE, so code
 /// that never ends stops it for ever.
 const LOAD_US: u64 = 500_000;
-/// The limit while a file is loaded. A library that was accepted once must not be lost, or keep the server from
-/// starting, because the machine is slower or busier than it was then.
-const LOAD_FROM_FILE_US: u64 = 10_000_000;
+/// The limit for a library from a file or a master. A library that was accepted once must not be lost, or keep the
+/// server from starting, because the machine is slower or busier than it was then.
+const REPLAYED_LOAD_US: u64 = 10_000_000;
 
 /// What FUNCTION RESTORE does with existing libraries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -138,8 +138,8 @@ pub fn restore_libraries(server: &mut Server, codes: &[Vec<u8>], on_library: OnL
 /// # Errors
 /// The error of FUNCTION LOAD.
 fn load(server: &Server, engine: &mut Engine, code: &[u8]) -> Result<Vec<Registration>, String> {
-    let is_from_file = server.persistence.loading.is_some();
-    let load_us = if is_from_file { LOAD_FROM_FILE_US } else { LOAD_US };
+    let is_replayed = server.persistence.loading.is_some() || server.replication.is_applying;
+    let load_us = if is_replayed { REPLAYED_LOAD_US } else { LOAD_US };
     let start = server.host.mono_us();
     let mut step = engine.load(code);
     loop {

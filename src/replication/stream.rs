@@ -5,8 +5,8 @@ use std::ops::Range;
 
 use smallvec::SmallVec;
 
-/// A number of arguments, or a length of one, that no master sends.
-const COUNT_MAX: u64 = 1 << 31;
+/// A number of arguments, or a length of one, that no master sends. Nothing is allocated before the bytes arrive.
+const COUNT_MAX: u64 = 1 << 36;
 /// Longest line of a length, or of an inline command.
 const LINE_MAX: usize = 64 * 1024;
 
@@ -259,6 +259,13 @@ mod tests {
                 (&expected.map(String::from)[..], &bytes[..], 0)
             );
         }
+    }
+
+    #[test]
+    fn an_argument_may_exceed_four_gibibytes() {
+        let mut stream = Stream::default();
+        stream.push(b"*1\r\n$5000000000\r\nabc");
+        assert_eq!(stream.parse(), Ok(()));
     }
 
     #[test]

@@ -58,6 +58,14 @@ impl DataContext<'_> {
         self.db.keyspace().policy.on_due == OnDue::Ignore
     }
 
+    /// May a command grow a string to `len` bytes? A command from a master or the AOF has succeeded under the
+    /// `proto-max-bulk-len` that was in force there, so only the machine's memory bounds it.
+    #[inline]
+    pub(crate) fn allows_string(&mut self, len: u64) -> bool {
+        len <= self.config.proto_max_bulk_len
+            || self.is_repeated() && len <= known_memory(self.db.keyspace().system_memory) as u64
+    }
+
     /// Is there an append-only file or a replica that gets the commands? If not, a handler need not rewrite its
     /// command.
     pub fn propagates(&self) -> bool {
@@ -160,6 +168,11 @@ impl<'a> Args<'a> {
         self.at += usize::from(is_word);
         is_word
     }
+}
+
+/// A size of memory that the host has reported, or 4 GiB if it has reported none.
+pub(crate) fn known_memory(bytes: usize) -> usize {
+    if bytes == 0 { 4 << 30 } else { bytes }
 }
 
 /// The number of a database: any integer of 32 bits, even if no such database exists.

@@ -403,6 +403,33 @@ fn loading_the_file_is_no_command_to_write_to_it() {
 }
 
 #[test]
+fn writes_are_replayed_whatever_proto_max_bulk_len_is() {
+    let lines = [YES, DEBUG, ("proto-max-bulk-len", "1mb")];
+    let mut node = start(&lines);
+    run(
+        &mut node,
+        "
+        > CONFIG SET proto-max-bulk-len 2mb
+        OK
+        > SETRANGE a 1048576 x
+        (int) 1048577
+        > APPEND a y
+        (int) 1048578
+        > SETBIT b 8388608 1
+        (int) 0
+        > BITFIELD c SET u8 #1048576 1
+        [(int) 0]
+        ",
+    );
+    let mut restarted = found_on(node.host.disk.after_kill(), &lines);
+    assert_eq!(digest(&mut restarted), digest(&mut node));
+    assert!(restarted.ask("APPEND a z").starts_with("(error) ERR string exceeds maximum allowed size"));
+    // No allocation of this size could succeed.
+    let mut node = found_on(put_incremental("*4 $8 SETRANGE $1 a $16 1000000000000000 $1 x "), &lines);
+    assert!(node.ask("INFO stats").contains("unexpected_error_replies:1"));
+}
+
+#[test]
 fn a_file_that_asks_to_be_loaded_is_loaded_once() {
     let text = format!("{SET_A}*2 $5 DEBUG $7 LOADAOF *2 $5 DEBUG $6 RELOAD *3 $3 SET $1 b $1 2 ");
     let mut node = found_on(put_incremental(&text), &[YES, DEBUG]);

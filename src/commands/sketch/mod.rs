@@ -11,6 +11,7 @@ use crate::base::number::parse_i64;
 use crate::config::MaxmemoryPolicy;
 use crate::keyspace::Db;
 use crate::resp::{CommandError, Reply};
+use crate::server::context::known_memory;
 use crate::server::{CommandResult, DataContext, Outcome};
 use crate::spec::*;
 use crate::storage::alloc;
@@ -43,8 +44,6 @@ const SCANDUMP_KEYS: &[KeySpec] = &[KeySpec::first(KeyFlags::RW.or(KeyFlags::ACC
 const CAPACITY_MAX: i64 = 1 << 30;
 /// The largest growth factor of a filter.
 const EXPANSION_MAX: i64 = 32_768;
-/// The assumed physical memory if the host does not report it.
-const SYSTEM_MEMORY_DEFAULT: usize = 4 << 30;
 
 /// The limits on one allocation. Unlike other values, a filter can be far larger than the command that creates it.
 #[derive(Clone, Copy)]
@@ -75,7 +74,7 @@ impl MemoryLimit {
     #[cold]
     pub(super) fn budget(self, value_bytes: usize) -> Budget {
         let used = alloc::used_memory();
-        let system_memory = if self.system_memory == 0 { SYSTEM_MEMORY_DEFAULT } else { self.system_memory };
+        let system_memory = known_memory(self.system_memory);
         let data = used.saturating_sub(self.working_memory);
         let allowed = match self.maxmemory {
             0 => usize::MAX,

@@ -280,9 +280,9 @@ fn digest(cx: &mut DataContext<'_>) -> CommandResult {
 ///
 /// # Errors
 /// If no string may be so long.
-fn grown_len(cx: &DataContext<'_>, offset: usize, more: usize) -> Result<usize, CommandError> {
+fn grown_len(cx: &mut DataContext<'_>, offset: usize, more: usize) -> Result<usize, CommandError> {
     let len = offset.checked_add(more).ok_or(CommandError::StringTooLong)?;
-    if len as u64 > cx.config.proto_max_bulk_len { Err(CommandError::StringTooLong) } else { Ok(len) }
+    if cx.allows_string(len as u64) { Ok(len) } else { Err(CommandError::StringTooLong) }
 }
 
 fn append(cx: &mut DataContext<'_>) -> CommandResult {

@@ -20,7 +20,7 @@ const AHEAD_BYTES: usize = 32 * 1024;
 const LINE_MAX: usize = 128;
 const NOTE_MAX: usize = 64 * 1024;
 
-/// No argument is longer, whatever its length says: that of the longest string, unless the configuration allows more.
+/// The length of the longest string, unless the configuration allows more.
 pub const ARGUMENT_MAX: u64 = 512 << 20;
 
 /// Commands in the order in which they are to be repeated. MULTI and EXEC are left out: nobody sees what is between.
@@ -133,7 +133,7 @@ enum Multi {
 pub struct CommandReader {
     file: Arc<dyn Source>,
     name: Arc<str>,
-    /// No argument may be longer.
+    /// A longer argument that the file does not hold whole is taken for a corrupt length, not for a torn write.
     argument_max: u64,
     stream: Box<dyn Read + Send>,
     /// Bytes of the batch in the making, and what was read beyond.
@@ -407,14 +407,14 @@ impl CommandReader {
         }
         for _ in 0..count {
             let len = self.number(b'$')?;
-            if len as u64 > self.argument_max {
-                return Err(Stop::Format { valid: 0 });
-            }
             let Some(end) = self.at.checked_add(len).and_then(|end| end.checked_add(2)) else {
                 return Err(Stop::Format { valid: 0 });
             };
             // What the file does not hold is not read on for.
-            if self.start + end as u64 > self.file.bytes() {
+            if self.start.saturating_add(end as u64) > self.file.bytes() {
+                if len as u64 > self.argument_max {
+                    return Err(Stop::Format { valid: 0 });
+                }
                 return Err(Stop::Short { valid: 0, in_transaction: false });
             }
             while self.window.len() < end {
@@ -460,6 +460,15 @@ mod tests {
     fn reader(file: &Arc<Bytes>) -> CommandReader {
         let stream = file.open_at(0).unwrap();
         CommandReader::new(file.clone(), "f".into(), 1 << 20, (Vec::new(), stream), 0)
+    }
+
+    #[test]
+    fn an_argument_above_the_limit_is_read_if_the_file_holds_it() {
+        let command = format!("*1 ${} {} ", 2 << 20, "x".repeat(2 << 20));
+        let (commands, stop) = read(&command);
+        assert_eq!(commands.iter().map(String::len).sum::<usize>(), 2 << 20);
+        assert!(matches!(stop, Stop::End));
+        assert!(matches!(read(&command[..100]).1, Stop::Format { valid: 0 }));
     }
 
     fn read(text: &str) -> (Vec<String>, Stop) {

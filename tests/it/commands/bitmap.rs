@@ -1,4 +1,4 @@
-use crate::runner::check;
+use crate::runner::{check, check_with};
 
 #[test]
 fn single_bits() {
@@ -143,4 +143,23 @@ fn a_new_string_takes_no_more_than_its_length() {
         let bytes: usize = told.trim_start_matches("(int) ").parse().expect("bytes");
         assert!((100_001..120_000).contains(&bytes), "{request}: {bytes}");
     }
+}
+
+#[test]
+fn a_field_must_begin_within_proto_max_bulk_len() {
+    check_with(
+        &[("proto-max-bulk-len", "1mb")],
+        "
+        > BITFIELD k SET u1 8388607 1
+        [(int) 0]
+        > STRLEN k
+        (int) 1048576
+        > BITFIELD k INCRBY i64 8388607 1
+        [(int) -9223372036854775807]
+        > STRLEN k
+        (int) 1048584
+        > BITFIELD k SET u1 8388608 1
+        (error) ERR bit offset is not an integer or out of range
+        ",
+    );
 }
