@@ -21,7 +21,10 @@ use super::{Node, log_closing};
 const BATCH_MAX: usize = 64;
 /// Memory for up to this many arguments is kept from one batch to the next.
 const BATCH_ARGS_KEPT: usize = 64 * 1024;
-/// With this many bytes of pending output or more, the output limit is checked after each request.
+/// The limit of unexecuted input for a client that has never authenticated, and the least `client-query-buffer-limit`.
+const ANONYMOUS_QUERY_MAX: usize = 1 << 20;
+/// With more bytes of pending output, the output limit is checked after each request, and a client that has never
+/// authenticated is disconnected.
 const OUTPUT_WATCH: usize = 64 * 1024;
 /// Beyond that, the budget of replies is checked once in this many bytes.
 const OUTPUT_CHECK_BYTES: u64 = 16 * 1024;
@@ -444,6 +447,13 @@ impl Node {
         else {
             return true;
         };
+        if client.is_anonymous() {
+            let id = client.id;
+            log_closing(client, "too many unread replies before authentication");
+            self.server.stats.client_output_buffer_limit_disconnections += 1;
+            self.server.close_client(id, false);
+            return true;
+        }
         client.out.limit_tail();
         let position = client.out.position();
         if position < client.next_output_check {
@@ -665,7 +675,9 @@ impl Node {
         let Some(client) = server.clients.at(place) else { return false };
         let query = client.query_bytes();
         server.stats.client_recent_max_input_buffer = server.stats.client_recent_max_input_buffer.max(query);
-        if query as u64 <= server.config.client_query_buffer_limit {
+        if query <= ANONYMOUS_QUERY_MAX
+            || query as u64 <= server.config.client_query_buffer_limit && !client.is_anonymous()
+        {
             return true;
         }
         crate::base::log::warning(&format!(

@@ -187,6 +187,7 @@ pub fn log_in_by_certificate(server: &mut Server, id: ClientId, names: &[Vec<u8>
 pub fn log_out(server: &mut Server, id: ClientId) {
     let Some(client) = server.clients.get_mut(id) else { return };
     client.user = DEFAULT_USER.to_vec();
+    client.was_authenticated |= client.is_authenticated();
     client.flags = client.flags.without(ClientFlags::AUTHENTICATED).or(initial_flags(&server.acl));
     restrict(&server.acl, client);
 }

@@ -140,6 +140,8 @@ pub struct Client {
     pub prepared: Option<Prepared>,
     /// Does the client follow a replica's REDIRECT to the master (CLIENT CAPA)?
     pub capa_redirect: bool,
+    /// Was the client authenticated before a RESET?
+    pub(crate) was_authenticated: bool,
     /// Has the client ever used CLIENT TRACKING?
     pub has_tracked: bool,
     pub name: Vec<u8>,
@@ -296,6 +298,11 @@ impl Client {
     /// Has the client authenticated, or does it need no password?
     pub fn is_authenticated(&self) -> bool {
         self.flags.has(ClientFlags::AUTHENTICATED)
+    }
+
+    /// Has the client never been authenticated? Such a client gets only small buffers.
+    pub(crate) fn is_anonymous(&self) -> bool {
+        !self.is_authenticated() && !self.was_authenticated
     }
 }
 

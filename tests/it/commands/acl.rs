@@ -531,3 +531,26 @@ fn what_a_file_keeps_is_what_was() {
     assert_eq!(node.ask("ACL LOAD"), "OK");
     assert_eq!(node.ask("ACL GETUSER u"), before);
 }
+
+#[test]
+fn a_client_that_has_never_authenticated_gets_small_buffers() {
+    let mut node = TestNode::new(&[("requirepass", "secret")]);
+    assert_eq!(node.ask("AUTH secret"), "OK");
+    let mut survives = |first: &str, request: &str, count: usize| {
+        let (id, place) = node.stop_reading("b");
+        node.node.receive(place, first.as_bytes());
+        for _ in 0..count {
+            node.node.receive(place, request.repeat(1000).as_bytes());
+            node.turn();
+        }
+        node.node.server.clients.get(id).is_some()
+    };
+    for request in ["PING\r\n", "*1\r\n$4\r\nPING\r\n", "NOSUCH\r\n", "AUTH\r\n", "HELLO 9\r\n", "RESET\r\n"] {
+        assert!(survives("", request, 1), "{request}");
+        assert!(!survives("", request, 10), "{request}");
+    }
+    assert!(survives("AUTH secret\r\nRESET\r\n", "PING\r\n", 10));
+    // The pause postpones AUTH, so the input behind it accumulates.
+    assert!(survives("AUTH secret\r\nCLIENT PAUSE 100000 ALL\r\n", "PING\r\n", 200));
+    assert!(!survives("AUTH secret\r\n", "PING\r\n", 200));
+}
