@@ -193,7 +193,7 @@ fn check_each(server: &mut Server, place: u32, id: CommandId, argv: &[&[u8]]) ->
     if server.memory.delays_writers() && backpressure::delays_write(server, place, id, argv) {
         return Verdict::Postpone;
     }
-    if in_multi && !NEVER_QUEUED.contains(&info.name) {
+    if in_multi && !NEVER_QUEUED.contains(&server.commands.entry(id).full_name.as_str()) {
         return Verdict::Queue;
     }
     Verdict::Pass

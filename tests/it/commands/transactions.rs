@@ -232,3 +232,19 @@ fn exec_is_refused_if_loading_began_after_a_read_was_queued() {
     node.node.load_at_start();
     assert!(node.ask("EXEC").starts_with("(error) EXECABORT Transaction discarded because of: LOADING"));
 }
+
+#[test]
+fn subcommands_named_reset_are_queued() {
+    check(
+        "
+        > MULTI
+        OK
+        > SLOWLOG RESET
+        QUEUED
+        > LATENCY RESET
+        QUEUED
+        > EXEC
+        [OK (int) 0]
+        ",
+    );
+}
