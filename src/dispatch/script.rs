@@ -147,7 +147,7 @@ fn drive(server: &mut Server, place: u32, running: &mut Running, may_park: bool,
             Step::Call(mut call) => {
                 call_command(server, place, running, &mut call);
                 // The script's time stands still even if a command has moved the clocks.
-                turn = turn.plus_us(server.now.mono.since(running.now.mono));
+                turn = turn.plus_us(server.now.mono.since(turn.mono));
                 server.now = running.now;
                 running.engine.answer(call.exchange)
             }
@@ -332,6 +332,10 @@ fn call_command(server: &mut Server, place: u32, running: &mut Running, call: &m
     };
     server.keyspace.for_script = true;
     server.scripting.is_caller_read_only = running.is_read_only;
+    if running.is_slow && matches!(server.commands.entry(id).full_name.as_str(), "time" | "info") {
+        // As in Redis, a script that waits for the clock ends after the busy threshold. Its keys still do not expire.
+        server.catch_up_clocks();
+    }
     call::call(server, place, id, &argv, &[], Mode::Script);
     server.keyspace.for_script = false;
     server.propagation.listeners = Listeners::All;

@@ -756,6 +756,21 @@ fn a_rewrite_that_a_busy_script_holds_up_keeps_nobody_from_ending_the_server() {
 }
 
 #[test]
+fn time_advances_for_a_slow_script_but_its_keys_do_not_expire() {
+    for clock in ["table.concat(redis.call('TIME'))", "redis.call('INFO', 'server'):match('server_time_usec:%d+')"] {
+        let mut node = slow_node();
+        let script = format!(
+            "redis.call('SET', 'k', 'v', 'PX', 1) local start = {clock}
+             repeat for i = 1, 100000 do end until {clock} ~= start
+             return redis.call('PTTL', 'k')"
+        );
+        node.send("a", &request(&["EVAL", &script, "0"]));
+        (0..200).for_each(|_| node.turn());
+        run(&mut node, "< a (int) 1\n> GET k\n(nil)");
+    }
+}
+
+#[test]
 fn a_script_that_has_written_cannot_be_killed() {
     let mut node = slow_node();
     let script = "redis.call('SET','a','1') for i=1,3000000 do end redis.call('SET','b','2') return 'end'";
