@@ -40,6 +40,8 @@ pub(super) struct Link {
     /// Has a heartbeat of `node` come on it, and from which process?
     pub(super) has_answered: bool,
     pub(super) run: Option<RunId>,
+    /// Has an inbound link carried more than the one packet of a handshake?
+    is_established: bool,
     /// The beginning of a packet whose rest has not come.
     received: Vec<u8>,
     /// Bytes that were given out to be sent and have not left.
@@ -61,6 +63,7 @@ impl Link {
             unsent: 0,
             has_answered: false,
             run: None,
+            is_established: false,
         }
     }
 }
@@ -116,6 +119,7 @@ impl Cluster {
             unsent: 0,
             has_answered: false,
             run: None,
+            is_established: false,
         };
         link_id(self.links.add(link))
     }
@@ -203,6 +207,10 @@ impl Cluster {
         self.links_over_limit += u64::from(end == LinkEnd::Full);
         let Some(link) = self.forget_link(link.number) else { return };
         let Some(key) = link.node else { return };
+        if self.lasting_link_beside(&link).is_some() {
+            // The end of a handshake is no evidence that the peer has exited.
+            return self.settle();
+        }
         if let Some(node) = self.nodes.get_mut(key).filter(|_| end == LinkEnd::Eof && link.has_answered) {
             node.process.eof_at = Some(now.mono);
         }
@@ -342,6 +350,7 @@ impl Cluster {
 
     fn forget_link(&mut self, number: u64) -> Option<Link> {
         let link = self.links.by_number.remove(&number)?;
+        let lasting = self.lasting_link_beside(&link);
         if let Some(node) = link.node.and_then(|key| self.nodes.get_mut(key)) {
             if node.link == Some(number) {
                 node.link = None;
@@ -350,20 +359,37 @@ impl Cluster {
                 node.link_by_name = None;
             }
             if node.inbound == Some(number) {
-                node.inbound = None;
+                node.inbound = lasting;
             }
         }
         Some(link)
     }
 
+    /// If `closed` was an inbound link that served only for a handshake, another inbound link from the same process. A
+    /// peer opens such a second link when it is told to meet an address that turns out to be this node's.
+    fn lasting_link_beside(&self, closed: &Link) -> Option<u64> {
+        if !closed.is_inbound || closed.is_established {
+            return None;
+        }
+        let is_of_peer = |link: &Link| link.is_inbound && (link.node, link.run) == (closed.node, closed.run);
+        self.links.iter().filter(|(_, link)| is_of_peer(link)).map(|(number, _)| number).last()
+    }
+
     /// Notes whose link an accepted one is.
     pub(super) fn identify_link(&mut self, number: u64, key: NodeKey) {
         let Some(link) = self.links.by_number.get_mut(&number) else { return };
-        if !link.is_inbound || link.node == Some(key) {
+        if !link.is_inbound {
+            return;
+        }
+        link.is_established = link.node == Some(key);
+        if link.is_established {
+            if let Some(node) = self.nodes.get_mut(key) {
+                node.inbound.get_or_insert(number);
+            }
             return;
         }
         let before = link.node.replace(key);
-        if let Some(node) = before.and_then(|key| self.nodes.get_mut(key)) {
+        if let Some(node) = before.and_then(|key| self.nodes.get_mut(key)).filter(|node| node.inbound == Some(number)) {
             node.inbound = None;
         }
         if let Some(node) = self.nodes.get_mut(key) {
