@@ -84,6 +84,8 @@ struct Record {
 struct Lease {
     serial: NonZeroU64,
     until: MonoTime,
+    /// The id of the client that got the token; 0 for none.
+    holder: u64,
 }
 
 enum State {
@@ -413,6 +415,11 @@ impl Db<'_> {
         self.lease(key, now).is_some()
     }
 
+    /// The id of the client that got the key's valid lease.
+    pub(crate) fn lease_holder(&self, key: &[u8], now: MonoTime) -> Option<u64> {
+        self.lease(key, now).map(|lease| lease.holder)
+    }
+
     /// Is this the token of the key's valid lease?
     pub fn is_valid_token(&self, key: &[u8], token: &[u8], now: MonoTime) -> bool {
         self.lease(key, now).is_some_and(|lease| self.keyspace.leases.token(lease).as_bytes() == token)
@@ -420,7 +427,12 @@ impl Db<'_> {
 
     /// Grants a lease on a key that has no valid one. Returns the token.
     pub fn grant_lease(&mut self, key: &[u8], until: MonoTime) -> String {
-        let lease = Lease { serial: self.keyspace.leases.next_serial(), until };
+        self.grant_lease_to(0, key, until)
+    }
+
+    /// As `grant_lease`, and records the id of the client that gets the token.
+    pub(crate) fn grant_lease_to(&mut self, holder: u64, key: &[u8], until: MonoTime) -> String {
+        let lease = Lease { serial: self.keyspace.leases.next_serial(), until, holder };
         let mut replaced = None;
         self.upsert(key, |record| replaced = record.lease.replace(lease));
         let leases = &mut self.keyspace.leases;

@@ -91,3 +91,29 @@ fn the_token_skips_waiters_that_have_disconnected_or_may_not_write() {
     let replies = replies(&mut node, &names);
     assert_eq!(replies.iter().map(|reply| token_of(reply).is_some()).collect::<Vec<_>>(), [false, true]);
 }
+
+#[test]
+fn a_connection_does_not_wait_for_its_own_lease() {
+    let mut node = TestNode::new(&[]);
+    let token = lease(&mut node, "k");
+    expect(&mut node, &[("CACHE.GET k WAIT 5000", MISS), (&format!("CACHE.RELEASE k {token}"), "(int) 1")]);
+    // The same holds for a lease that the connection has waited for.
+    let token = lease(&mut node, "k");
+    node.send("b", b"CACHE.GET k WAIT 5000\r\nCACHE.GET k WAIT 5000\r\n");
+    node.ask(&format!("CACHE.RELEASE k {token}"));
+    assert!(token_of(&node.read("b").expect("a reply")).is_some());
+    assert_eq!(node.read("b").as_deref(), Some(MISS));
+}
+
+#[test]
+fn the_wait_that_would_close_a_cycle_is_a_miss() {
+    let mut node = TestNode::new(&[]);
+    for (client, request) in [("a", "ka"), ("b", "kb"), ("c", "kc"), ("b", "kc WAIT 5000"), ("c", "ka WAIT 5000")] {
+        node.send(client, format!("CACHE.GET {request}\r\n").as_bytes());
+        assert_eq!(node.read(client).is_none(), request.contains("WAIT"));
+    }
+    expect(&mut node, &[("CACHE.GET kb WAIT 5000", MISS), ("SET ka v", "OK")]);
+    assert_eq!(node.read("c").as_deref(), Some("[hit v (nil)]"));
+    // The holder of kc no longer waits.
+    expect(&mut node, &[("CACHE.GET kb WAIT 5000", "(none)")]);
+}
