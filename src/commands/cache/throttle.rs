@@ -67,7 +67,12 @@ impl Quota {
     }
 
     /// `used_ns` is the time until the limiter is at full capacity. It exceeds `capacity_ns` after a limit was lowered.
-    fn decide(&self, used_ns: u64, quantity: u64) -> Decision {
+    /// A negative quantity returns tokens.
+    fn decide(&self, used_ns: u64, quantity: i64) -> Decision {
+        let Ok(quantity) = u64::try_from(quantity) else {
+            let reset_after_ns = used_ns.saturating_sub(quantity.unsigned_abs().saturating_mul(self.interval_ns));
+            return Decision { is_limited: false, retry_after_ns: None, reset_after_ns };
+        };
         if quantity > self.limit {
             return Decision { is_limited: true, retry_after_ns: None, reset_after_ns: used_ns };
         }
@@ -87,7 +92,7 @@ fn throttle(cx: &mut ServerContext<'_>) -> CommandResult {
     }
     let number = |arg: &[u8]| u64::try_from(context::integer(arg)?).map_err(|_| CommandError::NotPositive);
     let (max_burst, count, period_seconds) = (number(cx.argv[2])?, number(cx.argv[3])?, number(cx.argv[4])?);
-    let quantity = cx.argv.get(5).map_or(Ok(1), |arg| number(arg))?;
+    let quantity = cx.argv.get(5).map_or(Ok(1), |arg| context::integer(arg))?;
     if count == 0 || period_seconds == 0 {
         return Err(CommandError::err("count and period must be greater than zero"));
     }
@@ -99,10 +104,11 @@ fn throttle(cx: &mut ServerContext<'_>) -> CommandResult {
     };
     let (key, index) = (cx.argv[1], cx.db_index());
     let arrival_ns = cx.server.keyspace.db(index).lookup_before_write(key).map_or(Ok(0), arrival_time_ns)?;
-    let decision = quota.decide(arrival_ns.saturating_sub(now_ns), quantity);
+    let used_ns = arrival_ns.saturating_sub(now_ns);
+    let decision = quota.decide(used_ns, quantity);
     if decision.is_limited {
         cx.server.stats.throttled_requests += 1;
-    } else if quantity > 0 {
+    } else if decision.reset_after_ns != used_ns {
         let arrival_ns = now_ns + decision.reset_after_ns;
         let (value, expire_at) = (arrival_ns as i64, arrival_ns.div_ceil(MILLISECOND_NS) as i64);
         let mut digits = itoa::Buffer::new();

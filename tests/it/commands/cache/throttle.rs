@@ -22,7 +22,7 @@ fn replies_and_errors() {
 (error) ERR wrong number of arguments for 'cl.throttle' command
 > CL.THROTTLE k 1 0 1
 (error) ERR count and period must be greater than zero
-> CL.THROTTLE k 1 1 1 -1
+> CL.THROTTLE k -1 1 1
 (error) ERR value is out of range, must be positive
 > CL.THROTTLE k 1 1 0.5
 (error) ERR value is not an integer or out of range
@@ -103,4 +103,21 @@ fn no_argument_or_stored_time_overflows() {
             assert!(reply.starts_with("(error) ERR ") || !reply.contains('-'), "{request}: {reply}");
         }
     }
+}
+
+#[test]
+fn a_negative_quantity_returns_tokens_up_to_the_limit() {
+    const FULL: &str = "[(int) 0 (int) 5 (int) 5 (int) -1 (int) 0]";
+    expect(
+        &mut TestNode::new(&[]),
+        &[
+            ("CL.THROTTLE k 4 1 10 -1", FULL),
+            ("EXISTS k", "(int) 0"),
+            ("CL.THROTTLE k 4 1 10 5", "[(int) 0 (int) 5 (int) 0 (int) -1 (int) 50]"),
+            ("CL.THROTTLE k 4 1 10 -2", "[(int) 0 (int) 5 (int) 2 (int) -1 (int) 30]"),
+            ("PTTL k", "(int) 30000"),
+            ("CL.THROTTLE k 4 1 10 -9223372036854775808", FULL),
+            ("CL.THROTTLE k 4 1 10 0", FULL),
+        ],
+    );
 }
