@@ -465,9 +465,8 @@ fn run_steps(cx: &mut DataContext<'_>, steps: &[FieldStep]) -> CommandResult {
     };
     let (len_before, exists) = prepare(cx, key)?;
     let len = last.div_ceil(8) as usize;
-    let mut changes = 0;
+    let mut has_changed = len > len_before;
     let mut results = Vec::with_capacity(steps.len());
-    let before = if exists { string_of(cx.db.peek(key))?.into_owned() } else { Vec::new() };
     change(cx, key, exists, len, |bytes| {
         for step in steps {
             let old = step.field.read(bytes, step.offset);
@@ -484,10 +483,10 @@ fn run_steps(cx: &mut DataContext<'_>, steps: &[FieldStep]) -> CommandResult {
             };
             if let Some(new) = new {
                 step.field.write(bytes, step.offset, new);
+                has_changed |= new != old;
             }
             results.push(result);
         }
-        changes = u64::from(bytes != before.as_slice());
     });
     cx.reply.array(results.len());
     for result in results {
@@ -496,7 +495,7 @@ fn run_steps(cx: &mut DataContext<'_>, steps: &[FieldStep]) -> CommandResult {
             None => cx.reply.null(),
         }
     }
-    if changes > 0 || len > len_before {
+    if has_changed {
         cx.db.modified(key);
         cx.db.notify(Notify::STRING, "setbit", key);
     }

@@ -163,3 +163,29 @@ fn a_field_must_begin_within_proto_max_bulk_len() {
         ",
     );
 }
+
+#[test]
+fn bitfield_modifies_the_key_only_if_a_step_changes_a_field() {
+    check(
+        "
+        > BITFIELD k SET u8 0 1
+        [(int) 0]
+        > WATCH k
+        OK
+        > BITFIELD k SET u8 0 257 INCRBY i8 0 256
+        [(int) 1 (int) 1]
+        > MULTI
+        OK
+        > EXEC
+        []
+        > WATCH k
+        OK
+        > BITFIELD k SET u8 0 2 SET u8 0 1
+        [(int) 1 (int) 2]
+        > MULTI
+        OK
+        > EXEC
+        (nil)
+        ",
+    );
+}
