@@ -318,6 +318,9 @@ pub(crate) fn write(server: &mut Server, out: &mut String) {
     let seconds = if all.keys.is_empty() { 0 } else { now.since(hotkeys.shown_since).div_ceil(1_000_000) };
     // Writing to a string cannot fail.
     let _ = write!(out, "hotkeys_tracking:{}\r\nhotkeys_seconds:{seconds}\r\n", u8::from(is_tracking));
+    if let Some(session) = &hotkeys.session {
+        let _ = write!(out, "hotkeys-tracking-active:{}\r\n", u8::from(session.end(now).is_none()));
+    }
     for (name, measure) in [("requests", 0), ("bytes", 1)] {
         for (index, key) in all.top(measure, SHOWN).into_iter().enumerate() {
             let [requests, bytes] = key.weights;

@@ -28,6 +28,8 @@ type Section = (&'static str, &'static str, Shown, fn(&mut Server, &mut String))
 enum Shown {
     /// Requests without arguments, and those for `default`, `all` or `everything`.
     Default,
+    /// As `Default` while a HOTKEYS session exists, otherwise as `All`.
+    WithSession,
     /// Requests for `all` or `everything`.
     All,
     /// No others.
@@ -43,7 +45,7 @@ const SECTIONS: &[Section] = &[
     ("threads", "Threads", Shown::All, write_threads),
     ("stats", "Stats", Shown::Default, write_stats),
     ("stalls", "Stalls", Shown::All, write_stalls),
-    ("hotkeys", "Hotkeys", Shown::All, hotkeys::write),
+    ("hotkeys", "Hotkeys", Shown::WithSession, hotkeys::write),
     ("replication", "Replication", Shown::Default, replication_info::write),
     ("cpu", "CPU", Shown::Default, write_cpu),
     ("modules", "Modules", Shown::Default, write_modules),
@@ -72,6 +74,7 @@ pub fn text(server: &mut Server, wanted: &[&[u8]]) -> String {
     for (name, heading, shown, write) in SECTIONS.iter().filter(|(name, ..)| is_there(name)) {
         let is_shown = match shown {
             Shown::Default => default || all,
+            Shown::WithSession => default && server.metrics.hotkeys.session.is_some() || all,
             Shown::All => all,
             Shown::Named => false,
         };

@@ -567,3 +567,14 @@ fn info_names_the_keys_in_most_use() {
     (0..1000).for_each(|_| drop(node.ask("GET first")));
     assert!(!node.ask("INFO hotkeys").contains("hotkey_by"));
 }
+
+#[test]
+fn info_reports_whether_a_hotkeys_session_is_active() {
+    let mut node = TestNode::new(&[]);
+    for (request, expected) in [("START METRICS 1 CPU", Some("1")), ("STOP", Some("0")), ("RESET", None)] {
+        assert_eq!(node.ask(&format!("HOTKEYS {request}")), "OK");
+        for info in [node.ask("INFO"), node.ask("INFO hotkeys")] {
+            assert_eq!(info.split_once("hotkeys-tracking-active:").map(|(_, rest)| &rest[..1]), expected);
+        }
+    }
+}
