@@ -1,7 +1,7 @@
 //! Connections between servers: the owner of the sockets says what happens to them, and the part of the server that a link
 //! belongs to hears of it. Links are asked for, used and closed by `Action`s.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use crate::base::link::{LinkEnd, LinkId, LinkOwner};
 use crate::base::time::Now;
@@ -34,6 +34,13 @@ impl Node {
             LinkOwner::Migration => migrate::link_opened(&mut self.server, link.number),
             LinkOwner::Slots => export::link_opened(&mut self.server, link.number),
             LinkOwner::Search => search::links::opened(&mut self.server, link.number),
+        }
+    }
+
+    /// Records the socket of an open link, if CLIENT LIST shows the link as a client.
+    pub(crate) fn note_link_socket(&mut self, link: LinkId, laddr: SocketAddr, fd: i64) {
+        if let Some(master) = self.server.replication.master.as_mut().filter(|master| master.link == Some(link)) {
+            master.socket = (laddr.to_string(), fd);
         }
     }
 

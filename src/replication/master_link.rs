@@ -156,6 +156,8 @@ pub struct Master {
     pub phase: Phase,
     /// The link, while there is one.
     pub link: Option<LinkId>,
+    /// The local address and the descriptor of that link's socket, for CLIENT LIST.
+    pub(crate) socket: (String, i64),
     /// Not before this time is another connection made.
     pub retry_at: MonoTime,
     /// When the latest connection attempt began.
@@ -238,6 +240,7 @@ impl Master {
             port,
             phase: Phase::Connect,
             link: None,
+            socket: (String::new(), -1),
             retry_at: now,
             attempt_at: now,
             brief_links: 0,

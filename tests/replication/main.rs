@@ -62,6 +62,24 @@ fn is_in_step(master: &mut Connection, replica: &mut Connection) -> bool {
         && text(master, &["DEBUG", "DIGEST"]) == text(replica, &["DEBUG", "DIGEST"])
 }
 
+#[test]
+fn client_list_of_a_replica_describes_the_link_to_its_master() {
+    let (first, second) = (ours(&[]), ours(&[]));
+    let (mut master, mut replica) = (client(&first), client(&second));
+    text(&mut replica, &["REPLICAOF", "127.0.0.1", &first.port().to_string()]);
+    await_that("the replica is in sync", || is_in_step(&mut master, &mut replica));
+    text(&mut master, &["SET", "key", "1"]);
+    assert_eq!(text(&mut master, &["WAIT", "1", "60000"]), "1");
+    let line = text(&mut replica, &["CLIENT", "LIST", "TYPE", "master"]);
+    let field = |name: &str| line.split_whitespace().find_map(|field| field.strip_prefix(name)).expect(name);
+    let replicas = text(&mut master, &["CLIENT", "LIST", "TYPE", "replica"]);
+    assert!(replicas.contains(&format!(" addr={} ", field("laddr="))), "{line}{replicas}");
+    assert_eq!((field("cmd="), field("user=")), ("set", "(superuser)"));
+    for name in ["fd=", "tot-net-in=", "tot-net-out=", "tot-cmds="] {
+        assert_ne!(field(name), "0", "{line}");
+    }
+}
+
 /// A way to a server that can be cut.
 #[derive(Clone)]
 struct Wire {

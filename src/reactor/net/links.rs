@@ -254,7 +254,8 @@ impl MainLoop {
                 return self.end_link(place, end_of(&error));
             }
         };
-        let local = stream.local_addr().map_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED), |addr| addr.ip().to_canonical());
+        let laddr = stream.local_addr().unwrap_or((Ipv4Addr::UNSPECIFIED, 0).into());
+        let fd = i64::from(std::os::fd::AsRawFd::as_raw_fd(stream));
         let shaken = if let Socket::Tls(stream) = &mut line.socket { stream.handshake() } else { Ok(()) };
         drop(line);
         match shaken {
@@ -268,7 +269,8 @@ impl MainLoop {
         link.deadline = None;
         link.may_hold_more = true;
         self.links.connecting -= 1;
-        self.node.link_opened(id, LinkAddresses { peer: peer.ip().to_canonical(), local });
+        self.node.note_link_socket(id, laddr, fd);
+        self.node.link_opened(id, LinkAddresses { peer: peer.ip().to_canonical(), local: laddr.ip().to_canonical() });
         self.write_link(place);
     }
 

@@ -63,7 +63,7 @@ pub fn describe(server: &Server, client: &Client) -> String {
         client.buf_peak.min(BUFFER_MAX),
         client.memory_bytes(),
         if client.pending_write { "rw" } else { "r" },
-        text(&client.user),
+        text(if client.user.is_empty() { b"(superuser)" } else { &client.user }),
         client.tracking.as_ref().map_or(-1, |options| options.redirect.map_or(0, |target| target.0 as i64)),
         if client.proto == Proto::Resp3 { 3 } else { 2 },
         text(&client.lib_name),

@@ -509,6 +509,9 @@ fn be_connected(server: &mut Server) {
         let client = Client { flags, addr, db, created: now, last_interaction: now, ..Client::default() };
         master.client = Some(server.clients.add(client).0.0);
     }
+    if let Some(client) = master.client.and_then(|id| server.clients.get_mut(ClientId(id))) {
+        (client.laddr, client.fd) = master.socket.clone();
+    }
     let is_member = quorum::is_member(server);
     server.cluster.iter_mut().for_each(|cluster| cluster.note_master_link_up(is_member));
     server.replication.note_applied(server.propagation.offset());
@@ -559,12 +562,16 @@ fn acknowledge_at(server: &mut Server, offset: u64, sync: Option<Ack>) {
     let Some(master) = server.replication.master.as_mut().filter(|master| master.is_up()) else { return };
     let Some(link) = master.ack_link.route(server.now.mono, master.link) else { return };
     master.acked_offset = offset;
+    let client = master.client.and_then(|id| server.clients.get_mut(ClientId(id)));
     let aof = &server.persistence.aof;
     let fsynced = (aof.state == AofState::On).then(|| server.replication.fsynced_offset(aof.synced_offset).to_string());
     let fields = [("ACK", Some(offset.to_string())), ("FACK", fsynced), ("SYNC", sync.map(|ack| ack.emit()))];
     let pairs = fields.iter().filter_map(|(name, value)| Some([name.as_bytes(), value.as_ref()?.as_bytes()]));
     let mut bytes = Vec::with_capacity(256);
     write_request(&mut bytes, &[b"REPLCONF".as_slice()].into_iter().chain(pairs.flatten()).collect::<Vec<_>>());
+    if let Some(client) = client {
+        client.net_output_bytes += bytes.len() as u64;
+    }
     server.actions.push(Action::Send { link, bytes });
 }
 
@@ -666,6 +673,8 @@ fn apply_stream(server: &mut Server) {
     }
     let db = server.clients.at(place).map_or(0, |client| {
         client.last_interaction = now;
+        client.net_input_bytes += (done - first) as u64;
+        client.commands_processed += count as u64;
         client.db.0
     });
     // Replicas of this server get the bytes as they came.
@@ -752,7 +761,9 @@ fn can_go_on(master: &Master) -> bool {
 /// Executes one command of the master.
 fn execute(server: &mut Server, place: u32, argv: &[&[u8]]) -> Result<(), CommandError> {
     let id = crate::dispatch::find_command(server, argv)?;
-    let (db, dirty) = (server.clients.at(place).map_or(DbIndex(0), |client| client.db), server.keyspace.dirty);
+    let Some(client) = server.clients.at(place) else { return Ok(()) };
+    client.last_command = Some(id);
+    let (db, dirty) = (client.db, server.keyspace.dirty);
     let begun_us = slot_stats::is_on(server).then(|| server.host.mono_us());
     // It says itself what became of a key that is due.
     server.keyspace.policy.on_due = OnDue::Ignore;
