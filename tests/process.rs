@@ -926,3 +926,37 @@ fn the_buffers_of_a_stalled_replica_cause_no_eviction() {
     wait_for("the buffers are released", || told(&ask(&mut conn, "INFO memory"), "mem_clients_slaves") == 0);
     assert_eq!(told(&ask(&mut conn, "INFO stats"), "evicted_keys"), 0);
 }
+
+/// Makes the kernel kill the process for any of these system calls, in this thread and in the programs that it starts.
+#[cfg(target_os = "linux")]
+fn forbid_system_calls(calls: &[libc::c_long]) {
+    let step = |code: u32, jf, k| libc::sock_filter { code: code as u16, jt: 0, jf, k };
+    let mut steps = vec![step(libc::BPF_LD | libc::BPF_W | libc::BPF_ABS, 0, 0)];
+    for &call in calls {
+        steps.push(step(libc::BPF_JMP | libc::BPF_JEQ, 1, call as u32));
+        steps.push(step(libc::BPF_RET, 0, libc::SECCOMP_RET_KILL_PROCESS));
+    }
+    steps.push(step(libc::BPF_RET, 0, libc::SECCOMP_RET_ALLOW));
+    let program = libc::sock_fprog { len: steps.len() as u16, filter: steps.as_mut_ptr() };
+    // SAFETY: the first call takes plain integers, and the second a pointer to a live program.
+    unsafe {
+        assert_eq!(libc::prctl(libc::PR_SET_NO_NEW_PRIVS, 1usize, 0usize, 0usize, 0usize), 0);
+        assert_eq!(libc::prctl(libc::PR_SET_SECCOMP, libc::SECCOMP_MODE_FILTER as usize, &program), 0);
+    }
+}
+
+#[cfg(target_os = "linux")]
+#[test]
+fn saves_succeed_under_a_filter_that_forbids_scheduling_calls() {
+    for call in [libc::SYS_setpriority, libc::SYS_sched_setscheduler, libc::SYS_sched_setattr] {
+        let start = std::thread::spawn(move || {
+            forbid_system_calls(&[call, libc::SYS_sched_setaffinity]);
+            Server::start(env!("CARGO_BIN_EXE_russet"), &["--appendonly", "yes", "--appendfsync", "always"])
+        });
+        let server = start.join().expect("the server starts");
+        let mut conn = BufReader::new(server.connect());
+        wait_for("a write is synced", || ask(&mut conn, "SET k v") == "+OK");
+        assert_eq!(ask(&mut conn, "BGSAVE"), "+Background saving started");
+        wait_for("the save ends", || told(&ask(&mut conn, "INFO persistence"), "rdb_changes_since_last_save") == 0);
+    }
+}

@@ -26,6 +26,7 @@ pub(super) struct Jobs {
     waker: Arc<mio::Waker>,
     woken: Arc<(Mutex<Woken>, Condvar)>,
     places: Arc<Places>,
+    allows_scheduling_hints: bool,
 }
 
 /// Whether the loop's thread was woken.
@@ -55,7 +56,8 @@ fn meet(own: &AtomicUsize, other: &AtomicUsize) -> bool {
 impl Jobs {
     /// Jobs that wake the poll with this waker.
     pub(super) fn new(waker: mio::Waker) -> Jobs {
-        Jobs { waker: Arc::new(waker), woken: Arc::default(), places: Arc::default() }
+        let allows_scheduling_hints = sys::allows_scheduling_hints();
+        Jobs { waker: Arc::new(waker), woken: Arc::default(), places: Arc::default(), allows_scheduling_hints }
     }
 
     /// The waker of the main poll.
@@ -98,8 +100,9 @@ impl Jobs {
     /// Runs a job on a thread of its own.
     pub(super) fn spawn(&self, name: &'static str, mut job: Box<dyn Job>) -> io::Result<()> {
         let (wake, places) = (self.wake(), self.places.clone());
+        let urgency = if self.allows_scheduling_hints { job.urgency() } else { Urgency::Usual };
         super::threads::spawn(name, move || {
-            match job.urgency() {
+            match urgency {
                 Urgency::Prompt => sys::shorten_slice(SLICE_US),
                 Urgency::Usual => {}
                 Urgency::Low => sys::lower_priority(NICENESS),

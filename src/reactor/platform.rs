@@ -27,14 +27,38 @@ mod linux {
     pub(crate) const SEND_MORE: i32 = libc::MSG_MORE;
     const OOM_SCORE_PATH: &str = "/proc/self/oom_score_adj";
 
+    /// Can `lower_priority` and `shorten_slice` be called? A seccomp filter, such as systemd's
+    /// `SystemCallFilter=~@resources`, may kill the process for their system calls. A filter cannot be inspected, so
+    /// under one a child process tries the calls. Call this at start-up, while a fork is cheap.
+    pub(crate) fn allows_scheduling_hints() -> bool {
+        // SAFETY: prctl with this constant takes plain integers.
+        if unsafe { libc::prctl(libc::PR_GET_SECCOMP, 0, 0, 0, 0) } <= 0 {
+            return true;
+        }
+        // SAFETY: the child makes only system calls, which take no lock of another thread, and then exits.
+        let child = unsafe { libc::fork() };
+        if child == 0 {
+            // SAFETY: plain integers. A child that is killed leaves no core dump.
+            unsafe { libc::prctl(libc::PR_SET_DUMPABLE, 0, 0, 0, 0) };
+            shorten_slice(1000);
+            lower_priority(0);
+            // SAFETY: no arguments but the status; no destructor runs.
+            unsafe { libc::_exit(0) };
+        }
+        let mut status = -1;
+        // SAFETY: the pointer is to a live integer.
+        child > 0 && unsafe { libc::waitpid(child, &mut status, 0) } == child && status == 0
+    }
+
     /// Lowers this thread's share of a processor that other threads want too. When the thread becomes ready, it does not
     /// interrupt the thread that is running.
     pub(crate) fn lower_priority(niceness: i32) {
         // SAFETY: a plain call; zero names the calling thread. To ask for less is always allowed; without it, no harm is done.
         unsafe { libc::setpriority(libc::PRIO_PROCESS, 0, libc::getpriority(libc::PRIO_PROCESS, 0) + niceness) };
-        let parameters = libc::sched_param { sched_priority: 0 };
+        // musl's `sched_setscheduler` always fails, and its `sched_param` has more fields than the kernel's one integer.
+        let priority: libc::c_int = 0;
         // SAFETY: the pointer is to live parameters; zero names the calling thread. As above.
-        unsafe { libc::sched_setscheduler(0, libc::SCHED_BATCH, &parameters) };
+        unsafe { libc::syscall(libc::SYS_sched_setscheduler, 0, libc::SCHED_BATCH, &priority) };
     }
 
     /// Asks for short time slices of `us` microseconds. In return the thread gets a processor sooner when threads with
@@ -261,6 +285,10 @@ mod portable {
     pub(crate) const SEND_MORE: i32 = 0;
 
     /// POSIX's `setpriority` would apply to the whole process.
+    pub(crate) fn allows_scheduling_hints() -> bool {
+        false
+    }
+
     pub(crate) fn lower_priority(_niceness: i32) {}
 
     pub(crate) fn shorten_slice(_us: u64) {}
@@ -383,7 +411,7 @@ mod tests {
         MPTCP lower_priority shorten_slice current_cpu bind_thread_to start_sync disable_thp has_steady_cycles
         thread_id executable_start is_main_thread is_sent_by_process thread_cpu_seconds resident_bytes anonymous_bytes
         physical_bytes oom_score set_oom_score argument_bounds mark_socket abstract_address
-        CAN_SPLICE SEND_MORE resize_pipe lend_pages splice replace_pages set_low_watermark
+        allows_scheduling_hints CAN_SPLICE SEND_MORE resize_pipe lend_pages splice replace_pages set_low_watermark
     }
 
     #[test]
