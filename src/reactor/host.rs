@@ -51,6 +51,8 @@ struct ClockState {
 
 /// After this many microseconds without a reading, the system's clock is read again.
 const COUNTED_US_MAX: u64 = 100_000;
+/// A value of `ClockState::cycles` that the counter never reaches, so that `mono_us` reads the system's clock each time.
+const NOT_COUNTING: u64 = 1 << 63;
 
 impl Clock {
     pub(crate) fn new() -> Clock {
@@ -82,21 +84,22 @@ impl Clock {
         let state = &*self.state;
         let cycles = sys::cycles();
         // The latest time that `mono_us` can have returned since the last reading.
-        let counted_us = state.us.get() + if cycles >= state.cycles.get() { COUNTED_US_MAX } else { 0 };
-        state.us.set((state.start.elapsed().as_micros() as u64 + 1).max(counted_us));
-        state.cycles.set(sys::cycles());
+        self.synchronize(state.us.get() + if cycles >= state.cycles.get() { COUNTED_US_MAX } else { 0 })
+    }
+
+    /// Restarts the counting from the system's clock. If `counted_us` is ahead of that clock, time pauses until the
+    /// clock has caught up: it must not go back, and a lead that accumulated would shorten every timeout and lease.
+    fn synchronize(&self, counted_us: u64) -> u64 {
+        let state = &*self.state;
+        let system_us = state.start.elapsed().as_micros() as u64 + 1;
+        state.us.set(system_us.max(counted_us));
+        state.cycles.set(if counted_us > system_us { NOT_COUNTING } else { sys::cycles() });
         state.us.get()
     }
 
     pub(crate) fn now(&self) -> Now {
         let unix = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        let state = &*self.state;
-        // The system's clock may lag behind the counted time a little. The later of the two counts, so that time never
-        // goes back.
-        let us = (state.start.elapsed().as_micros() as u64 + 1).max(self.mono_us());
-        state.us.set(us);
-        state.cycles.set(sys::cycles());
-        Now { mono: MonoTime(us), unix_us: unix.as_micros() as i64 }
+        Now { mono: MonoTime(self.synchronize(self.mono_us())), unix_us: unix.as_micros() as i64 }
     }
 
     /// The name of the clock for the log and INFO.
@@ -452,6 +455,19 @@ mod tests {
         while previous < 2 * COUNTED_US_MAX {
             let now = clock.mono_us();
             assert!(now >= previous, "{now} after {previous}");
+            previous = now;
+        }
+    }
+
+    #[test]
+    fn the_lead_of_a_counter_that_runs_fast_does_not_accumulate() {
+        let (start, cycles) = (Instant::now(), Cell::new(sys::cycles()));
+        let clock = Clock { state: Rc::new(ClockState { start, cycles_per_us: 100, us: Cell::new(1), cycles }) };
+        let mut previous = 0;
+        while previous < 2 * COUNTED_US_MAX {
+            let now = clock.now().mono.0;
+            let system = start.elapsed().as_micros() as u64 + 1;
+            assert!((previous..=system + COUNTED_US_MAX).contains(&now), "{now} after {previous}, at {system}");
             previous = now;
         }
     }
