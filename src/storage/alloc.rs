@@ -71,8 +71,14 @@ pub struct Jemalloc;
 const PLAIN_ALIGN_MAX: usize = 8;
 /// Size classes that are multiples of this are aligned to it. Lua asks for it, and explicit alignments take twice the time.
 const ROUNDED_ALIGN: usize = 16;
+/// The page size for which jemalloc configures itself. On aarch64 Linux it is the largest that a kernel may use.
+const PAGE_BYTES: usize = match (cfg!(target_arch = "aarch64"), cfg!(target_vendor = "apple")) {
+    (true, true) => 16 * 1024,
+    (true, false) if cfg!(target_os = "linux") => 64 * 1024,
+    _ => 4 * 1024,
+};
 /// Above this size, allocations take whole pages.
-const PAGED_FROM: usize = 32 * 1024;
+const PAGED_FROM: usize = 8 * PAGE_BYTES;
 
 /// The size to ask jemalloc for, and the flag for the alignment if it needs one.
 #[inline]
@@ -137,7 +143,7 @@ pub(crate) fn last_failure_bytes() -> Option<usize> {
 }
 
 /// The usable size of an allocation of `size` bytes: the next size class (8 bytes apart up to 64, then four classes
-/// per doubling, from 32 KiB on whole pages). Asking for exactly this many bytes wastes none.
+/// per doubling, whole pages above eight pages). Asking for exactly this many bytes wastes none.
 #[inline]
 pub const fn good_size(size: usize) -> usize {
     if size <= 8 {
@@ -147,7 +153,7 @@ pub const fn good_size(size: usize) -> usize {
         return (size + 7) & !7;
     }
     if size > PAGED_FROM {
-        return (size + 4095) & !4095;
+        return (size + (PAGE_BYTES - 1)) & !(PAGE_BYTES - 1);
     }
     let step = 1usize << ((size - 1).ilog2() - 2);
     (size + step - 1) & !(step - 1)
