@@ -38,3 +38,21 @@ pub enum LinkEnd {
     /// Anything else: no answer in time, an unknown name, a reset.
     Lost,
 }
+
+/// Has `accept` failed because of one pending connection, which is now gone? Then the next one can be accepted at once.
+/// Other failures, such as a lack of descriptors, would repeat.
+pub(crate) fn concerns_one_connection(error: &std::io::Error) -> bool {
+    use std::io::ErrorKind::*;
+    matches!(error.kind(), ConnectionAborted | ConnectionReset | HostUnreachable | NetworkDown | NetworkUnreachable)
+        || matches!(error.raw_os_error(), Some(libc::EPROTO | libc::EHOSTDOWN))
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn accepting_pauses_only_for_errors_that_would_repeat() {
+        let continues = |code| super::concerns_one_connection(&std::io::Error::from_raw_os_error(code));
+        assert_eq!([libc::ECONNABORTED, libc::EPROTO, libc::ENETUNREACH].map(continues), [true; 3]);
+        assert_eq!([libc::EMFILE, libc::ENFILE, libc::ENOMEM, libc::EPERM].map(continues), [false; 4]);
+    }
+}

@@ -22,6 +22,7 @@ use super::access::Caller;
 use super::throttle::network_of;
 use super::{Shared, lock, routes};
 use crate::admin::connection::Stream;
+use crate::base::link::concerns_one_connection;
 use crate::base::log;
 
 pub(super) const CONNECTIONS_MAX: usize = 128;
@@ -97,6 +98,7 @@ pub(super) async fn accept_forever(shared: Arc<Shared>) {
                 // An aborted task releases its descriptor only when it runs.
                 tokio::task::yield_now().await;
             }
+            Err(error) if concerns_one_connection(&error) => {}
             Err(error) => {
                 log::verbose(&format!("Accepting an HTTP connection: {error}"));
                 sleep(ACCEPT_RETRY).await;

@@ -9,6 +9,7 @@ use super::MainLoop;
 use super::connection::{Connection, Peer, Socket, is_loopback};
 use super::listener::{Kind, Stream};
 use crate::base::disk::reason;
+use crate::base::link::concerns_one_connection;
 use crate::base::log;
 use crate::node::NewConnection;
 use crate::reactor::tls::stream::TlsStream;
@@ -40,6 +41,7 @@ impl MainLoop {
                     }
                     Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
                     Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                    Err(error) if concerns_one_connection(&error) => *left -= 1,
                     Err(error) => {
                         if !had_failed {
                             log::warning(&format!("Accepting client connection: {}", reason(&error)));
