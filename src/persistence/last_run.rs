@@ -71,7 +71,7 @@ impl RunFiles {
         }
     }
 
-    /// Replaces the record. If that fails it is removed, since it would describe earlier files.
+    /// Replaces the record atomically. If that fails it is removed, since it would describe earlier files.
     pub(crate) fn write(&self, disk: &dyn Disk, state: RunState, replid: &str) {
         let state = match state {
             RunState::Running => "running",
@@ -79,14 +79,16 @@ impl RunFiles {
             RunState::Stopped => "stopped",
         };
         let text = format!("{state} {} {} {replid}\n", self.fingerprint(disk), self.incremental_bytes(disk));
+        let temp = self.record.with_added_extension("tmp");
         let write = || -> io::Result<()> {
-            let file = disk.create(&self.record)?;
+            let file = disk.create(&temp)?;
             append_all(&*file, text.as_bytes())?;
             file.sync()?;
+            disk.rename(&temp, &self.record)?;
             disk.sync_dir(parent(&self.record))
         };
         if write().is_err() {
-            let _ = disk.remove(&self.record);
+            let _ = (disk.remove(&self.record), disk.remove(&temp));
         }
     }
 
@@ -110,6 +112,20 @@ pub(crate) fn fingerprint(disk: &dyn Disk, path: &Path) -> Option<String> {
 mod tests {
     use super::*;
     use crate::base::disk::MemoryDisk;
+
+    #[test]
+    fn a_crash_while_the_record_is_replaced_is_recognized() {
+        let disk = MemoryDisk::default();
+        let files = RunFiles { record: "record".into(), snapshot: "base".into(), incremental: Vec::new() };
+        files.write(&disk, RunState::Running, "old");
+        disk.record();
+        files.write(&disk, RunState::Running, "new");
+        let states = disk.take_records();
+        assert!(states.len() > 1);
+        for state in states {
+            assert!(matches!(files.read(&state), LastRun::Crashed { .. }));
+        }
+    }
 
     #[test]
     fn a_crash_a_shutdown_and_replaced_files_are_distinguished() {
