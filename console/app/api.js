@@ -19,7 +19,7 @@ export async function request(route, body) {
   const token = sessionStorage.getItem("token");
   const response = await fetch(`api/${path}`, {
     method,
-    headers: { "content-type": "application/json", ...(token && { authorization: `Bearer ${token}` }) },
+    headers: { "content-type": "application/json", ...(token && { "x-russet-token": token }) },
     body: body && JSON.stringify(body),
     signal: AbortSignal.timeout(route === "GET state" ? TIMEOUT_MS / 5 : TIMEOUT_MS),
   }).catch(() => {

@@ -100,6 +100,39 @@ test("a node that is not ready reports the cause", async () => {
   await expect((await startNode({ dir, "key-load-delay": 1000 })).fetch("/readyz"), 503, /loading/);
 });
 
+test("the probes answer OPTIONS, and no other path does", async () => {
+  const node = await startNode({ "cluster-enabled": "yes", "cluster-port": await freePort() });
+  await expect(node.fetch("/healthz", { method: "OPTIONS" }), 200);
+  await expect(node.fetch("/readyz", { method: "OPTIONS" }), 503);
+  for (const path of ["/", "/metrics"]) await expect(node.fetch(path, { method: "OPTIONS" }), 405);
+  assert.equal((await node.fetch("/healthz", { method: "DELETE" })).headers.allow, "GET, HEAD, OPTIONS");
+});
+
+test("schemes and media types ignore case, and a proxy may use the Authorization header", async () => {
+  const node = await startNode({ requirepass: "secret", "http-metrics-auth": "yes" });
+  await expect(node.fetch("/metrics", { headers: { authorization: `basic  ${btoa("default:secret")}` } }), 200);
+  const json = { user: "default", password: "secret" };
+  const login = node.fetch("/api/session", { json, headers: { "content-type": "Application/JSON ; charset=utf-8" } });
+  const { token } = JSON.parse(await expect(login, 200));
+  await expect(node.fetch("/api/state", { headers: { authorization: `bearer ${token}` } }), 200);
+  await expect(node.fetch("/api/state", { headers: { authorization: "Bearer proxy", "x-russet-token": token } }), 200);
+  await expect(node.fetch("/api/state", { headers: { "x-russet-token": "00" } }), 401);
+});
+
+test("replicas behind one address have distinct series", async () => {
+  const master = await startNode({ "repl-diskless-sync-delay": 0 });
+  for (let count = 0; count < 2; count++) {
+    const replica = await startNode({ "replica-announce-port": 1 });
+    await replica.cli(`REPLICAOF 127.0.0.1 ${master.port}`);
+  }
+  await eventually(async () => {
+    const lines = (await expect(master.fetch("/metrics"), 200)).split("\n");
+    assert.equal(lines.filter((line) => line.startsWith("russet_replica_lag_bytes{")).length, 2);
+    const series = lines.map((line) => line.replace(/ \S+$/, ""));
+    assert.equal(new Set(series).size, series.length);
+  });
+});
+
 test("a foreign page cannot reach a passwordless server", async () => {
   const node = await startNode({ "http-allowed-hosts": "cache.example" });
   const json = { user: "default", password: "" };

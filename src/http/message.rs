@@ -60,9 +60,16 @@ pub(super) fn header<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> 
     headers.get(name).map(|value| value.to_str().unwrap_or_default())
 }
 
+/// The credentials in the Authorization header, if they are of this scheme. Schemes are case-insensitive (RFC 9110).
+pub(super) fn authorization<'a>(headers: &'a HeaderMap, scheme: &str) -> Option<&'a str> {
+    let (name, credentials) = header(headers, "authorization")?.split_once(' ')?;
+    name.eq_ignore_ascii_case(scheme).then(|| credentials.trim_start())
+}
+
 pub(super) async fn read_json<T: DeserializeOwned>(request: Request, bytes_max: usize) -> Result<T> {
     // A foreign page cannot send this type without a CORS preflight, which is never granted.
-    if header(request.headers(), "content-type").and_then(|value| value.split(';').next()) != Some(JSON) {
+    let media_type = header(request.headers(), "content-type").and_then(|value| value.split(';').next());
+    if !media_type.is_some_and(|name| name.trim_end().eq_ignore_ascii_case(JSON)) {
         return Err(Refusal::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, "Expected Content-Type: application/json"));
     }
     let too_large = || Refusal::new(StatusCode::PAYLOAD_TOO_LARGE, &format!("The request exceeds {bytes_max} bytes"));

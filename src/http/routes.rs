@@ -9,7 +9,7 @@ use hyper::header::{ALLOW, HeaderMap, HeaderValue, WWW_AUTHENTICATE};
 use hyper::{Method, StatusCode};
 
 use super::access::{Caller, check_origin, forbid};
-use super::message::{Refusal, Request, Response, Result, TEXT, content, header};
+use super::message::{Refusal, Request, Response, Result, TEXT, authorization, content};
 use super::state::{Permission, State};
 use super::{Shared, console, lock, prometheus};
 use crate::base::log;
@@ -36,6 +36,7 @@ pub(super) fn respond(shared: Arc<Shared>, caller: Caller, request: Request) -> 
     Box::pin(async move {
         let caller = caller.for_request(request.headers());
         let challenge = if request.uri().path() == "/metrics" { "Basic realm=\"Russet\"" } else { "Bearer" };
+        let methods = if is_probe(&request) { "GET, HEAD, OPTIONS" } else { "GET, HEAD" };
         let mut response = match tokio::time::timeout(REQUEST_TIMEOUT, route(&shared, caller, request)).await {
             Ok(result) => result.unwrap_or_else(Refusal::into_response),
             Err(_) => Refusal::new(StatusCode::GATEWAY_TIMEOUT, "The request timed out").into_response(),
@@ -47,7 +48,7 @@ pub(super) fn respond(shared: Arc<Shared>, caller: Caller, request: Request) -> 
         if status == StatusCode::UNAUTHORIZED {
             headers.insert(WWW_AUTHENTICATE, HeaderValue::from_static(challenge));
         } else if status == StatusCode::METHOD_NOT_ALLOWED {
-            headers.insert(ALLOW, HeaderValue::from_static("GET, HEAD"));
+            headers.insert(ALLOW, HeaderValue::from_static(methods));
         }
         response
     })
@@ -61,9 +62,7 @@ async fn route(shared: &Arc<Shared>, caller: Caller, request: Request) -> Result
             check_origin(headers)?;
             console::api(shared, caller, request).await
         }
-        _ if ![Method::GET, Method::HEAD].contains(request.method()) => {
-            Err(Refusal::new(StatusCode::METHOD_NOT_ALLOWED, "Method not allowed"))
-        }
+        _ if !allows_method(&request) => Err(Refusal::new(StatusCode::METHOD_NOT_ALLOWED, "Method not allowed")),
         "/healthz" => probe(&state, LIVE_BLOCKED_MAX, None),
         "/readyz" => probe(&state, READY_BLOCKED_MAX, state.unready_cause),
         "/metrics" => {
@@ -81,6 +80,16 @@ async fn route(shared: &Arc<Shared>, caller: Caller, request: Request) -> Result
     }
 }
 
+fn is_probe(request: &Request) -> bool {
+    matches!(request.uri().path(), "/healthz" | "/readyz")
+}
+
+/// HAProxy's health checks use OPTIONS by default.
+fn allows_method(request: &Request) -> bool {
+    let method = request.method();
+    method == Method::GET || method == Method::HEAD || method == Method::OPTIONS && is_probe(request)
+}
+
 fn probe(state: &State, blocked_max: Duration, failure: Option<&str>) -> Result<Response> {
     match (state.blocked_for() > blocked_max).then_some("the event loop is blocked").or(failure) {
         Some(cause) => Err(Refusal::new(StatusCode::SERVICE_UNAVAILABLE, cause)),
@@ -90,7 +99,7 @@ fn probe(state: &State, blocked_max: Duration, failure: Option<&str>) -> Result<
 
 fn authenticate_scraper(shared: &Shared, state: &State, caller: Caller, headers: &HeaderMap) -> Result<()> {
     let unauthorized = || Refusal::new(StatusCode::UNAUTHORIZED, "The name and password of an ACL user are required");
-    let encoded = header(headers, "authorization").and_then(|value| value.strip_prefix("Basic "));
+    let encoded = authorization(headers, "Basic");
     let credentials = encoded.and_then(|encoded| BASE64_STANDARD.decode(encoded).ok()).ok_or_else(unauthorized)?;
     let colon = memchr::memchr(b':', &credentials).ok_or_else(unauthorized)?;
     let mut throttle = lock(&shared.scrape_throttle);

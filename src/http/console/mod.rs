@@ -18,7 +18,7 @@ use serde::Deserialize;
 use serde_json::json;
 
 use super::access::{Caller, forbid};
-use super::message::{Refusal, Request, Response, Result, header, json, read_json};
+use super::message::{Refusal, Request, Response, Result, authorization, header, json, read_json};
 use super::state::{Permission, State};
 use super::{Shared, lock};
 use crate::acl::{DEFAULT_USER, User};
@@ -62,8 +62,9 @@ pub(super) async fn api(shared: &Arc<Shared>, caller: Caller, request: Request) 
         "POST /api/session" => return log_in(shared, caller, read_json(request, LOGIN_BYTES_MAX).await?).await,
         _ => {}
     }
-    let token =
-        header(request.headers(), "authorization").and_then(|value| value.strip_prefix("Bearer ")).unwrap_or_default();
+    // The page leaves the Authorization header to a proxy that has a login of its own.
+    let headers = request.headers();
+    let token = header(headers, "x-russet-token").or_else(|| authorization(headers, "Bearer")).unwrap_or_default();
     let (session, user) = lock(&shared.console.sessions)
         .resume(token, caller, &state)
         .ok_or_else(|| Refusal::new(StatusCode::UNAUTHORIZED, "The session has ended; log in again"))?;

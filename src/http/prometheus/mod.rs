@@ -224,18 +224,22 @@ struct Exposition {
     name: &'static str,
     /// Written before the family's first sample, so that a family without samples is omitted.
     header: Option<(Kind, &'static str)>,
+    /// How often each series of the family has occurred, by its name and labels.
+    series: BTreeMap<String, usize>,
 }
 
 impl Exposition {
     fn family(&mut self, name: &'static str, kind: Kind, help: &'static str) {
         (self.name, self.header) = (name, Some((kind, help)));
+        self.series.clear();
     }
 
     fn sample(&mut self, suffix: &str, labels: &[(&str, &str)], value: Option<f64>) {
-        let (Exposition { text, name, header }, Some(value)) = (self, value) else { return };
+        let (Exposition { text, name, header, series }, Some(value)) = (self, value) else { return };
         if let Some((kind, help)) = header.take() {
             let _ = writeln!(text, "# HELP {name} {help}\n# TYPE {name} {}", kind.name());
         }
+        let start = text.len();
         text.extend([*name, suffix]);
         for (index, (label, content)) in labels.iter().enumerate() {
             text.extend([if index == 0 { "{" } else { "," }, label, "=\""]);
@@ -247,6 +251,11 @@ impl Exposition {
                 }
             }
             text.push('"');
+        }
+        // Prometheus drops a repeated series, such as that of a second replica behind one address.
+        let repeats = *series.entry(text[start..].to_owned()).and_modify(|count| *count += 1).or_default();
+        if repeats > 0 {
+            let _ = write!(text, ",duplicate=\"{repeats}\"");
         }
         let _ = writeln!(text, "{} {value}", if labels.is_empty() { "" } else { "}" });
     }
