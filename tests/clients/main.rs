@@ -1,6 +1,7 @@
 //! Real clients against our server: redis-py, ioredis, node-redis and the `redis` crate, each with its own small suite.
 
 mod crate_redis;
+mod recipes;
 
 #[path = "../support/scripts.rs"]
 mod scripts;

@@ -13,6 +13,8 @@ use crate::{ROOT, RUSSET};
 
 /// Commands that are not run: they need Kubernetes, would install Russet, or would run this test again.
 const EXCLUDED: [&str; 4] = ["kubectl ", "helm ", "cargo install ", "scripts/test"];
+/// The beginnings of the blocks that `tests/clients/recipes.rs` runs.
+const RECIPES: [&str; 3] = ["python\nimport time\n", "js\nconst viaIoredis ", "java\nimport java.util.List;\n"];
 const PORTS: [u16; 8] = [7000, 7001, 7002, 7003, 7004, 7005, 7006, 6379];
 
 const PRELUDE: &str = r#"
@@ -89,7 +91,8 @@ fn run(page: &str) {
 
 fn script(page: &str, first_port: u16) -> String {
     assert!(page.contains("# prints "), "the page checks no output");
-    let blocks = page.split("```").skip(1).step_by(2);
+    let is_recipe = |block: &&str| RECIPES.iter().any(|language| block.starts_with(language));
+    let blocks = page.split("```").skip(1).step_by(2).filter(|block| !is_recipe(block));
     let lines = blocks.flat_map(|block| block.strip_prefix("sh\n").expect("every block is marked sh").lines());
     let mut script = PRELUDE.to_owned();
     for line in lines.filter(|line| !EXCLUDED.iter().any(|command| line.starts_with(command))) {
