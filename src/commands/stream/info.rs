@@ -81,7 +81,7 @@ const XINFO_STREAM: Command = Command {
         arity: Arity::AtLeast(3),
         since: "5.0.0",
         group: Group::Stream,
-        complexity: "O(N) where N is the number of nodes",
+        complexity: "O(1)",
         summary: "Tells of a stream.",
         flags: Flags::READONLY,
         categories: Categories::STREAM,
@@ -128,7 +128,7 @@ fn xinfo_stream(cx: &mut DataContext<'_>) -> CommandResult {
     reply.map(if full.is_some() { 15 } else { 16 });
     number(reply, "length", stream.len() as i64);
     number(reply, "radix-tree-keys", stream.node_count() as i64);
-    number(reply, "radix-tree-nodes", stream::radix_nodes(stream.nodes().map(|(id, _)| id)) as i64);
+    number(reply, "radix-tree-nodes", radix_nodes(stream) as i64);
     labelled_id(reply, "last-generated-id", stream.last_id);
     labelled_id(reply, "max-deleted-entry-id", stream.max_deleted_id);
     number(reply, "entries-added", stream.entries_added as i64);
@@ -156,6 +156,13 @@ fn xinfo_stream(cx: &mut DataContext<'_>) -> CommandResult {
         }
     }
     Ok(Outcome::Done)
+}
+
+/// The nodes that Redis's radix tree would have: exact for a short stream, otherwise extrapolated from its beginning.
+fn radix_nodes(stream: &Stream) -> usize {
+    const SAMPLES: usize = 64;
+    let sampled = stream::radix_nodes(stream.nodes().take(SAMPLES).map(|(id, _)| id));
+    sampled * stream.node_count().max(SAMPLES) / SAMPLES
 }
 
 /// FULL, and how much of each kind is shown then.

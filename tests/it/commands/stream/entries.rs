@@ -1,4 +1,4 @@
-use crate::runner::{check, check3};
+use crate::runner::{TestNode, check, check3};
 
 #[test]
 fn entries_are_added_and_read() {
@@ -598,4 +598,17 @@ fn a_stream_is_told_of() {
         (error) ERR wrong number of arguments for 'xgroup' command
         "#,
     );
+}
+
+#[test]
+fn radix_tree_nodes_of_a_long_stream_are_extrapolated() {
+    let mut node = TestNode::new(&[("stream-node-max-entries", "1")]);
+    let mut add = |ids: std::ops::Range<u32>| {
+        ids.for_each(|id| drop(node.ask(&format!("XADD s 1-{id} f v"))));
+        let info = node.ask("XINFO STREAM s");
+        let (_, rest) = info.split_once("radix-tree-nodes (int) ").expect("the field");
+        rest.split(' ').next().and_then(|count| count.parse::<u32>().ok()).expect("a number")
+    };
+    let exact = add(0..64);
+    assert_eq!(add(64..192), 3 * exact);
 }
