@@ -433,8 +433,8 @@ fn set(cx: &mut DataContext<'_>) -> CommandResult {
         } else {
             store(cx, key, 2, ttl);
             cx.db.notify(Notify::STRING, "set", key);
-            if options.get && cx.propagates() {
-                let argv: Vec<&[u8]> = without_get(cx.argv);
+            if cx.propagates() && (options.get || matches!(options.when, When::If(_))) {
+                let argv = propagated_set(cx.argv, &options);
                 cx.propagate_as(&argv);
             }
         }
@@ -449,11 +449,14 @@ fn set(cx: &mut DataContext<'_>) -> CommandResult {
     Ok(Outcome::Done)
 }
 
-/// SET without its GET, which means nothing where the reply goes nowhere.
-fn without_get<'a>(argv: &[&'a [u8]]) -> Vec<&'a [u8]> {
-    let is_operand = |at: usize| Condition::parse(argv[at - 1], b"").is_some();
-    let is_get = |at: usize| at >= 3 && argv[at].eq_ignore_ascii_case(b"GET") && !(at > 3 && is_operand(at));
-    (0..argv.len()).filter(|&at| !is_get(at)).map(|at| argv[at]).collect()
+/// SET without GET, which only affects the reply, and without a comparison, which not every replica supports.
+fn propagated_set<'a>(argv: &[&'a [u8]], options: &Options<'_>) -> Vec<&'a [u8]> {
+    let (mut propagated, words) = (argv[..3].to_vec(), argv[3..].iter().copied());
+    match options.when {
+        When::If(_) => propagated.extend(matches!(options.ttl, Ttl::Keep).then_some(b"KEEPTTL".as_slice())),
+        _ => propagated.extend(words.filter(|word| !word.eq_ignore_ascii_case(b"GET"))),
+    }
+    propagated
 }
 
 fn setnx(cx: &mut DataContext<'_>) -> CommandResult {
@@ -672,9 +675,7 @@ fn delex(cx: &mut DataContext<'_>) -> CommandResult {
     };
     if holds {
         delete_for_user(&mut cx.db, key);
-        if condition.is_some() {
-            cx.propagate_as(&[b"DEL", key]);
-        }
+        cx.propagate_as(&[b"DEL", key]);
     }
     cx.reply.int(i64::from(holds));
     Ok(Outcome::Done)

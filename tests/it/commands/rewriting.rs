@@ -112,3 +112,17 @@ fn streams_are_repeated_with_what_came_of_times_and_reading() {
         ",
     );
 }
+
+#[test]
+fn comparisons_are_propagated_in_a_form_that_every_server_knows() {
+    check_repeated(
+        "
+        SET k GET NX GET -> SET k GET NX
+        SET k v IFEQ GET -> SET k v
+        SET k w IFNE KEEPTTL GET -> SET k w
+        SET k x KEEPTTL IFNE x -> SET k x KEEPTTL
+        SET k y IFNE x ->
+        DELEX k -> DEL k
+        ",
+    );
+}
