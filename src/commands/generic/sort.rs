@@ -287,7 +287,13 @@ fn sort_command(cx: &mut DataContext<'_>, may_store: bool) -> CommandResult {
         }
     }
     match options.store {
-        Some(destination) => store(cx, destination, results),
+        Some(destination) => {
+            // Elements with equal texts keep the order of the source's encoding, which may differ on a replica.
+            if is_sorted && options.alpha && options.by.is_some() && !results.is_empty() && cx.propagates() {
+                propagate_list(cx, destination, &results);
+            }
+            store(cx, destination, results);
+        }
         None => {
             cx.reply.array(results.len());
             for result in results {
@@ -299,6 +305,16 @@ fn sort_command(cx: &mut DataContext<'_>, may_store: bool) -> CommandResult {
         }
     }
     Ok(Outcome::Done)
+}
+
+fn propagate_list(cx: &mut DataContext<'_>, destination: &[u8], elements: &[Option<Vec<u8>>]) {
+    const ELEMENTS_PER_COMMAND: usize = 1024;
+    cx.propagate_as(&[b"DEL", destination]);
+    for chunk in elements.chunks(ELEMENTS_PER_COMMAND) {
+        let mut argv = vec![b"RPUSH".as_slice(), destination];
+        argv.extend(chunk.iter().map(|element| element.as_deref().unwrap_or_default()));
+        cx.propagate_as(&argv);
+    }
 }
 
 fn store(cx: &mut DataContext<'_>, destination: &[u8], results: Vec<Option<Vec<u8>>>) {

@@ -126,3 +126,15 @@ fn comparisons_are_propagated_in_a_form_that_every_server_knows() {
         ",
     );
 }
+
+#[test]
+fn a_sort_that_may_have_ties_is_propagated_as_its_result() {
+    check_repeated(
+        "
+        SADD s b a -> SADD s b a
+        SORT s BY w* ALPHA STORE l -> DEL l; RPUSH l b a
+        SORT s BY w* STORE l -> SORT s BY w* STORE l
+        SORT absent BY w* ALPHA STORE l -> SORT absent BY w* ALPHA STORE l
+        ",
+    );
+}
