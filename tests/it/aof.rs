@@ -430,6 +430,20 @@ fn writes_are_replayed_whatever_proto_max_bulk_len_is() {
 }
 
 #[test]
+fn a_field_expiry_beyond_the_range_of_redis_is_reduced() {
+    let commands = [
+        "*8 $6 HSETEX $1 a $4 PXAT $16 4000000000000000 $6 FIELDS $1 1 $1 f $1 v ".as_bytes(),
+        b"*4 $7 RESTORE $1 b $1 0 $24 \x16\x01\x01f\x01v\0\0\0\0\0\0\0\x01P\0\0\0\0\0\0\0\0\0 ",
+    ];
+    let disk = put_incremental(&String::from_utf8_lossy(&commands.concat()));
+    let mut node = found_on(disk, &[YES, DEBUG]);
+    assert_eq!(node.ask("DEBUG RELOAD"), "OK");
+    for key in ["a", "b"] {
+        assert_eq!(node.ask(&format!("HPEXPIRETIME {key} FIELDS 1 f")), "[(int) 281474976710655]");
+    }
+}
+
+#[test]
 fn a_file_that_asks_to_be_loaded_is_loaded_once() {
     let text = format!("{SET_A}*2 $5 DEBUG $7 LOADAOF *2 $5 DEBUG $6 RELOAD *3 $3 SET $1 b $1 2 ");
     let mut node = found_on(put_incremental(&text), &[YES, DEBUG]);

@@ -313,15 +313,16 @@ impl TimeUnit {
         units.into_iter().find(|(name, _)| name.eq_ignore_ascii_case(word)).map(|(_, unit)| unit)
     }
 
-    /// The time that an argument gives, in milliseconds since the epoch.
-    fn parse(self, arg: &[u8], now: i64, name: &'static str) -> Result<i64, CommandError> {
+    /// The time that an argument gives, in milliseconds since the epoch. A master may allow later times than this server.
+    fn parse(self, cx: &mut DataContext<'_>, arg: &[u8], name: &'static str) -> Result<i64, CommandError> {
         let time = context::integer(arg)?;
         if time < 0 {
             return Err(CommandError::err("invalid expire time, must be >= 0"));
         }
-        let base = if self.is_absolute { 0 } else { now };
+        let base = if self.is_absolute { 0 } else { cx.now.0 };
         let at = time.checked_mul(self.ms).and_then(|ms| ms.checked_add(base));
-        at.filter(|&at| at <= FIELD_EXPIRE_MAX).ok_or(CommandError::InvalidExpire(name))
+        let at = at.filter(|&at| at <= FIELD_EXPIRE_MAX || cx.is_repeated());
+        at.map(|at| at.min(hash::EXPIRE_AT_MAX)).ok_or(CommandError::InvalidExpire(name))
     }
 }
 
@@ -417,7 +418,7 @@ fn propagate_expiry(cx: &mut DataContext<'_>, key: &[u8], at: i64, condition: Op
 fn set_expiry(cx: &mut DataContext<'_>, unit: TimeUnit, name: &'static str) -> CommandResult {
     let (argv, key) = (cx.argv, cx.argv[1]);
     look_at(&mut cx.db, key)?;
-    let at = unit.parse(argv[2], cx.now.0, name)?;
+    let at = unit.parse(cx, argv[2], name)?;
     let condition = Condition::parse(argv[3]);
     let fields_at = if condition.is_some() { 4 } else { 3 };
     let not_positive = "Parameter `numFields` should be greater than 0";
@@ -573,7 +574,7 @@ fn hgetex(cx: &mut DataContext<'_>) -> CommandResult {
     look_at(&mut cx.db, key)?;
     let unit = TimeUnit::of_option(argv[2]);
     let is_persist = argv[2].eq_ignore_ascii_case(b"PERSIST");
-    let expire_at = unit.map(|unit| unit.parse(argv[3], cx.now.0, "hgetex")).transpose()?;
+    let expire_at = unit.map(|unit| unit.parse(cx, argv[3], "hgetex")).transpose()?;
     let fields_at = 2 + usize::from(is_persist) + 2 * usize::from(unit.is_some());
     let names = parse_fields(argv, fields_at, i64::MAX, NUM_FIELDS)?;
     cx.db.expire_fields(key, names.iter().copied());
@@ -631,7 +632,7 @@ struct SetEx<'a> {
 }
 
 impl<'a> SetEx<'a> {
-    fn parse(argv: &'a [&'a [u8]], now: i64) -> Result<SetEx<'a>, CommandError> {
+    fn parse(cx: &mut DataContext<'_>, argv: &'a [&'a [u8]]) -> Result<SetEx<'a>, CommandError> {
         let mut request = SetEx { presence: Presence::Any, ttl: FieldTtl::Clear, unit_at: None, pairs: &[] };
         let mut has_ttl = false;
         let mut at = 2;
@@ -671,7 +672,7 @@ impl<'a> SetEx<'a> {
                     let Some(time) = argv.get(at + 1) else { break };
                     request.unit_at = Some(at);
                     at += 1;
-                    FieldTtl::At(unit.parse(time, now, "hsetex")?)
+                    FieldTtl::At(unit.parse(cx, time, "hsetex")?)
                 }
             };
             at += 1;
@@ -686,7 +687,7 @@ impl<'a> SetEx<'a> {
 
 fn hsetex(cx: &mut DataContext<'_>) -> CommandResult {
     let (argv, key) = (cx.argv, cx.argv[1]);
-    let request = SetEx::parse(argv, cx.now.0)?;
+    let request = SetEx::parse(cx, argv)?;
     look_at(&mut cx.db, key)?;
     if request.presence != Presence::Any {
         cx.db.expire_fields(key, request.names());

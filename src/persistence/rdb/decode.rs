@@ -11,6 +11,7 @@ use crate::storage::OwnedEntry;
 use crate::storage::array::{Array, INDEX_MAX, Item, TEXT_BYTES_MAX};
 use crate::storage::listpack::{self, Element};
 use crate::storage::{Type, intset};
+use crate::types::hash::EXPIRE_AT_MAX;
 
 use super::build::{self, BuildLimits, Building, BuildingZset, Duplicate, Head};
 use super::reader::Reader;
@@ -18,8 +19,6 @@ use super::{BadFormat, VERSION_MAX, VERSION_VALKEY, code, element, legacy, modul
 
 /// Elements that are read before they are added to a collection.
 const BATCH: usize = 512;
-/// The latest expiry of a field that Redis loads, in milliseconds since the epoch: a bigger one is damage.
-const FIELD_EXPIRE_MAX: i64 = (1 << 48) - 1;
 
 /// Does a DUMP payload end in a version that is known here and (unless skipped) the right checksum? Servers that send values to each
 /// other leave the checksum at zero, as in RDB files.
@@ -488,7 +487,7 @@ impl Decoder {
         let mut all = self.elements.iter();
         while let (Some(name), Some(value), Some(at)) = (all.next(), all.next(), all.next()) {
             let at = parse_i64(at).ok_or_else(|| reader.bad("a non-numeric expiry"))?;
-            if !(0..=FIELD_EXPIRE_MAX).contains(&at) {
+            if !(0..=EXPIRE_AT_MAX).contains(&at) {
                 return Err(reader.bad("a field whose expiry is out of range"));
             }
             let expire = (at > 0).then_some(at);
@@ -539,7 +538,7 @@ fn read_field(
     if let FieldForm::Relative(soonest) = form {
         let after = reader.number()?;
         expire = (after > 0).then(|| soonest.saturating_add_unsigned(after - 1));
-        if expire.is_some_and(|at| !(0..=FIELD_EXPIRE_MAX).contains(&at)) {
+        if expire.is_some_and(|at| !(0..=EXPIRE_AT_MAX).contains(&at)) {
             return Err(reader.bad("a field whose expiry is out of range"));
         }
     }
@@ -548,7 +547,7 @@ fn read_field(
     }
     if form == FieldForm::Expiry {
         let at = i64::from_le_bytes(reader.array()?);
-        expire = (at >= 0).then_some(at);
+        expire = (at >= 0).then_some(at.min(EXPIRE_AT_MAX));
     }
     expiries.push(expire);
     Ok(())
