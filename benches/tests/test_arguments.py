@@ -22,6 +22,7 @@ DOCUMENTED = [
     "queues a=p --jobs 9 --workers 2 --concurrency 2 --preload l",
     "rebalance a=p b=q --megabytes 9 --cli c",
     "saves --server a=p --keys 9 --elements 9 --shapes keys,list --pin",
+    "scaling a=p b=q --elements 1000 --all",
     "search --binary p --module m --redis r --preload l --scale 0.5",
     "sketches --binary p --module m --redis r --preload l --scale 0.5",
     "slot-moves --moves 2 --rate 2000 --keys 9 p q",
