@@ -10,9 +10,8 @@ pub(crate) use super::platform::*;
 pub fn local_time(unix_seconds: i64) -> ([i32; 6], i64) {
     // SAFETY: tm is plain data for which zeros are valid.
     let mut tm: libc::tm = unsafe { std::mem::zeroed() };
-    let seconds: libc::time_t = unix_seconds;
     // SAFETY: both pointers are to live values of the right types.
-    unsafe { libc::localtime_r(&seconds, &mut tm) };
+    unsafe { libc::localtime_r(&unix_seconds, &mut tm) };
     ([tm.tm_year + 1900, tm.tm_mon, tm.tm_mday, tm.tm_hour, tm.tm_min, tm.tm_sec], tm.tm_gmtoff)
 }
 
