@@ -4,6 +4,7 @@
 //! `RUSSET_DIFF_SEED` choose how many commands and which. A difference that is meant stands in `ALLOWED` with its reason.
 
 mod commands;
+mod divergence;
 #[path = "../support/environment.rs"]
 mod environment;
 mod lua;

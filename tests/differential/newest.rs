@@ -11,7 +11,7 @@ use crate::server::Server;
 use crate::wire::{Conn, Reply};
 use crate::{compare_replies, compare_state, environment};
 
-const ARRAYS: &[Line] = &[
+pub const ARRAYS: &[Line] = &[
     (Exact, "ARSET {array} [{place}|{place}|{int}] ([{val}|{int}|{float}|{weird}|{long}])*"),
     (Exact, "ARMSET {array} ({place} [{val}|{small}])*"),
     (Exact, "ARINSERT {array} ({val})*"),
@@ -34,7 +34,7 @@ const ARRAYS: &[Line] = &[
 ];
 
 /// The sets are so small that a search of the graph finds all that there is.
-const VECTORS: &[Line] = &[
+pub const VECTORS: &[Line] = &[
     (Exact, "VADD floats VALUES 3 {component} {component} {component} {member} NOQUANT [|SETATTR {attributes}]"),
     (Exact, "VADD bytes VALUES 3 {component} {component} {component} {member} [|Q8] [|SETATTR {attributes}]"),
     (Exact, "VADD signs VALUES 3 {component} {component} {component} {member} BIN [|EF 50] [|SETATTR {attributes}]"),
@@ -54,7 +54,7 @@ const VECTORS: &[Line] = &[
     (Ranked, "VSIM floats ELE {member} WITHSCORES EPSILON [0.1|0.37|2|0]"),
 ];
 
-const IMPORTS: &[Line] = &[
+pub const IMPORTS: &[Line] = &[
     (Exact, "HIMPORT PREPARE f{small} [({member})*|{member} {member}]"),
     (Exact, "HIMPORT SET [{hash}|{hash}|{array}] f{small} ([{val}|{long}])*"),
     (Exact, "HIMPORT SET {hash} f{small} {val} {int}"),
