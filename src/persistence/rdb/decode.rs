@@ -244,21 +244,17 @@ impl Decoder {
     /// # Errors
     /// As `value`.
     pub fn template(&mut self, reader: &mut Reader<'_>) -> Result<(), BadFormat> {
-        let (number, count) = (reader.number()?, reader.count(1)?);
-        let mut names = Texts::default();
-        for _ in 0..count {
-            names.push_with(|bytes| reader.string_to(bytes))?;
-        }
-        self.templates.insert(number, Arc::new(names));
+        self.templates.insert(reader.number()?, read_names(reader)?);
         Ok(())
     }
 
-    /// The names that stand before the values of a hash, as a listpack.
+    /// The names that stand before the values of a hash: as a listpack, or one by one if they do not fit one.
     fn names_beside(&mut self, reader: &mut Reader<'_>) -> Result<Arc<Texts>, BadFormat> {
-        if reader.number()? != 0 {
-            return Err(reader.bad("an unknown form of template"));
+        match reader.number()? {
+            0 => self.read_listpack(reader)?,
+            1 => return read_names(reader),
+            _ => return Err(reader.bad("an unknown form of template")),
         }
-        self.read_listpack(reader)?;
         Ok(Arc::new(std::mem::take(&mut self.elements)))
     }
 
@@ -551,6 +547,15 @@ fn read_field(
     }
     expiries.push(expire);
     Ok(())
+}
+
+/// The counted field names of a template.
+fn read_names(reader: &mut Reader<'_>) -> Result<Arc<Texts>, BadFormat> {
+    let mut names = Texts::default();
+    for _ in 0..reader.count(1)? {
+        names.push_with(|bytes| reader.string_to(bytes))?;
+    }
+    Ok(Arc::new(names))
 }
 
 fn quicklist_node(reader: &mut Reader<'_>, building: &mut Building<'_>, blob: &mut Vec<u8>) -> Result<(), BadFormat> {

@@ -153,3 +153,13 @@ fn restore_checks_payloads_for_everybody() {
         assert_eq!(restore(&mut node, damaged).as_deref(), Some("(error) ERR Bad data format"));
     }
 }
+
+#[test]
+fn a_template_hash_may_list_its_names_one_by_one() {
+    let mut node = crate::runner::TestNode::new(&[]);
+    assert_eq!(
+        node.ask(r#"RESTORE h 0 "\x1f\x01\x02\x01a\x01b\xc0\x01\x01x\x0f\x00\x00\x00\x00\x00\x00\x00\x00\x00""#),
+        "OK"
+    );
+    assert_eq!(node.ask("HGETALL h"), "[a 1 b x]");
+}
