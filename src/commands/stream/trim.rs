@@ -4,7 +4,7 @@ use crate::keyspace::Notify;
 use crate::resp::CommandError;
 use crate::server::DataContext;
 use crate::server::context::integer;
-use crate::storage::stream::{References, Stream, Threshold, Trim};
+use crate::storage::stream::{References, Stream, StreamId, Threshold, Trim};
 
 use super::id;
 
@@ -110,7 +110,7 @@ impl TrimOptions {
             Threshold::MaxLen(_) => stream.len().to_string().into_bytes(),
             Threshold::MinId(_) => {
                 // The first entry, though it may be deleted: what stands before it is gone.
-                let first = stream.nodes().next().map_or(stream.last_id, |(id, _)| id);
+                let first = stream.nodes().next().map_or(StreamId::MAX, |(id, _)| id);
                 first.to_string().into_bytes()
             }
         };

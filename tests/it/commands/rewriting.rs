@@ -138,3 +138,13 @@ fn a_sort_that_may_have_ties_is_propagated_as_its_result() {
         ",
     );
 }
+
+#[test]
+fn an_approximate_trim_that_empties_a_stream_empties_it_on_replicas() {
+    check_repeated(
+        "
+        XADD s 1-1 f v -> XADD s 1-1 f v
+        XTRIM s MINID ~ 2 -> XTRIM s MINID = 18446744073709551615-18446744073709551615
+        ",
+    );
+}
