@@ -228,15 +228,16 @@ fn string_of<'a>(entry: Option<EntryRef<'a>>) -> Result<std::borrow::Cow<'a, [u8
     }
 }
 
-/// A bit offset; with `#` before it, one that counts in fields of `bits`.
-fn bit_offset(cx: &DataContext<'_>, arg: &[u8], bits: Option<u32>) -> Result<u64, CommandError> {
+/// A bit offset; with `#` before it, one that counts in fields of `bits`. As in Redis, only the first bit of a field must
+/// be within `proto-max-bulk-len`.
+fn bit_offset(cx: &mut DataContext<'_>, arg: &[u8], bits: Option<u32>) -> Result<u64, CommandError> {
     let refusal = || CommandError::err("bit offset is not an integer or out of range");
     let (digits, scale) = match (arg.strip_prefix(b"#"), bits) {
         (Some(rest), Some(bits)) => (rest, i64::from(bits)),
         _ => (arg, 1),
     };
     let offset = parse_i64(digits).and_then(|n| n.checked_mul(scale)).filter(|&n| n >= 0).ok_or_else(refusal)?;
-    if (offset >> 3) as u64 >= cx.config.proto_max_bulk_len {
+    if !cx.allows_string((offset >> 3) as u64 + 1) {
         return Err(refusal());
     }
     Ok(offset as u64)
@@ -416,7 +417,7 @@ fn bitfield_ro(cx: &mut DataContext<'_>) -> CommandResult {
     run_steps(cx, &steps)
 }
 
-fn parse_steps(cx: &DataContext<'_>) -> Result<Vec<FieldStep>, CommandError> {
+fn parse_steps(cx: &mut DataContext<'_>) -> Result<Vec<FieldStep>, CommandError> {
     let mut args = crate::server::context::Args::new(cx.argv, 2);
     let mut overflow = Overflow::Wrap;
     let mut steps = Vec::new();
@@ -462,14 +463,10 @@ fn run_steps(cx: &mut DataContext<'_>, steps: &[FieldStep]) -> CommandResult {
         steps.iter().for_each(|step| cx.reply.int(step.field.read(&bytes, step.offset)));
         return Ok(Outcome::Done);
     };
-    if (last >> 3) >= cx.config.proto_max_bulk_len {
-        return Err(CommandError::err("bit offset is not an integer or out of range"));
-    }
     let (len_before, exists) = prepare(cx, key)?;
     let len = last.div_ceil(8) as usize;
-    let mut changes = 0;
+    let mut has_changed = len > len_before;
     let mut results = Vec::with_capacity(steps.len());
-    let before = if exists { string_of(cx.db.peek(key))?.into_owned() } else { Vec::new() };
     change(cx, key, exists, len, |bytes| {
         for step in steps {
             let old = step.field.read(bytes, step.offset);
@@ -486,10 +483,10 @@ fn run_steps(cx: &mut DataContext<'_>, steps: &[FieldStep]) -> CommandResult {
             };
             if let Some(new) = new {
                 step.field.write(bytes, step.offset, new);
+                has_changed |= new != old;
             }
             results.push(result);
         }
-        changes = u64::from(bytes != before.as_slice());
     });
     cx.reply.array(results.len());
     for result in results {
@@ -498,7 +495,7 @@ fn run_steps(cx: &mut DataContext<'_>, steps: &[FieldStep]) -> CommandResult {
             None => cx.reply.null(),
         }
     }
-    if changes > 0 || len > len_before {
+    if has_changed {
         cx.db.modified(key);
         cx.db.notify(Notify::STRING, "setbit", key);
     }

@@ -403,6 +403,47 @@ fn loading_the_file_is_no_command_to_write_to_it() {
 }
 
 #[test]
+fn writes_are_replayed_whatever_proto_max_bulk_len_is() {
+    let lines = [YES, DEBUG, ("proto-max-bulk-len", "1mb")];
+    let mut node = start(&lines);
+    run(
+        &mut node,
+        "
+        > CONFIG SET proto-max-bulk-len 2mb
+        OK
+        > SETRANGE a 1048576 x
+        (int) 1048577
+        > APPEND a y
+        (int) 1048578
+        > SETBIT b 8388608 1
+        (int) 0
+        > BITFIELD c SET u8 #1048576 1
+        [(int) 0]
+        ",
+    );
+    let mut restarted = found_on(node.host.disk.after_kill(), &lines);
+    assert_eq!(digest(&mut restarted), digest(&mut node));
+    assert!(restarted.ask("APPEND a z").starts_with("(error) ERR string exceeds maximum allowed size"));
+    // No allocation of this size could succeed.
+    let mut node = found_on(put_incremental("*4 $8 SETRANGE $1 a $16 1000000000000000 $1 x "), &lines);
+    assert!(node.ask("INFO stats").contains("unexpected_error_replies:1"));
+}
+
+#[test]
+fn a_field_expiry_beyond_the_range_of_redis_is_reduced() {
+    let commands = [
+        "*8 $6 HSETEX $1 a $4 PXAT $16 4000000000000000 $6 FIELDS $1 1 $1 f $1 v ".as_bytes(),
+        b"*4 $7 RESTORE $1 b $1 0 $24 \x16\x01\x01f\x01v\0\0\0\0\0\0\0\x01P\0\0\0\0\0\0\0\0\0 ",
+    ];
+    let disk = put_incremental(&String::from_utf8_lossy(&commands.concat()));
+    let mut node = found_on(disk, &[YES, DEBUG]);
+    assert_eq!(node.ask("DEBUG RELOAD"), "OK");
+    for key in ["a", "b"] {
+        assert_eq!(node.ask(&format!("HPEXPIRETIME {key} FIELDS 1 f")), "[(int) 281474976710655]");
+    }
+}
+
+#[test]
 fn a_file_that_asks_to_be_loaded_is_loaded_once() {
     let text = format!("{SET_A}*2 $5 DEBUG $7 LOADAOF *2 $5 DEBUG $6 RELOAD *3 $3 SET $1 b $1 2 ");
     let mut node = found_on(put_incremental(&text), &[YES, DEBUG]);

@@ -11,6 +11,7 @@ use crate::storage::OwnedEntry;
 use crate::storage::array::{Array, INDEX_MAX, Item, TEXT_BYTES_MAX};
 use crate::storage::listpack::{self, Element};
 use crate::storage::{Type, intset};
+use crate::types::hash::EXPIRE_AT_MAX;
 
 use super::build::{self, BuildLimits, Building, BuildingZset, Duplicate, Head};
 use super::reader::Reader;
@@ -18,8 +19,6 @@ use super::{BadFormat, VERSION_MAX, VERSION_VALKEY, code, element, legacy, modul
 
 /// Elements that are read before they are added to a collection.
 const BATCH: usize = 512;
-/// The latest expiry of a field that Redis loads, in milliseconds since the epoch: a bigger one is damage.
-const FIELD_EXPIRE_MAX: i64 = (1 << 48) - 1;
 
 /// Does a DUMP payload end in a version that is known here and (unless skipped) the right checksum? Servers that send values to each
 /// other leave the checksum at zero, as in RDB files.
@@ -245,21 +244,17 @@ impl Decoder {
     /// # Errors
     /// As `value`.
     pub fn template(&mut self, reader: &mut Reader<'_>) -> Result<(), BadFormat> {
-        let (number, count) = (reader.number()?, reader.count(1)?);
-        let mut names = Texts::default();
-        for _ in 0..count {
-            names.push_with(|bytes| reader.string_to(bytes))?;
-        }
-        self.templates.insert(number, Arc::new(names));
+        self.templates.insert(reader.number()?, read_names(reader)?);
         Ok(())
     }
 
-    /// The names that stand before the values of a hash, as a listpack.
+    /// The names that stand before the values of a hash: as a listpack, or one by one if they do not fit one.
     fn names_beside(&mut self, reader: &mut Reader<'_>) -> Result<Arc<Texts>, BadFormat> {
-        if reader.number()? != 0 {
-            return Err(reader.bad("an unknown form of template"));
+        match reader.number()? {
+            0 => self.read_listpack(reader)?,
+            1 => return read_names(reader),
+            _ => return Err(reader.bad("an unknown form of template")),
         }
-        self.read_listpack(reader)?;
         Ok(Arc::new(std::mem::take(&mut self.elements)))
     }
 
@@ -488,7 +483,7 @@ impl Decoder {
         let mut all = self.elements.iter();
         while let (Some(name), Some(value), Some(at)) = (all.next(), all.next(), all.next()) {
             let at = parse_i64(at).ok_or_else(|| reader.bad("a non-numeric expiry"))?;
-            if !(0..=FIELD_EXPIRE_MAX).contains(&at) {
+            if !(0..=EXPIRE_AT_MAX).contains(&at) {
                 return Err(reader.bad("a field whose expiry is out of range"));
             }
             let expire = (at > 0).then_some(at);
@@ -539,7 +534,7 @@ fn read_field(
     if let FieldForm::Relative(soonest) = form {
         let after = reader.number()?;
         expire = (after > 0).then(|| soonest.saturating_add_unsigned(after - 1));
-        if expire.is_some_and(|at| !(0..=FIELD_EXPIRE_MAX).contains(&at)) {
+        if expire.is_some_and(|at| !(0..=EXPIRE_AT_MAX).contains(&at)) {
             return Err(reader.bad("a field whose expiry is out of range"));
         }
     }
@@ -548,10 +543,19 @@ fn read_field(
     }
     if form == FieldForm::Expiry {
         let at = i64::from_le_bytes(reader.array()?);
-        expire = (at >= 0).then_some(at);
+        expire = (at >= 0).then_some(at.min(EXPIRE_AT_MAX));
     }
     expiries.push(expire);
     Ok(())
+}
+
+/// The counted field names of a template.
+fn read_names(reader: &mut Reader<'_>) -> Result<Arc<Texts>, BadFormat> {
+    let mut names = Texts::default();
+    for _ in 0..reader.count(1)? {
+        names.push_with(|bytes| reader.string_to(bytes))?;
+    }
+    Ok(Arc::new(names))
 }
 
 fn quicklist_node(reader: &mut Reader<'_>, building: &mut Building<'_>, blob: &mut Vec<u8>) -> Result<(), BadFormat> {

@@ -112,3 +112,39 @@ fn streams_are_repeated_with_what_came_of_times_and_reading() {
         ",
     );
 }
+
+#[test]
+fn comparisons_are_propagated_in_a_form_that_every_server_knows() {
+    check_repeated(
+        "
+        SET k GET NX GET -> SET k GET NX
+        SET k v IFEQ GET -> SET k v
+        SET k w IFNE KEEPTTL GET -> SET k w
+        SET k x KEEPTTL IFNE x -> SET k x KEEPTTL
+        SET k y IFNE x ->
+        DELEX k -> DEL k
+        ",
+    );
+}
+
+#[test]
+fn a_sort_that_may_have_ties_is_propagated_as_its_result() {
+    check_repeated(
+        "
+        SADD s b a -> SADD s b a
+        SORT s BY w* ALPHA STORE l -> DEL l; RPUSH l b a
+        SORT s BY w* STORE l -> SORT s BY w* STORE l
+        SORT absent BY w* ALPHA STORE l -> SORT absent BY w* ALPHA STORE l
+        ",
+    );
+}
+
+#[test]
+fn an_approximate_trim_that_empties_a_stream_empties_it_on_replicas() {
+    check_repeated(
+        "
+        XADD s 1-1 f v -> XADD s 1-1 f v
+        XTRIM s MINID ~ 2 -> XTRIM s MINID = 18446744073709551615-18446744073709551615
+        ",
+    );
+}
