@@ -110,7 +110,7 @@ impl DbState {
     #[inline]
     pub(super) fn has_expiries(&self) -> bool {
         // Most databases are empty, which takes one test.
-        self.table.len() != 0 && !(self.indexes.keys.is_empty() && self.indexes.fields.is_empty())
+        !(self.table.is_empty() || self.indexes.keys.is_empty() && self.indexes.fields.is_empty())
     }
 
     /// The earliest time at which a key or a field expires.
