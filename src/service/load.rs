@@ -255,9 +255,10 @@ pub fn slice(server: &mut Server, budget_us: u64) -> Option<Result<LoadReport, L
                 None
             }
             Loaded::End(report) => {
-                // A master's stream follows its snapshot. Only an older Russet propagates such a JSON.DEL.
+                // A master's stream follows, and only its snapshot shows that it is Redis 8 and not an older Russet.
                 let is_russet = report.aux.iter().any(|(name, _)| name == full_sync::BEGAN_EMPTY.as_bytes());
-                keyspace.policy.replay_keeps_empty_json = is_russet || report.predates_redis_8();
+                keyspace.policy.replay_keeps_empty_json =
+                    state.from != LoadedFrom::Master || is_russet || report.predates_redis_8();
                 Some(Ok(report))
             }
             Loaded::Failed(error) => Some(Err(error)),

@@ -141,7 +141,7 @@ impl<'a> Lexer<'a> {
                 (Form::Bare, &rest[..4], 4)
             }
             [b'+', number @ ..] if self.is_in_tags && number.first().is_some_and(u8::is_ascii_digit) => {
-                let len = 1 + number_len(number, false);
+                let len = 1 + word_len(number).max(number_len(number, false));
                 (Form::Bare, &rest[..len], len)
             }
             _ => {

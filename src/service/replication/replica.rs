@@ -519,8 +519,6 @@ fn be_connected(server: &mut Server) {
     (master.awaits_disk, master.unsupported_snapshots) = (false, 0);
     (master.is_trusted_with_data, master.refusal) = (true, master_link::Refusal::None);
     master.is_operators_choice = false;
-    // Only Russet gives that proof. After a partial resync, no snapshot has named the master's kind.
-    server.keyspace.policy.replay_keeps_empty_json |= master.proves_sync;
     let addr = format!("{}:{}", master.host, master.port);
     if master.client.is_none() {
         let flags = ClientFlags::AUTHENTICATED

@@ -395,13 +395,14 @@ impl Operator {
                 let mut all = None::<Spans>;
                 for child in children {
                     match child.spans(visit) {
-                        Some(spans) => all = Some(proximity::normalized([all.unwrap_or_default(), spans].concat())),
+                        Some(spans) => all.get_or_insert_default().extend(spans),
                         None if needs_all => return None,
                         None => {}
                     }
-                    visit.cost_ns += 20 + 10 * all.as_ref().map_or(0, Vec::len);
+                    visit.cost_ns += 20;
                 }
-                all
+                visit.cost_ns += 10 * all.as_ref().map_or(0, Vec::len);
+                all.map(proximity::normalized)
             }
             Kind::Near(_, child) => child.spans(visit),
             Kind::Optional(child) => Some(child.spans(visit).unwrap_or_default()),
