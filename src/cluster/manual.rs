@@ -20,9 +20,9 @@ use crate::base::time::{MonoTime, Now};
 const LOOK_US: u64 = 1000;
 /// How long a replica that was asked to take over may take to begin, before the next one is asked.
 const ANSWER_US: u64 = 1_000_000;
-/// How long a master that shuts down keeps serving before it fails over. If the whole cluster is being stopped, the other nodes
+/// How long a master that shuts down keeps serving before it fails over. If all nodes are being stopped, the others
 /// stop within this time, and every node keeps its role.
-const JOINT_STOP_US: u64 = 500_000;
+pub(crate) const JOINT_STOP_US: u64 = 500_000;
 
 /// How a manual failover is asked for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

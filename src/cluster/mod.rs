@@ -30,6 +30,7 @@ pub mod wire;
 
 pub use admin::SlotAction;
 pub use manual::Failover;
+pub(crate) use manual::JOINT_STOP_US;
 pub use nodes_conf::CorruptNodesConf;
 pub(crate) use quorum::QuorumFacts;
 pub use replies::{ClientTransport, Endpoint, LinkInfo};

@@ -86,8 +86,8 @@ impl Sentinel {
         }
     }
 
-    /// Is this another shard than the master's, of which a server last reported to be a member? Its server has then taken
-    /// over an address.
+    /// Does `shard` belong to another group? That is assumed while a server of this group reports that it is a member
+    /// of a different shard, the one that this sentinel has stored.
     pub(crate) fn is_foreign(&self, name: &str, shard: &str) -> bool {
         let Some((master, own)) =
             self.masters.get(name).and_then(|master| Some((master, master.in_sync_shard.as_ref()?)))

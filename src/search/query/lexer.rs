@@ -21,7 +21,7 @@ pub enum Token<'a> {
     Comparison(&'a [u8]),
     /// `=>`.
     Arrow,
-    /// One of `(){}[]|-~:;*%`, or a quote that is never closed.
+    /// A character of `(){}[]|-~:;*%`, or a quote that is never closed.
     Symbol(u8),
     End,
 }

@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::base::log;
 use crate::base::slot::Slot;
 use crate::base::time::MonoTime;
-use crate::cluster::QuorumFacts;
 use crate::cluster::node::{MYSELF, Node, NodeFlags, NodeId};
+use crate::cluster::{JOINT_STOP_US, QuorumFacts};
 use crate::pubsub::Kind as ChannelKind;
 use crate::replication::quorum::proposer::{Answer, Elector};
 use crate::replication::quorum::record::{Register, Voter};
@@ -23,10 +23,8 @@ use super::{master, open_slots, replica, state_file, transfer};
 
 /// A sentinel's answer describes its group for this long.
 const SENTINEL_TRUST_US: u64 = 3_000_000;
-/// A master that shuts down waits this long for the sentinels to replace it.
+/// After `JOINT_STOP_US`, a master that shuts down waits this long for the sentinels to replace it.
 const LEAVING_US: u64 = 3_000_000;
-/// Before that it waits this long, because servers that are stopped together should keep their roles.
-const JOINT_STOP_US: u64 = 500_000;
 /// A sentinel that does not answer stays a voter unless so many others do.
 const VOTERS_MIN: usize = 3;
 /// A running sentinel that has not answered for so long may be unable to.
