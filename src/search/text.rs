@@ -7,6 +7,9 @@ use std::ops::Range;
 
 use super::schema::{Language, Schema};
 
+/// The word that stands for punctuation or a line end between two ideographs, which keeps them from being adjacent.
+pub const CLAUSE_END: &[u8] = "。".as_bytes();
+
 /// The words of a text, unescaped and in lower case.
 ///
 /// A word ends at a space, a tab, or ASCII punctuation other than the underscore. A backslash makes the next character
@@ -17,15 +20,24 @@ pub fn words(text: &[u8]) -> impl Iterator<Item = Cow<'_, [u8]>> {
 
 /// The words of a text in a language, each with the bytes that it was made from.
 pub fn tokens(language: Language, text: &[u8]) -> impl Iterator<Item = (Range<usize>, Cow<'_, [u8]>)> {
-    let mut rest = text;
+    let (mut rest, mut ideograph_end) = (text, None);
     std::iter::from_fn(move || {
         loop {
             rest = &rest[rest.iter().position(|&byte| !is_separator(byte))?..];
             let start = text.len() - rest.len();
             let word = if language == Language::Chinese { take_chinese_word(&mut rest) } else { take_word(&mut rest) };
-            if !word.is_empty() {
-                return Some((start..text.len() - rest.len(), word));
+            if word.is_empty() {
+                continue;
             }
+            let (end, is_ideograph) =
+                (text.len() - rest.len(), language == Language::Chinese && starts_with_ideograph(&word));
+            let gap = ideograph_end.take().filter(|_| is_ideograph).map(|previous| previous..start);
+            if let Some(gap) = gap.filter(|gap| text[gap.clone()].iter().any(|byte| !matches!(byte, b' ' | b'\t'))) {
+                rest = &text[start..];
+                return Some((gap, CLAUSE_END.into()));
+            }
+            ideograph_end = is_ideograph.then_some(end);
+            return Some((start..end, word));
         }
     })
 }
@@ -160,7 +172,7 @@ mod tests {
         let text = ["新iPhone15手机，Ｗｉ－Ｆｉ６。a\\-b\nÉté・カ😀𠮷\\".as_bytes(), b"\xffx\\"].concat();
         let (ranges, found): (Vec<_>, Vec<_>) = tokens(Language::Chinese, &text).unzip();
         let found: Vec<_> = found.iter().map(|word| String::from_utf8_lossy(word)).collect();
-        assert_eq!(found, ["新", "iphone15", "手", "机", "wi", "fi6", "a-b", "été", "カ", "𠮷", "\u{fffd}x"]);
+        assert_eq!(found, ["新", "iphone15", "手", "机", "wi", "fi6", "a-b", "été", "カ", "。", "𠮷", "\u{fffd}x"]);
         assert_eq!(ranges[..3], [0..3, 3..11, 11..14]);
     }
 

@@ -8,7 +8,7 @@ use super::{Node, Pattern, TOKENS_MAX};
 use crate::resp::CommandError;
 use crate::search::arguments::check_limit;
 use crate::search::schema::{FieldId, Language};
-use crate::search::text::{is_stop_word, lowercase, starts_with_ideograph, tokens};
+use crate::search::text::{CLAUSE_END, is_stop_word, lowercase, starts_with_ideograph, tokens};
 
 /// The greatest Levenshtein distance of a fuzzy term.
 const EDITS_MAX: usize = 3;
@@ -107,7 +107,8 @@ impl Parser<'_> {
 
     /// Chinese has no spaces, so a term may hold several words. Its asterisks apply only to words of other scripts.
     fn chinese_term(&mut self, term: Term<'_>, text: &[u8], fields: &[FieldId]) -> Parsed {
-        let (mut children, mut tokens) = (Vec::new(), tokens(Language::Chinese, text).peekable());
+        let (mut children, mut tokens) =
+            (Vec::new(), tokens(Language::Chinese, text).filter(|(_, word)| **word != *CLAUSE_END).peekable());
         while let Some((Range { start, mut end }, word)) = tokens.next() {
             self.count_terms(1)?;
             if !starts_with_ideograph(&word) {

@@ -328,6 +328,10 @@ fn chinese_is_found_without_a_dictionary() {
         ("电池", "ac"),
         ("池", "abc"),
         ("池电", ""),
+        ("用支", ""),
+        ("\"耐用支持\"", ""),
+        ("\"耐用，支持\"", "c"),
+        ("\"电池 耐用\"", "c"),
         ("@t:电线", ""),
         ("无线充电", "a"),
         ("手机电池", "a"),
@@ -342,7 +346,7 @@ fn chinese_is_found_without_a_dictionary() {
         ("新款iph*", "b"),
         ("电池*", "ac"),
         ("%电池% | %iphone16%", "abc"),
-        ("(手机 支持无线充电 电池)=>{$slop:0;$inorder:true}", "a"),
+        ("(手机 支持无线充电 电池)=>{$slop:1;$inorder:true}", "a"),
         ("(手机 电池)=>{$slop:5}", ""),
     ] {
         assert_eq!(keys(&index, query).concat(), expected, "{query}");
