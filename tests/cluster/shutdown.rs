@@ -19,6 +19,7 @@ fn a_former_master_refuses_new_clients_and_redirects_the_connected_ones() {
     six.signal(0, "TERM");
     six.until("the port is closed", |_| TcpStream::connect(address).is_err());
     assert!(ask("GET {b}key").starts_with("-MOVED") && six.is_master(3));
+    assert!(ask("CLUSTER FAILOVER").starts_with("-ERR This node is shutting down"));
     assert_eq!(ask("SHUTDOWN ABORT"), "+OK\r\n");
     six.until("the port is open again", |_| TcpStream::connect(address).is_ok());
 }

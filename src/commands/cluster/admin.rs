@@ -82,6 +82,9 @@ fn failover(cx: &mut ServerContext<'_>) -> CommandResult {
         Some(_) => return Err(CommandError::Syntax),
     };
     check_count(cx, 3)?;
+    if cx.server.shutdown_wait.is_some() {
+        return Err(CommandError::err("This node is shutting down. SHUTDOWN ABORT lets it take over"));
+    }
     if how == Failover::Force {
         quorum::check_member(cx.server, "CLUSTER FAILOVER TAKEOVER")?;
     }
