@@ -121,7 +121,7 @@ fn has_lagging(server: &mut Server) -> bool {
     if server.scripting.parked.is_none() {
         aof::write_now(server);
     }
-    let has_held_replies = !server.is_all_committed() && !server.is_fenced();
+    let has_held_replies = !server.is_fenced() && server.clients.iter().any(|client| server.awaits_commit(client));
     has_held_replies || online(server).any(|(_, replica)| !server.replication.is_all(replica.ack_offset))
 }
 
@@ -141,6 +141,12 @@ pub fn go_on(server: &mut Server) {
         HandOver::None => !has_lagging(server),
     };
     if (now >= until || is_over) && !(server.is_replica() && awaits_first_aof(server, request)) {
+        if hand_over == HandOver::AwaitingSync {
+            log::warning(
+                "No replica has finished its sync within shutdown-timeout; shutting down without a failover. The shard is \
+                 down until this master returns with its data",
+            );
+        }
         finish(server, request);
     }
 }
