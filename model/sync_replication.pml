@@ -75,6 +75,16 @@ hidden byte voter, found;
 #else
 #define MAY_TAKE(n, record) (record_members[record] & copy[n])
 #endif
+#ifdef WITHOUT_SPONSORS_DATA
+#define HAS_DATA_OF(n, r) true
+#else
+#define HAS_DATA_OF(n, r) ALL_IN(log[r], log[n])
+#endif
+#ifdef WITHOUT_SPONSORS_PROMISE
+#define SPONSORS_TERM(r) term[r]
+#else
+#define SPONSORS_TERM(r) terms
+#endif
 #ifdef WITHOUT_PROMISES
 #define ACCEPTS(v, n) true
 #else
@@ -131,20 +141,25 @@ inline propose(n, members, voters) {
   newest[n] = records; records++; is_proposing[n] = true
 }
 
-/* Node n takes the record if this set of voters is a quorum of the newest record among them, and it is a member. */
-inline take_record(n, set) {
+/*
+ * Node n takes the record if this set of voters is a quorum of the newest record among them, and node r is a member.
+ * That is n itself or its sponsor, which promises the term and whose leases n waits out.
+ */
+inline take_record(n, r, set) {
   found = newest[n];
   for (voter : 0 .. 3) {
     if :: set >> voter & 1 && IS_NEWER(stored[voter], found) -> found = stored[voter] :: else fi
   }
   if
-  :: IS_QUORUM(record_voters[found], set) && MAY_TAKE(n, found) ->
-    terms++; term[n] = terms; newest[n] = found;
+  :: IS_QUORUM(record_voters[found], set) && MAY_TAKE(r, found) && (r == n || !(record_members[found] & copy[n])) ->
+    terms++; term[r] = SPONSORS_TERM(r); term[n] = terms; newest[n] = found;
+    if :: r != n -> WAIT_OUT_LEASES(r) :: else fi;
     for (voter : 0 .. 3) {
       if :: set >> voter & 1 -> promised[voter] = terms :: else fi
     }
     is_master[n] = true; waited[n] = MEMBERS(n); has_log[n] = INHERITED_ACKS(n);
-    propose(n, MEMBERS(n), VOTERS(n))
+    found = MEMBERS(n) | (r == n -> 0 : copy[n]);
+    propose(n, found, VOTERS(n))
   :: else
   fi
 }
@@ -163,11 +178,13 @@ inline store(n, v) {
   fi
 }
 
-#define TAKE(n, set) :: d_step { !is_master[n] && terms < TERMS && records < RECORDS -> take_record(n, set); skip }
+#define TAKE(n, r, set) \
+  :: d_step { !is_master[n] && !is_master[r] && HAS_DATA_OF(n, r) && terms < TERMS && records < RECORDS -> take_record(n, r, set); skip }
+#define TAKES(n, r) TAKE(n, r, 3) TAKE(n, r, 5) TAKE(n, r, 6) TAKE(n, r, 9) TAKE(n, r, 10) TAKE(n, r, 13) TAKE(n, r, 14)
 #define STORE(n, v) :: d_step { is_proposing[n] && (v < 3 || VOTERS(n) != OLD) && (stored[v] != newest[n] || promised[v] != term[n]) -> store(n, v); skip }
 
 #define NODE(n) \
-  TAKE(n, 3) TAKE(n, 5) TAKE(n, 6) TAKE(n, 9) TAKE(n, 10) TAKE(n, 13) TAKE(n, 14) \
+  TAKES(n, n) \
   STORE(n, 0) STORE(n, 1) STORE(n, 2) STORE(n, 3) \
   /* A demotion, which closes the connections that have held replies. */ \
   :: d_step { is_master[n] -> revealed = REVEALED_AT_DEMOTION(n); step_down(n) } \
@@ -180,6 +197,9 @@ inline store(n, v) {
   :: d_step { SERVES(n) && MAY_REPLY(n) && revealed != log[n] -> reveal(n) }
 
 #define REPLICA_OF(n, r) \
+  TAKES(n, r) \
+  /* After a loss, node n copies the data of r. */ \
+  :: d_step { !is_master[n] && !is_master[r] && copy[n] != 1 << n && log[n] == 0 && log[r] != 0 -> log[n] = log[r] } \
   /* Replica r catches up, acknowledges and grants a lease. From then on the master waits for it. */ \
   :: d_step { leads[n] && FOLLOWS(r, n) && ALL_IN(log[r], log[n]) && !(has_log[n] & leased_by[n] & waited[n] & copy[r]) -> \
        log[r] = log[n]; has_log[n] = has_log[n] | copy[r]; leased_by[n] = leased_by[n] | copy[r]; waited[n] = waited[n] | copy[r] } \

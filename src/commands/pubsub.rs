@@ -308,9 +308,10 @@ fn publish_to(cx: &mut ServerContext<'_>, kind: Kind) -> CommandResult {
     let epoch = cx.server.clients.place(cx.client).map_or(0, |place| messages::known_to(cx.server, place));
     let receivers = messages::publish(cx.server, kind, cx.argv[1], cx.argv[2], epoch);
     let now = cx.now;
+    let is_local = cx.server.is_voters_hello(cx.argv[1]);
     if let Some(cluster) = &mut cx.server.cluster {
         cluster.publish(now, cx.argv[1], cx.argv[2], kind == Kind::Shard);
-    } else if cx.server.replication.is_active {
+    } else if cx.server.replication.is_active && !is_local {
         if cx.deny_blocking && !cx.server.is_replica() {
             let db = cx.db_index();
             cx.server.propagation.command_for_replicas(db, cx.argv);

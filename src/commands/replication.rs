@@ -289,6 +289,7 @@ fn note_option(cx: &mut ServerContext<'_>, name: &[u8], value: &[u8]) -> Result<
             b"replace-empty" => replica.offers.replaces_empty = true,
             b"replace-stale" => replica.offers.replaces_stale = true,
             b"planned-stop" => replica.offers.follows_planned_stop = true,
+            b"recover" => replica.offers.is_recovering = true,
             // Others may know more.
             _ => {}
         },
@@ -366,16 +367,18 @@ fn try_psync(cx: &mut ServerContext<'_>) -> CommandResult {
         take_over(cx)?;
     }
     quorum::master::yield_if_behind(cx.server, cx.client, cx.argv[1], parse_i64(cx.argv[2]).unwrap_or(-1));
+    let replid = String::from_utf8_lossy(cx.argv[1]).into_owned();
+    // The offset on the wire is that of the first byte wanted, counted from one.
+    let offset =
+        parse_i64(cx.argv[2]).and_then(|next| u64::try_from(next).ok()?.checked_sub(1)).filter(|_| replid != "?");
+    quorum::recovery::handle_psync(cx.server, cx.client, &replid, offset);
     if !may_sync(cx)? {
         return Ok(Outcome::Done);
     }
-    let offset = context::integer(cx.argv[2]).inspect_err(|_| {
+    context::integer(cx.argv[2]).inspect_err(|_| {
         let addr = cx.server.clients.get(cx.client).map_or("", |client| client.addr.as_str());
         log::warning(&format!("Replica {addr} asks for synchronization but with a wrong offset"));
     })?;
-    let replid = String::from_utf8_lossy(cx.argv[1]).into_owned();
-    // The offset on the wire is that of the first byte wanted, counted from one.
-    let offset = u64::try_from(offset).ok().and_then(|offset| offset.checked_sub(1)).filter(|_| replid != "?");
     lost_data::check_psync(cx.server, cx.client, &replid, offset)?;
     let Some(place) = cx.server.clients.place(cx.client) else { return Ok(Outcome::Done) };
     if let Some(line) = master::begin_stream(cx.server, place, &replid, offset) {
@@ -430,7 +433,8 @@ fn may_sync(cx: &mut ServerContext<'_>) -> Result<bool, CommandError> {
     if cx.client().flags.has(ClientFlags::REPLICA) {
         return Ok(false);
     }
-    if cx.server.replication.master.as_ref().is_some_and(|master| !master.is_up()) {
+    let is_unlinked = cx.server.replication.master.as_ref().is_some_and(|master| !master.is_up());
+    if is_unlinked && !quorum::recovery::admit_master(cx.server, cx.client) {
         return Err(CommandError::coded("NOMASTERLINK Can't SYNC while not connected with my master"));
     }
     quorum::master::check_sync(cx.server, cx.client)?;

@@ -106,6 +106,11 @@ fn check_each(server: &mut Server, place: u32, id: CommandId, argv: &[&[u8]]) ->
             return Verdict::Refuse(error);
         }
     }
+    if server.is_recovering()
+        && (lacks_flag(server, place, info, Flags::LOADING) || quorum_gate::is_unflagged(server, id))
+    {
+        return Verdict::Refuse(loading());
+    }
     if server.cluster.is_some() {
         redirect::end_asking(server, place);
         let verdict = match in_multi {
@@ -165,7 +170,7 @@ fn check_each(server: &mut Server, place: u32, id: CommandId, argv: &[&[u8]]) ->
         && lacks_flag(server, place, info, Flags::LOADING)
         && (!is_async || is_of_kind(server, place, id, argv, Flags::NO_ASYNC_LOADING))
     {
-        return Verdict::Refuse(CommandError::coded("LOADING Redis is loading the dataset in memory"));
+        return Verdict::Refuse(loading());
     }
     if let Some(running) = &server.scripting.parked
         && !info.flags.has(Flags::ALLOW_BUSY)
@@ -251,6 +256,11 @@ pub(crate) fn not_writable(server: &Server) -> Option<CommandError> {
     let good = server.replication.replicas.count_good(server.now.mono, max_lag);
     let is_enough = max_lag == 0 || good >= config.min_replicas_to_write.max(0) as usize;
     (!is_enough).then(|| CommandError::coded("NOREPLICAS Not enough good replicas to write."))
+}
+
+#[cold]
+fn loading() -> CommandError {
+    CommandError::coded("LOADING Redis is loading the dataset in memory")
 }
 
 /// The error for commands and scripts that `is_stale` forbids.
@@ -420,6 +430,9 @@ fn is_paused(server: &mut Server, place: u32, id: CommandId, argv: &[&[u8]]) -> 
     if !server.pause.writes_only {
         // Nothing ends such a pause before its time: CLIENT UNPAUSE is held back too.
         return true;
+    }
+    if info.name == "publish" && server.is_voters_hello(argv[1]) {
+        return false;
     }
     if info.name != "exec" {
         return leaves_something(server, info, argv);

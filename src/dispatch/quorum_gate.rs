@@ -46,8 +46,7 @@ pub(super) fn check_redirect(server: &mut Server, place: u32, id: CommandId, arg
 
 #[cold]
 fn check_request(server: &mut Server, place: u32, id: CommandId, argv: &[&[u8]], is_blocked: bool) -> Option<Verdict> {
-    let entry = server.commands.entry(id);
-    let (info, is_unflagged) = (entry.info(), UNFLAGGED.contains(&entry.full_name.as_str()));
+    let info = server.commands.entry(id).info();
     let waits = |server: &Server, info: &CommandInfo, argv: &[&[u8]]| {
         (info.flags.has(Flags::READONLY.or(Flags::WRITE).or(Flags::SCRIPT_RUNNER))
             || info.categories.has(Categories::READ))
@@ -57,9 +56,14 @@ fn check_request(server: &mut Server, place: u32, id: CommandId, argv: &[&[u8]],
         "exec" => gates::any_queued(server, place, waits),
         _ if server.clients.at(place)?.flags.has(ClientFlags::MULTI) => false,
         "setslot" if server.quorum.as_ref()?.record().is_some_and(|record| !record.transfers.is_empty()) => true,
-        _ => is_unflagged && is_blocked || waits(server, info, argv),
+        _ => is_blocked && is_unflagged(server, id) || waits(server, info, argv),
     };
     if must_wait { delay(server) } else { None }
+}
+
+/// Does this command depend on the data, although its flags do not say so?
+pub(super) fn is_unflagged(server: &Server, id: CommandId) -> bool {
+    UNFLAGGED.contains(&server.commands.entry(id).full_name.as_str())
 }
 
 fn delay(server: &mut Server) -> Option<Verdict> {

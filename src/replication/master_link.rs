@@ -50,7 +50,7 @@ pub struct Greeting {
     pub cluster: Option<ClusterGreeting>,
     /// The offer to take part in synchronous replication.
     pub introduction: Introduction,
-    /// Is this replica in its shard's in-sync set, and has `sync-replication`?
+    /// Is this replica in its shard's in-sync set, and has `sync-replication`? Also set while a master recovers.
     pub is_member: bool,
 }
 
@@ -65,6 +65,8 @@ pub struct Offers {
     pub replaces_stale: bool,
     /// It has restarted too, or saw the master shut down.
     pub follows_planned_stop: bool,
+    /// It is itself such a master, and asks a member of its in-sync set for the data.
+    pub is_recovering: bool,
 }
 
 /// The part of the handshake that identifies both nodes.
@@ -205,6 +207,8 @@ pub struct Master {
     pub(crate) has_yielded: bool,
     /// Has an operator named this master? Then it may belong to any shard.
     pub(crate) is_operators_choice: bool,
+    /// Set if it is the member from which a master recovers: the offset at which the copy is complete.
+    pub(crate) recovers_until: Option<u64>,
     /// Did it fail to confirm, on the last link, that it belongs to this replica's shard?
     is_unconfirmed: bool,
     /// Full syncs in a row that this replica has refused for that reason.
@@ -280,6 +284,7 @@ impl Master {
             needs_safety_copy: false,
             has_yielded: false,
             is_operators_choice: false,
+            recovers_until: None,
             is_unconfirmed: false,
             foreign_syncs: 0,
             repairs: 0,
@@ -808,7 +813,7 @@ fn greet(greeting: &Greeting) -> (Vec<u8>, usize) {
     }
     let mut capabilities: Vec<&[u8]> = vec![b"REPLCONF", b"capa", b"eof", b"capa", b"psync2", b"capa", b"russet"];
     let (redis, valkey) = greeting.second_connection;
-    let Offers { keeps_data, replaces_empty, replaces_stale, follows_planned_stop } = greeting.offers;
+    let Offers { keeps_data, replaces_empty, replaces_stale, follows_planned_stop, is_recovering } = greeting.offers;
     let optional = [
         (redis, "rdb-channel-repl"),
         (valkey, "dual-channel"),
@@ -816,6 +821,7 @@ fn greet(greeting: &Greeting) -> (Vec<u8>, usize) {
         (replaces_empty, "replace-empty"),
         (replaces_stale, "replace-stale"),
         (follows_planned_stop, "planned-stop"),
+        (is_recovering, "recover"),
     ];
     for (_, name) in optional.into_iter().filter(|(has, _)| *has) {
         capabilities.extend([b"capa", name.as_bytes()]);

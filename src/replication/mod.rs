@@ -268,6 +268,20 @@ impl Replication {
         self.second_repl_offset = -1;
     }
 
+    /// Do this server's data include the history `replid` up to `offset`, whether or not the backlog reaches back so far?
+    pub(crate) fn includes(&self, replid: &str, offset: u64) -> bool {
+        let is_current = replid.eq_ignore_ascii_case(&self.replid) && offset <= self.log.end();
+        is_current || self.end_of_former(replid).is_some_and(|end| u64::try_from(end).is_ok_and(|end| offset < end))
+    }
+
+    /// The offset, counted from one, of the first byte that was written after the history had this name.
+    fn end_of_former(&self, replid: &str) -> Option<i64> {
+        let second = (&self.replid2, self.second_repl_offset);
+        let earlier = self.earlier_replids.iter().map(|(name, end)| (name, *end));
+        // A history may have had one name twice: the later end counts.
+        [second].into_iter().chain(earlier).find(|(name, _)| replid.eq_ignore_ascii_case(name)).map(|(_, end)| end)
+    }
+
     /// Where a replica goes on that asks for the byte after `offset` of the history `replid`.
     ///
     /// # Errors
@@ -275,11 +289,7 @@ impl Replication {
     pub fn continue_from(&self, replid: &str, offset: u64) -> Result<(), String> {
         let wanted = offset + 1;
         if !replid.eq_ignore_ascii_case(&self.replid) {
-            let second = (&self.replid2, self.second_repl_offset);
-            let earlier = self.earlier_replids.iter().map(|(name, end)| (name, *end));
-            // A history may have had one name twice: the later end counts.
-            let mut former = [second].into_iter().chain(earlier);
-            let Some((_, end)) = former.find(|(name, _)| replid.eq_ignore_ascii_case(name)) else {
+            let Some(end) = self.end_of_former(replid) else {
                 return Err(format!(
                     "Partial resynchronization not accepted: Replication ID mismatch (Replica asked for '{replid}', my \
                      replication IDs are '{}' and '{}')",

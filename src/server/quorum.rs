@@ -14,10 +14,11 @@ use crate::persistence::state_file::StateFile;
 use crate::replication::quorum::Rule;
 use crate::replication::quorum::follower::Follower;
 use crate::replication::quorum::members::Members;
-use crate::replication::quorum::proposer::Proposer;
+use crate::replication::quorum::proposer::{Proposer, Sponsor};
 use crate::replication::quorum::record::{CopyId, Record};
 use crate::replication::quorum::stored::{AofMark, Stored};
 use crate::replication::quorum::wire::Message;
+use crate::sentinel::HELLO_CHANNEL;
 
 const LATENCY_PERIOD_US: u64 = 30_000_000;
 
@@ -42,6 +43,8 @@ pub(crate) struct Quorum {
     pub(crate) is_successor: bool,
     /// Has the operator forced a takeover that this node is to begin as soon as it is a master?
     pub(crate) wants_takeover: bool,
+    /// A member whose data this master has, and when it last asked for a sync.
+    pub(crate) sponsor: Option<(Sponsor, MonoTime)>,
     /// Has this process not served yet? The voters may know of a record that its lost state file had.
     pub(crate) is_starting: bool,
     /// Does this node's membership rest only on an AOF after a crash, which may be a recent backup?
@@ -173,6 +176,8 @@ pub(crate) struct Timers {
     pub(crate) link_request_at: MonoTime,
     /// When a member that may be promoted last asked for a sync, or the register last changed.
     pub(crate) member_seen_at: MonoTime,
+    /// Before this time, a master outside the set does not recover from a member that may not be promoted.
+    pub(crate) recovery_at: MonoTime,
     /// Until when this master asks the sentinels to replace it, because it is shutting down.
     pub(crate) leaving_until: MonoTime,
 }
@@ -249,6 +254,18 @@ impl Server {
     /// Does this node's shard have an in-sync set?
     pub(crate) fn has_in_sync_set(&self) -> bool {
         self.quorum.as_ref().is_some_and(|quorum| quorum.record().is_some())
+    }
+
+    /// Is a message on this channel the hello of a sentinel that votes? Its votes follow on the same connection, so the
+    /// message waits neither for a pause nor for the replicas, to which the sentinel sends it too.
+    pub(crate) fn is_voters_hello(&self, channel: &[u8]) -> bool {
+        channel == HELLO_CHANNEL && self.cluster.is_none() && self.has_in_sync_set()
+    }
+
+    /// Is this a master that replicates a member for the moment, to get its data back (`service::quorum::recovery`)?
+    #[inline]
+    pub(crate) fn is_recovering(&self) -> bool {
+        self.replication.master.as_ref().is_some_and(|source| source.recovers_until.is_some())
     }
 
     /// Is this a master that must not serve or delete keys, because another node may hold its shard's record?

@@ -1,11 +1,12 @@
 //! How a master takes its shard's record and changes it: Paxos over one register, whose value names its own voters.
 //!
 //! The master first surveys the voters, which disturbs nobody. If it is a member of the newest record, it collects promises for a
-//! new term, and stores that record again under the term. From then on it proposes one change at a time.
+//! new term, and stores that record again under the term. From then on it proposes one change at a time. A master that is no member
+//! does the same if a member sponsors it, and adds itself to the record.
 
 use std::collections::BTreeMap;
 
-use super::record::{Member, Record, Register, StoreId, Term, TransferStep, Version, Voter};
+use super::record::{CopyId, Member, Record, Register, StoreId, Term, TransferStep, Version, Voter};
 use super::wire::{COUNTER_MAX, SentinelView};
 use crate::base::time::MonoTime;
 
@@ -36,17 +37,32 @@ pub(crate) struct Answer {
     pub(crate) sentinel: Option<SentinelView>,
 }
 
+/// A member of whose data a master has a complete copy.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Sponsor {
+    pub(crate) copy: CopyId,
+    /// The copy is from after this promise, so it has every write that was committed in a lower term.
+    pub(crate) promised: Term,
+}
+
 /// The facts that decide whether a master may take the record.
 pub(crate) struct Candidacy<'a> {
     pub(crate) now: MonoTime,
     pub(crate) myself: &'a Member,
     /// Is it a member of the newest record that it knows?
     pub(crate) is_member: bool,
+    pub(crate) sponsor: Option<Sponsor>,
     /// Is `sync-replication` set?
     pub(crate) is_enabled: bool,
     /// Does the cluster, or do the sentinels, regard this node as the master? Rivals would otherwise depose each other in turn.
     pub(crate) is_endorsed: bool,
     pub(crate) electors: &'a [Elector],
+}
+
+impl Candidacy<'_> {
+    fn sponsor_in(&self, record: &Record) -> Option<Sponsor> {
+        self.sponsor.filter(|sponsor| record.has_member(sponsor.copy))
+    }
 }
 
 #[derive(Debug, Default)]
@@ -127,7 +143,10 @@ impl Proposer {
         let since = self.begin_asking(facts.now);
         let may_prepare = match register.active() {
             _ if self.forced_at.is_some() => true,
-            Some(record) => facts.is_endorsed && facts.is_member && self.has_heard(record, since),
+            Some(record) => {
+                let has_data = facts.is_member || facts.sponsor_in(record).is_some();
+                facts.is_endorsed && has_data && self.has_heard(record, since)
+            }
             None => facts.is_endorsed && self.have_all(facts.electors, |answer| answer.at >= since),
         };
         if !may_prepare {
@@ -160,8 +179,15 @@ impl Proposer {
             record.members = if record.voters.is_empty() { Vec::new() } else { alone() };
             record.transfers.retain(|transfer| transfer.step != TransferStep::Offered);
         } else if newest.is_some() && !facts.is_member {
-            self.resign(facts.now);
-            return None;
+            let Some(sponsor) = facts.sponsor_in(&record) else {
+                self.resign(facts.now);
+                return None;
+            };
+            if sponsor.promised != term {
+                return None;
+            }
+            record.members.push(facts.myself.clone());
+            record.members.sort_unstable();
         }
         record.version = Version { term, serial: 0 };
         self.phase = match record.is_active() {
@@ -330,7 +356,6 @@ impl Proposer {
 
 #[cfg(test)]
 mod tests {
-    use super::super::record::CopyId;
     use super::*;
 
     /// A proposer with its register, and the registers of four voters.
@@ -338,13 +363,20 @@ mod tests {
         proposer: Proposer,
         myself: Member,
         register: Register,
+        sponsor: Option<Sponsor>,
         now: MonoTime,
     }
 
     impl Bench {
         fn new(copy: u64) -> Bench {
             let myself = Member { copy: CopyId(copy), address: format!("node-{copy}") };
-            Bench { proposer: Proposer::default(), myself, register: Register::default(), now: MonoTime(1) }
+            Bench {
+                proposer: Proposer::default(),
+                myself,
+                register: Register::default(),
+                sponsor: None,
+                now: MonoTime(1),
+            }
         }
 
         /// Exchanges registers with the reachable voters until nothing changes, pursuing these electors.
@@ -354,12 +386,12 @@ mod tests {
             for _ in 0..12 {
                 self.now = self.now.plus_us(200_000);
                 let is_member = self.register.active().is_some_and(|record| record.has_member(self.myself.copy));
-                let (now, myself) = (self.now, &self.myself);
+                let (now, myself, sponsor, electors) = (self.now, &self.myself, self.sponsor, &electors);
                 let facts =
-                    Candidacy { now, myself, is_member, is_enabled: true, is_endorsed: true, electors: &electors };
+                    Candidacy { now, myself, is_member, sponsor, is_enabled: true, is_endorsed: true, electors };
                 let mut news = self.proposer.advance(StoreId(myself.copy.0), &self.register, &facts);
                 if let Some(mut wanted) = self.proposer.committed().cloned() {
-                    self.proposer.follow_electors(&mut wanted, &electors);
+                    self.proposer.follow_electors(&mut wanted, electors);
                     news = self.proposer.propose(now, wanted);
                 }
                 news.iter().for_each(|news| _ = self.register.merge(news));
@@ -390,6 +422,20 @@ mod tests {
         assert_eq!(master.voters(), Some(vec!["0", "1", "2"]));
         master.run(&mut voters, &[0, 1, 3], &[0, 1, 3]);
         assert_eq!(master.voters(), Some(vec!["0", "1", "3"]));
+    }
+
+    #[test]
+    fn a_node_outside_the_set_takes_the_record_once_a_member_that_sponsors_it_has_promised_its_term() {
+        let (mut voters, mut master, mut other) = (Default::default(), Bench::new(1), Bench::new(2));
+        master.run(&mut voters, &[0, 1, 2], &[0, 1, 2]);
+        let mut run_with = |copy, promised| {
+            other.sponsor = Some(Sponsor { copy: CopyId(copy), promised });
+            other.run(&mut voters, &[0, 1, 2], &[0, 1, 2]);
+            (other.proposer.term(), other.proposer.committed().map(Record::shown_members))
+        };
+        assert_eq!(run_with(3, master.register.promised), (None, None));
+        let (Some(term), None) = run_with(1, master.register.promised) else { panic!("it waits for the promise") };
+        assert_eq!(run_with(1, term), (Some(term), Some("node-1,node-2".to_owned())));
     }
 
     #[test]

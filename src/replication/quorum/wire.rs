@@ -78,6 +78,8 @@ pub struct Introduction {
     pub(crate) promised: Term,
     /// May the replica be promoted without an operator?
     pub(crate) is_eligible: bool,
+    /// May a master that has this replica's data rely on `copy` and `promised`? Older releases omit the field.
+    pub(crate) can_sponsor: bool,
 }
 
 impl Message {
@@ -134,12 +136,16 @@ impl Introduction {
         let mut fields = text.strip_prefix("sync/")?.split('/');
         let (stream_token, shard) = (fields.next()?.to_owned(), fields.next()?.to_owned());
         let (copy, promised) = parse_identity(&mut fields)?;
-        Some(Introduction { stream_token, shard, copy, promised, is_eligible: fields.next()?.parse().ok()? })
+        let (is_eligible, can_sponsor) = (fields.next()?.parse().ok()?, fields.next() == Some("true"));
+        Some(Introduction { stream_token, shard, copy, promised, is_eligible, can_sponsor })
     }
 
     pub(crate) fn emit(&self) -> String {
-        let Introduction { stream_token, shard, copy, promised, is_eligible } = self;
-        format!("sync/{stream_token}/{shard}/{}/{}/{}/{is_eligible}", copy.0, promised.number, promised.proposer.0)
+        let Introduction { stream_token, shard, copy, promised, is_eligible, can_sponsor } = self;
+        format!(
+            "sync/{stream_token}/{shard}/{}/{}/{}/{is_eligible}/{can_sponsor}",
+            copy.0, promised.number, promised.proposer.0
+        )
     }
 }
 
@@ -210,9 +216,16 @@ mod tests {
         let (copy, promised) = (CopyId(u64::MAX), message.register.promised);
         let ack = Ack { copy, promised, offset: 1 << 40, stamp: 5 };
         assert_eq!(Ack::parse(ack.emit().as_bytes()), Some(ack));
-        let introduction =
-            Introduction { stream_token: "run-1".to_owned(), shard: String::new(), copy, promised, is_eligible: true };
+        let introduction = Introduction {
+            stream_token: "run-1".to_owned(),
+            shard: String::new(),
+            copy,
+            promised,
+            is_eligible: true,
+            can_sponsor: true,
+        };
         assert_eq!(Introduction::parse(introduction.emit().as_bytes()), Some(introduction));
+        assert!(Introduction::parse(b"sync/run-1/shard/1/2/3/false").is_some_and(|older| !older.can_sponsor));
         let (heartbeat, mut line) =
             (Heartbeat { stamp: 9, copy, shard: message.shard, register: message.register }, vec![]);
         heartbeat.emit(&mut line);

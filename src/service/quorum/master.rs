@@ -14,7 +14,7 @@ use crate::server::client::wake;
 use crate::server::quorum::Quorum;
 use crate::server::{ClientId, Server};
 
-use super::{open_slots, proof, status, transfer, voting};
+use super::{open_slots, proof, recovery, status, transfer, voting};
 use crate::service::cluster::setslot;
 use crate::service::replication::master as replicas;
 use crate::service::slot_migration::export;
@@ -50,13 +50,14 @@ fn pursue_record(server: &mut Server, now: MonoTime, electors: &[Elector]) {
     let has_nothing_to_lose =
         !is_member && is_endorsed && (transfer::is_empty_shard(server) || is_abandoned(server, now));
     let (address, is_enabled) = (own_address(server), server.config.sync_replication);
+    let sponsor = recovery::poll_sponsor(server, now);
     let Some(Quorum { proposer, stored, wants_takeover, .. }) = server.quorum.as_deref_mut() else { return };
     let has_surveyed = stored.own().active().is_some_and(|record| proposer.has_surveyed(record));
     if std::mem::take(wants_takeover) || has_nothing_to_lose && has_surveyed && !proposer.is_forced() {
         proposer.force(now);
     }
     let myself = &Member { copy: stored.copy, address };
-    let facts = Candidacy { now, myself, is_member, is_enabled, is_endorsed, electors };
+    let facts = Candidacy { now, myself, is_member, sponsor, is_enabled, is_endorsed, electors };
     if let Some(register) = proposer.advance(stored.store, stored.own(), &facts) {
         voting::merge_own(server, &register);
     }
@@ -429,14 +430,14 @@ pub(crate) fn yield_if_behind(server: &mut Server, client: ClientId, replid: &[u
 /// # Errors
 /// If this server belongs to another shard.
 pub(crate) fn check_shard(server: &mut Server, client: ClientId, shard: &[u8]) -> Result<(), CommandError> {
+    if server.quorum.as_ref().is_some_and(|quorum| quorum.stored.shard.as_bytes() == shard) {
+        return Ok(());
+    }
     let introduction = server.replication.replicas.get(client.0).and_then(|replica| replica.introduction.as_ref());
     let promised = introduction.map(|introduction| introduction.promised).filter(|_| !server.is_replica());
     let Some(quorum) = server.quorum.as_deref_mut().filter(|_| server.cluster.is_none()) else {
         return Err(other_shard());
     };
-    if quorum.stored.shard.as_bytes() == shard {
-        return Ok(());
-    }
     if let Some(promised) = promised.filter(|_| server.config.sync_replication && quorum.stored.own().record.is_none())
     {
         quorum.is_starting = true;
@@ -474,13 +475,16 @@ pub(crate) fn check_sync(server: &mut Server, client: ClientId) -> Result<(), Co
         // The replica knows of a record that this node has not found yet, unless that has been retired.
         None => quorum.admission.is_open && (member.is_none() || quorum.stored.own().record.is_some()),
     };
-    match &quorum.admission.refusal {
-        _ if may_sync => Ok(()),
-        None if !quorum.admission.is_open => {
-            Err(CommandError::coded("TRYAGAIN This master is taking over the in-sync set"))
-        }
-        _ => Err(CommandError::coded(
+    let is_sponsored = quorum.sponsor.is_some_and(|(sponsor, heard_at)| {
+        heard_at >= server.now.mono && Some(sponsor.promised) == quorum.proposer.term()
+    });
+    if may_sync {
+        Ok(())
+    } else if is_sponsored || quorum.admission.refusal.is_none() && !quorum.admission.is_open {
+        Err(CommandError::coded("TRYAGAIN This master is taking over the in-sync set"))
+    } else {
+        Err(CommandError::coded(
             "MASTERDOWN This master is not known to have all acknowledged writes (sync-replication)",
-        )),
+        ))
     }
 }

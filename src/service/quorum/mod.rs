@@ -7,6 +7,7 @@
 pub(crate) mod master;
 pub(crate) mod open_slots;
 pub(crate) mod proof;
+pub(crate) mod recovery;
 pub(crate) mod replica;
 pub(crate) mod state_file;
 mod status;
@@ -58,6 +59,9 @@ fn step(server: &mut Server) {
     voting::send_saved(server, now);
     if server.sentinel.is_none() {
         proof::update(server, now);
+        if server.is_recovering() {
+            recovery::step(server, now);
+        }
         if server.is_replica() {
             replica::step(server, now)
         } else {
@@ -103,7 +107,7 @@ pub(crate) fn follow_role(server: &mut Server) {
     let now = server.now.mono;
     let Some(quorum) = server.quorum.as_deref_mut() else { return };
     quorum.proposer.resign(now);
-    (quorum.members, quorum.transfers) = Default::default();
+    (quorum.members, quorum.transfers, quorum.sponsor) = Default::default();
     (quorum.is_leading, quorum.is_successor) = (false, false);
     quorum.wants_takeover &= !is_replica;
     quorum.is_starting &= !is_replica;

@@ -7,7 +7,7 @@ use crate::replication::quorum::record::CopyId;
 use crate::replication::quorum::wire::{Ack, Heartbeat, Introduction};
 use crate::server::Server;
 
-use super::{proof, state_file, status, voting};
+use super::{proof, recovery, state_file, status, voting};
 
 /// A replica relies on its master's record for this long after a heartbeat. Later it asks the voters.
 const HEARTBEAT_TRUST_US: u64 = 3 * HEARTBEAT_US;
@@ -59,6 +59,7 @@ pub(crate) fn introduction(server: &Server, stream_token: String) -> Introductio
         copy: stored.copy,
         promised: stored.own().promised,
         is_eligible,
+        can_sponsor: recovery::can_sponsor(server),
     }
 }
 
@@ -103,7 +104,8 @@ pub(crate) fn poll_ack(server: &mut Server) -> Option<Ack> {
 pub(crate) fn discard_copy(server: &mut Server) {
     server.replication.has_failed_command = false;
     leave_set(server);
-    if let Some(quorum) = server.quorum.as_deref_mut().filter(|_| server.cluster.is_none()) {
+    let may_change_shard = server.cluster.is_none() && !server.is_recovering();
+    if let Some(quorum) = server.quorum.as_deref_mut().filter(|_| may_change_shard) {
         // The new data may be of a master without an in-sync set. Any other master's heartbeats name its shard.
         voting::join_shard(quorum, server.rng.hex_digits(40));
     }

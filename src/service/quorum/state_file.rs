@@ -96,6 +96,7 @@ fn install(server: &mut Server, stored: Stored, on_disk: DataClaim) -> Result<()
         blocked_since: None,
         is_successor: false,
         wants_takeover: false,
+        sponsor: None,
         is_starting: !server.persistence.has_started,
         may_be_restored: matches!(on_disk, DataClaim::Fsynced(_)),
         has_changed_slots: false,

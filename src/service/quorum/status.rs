@@ -119,6 +119,7 @@ pub(super) fn update_replica(server: &mut Server, now: MonoTime) {
     let (state, reason) = match (quorum.record(), replica::membership(server, now)) {
         (None, _) if server.config.sync_replication => (State::Inactive, "no in-sync set is known yet".to_owned()),
         (None, _) => (State::Off, String::new()),
+        (Some(_), _) if server.is_recovering() => (State::Waiting, "copying the data of a member".to_owned()),
         (Some(_), _) if server.replication.has_failed_command => {
             (State::OutOfSync, "a command from the master has failed here; this replica needs a full sync".to_owned())
         }

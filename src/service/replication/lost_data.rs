@@ -89,6 +89,7 @@ pub(crate) fn offers(server: &mut Server) -> Offers {
         replaces_empty: protects && cluster.is_some_and(|cluster| cluster.can_replace_empty_master()),
         replaces_stale: cluster.is_some_and(|cluster| cluster.can_replace_stale_master()),
         follows_planned_stop: cluster.is_some_and(|cluster| cluster.follows_planned_stop()),
+        is_recovering: server.is_recovering(),
     }
 }
 

@@ -222,7 +222,9 @@ fn greeting(server: &mut Server) -> Greeting {
     let offers = lost_data::offers(server);
     let config = &server.config;
     let is_failover = matches!(server.replication.failover, Failover::InProgress { .. });
-    let can_have_two = !is_failover && server.replication.master.as_ref().is_some_and(|master| master.may_try_second());
+    let can_have_two = !is_failover
+        && !offers.is_recovering
+        && server.replication.master.as_ref().is_some_and(|master| master.may_try_second());
     let own_port = if config.tls_replication { config.tls_port } else { config.port };
     Greeting {
         user: config.masteruser.to_vec(),
@@ -235,9 +237,9 @@ fn greeting(server: &mut Server) -> Greeting {
         offset: (server.replication.has_history && !needs_repair(server)).then(|| server.replication.offset()),
         is_failover,
         offers,
-        cluster: cluster_greeting(server),
+        cluster: cluster_greeting(server).filter(|_| !offers.is_recovering),
         introduction: quorum::replica::introduction(server, stream_token(server)),
-        is_member: config.sync_replication && quorum::is_member(server),
+        is_member: config.sync_replication && quorum::is_member(server) || offers.is_recovering,
         second_connection: (
             can_have_two && config.repl_rdb_channel,
             can_have_two && config.dual_channel_replication_enabled,

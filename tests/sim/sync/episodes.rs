@@ -105,6 +105,10 @@ impl Episode {
         let node = pick(&mut scene.world, &nodes);
         let longest_ms = pick(&mut scene.world, &[10, 600, 1500, 4000, 4000]);
         let ms = scene.world.rng.below(longest_ms);
+        self.inject_at(fault, node, ms);
+    }
+
+    fn inject_at(&mut self, fault: Fault, node: usize, ms: u64) {
         if self.scene.world.node(node).is_some() && self.is_survivable(fault, node) {
             russet::base::log::notice(&format!("The test injects {fault:?} at node {node} for {ms} ms"));
             self.story.push((self.scene.world.now_us / 1000, fault, node, ms));
@@ -285,8 +289,23 @@ pub fn run(seed: u64, is_cluster: bool) -> Result<(), String> {
         has_amnesia: false,
         reshard: None,
     };
+    // In two of seven episodes, a replica may not be promoted, and its master soon loses its data.
+    let has_fixed_replica = matches!(seed % 7, 0 | 2);
+    if has_fixed_replica {
+        let shard = focus % episode.scene.shards;
+        let (master, replica) = (episode.scene.nodes(shard, true)[0], episode.scene.nodes(shard, false)[0]);
+        episode.scene.allow_promotion(replica, false);
+        episode.run(if is_cluster { 1000 } else { 11_000 }, false);
+        episode.inject_at(Fault::Wipe, master, 300);
+        let ms = episode.scene.world.rng.below(4000);
+        episode.run(ms, false);
+    }
     for _ in 0..2 + episode.scene.world.rng.below(4) {
-        let fault = pick(&mut episode.scene.world, FAULTS);
+        let fault = match pick(&mut episode.scene.world, FAULTS) {
+            // A member with open slots sponsors no master.
+            Fault::MigrateKeys if has_fixed_replica => Fault::MigrateSlot,
+            fault => fault,
+        };
         episode.inject_random(focus, fault);
         // A migration takes some tens of milliseconds.
         let longest_ms = if matches!(fault, Fault::MigrateSlot | Fault::MigrateKeys) {

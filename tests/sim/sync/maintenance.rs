@@ -18,18 +18,18 @@ type Task = fn(&mut Scene);
 
 impl Scene {
     /// The master of the first shard, and one of its replicas.
-    fn pair(&mut self) -> (usize, usize) {
+    pub(super) fn pair(&mut self) -> (usize, usize) {
         (self.nodes(0, true)[0], self.nodes(0, false)[0])
     }
 
-    fn run_at_most(&mut self, ms: u64) {
+    pub(super) fn run_at_most(&mut self, ms: u64) {
         let ms = self.world.rng.below(ms);
         self.run(ms);
     }
 
     /// Runs under load until the condition holds.
     #[track_caller]
-    fn expect(&mut self, what: &str, ms: u64, is_so: impl Fn(&mut Scene) -> bool) {
+    pub(super) fn expect(&mut self, what: &str, ms: u64, is_so: impl Fn(&mut Scene) -> bool) {
         let until_us = self.world.now_us + ms * 1000;
         while !is_so(self) {
             assert!(self.world.now_us < until_us, "expected within {ms} ms: {what}\n{}", self.describe());
@@ -39,7 +39,7 @@ impl Scene {
 
     /// Waits until a node of the first shard other than `former` serves, and returns it.
     #[track_caller]
-    fn successor(&mut self, former: usize, ms: u64) -> usize {
+    pub(super) fn successor(&mut self, former: usize, ms: u64) -> usize {
         let find = move |scene: &mut Scene| {
             scene.nodes(0, true).into_iter().find(|node| *node != former && scene.field(*node, STATE) == "active")
         };
@@ -57,13 +57,13 @@ impl Scene {
         String::from_utf8_lossy(&self.world.inboxes[&connection]).trim_end().to_owned()
     }
 
-    fn shut_down(&mut self, node: usize) {
+    pub(super) fn shut_down(&mut self, node: usize) {
         self.world.terminate(node);
         self.expect("the process exits", 15_000, |scene| scene.world.node(node).is_none());
     }
 
     /// Kills a node and deletes all its files but the configuration.
-    fn wipe(&mut self, node: usize) {
+    pub(super) fn wipe(&mut self, node: usize) {
         self.world.kill(node);
         let disk = self.world.disk(node);
         let is_data = |name: &String| Path::new("/").join(name) != Path::new(FILE);
@@ -307,9 +307,10 @@ fn sentinels_replace_a_master_that_shuts_down_without_waiting_for_a_timeout() {
 
 #[test]
 fn servers_that_are_stopped_together_under_sentinel_keep_their_roles_and_their_set() {
-    each_of_seeds(4, |seed| {
+    each_of_seeds(20, |seed| {
         let mut scene = Scene::sentinels(seed, Files::Rdb, 1);
         scene.load.remove_clients(&mut scene.world);
+        scene.run(50);
         scene.world.terminate(0);
         scene.run_at_most(200);
         scene.world.terminate(1);
@@ -321,21 +322,12 @@ fn servers_that_are_stopped_together_under_sentinel_keep_their_roles_and_their_s
 }
 
 #[test]
-fn the_last_member_takes_over_once_the_operator_allows_its_promotion() {
-    let cluster = (Scene::cluster(1, Files::None, 1, 0), 3, "cluster-replica-no-failover", ["yes", "no"]);
-    for (mut scene, replica, directive, values) in
-        [cluster, (Scene::sentinels(1, Files::None, 1), 1, "replica-priority", ["0", "1"])]
-    {
-        assert_eq!(scene.ask(replica, &format!("CONFIG SET {directive} {}", values[0])), "+OK");
-        scene.run(11_000);
-        scene.world.kill(0);
-        scene.world.start(0);
-        scene.run(6000);
-        assert_eq!(scene.field(replica, "role"), "slave");
-        assert_eq!(scene.ask(replica, &format!("CONFIG SET {directive} {}", values[1])), "+OK");
-        scene.successor(0, 10_000);
-        assert_eq!(scene.finish(), Ok(()));
-    }
+fn a_master_under_a_write_pause_drops_a_dead_replica() {
+    let mut scene = Scene::sentinels(1, Files::None, 1);
+    assert_eq!(scene.ask(0, "CLIENT PAUSE 20000 WRITE"), "+OK");
+    scene.run(2500);
+    scene.world.kill(1);
+    scene.expect("the set shrinks", 2000, |scene| scene.field(0, "sync_replication_replicas_dropped") == "1");
 }
 
 #[test]

@@ -4,6 +4,7 @@ mod episodes;
 mod linearizability;
 mod maintenance;
 mod open_slots;
+mod recovery;
 mod reshard;
 mod rules;
 mod scenarios;

@@ -1,0 +1,136 @@
+//! Recovery of a master that is outside its in-sync set, when no member can replace it.
+//!
+//! A member that may not be promoted keeps asking this master for a sync, and each PSYNC names the end of its data. If the master
+//! lacks some of them, it replicates that member once and then becomes a master again. Otherwise the member is its *sponsor*: once
+//! the sponsor has promised the master's term, the master has every write of earlier terms, and takes the record as a member would.
+//! Safety rests on that comparison alone, so a copy may fail at any point.
+
+use crate::base::log;
+use crate::base::time::MonoTime;
+use crate::cluster::node::NodeId;
+use crate::replication::master_link::Phase;
+use crate::replication::quorum::follower::Follower;
+use crate::replication::quorum::proposer::Sponsor;
+use crate::replication::replicas::Replica;
+use crate::server::{ClientId, Server};
+
+use super::{master, replica, voting};
+use crate::service::replication::replica as link;
+use crate::service::slot_migration::import;
+
+/// The time within which a running member asks for a sync again.
+const MEMBER_SILENCE_US: u64 = 2_000_000;
+/// The pause after a copy that has failed, in which the operator's commands are accepted.
+const RETRY_US: u64 = 5_000_000;
+
+/// Handles the PSYNC of a replica whose data end at `offset` of the history `replid`.
+pub(crate) fn handle_psync(server: &mut Server, client: ClientId, replid: &str, offset: Option<u64>) {
+    let Some((quorum, requester)) = server.quorum.as_deref().zip(server.replication.replicas.get(client.0)) else {
+        return;
+    };
+    let is_listed = |copy| quorum.record().is_some_and(|record| record.has_member(copy));
+    let introduction = requester.introduction.as_ref();
+    let Some(member) = introduction.filter(|member| member.shard == quorum.stored.shard && is_listed(member.copy))
+    else {
+        return;
+    };
+    let now = MonoTime(server.host.mono_us());
+    if member.is_eligible {
+        return postpone(server, now.plus_us(MEMBER_SILENCE_US));
+    }
+    if !member.can_sponsor || now < quorum.timers.recovery_at || !is_needed(server, now) {
+        return;
+    }
+    let replication = &server.replication;
+    if replication.has_failed_command || offset.is_none_or(|offset| !replication.includes(replid, offset)) {
+        let (host, port) = address_of(server, client, requester);
+        return begin_copy(server, &host, port, offset.unwrap_or(0));
+    }
+    let sponsor = Sponsor { copy: member.copy, promised: member.promised };
+    let Some(quorum) = server.quorum.as_deref_mut() else { return };
+    // The sponsor may have granted a lease until just now.
+    (quorum.sponsor, quorum.follower) = (Some((sponsor, now)), Follower::after_restart(now));
+}
+
+fn is_needed(server: &Server, now: MonoTime) -> bool {
+    server.config.sync_replication
+        && server.shutdown_wait.is_none()
+        && voting::is_excluded(server)
+        && voting::is_endorsed(server, now)
+}
+
+fn postpone(server: &mut Server, until: MonoTime) {
+    server.quorum.iter_mut().for_each(|quorum| quorum.timers.recovery_at = quorum.timers.recovery_at.max(until));
+}
+
+/// The member that has recently shown that this master has its data. Called in each step of a master.
+pub(super) fn poll_sponsor(server: &mut Server, now: MonoTime) -> Option<Sponsor> {
+    // Besides this master's former copy and the sponsor, the set may have a member that can be promoted.
+    if server.quorum.as_ref()?.record()?.members.len() > 2 && !voting::is_excluded(server) {
+        postpone(server, now.plus_us(MEMBER_SILENCE_US));
+    }
+    let (sponsor, heard_at) = server.quorum.as_ref()?.sponsor?;
+    (now.since(heard_at) < MEMBER_SILENCE_US).then_some(sponsor)
+}
+
+fn address_of(server: &Server, client: ClientId, replica: &Replica) -> (String, u16) {
+    let nodes = server.cluster.as_ref().map(|cluster| cluster.nodes());
+    let node = nodes.and_then(|nodes| nodes.get(nodes.find(&NodeId::parse(&replica.node_id)?)?));
+    match node.map(|node| &node.address) {
+        Some(address) if server.config.tls_replication => (address.ip.clone(), address.tls_port),
+        Some(address) => (address.ip.clone(), address.port),
+        None => (server.replica_ip(client).to_owned(), replica.port),
+    }
+}
+
+fn begin_copy(server: &mut Server, host: &str, port: u16, offset: u64) {
+    log::warning(&format!(
+        "This master may lack acknowledged writes, and no member of the in-sync set can be promoted. Copying the data of \
+         member {host}:{port}"
+    ));
+    link::follow(server, host, port);
+    server.replication.master.iter_mut().for_each(|source| source.recovers_until = Some(offset));
+    link::connect_if_due(server);
+}
+
+/// Ends the copy once it is complete or has failed. Called in each step of a recovering master.
+pub(super) fn step(server: &mut Server, now: MonoTime) {
+    let Some(source) = server.replication.master.as_deref() else { return };
+    let is_complete = source.is_up() && Some(server.replication.offset()) >= source.recovers_until;
+    let address = format!("{}:{}", source.host, source.port);
+    if is_complete {
+        log::notice(&format!("Copied the data of member {address}"));
+    } else if source.phase == Phase::Connect || source.is_silent(now, master::patience_us(server)) {
+        log::warning(&format!("The link to member {address} has closed before its data were copied; retrying later"));
+        postpone(server, now.plus_us(RETRY_US));
+    } else {
+        return;
+    }
+    link::promote(server);
+    // The state file's proof covers only the data from before the copy.
+    replica::leave_set(server);
+    import::settle_imports(server);
+}
+
+/// Can this replica be the sponsor of its master? Its promise must be on disk, and the master would not learn of open slots.
+pub(super) fn can_sponsor(server: &Server) -> bool {
+    let is_saved = server.quorum.as_ref().is_some_and(|quorum| {
+        !quorum.saving.is_needed && quorum.saving.file.written() >= quorum.saving.registers_number
+    });
+    let has_open_slots = server.cluster.as_ref().is_some_and(|cluster| cluster.has_open_slots() != (false, false));
+    is_saved && super::is_member(server) && !has_open_slots
+}
+
+/// Is this client a master that recovers from this member? It then gets the data although this replica's link is down.
+pub(crate) fn admit_master(server: &mut Server, client: ClientId) -> bool {
+    let Some((quorum, requester)) = server.quorum.as_deref().zip(server.replication.replicas.get(client.0)) else {
+        return false;
+    };
+    let is_same_shard = requester.introduction.as_ref().is_some_and(|master| master.shard == quorum.stored.shard);
+    let is_admitted = requester.offers.is_recovering && is_same_shard && super::is_member(server);
+    if is_admitted {
+        // The next PSYNC must name the history under which the data are sent.
+        (server.replication.has_history, server.replication.restored_db) = (true, None);
+    }
+    is_admitted
+}
