@@ -1,0 +1,390 @@
+//! A replica's requests to its master and the master's replies, from PING to the header of the snapshot.
+
+use crate::base::log;
+use crate::base::time::MonoTime;
+use crate::replication::early::Way;
+use crate::replication::quorum::wire::Introduction;
+
+use super::{MARK_BYTES, Master, Phase, Step, parse_offset, write_request};
+
+/// What this server says of itself when it greets its master.
+#[derive(Clone, Debug, Default)]
+pub struct Greeting {
+    /// masteruser.
+    pub user: Vec<u8>,
+    /// masterauth.
+    pub password: Vec<u8>,
+    /// The port at which clients find this server.
+    pub port: u16,
+    /// replica-announce-ip.
+    pub announced_ip: Vec<u8>,
+    /// The version of Valkey whose files it reads.
+    pub version: &'static str,
+    /// The history that it has, and the offset up to which.
+    pub replid: String,
+    /// See `replid`; None asks for a full sync.
+    pub offset: Option<u64>,
+    /// Is the other server asked to become a master?
+    pub is_failover: bool,
+    /// Can this server take the snapshot on a second connection, in the ways of Redis and of Valkey?
+    pub second_connection: (bool, bool),
+    /// What this replica does if the master has lost data.
+    pub offers: Offers,
+    /// Set in cluster mode.
+    pub cluster: Option<ClusterGreeting>,
+    /// The offer to take part in synchronous replication.
+    pub introduction: Introduction,
+    /// Is this replica in its shard's in-sync set, and has `sync-replication`? Also set while a master recovers.
+    pub is_member: bool,
+}
+
+/// What a replica offers to a master that has restarted with less data. Each is a capability in the handshake.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Offers {
+    /// It wants `-EMPTYMASTER` instead of a full sync from a master that has restarted without data.
+    pub keeps_data: bool,
+    /// It can be elected in place of such a master.
+    pub replaces_empty: bool,
+    /// It can be elected in place of a master that has crashed and loaded older data.
+    pub replaces_stale: bool,
+    /// It has restarted too, or saw the master shut down.
+    pub follows_planned_stop: bool,
+    /// It is itself such a master, and asks a member of its in-sync set for the data.
+    pub is_recovering: bool,
+}
+
+/// The part of the handshake that identifies both nodes.
+#[derive(Clone, Debug, Default)]
+pub struct ClusterGreeting {
+    /// The node that this replica means to replicate.
+    pub master_id: String,
+    /// This node.
+    pub node_id: String,
+    /// Names this replication link.
+    pub stream_token: String,
+}
+
+impl Master {
+    /// The link is there.
+    pub fn handle_opened(&mut self, now: MonoTime, greeting: &Greeting) -> Step {
+        self.last_io = now;
+        if let Some(way) = self.early.way {
+            let (text, left) = greet_again(greeting, way);
+            self.phase = Phase::Greeted { auth: !greeting.password.is_empty(), left };
+            return Step::Send(text);
+        }
+        self.phase = Phase::Ping;
+        log::notice("Non blocking connect for SYNC fired the event.");
+        let mut out = Vec::new();
+        write_request(&mut out, &[b"PING"]);
+        Step::Send(out)
+    }
+
+    pub(super) fn handle_line(&mut self, line: &str, greeting: &Greeting) -> Option<Step> {
+        let error = line.strip_prefix('-');
+        match &mut self.phase {
+            Phase::Ping => {
+                let tolerated = ["NOAUTH", "NOPERM", "ERR operation not permitted"];
+                if error.is_some_and(|error| !tolerated.iter().any(|start| error.starts_with(start))) {
+                    log::warning(&format!("Error reply to PING from master: '{line}'"));
+                    return Some(Step::GiveUp);
+                }
+                log::notice("Master replied to PING, replication can continue...");
+                let (text, left) = greet(greeting);
+                self.phase = Phase::Greeted { auth: !greeting.password.is_empty(), left };
+                Some(Step::Send(text))
+            }
+            Phase::Greeted { auth, left } => {
+                if std::mem::take(auth) {
+                    if error.is_some() {
+                        log::warning(&format!("Unable to AUTH to MASTER: {line}"));
+                        return Some(Step::GiveUp);
+                    }
+                } else if let Some(error) = error {
+                    if self.early.way.is_some() {
+                        log::warning(&format!("MASTER rejected the RDB channel: {error}"));
+                        return Some(Step::GiveUp);
+                    }
+                    log::notice(&format!("(Non critical) Master does not understand an option of REPLCONF: {error}"));
+                }
+                *left -= 1;
+                (*left == 0).then(|| self.identify(greeting))
+            }
+            Phase::Identifying | Phase::AskingId => self.handle_identity(line, greeting),
+            Phase::CheckingShard => {
+                self.is_unconfirmed = error.is_some();
+                Some(self.ask(greeting))
+            }
+            Phase::Psync => {
+                if self.refuses_full_sync(line, greeting) {
+                    return Some(Step::GiveUp);
+                }
+                let step = self.handle_answer(line, greeting);
+                if !greeting.is_failover || step != Some(Step::GiveUp) {
+                    return step;
+                }
+                // It took over when it was asked before, and the answer was lost.
+                let is_master = self.is_nearly_ready || line.contains("PSYNC FAILOVER can't be sent to a master");
+                Some(if is_master { Step::TakenOver } else { Step::Rejected })
+            }
+            Phase::SnapshotHeader { replid, offset } => {
+                let (replid, offset) = (std::mem::take(replid), *offset);
+                let header = line.strip_prefix('$');
+                let mark = header.and_then(|header| header.strip_prefix("EOF:"));
+                let (phase, size) = match (mark, header.and_then(|header| header.parse::<u64>().ok())) {
+                    (Some(mark), _) if mark.len() == MARK_BYTES => {
+                        (Phase::SnapshotByMark { mark: mark.as_bytes().to_vec() }, None)
+                    }
+                    (None, Some(left)) => (Phase::SnapshotByLength { left }, Some(left)),
+                    _ => {
+                        log::warning(&format!("MASTER aborted replication with an error: {line}"));
+                        return Some(Step::GiveUp);
+                    }
+                };
+                (self.phase, self.snapshot_bytes) = (phase, (size, 0));
+                Some(Step::FullSync { replid, offset, size })
+            }
+            _ => Some(Step::GiveUp),
+        }
+    }
+
+    /// Checks that the master's address still belongs to the master, or outside a cluster to the shard of the in-sync set.
+    fn identify(&mut self, greeting: &Greeting) -> Step {
+        if self.early.way.is_some() {
+            return self.ask(greeting);
+        }
+        let Some(cluster) = &greeting.cluster else {
+            self.is_unconfirmed = false;
+            if greeting.introduction.shard.is_empty() || greeting.is_failover || self.is_operators_choice {
+                return self.ask(greeting);
+            }
+            self.phase = Phase::CheckingShard;
+            let mut out = Vec::new();
+            write_request(&mut out, &[b"REPLCONF", b"sync-shard", greeting.introduction.shard.as_bytes()]);
+            return Step::Send(out);
+        };
+        self.phase = Phase::Identifying;
+        let ClusterGreeting { master_id, node_id, stream_token } = cluster;
+        let words = ["REPLCONF", "cluster-master", master_id, "cluster-replica", node_id, "stream-token", stream_token];
+        let mut out = Vec::new();
+        write_request(&mut out, &words.map(str::as_bytes));
+        Step::Send(out)
+    }
+
+    fn handle_identity(&mut self, line: &str, greeting: &Greeting) -> Option<Step> {
+        let expected = greeting.cluster.as_ref().map_or("", |cluster| &cluster.master_id);
+        let is_master = match self.phase {
+            Phase::Identifying if line.starts_with("-WRONGNODE") => false,
+            Phase::Identifying if line != "+OK" => {
+                self.phase = Phase::AskingId;
+                let mut out = Vec::new();
+                write_request(&mut out, &[b"CLUSTER", b"MYID"]);
+                return Some(Step::Send(out));
+            }
+            Phase::Identifying => {
+                self.proves_sync = true;
+                true
+            }
+            _ if line.starts_with('$') => return None,
+            // The replication user may lack the permission. Redis does not check at all.
+            _ => line == expected || line.starts_with('-') && !line.contains("cluster support disabled"),
+        };
+        if !is_master {
+            log::warning(&format!(
+                "The server at {}:{} is not node {expected}; not syncing from it",
+                self.host, self.port
+            ));
+            return Some(Step::GiveUp);
+        }
+        Some(self.ask(greeting))
+    }
+
+    /// Would this reply to PSYNC replace a member's data by those of a server that may belong to another shard? An older
+    /// master of the same shard cannot confirm it either, but soon drops this replica from the set.
+    fn refuses_full_sync(&mut self, line: &str, greeting: &Greeting) -> bool {
+        let is_full_sync = line.starts_with('+') && !line.starts_with("+CONTINUE");
+        if !(is_full_sync && self.is_unconfirmed && greeting.is_member) {
+            self.foreign_syncs *= u32::from(self.is_unconfirmed && line.starts_with('-'));
+            return false;
+        }
+        let (host, port) = (&self.host, self.port);
+        log::warning(&format!(
+            "Refusing a full sync: this replica is in an in-sync set, and {host}:{port} does not confirm that it belongs to \
+             the same shard. REPLICAOF {host} {port} discards this replica's data and syncs anyway"
+        ));
+        self.foreign_syncs = self.foreign_syncs.saturating_add(1);
+        true
+    }
+
+    fn ask(&mut self, greeting: &Greeting) -> Step {
+        self.phase = Phase::Psync;
+        let mut out = Vec::new();
+        match self.early.way {
+            None => {}
+            Some(Way::Redis(_)) => {
+                write_request(&mut out, &[b"PSYNC", b"?", b"-1"]);
+                return Step::Send(out);
+            }
+            Some(Way::Valkey) => return Step::Send(b"SYNC\r\n".to_vec()),
+        }
+        let (replid, offset) = match greeting.offset {
+            Some(offset) => (greeting.replid.as_str(), (offset + 1).to_string()),
+            None => ("?", "-1".to_owned()),
+        };
+        log::notice(&format!("Trying a partial resynchronization (request {replid}:{offset})."));
+        let failover: &[&[u8]] = if greeting.is_failover { &[b"FAILOVER"] } else { &[] };
+        write_request(&mut out, &[&[b"PSYNC", replid.as_bytes(), offset.as_bytes()], failover].concat());
+        Step::Send(out)
+    }
+
+    fn handle_answer(&mut self, line: &str, greeting: &Greeting) -> Option<Step> {
+        let mut words = line.split_ascii_whitespace();
+        self.has_yielded = false;
+        self.has_complete_stream &= line.starts_with('-');
+        match words.next() {
+            Some("-YIELDING") => {
+                log::notice("MASTER has restarted with less data than this replica has, and waits for its election");
+                self.has_yielded = true;
+                Some(Step::GiveUp)
+            }
+            Some("-TRYAGAIN") => {
+                log::notice(&format!("Master is currently unable to PSYNC but should be in the future: {line}"));
+                self.is_nearly_ready = true;
+                Some(Step::GiveUp)
+            }
+            Some("-EMPTYMASTER") => {
+                let uptime_ms: u64 = words.next().and_then(|ms| ms.parse().ok()).unwrap_or(0);
+                Some(Step::EmptyMaster {
+                    uptime_us: uptime_ms.saturating_mul(1000),
+                    has_keys: words.next() == Some("1"),
+                })
+            }
+            Some("+FULLRESYNC") => {
+                let replid = words.next().filter(|replid| replid.len() == 40);
+                let offset = words.next().and_then(parse_offset);
+                let (Some(replid), Some(offset)) = (replid, offset) else {
+                    log::warning("Master replied with wrong +FULLRESYNC syntax.");
+                    return Some(Step::GiveUp);
+                };
+                log::notice(&format!("Full resync from master: {replid}:{offset}"));
+                self.phase = Phase::SnapshotHeader { replid: replid.to_owned(), offset };
+                None
+            }
+            Some("+RDBCHANNELSYNC") if self.early.way.is_none() => {
+                let client = words.next().and_then(|client| client.parse().ok());
+                Some(self.split(client.map(Way::Redis)))
+            }
+            Some("+DUALCHANNELSYNC") if self.early.way.is_none() => Some(self.split(Some(Way::Valkey))),
+            Some(word) if word.starts_with("$ENDOFF:") => Some(self.ask_for_stream(line)),
+            // Only valid in reply to a request for a partial resync.
+            Some("+CONTINUE") if greeting.offset.is_some() && self.early.way.is_none() => {
+                log::notice("Successful partial resynchronization with master.");
+                self.phase = Phase::Connected;
+                Some(Step::Continue(words.next().filter(|replid| replid.len() == 40).map(str::to_owned)))
+            }
+            // The master cannot serve for now.
+            Some("-NOMASTERLINK" | "-LOADING" | "-MASTERDOWN") => {
+                log::notice(&format!("Master is currently unable to PSYNC but should be in the future: {line}"));
+                Some(Step::GiveUp)
+            }
+            _ => {
+                log::notice(&format!("Unexpected reply to PSYNC from master: {line}"));
+                Some(Step::GiveUp)
+            }
+        }
+    }
+
+    /// The master wants to send the snapshot on another connection.
+    fn split(&mut self, way: Option<Way>) -> Step {
+        let Some(way) = way else { return Step::GiveUp };
+        log::notice("PSYNC is not possible, initialize RDB channel.");
+        self.early.clear();
+        (self.early.way, self.early.peak) = (Some(way), 0);
+        Step::ConnectAgain
+    }
+
+    /// `$ENDOFF:offset replid db client` tells where the stream goes on behind the snapshot: it is asked for on the first connection.
+    fn ask_for_stream(&mut self, line: &str) -> Step {
+        let words: Vec<&str> = line.split_ascii_whitespace().collect();
+        let offset = words[0].split_once(':').and_then(|(_, offset)| parse_offset(offset));
+        let (Some(offset), [_, replid, _, client]) = (offset, words.as_slice()) else {
+            log::warning("Master replied with wrong $ENDOFF syntax.");
+            return Step::GiveUp;
+        };
+        if replid.len() != 40 || self.early.way != Some(Way::Valkey) {
+            return Step::GiveUp;
+        }
+        self.phase = Phase::SnapshotHeader { replid: (*replid).to_owned(), offset };
+        let (mut first, mut second) = (Vec::new(), Vec::new());
+        write_request(&mut first, &[b"REPLCONF", b"set-rdb-client-id", client.as_bytes()]);
+        write_request(&mut second, &[b"PSYNC", replid.as_bytes(), (offset + 1).to_string().as_bytes()]);
+        self.early.expect_replies(second);
+        Step::SendForStream(first)
+    }
+}
+
+/// The request that logs in to the master, if there is to be one.
+pub(crate) fn login(greeting: &Greeting) -> Option<Vec<&[u8]>> {
+    match (greeting.user.is_empty(), greeting.password.is_empty()) {
+        (_, true) => None,
+        (true, false) => Some(vec![b"AUTH", &greeting.password]),
+        (false, false) => Some(vec![b"AUTH", &greeting.user, &greeting.password]),
+    }
+}
+
+/// What a second connection begins with, and how many replies that has.
+fn greet_again(greeting: &Greeting, way: Way) -> (Vec<u8>, usize) {
+    let mut out = Vec::new();
+    let login = login(greeting);
+    login.iter().for_each(|argv| write_request(&mut out, argv));
+    let (port, stream) = (greeting.port.to_string(), if let Way::Redis(client) = way { client } else { 0 }.to_string());
+    let mut words: Vec<&[u8]> =
+        vec![b"REPLCONF", b"capa", b"eof", b"capa", b"russet", b"rdb-only", b"1", b"rdb-channel", b"1"];
+    match way {
+        Way::Redis(_) => words.extend([b"main-ch-client-id", stream.as_bytes()]),
+        Way::Valkey => words.extend([&b"version"[..], greeting.version.as_bytes()]),
+    }
+    words.extend([&b"listening-port"[..], port.as_bytes()]);
+    if !greeting.announced_ip.is_empty() {
+        words.extend([&b"ip-address"[..], &greeting.announced_ip]);
+    }
+    write_request(&mut out, &words);
+    (out, 1 + usize::from(login.is_some()))
+}
+
+/// What follows the answer to PING, all at once, and how many replies it has.
+fn greet(greeting: &Greeting) -> (Vec<u8>, usize) {
+    let mut out = Vec::new();
+    let mut replies = 0;
+    let mut request = |argv: &[&[u8]]| {
+        write_request(&mut out, argv);
+        replies += 1;
+    };
+    if let Some(argv) = login(greeting) {
+        request(&argv);
+    }
+    request(&[b"REPLCONF", b"listening-port", greeting.port.to_string().as_bytes()]);
+    if !greeting.announced_ip.is_empty() {
+        request(&[b"REPLCONF", b"ip-address", &greeting.announced_ip]);
+    }
+    let mut capabilities: Vec<&[u8]> = vec![b"REPLCONF", b"capa", b"eof", b"capa", b"psync2", b"capa", b"russet"];
+    let (redis, valkey) = greeting.second_connection;
+    let Offers { keeps_data, replaces_empty, replaces_stale, follows_planned_stop, is_recovering } = greeting.offers;
+    let optional = [
+        (redis, "rdb-channel-repl"),
+        (valkey, "dual-channel"),
+        (keeps_data, "keep-data"),
+        (replaces_empty, "replace-empty"),
+        (replaces_stale, "replace-stale"),
+        (follows_planned_stop, "planned-stop"),
+        (is_recovering, "recover"),
+    ];
+    for (_, name) in optional.into_iter().filter(|(has, _)| *has) {
+        capabilities.extend([b"capa", name.as_bytes()]);
+    }
+    let introduction = greeting.introduction.emit();
+    capabilities.extend([b"capa", introduction.as_bytes()]);
+    request(&capabilities);
+    request(&[b"REPLCONF", b"version", greeting.version.as_bytes()]);
+    (out, replies)
+}
