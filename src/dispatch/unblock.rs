@@ -22,6 +22,8 @@ use super::{find_command, gates, migration_gates, quorum_gate, redirect, reject}
 const ROUNDS_MAX: usize = 1_000_000;
 /// Microseconds until a waiting client tries again whose other key was on its way to another server.
 const MOVING_KEY_RETRY_US: u64 = 1000;
+/// A longer chain of clients that wait for each other's leases counts as a deadlock.
+const LEASE_CHAIN_MAX: usize = 64;
 
 /// Makes the client at `place` wait.
 pub(super) fn block_client(server: &mut Server, place: u32, block: Block, argv: &[&[u8]]) {
@@ -36,6 +38,28 @@ pub(super) fn block_client(server: &mut Server, place: u32, block: Block, argv: 
     client.flags = client.flags.or(ClientFlags::BLOCKED);
     client.blocked = Some(Box::new(blocked));
     note_listeners(server);
+}
+
+/// Ends a client's CACHE.GET WAIT with a miss if the fill may be among the requests queued behind it: if the client
+/// holds the key's lease, or one that the key's holder waits for, directly or through other clients with queued requests.
+#[inline(never)]
+pub(crate) fn break_lease_deadlock(server: &mut Server, id: ClientId) {
+    let mut waiter = id;
+    for _ in 0..LEASE_CHAIN_MAX {
+        match awaited_lease_holder(server, waiter) {
+            None => return,
+            Some(holder) if holder == id => break,
+            Some(holder) => waiter = holder,
+        }
+    }
+    unblock_client(server, id, None);
+}
+
+/// The holder of the lease that a client waits for, if the client has queued requests.
+fn awaited_lease_holder(server: &mut Server, id: ClientId) -> Option<ClientId> {
+    let blocked = server.clients.get(id).filter(|client| client.partial.is_some())?.blocked.as_deref()?;
+    let key = blocked.block.keys.first().filter(|_| blocked.block.timeout_reply == TimeoutReply::CacheMiss)?;
+    server.keyspace.db(blocked.db).lease_holder(key, server.now.mono).map(ClientId)
 }
 
 /// Serves waiting clients from keys that became ready, until no ready key is left.

@@ -4,7 +4,7 @@
 
 use smallvec::SmallVec;
 
-use crate::dispatch::{self, Dispatched, Flow, backpressure, deliver, memory};
+use crate::dispatch::{self, Dispatched, Flow, backpressure, deliver, memory, unblock};
 use crate::resp::parser::{ArgAt, RequestLimits, Status};
 use crate::resp::{Parser, ProtocolError};
 use crate::server::client::Partial;
@@ -658,6 +658,10 @@ impl Node {
         let Some(client) = server.clients.at(place) else { return };
         let (query, had_input) = (client.query_bytes(), client.usage.input > 0);
         let has_state = client.multi.is_some() || !client.watched.is_empty();
+        if query > 0 && client.flags.has(ClientFlags::BLOCKED) {
+            let id = client.id;
+            unblock::break_lease_deadlock(server, id);
+        }
         self.keep_query_limit(place);
         let server: &mut Server = &mut self.server;
         if server.config.maxmemory_clients.bytes(server.config.maxmemory) > 0 || query > 0 {

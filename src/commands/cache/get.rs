@@ -2,20 +2,17 @@
 
 use crate::commands::string::reply_string;
 use crate::dispatch::{gates, memory};
-use crate::keyspace::DbIndex;
 use crate::keyspace::leases::Fallback;
 use crate::resp::CommandError;
 use crate::server::context::Args;
 use crate::server::{Block, ClientFlags, Command, CommandId, CommandResult, DataContext, Handler, Outcome};
-use crate::server::{ClientId, Server, ServerContext, TimeoutReply, permission};
+use crate::server::{ServerContext, TimeoutReply, permission};
 use crate::spec::*;
 use crate::storage::Type;
 
 use super::may_keep_record;
 
 const LEASE_DEFAULT_MS: u64 = 10_000;
-/// A longer chain of clients that wait for each other's leases counts as a deadlock.
-const WAIT_CHAIN_MAX: usize = 64;
 
 pub(super) const GET: Command = Command {
     info: CommandInfo {
@@ -84,7 +81,7 @@ fn get(cx: &mut DataContext<'_>) -> CommandResult {
 fn miss(cx: &mut ServerContext<'_>) -> CommandResult {
     let options = Options::parse(cx.argv)?;
     let (key, index, now) = (cx.argv[1], cx.db_index(), cx.now.mono);
-    let may_wait = options.wait_ms > 0 && !cx.deny_blocking && !would_deadlock(cx.server, cx.client, index, key);
+    let may_wait = options.wait_ms > 0 && !cx.deny_blocking;
     let db = cx.server.keyspace.db(index);
     let (is_leased, fallback) = (db.is_leased(key, now), db.fallback(key, now));
     if is_leased && fallback.is_none() && may_wait {
@@ -112,26 +109,6 @@ fn miss(cx: &mut ServerContext<'_>) -> CommandResult {
         cx.reply.bulk(token.as_bytes());
     }
     Ok(Outcome::Done)
-}
-
-/// Does `client` hold the key's lease, or one that the key's holder waits for, directly or through other clients? Callers
-/// that share a connection send their fills on it, and a fill cannot overtake a request that waits.
-fn would_deadlock(server: &mut Server, client: ClientId, db: DbIndex, key: &[u8]) -> bool {
-    let (mut db, mut key) = (db, key);
-    for _ in 0..WAIT_CHAIN_MAX {
-        let Some(holder) = server.keyspace.db(db).lease_holder(key, server.now.mono).map(ClientId) else {
-            return false;
-        };
-        if holder == client {
-            return true;
-        }
-        let blocked = server.clients.get(holder).and_then(|holder| holder.blocked.as_deref());
-        let Some(blocked) = blocked.filter(|blocked| blocked.block.timeout_reply == TimeoutReply::CacheMiss) else {
-            return false;
-        };
-        (db, key) = (blocked.db, &blocked.block.keys[0]);
-    }
-    true
 }
 
 fn wait_for_fill(key: &[u8], timeout_ms: u64) -> Outcome {

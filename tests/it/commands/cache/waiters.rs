@@ -93,27 +93,49 @@ fn the_token_skips_waiters_that_have_disconnected_or_may_not_write() {
 }
 
 #[test]
-fn a_connection_does_not_wait_for_its_own_lease() {
+fn a_pooled_connection_waits_for_its_own_lease() {
     let mut node = TestNode::new(&[]);
     let token = lease(&mut node, "k");
-    expect(&mut node, &[("CACHE.GET k WAIT 5000", MISS), (&format!("CACHE.RELEASE k {token}"), "(int) 1")]);
+    node.send("a", b"CACHE.GET k WAIT 5000\r\n");
+    // The holder's wait delays no fill, so it is no deadlock for a pipeline either.
+    node.send("b", b"CACHE.GET k WAIT 5000\r\nPING\r\n");
+    assert_eq!([node.read("a"), node.read("b")], [None, None]);
+    node.send("c", format!("CACHE.SET k v TOKEN {token}\r\n").as_bytes());
+    for client in ["a", "b"] {
+        assert_eq!(node.read(client).as_deref(), Some("[hit v (nil)]"));
+    }
+}
+
+#[test]
+fn a_further_request_ends_the_wait_for_the_connections_own_lease() {
+    let mut node = TestNode::new(&[]);
+    let token = lease(&mut node, "k");
+    node.send("a", &b"CACHE.GET k WAIT 5000\r\n".repeat(3));
+    assert_eq!([(); 3].map(|()| node.read("a")).each_ref().map(Option::as_deref), [Some(MISS), Some(MISS), None]);
+    node.send("a", format!("CACHE.RELEASE k {token}\r\n").as_bytes());
+    assert_eq!([(); 2].map(|()| node.read("a")).each_ref().map(Option::as_deref), [Some(MISS), Some("(int) 1")]);
     // The same holds for a lease that the connection has waited for.
     let token = lease(&mut node, "k");
-    node.send("b", b"CACHE.GET k WAIT 5000\r\nCACHE.GET k WAIT 5000\r\n");
+    node.send("b", b"CACHE.GET k WAIT 5000\r\nCACHE.GET k WAIT 5000\r\nPING\r\n");
     node.ask(&format!("CACHE.RELEASE k {token}"));
     assert!(token_of(&node.read("b").expect("a reply")).is_some());
     assert_eq!(node.read("b").as_deref(), Some(MISS));
 }
 
 #[test]
-fn the_wait_that_would_close_a_cycle_is_a_miss() {
+fn a_cycle_of_waits_ends_once_all_its_connections_have_queued_requests() {
     let mut node = TestNode::new(&[]);
-    for (client, request) in [("a", "ka"), ("b", "kb"), ("c", "kc"), ("b", "kc WAIT 5000"), ("c", "ka WAIT 5000")] {
+    let leases = [("a", "ka"), ("b", "kb"), ("c", "kc")];
+    let waits = [("a", "kb WAIT 5000"), ("b", "kc WAIT 5000"), ("c", "ka WAIT 5000")];
+    for (client, request) in leases.into_iter().chain(waits) {
         node.send(client, format!("CACHE.GET {request}\r\n").as_bytes());
         assert_eq!(node.read(client).is_none(), request.contains("WAIT"));
     }
-    expect(&mut node, &[("CACHE.GET kb WAIT 5000", MISS), ("SET ka v", "OK")]);
-    assert_eq!(node.read("c").as_deref(), Some("[hit v (nil)]"));
-    // The holder of kc no longer waits.
-    expect(&mut node, &[("CACHE.GET kb WAIT 5000", "(none)")]);
+    for (client, key) in leases {
+        node.send(client, format!("SET {key} v\r\n").as_bytes());
+        assert_eq!(node.read(client).as_deref(), (client == "c").then_some(MISS));
+    }
+    for client in ["a", "b"] {
+        assert_eq!(node.read(client).as_deref(), Some("[hit v (nil)]"));
+    }
 }
