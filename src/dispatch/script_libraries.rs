@@ -1,6 +1,7 @@
 //! Libraries of functions. Loading a library runs its code once, which registers its functions.
 
 use crate::base::shown::shown;
+use crate::keyspace::OnDue;
 use crate::keyspace::load::OnExisting;
 use crate::scripting::engine::Registration;
 use crate::scripting::functions::{library_of, parse_metadata};
@@ -11,8 +12,8 @@ use crate::server::scripting::Freeing;
 /// Microseconds that the code of a library may run when it is loaded. Redis sets no limit for FUNCTION RESTORE, so code
 /// that never ends stops it for ever.
 const LOAD_US: u64 = 500_000;
-/// The limit for a library from a file or a master. A library that was accepted once must not be lost, or keep the
-/// server from starting, because the machine is slower or busier than it was then.
+/// The limit for a library from a file or another server. A library that was accepted once must not be lost, or keep
+/// the server from starting, because the machine is slower or busier than it was then.
 const REPLAYED_LOAD_US: u64 = 10_000_000;
 
 /// What FUNCTION RESTORE does with existing libraries.
@@ -138,7 +139,7 @@ pub fn restore_libraries(server: &mut Server, codes: &[Vec<u8>], on_library: OnL
 /// # Errors
 /// The error of FUNCTION LOAD.
 fn load(server: &Server, engine: &mut Engine, code: &[u8]) -> Result<Vec<Registration>, String> {
-    let is_replayed = server.persistence.loading.is_some() || server.replication.is_applying;
+    let is_replayed = server.persistence.loading.is_some() || server.keyspace.policy.on_due == OnDue::Ignore;
     let load_us = if is_replayed { REPLAYED_LOAD_US } else { LOAD_US };
     let start = server.host.mono_us();
     let mut step = engine.load(code);

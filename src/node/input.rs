@@ -23,6 +23,8 @@ const BATCH_MAX: usize = 64;
 const BATCH_ARGS_KEPT: usize = 64 * 1024;
 /// The limit of unexecuted input for a client that has never authenticated, and the least `client-query-buffer-limit`.
 const ANONYMOUS_QUERY_MAX: usize = 1 << 20;
+/// The longest argument from the source of a slot migration. Memory is allocated only as its bytes arrive.
+const SOURCE_BULK_MAX: i64 = 1 << 36;
 /// With more bytes of pending output, the output limit is checked after each request, and a client that has never
 /// authenticated is disconnected.
 const OUTPUT_WATCH: usize = 64 * 1024;
@@ -304,8 +306,12 @@ impl Node {
     }
 
     fn limits(&mut self, place: u32) -> RequestLimits {
-        let authenticated = self.server.clients.at(place).is_some_and(|client| client.is_authenticated());
-        RequestLimits { bulk_max: self.server.config.proto_max_bulk_len as i64, authenticated }
+        let client = self.server.clients.at(place);
+        let authenticated = client.as_ref().is_some_and(|client| client.is_authenticated());
+        // The source of a slot migration sends writes that have succeeded under its own limit.
+        let is_source = client.is_some_and(|client| client.flags.has(ClientFlags::SLOT_SOURCE));
+        let bulk_max = if is_source { SOURCE_BULK_MAX } else { self.server.config.proto_max_bulk_len as i64 };
+        RequestLimits { bulk_max, authenticated }
     }
 
     /// Executes the requests in `buf` from `pos` on. `parser` may have parsed a part of the first one already.
@@ -681,6 +687,7 @@ impl Node {
         server.stats.client_recent_max_input_buffer = server.stats.client_recent_max_input_buffer.max(query);
         if query <= ANONYMOUS_QUERY_MAX
             || query as u64 <= server.config.client_query_buffer_limit && !client.is_anonymous()
+            || client.flags.has(ClientFlags::SLOT_SOURCE)
         {
             return true;
         }

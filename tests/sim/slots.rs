@@ -100,6 +100,21 @@ fn slots_move_with_their_keys_and_nothing_is_seen_before() {
 }
 
 #[test]
+fn the_targets_client_limits_do_not_apply_to_the_source() {
+    for limit in ["proto-max-bulk-len", "client-query-buffer-limit"] {
+        let mut world = World::new(5, 6, CONFIG);
+        make_cluster(&mut world);
+        assert_eq!(ask(&mut world, 0, &["CONFIG", "SET", limit, "1mb"]).as_deref(), Some("+OK"));
+        let value: String = (0..100_000).map(|_| format!("{:016x}", world.rng.below(u64::MAX))).collect();
+        assert_eq!(ask(&mut world, 2, &["SET", "{6ZJ}", &value]).as_deref(), Some("+OK"));
+        assert!(begin_move(&mut world, 2, 0, 16000, 16383));
+        assert!(world.run_until(20_000, |world| last_end(world, 2).is_some()));
+        assert_eq!(last_end(&mut world, 2), Some(MoveState::Success), "{limit}");
+        assert_eq!(ask(&mut world, 0, &["STRLEN", "{6ZJ}"]).as_deref(), Some(":1600000"));
+    }
+}
+
+#[test]
 fn a_json_document_migrates_with_its_expiry_time_and_concurrent_writes() {
     const KEY: &str = "{6ZJ}:json";
     let mut world = World::new(5, 6, CONFIG);

@@ -351,8 +351,11 @@ pub(crate) fn ask_when_safe(server: &mut Server) {
 fn take_definitions(server: &mut Server, place: u32, id: CommandId, argv: &[&[u8]], kind: &str) {
     let dirty = server.keyspace.dirty;
     server.propagation.begin_unit();
+    server.keyspace.policy.on_due = OnDue::Ignore;
+    let result = call::replay(server, place, id, argv);
+    server.follow_role();
     // A definition that this server cannot use does not prevent the import of keys.
-    if let Err(error) = call::replay(server, place, id, argv) {
+    if let Err(error) = result {
         log::warning(&format!("Cannot import the {kind} of the source node: {error}"));
     } else if server.propagation.enabled {
         deliver::propagate(server, DbIndex(0), argv, server.keyspace.dirty != dirty);
