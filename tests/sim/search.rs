@@ -7,6 +7,7 @@ use std::rc::Rc;
 use russet::base::disk::MemoryDisk;
 use russet::base::slot::Slot;
 use russet::config::file::Role;
+use russet::keyspace::indexes::Origin;
 
 use crate::world::{PORT, World};
 use crate::{CONFIG, ask, describe, each_of_seeds, exchange, is_whole, make_cluster, request, write};
@@ -315,6 +316,46 @@ fn the_tag_values_of_all_shards_are_merged() {
         assert_eq!(scene.ask(owner, &format!("HSET {key} color {colors}")), ":1");
     }
     assert_eq!(scene.ask(1, "FT.TAGVALS idx color"), "*3\nblue\ngreen\nred");
+}
+
+/// Makes a node reject a language, as an older version does.
+fn forget_chinese(bytes: &mut [u8]) {
+    while let Some(start) = bytes.windows(7).position(|word| word == b"chinese") {
+        bytes[start..start + 7].copy_from_slice(b"klingon");
+    }
+}
+
+#[test]
+fn features_that_an_older_master_lacks_are_refused() {
+    for older in [0, 2] {
+        let mut scene = Scene::new(10);
+        scene.world.input_filter = Some((older, forget_chinese));
+        assert_eq!(scene.ask(1, CREATE), "+OK");
+        let cause = format!("not supported by {}:{PORT}, which runs an older version", scene.world.address(older));
+        for line in ["FT.CREATE zh LANGUAGE chinese SCHEMA t TEXT", "FT.SEARCH idx * LANGUAGE chinese"] {
+            let reply = scene.ask(1, line);
+            assert!(reply.contains(&cause) && reply.ends_with("upgrade every master"), "{reply}");
+        }
+        for node in 0..3 {
+            assert_eq!(scene.ask(node, "FT._LIST"), "*1\n+idx");
+            assert_eq!(scene.ask(node, "FT.SEARCH idx *"), "*1\n:0");
+        }
+    }
+}
+
+#[test]
+fn an_index_that_an_older_master_rejects_can_be_dropped() {
+    let mut scene = Scene::new(11);
+    assert_eq!(scene.ask(1, CREATE), "+OK");
+    let before = scene.world.node(2).expect("a node").server.keyspace.indexes.catalog().clone();
+    assert_eq!(scene.ask(1, "FT.CREATE zh LANGUAGE chinese SCHEMA t TEXT"), "+OK");
+    // As after a failover to an older replica, which has not applied the definition.
+    scene.world.input_filter = Some((2, forget_chinese));
+    scene.world.node(2).expect("a node").server.keyspace.set_catalog(before, Origin::Copy);
+    assert!(scene.ask(1, "FT.SEARCH idx *").contains("which runs an older version"));
+    assert_eq!(scene.ask(1, "FT._LIST"), "*2\n+idx\n+zh");
+    assert_eq!(scene.ask(1, "FT.DROPINDEX zh"), "+OK");
+    (0..3).for_each(|node| assert_eq!(scene.ask(node, "FT.SEARCH idx *"), "*1\n:0"));
 }
 
 #[test]

@@ -161,6 +161,8 @@ pub struct World {
     /// The events of sentinels: when, by which node, name and text.
     pub said: Vec<(u64, usize, String)>,
     pub watchers: Vec<Watcher>,
+    /// A node, and a change of all bytes that its clients send.
+    pub input_filter: Option<(usize, fn(&mut [u8]))>,
     /// The rule of synchronous replication that all processes ignore.
     broken_rule: Option<quorum::Rule>,
     outside: u64,
@@ -195,6 +197,7 @@ impl World {
             hung_up: BTreeSet::new(),
             said: Vec::new(),
             watchers: Vec::new(),
+            input_filter: None,
             broken_rule: None,
             outside: 0,
             seed,
@@ -542,11 +545,16 @@ impl World {
             (End::Link(index, link), Segment::Rst) => {
                 self.with_node(index, |node| node.link_closed(link, LinkEnd::Lost))
             }
-            (End::Client(index, client), Segment::Data(bytes)) => self.with_node(index, |node| {
-                if let Some(place) = node.server.clients.place(client) {
-                    node.receive(place, &bytes);
+            (End::Client(index, client), Segment::Data(mut bytes)) => {
+                if let Some((_, filter)) = self.input_filter.filter(|(node, _)| *node == index) {
+                    filter(&mut bytes);
                 }
-            }),
+                self.with_node(index, |node| {
+                    if let Some(place) = node.server.clients.place(client) {
+                        node.receive(place, &bytes);
+                    }
+                });
+            }
             (End::Client(index, client), _) => self.with_node(index, |node| node.disconnect(client)),
         }
         true

@@ -18,6 +18,8 @@ use super::shard::Execution;
 const CHECK_US: u64 = 100_000;
 /// For how long a command is tried again while a shard is unavailable. It covers a fast failover.
 const RETRY_US_MAX: u64 = 2_000_000;
+/// Follows the name of a node that lacks a feature.
+const OLDER_VERSION: &str = ", which runs an older version; upgrade every master";
 
 /// Requests in flight.
 #[derive(Default)]
@@ -69,7 +71,13 @@ impl Calls {
                     Some(result)
                 }
                 Call::Remote(inbox) => inbox.take().map(|reply| match reply {
-                    Ok(payload) => protocol::decode(&payload).unwrap_or_else(|error| Err(error.into())),
+                    Ok(payload) => match protocol::decode(&payload).unwrap_or_else(|error| Err(error.into())) {
+                        // This node has parsed the same definition or query.
+                        Err(Failure::Error(line)) if line.ends_with(" is not supported") => {
+                            Err(Failure::Error(format!("{line} by {}{OLDER_VERSION}", name_of(server, *node))))
+                        }
+                        result => result,
+                    },
                     Err(line) => Err(refusal(server, *node, &line)),
                 }),
             };
@@ -200,6 +208,9 @@ fn refusal(server: &Server, node: NodeId, line: &str) -> Failure {
         }
         Some("ERR") if line.starts_with("ERR unknown command") => {
             format!("ERR {name} does not support Russet's search; upgrade every master")
+        }
+        Some("ERR") if line.starts_with("ERR Malformed search message") => {
+            format!("ERR This command is not supported by {name}{OLDER_VERSION}")
         }
         Some("ERR" | "MISCONF" | "NOREPLICAS") => format!("{line} (at {name})"),
         _ => return unavailable(server, node, line),

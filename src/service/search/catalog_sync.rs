@@ -1,8 +1,8 @@
 //! Keeps the catalog the same on all masters of a cluster.
 //!
-//! Any node can change it: it pulls the newest catalog from the masters with slots, edits it, commits the result at the
-//! owner of slot 0, which accepts each version once, and pushes it to the others. Without an edit, the same steps
-//! repair masters that have missed a change.
+//! Any node can change it: it pulls the newest catalog from the masters with slots, edits it, checks that all of them
+//! understand the result, commits it at the owner of slot 0, which accepts each version once, and pushes it to the
+//! others. Without an edit, the same steps repair masters that have missed a change.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use crate::base::time::MonoTime;
 use crate::cluster::node::{MYSELF, NodeId};
 use crate::keyspace::indexes::Origin;
 use crate::resp::{CommandError, Reply};
-use crate::search::catalog::{Catalog, Stamp};
+use crate::search::catalog::{Catalog, Change, Stamp};
 use crate::server::Server;
 use crate::server::search::{Step, Task};
 
@@ -30,6 +30,8 @@ pub(super) struct Repair {
     newest: Arc<Catalog>,
     stamp: Stamp,
     has_pushed: bool,
+    /// Does the repair succeed even if a master rejects the newest catalog?
+    ignores_rejections: bool,
     calls: Calls,
 }
 
@@ -43,7 +45,7 @@ impl Repair {
             false => (Arc::default(), Catalog::default().stamp()),
         };
         let calls = Calls::to(server, &[&owners[..], &spares].concat(), &Request::Pull(stamp));
-        Ok(Repair { spares, newest, stamp, has_pushed: false, calls })
+        Ok(Repair { spares, newest, stamp, has_pushed: false, ignores_rejections: false, calls })
     }
 
     pub(super) fn step(&mut self, server: &mut Server, deadline: MonoTime) -> Result<Step<Arc<Catalog>>, Failure> {
@@ -57,6 +59,7 @@ impl Repair {
                         (self.newest, self.stamp) = (Arc::new(Catalog::decode(&catalog)?), stamp);
                     }
                 }
+                (Err(Failure::Error(_)), _) if self.has_pushed && self.ignores_rejections => {}
                 (Err(failure), false) => return Err(failure),
                 _ => {}
             }
@@ -94,6 +97,8 @@ pub(crate) struct CatalogTask {
 enum Stage {
     Start,
     Repair(Box<Repair>),
+    /// Every master parses a catalog with a new definition, which an older version may not support.
+    Validate(Calls, Catalog),
     /// FT.DROPINDEX DD deletes the documents while every shard still has the index.
     Purge(Calls, Catalog),
     Commit(Calls, Catalog),
@@ -110,7 +115,10 @@ impl CatalogTask {
         self.stage = match &mut self.stage {
             Stage::Start => {
                 let spares = if matches!(self.purpose, Purpose::Repair) { spare_masters(server)? } else { Vec::new() };
-                Stage::Repair(Box::new(Repair::new(server, spares)?))
+                // An index that an older master rejects can still be listed and dropped.
+                let ignores_rejections =
+                    matches!(self.purpose, Purpose::List(_) | Purpose::Edit(Edit { change: Change::Drop, .. }));
+                Stage::Repair(Box::new(Repair { ignores_rejections, ..Repair::new(server, spares)? }))
             }
             Stage::Repair(repair) => {
                 let newest = ready!(repair.step(server, deadline)?);
@@ -122,6 +130,10 @@ impl CatalogTask {
                     }
                     Purpose::Repair => return Ok(Step::Done(())),
                 }
+            }
+            Stage::Validate(calls, catalog) => {
+                ready!(calls.step(server, deadline)).into_iter().try_for_each(|(_, result)| result.map(drop))?;
+                commit(server, std::mem::take(catalog))?
             }
             Stage::Purge(calls, catalog) => {
                 self.has_purged = true;
@@ -218,6 +230,14 @@ fn spare_masters(server: &Server) -> Result<Vec<NodeId>, Failure> {
 
 fn begin_edit(server: &mut Server, edit: &Edit, newest: &Catalog) -> Result<Stage, Failure> {
     let (catalog, index) = edit.apply(server, newest)?;
+    if matches!(edit.change, Change::Create | Change::Alter) {
+        // A master decodes the catalog before it compares the versions, and never installs version 0 under this rule.
+        let mut trial = catalog.clone();
+        trial.version = 0;
+        let request = Request::Install { catalog: trial.encode(), rule: Rule::Version, origin: Origin::Command };
+        let owners = calls::owners(server)?;
+        return Ok(Stage::Validate(Calls::to(server, &owners, &request), catalog));
+    }
     let Some(caller) = edit.caller.clone().filter(|_| edit.deletes_documents) else { return commit(server, catalog) };
     let owners = calls::owners(server)?;
     Ok(Stage::Purge(Calls::to(server, &owners, &Request::Purge { caller, index }), catalog))
