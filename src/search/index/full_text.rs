@@ -178,6 +178,11 @@ impl TextIndex {
         })
     }
 
+    /// The size of a document's record: one to three bytes for most words.
+    pub(super) fn record_bytes(&self, doc: DocId) -> usize {
+        self.records.get(doc).as_deref().map_or(0, <[u8]>::len)
+    }
+
     /// As `values`, with the position of each value's first word in the whole document.
     pub fn positioned_values(&self, doc: DocId) -> impl Iterator<Item = (FieldId, usize, &[u8])> {
         let (mut previous, mut end) = (None, 0);

@@ -175,6 +175,7 @@ impl Collector {
     ) -> Result<Content, CommandError> {
         let mut bytes = self.partial_bytes;
         let words = (!layout.marked.is_empty()).then(|| self.matcher.words(index, entry.key(), now_ms, budget));
+        let words = words.transpose()?;
         let mut marked_bytes = 0;
         let mut push = |name: &[u8], value: Option<&[u8]>| {
             let marked = match (&words, layout.marked.get(name), value) {

@@ -27,11 +27,16 @@ use crate::search::{Budget, Progress, Scope};
 use knn::KnnSearch;
 use operator::{Compiler, Operator};
 use score::Scoring;
+use terms::Concordance;
 
 /// The most terms that the patterns of one query expand to. Further patterns are checked document by document.
 pub const EXPANSIONS_MAX: usize = 65_536;
 /// A window is narrowed until it is expected to hold at most this many postings.
 const WINDOW_POSTINGS_MAX: usize = 8192;
+/// A visit cannot be interrupted, so one that needs spans may cost at most so many estimated nanoseconds, and so many
+/// more for each byte of the document's record.
+const SPANS_NS_MAX: usize = 50_000_000;
+const SPANS_NS_PER_RECORD_BYTE: usize = 500;
 
 /// A document that matches.
 pub struct Match<'a> {
@@ -70,6 +75,8 @@ struct Filter {
     candidates: Bitmap,
     /// The distances of the document that was visited last.
     distances: Vec<f64>,
+    /// Has a visit been aborted?
+    is_aborted: bool,
 }
 
 /// The evaluation of one document.
@@ -83,6 +90,9 @@ struct Visit<'a> {
     now_ms: i64,
     distances: &'a mut [f64],
     cost_ns: usize,
+    concordance: Option<Box<Concordance>>,
+    /// Has it exceeded the limit for spans? Its result is then meaningless.
+    is_aborted: bool,
 }
 
 /// How a document was found.
@@ -115,6 +125,7 @@ impl Matcher {
             window: 0..0,
             candidates: Bitmap::EMPTY,
             distances: vec![f64::NAN; compiler.distance_names.len()],
+            is_aborted: false,
         };
         // A KNN query without a condition has no score.
         let scorer =
@@ -138,21 +149,33 @@ impl Matcher {
         sink: &mut dyn FnMut(Match<'_>, &mut Budget),
     ) -> Result<Progress, CommandError> {
         let scoring = self.scoring.as_ref();
-        if let Some(knn) = &mut self.knn {
-            return Ok(knn.step(&mut self.filter, index, scope, scoring, budget, sink));
-        }
-        Ok(self.filter.scan(index, scope, scoring, budget, |found, budget| {
-            sink(found, budget);
-            ControlFlow::Continue(())
-        }))
+        let progress = match &mut self.knn {
+            Some(knn) => knn.step(&mut self.filter, index, scope, scoring, budget, sink),
+            None => self.filter.scan(index, scope, scoring, budget, |found, budget| {
+                sink(found, budget);
+                ControlFlow::Continue(())
+            }),
+        };
+        if self.filter.is_aborted { Err(too_many_spans()) } else { Ok(progress) }
     }
 
     /// The indexed words of a key, by field and then in the order of the text.
-    pub fn words<'a>(&mut self, index: &'a Index, key: &[u8], now_ms: i64, budget: &mut Budget) -> Vec<Word<'a>> {
-        let Some(doc) = index.documents.keys.find(key) else { return Vec::new() };
-        let due_expiries = due_expiries(index, doc, now_ms);
-        let mut visit = Visit { index, doc, has_bitmaps: false, due_expiries, now_ms, distances: &mut [], cost_ns: 0 };
+    ///
+    /// # Errors
+    /// If finding the matching words exceeds the work limit.
+    pub fn words<'a>(
+        &mut self,
+        index: &'a Index,
+        key: &[u8],
+        now_ms: i64,
+        budget: &mut Budget,
+    ) -> Result<Vec<Word<'a>>, CommandError> {
+        let Some(doc) = index.documents.keys.find(key) else { return Ok(Vec::new()) };
+        let mut visit = Visit::new(index, doc, due_expiries(index, doc, now_ms), now_ms, &mut []);
         let spans = self.filter.root.spans(&mut visit).unwrap_or_default();
+        if visit.is_aborted {
+            return Err(too_many_spans());
+        }
         let (mut spans, mut words) = (spans.iter().peekable(), Vec::new());
         for (field, first, ids) in index.text.positioned_values(doc) {
             for (id, position) in varint::ids(ids).zip(first..) {
@@ -162,7 +185,7 @@ impl Matcher {
             }
         }
         budget.spend(visit.cost_ns + 20 * words.len());
-        words
+        Ok(words)
     }
 }
 
@@ -264,13 +287,14 @@ impl Filter {
         let mut score = Some(0.0);
         if !has_bitmaps || scoring.is_some() || self.root.needs_visit() {
             self.distances.fill(f64::NAN);
-            let (now_ms, distances) = (scope.now_ms, &mut self.distances[..]);
-            let mut visit = Visit { index, doc, has_bitmaps, due_expiries, now_ms, distances, cost_ns };
+            let mut visit = Visit::new(index, doc, due_expiries, scope.now_ms, &mut self.distances);
+            visit.has_bitmaps = has_bitmaps;
             score = self.root.evaluate(&mut visit, scoring);
             if let (Some(sum), Some(scoring)) = (score, scoring) {
                 score = Some(scoring.finish(&mut self.root, &mut visit, sum));
             }
-            cost_ns = visit.cost_ns;
+            cost_ns += visit.cost_ns;
+            self.is_aborted |= visit.is_aborted;
         }
         match scope.allows {
             Some(allows) if score.is_some() => (score.filter(|_| allows(index.key(doc))), cost_ns + 50),
@@ -298,7 +322,42 @@ fn due_expiries(index: &Index, doc: DocId, now_ms: i64) -> &[(FieldId, i64)] {
     expiries.filter(|expiries| expiries.iter().any(|(_, at)| now_ms > *at)).unwrap_or_default()
 }
 
-impl Visit<'_> {
+fn too_many_spans() -> CommandError {
+    CommandError::err(
+        "SLOP, INORDER, HIGHLIGHT or SUMMARIZE exceeds the work limit for one document; use fewer phrases, patterns or \
+         repeated terms",
+    )
+}
+
+impl<'a> Visit<'a> {
+    #[inline]
+    fn new(
+        index: &'a Index,
+        doc: DocId,
+        due_expiries: &'a [(FieldId, i64)],
+        now_ms: i64,
+        distances: &'a mut [f64],
+    ) -> Visit<'a> {
+        Visit {
+            index,
+            doc,
+            has_bitmaps: false,
+            due_expiries,
+            now_ms,
+            distances,
+            cost_ns: 0,
+            concordance: None,
+            is_aborted: false,
+        }
+    }
+
+    /// Aborts the visit if it has exceeded the limit for spans. Returns whether it is aborted.
+    fn abort_if_over_limit(&mut self) -> bool {
+        self.is_aborted |=
+            self.cost_ns > SPANS_NS_MAX + SPANS_NS_PER_RECORD_BYTE * self.index.text.record_bytes(self.doc);
+        self.is_aborted
+    }
+
     fn is_expired(&self, field: FieldId) -> bool {
         is_field_expired(self.due_expiries, field, self.now_ms)
     }

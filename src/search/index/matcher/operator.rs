@@ -389,6 +389,9 @@ impl Operator {
     /// Where the operator's words occur in the fields that it searches. None if words that it requires are missing.
     /// Conditions on other types of fields have no spans, and are assumed to hold.
     pub fn spans(&mut self, visit: &mut Visit<'_>) -> Option<Spans> {
+        if visit.abort_if_over_limit() {
+            return None;
+        }
         let needs_all = matches!(self.kind, Kind::And(_));
         match &mut self.kind {
             Kind::And(children) | Kind::Or(children) => {
@@ -419,7 +422,7 @@ impl Operator {
         let operands: Vec<_> =
             children.into_iter().filter_map(|child| child.spans(visit)).filter(|spans| !spans.is_empty()).collect();
         visit.cost_ns += 100 + (20 + 2 * operands.len()) * operands.iter().map(Vec::len).sum::<usize>();
-        proximity::holds(proximity, &operands)
+        !visit.abort_if_over_limit() && proximity::holds(proximity, &operands)
     }
 }
 

@@ -1,8 +1,8 @@
 //! The operators on words and tags.
 
 use std::cmp::Reverse;
-use std::collections::BinaryHeap;
 use std::collections::binary_heap::PeekMut;
+use std::collections::{BTreeMap, BinaryHeap};
 use std::ops::Range;
 
 use smallvec::SmallVec;
@@ -24,6 +24,11 @@ const TERMS_PER_RECORD: usize = 32;
 /// Looking up one document takes about as long as reading this many postings.
 const POSTINGS_PER_LOOKUP: usize = 32;
 const LOOKUP_NS: usize = 80;
+/// The time to build a concordance, and the additional time for each byte of the record.
+const CONCORDANCE_NS: usize = 20_000;
+const CONCORDANCE_NS_PER_BYTE: usize = 50;
+/// The time to collect and sort one span.
+const SPAN_NS: usize = 40;
 
 /// The dictionary of a term.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -81,6 +86,13 @@ struct Hit {
     doc: DocId,
     frequency: u8,
     idf: f64,
+}
+
+/// The occurrences of each word and stem in one document, so that many terms need not each read its whole record.
+#[derive(Default)]
+pub struct Concordance {
+    words: BTreeMap<TermId, Vec<(FieldId, usize)>>,
+    stems: BTreeMap<TermId, Vec<(FieldId, usize)>>,
 }
 
 /// Consecutive words within one value of a field.
@@ -355,10 +367,11 @@ impl TermScan {
         }
         let mut spans = Vec::new();
         self.occurrences(visit, |found| spans.extend(found.is_in_fields.then_some(found.position..found.position + 1)));
-        (!spans.is_empty()).then_some(spans)
+        visit.cost_ns += SPAN_NS * spans.len();
+        (!spans.is_empty()).then(|| proximity::normalized(spans))
     }
 
-    /// Finds the selected terms in the document's record, in any field.
+    /// Finds the selected terms in the document's record, in any field and in no particular order.
     fn occurrences(&mut self, visit: &mut Visit<'_>, mut found: impl FnMut(Occurrence)) {
         let (index, doc) = (visit.index, visit.doc);
         let names = self.source.dictionary(index).terms();
@@ -370,6 +383,9 @@ impl TermScan {
             ids.sort_unstable();
             visit.cost_ns += LOOKUP_NS * terms.len();
             self.resolved = Some((version, ids));
+        }
+        if visit.cost_ns > CONCORDANCE_NS && !matches!(self.source, Source::Tags(_)) {
+            Concordance::build_if_worthwhile(visit);
         }
         let exact = self.resolved.as_ref().map_or(&[][..], |(_, ids)| ids);
         let mut cost_ns = 30;
@@ -388,6 +404,24 @@ impl TermScan {
             for term in index.tags(field).into_iter().flat_map(|tags| tags.tags(doc)).filter(|&id| is_selected(id)) {
                 found(Occurrence { term, position: 0, frequency: 1, is_in_fields });
             }
+        } else if let Some(concordance) = &visit.concordance {
+            let terms = if self.source == Source::Stems { &concordance.stems } else { &concordance.words };
+            let selected: SmallVec<[_; 2]> = match self.selector {
+                Selector::Exact(_) => exact.iter().filter_map(|term| terms.get_key_value(term)).collect(),
+                Selector::Pattern(_) => terms.iter().filter(|(term, _)| is_selected(**term)).collect(),
+            };
+            for (&term, occurrences) in selected {
+                cost_ns += LOOKUP_NS + 4 * occurrences.len();
+                for &(field, position) in occurrences {
+                    let is_in_fields = self.fields.binary_search(&field).is_ok() && !visit.is_expired(field);
+                    let options = index.text.fields()[usize::from(field)];
+                    let frequency =
+                        if self.source == Source::Stems { options.stem_frequency } else { options.word_frequency };
+                    if frequency > 0 {
+                        found(Occurrence { term, position, frequency, is_in_fields });
+                    }
+                }
+            }
         } else {
             for (field, first, words) in index.text.positioned_values(doc) {
                 let is_in_fields = self.fields.binary_search(&field).is_ok() && !visit.is_expired(field);
@@ -404,6 +438,28 @@ impl TermScan {
             }
         }
         visit.cost_ns += cost_ns;
+    }
+}
+
+impl Concordance {
+    /// Builds the concordance once the visit has cost as much as that does.
+    #[inline(never)]
+    fn build_if_worthwhile(visit: &mut Visit<'_>) {
+        let text = &visit.index.text;
+        let cost_ns = CONCORDANCE_NS + CONCORDANCE_NS_PER_BYTE * text.record_bytes(visit.doc);
+        if visit.concordance.is_some() || visit.cost_ns < cost_ns {
+            return;
+        }
+        visit.cost_ns += cost_ns;
+        let Concordance { words, stems } = &mut **visit.concordance.insert(Box::default());
+        for (field, first, ids) in text.positioned_values(visit.doc) {
+            for (word, position) in varint::ids(ids).zip(first..) {
+                words.entry(word).or_default().push((field, position));
+                if let Some(stem) = text.stem_of(word) {
+                    stems.entry(stem).or_default().push((field, position));
+                }
+            }
+        }
     }
 }
 
@@ -477,6 +533,7 @@ impl Phrase {
                 spans.extend(varint::find_all(words, phrase).map(|at| first + at..first + at + self.words.len()));
             }
         }
+        visit.cost_ns += SPAN_NS * spans.len();
         (!spans.is_empty()).then(|| proximity::normalized(spans))
     }
 

@@ -58,3 +58,37 @@ fn chinese_words_and_the_elements_of_json_arrays_are_highlighted() {
     assert_eq!(last_value(&mut node, "电池耐用", "RETURN 1 t HIGHLIGHT"), "支持无线充电，<b>电池</b>很<b>耐用</b>");
     assert_eq!(last_value(&mut node, "cc", "RETURN 1 list HIGHLIGHT DIALECT 3"), r#"["aa bb","the <b>cc</b>"]"#);
 }
+
+/// A node whose only document has this text.
+fn node_with_text(text: &str) -> TestNode {
+    let mut node = TestNode::new(&[("search-timeout", "0")]);
+    node.ask("FT.CREATE idx SCHEMA t TEXT");
+    send(&mut node, &["HSET", "doc", "t", text]);
+    node
+}
+
+#[test]
+fn many_terms_in_a_long_document_stay_within_the_work_limit() {
+    let words = |count: usize| (0..count).map(|number| format!("w{}", number % 5000)).collect::<Vec<_>>();
+    let mut node = node_with_text(&format!("{} running far away", words(50_000).join(" ")));
+    let any = format!("({}|run|awa*)", words(2000).join("|"));
+    for (last, slop, expected) in [("w2002", 2, "doc"), ("w2002", 1, ":0"), ("far", 0, "doc")] {
+        let options = format!("NOCONTENT SLOP {slop} INORDER DIALECT 2");
+        assert_eq!(last_value(&mut node, &format!("{any} {last}"), &options), expected, "{last} {slop}");
+    }
+    let marked = last_value(&mut node, &any, "HIGHLIGHT DIALECT 2");
+    assert_eq!(marked.matches("<b>").count(), 20_002);
+    assert!(marked.ends_with("w4999 <b>running</b> far <b>away</b>"));
+}
+
+#[test]
+fn terms_that_each_match_most_of_a_long_document_exceed_the_work_limit() {
+    let mut node = node_with_text(&"a1 ".repeat(20_000));
+    for term in ["a1", "\"a1 a1\""] {
+        let query = format!("({}) a1", [term; 200].join("|"));
+        for options in ["NOCONTENT SLOP 5", "HIGHLIGHT", "SUMMARIZE"] {
+            let reply = last_value(&mut node, &query, &format!("{options} SCORER DOCSCORE DIALECT 2"));
+            assert!(reply.contains("exceeds the work limit for one document"), "{term} {options}");
+        }
+    }
+}
