@@ -551,7 +551,15 @@ impl World {
                 }
                 self.with_node(index, |node| {
                     if let Some(place) = node.server.clients.place(client) {
-                        node.receive(place, &bytes);
+                        // As in the reactor, a long argument is read into its own allocation.
+                        let mut rest = &bytes[..];
+                        while !rest.is_empty()
+                            && let Some(Ok(1..)) = node.fill_big(place, |space| std::io::Read::read(&mut rest, space))
+                        {
+                        }
+                        if !rest.is_empty() {
+                            node.receive(place, rest);
+                        }
                     }
                 });
             }
