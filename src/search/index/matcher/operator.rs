@@ -415,7 +415,7 @@ impl Operator {
         }
     }
 
-    /// Do the words of a matching intersection satisfy SLOP and INORDER?
+    /// Do the words of an intersection satisfy SLOP and INORDER, provided that it matches?
     fn is_near(&mut self, visit: &mut Visit<'_>, proximity: Proximity) -> bool {
         let mut children: Vec<_> = self.parts().0.iter_mut().collect();
         children.sort_unstable_by_key(|child| child.ordinal);
@@ -443,7 +443,8 @@ impl Kind {
             Kind::Not(child) => (is_known || child.evaluate(visit, None).is_none()).then_some(0.0),
             Kind::Optional(child) => child.evaluate(visit, scoring).or(Some(0.0)),
             Kind::Phrase(phrase, child) => phrase.occurs(visit).then(|| child.evaluate(visit, scoring))?,
-            Kind::Near(proximity, child) => child.evaluate(visit, scoring).filter(|_| child.is_near(visit, *proximity)),
+            // The spans come first, because their work limit then also bounds the scoring of the same words.
+            Kind::Near(proximity, child) => child.is_near(visit, *proximity).then(|| child.evaluate(visit, scoring))?,
             Kind::Terms(scan) => scan.evaluate(visit, scoring, is_known),
             Kind::Range(scan) => (is_known || scan.matches(visit)).then(condition_score),
             Kind::Missing(field) => {
