@@ -76,8 +76,8 @@ pub struct KeyspacePolicy {
     pub lazyfree_lazy_user_del: bool,
     /// What happens to an expired key when a command finds it.
     pub on_due: OnDue,
-    /// Does a replayed JSON.DEL keep a document that it empties, as the server that first ran it may have done?
-    pub replay_keeps_empty_json: bool,
+    /// Do replayed JSON writes come from Redis 8? Otherwise they follow the legacy rules.
+    pub replays_redis_8_json: bool,
 }
 
 impl Default for KeyspacePolicy {
@@ -91,7 +91,7 @@ impl Default for KeyspacePolicy {
             lazyfree_lazy_server_del: false,
             lazyfree_lazy_user_del: false,
             on_due: OnDue::Delete,
-            replay_keeps_empty_json: false,
+            replays_redis_8_json: false,
         }
     }
 }
@@ -128,6 +128,8 @@ pub struct Keyspace {
     pub has_stream_extras: bool,
     /// Was there ever an array? Files of old versions cannot hold one.
     pub has_arrays: bool,
+    /// The warnings so far about JSON writes that were replayed by the legacy rules.
+    pub(crate) legacy_json_warnings: u64,
     /// Bytes of physical memory, which bound the size of a filter or sketch. Zero if unknown.
     pub system_memory: usize,
     /// The process's memory limit, which bounds one that a client creates. Zero if unknown.
@@ -183,6 +185,7 @@ impl Keyspace {
             garbage: Garbage::new(Ledger::default(), hash_seed),
             has_stream_extras: false,
             has_arrays: false,
+            legacy_json_warnings: 0,
             system_memory: 0,
             process_limit: 0,
             working_memory: 0,

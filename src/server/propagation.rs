@@ -125,6 +125,11 @@ impl Propagation {
         }
     }
 
+    /// Has the running command called `instead`?
+    pub(crate) fn is_rewritten(&self) -> bool {
+        !self.instead_ends.is_empty()
+    }
+
     /// Gathers the result of the running command: the commands given to `instead`, or the request itself if it changed
     /// data.
     pub fn settle(&mut self, db: DbIndex, argv: &[&[u8]], changed: bool) {

@@ -17,7 +17,7 @@ use crate::persistence::aof::reader::CommandBatch;
 use crate::persistence::claims::Claimant;
 use crate::persistence::load::{LoadSource, Loaded, Loading, RdbSource};
 use crate::persistence::rdb::build::BuildLimits;
-use crate::persistence::rdb::load::{LoadError, LoadOptions, LoadReport, RdbLoader};
+use crate::persistence::rdb::load::{LoadError, LoadOptions, LoadReport, REDIS_8_STREAM, RdbLoader};
 use crate::persistence::rdb::reader::Reader;
 use crate::persistence::state::{LoadedAside, LoadedFrom, LoadingState};
 use crate::search::Budget;
@@ -247,7 +247,7 @@ pub fn slice(server: &mut Server, budget_us: u64) -> Option<Result<LoadReport, L
                 None
             }
             Loaded::Commands(batch) => {
-                keyspace.policy.replay_keeps_empty_json = true;
+                keyspace.policy.replays_redis_8_json = false;
                 repeat_commands(server, batch).err().map(Err)
             }
             Loaded::FileEnd(file) => {
@@ -255,10 +255,11 @@ pub fn slice(server: &mut Server, budget_us: u64) -> Option<Result<LoadReport, L
                 None
             }
             Loaded::End(report) => {
-                // A master's stream follows, and only its snapshot shows that it is Redis 8 and not an older Russet.
-                let is_russet = report.aux.iter().any(|(name, _)| name == full_sync::BEGAN_EMPTY.as_bytes());
-                keyspace.policy.replay_keeps_empty_json =
-                    state.from != LoadedFrom::Master || is_russet || report.predates_redis_8();
+                // Only a master's snapshot shows that it is Redis 8. A replica's snapshots pass that on.
+                let is_redis_8 = state.from == LoadedFrom::Master
+                    && !report.has_aux(full_sync::BEGAN_EMPTY)
+                    && !report.predates_redis_8();
+                keyspace.policy.replays_redis_8_json = is_redis_8 || report.has_aux(REDIS_8_STREAM);
                 Some(Ok(report))
             }
             Loaded::Failed(error) => Some(Err(error)),
@@ -506,7 +507,7 @@ pub fn work(server: &mut Server) {
                     log::notice(&format!("DB loaded from disk: {seconds:.3} seconds"));
                 }
                 LoadedFrom::Aof | LoadedFrom::Master => {
-                    server.persistence.aof.tells_position = !report.aux.is_empty();
+                    server.persistence.aof.tells_position = report.has_aux("repl-id");
                     server.persistence.last_load = (report.keys_loaded, report.keys_expired);
                     server.persistence.dirty_saved = server.keyspace.dirty;
                     log::notice(&format!("DB loaded from append only file: {seconds:.3} seconds"));

@@ -13,6 +13,7 @@ use crate::persistence::aof::AofState;
 use crate::persistence::claims::{Claimant, Written};
 use crate::persistence::pace::Pace;
 use crate::persistence::rdb::encode::{Compression, Form};
+use crate::persistence::rdb::load::REDIS_8_STREAM;
 use crate::persistence::rdb::save::FileSink;
 use crate::persistence::rdb::writer::{AccessNote, RdbOptions, RdbWriter};
 use crate::persistence::snapshot::{PieceSink, Snapshot, SnapshotEnd, SnapshotOptions};
@@ -227,6 +228,9 @@ pub fn rdb_options(server: &Server, size: CutSize, is_aof_base: bool) -> RdbOpti
         // With these fields, a server that starts from the file continues the same replication history.
         aux.push(("repl-id", server.replication.replid.clone().into_bytes()));
         aux.push(("repl-offset", server.replication.offset().to_string().into_bytes()));
+    }
+    if server.is_replica() && server.keyspace.policy.replays_redis_8_json {
+        aux.push((REDIS_8_STREAM, number(1)));
     }
     aux.push(("aof-base", number(usize::from(is_aof_base))));
     RdbOptions {

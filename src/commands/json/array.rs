@@ -116,7 +116,7 @@ fn json_arrpop(cx: &mut DataContext<'_>) -> CommandResult {
             element
         }))
     })?;
-    if format_name.is_some() && popped.iter().any(Option::is_some) {
+    if format_name.is_some() && popped.iter().any(Option::is_some) && !cx.propagation.is_rewritten() {
         // A legacy path that reads FORMAT would be parsed as the option.
         let path = if path.eq_ignore_ascii_case(b"FORMAT") { Path::normalize(path) } else { path.into() };
         let key = cx.argv[1];

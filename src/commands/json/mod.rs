@@ -3,6 +3,9 @@
 //!
 //! A JSONPath yields one reply element per match, and null for a match of the wrong type. A legacy path yields one value:
 //! that of the first match in a read, and of the last in a write. As in RedisJSON, most commands ignore surplus arguments.
+//!
+//! Redis 8 has changed the results of a few writes. A replayed write follows the legacy rules unless it comes from Redis
+//! 8, and a write whose result depends on the rules is propagated as that result. Files and streams thus need no version.
 
 pub mod array;
 pub mod get;
@@ -11,6 +14,7 @@ mod reply;
 pub mod scalar;
 pub mod set;
 
+use crate::base::log;
 use crate::keyspace::{Db, Notify};
 use crate::resp::CommandError;
 use crate::server::DataContext;
@@ -41,6 +45,9 @@ const GROWING_WRITE: CommandInfo = CommandInfo { flags: WRITE.flags.or(Flags::DE
 
 const KEY_AND_OPTIONAL_PATH: &[Argument] = &[key("key", 0), string("path").optional()];
 
+/// The most warnings about replayed writes that Redis 8 would have applied differently.
+const LEGACY_WARNINGS_MAX: u64 = 100;
+
 /// The default path.
 const LEGACY_ROOT: &[u8] = b".";
 
@@ -69,13 +76,12 @@ impl Update<'_> {
         cx: &mut DataContext<'_>,
         change: impl FnMut(&mut Document, Option<Kind>, &mut Budget) -> Result<T, CommandError>,
     ) -> Result<Vec<Option<T>>, CommandError> {
-        let results = modify(cx, |document, budget| {
+        let mut budget = budget(cx);
+        let results = modify(cx, &mut budget, |document, budget| {
             document.update_with_container(&Path::parse(self.path)?, self.applies, self.growth, budget, change)
         })?;
         let results = results.ok_or_else(no_key)?;
-        if results.iter().any(Option::is_some) {
-            announce(&mut cx.db, self.event, cx.argv[1]);
-        }
+        finish(cx, cx.argv[1], results.iter().any(Option::is_some).then_some(self.event), &budget);
         Ok(results)
     }
 }
@@ -102,24 +108,54 @@ fn lookup_before_write<'a>(db: &'a mut Db<'_>, key: &[u8]) -> Result<Option<&'a 
 #[inline]
 fn modify<R>(
     cx: &mut DataContext<'_>,
+    budget: &mut Budget,
     change: impl FnOnce(&mut Document, &mut Budget) -> Result<R, CommandError>,
 ) -> Result<Option<R>, CommandError> {
-    let mut budget = budget(cx);
     let Some(mut entry) = cx.db.lookup_write(cx.argv[1]) else { return Ok(None) };
     let document = module::write::<Document>(&mut entry).ok_or_else(wrong_key_type)?;
     budget.add_input(document.size());
-    change(document, &mut budget).map(Some)
+    change(document, budget).map(Some)
 }
 
-fn announce(db: &mut Db<'_>, event: &'static str, key: &[u8]) {
-    db.modified(key);
-    db.notify(Notify::MODULE, event, key);
+/// Completes a write that has used this budget. `event` is None if the key is unchanged.
+fn finish(cx: &mut DataContext<'_>, key: &[u8], event: Option<&'static str>, budget: &Budget) {
+    if budget.is_ambiguous && budget.is_legacy {
+        warn_of_legacy_result(&mut cx.db, key);
+    }
+    let Some(event) = event else { return };
+    cx.db.modified(key);
+    cx.db.notify(Notify::MODULE, event, key);
+    if budget.is_ambiguous && cx.propagates() {
+        match cx.db.lookup_before_write(key).and_then(json::read).map(|document| document.value().to_text()) {
+            Some(text) => cx.propagate_as(&[b"JSON.SET", key, b"$", &text]),
+            None => cx.propagate_as(&[b"DEL", key]),
+        }
+    }
+}
+
+/// Logs a replayed write that the legacy rules have decided, because its origin may have been Redis 8 after all.
+#[cold]
+fn warn_of_legacy_result(db: &mut Db<'_>, key: &[u8]) {
+    let warnings = &mut db.keyspace().legacy_json_warnings;
+    if *warnings < LEGACY_WARNINGS_MAX {
+        *warnings += 1;
+        log::warning(&format!(
+            "Replayed a write to the JSON key '{}' by the rules from before Redis 8. If Redis 8 executed that write, the \
+             key now differs: load an RDB file or a rewritten AOF of that server, or force a full sync",
+            log::user_data(&key[..key.len().min(128)].escape_ascii().to_string())
+        ));
+    }
 }
 
 /// The budget for the command's arguments. The caller adds its documents.
 #[inline]
 fn budget(cx: &mut DataContext<'_>) -> Budget {
-    if cx.is_repeated() { Budget::UNLIMITED } else { Budget::for_input(cx.argv.iter().map(|arg| arg.len()).sum()) }
+    if !cx.is_repeated() {
+        return Budget::for_input(cx.argv.iter().map(|arg| arg.len()).sum());
+    }
+    let mut budget = Budget::UNLIMITED;
+    budget.is_legacy = !cx.db.keyspace().policy.replays_redis_8_json;
+    budget
 }
 
 /// Parses the argument at `index`. RedisJSON ignores text after the value, so a master may have accepted some.

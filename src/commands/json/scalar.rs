@@ -39,12 +39,13 @@ fn calculate(cx: &mut DataContext<'_>, operator: Operator, event: &'static str) 
         .and_then(|operand| operand.value().as_number().ok_or(CommandError::coded("bad input number")));
     let update = Update { path, applies: |value| value.as_number().is_some(), growth: Growth::default(), event };
     let is_repeated = cx.is_repeated();
-    let results = update.run_with_container(cx, |number, container, _| {
+    let results = update.run_with_container(cx, |number, container, budget| {
         let (old, operand) = (number.value().as_number().expect("a number"), operand.clone()?);
+        let legacy = old.apply(operator, operand);
         let result = match (container == Some(Kind::Array)).then(|| old.apply_in_array(operator, operand)) {
             // RedisJSON 2.8 computes a float where an unsigned integer overflows.
-            Some(result) if result.is_ok() || !is_repeated => result?,
-            _ => old.apply(operator, operand)?,
+            Some(exact) if exact.is_ok() || !is_repeated => budget.choose(exact, legacy)?,
+            _ => legacy?,
         };
         *number = Value::Number(result).into();
         Ok(result)

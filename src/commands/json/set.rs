@@ -9,11 +9,11 @@ use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::spec::*;
 use crate::storage::module::ModuleValue;
 use crate::storage::{Object, Type};
-use crate::types::json::{Condition, Container, Document, Path, Precision, Write};
+use crate::types::json::{Budget, Condition, Container, Document, Path, Precision, Write};
 use crate::types::module;
 
 use super::{
-    GROWING_WRITE, KEY_AND_OPTIONAL_PATH, WRITE, WRITTEN_KEY, announce, budget, lookup_before_write, modify, no_key,
+    GROWING_WRITE, KEY_AND_OPTIONAL_PATH, WRITE, WRITTEN_KEY, budget, finish, lookup_before_write, modify, no_key,
     parse_value, path_at, reply, wrong_arity,
 };
 
@@ -66,11 +66,20 @@ fn json_set(cx: &mut DataContext<'_>) -> CommandResult {
     }
     let exists = lookup_before_write(&mut cx.db, cx.argv[1])?.is_some();
     let mut value = parse_value(cx, 3)?;
+    let mut rounded_text = None;
     if let Some((name, precision)) = precision {
-        let rounded = precision.round_arrays(value.value());
+        let mut budget = budget(cx);
+        let rounded = precision.round_arrays_with(value.value(), &mut budget);
         value = rounded.ok_or_else(|| CommandError::coded(format!("value out of range for {name}")))?;
+        rounded_text = (budget.is_ambiguous && cx.propagates()).then(|| value.value().to_text());
     }
-    write(cx, exists, value, Write::Replace, condition)
+    // The rounded value replaces FPHA, which saves propagating the whole document.
+    if write(cx, exists, value, Write::Replace, condition)?
+        && let Some(text) = rounded_text.filter(|_| !cx.propagation.is_rewritten())
+    {
+        cx.propagate_as(&[b"JSON.SET", cx.argv[1], cx.argv[2], &text]);
+    }
+    Ok(Outcome::Done)
 }
 
 const JSON_MERGE: Command = Command {
@@ -93,7 +102,7 @@ fn json_merge(cx: &mut DataContext<'_>) -> CommandResult {
     }
     let exists = lookup_before_write(&mut cx.db, cx.argv[1])?.is_some();
     let patch = parse_value(cx, 3)?;
-    write(cx, exists, patch, Write::Merge, Condition::Always)
+    write(cx, exists, patch, Write::Merge, Condition::Always).map(|_| Outcome::Done)
 }
 
 const JSON_MSET: Command = Command {
@@ -138,14 +147,19 @@ fn json_mset(cx: &mut DataContext<'_>) -> CommandResult {
         cx.reply.null()
     }
     for &[key, path, value] in written {
-        if repeats_key {
+        if repeats_key && !budget.is_ambiguous {
             cx.propagate_as(&[b"JSON.MSET", key, path, value]);
         }
         if let Some(document) = staged.remove(key) {
             store(&mut cx.db, key, document);
+            finish(cx, key, Some("json.mset"), &budget);
+        } else {
+            // The key's result has been propagated once.
+            finish(cx, key, Some("json.mset"), &Budget::UNLIMITED);
         }
-        announce(&mut cx.db, "json.mset", key);
     }
+    // These keys are unchanged.
+    staged.into_keys().for_each(|key| finish(cx, key, None, &budget));
     Ok(Outcome::Done)
 }
 
@@ -166,25 +180,21 @@ const JSON_FORGET: Command = Command {
 };
 fn json_del(cx: &mut DataContext<'_>) -> CommandResult {
     let (key, path) = (cx.argv[1], Path::parse(path_at(cx.argv, 2))?);
+    let mut budget = budget(cx);
     if path.is_root() {
         let is_deleted = lookup_before_write(&mut cx.db, key)?.is_some() && cx.db.delete(key);
-        return reply_changed(cx, is_deleted.into(), "json.del");
+        return reply_changed(cx, is_deleted.into(), "json.del", &budget);
     }
-    let deleted = modify(cx, |document, budget| {
+    let deleted = modify(cx, &mut budget, |document, budget| {
         let count = document.delete(&path, budget)?;
         Ok((count, count > 0 && document.value().as_container().is_some_and(Container::is_empty)))
     })?;
     let (count, is_emptied) = deleted.unwrap_or_default();
-    // Older servers keep an emptied root, and their later commands rely on the key. Neither result is propagated as
-    // JSON.DEL, so that every replica gets the same.
-    if is_emptied && !(cx.is_repeated() && cx.db.keyspace().policy.replay_keeps_empty_json) {
+    // The legacy rules keep an emptied root.
+    if budget.choose(is_emptied, false) {
         cx.db.delete(key);
-        cx.propagate_as(&[b"DEL", key]);
-    } else if is_emptied {
-        let root = lookup_before_write(&mut cx.db, key)?.map(|document| document.value().to_text());
-        cx.propagate_as(&[b"JSON.SET", key, b"$", &root.unwrap_or_default()]);
     }
-    reply_changed(cx, count, "json.del")
+    reply_changed(cx, count, "json.del", &budget)
 }
 
 const JSON_CLEAR: Command = Command {
@@ -200,15 +210,21 @@ const JSON_CLEAR: Command = Command {
     handler: Handler::Data(json_clear),
 };
 fn json_clear(cx: &mut DataContext<'_>) -> CommandResult {
-    let path = path_at(cx.argv, 2);
-    let count = modify(cx, |document, budget| Ok(document.clear(&Path::parse(path)?, budget)?))?;
-    reply_changed(cx, count.ok_or_else(no_key)?, "json.clear")
+    let (path, mut budget) = (path_at(cx.argv, 2), budget(cx));
+    let count = modify(cx, &mut budget, |document, budget| Ok(document.clear(&Path::parse(path)?, budget)?))?;
+    reply_changed(cx, count.ok_or_else(no_key)?, "json.clear", &budget)
 }
 
-/// Writes a value at the command's path. `exists` describes its key.
+/// Writes a value at the command's path. `exists` describes its key. Returns whether the value was written.
 #[inline]
-fn write(cx: &mut DataContext<'_>, exists: bool, value: Document, write: Write, condition: Condition) -> CommandResult {
-    let (key, path) = (cx.argv[1], Path::parse(cx.argv[2])?);
+fn write(
+    cx: &mut DataContext<'_>,
+    exists: bool,
+    value: Document,
+    write: Write,
+    condition: Condition,
+) -> Result<bool, CommandError> {
+    let (key, path, mut budget) = (cx.argv[1], Path::parse(cx.argv[2])?, budget(cx));
     let is_written = match (exists, path.is_root()) {
         (false, _) if condition == Condition::IfPresent => false,
         (false, false) => return Err(not_at_root()),
@@ -217,15 +233,18 @@ fn write(cx: &mut DataContext<'_>, exists: bool, value: Document, write: Write, 
             store(&mut cx.db, key, value);
             true
         }
-        _ => modify(cx, |document, budget| Ok(document.set(&path, value, write, condition, budget)?))? == Some(true),
+        _ => {
+            modify(cx, &mut budget, |document, budget| Ok(document.set(&path, value, write, condition, budget)?))?
+                == Some(true)
+        }
     };
+    finish(cx, key, is_written.then_some(if write == Write::Merge { "json.merge" } else { "json.set" }), &budget);
     if is_written {
-        announce(&mut cx.db, if write == Write::Merge { "json.merge" } else { "json.set" }, key);
         cx.reply.ok();
     } else {
         cx.reply.null();
     }
-    Ok(Outcome::Done)
+    Ok(is_written)
 }
 
 /// Replaces or creates the document of a key that has no other type. The key keeps its expiry time.
@@ -240,10 +259,8 @@ fn store(db: &mut Db<'_>, key: &[u8], mut document: Document) {
     }
 }
 
-fn reply_changed(cx: &mut DataContext<'_>, count: usize, event: &'static str) -> CommandResult {
-    if count > 0 {
-        announce(&mut cx.db, event, cx.argv[1]);
-    }
+fn reply_changed(cx: &mut DataContext<'_>, count: usize, event: &'static str, budget: &Budget) -> CommandResult {
+    finish(cx, cx.argv[1], (count > 0).then_some(event), budget);
     reply::count(&mut cx.reply, count);
     Ok(Outcome::Done)
 }

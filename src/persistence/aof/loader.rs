@@ -9,7 +9,7 @@ use std::sync::Arc;
 use crate::base::disk::{Disk, reason};
 use crate::base::log;
 use crate::persistence::load::{LoadSource, Loaded, RdbSource};
-use crate::persistence::rdb::load::{LoadError, LoadOptions, LoadReport, RdbLoader};
+use crate::persistence::rdb::load::{LoadError, LoadOptions, LoadReport, REDIS_8_STREAM, RdbLoader};
 use crate::persistence::rdb::reader::Reader;
 
 use super::checksum::SharedChecksum;
@@ -163,7 +163,7 @@ impl AofSource {
         } else if let Some(Position { replid, offset, db }) = &self.position {
             let fields =
                 [("repl-id", replid.clone()), ("repl-offset", offset.to_string()), ("repl-stream-db", db.to_string())];
-            report.aux = fields.map(|(name, value)| (name.into(), value.into_bytes())).to_vec();
+            report.aux.extend(fields.map(|(name, value)| (name.into(), value.into_bytes())));
         }
         report
     }
@@ -214,6 +214,9 @@ impl AofSource {
                     self.report.empty_keys_skipped += report.empty_keys_skipped;
                     self.report.notes_idle |= report.notes_idle;
                     self.report.notes_frequency |= report.notes_frequency;
+                    self.report
+                        .aux
+                        .extend(report.aux.into_iter().filter(|(name, _)| name == REDIS_8_STREAM.as_bytes()));
                     let (loaded, expired) = (report.keys_loaded, report.keys_expired);
                     log::notice(&format!("Done loading RDB, keys loaded: {loaded}, keys expired: {expired}."));
                     let loader = source.into_loader();

@@ -124,6 +124,9 @@ pub struct LoadOptions {
     pub now: UnixMillis,
 }
 
+/// The AUX field of a replica whose replication stream originates from Redis 8.
+pub(crate) const REDIS_8_STREAM: &str = "repl-stream-redis-8";
+
 /// What was found in a file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LoadReport {
@@ -148,6 +151,11 @@ pub struct LoadReport {
 }
 
 impl LoadReport {
+    /// Has the file an AUX field of this name?
+    pub(crate) fn has_aux(&self, name: &str) -> bool {
+        self.aux.iter().any(|(field, _)| field == name.as_bytes())
+    }
+
     /// Does the file name an older Redis as its writer?
     pub fn predates_redis_8(&self) -> bool {
         self.aux.iter().any(|(name, version)| name == b"redis-ver" && matches!(version[..], [..b'8', b'.', ..]))

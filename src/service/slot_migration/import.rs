@@ -371,6 +371,7 @@ fn take_write(server: &mut Server, place: u32, number: u64, id: CommandId, argv:
     if keys.is_empty() || !keys.iter().all(is_of_slots) || info.flags.has(Flags::SCRIPT_RUNNER) {
         return give_up(server, number, "The source sent a command that does not belong to the slots");
     }
+    let is_from_redis = import.fetch.is_some();
     let is_full = |server: &mut Server| memory::make_room(server) == memory::Room::None;
     if info.flags.has(Flags::DENYOOM) && is_full(server) {
         return give_up(server, number, "OOM: the target has no memory for further keys");
@@ -381,7 +382,9 @@ fn take_write(server: &mut Server, place: u32, number: u64, id: CommandId, argv:
     // The source says itself what became of a key that is due.
     server.keyspace.policy.on_due = OnDue::Ignore;
     server.propagation.begin_unit();
+    let before = std::mem::replace(&mut server.keyspace.policy.replays_redis_8_json, is_from_redis);
     let result = execute(server, place, number, id, argv);
+    server.keyspace.policy.replays_redis_8_json = before;
     server.follow_role();
     if server.propagation.enabled {
         deliver::propagate(server, db, argv, server.keyspace.dirty != dirty && result.is_ok());

@@ -22,13 +22,17 @@ const STEPS_PER_INPUT_BYTE: usize = 16;
 /// Bytes of a reply or of a copy that count as one step.
 const BYTES_PER_STEP: usize = 2;
 
-/// The work that a command may still do.
+/// The work that a command may still do, and the rules that it follows.
 #[derive(Clone, Debug)]
 pub struct Budget {
     steps: usize,
     /// Bytes that count toward `COPIED_BYTES_MAX`.
     copied_bytes: usize,
     is_limited: bool,
+    /// Does it follow the rules from before Redis 8? See `choose`.
+    pub(crate) is_legacy: bool,
+    /// Has any result depended on the rules?
+    pub(crate) is_ambiguous: bool,
 }
 
 /// Why a path is refused, or an operation has failed and changed nothing.
@@ -54,13 +58,21 @@ pub enum Error {
 
 impl Budget {
     /// For a command that has already succeeded on a master. Costs depend on the stored form, which differs among servers.
-    pub const UNLIMITED: Budget = Budget { steps: usize::MAX, copied_bytes: 0, is_limited: false };
+    pub const UNLIMITED: Budget =
+        Budget { steps: usize::MAX, copied_bytes: 0, is_limited: false, is_legacy: false, is_ambiguous: false };
 
     /// The budget for documents and arguments of so many bytes.
     pub fn for_input(bytes: usize) -> Budget {
-        let mut budget = Budget { steps: STEPS_MIN, copied_bytes: 0, is_limited: true };
+        let mut budget = Budget { steps: STEPS_MIN, is_limited: true, ..Budget::UNLIMITED };
         budget.add_input(bytes);
         budget
+    }
+
+    /// Selects the result of the current rules, or that of the legacy rules, by which stored writes are replayed. Any
+    /// change in the result of a write must pass through here, or existing AOFs would yield other data.
+    pub(crate) fn choose<T: PartialEq>(&mut self, current: T, legacy: T) -> T {
+        self.is_ambiguous |= current != legacy;
+        if self.is_legacy { legacy } else { current }
     }
 
     /// The steps that are left.

@@ -2,7 +2,7 @@
 
 use std::cmp::Ordering;
 
-use super::Error;
+use super::{Budget, Error};
 
 /// A number. Equality distinguishes the variants; `compare` does not.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -50,6 +50,16 @@ impl Number {
         match (self.to_integer(), other.to_integer()) {
             (Some(left), Some(right)) => Some(left.cmp(&right)),
             _ => self.to_f64().partial_cmp(&other.to_f64()),
+        }
+    }
+
+    /// As `compare`. The legacy rules compare a signed with an unsigned integer as floats.
+    pub(super) fn compare_with(self, other: Number, budget: &mut Budget) -> Option<Ordering> {
+        match (self, other) {
+            (Number::Int(_), Number::Uint(_)) | (Number::Uint(_), Number::Int(_)) => {
+                budget.choose(self.compare(other), self.to_f64().partial_cmp(&other.to_f64()))
+            }
+            _ => self.compare(other),
         }
     }
 

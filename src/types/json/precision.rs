@@ -1,7 +1,7 @@
 //! Narrow floating-point formats: the FPHA option of JSON.SET, and the typed arrays of Redis's files.
 
 use super::builder::Builder;
-use super::{Document, Number, Value};
+use super::{Budget, Document, Number, Value};
 
 /// A floating-point format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -15,12 +15,17 @@ pub enum Precision {
 impl Precision {
     /// A copy in which every array of numbers that contains a float is rounded. None if a number is out of range.
     pub fn round_arrays(self, value: Value<'_>) -> Option<Document> {
+        self.round_arrays_with(value, &mut Budget::for_input(0))
+    }
+
+    /// As `round_arrays`, under the rules of a command.
+    pub(crate) fn round_arrays_with(self, value: Value<'_>, budget: &mut Budget) -> Option<Document> {
         let mut builder = Builder::for_input(value.size());
-        self.copy_rounded(&mut builder, value)?;
+        self.copy_rounded(&mut builder, value, budget)?;
         Some(builder.finish())
     }
 
-    fn copy_rounded(self, builder: &mut Builder, value: Value<'_>) -> Option<()> {
+    fn copy_rounded(self, builder: &mut Builder, value: Value<'_>, budget: &mut Budget) -> Option<()> {
         let Some(container) = value.as_container() else {
             builder.scalar(value);
             return Some(());
@@ -32,8 +37,10 @@ impl Precision {
         for (name, value) in container.items() {
             builder.name(&mut open, name);
             match value {
-                Value::Number(number) if is_rounded => builder.scalar(Value::Number(self.round(number.to_f64())?)),
-                _ => self.copy_rounded(builder, value)?,
+                Value::Number(number) if is_rounded => {
+                    builder.scalar(Value::Number(self.round(number.to_f64(), budget)?))
+                }
+                _ => self.copy_rounded(builder, value, budget)?,
             }
             builder.end_item(&mut open);
         }
@@ -41,8 +48,13 @@ impl Precision {
         Some(())
     }
 
-    fn round(self, value: f64) -> Option<Number> {
-        Number::float(self.shortest(self.nearest(value)))
+    /// The legacy rules give a 16-bit number the text of the equal 32-bit number.
+    fn round(self, value: f64, budget: &mut Budget) -> Option<Number> {
+        let nearest = self.nearest(value);
+        Number::float(match self {
+            Precision::Fp16 | Precision::Bf16 => budget.choose(self.shortest(nearest), widen(nearest as f32)),
+            Precision::Fp32 | Precision::Fp64 => self.shortest(nearest),
+        })
     }
 
     /// The double with the shortest text that rounds to `value`, a number of this format.

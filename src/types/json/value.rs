@@ -116,7 +116,7 @@ impl<'a> Value<'a> {
             (Value::Bool(left), Value::Bool(right)) => left == right,
             (Value::Number(left), Value::Number(right)) => match numbers {
                 Numbers::Distinct => left == right,
-                Numbers::Coerced => left.compare(right).is_some_and(|order| order.is_eq()),
+                Numbers::Coerced => left.compare_with(right, budget).is_some_and(|order| order.is_eq()),
             },
             (Value::String(left), Value::String(right)) if left.len() == right.len() => {
                 budget.spend(left.len() / 32)?;

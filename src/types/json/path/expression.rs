@@ -57,13 +57,15 @@ impl<'a> Evaluator<'a, '_> {
             }
             Expression::Relation(relation, operands) => {
                 let (left, right) = (self.evaluate(&operands[0], current)?, self.evaluate(&operands[1], current)?);
-                // The matches of a query are tested one by one, whereas a computed list is one collection.
-                let holds = match (&operands[0], left) {
-                    (Expression::Query(..), Term::List(matches)) if relation.tests_collection() => {
-                        any(matches, |found| self.relate(*relation, &Term::One(found), &right))?
-                    }
-                    (_, left) => self.relate(*relation, &left, &right)?,
-                };
+                let mut holds = self.relate(*relation, &left, &right)?;
+                // The matches of a query are tested one by one. Under the legacy rules they are one collection, as a
+                // computed list always is.
+                if let (Expression::Query(..), Term::List(matches)) = (&operands[0], left)
+                    && relation.tests_collection()
+                {
+                    let holds_for_any = any(matches, |found| self.relate(*relation, &Term::One(found), &right))?;
+                    holds = self.budget.choose(holds_for_any, holds);
+                }
                 Value::Bool(holds).into()
             }
             Expression::Not(operand) => Value::Bool(!self.test(operand, current)?).into(),
@@ -114,7 +116,7 @@ impl<'a> Evaluator<'a, '_> {
         let order = match (left, right) {
             (Value::Null, Value::Null) => Some(Ordering::Equal),
             (Value::Bool(left), Value::Bool(right)) => Some(left.cmp(&right)),
-            (Value::Number(left), Value::Number(right)) => left.compare(right),
+            (Value::Number(left), Value::Number(right)) => left.compare_with(right, self.budget),
             (Value::String(left), Value::String(right)) => Some(left.cmp(right)),
             _ => None,
         };

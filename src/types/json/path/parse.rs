@@ -47,8 +47,13 @@ const RELATIONS: [(&str, Relation); 15] = [
 type Result<T> = std::result::Result<T, Error>;
 
 pub(super) fn parse(text: &[u8]) -> Result<Expression> {
-    let mut parser = Parser { text, offset: 0, depth: 0, deepest: 0, filters: 0 };
-    if let Err(error) = str::from_utf8(text) {
+    // `@name` is the second choice, because stored writes rely on `@size2` and `@in[1]` being relations.
+    let parser = |allows_undotted| Parser { text, offset: 0, depth: 0, deepest: 0, filters: 0, allows_undotted };
+    parse_all(parser(false)).or_else(|_| parse_all(parser(true)))
+}
+
+fn parse_all(mut parser: Parser<'_>) -> Result<Expression> {
+    if let Err(error) = str::from_utf8(parser.text) {
         parser.offset = error.valid_up_to();
         return Err(parser.expected("UTF-8"));
     }
@@ -64,6 +69,8 @@ struct Parser<'a> {
     deepest: usize,
     /// The number of enclosing filters. `@` requires one.
     filters: usize,
+    /// May the first segment of a query in a filter omit its dot?
+    allows_undotted: bool,
 }
 
 /// Expressions.
@@ -241,7 +248,7 @@ impl Parser<'_> {
     fn query(&mut self, origin: Origin) -> Result<Expression> {
         self.offset += 1;
         let mut segments = Vec::new();
-        if self.filters > 0 && self.is_at_undotted_segment() {
+        if self.allows_undotted && self.filters > 0 && self.is_at_undotted_segment() {
             segments.push(Segment { is_recursive: false, selector: self.dotted()? });
         }
         while matches!(self.peek(), Some(b'.' | b'[')) && !self.is_at_method() {

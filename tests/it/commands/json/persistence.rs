@@ -171,26 +171,78 @@ fn the_aof_of_an_older_server_may_refill_an_emptied_root() {
     assert_eq!([node.ask("JSON.DEL k $[0]"), node.ask("EXISTS k")], ["(int) 1", "(int) 0"]);
 }
 
+/// Requests whose words are separated by spaces.
+fn encoded(lines: &[&str]) -> Vec<u8> {
+    lines.iter().flat_map(|line| crate::runner::encode(&line.split(' ').map(Vec::from).collect::<Vec<_>>())).collect()
+}
+
+/// A document, a write, and its result under the legacy and the current rules.
+const REVISED_WRITES: [[&str; 4]; 9] = [
+    ["[[1,2],[3]]", "JSON.DEL k $[?(@[*]anyof[1])]", "[[3]]", "[[1,2],[3]]"],
+    ["[[[1],[2]],0]", "JSON.DEL k $[?(@[*]anyof[1])]", "[[[1],[2]],0]", "[0]"],
+    ["[[[1],[2]]]", "JSON.ARRPOP k FORMAT STRINGS $[?(@[*]sizeof(1))]", "[[[1],[2]]]", "[[[1]]]"],
+    ["[[1,2],[[1,2],3,4],0]", "JSON.MSET k $[?(@[*]size(2))] 1 k $[2] 2", "[1,[[1,2],3,4],2]", "[[1,2],1,2]"],
+    ["[9223372036854775808]", "JSON.NUMINCRBY k $[0] 1", "[9.223372036854776e18]", "[9223372036854775809]"],
+    ["[9223372036854775808,1]", "JSON.DEL k $[?(@>9223372036854775807)]", "[9223372036854775808,1]", "[1]"],
+    ["[0]", "JSON.SET k $[0] [0.3] FPHA FP16", "[[0.30004883]]", "[[0.3]]"],
+    ["[[[1],[2]]]", "JSON.SET k $[?(@[*]anyof[1])] [0.3] FPHA BF16", "[[[1],[2]]]", "[[0.3]]"],
+    ["[1,2]", "JSON.DEL k $[?(@in[1])]", "[2]", "[2]"],
+];
+
+#[test]
+fn the_aof_of_an_older_server_yields_that_servers_data() {
+    for [document, write, legacy, _] in REVISED_WRITES {
+        let disk = MemoryDisk::default();
+        disk.put(Path::new("appendonly.aof"), &encoded(&[&format!("JSON.SET k $ {document}"), write]));
+        let mut node = TestNode::start_on(disk, &[("appendonly", "yes")]);
+        assert_eq!(call(&mut node, &["JSON.GET", "k"]), legacy, "{write}");
+    }
+}
+
+#[test]
+fn a_write_that_depends_on_the_rules_is_propagated_as_its_result() {
+    for [document, write, _, current] in REVISED_WRITES {
+        let config = [("appendonly", "yes")];
+        let mut node = TestNode::new(&config);
+        call(&mut node, &["JSON.SET", "k", "$", document]);
+        call(&mut node, &["HELLO", "3"]);
+        call(&mut node, &write.split(' ').collect::<Vec<_>>());
+        call(&mut node, &["HELLO", "2"]);
+        let mut restarted = TestNode::start_on(node.host.disk.after_kill(), &config);
+        assert_eq!([&mut node, &mut restarted].map(|node| call(node, &["JSON.GET", "k"])), [current; 2], "{write}");
+    }
+}
+
+/// Starts a replica, and plays a master that completes the handshake and then sends these bytes.
+fn replica_of_script(disk: MemoryDisk, appendonly: &str, script: &[&[u8]]) -> TestNode {
+    let mut node = TestNode::start_on(disk, &[("appendonly", appendonly)]);
+    node.links = Some(Vec::new());
+    node.ask("REPLICAOF 127.0.0.1 1");
+    node.advance_ms(100);
+    let link_of = |action| if let Action::Connect { link, .. } = action { Some(link) } else { None };
+    let link = node.links.replace(Vec::new()).into_iter().flatten().find_map(link_of).expect("a link");
+    let ip = std::net::Ipv4Addr::LOCALHOST.into();
+    node.node.link_opened(link, LinkAddresses { peer: ip, local: ip });
+    for bytes in [b"+PONG\r\n", &b"+OK\r\n+OK\r\n+OK\r\n"[..]].iter().chain(script) {
+        node.node.link_received(link, bytes);
+        (0..30).for_each(|_| node.advance_ms(10));
+    }
+    node
+}
+
 #[test]
 fn a_replica_deletes_an_emptied_root_if_its_master_does() {
     for (version, exists) in [("8.0.0", "(int) 0"), ("7.4.1", "(int) 1")] {
-        let mut node = TestNode::new(&[]);
-        node.links = Some(Vec::new());
-        node.ask("REPLICAOF 127.0.0.1 1");
-        node.advance_ms(100);
-        let link_of = |action| if let Action::Connect { link, .. } = action { Some(link) } else { None };
-        let link = node.links.replace(Vec::new()).into_iter().flatten().find_map(link_of).expect("a link");
-        let ip = std::net::Ipv4Addr::LOCALHOST.into();
-        node.node.link_opened(link, LinkAddresses { peer: ip, local: ip });
-        let snapshot = [b"REDIS0011\xfa\x09redis-ver\x05", version.as_bytes(), b"\xff", &[0; 8]].concat();
-        let head = format!("+FULLRESYNC {} 0\r\n${}\r\n", "a".repeat(40), snapshot.len());
-        let stream = ["JSON.SET k $ [1]", "JSON.DEL k $[0]", "SET done 1"]
-            .map(|line| crate::runner::encode(&line.split(' ').map(Vec::from).collect::<Vec<_>>()));
-        for bytes in [b"+PONG\r\n", &b"+OK\r\n+OK\r\n+OK\r\n"[..], head.as_bytes(), &snapshot, &stream.concat()] {
-            node.node.link_received(link, bytes);
-            (0..5).for_each(|_| node.advance_ms(10));
+        for appendonly in ["no", "yes"] {
+            let snapshot = [b"REDIS0011\xfa\x09redis-ver\x05", version.as_bytes(), b"\xff", &[0; 8]].concat();
+            let head = format!("+FULLRESYNC {} 0\r\n${}\r\n", "a".repeat(40), snapshot.len());
+            let stream = encoded(&["JSON.SET k $ [1]", "JSON.DEL k $[0]", "INCR done"]);
+            let mut node = replica_of_script(MemoryDisk::default(), appendonly, &[head.as_bytes(), &snapshot, &stream]);
+            assert_eq!([node.ask("GET done"), node.ask("EXISTS k")], ["1", exists], "{version}");
+            node.ask("SAVE");
+            let mut node = replica_of_script(node.host.disk.after_kill(), appendonly, &[b"+CONTINUE\r\n", &stream]);
+            assert_eq!([node.ask("GET done"), node.ask("EXISTS k")], ["2", exists], "{version} {appendonly}");
         }
-        assert_eq!([node.ask("GET done"), node.ask("EXISTS k")], ["1", exists], "{version}");
     }
 }
 
