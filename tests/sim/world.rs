@@ -143,6 +143,9 @@ impl ConfigFiles for Files {
     }
 }
 
+/// A node, and a change of all bytes that its clients send.
+type InputFilter = (usize, fn(&mut [u8]));
+
 /// All nodes and what is between them.
 pub struct World {
     pub now_us: u64,
@@ -161,8 +164,7 @@ pub struct World {
     /// The events of sentinels: when, by which node, name and text.
     pub said: Vec<(u64, usize, String)>,
     pub watchers: Vec<Watcher>,
-    /// A node, and a change of all bytes that its clients send.
-    pub input_filter: Option<(usize, fn(&mut [u8]))>,
+    pub input_filter: Option<InputFilter>,
     /// The rule of synchronous replication that all processes ignore.
     broken_rule: Option<quorum::Rule>,
     outside: u64,
