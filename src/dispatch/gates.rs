@@ -163,7 +163,11 @@ fn check_each(server: &mut Server, place: u32, id: CommandId, argv: &[&[u8]]) ->
     if let Some(error) = only_subscriptions(client, server.commands.entry(id).full_name.as_str()) {
         return Verdict::Refuse(error);
     }
-    if server.is_replica() && is_stale(server) && lacks_flag(server, place, info, Flags::STALE) {
+    if server.is_replica()
+        && is_stale(server)
+        && lacks_flag(server, place, info, Flags::STALE)
+        && !is_recovery(server, place, info)
+    {
         return Verdict::Refuse(stale());
     }
     if let Some(is_async) = server.persistence.loading.as_ref().map(|loading| loading.serves())
@@ -256,6 +260,12 @@ pub(crate) fn not_writable(server: &Server) -> Option<CommandError> {
     let good = server.replication.replicas.count_good(server.now.mono, max_lag);
     let is_enough = max_lag == 0 || good >= config.min_replicas_to_write.max(0) as usize;
     (!is_enough).then(|| CommandError::coded("NOREPLICAS Not enough good replicas to write."))
+}
+
+/// Is this the PSYNC of a master that recovers from this replica? The command checks that claim.
+fn is_recovery(server: &mut Server, place: u32, info: &CommandInfo) -> bool {
+    let requester = server.clients.at(place).and_then(|client| server.replication.replicas.get(client.id.0));
+    info.name == "psync" && requester.is_some_and(|requester| requester.offers.is_recovering)
 }
 
 #[cold]

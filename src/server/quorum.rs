@@ -178,6 +178,8 @@ pub(crate) struct Timers {
     pub(crate) member_seen_at: MonoTime,
     /// Before this time, a master outside the set does not recover from a member that may not be promoted.
     pub(crate) recovery_at: MonoTime,
+    /// Before this time, it does not copy a member's data.
+    pub(crate) copy_at: MonoTime,
     /// Until when this master asks the sentinels to replace it, because it is shutting down.
     pub(crate) leaving_until: MonoTime,
 }

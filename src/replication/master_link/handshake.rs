@@ -85,7 +85,11 @@ impl Master {
         match &mut self.phase {
             Phase::Ping => {
                 let tolerated = ["NOAUTH", "NOPERM", "ERR operation not permitted"];
-                if error.is_some_and(|error| !tolerated.iter().any(|start| error.starts_with(start))) {
+                // A member without `replica-serve-stale-data` serves nobody but its recovering master.
+                let is_stale_member = greeting.offers.is_recovering && line.starts_with("-MASTERDOWN");
+                if error
+                    .is_some_and(|error| !is_stale_member && !tolerated.iter().any(|start| error.starts_with(start)))
+                {
                     log::warning(&format!("Error reply to PING from master: '{line}'"));
                     return Some(Step::GiveUp);
                 }

@@ -78,8 +78,9 @@ pub struct Introduction {
     pub(crate) promised: Term,
     /// May the replica be promoted without an operator?
     pub(crate) is_eligible: bool,
-    /// May a master that has this replica's data rely on `copy` and `promised`? Older releases omit the field.
-    pub(crate) can_sponsor: bool,
+    /// Set if a master that has this replica's data may rely on `copy` and `promised`: a checksum of the slots that the
+    /// master must own. Older releases omit the field.
+    pub(crate) sponsored_slots: Option<u64>,
 }
 
 impl Message {
@@ -136,14 +137,16 @@ impl Introduction {
         let mut fields = text.strip_prefix("sync/")?.split('/');
         let (stream_token, shard) = (fields.next()?.to_owned(), fields.next()?.to_owned());
         let (copy, promised) = parse_identity(&mut fields)?;
-        let (is_eligible, can_sponsor) = (fields.next()?.parse().ok()?, fields.next() == Some("true"));
-        Some(Introduction { stream_token, shard, copy, promised, is_eligible, can_sponsor })
+        let is_eligible = fields.next()?.parse().ok()?;
+        let sponsored_slots = fields.next().and_then(|checksum| checksum.parse().ok());
+        Some(Introduction { stream_token, shard, copy, promised, is_eligible, sponsored_slots })
     }
 
     pub(crate) fn emit(&self) -> String {
-        let Introduction { stream_token, shard, copy, promised, is_eligible, can_sponsor } = self;
+        let Introduction { stream_token, shard, copy, promised, is_eligible, sponsored_slots } = self;
+        let slots = sponsored_slots.map(|checksum| checksum.to_string()).unwrap_or_default();
         format!(
-            "sync/{stream_token}/{shard}/{}/{}/{}/{is_eligible}/{can_sponsor}",
+            "sync/{stream_token}/{shard}/{}/{}/{}/{is_eligible}/{slots}",
             copy.0, promised.number, promised.proposer.0
         )
     }
@@ -222,10 +225,12 @@ mod tests {
             copy,
             promised,
             is_eligible: true,
-            can_sponsor: true,
+            sponsored_slots: Some(7),
         };
         assert_eq!(Introduction::parse(introduction.emit().as_bytes()), Some(introduction));
-        assert!(Introduction::parse(b"sync/run-1/shard/1/2/3/false").is_some_and(|older| !older.can_sponsor));
+        assert!(
+            Introduction::parse(b"sync/run-1/shard/1/2/3/false").is_some_and(|older| older.sponsored_slots.is_none())
+        );
         let (heartbeat, mut line) =
             (Heartbeat { stamp: 9, copy, shard: message.shard, register: message.register }, vec![]);
         heartbeat.emit(&mut line);

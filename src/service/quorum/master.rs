@@ -234,8 +234,10 @@ fn send_heartbeats(server: &mut Server, now: MonoTime) {
             written.push(link.id);
         }
     }
-    // A replica in a cluster opens its link unasked.
-    if lacks_link && may_propagate && server.cluster.is_none() && now >= quorum.timers.link_request_at {
+    // A replica in a cluster opens its link unasked. One that has stopped together with this master would miss the request,
+    // and need a full sync after the restart.
+    let request_at = quorum.timers.link_request_at.max(quorum.timers.leaving_until);
+    if lacks_link && may_propagate && server.cluster.is_none() && now >= request_at {
         quorum.timers.link_request_at = now.plus_us(LINK_REQUEST_US);
         server.propagation.tell_replicas(&[b"PING", wire::LINK_REQUEST]);
     }

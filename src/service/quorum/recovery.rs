@@ -5,6 +5,7 @@
 //! the sponsor has promised the master's term, the master has every write of earlier terms, and takes the record as a member would.
 //! Safety rests on that comparison alone, so a copy may fail at any point.
 
+use crate::base::crc::crc64;
 use crate::base::log;
 use crate::base::time::MonoTime;
 use crate::cluster::node::NodeId;
@@ -20,7 +21,7 @@ use crate::service::slot_migration::import;
 
 /// The time within which a running member asks for a sync again.
 const MEMBER_SILENCE_US: u64 = 2_000_000;
-/// The pause after a copy that has failed, in which the operator's commands are accepted.
+/// The pause after a copy, in which its source can become the sponsor and the operator's commands are accepted.
 const RETRY_US: u64 = 5_000_000;
 
 /// Handles the PSYNC of a replica whose data end at `offset` of the history `replid`.
@@ -38,18 +39,26 @@ pub(crate) fn handle_psync(server: &mut Server, client: ClientId, replid: &str, 
     if member.is_eligible {
         return postpone(server, now.plus_us(MEMBER_SILENCE_US));
     }
-    if !member.can_sponsor || now < quorum.timers.recovery_at || !is_needed(server, now) {
+    if member.sponsored_slots != Some(slots_checksum(server))
+        || now < quorum.timers.recovery_at
+        || !is_needed(server, now)
+    {
         return;
     }
     let replication = &server.replication;
     if replication.has_failed_command || offset.is_none_or(|offset| !replication.includes(replid, offset)) {
-        let (host, port) = address_of(server, client, requester);
-        return begin_copy(server, &host, port, offset.unwrap_or(0));
+        if now >= quorum.timers.copy_at {
+            let (host, port) = address_of(server, client, requester);
+            begin_copy(server, &host, port, offset.unwrap_or(0));
+        }
+        return;
     }
     let sponsor = Sponsor { copy: member.copy, promised: member.promised };
     let Some(quorum) = server.quorum.as_deref_mut() else { return };
     // The sponsor may have granted a lease until just now.
     (quorum.sponsor, quorum.follower) = (Some((sponsor, now)), Follower::after_restart(now));
+    // One sponsor is enough, and another member's history may have another name.
+    quorum.timers.copy_at = now.plus_us(MEMBER_SILENCE_US);
 }
 
 fn is_needed(server: &Server, now: MonoTime) -> bool {
@@ -102,23 +111,29 @@ pub(super) fn step(server: &mut Server, now: MonoTime) {
         log::notice(&format!("Copied the data of member {address}"));
     } else if source.phase == Phase::Connect || source.is_silent(now, master::patience_us(server)) {
         log::warning(&format!("The link to member {address} has closed before its data were copied; retrying later"));
-        postpone(server, now.plus_us(RETRY_US));
     } else {
         return;
     }
+    server.quorum.iter_mut().for_each(|quorum| quorum.timers.copy_at = now.plus_us(RETRY_US));
     link::promote(server);
     // The state file's proof covers only the data from before the copy.
     replica::leave_set(server);
     import::settle_imports(server);
 }
 
-/// Can this replica be the sponsor of its master? Its promise must be on disk, and the master would not learn of open slots.
-pub(super) fn can_sponsor(server: &Server) -> bool {
-    let is_saved = server.quorum.as_ref().is_some_and(|quorum| {
-        !quorum.saving.is_needed && quorum.saving.file.written() >= quorum.saving.registers_number
-    });
+/// The slots for which this replica can sponsor a master. Its promise must be on disk, and the master would not learn of
+/// open slots.
+pub(super) fn sponsored_slots(server: &Server) -> Option<u64> {
+    let saving = &server.quorum.as_ref()?.saving;
+    let is_saved = !saving.is_needed && saving.file.written() >= saving.registers_number;
     let has_open_slots = server.cluster.as_ref().is_some_and(|cluster| cluster.has_open_slots() != (false, false));
-    is_saved && super::is_member(server) && !has_open_slots
+    (is_saved && super::is_member(server) && !has_open_slots).then(|| slots_checksum(server))
+}
+
+/// Identifies the slots of this node's shard. A master with an outdated nodes.conf would delete the keys of newer slots.
+fn slots_checksum(server: &Server) -> u64 {
+    let nodes = server.cluster.as_ref().map(|cluster| cluster.nodes());
+    nodes.and_then(|nodes| nodes.get(nodes.my_master()?)).map_or(0, |master| crc64(0, master.slots.as_bytes()))
 }
 
 /// Is this client a master that recovers from this member? It then gets the data although this replica's link is down.

@@ -59,7 +59,7 @@ pub(crate) fn introduction(server: &Server, stream_token: String) -> Introductio
         copy: stored.copy,
         promised: stored.own().promised,
         is_eligible,
-        can_sponsor: recovery::can_sponsor(server),
+        sponsored_slots: recovery::sponsored_slots(server),
     }
 }
 

@@ -87,7 +87,7 @@ fn why_blocked(server: &Server, quorum: &Quorum, record: &Record, now: MonoTime)
         "the state file cannot be written".to_owned()
     } else if voting::is_excluded(server) {
         format!(
-            "this master may lack acknowledged writes. Waiting for a node of the in-sync set ({members}) that still has its data; \
+            "this master may lack acknowledged writes. Waiting for a node of the in-sync set ({members}) that has its data and may be promoted; \
              {command} accepts the loss"
         )
     } else if quorum.proposer.is_asking() && !quorum.proposer.has_surveyed(record) {

@@ -1,8 +1,14 @@
 //! A master that has lost its data recovers from a member that may not be promoted.
 
+use std::path::Path;
+
+use russet::base::disk;
+use russet::base::slot::Slot;
+
 use super::Scene;
 use crate::each_of_seeds;
 use crate::episodes::{Files, remove_data_files};
+use crate::history::KEYS;
 
 const STATE: &str = "sync_replication_state";
 
@@ -53,6 +59,7 @@ fn deployment(seed: u64, files: Files, replicas: usize) -> (Scene, usize) {
 fn a_restarted_master_recovers_whatever_it_has_lost() {
     each_of_seeds(12, |seed| {
         let (mut scene, replica) = deployment(seed, [Files::None, Files::Rdb, Files::Aof][seed as usize % 3], 1);
+        assert_eq!(scene.ask(replica, "CONFIG SET replica-serve-stale-data no"), "+OK");
         if seed % 3 == 1 {
             assert_eq!(scene.ask(0, "SAVE"), "+OK");
             scene.run_at_most(1000);
@@ -93,6 +100,41 @@ fn a_member_that_may_be_promoted_is_preferred() {
         assert_eq!(scene.world.node(replica).map(|node| node.server.replication.syncs), Some([0; 3]));
         assert_eq!(scene.finish(), Ok(()));
     });
+}
+
+#[test]
+fn one_copy_suffices_when_the_members_histories_have_different_names() {
+    each_of_seeds(4, |seed| {
+        let (mut scene, first) = deployment(seed, Files::Aof, 2);
+        let second = scene.nodes(0, false)[1];
+        scene.allow_promotion(second, false);
+        scene.run(11_000);
+        scene.world.node(second).expect("it runs").server.replication.replid = "f".repeat(40);
+        scene.world.kill(0);
+        remove_data_files(&scene.world, 0);
+        scene.world.start(0);
+        scene.expect_recovery(10_000);
+        let syncs = |node| scene.world.node(node).map_or(0, |node| node.server.replication.syncs[0]);
+        assert_eq!([first, second].map(syncs).iter().sum::<u64>(), 1);
+    });
+}
+
+#[test]
+fn a_master_whose_nodes_conf_lacks_a_slot_leaves_the_data_to_the_member() {
+    let (mut scene, replica) = deployment(2, Files::None, 1);
+    let path = Path::new("nodes.conf");
+    let outdated = disk::read_all(&scene.world.disk(0), path).expect("a file");
+    let (slot, id) = (Slot::of_key(KEYS[1].as_bytes()), scene.ask(0, "CLUSTER MYID"));
+    assert_eq!(scene.ask(1, &format!("CLUSTER MIGRATESLOTS SLOTSRANGE {slot} {slot} NODE {id}")), "+OK");
+    scene.run(3000);
+    scene.world.kill(0);
+    scene.world.disk(0).put(path, &outdated);
+    scene.world.start(0);
+    scene.run(6000);
+    assert_eq!(scene.field(0, STATE), "down");
+    scene.allow_promotion(replica, true);
+    assert_eq!(scene.successor(0, 10_000), replica);
+    assert_eq!(scene.finish(), Ok(()));
 }
 
 #[test]
