@@ -7,18 +7,18 @@ use std::str::FromStr;
 use serde::{Serialize, Serializer};
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Address {
+pub struct Address {
     /// A hostname, or an IP address without brackets. Empty if a node does not know its own address yet.
-    pub(crate) host: String,
-    pub(crate) port: u16,
+    pub host: String,
+    pub port: u16,
 }
 
 impl Address {
-    pub(crate) fn loopback(port: u16) -> Address {
+    pub fn loopback(port: u16) -> Address {
         Address { host: "127.0.0.1".to_owned(), port }
     }
 
-    pub(crate) fn is_loopback(&self) -> bool {
+    pub fn is_loopback(&self) -> bool {
         self.host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
     }
 }

@@ -15,7 +15,7 @@ use crate::base::slot::Slot;
 use Severity::{Critical, Notice, Warning};
 
 /// The stable names of all findings.
-pub(crate) const CODES: [&str; 22] = [
+pub const CODES: [&str; 22] = [
     "unreachable",
     "cluster-down",
     "uncovered-slots",
@@ -67,13 +67,13 @@ const SHARED_SECRETS: &[&str] = &["cluster-bus-secret", "masterauth", "masteruse
 
 /// This key exists while a restore is incomplete, and holds the fingerprint of its files. It lets the same restore run again
 /// although the cluster has keys.
-pub(crate) const RESTORE_MARKER: &str = "russet:restore-in-progress";
+pub const RESTORE_MARKER: &str = "russet:restore-in-progress";
 
 const LAG_BYTES_MAX: u64 = 16 << 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub(crate) enum Severity {
+pub enum Severity {
     /// Requests fail now.
     Critical,
     /// Redundancy or security is reduced.
@@ -82,15 +82,15 @@ pub(crate) enum Severity {
 }
 
 #[derive(Debug, Serialize)]
-pub(crate) struct Finding {
-    pub(crate) severity: Severity,
-    pub(crate) code: &'static str,
-    pub(crate) message: String,
-    pub(crate) remedy: String,
+pub struct Finding {
+    pub severity: Severity,
+    pub code: &'static str,
+    pub message: String,
+    pub remedy: String,
 }
 
 /// Reads each node's configuration and users, and returns all findings, the most severe first.
-pub(crate) async fn check(client: &Client, survey: &Survey) -> Vec<Finding> {
+pub async fn check(client: &Client, survey: &Survey) -> Vec<Finding> {
     let queries: Vec<_> = survey.reachable().map(|node| Settings::fetch(client, node)).collect();
     let results = join_all(queries).await;
     let mut checker = Checker { survey, findings: Vec::new() };

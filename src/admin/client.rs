@@ -18,27 +18,27 @@ const IDLE_COUNT_MAX: usize = 512;
 
 /// Opens authenticated connections. Addresses come from `CLUSTER NODES`: the implementation decides which of them may
 /// be contacted and receive credentials.
-pub(crate) trait Connector: Send + Sync {
+pub trait Connector: Send + Sync {
     fn connect<'a>(&'a self, address: &'a Address) -> BoxFuture<'a, Result<Connection>>;
 }
 
-pub(crate) struct Client {
+pub struct Client {
     connector: Box<dyn Connector>,
     idle: Mutex<BTreeMap<Address, (Connection, Instant)>>,
 }
 
 impl Client {
-    pub(crate) fn new(connector: Box<dyn Connector>) -> Client {
+    pub fn new(connector: Box<dyn Connector>) -> Client {
         Client { connector, idle: Mutex::default() }
     }
 
     /// Opens a dedicated connection, for pipelines and for commands that change the connection's state.
-    pub(crate) async fn connect(&self, address: &Address) -> Result<Connection> {
+    pub async fn connect(&self, address: &Address) -> Result<Connection> {
         self.connector.connect(address).await
     }
 
     /// Runs a command. An error reply is an error.
-    pub(crate) fn call<'a>(&'a self, address: &'a Address, words: &'a [&'a str]) -> BoxFuture<'a, Result<Frame>> {
+    pub fn call<'a>(&'a self, address: &'a Address, words: &'a [&'a str]) -> BoxFuture<'a, Result<Frame>> {
         // Boxing keeps the futures of the many callers small.
         Box::pin(async move {
             let mut connection = self.reuse_or_connect(address).await?;
@@ -51,7 +51,7 @@ impl Client {
     }
 
     /// Runs a command such as INFO or CONFIG GET.
-    pub(crate) async fn fields(&self, address: &Address, words: &[&str]) -> Result<Fields> {
+    pub async fn fields(&self, address: &Address, words: &[&str]) -> Result<Fields> {
         Ok(Fields::parse(&self.call(address, words).await?))
     }
 
@@ -64,7 +64,7 @@ impl Client {
         }
     }
 
-    pub(crate) fn close_idle(&self) {
+    pub fn close_idle(&self) {
         self.idle.lock().unwrap_or_else(PoisonError::into_inner).clear();
     }
 
@@ -85,7 +85,7 @@ fn is_broken(reply: &Result<Frame>) -> bool {
 
 /// Named values, from `name:value` lines or from an array of names and values.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Fields(pub(crate) BTreeMap<String, String>);
+pub struct Fields(pub BTreeMap<String, String>);
 
 impl Fields {
     pub(crate) fn parse(reply: &Frame) -> Fields {
@@ -97,23 +97,23 @@ impl Fields {
     }
 
     /// Empty if the field is missing.
-    pub(crate) fn text(&self, name: &str) -> &str {
+    pub fn text(&self, name: &str) -> &str {
         self.0.get(name).map_or("", String::as_str)
     }
 
     /// Zero if the field is missing.
-    pub(crate) fn number(&self, name: &str) -> u64 {
+    pub fn number(&self, name: &str) -> u64 {
         self.text(name).parse().unwrap_or(0)
     }
 
     /// The index and key count of each non-empty database in INFO.
-    pub(crate) fn databases(&self) -> impl Iterator<Item = (&str, u64)> {
+    pub fn databases(&self) -> impl Iterator<Item = (&str, u64)> {
         self.0.iter().filter_map(|(name, value)| {
             Some((name.strip_prefix("db")?, value.strip_prefix("keys=")?.split(',').next()?.parse().ok()?))
         })
     }
 
-    pub(crate) fn key_count(&self) -> u64 {
+    pub fn key_count(&self) -> u64 {
         self.databases().fold(0, |sum, (_, keys)| sum.saturating_add(keys))
     }
 }

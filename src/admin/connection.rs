@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
 use redis_protocol::resp2::decode::decode_bytes;
-pub(crate) use redis_protocol::resp2::types::BytesFrame as Frame;
+pub use redis_protocol::resp2::types::BytesFrame as Frame;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::time::timeout;
 
@@ -24,30 +24,30 @@ const LINE_BYTES_MAX: usize = 64 << 10;
 const CHUNK_BYTES: usize = 64 << 10;
 
 /// A byte stream to a node: TCP, TLS or an in-process pipe.
-pub(crate) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
+pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 
 type AllocationHook = Box<dyn Fn(usize) -> Result<()> + Send + Sync>;
 
 /// After an error of the kind `Connection`, or a cancelled call, the connection must be dropped.
-pub(crate) struct Connection {
+pub struct Connection {
     stream: Box<dyn Stream>,
     pub(crate) address: Address,
     /// Bytes that were received and not yet consumed.
-    pub(crate) input: BytesMut,
+    pub input: BytesMut,
     /// How long the node may make no progress.
-    pub(crate) timeout: Duration,
+    pub timeout: Duration,
     pub(crate) reply_bytes_max: usize,
     /// Dropped with the connection, so that a connector can count the open ones.
-    pub(crate) reservation: Option<Arc<()>>,
+    pub reservation: Option<Arc<()>>,
     /// Called with the size of each allocation for replies. An error aborts the read.
     pub(crate) on_allocate: Option<AllocationHook>,
     has_received: bool,
 }
 
 impl Connection {
-    pub(crate) fn new(address: Address, stream: Box<dyn Stream>, timeout: Duration) -> Connection {
+    pub fn new(address: Address, stream: Box<dyn Stream>, timeout: Duration) -> Connection {
         Connection {
             stream,
             address,
@@ -61,12 +61,12 @@ impl Connection {
     }
 
     /// Runs a command. An error reply is an error.
-    pub(crate) async fn call(&mut self, words: &[&str]) -> Result<Frame> {
+    pub async fn call(&mut self, words: &[&str]) -> Result<Frame> {
         let words: Vec<&[u8]> = words.iter().map(|word| word.as_bytes()).collect();
         self.call_bytes(&words).await
     }
 
-    pub(crate) async fn call_bytes(&mut self, words: &[&[u8]]) -> Result<Frame> {
+    pub async fn call_bytes(&mut self, words: &[&[u8]]) -> Result<Frame> {
         let mut request = Vec::new();
         write_request(&mut request, words);
         self.send(&request).await?;
@@ -74,7 +74,7 @@ impl Connection {
     }
 
     /// Sends encoded requests. Their replies must fit into the node's output buffer.
-    pub(crate) async fn send(&mut self, requests: &[u8]) -> Result<()> {
+    pub async fn send(&mut self, requests: &[u8]) -> Result<()> {
         for chunk in requests.chunks(16 * CHUNK_BYTES) {
             let written = timeout(self.timeout, self.stream.write_all(chunk)).await;
             written.map_err(|_| self.timed_out())?.map_err(|error| self.io_error(&error))?;
@@ -84,7 +84,7 @@ impl Connection {
     }
 
     /// Reads the next reply. An error reply is an error.
-    pub(crate) async fn reply(&mut self) -> Result<Frame> {
+    pub async fn reply(&mut self) -> Result<Frame> {
         let length = self.buffer_reply().await?;
         let bytes = self.input.split_to(length).freeze();
         // The decoder rejects error replies that quote binary arguments.
@@ -131,7 +131,7 @@ impl Connection {
     }
 
     /// Reads a line, without its terminator.
-    pub(crate) async fn line(&mut self) -> Result<String> {
+    pub async fn line(&mut self) -> Result<String> {
         let end = self.buffer_line(0).await?;
         let line = String::from_utf8_lossy(self.input[..end].trim_ascii_end()).into_owned();
         self.input.advance(end);
@@ -150,7 +150,7 @@ impl Connection {
     }
 
     /// Appends at least one byte to `input`.
-    pub(crate) async fn fill(&mut self) -> Result<()> {
+    pub async fn fill(&mut self) -> Result<()> {
         if self.input.len() == self.input.capacity() {
             let growth = self.input.len().max(CHUNK_BYTES);
             self.announce_allocation(self.input.len() + growth)?;
@@ -168,7 +168,7 @@ impl Connection {
         }
     }
 
-    pub(crate) fn error_reply(&self, message: &str) -> Error {
+    pub fn error_reply(&self, message: &str) -> Error {
         let kind = match message.split(' ').next() {
             Some("NOAUTH" | "WRONGPASS" | "NOPERM" | "DENIED") => ErrorKind::Denied,
             _ => ErrorKind::Reply,
@@ -176,7 +176,7 @@ impl Connection {
         Error { kind, ..self.failure(message) }
     }
 
-    pub(crate) fn failure(&self, cause: &str) -> Error {
+    pub fn failure(&self, cause: &str) -> Error {
         Error { kind: ErrorKind::Connection, message: format!("{}: {cause}", self.address) }
     }
 
@@ -190,7 +190,7 @@ impl Connection {
 }
 
 /// Lenient accessors: a reply of another type reads as empty.
-pub(crate) trait FrameExt {
+pub trait FrameExt {
     fn bytes(&self) -> &[u8];
     fn text(&self) -> String;
     fn count(&self) -> u64;

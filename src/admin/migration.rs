@@ -9,24 +9,24 @@ use super::connection::FrameExt;
 
 /// The family of migration commands. Russet implements both.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Dialect {
+pub enum Dialect {
     Valkey,
     Redis,
 }
 
 #[derive(Clone, Debug, Serialize)]
-pub(crate) struct Migration {
-    pub(crate) source_id: String,
-    pub(crate) target_id: String,
-    pub(crate) slots: String,
-    pub(crate) state: String,
+pub struct Migration {
+    pub source_id: String,
+    pub target_id: String,
+    pub slots: String,
+    pub state: String,
     /// The cause of a failure.
-    pub(crate) message: String,
+    pub message: String,
 }
 
 impl Migration {
     /// Running and finished migrations, the newest first.
-    pub(crate) async fn list(client: &Client, address: &Address, dialect: Dialect) -> Result<Vec<Migration>> {
+    pub async fn list(client: &Client, address: &Address, dialect: Dialect) -> Result<Vec<Migration>> {
         let (command, names): (&[&str], _) = match dialect {
             Dialect::Valkey => {
                 (&["CLUSTER", "GETSLOTMIGRATIONS"], ["source_node", "target_node", "slot_ranges", "state", "message"])
@@ -43,7 +43,7 @@ impl Migration {
         Ok(migrations.collect())
     }
 
-    pub(crate) fn is_running(&self) -> bool {
+    pub fn is_running(&self) -> bool {
         !matches!(self.state.as_str(), "success" | "completed" | "failed" | "cancelled" | "canceled")
     }
 }

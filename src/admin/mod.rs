@@ -2,28 +2,28 @@
 //! it. Runs on a tokio runtime, and all futures are `Send`. Deliberately absent: printing, changes to the cluster, and how
 //! a connection is opened, which the caller supplies as a [`client::Connector`]. Called by `cli` and `http`.
 
-pub(crate) mod address;
-pub(crate) mod check;
-pub(crate) mod client;
-pub(crate) mod connection;
-pub(crate) mod migration;
-pub(crate) mod status;
-pub(crate) mod survey;
-pub(crate) mod topology;
+pub mod address;
+pub mod check;
+pub mod client;
+pub mod connection;
+pub mod migration;
+pub mod status;
+pub mod survey;
+pub mod topology;
 
 use std::fmt;
 
-pub(crate) type Result<T> = std::result::Result<T, Error>;
+pub type Result<T> = std::result::Result<T, Error>;
 
 /// A failure, with a message for the operator. The message may quote a node's reply.
 #[derive(Clone, Debug)]
-pub(crate) struct Error {
-    pub(crate) kind: ErrorKind,
-    pub(crate) message: String,
+pub struct Error {
+    pub kind: ErrorKind,
+    pub message: String,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ErrorKind {
+pub enum ErrorKind {
     /// The connection failed, timed out or carried an invalid reply.
     Connection,
     /// The credentials are missing, wrong or insufficient.
@@ -35,12 +35,12 @@ pub(crate) enum ErrorKind {
 
 impl Error {
     /// Can the same request succeed later, without action by the operator?
-    pub(crate) fn is_transient(&self) -> bool {
+    pub fn is_transient(&self) -> bool {
         matches!(self.kind, ErrorKind::Connection | ErrorKind::Reply)
     }
 
     /// Appends a line with the consequence or the remedy.
-    pub(crate) fn with_hint(self, hint: &str) -> Error {
+    pub fn with_hint(self, hint: &str) -> Error {
         Error { message: format!("{}\n{hint}", self.message), ..self }
     }
 }
@@ -58,9 +58,10 @@ impl fmt::Display for Error {
 }
 
 /// Returns an error with a formatted message.
+#[macro_export]
 macro_rules! bail {
     ($($argument:tt)*) => {
         return Err($crate::admin::Error::from(format!($($argument)*)))
     };
 }
-pub(crate) use bail;
+pub use bail;

@@ -7,56 +7,56 @@ use super::migration::Migration;
 use super::survey::{Node, Survey};
 
 #[derive(Debug, Serialize)]
-pub(crate) struct Status {
+pub struct Status {
     /// `ok`; `degraded` if a node has another state; `down` if some slots are not served.
-    pub(crate) state: &'static str,
-    pub(crate) keys: u64,
+    pub state: &'static str,
+    pub keys: u64,
     pub(crate) uncovered_slots: usize,
-    pub(crate) shards: Vec<Shard>,
-    pub(crate) migrations: Vec<Migration>,
+    pub shards: Vec<Shard>,
+    pub migrations: Vec<Migration>,
 }
 
 #[derive(Debug, Serialize)]
-pub(crate) struct Shard {
-    pub(crate) slot_count: usize,
+pub struct Shard {
+    pub slot_count: usize,
     /// Inclusive ranges.
     pub(crate) slots: Vec<(usize, usize)>,
     /// The master comes first. A replica whose master is unknown forms its own shard.
-    pub(crate) nodes: Vec<NodeStatus>,
+    pub nodes: Vec<NodeStatus>,
 }
 
 #[derive(Debug, Serialize)]
-pub(crate) struct NodeStatus {
-    pub(crate) id: String,
-    pub(crate) address: Address,
-    pub(crate) role: &'static str,
+pub struct NodeStatus {
+    pub id: String,
+    pub address: Address,
+    pub role: &'static str,
     /// `ok`, `unreachable`, `loading`, `link-down`, `cluster-down`, `shard-down` or `out-of-sync`.
-    pub(crate) state: &'static str,
+    pub state: &'static str,
     pub(crate) error: Option<String>,
-    pub(crate) version: Option<String>,
-    pub(crate) keys: Option<u64>,
-    pub(crate) used_memory: Option<u64>,
-    pub(crate) maxmemory: Option<u64>,
-    pub(crate) ops_per_sec: Option<u64>,
-    pub(crate) lag_bytes: Option<u64>,
+    pub version: Option<String>,
+    pub keys: Option<u64>,
+    pub used_memory: Option<u64>,
+    pub maxmemory: Option<u64>,
+    pub ops_per_sec: Option<u64>,
+    pub lag_bytes: Option<u64>,
     /// Null unless synchronous replication is on.
-    pub(crate) sync_replication: Option<SyncStatus>,
+    pub sync_replication: Option<SyncStatus>,
 }
 
 #[derive(Debug, Serialize)]
-pub(crate) struct SyncStatus {
+pub struct SyncStatus {
     /// INFO's `sync_replication_state`.
-    pub(crate) state: String,
+    pub state: String,
     pub(crate) reason: String,
     /// The addresses of the in-sync set.
-    pub(crate) set: Vec<String>,
+    pub set: Vec<String>,
     /// Null unless the node is a master that has committed writes recently.
-    pub(crate) commit_p50_usec: Option<u64>,
-    pub(crate) commit_p99_usec: Option<u64>,
+    pub commit_p50_usec: Option<u64>,
+    pub commit_p99_usec: Option<u64>,
 }
 
 impl Status {
-    pub(crate) fn of(survey: &Survey) -> Status {
+    pub fn of(survey: &Survey) -> Status {
         let shard = |head: &Node| {
             let replicas = survey.replicas_of(head).filter(|_| head.member.is_master());
             Shard {

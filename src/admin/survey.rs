@@ -11,28 +11,28 @@ use super::{Error, ErrorKind, Result, bail};
 use crate::base::slot::Slot;
 use crate::cluster::slots::SlotSet;
 
-pub(crate) struct Survey {
+pub struct Survey {
     /// Sorted by address.
-    pub(crate) nodes: Vec<Node>,
+    pub nodes: Vec<Node>,
 }
 
-pub(crate) struct Node {
+pub struct Node {
     /// Where the node was contacted.
-    pub(crate) address: Address,
-    pub(crate) member: Member,
+    pub address: Address,
+    pub member: Member,
     /// Why the node could not be queried. The following fields are then empty.
-    pub(crate) error: Option<Error>,
+    pub error: Option<Error>,
     /// INFO and CLUSTER INFO.
-    pub(crate) info: Fields,
+    pub info: Fields,
     /// The nodes that this node knows, itself included.
-    pub(crate) view: Vec<Member>,
+    pub view: Vec<Member>,
     /// Running atomic slot migrations.
-    pub(crate) migrations: Vec<Migration>,
+    pub migrations: Vec<Migration>,
 }
 
 impl Survey {
     /// Fails only if the seed node cannot list the cluster's members.
-    pub(crate) async fn take(client: &Client, seed: &Address) -> Result<Survey> {
+    pub async fn take(client: &Client, seed: &Address) -> Result<Survey> {
         let mut queries = Vec::new();
         for member in View::fetch(client, seed).await?.members {
             queries.push(Node::of_member(client, seed, member));
@@ -42,41 +42,41 @@ impl Survey {
         Ok(Survey { nodes })
     }
 
-    pub(crate) fn node(&self, id: &str) -> Option<&Node> {
+    pub fn node(&self, id: &str) -> Option<&Node> {
         self.nodes.iter().find(|node| node.id() == id)
     }
 
-    pub(crate) fn reachable(&self) -> impl Iterator<Item = &Node> {
+    pub fn reachable(&self) -> impl Iterator<Item = &Node> {
         self.nodes.iter().filter(|node| node.error.is_none())
     }
 
-    pub(crate) fn masters(&self) -> impl Iterator<Item = &Node> {
+    pub fn masters(&self) -> impl Iterator<Item = &Node> {
         self.nodes.iter().filter(|node| node.member.is_master())
     }
 
     /// The masters that own slots.
-    pub(crate) fn owners(&self) -> impl Iterator<Item = &Node> {
+    pub fn owners(&self) -> impl Iterator<Item = &Node> {
         self.masters().filter(|node| !node.member.slots.is_empty())
     }
 
-    pub(crate) fn owner_of(&self, slot: Slot) -> Option<&Node> {
+    pub fn owner_of(&self, slot: Slot) -> Option<&Node> {
         self.masters().filter(|node| node.member.slots.has(slot)).max_by_key(|node| node.member.config_epoch)
     }
 
-    pub(crate) fn master_of(&self, replica: &Node) -> Option<&Node> {
+    pub fn master_of(&self, replica: &Node) -> Option<&Node> {
         self.node(replica.member.master_id.as_ref()?).filter(|node| node.member.is_master())
     }
 
-    pub(crate) fn replicas_of<'a>(&'a self, master: &'a Node) -> impl Iterator<Item = &'a Node> {
+    pub fn replicas_of<'a>(&'a self, master: &'a Node) -> impl Iterator<Item = &'a Node> {
         self.nodes.iter().filter(|node| node.member.master_id.as_deref() == Some(master.id()))
     }
 
-    pub(crate) fn uncovered_slots(&self) -> SlotSet {
+    pub fn uncovered_slots(&self) -> SlotSet {
         self.masters().fold(all_slots(), |slots, node| slots.without(&node.member.slots))
     }
 
     /// Is this a replica whose shard has an in-sync set, and which is not known to be in it?
-    pub(crate) fn is_outside_in_sync_set(&self, replica: &Node) -> bool {
+    pub fn is_outside_in_sync_set(&self, replica: &Node) -> bool {
         let has_set = |node: &Node| !node.info.text("sync_replication_set").is_empty();
         !replica.member.is_master()
             && replica.info.number("sync_replication_member") == 0
@@ -84,13 +84,13 @@ impl Survey {
     }
 
     /// How far a connected replica is behind its master.
-    pub(crate) fn lag_bytes(&self, replica: &Node) -> Option<u64> {
+    pub fn lag_bytes(&self, replica: &Node) -> Option<u64> {
         let master = self.master_of(replica).filter(|master| master.error.is_none() && replica.is_link_up())?;
         Some(master.info.number("master_repl_offset").saturating_sub(replica.info.number("slave_repl_offset")))
     }
 
     /// Describes the first difference between a node's view and what the other nodes report about themselves.
-    pub(crate) fn disagreement(&self, observer: &Node) -> Option<String> {
+    pub fn disagreement(&self, observer: &Node) -> Option<String> {
         self.nodes.iter().find_map(|node| {
             let difference = match observer.view.iter().find(|member| member.id == node.id()) {
                 None => "does not know",
@@ -107,7 +107,7 @@ impl Survey {
 
 impl Node {
     /// Queries one node, which need not belong to a cluster yet.
-    pub(crate) async fn query(client: &Client, address: &Address) -> Result<Node> {
+    pub async fn query(client: &Client, address: &Address) -> Result<Node> {
         let View { myself: member, members: view } = View::fetch(client, address).await?;
         let mut info = client.fields(address, &["INFO"]).await?;
         info.0.append(&mut client.fields(address, &["CLUSTER", "INFO"]).await?.0);
@@ -149,34 +149,34 @@ impl Node {
         Ok(node)
     }
 
-    pub(crate) fn id(&self) -> &str {
+    pub fn id(&self) -> &str {
         &self.member.id
     }
 
-    pub(crate) fn require_reachable(&self) -> Result<()> {
+    pub fn require_reachable(&self) -> Result<()> {
         self.error.clone().map_or(Ok(()), Err)
     }
 
-    pub(crate) fn is_link_up(&self) -> bool {
+    pub fn is_link_up(&self) -> bool {
         self.info.text("master_link_status") == "up"
     }
 
     /// Is the node loading a file or receiving a full sync?
     /// The state of synchronous replication, unless that is off.
-    pub(crate) fn sync_state(&self) -> Option<&str> {
+    pub fn sync_state(&self) -> Option<&str> {
         Some(self.info.text("sync_replication_state")).filter(|state| !matches!(*state, "" | "off"))
     }
 
-    pub(crate) fn is_loading(&self) -> bool {
+    pub fn is_loading(&self) -> bool {
         self.info.number("loading") == 1 || self.info.number("master_sync_in_progress") == 1
     }
 
-    pub(crate) fn is_cluster_up(&self) -> bool {
+    pub fn is_cluster_up(&self) -> bool {
         self.info.text("cluster_state") == "ok"
     }
 
     /// The server's name and version.
-    pub(crate) fn product(&self) -> (&'static str, &str) {
+    pub fn product(&self) -> (&'static str, &str) {
         let products = [("Russet", "russet_version"), ("Valkey", "valkey_version"), ("Redis", "redis_version")];
         products
             .into_iter()
@@ -185,7 +185,7 @@ impl Node {
     }
 
     /// None if the server lacks atomic slot migration.
-    pub(crate) fn dialect(&self) -> Option<Dialect> {
+    pub fn dialect(&self) -> Option<Dialect> {
         let (name, version) = self.product();
         let version: Vec<u32> = version.split('.').map_while(|part| part.parse().ok()).collect();
         match (name, version.as_slice()) {

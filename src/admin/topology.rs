@@ -12,29 +12,29 @@ const MEMBERS_MAX: usize = 4096;
 
 /// A line of `CLUSTER NODES`.
 #[derive(Clone, Debug)]
-pub(crate) struct Member {
-    pub(crate) id: String,
-    pub(crate) address: Address,
-    pub(crate) bus_port: u16,
+pub struct Member {
+    pub id: String,
+    pub address: Address,
+    pub bus_port: u16,
     flags: String,
     pub(crate) master_id: Option<String>,
-    pub(crate) config_epoch: u64,
-    pub(crate) slots: Box<SlotSet>,
+    pub config_epoch: u64,
+    pub slots: Box<SlotSet>,
     /// Slots in a key-by-key migration, with the other node's ID. A node reports only its own.
-    pub(crate) migrating: Vec<(Slot, String)>,
-    pub(crate) importing: Vec<(Slot, String)>,
+    pub migrating: Vec<(Slot, String)>,
+    pub importing: Vec<(Slot, String)>,
 }
 
 impl Member {
-    pub(crate) fn has_flag(&self, flag: &str) -> bool {
+    pub fn has_flag(&self, flag: &str) -> bool {
         self.flags.split(',').any(|name| name == flag)
     }
 
-    pub(crate) fn is_master(&self) -> bool {
+    pub fn is_master(&self) -> bool {
         self.has_flag("master")
     }
 
-    pub(crate) fn open_slots(&self) -> SlotSet {
+    pub fn open_slots(&self) -> SlotSet {
         self.migrating.iter().chain(&self.importing).map(|(slot, _)| *slot).collect()
     }
 
@@ -68,13 +68,13 @@ impl Member {
 }
 
 /// The nodes that one node knows, itself included. Unfinished handshakes are omitted.
-pub(crate) struct View {
-    pub(crate) myself: Member,
-    pub(crate) members: Vec<Member>,
+pub struct View {
+    pub myself: Member,
+    pub members: Vec<Member>,
 }
 
 impl View {
-    pub(crate) async fn fetch(client: &Client, address: &Address) -> Result<View> {
+    pub async fn fetch(client: &Client, address: &Address) -> Result<View> {
         let text = client.call(address, &["CLUSTER", "NODES"]).await?.text();
         let Some(view) = View::parse(&text) else { bail!("{address}: invalid reply to CLUSTER NODES") };
         Ok(view)
@@ -91,22 +91,22 @@ impl View {
 }
 
 /// Parses ranges such as `0-5460 9000`.
-pub(crate) fn parse_slots(text: &str) -> Option<SlotSet> {
+pub fn parse_slots(text: &str) -> Option<SlotSet> {
     let mut slots = SlotSet::default();
     text.split_ascii_whitespace().try_for_each(|range| insert_range(&mut slots, range))?;
     Some(slots)
 }
 
-pub(crate) fn all_slots() -> SlotSet {
+pub fn all_slots() -> SlotSet {
     SlotSet::from_bytes(&[0xff; _])
 }
 
-pub(crate) fn common_slots(one: &SlotSet, other: &SlotSet) -> SlotSet {
+pub fn common_slots(one: &SlotSet, other: &SlotSet) -> SlotSet {
     one.without(&one.without(other))
 }
 
 /// The first few ranges, for messages.
-pub(crate) fn abbreviate(slots: &SlotSet) -> String {
+pub fn abbreviate(slots: &SlotSet) -> String {
     let text = slots.to_string();
     text.match_indices(' ').nth(2).map_or_else(|| text.clone(), |(end, _)| format!("{} ...", &text[..end]))
 }

@@ -1,5 +1,6 @@
 //! Sets of flags with names: one macro, for flags that have words of their own on the wire.
 
+#[macro_export]
 macro_rules! bits {
     ($(#[$doc:meta])* $name:ident : $int:ty { $($flag:ident = $bit:expr, $text:expr;)* }) => {
         $(#[$doc])*
@@ -33,4 +34,4 @@ macro_rules! bits {
         }
     };
 }
-pub(crate) use bits;
+pub use bits;

@@ -41,7 +41,7 @@ pub enum LinkEnd {
 
 /// Has `accept` failed because of one pending connection, which is now gone? Then the next one can be accepted at once.
 /// Other failures, such as a lack of descriptors, would repeat.
-pub(crate) fn concerns_one_connection(error: &std::io::Error) -> bool {
+pub fn concerns_one_connection(error: &std::io::Error) -> bool {
     use std::io::ErrorKind::*;
     matches!(error.kind(), ConnectionAborted | ConnectionReset | HostUnreachable | NetworkDown | NetworkUnreachable)
         || matches!(error.raw_os_error(), Some(libc::EPROTO | libc::EHOSTDOWN))

@@ -324,7 +324,7 @@ pub fn parse_memory(bytes: &[u8]) -> Result<u64, MemoryError> {
 }
 
 /// The integer that a text starts with, or 0; saturating. Redis reads the numbers of nodes.conf and sentinel.conf this way.
-pub(crate) fn parse_leading_integer(text: &str) -> i64 {
+pub fn parse_leading_integer(text: &str) -> i64 {
     let text = text.trim_ascii_start();
     let digits = text.strip_prefix(['+', '-']).unwrap_or(text).bytes().take_while(u8::is_ascii_digit);
     let value = digits.fold(0i64, |value, digit| value.saturating_mul(10).saturating_add(i64::from(digit - b'0')));

@@ -1,6 +1,8 @@
 //! The seeded generator that a node is given at birth. Same seed, same history.
 //! xoshiro256++ (Blackman and Vigna, <https://prng.di.unimi.it/>), seeded by splitmix64.
 
+use std::collections::BTreeSet;
+
 /// A small, fast, seeded generator. Not for secrets.
 #[derive(Clone, Debug)]
 pub struct Rng {
@@ -47,6 +49,18 @@ impl Rng {
         ((u128::from(self.next_u64()) * u128::from(bound)) >> 64) as u64
     }
 
+    /// `count` different numbers below `size`, all sets of them equally likely (Floyd's sampling). `count` must not exceed `size`.
+    pub fn distinct_below(&mut self, count: usize, size: usize) -> BTreeSet<usize> {
+        let mut chosen = BTreeSet::new();
+        for bound in size - count..size {
+            let pick = self.below(bound as u64 + 1) as usize;
+            if !chosen.insert(pick) {
+                chosen.insert(bound);
+            }
+        }
+        chosen
+    }
+
     /// A number in [0, 1).
     pub fn unit(&mut self) -> f64 {
         (self.next_u64() >> 11) as f64 / (1u64 << 53) as f64
@@ -65,5 +79,18 @@ mod tests {
             assert_eq!(x, b.below(n));
             assert!(x < n && (0.0..1.0).contains(&a.unit()) && (0.0..1.0).contains(&b.unit()));
         }
+    }
+
+    #[test]
+    fn samples_are_distinct_and_fair() {
+        let mut rng = Rng::new(3);
+        let mut counts = [0; 10];
+        for _ in 0..10_000 {
+            let chosen = rng.distinct_below(3, 10);
+            assert_eq!(chosen.len(), 3);
+            chosen.iter().for_each(|&n| counts[n] += 1);
+        }
+        assert!(counts.iter().all(|&n| (2700..3300).contains(&n)), "{counts:?}");
+        assert_eq!(rng.distinct_below(4, 4).len(), 4);
     }
 }

@@ -94,7 +94,7 @@ impl Cluster {
         reason.filter(|_| obstacle.is_none() && (!self.has_in_sync_set() || self.quorum.is_member == Some(true)))
     }
 
-    pub(crate) fn master_node(&self) -> Option<&Node> {
+    pub fn master_node(&self) -> Option<&Node> {
         self.nodes.get(self.nodes.myself().master?)
     }
 
@@ -104,17 +104,17 @@ impl Cluster {
     }
 
     /// Could this replica replace a master that has restarted without data?
-    pub(crate) fn can_replace_empty_master(&self) -> bool {
+    pub fn can_replace_empty_master(&self) -> bool {
         self.is_willing() && !self.local.is_incomplete && self.candidacy.origin != Origin::Foreign
     }
 
     /// Could this replica replace a master that has restarted with older data?
-    pub(crate) fn can_replace_stale_master(&self) -> bool {
+    pub fn can_replace_stale_master(&self) -> bool {
         self.can_replace_empty_master() && self.settings.fail_on_refused && !self.readiness.is_not_durable
     }
 
     /// Has this replica restarted too, or did its master announce its shutdown? Older files may be a restored backup then.
-    pub(crate) fn follows_planned_stop(&self) -> bool {
+    pub fn follows_planned_stop(&self) -> bool {
         let was_shut_down =
             |master: &Node| master.process.was_shut_down || master.process.pushed.has(StatusFlags::SHUTTING_DOWN);
         self.candidacy.origin == Origin::Files || self.master_node().is_some_and(was_shut_down)

@@ -34,7 +34,7 @@ impl Cluster {
     }
 
     /// Makes this master's claim newer than any epoch that it has heard of, unless it is already.
-    pub(crate) fn renew_claim(&mut self, now: Now) {
+    pub fn renew_claim(&mut self, now: Now) {
         self.now = now;
         if self.nodes.myself().is_voter() && self.bump() {
             self.announce_claim();

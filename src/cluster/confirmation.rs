@@ -43,7 +43,7 @@ impl Confirmation {
 
 impl Cluster {
     /// Is this a master that may have been replaced without knowing it?
-    pub(crate) fn is_unconfirmed(&self) -> bool {
+    pub fn is_unconfirmed(&self) -> bool {
         self.confirmation.is_some()
     }
 
@@ -52,12 +52,12 @@ impl Cluster {
     }
 
     /// Does this master wait for a replica with more data to be elected?
-    pub(crate) fn is_yielding(&self) -> bool {
+    pub fn is_yielding(&self) -> bool {
         self.confirmation.as_ref().and_then(|waiting| waiting.yield_until).is_some_and(|until| self.now.mono < until)
     }
 
     /// Yields to a replica that has more data. False if this master has served since its start, or has yielded in vain.
-    pub(crate) fn yield_to(&mut self, now: Now, replica: &str) -> bool {
+    pub fn yield_to(&mut self, now: Now, replica: &str) -> bool {
         self.now = now;
         if let Some(waiting) =
             self.confirmation.as_mut().filter(|waiting| waiting.is_restart && waiting.yield_until.is_none())
@@ -73,7 +73,7 @@ impl Cluster {
     }
 
     /// Notes that there is no reason to yield to this replica.
-    pub(crate) fn note_compared(&mut self, replica: &NodeId) {
+    pub fn note_compared(&mut self, replica: &NodeId) {
         if let Some(waiting) = &mut self.confirmation {
             waiting.compared.extend(self.nodes.find(replica));
         }

@@ -126,12 +126,12 @@ impl Cluster {
     }
 
     /// When this node was promoted, if Redis would have kept its master in that situation.
-    pub(crate) fn promoted_early_at(&self) -> Option<MonoTime> {
+    pub fn promoted_early_at(&self) -> Option<MonoTime> {
         self.election.won_early_at
     }
 
     /// Is an early promotion so recent that the node timeout would not have led to the same result yet?
-    pub(crate) fn was_just_promoted_early(&self) -> bool {
+    pub fn was_just_promoted_early(&self) -> bool {
         self.election.won_early_at.is_some_and(|at| self.now.mono.since(at) < self.settings.node_timeout_us())
     }
 

@@ -22,7 +22,7 @@ const LOOK_US: u64 = 1000;
 const ANSWER_US: u64 = 1_000_000;
 /// How long a master that shuts down keeps serving before it fails over. If all nodes are being stopped, the others
 /// stop within this time, and every node keeps its role.
-pub(crate) const JOINT_STOP_US: u64 = 500_000;
+pub const JOINT_STOP_US: u64 = 500_000;
 
 /// How a manual failover is asked for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -113,7 +113,7 @@ impl Cluster {
     }
 
     /// As `hand_over`, but only to a replica that has at least this persistence, or does not report any.
-    pub(crate) fn hand_over_keeping(&mut self, now: Now, durability: Durability) -> bool {
+    pub fn hand_over_keeping(&mut self, now: Now, durability: Durability) -> bool {
         self.now = now;
         let is_weaker = |status: Status| status.run.is_some() && status.flags.durability() < durability;
         let weaker = self.nodes.replicas_of(MYSELF).filter(|(_, node)| is_weaker(node.process.status));

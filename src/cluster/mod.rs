@@ -30,9 +30,9 @@ pub mod wire;
 
 pub use admin::SlotAction;
 pub use manual::Failover;
-pub(crate) use manual::JOINT_STOP_US;
+pub use manual::JOINT_STOP_US;
 pub use nodes_conf::CorruptNodesConf;
-pub(crate) use quorum::QuorumFacts;
+pub use quorum::QuorumFacts;
 pub use replies::{ClientTransport, Endpoint, LinkInfo};
 pub use settings::{BUS_PORT_DISTANCE, Settings};
 
@@ -541,7 +541,7 @@ impl Cluster {
     }
 
     /// Sets this node's internal secret from the output of a cryptographic generator.
-    pub(crate) fn set_secret(&mut self, random: &[u8; node::ID_BYTES / 2]) {
+    pub fn set_secret(&mut self, random: &[u8; node::ID_BYTES / 2]) {
         self.secret = NodeId::parse(crate::base::sha::hex(random).as_bytes());
     }
 

@@ -514,7 +514,7 @@ impl Nodes {
     }
 
     /// Is the slot's owner this node's master, or another node of its shard?
-    pub(crate) fn is_in_own_shard(&self, slot: Slot) -> bool {
+    pub fn is_in_own_shard(&self, slot: Slot) -> bool {
         self.owner(slot).is_some_and(|owner| {
             Some(owner) == self.my_master()
                 || self.get(owner).is_some_and(|node| node.shard_id == self.myself().shard_id)

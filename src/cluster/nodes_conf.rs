@@ -249,7 +249,7 @@ impl Cluster {
     }
 
     /// The reply of CLUSTER NODES.
-    pub(crate) fn nodes_text_for(&self, transport: ClientTransport) -> String {
+    pub fn nodes_text_for(&self, transport: ClientTransport) -> String {
         let mut text = String::new();
         self.nodes.iter().for_each(|(key, _)| self.write_node(key, Some(transport), &mut text));
         text

@@ -44,7 +44,7 @@ impl Cluster {
 
     /// This replica has connected to its master, which now sends all open slots. Inherited ones may have been closed meanwhile,
     /// unless the replica is a member of the in-sync set, which gets every change.
-    pub(crate) fn note_master_link_up(&mut self, is_member: bool) {
+    pub fn note_master_link_up(&mut self, is_member: bool) {
         if std::mem::take(&mut self.has_inherited_slots) && !is_member && self.has_open_slots() != (false, false) {
             self.migrating.clear();
             self.importing.clear();
@@ -54,7 +54,7 @@ impl Cluster {
     }
 
     /// Notes that the target of this slot's migration may have copies of keys that are still here.
-    pub(crate) fn doubt(&mut self, slot: Slot) {
+    pub fn doubt(&mut self, slot: Slot) {
         if self.migrating.contains_key(&slot) && !self.in_doubt.has(slot) {
             log::warning(&format!(
                 "The migration of slot {slot} was interrupted; its remaining keys are read-only until it is completed"
@@ -63,12 +63,12 @@ impl Cluster {
         }
     }
 
-    pub(crate) fn doubt_migrating_slots(&mut self) {
+    pub fn doubt_migrating_slots(&mut self) {
         self.migrating.keys().copied().collect::<Vec<_>>().into_iter().for_each(|slot| self.doubt(slot));
     }
 
     /// Could a change to a key of this migrating slot be undone by an older copy at the target?
-    pub(crate) fn is_in_doubt(&self, slot: Slot) -> bool {
+    pub fn is_in_doubt(&self, slot: Slot) -> bool {
         self.in_doubt.has(slot)
     }
 

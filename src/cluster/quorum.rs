@@ -15,19 +15,19 @@ const MODULE_ID: [u8; 8] = *b"russetSR";
 
 /// The server's knowledge of in-sync sets.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct QuorumFacts {
+pub struct QuorumFacts {
     /// The shards that have one.
-    pub(crate) shards: BTreeSet<NodeId>,
+    pub shards: BTreeSet<NodeId>,
     /// Is this replica in that of its shard? None until its master or a quorum has answered.
-    pub(crate) is_member: Option<bool>,
+    pub is_member: Option<bool>,
     /// Is this a master outside the set, which a member must replace?
-    pub(crate) is_excluded: bool,
+    pub is_excluded: bool,
     /// Does this shard's record give it slots, whatever other nodes claim?
-    pub(crate) has_taken_slots: bool,
+    pub has_taken_slots: bool,
 }
 
 impl Cluster {
-    pub(crate) fn set_quorum_facts(&mut self, now: Now, facts: QuorumFacts) {
+    pub fn set_quorum_facts(&mut self, now: Now, facts: QuorumFacts) {
         if facts != self.quorum {
             (self.now, self.quorum) = (now, facts);
             self.election_step();
@@ -40,12 +40,12 @@ impl Cluster {
     }
 
     /// Is this node known to be a server without synchronous replication?
-    pub(crate) fn lacks_quorum_support(&self, key: NodeKey) -> bool {
+    pub fn lacks_quorum_support(&self, key: NodeKey) -> bool {
         let node = self.nodes.get(key).filter(|_| key != MYSELF);
         node.is_some_and(|node| node.process.is_heard && !node.process.status.has(StatusFlags::QUORUM))
     }
 
-    pub(crate) fn send_quorum_message(&mut self, now: Now, to: &[NodeId], payload: &[u8]) {
+    pub fn send_quorum_message(&mut self, now: Now, to: &[NodeId], payload: &[u8]) {
         self.now = now;
         for id in to {
             let supports =
@@ -57,7 +57,7 @@ impl Cluster {
     }
 
     /// Sends these nodes the claim of a slot's owner, if that is another node.
-    pub(crate) fn send_owner_of(&mut self, now: Now, to: &[NodeId], slot: Slot) {
+    pub fn send_owner_of(&mut self, now: Now, to: &[NodeId], slot: Slot) {
         self.now = now;
         let Some(owner) = self.nodes.owner(slot).filter(|owner| *owner != MYSELF) else { return };
         for id in to {

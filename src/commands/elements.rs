@@ -1,6 +1,5 @@
 //! What the commands on elements of collections share: the options of a scan of one key, and choosing elements by chance.
 
-use std::collections::BTreeSet;
 use std::fmt::{self, Debug};
 
 use crate::base::glob::{self, Case};
@@ -182,7 +181,7 @@ impl RandomChoice {
             RandomCount::Distinct(wanted) => {
                 let wanted = wanted.min(self.size);
                 reply.array(wanted * parts);
-                let mut chosen = distinct_below(&mut self.rng, wanted, self.size).into_iter();
+                let mut chosen = self.rng.distinct_below(wanted, self.size).into_iter();
                 show(entry, &mut |_| chosen.next(), reply);
             }
             RandomCount::Repeating(wanted) => {
@@ -243,34 +242,4 @@ impl<S: Show> LongReply for LongChoice<S> {
 /// A generator for one command, whose history follows from the node's.
 pub(super) fn fork_rng(cx: &mut DataContext<'_>) -> Rng {
     Rng::new(cx.db.keyspace().rng.next_u64())
-}
-
-/// `count` different numbers below `size`, all sets of them equally likely (Floyd's sampling). `count` must not exceed `size`.
-fn distinct_below(rng: &mut Rng, count: usize, size: usize) -> BTreeSet<usize> {
-    let mut chosen = BTreeSet::new();
-    for bound in size - count..size {
-        let pick = rng.below(bound as u64 + 1) as usize;
-        if !chosen.insert(pick) {
-            chosen.insert(bound);
-        }
-    }
-    chosen
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn samples_are_distinct_and_fair() {
-        let mut rng = Rng::new(3);
-        let mut counts = [0; 10];
-        for _ in 0..10_000 {
-            let chosen = distinct_below(&mut rng, 3, 10);
-            assert_eq!(chosen.len(), 3);
-            chosen.iter().for_each(|&n| counts[n] += 1);
-        }
-        assert!(counts.iter().all(|&n| (2700..3300).contains(&n)), "{counts:?}");
-        assert_eq!(distinct_below(&mut rng, 4, 4).len(), 4);
-    }
 }

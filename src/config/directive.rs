@@ -119,7 +119,7 @@ impl Directive {
     }
 
     /// Names of the directives that have no effect and that `config` changes from their defaults.
-    pub(crate) fn ignored_in(config: &Config) -> Vec<&'static str> {
+    pub fn ignored_in(config: &Config) -> Vec<&'static str> {
         let default = Config::default();
         let unused = DIRECTIVES.iter().filter(|directive| directive.flags.contains(Flags::UNUSED));
         unused.filter(|directive| !directive.is_equal(config, &default)).map(Directive::name).collect()

@@ -43,7 +43,7 @@ impl Config {
     }
 
     /// Must every peer on the bus present a certificate or prove that it knows the secret?
-    pub(crate) fn is_bus_authenticated(&self) -> bool {
+    pub fn is_bus_authenticated(&self) -> bool {
         self.tls_cluster || self.cluster_bus_require_auth
     }
 

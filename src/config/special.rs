@@ -466,7 +466,7 @@ pub enum ThreadCount {
 impl ThreadCount {
     /// The number of threads for a process that may use this many CPUs. `Auto` leaves one CPU to background threads and
     /// the kernel. Beyond 16 threads the main thread is the limit.
-    pub(crate) fn count(self, cpus: usize) -> usize {
+    pub fn count(self, cpus: usize) -> usize {
         match self {
             ThreadCount::Auto if cpus < 4 => 1,
             ThreadCount::Auto => (cpus - 1).min(16),

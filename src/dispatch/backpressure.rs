@@ -13,7 +13,7 @@ use super::{gates, script};
 /// Pauses the execution of a client's requests if it has many unread replies and their account is near its budget. Its
 /// socket is still read, because many libraries write a whole pipeline before they read. Returns whether it is paused.
 #[cold]
-pub(crate) fn pause_if_backlogged(server: &mut Server, place: u32) -> bool {
+pub fn pause_if_backlogged(server: &mut Server, place: u32) -> bool {
     server.clients.recount_output(place);
     let is_backlogged = server.clients.at(place).is_some_and(|client| client.usage.unread >= BACKLOG_MIN);
     if !is_backlogged || !lacks_memory_for_replies(server) {
@@ -92,7 +92,7 @@ fn adds_to_backlog(server: &Server, db: DbIndex, info: &CommandInfo, argv: &[&[u
 }
 
 /// Lets the delayed writers try again.
-pub(crate) fn resume_writers(server: &mut Server) {
+pub fn resume_writers(server: &mut Server) {
     for id in std::mem::take(&mut server.memory.delayed) {
         if let Some(client) = server.clients.get_mut(id) {
             client.flags = client.flags.without(ClientFlags::DELAYED.or(ClientFlags::PAUSED));

@@ -247,7 +247,7 @@ fn reject_replica(server: &mut Server, place: u32, id: CommandId) -> Verdict {
 /// The error for writes of clients if they are refused at present: this is a replica, or too few replicas are
 /// connected.
 #[cold]
-pub(crate) fn not_writable(server: &Server) -> Option<CommandError> {
+pub fn not_writable(server: &Server) -> Option<CommandError> {
     let config = &server.config;
     if server.is_replica() {
         let refusal = || CommandError::coded("READONLY You can't write against a read only replica.");
@@ -370,7 +370,7 @@ fn cannot_persist(server: &mut Server, place: u32, id: CommandId, argv: &[&[u8]]
 
 /// The error for writes while the disk does not keep them.
 #[cold]
-pub(crate) fn disk_refusal(server: &Server) -> Option<CommandError> {
+pub fn disk_refusal(server: &Server) -> Option<CommandError> {
     let persistence = &server.persistence;
     let stops_writes = server.config.stop_writes_on_bgsave_error && !server.config.save.0.is_empty();
     let is_rdb = !persistence.last_bgsave_ok && stops_writes;

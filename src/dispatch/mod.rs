@@ -11,7 +11,7 @@ mod quorum_gate;
 pub mod redirect;
 pub mod script;
 pub mod script_libraries;
-pub(crate) mod sliced;
+pub mod sliced;
 pub mod transaction;
 pub mod unblock;
 pub(crate) mod unsynced;
@@ -24,7 +24,7 @@ use crate::base::log;
 use crate::base::shown::shown;
 use crate::resp::CommandError;
 use crate::server::client::QueuedCommand;
-pub(crate) use crate::server::client::messages::write_error;
+pub use crate::server::client::messages::write_error;
 use crate::server::context::BigArg;
 use crate::server::table::CommandEntry;
 use crate::server::{ClientFlags, CommandId, Server, ShutdownRequest};
@@ -44,7 +44,7 @@ pub enum Flow {
 
 /// The result of dispatching a request. The caller hands the last two to the service that they belong to.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Dispatched {
+pub enum Dispatched {
     Done(Flow),
     /// The request comes from the source of a slot migration.
     Import(CommandId),
@@ -52,7 +52,7 @@ pub(crate) enum Dispatched {
 }
 
 /// Executes one request of the client at `place`. Its reply is in the client's output afterwards.
-pub(crate) fn execute_request(server: &mut Server, place: u32, argv: &[&[u8]], bigs: &[BigArg]) -> Dispatched {
+pub fn execute_request(server: &mut Server, place: u32, argv: &[&[u8]], bigs: &[BigArg]) -> Dispatched {
     let dispatched = execute(server, place, argv, bigs);
     // The remembered key lies in the arguments, whose memory is used again after the request.
     server.keyspace.forget_key();
@@ -120,7 +120,7 @@ fn execute(server: &mut Server, place: u32, argv: &[&[u8]], bigs: &[BigArg]) -> 
 }
 
 /// Does the client take further requests?
-pub(crate) fn flow_of(server: &mut Server, place: u32) -> Flow {
+pub fn flow_of(server: &mut Server, place: u32) -> Flow {
     let stopped = ClientFlags::CLOSING
         .or(ClientFlags::CLOSE_AFTER_REPLY)
         .or(ClientFlags::BLOCKED)

@@ -63,7 +63,7 @@ pub(super) fn begin(server: &mut Server, place: u32, reply: SlicedReply, argv: &
 
 /// Serializes slices of the queued replies in turn, until the time budget is spent.
 #[cold]
-pub(crate) fn run(server: &mut Server) {
+pub fn run(server: &mut Server) {
     let mut now_us = server.host.mono_us();
     let (end_us, window_bytes) =
         if server.is_over { (u64::MAX, SHUTDOWN_WINDOW_BYTES) } else { (now_us + TURN_US, WINDOW_BYTES) };

@@ -43,7 +43,7 @@ pub(super) fn block_client(server: &mut Server, place: u32, block: Block, argv: 
 /// Ends a client's CACHE.GET WAIT with a miss if the fill may be among the requests queued behind it: if the client
 /// holds the key's lease, or one that the key's holder waits for, directly or through other clients with queued requests.
 #[inline(never)]
-pub(crate) fn break_lease_deadlock(server: &mut Server, id: ClientId) {
+pub fn break_lease_deadlock(server: &mut Server, id: ClientId) {
     let mut waiter = id;
     for _ in 0..LEASE_CHAIN_MAX {
         match awaited_lease_holder(server, waiter) {

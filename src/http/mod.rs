@@ -33,7 +33,7 @@ const PENDING_CLIENTS_MAX: usize = 32;
 const SPARE_DESCRIPTORS: usize = 24;
 
 /// The event loop's handle to the endpoint.
-pub(crate) struct Endpoint {
+pub struct Endpoint {
     shared: Arc<Shared>,
     runtime: Handle,
     pending_clients: mpsc::Receiver<PendingClient>,
@@ -41,7 +41,7 @@ pub(crate) struct Endpoint {
 }
 
 /// A connection from the console to its own node, which the event loop accepts like any client.
-pub(crate) struct PendingClient {
+pub struct PendingClient {
     pub(crate) stream: UnixStream,
     /// The browser's address.
     pub(crate) addr: SocketAddr,
@@ -64,7 +64,7 @@ struct Shared {
 
 impl Endpoint {
     /// Also returns the function that the endpoint's thread must run. `wake` wakes the event loop.
-    pub(crate) fn new(wake: Wake) -> io::Result<(Endpoint, impl FnOnce() + Send + 'static)> {
+    pub fn new(wake: Wake) -> io::Result<(Endpoint, impl FnOnce() + Send + 'static)> {
         let runtime = Builder::new_current_thread().enable_all().max_blocking_threads(2).build()?;
         let (sender, pending_clients) = mpsc::channel(PENDING_CLIENTS_MAX);
         let shared = Arc::new(Shared {
@@ -84,22 +84,22 @@ impl Endpoint {
     }
 
     /// Closes the previous listeners and their connections. The ports are free when this returns.
-    pub(crate) fn set_listeners(&mut self, listeners: Vec<std::net::TcpListener>) -> io::Result<()> {
+    pub fn set_listeners(&mut self, listeners: Vec<std::net::TcpListener>) -> io::Result<()> {
         let _context = self.runtime.enter();
         self.next_publish = MonoTime(0);
         self.shared.listeners.replace(listeners)
     }
 
-    pub(crate) fn poll_client(&mut self) -> Option<PendingClient> {
+    pub fn poll_client(&mut self) -> Option<PendingClient> {
         self.pending_clients.try_recv().ok()
     }
 
-    pub(crate) fn is_publish_due(&self, now: MonoTime) -> bool {
+    pub fn is_publish_due(&self, now: MonoTime) -> bool {
         now >= self.next_publish
     }
 
     /// Copies the state that requests read.
-    pub(crate) fn publish(&mut self, server: &mut Server, tls: Tls) {
+    pub fn publish(&mut self, server: &mut Server, tls: Tls) {
         self.next_publish = MonoTime(server.now.mono.0 + PUBLISH_INTERVAL_US);
         let previous = self.shared.state.borrow().clone();
         self.shared.state.send_replace(Some(Arc::new(State::capture(server, tls, previous.as_deref()))));
@@ -113,7 +113,7 @@ impl Shared {
 }
 
 /// The most file descriptors that the endpoint uses.
-pub(crate) fn descriptors_max(server: &Server) -> usize {
+pub fn descriptors_max(server: &Server) -> usize {
     if server.config.http_port == 0 {
         return 0;
     }

@@ -18,7 +18,7 @@ use crate::server::quorum::State as SyncState;
 
 const SNAPSHOT_INTERVAL_US: u64 = 1_000_000;
 
-pub(crate) struct Tls {
+pub struct Tls {
     /// For HTTPS.
     pub(crate) server: Option<Arc<ServerConfig>>,
     /// For connections to other nodes.

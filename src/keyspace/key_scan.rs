@@ -25,7 +25,7 @@ const STEP_KEYS: usize = 512;
 const BATCH_BYTES: usize = 16 * 1024;
 
 /// A scan. After dropping it, call `Keyspace::remove_dropped_key_scans`.
-pub(crate) struct KeyScan(Rc<RefCell<State>>);
+pub struct KeyScan(Rc<RefCell<State>>);
 
 /// The running scans.
 #[derive(Default)]
@@ -49,7 +49,7 @@ struct Matches {
 
 impl Keyspace {
     /// Begins a scan for the unexpired keys that match `pattern` now.
-    pub(crate) fn begin_key_scan(&mut self, db: DbIndex, pattern: Vec<u8>) -> KeyScan {
+    pub fn begin_key_scan(&mut self, db: DbIndex, pattern: Vec<u8>) -> KeyScan {
         let matches = Matches { pattern, now: self.now.0, batches: VecDeque::new(), bytes: 0 };
         let state = Rc::new(RefCell::new(State { db, next: Some(0), examined: BTreeSet::new(), matches }));
         let scans = &mut self.cut.get_or_insert_with(|| Box::new(Cut::idle(&self.cut_in_flight))).key_scans;
@@ -62,7 +62,7 @@ impl Keyspace {
     }
 
     /// Stops reporting changes to scans that were dropped.
-    pub(crate) fn remove_dropped_key_scans(&mut self) {
+    pub fn remove_dropped_key_scans(&mut self) {
         let Some(cut) = &mut self.cut else { return };
         cut.key_scans.0.retain(|scan| scan.strong_count() > 0);
         if cut.is_idle() {
@@ -83,7 +83,7 @@ impl Keyspace {
 
 impl KeyScan {
     /// The next names, possibly none. Returns `None` at the end.
-    pub(crate) fn next_batch(&self, keyspace: &Keyspace) -> Option<Texts> {
+    pub fn next_batch(&self, keyspace: &Keyspace) -> Option<Texts> {
         let scan = &mut *self.0.borrow_mut();
         if scan.matches.batches.len() <= 1 {
             scan.advance(keyspace.dbs[usize::from(scan.db.0)].table(), STEP_KEYS);
@@ -94,7 +94,7 @@ impl KeyScan {
     }
 
     /// Approximate bytes of memory.
-    pub(crate) fn memory_bytes(&self) -> usize {
+    pub fn memory_bytes(&self) -> usize {
         let scan = self.0.borrow();
         scan.matches.pattern.len() + scan.matches.bytes + 2 * size_of::<u64>() * scan.examined.len()
     }

@@ -416,7 +416,7 @@ impl Db<'_> {
     }
 
     /// The id of the client that got the key's valid lease.
-    pub(crate) fn lease_holder(&self, key: &[u8], now: MonoTime) -> Option<u64> {
+    pub fn lease_holder(&self, key: &[u8], now: MonoTime) -> Option<u64> {
         self.lease(key, now).map(|lease| lease.holder)
     }
 
@@ -431,7 +431,7 @@ impl Db<'_> {
     }
 
     /// As `grant_lease`, and records the id of the client that gets the token.
-    pub(crate) fn grant_lease_to(&mut self, holder: u64, key: &[u8], until: MonoTime) -> String {
+    pub fn grant_lease_to(&mut self, holder: u64, key: &[u8], until: MonoTime) -> String {
         let lease = Lease { serial: self.keyspace.leases.next_serial(), until, holder };
         let mut replaced = None;
         self.upsert(key, |record| replaced = record.lease.replace(lease));

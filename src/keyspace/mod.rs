@@ -129,7 +129,7 @@ pub struct Keyspace {
     /// Was there ever an array? Files of old versions cannot hold one.
     pub has_arrays: bool,
     /// The warnings so far about JSON writes that were replayed by the legacy rules.
-    pub(crate) legacy_json_warnings: u64,
+    pub legacy_json_warnings: u64,
     /// Bytes of physical memory, which bound the size of a filter or sketch. Zero if unknown.
     pub system_memory: usize,
     /// The process's memory limit, which bounds one that a client creates. Zero if unknown.
@@ -413,7 +413,7 @@ impl Keyspace {
 
     /// As `prefetch_bucket`, for a key that has been hashed already.
     #[inline]
-    pub(crate) fn prefetch_bucket_of_hash(&self, db: DbIndex, hash: u64) {
+    pub fn prefetch_bucket_of_hash(&self, db: DbIndex, hash: u64) {
         self.dbs[usize::from(db.0)].table().prefetch_bucket(hash);
     }
 
@@ -424,7 +424,7 @@ impl Keyspace {
     }
 
     /// Prefetches the objects of keys after `prefetch_entry`, and then the headers of long strings.
-    pub(crate) fn prefetch_objects(&self, keys: impl Iterator<Item = (DbIndex, u64)>) {
+    pub fn prefetch_objects(&self, keys: impl Iterator<Item = (DbIndex, u64)>) {
         let objects: SmallVec<[_; 16]> =
             keys.filter_map(|(db, hash)| self.dbs[usize::from(db.0)].table().prefetch_object(hash)).collect();
         for object in objects {

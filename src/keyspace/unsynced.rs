@@ -80,7 +80,7 @@ impl Unsynced {
 
     /// Notes that all keys may be changed.
     #[cold]
-    pub(crate) fn note_all(&mut self) {
+    pub fn note_all(&mut self) {
         self.seen = self.seen.max(self.all);
         self.all = self.epoch;
     }

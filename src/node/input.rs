@@ -571,7 +571,7 @@ impl Node {
     }
 
     /// Is the client in the middle of a long argument?
-    pub(crate) fn awaits_argument(&mut self, place: u32) -> bool {
+    pub fn awaits_argument(&mut self, place: u32) -> bool {
         self.server
             .clients
             .at(place)
@@ -582,12 +582,12 @@ impl Node {
     /// Takes the long argument that the client is sending, to read into it. The client must get no other input before
     /// `return_argument`.
     #[inline]
-    pub(crate) fn lend_argument(&mut self, place: u32) -> Option<Incoming> {
+    pub fn lend_argument(&mut self, place: u32) -> Option<Incoming> {
         self.server.clients.at(place)?.partial.as_mut()?.big.as_mut().map(Incoming::lend)
     }
 
     /// Takes a long argument back, and continues with its request if it is complete.
-    pub(crate) fn return_argument(&mut self, place: u32, argument: Incoming) {
+    pub fn return_argument(&mut self, place: u32, argument: Incoming) {
         let Some(client) = self.server.clients.at(place) else { return };
         let Some(placeholder) = client.partial.as_mut().and_then(|partial| partial.big.as_mut()) else { return };
         let count = argument.len() - placeholder.len();

@@ -38,7 +38,7 @@ impl Node {
     }
 
     /// Records the socket of an open link, if CLIENT LIST shows the link as a client.
-    pub(crate) fn note_link_socket(&mut self, link: LinkId, laddr: SocketAddr, fd: i64) {
+    pub fn note_link_socket(&mut self, link: LinkId, laddr: SocketAddr, fd: i64) {
         if let Some(master) = self.server.replication.master.as_mut().filter(|master| master.link == Some(link)) {
             master.socket = (laddr.to_string(), fd);
         }

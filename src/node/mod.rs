@@ -13,7 +13,7 @@ mod sentinel;
 mod turn;
 
 pub use links::LinkAddresses;
-pub(crate) use read_batch::READ_BYTES_MAX;
+pub use read_batch::READ_BYTES_MAX;
 pub use read_batch::{Read, ReadBatch};
 pub use turn::{Turn, TurnStep};
 
@@ -222,7 +222,7 @@ impl Node {
 
     /// Reseeds the generators whose output clients see (ids, RANDOMKEY), so that it does not reveal the seed of the hash function.
     /// Called before anything is loaded.
-    pub(crate) fn reseed(&mut self, seed: u64) {
+    pub fn reseed(&mut self, seed: u64) {
         let server = &mut self.server;
         server.rng = Rng::new(seed);
         server.keyspace.rng = Rng::new(server.rng.next_u64());

@@ -12,7 +12,7 @@ use crate::resp::parser::{RequestLimits, Status, parse_complete};
 use crate::server::ClientId;
 
 /// The most bytes of one read from a connection. Less than any `proto-max-bulk-len`.
-pub(crate) const READ_BYTES_MAX: usize = 64 * 1024;
+pub const READ_BYTES_MAX: usize = 64 * 1024;
 /// Requests of one read that are parsed ahead. More would not fit in a client's share of a turn.
 const REQUESTS_PER_READ_MAX: usize = 256;
 /// Memory for this many arguments is kept from one batch to the next.
@@ -22,7 +22,7 @@ const ARGS_KEPT: usize = 4096;
 #[derive(Debug)]
 pub struct ReadBatch {
     pub(super) bytes: Box<[u8]>,
-    pub(crate) reads: Vec<Read>,
+    pub reads: Vec<Read>,
     pub(super) requests: Vec<Request>,
     /// Where each argument lies in `bytes`.
     pub(super) args: Vec<Range<u32>>,
@@ -36,8 +36,8 @@ pub struct ReadBatch {
 /// The result of one read from a client's socket.
 #[derive(Clone, Debug)]
 pub struct Read {
-    pub(crate) index: u32,
-    pub(crate) client: ClientId,
+    pub index: u32,
+    pub client: ClientId,
     pub(super) bytes: Range<u32>,
     /// The complete requests at the start of `bytes`.
     pub(super) requests: Range<u32>,
@@ -69,12 +69,12 @@ impl ReadBatch {
     }
 
     #[inline]
-    pub(crate) fn is_full(&self) -> bool {
+    pub fn is_full(&self) -> bool {
         self.filled() + READ_BYTES_MAX > self.bytes.len()
     }
 
     #[inline]
-    pub(crate) fn request_count(&self) -> usize {
+    pub fn request_count(&self) -> usize {
         self.requests.len()
     }
 
@@ -91,7 +91,7 @@ impl ReadBatch {
     }
 
     /// Do the first `count` bytes of `buffer` end within a long argument of their first request?
-    pub(crate) fn starts_long_argument(&mut self, count: usize) -> bool {
+    pub fn starts_long_argument(&mut self, count: usize) -> bool {
         let (start, limits) = (self.filled(), RequestLimits { bulk_max: i64::from(i32::MAX), authenticated: true });
         self.parser.reset();
         matches!(self.parser.parse(&self.bytes[start..start + count], limits), Ok(Status::Big { .. }))
@@ -133,7 +133,7 @@ impl ReadBatch {
 
     /// Has every read been taken?
     #[inline]
-    pub(crate) fn is_done(&self) -> bool {
+    pub fn is_done(&self) -> bool {
         self.taken == self.reads.len()
     }
 

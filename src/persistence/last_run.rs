@@ -17,7 +17,7 @@ const RECORD_BYTES_MAX: u64 = 256;
 
 /// How the previous process ended.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) enum LastRun {
+pub enum LastRun {
     /// It was shut down, or nothing is known.
     #[default]
     Stopped,
@@ -29,16 +29,16 @@ pub(crate) enum LastRun {
 
 /// The paths of the record and of the files that the next start would load.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct RunFiles {
-    pub(crate) record: PathBuf,
+pub struct RunFiles {
+    pub record: PathBuf,
     /// The RDB file, or the base of the AOF.
-    pub(crate) snapshot: PathBuf,
-    pub(crate) incremental: Vec<PathBuf>,
+    pub snapshot: PathBuf,
+    pub incremental: Vec<PathBuf>,
 }
 
 /// The state of the process that writes a record.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum RunState {
+pub enum RunState {
     Running,
     /// Running with an RDB file that may be much older than that of this master (a node id). An early promotion keeps this state
     /// until the next save.
@@ -48,14 +48,14 @@ pub(crate) enum RunState {
 
 impl LastRun {
     /// For a node that starts as a master: the master that it replaced, if it crashed before its first save in that role.
-    pub(crate) fn former_master(&self) -> Option<&str> {
+    pub fn former_master(&self) -> Option<&str> {
         if let LastRun::Crashed { state: RunState::Replica(id), .. } = self { Some(id) } else { None }
     }
 }
 
 impl RunFiles {
     /// Compares the record with the files.
-    pub(crate) fn read(&self, disk: &dyn Disk) -> LastRun {
+    pub fn read(&self, disk: &dyn Disk) -> LastRun {
         let mut text = String::new();
         if disk.open(&self.record).and_then(|file| file.take(RECORD_BYTES_MAX).read_to_string(&mut text)).is_err() {
             return LastRun::Stopped;
@@ -72,7 +72,7 @@ impl RunFiles {
     }
 
     /// Replaces the record atomically. If that fails it is removed, since it would describe earlier files.
-    pub(crate) fn write(&self, disk: &dyn Disk, state: RunState, replid: &str) {
+    pub fn write(&self, disk: &dyn Disk, state: RunState, replid: &str) {
         let state = match state {
             RunState::Running => "running",
             RunState::Replica(id) => &format!("replica:{id}"),
@@ -102,7 +102,7 @@ impl RunFiles {
 }
 
 /// The size and the last bytes of a snapshot file. None if it cannot be read.
-pub(crate) fn fingerprint(disk: &dyn Disk, path: &Path) -> Option<String> {
+pub fn fingerprint(disk: &dyn Disk, path: &Path) -> Option<String> {
     let (size, mut tail) = (disk.size(path).ok()?, Vec::new());
     disk.open_at(path, size.saturating_sub(TAIL_BYTES)).ok()?.take(TAIL_BYTES).read_to_end(&mut tail).ok()?;
     Some(format!("{size}:{}", hex(&tail)))

@@ -5,14 +5,14 @@ pub mod aof;
 pub mod backup;
 pub mod claims;
 pub mod convert;
-pub(crate) mod last_run;
+pub mod last_run;
 pub mod load;
 pub mod pace;
 pub mod rdb;
 pub mod slot_stream;
 pub mod snapshot;
 pub mod state;
-pub(crate) mod state_file;
+pub mod state_file;
 
 pub use backup::Backup;
 pub use state::Persistence;

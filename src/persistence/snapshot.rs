@@ -186,7 +186,7 @@ impl Snapshot {
     }
 
     /// A number that grows as long as the writer works.
-    pub(crate) fn progress(&self) -> u64 {
+    pub fn progress(&self) -> u64 {
         self.keys_written() as u64 + self.written_bytes.load(Ordering::Relaxed)
     }
 

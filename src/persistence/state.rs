@@ -111,11 +111,11 @@ impl LoadingState {
 /// The state of saving and loading.
 pub struct Persistence {
     /// Have the files been loaded that this process started with?
-    pub(crate) has_started: bool,
+    pub has_started: bool,
     /// How the previous process of this cluster node ended, until this one serves or syncs.
-    pub(crate) last_run: LastRun,
+    pub last_run: LastRun,
     /// What the record of this run was last written for: files, replid, the time of the last save and that of the last sync.
-    pub(crate) recorded_run: Option<(RunFiles, RunState, String, MonoTime, Option<MonoTime>)>,
+    pub recorded_run: Option<(RunFiles, RunState, String, MonoTime, Option<MonoTime>)>,
     /// How much of the time the cut which goes on gets.
     pub pace: Pace,
     /// The loading that goes on.
@@ -214,7 +214,7 @@ impl Persistence {
     }
 
     /// Does a running snapshot prevent a save? A save waits for an automatic AOF rewrite, which nobody can foresee.
-    pub(crate) fn refuses_saves(&self) -> bool {
+    pub fn refuses_saves(&self) -> bool {
         let is_automatic = self.aof.rewrite.as_ref().is_some_and(|rewrite| rewrite.is_automatic);
         self.running.is_some() && !(self.is_running(Purpose::AofRewrite) && is_automatic)
     }

@@ -16,7 +16,7 @@ use crate::base::time::MonoTime;
 /// Microseconds between attempts to write a text that could not be written.
 const RETRY_US: u64 = 1_000_000;
 
-pub(crate) struct StateFile {
+pub struct StateFile {
     orders: Sender<Order>,
     /// Number of the last text handed to the job.
     ordered: u64,
@@ -41,12 +41,7 @@ impl StateFile {
     ///
     /// # Errors
     /// If the system cannot start a thread.
-    pub(crate) fn open(
-        host: &mut dyn Host,
-        job: &'static str,
-        path: PathBuf,
-        waiting: &'static str,
-    ) -> io::Result<StateFile> {
+    pub fn open(host: &mut dyn Host, job: &'static str, path: PathBuf, waiting: &'static str) -> io::Result<StateFile> {
         let ((orders, receiver), results) = (channel(), Arc::new(Results::default()));
         let writing =
             Writing { orders: receiver, results: results.clone(), disk: host.disk(), path, waiting, wake: host.wake() };
@@ -55,7 +50,7 @@ impl StateFile {
     }
 
     /// Hands a text to the job.
-    pub(crate) fn save(&mut self, text: String) {
+    pub fn save(&mut self, text: String) {
         self.ordered += 1;
         if self.orders.send(Order { number: self.ordered, text }).is_err() {
             log::warning(
@@ -66,17 +61,17 @@ impl StateFile {
     }
 
     /// Number of the last text handed over.
-    pub(crate) fn ordered(&self) -> u64 {
+    pub fn ordered(&self) -> u64 {
         self.ordered
     }
 
     /// Number of the last text that is on the disk.
-    pub(crate) fn written(&self) -> u64 {
+    pub fn written(&self) -> u64 {
         self.results.written.load(Ordering::Acquire)
     }
 
     /// Is the text of this number on the disk (true), or could it not be written (false)? None while it is in flight.
-    pub(crate) fn is_written(&self, number: u64) -> Option<bool> {
+    pub fn is_written(&self, number: u64) -> Option<bool> {
         match (self.written() >= number, self.results.failed.load(Ordering::Acquire) >= number) {
             (true, _) => Some(true),
             (false, true) => Some(false),
@@ -85,7 +80,7 @@ impl StateFile {
     }
 
     /// Has the last write failed, and is it time for another attempt?
-    pub(crate) fn take_retry(&mut self, now: MonoTime) -> bool {
+    pub fn take_retry(&mut self, now: MonoTime) -> bool {
         let is_due = self.is_written(self.ordered) == Some(false) && now >= self.retry_at;
         if is_due {
             self.retry_at = now.plus_us(RETRY_US);

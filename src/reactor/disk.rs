@@ -12,7 +12,7 @@ use crate::base::disk::{Disk, DiskFile, FileLock, Unlinked};
 use super::sys;
 
 /// The file system of this machine.
-pub(crate) struct RealDisk;
+pub struct RealDisk;
 
 /// The most bytes that are read from a lock file to name its owner.
 const OWNER_BYTES_MAX: u64 = 64;

@@ -36,7 +36,7 @@ use super::{crash, logging, sys, tls};
 /// The clocks. The system's clock is read once a turn; between two readings the processor's cycle counter tells the
 /// time, which costs a fraction of a system call for each command.
 #[derive(Clone)]
-pub(crate) struct Clock {
+pub struct Clock {
     state: Rc<ClockState>,
 }
 
@@ -54,8 +54,14 @@ const COUNTED_US_MAX: u64 = 100_000;
 /// A value of `ClockState::cycles` that the counter never reaches, so that `mono_us` reads the system's clock each time.
 const NOT_COUNTING: u64 = 1 << 63;
 
+impl Default for Clock {
+    fn default() -> Clock {
+        Clock::new()
+    }
+}
+
 impl Clock {
-    pub(crate) fn new() -> Clock {
+    pub fn new() -> Clock {
         let start = Instant::now();
         let cycles_per_us = if sys::has_steady_cycles() { measure_cycles_per_us() } else { 0 };
         Clock {
@@ -97,7 +103,7 @@ impl Clock {
         state.us.get()
     }
 
-    pub(crate) fn now(&self) -> Now {
+    pub fn now(&self) -> Now {
         let unix = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         Now { mono: MonoTime(self.synchronize(self.mono_us())), unix_us: unix.as_micros() as i64 }
     }
@@ -138,7 +144,7 @@ pub(super) struct Changes {
 }
 
 /// The machine that the program runs on.
-pub(crate) struct RealHost {
+pub struct RealHost {
     pub(super) clock: Clock,
     pub(super) changes: Rc<RefCell<Changes>>,
     pub(super) jobs: Jobs,
@@ -188,7 +194,7 @@ impl RealHost {
 
 impl RealHost {
     /// A host for tools, which use files and threads but run no event loop.
-    pub(crate) fn without_sockets(clock: Clock) -> io::Result<RealHost> {
+    pub fn without_sockets(clock: Clock) -> io::Result<RealHost> {
         let poll = mio::Poll::new()?;
         let jobs = Jobs::new(mio::Waker::new(poll.registry(), super::net::JOBS)?);
         Ok(RealHost {

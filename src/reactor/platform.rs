@@ -20,17 +20,17 @@ mod linux {
     use crate::reactor::sys;
 
     /// Multipath TCP.
-    pub(crate) const MPTCP: Protocol = Protocol::MPTCP;
+    pub const MPTCP: Protocol = Protocol::MPTCP;
     /// Can pages be passed to a socket by reference?
-    pub(crate) const CAN_SPLICE: bool = true;
+    pub const CAN_SPLICE: bool = true;
     /// The flag for a send that further bytes follow at once.
-    pub(crate) const SEND_MORE: i32 = libc::MSG_MORE;
+    pub const SEND_MORE: i32 = libc::MSG_MORE;
     const OOM_SCORE_PATH: &str = "/proc/self/oom_score_adj";
 
     /// Can `lower_priority` and `shorten_slice` be called? A seccomp filter, such as systemd's
     /// `SystemCallFilter=~@resources`, may kill the process for their system calls. A filter cannot be inspected, so
     /// under one a child process tries the calls. Call this at start-up, while a fork is cheap.
-    pub(crate) fn allows_scheduling_hints() -> bool {
+    pub fn allows_scheduling_hints() -> bool {
         // SAFETY: prctl with this constant takes plain integers.
         if unsafe { libc::prctl(libc::PR_GET_SECCOMP, 0, 0, 0, 0) } <= 0 {
             return true;
@@ -52,7 +52,7 @@ mod linux {
 
     /// Lowers this thread's share of a processor that other threads want too. When the thread becomes ready, it does not
     /// interrupt the thread that is running.
-    pub(crate) fn lower_priority(niceness: i32) {
+    pub fn lower_priority(niceness: i32) {
         // SAFETY: a plain call; zero names the calling thread. To ask for less is always allowed; without it, no harm is done.
         unsafe { libc::setpriority(libc::PRIO_PROCESS, 0, libc::getpriority(libc::PRIO_PROCESS, 0) + niceness) };
         // musl's `sched_setscheduler` always fails, and its `sched_param` has more fields than the kernel's one integer.
@@ -64,7 +64,7 @@ mod linux {
     /// Asks for short time slices of `us` microseconds. In return the thread gets a processor sooner when threads with
     /// longer slices compete for it. Systems without such slices (Linux before 6.12 among them) ignore the request.
     /// <https://docs.kernel.org/scheduler/sched-eevdf.html>
-    pub(crate) fn shorten_slice(us: u64) {
+    pub fn shorten_slice(us: u64) {
         // SAFETY: the attributes are plain data for which zeros are valid.
         let mut attributes: libc::sched_attr = unsafe { std::mem::zeroed() };
         let size = size_of::<libc::sched_attr>() as u32;
@@ -79,7 +79,7 @@ mod linux {
     }
 
     /// The processor on which this thread is running; None if the system does not tell.
-    pub(crate) fn current_cpu() -> Option<usize> {
+    pub fn current_cpu() -> Option<usize> {
         // SAFETY: no arguments, no effects.
         usize::try_from(unsafe { libc::sched_getcpu() }).ok()
     }
@@ -88,7 +88,7 @@ mod linux {
     ///
     /// # Errors
     /// As sched_setaffinity's; unsupported where there is no such call.
-    pub(crate) fn bind_thread_to(processors: &[usize]) -> io::Result<()> {
+    pub fn bind_thread_to(processors: &[usize]) -> io::Result<()> {
         // SAFETY: the set is plain data for which zeros are valid.
         let mut set: libc::cpu_set_t = unsafe { std::mem::zeroed() };
         for &processor in processors.iter().filter(|&&processor| processor < libc::CPU_SETSIZE as usize) {
@@ -103,32 +103,27 @@ mod linux {
     }
 
     /// Makes the kernel start writing a file's changed pages, so that a later sync has little to do.
-    pub(crate) fn start_sync(file: &fs::File) {
+    pub fn start_sync(file: &fs::File) {
         // SAFETY: the descriptor is open for as long as `file` is borrowed. Failure costs nothing but time later.
         unsafe { libc::sync_file_range(file.as_raw_fd(), 0, 0, libc::SYNC_FILE_RANGE_WRITE) };
     }
 
     /// Sets the capacity of a pipe.
-    pub(crate) fn resize_pipe(pipe: BorrowedFd<'_>, bytes: usize) -> io::Result<()> {
+    pub fn resize_pipe(pipe: BorrowedFd<'_>, bytes: usize) -> io::Result<()> {
         // SAFETY: the descriptor is open, and this command takes an integer.
         let result = unsafe { libc::fcntl(pipe.as_raw_fd(), libc::F_SETPIPE_SZ, bytes as libc::c_int) };
         byte_count(result as isize).map(drop)
     }
 
     /// Puts references to `bytes` into a pipe, and returns how many fitted. The reader sees any later change to them.
-    pub(crate) fn lend_pages(pipe: BorrowedFd<'_>, bytes: &[u8]) -> io::Result<usize> {
+    pub fn lend_pages(pipe: BorrowedFd<'_>, bytes: &[u8]) -> io::Result<usize> {
         let part = libc::iovec { iov_base: bytes.as_ptr().cast_mut().cast(), iov_len: bytes.len() };
         // SAFETY: the part describes live memory. The caller passes a pipe's write end, so the kernel only reads it.
         byte_count(unsafe { libc::vmsplice(pipe.as_raw_fd(), &part, 1, libc::SPLICE_F_NONBLOCK) })
     }
 
     /// Moves up to `count` bytes from a pipe to a socket, without copying them.
-    pub(crate) fn splice(
-        pipe: BorrowedFd<'_>,
-        socket: BorrowedFd<'_>,
-        count: usize,
-        has_more: bool,
-    ) -> io::Result<usize> {
+    pub fn splice(pipe: BorrowedFd<'_>, socket: BorrowedFd<'_>, count: usize, has_more: bool) -> io::Result<usize> {
         let flags = libc::SPLICE_F_NONBLOCK | if has_more { libc::SPLICE_F_MORE } else { 0 };
         let no_offset = std::ptr::null_mut();
         // SAFETY: both descriptors are open, and null offsets are required for pipes and sockets.
@@ -136,7 +131,7 @@ mod linux {
     }
 
     /// Replaces whole pages of the heap with zeroed ones. Socket buffers keep the old pages. False if it fails.
-    pub(crate) fn replace_pages(pages: &mut [u8]) -> bool {
+    pub fn replace_pages(pages: &mut [u8]) -> bool {
         // SAFETY: the slice is borrowed exclusively and zeros are valid bytes. The call refuses an unaligned start, and the
         // length is not rounded up.
         pages.len().is_multiple_of(sys::page_bytes())
@@ -148,26 +143,26 @@ mod linux {
     }
 
     /// Keeps transparent huge pages away from this process.
-    pub(crate) fn disable_thp() {
+    pub fn disable_thp() {
         // SAFETY: prctl with these constants takes plain integers.
         unsafe { libc::prctl(libc::PR_SET_THP_DISABLE, 1, 0, 0, 0) };
     }
 
     /// Does the processor count cycles at one rate, whatever its frequency and idle states?
-    pub(crate) fn has_steady_cycles() -> bool {
+    pub fn has_steady_cycles() -> bool {
         cfg!(target_arch = "x86_64")
             && fs::read_to_string("/proc/cpuinfo")
                 .is_ok_and(|text| text.contains(" constant_tsc") && text.contains(" nonstop_tsc"))
     }
 
     /// The kernel's id of this thread. That of the main thread equals the process id.
-    pub(crate) fn thread_id() -> u32 {
+    pub fn thread_id() -> u32 {
         // SAFETY: no arguments, no effects.
         unsafe { libc::syscall(libc::SYS_gettid) as u32 }
     }
 
     /// The address at which the executable is mapped.
-    pub(crate) fn executable_start() -> usize {
+    pub fn executable_start() -> usize {
         unsafe extern "C" {
             /// Defined by the linker.
             static __executable_start: u8;
@@ -176,34 +171,34 @@ mod linux {
     }
 
     /// Is this the thread that runs `main`?
-    pub(crate) fn is_main_thread() -> bool {
+    pub fn is_main_thread() -> bool {
         thread_id() == std::process::id()
     }
 
     /// Does a signal's `si_code` mean that a process sent it?
-    pub(crate) fn is_sent_by_process(code: i32) -> bool {
+    pub fn is_sent_by_process(code: i32) -> bool {
         code <= 0
     }
 
     /// This thread's CPU seconds in kernel and user mode.
-    pub(crate) fn thread_cpu_seconds() -> [f64; 2] {
+    pub fn thread_cpu_seconds() -> [f64; 2] {
         sys::rusage_seconds(libc::RUSAGE_THREAD)
     }
 
     /// The resident set size; zero if unknown.
-    pub(crate) fn resident_bytes() -> usize {
+    pub fn resident_bytes() -> usize {
         second_field("/proc/self/statm").unwrap_or(0) * sys::page_bytes()
     }
 
     /// The resident set size without file-backed pages; zero if unknown.
-    pub(crate) fn anonymous_bytes() -> usize {
+    pub fn anonymous_bytes() -> usize {
         let text = fs::read_to_string("/proc/self/statm").unwrap_or_default();
         let pages = |index: usize| text.split_whitespace().nth(index).and_then(|word| word.parse().ok()).unwrap_or(0);
         usize::saturating_sub(pages(1), pages(2)) * sys::page_bytes()
     }
 
     /// The machine's memory; zero if unknown.
-    pub(crate) fn physical_bytes() -> usize {
+    pub fn physical_bytes() -> usize {
         second_field("/proc/meminfo").unwrap_or(0) * 1024
     }
 
@@ -212,16 +207,16 @@ mod linux {
     }
 
     /// The process's adjustment for the out-of-memory killer.
-    pub(crate) fn oom_score() -> i32 {
+    pub fn oom_score() -> i32 {
         fs::read_to_string(OOM_SCORE_PATH).ok().and_then(|text| text.trim().parse().ok()).unwrap_or(0)
     }
 
-    pub(crate) fn set_oom_score(score: i32) -> io::Result<()> {
+    pub fn set_oom_score(score: i32) -> io::Result<()> {
         fs::write(OOM_SCORE_PATH, score.to_string())
     }
 
     /// The start and end addresses of the process's arguments, then those of its environment.
-    pub(crate) fn argument_bounds() -> Option<[usize; 4]> {
+    pub fn argument_bounds() -> Option<[usize; 4]> {
         let stat = fs::read_to_string("/proc/self/stat").ok()?;
         let fields: Vec<&str> = stat.rsplit_once(')')?.1.split_whitespace().collect();
         // Fields 48 to 51 of proc(5): arg_start, arg_end, env_start, env_end; the third field is the first here.
@@ -230,7 +225,7 @@ mod linux {
     }
 
     /// Reports a TCP socket as readable only once it holds `bytes`, or can take no more. False if that fails.
-    pub(crate) fn set_low_watermark(socket: BorrowedFd<'_>, bytes: usize) -> bool {
+    pub fn set_low_watermark(socket: BorrowedFd<'_>, bytes: usize) -> bool {
         let bytes = libc::c_int::try_from(bytes).unwrap_or(libc::c_int::MAX);
         let (value, len) = ((&raw const bytes).cast(), size_of_val(&bytes) as libc::socklen_t);
         // SAFETY: the descriptor is open, and the value is a live integer of that length.
@@ -238,12 +233,12 @@ mod linux {
     }
 
     /// Marks a socket for packet filters.
-    pub(crate) fn mark_socket(socket: &Socket, id: u32) -> io::Result<()> {
+    pub fn mark_socket(socket: &Socket, id: u32) -> io::Result<()> {
         socket.set_mark(id)
     }
 
     /// The address of a Unix socket in the abstract namespace.
-    pub(crate) fn abstract_address(name: &[u8]) -> io::Result<SocketAddr> {
+    pub fn abstract_address(name: &[u8]) -> io::Result<SocketAddr> {
         SocketAddr::from_abstract_name(name)
     }
 

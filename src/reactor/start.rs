@@ -35,12 +35,12 @@ use super::title::Title;
 use super::{affinity, crash, logging, sys, tls};
 
 /// The server's name on error pages.
-pub(crate) const PRODUCT: &str = concat!("Russet ", env!("CARGO_PKG_VERSION"));
+pub const PRODUCT: &str = concat!("Russet ", env!("CARGO_PKG_VERSION"));
 /// Descriptors that are needed besides those of clients.
 pub(super) const RESERVED_FILES: u64 = 32;
 
 /// Runs a server or a sentinel until it exits. `usage` is shown if the first argument is neither a file nor an option.
-pub(crate) fn run(called: &str, arguments: &[OsString], role: Role, usage: &str) -> ExitCode {
+pub fn run(called: &str, arguments: &[OsString], role: Role, usage: &str) -> ExitCode {
     sys::survive_closed_pipes();
     let title_area = sys::TitleArea::claim();
     match start(called, arguments, role, usage, title_area) {
@@ -54,7 +54,7 @@ pub(crate) fn run(called: &str, arguments: &[OsString], role: Role, usage: &str)
 }
 
 /// Why the server did not start.
-pub(crate) enum StartError {
+pub enum StartError {
     /// The text is still to be shown to the operator.
     Unsaid(String),
     /// The text is in the log already.
@@ -76,7 +76,7 @@ impl StartError {
 }
 
 /// The file system, for reading configuration files.
-pub(crate) struct RealFiles;
+pub struct RealFiles;
 
 impl ConfigFiles for RealFiles {
     fn read(&mut self, path: &[u8]) -> io::Result<Vec<u8>> {
@@ -239,7 +239,7 @@ fn start(
 }
 
 /// Runs the start-up checks that neither listen nor write a file.
-pub(crate) fn validate(loaded: &Loaded, role: Role) -> Result<(), StartError> {
+pub fn validate(loaded: &Loaded, role: Role) -> Result<(), StartError> {
     let config = &loaded.config;
     check_modules(&loaded.load_modules, &loaded.module_settings)?;
     tls::configure(config).map_err(|()| StartError::Logged)?;
@@ -472,7 +472,7 @@ fn write_pidfile(config: &Config, pid: u32) {
     }
 }
 
-pub(crate) fn random_seed() -> [u8; 16] {
+pub fn random_seed() -> [u8; 16] {
     let mut seed = [0; 16];
     let read = ring::rand::SecureRandom::fill(&ring::rand::SystemRandom::new(), &mut seed);
     if read.is_err() {

@@ -227,7 +227,7 @@ impl TitleArea {
 }
 
 /// Makes the process end quietly when the reader of its output closes the pipe, as command-line tools do.
-pub(crate) fn end_at_closed_pipe() {
+pub fn end_at_closed_pipe() {
     // SAFETY: the default action is no handler that could run.
     unsafe { libc::signal(libc::SIGPIPE, libc::SIG_DFL) };
 }

@@ -16,25 +16,25 @@ const QUIET_US: u64 = 250_000;
 const RETRY_US: u64 = 1_000_000;
 
 #[derive(Debug, Default)]
-pub(crate) struct AckLink {
-    pub(crate) link: Option<LinkId>,
+pub struct AckLink {
+    pub link: Option<LinkId>,
     /// Replies of the handshake that are still to come; None before it is sent.
     replies_left: Option<usize>,
     /// The beginning of a line.
     received: Vec<u8>,
     /// Has the master asked for this link?
-    pub(crate) is_requested: bool,
+    pub is_requested: bool,
     quiet_until: MonoTime,
     retry_at: MonoTime,
 }
 
 impl AckLink {
-    pub(crate) fn is_due(&self, now: MonoTime) -> bool {
+    pub fn is_due(&self, now: MonoTime) -> bool {
         self.link.is_none() && now >= self.retry_at
     }
 
     /// Returns the handshake.
-    pub(crate) fn handle_opened(&mut self, greeting: &Greeting) -> Vec<u8> {
+    pub fn handle_opened(&mut self, greeting: &Greeting) -> Vec<u8> {
         let (mut out, login) = (Vec::new(), login(greeting));
         login.iter().for_each(|argv| write_request(&mut out, argv));
         let token = &greeting.introduction.stream_token;
@@ -44,7 +44,7 @@ impl AckLink {
     }
 
     /// Returns the heartbeats among these bytes. None if the master has sent anything but those and its replies of `+OK`.
-    pub(crate) fn handle_received(&mut self, bytes: &[u8]) -> Option<Vec<Heartbeat>> {
+    pub fn handle_received(&mut self, bytes: &[u8]) -> Option<Vec<Heartbeat>> {
         let (mut heartbeats, mut start) = (Vec::new(), 0);
         let known = self.received.len();
         self.received.extend_from_slice(bytes);
@@ -60,13 +60,13 @@ impl AckLink {
         (self.received.len() <= MESSAGE_BYTES_MAX).then_some(heartbeats)
     }
 
-    pub(crate) fn handle_closed(&mut self, now: MonoTime) {
+    pub fn handle_closed(&mut self, now: MonoTime) {
         let quiet_until = if self.replies_left == Some(0) { now.plus_us(QUIET_US) } else { self.quiet_until };
         *self = AckLink { quiet_until, retry_at: now.plus_us(RETRY_US), ..AckLink::default() };
     }
 
     /// The link on which to send an acknowledgement now.
-    pub(crate) fn route(&self, now: MonoTime, stream: Option<LinkId>) -> Option<LinkId> {
+    pub fn route(&self, now: MonoTime, stream: Option<LinkId>) -> Option<LinkId> {
         if self.replies_left == Some(0) { self.link } else { stream.filter(|_| now >= self.quiet_until) }
     }
 }

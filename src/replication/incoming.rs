@@ -35,7 +35,7 @@ impl Incoming {
     }
 
     /// Received bytes that are still in memory.
-    pub(crate) fn memory_bytes(&self) -> usize {
+    pub fn memory_bytes(&self) -> usize {
         match &self.destination {
             Destination::File(file) => file.memory_bytes(),
             Destination::Loader(feed) => feed.as_ref().map_or(0, Feed::memory_bytes),

@@ -19,7 +19,7 @@ const FILE_BYTES: u64 = 64 << 20;
 /// The most files, each of which takes a descriptor. At the bound the last file keeps growing.
 pub(super) const FILES_MAX: usize = 8;
 /// Bytes read at a time from a file.
-pub(crate) const READ_BYTES: u64 = 256 << 10;
+pub const READ_BYTES: u64 = 256 << 10;
 /// Bytes that the disk is handed at a time, at most: whoever reads from it waits behind them.
 const HANDED_MAX: u64 = 8 << 20;
 
@@ -112,12 +112,12 @@ impl Log {
     }
 
     /// Memory that `memory_bytes` leaves out because it cannot be spilled: the index of blocks, and forgotten blocks.
-    pub(crate) fn overhead_bytes(&self) -> usize {
+    pub fn overhead_bytes(&self) -> usize {
         self.blocks.capacity() * size_of::<Block>() + self.forgotten.len() * BLOCK_BYTES
     }
 
     /// The offset before which the log is in files or being written to them, if it has files.
-    pub(crate) fn spilled_end(&self) -> Option<u64> {
+    pub fn spilled_end(&self) -> Option<u64> {
         self.overflow.as_ref().map(|overflow| overflow.handed)
     }
 

@@ -29,7 +29,7 @@ const MARK_BYTES: usize = 40;
 
 /// A replica's stance toward a master that has restarted without its data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Refusal {
+pub enum Refusal {
     None,
     /// The replica keeps its data until then.
     Until(MonoTime),
@@ -110,7 +110,7 @@ pub struct Master {
     /// The link, while there is one.
     pub link: Option<LinkId>,
     /// The local address and the descriptor of that link's socket, for CLIENT LIST.
-    pub(crate) socket: (String, i64),
+    pub socket: (String, i64),
     /// Not before this time is another connection made.
     pub retry_at: MonoTime,
     /// When the latest connection attempt began.
@@ -147,35 +147,35 @@ pub struct Master {
     pub client: Option<u64>,
     /// Are the data here this master's? Not before the first sync after REPLICAOF.
     pub is_trusted_with_data: bool,
-    pub(crate) refusal: Refusal,
+    pub refusal: Refusal,
     /// Must the data be saved aside before the next sync?
-    pub(crate) needs_safety_copy: bool,
+    pub needs_safety_copy: bool,
     /// Did it answer the last PSYNC by yielding to this replica?
-    pub(crate) has_yielded: bool,
+    pub has_yielded: bool,
     /// Has an operator named this master? Then it may belong to any shard.
-    pub(crate) is_operators_choice: bool,
+    pub is_operators_choice: bool,
     /// Set if it is the member from which a master recovers: the offset at which the copy is complete.
-    pub(crate) recovers_until: Option<u64>,
+    pub recovers_until: Option<u64>,
     /// Did it fail to confirm, on the last link, that it belongs to this replica's shard?
     is_unconfirmed: bool,
     /// Full syncs in a row that this replica has refused for that reason.
-    pub(crate) foreign_syncs: u32,
+    pub foreign_syncs: u32,
     /// Full syncs in quick succession that failed commands have caused.
     repairs: u32,
     /// Did it answer the last PSYNC with `-TRYAGAIN`, because it is taking over the in-sync set?
     is_nearly_ready: bool,
     /// Does it close this link cleanly only when this replica has all acknowledged writes (`service::replication::in_sync`)?
-    pub(crate) proves_sync: bool,
+    pub proves_sync: bool,
     /// Did the link end with a clean EOF, while `has_ended`?
-    pub(crate) has_eof: bool,
+    pub has_eof: bool,
     /// Did the last link that was up end with that proof?
-    pub(crate) has_complete_stream: bool,
-    pub(crate) ack_link: AckLink,
+    pub has_complete_stream: bool,
+    pub ack_link: AckLink,
     /// Did this replica drop the link, and writes that it had received, because it could not persist them? Set until
     /// the link is up again.
     pub awaits_disk: bool,
     /// Consecutive snapshots whose content this server cannot load.
-    pub(crate) unsupported_snapshots: u32,
+    pub unsupported_snapshots: u32,
     /// Bytes that are neither a whole line nor surely of the snapshot.
     rest: Vec<u8>,
 }
@@ -196,7 +196,7 @@ fn snapshot_retry_us(earlier: u32) -> u64 {
 }
 
 /// Parses a replication offset.
-pub(crate) fn parse_offset(text: &str) -> Option<u64> {
+pub fn parse_offset(text: &str) -> Option<u64> {
     text.parse().ok().filter(|offset| *offset <= OFFSET_MAX)
 }
 
@@ -252,7 +252,7 @@ impl Master {
     }
 
     /// Does this replica keep its data instead of syncing with a master that lacks them?
-    pub(crate) fn is_refused(&self, now: MonoTime) -> bool {
+    pub fn is_refused(&self, now: MonoTime) -> bool {
         self.has_yielded || self.foreign_syncs > 0 || matches!(self.refusal, Refusal::Until(until) if now < until)
     }
 
@@ -336,7 +336,7 @@ impl Master {
     }
 
     /// Delays the next attempt after a snapshot that this server cannot load. Returns the delay in seconds.
-    pub(crate) fn back_off(&mut self, now: MonoTime) -> u64 {
+    pub fn back_off(&mut self, now: MonoTime) -> u64 {
         let delay = snapshot_retry_us(self.unsupported_snapshots);
         self.unsupported_snapshots = self.unsupported_snapshots.saturating_add(1);
         self.retry_at = now.plus_us(delay);
@@ -344,7 +344,7 @@ impl Master {
     }
 
     /// Schedules the full sync after a failed command: at once, unless the last one has helped only briefly.
-    pub(crate) fn schedule_repair(&mut self, now: MonoTime) {
+    pub fn schedule_repair(&mut self, now: MonoTime) {
         if self.up_since.is_some_and(|since| now.since(since) > SNAPSHOT_RETRY_US.1) {
             self.repairs = 0;
         }

@@ -2,7 +2,7 @@
 //! Deliberately absent: sockets, commands, keys; `dispatch` carries out what follows from here. Called by `server`,
 //! `dispatch` and `commands`.
 
-pub(crate) mod ack_link;
+pub mod ack_link;
 pub mod early;
 pub mod failover;
 pub mod feed;
@@ -13,7 +13,7 @@ pub mod master_link;
 pub mod quorum;
 pub mod replicas;
 pub mod retention;
-pub(crate) mod spill_budget;
+pub mod spill_budget;
 pub mod spool;
 pub mod stream;
 pub mod temp_file;
@@ -92,7 +92,7 @@ pub struct Replication {
     /// Did what this replica executed since the last turn lead to other commands than the master's?
     pub has_diverged: bool,
     /// Has a command from the master failed since the last full sync? This replica then stays outside the in-sync set.
-    pub(crate) has_failed_command: bool,
+    pub has_failed_command: bool,
     /// Links to masters that were asked for.
     pub links_made: u64,
     /// The offset of the stream at which propagation's offset was zero: writes of clients are told by the latter.
@@ -107,9 +107,9 @@ pub struct Replication {
     /// Not before this time is the log moved to a file again, after that failed.
     pub spill_again_at: MonoTime,
     /// Until when no spill file is written, because the disk was full.
-    pub(crate) spill_suspended_until: MonoTime,
+    pub spill_suspended_until: MonoTime,
     /// `Disk::full_errors` at the last cron.
-    pub(crate) disk_full_errors: u64,
+    pub disk_full_errors: u64,
     /// When waiting replicas last got a sign of life.
     pub last_sign: MonoTime,
     /// Does a client wait for replicas to acknowledge what they have?
@@ -182,7 +182,7 @@ impl Replication {
     }
 
     /// May a file name the history of its data? After a failed command, a restart must not lead to a partial resync.
-    pub(crate) fn is_resumable(&self) -> bool {
+    pub fn is_resumable(&self) -> bool {
         self.is_active && self.has_history && !self.has_failed_command
     }
 
@@ -210,7 +210,7 @@ impl Replication {
     }
 
     /// Forgets how far the stream is fsynced, since the data have been replaced.
-    pub(crate) fn forget_applied(&mut self) {
+    pub fn forget_applied(&mut self) {
         self.applied.clear();
         (self.applied_is_full, self.fsynced) = (false, 0);
     }
@@ -269,7 +269,7 @@ impl Replication {
     }
 
     /// Do this server's data include the history `replid` up to `offset`, whether or not the backlog reaches back so far?
-    pub(crate) fn includes(&self, replid: &str, offset: u64) -> bool {
+    pub fn includes(&self, replid: &str, offset: u64) -> bool {
         let is_current = replid.eq_ignore_ascii_case(&self.replid) && offset <= self.log.end();
         is_current || self.end_of_former(replid).is_some_and(|end| u64::try_from(end).is_ok_and(|end| offset < end))
     }

@@ -104,23 +104,23 @@ pub struct Replica {
     pub ack_at: MonoTime,
     /// Since when more waits for it than the soft limit allows.
     pub soft_limit_since: Option<MonoTime>,
-    pub(crate) offers: Offers,
+    pub offers: Offers,
     /// Its id in the cluster; empty if it has not sent one.
-    pub(crate) node_id: Vec<u8>,
+    pub node_id: Vec<u8>,
     /// The name by which its acknowledgement link refers to this connection.
-    pub(crate) stream_token: Vec<u8>,
+    pub stream_token: Vec<u8>,
     /// The client of that link.
-    pub(crate) ack_link: Option<u64>,
+    pub ack_link: Option<u64>,
     /// Since when its socket has not taken the whole stream.
-    pub(crate) behind_since: Option<MonoTime>,
+    pub behind_since: Option<MonoTime>,
     /// Is it reported to the cluster as in sync?
-    pub(crate) keeps_up: bool,
+    pub keeps_up: bool,
     /// Set if it can take part in synchronous replication.
-    pub(crate) introduction: Option<Introduction>,
+    pub introduction: Option<Introduction>,
     /// The record of the in-sync set that its acknowledgement link has carried.
-    pub(crate) told_record: Option<Version>,
+    pub told_record: Option<Version>,
     /// The copy of the data that its last synchronous acknowledgement has named.
-    pub(crate) acknowledged_copy: Option<super::quorum::record::CopyId>,
+    pub acknowledged_copy: Option<super::quorum::record::CopyId>,
 }
 
 impl Replica {
@@ -278,7 +278,7 @@ impl Replica {
 pub struct Replicas {
     by_client: BTreeMap<u64, Replica>,
     /// The clients of cluster replicas, which take a clean EOF as proof that they are in sync.
-    pub(crate) tracked: Vec<u64>,
+    pub tracked: Vec<u64>,
 }
 
 impl Replicas {
@@ -304,7 +304,7 @@ impl Replicas {
     }
 
     /// The replica whose acknowledgement link this client is.
-    pub(crate) fn of_ack_link(&self, client: u64) -> Option<u64> {
+    pub fn of_ack_link(&self, client: u64) -> Option<u64> {
         self.iter().find(|(_, replica)| replica.ack_link == Some(client)).map(|(stream, _)| stream)
     }
 

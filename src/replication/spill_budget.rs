@@ -8,21 +8,21 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use crate::base::disk::Disk;
 
 /// The most spill files that are open at a time: those of the log, and one for a snapshot.
-pub(crate) const FILES_MAX: usize = super::log::FILES_MAX + 1;
+pub const FILES_MAX: usize = super::log::FILES_MAX + 1;
 
 /// Shared by the main thread and the threads that write spill files.
 #[derive(Debug, Default)]
-pub(crate) struct SpillBudget {
+pub struct SpillBudget {
     /// Bytes in all spill files.
-    pub(crate) used: AtomicU64,
+    pub used: AtomicU64,
     /// Free bytes to leave for the next snapshot.
-    pub(crate) reserve: AtomicU64,
+    pub reserve: AtomicU64,
     /// Is spilling off because the disk was full recently?
-    pub(crate) is_suspended: AtomicBool,
+    pub is_suspended: AtomicBool,
     /// Is a call of `probe` queued?
-    pub(crate) is_probing: AtomicBool,
+    pub is_probing: AtomicBool,
     /// Did `probe` find that other files have used up half of the margin?
-    pub(crate) is_low: AtomicBool,
+    pub is_low: AtomicBool,
 }
 
 impl SpillBudget {
@@ -35,7 +35,7 @@ impl SpillBudget {
     }
 
     /// Updates `is_low`. May block.
-    pub(crate) fn probe(&self, disk: &dyn Disk, dir: &Path) {
+    pub fn probe(&self, disk: &dyn Disk, dir: &Path) {
         self.is_low.store(disk.free_bytes(dir).is_some_and(|free| free < self.margin() / 2), Relaxed);
         self.is_probing.store(false, Relaxed);
     }

@@ -162,17 +162,17 @@ impl Spool {
     }
 
     /// Bytes of chunks in memory.
-    pub(crate) fn memory_bytes(&self) -> usize {
+    pub fn memory_bytes(&self) -> usize {
         self.in_memory.load(Ordering::Relaxed)
     }
 
     /// Must the snapshot pause until replicas have read more?
-    pub(crate) fn is_congested(&self) -> bool {
+    pub fn is_congested(&self) -> bool {
         self.memory_bytes() > MEMORY_MAX
     }
 
     /// Does it use disk space that the full sync could do without?
-    pub(crate) fn has_spilled(&self) -> bool {
+    pub fn has_spilled(&self) -> bool {
         self.file.budgeted_bytes() > 0
     }
 

@@ -55,7 +55,7 @@ impl Stream {
     }
 
     /// The memory of the buffers.
-    pub(crate) fn memory_bytes(&self) -> usize {
+    pub fn memory_bytes(&self) -> usize {
         let parsed = self.args.capacity() * size_of::<Range<usize>>() + self.commands.capacity() * size_of::<Place>();
         self.bytes.capacity() + parsed
     }

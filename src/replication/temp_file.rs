@@ -18,7 +18,7 @@ pub struct DiskQueue {
     sender: Sender<Work>,
     wake: Wake,
     /// Bounds the spill files that are written through this queue.
-    pub(crate) budget: Arc<SpillBudget>,
+    pub budget: Arc<SpillBudget>,
 }
 
 /// The job that does the work of a queue, until the queue is dropped.
@@ -150,7 +150,7 @@ impl ReadBack {
     }
 
     /// The memory of the bytes that are there or being read. No read is longer than `read_bytes_max`.
-    pub(crate) fn memory_bytes(&self, read_bytes_max: usize) -> usize {
+    pub fn memory_bytes(&self, read_bytes_max: usize) -> usize {
         if self.is_asked() { read_bytes_max } else { self.bytes.capacity() }
     }
 

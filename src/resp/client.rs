@@ -17,7 +17,7 @@ pub enum Reply {
 pub struct BrokenReply;
 
 /// Longest reply that is taken: an INFO has some ten thousand bytes.
-pub(crate) const REPLY_BYTES_MAX: usize = 4 << 20;
+pub const REPLY_BYTES_MAX: usize = 4 << 20;
 const ELEMENTS_MAX: usize = 1024;
 const DEPTH_MAX: usize = 4;
 
@@ -83,7 +83,7 @@ fn parse(stream: &[u8], depth: usize, bulk_bytes_max: usize) -> Result<Option<(R
 }
 
 /// Appends a request.
-pub(crate) fn write_request(out: &mut Vec<u8>, words: &[&[u8]]) {
+pub fn write_request(out: &mut Vec<u8>, words: &[&[u8]]) {
     out.extend_from_slice(format!("*{}\r\n", words.len()).as_bytes());
     for word in words {
         out.extend_from_slice(format!("${}\r\n", word.len()).as_bytes());

@@ -1,6 +1,7 @@
 //! What can be the client's fault, with Redis's texts. Dispatch writes them to the wire; nobody else writes `-`.
 
 use crate::base::shown::shown;
+use crate::types::json;
 use std::borrow::Cow;
 use std::fmt;
 
@@ -64,6 +65,12 @@ impl CommandError {
         CommandError::Err(
             format!("unknown subcommand or wrong number of arguments for '{name}'. Try {container} HELP.").into(),
         )
+    }
+}
+
+impl From<json::Error> for CommandError {
+    fn from(error: json::Error) -> CommandError {
+        CommandError::coded(error.to_string())
     }
 }
 

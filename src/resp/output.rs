@@ -3,7 +3,7 @@
 
 mod detached;
 
-pub(crate) use detached::{Chunk, Detached};
+pub use detached::{Chunk, Detached};
 
 use std::collections::VecDeque;
 use std::fmt::Debug;
@@ -163,13 +163,13 @@ impl Output {
     }
 
     /// As `memory_bytes`, including a buffer borrowed from the pool.
-    pub(crate) fn allocated_bytes(&self) -> usize {
+    pub fn allocated_bytes(&self) -> usize {
         self.memory_bytes() + self.tail.capacity().min(LENT_MAX)
     }
 
     /// The memory that dropping this output would free, without shared strings.
     #[inline]
-    pub(crate) fn owned_bytes(&self) -> usize {
+    pub fn owned_bytes(&self) -> usize {
         let long = if self.long_replies == 0 { 0 } else { self.long_owned_bytes() };
         let tail = if self.tail.capacity() == 0 { 0 } else { alloc::good_size(self.tail.capacity()) };
         tail + self.pieces.capacity() * size_of::<Piece>() + self.owned + long
@@ -182,7 +182,7 @@ impl Output {
 
     /// Keeps the buffers of a backlog short. Call it between replies.
     #[inline]
-    pub(crate) fn limit_tail(&mut self) {
+    pub fn limit_tail(&mut self) {
         if self.tail.len() >= TAIL_MAX {
             self.seal();
         }
@@ -234,7 +234,7 @@ impl Output {
     }
 
     /// Appends a long buffer without copying it.
-    pub(crate) fn push_buffer(&mut self, bytes: Vec<u8>) {
+    pub fn push_buffer(&mut self, bytes: Vec<u8>) {
         self.seal();
         self.push_bytes(bytes);
     }
@@ -368,7 +368,7 @@ impl Output {
     }
 
     /// The shared value that the slice with this index is a part of.
-    pub(crate) fn blob_at(&self, index: usize) -> Option<&Shared<Vec<u8>>> {
+    pub fn blob_at(&self, index: usize) -> Option<&Shared<Vec<u8>>> {
         if let Piece::Blob(blob) = self.pieces.get(index)? { Some(blob) } else { None }
     }
 

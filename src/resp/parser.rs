@@ -202,7 +202,7 @@ impl Parser {
 /// end. Anything else is left to `Parser`, and may leave some offsets behind. The caller enforces the limits, by the
 /// length of `buf`.
 #[inline]
-pub(crate) fn parse_complete(buf: &[u8], start: usize, args: &mut Vec<Range<u32>>) -> Option<usize> {
+pub fn parse_complete(buf: &[u8], start: usize, args: &mut Vec<Range<u32>>) -> Option<usize> {
     let (mut left @ 1.., mut pos) = header(buf, start, b'*')? else { return None };
     while left > 0 {
         let (len, data) = header(buf, pos, b'$')?;

@@ -53,12 +53,12 @@ impl<'a> Reply<'a> {
 
     /// For the writer of one slice of a large reply: is the slice long enough?
     #[inline]
-    pub(crate) fn is_slice_full(&self) -> bool {
+    pub fn is_slice_full(&self) -> bool {
         self.len() >= SLICE_BYTES
     }
 
     /// Takes back what was written since `len` returned `start`. None of it may be a shared value.
-    pub(crate) fn split_off(&mut self, start: usize) -> Vec<u8> {
+    pub fn split_off(&mut self, start: usize) -> Vec<u8> {
         let (bytes, tail) = (self.len() - start, self.out.tail());
         tail.split_off(tail.len() - bytes)
     }
@@ -153,7 +153,7 @@ impl<'a> Reply<'a> {
     }
 
     /// A long bulk string, whose buffer becomes a part of the output.
-    pub(crate) fn bulk_owned(&mut self, bytes: Vec<u8>) {
+    pub fn bulk_owned(&mut self, bytes: Vec<u8>) {
         self.header(b'$', bytes.len() as i64);
         self.out.push_buffer(bytes);
         self.raw(b"\r\n");
@@ -161,7 +161,7 @@ impl<'a> Reply<'a> {
 
     /// Bytes that already are RESP. They are shared instead of copied if they are long, or if the client has a backlog:
     /// then many clients may keep them for a long time.
-    pub(crate) fn raw_shared(&mut self, bytes: &Shared<Vec<u8>>) {
+    pub fn raw_shared(&mut self, bytes: &Shared<Vec<u8>>) {
         const BACKLOG_MIN: usize = 64 * 1024;
         const BACKLOG_SHARE_MIN: usize = 256;
         let share_min = if self.out.len() < BACKLOG_MIN { SHARE_MIN } else { BACKLOG_SHARE_MIN };

@@ -28,7 +28,7 @@ pub use admin::{MonitorRefusal, SetRefusal, is_script_option};
 pub use failover::{FailoverRefusal, Reason};
 pub use failure::Opinion;
 pub use hello::{HELLO_CHANNEL, Hello};
-pub(crate) use quorum::QUORUM_PREFIX;
+pub use quorum::QUORUM_PREFIX;
 pub use replies::{Fields, Usable};
 pub use scripts::{PendingScript, ScriptEnd};
 pub use settings::{ConfigRefusal, Settings};
@@ -347,7 +347,7 @@ impl Sentinel {
     }
 
     /// Did the last attempt to write the configuration fail?
-    pub(crate) fn is_save_failing(&self) -> bool {
+    pub fn is_save_failing(&self) -> bool {
         self.is_save_failing
     }
 

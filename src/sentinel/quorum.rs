@@ -9,7 +9,7 @@ use super::{Output, Sentinel};
 use crate::base::log;
 
 /// Begins a server's request on the hello channel. Other sentinels ignore it as a malformed hello message.
-pub(crate) const QUORUM_PREFIX: &[u8] = b"sync-replication ";
+pub const QUORUM_PREFIX: &[u8] = b"sync-replication ";
 /// A master that has reported that it is outside its in-sync set counts as down for this long.
 const EXCLUDED_US: u64 = 3_000_000;
 
@@ -22,12 +22,12 @@ impl Sentinel {
         }
     }
 
-    pub(crate) fn send_quorum_reply(&mut self, instance: InstanceKey, payload: &[u8]) {
+    pub fn send_quorum_reply(&mut self, instance: InstanceKey, payload: &[u8]) {
         self.ask_plain(instance, &[b"REPLCONF", b"sync-vote", payload]);
     }
 
     /// Is this the server that clients are sent to?
-    pub(crate) fn is_master_instance(&self, name: &str, instance: InstanceKey) -> bool {
+    pub fn is_master_instance(&self, name: &str, instance: InstanceKey) -> bool {
         self.masters.get(name).is_some_and(|master| {
             master.replicas.get(master.current_address()).map_or(master.instance, |promoted| promoted.instance)
                 == instance
@@ -35,13 +35,13 @@ impl Sentinel {
     }
 
     /// The ids of all sentinels of a master, each with whether it is reachable.
-    pub(crate) fn sentinels_of(&self, name: &str) -> impl Iterator<Item = (&str, bool)> {
+    pub fn sentinels_of(&self, name: &str) -> impl Iterator<Item = (&str, bool)> {
         let others = self.masters.get(name).into_iter().flat_map(|master| &master.sentinels);
         others.map(|(id, witness)| (id.as_str(), witness.sdown.is_none())).chain([(self.id.as_str(), true)])
     }
 
     /// Notes the shard whose in-sync set governs a master's failovers, if any. False if there is no such master.
-    pub(crate) fn set_in_sync_shard(&mut self, name: &str, shard: Option<&str>) -> bool {
+    pub fn set_in_sync_shard(&mut self, name: &str, shard: Option<&str>) -> bool {
         self.masters.get_mut(name).map(|master| master.in_sync_shard = shard.map(str::to_owned)).is_some()
     }
 
@@ -53,7 +53,7 @@ impl Sentinel {
     }
 
     /// Notes a server's request, which shows that it takes part whatever its last INFO says.
-    pub(crate) fn note_request(&mut self, name: &str, instance: InstanceKey, members: usize, is_excluded: bool) {
+    pub fn note_request(&mut self, name: &str, instance: InstanceKey, members: usize, is_excluded: bool) {
         self.instances.get_mut(&instance).into_iter().for_each(|server| server.info.is_sync_on = Some(true));
         if let Some(master) = self.masters.get_mut(name).filter(|master| master.instance == instance) {
             master.excluded_at = is_excluded.then_some(self.now.mono);
@@ -88,7 +88,7 @@ impl Sentinel {
 
     /// Does `shard` belong to another group? That is assumed while a server of this group reports that it is a member
     /// of a different shard, the one that this sentinel has stored.
-    pub(crate) fn is_foreign(&self, name: &str, shard: &str) -> bool {
+    pub fn is_foreign(&self, name: &str, shard: &str) -> bool {
         let Some((master, own)) =
             self.masters.get(name).and_then(|master| Some((master, master.in_sync_shard.as_ref()?)))
         else {

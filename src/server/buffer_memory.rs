@@ -4,13 +4,13 @@ use super::{ClientId, Server};
 
 impl Server {
     /// `mem_replication_backlog` of INFO. Without replicas, the whole replication log is backlog.
-    pub(crate) fn mem_replication_backlog(&self) -> usize {
+    pub fn mem_replication_backlog(&self) -> usize {
         let for_replicas = if self.replication.replicas.is_empty() { 0 } else { self.log_excess_bytes() };
         self.mem_total_replication_buffers() - for_replicas
     }
 
     /// `mem_clients_slaves` of INFO: the rest of the replication log, and the replicas' output buffers.
-    pub(crate) fn mem_clients_slaves(&self) -> usize {
+    pub fn mem_clients_slaves(&self) -> usize {
         self.mem_total_replication_buffers() - self.mem_replication_backlog() + self.replica_output_bytes()
     }
 

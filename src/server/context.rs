@@ -36,7 +36,7 @@ pub struct DataContext<'a> {
     pub debug: &'a DebugSwitches,
     /// Kept from one run of the request to the next: see `Outcome::Prepare`.
     pub prepared: &'a mut Option<Prepared>,
-    pub(crate) propagation: &'a mut Propagation,
+    pub propagation: &'a mut Propagation,
     pub(crate) bigs: &'a [BigArg],
 }
 
@@ -61,7 +61,7 @@ impl DataContext<'_> {
     /// May a command grow a string to `len` bytes? A command from a master or the AOF has succeeded under the
     /// `proto-max-bulk-len` that was in force there, so only the machine's memory bounds it.
     #[inline]
-    pub(crate) fn allows_string(&mut self, len: u64) -> bool {
+    pub fn allows_string(&mut self, len: u64) -> bool {
         len <= self.config.proto_max_bulk_len
             || self.is_repeated() && len <= known_memory(self.db.keyspace().system_memory) as u64
     }
@@ -171,7 +171,7 @@ impl<'a> Args<'a> {
 }
 
 /// A size of memory that the host has reported, or 4 GiB if it has reported none.
-pub(crate) fn known_memory(bytes: usize) -> usize {
+pub fn known_memory(bytes: usize) -> usize {
     if bytes == 0 { 4 << 30 } else { bytes }
 }
 

@@ -14,7 +14,7 @@ use crate::storage::alloc;
 use super::{ClientId, Server};
 
 /// The web console's buffers, which have their own limit. Process-wide, like the allocator's counters.
-pub(crate) static CONSOLE_BYTES: AtomicUsize = AtomicUsize::new(0);
+pub static CONSOLE_BYTES: AtomicUsize = AtomicUsize::new(0);
 
 /// The default of `working-memory`: this many bytes, or this fraction of `maxmemory` if that is more.
 const ALLOWANCE_MIN: usize = 64 << 20;
@@ -34,9 +34,9 @@ pub struct Memory {
     /// The lowest of the machine's memory, the cgroup's limit and `process-memory-limit`. Zero if unknown.
     pub process_limit: usize,
     /// The same without the directive.
-    pub(crate) host_limit: usize,
+    pub host_limit: usize,
     /// Must every request pass the memory gates? Caches `data_limit > 0 || delays_writers()`.
-    pub(crate) is_gated: bool,
+    pub is_gated: bool,
     /// The limit of the data while the process is near its own.
     pub(crate) data_cap: Option<usize>,
     /// The allocator's total at which the process would come near its limit. None if unknown.
@@ -44,39 +44,39 @@ pub struct Memory {
     /// The backlogs of `BACKLOGGED`.
     pub(crate) backlogs: [Backlog; 3],
     /// Clients whose writes wait for a backlog to shrink.
-    pub(crate) delayed: Vec<ClientId>,
+    pub delayed: Vec<ClientId>,
     /// Bytes of pushes since their account was last checked.
     pub(crate) pushed_bytes: usize,
     /// The memory of the cluster bus, as cron last measured it.
     pub(crate) bus_bytes: usize,
     /// `Budget::bytes`, as last computed.
     pub(crate) budget_bytes: usize,
-    pub(crate) probe: Probe,
+    pub probe: Probe,
 }
 
 /// The accounts that grow with writes, and delay writers instead of discarding anything.
-pub(crate) const BACKLOGGED: [Account; 3] = [Account::Snapshots, Account::Aof, Account::SlotMigration];
+pub const BACKLOGGED: [Account; 3] = [Account::Snapshots, Account::Aof, Account::SlotMigration];
 
 /// The state of one account of `BACKLOGGED`.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Backlog {
+pub struct Backlog {
     /// Since when writers are delayed.
     pub(crate) delayed_since: Option<MonoTime>,
     /// The free memory that the account may use beyond its budget, because its consumer is slow.
-    pub(crate) overdraft: usize,
+    pub overdraft: usize,
     /// The consumer's progress at `delayed_since`.
-    pub(crate) progress: u64,
+    pub progress: u64,
 }
 
 /// When the process's resident memory is next read, and the result of earlier readings.
 #[derive(Debug, Default)]
-pub(crate) struct Probe {
+pub struct Probe {
     /// The allocator's total above which it is read before the next run of cron.
-    pub(crate) above: usize,
-    pub(crate) limit_read_at: MonoTime,
-    pub(crate) purged_at: MonoTime,
+    pub above: usize,
+    pub limit_read_at: MonoTime,
+    pub purged_at: MonoTime,
     /// The resident memory for which memory has been released already. Zero below the high-water mark.
-    pub(crate) relieved_bytes: usize,
+    pub relieved_bytes: usize,
 }
 
 /// The memory of a server at one moment.
@@ -108,12 +108,12 @@ pub struct Budget {
 impl Memory {
     /// Does any backlog delay writers?
     #[inline]
-    pub(crate) fn delays_writers(&self) -> bool {
+    pub fn delays_writers(&self) -> bool {
         self.backlogs.iter().any(|backlog| backlog.delayed_since.is_some())
     }
 
     /// Does the backlog of this account delay writers?
-    pub(crate) fn is_delayed_by(&self, account: Account) -> bool {
+    pub fn is_delayed_by(&self, account: Account) -> bool {
         BACKLOGGED.iter().zip(&self.backlogs).any(|(of, backlog)| *of == account && backlog.delayed_since.is_some())
     }
 
@@ -144,12 +144,12 @@ impl Budget {
     }
 
     /// As `limit_of`, if the owner may use all memory that the process has free.
-    pub(crate) fn free_limit_of(&self, account: Account) -> usize {
+    pub fn free_limit_of(&self, account: Account) -> usize {
         self.share_of(account, self.process_bytes.saturating_sub(self.slack_bytes)).max(self.limit_of(account))
     }
 
     /// Must the account's owner wait or spill?
-    pub(crate) fn is_near(&self, account: Account) -> bool {
+    pub fn is_near(&self, account: Account) -> bool {
         self.usage.of(account) >= self.limit_of(account)
     }
 

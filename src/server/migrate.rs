@@ -115,7 +115,7 @@ pub struct Migrations {
     /// Slots whose missing keys may still arrive (`service::cluster::repair`), and when the last one did.
     pub(crate) repairs: BTreeMap<Slot, MonoTime>,
     /// The last client that counted the keys of an open slot, as a repair does first.
-    pub(crate) counted: Option<(ClientId, Slot)>,
+    pub counted: Option<(ClientId, Slot)>,
     /// Do clients wait that wanted to change such a key?
     pub holds_clients: bool,
     /// Does one of them wait until no key is in flight? No further keys are sent before it has gone on.

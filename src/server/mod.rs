@@ -13,10 +13,10 @@ pub mod metrics;
 pub mod migrate;
 pub mod permission;
 pub mod propagation;
-pub(crate) mod quorum;
+pub mod quorum;
 pub mod scripting;
 pub mod search;
-pub(crate) mod sliced;
+pub mod sliced;
 pub mod slot_migration;
 pub mod table;
 pub mod workers;
@@ -191,15 +191,15 @@ impl Default for DebugSwitches {
 
 /// Clients that are blocked until the AOF or the replicas have reached some point.
 #[derive(Default)]
-pub(crate) struct Waiters {
+pub struct Waiters {
     /// Clients that wait for the append-only file's job, in order of arrival. The number says how many orders the job
     /// must have carried out.
     pub(crate) aof_orders: VecDeque<(u64, ClientId)>,
     /// Clients that wait for their writes to be synced (WAITAOF), with the offset of propagation that must be on the
     /// disk.
-    pub(crate) fsync: Vec<(u64, ClientId)>,
+    pub fsync: Vec<(u64, ClientId)>,
     /// Clients that wait for replicas to have their writes (WAIT, WAITAOF).
-    pub(crate) replicas: Vec<(ClientId, ReplicaWait)>,
+    pub replicas: Vec<(ClientId, ReplicaWait)>,
     /// Changes of slots that replicas are to have first.
     pub(crate) slot_changes: Vec<SlotChange>,
 }
@@ -224,7 +224,7 @@ pub struct Server {
     pub propagation: Propagation,
     pub replication: Replication,
     /// Synchronous replication, if this node takes any part in it.
-    pub(crate) quorum: Option<Box<quorum::Quorum>>,
+    pub quorum: Option<Box<quorum::Quorum>>,
     /// Keys on their way to other servers.
     pub migrations: migrate::Migrations,
     /// Whole slots on their way from or to other masters.
@@ -236,8 +236,8 @@ pub struct Server {
     pub sharing: Option<Sharing>,
     pub persistence: Persistence,
     pub stats: Stats,
-    pub(crate) metrics: metrics::Metrics,
-    pub(crate) waiters: Waiters,
+    pub metrics: metrics::Metrics,
+    pub waiters: Waiters,
     /// Clients in MONITOR.
     pub monitors: Vec<ClientId>,
     pub pause: Pause,
@@ -265,7 +265,7 @@ pub struct Server {
     /// Search commands in progress, and their cursors and links.
     pub search: search::Search,
     /// Large replies that are being serialized.
-    pub(crate) sliced_replies: sliced::SlicedReplies,
+    pub sliced_replies: sliced::SlicedReplies,
     /// Clients whose changes of the cluster are on their way to nodes.conf, in order. The number says which text of the file
     /// holds the change; None until the text is written.
     pub awaiting_nodes_conf: VecDeque<(Option<u64>, ClientId)>,
@@ -346,7 +346,7 @@ impl Server {
     }
 
     /// Lists a client for the next write step.
-    pub(crate) fn schedule_write(&mut self, place: u32) {
+    pub fn schedule_write(&mut self, place: u32) {
         if self.clients.at(place).is_some_and(|client| !std::mem::replace(&mut client.pending_write, true)) {
             self.pending_writes.push(place);
         }

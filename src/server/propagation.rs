@@ -126,7 +126,7 @@ impl Propagation {
     }
 
     /// Has the running command called `instead`?
-    pub(crate) fn is_rewritten(&self) -> bool {
+    pub fn is_rewritten(&self) -> bool {
         !self.instead_ends.is_empty()
     }
 
@@ -214,7 +214,7 @@ impl Propagation {
     }
 
     /// Gathers a command that changes no data as part of the open unit, unless a script has turned replication off.
-    pub(crate) fn command_for_replicas(&mut self, db: DbIndex, argv: &[&[u8]]) {
+    pub fn command_for_replicas(&mut self, db: DbIndex, argv: &[&[u8]]) {
         if self.enabled && matches!(self.listeners, Listeners::All | Listeners::Replicas) {
             let listeners = std::mem::replace(&mut self.listeners, Listeners::Replicas);
             self.command(db, argv);

@@ -22,15 +22,15 @@ use crate::sentinel::HELLO_CHANNEL;
 
 const LATENCY_PERIOD_US: u64 = 30_000_000;
 
-pub(crate) struct Quorum {
+pub struct Quorum {
     pub(crate) stored: Stored,
-    pub(crate) saving: Saving,
+    pub saving: Saving,
     pub(crate) proposer: Proposer,
     pub(crate) members: Members,
     pub(crate) follower: Follower,
     pub(crate) admission: Admission,
-    pub(crate) status: Status,
-    pub(crate) logged_status: Status,
+    pub status: Status,
+    pub logged_status: Status,
     /// The last epoch that every member has acknowledged. None while replies do not wait for replicas.
     pub(crate) committed_epoch: Option<u64>,
     /// Has this master stored its term and begun to commit its log?
@@ -40,7 +40,7 @@ pub(crate) struct Quorum {
     /// Since when requests have had to wait.
     pub(crate) blocked_since: Option<MonoTime>,
     /// Was this node promoted by its master's FAILOVER, which needs no sentinel's consent?
-    pub(crate) is_successor: bool,
+    pub is_successor: bool,
     /// Has the operator forced a takeover that this node is to begin as soon as it is a master?
     pub(crate) wants_takeover: bool,
     /// A member whose data this master has, and when it last asked for a sync.
@@ -50,21 +50,21 @@ pub(crate) struct Quorum {
     /// Does this node's membership rest only on an AOF after a crash, which may be a recent backup?
     pub(crate) may_be_restored: bool,
     /// Has a slot been opened or closed since the cluster's outputs were last carried out?
-    pub(crate) has_changed_slots: bool,
+    pub has_changed_slots: bool,
     /// Does nodes.conf lack such a change? Acknowledgements wait, since a successor or a restart must not forget it.
-    pub(crate) awaits_nodes_conf: bool,
+    pub awaits_nodes_conf: bool,
     pub(crate) transfers: Transfers,
     /// The connections on which sentinels have voted.
-    pub(crate) voter_clients: BTreeSet<ClientId>,
+    pub voter_clients: BTreeSet<ClientId>,
     /// Shards of which no node is known, and since when.
-    pub(crate) orphans: BTreeMap<String, MonoTime>,
+    pub orphans: BTreeMap<String, MonoTime>,
     pub(crate) timers: Timers,
     pub(crate) stats: Stats,
 }
 
 /// The progress of the state file.
-pub(crate) struct Saving {
-    pub(crate) file: StateFile,
+pub struct Saving {
+    pub file: StateFile,
     pub(crate) is_needed: bool,
     /// The number of the text with the newest registers.
     pub(crate) registers_number: u64,
@@ -74,7 +74,7 @@ pub(crate) struct Saving {
     pub(crate) outbox: VecDeque<(u64, Recipient, Message)>,
     /// A point of the AOF that becomes the proof once this epoch is fsynced.
     pub(crate) next_mark: Option<(u64, AofMark)>,
-    pub(crate) marked_at: MonoTime,
+    pub marked_at: MonoTime,
 }
 
 /// The conclusion that a restart would draw from a state file.
@@ -89,7 +89,7 @@ pub(crate) enum DataClaim {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Recipient {
+pub enum Recipient {
     /// The voters, and every node that lacks the newest record.
     Voters,
     /// A node of the cluster, by its id.
@@ -118,13 +118,13 @@ pub(crate) struct Admission {
 
 /// The state as INFO shows it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Status {
-    pub(crate) state: State,
+pub struct Status {
+    pub state: State,
     pub(crate) reason: String,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum State {
+pub enum State {
     #[default]
     Off,
     /// The directive is set, but replication is asynchronous.
@@ -145,16 +145,16 @@ pub(crate) enum State {
 
 /// The changes of slot ownership that are in progress.
 #[derive(Debug, Default)]
-pub(crate) struct Transfers {
+pub struct Transfers {
     /// The newest committed record of each shard that has a transfer with this one.
     pub(crate) announced: BTreeMap<String, Record>,
     /// Imports by name whose keys have become visible in this epoch, which must commit before the slots are taken.
     pub(crate) finishing: BTreeMap<String, u64>,
     /// Did the committed record have taken slots at the last step?
-    pub(crate) had_taken: bool,
-    pub(crate) frozen_since: Option<MonoTime>,
+    pub had_taken: bool,
+    pub frozen_since: Option<MonoTime>,
     /// Slots of a key-by-key migration that this master is to offer, each with the target's shard.
-    pub(crate) requested: BTreeMap<Slot, String>,
+    pub requested: BTreeMap<Slot, String>,
     pub(crate) waits: Vec<SlotWait>,
 }
 
@@ -169,10 +169,10 @@ pub(crate) struct SlotWait {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Timers {
+pub struct Timers {
     pub(crate) step_at: MonoTime,
     pub(crate) stepped_at: MonoTime,
-    pub(crate) heartbeat_at: MonoTime,
+    pub heartbeat_at: MonoTime,
     pub(crate) link_request_at: MonoTime,
     /// When a member that may be promoted last asked for a sync, or the register last changed.
     pub(crate) member_seen_at: MonoTime,
@@ -185,7 +185,7 @@ pub(crate) struct Timers {
 }
 
 #[derive(Default)]
-pub(crate) struct Stats {
+pub struct Stats {
     pub(crate) commits: u64,
     /// Commit latencies of the current and the previous period, and when the current one began.
     latencies: [Histogram; 2],
@@ -203,7 +203,7 @@ impl Stats {
         self.latencies[0].record(latency_us.saturating_mul(1000));
     }
 
-    pub(crate) fn begin_period_if_due(&mut self, now: MonoTime) {
+    pub fn begin_period_if_due(&mut self, now: MonoTime) {
         if now.since(self.period_began_at) >= LATENCY_PERIOD_US {
             self.period_began_at = now;
             self.latencies[1] = std::mem::take(&mut self.latencies[0]);
@@ -254,13 +254,13 @@ impl Server {
     }
 
     /// Does this node's shard have an in-sync set?
-    pub(crate) fn has_in_sync_set(&self) -> bool {
+    pub fn has_in_sync_set(&self) -> bool {
         self.quorum.as_ref().is_some_and(|quorum| quorum.record().is_some())
     }
 
     /// Is a message on this channel the hello of a sentinel that votes? Its votes follow on the same connection, so the
     /// message waits neither for a pause nor for the replicas, to which the sentinel sends it too.
-    pub(crate) fn is_voters_hello(&self, channel: &[u8]) -> bool {
+    pub fn is_voters_hello(&self, channel: &[u8]) -> bool {
         channel == HELLO_CHANNEL && self.cluster.is_none() && self.has_in_sync_set()
     }
 
@@ -286,7 +286,7 @@ impl Server {
     }
 
     /// Is no write waiting for the in-sync replicas?
-    pub(crate) fn is_all_committed(&self) -> bool {
+    pub fn is_all_committed(&self) -> bool {
         let holds = self.quorum.as_ref().is_some_and(|quorum| quorum.committed_epoch.is_some());
         !holds || self.propagation.offset() == self.propagation.ended_at() && self.is_committed(u64::MAX)
     }

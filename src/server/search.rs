@@ -15,7 +15,7 @@ use crate::search::aggregate;
 use super::{ClientId, CommandId, Server};
 
 /// Work that runs in steps.
-pub(crate) trait Task {
+pub trait Task {
     /// Runs one step. A task that fails has written nothing.
     fn step(&mut self, server: &mut Server, reply: &mut Reply<'_>) -> Result<Step<()>, CommandError>;
 
@@ -32,7 +32,7 @@ pub(crate) trait Task {
 
 /// The state of work after a step.
 #[derive(Debug)]
-pub(crate) enum Step<T> {
+pub enum Step<T> {
     Done(T),
     /// The work can continue at once.
     More,
@@ -41,7 +41,7 @@ pub(crate) enum Step<T> {
 }
 
 /// A task that continues in later turns.
-pub(crate) struct Running {
+pub struct Running {
     pub task: Box<dyn Task>,
     /// The client that is blocked until the task ends, and its command. None for the server's own task.
     pub caller: Option<(ClientId, CommandId)>,
@@ -54,7 +54,7 @@ pub(crate) struct Running {
 }
 
 /// The unread rows of an FT.AGGREGATE WITHCURSOR.
-pub(crate) struct Cursor {
+pub struct Cursor {
     pub rows: Box<aggregate::Merger>,
     pub index: Vec<u8>,
     /// The `LiveIndex::id` when the query began. None on a node without slots that lacks the index.
@@ -69,7 +69,7 @@ pub(crate) struct Cursor {
 pub(crate) type Inbox = Rc<RefCell<Option<Result<Vec<u8>, String>>>>;
 
 /// A connection to the client port of another master.
-pub(crate) struct Link {
+pub struct Link {
     pub node: NodeId,
     /// The credentials that the link was opened with. After a change, the link is left to become idle.
     pub masteruser: Vec<u8>,
@@ -85,13 +85,13 @@ pub(crate) struct Link {
 }
 
 /// Postpones the commands that move keys or slots away until this value is dropped.
-pub(crate) struct MigrationHold {
+pub struct MigrationHold {
     _token: Rc<()>,
 }
 
 /// The holds of queries. A command waits only for the holds that exist when it arrives, so it cannot starve.
 #[derive(Default)]
-pub(crate) struct MigrationHolds {
+pub struct MigrationHolds {
     all: Vec<Weak<()>>,
     /// The holds that postponed commands wait for.
     awaited: Vec<Weak<()>>,
@@ -103,31 +103,31 @@ pub(crate) struct MigrationHolds {
 #[derive(Default)]
 pub struct Search {
     pub(crate) tasks: BTreeMap<u64, Running>,
-    pub(crate) runnable: VecDeque<u64>,
-    pub(crate) timers: BTreeSet<(MonoTime, u64)>,
+    pub runnable: VecDeque<u64>,
+    pub timers: BTreeSet<(MonoTime, u64)>,
     /// The number of the task whose step is running.
-    pub(crate) current: u64,
+    pub current: u64,
     pub(crate) cursors: BTreeMap<u64, Cursor>,
-    pub(crate) links: BTreeMap<u64, Link>,
+    pub links: BTreeMap<u64, Link>,
     /// The task that last compared the catalogs of all masters in the background, and when it began.
-    pub(crate) last_sync: (u64, MonoTime),
+    pub last_sync: (u64, MonoTime),
     /// Are backfills paused, because eviction could not make room below `maxmemory`?
-    pub(crate) lacks_memory: bool,
+    pub lacks_memory: bool,
     /// By how many bytes the running step has grown the indexes.
-    pub(crate) indexed_bytes: i64,
+    pub indexed_bytes: i64,
     pub(crate) holds: MigrationHolds,
     last_number: u64,
 }
 
 impl Search {
     /// A number for a task or a link.
-    pub(crate) fn next_number(&mut self) -> u64 {
+    pub fn next_number(&mut self) -> u64 {
         self.last_number += 1;
         self.last_number
     }
 
     /// Lets a waiting task continue.
-    pub(crate) fn wake(&mut self, number: u64) {
+    pub fn wake(&mut self, number: u64) {
         if let Some(at) = self.tasks.get_mut(&number).and_then(|running| running.wakes_at.take()) {
             self.timers.remove(&(at, number));
             self.runnable.push_back(number);
@@ -137,14 +137,14 @@ impl Search {
 
 impl Cursor {
     /// Has its index been dropped or flushed?
-    pub(crate) fn is_stale(&self, indexes: &Indexes) -> bool {
+    pub fn is_stale(&self, indexes: &Indexes) -> bool {
         self.index_id.is_some() && self.index_id != indexes.id_of(&self.index)
     }
 }
 
 impl MigrationHolds {
     /// The gates check for holds only after the next `Server::follow_role`.
-    pub(crate) fn acquire(&mut self) -> MigrationHold {
+    pub fn acquire(&mut self) -> MigrationHold {
         let token = Rc::new(());
         self.all.push(Rc::downgrade(&token));
         MigrationHold { _token: token }
@@ -156,7 +156,7 @@ impl MigrationHolds {
     }
 
     /// Must a migration command that arrives now wait?
-    pub(crate) fn postpones(&mut self) -> bool {
+    pub fn postpones(&mut self) -> bool {
         if self.awaited.is_empty() && !self.is_open {
             self.awaited.clone_from(&self.all);
         }
@@ -164,7 +164,7 @@ impl MigrationHolds {
     }
 
     /// Forgets the holds that have been dropped. Returns whether postponed commands can resume.
-    pub(crate) fn remove_dropped(&mut self) -> bool {
+    pub fn remove_dropped(&mut self) -> bool {
         let was_awaited = !self.awaited.is_empty();
         for holds in [&mut self.all, &mut self.awaited] {
             holds.retain(|hold| hold.strong_count() > 0);

@@ -20,13 +20,13 @@ use crate::storage::{EntryRef, OwnedEntry, Value};
 use super::{ClientId, CommandId, Outcome};
 
 /// A handler writes a reply of fewer elements itself.
-pub(crate) const SLICED_ELEMENTS_MIN: usize = 1024;
+pub const SLICED_ELEMENTS_MIN: usize = 1024;
 /// How far serialization runs ahead of a client that paces it.
 pub(crate) const WINDOW_BYTES: usize = 128 * 1024;
 
 /// The state of a reply after a slice.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Step {
+pub enum Step {
     /// The header is written, and so are `done` of `total` elements.
     Streaming { done: usize, total: usize },
     /// The header depends on the rest, so nothing can be sent yet. The producer holds `memory_bytes`.
@@ -37,7 +37,7 @@ pub(crate) enum Step {
 
 /// The header that precedes the slices.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Header {
+pub enum Header {
     /// The handler has written it.
     Written,
     Array(usize),
@@ -60,7 +60,7 @@ pub struct SlicedReply {
 pub struct SlicedReplies(Rc<RefCell<VecDeque<Rc<RefCell<Task>>>>>);
 
 /// A reply that is being serialized.
-pub(crate) struct Task {
+pub struct Task {
     pub call: Call,
     /// None once the reply is complete or abandoned.
     source: Option<SlicedReply>,
@@ -84,7 +84,7 @@ pub(crate) struct Task {
 }
 
 /// The call that a task completes, for statistics and logs.
-pub(crate) struct Call {
+pub struct Call {
     pub client: ClientId,
     pub command: CommandId,
     pub db: DbIndex,
@@ -102,14 +102,14 @@ struct Placeholder {
 
 impl Step {
     /// The state of a reply whose header is written.
-    pub(crate) fn after(done: usize, total: usize) -> Step {
+    pub fn after(done: usize, total: usize) -> Step {
         if done < total { Step::Streaming { done, total } } else { Step::Done(Header::Written) }
     }
 }
 
 impl SlicedReply {
     /// A reply from a snapshot of `key`, which the handler has just found.
-    pub(crate) fn of_key(
+    pub fn of_key(
         db: &Db<'_>,
         key: &[u8],
         mut write: impl FnMut(EntryRef<'_>, &mut Reply<'_>) -> Option<Step> + 'static,
@@ -121,7 +121,7 @@ impl SlicedReply {
     }
 
     /// A reply from any producer.
-    pub(crate) fn outcome(
+    pub fn outcome(
         snapshot: Option<Rc<OwnedEntry>>,
         producer: impl FnMut(&mut Keyspace, &mut Reply<'_>) -> Step + 'static,
     ) -> Outcome {
@@ -139,7 +139,7 @@ impl SlicedReply {
 impl SlicedReplies {
     /// Number of tasks that can make progress.
     #[inline]
-    pub(crate) fn runnable(&self) -> usize {
+    pub fn runnable(&self) -> usize {
         self.0.borrow().len()
     }
 
@@ -166,7 +166,7 @@ impl SlicedReplies {
     }
 
     /// The task that has waited longest.
-    pub(crate) fn pop(&self) -> Option<Rc<RefCell<Task>>> {
+    pub fn pop(&self) -> Option<Rc<RefCell<Task>>> {
         self.0.borrow_mut().pop_front().inspect(|task| task.borrow_mut().is_queued = false)
     }
 }
@@ -237,7 +237,7 @@ impl Task {
     }
 
     /// Must the client read before serialization continues?
-    pub(crate) fn is_ahead_by(&self, window_bytes: usize) -> bool {
+    pub fn is_ahead_by(&self, window_bytes: usize) -> bool {
         self.is_paced && self.buffered_bytes >= window_bytes
     }
 

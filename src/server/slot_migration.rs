@@ -318,7 +318,7 @@ pub struct SlotMoves {
     /// Moves that have ended, the newest first.
     pub ended: VecDeque<SlotMove>,
     /// The number of finished exports, by the name of their final state.
-    pub(crate) ended_exports: BTreeMap<&'static str, u64>,
+    pub ended_exports: BTreeMap<&'static str, u64>,
     /// The database that the stream of writes has selected, while there are exports.
     pub selected: DbIndex,
     /// Slots of others whose keys are still to be deleted here.

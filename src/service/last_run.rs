@@ -25,7 +25,7 @@ pub(super) fn read(server: &mut Server) {
 
 /// Rewrites the record after a save, a rewrite, a sync or a change of history. Until this process has served or synced, the
 /// previous record stays, so that another restart comes to the same conclusion.
-pub(crate) fn cron(server: &mut Server) {
+pub fn cron(server: &mut Server) {
     let Some(cluster) = &server.cluster else { return };
     let master = server.replication.master.as_ref();
     let is_active = master.map_or(!cluster.is_unconfirmed(), |master| master.is_up());

@@ -448,7 +448,7 @@ pub fn begin_at_start(server: &mut Server) {
 }
 
 /// Reads the state of synchronous replication. The server exits if that fails.
-pub(crate) fn open_quorum(server: &mut Server) {
+pub fn open_quorum(server: &mut Server) {
     if let Err(why) = super::quorum::state_file::open_at_start(server) {
         log::warning(&why);
         server.exit(1);

@@ -4,14 +4,14 @@
 
 pub mod aof;
 pub mod cluster;
-pub(crate) mod commit;
-pub(crate) mod last_run;
+pub mod commit;
+pub mod last_run;
 pub mod load;
-pub(crate) mod memory;
+pub mod memory;
 mod propagation_error;
-pub(crate) mod quorum;
+pub mod quorum;
 pub mod replication;
-pub(crate) mod search;
+pub mod search;
 pub mod sentinel;
 pub mod shutdown;
 pub mod slot_migration;

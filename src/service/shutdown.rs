@@ -193,7 +193,7 @@ fn awaits_exit(client: &Client) -> bool {
 }
 
 /// Must a shutdown by a signal wait? The first rewrite of the AOF cannot be abandoned.
-pub(crate) fn awaits_first_aof(server: &Server, request: ShutdownRequest) -> bool {
+pub fn awaits_first_aof(server: &Server, request: ShutdownRequest) -> bool {
     let aof = &server.persistence.aof;
     aof.state == AofState::WaitRewrite && aof.is_rewriting() && !request.force
 }

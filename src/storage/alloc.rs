@@ -138,7 +138,7 @@ fn checked(pointer: *mut libc::c_void, size: usize) -> *mut u8 {
 }
 
 /// The size of the last allocation that failed, if any has.
-pub(crate) fn last_failure_bytes() -> Option<usize> {
+pub fn last_failure_bytes() -> Option<usize> {
     Some(LAST_FAILURE_BYTES.load(Ordering::Relaxed)).filter(|&bytes| bytes > 0)
 }
 
@@ -212,7 +212,7 @@ pub fn thread_balance() -> i64 {
 
 /// Makes jemalloc publish the balance of every thread but this one, whoever starts it. Call it once.
 #[cfg(not(any(miri, fuzzing)))]
-pub(crate) fn track_other_threads() {
+pub fn track_other_threads() {
     /// jemalloc's `user_hook_object_t`.
     #[repr(C)]
     struct Hook {

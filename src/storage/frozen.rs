@@ -10,7 +10,7 @@ use super::Shared;
 
 /// Strings of these lengths can be frozen. Shorter ones are cheaper to copy, and the upper bound limits the pause of
 /// the first change.
-pub(crate) const FROZEN_BYTES_MIN: usize = 64 * 1024;
+pub const FROZEN_BYTES_MIN: usize = 64 * 1024;
 const FROZEN_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// A string is copied into sockets this many times before it is frozen. Replacing its pages costs about as much as one
 /// or two such copies.
@@ -38,13 +38,13 @@ impl Pager {
 }
 
 /// Allows freezing. Only the first call has an effect.
-pub(crate) fn install(pager: Pager) {
+pub fn install(pager: Pager) {
     PAGER.get_or_init(|| pager);
 }
 
 impl Shared<Vec<u8>> {
     /// Counts a transmission of the string, and freezes it if it has been sent often enough.
-    pub(crate) fn note_send(&self) {
+    pub fn note_send(&self) {
         if (FROZEN_BYTES_MIN..=FROZEN_BYTES_MAX).contains(&self.len())
             && PAGER.get().is_some()
             && self.count_send() > COPIED_SENDS
@@ -54,7 +54,7 @@ impl Shared<Vec<u8>> {
     }
 
     /// The offsets of the bytes that will never be overwritten. None unless the string is frozen.
-    pub(crate) fn frozen_range(&self) -> Option<Range<usize>> {
+    pub fn frozen_range(&self) -> Option<Range<usize>> {
         PAGER.get().filter(|_| self.is_frozen()).map(|pager| whole_pages(self, pager.page_bytes))
     }
 }

@@ -58,7 +58,7 @@ impl Incoming {
     }
 
     /// Moves the bytes out. What remains serves only for `len` and `missing`, until it is replaced.
-    pub(crate) fn lend(&mut self) -> Incoming {
+    pub fn lend(&mut self) -> Incoming {
         // On another thread, new capacity would count as used for a moment, and could cause eviction.
         self.reserve();
         self.count_aside();
@@ -84,7 +84,7 @@ impl Incoming {
 
     /// As `read`, without clearing memory first. `read` appends up to the given number of bytes to the vector, within its
     /// capacity, writes any further ones to the slice, and returns the total.
-    pub(crate) fn append<E>(
+    pub fn append<E>(
         &mut self,
         read: impl FnOnce(&mut Vec<u8>, usize, &mut [u8]) -> Result<usize, E>,
     ) -> Result<usize, E> {

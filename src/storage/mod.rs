@@ -18,7 +18,7 @@ pub mod intset;
 pub mod large;
 pub mod listpack;
 pub mod malformed;
-pub(crate) mod module;
+pub mod module;
 pub mod mover;
 pub mod object;
 pub mod ordered;

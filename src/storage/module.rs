@@ -10,7 +10,7 @@ use super::mover::{Mover, NodePlace};
 use super::paged::PagedBytes;
 
 /// The error of a value that exceeds the memory that its reader may allocate.
-pub(crate) const TOO_LARGE: &str = "a value that exceeds the available memory";
+pub const TOO_LARGE: &str = "a value that exceeds the available memory";
 
 /// A value of a module type.
 pub trait ModuleValue: Any + Send + Sync {

@@ -27,7 +27,7 @@ impl OwnedEntry {
     }
 
     /// A copy of the value for serialization: see `Object::clone_for_cut`.
-    pub(crate) fn snapshot_of(entry: EntryRef<'_>) -> OwnedEntry {
+    pub fn snapshot_of(entry: EntryRef<'_>) -> OwnedEntry {
         let Value::Object(object) = entry.value() else { return OwnedEntry::copy_of(entry) };
         let value = NewValue::Object(entry.encoding(), Box::new(object.clone_for_cut()));
         OwnedEntry::new(entry.key(), value, entry.type_(), None, 0)

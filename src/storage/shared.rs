@@ -53,7 +53,7 @@ impl<T> Shared<T> {
     }
 
     /// The number of owners. Other threads may lower it at any time.
-    pub(crate) fn owners(&self) -> usize {
+    pub fn owners(&self) -> usize {
         (self.inner().refs.load(Ordering::Acquire) & !FROZEN) as usize
     }
 

@@ -141,7 +141,7 @@ impl Table {
 
     /// Prefetches the object of this hash's entry after `prefetch_entry`, and returns it without reading it.
     #[inline]
-    pub(crate) fn prefetch_object(&self, hash: u64) -> Option<&Object> {
+    pub fn prefetch_object(&self, hash: u64) -> Option<&Object> {
         // SAFETY: the table owns its entries, and is borrowed for as long as the result.
         let Value::Object(object) = unsafe { EntryRef::from_raw(self.likely_entry(hash)?) }.value() else {
             return None;

@@ -18,7 +18,7 @@ use super::{Limits, PACKED_BYTES_MAX};
 
 /// The latest expiry of a field that an RDB file of Redis may hold, in milliseconds since the epoch. Valkey allows later
 /// ones, which are reduced to this.
-pub(crate) const EXPIRE_AT_MAX: i64 = (1 << 48) - 1;
+pub const EXPIRE_AT_MAX: i64 = (1 << 48) - 1;
 
 /// A hash, to read.
 #[derive(Clone, Copy)]

@@ -10,7 +10,7 @@ pub mod hash;
 pub mod hyperloglog;
 pub mod json;
 pub mod list;
-pub(crate) mod module;
+pub mod module;
 pub mod set;
 pub mod sketch;
 pub mod stream;

@@ -17,17 +17,17 @@ const VERSION_BITS: u32 = 10;
 type Load = fn(&mut dyn FieldReader, u64, u64) -> Result<Box<dyn ModuleValue>, &'static str>;
 
 /// How RDB files identify a module type, and how its values are loaded.
-pub(crate) struct ModuleType {
+pub struct ModuleType {
     /// The module type's name, and its format version in the ten lowest bits.
-    pub(crate) rdb_id: u64,
+    pub rdb_id: u64,
     /// The newest version that `load` accepts. It may be newer than the one that is written.
     pub(crate) version_max: u64,
-    pub(crate) load: Load,
+    pub load: Load,
 }
 
 impl ModuleType {
     /// None for Redis's core types.
-    pub(crate) fn of(type_: Type) -> Option<ModuleType> {
+    pub fn of(type_: Type) -> Option<ModuleType> {
         match type_ {
             Type::VectorSet => Some(vectors::MODULE_TYPE),
             Type::Bloom => Some(sketch::module_type::<Bloom>()),
@@ -41,7 +41,7 @@ impl ModuleType {
     }
 
     /// The type with this id's name, unless the id's encoding version is newer than the type's.
-    pub(crate) fn find(rdb_id: u64) -> Option<(Type, ModuleType)> {
+    pub fn find(rdb_id: u64) -> Option<(Type, ModuleType)> {
         let reads = |known: &ModuleType| {
             known.rdb_id >> VERSION_BITS == rdb_id >> VERSION_BITS && version_of(rdb_id) <= known.version_max
         };
@@ -50,23 +50,23 @@ impl ModuleType {
 }
 
 /// The RDB id of a name of nine characters and an encoding version.
-pub(crate) fn rdb_id(name: &str, version: u64) -> u64 {
+pub fn rdb_id(name: &str, version: u64) -> u64 {
     let digit = |character| ALPHABET.iter().position(|known| *known == character).expect("a valid type name") as u64;
     name.bytes().fold(0, |id, character| id << 6 | digit(character)) << VERSION_BITS | version
 }
 
 /// The type name in an RDB id.
-pub(crate) fn name_of(rdb_id: u64) -> String {
+pub fn name_of(rdb_id: u64) -> String {
     (0..9).map(|index| char::from(ALPHABET[(rdb_id >> (58 - 6 * index)) as usize & 63])).collect()
 }
 
 /// The encoding version in an RDB id.
-pub(crate) fn version_of(rdb_id: u64) -> u64 {
+pub fn version_of(rdb_id: u64) -> u64 {
     rdb_id % (1 << VERSION_BITS)
 }
 
 /// The entry's value, if it is of a module type.
-pub(crate) fn value(entry: EntryRef<'_>) -> Option<&dyn ModuleValue> {
+pub fn value(entry: EntryRef<'_>) -> Option<&dyn ModuleValue> {
     if let Value::Object(Object::Module(value)) = entry.value() { Some(&**value) } else { None }
 }
 
@@ -74,12 +74,12 @@ pub(crate) fn read<T: ModuleValue>(entry: EntryRef<'_>) -> Option<&T> {
     (value(entry)? as &dyn Any).downcast_ref()
 }
 
-pub(crate) fn write<'e, T: ModuleValue>(entry: &'e mut EntryMut<'_>) -> Option<&'e mut T> {
+pub fn write<'e, T: ModuleValue>(entry: &'e mut EntryMut<'_>) -> Option<&'e mut T> {
     let Object::Module(value) = entry.object_mut()? else { return None };
     (&mut **value as &mut dyn Any).downcast_mut()
 }
 
 /// The value of a key that is about to be added.
-pub(crate) fn new_value(value: Box<dyn ModuleValue>) -> NewValue<'static> {
+pub fn new_value(value: Box<dyn ModuleValue>) -> NewValue<'static> {
     NewValue::Object(Encoding::Module, Box::new(Object::Module(value)))
 }

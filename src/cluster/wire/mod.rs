@@ -174,7 +174,7 @@ pub fn is_ping(head: &[u8]) -> bool {
 }
 
 /// Is the packet that begins so a request for a manual failover?
-pub(crate) fn is_mfstart(head: &[u8]) -> bool {
+pub fn is_mfstart(head: &[u8]) -> bool {
     head.get(12..14) == Some(&(Kind::MfStart as u16).to_be_bytes())
 }
 

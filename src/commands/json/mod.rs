@@ -86,12 +86,6 @@ impl Update<'_> {
     }
 }
 
-impl From<json::Error> for CommandError {
-    fn from(error: json::Error) -> CommandError {
-        CommandError::coded(error.to_string())
-    }
-}
-
 /// The document of a key that is read.
 #[inline]
 fn lookup<'a>(db: &'a mut Db<'_>, key: &[u8]) -> Result<Option<&'a Document>, CommandError> {

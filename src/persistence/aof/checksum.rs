@@ -20,7 +20,7 @@ const LINE_BYTES: usize = PREFIX.len() + 8 + 2;
 
 /// The running checksum of the files of an AOF.
 #[derive(Clone, Default)]
-pub(crate) struct Checksum {
+pub struct Checksum {
     /// The digest of the files before the current one.
     preceding: u64,
     file: Xxh3Default,
@@ -30,7 +30,7 @@ pub(crate) struct Checksum {
 
 /// A checksum that a loader or rewrite thread computes for the main thread.
 #[derive(Clone, Default)]
-pub(crate) struct SharedChecksum(Arc<Mutex<Checksum>>);
+pub struct SharedChecksum(Arc<Mutex<Checksum>>);
 
 /// Hashes a file while it is loaded, except for the bytes where a final annotation would be.
 struct HashingReader {
@@ -53,12 +53,12 @@ impl Checksum {
     }
 
     /// The checksum at the start of the file that follows the current one.
-    pub(crate) fn next_file(&self) -> Checksum {
+    pub fn next_file(&self) -> Checksum {
         Checksum { preceding: self.digest(), ..Checksum::default() }
     }
 
     /// Replaces the files before the current one by a rewritten base.
-    pub(crate) fn rebase(&mut self, base: &Checksum) {
+    pub fn rebase(&mut self, base: &Checksum) {
         self.preceding = base.digest();
     }
 
@@ -104,7 +104,7 @@ impl Write for Checksum {
 }
 
 impl SharedChecksum {
-    pub(crate) fn lock(&self) -> MutexGuard<'_, Checksum> {
+    pub fn lock(&self) -> MutexGuard<'_, Checksum> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -114,7 +114,7 @@ impl SharedChecksum {
     }
 
     /// Wraps the sink of a base file.
-    pub(crate) fn sink(&self, sink: impl ByteSink + 'static) -> Box<dyn ByteSink> {
+    pub fn sink(&self, sink: impl ByteSink + 'static) -> Box<dyn ByteSink> {
         Box::new(HashingSink { sink, checksum: self.clone() })
     }
 }

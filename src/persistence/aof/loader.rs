@@ -148,7 +148,7 @@ impl AofSource {
     }
 
     /// The checksum of all files, complete once they are loaded.
-    pub(crate) fn checksum(&self) -> SharedChecksum {
+    pub fn checksum(&self) -> SharedChecksum {
         self.checksum.clone()
     }
 

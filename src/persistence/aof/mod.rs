@@ -7,7 +7,7 @@
 
 pub mod background;
 pub mod check;
-pub(crate) mod checksum;
+pub mod checksum;
 pub mod loader;
 pub mod manifest;
 pub mod position;
@@ -60,9 +60,9 @@ pub struct Rewrite {
     /// Where the base lies until it is committed.
     pub temp_base: std::path::PathBuf,
     /// The checksum of the new base.
-    pub(crate) checksum: SharedChecksum,
+    pub checksum: SharedChecksum,
     /// Did the growth of the files start it, and not a command?
-    pub(crate) is_automatic: bool,
+    pub is_automatic: bool,
 }
 
 /// A rewrite whose files are there, while the manifest is put in place.
@@ -134,7 +134,7 @@ pub struct Aof {
     /// The last epoch whose replies may be seen.
     pub released: u64,
     /// Do replies wait for the fsync of their writes?
-    pub(crate) holds_replies: bool,
+    pub holds_replies: bool,
     /// Offset of propagation up to which everything was written, and up to which everything is on the disk.
     pub written_offset: u64,
     /// See `written_offset`.
@@ -159,7 +159,7 @@ pub struct Aof {
     /// Does the file that was loaded tell where in a history of replication it ends?
     pub tells_position: bool,
     /// The checksum of the files that were loaded.
-    pub(crate) loaded_checksum: SharedChecksum,
+    pub loaded_checksum: SharedChecksum,
     /// Is a rewrite to begin when it can?
     pub rewrite_scheduled: bool,
     /// The file is off, and all that was written to it is safe once the background has carried out so many orders.

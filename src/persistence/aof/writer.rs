@@ -36,16 +36,16 @@ impl Writer {
     }
 
     /// As `new`, given the checksum of the AOF up to the end of this file.
-    pub(crate) fn with_checksum(file: Arc<dyn DiskFile>, len: u64, checksum: Checksum) -> Writer {
+    pub fn with_checksum(file: Arc<dyn DiskFile>, len: u64, checksum: Checksum) -> Writer {
         Writer { file, len, pending: Vec::new(), timestamp: 0, position: None, has_unknown_position: false, checksum }
     }
 
-    pub(crate) fn checksum(&self) -> &Checksum {
+    pub fn checksum(&self) -> &Checksum {
         &self.checksum
     }
 
     /// A rewrite has replaced the files before this one by `base`.
-    pub(crate) fn rebase(&mut self, base: &Checksum) {
+    pub fn rebase(&mut self, base: &Checksum) {
         self.checksum.rebase(base);
         self.annotate_checksum();
     }
@@ -76,7 +76,7 @@ impl Writer {
     }
 
     /// The memory of the buffer.
-    pub(crate) fn memory_bytes(&self) -> usize {
+    pub fn memory_bytes(&self) -> usize {
         self.pending.capacity()
     }
 

@@ -7,7 +7,7 @@ use crate::storage::module::FieldReader;
 use crate::types::module::{name_of, rdb_id, version_of};
 
 use super::encode::{self, Compression, Out};
-use super::module::AuxField;
+use super::module::{AuxField, AuxFields};
 use super::reader::Reader;
 use super::{BadFormat, module, opcode};
 
@@ -44,13 +44,13 @@ pub(super) fn is_known(id: u64) -> bool {
 pub(super) fn read(reader: &mut Reader<'_>, id: u64, version: u64) -> Result<Catalog, BadFormat> {
     let mut fields = Vec::new();
     module::read_aux(reader, |field| fields.push(field))?;
-    let mut fields = fields.into_iter();
+    let mut fields = AuxFields(fields.into_iter());
     let definitions = fields.number().and_then(|_| load(fields, version_of(id)));
     Ok(Catalog::new(version, or_warn(definitions, "the RDB file")))
 }
 
 /// Reads the payload of `_FT._RESTOREIFNX`: the fields of one index, as in the record. None after a warning.
-pub(crate) fn read_one(payload: &[u8], version: u64) -> Option<Definition> {
+pub fn read_one(payload: &[u8], version: u64) -> Option<Definition> {
     if payload.len() > PAYLOAD_BYTES_MAX {
         return or_warn(Err("a definition is too large"), "a slot migration").pop();
     }
@@ -58,11 +58,11 @@ pub(crate) fn read_one(payload: &[u8], version: u64) -> Option<Definition> {
     let (payload, mut fields) = ([payload, &[0]].concat(), vec![AuxField::Number(1)]);
     let definitions = module::read_aux(&mut Reader::of_bytes(&payload), |field| fields.push(field))
         .map_err(|_| "corrupt module data")
-        .and_then(|()| load(fields.into_iter(), version));
+        .and_then(|()| load(AuxFields(fields.into_iter()), version));
     or_warn(definitions, "a slot migration").pop()
 }
 
-fn load(mut fields: std::vec::IntoIter<AuxField>, version: u64) -> Result<Vec<Definition>, &'static str> {
+fn load(mut fields: AuxFields, version: u64) -> Result<Vec<Definition>, &'static str> {
     let mut warnings = Vec::new();
     let definitions = rdb::load(&mut fields, version, &mut warnings);
     warnings.iter().for_each(|warning| log::warning(warning));

@@ -88,7 +88,7 @@ impl std::fmt::Display for LoadError {
 
 impl LoadError {
     /// Does the file need a feature or setting that this server lacks? Another copy of it would fail in the same way.
-    pub(crate) fn is_unsupported(&self) -> bool {
+    pub fn is_unsupported(&self) -> bool {
         use LoadError::{Databases, Function, Kind, Module, Version};
         matches!(self, Version(_) | Databases(_) | Kind(_) | Module { .. } | Function(_))
     }
@@ -125,7 +125,7 @@ pub struct LoadOptions {
 }
 
 /// The AUX field of a replica whose replication stream originates from Redis 8.
-pub(crate) const REDIS_8_STREAM: &str = "repl-stream-redis-8";
+pub const REDIS_8_STREAM: &str = "repl-stream-redis-8";
 
 /// What was found in a file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -152,7 +152,7 @@ pub struct LoadReport {
 
 impl LoadReport {
     /// Has the file an AUX field of this name?
-    pub(crate) fn has_aux(&self, name: &str) -> bool {
+    pub fn has_aux(&self, name: &str) -> bool {
         self.aux.iter().any(|(field, _)| field == name.as_bytes())
     }
 

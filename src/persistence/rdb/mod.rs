@@ -6,13 +6,13 @@ pub mod check;
 pub mod decode;
 pub mod encode;
 pub mod functions;
-pub(crate) mod indexes;
+pub mod indexes;
 pub mod legacy;
 pub mod load;
-pub(crate) mod module;
+pub mod module;
 pub mod reader;
 pub mod save;
-pub(crate) mod sliced_dump;
+pub mod sliced_dump;
 mod stream;
 pub mod writer;
 

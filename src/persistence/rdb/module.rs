@@ -43,7 +43,7 @@ pub(super) fn write_snapshot(
 }
 
 /// The name and encoding version of a DUMP payload's module type, if this server cannot load that type.
-pub(crate) fn unknown_type(payload: &[u8]) -> Option<(String, u64)> {
+pub fn unknown_type(payload: &[u8]) -> Option<(String, u64)> {
     let id = Reader::of_bytes(payload.strip_prefix(&[code::MODULE_2])?).peek_wide_number()?;
     ModuleType::find(id).is_none().then(|| (module::name_of(id), module::version_of(id)))
 }
@@ -90,15 +90,18 @@ pub(super) enum AuxField {
     String(Vec<u8>),
 }
 
+/// The unread fields of a module AUX record.
+pub(super) struct AuxFields(pub std::vec::IntoIter<AuxField>);
+
 const UNEXPECTED_FIELD: &str = "a module value with an unexpected field";
 
-impl FieldReader for std::vec::IntoIter<AuxField> {
+impl FieldReader for AuxFields {
     fn number(&mut self) -> Result<u64, &'static str> {
-        if let Some(AuxField::Number(number)) = self.next() { Ok(number) } else { Err(UNEXPECTED_FIELD) }
+        if let Some(AuxField::Number(number)) = self.0.next() { Ok(number) } else { Err(UNEXPECTED_FIELD) }
     }
 
     fn double(&mut self) -> Result<f64, &'static str> {
-        if let Some(AuxField::Double(number)) = self.next() { Ok(number) } else { Err(UNEXPECTED_FIELD) }
+        if let Some(AuxField::Double(number)) = self.0.next() { Ok(number) } else { Err(UNEXPECTED_FIELD) }
     }
 
     /// No AUX record has such a field.
@@ -107,7 +110,7 @@ impl FieldReader for std::vec::IntoIter<AuxField> {
     }
 
     fn string<'b>(&mut self, buffer: &'b mut Vec<u8>) -> Result<&'b [u8], &'static str> {
-        let Some(AuxField::String(bytes)) = self.next() else { return Err(UNEXPECTED_FIELD) };
+        let Some(AuxField::String(bytes)) = self.0.next() else { return Err(UNEXPECTED_FIELD) };
         *buffer = bytes;
         Ok(buffer)
     }

@@ -21,21 +21,21 @@ use crate::storage::{Incoming, Shared};
 const HEAD_BYTES: usize = 512;
 
 /// A socket of any kind.
-pub(crate) enum Socket {
+pub enum Socket {
     Tcp(TcpStream),
     Tls(Box<TlsStream>),
     Unix(UnixStream),
 }
 
 /// The other end of a finished TLS handshake.
-pub(crate) struct Peer {
+pub struct Peer {
     pub(crate) is_local: bool,
     pub(crate) certificate: Option<Vec<u8>>,
 }
 
 /// The state of a socket after a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ReadEnd {
+pub enum ReadEnd {
     /// It must be read again without a new event.
     More,
     Drained,
@@ -45,7 +45,7 @@ pub(crate) enum ReadEnd {
 
 impl Socket {
     #[inline]
-    pub(crate) fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
+    pub fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
         match self {
             Socket::Tcp(stream) => stream.read(buf),
             Socket::Tls(stream) => stream.read(buf),
@@ -54,7 +54,7 @@ impl Socket {
     }
 
     #[inline]
-    pub(crate) fn write_vectored(&mut self, slices: &[IoSlice<'_>]) -> io::Result<usize> {
+    pub fn write_vectored(&mut self, slices: &[IoSlice<'_>]) -> io::Result<usize> {
         match (self, slices) {
             (Socket::Tcp(stream), [one]) => stream.write(one),
             // sendmsg skips the file layer that writev passes.
@@ -78,7 +78,7 @@ impl Socket {
         }
     }
 
-    pub(crate) fn source(&mut self) -> &mut dyn Source {
+    pub fn source(&mut self) -> &mut dyn Source {
         match self {
             Socket::Tcp(stream) => stream,
             Socket::Tls(stream) => stream.stream(),
@@ -90,13 +90,13 @@ impl Socket {
     /// such a read has emptied it, and new bytes make a new event (epoll(7)). TLS bytes come in records, whose sizes do
     /// not follow the buffer.
     #[inline]
-    pub(crate) fn may_hold_more(&self) -> bool {
+    pub fn may_hold_more(&self) -> bool {
         matches!(self, Socket::Tls(stream) if stream.may_hold_more())
     }
 
     /// After a write that took less than offered: did the socket refuse to take more?
     #[inline]
-    pub(crate) fn is_blocked(&self) -> bool {
+    pub fn is_blocked(&self) -> bool {
         match self {
             Socket::Tls(stream) => stream.is_blocked(),
             _ => true,
@@ -105,12 +105,12 @@ impl Socket {
 
     /// Is a TLS handshake still to be completed before requests can come?
     #[inline]
-    pub(crate) fn is_handshaking(&self) -> bool {
+    pub fn is_handshaking(&self) -> bool {
         matches!(self, Socket::Tls(stream) if stream.is_handshaking())
     }
 
     /// Continues the TLS handshake; `WouldBlock` until it is complete.
-    pub(crate) fn handshake(&mut self) -> io::Result<Peer> {
+    pub fn handshake(&mut self) -> io::Result<Peer> {
         let Socket::Tls(stream) = self else { return Err(io::ErrorKind::Unsupported.into()) };
         stream.handshake()?;
         // If the peer's address is unknown, the connection is closed already.
@@ -120,13 +120,13 @@ impl Socket {
 
     /// Does the TLS session have bytes of its own to send, besides the client's output?
     #[inline]
-    pub(crate) fn wants_write(&self) -> bool {
+    pub fn wants_write(&self) -> bool {
         matches!(self, Socket::Tls(stream) if stream.wants_write())
     }
 
     /// Sends the bytes of the TLS session.
     #[inline]
-    pub(crate) fn flush(&mut self) -> io::Result<()> {
+    pub fn flush(&mut self) -> io::Result<()> {
         match self {
             Socket::Tls(stream) => stream.flush(),
             _ => Ok(()),
@@ -143,12 +143,12 @@ impl Socket {
 
     /// After a read of zero bytes: was that an EOF? Reads also return zero once another call has consumed the error of a reset, but
     /// a socket that was reset has no peer.
-    pub(crate) fn is_clean_eof(&mut self) -> bool {
+    pub fn is_clean_eof(&mut self) -> bool {
         self.tcp().is_some_and(|stream| stream.peer_addr().is_ok())
     }
 
     /// Ends the TLS session before the socket is closed.
-    pub(crate) fn say_goodbye(&mut self) {
+    pub fn say_goodbye(&mut self) {
         if let Socket::Tls(stream) = self {
             stream.say_goodbye();
         }
@@ -156,7 +156,7 @@ impl Socket {
 }
 
 /// A connection of the loop, at the same place as its client in the node.
-pub(crate) struct Connection {
+pub struct Connection {
     pub(crate) socket: Socket,
     pub(crate) client: ClientId,
     /// Does the poll report when the socket can take more?
@@ -180,7 +180,7 @@ pub(crate) struct Connection {
 }
 
 impl Connection {
-    pub(crate) fn new(socket: Socket, client: ClientId) -> Connection {
+    pub fn new(socket: Socket, client: ClientId) -> Connection {
         Connection {
             socket,
             client,
@@ -198,7 +198,7 @@ impl Connection {
 
     /// Reads into the batch's buffer, and returns the number of bytes.
     #[inline]
-    pub(crate) fn read(&mut self, batch: &mut ReadBatch) -> (usize, ReadEnd) {
+    pub fn read(&mut self, batch: &mut ReadBatch) -> (usize, ReadEnd) {
         if self.sent_long_argument {
             return self.read_head(batch);
         }
@@ -221,7 +221,7 @@ impl Connection {
     }
 
     /// Reads once, directly into a long argument.
-    pub(crate) fn read_argument(&mut self, argument: &mut Incoming) -> (usize, ReadEnd) {
+    pub fn read_argument(&mut self, argument: &mut Incoming) -> (usize, ReadEnd) {
         self.sent_long_argument = argument.len() + argument.missing() > READ_BYTES_MAX;
         let mut offered = 0;
         let descriptor = match &mut self.socket {
@@ -254,7 +254,7 @@ impl Connection {
         }
     }
 
-    pub(crate) fn set_reset_on_close(&mut self, resets: bool) {
+    pub fn set_reset_on_close(&mut self, resets: bool) {
         if std::mem::replace(&mut self.resets_on_close, resets) != resets
             && let Some(stream) = self.socket.tcp()
         {
@@ -264,14 +264,14 @@ impl Connection {
     }
 
     /// Closes the TLS session, unless the peer must not see a clean end.
-    pub(crate) fn say_goodbye(&mut self) {
+    pub fn say_goodbye(&mut self) {
         if !self.resets_on_close {
             self.socket.say_goodbye();
         }
     }
 
     /// Makes the poll report, or stop reporting, when the socket can take more.
-    pub(crate) fn watch_write(&mut self, registry: &Registry, token: Token, on: bool) -> io::Result<()> {
+    pub fn watch_write(&mut self, registry: &Registry, token: Token, on: bool) -> io::Result<()> {
         if self.wants_write == on {
             return Ok(());
         }

@@ -17,7 +17,7 @@ use crate::reactor::sys;
 
 /// The protocol of a listener's connections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub enum Kind {
     Tcp,
     Tls,
     Unix,
@@ -26,7 +26,7 @@ pub(crate) enum Kind {
 }
 
 /// A listening socket.
-pub(crate) enum Listener {
+pub enum Listener {
     Tcp(TcpListener),
     Tls(TcpListener),
     Unix(UnixListener, String),
@@ -35,7 +35,7 @@ pub(crate) enum Listener {
 }
 
 /// An accepted connection.
-pub(crate) enum Stream {
+pub enum Stream {
     Tcp(TcpStream, SocketAddr),
     Tls(TcpStream, SocketAddr),
     Unix(UnixStream, String),
@@ -45,7 +45,7 @@ pub(crate) enum Stream {
 
 impl Listener {
     /// Accepts the next waiting connection.
-    pub(crate) fn accept(&self) -> io::Result<Stream> {
+    pub fn accept(&self) -> io::Result<Stream> {
         match self {
             Listener::Tcp(listener) => listener.accept().map(|(stream, addr)| Stream::Tcp(stream, addr)),
             Listener::Tls(listener) => listener.accept().map(|(stream, addr)| Stream::Tls(stream, addr)),
@@ -54,7 +54,7 @@ impl Listener {
         }
     }
 
-    pub(crate) fn kind(&self) -> Kind {
+    pub fn kind(&self) -> Kind {
         match self {
             Listener::Tcp(_) => Kind::Tcp,
             Listener::Tls(_) => Kind::Tls,
@@ -64,7 +64,7 @@ impl Listener {
     }
 
     /// The listener's port; zero for a Unix socket.
-    pub(crate) fn port(&self) -> u16 {
+    pub fn port(&self) -> u16 {
         match self {
             Listener::Tcp(listener) | Listener::Tls(listener) | Listener::Bus(listener) => {
                 listener.local_addr().map_or(0, |addr| addr.port())
@@ -74,7 +74,7 @@ impl Listener {
     }
 
     /// The socket, for the poll.
-    pub(crate) fn source(&mut self) -> &mut dyn Source {
+    pub fn source(&mut self) -> &mut dyn Source {
         match self {
             Listener::Tcp(listener) | Listener::Tls(listener) | Listener::Bus(listener) => listener,
             Listener::Unix(listener, _) => listener,
@@ -83,7 +83,7 @@ impl Listener {
 }
 
 /// Listens on the port of this kind at every address of `bind`, or on the Unix socket.
-pub(crate) fn listen(kind: Kind, config: &Config) -> io::Result<Vec<Listener>> {
+pub fn listen(kind: Kind, config: &Config) -> io::Result<Vec<Listener>> {
     match kind {
         Kind::Tcp => listen_everywhere(config, config.port, Listener::Tcp),
         Kind::Tls => listen_everywhere(config, config.tls_port, Listener::Tls),
@@ -178,7 +178,7 @@ fn mark(socket: &Socket, id: u32) {
 
 /// Warns if connections to other servers cannot start from `bind-source-addr`. Like Redis, the server accepts the value
 /// nevertheless. A host name is not looked up, because that could take long.
-pub(crate) fn warn_of_source_address(config: &Config) {
+pub fn warn_of_source_address(config: &Config) {
     let text = config.bind_source_addr.display();
     let is_name = text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._".contains(&byte));
     let is_usable = match text.parse::<IpAddr>() {

@@ -18,7 +18,7 @@ const LIFETIME_US: u64 = 100_000;
 
 /// The low watermark of one connection.
 #[derive(Default)]
-pub(crate) struct Watermark {
+pub struct Watermark {
     is_set: bool,
     /// The rest of the current argument is read as it arrives.
     has_expired: bool,

@@ -32,7 +32,7 @@ impl TlsStream {
     ///
     /// # Errors
     /// If rustls refuses this configuration.
-    pub(crate) fn accept(stream: TcpStream, config: Arc<ServerConfig>) -> Result<TlsStream, rustls::Error> {
+    pub fn accept(stream: TcpStream, config: Arc<ServerConfig>) -> Result<TlsStream, rustls::Error> {
         Ok(TlsStream::over(stream, ServerConnection::new(config)?.into()))
     }
 
@@ -61,17 +61,17 @@ impl TlsStream {
     }
 
     /// The certificate that the client presented.
-    pub(crate) fn certificate(&self) -> Option<&[u8]> {
+    pub fn certificate(&self) -> Option<&[u8]> {
         self.session.peer_certificates().and_then(|chain| chain.first()).map(|first| first.as_ref())
     }
 
     /// Can another read return more at once, although the last read did not fill its buffer?
-    pub(crate) fn may_hold_more(&self) -> bool {
+    pub fn may_hold_more(&self) -> bool {
         !self.is_drained
     }
 
     /// Did the socket refuse to take more?
-    pub(crate) fn is_blocked(&self) -> bool {
+    pub fn is_blocked(&self) -> bool {
         self.is_blocked
     }
 
@@ -193,7 +193,7 @@ impl TlsStream {
     }
 
     /// Tells the peer that the session ends. Failures are ignored, because the connection closes anyway.
-    pub(crate) fn say_goodbye(&mut self) {
+    pub fn say_goodbye(&mut self) {
         if self.is_foreign {
             return;
         }

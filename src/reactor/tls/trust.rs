@@ -109,7 +109,7 @@ impl Trusted {
     }
 
     /// The certificates of the authorities.
-    pub(crate) fn authorities(&self) -> impl Iterator<Item = &CertificateDer<'static>> {
+    pub fn authorities(&self) -> impl Iterator<Item = &CertificateDer<'static>> {
         self.authorities.iter().map(|authority| &authority.certificate)
     }
 
@@ -166,7 +166,7 @@ impl ClientVerifier {
         ClientVerifier { trusted, provider, is_mandatory, names, expected_names: Vec::new() }
     }
 
-    pub(crate) fn for_bus(
+    pub fn for_bus(
         trusted: Arc<Trusted>,
         provider: Arc<CryptoProvider>,
         expected_names: Vec<ServerName<'static>>,

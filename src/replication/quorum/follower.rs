@@ -9,7 +9,7 @@ use crate::base::link::LinkId;
 use crate::base::time::MonoTime;
 
 #[derive(Debug, Default)]
-pub(crate) struct Follower {
+pub struct Follower {
     latest: Option<Latest>,
     /// The offset and stamp of the last acknowledgement.
     sent: Option<(u64, u64)>,
@@ -28,43 +28,43 @@ struct Latest {
 
 impl Follower {
     /// The state of a process whose predecessor may have granted leases.
-    pub(crate) fn after_restart(now: MonoTime) -> Follower {
+    pub fn after_restart(now: MonoTime) -> Follower {
         let unknown = (Term { number: u64::MAX, ..Term::default() }, now.plus_us(LEASE_WAIT_US));
         Follower { leases: BTreeMap::from([(CopyId::default(), unknown)]), ..Follower::default() }
     }
 
     /// Notes a heartbeat, and grants its lease. `now` must be read after the heartbeat has arrived.
-    pub(crate) fn handle_heartbeat(&mut self, now: MonoTime, link: LinkId, master: CopyId, term: Term, stamp: u64) {
+    pub fn handle_heartbeat(&mut self, now: MonoTime, link: LinkId, master: CopyId, term: Term, stamp: u64) {
         self.latest = Some(Latest { link, master, stamp, at: now });
         self.leases.retain(|_, (_, until)| *until > now);
         self.leases.insert(master, (term, now.plus_us(LEASE_WAIT_US)));
     }
 
     /// The acknowledgement to send on this link, if the master has sent heartbeats there and anything is new.
-    pub(crate) fn poll_ack(&mut self, link: LinkId, copy: CopyId, promised: Term, offset: u64) -> Option<Ack> {
+    pub fn poll_ack(&mut self, link: LinkId, copy: CopyId, promised: Term, offset: u64) -> Option<Ack> {
         let stamp = self.latest.filter(|latest| latest.link == link)?.stamp;
         (self.sent.replace((offset, stamp)) != Some((offset, stamp))).then_some(Ack { copy, promised, offset, stamp })
     }
 
     /// When the latest heartbeat arrived on this link.
-    pub(crate) fn heard_on(&self, link: Option<LinkId>) -> Option<MonoTime> {
+    pub fn heard_on(&self, link: Option<LinkId>) -> Option<MonoTime> {
         self.latest.filter(|latest| Some(latest.link) == link).map(|latest| latest.at)
     }
 
     /// When the latest heartbeat arrived, if this master sent it.
-    pub(crate) fn heard_from(&self, master: CopyId) -> Option<MonoTime> {
+    pub fn heard_from(&self, master: CopyId) -> Option<MonoTime> {
         self.latest.filter(|latest| latest.master == master).map(|latest| latest.at)
     }
 
     /// Ends the lease of a former master, which has introduced itself as a replica that knows of this term.
-    pub(crate) fn release(&mut self, master: CopyId, promised: Term) {
+    pub fn release(&mut self, master: CopyId, promised: Term) {
         if self.leases.get(&master).is_some_and(|(term, _)| *term <= promised) {
             self.leases.remove(&master);
         }
     }
 
     /// From when on this node may serve as a master.
-    pub(crate) fn free_at(&self) -> MonoTime {
+    pub fn free_at(&self) -> MonoTime {
         self.leases.values().map(|(_, until)| *until).max().unwrap_or_default()
     }
 }

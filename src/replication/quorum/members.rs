@@ -43,7 +43,7 @@ struct Peer {
 
 /// The replicas of a master, and its uncommitted writes.
 #[derive(Debug, Default)]
-pub(crate) struct Members {
+pub struct Members {
     peers: BTreeMap<CopyId, Peer>,
     batches: VecDeque<Batch>,
     committed_end: u64,
@@ -57,7 +57,7 @@ impl Peer {
 
 impl Members {
     /// Notes the writes of an epoch, which end at this offset.
-    pub(crate) fn push(&mut self, epoch: u64, end: u64, at: MonoTime) {
+    pub fn push(&mut self, epoch: u64, end: u64, at: MonoTime) {
         let is_full = self.batches.len() >= BATCHES_MAX;
         match self.batches.back_mut() {
             Some(last) if is_full => (last.epoch, last.end) = (epoch, end),
@@ -66,7 +66,7 @@ impl Members {
     }
 
     /// Commits the oldest batch if all have acknowledged it. Returns its epoch, and when it was pushed.
-    pub(crate) fn poll_commit(&mut self) -> Option<(u64, MonoTime)> {
+    pub fn poll_commit(&mut self) -> Option<(u64, MonoTime)> {
         let end = self.batches.front()?.end;
         let has_batch = |peer: &Peer| peer.acknowledged.is_some_and(|offset| offset >= end);
         let is_committed = self.peers.values().all(|peer| !peer.is_waited_for() || has_batch(peer));
@@ -76,7 +76,7 @@ impl Members {
     }
 
     /// Bytes of the replication stream that are not committed.
-    pub(crate) fn uncommitted_bytes(&self) -> u64 {
+    pub fn uncommitted_bytes(&self) -> u64 {
         let first = self
             .batches
             .front()
@@ -85,13 +85,13 @@ impl Members {
     }
 
     /// Until when no other member can serve as a master.
-    pub(crate) fn lease_until(&self) -> MonoTime {
+    pub fn lease_until(&self) -> MonoTime {
         let waited = self.peers.values().filter(|peer| peer.is_waited_for());
         waited.map(|peer| peer.lease_until).min().unwrap_or(MonoTime(u64::MAX))
     }
 
     /// Counts an acknowledgement while the log ends at `end`. True if the set may have to change.
-    pub(crate) fn handle_ack(&mut self, now: MonoTime, ack: &Ack, end: u64, address: impl FnOnce() -> String) -> bool {
+    pub fn handle_ack(&mut self, now: MonoTime, ack: &Ack, end: u64, address: impl FnOnce() -> String) -> bool {
         let peer = self.peers.entry(ack.copy).or_default();
         let lease_until = MonoTime(ack.stamp.min(now.0)).plus_us(LEASE_US);
         // Once for each heartbeat: a member can return at another address.
@@ -118,7 +118,7 @@ impl Members {
     }
 
     /// Waits for exactly these replicas, besides those that are joining. `last_heard` is when a new one was last known to run.
-    pub(crate) fn list(&mut self, now: MonoTime, listed: &[&Member], last_heard: impl Fn(CopyId) -> MonoTime) {
+    pub fn list(&mut self, now: MonoTime, listed: &[&Member], last_heard: impl Fn(CopyId) -> MonoTime) {
         for (copy, peer) in &mut self.peers {
             if peer.is_listed && listed.iter().all(|member| member.copy != *copy) {
                 // A replica that cannot keep up would otherwise stall the writes again at once.
@@ -136,7 +136,7 @@ impl Members {
     }
 
     /// The replicas that the next record should list: those that keep up, and those that have finished joining.
-    pub(crate) fn review(&mut self, now: MonoTime, timeout_us: u64) -> Vec<Member> {
+    pub fn review(&mut self, now: MonoTime, timeout_us: u64) -> Vec<Member> {
         let mut wanted = Vec::new();
         let is_current = |peer: &&Peer| now.since(peer.heard_at) <= REPLACED_US;
         let current: Vec<String> = self.peers.values().filter(is_current).map(|peer| peer.address.clone()).collect();
@@ -158,23 +158,23 @@ impl Members {
     }
 
     /// Has this replica answered one of the last heartbeats?
-    pub(crate) fn is_present(&self, now: MonoTime, copy: CopyId) -> bool {
+    pub fn is_present(&self, now: MonoTime, copy: CopyId) -> bool {
         self.peers.get(&copy).is_some_and(|peer| peer.acknowledged.is_some() && now.since(peer.heard_at) <= REPLACED_US)
     }
 
     /// The replicas that the master does not wait for, however far behind they are.
-    pub(crate) fn outsiders(&self) -> impl Iterator<Item = Member> {
+    pub fn outsiders(&self) -> impl Iterator<Item = Member> {
         let outsiders = self.peers.iter().filter(|(_, peer)| !peer.is_waited_for() && peer.target.is_some());
         outsiders.map(|(copy, peer)| Member { copy: *copy, address: peer.address.clone() })
     }
 
     /// Restarts the timeouts after this master itself was blocked, which is no fault of the replicas.
-    pub(crate) fn excuse(&mut self, now: MonoTime) {
+    pub fn excuse(&mut self, now: MonoTime) {
         self.peers.values_mut().for_each(|peer| (peer.heard_at, peer.waited_since) = (now, now));
     }
 
     /// Forgets the replicas at the start of a term. The uncommitted writes stay.
-    pub(crate) fn begin_term(&mut self) {
+    pub fn begin_term(&mut self) {
         self.peers.clear();
     }
 }

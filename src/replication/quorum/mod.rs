@@ -4,19 +4,19 @@
 //! Deliberately absent: transports, files, clients and elections. The cluster and Sentinel only choose which node tries to
 //! take the record; safety does not depend on their choice. Called by `service::quorum`.
 
-pub(crate) mod follower;
-pub(crate) mod members;
-pub(crate) mod proposer;
-pub(crate) mod record;
-pub(crate) mod stored;
+pub mod follower;
+pub mod members;
+pub mod proposer;
+pub mod record;
+pub mod stored;
 pub mod wire;
 
 /// The interval of a master's heartbeats to its replicas.
-pub(crate) const HEARTBEAT_US: u64 = 100_000;
+pub const HEARTBEAT_US: u64 = 100_000;
 /// A replica's echo of a heartbeat lets the master serve for this long after it sent the heartbeat.
-pub(crate) const LEASE_US: u64 = 500_000;
+pub const LEASE_US: u64 = 500_000;
 /// A replica does not serve as a master for this long after its last echo. The surplus covers clocks of different rates.
-pub(crate) const LEASE_WAIT_US: u64 = LEASE_US + LEASE_US / 10;
+pub const LEASE_WAIT_US: u64 = LEASE_US + LEASE_US / 10;
 
 /// A rule of the protocol. The simulator disables one at a time, to prove that its checker detects the consequences.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

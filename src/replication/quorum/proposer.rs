@@ -21,42 +21,42 @@ const FORCE_TERMS: u64 = 1000;
 
 /// A node that should be a voter: a master with slots, or a sentinel.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Elector {
-    pub(crate) name: String,
+pub struct Elector {
+    pub name: String,
     /// Is it known to be a server without synchronous replication?
-    pub(crate) is_unsupported: bool,
+    pub is_unsupported: bool,
 }
 
 /// The latest reply of one node.
 #[derive(Clone, Debug)]
-pub(crate) struct Answer {
-    pub(crate) store: StoreId,
-    pub(crate) promised: Term,
-    pub(crate) version: Option<Version>,
-    pub(crate) at: MonoTime,
-    pub(crate) sentinel: Option<SentinelView>,
+pub struct Answer {
+    pub store: StoreId,
+    pub promised: Term,
+    pub version: Option<Version>,
+    pub at: MonoTime,
+    pub sentinel: Option<SentinelView>,
 }
 
 /// A member of whose data a master has a complete copy.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Sponsor {
-    pub(crate) copy: CopyId,
+pub struct Sponsor {
+    pub copy: CopyId,
     /// The copy is from after this promise, so it has every write that was committed in a lower term.
-    pub(crate) promised: Term,
+    pub promised: Term,
 }
 
 /// The facts that decide whether a master may take the record.
-pub(crate) struct Candidacy<'a> {
-    pub(crate) now: MonoTime,
-    pub(crate) myself: &'a Member,
+pub struct Candidacy<'a> {
+    pub now: MonoTime,
+    pub myself: &'a Member,
     /// Is it a member of the newest record that it knows?
-    pub(crate) is_member: bool,
-    pub(crate) sponsor: Option<Sponsor>,
+    pub is_member: bool,
+    pub sponsor: Option<Sponsor>,
     /// Is `sync-replication` set?
-    pub(crate) is_enabled: bool,
+    pub is_enabled: bool,
     /// Does the cluster, or do the sentinels, regard this node as the master? Rivals would otherwise depose each other in turn.
-    pub(crate) is_endorsed: bool,
-    pub(crate) electors: &'a [Elector],
+    pub is_endorsed: bool,
+    pub electors: &'a [Elector],
 }
 
 impl Candidacy<'_> {
@@ -80,7 +80,7 @@ enum Phase {
 
 /// A node's dealings with the voters about its own shard.
 #[derive(Debug, Default)]
-pub(crate) struct Proposer {
+pub struct Proposer {
     phase: Phase,
     answers: BTreeMap<String, Answer>,
     /// Answers from this time on are fresh. None while none are needed.
@@ -93,19 +93,19 @@ pub(crate) struct Proposer {
 
 impl Proposer {
     /// Starts again with a survey, as after a change of role.
-    pub(crate) fn resign(&mut self, now: MonoTime) {
+    pub fn resign(&mut self, now: MonoTime) {
         (self.phase, self.asking_since, self.forced_at) = (Phase::Surveying, None, None);
         self.ask_now(now);
     }
 
     /// Takes the record whether or not this node is a member, and without a quorum if none answers.
-    pub(crate) fn force(&mut self, now: MonoTime) {
+    pub fn force(&mut self, now: MonoTime) {
         self.resign(now);
         self.forced_at = Some(now);
     }
 
     /// Counts a reply, whose register the caller has merged into its own.
-    pub(crate) fn handle_answer(&mut self, name: &str, mut answer: Answer) {
+    pub fn handle_answer(&mut self, name: &str, mut answer: Answer) {
         if let Some(earlier) = self.answers.get(name).filter(|earlier| earlier.store == answer.store) {
             (answer.promised, answer.version) =
                 (answer.promised.max(earlier.promised), answer.version.max(earlier.version));
@@ -114,12 +114,12 @@ impl Proposer {
     }
 
     /// Forgets the answers of the nodes that `keeps` rejects, such as one that has restarted.
-    pub(crate) fn retain_answers(&mut self, keeps: impl Fn(&str, &Answer) -> bool) {
+    pub fn retain_answers(&mut self, keeps: impl Fn(&str, &Answer) -> bool) {
         self.answers.retain(|name, answer| keeps(name, answer));
     }
 
     /// Advances as far as the answers allow. Returns what to merge into this node's register, if anything.
-    pub(crate) fn advance(&mut self, store: StoreId, register: &Register, facts: &Candidacy<'_>) -> Option<Register> {
+    pub fn advance(&mut self, store: StoreId, register: &Register, facts: &Candidacy<'_>) -> Option<Register> {
         if self.term().is_some_and(|term| register.promised > term) {
             let forced_at = self.forced_at;
             self.resign(facts.now);
@@ -222,7 +222,7 @@ impl Proposer {
     ///
     /// A quorum must answer a survey first. An isolated master would otherwise store a record without its replicas, which
     /// disqualifies them if it spreads.
-    pub(crate) fn propose(&mut self, now: MonoTime, mut wanted: Record) -> Option<Register> {
+    pub fn propose(&mut self, now: MonoTime, mut wanted: Record) -> Option<Register> {
         let version = self.committed().filter(|_| self.proposed().is_none())?.version;
         if self.committed() == Some(&wanted) {
             self.asking_since = None;
@@ -245,7 +245,7 @@ impl Proposer {
     }
 
     /// Takes the next step from a record's voters toward the electors: first both lists, then the new one.
-    pub(crate) fn follow_electors(&self, record: &mut Record, electors: &[Elector]) {
+    pub fn follow_electors(&self, record: &mut Record, electors: &[Elector]) {
         if !record.next_voters.is_empty() {
             record.voters = std::mem::take(&mut record.next_voters);
             return;
@@ -263,23 +263,23 @@ impl Proposer {
     }
 
     /// Requests fresh answers until `stop_asking`. Returns the time from which on they count.
-    pub(crate) fn begin_asking(&mut self, now: MonoTime) -> MonoTime {
+    pub fn begin_asking(&mut self, now: MonoTime) -> MonoTime {
         if self.asking_since.is_none() {
             self.ask_now(now);
         }
         *self.asking_since.get_or_insert(now)
     }
 
-    pub(crate) fn stop_asking(&mut self) {
+    pub fn stop_asking(&mut self) {
         self.asking_since = None;
     }
 
-    pub(crate) fn ask_now(&mut self, now: MonoTime) {
+    pub fn ask_now(&mut self, now: MonoTime) {
         (self.ask_at, self.retry_us) = (now, RETRY_US.0);
     }
 
     /// Is a request due? `is_urgent` repeats it quickly even if no answer is needed.
-    pub(crate) fn poll_ask(&mut self, now: MonoTime, is_urgent: bool) -> bool {
+    pub fn poll_ask(&mut self, now: MonoTime, is_urgent: bool) -> bool {
         if now < self.ask_at {
             return false;
         }
@@ -288,45 +288,45 @@ impl Proposer {
         true
     }
 
-    pub(crate) fn ask_at(&self) -> MonoTime {
+    pub fn ask_at(&self) -> MonoTime {
         self.ask_at
     }
 
-    pub(crate) fn is_asking(&self) -> bool {
+    pub fn is_asking(&self) -> bool {
         self.asking_since.is_some()
     }
 
-    pub(crate) fn asking_since(&self) -> Option<MonoTime> {
+    pub fn asking_since(&self) -> Option<MonoTime> {
         self.asking_since
     }
 
-    pub(crate) fn is_forced(&self) -> bool {
+    pub fn is_forced(&self) -> bool {
         self.forced_at.is_some()
     }
 
     /// Has a quorum answered since the answers became necessary?
-    pub(crate) fn has_surveyed(&self, record: &Record) -> bool {
+    pub fn has_surveyed(&self, record: &Record) -> bool {
         self.asking_since.is_some_and(|since| self.has_heard(record, since))
     }
 
     /// Has a quorum answered since this time?
-    pub(crate) fn has_heard(&self, record: &Record, since: MonoTime) -> bool {
+    pub fn has_heard(&self, record: &Record, since: MonoTime) -> bool {
         record.has_quorum(|voter| self.answer_of(voter).is_some_and(|answer| answer.at >= since))
     }
 
-    pub(crate) fn answers(&self) -> &BTreeMap<String, Answer> {
+    pub fn answers(&self) -> &BTreeMap<String, Answer> {
         &self.answers
     }
 
-    pub(crate) fn committed(&self) -> Option<&Record> {
+    pub fn committed(&self) -> Option<&Record> {
         if let Phase::Leading { committed, .. } = &self.phase { committed.as_ref() } else { None }
     }
 
-    pub(crate) fn proposed(&self) -> Option<&Record> {
+    pub fn proposed(&self) -> Option<&Record> {
         if let Phase::Leading { proposed, .. } = &self.phase { proposed.as_ref() } else { None }
     }
 
-    pub(crate) fn term(&self) -> Option<Term> {
+    pub fn term(&self) -> Option<Term> {
         match &self.phase {
             Phase::Surveying => None,
             Phase::Preparing(term) => Some(*term),

@@ -4,54 +4,54 @@ use serde::{Deserialize, Serialize};
 
 /// Identifies a state file. A node that loses the file becomes another voter, so that nobody relies on what it has forgotten.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) struct StoreId(pub(crate) u64);
+pub struct StoreId(pub u64);
 
 /// Identifies a copy of the data. It changes whenever the node may have lost a write that it acknowledged.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) struct CopyId(pub(crate) u64);
+pub struct CopyId(pub u64);
 
 /// A master's tenure. No two proposers use the same term.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) struct Term {
-    pub(crate) number: u64,
+pub struct Term {
+    pub number: u64,
     pub(crate) proposer: StoreId,
 }
 
 /// Orders the records of a shard.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) struct Version {
-    pub(crate) term: Term,
-    pub(crate) serial: u64,
+pub struct Version {
+    pub term: Term,
+    pub serial: u64,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) struct Voter {
+pub struct Voter {
     /// The beginning of its node id or sentinel id.
-    pub(crate) name: String,
-    pub(crate) store: StoreId,
+    pub name: String,
+    pub store: StoreId,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) struct Member {
-    pub(crate) copy: CopyId,
+pub struct Member {
+    pub copy: CopyId,
     /// For operators only.
-    pub(crate) address: String,
+    pub address: String,
 }
 
 /// A shard's part in the change of owner of a slot migration.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Transfer {
+pub struct Transfer {
     /// The name of the migration.
-    pub(crate) name: String,
+    pub name: String,
     /// The other shard.
-    pub(crate) peer: String,
+    pub peer: String,
     /// Inclusive ranges.
-    pub(crate) slots: Vec<(u16, u16)>,
-    pub(crate) step: TransferStep,
+    pub slots: Vec<(u16, u16)>,
+    pub step: TransferStep,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum TransferStep {
+pub enum TransferStep {
     /// The source serves the slots no more, unless the target refuses them.
     Offered,
     /// The target owns the slots that this version of the source's record offered.
@@ -62,68 +62,68 @@ pub(crate) enum TransferStep {
 
 /// The members that have every acknowledged write of a shard, and the voters that store this record.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Record {
-    pub(crate) version: Version,
+pub struct Record {
+    pub version: Version,
     /// Sorted, and including the master. Empty if synchronous replication has been turned off.
-    pub(crate) members: Vec<Member>,
+    pub members: Vec<Member>,
     /// Sorted.
-    pub(crate) voters: Vec<Voter>,
+    pub voters: Vec<Voter>,
     /// The voters that are replacing `voters`. A quorum needs a majority of both lists meanwhile.
     pub(crate) next_voters: Vec<Voter>,
-    pub(crate) transfers: Vec<Transfer>,
+    pub transfers: Vec<Transfer>,
 }
 
 /// A node's stored state for one shard. Both fields only grow, so messages may be lost, repeated or reordered.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Register {
+pub struct Register {
     /// The highest term that the node has heard of. It counts toward no quorum of a lower term.
-    pub(crate) promised: Term,
-    pub(crate) record: Option<Record>,
+    pub promised: Term,
+    pub record: Option<Record>,
 }
 
 impl Voter {
     /// The name of the node or sentinel with this id.
-    pub(crate) fn name_of(id: &str) -> &str {
+    pub fn name_of(id: &str) -> &str {
         id.get(..16).unwrap_or(id)
     }
 }
 
 impl Record {
-    pub(crate) fn is_active(&self) -> bool {
+    pub fn is_active(&self) -> bool {
         !self.members.is_empty()
     }
 
-    pub(crate) fn has_member(&self, copy: CopyId) -> bool {
+    pub fn has_member(&self, copy: CopyId) -> bool {
         self.members.iter().any(|member| member.copy == copy)
     }
 
-    pub(crate) fn has_quorum(&self, agrees: impl Fn(&Voter) -> bool) -> bool {
+    pub fn has_quorum(&self, agrees: impl Fn(&Voter) -> bool) -> bool {
         let has_majority = |voters: &[Voter]| voters.iter().filter(|voter| agrees(voter)).count() > voters.len() / 2;
         has_majority(&self.voters) && (self.next_voters.is_empty() || has_majority(&self.next_voters))
     }
 
-    pub(crate) fn all_voters(&self) -> impl Iterator<Item = &Voter> {
+    pub fn all_voters(&self) -> impl Iterator<Item = &Voter> {
         self.voters.iter().chain(&self.next_voters)
     }
 
     /// The members' addresses, separated by commas.
-    pub(crate) fn shown_members(&self) -> String {
+    pub fn shown_members(&self) -> String {
         self.members.iter().map(|member| member.address.as_str()).collect::<Vec<_>>().join(",")
     }
 }
 
 impl Register {
     /// The record, unless there is none or synchronous replication has been turned off.
-    pub(crate) fn active(&self) -> Option<&Record> {
+    pub fn active(&self) -> Option<&Record> {
         self.record.as_ref().filter(|record| record.is_active())
     }
 
-    pub(crate) fn version(&self) -> Option<Version> {
+    pub fn version(&self) -> Option<Version> {
         self.record.as_ref().map(|record| record.version)
     }
 
     /// Takes over whatever is newer in `other`. True if anything was.
-    pub(crate) fn merge(&mut self, other: &Register) -> bool {
+    pub fn merge(&mut self, other: &Register) -> bool {
         let before = (self.promised, self.version());
         if other.version() > self.version() {
             self.record.clone_from(&other.record);

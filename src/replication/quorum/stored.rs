@@ -10,23 +10,23 @@ use super::wire;
 const FORMAT: u32 = 1;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Stored {
+pub struct Stored {
     format: u32,
-    pub(crate) store: StoreId,
-    pub(crate) copy: CopyId,
+    pub store: StoreId,
+    pub copy: CopyId,
     /// Lets `copy` survive a restart.
-    pub(crate) proof: Option<Proof>,
+    pub proof: Option<Proof>,
     /// This node's shard. In a cluster it is the shard id; under Sentinel it is random.
-    pub(crate) shard: String,
+    pub shard: String,
     /// By shard.
-    pub(crate) registers: BTreeMap<String, Register>,
+    pub registers: BTreeMap<String, Register>,
     /// On a sentinel, the shard of each master, by the master's name.
-    pub(crate) shards: BTreeMap<String, String>,
+    pub shards: BTreeMap<String, String>,
 }
 
 /// The data files that hold every write which this node has acknowledged.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Proof {
+pub enum Proof {
     /// An AOF that has reached this point. The node acknowledges only what it has fsynced.
     AofAlways(AofMark),
     /// An AOF with this base and at least this size, after a shutdown.
@@ -37,20 +37,20 @@ pub(crate) enum Proof {
 
 /// A point in the life of an AOF. Later points compare as greater.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) struct AofMark {
-    pub(crate) base_seq: u64,
+pub struct AofMark {
+    pub base_seq: u64,
     /// The total size of the files.
-    pub(crate) bytes: u64,
+    pub bytes: u64,
 }
 
 impl Stored {
-    pub(crate) fn new(store: StoreId, copy: CopyId, shard: String) -> Stored {
+    pub fn new(store: StoreId, copy: CopyId, shard: String) -> Stored {
         Stored { format: FORMAT, store, copy, proof: None, shard, registers: BTreeMap::new(), shards: BTreeMap::new() }
     }
 
     /// # Errors
     /// Why the text is no state file.
-    pub(crate) fn parse(text: &[u8]) -> Result<Stored, String> {
+    pub fn parse(text: &[u8]) -> Result<Stored, String> {
         let stored: Stored = serde_json::from_slice(text).map_err(|error| error.to_string())?;
         if stored.format != FORMAT {
             return Err(format!("unknown format {}", stored.format));
@@ -60,19 +60,19 @@ impl Stored {
         if is_valid { Ok(stored) } else { Err("a value is out of range".to_owned()) }
     }
 
-    pub(crate) fn emit(&self) -> String {
+    pub fn emit(&self) -> String {
         serde_json::to_string(self).unwrap_or_default() + "\n"
     }
 
     /// The register of this node's own shard.
-    pub(crate) fn own(&self) -> &Register {
+    pub fn own(&self) -> &Register {
         const EMPTY: &Register =
             &Register { promised: super::record::Term { number: 0, proposer: StoreId(0) }, record: None };
         self.registers.get(&self.shard).unwrap_or(EMPTY)
     }
 
     /// Merges a register into that of a shard. True if the file must be written.
-    pub(crate) fn merge(&mut self, shard: &str, other: &Register) -> bool {
+    pub fn merge(&mut self, shard: &str, other: &Register) -> bool {
         match self.registers.get_mut(shard) {
             Some(register) => register.merge(other),
             None => *other != Register::default() && self.registers.entry(shard.to_owned()).or_default().merge(other),

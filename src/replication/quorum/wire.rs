@@ -6,24 +6,24 @@ use super::record::{CopyId, Record, Register, StoreId, Term, TransferStep, Voter
 use crate::base::slot::SLOTS;
 
 /// The longest message. It fits the voters of the largest cluster.
-pub(crate) const MESSAGE_BYTES_MAX: usize = 4 << 20;
+pub const MESSAGE_BYTES_MAX: usize = 4 << 20;
 /// The argument of the PING by which a master asks its replicas to open their acknowledgement links.
-pub(crate) const LINK_REQUEST: &[u8] = b"sync-replication";
+pub const LINK_REQUEST: &[u8] = b"sync-replication";
 /// Counters above this are refused, so that incrementing one never overflows.
 pub(super) const COUNTER_MAX: u64 = 1 << 62;
 const WORD_BYTES_MAX: usize = 300;
 
 /// A register of one shard, sent by a proposer to the voters or by a voter in reply. It leaves only once it is on disk.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Message {
-    pub(crate) from: Voter,
-    pub(crate) shard: String,
-    pub(crate) register: Register,
-    pub(crate) kind: Kind,
+pub struct Message {
+    pub from: Voter,
+    pub shard: String,
+    pub register: Register,
+    pub kind: Kind,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Kind {
+pub enum Kind {
     Request {
         /// Has a quorum stored the register's record?
         is_committed: bool,
@@ -37,32 +37,32 @@ pub(crate) enum Kind {
 
 /// A sentinel's view of the group of the server that asked.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct SentinelView {
+pub struct SentinelView {
     /// Does it regard that server as the master?
-    pub(crate) is_master: bool,
+    pub is_master: bool,
     /// The names of all sentinels, each with whether it is reachable.
-    pub(crate) sentinels: Vec<(String, bool)>,
+    pub sentinels: Vec<(String, bool)>,
 }
 
 /// From a master to a replica, on the acknowledgement link.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Heartbeat {
+pub struct Heartbeat {
     /// The master's monotonic clock, in microseconds.
-    pub(crate) stamp: u64,
-    pub(crate) copy: CopyId,
-    pub(crate) shard: String,
+    pub stamp: u64,
+    pub copy: CopyId,
+    pub shard: String,
     /// The record is left out if this link has carried it before.
-    pub(crate) register: Register,
+    pub register: Register,
 }
 
 /// From a replica to its master: the value of `SYNC` in `REPLCONF ACK`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Ack {
-    pub(crate) copy: CopyId,
+pub struct Ack {
+    pub copy: CopyId,
     /// A master of a lower term must not count this acknowledgement.
-    pub(crate) promised: Term,
+    pub promised: Term,
     /// The replication offset up to which the replica has the stream, on disk if its `appendfsync` is `always`.
-    pub(crate) offset: u64,
+    pub offset: u64,
     /// The stamp of the latest heartbeat. The echo grants a lease.
     pub(crate) stamp: u64,
 }
@@ -71,21 +71,21 @@ pub(crate) struct Ack {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Introduction {
     /// Names the replication link, for `REPLCONF ack-for`.
-    pub(crate) stream_token: String,
+    pub stream_token: String,
     /// Empty unless the replica has an active record.
-    pub(crate) shard: String,
-    pub(crate) copy: CopyId,
-    pub(crate) promised: Term,
+    pub shard: String,
+    pub copy: CopyId,
+    pub promised: Term,
     /// May the replica be promoted without an operator?
-    pub(crate) is_eligible: bool,
+    pub is_eligible: bool,
     /// Set if a master that has this replica's data may rely on `copy` and `promised`: a checksum of the slots that the
     /// master must own. Older releases omit the field.
-    pub(crate) sponsored_slots: Option<u64>,
+    pub sponsored_slots: Option<u64>,
 }
 
 impl Message {
     /// None if the bytes are malformed.
-    pub(crate) fn parse(bytes: &[u8]) -> Option<Message> {
+    pub fn parse(bytes: &[u8]) -> Option<Message> {
         let message: Message = parse_json(bytes)?;
         let mut sentinels = match &message.kind {
             Kind::Reply(Some(view)) => view.sentinels.iter(),
@@ -98,19 +98,19 @@ impl Message {
         is_valid.then_some(message)
     }
 
-    pub(crate) fn emit(&self) -> Vec<u8> {
+    pub fn emit(&self) -> Vec<u8> {
         serde_json::to_vec(self).unwrap_or_default()
     }
 }
 
 impl Heartbeat {
     /// Parses a line without its end. None if it is no heartbeat.
-    pub(crate) fn parse(line: &[u8]) -> Option<Heartbeat> {
+    pub fn parse(line: &[u8]) -> Option<Heartbeat> {
         let heartbeat: Heartbeat = parse_json(line.strip_prefix(b"+SYNC ")?)?;
         (is_word(&heartbeat.shard) && is_valid(&heartbeat.register)).then_some(heartbeat)
     }
 
-    pub(crate) fn emit(&self, out: &mut Vec<u8>) {
+    pub fn emit(&self, out: &mut Vec<u8>) {
         out.extend_from_slice(b"+SYNC ");
         out.extend(serde_json::to_vec(self).unwrap_or_default());
         out.extend_from_slice(b"\r\n");
@@ -118,13 +118,13 @@ impl Heartbeat {
 }
 
 impl Ack {
-    pub(crate) fn parse(text: &[u8]) -> Option<Ack> {
+    pub fn parse(text: &[u8]) -> Option<Ack> {
         let mut fields = std::str::from_utf8(text).ok()?.split('/');
         let (copy, promised) = parse_identity(&mut fields)?;
         Some(Ack { copy, promised, offset: fields.next()?.parse().ok()?, stamp: fields.next()?.parse().ok()? })
     }
 
-    pub(crate) fn emit(&self) -> String {
+    pub fn emit(&self) -> String {
         let Ack { copy, promised, offset, stamp } = self;
         format!("{}/{}/{}/{offset}/{stamp}", copy.0, promised.number, promised.proposer.0)
     }
@@ -132,7 +132,7 @@ impl Ack {
 
 impl Introduction {
     /// None if this is another capability.
-    pub(crate) fn parse(text: &[u8]) -> Option<Introduction> {
+    pub fn parse(text: &[u8]) -> Option<Introduction> {
         let text = std::str::from_utf8(text).ok().filter(|text| is_word(text))?;
         let mut fields = text.strip_prefix("sync/")?.split('/');
         let (stream_token, shard) = (fields.next()?.to_owned(), fields.next()?.to_owned());
@@ -163,7 +163,7 @@ fn parse_json<T: serde::de::DeserializeOwned>(bytes: &[u8]) -> Option<T> {
 }
 
 /// Can this text stand in a log line and in a list of INFO?
-pub(crate) fn is_word(text: &str) -> bool {
+pub fn is_word(text: &str) -> bool {
     (1..=WORD_BYTES_MAX).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_graphic() && byte != b',')
 }
 

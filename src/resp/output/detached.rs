@@ -8,16 +8,16 @@ use crate::storage::{Shared, alloc};
 
 /// The output of several clients. Short pieces are copied into one buffer, and long ones are moved.
 #[derive(Debug, Default)]
-pub(crate) struct Detached {
-    pub(crate) copied: Vec<u8>,
-    pub(crate) chunks: Vec<Chunk>,
+pub struct Detached {
+    pub copied: Vec<u8>,
+    pub chunks: Vec<Chunk>,
     /// Where the buffers of chunks are charged.
-    pub(crate) ledger: Ledger,
+    pub ledger: Ledger,
 }
 
 /// Consecutive bytes of one client's output.
 #[derive(Debug, Default)]
-pub(crate) struct Chunk {
+pub struct Chunk {
     source: Source,
     range: Range<usize>,
 }
@@ -54,7 +54,7 @@ impl Drop for Buffer {
 
 impl Chunk {
     /// `copied` is the buffer of the `Detached` that holds this chunk.
-    pub(crate) fn bytes<'a>(&'a self, copied: &'a [u8]) -> &'a [u8] {
+    pub fn bytes<'a>(&'a self, copied: &'a [u8]) -> &'a [u8] {
         let source = match &self.source {
             Source::Copied => copied,
             Source::Owned(buffer) => &buffer.bytes,
@@ -64,29 +64,29 @@ impl Chunk {
     }
 
     /// The shared value that the bytes are a part of.
-    pub(crate) fn blob(&self) -> Option<&Shared<Vec<u8>>> {
+    pub fn blob(&self) -> Option<&Shared<Vec<u8>>> {
         if let Source::Blob(blob) = &self.source { Some(blob) } else { None }
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         self.range.is_empty()
     }
 
     /// Drops up to `count` bytes from the front, and returns how many of them were beyond the end.
-    pub(crate) fn advance(&mut self, count: usize) -> usize {
+    pub fn advance(&mut self, count: usize) -> usize {
         let dropped = count.min(self.range.len());
         self.range.start += dropped;
         count - dropped
     }
 
     /// Moves the remaining bytes into a chunk that can outlive its `Detached`, whose buffer and ledger these are.
-    pub(crate) fn take(&mut self, copied: &[u8], ledger: &Ledger) -> Chunk {
+    pub fn take(&mut self, copied: &[u8], ledger: &Ledger) -> Chunk {
         let Source::Copied = self.source else { return std::mem::take(self) };
         Chunk { source: Source::Owned(Buffer::new(ledger, self.bytes(copied).to_vec())), range: 0..self.range.len() }
     }
 
     /// The chunk's own buffer, for reuse.
-    pub(crate) fn into_buffer(self) -> Option<Vec<u8>> {
+    pub fn into_buffer(self) -> Option<Vec<u8>> {
         if let Source::Owned(mut buffer) = self.source { Some(std::mem::take(&mut buffer.bytes)) } else { None }
     }
 }
@@ -94,7 +94,7 @@ impl Chunk {
 impl Output {
     /// Moves waiting bytes to `to` and counts them as sent: at most `sendable`, and no further piece once there are `enough`.
     /// Stops at a long reply. Returns the number of bytes.
-    pub(crate) fn detach(&mut self, sendable: usize, enough: usize, to: &mut Detached) -> usize {
+    pub fn detach(&mut self, sendable: usize, enough: usize, to: &mut Detached) -> usize {
         let (mut total, first) = (0, to.chunks.len());
         while total < sendable.min(enough) && !self.awaits_writing() {
             let front = &self.pieces.front().map_or(self.tail.as_slice(), Piece::bytes)[self.sent..];

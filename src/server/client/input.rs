@@ -22,12 +22,12 @@ pub struct Partial {
     /// The long argument being read, with its line end.
     pub big: Option<Incoming>,
     /// The input after `buf`. All chunks but the last are full. Empty while there are long arguments.
-    pub(crate) backlog: VecDeque<Vec<u8>>,
+    pub backlog: VecDeque<Vec<u8>>,
 }
 
 impl Partial {
     /// Adds newly read bytes. `is_stopped` says that they cannot be executed for now.
-    pub(crate) fn append(&mut self, mut bytes: &[u8], is_stopped: bool) {
+    pub fn append(&mut self, mut bytes: &[u8], is_stopped: bool) {
         let is_long = is_stopped && self.buf.len() >= CHUNK_BYTES && self.bigs.is_empty() && self.big.is_none();
         if self.backlog.is_empty() && !is_long {
             return self.buf.extend_from_slice(bytes);
@@ -43,7 +43,7 @@ impl Partial {
     }
 
     /// Drops the first `done` bytes of `buf`, and moves the next chunk of the backlog to its end.
-    pub(crate) fn refill(&mut self, done: usize) {
+    pub fn refill(&mut self, done: usize) {
         self.buf.drain(..done);
         self.done = 0;
         self.buf.extend(self.backlog.pop_front().unwrap_or_default());

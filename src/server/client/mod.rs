@@ -33,7 +33,7 @@ pub use usage::ClientUsage;
 use watch::WatchedKey;
 
 /// An I/O thread reports a client's written bytes only when they exceed this, so that short replies need no report.
-pub(crate) const UNREPORTED_BYTES_MAX: usize = 16 * 1024;
+pub const UNREPORTED_BYTES_MAX: usize = 16 * 1024;
 
 /// The number of a client. A process never uses a number twice.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -141,7 +141,7 @@ pub struct Client {
     /// Does the client follow a replica's REDIRECT to the master (CLIENT CAPA)?
     pub capa_redirect: bool,
     /// Was the client authenticated before a RESET?
-    pub(crate) was_authenticated: bool,
+    pub was_authenticated: bool,
     /// Has the client ever used CLIENT TRACKING?
     pub has_tracked: bool,
     pub name: Vec<u8>,
@@ -176,7 +176,7 @@ pub struct Client {
     /// until the epoch is released.
     pub holds: VecDeque<(u64, u64)>,
     /// The last held epoch when the client opted out of synchronous replication. Replies up to it still wait for the replicas.
-    pub(crate) last_sync_epoch: u64,
+    pub last_sync_epoch: u64,
     /// The offset of propagation after its last write.
     pub write_offset: u64,
     /// Is it in the list of clients whose output is to be written?
@@ -193,7 +193,7 @@ pub struct Client {
 
 impl Client {
     /// How this client is connected, which selects the addresses and ports of cluster nodes that it is given.
-    pub(crate) fn transport(&self) -> ClientTransport {
+    pub fn transport(&self) -> ClientTransport {
         let is_ipv6 = self.addr.starts_with('[') && !self.addr.starts_with("[::ffff:");
         ClientTransport { is_tls: self.flags.has(ClientFlags::TLS), is_ipv6 }
     }
@@ -218,7 +218,7 @@ impl Client {
 
     /// Output that its I/O thread still holds, as far as limits count it.
     #[inline]
-    pub(crate) fn detached_bytes(&self) -> usize {
+    pub fn detached_bytes(&self) -> usize {
         if self.bytes_in_flight > UNREPORTED_BYTES_MAX { self.bytes_in_flight } else { 0 }
     }
 
@@ -280,7 +280,7 @@ impl Client {
 
     /// Will it be closed in this turn? A client that is closed only after its output is written can stay for any time, so
     /// CLIENT LIST, CLIENT KILL and limits still apply to it.
-    pub(crate) fn is_gone(&self) -> bool {
+    pub fn is_gone(&self) -> bool {
         self.flags.of(ClientFlags::CLOSING.or(ClientFlags::FLUSHING)) == ClientFlags::CLOSING
     }
 
@@ -290,7 +290,7 @@ impl Client {
     }
 
     /// Has it named itself as sentinels do?
-    pub(crate) fn is_sentinel(&self) -> bool {
+    pub fn is_sentinel(&self) -> bool {
         self.name.starts_with(b"sentinel-")
     }
 
@@ -306,7 +306,7 @@ impl Client {
     }
 
     /// Has the client never been authenticated? Such a client gets only small buffers.
-    pub(crate) fn is_anonymous(&self) -> bool {
+    pub fn is_anonymous(&self) -> bool {
         !self.is_authenticated() && !self.was_authenticated
     }
 }

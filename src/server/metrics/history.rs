@@ -42,7 +42,7 @@ struct Totals {
     latency: Histogram,
 }
 
-pub(crate) fn cron(server: &mut Server) {
+pub fn cron(server: &mut Server) {
     let is_due = |history: &History| history.minutes.is_due(server.now.mono);
     if !server.metrics.history.as_deref().map_or(server.config.http_port != 0, is_due) {
         return;

@@ -93,6 +93,7 @@ pub fn text(server: &mut Server, wanted: &[&[u8]]) -> String {
 }
 
 /// Appends `name:value` lines.
+#[macro_export]
 macro_rules! fields {
     ($out:expr; $($name:literal: $value:expr;)*) => {
         $(
@@ -103,7 +104,7 @@ macro_rules! fields {
         )*
     };
 }
-pub(crate) use fields;
+pub use fields;
 
 /// A number of bytes in a form for people, such as `1.50K`.
 pub fn human(bytes: u64) -> String {

@@ -2,7 +2,7 @@
 //! them. Updated by `dispatch`, `service` and the reactor.
 
 pub mod commandlog;
-pub(crate) mod history;
+pub mod history;
 pub mod hotkeys;
 pub mod info;
 pub mod latency;
@@ -15,18 +15,18 @@ use crate::base::time::Now;
 use crate::config::Config;
 
 /// What is recorded about commands and events, beyond the plain counters in `stats`.
-pub(crate) struct Metrics {
-    pub(crate) commandlog: commandlog::CommandLog,
+pub struct Metrics {
+    pub commandlog: commandlog::CommandLog,
     pub(crate) history: Option<Box<history::History>>,
-    pub(crate) latency: latency::Latency,
+    pub latency: latency::Latency,
     /// Which keys are in much use.
-    pub(crate) hotkeys: hotkeys::HotKeys,
+    pub hotkeys: hotkeys::HotKeys,
     /// What the requests for each slot cost.
-    pub(crate) slot_stats: slot_stats::SlotStats,
+    pub slot_stats: slot_stats::SlotStats,
 }
 
 impl Metrics {
-    pub(crate) fn new(seed: u64) -> Metrics {
+    pub fn new(seed: u64) -> Metrics {
         Metrics {
             commandlog: Default::default(),
             history: None,
@@ -37,7 +37,7 @@ impl Metrics {
     }
 
     /// Records an event for LATENCY if it reaches `latency-monitor-threshold`.
-    pub(crate) fn note_latency(&mut self, config: &Config, now: Now, event: &'static str, ms: u64) {
+    pub fn note_latency(&mut self, config: &Config, now: Now, event: &'static str, ms: u64) {
         self.latency.add_if_slow(event, ms, config.latency_monitor_threshold.max(0) as u64, now.unix().seconds());
     }
 }

@@ -89,13 +89,13 @@ pub struct Denials {
 
 /// The work of one I/O thread.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct IoThreadStats {
-    pub(crate) clients: usize,
-    pub(crate) reads: u64,
-    pub(crate) writes: u64,
+pub struct IoThreadStats {
+    pub clients: usize,
+    pub reads: u64,
+    pub writes: u64,
     /// Time outside its poll.
-    pub(crate) busy_us: u64,
-    pub(crate) busy_rate: Rate,
+    pub busy_us: u64,
+    pub busy_rate: Rate,
 }
 
 /// The counters.
@@ -130,9 +130,9 @@ pub struct Stats {
     pub total_reads_processed: u64,
     pub total_writes_processed: u64,
     /// One for each I/O thread, without the main thread.
-    pub(crate) io_threads: Vec<IoThreadStats>,
-    pub(crate) prefetch_batches: u64,
-    pub(crate) prefetch_entries: u64,
+    pub io_threads: Vec<IoThreadStats>,
+    pub prefetch_batches: u64,
+    pub prefetch_entries: u64,
     pub acl_access_denied: Denials,
     pub eventloop_cycles: u64,
     pub eventloop_duration_sum_us: u64,

@@ -171,7 +171,7 @@ pub fn seal(server: &mut Server, in_transaction: bool) -> Result<Option<u64>, Co
 }
 
 /// Seals a backup whose BACKUP SEAL came in a transaction.
-pub(crate) fn seal_after_turn(server: &mut Server) {
+pub fn seal_after_turn(server: &mut Server) {
     if std::mem::take(&mut server.persistence.backup.seals_after_turn) {
         // If this fails, STATUS and the log show it: the reply to the client is written already, though it is sent only
         // after this.

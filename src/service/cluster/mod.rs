@@ -2,8 +2,8 @@
 //! clients and keys. Deliberately absent: the bus protocol (`crate::cluster`). Called by `node` and `commands`.
 
 pub mod migrate;
-pub(crate) mod nodes_conf;
-pub(crate) mod repair;
+pub mod nodes_conf;
+pub mod repair;
 pub mod setslot;
 
 use crate::base::log;
@@ -25,7 +25,7 @@ use super::slot_migration::{export, import};
 use crate::dispatch::redirect::redirect_blocked;
 
 /// The facts that decide whether this node may serve or be promoted.
-pub(crate) fn readiness(server: &Server) -> Readiness {
+pub fn readiness(server: &Server) -> Readiness {
     let Server { persistence, replication, .. } = server;
     let master = replication.master.as_deref();
     // With an in-sync set, its record says whether this node has the data.

@@ -13,17 +13,17 @@ use crate::persistence::state_file::StateFile;
 const HELD_BYTES_MAX: usize = 64 << 20;
 
 /// This node's nodes.conf.
-pub(crate) struct NodesConf {
-    pub(crate) file: StateFile,
+pub struct NodesConf {
+    pub file: StateFile,
     /// Packets to send, in order. The number says how many texts must be written before.
     held: VecDeque<(u64, LinkId, Vec<u8>)>,
     held_bytes: usize,
     /// Number of the text with this node's newest claim.
     claim: u64,
     /// Are writes paused until that text is written?
-    pub(crate) pauses_writes: bool,
+    pub pauses_writes: bool,
     /// Number of the text with the latest change of an open slot that synchronous replication waits for.
-    pub(crate) open_slots: u64,
+    pub open_slots: u64,
     _lock: Option<FileLock>,
 }
 
@@ -32,7 +32,7 @@ impl NodesConf {
     ///
     /// # Errors
     /// If another server has locked the file, or the system cannot start a thread.
-    pub(crate) fn open(host: &mut dyn Host, name: &str, process_id: u32) -> Result<NodesConf, String> {
+    pub fn open(host: &mut dyn Host, name: &str, process_id: u32) -> Result<NodesConf, String> {
         let disk = host.disk();
         let path = disk.absolute(Path::new(name));
         // The lock is on a file beside nodes.conf, because each new text replaces nodes.conf by another file.
@@ -57,16 +57,16 @@ impl NodesConf {
     }
 
     /// Notes that the last text holds a new claim.
-    pub(crate) fn note_claim(&mut self) {
+    pub fn note_claim(&mut self) {
         self.claim = self.file.ordered();
     }
 
-    pub(crate) fn is_claim_saved(&self) -> bool {
+    pub fn is_claim_saved(&self) -> bool {
         self.file.is_written(self.claim) == Some(true)
     }
 
     /// Keeps a packet until the newest claim is written, or all texts so far if `after_save`. Returns the packet if it can leave.
-    pub(crate) fn hold(&mut self, link: LinkId, bytes: Vec<u8>, after_save: bool) -> Option<Vec<u8>> {
+    pub fn hold(&mut self, link: LinkId, bytes: Vec<u8>, after_save: bool) -> Option<Vec<u8>> {
         let (written, needed) = (self.file.written(), if after_save { self.file.ordered() } else { self.claim });
         // A packet does not overtake those that are about to be released.
         if written >= needed && self.held.front().is_none_or(|(texts, ..)| *texts > written) {
@@ -81,7 +81,7 @@ impl NodesConf {
     }
 
     /// The next packet whose texts are written.
-    pub(crate) fn release(&mut self) -> Option<(LinkId, Vec<u8>)> {
+    pub fn release(&mut self) -> Option<(LinkId, Vec<u8>)> {
         let written = self.file.written();
         let (_, link, bytes) = self.held.pop_front_if(|(texts, ..)| *texts <= written)?;
         self.held_bytes -= bytes.len();

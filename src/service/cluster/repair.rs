@@ -13,7 +13,7 @@ use crate::server::{ClientId, Server};
 const QUIET_US: u64 = 1_000_000;
 
 /// Notes CLUSTER COUNTKEYSINSLOT.
-pub(crate) fn note_count(server: &mut Server, client: ClientId, slot: Slot) {
+pub fn note_count(server: &mut Server, client: ClientId, slot: Slot) {
     if server
         .cluster
         .as_ref()
@@ -24,7 +24,7 @@ pub(crate) fn note_count(server: &mut Server, client: ClientId, slot: Slot) {
 }
 
 /// Notes CLUSTER SETSLOT STABLE.
-pub(crate) fn note_stable(server: &mut Server, client: ClientId, slot: Slot) {
+pub fn note_stable(server: &mut Server, client: ClientId, slot: Slot) {
     if server.migrations.counted.take_if(|counted| *counted == (client, slot)).is_some() {
         server.migrations.repairs.insert(slot, server.now.mono);
         server.follow_role();
@@ -32,7 +32,7 @@ pub(crate) fn note_stable(server: &mut Server, client: ClientId, slot: Slot) {
 }
 
 /// Ends the repairs that are over, and lets the waiting clients look for their keys again.
-pub(crate) fn cron(server: &mut Server) {
+pub fn cron(server: &mut Server) {
     if !server.migrations.repairs.is_empty() {
         server.migrations.repairs.retain(|_, active_at| server.now.mono.since(*active_at) < QUIET_US);
         server.follow_role();

@@ -64,7 +64,7 @@ pub(crate) fn block(timeout_ms: u64, timeout_reply: TimeoutReply) -> Box<Block> 
 }
 
 /// Replicates a change that cannot wait for the replicas, because it is part of a transaction.
-pub(crate) fn replicate(server: &mut Server, request: &[&[u8]]) {
+pub fn replicate(server: &mut Server, request: &[&[u8]]) {
     if has_readers(server) {
         server.propagation.tell_replicas(request);
     }
@@ -93,7 +93,7 @@ pub fn carry_out(server: &mut Server, slot: Slot, action: SlotAction) -> Result<
 
 /// # Errors
 /// If an atomic migration is running, during which no slot may be opened.
-pub(crate) fn check_no_atomic_migration(server: &Server) -> Result<(), CommandError> {
+pub fn check_no_atomic_migration(server: &Server) -> Result<(), CommandError> {
     match (server.slot_moves.exports.is_empty(), server.slot_moves.imports.is_empty()) {
         (false, _) => Err(CommandError::err("Slot export in progress.")),
         (_, false) => Err(CommandError::err("Slot import in progress.")),

@@ -13,7 +13,7 @@ const SWEEP_US: u64 = 200;
 
 /// Does `regulate` have anything to do in this turn?
 #[inline]
-pub(crate) fn is_due(server: &Server) -> bool {
+pub fn is_due(server: &Server) -> bool {
     server.persistence.running.is_some()
         || server.persistence.aof.syncing_since.is_some()
         || !server.slot_moves.exports.is_empty()
@@ -23,7 +23,7 @@ pub(crate) fn is_due(server: &Server) -> bool {
 }
 
 /// The work of one turn.
-pub(crate) fn regulate(server: &mut Server) {
+pub fn regulate(server: &mut Server) {
     server.keyspace.garbage.retention.sweep();
     if alloc::used_memory() > server.memory.probe.above {
         process_limit::probe(server);
@@ -32,7 +32,7 @@ pub(crate) fn regulate(server: &mut Server) {
 }
 
 /// The periodic work.
-pub(crate) fn cron(server: &mut Server) {
+pub fn cron(server: &mut Server) {
     let retention = &mut server.keyspace.garbage.retention;
     retention.prune();
     if retention.has_strings() {

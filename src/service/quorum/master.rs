@@ -274,7 +274,7 @@ pub(crate) fn note_replica(server: &mut Server) {
 }
 
 /// Counts an acknowledgement that came on a replica's acknowledgement link.
-pub(crate) fn handle_ack(server: &mut Server, link: ClientId, text: &[u8]) {
+pub fn handle_ack(server: &mut Server, link: ClientId, text: &[u8]) {
     let Some((client, mut ack)) = server.replication.replicas.of_ack_link(link.0).zip(Ack::parse(text)) else { return };
     let Some((replica, mut quorum)) = server.replication.replicas.get(client).zip(server.quorum.take()) else { return };
     let is_superseded = quorum.proposer.term().is_some_and(|term| ack.promised > term);
@@ -410,7 +410,7 @@ pub(super) fn update_admission(server: &mut Server, now: MonoTime) {
 /// Leaves the in-sync set if a member asks for a partial resync from beyond the data that this master loaded after a crash.
 /// A member is also ahead after an ordinary power loss, so only one that can take over counts. `next_offset` counts from one,
 /// as in PSYNC.
-pub(crate) fn yield_if_behind(server: &mut Server, client: ClientId, replid: &[u8], next_offset: i64) {
+pub fn yield_if_behind(server: &mut Server, client: ClientId, replid: &[u8], next_offset: i64) {
     let Server { quorum: Some(quorum), replication, .. } = server else { return };
     let introduction = replication.replicas.get(client.0).and_then(|replica| replica.introduction.as_ref());
     let register = quorum.stored.own();
@@ -431,7 +431,7 @@ pub(crate) fn yield_if_behind(server: &mut Server, client: ClientId, replid: &[u
 ///
 /// # Errors
 /// If this server belongs to another shard.
-pub(crate) fn check_shard(server: &mut Server, client: ClientId, shard: &[u8]) -> Result<(), CommandError> {
+pub fn check_shard(server: &mut Server, client: ClientId, shard: &[u8]) -> Result<(), CommandError> {
     if server.quorum.as_ref().is_some_and(|quorum| quorum.stored.shard.as_bytes() == shard) {
         return Ok(());
     }
@@ -457,7 +457,7 @@ fn other_shard() -> CommandError {
 ///
 /// # Errors
 /// If this node may lack acknowledged writes, so that the sync could destroy the last copy of them.
-pub(crate) fn check_sync(server: &mut Server, client: ClientId) -> Result<(), CommandError> {
+pub fn check_sync(server: &mut Server, client: ClientId) -> Result<(), CommandError> {
     let introduction = server.replication.replicas.get(client.0).and_then(|replica| replica.introduction.clone());
     let member = introduction.filter(|introduction| !introduction.shard.is_empty());
     let Some(quorum) = server.quorum.as_deref_mut().filter(|quorum| quorum.admission.is_limited) else { return Ok(()) };

@@ -4,15 +4,15 @@
 //! Deliberately absent: the protocol's state machines (`replication::quorum`), and the gate for requests (`dispatch::quorum_gate`).
 //! Called by `node`, `commands`, and the services for replication, commit, slot migration and shutdown.
 
-pub(crate) mod master;
-pub(crate) mod open_slots;
+pub mod master;
+pub mod open_slots;
 pub(crate) mod proof;
-pub(crate) mod recovery;
+pub mod recovery;
 pub(crate) mod replica;
 pub(crate) mod state_file;
 mod status;
-pub(crate) mod transfer;
-pub(crate) mod voting;
+pub mod transfer;
+pub mod voting;
 
 use crate::base::log;
 use crate::base::time::MonoTime;
@@ -29,7 +29,7 @@ const VOTER_STEP_US: u64 = 1_000_000;
 /// Does what is due. Called in each turn, also while a script is parked, because other shards need this node's vote.
 /// False if nothing was due.
 #[inline]
-pub(crate) fn run(server: &mut Server) -> bool {
+pub fn run(server: &mut Server) -> bool {
     let is_due = server
         .quorum
         .as_deref()
@@ -41,7 +41,7 @@ pub(crate) fn run(server: &mut Server) -> bool {
 }
 
 /// When `run` has work next.
-pub(crate) fn wakes_at(server: &Server) -> Option<MonoTime> {
+pub fn wakes_at(server: &Server) -> Option<MonoTime> {
     server.quorum.as_ref().map(|quorum| quorum.timers.step_at)
 }
 
@@ -76,7 +76,7 @@ fn step(server: &mut Server) {
 }
 
 /// Follows the directives after CONFIG SET.
-pub(crate) fn follow_config(server: &mut Server, is_switched: bool) {
+pub fn follow_config(server: &mut Server, is_switched: bool) {
     if server.config.sync_replication && server.sentinel.is_none() {
         state_file::open(server);
     }
@@ -117,7 +117,7 @@ pub(crate) fn follow_role(server: &mut Server) {
 }
 
 /// Makes this master, or this replica once it is promoted, the only member of its shard's in-sync set.
-pub(crate) fn force(server: &mut Server) {
+pub fn force(server: &mut Server) {
     let Some(quorum) = server.quorum.as_deref_mut().filter(|quorum| quorum.record().is_some()) else { return };
     log::warning("Forced takeover of the in-sync set: acknowledged writes that this node lacks are lost");
     quorum.wants_takeover = true;
@@ -126,7 +126,7 @@ pub(crate) fn force(server: &mut Server) {
 
 /// Holds acknowledgements back until nodes.conf shows the slot that has just been opened or closed. A master also holds all
 /// replies until its replicas have acknowledged what it has propagated so far.
-pub(crate) fn note_slot_change(server: &mut Server) {
+pub fn note_slot_change(server: &mut Server) {
     let Server { quorum: Some(quorum), cluster: Some(cluster), .. } = server else { return };
     if quorum.record().is_some() {
         cluster.save_config(server.now);
@@ -139,7 +139,7 @@ pub(crate) fn note_slot_change(server: &mut Server) {
 }
 
 /// Is this a master that needs a forced takeover to serve, or to change its in-sync set?
-pub(crate) fn is_stuck(server: &Server) -> bool {
+pub fn is_stuck(server: &Server) -> bool {
     let is_stuck = |quorum: &Quorum| {
         quorum.record().is_some()
             && (quorum.status.state != State::Active
@@ -150,7 +150,7 @@ pub(crate) fn is_stuck(server: &Server) -> bool {
 
 /// # Errors
 /// If this replica is outside its shard's in-sync set, so that only a forced takeover can promote it.
-pub(crate) fn check_member(server: &Server, remedy: &str) -> Result<(), CommandError> {
+pub fn check_member(server: &Server, remedy: &str) -> Result<(), CommandError> {
     match server.quorum.as_deref() {
         Some(quorum) if quorum.record().is_some() && server.is_replica() && !is_member(server) => {
             Err(CommandError::err(format!(

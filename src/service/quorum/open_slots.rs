@@ -21,7 +21,7 @@ use crate::service::cluster::setslot;
 const NAME_PREFIX: &str = "open-slot-";
 
 /// Begins the transfer if this SETSLOT completes such a migration. Returns how the client waits.
-pub(crate) fn begin(
+pub fn begin(
     server: &mut Server,
     client: ClientId,
     slot: Slot,

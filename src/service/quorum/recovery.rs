@@ -25,7 +25,7 @@ const MEMBER_SILENCE_US: u64 = 2_000_000;
 const RETRY_US: u64 = 5_000_000;
 
 /// Handles the PSYNC of a replica whose data end at `offset` of the history `replid`.
-pub(crate) fn handle_psync(server: &mut Server, client: ClientId, replid: &str, offset: Option<u64>) {
+pub fn handle_psync(server: &mut Server, client: ClientId, replid: &str, offset: Option<u64>) {
     let Some((quorum, requester)) = server.quorum.as_deref().zip(server.replication.replicas.get(client.0)) else {
         return;
     };
@@ -137,7 +137,7 @@ fn slots_checksum(server: &Server) -> u64 {
 }
 
 /// Is this client a master that recovers from this member? It then gets the data although this replica's link is down.
-pub(crate) fn admit_master(server: &mut Server, client: ClientId) -> bool {
+pub fn admit_master(server: &mut Server, client: ClientId) -> bool {
     let Some((quorum, requester)) = server.quorum.as_deref().zip(server.replication.replicas.get(client.0)) else {
         return false;
     };

@@ -84,7 +84,7 @@ pub(crate) fn handle_heartbeat(server: &mut Server, link: LinkId, heartbeat: Hea
 }
 
 /// The acknowledgement to send, if one is due.
-pub(crate) fn poll_ack(server: &mut Server) -> Option<Ack> {
+pub fn poll_ack(server: &mut Server) -> Option<Ack> {
     let saving = &server.quorum.as_ref().filter(|_| !server.replication.has_failed_command)?.saving;
     let link = server.replication.master.as_ref().filter(|master| master.is_up())?.ack_link.link?;
     // A member must know after a restart that its shard has a record.

@@ -278,7 +278,7 @@ pub(crate) fn protected_slots(server: &Server) -> SlotSet {
 }
 
 /// Is this shard between two owners of some slots?
-pub(crate) fn is_pending(server: &Server) -> bool {
+pub fn is_pending(server: &Server) -> bool {
     entries(server).next().is_some()
         || server.quorum.as_ref().is_some_and(|quorum| !quorum.transfers.finishing.is_empty())
 }

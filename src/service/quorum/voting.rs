@@ -231,7 +231,7 @@ fn store(server: &mut Server, message: &Message) -> bool {
 }
 
 /// Handles a message from another node of the cluster.
-pub(crate) fn handle_bus_message(server: &mut Server, sender: &NodeId, bytes: &[u8]) {
+pub fn handle_bus_message(server: &mut Server, sender: &NodeId, bytes: &[u8]) {
     let Some(message) = Message::parse(bytes).filter(|message| message.from.name == Voter::name_of(sender.as_str()))
     else {
         return;
@@ -257,7 +257,7 @@ pub(crate) fn handle_bus_message(server: &mut Server, sender: &NodeId, bytes: &[
 }
 
 /// A node has restarted, perhaps without its state file and without the directive. It is told of its shard's record.
-pub(crate) fn handle_restart(server: &mut Server, node: &NodeId) {
+pub fn handle_restart(server: &mut Server, node: &NodeId) {
     let has_set = |shard: &String| {
         server.quorum.as_ref().and_then(|quorum| quorum.stored.registers.get(shard)?.active()).is_some()
     };
@@ -297,7 +297,7 @@ pub(crate) fn handle_server_request(server: &mut Server, instance: u64, group: &
 }
 
 /// Handles `REPLCONF sync-vote`, a sentinel's reply. False if it is malformed.
-pub(crate) fn handle_sentinel_reply(server: &mut Server, client: ClientId, bytes: &[u8]) -> bool {
+pub fn handle_sentinel_reply(server: &mut Server, client: ClientId, bytes: &[u8]) -> bool {
     let Some(message) = Message::parse(bytes).filter(|message| matches!(message.kind, Kind::Reply(Some(_)))) else {
         return false;
     };
@@ -349,7 +349,7 @@ pub(super) fn electors(server: &Server, now: MonoTime) -> Vec<Elector> {
 }
 
 /// Can this sentinel reach a majority of the voters of the master's in-sync set? True if it has none.
-pub(crate) fn reaches_voters(server: &Server, group: &str) -> bool {
+pub fn reaches_voters(server: &Server, group: &str) -> bool {
     let Server { sentinel: Some(sentinel), quorum: Some(quorum), .. } = server else { return true };
     let record = quorum.stored.shards.get(group).and_then(|shard| quorum.stored.registers.get(shard)?.active());
     let is_up =

@@ -17,7 +17,7 @@ const BEHIND_US: u64 = 100_000;
 ///
 /// # Errors
 /// If this server is not that node.
-pub(crate) fn check_node_id(server: &Server, id: &[u8]) -> Result<(), CommandError> {
+pub fn check_node_id(server: &Server, id: &[u8]) -> Result<(), CommandError> {
     match &server.cluster {
         Some(cluster) if cluster.nodes().myself().id.as_bytes() == id => Ok(()),
         _ => Err(CommandError::coded("WRONGNODE This server has another node id")),

@@ -23,7 +23,7 @@ const REFUSAL_US: u64 = 30_000_000;
 ///
 /// # Errors
 /// The reply, if a sync would destroy data that only the replica has.
-pub(crate) fn check_psync(
+pub fn check_psync(
     server: &mut Server,
     client: ClientId,
     replid: &str,

@@ -459,7 +459,7 @@ pub fn has_more(server: &mut Server, place: u32) -> bool {
 }
 
 /// Makes a client the acknowledgement link of the replica with this token. False if there is no such replica.
-pub(crate) fn add_ack_link(server: &mut Server, client: ClientId, token: &[u8]) -> bool {
+pub fn add_ack_link(server: &mut Server, client: ClientId, token: &[u8]) -> bool {
     let is_named = |(stream, replica): &(u64, &mut Replica)| {
         *stream != client.0 && replica.is_attached() && !token.is_empty() && replica.stream_token == token
     };
@@ -662,7 +662,7 @@ fn keep_limits(server: &mut Server, now: MonoTime) {
 }
 
 /// Frees the log that the most lagging replica needs, because the process is near its memory limit.
-pub(crate) fn release_log(server: &mut Server) {
+pub fn release_log(server: &mut Server) {
     if !server.replication.places.is_empty() {
         spill::forget_lost_replicas(server, u64::MAX);
         server.replication.trim(server.config.repl_backlog_size as u64);

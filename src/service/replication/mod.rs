@@ -5,7 +5,7 @@ pub mod dual_channel;
 pub mod failover;
 pub mod full_sync;
 pub mod in_sync;
-pub(crate) mod lost_data;
+pub mod lost_data;
 pub mod master;
 pub mod replica;
 pub(super) mod retention;

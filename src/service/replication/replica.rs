@@ -277,7 +277,7 @@ fn stream_token(server: &Server) -> String {
 }
 
 /// Skips the pause between two attempts to connect.
-pub(crate) fn reconnect_now(server: &mut Server) {
+pub fn reconnect_now(server: &mut Server) {
     if let Some(master) = &mut server.replication.master {
         master.retry_at = server.now.mono;
         connect_if_due(server);
@@ -574,7 +574,7 @@ fn acknowledge(server: &mut Server) {
 }
 
 /// Acknowledges each batch and each heartbeat of a master that replicates synchronously. Called at the end of each turn.
-pub(crate) fn acknowledge_sync(server: &mut Server) {
+pub fn acknowledge_sync(server: &mut Server) {
     if let Some(ack) = quorum::replica::poll_ack(server) {
         acknowledge_at(server, server.replication.offset(), Some(ack));
     }

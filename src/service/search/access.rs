@@ -15,13 +15,13 @@ pub(super) const WRITE: KeyAccess = KeyAccess { reads: true, writes: true };
 
 /// The user and the command that an index is accessed for, by names that every node knows.
 #[derive(Clone, Serialize, Deserialize)]
-pub(crate) struct Caller {
+pub struct Caller {
     pub user: Vec<u8>,
     command: Cow<'static, str>,
 }
 
 impl Caller {
-    pub(crate) fn of(cx: &mut ServerContext<'_>) -> Caller {
+    pub fn of(cx: &mut ServerContext<'_>) -> Caller {
         Caller { user: cx.client().user.clone(), command: cx.server.commands.entry(cx.command).info().name.into() }
     }
 

@@ -78,7 +78,7 @@ impl Repair {
 }
 
 /// The purpose of a `CatalogTask`.
-pub(crate) enum Purpose {
+pub enum Purpose {
     Edit(Edit),
     List(Listing),
     /// The periodic repair.
@@ -86,7 +86,7 @@ pub(crate) enum Purpose {
 }
 
 /// Reads or changes the catalog of a cluster.
-pub(crate) struct CatalogTask {
+pub struct CatalogTask {
     purpose: Purpose,
     attempts: Attempts,
     stage: Stage,
@@ -106,7 +106,7 @@ enum Stage {
 }
 
 impl CatalogTask {
-    pub(crate) fn new(server: &Server, purpose: Purpose) -> CatalogTask {
+    pub fn new(server: &Server, purpose: Purpose) -> CatalogTask {
         CatalogTask { purpose, attempts: Attempts::new(server), stage: Stage::Start, has_purged: false }
     }
 

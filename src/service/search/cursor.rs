@@ -16,7 +16,7 @@ const CURSORS_PER_INDEX_MAX: usize = 128;
 const BYTES_MAX: usize = 1 << 30;
 
 /// Writes one page, and then keeps the cursor if it has rows left.
-pub(crate) struct Page {
+pub struct Page {
     id: u64,
     cursor: Option<Cursor>,
     has_begun: bool,
@@ -52,12 +52,7 @@ impl Page {
     }
 
     /// FT.CURSOR READ.
-    pub(crate) fn next(
-        server: &mut Server,
-        caller: &Caller,
-        id: u64,
-        count: Option<usize>,
-    ) -> Result<Page, CommandError> {
+    pub fn next(server: &mut Server, caller: &Caller, id: u64, count: Option<usize>) -> Result<Page, CommandError> {
         let mut cursor =
             take(server, &caller.user, id).ok_or_else(|| CommandError::coded(format!("Cursor not found, id: {id}")))?;
         // A node without slots may lack the catalog.
@@ -93,7 +88,7 @@ impl Task for Page {
 }
 
 /// Removes a cursor of this user.
-pub(crate) fn take(server: &mut Server, user: &[u8], id: u64) -> Option<Cursor> {
+pub fn take(server: &mut Server, user: &[u8], id: u64) -> Option<Cursor> {
     server.search.cursors.get(&id).filter(|cursor| cursor.user == user)?;
     server.search.cursors.remove(&id).filter(|cursor| !cursor.is_stale(&server.keyspace.indexes))
 }

@@ -12,7 +12,7 @@ use crate::server::Server;
 use super::access::{self, Caller};
 
 /// A command that changes the catalog.
-pub(crate) struct Edit {
+pub struct Edit {
     pub change: Change,
     pub args: Words,
     /// FT.DROPINDEX DD.
@@ -37,7 +37,7 @@ impl Edit {
     }
 
     /// Applies this edit to this server alone, within a command.
-    pub(crate) fn run_locally(&self, server: &mut Server, framing: Framing) -> Result<(), CommandError> {
+    pub fn run_locally(&self, server: &mut Server, framing: Framing) -> Result<(), CommandError> {
         let (catalog, index) = self.apply(server, server.keyspace.indexes.catalog())?;
         let keys = if self.deletes_documents { documents_of(server, &index) } else { Vec::new() };
         let origin = if server.persistence.loading.is_some() { Origin::Log } else { Origin::Command };
@@ -51,7 +51,7 @@ impl Edit {
 
 /// How the commands of one change are propagated.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Framing {
+pub enum Framing {
     /// Without MULTI. A replica that does not know one of them would discard the whole transaction.
     Apart,
     /// In the transaction that the running command may be part of.
@@ -59,13 +59,13 @@ pub(crate) enum Framing {
 }
 
 /// Replaces the catalog, and propagates the difference.
-pub(crate) fn install(server: &mut Server, catalog: Arc<Catalog>, origin: Origin, framing: Framing) {
+pub fn install(server: &mut Server, catalog: Arc<Catalog>, origin: Origin, framing: Framing) {
     let commands = replace_catalog(server, catalog, origin);
     propagate(server, &commands, framing);
 }
 
 /// Drops the definitions of the cluster that this node has left.
-pub(crate) fn forget(server: &mut Server) {
+pub fn forget(server: &mut Server) {
     install(server, Arc::default(), Origin::Copy, Framing::Together);
 }
 
@@ -118,14 +118,14 @@ pub(super) fn propagate(server: &mut Server, commands: &[Words], framing: Framin
 }
 
 /// FT._LIST or FT.ALIASLIST.
-pub(crate) struct Listing {
+pub struct Listing {
     pub caller: Caller,
     /// The index whose aliases are listed. None lists the indexes that the caller may query.
     pub aliases_of: Option<Vec<u8>>,
 }
 
 impl Listing {
-    pub(crate) fn write(&self, server: &Server, catalog: &Catalog, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    pub fn write(&self, server: &Server, catalog: &Catalog, reply: &mut Reply<'_>) -> Result<(), CommandError> {
         if let Some(name) = &self.aliases_of {
             let definition = &catalog.definitions()[catalog.position(name).ok_or_else(|| not_found(name))?];
             self.caller.check(server, &definition.schema, access::READ)?;

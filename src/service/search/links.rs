@@ -40,13 +40,13 @@ pub(super) fn send(server: &mut Server, node: NodeId, request: &[&[u8]]) -> Opti
     Some(inbox)
 }
 
-pub(crate) fn opened(server: &mut Server, number: u64) {
+pub fn opened(server: &mut Server, number: u64) {
     if let Some(bytes) = server.search.links.get_mut(&number).and_then(|link| link.unsent.take()) {
         server.actions.push(Action::Send { link: id(number), bytes });
     }
 }
 
-pub(crate) fn received(server: &mut Server, number: u64, bytes: &[u8]) {
+pub fn received(server: &mut Server, number: u64, bytes: &[u8]) {
     let Some(link) = server.search.links.get_mut(&number) else { return };
     link.received.extend_from_slice(bytes);
     link.charge.set(link.received.capacity());
@@ -85,7 +85,7 @@ pub(crate) fn received(server: &mut Server, number: u64, bytes: &[u8]) {
     }
 }
 
-pub(crate) fn closed(server: &mut Server, number: u64) {
+pub fn closed(server: &mut Server, number: u64) {
     fail(server, number, "the connection failed");
 }
 

@@ -2,19 +2,19 @@
 //! Deliberately absent: the indexes and the query language (`search`), and keeping indexes current (`keyspace::indexes`).
 //! Called by `commands::search` and, for scheduling and links, by `node`.
 
-pub(crate) mod access;
+pub mod access;
 mod calls;
-pub(crate) mod catalog_sync;
-pub(crate) mod cursor;
-pub(crate) mod definitions;
+pub mod catalog_sync;
+pub mod cursor;
+pub mod definitions;
 mod gather;
-pub(crate) mod links;
+pub mod links;
 mod local_query;
-pub(crate) mod protocol;
-pub(crate) mod purge;
-pub(crate) mod query;
-pub(crate) mod scheduler;
-pub(crate) mod shard;
+pub mod protocol;
+pub mod purge;
+pub mod query;
+pub mod scheduler;
+pub mod shard;
 mod writes;
 
 use crate::base::slot::SLOTS;
@@ -33,7 +33,7 @@ macro_rules! ready {
 use ready;
 
 /// Does this server answer search commands without asking another?
-pub(crate) fn is_alone(server: &Server) -> bool {
+pub fn is_alone(server: &Server) -> bool {
     server
         .cluster
         .as_ref()
@@ -41,7 +41,7 @@ pub(crate) fn is_alone(server: &Server) -> bool {
 }
 
 /// Periodic work.
-pub(crate) fn cron(server: &mut Server) {
+pub fn cron(server: &mut Server) {
     scheduler::check_memory(server);
     cursor::expire(server);
     links::close_unused(server);

@@ -13,10 +13,10 @@ use crate::search::plan::{Kind, Partial};
 
 use super::access::Caller;
 
-pub(crate) const VERSION: &[u8] = b"1";
+pub const VERSION: &[u8] = b"1";
 
 #[derive(Clone, Serialize, Deserialize)]
-pub(crate) enum Request {
+pub enum Request {
     Query(Query),
     /// Asks for the catalog, unless it is no newer than this one.
     Pull(Stamp),
@@ -35,7 +35,7 @@ pub(crate) enum Request {
 
 /// When a catalog counts as newer.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Rule {
+pub enum Rule {
     /// If its stamp is greater.
     Stamp,
     /// If its version is greater, and the node owns slot 0. Of concurrent changes with the same version, only the first succeeds.
@@ -43,7 +43,7 @@ pub(crate) enum Rule {
 }
 
 #[derive(Clone, Serialize, Deserialize)]
-pub(crate) struct Query {
+pub struct Query {
     pub kind: Kind,
     /// The coordinator's catalog, which the shard must have too.
     pub stamp: Stamp,
@@ -58,7 +58,7 @@ pub(crate) struct Query {
 
 /// The keys of some slots that have left the shard which accounts for them.
 #[derive(Clone, Serialize, Deserialize)]
-pub(crate) struct Moved {
+pub struct Moved {
     /// The ID of the master that is importing them, or now owns them.
     pub target: Vec<u8>,
     pub slots: Vec<u16>,
@@ -67,7 +67,7 @@ pub(crate) struct Moved {
 }
 
 #[derive(Serialize, Deserialize)]
-pub(crate) enum Response {
+pub enum Response {
     /// The result for these slots, except for their keys that have moved.
     Rows {
         partial: Partial,
@@ -94,7 +94,7 @@ pub(crate) enum Failure {
 
 impl Request {
     /// Does it need `_FT.WRITE`?
-    pub(crate) fn writes(&self) -> bool {
+    pub fn writes(&self) -> bool {
         matches!(self, Request::Install { .. } | Request::Purge { .. })
     }
 }
@@ -115,10 +115,10 @@ impl From<Failure> for CommandError {
     }
 }
 
-pub(crate) fn encode(message: &impl Serialize) -> Vec<u8> {
+pub fn encode(message: &impl Serialize) -> Vec<u8> {
     postcard::to_stdvec(message).expect("the messages have only sequences of known length")
 }
 
-pub(crate) fn decode<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, CommandError> {
+pub fn decode<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, CommandError> {
     postcard::from_bytes(bytes).map_err(|error| CommandError::err(format!("Malformed search message: {error}")))
 }

@@ -28,7 +28,7 @@ pub(super) struct Purge {
 }
 
 /// FT.DROPINDEX DD on a server that has all documents.
-pub(crate) struct DropTask {
+pub struct DropTask {
     purge: Purge,
     /// Drops the index alone.
     edit: Edit,
@@ -80,7 +80,7 @@ impl DropTask {
     ///
     /// # Errors
     /// The command's error.
-    pub(crate) fn new(server: &Server, edit: &Edit) -> Result<Option<DropTask>, CommandError> {
+    pub fn new(server: &Server, edit: &Edit) -> Result<Option<DropTask>, CommandError> {
         if !edit.deletes_documents {
             return Ok(None);
         }

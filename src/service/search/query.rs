@@ -25,7 +25,7 @@ use super::ready;
 const GRACE_US: u64 = 100_000;
 
 /// A query from its arguments to its reply.
-pub(crate) struct QueryTask {
+pub struct QueryTask {
     kind: Kind,
     caller: Caller,
     /// Where other shards take part: the arguments from the index name on, for another attempt.
@@ -58,7 +58,7 @@ struct Parsed {
 
 impl QueryTask {
     /// `args` begin with the index name.
-    pub(crate) fn new(server: &Server, kind: Kind, caller: Caller, args: &[&[u8]]) -> Result<QueryTask, CommandError> {
+    pub fn new(server: &Server, kind: Kind, caller: Caller, args: &[&[u8]]) -> Result<QueryTask, CommandError> {
         let mut task =
             QueryTask { kind, caller, args: Vec::new(), attempts: Attempts::new(server), stage: Stage::Start };
         if super::is_alone(server) {

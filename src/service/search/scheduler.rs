@@ -23,12 +23,12 @@ const TURN_STEPS_MAX: usize = 64;
 const SMALL_QUERY_BYTES: usize = 1 << 20;
 
 /// Can the client of this command be blocked?
-pub(crate) fn may_wait(cx: &mut ServerContext<'_>) -> bool {
+pub fn may_wait(cx: &mut ServerContext<'_>) -> bool {
     !cx.deny_blocking && !cx.client().flags.has(ClientFlags::REPLY_OFF.or(ClientFlags::REPLY_SKIP))
 }
 
 /// Runs a task as the rest of a command. Unless `may_wait`, it runs to its end at once, and must not ask another node.
-pub(crate) fn run_command(cx: &mut ServerContext<'_>, mut task: impl Task + 'static) -> CommandResult {
+pub fn run_command(cx: &mut ServerContext<'_>, mut task: impl Task + 'static) -> CommandResult {
     let (number, proto, may_wait) = (cx.server.search.next_number(), cx.reply.proto(), may_wait(cx));
     cx.server.search.current = number;
     let (mut out, mut steps) = (Output::default(), 0);
@@ -52,7 +52,7 @@ pub(crate) fn run_command(cx: &mut ServerContext<'_>, mut task: impl Task + 'sta
 }
 
 /// The error for a command that needs other shards where its client cannot be blocked.
-pub(crate) fn cannot_wait() -> CommandError {
+pub fn cannot_wait() -> CommandError {
     CommandError::err("In a cluster, this command cannot run in a transaction or a script")
 }
 
@@ -72,14 +72,14 @@ pub(super) fn spawn(server: &mut Server, task: impl Task + 'static) -> u64 {
 
 /// When `run` next has work.
 #[inline]
-pub(crate) fn wakes_at(server: &Server) -> Option<MonoTime> {
+pub fn wakes_at(server: &Server) -> Option<MonoTime> {
     let is_ready = !server.search.runnable.is_empty() || may_backfill(server);
     if is_ready { Some(MonoTime(0)) } else { server.search.timers.first().map(|(at, _)| *at) }
 }
 
 /// Continues tasks in turn, and then backfills.
 #[cold]
-pub(crate) fn run(server: &mut Server) {
+pub fn run(server: &mut Server) {
     while let Some(&(at, number)) = server.search.timers.first()
         && at <= server.now.mono
     {

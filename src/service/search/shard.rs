@@ -25,7 +25,7 @@ use super::{access, definitions, writes};
 const RESTARTS_BEFORE_HOLD: u32 = 2;
 
 /// A request that is being executed.
-pub(crate) struct Execution {
+pub struct Execution {
     request: Request,
     deadline: MonoTime,
     query: Option<ShardQuery>,
@@ -53,7 +53,7 @@ struct View {
 }
 
 impl Execution {
-    pub(crate) fn new(server: &Server, request: Request) -> Execution {
+    pub fn new(server: &Server, request: Request) -> Execution {
         let timeout_us = if let Request::Query(query) = &request { query.timeout_us } else { 0 };
         let deadline = MonoTime(server.now.mono.0.saturating_add(timeout_us));
         Execution { request, deadline, query: None, purge: None, has_left_command: false }

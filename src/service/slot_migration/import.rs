@@ -219,7 +219,7 @@ fn tell(server: &mut Server, number: u64, word: &[u8]) {
 
 /// Executes what a source sends: a command on its keys, or a word of the protocol.
 #[cold]
-pub(crate) fn take(server: &mut Server, place: u32, id: CommandId, argv: &[&[u8]]) {
+pub fn take(server: &mut Server, place: u32, id: CommandId, argv: &[&[u8]]) {
     let Some(client) = server.clients.at(place).map(|client| client.id) else { return };
     let is_it = |(_, import): &(&u64, &mut Import)| import.client == Some(client);
     let now = server.now;

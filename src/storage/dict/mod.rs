@@ -34,7 +34,7 @@ pub struct Dict {
 
 /// A position in the order of `Dict::iter`, valid while the dictionary does not change. The default is the start.
 #[derive(Clone, Copy, Default)]
-pub(crate) struct DictCursor {
+pub struct DictCursor {
     /// The first hash of a segment, and an index in it.
     hash: u64,
     index: usize,
@@ -134,7 +134,7 @@ impl Dict {
     }
 
     /// Visits fields and advances `cursor` past them, until `visit` returns false or none is left.
-    pub(crate) fn visit_from(&self, cursor: &mut DictCursor, mut visit: impl FnMut(FieldRef<'_>) -> bool) {
+    pub fn visit_from(&self, cursor: &mut DictCursor, mut visit: impl FnMut(FieldRef<'_>) -> bool) {
         let mut current = self.directory.covering(cursor.hash);
         loop {
             let (segment, depth) = current;

@@ -25,13 +25,13 @@ impl Table {
     }
 
     /// The hashes that share a segment with `hash`.
-    pub(crate) fn segment_hashes(&self, hash: u64) -> RangeInclusive<u64> {
+    pub fn segment_hashes(&self, hash: u64) -> RangeInclusive<u64> {
         let low_bits = u64::MAX >> self.places.find(hash).1;
         hash & !low_bits..=hash | low_bits
     }
 
     /// Visits the entries in the segment of `hash`, in no order. Returns the first hash of the next segment, if any.
-    pub(crate) fn for_each_in_segment(&self, hash: u64, mut visit: impl FnMut(EntryRef<'_>)) -> Option<u64> {
+    pub fn for_each_in_segment(&self, hash: u64, mut visit: impl FnMut(EntryRef<'_>)) -> Option<u64> {
         /// How many entries ahead are prefetched.
         const AHEAD: usize = 24;
         let (segment, depth) = self.places.find(hash);

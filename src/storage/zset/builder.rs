@@ -15,7 +15,7 @@ use crate::base::texts::Texts;
 const BUILT_MAX: usize = 1 << 23;
 
 /// A sorted set under construction.
-pub(crate) struct ZsetBuilder {
+pub struct ZsetBuilder {
     seed: HashSeed,
     /// How each member compares with its successor, once there are two.
     order: Option<Ordering>,
@@ -29,14 +29,14 @@ pub(crate) struct ZsetBuilder {
 }
 
 impl ZsetBuilder {
-    pub(crate) fn new(seed: HashSeed) -> ZsetBuilder {
+    pub fn new(seed: HashSeed) -> ZsetBuilder {
         let (leaves, last, entries) = (Vec::new(), Vec::new(), Vec::new());
         ZsetBuilder { seed, order: None, leaves, pending: Texts::default(), last, entries }
     }
 
     /// Adds the next member of an ascending or descending run. False if the member does not continue the run or the
     /// builder is full: the caller then finishes the set and inserts the rest.
-    pub(crate) fn push(&mut self, score: f64, member: &[u8]) -> bool {
+    pub fn push(&mut self, score: f64, member: &[u8]) -> bool {
         if let Some(&(_, last_score)) = self.entries.last() {
             let order = compare((last_score, &self.last), (score, member));
             if order.is_eq() || *self.order.get_or_insert(order) != order || self.entries.len() == BUILT_MAX {
@@ -53,7 +53,7 @@ impl ZsetBuilder {
     }
 
     /// The set; none if a member occurs twice.
-    pub(crate) fn finish(mut self) -> Option<Zset> {
+    pub fn finish(mut self) -> Option<Zset> {
         self.pack_pending();
         if self.is_descending() {
             self.leaves.reverse();

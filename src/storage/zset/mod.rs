@@ -1,7 +1,7 @@
 //! `Zset`: a large sorted set. A tree holds the members in order (`score_tree`); an index finds a member's score
 //! (`score_index`) by its hash alone, so that each member is stored once. A snapshot needs only the tree.
 
-pub(crate) mod builder;
+pub mod builder;
 pub mod score_index;
 pub mod score_leaf;
 pub mod score_tree;

@@ -30,9 +30,9 @@ pub struct Budget {
     copied_bytes: usize,
     is_limited: bool,
     /// Does it follow the rules from before Redis 8? See `choose`.
-    pub(crate) is_legacy: bool,
+    pub is_legacy: bool,
     /// Has any result depended on the rules?
-    pub(crate) is_ambiguous: bool,
+    pub is_ambiguous: bool,
 }
 
 /// Why a path is refused, or an operation has failed and changed nothing.
@@ -70,7 +70,7 @@ impl Budget {
 
     /// Selects the result of the current rules, or that of the legacy rules, by which stored writes are replayed. Any
     /// change in the result of a write must pass through here, or existing AOFs would yield other data.
-    pub(crate) fn choose<T: PartialEq>(&mut self, current: T, legacy: T) -> T {
+    pub fn choose<T: PartialEq>(&mut self, current: T, legacy: T) -> T {
         self.is_ambiguous |= current != legacy;
         if self.is_legacy { legacy } else { current }
     }

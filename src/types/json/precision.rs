@@ -19,7 +19,7 @@ impl Precision {
     }
 
     /// As `round_arrays`, under the rules of a command.
-    pub(crate) fn round_arrays_with(self, value: Value<'_>, budget: &mut Budget) -> Option<Document> {
+    pub fn round_arrays_with(self, value: Value<'_>, budget: &mut Budget) -> Option<Document> {
         let mut builder = Builder::for_input(value.size());
         self.copy_rounded(&mut builder, value, budget)?;
         Some(builder.finish())

@@ -139,12 +139,12 @@ pub fn read<T: Sketch>(entry: EntryRef<'_>) -> Option<&T> {
 
 /// The entry's value, to be changed, if it is of type `T`.
 #[inline]
-pub(crate) fn write<'e, T: Sketch>(entry: &'e mut EntryMut<'_>) -> Option<&'e mut T> {
+pub fn write<'e, T: Sketch>(entry: &'e mut EntryMut<'_>) -> Option<&'e mut T> {
     module::write::<Shared<T>>(entry).map(Shared::make_mut)
 }
 
 /// The value of a key that is about to be added.
-pub(crate) fn new_value<T: Sketch>(value: T) -> NewValue<'static> {
+pub fn new_value<T: Sketch>(value: T) -> NewValue<'static> {
     module::new_value(Box::new(Shared::new(value)))
 }
 
