@@ -2,10 +2,9 @@
 FROM rust:1.95-slim-bookworm AS build
 RUN apt-get update && apt-get install -y --no-install-recommends build-essential && rm -rf /var/lib/apt/lists/*
 WORKDIR /src
-COPY Cargo.toml Cargo.lock build.rs ./
+COPY Cargo.toml Cargo.lock ./
 COPY .cargo .cargo
-COPY c-sources c-sources
-COPY console/app console/app
+COPY crates crates
 COPY src src
 COPY benches benches
 RUN cargo build --profile tuned --locked --bin russet && strip --strip-debug target/tuned/russet

@@ -1,33 +1,17 @@
-//! Russet: a server for the Redis protocol that does not fork and does not stall. ARCHITECTURE.md is the map;
-//! a module imports only modules of lower layers (tests/tidy.rs).
-#![deny(unsafe_code)]
+//! Russet, a cache server for the Redis protocol. ARCHITECTURE.md is the map of its crates.
+//!
+//! This crate contains only the command line (`cli`), and re-exports the modules of the crates in `crates/`. `main`,
+//! the integration tests, the benchmarks and the fuzz targets call it.
+#![forbid(unsafe_code)]
 
-pub mod acl;
-mod admin;
-pub mod base;
 pub mod cli;
-pub mod cluster;
-pub mod commands;
-pub mod config;
-pub mod dispatch;
-mod http;
-pub mod keyspace;
-pub mod node;
-pub mod persistence;
-pub mod pubsub;
-pub mod reactor;
-pub mod replication;
-pub mod resp;
-pub mod scripting;
-pub mod search;
-pub mod sentinel;
-pub mod server;
-pub mod service;
-pub mod spec;
-pub mod storage;
-pub mod tracking;
-pub mod types;
 
-#[cfg(not(any(miri, fuzzing)))]
-#[global_allocator]
-static ALLOCATOR: storage::alloc::Jemalloc = storage::alloc::Jemalloc;
+pub use russet_core::{base, config, resp, spec, storage, types};
+pub use russet_data::{keyspace, persistence};
+pub use russet_lua::scripting;
+pub use russet_node::{commands, node};
+pub use russet_protocols::{cluster, replication, sentinel};
+use russet_reactor::admin;
+pub use russet_reactor::reactor;
+pub use russet_search::search;
+pub use russet_server::{acl, dispatch, pubsub, server, service, tracking};

@@ -1,4 +1,4 @@
-//! Runs the suites in console/test against real nodes. They are written for Node.js, which drives the browser.
+//! Runs the suites in crates/reactor/console/test against real nodes. They use Node.js, which drives the browser.
 
 #[path = "support/environment.rs"]
 mod environment;
@@ -7,7 +7,10 @@ use std::process::Command;
 
 fn run_suite(name: &str) {
     let output = Command::new("node")
-        .args(["--test-reporter=spec", &format!("{}/console/test/{name}.test.js", env!("CARGO_MANIFEST_DIR"))])
+        .args([
+            "--test-reporter=spec",
+            &format!("{}/crates/reactor/console/test/{name}.test.js", env!("CARGO_MANIFEST_DIR")),
+        ])
         .env("RUSSET", env!("CARGO_BIN_EXE_russet"))
         .output()
         .expect("node runs; scripts/test installs it");

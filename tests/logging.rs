@@ -77,7 +77,7 @@ fn wait_for<T>(mut poll: impl FnMut() -> Option<T>) -> T {
 #[test]
 fn a_crash_is_reported_once_with_its_cause_and_a_backtrace() {
     for (request, signal, cause) in [
-        ("DEBUG PANIC", libc::SIGABRT, "Thread 'main' panicked at src/commands/server/debug.rs:"),
+        ("DEBUG PANIC", libc::SIGABRT, "Thread 'main' panicked at crates/node/src/commands/server/debug.rs:"),
         ("DEBUG SEGFAULT", libc::SIGSEGV, "Accessing address: 0x"),
         ("DEBUG OOM", libc::SIGABRT, "Out of memory allocating 9223372036854775807 bytes"),
     ] {

@@ -1,28 +1,23 @@
-//! The house rules that a machine can check: who imports whom, where unsafe code, clocks and hash maps may be, and whether the
-//! documents lead where they say.
+//! Source rules that the compiler does not enforce: the order of modules within a crate, where unsafe code, clocks and
+//! hash maps may appear, and the links of the documentation.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use russet::config::{DIRECTIVES, Directive, Flags};
 
-/// The rooms by line. A room imports only rooms of lower lines. (STYLE of the house; ARCHITECTURE.md explains it.)
-const LINES: &[&[&str]] = &[
-    &["base"],
-    &["storage", "spec", "config"],
-    &["resp", "types"],
-    &["search"],
-    &["keyspace"],
-    &["persistence", "replication", "cluster", "sentinel", "acl", "pubsub", "scripting", "tracking"],
-    &["server"],
-    &["dispatch"],
-    &["service"],
-    &["commands"],
-    &["node", "admin"],
-    &["http"],
-    &["reactor"],
-    &["cli"],
+/// The layers of each crate that has several modules, lowest first. A module imports only lower layers of its crate.
+/// Cargo enforces the order of the crates.
+const LAYERS: &[&[&[&str]]] = &[
+    &[&["base"], &["storage", "spec", "config"], &["types"], &["resp"]],
+    &[&["replication", "cluster", "sentinel"]],
+    &[&["keyspace"], &["persistence"]],
+    &[&["acl", "pubsub", "tracking"], &["server"], &["dispatch"], &["service"]],
+    &[&["commands"], &["node"]],
+    &[&["admin"], &["http"], &["reactor"]],
 ];
+/// The modules that are alone in their crate.
+const SOLE_MODULES: &[&str] = &["search", "scripting", "cli"];
 
 fn files(dir: &Path, kind: &str, found: &mut Vec<PathBuf>) {
     for entry in fs::read_dir(dir).expect("a folder of the repository") {
@@ -35,13 +30,24 @@ fn files(dir: &Path, kind: &str, found: &mut Vec<PathBuf>) {
     }
 }
 
-fn sources() -> Vec<(String, String)> {
+/// The directories of the root crate and of those in `crates/`.
+fn crates() -> Vec<PathBuf> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let members = fs::read_dir(root.join("crates")).expect("the directory of the crates");
+    members.map(|entry| entry.expect("an entry").path()).chain([root.to_owned()]).collect()
+}
+
+/// The source files of all crates, each with its path within its crate.
+fn sources() -> Vec<(String, String)> {
+    crates().iter().flat_map(|directory| sources_of(directory)).collect()
+}
+
+fn sources_of(directory: &Path) -> Vec<(String, String)> {
     let mut found = Vec::new();
-    files(&root.join("src"), "rs", &mut found);
+    files(&directory.join("src"), "rs", &mut found);
     found.sort();
     let read = |path: PathBuf| {
-        let name = path.strip_prefix(root).expect("inside the repository").display().to_string();
+        let name = path.strip_prefix(directory).expect("inside the crate").display().to_string();
         (name, fs::read_to_string(&path).expect("a source file"))
     };
     found.into_iter().map(read).collect()
@@ -85,30 +91,60 @@ fn is_test_file(name: &str) -> bool {
     name.ends_with("/tests.rs") || name.contains("/tests/")
 }
 
-fn line_of(room: &str) -> Option<usize> {
-    LINES.iter().position(|line| line.contains(&room))
+fn layer_of(layers: &[&[&str]], module: &str) -> Option<usize> {
+    layers.iter().position(|layer| layer.contains(&module))
 }
 
 #[test]
-fn rooms_import_only_lower_rooms() {
+fn modules_import_only_lower_layers_of_their_crate() {
     let mut wrong = Vec::new();
     for (name, text) in sources().iter().filter(|(name, _)| !is_test_file(name)) {
-        let Some(room) = name.strip_prefix("src/").and_then(|rest| rest.split_once('/')).map(|(room, _)| room) else {
-            continue;
-        };
-        let own = line_of(room).unwrap_or_else(|| panic!("{name}: the room {room} stands on no line of tests/tidy.rs"));
+        let module = name.strip_prefix("src/").and_then(|rest| rest.split_once('/')).map(|(module, _)| module);
+        let Some(module) = module.filter(|module| !SOLE_MODULES.contains(module)) else { continue };
+        let (layers, own) = LAYERS
+            .iter()
+            .find_map(|layers| Some((layers, layer_of(layers, module)?)))
+            .unwrap_or_else(|| panic!("{name}: add the module {module} to LAYERS"));
         // Hidden re-exports keep the paths of earlier versions for tests outside the crate.
         let is_former_path = |number: usize| number > 1 && text.lines().nth(number - 2) == Some("#[doc(hidden)]");
         for (number, line) in code(text) {
             for part in line.split("crate::").skip(1) {
                 let other: String = part.chars().take_while(|c| c.is_alphanumeric() || *c == '_').collect();
-                if other != room && line_of(&other).is_some_and(|line| line >= own) && !is_former_path(number) {
-                    wrong.push(format!("{name}:{number}: {room} imports {other}"));
+                if other != module
+                    && layer_of(layers, &other).is_some_and(|layer| layer >= own)
+                    && !is_former_path(number)
+                {
+                    wrong.push(format!("{name}:{number}: {module} imports {other}"));
                 }
             }
         }
     }
     assert!(wrong.is_empty(), "imports that go up or sideways:\n{}", wrong.join("\n"));
+}
+
+#[test]
+fn each_crate_describes_itself_and_forbids_unsafe_code_if_it_has_none() {
+    for directory in crates() {
+        let root = fs::read_to_string(directory.join("src/lib.rs")).expect("a crate root");
+        assert!(root.starts_with("//! "), "{} has no crate documentation", directory.display());
+        let has_unsafe = sources_of(&directory).iter().any(|(_, text)| text.contains("allow(unsafe_code)"));
+        let attribute = if has_unsafe { "#![deny(unsafe_code)]" } else { "#![forbid(unsafe_code)]" };
+        assert!(root.contains(attribute), "{} lacks {attribute}", directory.display());
+    }
+}
+
+/// Cargo would silently ignore them.
+#[test]
+fn a_crate_without_a_test_harness_has_no_unit_tests() {
+    for directory in crates() {
+        let manifest = fs::read_to_string(directory.join("Cargo.toml")).expect("a manifest");
+        let mut library = manifest.lines().skip_while(|line| *line != "[lib]").take_while(|line| !line.is_empty());
+        if library.any(|line| line.starts_with("test = false")) {
+            for (name, text) in sources_of(&directory) {
+                assert!(!text.contains("#[test]"), "{name}: move the test to tests/it, or remove `test = false`");
+            }
+        }
+    }
 }
 
 fn forbid(words: &[&str], allowed: impl Fn(&str) -> bool, why: &str) {

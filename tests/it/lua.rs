@@ -1,4 +1,5 @@
-//! The patches in c-sources/lua_patches.rs. Most tests use a bare Lua state, because the sandbox would mask the bugs.
+//! The patches in crates/lua/c-sources/lua_patches.rs. Most tests use a bare Lua state, because the sandbox would mask
+//! the bugs.
 
 use mlua::Lua;
 

@@ -13,7 +13,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
 
-export const ROOT = fileURLToPath(new URL("../..", import.meta.url));
+export const ROOT = fileURLToPath(new URL("../../../..", import.meta.url));
 export const RUSSET = process.env.RUSSET ?? join(ROOT, "target/debug/russet");
 export const DIRECTORY = mkdtempSync(join(tmpdir(), "russet-http-"));
 export const TIMEOUT_MS = 60_000;

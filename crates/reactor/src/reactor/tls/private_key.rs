@@ -92,7 +92,7 @@ mod tests {
 
     /// A key in one of the forms that OpenSSL writes.
     fn file(name: &str) -> Vec<u8> {
-        let path = format!("{}/tests/data/keys/{name}.pem", env!("CARGO_MANIFEST_DIR"));
+        let path = format!("{}/../../tests/data/keys/{name}.pem", env!("CARGO_MANIFEST_DIR"));
         std::fs::read(path).expect("a file of the tests")
     }
 

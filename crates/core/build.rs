@@ -1,10 +1,8 @@
-//! Compiles Lua and jemalloc from the sources in the build dependencies `lua-src` and `tikv-jemalloc-sys`.
+//! Compiles jemalloc from the sources in the build dependency `tikv-jemalloc-sys`, and reports the location of Lua's
+//! sources to the build script of `russet-lua`.
 //!
-//! Their own builds do not fit: `lua-src` cannot apply patches, and `tikv-jemalloc-sys` takes its size classes only from
-//! the environment, which a package cannot set for `cargo install`. See docs/design/packages.md.
-
-#[path = "c-sources/lua_patches.rs"]
-mod lua_patches;
+//! The build of `tikv-jemalloc-sys` takes its size classes only from the environment, which a package cannot set for
+//! `cargo install`. Its sources are found through those of `lua-src`. See docs/design/packages.md.
 
 use std::env;
 use std::ffi::OsString;
@@ -21,17 +19,17 @@ const JEMALLOC_VERSION: &str = "5.3.1-0-g81034ce1f1373e37dc865038e1bc8eeecf559ce
 const JEMALLOC_DIR: &str = "RUSSET_JEMALLOC_CRATE_DIR";
 
 fn main() {
-    for path in ["build.rs", "c-sources"] {
-        println!("cargo::rerun-if-changed={path}");
+    println!("cargo::rerun-if-changed=build.rs");
+    // Clippy compiles its own copy of this script, and links nothing.
+    if cfg!(clippy) {
+        return;
     }
     for name in ["CC", "CFLAGS", JEMALLOC_DIR] {
         println!("cargo::rerun-if-env-changed={name}");
     }
     let out = PathBuf::from(variable("OUT_DIR"));
     let lua_sources = locate_lua(&out.join("lua-probe"));
-    let lua = out.join("lua");
-    patch_lua(&lua_sources, &lua);
-    compile_lua(&lua, &out);
+    println!("cargo::metadata=lua_sources={}", lua_sources.display());
     let build = out.join("jemalloc");
     // What an interrupted build left would be taken for whole.
     let _ = std::fs::remove_dir_all(&build);
@@ -40,7 +38,6 @@ fn main() {
     make(&build);
     println!("cargo::rustc-link-search=native={}", build.join("lib").display());
     println!("cargo::rustc-link-lib=static=jemalloc_pic");
-    println!("cargo::rustc-link-arg=-pthread");
 }
 
 /// The directory of Lua's sources. Neither Cargo nor `lua-src` reports it, so this runs the crate's build, unoptimized,
@@ -83,50 +80,6 @@ fn locate_jemalloc(lua_sources: &Path) -> PathBuf {
     let versioned = format!("tikv-jemalloc-sys-{JEMALLOC_CRATE_VERSION}+{JEMALLOC_VERSION}");
     let found = [crates.join(&versioned), crates.join("tikv-jemalloc-sys")].into_iter().find(|path| path.is_dir());
     found.unwrap_or_else(|| panic!("{versioned} is not in {}; set {JEMALLOC_DIR} to its directory", crates.display()))
-}
-
-/// Copies Lua's sources to the directory `patched` and applies the patches there.
-fn patch_lua(sources: &Path, patched: &Path) {
-    std::fs::create_dir_all(patched).expect("a directory for Lua");
-    for file in std::fs::read_dir(sources).expect("the sources of Lua") {
-        let file = file.expect("a file");
-        // `fs::copy` would keep the permissions of a read-only source tree.
-        let content = std::fs::read(file.path()).expect("a source file of Lua");
-        std::fs::write(patched.join(file.file_name()), content).expect("a copy");
-    }
-    for patch in lua_patches::PATCHES {
-        let path = patched.join(patch.file);
-        let text = std::fs::read_to_string(&path).expect("the file to patch");
-        assert_eq!(text.matches(patch.old).count(), patch.count, "occurrences of {:?} in {}", patch.old, patch.file);
-        std::fs::write(&path, text.replace(patch.old, patch.new)).expect("a patched file");
-    }
-}
-
-/// Compiles Lua as one unit, so that its small functions are inlined across its files.
-fn compile_lua(sources: &Path, out: &Path) {
-    let files = std::fs::read_dir(sources).expect("the sources of Lua").map(|file| file.expect("a file").file_name());
-    let mut names: Vec<String> =
-        files.filter_map(|name| name.into_string().ok()).filter(|name| name.ends_with(".c")).collect();
-    names.sort();
-    let unit = out.join("lua.c");
-    let includes: String = names.iter().map(|name| format!("#include \"{name}\"\n")).collect();
-    // Lua has a macro `getline`, which must not meet the function in stdio.h.
-    std::fs::write(&unit, format!("#include <stdio.h>\n{includes}")).expect("a file");
-    let mut build = cc::Build::new();
-    build
-        .file(unit)
-        .include(sources)
-        .include("c-sources")
-        .define("luaall_c", None)
-        .define("LUA_USE_POSIX", None)
-        .flag("-fvisibility=hidden");
-    // Below this limit GCC calls the function that finds a place of the stack from every function of Lua's interface.
-    build.flag_if_supported("-finline-limit=200");
-    // `unpack` looks for an overflow after it has happened, which an optimizer may otherwise take for impossible. Tests get the
-    // same code as releases.
-    build.flag("-fwrapv").opt_level(3).warnings(false).cargo_metadata(false).compile("russet_lua");
-    println!("cargo::rustc-link-search=native={}", out.display());
-    println!("cargo::rustc-link-lib=static:+whole-archive=russet_lua");
 }
 
 fn variable(name: &str) -> OsString {

@@ -113,7 +113,7 @@ mod tests {
         let rewrite = std::env::var_os("RUSSET_REWRITE").unwrap_or_else(|| "0".into());
         assert!(rewrite == "0" || rewrite == "1", "RUSSET_REWRITE must be 0 or 1, not {rewrite:?}");
         for (name, text) in [("russet.conf", sample_conf()), ("russet.toml", sample_toml())] {
-            let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("config").join(name);
+            let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../config").join(name);
             if rewrite == "1" {
                 std::fs::create_dir_all(path.parent().unwrap_or(&path))
                     .and_then(|()| std::fs::write(&path, &text))

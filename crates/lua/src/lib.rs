@@ -1,0 +1,8 @@
+//! The Lua 5.1 engine for scripts and functions: suspendable states, the sandbox and its libraries.
+//!
+//! It executes no commands: a script's call is passed to the caller. `russet-server` and `russet-node` call it.
+#![deny(unsafe_code)]
+
+pub mod scripting;
+
+use russet_core::{base, resp, storage};

@@ -1,0 +1,15 @@
+//! The command handlers (`commands`), and a complete server that consumes and produces bytes (`node`).
+//!
+//! It has no sockets, files, threads or clocks; a `Host` provides them. `russet-reactor` drives a node in production,
+//! and the integration tests drive it directly, so this crate has no unit tests.
+#![forbid(unsafe_code)]
+
+pub mod commands;
+pub mod node;
+
+use russet_core::{base, config, resp, spec, storage, types};
+use russet_data::{keyspace, persistence};
+use russet_lua::scripting;
+use russet_protocols::{cluster, replication, sentinel};
+use russet_search::search;
+use russet_server::{acl, dispatch, pubsub, server, service, tracking};

@@ -1,0 +1,16 @@
+//! The I/O of a server: the event loop with its sockets, TLS, files, threads and signals (`reactor`), the metrics
+//! endpoint and web console (`http`), and the asynchronous administration client (`admin`).
+//!
+//! It implements no commands or replication protocols, and does not parse the command line. The `russet` program calls
+//! it.
+#![deny(unsafe_code)]
+
+pub mod admin;
+mod http;
+pub mod reactor;
+
+use russet_core::{base, config, resp, spec, storage};
+use russet_data::keyspace;
+use russet_node::{commands, node};
+use russet_protocols::{cluster, replication};
+use russet_server::{acl, dispatch, server, service};

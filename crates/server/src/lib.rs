@@ -1,0 +1,19 @@
+//! The state of a server (`server`, `acl`, `pubsub`, `tracking`), command dispatch (`dispatch`), and the services that
+//! apply persistence, replication and the cluster to that state (`service`).
+//!
+//! It contains no command handlers, which it receives as a table, and performs no I/O. `russet-node` and
+//! `russet-reactor` call it.
+#![forbid(unsafe_code)]
+
+pub mod acl;
+pub mod dispatch;
+pub mod pubsub;
+pub mod server;
+pub mod service;
+pub mod tracking;
+
+use russet_core::{base, config, resp, spec, storage};
+use russet_data::{keyspace, persistence};
+use russet_lua::scripting;
+use russet_protocols::{cluster, replication, sentinel};
+use russet_search::search;
