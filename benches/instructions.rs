@@ -178,7 +178,7 @@ const BUILD: usize = if cfg!(debug_assertions) { 0 } else { 1 };
 
 impl Bounds {
     fn path() -> PathBuf {
-        Path::new(env!("CARGO_MANIFEST_DIR")).join("benches/instructions.tsv")
+        Path::new(env!("CARGO_MANIFEST_DIR")).join("instructions.tsv")
     }
 
     fn read() -> Bounds {
