@@ -14,7 +14,7 @@ RUN useradd --system --home-dir /data --create-home russet
 COPY --from=build /src/target/tuned/russet /usr/local/bin/russet
 COPY scripts/cluster /usr/local/bin/russet-cluster
 COPY scripts/servers.sh /usr/local/bin/
-COPY packaging/container-start packaging/container-health /usr/local/bin/
+COPY deploy/packaging/container-start deploy/packaging/container-health /usr/local/bin/
 COPY config/russet.conf /etc/russet/russet.conf
 # Clients come from outside the container.
 RUN sed -i 's/^#protected-mode yes$/protected-mode no/' /etc/russet/russet.conf \

@@ -1,7 +1,7 @@
 //! The fuzz targets' drivers on seeded bytes: a short run of each in every test run. With `RUSSET_FUZZ_TIMES=100` it is so many
 //! times as long; `cargo fuzz run NAME` (scripts/fuzz) goes on where this ends.
 
-#[path = "../fuzz/drivers.rs"]
+#[path = "fuzz/drivers.rs"]
 mod drivers;
 #[path = "support/environment.rs"]
 mod environment;

@@ -85,7 +85,7 @@ fn packages_hold_a_server_that_runs_where_they_are_unpacked() {
     let told = run(Command::new("dpkg-deb").args(["-f", package, "Package", "Version"]));
     assert_eq!(told, format!("Package: russet\nVersion: {}\n", env!("CARGO_PKG_VERSION")));
     for script in ["postinst", "prerm"] {
-        run(Command::new("sh").arg("-n").arg(format!("{ROOT}/packaging/{script}")));
+        run(Command::new("sh").arg("-n").arg(format!("{ROOT}/deploy/packaging/{script}")));
     }
 }
 
@@ -97,7 +97,7 @@ fn started_for(arguments: &[&str]) -> String {
     std::fs::write(&program, "#!/bin/sh\necho russet \"$@\"\n").expect("a program");
     run(Command::new("chmod").arg("+x").arg(&program));
     let path = format!("{}:{}", folder.0.display(), std::env::var("PATH").unwrap_or_default());
-    run(Command::new(format!("{ROOT}/packaging/container-start")).args(arguments).env("PATH", path))
+    run(Command::new(format!("{ROOT}/deploy/packaging/container-start")).args(arguments).env("PATH", path))
         .trim_end()
         .to_owned()
 }
@@ -119,7 +119,7 @@ fn a_container_adds_options_to_its_configuration() {
 #[test]
 fn a_container_is_healthy_while_its_server_answers() {
     let is_healthy = |pid: &str| {
-        let status = Command::new(format!("{ROOT}/packaging/container-health")).arg(pid).status();
+        let status = Command::new(format!("{ROOT}/deploy/packaging/container-health")).arg(pid).status();
         status.expect("bash").success()
     };
     let signal = |name: &str, pid: &str| run(Command::new("sh").args(["-c", &format!("kill -{name} {pid}")]));
