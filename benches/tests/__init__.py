@@ -1,1 +1,1 @@
-"""Tests of the benchmark package. tests/scripts.rs runs them and sets RUSSET_TEST_BINARY."""
+"""Tests of the benchmark package. tests/system/dev_scripts.rs runs them and sets RUSSET_TEST_BINARY."""

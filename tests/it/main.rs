@@ -8,6 +8,7 @@ mod cluster;
 mod commands;
 #[path = "../support/environment.rs"]
 mod environment;
+mod fuzz_smoke;
 mod hits;
 mod keyspace;
 mod large_replies;
@@ -26,5 +27,6 @@ mod scan;
 mod server;
 mod shutdown;
 mod stalls;
+mod tidy;
 mod turns;
 mod unsynced;

@@ -2,6 +2,7 @@
 //! `RUSSET_SIM_SEEDS` says how many histories are run, `RUSSET_SIM_SEED` with which the first begins.
 
 mod checks;
+mod cluster_bus;
 mod empty_master;
 #[path = "../support/environment.rs"]
 mod environment;

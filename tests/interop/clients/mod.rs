@@ -1,0 +1,26 @@
+//! Real clients against our server: redis-py, ioredis, node-redis and the `redis` crate, each with its own small suite.
+
+mod crate_redis;
+mod recipes;
+
+use crate::server::Server;
+use crate::{scripts, suite};
+
+fn ours() -> Server {
+    Server::start(env!("CARGO_BIN_EXE_russet"), &[])
+}
+
+#[test]
+fn redis_py_works() {
+    suite::run(scripts::python("interop/clients/redis_py.py", "RUSSET_TEST_PYTHON"), "redis-py");
+}
+
+#[test]
+fn ioredis_works() {
+    suite::run(scripts::node("interop/clients/ioredis.cjs", "RUSSET_TEST_NODE_DIR"), "ioredis");
+}
+
+#[test]
+fn node_redis_works() {
+    suite::run(scripts::node("interop/clients/node_redis.cjs", "RUSSET_TEST_NODE_DIR"), "node-redis");
+}

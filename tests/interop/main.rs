@@ -1,0 +1,18 @@
+//! Tests against other software: reference servers, client libraries and frameworks.
+
+mod clients;
+mod differential;
+mod frameworks;
+mod interchange;
+
+#[path = "../support/environment.rs"]
+mod environment;
+#[path = "../support/scripts.rs"]
+mod scripts;
+#[path = "../support/server.rs"]
+mod server;
+#[path = "../support/six.rs"]
+#[allow(dead_code)]
+mod six;
+#[path = "../support/suite.rs"]
+mod suite;

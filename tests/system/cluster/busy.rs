@@ -1,0 +1,32 @@
+//! A node that works is not taken for a dead one, and a node that hangs is.
+
+use std::io::{BufRead, BufReader};
+
+use crate::six::Six;
+
+/// A node is silent for so long at most, which every command here exceeds.
+const QUICK: &[&str] = &["--cluster-node-timeout", "1000", "--cluster-busy-timeout", "5000"];
+
+#[test]
+fn a_busy_master_stays_master_and_one_that_hangs_or_stands_still_is_replaced() {
+    let mut six = Six::start_with(QUICK);
+    let epochs: Vec<String> = (0..6).map(|index| six.epoch(index)).collect();
+    let script = "EVAL \"for i = 1, 1e8 do end return 1\" 0";
+    let requests = [(0, script), (1, "DEBUG SLEEP 3"), (5, "DEBUG SLEEP 3")];
+    let conns = requests.map(|(index, request)| six.tell(index, request));
+    for conn in conns {
+        let mut line = String::new();
+        BufReader::new(conn).read_line(&mut line).expect("a reply");
+        assert!([":1\r\n", "+OK\r\n"].contains(&line.as_str()), "{line}");
+    }
+    assert_eq!((0..6).map(|index| six.epoch(index)).collect::<Vec<_>>(), epochs, "nobody asked for votes");
+    assert!((0..3).all(|index| six.is_master(index)));
+
+    let _hanging = six.tell(0, "DEBUG SLEEP 20");
+    six.until("a replica takes over from the master that hangs", |six| six.is_master(3));
+    six.kill(0);
+    six.signal(1, "STOP");
+    six.until("a replica takes over from the master that stands still", |six| six.is_master(4));
+    six.signal(1, "CONT");
+    six.until("the master that stood still is a replica", |six| six.is_replica_in_step(1));
+}

@@ -1,0 +1,107 @@
+//! Commands that only read.
+
+use std::fs;
+use std::process::Command;
+
+use rustix::process::Signal;
+
+use super::harness::{Lab, RUSSET, expect, wait_until};
+
+#[test]
+fn check_reports_each_problem_with_its_severity() {
+    let mut lab = Lab::cluster(3, 1, "--cluster-replica-no-failover yes");
+    let healthy = lab.ok("cluster check @0");
+    assert!(
+        healthy.starts_with("OK") && healthy.contains("[single-host]") && healthy.contains("[open-bus]"),
+        "{healthy}"
+    );
+    lab.call::<()>(1, "CONFIG SET maxmemory 1gb masterauth hunter2");
+    lab.call::<()>(2, "ACL SETUSER shop on >secret");
+    lab.call::<()>(4, "CONFIG SET masteruser nobody masterauth hunter2");
+    lab.call::<()>(4, "CLIENT KILL TYPE master");
+    let report = expect(&mut lab.tool("cluster check @0"), 1, "WARNING");
+    for finding in ["maxmemory differs", "masterauth differs", "user \"shop\" differs", "[replica-down]"] {
+        assert!(report.contains(finding) && !report.contains("hunter2"), "{finding}: {report}");
+    }
+    lab.fails("ping @4 --ready", "not in sync");
+    lab.fails("cluster failover @1 --yes", "no connected replica");
+    assert_eq!(lab.json("cluster status @0")["state"], "degraded");
+    assert_eq!(lab.json("cluster call @0 --replicas ECHO -1")["nodes"][2]["reply"], "-1");
+    assert!(!lab.ok("cluster call @0 ECHO \x1b[2J").contains('\x1b'));
+    lab.fails("cluster call @0 FLUSHALL", "pass --yes");
+
+    lab.stop(2, Signal::KILL);
+    expect(&mut lab.tool("cluster check @0"), 2, "--force");
+    expect(&mut lab.tool("cluster check @2"), 3, "Connection refused");
+    expect(&mut lab.tool("cluster check @0 --ignore nosuch"), 3, "possible values");
+    assert_eq!(lab.json("cluster status @0")["state"], "down");
+    lab.fails("cluster call @0 PING", "Connection refused");
+    lab.fails("cluster failover @5 --yes", "--force");
+    lab.ok("cluster failover @5 --force --yes");
+    expect(&mut lab.tool("cluster check @0"), 1, "[no-replica]");
+    wait_until(|| lab.ok("cluster status @0").contains("3 shards"));
+    lab.ok("cluster call @0 --masters PING");
+    lab.call::<()>(3, "CLUSTER RESET SOFT");
+    expect(&mut lab.tool("cluster check @0"), 2, "[disagreement]");
+}
+
+#[test]
+fn a_loading_server_is_live_but_not_ready() {
+    let mut lab = Lab::new();
+    lab.start(0, RUSSET, "--cluster-enabled no --unixsocket socket");
+    lab.ok("ping --socket 0/socket --ready --wait 60");
+    ["DEBUG POPULATE 20000", "SAVE"].into_iter().for_each(|line| lab.call(0, line));
+    lab.fails("cluster status @0", "cluster support disabled");
+    lab.stop(0, Signal::KILL);
+    lab.fails("ping @0 --live", "Connection refused");
+    lab.start(0, RUSSET, "--cluster-enabled no --key-load-delay 10000 --loading-process-events-interval-bytes 1024");
+    wait_until(|| lab.ok("ping @0 --live --wait 60").contains("LOADING"));
+    lab.fails("ping @0 --ready", "LOADING");
+}
+
+#[test]
+fn check_config_finds_what_would_stop_a_server_and_writes_nothing() {
+    let lab = Lab::new();
+    for (content, options, code, text) in [
+        ("logfile log\nappendonly yes\ncluster-enabled yes\nrequirepass a", "", 0, "without masterauth"),
+        ("port 1\nmaxmemory much", "", 1, "line 2"),
+        ("user a on +nosuch", "", 1, "user declaration"),
+        ("aclfile missing.acl", "", 1, "missing.acl"),
+        ("tls-port 1", "", 1, "tls-cert-file"),
+        ("rename-command nosuch x", "", 1, "No such command"),
+        ("dir missing", "", 1, "not a directory"),
+        ("sentinel monitor m 127.0.0.1 1 2", "--sentinel", 0, "is valid"),
+        ("sentinel auth-pass unknown x", "--sentinel --json", 1, "\"error\""),
+    ] {
+        fs::write(lab.dir.join("test.conf"), content).expect("a file");
+        expect(&mut lab.tool(&format!("check-config test.conf {options}")), code, text);
+    }
+    assert_eq!(fs::read_dir(&lab.dir).expect("the directory").count(), 1);
+    fs::write(lab.dir.join("cluster"), "nosuch 1").expect("a configuration named like a subcommand");
+    lab.fails("cluster --port @0", "FATAL CONFIG");
+}
+
+#[test]
+fn completions_and_man_pages_cover_the_subcommands() {
+    let lab = Lab::new();
+    let complete = "COMP_WORDS=(russet cluster reb) COMP_CWORD=2; _russet russet reb cluster; echo $COMPREPLY";
+    fs::write(lab.dir.join("script"), lab.ok("completions bash") + complete).expect("a script");
+    expect(Command::new("bash").arg(lab.dir.join("script")), 0, "rebalance");
+    assert!(["zsh", "fish"].iter().all(|shell| lab.ok(&format!("completions {shell}")).contains("check-aof")));
+    lab.ok("man pages");
+    assert!(fs::read_to_string(lab.dir.join("pages/russet-cluster-restore.1")).expect("a page").contains("flush"));
+    assert!(!expect(lab.tool("help cluster").env("RUSSET_PASSWORD", "hunter2"), 0, "remove-node").contains("hunter2"));
+}
+
+#[test]
+fn help_and_mistyped_arguments_are_recognized() {
+    let lab = Lab::new();
+    for tool in ["check-rdb", "check-aof", "convert"] {
+        assert!(lab.ok(&format!("{tool} --help")).contains(&format!("Usage: russet {tool}")));
+    }
+    lab.fails("clsuter status", "Did you mean `russet cluster`?");
+    for rule in ["-append", "-hset"] {
+        expect(&mut lab.tool(&format!("cluster call @0 ACL SETUSER shop {rule}")), 2, "put -- before");
+        lab.fails(&format!("cluster call @0 -a -abc -- ACL SETUSER shop {rule}"), "Connection refused");
+    }
+}

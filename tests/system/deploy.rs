@@ -1,0 +1,157 @@
+//! The manifests and the Helm chart fit the published schemas, and their commands form a cluster of real nodes.
+
+// The nodes are only spoken to by scripts.
+
+use std::io::Write;
+use std::net::TcpStream;
+use std::path::PathBuf;
+use std::process::{Command, Output};
+
+use crate::server::Server;
+use crate::{environment, server};
+use serde_json::Value;
+
+fn kubernetes(name: &str) -> PathBuf {
+    [env!("CARGO_MANIFEST_DIR"), "deploy/kubernetes", name].iter().collect()
+}
+
+/// Runs a script of the pods, with the password file of the manifests.
+fn run(script: &str, port: u16, arguments: &[String]) -> Output {
+    let mut command = Command::new("bash");
+    command.env("PASSWORD_FILE", kubernetes("password.conf")).env("PORT", port.to_string());
+    command.arg(kubernetes(script)).args(arguments).output().expect("a shell")
+}
+
+fn python() -> Command {
+    Command::new(std::env::var("RUSSET_TEST_PYTHON").unwrap_or_else(|_| "python3".to_owned()))
+}
+
+fn stdout_of(command: &mut Command) -> String {
+    let output = command.output().expect("the command runs");
+    let text = String::from_utf8_lossy(&output.stdout).into_owned();
+    assert!(output.status.success(), "{command:?}\n{text}{}", String::from_utf8_lossy(&output.stderr));
+    text
+}
+
+fn private_dir(name: &str) -> PathBuf {
+    let dir = PathBuf::from(format!("{}/deploy-{name}-{}", env!("CARGO_TARGET_TMPDIR"), std::process::id()));
+    ["node", "secret"].iter().for_each(|mount| std::fs::create_dir_all(dir.join(mount)).expect("a directory"));
+    dir
+}
+
+/// The resources in these files, by kind.
+fn resources(files: &[PathBuf]) -> Value {
+    let script = "import json, sys, yaml; \
+        print(json.dumps({d['kind']: d for f in sys.argv[1:] for d in yaml.safe_load_all(open(f)) if d}))";
+    serde_json::from_str(&stdout_of(python().args(["-c", script]).args(files))).expect("JSON")
+}
+
+/// Runs the Job's command and the probes against six local nodes. `dir` replaces /etc/russet.
+fn run_job_and_probe(resources: &Value, dir: PathBuf, config: &str, secret: &str) {
+    let relocate = |text: &str| text.replace("/etc/russet", &dir.display().to_string());
+    std::fs::write(dir.join("node/russet.conf"), relocate(config)).expect("the configuration");
+    std::fs::write(dir.join("secret/password.conf"), secret).expect("the secret");
+    let options = [&relocate("/etc/russet/node/russet.conf"), "--bind", "127.0.0.1", "--repl-diskless-sync-delay", "0"];
+    let http_ports = [(); 6].map(|()| server::free_port());
+    let nodes = http_ports.map(|port| {
+        let http = ["--http-bind", "127.0.0.1", "--http-port", &port.to_string()];
+        Server::start(env!("CARGO_BIN_EXE_russet"), &[&options[..], &http].concat())
+    });
+    let command = |words: &Value| {
+        assert_eq!(words[0], "russet");
+        let (mut command, mut ports) = (Command::new(env!("CARGO_BIN_EXE_russet")), nodes.iter().map(Server::port));
+        for word in words.as_array().expect("a command").iter().skip(1).map(|word| word.as_str().expect("a string")) {
+            command.arg(if word.ends_with(":6379") {
+                ports.next().expect("six pods").to_string()
+            } else {
+                relocate(word)
+            });
+        }
+        command
+    };
+    let [job, pod] = ["Job", "StatefulSet"].map(|kind| &resources[kind]["spec"]["template"]["spec"]["containers"][0]);
+    let passes = |probe: &str, port: &u16| {
+        let target = &pod[probe]["httpGet"];
+        let named = pod["ports"].as_array().and_then(|ports| ports.iter().find(|port| port["name"] == target["port"]));
+        assert!(config.contains(&format!("http-port {}\n", named.expect("the probe's port")["containerPort"])));
+        let request = format!("GET {} HTTP/1.0\r\n\r\n", target["path"].as_str().expect("a path"));
+        let response = TcpStream::connect(("127.0.0.1", *port)).and_then(|mut stream| {
+            stream.write_all(request.as_bytes())?;
+            std::io::read_to_string(stream)
+        });
+        response.is_ok_and(|response| response.starts_with("HTTP/1.0 200"))
+    };
+    let await_probe = |probe: &str| {
+        let begun = std::time::Instant::now();
+        while !http_ports.iter().all(|port| passes(probe, port)) {
+            assert!(begun.elapsed().as_secs() < 30, "the {probe} fails");
+        }
+    };
+    await_probe("livenessProbe");
+    assert!(!passes("readinessProbe", &http_ports[0]));
+    assert!(stdout_of(&mut command(&job["command"])).contains("3 shards, 6 nodes"));
+    assert!(stdout_of(&mut command(&job["command"])).contains("already form a cluster"));
+    await_probe("readinessProbe");
+    std::fs::remove_dir_all(&dir).expect("the directory is removed");
+}
+
+#[test]
+fn the_manifests_form_a_cluster() {
+    let files = ["cluster.yaml", "create.yaml", "network-policy.yaml"].map(kubernetes);
+    check_schemas(&files, 6);
+    let read = |name| std::fs::read_to_string(kubernetes(name)).expect("a file");
+    let secret = read("password.conf").replace("change-me\n", "\"a quoted password\"\n");
+    run_job_and_probe(&resources(&files), private_dir("manifests"), &read("russet.conf"), &secret);
+}
+
+#[test]
+fn the_helm_chart_forms_a_cluster() {
+    let Some(program) = environment::text("RUSSET_TEST_HELM").filter(|path| !path.is_empty()) else {
+        return environment::skip("RUSSET_TEST_HELM is not set; scripts/test needs helm or micromamba");
+    };
+    let helm = |action: &str, values: &str| {
+        let mut command = Command::new(&program);
+        command.env("KUBECONFIG", "/dev/null").args(action.split(' ')).args(["deploy/helm/russet", "--set", values]);
+        command
+    };
+    assert!(!helm("template", "shards=2").output().expect("helm runs").status.success());
+    let dir = private_dir("helm");
+    let files = [dir.join("rendered.yaml")];
+    let customized =
+        "tls.existingSecret=tls,auth.existingSecret=own,shards=5,persistence.storageClass=fast,podAnnotations.a=b";
+    for (values, count) in [(customized, 7), ("auth.password=a \"quoted\" password,config=timeout 100", 8)] {
+        stdout_of(&mut helm("lint --strict", values));
+        std::fs::write(&files[0], stdout_of(&mut helm("template", values))).expect("the rendered chart");
+        check_schemas(&files, count);
+    }
+    let all = resources(&files);
+    let [config, secret] = [&all["ConfigMap"]["data"]["russet.conf"], &all["Secret"]["stringData"]["password.conf"]];
+    run_job_and_probe(&all, dir, config.as_str().expect("a file"), secret.as_str().expect("a file"));
+}
+
+fn check_schemas(files: &[PathBuf], resource_count: usize) {
+    let mut command = python();
+    command.args(["-c", "import kubernetes_validate.__main__ as cli; raise SystemExit(cli.main())", "--strict"]);
+    let said = stdout_of(command.args(files));
+    assert_eq!(said.matches(" passed for resource ").count(), resource_count, "{said}");
+}
+
+#[test]
+fn six_new_nodes_become_a_cluster_once_and_are_ready() {
+    let password = kubernetes("password.conf").display().to_string();
+    let options = ["--cluster-enabled", "yes", "--repl-diskless-sync-delay", "0", "--include", &password];
+    let options = [&options[..], &["--cluster-bus-require-auth", "yes"]].concat();
+    let nodes: Vec<Server> = (0..6).map(|_| Server::start(env!("CARGO_BIN_EXE_russet"), &options)).collect();
+    let addresses: Vec<String> = nodes.iter().map(|node| format!("127.0.0.1:{}", node.port())).collect();
+    for said in ["A cluster of 3 masters and 3 replicas.\n", "The nodes are a cluster already.\n"] {
+        let made = run("create", 0, &addresses);
+        let errors = String::from_utf8_lossy(&made.stderr).into_owned();
+        assert_eq!(String::from_utf8_lossy(&made.stdout), said, "{errors}");
+    }
+    for node in &nodes {
+        let begun = std::time::Instant::now();
+        while !run("ready", node.port(), &[]).status.success() {
+            assert!(begun.elapsed().as_secs() < 30, "the node at port {} does not become ready", node.port());
+        }
+    }
+}

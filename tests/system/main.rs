@@ -1,0 +1,25 @@
+//! Tests of real processes: servers, clusters, sentinels, the command line, packages and the manual's examples.
+
+mod cluster;
+mod cluster_tool;
+mod deploy;
+mod dev_scripts;
+mod http;
+mod load;
+mod logging;
+mod manual;
+mod package;
+mod process;
+mod replication;
+mod sentinel;
+mod tls;
+mod tools;
+
+#[path = "../support/environment.rs"]
+mod environment;
+#[path = "../support/scripts.rs"]
+mod scripts;
+#[path = "../support/server.rs"]
+mod server;
+#[path = "../support/six.rs"]
+mod six;

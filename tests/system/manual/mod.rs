@@ -1,0 +1,7 @@
+//! Checks the manual against the server: its shell examples run, and its generated pages are current.
+
+mod examples;
+mod reference;
+
+const ROOT: &str = env!("CARGO_MANIFEST_DIR");
+const RUSSET: &str = env!("CARGO_BIN_EXE_russet");

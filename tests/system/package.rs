@@ -1,0 +1,180 @@
+//! What scripts/package makes and what the container image runs, tried outside the checkout, and what `cargo install` finds.
+
+use std::io::{Read, Write};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use crate::server::Server;
+
+const ROOT: &str = env!("CARGO_MANIFEST_DIR");
+const PROGRAM: &str = env!("CARGO_BIN_EXE_russet");
+
+/// A folder that is gone when it goes out of scope.
+struct Folder(PathBuf);
+
+impl Folder {
+    fn new(name: &str) -> Folder {
+        let path = std::env::temp_dir().join(format!("russet-package-{name}-{}", std::process::id()));
+        std::fs::create_dir_all(&path).expect("a folder");
+        Folder(path)
+    }
+}
+
+impl Drop for Folder {
+    fn drop(&mut self) {
+        // What cannot be removed is in the folder for such things.
+        let _ = std::fs::remove_dir_all(&self.0);
+    }
+}
+
+/// Runs a command and returns what it prints.
+fn run(command: &mut Command) -> String {
+    let output = command.output().unwrap_or_else(|error| panic!("{command:?}: {error}"));
+    let (text, errors) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+    assert!(output.status.success(), "{command:?}: {}\n{text}{errors}", output.status);
+    text.into_owned()
+}
+
+/// What a server answers first to a request.
+fn ask(server: &Server, request: &str) -> String {
+    let mut connection = server.connect();
+    connection.write_all(format!("{request}\r\n").as_bytes()).expect("the server reads");
+    let mut reply = vec![0; 4096];
+    let len = connection.read(&mut reply).expect("a reply");
+    String::from_utf8_lossy(&reply[..len]).into_owned()
+}
+
+fn pid_of(server: &Server) -> String {
+    let info = ask(server, "INFO server");
+    info.lines().find_map(|line| line.strip_prefix("process_id:")).expect("its process").to_owned()
+}
+
+/// Tries what stands under this folder as it would stand in a system.
+fn check_installed(root: &Path) {
+    let program = root.join("usr/bin/russet").display().to_string();
+    let configuration = root.join("etc/russet/russet.conf").display().to_string();
+    assert_eq!(ask(&Server::start(&program, &[&configuration]), "PING"), "+PONG\r\n");
+    let unit = std::fs::read_to_string(root.join("usr/lib/systemd/system/russet.service")).expect("the unit");
+    let start = unit.lines().find_map(|line| line.strip_prefix("ExecStart=")).expect("what the unit starts");
+    let named: Vec<&str> = start.split(' ').filter(|word| word.starts_with('/')).collect();
+    assert_eq!(named.len(), 2);
+    for path in named {
+        assert!(root.join(&path[1..]).is_file(), "{path} is not in the package");
+    }
+    let manual = run(Command::new("gzip").arg("-dc").arg(root.join("usr/share/man/man1/russet.1.gz")));
+    for word in ["check\\-rdb", "check\\-aof", "convert", "/etc/russet/russet.conf"] {
+        assert!(manual.contains(word), "the man page does not tell of {word}");
+    }
+}
+
+#[test]
+fn packages_hold_a_server_that_runs_where_they_are_unpacked() {
+    let folder = Folder::new("made");
+    let made = run(Command::new(format!("{ROOT}/scripts/package")).arg(PROGRAM).arg(&folder.0));
+    let [tarball, package] = made.lines().collect::<Vec<_>>()[..] else { panic!("{made}") };
+    let unpacked = folder.0.join("tarball");
+    std::fs::create_dir(&unpacked).expect("a folder");
+    run(Command::new("tar").arg("-xzf").arg(tarball).arg("--strip-components=1").arg("-C").arg(&unpacked));
+    check_installed(&unpacked);
+    let installed = folder.0.join("package");
+    run(Command::new("dpkg-deb").arg("-x").arg(package).arg(&installed));
+    check_installed(&installed);
+    let told = run(Command::new("dpkg-deb").args(["-f", package, "Package", "Version"]));
+    assert_eq!(told, format!("Package: russet\nVersion: {}\n", env!("CARGO_PKG_VERSION")));
+    for script in ["postinst", "prerm"] {
+        run(Command::new("sh").arg("-n").arg(format!("{ROOT}/deploy/packaging/{script}")));
+    }
+}
+
+/// What the image's first process would execute for these arguments.
+fn started_for(arguments: &[&str]) -> String {
+    let folder = Folder::new("start");
+    // In place of the program stands one that prints its arguments.
+    let program = folder.0.join("russet");
+    std::fs::write(&program, "#!/bin/sh\necho russet \"$@\"\n").expect("a program");
+    run(Command::new("chmod").arg("+x").arg(&program));
+    let path = format!("{}:{}", folder.0.display(), std::env::var("PATH").unwrap_or_default());
+    run(Command::new(format!("{ROOT}/deploy/packaging/container-start")).args(arguments).env("PATH", path))
+        .trim_end()
+        .to_owned()
+}
+
+#[test]
+fn a_container_adds_options_to_its_configuration() {
+    assert_eq!(started_for(&[]), "russet /etc/russet/russet.conf");
+    assert_eq!(started_for(&["--maxmemory", "1gb"]), "russet /etc/russet/russet.conf --maxmemory 1gb");
+    assert_eq!(started_for(&["/my.conf", "--port", "1"]), "russet /my.conf --port 1");
+    assert_eq!(started_for(&["--version"]), "russet --version");
+    assert_eq!(started_for(&["echo", "a command"]), "a command");
+    let license = format!("{ROOT}/LICENSE-MIT");
+    assert_eq!(started_for(&[&license]), format!("russet {license}"), "a configuration may have any name");
+    // The image changes this line of the sample.
+    let sample = std::fs::read_to_string(format!("{ROOT}/config/russet.conf")).expect("the sample");
+    assert!(sample.lines().any(|line| line == "#protected-mode yes"));
+}
+
+#[test]
+fn a_container_is_healthy_while_its_server_answers() {
+    let is_healthy = |pid: &str| {
+        let status = Command::new(format!("{ROOT}/deploy/packaging/container-health")).arg(pid).status();
+        status.expect("bash").success()
+    };
+    let signal = |name: &str, pid: &str| run(Command::new("sh").args(["-c", &format!("kill -{name} {pid}")]));
+    let server = Server::start(PROGRAM, &[]);
+    let pid = pid_of(&server);
+    assert!(is_healthy(&pid));
+    // A stopped process still has its port, and says nothing.
+    signal("STOP", &pid);
+    assert!(!is_healthy(&pid));
+    signal("CONT", &pid);
+    assert!(is_healthy(&pid));
+    drop(server);
+    assert!(!is_healthy(&pid));
+    let folder = Folder::new("socket");
+    let socket = folder.0.join("socket");
+    let server = Server::start(PROGRAM, &["--unixsocket", &socket.display().to_string()]);
+    let pid = pid_of(&server);
+    // The title is written anew when its template changes.
+    let template = "{title} {listen-addr}";
+    assert_eq!(ask(&server, &format!("CONFIG SET port 0 proc-title-template \"{template}\"")), "+OK\r\n");
+    assert!(is_healthy(&pid), "a server without a port has its socket");
+    std::fs::remove_file(&socket).expect("the socket goes");
+    assert!(!is_healthy(&pid));
+}
+
+/// The packages that `cargo install --git` finds: it looks into all folders but hidden ones.
+fn manifests(dir: &Path, found: &mut Vec<PathBuf>) {
+    for entry in std::fs::read_dir(dir).expect("a folder of the repository") {
+        let path = entry.expect("an entry").path();
+        let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
+        if path.is_dir() && !name.starts_with('.') && name != "target" {
+            manifests(&path, found);
+        } else if name == "Cargo.toml" {
+            found.push(path);
+        }
+    }
+}
+
+#[test]
+fn cargo_install_finds_one_package_with_programs() {
+    let mut found = Vec::new();
+    manifests(Path::new(ROOT), &mut found);
+    let has_programs = |path: &PathBuf| {
+        let text = std::fs::read_to_string(path).expect("a manifest");
+        text.contains("[[bin]]") || path.with_file_name("src/main.rs").exists()
+    };
+    assert_eq!(found.into_iter().filter(has_programs).collect::<Vec<_>>(), [Path::new(ROOT).join("Cargo.toml")]);
+}
+
+/// `scripts/check-install` also builds the crate, which takes minutes.
+#[test]
+fn the_crate_contains_what_the_build_script_reads() {
+    let arguments = ["package", "--package", "russet-lua", "--list", "--allow-dirty", "--frozen"];
+    let output = Command::new(env!("CARGO")).current_dir(ROOT).args(arguments).output().expect("cargo runs");
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    let listed = String::from_utf8(output.stdout).expect("UTF-8");
+    for file in std::fs::read_dir(Path::new(ROOT).join("crates/lua/c-sources")).expect("a directory") {
+        let path = format!("c-sources/{}", file.expect("a file").file_name().display());
+        assert!(listed.lines().any(|line| line == path), "{path} is not packaged");
+    }
+}

@@ -1,0 +1,959 @@
+//! The program as a process among others: sockets that close, what `ps` shows, what it says of its memory.
+
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::TcpStream;
+use std::time::{Duration, Instant};
+
+use crate::server::Server;
+
+fn ours() -> Server {
+    Server::start(env!("CARGO_BIN_EXE_russet"), &["--enable-debug-command", "yes"])
+}
+
+/// Sends an inline request and returns its reply: a line, or the content of a bulk string.
+fn ask(conn: &mut BufReader<TcpStream>, request: &str) -> String {
+    conn.get_mut().write_all(format!("{request}\r\n").as_bytes()).expect("the server reads");
+    let mut line = String::new();
+    conn.read_line(&mut line).expect("a reply");
+    let Some(len) = line.strip_prefix('$') else { return line.trim_end().to_owned() };
+    let mut content = vec![0; len.trim_end().parse::<usize>().expect("a length") + 2];
+    conn.read_exact(&mut content).expect("the whole reply");
+    content.truncate(content.len() - 2);
+    String::from_utf8(content).expect("text")
+}
+
+/// What INFO or CLIENT INFO tells under a name.
+fn told(text: &str, name: &str) -> u64 {
+    let field = text.split_whitespace().find_map(|field| field.strip_prefix(name)?.strip_prefix([':', '=']));
+    field.and_then(|value| value.parse().ok()).unwrap_or_else(|| panic!("{name} in {text}"))
+}
+
+fn told_number(conn: &mut BufReader<TcpStream>, name: &str) -> u64 {
+    told(&ask(conn, "INFO clients"), name)
+}
+
+fn wait_for(what: &str, mut condition: impl FnMut() -> bool) {
+    let begun = Instant::now();
+    while !condition() {
+        assert!(begun.elapsed() < Duration::from_secs(20), "{what}");
+    }
+}
+
+#[test]
+fn a_peer_that_closes_right_after_its_last_bytes_is_forgotten() {
+    let server = ours();
+    let mut conn = BufReader::new(server.connect());
+    let mut leaving = server.connect();
+    wait_for("both are connected", || told(&ask(&mut conn, "INFO clients"), "connected_clients") == 2);
+    // What it sends and the end of the connection arrive while the server sleeps: one event tells of both, and no reply
+    // makes another.
+    conn.get_mut().write_all(b"DEBUG SLEEP 0.2\r\n").expect("the server reads");
+    leaving.write_all(b"PIN").expect("the server reads");
+    drop(leaving);
+    let mut line = String::new();
+    conn.read_line(&mut line).expect("a reply");
+    assert_eq!(line, "+OK\r\n");
+    wait_for("only one is left", || told(&ask(&mut conn, "INFO clients"), "connected_clients") == 1);
+}
+
+#[test]
+fn a_file_that_redis_rewrote_names_the_default_user() {
+    let hash = "#2bb80d537b1da3e38bd30361aa855686bde0eacd7162fef6a25fe97bf527a25b";
+    let user = ["--user", "default", "on", hash, "sanitize-payload", "~*", "&*", "+@all"];
+    let server = Server::start(env!("CARGO_BIN_EXE_russet"), &[["--requirepass", "secret"].as_slice(), &user].concat());
+    let mut conn = BufReader::new(server.connect());
+    assert_eq!(ask(&mut conn, "PING"), "-NOAUTH Authentication required.");
+    assert_eq!(ask(&mut conn, "AUTH secret"), "+OK");
+}
+
+/// What the program says, on standard error and in its log, when it refuses to start with these options.
+fn refusal(options: &[&str]) -> (String, String) {
+    refusal_of("", options)
+}
+
+/// The same with a configuration file, where its name is not empty.
+fn refusal_of(file: &str, options: &[&str]) -> (String, String) {
+    let socket = std::env::temp_dir().join(format!("russet-refusal-{}.sock", std::process::id()));
+    let output = std::process::Command::new(env!("CARGO_BIN_EXE_russet"))
+        .args([file].iter().filter(|file| !file.is_empty()))
+        .args(["--port", "0", "--unixsocket", &socket.display().to_string()])
+        .args(options)
+        .output()
+        .expect("the program runs");
+    assert_eq!(output.status.code(), Some(1), "{options:?}");
+    (String::from_utf8_lossy(&output.stderr).into_owned(), String::from_utf8_lossy(&output.stdout).into_owned())
+}
+
+#[test]
+fn what_keeps_the_server_from_starting_is_said_once() {
+    let (said, log) = refusal(&["--unixsocket", "/nonexistent/socket"]);
+    assert_eq!(said, "");
+    assert!(log.ends_with("# Failed opening Unix socket: bind: No such file or directory\n"), "{log}");
+    let (said, log) = refusal(&["--hz", "x"]);
+    assert!(said.ends_with(">>> 'hz \"x\"'\nargument couldn't be parsed into an integer\n"), "{said}");
+    assert_eq!(log, "");
+}
+
+#[test]
+fn a_server_that_cannot_keep_strangers_out_or_load_a_module_does_not_start() {
+    let (said, _) = refusal(&["--user", "alice", "on", "+nosuch"]);
+    assert!(said.ends_with("\nError in user declaration 'alice': Unknown command or category name in ACL\n"), "{said}");
+    let (_, log) = refusal(&["--aclfile", "/nonexistent/users.acl"]);
+    assert!(log.ends_with("opening file '/nonexistent/users.acl': No such file or directory\n"), "{log}");
+    let (_, log) = refusal(&["--tls-port", "6380"]);
+    assert!(log.ends_with("# Failed to configure TLS. Check logs for more info.\n"), "{log}");
+    let (_, log) = refusal(&["--loadmodule", "/nonexistent/module.so"]);
+    assert!(log.ends_with("# Can't load module from /nonexistent/module.so: server aborting\n"), "{log}");
+    let (_, log) = refusal(&["--search.threads", "2"]);
+    assert!(log.ends_with("no ApplyConfig call: aborting\n"), "{log}");
+}
+
+/// A folder of this name for a test's files, which removes it at its end.
+fn folder(name: &str) -> std::path::PathBuf {
+    let folder = std::env::temp_dir().join(format!("russet-{name}-{}", std::process::id()));
+    std::fs::create_dir_all(&folder).expect("a folder");
+    folder
+}
+
+#[test]
+fn a_user_whose_name_is_a_whole_line_opens_no_server() {
+    let folder = folder("names");
+    let (conf, toml) = (folder.join("redis.conf"), folder.join("russet.toml"));
+    for name in ["default on >secret ~* &* +@all", "a\\tb", "a\\x00b"] {
+        std::fs::write(&conf, format!("user \"{name}\" on\n")).expect("a file");
+        let in_toml = name.replace("\\x", "\\u00");
+        std::fs::write(&toml, format!("user = [[\"{in_toml}\", \"on\"]]\n")).expect("a file");
+        let (conf, toml) = (conf.display().to_string(), toml.display().to_string());
+        for (file, options) in [(conf.as_str(), [].as_slice()), (&toml, &[]), ("", &["--user", "a b", "on"])] {
+            let (said, log) = refusal_of(file, options);
+            assert!(log.contains("# Spaces not allowed in ACL usernames\n"), "{name} in {file}: {said}{log}");
+            assert!(log.ends_with("# Critical error while loading ACLs. Exiting.\n"), "{log}");
+        }
+    }
+    std::fs::remove_dir_all(&folder).expect("the folder goes");
+}
+
+#[cfg(target_os = "linux")]
+#[test]
+fn a_pattern_of_includes_passes_over_hidden_files_and_folders() {
+    let folder = folder("includes");
+    // As Kubernetes lays out a ConfigMap.
+    let (files, data) = (folder.join("conf.d"), folder.join("conf.d/..data"));
+    std::fs::create_dir_all(&data).expect("a folder");
+    std::fs::create_dir_all(files.join("more")).expect("a folder");
+    std::fs::write(data.join("a.conf"), "hz 33\n").expect("a file");
+    std::fs::write(files.join(".a.conf.swp"), "no directive\n").expect("a file");
+    std::os::unix::fs::symlink("..data/a.conf", files.join("a.conf")).expect("a link");
+    let main = folder.join("main.conf");
+    std::fs::write(&main, format!("include {}/*\n", files.display())).expect("a file");
+    let server = Server::start(env!("CARGO_BIN_EXE_russet"), &[&main.display().to_string()]);
+    assert_eq!(told(&ask(&mut BufReader::new(server.connect()), "INFO server"), "hz"), 33);
+    std::fs::remove_dir_all(&folder).expect("the folder");
+}
+
+#[test]
+fn systemd_hears_that_the_server_is_ready_when_its_data_are_loaded() {
+    let folder = folder("notify");
+    let (program, dir) = (env!("CARGO_BIN_EXE_russet"), folder.display().to_string());
+    let socket = std::os::unix::net::UnixDatagram::bind(folder.join("notify")).expect("a socket");
+    socket.set_read_timeout(Some(Duration::from_secs(20))).expect("a timeout");
+    let writer = Server::start(program, &["--dir", &dir, "--enable-debug-command", "yes"]);
+    let mut conn = BufReader::new(writer.connect());
+    assert_eq!([ask(&mut conn, "DEBUG POPULATE 50"), ask(&mut conn, "SAVE")], ["+OK", "+OK"]);
+    drop(writer);
+    let supervised = folder.join("supervised");
+    let script = format!("#!/bin/sh\nNOTIFY_SOCKET='{dir}/notify' exec '{program}' \"$@\"\n");
+    std::fs::write(&supervised, script).expect("a script");
+    let executable = std::os::unix::fs::PermissionsExt::from_mode(0o755);
+    std::fs::set_permissions(&supervised, executable).expect("its mode");
+    let options = ["--dir", &dir, "--supervised", "systemd", "--key-load-delay", "10000"];
+    let server = Server::start(&supervised.display().to_string(), &options);
+    let mut told = [0; 100];
+    while !std::str::from_utf8(&told).is_ok_and(|text| text.starts_with("READY=1")) {
+        told = [0; 100];
+        socket.recv(&mut told).expect("the server tells that it is ready");
+    }
+    assert_eq!(ask(&mut BufReader::new(server.connect()), "DBSIZE"), ":50");
+    std::fs::remove_dir_all(&folder).expect("the folder");
+}
+
+#[test]
+fn options_that_ask_for_what_is_missing_start_a_server_that_says_so() {
+    let folder = folder("missing");
+    let log = folder.join("log");
+    let path = log.display().to_string();
+    let options = ["--import-mode", "yes", "--shutdown-on-sigterm", "safe", "--logfile", &path];
+    let server = Server::start(env!("CARGO_BIN_EXE_russet"), &options);
+    let mut conn = BufReader::new(server.connect());
+    let refused = "-ERR CONFIG SET failed (possibly related to argument 'import-mode') - this server does not have";
+    assert!(ask(&mut conn, "CONFIG SET import-mode yes").starts_with(refused));
+    assert_eq!(ask(&mut conn, "CONFIG SET shutdown-on-sigint failover"), "+OK");
+    let said = std::fs::read_to_string(&log).expect("the log");
+    assert!(said.contains("WARNING: import-mode is left at its default: this server does not have"), "{said}");
+    for vain in ["'safe' of shutdown-on-sigterm", "'failover' of shutdown-on-sigint"] {
+        assert_eq!(said.matches(&format!("WARNING: {vain} has no effect here")).count(), 1, "{said}");
+    }
+    std::fs::remove_dir_all(&folder).expect("the folder");
+}
+
+#[test]
+fn the_program_answers_as_the_name_says_that_it_was_called_by() {
+    let folder = folder("called");
+    let said = |name: &str, argument: &str| {
+        let path = folder.join(name);
+        if !path.exists() {
+            std::os::unix::fs::symlink(env!("CARGO_BIN_EXE_russet"), &path).expect("a link");
+        }
+        let output = std::process::Command::new(path).arg(argument).output().expect("the program runs");
+        let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
+        (output.status.code(), text(&output.stdout), text(&output.stderr))
+    };
+    let (code, version, _) = said("redis-server", "--version");
+    // What programs look for that start a Redis.
+    let words: Vec<&str> = version.trim_end().split(' ').collect();
+    let [redis, server, number, sha, malloc, bits, build] = words[..] else { panic!("{version}") };
+    assert_eq!((code, redis, server, number, sha), (Some(0), "Redis", "server", "v=8.10.0", "sha=00000000:0"));
+    assert!(malloc.starts_with("malloc=jemalloc-") && bits == "bits=64" && build.len() == 22, "{version}");
+    assert!(said("valkey-server", "-v").1.starts_with("Valkey server v=9.0.0 sha="));
+    assert!(said("russet", "--version").1.starts_with("Russet server v="));
+    for argument in ["help", "--help", "-h"] {
+        let (code, text, _) = said("russet", argument);
+        assert!(code == Some(0) && text.starts_with("Usage: russet "), "{argument}: {text}");
+    }
+    // The first word is a file, or a command that is not there.
+    let (code, _, text) = said("russet", "chekc-rdb");
+    assert!(code == Some(1) && text.contains("'chekc-rdb'") && text.contains("\nUsage: russet "), "{text}");
+    let (code, _, text) = said("russet", "nosuch.conf");
+    assert!(code == Some(1) && text.contains("'nosuch.conf'") && !text.contains("Usage"), "{text}");
+    std::fs::remove_dir_all(&folder).expect("the folder");
+}
+
+#[test]
+fn the_title_follows_its_template() {
+    let server = ours();
+    let mut conn = BufReader::new(server.connect());
+    let pid = told(&ask(&mut conn, "INFO server"), "process_id");
+    let title = || {
+        let bytes = std::fs::read(format!("/proc/{pid}/cmdline")).expect("the server's title");
+        String::from_utf8_lossy(&bytes).trim_end_matches('\0').to_owned()
+    };
+    let port = server.port();
+    assert_eq!(title(), format!("{} *:{port}", env!("CARGO_BIN_EXE_russet")));
+    // Longer than the arguments were: the title goes on where the environment was.
+    let long = "x".repeat(600);
+    assert_eq!(ask(&mut conn, &format!("CONFIG SET proc-title-template \"{long} {{port}}\"")), "+OK");
+    assert_eq!(title(), format!("{long} {port}"));
+    assert_eq!(ask(&mut conn, "CONFIG SET proc-title-template {port}"), "+OK");
+    assert_eq!(title(), port.to_string());
+}
+
+#[test]
+fn used_memory_is_told_without_what_the_telling_takes() {
+    let server = ours();
+    let mut conn = BufReader::new(server.connect());
+    // MEMORY STATS builds no text.
+    let total = |conn: &mut BufReader<TcpStream>| -> u64 {
+        conn.get_mut().write_all(b"MEMORY STATS\r\nPING\r\n").expect("the server reads");
+        let lines = conn.lines().map(|line| line.expect("a line")).take_while(|line| line != "+PONG");
+        let lines: Vec<String> = lines.collect();
+        let at = lines.iter().position(|line| line == "total.allocated").expect("the total");
+        lines[at + 1][1..].parse().expect("bytes")
+    };
+    // Buffers and statistics find their sizes first.
+    wait_for("both tell the same", || {
+        told(&ask(&mut conn, "INFO memory"), "used_memory").abs_diff(total(&mut conn)) < 1024
+    });
+}
+
+#[test]
+fn a_client_that_sends_too_much_is_gone_for_whoever_asks_next() {
+    // Only a single thread reads different connections in the order of their arrival.
+    let server = Server::start(env!("CARGO_BIN_EXE_russet"), &["--enable-debug-command", "yes", "--io-threads", "1"]);
+    let mut conn = BufReader::new(server.connect());
+    assert_eq!(ask(&mut conn, "CONFIG SET maxmemory-clients 400000"), "+OK");
+    for _ in 0..20 {
+        let mut greedy = server.connect();
+        greedy.write_all(b"CLIENT SETNAME greedy\r\n").expect("the server reads");
+        let mut ok = [0; 5];
+        greedy.read_exact(&mut ok).expect("a reply");
+        // Both wait for the server while it sleeps: the greedy one is read first.
+        let mut sleeper = BufReader::new(server.connect());
+        sleeper.get_mut().write_all(b"DEBUG SLEEP 0.05\r\n").expect("the server reads");
+        let argument = [b"*2\r\n$3\r\nGET\r\n$400000\r\n".as_slice(), &[b'x'; 399_999]].concat();
+        // The server may close while this is written.
+        let _ = greedy.write_all(&argument);
+        assert!(!ask(&mut conn, "CLIENT LIST").contains("name=greedy"));
+    }
+}
+
+/// The server's folder.
+fn dir(conn: &mut BufReader<TcpStream>) -> std::path::PathBuf {
+    conn.get_mut().write_all(b"CONFIG GET dir\r\n").expect("the server reads");
+    let lines: Vec<String> = conn.lines().take(5).map(|line| line.expect("a line")).collect();
+    lines[4].clone().into()
+}
+
+fn signal(name: &str, pid: u64) {
+    // Every shell has a `kill` of its own; the program is not everywhere.
+    let status = std::process::Command::new("sh").args(["-c", &format!("kill -{name} {pid}")]).status();
+    assert!(status.expect("a shell").success());
+}
+
+#[cfg(unix)]
+#[test]
+fn shutdown_abort_takes_a_signal_back() {
+    let server = ours();
+    let mut conn = BufReader::new(server.connect());
+    assert_eq!(ask(&mut conn, "DEBUG PAUSE-CRON 1"), "+OK");
+    let pid = told(&ask(&mut conn, "INFO server"), "process_id");
+    signal("TERM", pid);
+    wait_for("the signal comes", || ask(&mut conn, "SHUTDOWN ABORT") == "+OK");
+    assert_eq!(ask(&mut conn, "DEBUG PAUSE-CRON 0"), "+OK");
+    assert_eq!(ask(&mut conn, "PING"), "+PONG");
+    // The next one is no second one: it is obeyed in order.
+    signal("INT", pid);
+    let mut rest = String::new();
+    assert_eq!(conn.read_to_string(&mut rest).expect("the connection ends"), 0);
+}
+
+#[cfg(unix)]
+#[test]
+fn a_second_interrupt_ends_the_last_save_and_leaves_no_file() {
+    let server = Server::start(env!("CARGO_BIN_EXE_russet"), &["--save", "900 1", "--rdb-key-save-delay", "10000000"]);
+    let mut conn = BufReader::new(server.connect());
+    assert_eq!(ask(&mut conn, "SET k v"), "+OK");
+    let pid = told(&ask(&mut conn, "INFO server"), "process_id");
+    let temp = dir(&mut conn).join(format!("temp-{pid}.rdb"));
+    signal("INT", pid);
+    wait_for("the save begins", || temp.exists());
+    signal("INT", pid);
+    wait_for("its file is gone", || !temp.exists());
+    let mut rest = String::new();
+    assert_eq!(conn.read_to_string(&mut rest).unwrap_or(0), 0);
+}
+
+#[test]
+fn a_save_that_sleeps_can_be_cancelled_and_another_begun() {
+    let options = ["--save", "900 1", "--rdb-key-save-delay", "10000000"];
+    let server = Server::start(env!("CARGO_BIN_EXE_russet"), &options);
+    let mut conn = BufReader::new(server.connect());
+    assert_eq!(ask(&mut conn, "SET k v"), "+OK");
+    assert_eq!(ask(&mut conn, "BGSAVE"), "+Background saving started");
+    wait_for("the key is written", || told(&ask(&mut conn, "INFO persistence"), "current_save_keys_processed") == 1);
+    assert_eq!(ask(&mut conn, "BGSAVE CANCEL"), "+Background saving cancelled");
+    assert_eq!(ask(&mut conn, "BGSAVE"), "+Background saving started");
+    wait_for("the key is written", || told(&ask(&mut conn, "INFO persistence"), "current_save_keys_processed") == 1);
+    assert_eq!(ask(&mut conn, "CONFIG SET rdb-key-save-delay 0"), "+OK");
+    wait_for("the save ends", || told(&ask(&mut conn, "INFO persistence"), "rdb_bgsave_in_progress") == 0);
+    assert!(dir(&mut conn).join("dump.rdb").exists());
+    // But for the lock that keeps other servers away.
+    wait_for("nothing else is left", || std::fs::read_dir(dir(&mut conn)).is_ok_and(|names| names.count() == 2));
+}
+
+#[test]
+fn a_save_waits_for_what_a_cancelled_one_leaves() {
+    let server = ours();
+    let mut conn = BufReader::new(server.connect());
+    assert_eq!(ask(&mut conn, "DEBUG POPULATE 5 key 200000"), "+OK");
+    assert_eq!(ask(&mut conn, "CONFIG SET rdbcompression no rdb-key-save-delay 50000"), "+OK");
+    // The first one has written to its file and goes on with it when the second begins, and would take its file away.
+    assert_eq!(ask(&mut conn, "BGSAVE"), "+Background saving started");
+    wait_for("a key is written", || told(&ask(&mut conn, "INFO persistence"), "current_save_keys_processed") > 0);
+    assert_eq!(ask(&mut conn, "BGSAVE CANCEL"), "+Background saving cancelled");
+    assert_eq!(ask(&mut conn, "SAVE"), "+OK");
+    assert_eq!(ask(&mut conn, "DEBUG RELOAD NOSAVE"), "+OK");
+    assert_eq!(ask(&mut conn, "DBSIZE"), ":5");
+}
+
+#[cfg(unix)]
+#[test]
+fn a_save_keeps_to_its_processors_and_stalls_beside_it_tell_their_work() {
+    let options = ["--enable-debug-command", "yes", "--bgsave-cpulist", "0", "--rdb-key-save-delay", "10000000"];
+    let server = Server::start(env!("CARGO_BIN_EXE_russet"), &options);
+    let mut conn = BufReader::new(server.connect());
+    assert_eq!(ask(&mut conn, "SET key value"), "+OK");
+    let pid = told(&ask(&mut conn, "INFO server"), "process_id");
+    assert_eq!(ask(&mut conn, "BGSAVE"), "+Background saving started");
+    // A thread has its name before it has its processors.
+    wait_for("the thread is bound", || {
+        let threads = std::fs::read_dir(format!("/proc/{pid}/task")).expect("the process goes on").flatten();
+        let mut states = threads.filter_map(|thread| std::fs::read_to_string(thread.path().join("status")).ok());
+        states.any(|state| state.starts_with("Name:\tsnapshot\n") && state.contains("\nCpus_allowed_list:\t0\n"))
+    });
+    // A turn counts for what took most of it, which on a busy machine may be something else.
+    wait_for("a stall of a command is told", || {
+        assert_eq!(ask(&mut conn, "CONFIG RESETSTAT"), "+OK");
+        assert_eq!(ask(&mut conn, "DEBUG SLEEP 0.01"), "+OK");
+        let stalls = ask(&mut conn, "INFO stalls");
+        stalls.contains("stall_command:count=") && stalls.contains(",worst_cpu_usec=")
+    });
+}
+
+#[test]
+fn unused_memory_is_given_back_by_a_thread_of_its_own_if_so_configured() {
+    let server = ours();
+    let mut conn = BufReader::new(server.connect());
+    let pid = told(&ask(&mut conn, "INFO server"), "process_id");
+    let has_thread = || {
+        let threads = std::fs::read_dir(format!("/proc/{pid}/task")).expect("the process goes on").flatten();
+        let mut names = threads.filter_map(|thread| std::fs::read_to_string(thread.path().join("comm")).ok());
+        names.any(|name| name == "jemalloc_bg_thd\n")
+    };
+    wait_for("the thread runs", has_thread);
+    assert_eq!(ask(&mut conn, "CONFIG SET jemalloc-bg-thread no"), "+OK");
+    wait_for("the thread has ended", || !has_thread());
+    assert_eq!(ask(&mut conn, "CONFIG SET jemalloc-bg-thread yes"), "+OK");
+    wait_for("the thread runs again", has_thread);
+}
+
+#[test]
+fn signals_that_ask_for_no_end_do_not_end_it() {
+    let server = ours();
+    let mut conn = BufReader::new(server.connect());
+    // A terminal that is closed, and the signals that make a real server tell where it is.
+    for name in ["HUP", "ALRM", "USR2"] {
+        signal(name, told(&ask(&mut conn, "INFO server"), "process_id"));
+        assert_eq!(ask(&mut conn, "PING"), "+PONG", "{name}");
+    }
+    assert_eq!(ask(&mut BufReader::new(server.connect()), "PING"), "+PONG");
+}
+
+/// A folder of a server's own that nobody can write to, not even root.
+#[cfg(target_os = "linux")]
+const UNWRITABLE: &str = "/sys";
+
+const MISCONF: &str =
+    "-MISCONF Redis is configured to save RDB snapshots, but it's currently unable to persist to disk.";
+
+/// What holds of a server whose folder takes no files: readers are served, savers are told, writers too where a save point asks
+/// for files, and what is in memory stays.
+fn check_without_a_folder(conn: &mut BufReader<TcpStream>) {
+    assert_eq!(ask(conn, "SET k v"), "+OK");
+    assert_eq!(ask(conn, "SAVE"), "-ERR");
+    assert_eq!(ask(conn, "BGSAVE"), "+Background saving started");
+    wait_for("the save fails", || {
+        let told = ask(conn, "INFO persistence");
+        told.contains("rdb_bgsave_in_progress:0") && told.contains("rdb_last_bgsave_status:err")
+    });
+    // Without save points nobody counts on files.
+    assert_eq!(ask(conn, "SET k v2"), "+OK");
+    assert_eq!(
+        ask(conn, "CONFIG SET appendonly yes"),
+        "-ERR CONFIG SET failed (possibly related to argument 'appendonly') - Unable to turn on AOF. Check server logs."
+    );
+    assert!(ask(conn, "INFO persistence").contains("aof_enabled:0"));
+    assert_eq!(
+        ask(conn, "BGREWRITEAOF"),
+        "-ERR Can't execute an AOF background rewriting. Please check the server logs for more information."
+    );
+    assert_eq!(ask(conn, "CONFIG SET save \"900 1\""), "+OK");
+    assert!(ask(conn, "SET k v3").starts_with(MISCONF));
+    assert_eq!(ask(conn, "SHUTDOWN"), "-ERR Errors trying to SHUTDOWN. Check logs.");
+    assert_eq!(ask(conn, "GET k"), "v2");
+    assert_eq!(ask(conn, "CONFIG SET stop-writes-on-bgsave-error no"), "+OK");
+    assert_eq!(ask(conn, "SET k v3"), "+OK");
+}
+
+#[cfg(target_os = "linux")]
+#[test]
+fn a_folder_that_cannot_be_written_to_costs_no_data() {
+    let server = Server::start(env!("CARGO_BIN_EXE_russet"), &["--dir", UNWRITABLE]);
+    check_without_a_folder(&mut BufReader::new(server.connect()));
+}
+
+#[test]
+fn a_folder_that_goes_away_costs_no_data() {
+    let folder = std::env::temp_dir().join(format!("russet-gone-{}", std::process::id()));
+    std::fs::create_dir_all(&folder).expect("a folder");
+    let config = folder.join("russet.conf");
+    std::fs::write(&config, "timeout 100\n").expect("a file");
+    let options = [config.display().to_string(), "--dir".to_owned(), folder.display().to_string()];
+    let server = Server::start(env!("CARGO_BIN_EXE_russet"), &options.each_ref().map(String::as_str));
+    let mut conn = BufReader::new(server.connect());
+    assert_eq!(ask(&mut conn, "SET k v"), "+OK");
+    assert_eq!(ask(&mut conn, "SAVE"), "+OK");
+    std::fs::remove_dir_all(&folder).expect("the folder goes");
+    assert_eq!(ask(&mut conn, "CONFIG REWRITE"), "-ERR Rewriting config file: No such file or directory");
+    check_without_a_folder(&mut conn);
+}
+
+#[test]
+fn an_append_only_file_whose_folder_goes_away_goes_on() {
+    let server = Server::start(env!("CARGO_BIN_EXE_russet"), &["--appendonly", "yes"]);
+    let mut conn = BufReader::new(server.connect());
+    assert_eq!(ask(&mut conn, "SET k v"), "+OK");
+    let folder = dir(&mut conn);
+    std::fs::remove_dir_all(&folder).expect("the folder goes");
+    // The file is open and takes what is written.
+    assert_eq!(ask(&mut conn, "SET k v2"), "+OK");
+    assert_eq!(
+        ask(&mut conn, "BGREWRITEAOF"),
+        "-ERR Can't execute an AOF background rewriting. Please check the server logs for more information."
+    );
+    let told = ask(&mut conn, "INFO persistence");
+    assert!(told.contains("aof_last_bgrewrite_status:err") && told.contains("aof_last_write_status:ok"), "{told}");
+    assert_eq!(ask(&mut conn, "SET k v3"), "+OK");
+}
+
+#[test]
+fn a_server_without_a_place_for_its_files_does_not_start() {
+    for (dir, why) in [("/nonexistent", "No such file or directory"), ("/etc/hostname", "Not a directory")] {
+        let (said, log) = refusal(&["--dir", dir]);
+        assert!(said.ends_with(&format!(">>> 'dir \"{dir}\"'\n{why}\n")), "{said}");
+        assert_eq!(log, "");
+    }
+    let (said, log) = refusal(&["--logfile", "/nonexistent/russet.log"]);
+    assert!(said.ends_with("Can't open the log file: No such file or directory\n"), "{said}");
+    assert_eq!(log, "");
+    let folder = std::env::temp_dir().join(format!("russet-place-{}", std::process::id()));
+    std::fs::create_dir_all(&folder).expect("a folder");
+    let path = folder.display().to_string();
+    // Neither takes the place of what is there: the operator may need it.
+    std::fs::write(folder.join("appendonlydir"), "a file").expect("a file");
+    let (_, log) = refusal(&["--dir", &path, "--appendonly", "yes"]);
+    assert!(log.contains("Not a directory"), "{log}");
+    std::fs::create_dir(folder.join("dump.rdb")).expect("a folder");
+    let (_, log) = refusal(&["--dir", &path]);
+    assert!(log.contains("# Is a directory\n"), "{log}");
+    assert!(folder.join("appendonlydir").is_file() && folder.join("dump.rdb").is_dir());
+    std::fs::remove_dir_all(&folder).expect("the folder goes");
+}
+
+#[cfg(target_os = "linux")]
+#[test]
+fn a_server_whose_append_only_file_cannot_be_made_does_not_start() {
+    let (_, log) = refusal(&["--dir", UNWRITABLE, "--appendonly", "yes"]);
+    assert!(log.contains("# Can't open or create append-only dir appendonlydir: "), "{log}");
+}
+
+#[test]
+fn room_for_arguments_that_never_come_is_no_used_memory_before_nor_after_their_clients_leave() {
+    let server = ours();
+    let mut conn = BufReader::new(server.connect());
+    let used = |conn: &mut BufReader<TcpStream>| told(&ask(conn, "INFO memory"), "used_memory");
+    let before = used(&mut conn);
+    let mut announcing: Vec<TcpStream> = (0..4).map(|_| server.connect()).collect();
+    for client in &mut announcing {
+        client.write_all(b"*2\r\n$500000000\r\n").expect("the server reads");
+        client.write_all(&vec![b'x'; 3 << 20]).expect("the server reads");
+    }
+    wait_for("all has come", || used(&mut conn) > before + (12 << 20));
+    assert!(used(&mut conn) < before + (20 << 20));
+    drop(announcing);
+    wait_for("they are forgotten", || told(&ask(&mut conn, "INFO clients"), "connected_clients") == 1);
+    // An I/O thread frees the argument just after its client is removed.
+    wait_for("their memory is freed", || used(&mut conn).abs_diff(before) < 1 << 20);
+}
+
+#[test]
+fn a_long_argument_is_read_however_it_is_split_and_short_requests_follow_it() {
+    let server = ours();
+    let (mut conn, mut observer) = (BufReader::new(server.connect()), BufReader::new(server.connect()));
+    conn.get_ref().set_nodelay(true).expect("a TCP socket");
+    ask(&mut conn, "CLIENT SETNAME sender");
+    let mut received = || {
+        let list = ask(&mut observer, "CLIENT LIST");
+        told(list.lines().find(|line| line.contains("name=sender")).expect("the sender"), "tot-net-in") as usize
+    };
+    let len = 3 << 20;
+    let request =
+        [format!("*3\r\n$3\r\nSET\r\n$1\r\nk\r\n${len}\r\n").into_bytes(), vec![b'x'; len], b"\r\n".to_vec()].concat();
+    for ends in [&[100_000][..], &[100_000, 100_001], &[100_000, len - 200_000], &[len - 200_000, len - 10], &[]] {
+        let (before, mut start) = (received(), 0);
+        for &end in ends {
+            conn.get_mut().write_all(&request[start..end]).expect("the server reads");
+            wait_for("the part is read", || received() == before + end);
+            start = end;
+        }
+        conn.get_mut().write_all(&request[start..]).expect("the server reads");
+        assert_eq!(conn.by_ref().lines().next().expect("a reply").expect("text"), "+OK");
+        assert_eq!(ask(&mut conn, "STRLEN k"), format!(":{len}"));
+    }
+}
+
+#[test]
+fn a_long_reply_takes_many_turns_however_fast_it_is_read() {
+    const LEN: u64 = 32 << 20;
+    const WRITTEN_PER_TURN: u64 = 256 << 10;
+    // An I/O thread gets the whole value at once, and INFO counts that as one write.
+    let server = Server::start(env!("CARGO_BIN_EXE_russet"), &["--io-threads", "1"]);
+    let mut conn = BufReader::new(server.connect());
+    assert_eq!(ask(&mut conn, &format!("SETRANGE key {} x", LEN - 1)), format!(":{LEN}"));
+    let before = told(&ask(&mut conn, "INFO stats"), "total_writes_processed");
+    assert_eq!(ask(&mut conn, "GET key").len() as u64, LEN);
+    let writes = told(&ask(&mut conn, "INFO stats"), "total_writes_processed") - before;
+    assert!(writes >= LEN / WRITTEN_PER_TURN, "{writes} writes");
+}
+
+#[test]
+fn what_was_answered_before_the_end_reaches_its_client_though_it_is_more_than_a_turn_writes() {
+    const LEN: usize = 640 << 10;
+    let server = ours();
+    let mut conn = BufReader::new(server.connect());
+    assert_eq!(ask(&mut conn, &format!("SETRANGE key {} x", LEN - 1)), format!(":{LEN}"));
+    conn.get_mut().write_all(b"GET key\r\nSHUTDOWN NOSAVE\r\n").expect("the server reads");
+    let mut told = Vec::new();
+    conn.read_to_end(&mut told).expect("the server ends");
+    assert_eq!(told.len(), format!("${LEN}\r\n").len() + LEN + 2);
+}
+
+/// The program as a script starts it after other commands.
+fn behind(folder: &std::path::Path, commands: &str) -> String {
+    use std::os::unix::fs::PermissionsExt;
+    let script = folder.join("start");
+    let text = format!("#!/bin/sh\n{commands} {} \"$@\"\n", env!("CARGO_BIN_EXE_russet"));
+    std::fs::write(&script, text).expect("a file");
+    std::fs::set_permissions(&script, std::fs::Permissions::from_mode(0o755)).expect("a program");
+    script.display().to_string()
+}
+
+#[test]
+fn a_limit_of_file_sizes_is_a_full_disk() {
+    let folder = folder("limited");
+    let server = Server::start(&behind(&folder, "ulimit -f 8; exec"), &["--rdbcompression", "no"]);
+    let mut conn = BufReader::new(server.connect());
+    assert_eq!(ask(&mut conn, "SETRANGE big 99999 x"), ":100000");
+    assert_eq!(ask(&mut conn, "SAVE"), "-ERR");
+    assert_eq!(ask(&mut conn, "PING"), "+PONG");
+    std::fs::remove_dir_all(&folder).expect("the folder goes");
+}
+
+#[test]
+fn a_variable_without_a_name_keeps_nobody_from_starting() {
+    let folder = folder("unnamed");
+    let server = Server::start(&behind(&folder, "exec env '=x=1'"), &[]);
+    assert_eq!(ask(&mut BufReader::new(server.connect()), "PING"), "+PONG");
+    std::fs::remove_dir_all(&folder).expect("the folder goes");
+}
+
+#[test]
+fn a_group_is_found_behind_one_with_many_members() {
+    let folder = folder("group");
+    let members = (0..100_000).map(|number| format!("member{number}")).collect::<Vec<_>>().join(",");
+    std::fs::write(folder.join("group"), format!("many:x:4321:{members}\nfew:x:0:\n")).expect("a file");
+    // The server sees this file in the place of the system's.
+    let mount = format!("mount --bind {}/group /etc/group", folder.display());
+    let rights = ["--mount", "--mount --map-root-user"].into_iter().find(|rights| {
+        let tried = std::process::Command::new("sh")
+            .args(["-c", &format!("unshare {rights} sh -c '{mount}' 2>/dev/null")])
+            .status();
+        tried.is_ok_and(|status| status.success())
+    });
+    if let Some(rights) = rights {
+        let program = behind(&folder, &format!("exec unshare {rights} sh -c '{mount} && exec \"$0\" \"$@\"'"));
+        let socket = folder.join("socket").display().to_string();
+        let server = Server::start(&program, &["--unixsocket", &socket, "--unixsocketgroup", "few"]);
+        assert_eq!(ask(&mut BufReader::new(server.connect()), "PING"), "+PONG");
+    } else {
+        // Not by a macro, whose text nobody would see.
+        let _ = writeln!(std::io::stderr(), "the test of long groups is left out: no file can be mounted");
+    }
+    std::fs::remove_dir_all(&folder).expect("the folder goes");
+}
+
+#[test]
+fn a_tool_ends_quietly_when_nobody_reads_on() {
+    let folder = folder("pipe");
+    let server = Server::start(env!("CARGO_BIN_EXE_russet"), &["--dir", &folder.display().to_string()]);
+    assert_eq!(ask(&mut BufReader::new(server.connect()), "SAVE"), "+OK");
+    let mut tool = std::process::Command::new(env!("CARGO_BIN_EXE_russet"));
+    tool.args(["check-rdb", &folder.join("dump.rdb").display().to_string()]);
+    let (reader, writer) = std::io::pipe().expect("a pipe");
+    drop(reader);
+    let output = tool.stdout(writer).stderr(std::process::Stdio::piped()).output().expect("the program runs");
+    assert_eq!(String::from_utf8_lossy(&output.stderr), "");
+    std::fs::remove_dir_all(&folder).expect("the folder goes");
+}
+
+#[test]
+fn a_client_that_finds_no_descriptor_is_served_when_there_is_one() {
+    let folder = folder("descriptors");
+    let server = Server::start(&behind(&folder, "ulimit -n 50; exec"), &["--maxclients", "10000"]);
+    let mut conn = BufReader::new(server.connect());
+    let pid = told(&ask(&mut conn, "INFO server"), "process_id");
+    // Fewer than are open, for a while.
+    let limit = |soft: &str| {
+        let arguments = [format!("--pid={pid}"), format!("--nofile={soft}:50")];
+        std::process::Command::new("prlimit").args(arguments).status().expect("prlimit runs").success()
+    };
+    assert!(limit("10"));
+    let mut waiting = BufReader::new(server.connect());
+    waiting.get_mut().write_all(b"PING\r\n").expect("a connection");
+    assert_eq!(ask(&mut conn, "PING"), "+PONG");
+    assert!(limit("50"));
+    let mut line = String::new();
+    waiting.read_line(&mut line).expect("a reply");
+    assert_eq!(line, "+PONG\r\n");
+    std::fs::remove_dir_all(&folder).expect("the folder goes");
+}
+
+#[test]
+fn addresses_and_ports_change_as_a_whole_or_not_at_all() {
+    let server = ours();
+    let mut conn = BufReader::new(server.connect());
+    let answers = |port: u16| {
+        let connected = TcpStream::connect(("127.0.0.1", port));
+        connected.is_ok_and(|stream| ask(&mut BufReader::new(stream), "PING") == "+PONG")
+    };
+    // Each overlaps the one before.
+    for addresses in ["127.0.0.1", "127.0.0.1 127.0.0.2", "*", "* -::*", "127.0.0.1"] {
+        assert_eq!(ask(&mut conn, &format!("CONFIG SET bind \"{addresses}\"")), "+OK", "{addresses}");
+        assert!(answers(server.port()), "{addresses}");
+    }
+    let busy = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
+    let taken = busy.local_addr().expect("its address").port();
+    let free =
+        std::net::TcpListener::bind("127.0.0.1:0").and_then(|listener| listener.local_addr()).expect("a port").port();
+    let refused = "-ERR CONFIG SET failed (possibly related to argument";
+    // There are no certificates.
+    for change in [format!("port {free} tls-port 1"), format!("port {taken}"), format!("port {free} port {taken}")] {
+        let said = ask(&mut conn, &format!("CONFIG SET {change}"));
+        assert!(said.starts_with(refused), "{change}: {said}");
+        assert!(answers(server.port()) && !answers(free), "{change}");
+    }
+    let said = ask(&mut conn, "CONFIG SET bind \"127.0.0.1 192.0.2.1\"");
+    assert!(said.starts_with(refused) && answers(server.port()), "{said}");
+    assert_eq!(ask(&mut conn, &format!("CONFIG SET port {free}")), "+OK");
+    assert!(answers(free) && !answers(server.port()));
+}
+
+#[test]
+fn a_client_that_has_finished_sending_gets_all_its_replies() {
+    const LEN: usize = 1 << 20;
+    let options = ["--appendonly", "yes", "--appendfsync", "always", "--busy-reply-threshold", "10"];
+    let server = Server::start(env!("CARGO_BIN_EXE_russet"), &options);
+    let mut conn = BufReader::new(server.connect());
+    wait_for("it serves", || ask(&mut conn, &format!("SETRANGE big {} x", LEN - 1)) == format!(":{LEN}"));
+    // As `nc -N` does.
+    let told = |requests: &str| {
+        let mut stream = server.connect();
+        stream.write_all(requests.as_bytes()).expect("the server reads");
+        stream.shutdown(std::net::Shutdown::Write).expect("a connection");
+        let mut told = Vec::new();
+        stream.read_to_end(&mut told).expect("the server closes");
+        told
+    };
+    assert_eq!(told("GET big\r\n").len(), format!("${LEN}\r\n").len() + LEN + 2);
+    assert_eq!(told(&"INCR n\r\n".repeat(20_000)).split(|&byte| byte == b'\n').count(), 20_001);
+    assert_eq!(told("SET k v\r\nFLUSHALL SYNC\r\nWAITAOF 1 0 0\r\n"), b"+OK\r\n+OK\r\n*2\r\n:1\r\n:0\r\n");
+    assert_eq!(told("EVAL 'for i=1,30000000 do end return 7' 0\r\nPING\r\n"), b":7\r\n+PONG\r\n");
+    assert_eq!(ask(&mut conn, "CLIENT PAUSE 50 WRITE"), "+OK");
+    assert_eq!(told("SET k v\r\nPING\r\n"), b"+OK\r\n+PONG\r\n");
+    // An element would reach nobody if the client were gone.
+    assert_eq!(told("PING\r\nBLPOP list 0\r\n"), b"+PONG\r\n");
+    assert_eq!(ask(&mut conn, "RPUSH list element"), ":1");
+    assert_eq!(ask(&mut conn, "LLEN list"), ":1");
+    wait_for("nobody else is left", || told_number(&mut conn, "connected_clients") == 1);
+}
+
+#[test]
+fn a_reply_without_end_neither_fills_memory_nor_keeps_others_waiting() {
+    let server = ours();
+    let mut conn = BufReader::new(server.connect());
+    assert_eq!(ask(&mut conn, "SADD s a b c"), ":3");
+    let used = told(&ask(&mut conn, "INFO memory"), "used_memory");
+    // One takes what it gets, the other nothing.
+    let mut taking = BufReader::new(server.connect());
+    let mut waiting = server.connect();
+    for asking in [taking.get_mut(), &mut waiting] {
+        asking.write_all(b"SRANDMEMBER s -9223372036854775807\r\n").expect("the server reads");
+    }
+    let mut line = String::new();
+    taking.read_line(&mut line).expect("a reply");
+    assert_eq!(line, "*9223372036854775807\r\n");
+    let mut element = [0; 7];
+    for n in 0..3_000_000u32 {
+        taking.read_exact(&mut element).expect("the server goes on");
+        assert!(element.starts_with(b"$1\r\n") && element.ends_with(b"\r\n") && (b'a'..=b'c').contains(&element[4]));
+        match n {
+            1_000_000 => assert_eq!(ask(&mut conn, "DEL s"), ":1"),
+            n if n % 500_000 == 0 => {
+                let more = told(&ask(&mut conn, "INFO memory"), "used_memory").saturating_sub(used);
+                assert!(more < 2_000_000, "{more} bytes more");
+            }
+            _ => {}
+        }
+    }
+    drop(taking);
+    wait_for("who left is forgotten", || told(&ask(&mut conn, "INFO clients"), "connected_clients") == 2);
+    waiting.shutdown(std::net::Shutdown::Both).expect("the connection ends");
+    wait_for("who left is forgotten", || told(&ask(&mut conn, "INFO clients"), "connected_clients") == 1);
+}
+
+#[test]
+fn the_folder_is_told_as_an_absolute_path() {
+    let folder = folder("absolute").canonicalize().expect("a folder");
+    std::fs::create_dir_all(folder.join("data")).expect("a folder");
+    let config = folder.join("redis.conf");
+    std::fs::write(&config, "dir ./\ntimeout 100\n").expect("a file");
+    let (path, name) = (folder.display().to_string(), config.display().to_string());
+    let options = [name.as_str(), "--dir", &path, "--dir", "./", "--enable-protected-configs", "yes"];
+    let server = Server::start(env!("CARGO_BIN_EXE_russet"), &options);
+    let mut conn = BufReader::new(server.connect());
+    assert_eq!(dir(&mut conn), folder);
+    assert_eq!(ask(&mut conn, "CONFIG SET dir data"), "+OK");
+    assert_eq!(dir(&mut conn), folder.join("data"));
+    assert_eq!(ask(&mut conn, "CONFIG REWRITE"), "+OK");
+    let rewritten = std::fs::read_to_string(&config).expect("the file");
+    assert!(rewritten.starts_with(&format!("dir \"{path}/data\"\n")), "{rewritten}");
+    std::fs::remove_dir_all(&folder).expect("the folder goes");
+}
+
+/// A server on this folder that saves after a change, and one that keeps an append-only file there.
+const SAVING: [&str; 2] = ["--save", "3600 1"];
+const APPENDING: [&str; 4] = ["--save", "", "--appendonly", "yes"];
+
+#[test]
+fn a_second_server_does_not_write_the_files_of_the_first() {
+    let folder = folder("shared");
+    let path = folder.display().to_string();
+    for (own, file) in [(SAVING.as_slice(), "dump.rdb"), (&APPENDING, "appendonlydir/appendonly.aof")] {
+        let first = Server::start(env!("CARGO_BIN_EXE_russet"), &[&["--dir", path.as_str()], own].concat());
+        let mut conn = BufReader::new(first.connect());
+        wait_for("it serves", || ask(&mut conn, "SET k first") == "+OK");
+        let pid = told(&ask(&mut conn, "INFO server"), "process_id");
+        let (_, log) = refusal(&[&["--dir", path.as_str()], own].concat());
+        let why = format!("{} is written by another server (process {pid})", folder.join(file).display());
+        assert!(log.contains(&why), "{why}: {log}");
+        // Who writes no files may share the folder, and reads what is there.
+        let second =
+            Server::start(env!("CARGO_BIN_EXE_russet"), &["--dir", &path, "--enable-protected-configs", "yes"]);
+        let mut other = BufReader::new(second.connect());
+        wait_for("it serves", || ask(&mut other, "PING") == "+PONG");
+        let refused =
+            |directive: &str| format!("-ERR CONFIG SET failed (possibly related to argument '{directive}') - {why}");
+        if own == SAVING {
+            assert_eq!(ask(&mut other, "SAVE"), format!("-ERR {why}"));
+            assert_eq!(ask(&mut other, "BGSAVE"), format!("-ERR {why}"));
+            assert_eq!(ask(&mut other, "CONFIG SET save \"900 1\""), refused("save"));
+            assert_eq!(ask(&mut other, "CONFIG SET dbfilename other.rdb save \"900 1\""), "+OK");
+            assert_eq!(ask(&mut other, "CONFIG SET dbfilename dump.rdb"), refused("dbfilename"));
+            assert_eq!(ask(&mut other, "SAVE"), "+OK");
+            assert_eq!(ask(&mut other, "CONFIG SET save \"\" dbfilename dump.rdb"), "+OK");
+            assert_eq!(ask(&mut other, "SHUTDOWN SAVE"), "-ERR Errors trying to SHUTDOWN. Check logs.");
+        } else {
+            assert_eq!(ask(&mut other, "CONFIG SET appendonly yes"), refused("appendonly"));
+            assert!(ask(&mut other, "BGREWRITEAOF").starts_with("-ERR "));
+            assert_eq!(ask(&mut other, "SAVE"), "+OK");
+        }
+        // Whoever comes after the first one has ended has the files to itself.
+        assert_eq!(ask(&mut conn, "SHUTDOWN"), "");
+        assert_eq!(ask(&mut other, "CONFIG SET save \"900 1\" appendonly yes"), "+OK");
+        let third = refusal(&["--dir", &path, "--save", "900 1"]).1;
+        assert!(third.contains("dump.rdb is written by another server"), "{third}");
+    }
+    std::fs::remove_dir_all(&folder).expect("the folder goes");
+}
+
+#[test]
+fn a_server_keeps_to_its_own_folder_when_told_to_move() {
+    let (here, there) = (folder("here"), folder("there"));
+    let start = |dir: &std::path::Path| {
+        let dir = dir.display().to_string();
+        let options = ["--dir", &dir, "--save", "900 1", "--appendonly", "yes", "--enable-protected-configs", "yes"];
+        Server::start(env!("CARGO_BIN_EXE_russet"), &options)
+    };
+    let (first, second) = (start(&here), start(&there));
+    let mut conn = BufReader::new(first.connect());
+    let mut other = BufReader::new(second.connect());
+    wait_for("both serve", || [&mut conn, &mut other].into_iter().all(|conn| ask(conn, "SET k v") == "+OK"));
+    let said = ask(&mut conn, &format!("CONFIG SET dir {}", there.display()));
+    assert!(said.starts_with("-ERR CONFIG SET failed (possibly related to argument 'dir') - "), "{said}");
+    assert_eq!(dir(&mut conn), here);
+    assert_eq!(ask(&mut conn, "SAVE"), "+OK");
+    assert!(here.join("dump.rdb").exists() && !there.join("dump.rdb").exists());
+    drop((first, second));
+    for folder in [here, there] {
+        std::fs::remove_dir_all(&folder).expect("the folder goes");
+    }
+}
+
+#[test]
+fn the_oom_score_follows_the_role() {
+    let options = ["--oom-score-adj", "absolute", "--oom-score-adj-values", "999 1000 1000"];
+    let server = Server::start(env!("CARGO_BIN_EXE_russet"), &options);
+    let mut conn = BufReader::new(server.connect());
+    let path = format!("/proc/{}/oom_score_adj", told(&ask(&mut conn, "INFO server"), "process_id"));
+    for (request, score) in [("REPLICAOF 127.0.0.1 0", "1000\n"), ("REPLICAOF NO ONE", "999\n")] {
+        assert_eq!(ask(&mut conn, request), "+OK");
+        assert_eq!(std::fs::read_to_string(&path).expect("the score"), score);
+    }
+}
+
+#[test]
+fn a_paused_replica_reads_the_stream_but_applies_it_only_when_unpaused_or_orphaned() {
+    let master = Server::start(env!("CARGO_BIN_EXE_russet"), &["--repl-diskless-sync-delay", "0"]);
+    let replica =
+        Server::start(env!("CARGO_BIN_EXE_russet"), &["--replicaof", "127.0.0.1", &master.port().to_string()]);
+    let (mut writer, mut reader) = (BufReader::new(master.connect()), BufReader::new(replica.connect()));
+    wait_for("the replica is in sync", || ask(&mut reader, "INFO replication").contains("master_link_status:up"));
+    let mut write_during_pause = |reader: &mut BufReader<TcpStream>, key: &str| {
+        assert_eq!(ask(reader, "CLIENT PAUSE 1000000 WRITE"), "+OK");
+        let applied = told(&ask(reader, "INFO replication"), "slave_repl_offset");
+        assert_eq!(ask(&mut writer, &format!("SET {key} v")), "+OK");
+        let sent = told(&ask(&mut writer, "INFO replication"), "master_repl_offset");
+        wait_for("the write arrives", || told(&ask(reader, "INFO replication"), "slave_read_repl_offset") >= sent);
+        assert_eq!(told(&ask(reader, "INFO replication"), "slave_repl_offset"), applied);
+        assert_eq!(ask(reader, &format!("EXISTS {key}")), ":0");
+    };
+    write_during_pause(&mut reader, "first");
+    assert_eq!(ask(&mut reader, "CLIENT UNPAUSE"), "+OK");
+    wait_for("the write is applied", || ask(&mut reader, "EXISTS first") == ":1");
+    write_during_pause(&mut reader, "last");
+    drop(master);
+    wait_for("the last write is kept", || ask(&mut reader, "EXISTS last") == ":1");
+}
+
+#[test]
+fn the_buffers_of_a_stalled_replica_cause_no_eviction() {
+    let options = ["--repl-diskless-sync-delay", "0", "--repl-backlog-size", "16kb", "--slowlog-log-slower-than", "-1"];
+    let server = Server::start(env!("CARGO_BIN_EXE_russet"), &options);
+    let (mut conn, mut replica) = (BufReader::new(server.connect()), server.connect());
+    replica.write_all(b"SYNC\r\n").expect("the server reads");
+    wait_for("the replica is online", || ask(&mut conn, "INFO replication").contains("state=online"));
+    let write = format!("SETRANGE k 0 {}", "x".repeat(4000));
+    ask(&mut conn, &write);
+    let info = ask(&mut conn, "INFO memory");
+    let limit = told(&info, "used_memory") - told(&info, "mem_not_counted_for_evict") + 64 * 1024;
+    assert_eq!(ask(&mut conn, &format!("CONFIG SET maxmemory-policy allkeys-random maxmemory {limit}")), "+OK");
+    while told(&ask(&mut conn, "INFO memory"), "mem_clients_slaves") < 2 << 20 {
+        (0..100).for_each(|_| assert_eq!(ask(&mut conn, &write), ":4000"));
+    }
+    assert_eq!(ask(&mut conn, "CLIENT KILL TYPE replica"), ":1");
+    wait_for("the buffers are released", || told(&ask(&mut conn, "INFO memory"), "mem_clients_slaves") == 0);
+    assert_eq!(told(&ask(&mut conn, "INFO stats"), "evicted_keys"), 0);
+}
+
+/// Makes the kernel kill the process for any of these system calls, in this thread and in the programs that it starts.
+#[cfg(target_os = "linux")]
+fn forbid_system_calls(calls: &[libc::c_long]) {
+    let step = |code: u32, jf, k| libc::sock_filter { code: code as u16, jt: 0, jf, k };
+    let mut steps = vec![step(libc::BPF_LD | libc::BPF_W | libc::BPF_ABS, 0, 0)];
+    for &call in calls {
+        steps.push(step(libc::BPF_JMP | libc::BPF_JEQ, 1, call as u32));
+        steps.push(step(libc::BPF_RET, 0, libc::SECCOMP_RET_KILL_PROCESS));
+    }
+    steps.push(step(libc::BPF_RET, 0, libc::SECCOMP_RET_ALLOW));
+    let program = libc::sock_fprog { len: steps.len() as u16, filter: steps.as_mut_ptr() };
+    // SAFETY: the first call takes plain integers, and the second a pointer to a live program.
+    unsafe {
+        assert_eq!(libc::prctl(libc::PR_SET_NO_NEW_PRIVS, 1usize, 0usize, 0usize, 0usize), 0);
+        assert_eq!(libc::prctl(libc::PR_SET_SECCOMP, libc::SECCOMP_MODE_FILTER as usize, &program), 0);
+    }
+}
+
+#[cfg(target_os = "linux")]
+#[test]
+fn saves_succeed_under_a_filter_that_forbids_scheduling_calls() {
+    for call in [libc::SYS_setpriority, libc::SYS_sched_setscheduler, libc::SYS_sched_setattr] {
+        let start = std::thread::spawn(move || {
+            forbid_system_calls(&[call, libc::SYS_sched_setaffinity]);
+            Server::start(env!("CARGO_BIN_EXE_russet"), &["--appendonly", "yes", "--appendfsync", "always"])
+        });
+        let server = start.join().expect("the server starts");
+        let mut conn = BufReader::new(server.connect());
+        wait_for("a write is synced", || ask(&mut conn, "SET k v") == "+OK");
+        assert_eq!(ask(&mut conn, "BGSAVE"), "+Background saving started");
+        wait_for("the save ends", || told(&ask(&mut conn, "INFO persistence"), "rdb_changes_since_last_save") == 0);
+    }
+}
