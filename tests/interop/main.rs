@@ -16,3 +16,5 @@ mod server;
 mod six;
 #[path = "../support/suite.rs"]
 mod suite;
+#[path = "../support/wait.rs"]
+mod wait;

@@ -30,3 +30,5 @@ mod stalls;
 mod tidy;
 mod turns;
 mod unsynced;
+#[path = "../support/wait.rs"]
+mod wait;

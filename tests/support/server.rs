@@ -1,64 +1,61 @@
-//! A server process with a port and a folder of its own, ended when it goes out of scope.
+//! Launches every server process of the tests, and allocates their ports.
 
+// Each test binary uses a different subset.
+#![allow(dead_code)]
+
+use std::fmt::Display;
 use std::net::{SocketAddr, TcpStream};
-use std::path::PathBuf;
-use std::process::{Child, Command, Stdio};
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::time::{Duration, Instant};
 
 use socket2::{Domain, Socket, Type};
 
+use crate::wait::{TIMEOUT, wait_for, wait_until};
+
+/// A server process with a free port and a private directory, which is removed on drop.
 pub struct Server {
-    child: Child,
+    pub process: ServerProcess,
     port: u16,
     dir: PathBuf,
 }
 
 impl Server {
-    /// Starts a program that takes Redis's options with these, without persistence. A configuration file may come first;
-    /// `{port}` in an option stands for the port.
+    /// Starts a program that takes Redis's options, without persistence, and waits until it listens. A configuration
+    /// file may be the first option; `{port}` in an option stands for the port.
     pub fn start(program: &str, options: &[&str]) -> Server {
-        for attempt in 0..5 {
+        let is_file = options.first().is_some_and(|first| !first.starts_with("--"));
+        let (file, options) = options.split_at(usize::from(is_file));
+        // Another process may take the port before the server binds it.
+        for _ in 0..5 {
             let port = free_port();
-            let dir = std::env::temp_dir().join(format!("russet-diff-{}-{port}", std::process::id()));
-            std::fs::create_dir_all(&dir).expect("a folder for the server");
-            let is_file = options.first().is_some_and(|first| !first.starts_with("--"));
-            let (file, options) = options.split_at(usize::from(is_file));
-            let child = Command::new(program)
+            let dir = std::env::temp_dir().join(format!("russet-server-{}-{port}", std::process::id()));
+            std::fs::create_dir_all(&dir).expect("a directory for the server");
+            let mut command = Command::new(program);
+            command
                 .args(file)
                 .args(["--port", &port.to_string(), "--save", "", "--appendonly", "no"])
                 .args(["--dir", &dir.display().to_string()])
                 .args(io_threads_option(program))
                 .args(options.iter().map(|word| word.replace("{port}", &port.to_string())))
-                .stdout(Stdio::null())
-                .stderr(Stdio::null())
-                .spawn()
-                .unwrap_or_else(|error| panic!("{program} does not start: {error}"));
-            let mut server = Server { child, port, dir };
-            if server.is_ready() {
+                .stdout(Stdio::null());
+            let mut server = Server { process: ServerProcess::spawn(command), port, dir };
+            wait_until(&format!("{program} listens on port {port}"), || {
+                server.process.has_exited() || TcpStream::connect(("127.0.0.1", port)).is_ok()
+            });
+            if !server.process.has_exited() {
                 return server;
             }
-            assert!(attempt < 4, "{program} does not answer");
         }
-        unreachable!("the last attempt returns or panics")
-    }
-
-    fn is_ready(&mut self) -> bool {
-        let begun = Instant::now();
-        while begun.elapsed() < Duration::from_secs(20) {
-            if self.child.try_wait().is_ok_and(|ended| ended.is_some()) {
-                return false;
-            }
-            if TcpStream::connect(("127.0.0.1", self.port())).is_ok() {
-                return true;
-            }
-            std::thread::yield_now();
-        }
-        false
+        panic!("{program} exits at startup with {options:?}")
     }
 
     pub fn port(&self) -> u16 {
         self.port
+    }
+
+    pub fn dir(&self) -> &Path {
+        &self.dir
     }
 
     pub fn connect(&self) -> TcpStream {
@@ -68,35 +65,101 @@ impl Server {
 
 impl Drop for Server {
     fn drop(&mut self) {
-        // It may have ended by itself; then there is nothing to end.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
+        self.process.kill();
         let _ = std::fs::remove_dir_all(&self.dir);
     }
 }
 
+/// A server process with any command line, killed on drop.
+pub struct ServerProcess {
+    command: Command,
+    child: Child,
+}
+
+impl ServerProcess {
+    /// Does not wait for the server to listen.
+    pub fn spawn(mut command: Command) -> ServerProcess {
+        let child = launch(command.stderr(Stdio::null()));
+        ServerProcess { command, child }
+    }
+
+    /// Runs the same command again, after killing the process if it is still running.
+    pub fn restart(&mut self) {
+        self.kill();
+        self.child = launch(&mut self.command);
+    }
+
+    pub fn id(&self) -> u32 {
+        self.child.id()
+    }
+
+    pub fn kill(&mut self) {
+        // These fail only if the process has already exited.
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+    }
+
+    pub fn has_exited(&mut self) -> bool {
+        self.child.try_wait().expect("the status of a child process").is_some()
+    }
+
+    #[track_caller]
+    pub fn wait_for_exit(&mut self) -> ExitStatus {
+        wait_for(TIMEOUT, || self.child.try_wait().expect("the status of a child process").ok_or("the server exits"))
+    }
+}
+
+impl Drop for ServerProcess {
+    fn drop(&mut self) {
+        self.kill();
+    }
+}
+
+fn launch(command: &mut Command) -> Child {
+    command.spawn().unwrap_or_else(|error| panic!("{} does not start: {error}", command.get_program().display()))
+}
+
+/// Sends a signal, named without `SIG`, to a process.
+pub fn signal(name: &str, pid: impl Display) {
+    // Every shell has a built-in `kill`; small systems lack the program.
+    let status = Command::new("sh").args(["-c", &format!("kill -{name} {pid}")]).status();
+    assert!(status.expect("a shell").success(), "SIG{name} to process {pid}");
+}
+
 /// The option that `RUSSET_TEST_IO_THREADS` asks for, if the program is Russet.
-pub fn io_threads_option(program: &str) -> Vec<String> {
+fn io_threads_option(program: &str) -> Vec<String> {
     let count = std::env::var("RUSSET_TEST_IO_THREADS").ok().filter(|_| program == env!("CARGO_BIN_EXE_russet"));
     count.map(|count| vec!["--io-threads".to_owned(), count]).unwrap_or_default()
 }
 
-/// The ports that servers listen at. Those of their cluster buses lie 10,000 above: no server finds another's bus at its port, and
-/// none has a port that the system gives to connections.
-const PORTS: std::ops::Range<u32> = 11_000..21_000;
+/// The client ports of servers. This range, that of their bus ports and the system's ephemeral ports are disjoint.
+const PORTS: std::ops::Range<u16> = 11_000..21_000;
+const BUS_PORT_OFFSET: u16 = 10_000;
 
-/// A port that was free a moment ago. No two calls of one process get the same one soon, and processes begin far from each other:
-/// else a server that came too late would not be missed where another one answers at its port.
 pub fn free_port() -> u16 {
+    free_ports(1)
+}
+
+/// The first of `count` consecutive ports that were free a moment ago, as were their cluster bus ports.
+///
+/// A process uses the whole range before it repeats a port, and processes start far apart. Otherwise a test could
+/// connect to another test's server.
+pub fn free_ports(count: u16) -> u16 {
     static NEXT: AtomicU32 = AtomicU32::new(0);
     loop {
-        let number = std::process::id().wrapping_mul(7919).wrapping_add(NEXT.fetch_add(1, Ordering::Relaxed));
-        let port = (PORTS.start + number % PORTS.len() as u32) as u16;
-        // The probe must not listen: a child that another thread is starting would hold it open, and pass for the server.
-        let probe = Socket::new(Domain::IPV4, Type::STREAM, None).expect("a socket");
-        probe.set_reuse_address(true).expect("SO_REUSEADDR");
-        if probe.bind(&SocketAddr::from(([127, 0, 0, 1], port)).into()).is_ok() {
-            return port;
+        let number =
+            std::process::id().wrapping_mul(7919).wrapping_add(NEXT.fetch_add(count.into(), Ordering::Relaxed));
+        let first = PORTS.start + (number % PORTS.len() as u32) as u16;
+        if (first..first + count).all(|port| PORTS.contains(&port) && is_free(port) && is_free(port + BUS_PORT_OFFSET))
+        {
+            return first;
         }
     }
+}
+
+fn is_free(port: u16) -> bool {
+    // The probe must not listen: a child that another thread is starting would hold it open, and pass for the server.
+    let probe = Socket::new(Domain::IPV4, Type::STREAM, None).expect("a socket");
+    probe.set_reuse_address(true).expect("SO_REUSEADDR");
+    probe.bind(&SocketAddr::from(([127, 0, 0, 1], port)).into()).is_ok()
 }

@@ -1,19 +1,17 @@
 //! Three masters and three replicas, each a process with ports and a folder of its own. All end when this goes out of scope.
 
 use std::io::Write;
-use std::net::{TcpListener, TcpStream};
-use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::net::TcpStream;
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use redis::{Connection, FromRedisValue, RedisResult};
 
-/// How long a condition may take to come true.
-const PATIENCE: Duration = Duration::from_secs(30);
+use crate::server::{Server, signal};
+use crate::wait::wait_until;
+
 /// After this time an operator asks for a failover again.
 const FAILOVER_LIMIT: Duration = Duration::from_secs(6);
-/// The ports for clients: those of the bus lie 10,000 above, and below the ports that the system gives to connections.
-const PORTS: std::ops::Range<u16> = 11_000..22_000;
 /// Each master's first and last slot.
 const SLOTS: [(u16, u16); 3] = [(0, 5460), (5461, 10_922), (10_923, 16_383)];
 
@@ -39,7 +37,7 @@ impl Six {
 
     /// As `start_with`, with a program for each node: any server that takes Redis's options.
     pub fn start_of(programs: [&str; 6], options: &'static [&'static str]) -> Six {
-        let nodes = programs.map(|program| Node::start_anywhere(program, options)).into();
+        let nodes = programs.map(|program| Node::start(program, options)).into();
         let mut six = Six { nodes, options };
         for (index, (first, last)) in SLOTS.into_iter().enumerate() {
             six.ask::<()>(index, &format!("CLUSTER SET-CONFIG-EPOCH {}", index + 1));
@@ -57,13 +55,13 @@ impl Six {
 
     /// Starts a further node, which knows nobody. Returns its index.
     pub fn add(&mut self, program: &str) -> usize {
-        self.nodes.push(Node::start_anywhere(program, self.options));
+        self.nodes.push(Node::start(program, self.options));
         self.nodes.len() - 1
     }
 
     /// Makes nodes known to the cluster of another.
     pub fn introduce(&mut self, nodes: &[usize], member: usize) {
-        let port = self.nodes[member].port;
+        let port = self.nodes[member].server.port();
         nodes.iter().for_each(|index| self.ask(*index, &format!("CLUSTER MEET 127.0.0.1 {port}")));
     }
 
@@ -121,7 +119,7 @@ impl Six {
     }
 
     pub fn dir(&self, index: usize) -> &Path {
-        &self.nodes[index].dir
+        self.nodes[index].server.dir()
     }
 
     /// Is no rewrite of the AOF running or scheduled?
@@ -131,38 +129,36 @@ impl Six {
     }
 
     pub fn ports(&self) -> Vec<u16> {
-        self.nodes.iter().map(|node| node.port).collect()
+        self.nodes.iter().map(|node| node.server.port()).collect()
     }
 
     /// Ends a node without giving it a chance to say so.
     pub fn kill(&mut self, index: usize) {
-        self.nodes[index].kill();
+        self.nodes[index].conn = None;
+        self.nodes[index].server.process.kill();
     }
 
     /// Starts a killed node again where it was.
     pub fn restart(&mut self, index: usize) {
-        let node = &mut self.nodes[index];
-        node.child = Node::spawn(&node.program, node.port, &node.dir, self.options);
+        self.nodes[index].server.process.restart();
     }
 
     /// Sends a signal to a node, by its name.
     pub fn signal(&mut self, index: usize, name: &str) {
-        let id = self.nodes[index].child.id();
-        let sent = Command::new("sh").args(["-c", &format!("kill -{name} {id}")]).status().expect("a shell");
-        assert!(sent.success(), "{name} to node {index}");
+        signal(name, self.nodes[index].server.process.id());
     }
 
     /// Ends a node as an operator does, and waits until its process is gone.
     pub fn terminate(&mut self, index: usize) {
         self.signal(index, "TERM");
         self.nodes[index].conn = None;
-        let status = self.nodes[index].child.wait().expect("the process can be waited for");
+        let status = self.nodes[index].server.process.wait_for_exit();
         assert!(status.success(), "node {index} ended with {status}");
     }
 
     /// Sends a request and does not wait for the reply.
     pub fn tell(&mut self, index: usize, request: &str) -> TcpStream {
-        let mut conn = TcpStream::connect(("127.0.0.1", self.nodes[index].port)).expect("the node listens");
+        let mut conn = TcpStream::connect(("127.0.0.1", self.nodes[index].server.port())).expect("the node listens");
         conn.write_all(format!("{request}\r\n").as_bytes()).expect("the node reads");
         conn
     }
@@ -184,7 +180,7 @@ impl Six {
     pub fn move_slot(&mut self, slot: u16, from: usize, to: usize) {
         self.open_slot(slot, from, to);
         let target: String = self.ask(to, "CLUSTER MYID");
-        let port = self.nodes[to].port;
+        let port = self.nodes[to].server.port();
         loop {
             let keys: Vec<String> = self.ask(from, &format!("CLUSTER GETKEYSINSLOT {slot} 10"));
             if keys.is_empty() {
@@ -201,7 +197,7 @@ impl Six {
 
     /// As `move_slots`, begun by the new master as Redis 8 does it. `key` is one of the slots'.
     pub fn import_slots(&mut self, (first, last): (u16, u16), key: &str, from: usize, to: usize) {
-        let owner = format!(":{}", self.nodes[from].port);
+        let owner = format!(":{}", self.nodes[from].server.port());
         self.until("the new master knows the old one", |six| {
             let answer = six.try_ask::<()>(to, &format!("GET {key}"));
             answer.is_err_and(|error| error.redirect_node().is_some_and(|(node, _)| node.ends_with(&owner)))
@@ -237,12 +233,9 @@ impl Six {
     }
 
     /// Waits until something is so.
+    #[track_caller]
     pub fn until(&mut self, what: &str, mut is_so: impl FnMut(&mut Six) -> bool) {
-        let begun = Instant::now();
-        while !is_so(self) {
-            assert!(begun.elapsed() < PATIENCE, "{what}: not within {PATIENCE:?}");
-            std::thread::yield_now();
-        }
+        wait_until(what, || is_so(self));
     }
 
     pub fn is_master(&mut self, index: usize) -> bool {
@@ -282,7 +275,7 @@ impl Six {
         let node = &mut self.nodes[index];
         let mut conn = match node.conn.take() {
             Some(conn) => conn,
-            None => redis::Client::open(format!("redis://127.0.0.1:{}/", node.port))?.get_connection()?,
+            None => redis::Client::open(format!("redis://127.0.0.1:{}/", node.server.port()))?.get_connection()?,
         };
         let mut words = request.split(' ');
         let mut command = redis::cmd(words.next().unwrap_or_default());
@@ -294,72 +287,20 @@ impl Six {
 }
 
 struct Node {
-    program: String,
-    port: u16,
-    dir: PathBuf,
-    child: Child,
+    server: Server,
     conn: Option<Connection>,
 }
 
 impl Node {
-    /// Starts a node at ports that are free.
-    fn start_anywhere(program: &str, options: &[&str]) -> Node {
-        static NEXT: std::sync::atomic::AtomicU32 = std::sync::atomic::AtomicU32::new(0);
-        loop {
-            let number = NEXT.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
-            let offset = std::process::id().wrapping_mul(7919).wrapping_add(number) % PORTS.len() as u32;
-            let port = PORTS.start + offset as u16;
-            if [port, port + 10_000].iter().any(|port| TcpListener::bind(("127.0.0.1", *port)).is_err()) {
-                continue;
-            }
-            let dir = std::env::temp_dir().join(format!("russet-cluster-{}-{port}", std::process::id()));
-            std::fs::create_dir_all(&dir).expect("a folder for the node");
-            let child = Node::spawn(program, port, &dir, options);
-            let mut node = Node { program: program.to_owned(), port, child, dir, conn: None };
-            if node.answers() {
-                return node;
-            }
-        }
-    }
-
-    fn spawn(program: &str, port: u16, dir: &PathBuf, options: &[&str]) -> Child {
-        Command::new(program)
-            .args(["--port", &port.to_string(), "--cluster-enabled", "yes", "--cluster-config-file", "nodes.conf"])
-            .args(["--save", "", "--appendonly", "yes", "--repl-diskless-sync-delay", "0"])
-            .args(["--enable-debug-command", "yes", "--logfile", "log", "--dir"])
-            .arg(dir)
-            .args(crate::server::io_threads_option(program))
-            .args(options)
-            .stdout(Stdio::null())
-            .stderr(Stdio::null())
-            .spawn()
-            .expect("the program starts")
-    }
-
-    /// Waits for the first answer. False if the process ends before, since somebody took one of its ports.
-    fn answers(&mut self) -> bool {
-        let begun = Instant::now();
-        while self.child.try_wait().is_ok_and(|ended| ended.is_none()) {
-            assert!(begun.elapsed() < PATIENCE, "the node at port {} does not answer", self.port);
-            if std::net::TcpStream::connect(("127.0.0.1", self.port)).is_ok() {
-                return true;
-            }
-            std::thread::yield_now();
-        }
-        false
-    }
-
-    fn kill(&mut self) {
-        self.conn = None;
-        // It may have ended by itself; then there is nothing to end.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
-}
-
-impl Drop for Node {
-    fn drop(&mut self) {
-        self.kill();
-        let _ = std::fs::remove_dir_all(&self.dir);
+    fn start(program: &str, options: &[&str]) -> Node {
+        let usual = [
+            ["--cluster-enabled", "yes"],
+            ["--cluster-config-file", "nodes.conf"],
+            ["--appendonly", "yes"],
+            ["--repl-diskless-sync-delay", "0"],
+            ["--enable-debug-command", "yes"],
+            ["--logfile", "log"],
+        ];
+        Node { server: Server::start(program, &[usual.as_flattened(), options].concat()), conn: None }
     }
 }

@@ -11,6 +11,8 @@ use crate::server::Server;
 use crate::{environment, server};
 use serde_json::Value;
 
+use crate::wait::wait_until;
+
 fn kubernetes(name: &str) -> PathBuf {
     [env!("CARGO_MANIFEST_DIR"), "deploy/kubernetes", name].iter().collect()
 }
@@ -82,10 +84,7 @@ fn run_job_and_probe(resources: &Value, dir: PathBuf, config: &str, secret: &str
         response.is_ok_and(|response| response.starts_with("HTTP/1.0 200"))
     };
     let await_probe = |probe: &str| {
-        let begun = std::time::Instant::now();
-        while !http_ports.iter().all(|port| passes(probe, port)) {
-            assert!(begun.elapsed().as_secs() < 30, "the {probe} fails");
-        }
+        wait_until(&format!("the {probe} passes"), || http_ports.iter().all(|port| passes(probe, port)));
     };
     await_probe("livenessProbe");
     assert!(!passes("readinessProbe", &http_ports[0]));
@@ -149,9 +148,8 @@ fn six_new_nodes_become_a_cluster_once_and_are_ready() {
         assert_eq!(String::from_utf8_lossy(&made.stdout), said, "{errors}");
     }
     for node in &nodes {
-        let begun = std::time::Instant::now();
-        while !run("ready", node.port(), &[]).status.success() {
-            assert!(begun.elapsed().as_secs() < 30, "the node at port {} does not become ready", node.port());
-        }
+        wait_until(&format!("the node at port {} is ready", node.port()), || {
+            run("ready", node.port(), &[]).status.success()
+        });
     }
 }

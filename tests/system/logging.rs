@@ -4,13 +4,15 @@ use std::io::{BufRead, BufReader, Write};
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::ExitStatusExt;
 use std::path::PathBuf;
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::process::{Command, ExitStatus};
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::time::{Duration, Instant};
+
+use crate::server::ServerProcess;
+use crate::wait::wait_until;
 
 /// A server on a Unix socket in a private directory.
 struct Server {
-    child: Child,
+    process: ServerProcess,
     dir: PathBuf,
 }
 
@@ -22,15 +24,13 @@ impl Server {
         std::fs::create_dir_all(&dir).expect("a directory");
         let config = "port 0\nunixsocket socket\nlogfile log\nenable-debug-command yes\n";
         std::fs::write(dir.join("russet.conf"), config).expect("a configuration file");
-        let child = Command::new("sh")
+        let mut command = Command::new("sh");
+        command
             .args(["-c", "ulimit -c 0; exec \"$0\" russet.conf \"$@\"", env!("CARGO_BIN_EXE_russet")])
             .args(options)
-            .current_dir(&dir)
-            .stderr(Stdio::null())
-            .spawn()
-            .expect("the server starts");
-        let server = Server { child, dir };
-        wait_for(|| server.log().contains("Server initialized").then_some(()));
+            .current_dir(&dir);
+        let server = Server { process: ServerProcess::spawn(command), dir };
+        wait_until("the server is initialized", || server.log().contains("Server initialized"));
         server
     }
 
@@ -46,7 +46,7 @@ impl Server {
     }
 
     fn exit_status(&mut self) -> ExitStatus {
-        wait_for(|| self.child.try_wait().expect("a child process"))
+        self.process.wait_for_exit()
     }
 
     fn assert_logged(&self, text: &str) {
@@ -56,21 +56,8 @@ impl Server {
 
 impl Drop for Server {
     fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
+        self.process.kill();
         let _ = std::fs::remove_dir_all(&self.dir);
-    }
-}
-
-#[track_caller]
-fn wait_for<T>(mut poll: impl FnMut() -> Option<T>) -> T {
-    let deadline = Instant::now() + Duration::from_secs(30);
-    loop {
-        if let Some(value) = poll() {
-            return value;
-        }
-        assert!(Instant::now() < deadline, "timed out");
-        std::thread::sleep(Duration::from_millis(5));
     }
 }
 
@@ -101,7 +88,7 @@ fn a_crash_is_reported_once_with_its_cause_and_a_backtrace() {
 fn a_fatal_signal_from_another_process_is_reported_with_its_sender() {
     for signal in [libc::SIGABRT, libc::SIGBUS, libc::SIGFPE, libc::SIGILL] {
         let mut server = Server::start(&[]);
-        let kill = format!("kill -{signal} {}", server.child.id());
+        let kill = format!("kill -{signal} {}", server.process.id());
         let mut sender = Command::new("sh").args(["-c", &kill]).spawn().expect("a shell");
         assert!(sender.wait().expect("the shell exits").success());
         assert!(server.exit_status().signal().is_some());

@@ -23,3 +23,5 @@ mod scripts;
 mod server;
 #[path = "../support/six.rs"]
 mod six;
+#[path = "../support/wait.rs"]
+mod wait;

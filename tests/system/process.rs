@@ -2,9 +2,10 @@
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use crate::server::Server;
+use crate::server::{Server, signal};
+use crate::wait::wait_until;
 
 fn ours() -> Server {
     Server::start(env!("CARGO_BIN_EXE_russet"), &["--enable-debug-command", "yes"])
@@ -32,19 +33,12 @@ fn told_number(conn: &mut BufReader<TcpStream>, name: &str) -> u64 {
     told(&ask(conn, "INFO clients"), name)
 }
 
-fn wait_for(what: &str, mut condition: impl FnMut() -> bool) {
-    let begun = Instant::now();
-    while !condition() {
-        assert!(begun.elapsed() < Duration::from_secs(20), "{what}");
-    }
-}
-
 #[test]
 fn a_peer_that_closes_right_after_its_last_bytes_is_forgotten() {
     let server = ours();
     let mut conn = BufReader::new(server.connect());
     let mut leaving = server.connect();
-    wait_for("both are connected", || told(&ask(&mut conn, "INFO clients"), "connected_clients") == 2);
+    wait_until("both are connected", || told(&ask(&mut conn, "INFO clients"), "connected_clients") == 2);
     // What it sends and the end of the connection arrive while the server sleeps: one event tells of both, and no reply
     // makes another.
     conn.get_mut().write_all(b"DEBUG SLEEP 0.2\r\n").expect("the server reads");
@@ -53,7 +47,7 @@ fn a_peer_that_closes_right_after_its_last_bytes_is_forgotten() {
     let mut line = String::new();
     conn.read_line(&mut line).expect("a reply");
     assert_eq!(line, "+OK\r\n");
-    wait_for("only one is left", || told(&ask(&mut conn, "INFO clients"), "connected_clients") == 1);
+    wait_until("only one is left", || told(&ask(&mut conn, "INFO clients"), "connected_clients") == 1);
 }
 
 #[test]
@@ -260,7 +254,7 @@ fn used_memory_is_told_without_what_the_telling_takes() {
         lines[at + 1][1..].parse().expect("bytes")
     };
     // Buffers and statistics find their sizes first.
-    wait_for("both tell the same", || {
+    wait_until("both tell the same", || {
         told(&ask(&mut conn, "INFO memory"), "used_memory").abs_diff(total(&mut conn)) < 1024
     });
 }
@@ -293,12 +287,6 @@ fn dir(conn: &mut BufReader<TcpStream>) -> std::path::PathBuf {
     lines[4].clone().into()
 }
 
-fn signal(name: &str, pid: u64) {
-    // Every shell has a `kill` of its own; the program is not everywhere.
-    let status = std::process::Command::new("sh").args(["-c", &format!("kill -{name} {pid}")]).status();
-    assert!(status.expect("a shell").success());
-}
-
 #[cfg(unix)]
 #[test]
 fn shutdown_abort_takes_a_signal_back() {
@@ -307,7 +295,7 @@ fn shutdown_abort_takes_a_signal_back() {
     assert_eq!(ask(&mut conn, "DEBUG PAUSE-CRON 1"), "+OK");
     let pid = told(&ask(&mut conn, "INFO server"), "process_id");
     signal("TERM", pid);
-    wait_for("the signal comes", || ask(&mut conn, "SHUTDOWN ABORT") == "+OK");
+    wait_until("the signal comes", || ask(&mut conn, "SHUTDOWN ABORT") == "+OK");
     assert_eq!(ask(&mut conn, "DEBUG PAUSE-CRON 0"), "+OK");
     assert_eq!(ask(&mut conn, "PING"), "+PONG");
     // The next one is no second one: it is obeyed in order.
@@ -325,9 +313,9 @@ fn a_second_interrupt_ends_the_last_save_and_leaves_no_file() {
     let pid = told(&ask(&mut conn, "INFO server"), "process_id");
     let temp = dir(&mut conn).join(format!("temp-{pid}.rdb"));
     signal("INT", pid);
-    wait_for("the save begins", || temp.exists());
+    wait_until("the save begins", || temp.exists());
     signal("INT", pid);
-    wait_for("its file is gone", || !temp.exists());
+    wait_until("its file is gone", || !temp.exists());
     let mut rest = String::new();
     assert_eq!(conn.read_to_string(&mut rest).unwrap_or(0), 0);
 }
@@ -339,15 +327,15 @@ fn a_save_that_sleeps_can_be_cancelled_and_another_begun() {
     let mut conn = BufReader::new(server.connect());
     assert_eq!(ask(&mut conn, "SET k v"), "+OK");
     assert_eq!(ask(&mut conn, "BGSAVE"), "+Background saving started");
-    wait_for("the key is written", || told(&ask(&mut conn, "INFO persistence"), "current_save_keys_processed") == 1);
+    wait_until("the key is written", || told(&ask(&mut conn, "INFO persistence"), "current_save_keys_processed") == 1);
     assert_eq!(ask(&mut conn, "BGSAVE CANCEL"), "+Background saving cancelled");
     assert_eq!(ask(&mut conn, "BGSAVE"), "+Background saving started");
-    wait_for("the key is written", || told(&ask(&mut conn, "INFO persistence"), "current_save_keys_processed") == 1);
+    wait_until("the key is written", || told(&ask(&mut conn, "INFO persistence"), "current_save_keys_processed") == 1);
     assert_eq!(ask(&mut conn, "CONFIG SET rdb-key-save-delay 0"), "+OK");
-    wait_for("the save ends", || told(&ask(&mut conn, "INFO persistence"), "rdb_bgsave_in_progress") == 0);
+    wait_until("the save ends", || told(&ask(&mut conn, "INFO persistence"), "rdb_bgsave_in_progress") == 0);
     assert!(dir(&mut conn).join("dump.rdb").exists());
     // But for the lock that keeps other servers away.
-    wait_for("nothing else is left", || std::fs::read_dir(dir(&mut conn)).is_ok_and(|names| names.count() == 2));
+    wait_until("nothing else is left", || std::fs::read_dir(dir(&mut conn)).is_ok_and(|names| names.count() == 2));
 }
 
 #[test]
@@ -358,7 +346,7 @@ fn a_save_waits_for_what_a_cancelled_one_leaves() {
     assert_eq!(ask(&mut conn, "CONFIG SET rdbcompression no rdb-key-save-delay 50000"), "+OK");
     // The first one has written to its file and goes on with it when the second begins, and would take its file away.
     assert_eq!(ask(&mut conn, "BGSAVE"), "+Background saving started");
-    wait_for("a key is written", || told(&ask(&mut conn, "INFO persistence"), "current_save_keys_processed") > 0);
+    wait_until("a key is written", || told(&ask(&mut conn, "INFO persistence"), "current_save_keys_processed") > 0);
     assert_eq!(ask(&mut conn, "BGSAVE CANCEL"), "+Background saving cancelled");
     assert_eq!(ask(&mut conn, "SAVE"), "+OK");
     assert_eq!(ask(&mut conn, "DEBUG RELOAD NOSAVE"), "+OK");
@@ -375,13 +363,13 @@ fn a_save_keeps_to_its_processors_and_stalls_beside_it_tell_their_work() {
     let pid = told(&ask(&mut conn, "INFO server"), "process_id");
     assert_eq!(ask(&mut conn, "BGSAVE"), "+Background saving started");
     // A thread has its name before it has its processors.
-    wait_for("the thread is bound", || {
+    wait_until("the thread is bound", || {
         let threads = std::fs::read_dir(format!("/proc/{pid}/task")).expect("the process goes on").flatten();
         let mut states = threads.filter_map(|thread| std::fs::read_to_string(thread.path().join("status")).ok());
         states.any(|state| state.starts_with("Name:\tsnapshot\n") && state.contains("\nCpus_allowed_list:\t0\n"))
     });
     // A turn counts for what took most of it, which on a busy machine may be something else.
-    wait_for("a stall of a command is told", || {
+    wait_until("a stall of a command is told", || {
         assert_eq!(ask(&mut conn, "CONFIG RESETSTAT"), "+OK");
         assert_eq!(ask(&mut conn, "DEBUG SLEEP 0.01"), "+OK");
         let stalls = ask(&mut conn, "INFO stalls");
@@ -399,11 +387,11 @@ fn unused_memory_is_given_back_by_a_thread_of_its_own_if_so_configured() {
         let mut names = threads.filter_map(|thread| std::fs::read_to_string(thread.path().join("comm")).ok());
         names.any(|name| name == "jemalloc_bg_thd\n")
     };
-    wait_for("the thread runs", has_thread);
+    wait_until("the thread runs", has_thread);
     assert_eq!(ask(&mut conn, "CONFIG SET jemalloc-bg-thread no"), "+OK");
-    wait_for("the thread has ended", || !has_thread());
+    wait_until("the thread has ended", || !has_thread());
     assert_eq!(ask(&mut conn, "CONFIG SET jemalloc-bg-thread yes"), "+OK");
-    wait_for("the thread runs again", has_thread);
+    wait_until("the thread runs again", has_thread);
 }
 
 #[test]
@@ -431,7 +419,7 @@ fn check_without_a_folder(conn: &mut BufReader<TcpStream>) {
     assert_eq!(ask(conn, "SET k v"), "+OK");
     assert_eq!(ask(conn, "SAVE"), "-ERR");
     assert_eq!(ask(conn, "BGSAVE"), "+Background saving started");
-    wait_for("the save fails", || {
+    wait_until("the save fails", || {
         let told = ask(conn, "INFO persistence");
         told.contains("rdb_bgsave_in_progress:0") && told.contains("rdb_last_bgsave_status:err")
     });
@@ -537,12 +525,12 @@ fn room_for_arguments_that_never_come_is_no_used_memory_before_nor_after_their_c
         client.write_all(b"*2\r\n$500000000\r\n").expect("the server reads");
         client.write_all(&vec![b'x'; 3 << 20]).expect("the server reads");
     }
-    wait_for("all has come", || used(&mut conn) > before + (12 << 20));
+    wait_until("all has come", || used(&mut conn) > before + (12 << 20));
     assert!(used(&mut conn) < before + (20 << 20));
     drop(announcing);
-    wait_for("they are forgotten", || told(&ask(&mut conn, "INFO clients"), "connected_clients") == 1);
+    wait_until("they are forgotten", || told(&ask(&mut conn, "INFO clients"), "connected_clients") == 1);
     // An I/O thread frees the argument just after its client is removed.
-    wait_for("their memory is freed", || used(&mut conn).abs_diff(before) < 1 << 20);
+    wait_until("their memory is freed", || used(&mut conn).abs_diff(before) < 1 << 20);
 }
 
 #[test]
@@ -562,7 +550,7 @@ fn a_long_argument_is_read_however_it_is_split_and_short_requests_follow_it() {
         let (before, mut start) = (received(), 0);
         for &end in ends {
             conn.get_mut().write_all(&request[start..end]).expect("the server reads");
-            wait_for("the part is read", || received() == before + end);
+            wait_until("the part is read", || received() == before + end);
             start = end;
         }
         conn.get_mut().write_all(&request[start..]).expect("the server reads");
@@ -723,7 +711,7 @@ fn a_client_that_has_finished_sending_gets_all_its_replies() {
     let options = ["--appendonly", "yes", "--appendfsync", "always", "--busy-reply-threshold", "10"];
     let server = Server::start(env!("CARGO_BIN_EXE_russet"), &options);
     let mut conn = BufReader::new(server.connect());
-    wait_for("it serves", || ask(&mut conn, &format!("SETRANGE big {} x", LEN - 1)) == format!(":{LEN}"));
+    wait_until("it serves", || ask(&mut conn, &format!("SETRANGE big {} x", LEN - 1)) == format!(":{LEN}"));
     // As `nc -N` does.
     let told = |requests: &str| {
         let mut stream = server.connect();
@@ -743,7 +731,7 @@ fn a_client_that_has_finished_sending_gets_all_its_replies() {
     assert_eq!(told("PING\r\nBLPOP list 0\r\n"), b"+PONG\r\n");
     assert_eq!(ask(&mut conn, "RPUSH list element"), ":1");
     assert_eq!(ask(&mut conn, "LLEN list"), ":1");
-    wait_for("nobody else is left", || told_number(&mut conn, "connected_clients") == 1);
+    wait_until("nobody else is left", || told_number(&mut conn, "connected_clients") == 1);
 }
 
 #[test]
@@ -775,9 +763,9 @@ fn a_reply_without_end_neither_fills_memory_nor_keeps_others_waiting() {
         }
     }
     drop(taking);
-    wait_for("who left is forgotten", || told(&ask(&mut conn, "INFO clients"), "connected_clients") == 2);
+    wait_until("who left is forgotten", || told(&ask(&mut conn, "INFO clients"), "connected_clients") == 2);
     waiting.shutdown(std::net::Shutdown::Both).expect("the connection ends");
-    wait_for("who left is forgotten", || told(&ask(&mut conn, "INFO clients"), "connected_clients") == 1);
+    wait_until("who left is forgotten", || told(&ask(&mut conn, "INFO clients"), "connected_clients") == 1);
 }
 
 #[test]
@@ -810,7 +798,7 @@ fn a_second_server_does_not_write_the_files_of_the_first() {
     for (own, file) in [(SAVING.as_slice(), "dump.rdb"), (&APPENDING, "appendonlydir/appendonly.aof")] {
         let first = Server::start(env!("CARGO_BIN_EXE_russet"), &[&["--dir", path.as_str()], own].concat());
         let mut conn = BufReader::new(first.connect());
-        wait_for("it serves", || ask(&mut conn, "SET k first") == "+OK");
+        wait_until("it serves", || ask(&mut conn, "SET k first") == "+OK");
         let pid = told(&ask(&mut conn, "INFO server"), "process_id");
         let (_, log) = refusal(&[&["--dir", path.as_str()], own].concat());
         let why = format!("{} is written by another server (process {pid})", folder.join(file).display());
@@ -819,7 +807,7 @@ fn a_second_server_does_not_write_the_files_of_the_first() {
         let second =
             Server::start(env!("CARGO_BIN_EXE_russet"), &["--dir", &path, "--enable-protected-configs", "yes"]);
         let mut other = BufReader::new(second.connect());
-        wait_for("it serves", || ask(&mut other, "PING") == "+PONG");
+        wait_until("it serves", || ask(&mut other, "PING") == "+PONG");
         let refused =
             |directive: &str| format!("-ERR CONFIG SET failed (possibly related to argument '{directive}') - {why}");
         if own == SAVING {
@@ -856,7 +844,7 @@ fn a_server_keeps_to_its_own_folder_when_told_to_move() {
     let (first, second) = (start(&here), start(&there));
     let mut conn = BufReader::new(first.connect());
     let mut other = BufReader::new(second.connect());
-    wait_for("both serve", || [&mut conn, &mut other].into_iter().all(|conn| ask(conn, "SET k v") == "+OK"));
+    wait_until("both serve", || [&mut conn, &mut other].into_iter().all(|conn| ask(conn, "SET k v") == "+OK"));
     let said = ask(&mut conn, &format!("CONFIG SET dir {}", there.display()));
     assert!(said.starts_with("-ERR CONFIG SET failed (possibly related to argument 'dir') - "), "{said}");
     assert_eq!(dir(&mut conn), here);
@@ -886,22 +874,22 @@ fn a_paused_replica_reads_the_stream_but_applies_it_only_when_unpaused_or_orphan
     let replica =
         Server::start(env!("CARGO_BIN_EXE_russet"), &["--replicaof", "127.0.0.1", &master.port().to_string()]);
     let (mut writer, mut reader) = (BufReader::new(master.connect()), BufReader::new(replica.connect()));
-    wait_for("the replica is in sync", || ask(&mut reader, "INFO replication").contains("master_link_status:up"));
+    wait_until("the replica is in sync", || ask(&mut reader, "INFO replication").contains("master_link_status:up"));
     let mut write_during_pause = |reader: &mut BufReader<TcpStream>, key: &str| {
         assert_eq!(ask(reader, "CLIENT PAUSE 1000000 WRITE"), "+OK");
         let applied = told(&ask(reader, "INFO replication"), "slave_repl_offset");
         assert_eq!(ask(&mut writer, &format!("SET {key} v")), "+OK");
         let sent = told(&ask(&mut writer, "INFO replication"), "master_repl_offset");
-        wait_for("the write arrives", || told(&ask(reader, "INFO replication"), "slave_read_repl_offset") >= sent);
+        wait_until("the write arrives", || told(&ask(reader, "INFO replication"), "slave_read_repl_offset") >= sent);
         assert_eq!(told(&ask(reader, "INFO replication"), "slave_repl_offset"), applied);
         assert_eq!(ask(reader, &format!("EXISTS {key}")), ":0");
     };
     write_during_pause(&mut reader, "first");
     assert_eq!(ask(&mut reader, "CLIENT UNPAUSE"), "+OK");
-    wait_for("the write is applied", || ask(&mut reader, "EXISTS first") == ":1");
+    wait_until("the write is applied", || ask(&mut reader, "EXISTS first") == ":1");
     write_during_pause(&mut reader, "last");
     drop(master);
-    wait_for("the last write is kept", || ask(&mut reader, "EXISTS last") == ":1");
+    wait_until("the last write is kept", || ask(&mut reader, "EXISTS last") == ":1");
 }
 
 #[test]
@@ -910,7 +898,7 @@ fn the_buffers_of_a_stalled_replica_cause_no_eviction() {
     let server = Server::start(env!("CARGO_BIN_EXE_russet"), &options);
     let (mut conn, mut replica) = (BufReader::new(server.connect()), server.connect());
     replica.write_all(b"SYNC\r\n").expect("the server reads");
-    wait_for("the replica is online", || ask(&mut conn, "INFO replication").contains("state=online"));
+    wait_until("the replica is online", || ask(&mut conn, "INFO replication").contains("state=online"));
     let write = format!("SETRANGE k 0 {}", "x".repeat(4000));
     ask(&mut conn, &write);
     let info = ask(&mut conn, "INFO memory");
@@ -920,7 +908,7 @@ fn the_buffers_of_a_stalled_replica_cause_no_eviction() {
         (0..100).for_each(|_| assert_eq!(ask(&mut conn, &write), ":4000"));
     }
     assert_eq!(ask(&mut conn, "CLIENT KILL TYPE replica"), ":1");
-    wait_for("the buffers are released", || told(&ask(&mut conn, "INFO memory"), "mem_clients_slaves") == 0);
+    wait_until("the buffers are released", || told(&ask(&mut conn, "INFO memory"), "mem_clients_slaves") == 0);
     assert_eq!(told(&ask(&mut conn, "INFO stats"), "evicted_keys"), 0);
 }
 
@@ -952,8 +940,8 @@ fn saves_succeed_under_a_filter_that_forbids_scheduling_calls() {
         });
         let server = start.join().expect("the server starts");
         let mut conn = BufReader::new(server.connect());
-        wait_for("a write is synced", || ask(&mut conn, "SET k v") == "+OK");
+        wait_until("a write is synced", || ask(&mut conn, "SET k v") == "+OK");
         assert_eq!(ask(&mut conn, "BGSAVE"), "+Background saving started");
-        wait_for("the save ends", || told(&ask(&mut conn, "INFO persistence"), "rdb_changes_since_last_save") == 0);
+        wait_until("the save ends", || told(&ask(&mut conn, "INFO persistence"), "rdb_changes_since_last_save") == 0);
     }
 }

@@ -5,7 +5,7 @@ use std::net::{SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use rcgen::{BasicConstraints, CertificateParams, DistinguishedName, DnType, IsCa, Issuer, KeyPair, SanType};
 use rustls::pki_types::pem::PemObject;
@@ -17,6 +17,8 @@ use crate::{environment, server};
 use russet::cluster::wire::HEADER_BYTES;
 use russet::config::{Config, Text};
 use russet::reactor::{TlsSettings, TlsStream};
+
+use crate::wait::wait_until;
 
 /// One who signs certificates, and the folder that they are in.
 struct Authority {
@@ -181,13 +183,6 @@ impl Connection {
     }
 }
 
-fn wait_for(what: &str, mut condition: impl FnMut() -> bool) {
-    let begun = Instant::now();
-    while !condition() {
-        assert!(begun.elapsed() < Duration::from_secs(20), "{what}");
-    }
-}
-
 #[test]
 fn a_server_that_speaks_tls_only_serves_pipelines_and_long_values() {
     let authority = Authority::new();
@@ -259,7 +254,7 @@ fn clients_show_a_certificate_where_they_must() {
     assert_eq!(conn.ask("CONFIG SET tls-auth-clients no"), "+OK");
     assert_eq!(asks(None).as_deref(), Some("+PONG"));
     // Nobody who was refused is left.
-    wait_for("only one is connected", || conn.ask("INFO clients").contains("connected_clients:1\r\n"));
+    wait_until("only one is connected", || conn.ask("INFO clients").contains("connected_clients:1\r\n"));
 }
 
 #[test]
@@ -464,7 +459,7 @@ fn one_who_does_not_speak_tls_is_closed() {
         assert!(reply.is_empty() || bytes[0] == 22, "{bytes:?}: {reply:?}");
     }
     let mut conn = authority.client().connect(&server);
-    wait_for("only one is connected", || conn.ask("INFO clients").contains("connected_clients:1\r\n"));
+    wait_until("only one is connected", || conn.ask("INFO clients").contains("connected_clients:1\r\n"));
 }
 
 #[test]
@@ -535,7 +530,7 @@ fn a_renewed_certificate_is_taken_while_old_connections_go_on() {
     let third = shown();
     assert!(third != second);
     assert_eq!(old.ask("CONFIG SET tls-auto-reload-interval 1"), "+OK");
-    wait_for("the new certificate is found", || {
+    wait_until("the new certificate is found", || {
         authority.sign("other", "other");
         shown() != third
     });
@@ -551,7 +546,7 @@ fn a_slow_reader_is_cut_off_at_its_limit() {
     assert_eq!(slow.bytes(33), b"*3\r\n$9\r\nsubscribe\r\n$4\r\nnews\r\n:1\r\n");
     let mut conn = authority.client().connect(&server);
     let request = format!("PUBLISH news {}", "x".repeat(60_000));
-    wait_for("the slow reader is cut off", || conn.ask(&request) == ":0");
+    wait_until("the slow reader is cut off", || conn.ask(&request) == ":0");
     assert!(conn.ask("INFO stats").contains("client_output_buffer_limit_disconnections:1\r\n"));
 }
 
@@ -721,11 +716,11 @@ fn one_read_takes_a_part_of_what_has_come() {
     stream.set_nonblocking(true).expect("a socket that does not wait");
     let stream = mio::net::TcpStream::from_std(stream);
     let mut stream = TlsStream::connect(stream, settings.client().expect("settings"), "127.0.0.1").expect("a session");
-    wait_for("the handshake is over", || stream.handshake().is_ok());
+    wait_until("the handshake is over", || stream.handshake().is_ok());
     let request = [std::io::IoSlice::new(b"GET big\r\n")];
     assert_eq!(stream.write_vectored(&request).expect("a request"), 9);
     let mut seen = vec![0; 300_000];
-    wait_for("much has come", || stream.stream().peek(&mut seen).is_ok_and(|count| count > 180_000));
+    wait_until("much has come", || stream.stream().peek(&mut seen).is_ok_and(|count| count > 180_000));
     let count = stream.read(&mut vec![0; 4_000_000]).expect("a part");
     assert!((1..160_000).contains(&count), "{count}");
 }
@@ -855,8 +850,8 @@ fn one_self_signed_certificate_is_ca_and_identity_for_the_bus_and_replication() 
     let ask = |server: &Server, request: &str| ask_in_plain(server.port(), request);
     let id = ask(&master, "CLUSTER MYID").lines().nth(1).expect("an id").to_owned();
     ask(&replica, &format!("CLUSTER MEET 127.0.0.1 {tls_port}"));
-    wait_for("the nodes meet", || ask(&replica, &format!("CLUSTER REPLICATE {id}")).starts_with("+OK"));
-    wait_for("the replica is in sync", || ask(&replica, "INFO replication").contains("master_link_status:up"));
+    wait_until("the nodes meet", || ask(&replica, &format!("CLUSTER REPLICATE {id}")).starts_with("+OK"));
+    wait_until("the replica is in sync", || ask(&replica, "INFO replication").contains("master_link_status:up"));
 }
 
 #[test]

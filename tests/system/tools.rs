@@ -10,6 +10,8 @@ use crate::environment;
 use crate::server::Server;
 use russet::base::crc::crc64;
 
+use crate::wait::wait_until;
+
 /// A folder that is gone when it goes out of scope.
 struct Folder(PathBuf);
 
@@ -193,7 +195,7 @@ fn found_in(folder: &Folder, options: &[&str]) -> [String; 4] {
     let options = [["--dir", &dir, "--enable-debug-command", "yes"].as_slice(), options].concat();
     let server = Server::start(env!("CARGO_BIN_EXE_russet"), &options);
     let mut conn = BufReader::new(server.connect());
-    while ask(&mut conn, "PING").starts_with("-LOADING") {}
+    wait_until("the data is loaded", || !ask(&mut conn, "PING").starts_with("-LOADING"));
     ["DEBUG DIGEST", "DBSIZE", "PEXPIRETIME e", "OBJECT ENCODING l"].map(|request| ask(&mut conn, request))
 }
 
@@ -239,7 +241,9 @@ fn convert_goes_from_any_form_to_any_other_and_back() {
     let more = ["INCRBY i 5", "LPUSH l first", "SELECT 3", "SET other db", "MULTI", "SET a 1", "SET b 2", "EXEC"];
     more.iter().for_each(|request| assert!(!ask(&mut conn, request).starts_with('-'), "{request}"));
     let manifest = folder.0.join("appendonlydir/appendonly.aof.manifest");
-    while !std::fs::read_to_string(&manifest).is_ok_and(|text| text.contains("seq 2 type b")) {}
+    wait_until("the AOF is rewritten", || {
+        std::fs::read_to_string(&manifest).is_ok_and(|text| text.contains("seq 2 type b"))
+    });
     drop((conn, server));
     let before = found_in(&folder, &["--appendonly", "yes"]);
     let convert = |from: &str, to: &str, form: &str| {

@@ -2,7 +2,6 @@
 //! although their limits and encodings differ from the master's.
 
 use std::collections::BTreeMap;
-use std::time::{Duration, Instant};
 
 use russet::base::rng::Rng;
 
@@ -13,6 +12,7 @@ use super::newest::{ARRAYS, IMPORTS, VECTORS};
 use super::wire::{Conn, Reply};
 use crate::environment;
 use crate::server::Server;
+use crate::wait::{TIMEOUT, wait_for};
 
 const RUSSET: &str = env!("CARGO_BIN_EXE_russet");
 const LOG: &str = "log";
@@ -156,10 +156,7 @@ fn start(program: &str, limits: &str, options: &[&str]) -> (Server, Conn) {
 
 /// A condition may fail at first, for example while a key has expired on only one of two servers.
 fn await_that(context: &str, mut condition: impl FnMut() -> Result<(), String>) {
-    let begun = Instant::now();
-    while let Err(why) = condition() {
-        assert!(begun.elapsed() < Duration::from_secs(60), "{context}: {why}");
-    }
+    wait_for(TIMEOUT, || condition().map_err(|why| format!("{context}: {why}")));
 }
 
 /// # Errors

@@ -1,8 +1,6 @@
 //! Arrays, vector sets and HIMPORT beside Redis 8.10 (`RUSSET_TEST_REDIS_8_10`): replies to random commands, and the data that they
 //! leave on their way through DUMP payloads, RDB files and append-only files, in both directions.
 
-use std::time::{Duration, Instant};
-
 use russet::base::rng::Rng;
 
 use super::commands::Compare::{Exact, Near, Ranked, Shape, Unordered, UnorderedPairs};
@@ -11,6 +9,7 @@ use super::wire::{Conn, Reply};
 use super::{compare_replies, compare_state};
 use crate::environment;
 use crate::server::Server;
+use crate::wait::wait_until;
 
 pub const ARRAYS: &[Line] = &[
     (Exact, "ARSET {array} [{place}|{place}|{int}] ([{val}|{int}|{float}|{weird}|{long}])*"),
@@ -104,10 +103,8 @@ fn arrays_vector_sets_and_imported_hashes_are_answered_and_kept_alike() {
         for appendonly in ["no", "yes"] {
             println!("{reader} loads with appendonly {appendonly}");
             let reader = Server::start(reader, &["--dir", &dir, "--appendonly", appendonly]);
-            let (mut reader, begun) = (Conn::new(reader.connect()), Instant::now());
-            while reader.ask(&["DBSIZE"]).show().starts_with("-LOADING") {
-                assert!(begun.elapsed() < Duration::from_secs(60), "the file is loaded");
-            }
+            let mut reader = Conn::new(reader.connect());
+            wait_until("the file is loaded", || !reader.ask(&["DBSIZE"]).show().starts_with("-LOADING"));
             compare_state(&mut reader, writer, seed);
         }
     }

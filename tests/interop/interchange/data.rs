@@ -3,6 +3,8 @@
 use redis::{Connection, Pipeline};
 use russet::base::rng::Rng;
 
+use crate::wait::wait_until;
+
 /// Expiries lie this far in the future.
 const EXPIRE_AT: u64 = 4_000_000_000_000;
 const STRINGS: u64 = 85_000;
@@ -259,9 +261,7 @@ pub fn fill_expired(conn: &mut Connection) {
     (0..EXPIRED).for_each(|n| to.say(&format!("SET due:{n} v PX 1")));
     to.send(conn);
     let last = format!("due:{}", EXPIRED - 1);
-    while redis::cmd("EXISTS").arg(&last).query::<i64>(conn).expect("EXISTS") == 1 {
-        std::thread::yield_now();
-    }
+    wait_until("the keys expire", || redis::cmd("EXISTS").arg(&last).query::<i64>(conn).expect("EXISTS") == 0);
 }
 
 /// How many of those are there, by a count of all keys of database 0 that begin so.

@@ -2,12 +2,12 @@
 //! FUNCTION DUMP.
 
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
 
 use redis::{Connection, Value};
 
 use super::process::Process;
 use super::{Kind, OPTIONS, kinds, text};
+use crate::wait::wait_until;
 
 /// How the libraries travel.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -111,16 +111,11 @@ fn write(kind: &Kind, by: By, root: &Path) -> Written {
 
 /// Rewrites the append-only file and waits until that is done.
 fn rewrite(conn: &mut Connection) {
-    let begun = Instant::now();
     text(conn, &["BGREWRITEAOF"]);
-    loop {
+    wait_until("the rewrite finishes", || {
         let info = text(conn, &["INFO", "persistence"]);
-        if info.contains("aof_rewrite_in_progress:0") && info.contains("aof_rewrite_scheduled:0") {
-            return;
-        }
-        assert!(begun.elapsed() < Duration::from_secs(60), "the rewrite does not end: {info}");
-        super::process::pause();
-    }
+        info.contains("aof_rewrite_in_progress:0") && info.contains("aof_rewrite_scheduled:0")
+    });
 }
 
 /// Reads what another server wrote. What is wrong, or how it went.

@@ -17,6 +17,7 @@ use process::{Process, Program};
 use redis::Connection;
 
 use crate::environment;
+use crate::wait::wait_until;
 
 /// What a server reads, by the first nine bytes of a file.
 type Reads = fn(&str) -> bool;
@@ -201,9 +202,9 @@ fn append(kind: &Kind, requests: &data::Requests, preamble: &'static str, root: 
     requests.send_half(&mut conn, 0);
     text(&mut conn, &["BGREWRITEAOF"]);
     let is = |conn: &mut Connection, field: &str| text(conn, &["INFO", "persistence"]).contains(field);
-    while is(&mut conn, "aof_rewrite_in_progress:1") || is(&mut conn, "aof_rewrite_scheduled:1") {
-        process::pause();
-    }
+    wait_until("the rewrite finishes", || {
+        is(&mut conn, "aof_rewrite_in_progress:0") && is(&mut conn, "aof_rewrite_scheduled:0")
+    });
     assert!(is(&mut conn, "aof_last_bgrewrite_status:ok"), "{by}: {}", server.log());
     requests.send_half(&mut conn, 1);
     let mut groups = data::groups(&mut conn).expect("streams have groups");

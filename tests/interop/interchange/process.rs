@@ -1,12 +1,13 @@
 //! A server process in a folder that the test prepared, which may refuse what it finds there.
 
 use std::cell::RefCell;
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::process::{Command, Stdio};
 
 use redis::Connection;
+
+use crate::server::{ServerProcess, free_port};
+use crate::wait::{TIMEOUT, wait_for};
 
 /// A program that takes Redis's options.
 #[derive(Clone)]
@@ -19,7 +20,7 @@ impl Program {
 }
 
 pub struct Process {
-    child: RefCell<Child>,
+    child: RefCell<ServerProcess>,
     port: u16,
     log: PathBuf,
 }
@@ -27,15 +28,14 @@ pub struct Process {
 impl Process {
     /// Starts it with these options; what comes before the first `--` is a configuration file.
     pub fn start(program: &Program, folder: &Path, options: &[&str]) -> Process {
-        let listener = TcpListener::bind(("127.0.0.1", 0)).expect("a free port");
-        let port = listener.local_addr().expect("its address").port();
-        drop(listener);
+        let port = free_port();
         let log = folder.join("log");
         // Logs are appended to: the one of an earlier process is of no use.
         let _ = std::fs::remove_file(&log);
         let is_file = options.first().is_some_and(|first| !first.starts_with("--"));
         let (file, options) = options.split_at(usize::from(is_file));
-        let child = Command::new(&program.0)
+        let mut command = Command::new(&program.0);
+        command
             .args(file)
             .args(["--port", &port.to_string()])
             .arg("--dir")
@@ -43,11 +43,8 @@ impl Process {
             .arg("--logfile")
             .arg(&log)
             .args(options)
-            .stdout(Stdio::null())
-            .stderr(Stdio::null())
-            .spawn()
-            .unwrap_or_else(|error| panic!("{} does not start: {error}", program.0.display()));
-        Process { child: RefCell::new(child), port, log }
+            .stdout(Stdio::null());
+        Process { child: RefCell::new(ServerProcess::spawn(command)), port, log }
     }
 
     /// Where it listens.
@@ -58,28 +55,18 @@ impl Process {
     /// A connection once everything is loaded. None if the process ends before.
     pub fn connect(&self) -> Option<Connection> {
         let client = redis::Client::open(("127.0.0.1", self.port)).expect("an address");
-        let begun = Instant::now();
-        while begun.elapsed() < Duration::from_secs(60) {
-            if self.child.borrow_mut().try_wait().is_ok_and(|ended| ended.is_some()) {
-                return None;
+        wait_for(TIMEOUT, || {
+            if self.child.borrow_mut().has_exited() {
+                return Ok(None);
             }
-            if let Ok(mut conn) = client.get_connection()
-                && redis::cmd("PING").query::<String>(&mut conn).is_ok()
-            {
-                return Some(conn);
-            }
-            pause();
-        }
-        panic!("a server neither answers nor ends: {}", self.log());
+            let ready = client.get_connection().and_then(|mut conn| redis::cmd("PING").exec(&mut conn).map(|()| conn));
+            ready.map(Some).map_err(|error| format!("the server replies ({error}): {}", self.log()))
+        })
     }
 
     /// Returns when the process has ended, as it was asked to.
     pub fn wait_for_end(&self) {
-        let begun = Instant::now();
-        while !self.child.borrow_mut().try_wait().is_ok_and(|ended| ended.is_some()) {
-            assert!(begun.elapsed() < Duration::from_secs(60), "a server does not end: {}", self.log());
-            pause();
-        }
+        self.child.borrow_mut().wait_for_exit();
     }
 
     /// The last lines that it logged.
@@ -88,17 +75,4 @@ impl Process {
         let lines: Vec<&str> = log.lines().collect();
         lines[lines.len().saturating_sub(4)..].join(" / ")
     }
-}
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        // It may have ended by itself; then there is nothing to end.
-        let _ = self.child.borrow_mut().kill();
-        let _ = self.child.borrow_mut().wait();
-    }
-}
-
-/// Waits between two checks of a condition. A busy loop would take CPU time from the servers.
-pub fn pause() {
-    std::thread::sleep(Duration::from_millis(5));
 }

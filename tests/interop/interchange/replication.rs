@@ -1,20 +1,10 @@
 //! Replicas and masters of different servers: a full sync under writes, a link that breaks, a failover, equal data.
 
-use std::time::{Duration, Instant};
-
 use redis::Connection;
 
 use super::process::Process;
 use super::{Kind, OPTIONS, kinds, text};
-
-/// Waits until something is so.
-fn await_that(what: &str, mut is_so: impl FnMut() -> bool) {
-    let begun = Instant::now();
-    while !is_so() {
-        assert!(begun.elapsed() < Duration::from_secs(30), "{what}: not within 30 seconds");
-        super::process::pause();
-    }
-}
+use crate::wait::wait_until;
 
 /// Adds keys of several types, some with a time to live.
 fn fill(conn: &mut Connection, numbers: std::ops::Range<u32>) {
@@ -53,7 +43,7 @@ fn replicate(master: &Kind, replica: &Kind) {
     assert_eq!(text(&mut to, &["REPLICAOF", "127.0.0.1", &first.port().to_string()]), "OK", "{name}");
     fill(&mut from, 3000..4000);
     let is_up = |conn: &mut Connection| text(conn, &["INFO", "replication"]).contains("master_link_status:up");
-    await_that(&name, || is_up(&mut to));
+    wait_until(&name, || is_up(&mut to));
     fill(&mut from, 4000..5000);
     // More than a replica keeps of the stream while it has something to execute.
     assert_eq!(text(&mut from, &["SET", "long", &"v".repeat(6 << 20)]), "OK", "{name}");
@@ -67,15 +57,15 @@ fn replicate(master: &Kind, replica: &Kind) {
     let before = full_syncs(&mut from);
     text(&mut from, &["CLIENT", "KILL", "TYPE", "replica"]);
     fill(&mut from, 5000..6000);
-    await_that(&name, || text(&mut from, &["WAIT", "1", "100"]) == "1");
+    wait_until(&name, || text(&mut from, &["WAIT", "1", "100"]) == "1");
     let digest = text(&mut from, &["DEBUG", "DIGEST"]);
     assert_eq!(text(&mut to, &["DEBUG", "DIGEST"]), digest, "{name}: after a link that broke");
     assert_eq!(full_syncs(&mut from), before, "{name}: it goes on where it was");
 
     assert_eq!(text(&mut from, &["FAILOVER"]), "OK", "{name}");
-    await_that(&name, || text(&mut to, &["INFO", "replication"]).contains("role:master") && is_up(&mut from));
+    wait_until(&name, || text(&mut to, &["INFO", "replication"]).contains("role:master") && is_up(&mut from));
     fill(&mut to, 6000..7000);
-    await_that(&name, || text(&mut to, &["WAIT", "1", "100"]) == "1");
+    wait_until(&name, || text(&mut to, &["WAIT", "1", "100"]) == "1");
     let digest = text(&mut to, &["DEBUG", "DIGEST"]);
     assert_eq!(text(&mut from, &["DEBUG", "DIGEST"]), digest, "{name}: after the failover");
     assert_eq!(full_syncs(&mut to).as_deref(), Some("sync_full:0"), "{name}: the old master goes on where it was");

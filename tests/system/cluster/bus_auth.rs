@@ -1,11 +1,12 @@
 //! Authentication of the cluster bus by a shared secret, between real processes.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use redis::{FromRedisValue, RedisResult};
 
 use crate::environment;
 use crate::server::Server;
+use crate::wait::wait_until;
 
 const RUSSET: &str = env!("CARGO_BIN_EXE_russet");
 const OLD: &str = "the-first-bus-secret";
@@ -26,7 +27,7 @@ fn authentication_is_enabled_and_rotated_one_node_at_a_time() {
             ask::<()>(node, &format!("CONFIG SET {step}")).expect("valid directives");
             exchange_messages(&nodes[0], &nodes[1], 10);
         }
-        until(&step, || nodes.iter().all(|node| field(node, "INFO", "cluster_bus_unauthenticated_links") == 0));
+        wait_until(&step, || nodes.iter().all(|node| field(node, "INFO", "cluster_bus_unauthenticated_links") == 0));
     }
     exchange_messages(&nodes[0], &nodes[1], 8 << 20);
     assert!(nodes.iter().all(|node| field(node, "INFO", "cluster_bus_auth_failures") == 0));
@@ -38,7 +39,7 @@ fn a_node_without_the_secret_cannot_join() {
         let (member, stranger) = (start(RUSSET, &REQUIRED), start(RUSSET, options));
         meet(&stranger, &member);
         meet(&member, &stranger);
-        until("the stranger is rejected", || field(&member, "INFO", "cluster_bus_auth_failures") > 2);
+        wait_until("the stranger is rejected", || field(&member, "INFO", "cluster_bus_auth_failures") > 2);
         assert_eq!(field(&member, "CLUSTER INFO", "cluster_stats_messages_received"), 0);
         let id: String = ask(&member, "CLUSTER MYID").expect("an id");
         assert!(!ask::<String>(&stranger, "CLUSTER NODES").expect("nodes").contains(&id));
@@ -52,9 +53,9 @@ fn redis_and_valkey_stay_linked_until_authentication_is_required() {
         let (node, other) = (start(RUSSET, &REQUIRED[..2]), start(&program, &[]));
         meet(&node, &other);
         exchange_messages(&node, &other, 10);
-        until(variable, || field(&node, "INFO", "cluster_bus_unauthenticated_links") >= 2);
+        wait_until(variable, || field(&node, "INFO", "cluster_bus_unauthenticated_links") >= 2);
         ask::<()>(&node, "CONFIG SET cluster-bus-require-auth yes").expect("a secret is set");
-        until(variable, || field(&node, "INFO", "cluster_bus_auth_failures") > 0);
+        wait_until(variable, || field(&node, "INFO", "cluster_bus_auth_failures") > 0);
     }
 }
 
@@ -67,7 +68,7 @@ fn a_blocked_node_answers_pings_on_authenticated_links() {
     let pongs = || field(&observer, "CLUSTER INFO", "cluster_stats_messages_pong_received");
     let await_pongs = |count| {
         let before = pongs();
-        until("pongs arrive", || pongs() >= before + count);
+        wait_until("pongs arrive", || pongs() >= before + count);
     };
     await_pongs(2);
     let mut client = connect(&blocked);
@@ -111,7 +112,7 @@ fn exchange_messages(one: &Server, other: &Server, bytes: usize) {
         let mut subscriber = connection.as_pubsub();
         subscriber.subscribe("news").expect("a subscription");
         subscriber.set_read_timeout(Some(Duration::from_micros(200_000 + bytes as u64))).expect("a timeout");
-        until("a message crosses the bus", || {
+        wait_until("a message crosses the bus", || {
             ask::<()>(from, &format!("PUBLISH news {message}")).expect("a reply");
             subscriber.get_message().is_ok_and(|received| received.get_payload_bytes() == message.as_bytes())
         });
@@ -129,12 +130,4 @@ fn ask<T: FromRedisValue>(node: &Server, request: &str) -> RedisResult<T> {
 
 fn connect(node: &Server) -> redis::Connection {
     redis::Client::open(("127.0.0.1", node.port())).and_then(|client| client.get_connection()).expect("a connection")
-}
-
-fn until(what: &str, mut holds: impl FnMut() -> bool) {
-    let started = Instant::now();
-    while !holds() {
-        assert!(started.elapsed() < Duration::from_secs(60), "timed out: {what}");
-        std::thread::yield_now();
-    }
 }

@@ -2,14 +2,15 @@
 //! that a part of the nodes is cut off, and nodes come back under new addresses. The test needs root and `ip`; it removes all it made.
 
 use std::path::PathBuf;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use redis::{Connection, FromRedisValue, RedisResult};
 
+use crate::server::ServerProcess;
 use crate::six::RUSSET;
+use crate::wait::wait_until;
 
-const PATIENCE: Duration = Duration::from_secs(40);
 const NODE_TIMEOUT: Duration = Duration::from_secs(3);
 const PORT: u16 = 25_001;
 const BUS_PORT: u16 = 25_002;
@@ -31,7 +32,7 @@ struct Node {
     /// The last number of its address.
     host: u8,
     dir: PathBuf,
-    child: Option<Child>,
+    child: Option<ServerProcess>,
     conn: Option<Connection>,
 }
 
@@ -108,7 +109,8 @@ impl Net {
         let space = self.space(index);
         let timeout = NODE_TIMEOUT.as_millis().to_string();
         let node = &mut self.nodes[index];
-        let child = Command::new("ip")
+        let mut command = Command::new("ip");
+        command
             .args([
                 "netns",
                 "exec",
@@ -123,20 +125,14 @@ impl Net {
             .args(["--cluster-announce-hostname", &format!("node{index}.test"), "--save", "", "--appendonly", "yes"])
             .args(["--repl-diskless-sync-delay", "0", "--enable-debug-command", "yes", "--logfile", "log", "--dir"])
             .arg(&node.dir)
-            .stdout(Stdio::null())
-            .stderr(Stdio::null())
-            .spawn();
-        node.child = Some(child.expect("ip runs"));
+            .stdout(Stdio::null());
+        node.child = Some(ServerProcess::spawn(command));
     }
 
     fn kill(&mut self, index: usize) {
         let node = &mut self.nodes[index];
         node.conn = None;
-        if let Some(mut child) = node.child.take() {
-            // It may have ended by itself; then there is nothing to end.
-            let _ = child.kill();
-            let _ = child.wait();
-        }
+        node.child = None;
     }
 
     /// Cuts these nodes off from all others, or brings them back. This process reaches all.
@@ -181,10 +177,7 @@ impl Net {
     /// Waits until something is so, and tells how long that took.
     fn until(&mut self, what: &str, mut is_so: impl FnMut(&mut Net) -> bool) -> Duration {
         let begun = Instant::now();
-        while !is_so(self) {
-            assert!(begun.elapsed() < PATIENCE, "{what}: not within {PATIENCE:?}");
-            std::thread::yield_now();
-        }
+        wait_until(what, || is_so(self));
         begun.elapsed()
     }
 

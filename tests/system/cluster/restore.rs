@@ -6,6 +6,7 @@ use std::path::Path;
 use super::TAGS;
 use crate::server::Server;
 use crate::six::{RUSSET, Six};
+use crate::wait::{TIMEOUT, wait_for};
 
 /// Replaces the data files in a stopped server's directory by an RDB file.
 fn install(backup: &[u8], dir: &Path) {
@@ -24,11 +25,13 @@ fn one_server_is_restored_from_an_rdb_file() {
         );
         let client = redis::Client::open(("127.0.0.1", server.port())).expect("an address");
         let mut connection = client.get_connection().expect("a connection");
-        let mut ask = |line: &str| loop {
-            match redis::Cmd::new().arg(line.split(' ').collect::<Vec<_>>()).query(&mut connection) {
-                Err(error) if error.code() == Some("LOADING") => std::thread::yield_now(),
-                reply => break reply.expect("a reply"),
-            }
+        let mut ask = |line: &str| {
+            wait_for(TIMEOUT, || {
+                match redis::Cmd::new().arg(line.split(' ').collect::<Vec<_>>()).query(&mut connection) {
+                    Err(error) if error.code() == Some("LOADING") => Err(error),
+                    reply => Ok(reply.expect("a reply")),
+                }
+            })
         };
         lines.iter().map(|line| ask(line)).collect()
     };

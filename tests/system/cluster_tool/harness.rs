@@ -2,19 +2,18 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::net::TcpListener;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
-use std::sync::Mutex;
 use std::sync::mpsc::{self, RecvTimeoutError, Sender};
 use std::thread::{self, JoinHandle};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use redis::cluster::{ClusterClient, ClusterConnection};
 use redis::{Cmd, Commands, FromRedisValue};
 use serde_json::Value;
 
-use crate::server::free_port;
+use crate::server::{ServerProcess, free_ports};
+use crate::wait::wait_for;
 
 pub const RUSSET: &str = env!("CARGO_BIN_EXE_russet");
 const PORT_COUNT: u16 = 10;
@@ -23,20 +22,12 @@ const PORT_COUNT: u16 = 10;
 pub struct Lab {
     pub dir: PathBuf,
     first_port: u16,
-    nodes: BTreeMap<u16, Child>,
+    nodes: BTreeMap<u16, ServerProcess>,
 }
 
 impl Lab {
     pub fn new() -> Lab {
-        static ALLOCATION: Mutex<()> = Mutex::new(());
-        let _guard = ALLOCATION.lock();
-        let first_port = loop {
-            let first = free_port();
-            let is_bus_free = |index| TcpListener::bind(("127.0.0.1", first + index + 10_000)).is_ok();
-            if (1..PORT_COUNT).all(|index| free_port() == first + index) && (0..PORT_COUNT).all(is_bus_free) {
-                break first;
-            }
-        };
+        let first_port = free_ports(PORT_COUNT);
         let dir = std::env::temp_dir().join(format!("russet-tool-{}-{first_port}", std::process::id()));
         fs::create_dir_all(&dir).expect("a private directory");
         Lab { dir, first_port, nodes: BTreeMap::new() }
@@ -61,13 +52,16 @@ impl Lab {
         let line =
             format!("--port @{node} --bind 127.0.0.1 --cluster-enabled yes --logfile log --enable-debug-command yes");
         let words = self.words(&format!("{line} --repl-diskless-sync-delay 0 {options}"));
-        self.nodes.insert(node, Command::new(program).args(words).current_dir(dir).spawn().expect("a node"));
+        let mut command = Command::new(program);
+        command.args(words).current_dir(dir);
+        self.nodes.insert(node, ServerProcess::spawn(command));
     }
 
     pub fn stop(&mut self, node: u16, signal: rustix::process::Signal) {
-        let mut child = self.nodes.remove(&node).expect("a running node");
-        rustix::process::kill_process(rustix::process::Pid::from_child(&child), signal).expect("a signal");
-        child.wait().expect("the node exits");
+        let mut process = self.nodes.remove(&node).expect("a running node");
+        let pid = rustix::process::Pid::from_raw(process.id() as i32).expect("a process ID");
+        rustix::process::kill_process(pid, signal).expect("a signal");
+        process.wait_for_exit();
     }
 
     pub fn words(&self, line: &str) -> Vec<String> {
@@ -136,9 +130,7 @@ impl Lab {
 
 impl Drop for Lab {
     fn drop(&mut self) {
-        for child in self.nodes.values_mut() {
-            let _ = child.kill().and_then(|()| child.wait());
-        }
+        self.nodes.clear();
         for tool in ["cluster", "sentinel"].iter().filter(|tool| self.dir.join(format!(".{tool}")).exists()) {
             let _ = self.tool(&format!("{tool} local stop --port @0")).output();
         }
@@ -167,11 +159,7 @@ pub fn expect(command: &mut Command, code: i32, text: &str) -> String {
 
 #[track_caller]
 pub fn wait_until(mut condition: impl FnMut() -> bool) {
-    let started = Instant::now();
-    while !condition() {
-        assert!(started.elapsed() < Duration::from_secs(120), "the condition was not met");
-        thread::sleep(Duration::from_millis(5));
-    }
+    wait_for(Duration::from_secs(120), || condition().then_some(()).ok_or("the condition was not met"));
 }
 
 pub fn kill(mut child: Child) {

@@ -7,6 +7,7 @@ use std::net::TcpStream;
 use super::io_threads::{ask, request, send, wait_for};
 use super::ours;
 use crate::server::Server;
+use crate::wait;
 
 const MB: i64 = 1 << 20;
 const MAXMEMORY: i64 = 48 * MB;
@@ -86,15 +87,10 @@ impl Cache {
     }
 
     fn wait_for_account(&self, name: &str, bytes_min: i64) {
-        let deadline = std::time::Instant::now() + std::time::Duration::from_secs(60);
-        while self.account(name) < bytes_min {
-            assert!(
-                std::time::Instant::now() < deadline,
-                "{name} stays below {bytes_min}: {}",
-                self.ask("INFO memory")
-            );
-            std::thread::sleep(std::time::Duration::from_millis(5));
-        }
+        wait::wait_for(wait::TIMEOUT, || match self.account(name) >= bytes_min {
+            true => Ok(()),
+            false => Err(format!("{name} stays below {bytes_min}: {}", self.ask("INFO memory"))),
+        });
     }
 
     fn pipe(&self, requests: impl Iterator<Item = Vec<u8>>) {

@@ -2,11 +2,12 @@
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{Shutdown, TcpStream};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use russet::base::rng::Rng;
 
 use crate::server::Server;
+use crate::wait;
 
 fn start(threads: &str, options: &[&str]) -> Server {
     Server::start(env!("CARGO_BIN_EXE_russet"), &[&["--io-threads", threads], options].concat())
@@ -45,11 +46,10 @@ pub fn ask(server: &Server, line: &str) -> String {
 
 #[track_caller]
 pub fn wait_for(server: &Server, line: &str, text: &str) {
-    let deadline = Instant::now() + Duration::from_secs(60);
-    while !ask(server, line).contains(text) {
-        assert!(Instant::now() < deadline, "no {text:?} in {}", ask(server, line));
-        std::thread::sleep(Duration::from_millis(2));
-    }
+    wait::wait_for(wait::TIMEOUT, || {
+        let reply = ask(server, line);
+        if reply.contains(text) { Ok(()) } else { Err(format!("no {text:?} in {reply}")) }
+    });
 }
 
 pub fn used_memory(server: &Server) -> i64 {
@@ -170,10 +170,7 @@ fn killed_clients_leave_no_memory_behind() {
         assert!((used() - before - 40_000_000).abs() < 1_000_000, "{}", used() - before);
         assert_eq!(ask(server, "CLIENT KILL TYPE normal"), ":2");
         assert!(read_all(&writer).is_empty() && !read_all(&reader).is_empty());
-        let deadline = Instant::now() + Duration::from_secs(30);
-        while (used() - before).abs() > 300_000 {
-            assert!(Instant::now() < deadline, "{}", used() - before);
-        }
+        wait::wait_until("the buffers are freed", || (used() - before).abs() <= 300_000);
     });
 }
 

@@ -9,6 +9,7 @@ use std::net::TcpStream;
 use std::time::Duration;
 
 use crate::server::Server;
+use crate::wait::wait_until;
 
 fn ours(options: &[&str]) -> Server {
     Server::start(env!("CARGO_BIN_EXE_russet"), options)
@@ -154,7 +155,7 @@ fn strangers_with_half_requests_are_bounded() {
     for stranger in &mut strangers {
         stranger.write_all(&half).expect("half a request");
     }
-    while watcher.info("total_net_input_bytes") < (count * half.len()) as u64 {}
+    wait_until("all input is read", || watcher.info("total_net_input_bytes") >= (count * half.len()) as u64);
     let each = (watcher.info("used_memory") - before) / count as u64;
     assert!(each < 24 * 1024, "{each} bytes for each stranger");
     // One who asks for more is sent away.
@@ -162,7 +163,7 @@ fn strangers_with_half_requests_are_bounded() {
     greedy.0.write_all(b"*1000\r\n").expect("a request");
     assert_eq!(greedy.line(), "-ERR Protocol error: unauthenticated multibulk length");
     drop(strangers);
-    while watcher.info("connected_clients") > 2 {}
+    wait_until("the clients are closed", || watcher.info("connected_clients") <= 2);
     assert!(watcher.info("used_memory") < before + (1 << 20));
 }
 
@@ -177,7 +178,7 @@ fn clients_together_stay_below_their_limit() {
         // Whoever is evicted meanwhile cannot be written to.
         let _ = hog.write_all(b"*2\r\n$3\r\nGET\r\n$10000000\r\n").and_then(|()| hog.write_all(&[b'x'; 1_000_000]));
     }
-    while watcher.info("evicted_clients") < 30 {}
+    wait_until("clients are evicted", || watcher.info("evicted_clients") >= 30);
     let used = watcher.info("used_memory") - before;
     assert!(used < 30 << 20, "{used} bytes for all clients");
 }

@@ -9,7 +9,7 @@ use std::os::unix::process::CommandExt;
 use std::process::{Command, Stdio};
 
 use super::{ROOT, RUSSET};
-use crate::server::free_port;
+use crate::server::free_ports;
 
 /// Commands that are not run: they need Kubernetes, would install Russet, or would run this test again.
 const EXCLUDED: [&str; 4] = ["kubectl ", "helm ", "cargo install ", "scripts/test"];
@@ -54,7 +54,7 @@ fn the_caching_page_runs() {
 }
 
 fn run(page: &str) {
-    let first_port = free_port_range();
+    let first_port = free_ports(PORTS.len() as u16);
     let script = script(&fs::read_to_string(format!("{ROOT}/{page}")).expect("the page"), first_port);
     let dir = format!("{}/manual-{}-{first_port}", env!("CARGO_TARGET_TMPDIR"), std::process::id());
     let (wrapper, trace) = (format!("{dir}/bin/russet"), format!("{dir}/trace"));
@@ -113,15 +113,4 @@ fn replace_ports(text: &str, first_port: u16) -> String {
         }
     });
     String::from_utf8_lossy(&replaced).into_owned()
-}
-
-/// The first of consecutive free ports whose cluster bus ports are free too.
-fn free_port_range() -> u16 {
-    loop {
-        let ports = PORTS.map(|_| free_port());
-        let is_bus_free = |port: &u16| std::net::TcpListener::bind(("127.0.0.1", port + 10_000)).is_ok();
-        if ports.windows(2).all(|pair| pair[1] == pair[0] + 1) && ports.iter().all(is_bus_free) {
-            return ports[0];
-        }
-    }
 }

@@ -3,7 +3,8 @@
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
 
-use super::{await_that, client, info, is_in_step, ours, text};
+use super::{client, info, is_in_step, ours, text};
+use crate::wait::wait_until;
 
 #[test]
 fn a_failing_command_of_the_master_is_counted_or_stops_the_replica() {
@@ -14,7 +15,7 @@ fn a_failing_command_of_the_master_is_counted_or_stops_the_replica() {
             (ours(&[]), ours(&["--propagation-error-behavior", behavior, "--replica-read-only", read_only]));
         let (mut master, mut replica) = (client(&first), client(&second));
         text(&mut replica, &["REPLICAOF", "127.0.0.1", &first.port().to_string()]);
-        await_that("the replica is in sync", || is_in_step(&mut master, &mut replica));
+        wait_until("the replica is in sync", || is_in_step(&mut master, &mut replica));
         text(&mut master, &["DEBUG", "REPLICATE", "TS.ADD", "series", "1", "1"]);
         text(&mut master, &["SET", "key", "1"]);
         if survives {
@@ -22,7 +23,7 @@ fn a_failing_command_of_the_master_is_counted_or_stops_the_replica() {
             assert_eq!(info(&mut replica, "unexpected_error_replies"), "1");
         } else {
             assert_eq!(text(&mut master, &["WAIT", "1", "100"]), "0");
-            await_that("the replica exits", || redis::cmd("PING").exec(&mut replica).is_err());
+            wait_until("the replica exits", || redis::cmd("PING").exec(&mut replica).is_err());
         }
     }
 }
@@ -57,7 +58,7 @@ fn a_key_of_an_unknown_module_leaves_the_old_data_in_place() {
         }
         let header = format!("+FULLRESYNC {} 0\r\n${}\r\n", "a".repeat(40), SNAPSHOT.len());
         link.write_all(&[header.as_bytes(), SNAPSHOT].concat()).expect("the snapshot");
-        await_that("the snapshot is rejected", || {
+        wait_until("the snapshot is rejected", || {
             text(&mut replica, &["INFO", "replication"]).contains("master_link_down_reason:unsupported-snapshot")
         });
         assert_eq!((text(&mut replica, &["GET", "old"]), text(&mut replica, &["DBSIZE"])), ("1".into(), "1".into()));

@@ -7,15 +7,16 @@ mod resources;
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
-use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use crate::environment;
-use crate::server::Server;
+use crate::server::{Server, signal};
 use redis::Connection;
 use russet::base::rng::Rng;
+
+use crate::wait::wait_until;
 
 fn ours(options: &[&str]) -> Server {
     let usual = ["--repl-diskless-sync-delay", "0", "--enable-debug-command", "yes"];
@@ -44,14 +45,6 @@ fn dir_of(client: &mut Connection) -> std::path::PathBuf {
     dir.into()
 }
 
-fn await_that(what: &str, mut is_so: impl FnMut() -> bool) {
-    let begun = Instant::now();
-    while !is_so() {
-        assert!(begun.elapsed() < Duration::from_secs(120), "{what}: not within two minutes");
-        std::thread::sleep(Duration::from_millis(10));
-    }
-}
-
 /// Is the replica where its master is, with equal data?
 fn is_in_step(master: &mut Connection, replica: &mut Connection) -> bool {
     info(replica, "master_link_status") == "up"
@@ -64,7 +57,7 @@ fn client_list_of_a_replica_describes_the_link_to_its_master() {
     let (first, second) = (ours(&[]), ours(&[]));
     let (mut master, mut replica) = (client(&first), client(&second));
     text(&mut replica, &["REPLICAOF", "127.0.0.1", &first.port().to_string()]);
-    await_that("the replica is in sync", || is_in_step(&mut master, &mut replica));
+    wait_until("the replica is in sync", || is_in_step(&mut master, &mut replica));
     text(&mut master, &["SET", "key", "1"]);
     assert_eq!(text(&mut master, &["WAIT", "1", "60000"]), "1");
     let line = text(&mut replica, &["CLIENT", "LIST", "TYPE", "master"]);
@@ -158,22 +151,16 @@ fn a_link_that_breaks_again_and_again_costs_no_second_full_sync() {
         scope.spawn(|| write_on(&first, &is_over));
         let mut rng = Rng::new(cuts);
         for _ in 0..cuts {
-            await_that("the link is up", || info(&mut replica, "master_link_status") == "up");
+            wait_until("the link is up", || info(&mut replica, "master_link_status") == "up");
             std::thread::sleep(Duration::from_millis(rng.below(200)));
             wire.cut(Duration::from_millis(rng.below(cut_ms)));
         }
         is_over.store(true, Ordering::Relaxed);
     });
-    await_that("the replica is in step", || is_in_step(&mut master, &mut replica));
+    wait_until("the replica is in step", || is_in_step(&mut master, &mut replica));
     let (full, partial) = (info(&mut master, "sync_full"), info(&mut master, "sync_partial_ok"));
     println!("{cuts} cuts of up to {cut_ms} ms: {full} full syncs, {partial} partial ones");
     assert!(full == "1" && partial.parse::<u64>().expect("a number") >= cuts, "{full} full, {partial} partial");
-}
-
-fn signal(process: &str, name: &str) {
-    // Every shell has a `kill` of its own; the program is not everywhere.
-    let sent = Command::new("sh").args(["-c", &format!("kill -{name} {process}")]).status();
-    assert!(sent.expect("a shell").success(), "SIG{name} for {process}");
 }
 
 /// Megabytes of memory that a process has.
@@ -191,7 +178,7 @@ fn a_replica_that_stood_still_goes_on_where_it_was() {
     let (first, second) = (ours(&timeouts), ours(&timeouts));
     let (mut master, mut replica) = (client(&first), client(&second));
     text(&mut replica, &["REPLICAOF", "127.0.0.1", &first.port().to_string()]);
-    await_that("the replica is in step", || is_in_step(&mut master, &mut replica));
+    wait_until("the replica is in step", || is_in_step(&mut master, &mut replica));
     let (process, stopped) = (info(&mut master, "process_id"), info(&mut replica, "process_id"));
     let value = "v".repeat(100_000);
     let mut write = |count: u64| {
@@ -201,16 +188,16 @@ fn a_replica_that_stood_still_goes_on_where_it_was() {
     };
     write(100);
     let before = resident_mb(&process);
-    signal(&stopped, "STOP");
+    signal("STOP", &stopped);
     let mut most = before;
     for _ in 0..written_mb {
         write(10);
         most = most.max(resident_mb(&process));
     }
-    await_that("the master gives the link up", || info(&mut master, "connected_slaves") == "0");
+    wait_until("the master gives the link up", || info(&mut master, "connected_slaves") == "0");
     assert_eq!(info(&mut master, "lost_replicas"), "1");
-    signal(&stopped, "CONT");
-    await_that("the replica is in step again", || is_in_step(&mut master, &mut replica));
+    signal("CONT", &stopped);
+    wait_until("the replica is in step again", || is_in_step(&mut master, &mut replica));
     println!("{written_mb} MB while the replica stood still: the master grew from {before} to {most} MB");
     assert_eq!(info(&mut master, "sync_full"), "1", "it goes on where it was");
     resources::assert_used_memory_is_right(&mut master);
@@ -223,16 +210,16 @@ fn a_replica_applies_all_that_its_master_sent_before_it_died() {
     let (first, second) = (ours(&[]), ours(&[]));
     let (mut master, mut replica) = (client(&first), client(&second));
     text(&mut replica, &["REPLICAOF", "127.0.0.1", &first.port().to_string()]);
-    await_that("the replica is in step", || is_in_step(&mut master, &mut replica));
+    wait_until("the replica is in step", || is_in_step(&mut master, &mut replica));
     let (process, stopped) = (info(&mut master, "process_id"), info(&mut replica, "process_id"));
-    signal(&stopped, "STOP");
+    signal("STOP", &stopped);
     for number in 0..300 {
         text(&mut master, &["SET", &format!("key:{number}"), "1"]);
     }
     // It ends without an answer, after the turn that has sent the last write.
     assert_eq!(text(&mut master, &["WAIT", "1", "10"]), "0");
-    signal(&process, "KILL");
-    signal(&stopped, "CONT");
-    await_that("the link is gone", || info(&mut replica, "master_link_status") == "down");
+    signal("KILL", &process);
+    signal("CONT", &stopped);
+    wait_until("the link is gone", || info(&mut replica, "master_link_status") == "down");
     assert_eq!(text(&mut replica, &["DBSIZE"]), "300");
 }

@@ -7,8 +7,9 @@ use std::time::Duration;
 
 use redis::Connection;
 
-use super::{await_that, client, dir_of, info, is_in_step, ours, text};
+use super::{client, dir_of, info, is_in_step, ours, text};
 use crate::server::Server;
+use crate::wait::wait_until;
 
 fn number(client: &mut Connection, field: &str) -> u64 {
     info(client, field).parse().expect("a number")
@@ -16,7 +17,7 @@ fn number(client: &mut Connection, field: &str) -> u64 {
 
 /// Compares `used_memory` with jemalloc's own total, which also includes the threads' caches.
 pub fn assert_used_memory_is_right(client: &mut Connection) {
-    await_that("used_memory agrees with allocator_allocated", || {
+    wait_until("used_memory agrees with allocator_allocated", || {
         number(client, "used_memory").abs_diff(number(client, "allocator_allocated")) < 4 << 20
     });
 }
@@ -30,7 +31,7 @@ fn a_new_replica_counts_its_data_once() {
         let second = ours(&["--repl-diskless-load", mode, "--maxmemory", "30mb", "--maxmemory-policy", "allkeys-lru"]);
         let mut replica = client(&second);
         text(&mut replica, &["REPLICAOF", "127.0.0.1", &first.port().to_string()]);
-        await_that("the link is up", || info(&mut replica, "master_link_status") == "up");
+        wait_until("the link is up", || info(&mut replica, "master_link_status") == "up");
         assert_used_memory_is_right(&mut replica);
         assert_used_memory_is_right(&mut master);
         text(&mut replica, &["REPLICAOF", "NO", "ONE"]);
@@ -53,7 +54,7 @@ fn a_slow_replica_gets_a_diskless_sync_without_a_writable_directory() {
     let mut link = BufReader::new(server.connect());
     assert_eq!(reply(&mut link, "REPLCONF capa eof rdb-only 1"), "+OK\r\n");
     link.get_mut().write_all(b"SYNC\r\n").expect("a request");
-    await_that("spilling fails", || {
+    wait_until("spilling fails", || {
         std::fs::read_to_string(dir.join("log")).is_ok_and(|log| log.contains("Cannot buffer the snapshot on disk"))
     });
     let mut snapshot = Vec::new();
@@ -81,10 +82,10 @@ fn clients_leave_descriptors_for_saving_and_failover() {
     for server in servers.iter().filter(|server| server.port() != servers[1].port()) {
         text(&mut replica, &["CLUSTER", "MEET", "127.0.0.1", &server.port().to_string()]);
     }
-    await_that("the nodes have met", || !text(&mut replica, &["CLUSTER", "NODES"]).contains("handshake"));
+    wait_until("the nodes have met", || !text(&mut replica, &["CLUSTER", "NODES"]).contains("handshake"));
     text(&mut replica, &["CLUSTER", "REPLICATE", &text(&mut master, &["CLUSTER", "MYID"])]);
-    await_that("the replica is in sync", || is_in_step(&mut master, &mut replica));
-    await_that("the master knows its replica", || text(&mut master, &["CLUSTER", "NODES"]).contains("slave"));
+    wait_until("the replica is in sync", || is_in_step(&mut master, &mut replica));
+    wait_until("the master knows its replica", || text(&mut master, &["CLUSTER", "NODES"]).contains("slave"));
     assert_eq!(info(&mut replica, "cluster_connections"), "16");
 
     // The limit that `maxclients` alone calls for.
@@ -99,5 +100,5 @@ fn clients_leave_descriptors_for_saving_and_failover() {
     text(&mut replica, &["SAVE"]);
     text(&mut replica, &["CLUSTER", "SAVECONFIG"]);
     text(&mut replica, &["CLUSTER", "FAILOVER"]);
-    await_that("the replica is promoted", || info(&mut replica, "role") == "master");
+    wait_until("the replica is promoted", || info(&mut replica, "role") == "master");
 }

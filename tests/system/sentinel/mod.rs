@@ -4,7 +4,7 @@
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use redis::{FromRedisValue, RedisResult};
@@ -13,19 +13,17 @@ mod rounds;
 mod tls;
 
 use crate::environment;
-use crate::server::free_port;
+use crate::server::{ServerProcess, free_port, signal};
+use crate::wait::{TIMEOUT, wait_for, wait_until};
 
 const OURS: &str = env!("CARGO_BIN_EXE_russet");
-/// How long a condition may take to come true.
-const PATIENCE: Duration = Duration::from_secs(60);
 
 /// A process with a port and a folder of its own, ended when it goes out of scope.
 struct Process {
     program: String,
     port: u16,
     dir: PathBuf,
-    is_sentinel: bool,
-    child: Child,
+    child: ServerProcess,
 }
 
 impl Process {
@@ -36,7 +34,7 @@ impl Process {
         let head = format!("port {port}\nbind 127.0.0.1\ndir {}\n", dir.display());
         std::fs::write(dir.join("node.conf"), head + &lines.join("\n") + "\n").expect("a configuration");
         let child = spawn(program, is_sentinel, &dir);
-        let process = Process { program: program.to_owned(), port, dir, is_sentinel, child };
+        let process = Process { program: program.to_owned(), port, dir, child };
         process.until("it answers", |process| process.ask::<String>("PING").is_ok());
         process
     }
@@ -57,13 +55,11 @@ impl Process {
     }
 
     fn kill(&mut self) {
-        // It may have ended by itself; then there is nothing to end.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
+        self.child.kill();
     }
 
     fn restart(&mut self) {
-        self.child = spawn(&self.program, self.is_sentinel, &self.dir);
+        self.child.restart();
     }
 
     fn ask<T: FromRedisValue>(&self, request: &str) -> RedisResult<T> {
@@ -75,17 +71,9 @@ impl Process {
         command.arg(words.collect::<Vec<_>>()).query(&mut connection)
     }
 
+    #[track_caller]
     fn until(&self, what: &str, is_so: impl Fn(&Process) -> bool) {
-        let begun = Instant::now();
-        while !is_so(self) {
-            assert!(
-                begun.elapsed() < PATIENCE,
-                "{} at port {}: {what}: not within {PATIENCE:?}",
-                self.program,
-                self.port
-            );
-            std::thread::yield_now();
-        }
+        wait_until(&format!("{} at port {}: {what}", self.program, self.port), || is_so(self));
     }
 
     /// Where this sentinel sends clients.
@@ -106,13 +94,13 @@ impl Drop for Process {
     }
 }
 
-fn spawn(program: &str, is_sentinel: bool, dir: &std::path::Path) -> Child {
+fn spawn(program: &str, is_sentinel: bool, dir: &std::path::Path) -> ServerProcess {
     let log = std::fs::File::create(dir.join("log")).expect("a log");
     // The name decides what the program is.
     let name = if is_sentinel { "redis-sentinel" } else { "redis-server" };
     let mut command = Command::new(program);
-    command.arg0(name).arg(dir.join("node.conf")).stdout(log).stderr(Stdio::null());
-    command.spawn().unwrap_or_else(|error| panic!("{program} does not start: {error}"))
+    command.arg0(name).arg(dir.join("node.conf")).stdout(log);
+    ServerProcess::spawn(command)
 }
 
 /// A master with two replicas of one program, watched by sentinels of these.
@@ -164,15 +152,11 @@ impl Group {
 
     /// Where all sentinels send clients.
     fn agreed_master(&self) -> u16 {
-        let begun = Instant::now();
-        loop {
+        wait_for(TIMEOUT, || {
             let mut ports: Vec<Option<u16>> = self.sentinels.iter().map(Process::master).collect();
             ports.dedup();
-            if let [Some(port)] = ports[..] {
-                return port;
-            }
-            assert!(begun.elapsed() < PATIENCE, "the sentinels do not agree: {ports:?}");
-        }
+            if let [Some(port)] = ports[..] { Ok(port) } else { Err(format!("the sentinels do not agree: {ports:?}")) }
+        })
     }
 }
 

@@ -15,12 +15,6 @@ enum Blow {
     Stop,
 }
 
-fn signal(process: &Process, name: &str) {
-    // A shell has it built in; the program is missing on small systems.
-    let sent = Command::new("sh").args(["-c", &format!("kill {name} {}", process.child.id())]).status();
-    assert!(sent.is_ok_and(|status| status.success()), "{name} reaches {}", process.port);
-}
-
 impl Group {
     /// Lets sentinels look and tell more often, so that a round does not take half a minute.
     fn hurry(&self, ping_ms: u64) {
@@ -40,8 +34,7 @@ impl Group {
     /// Waits until all is as it was at the start, whoever is the master. Its port.
     fn until_whole(&self) -> u16 {
         let known = format!("status=ok,address=127.0.0.1:{{}},slaves=2,sentinels={}", self.sentinels.len());
-        let begun = Instant::now();
-        loop {
+        wait_for(TIMEOUT, || {
             let master = self.agreed_master();
             let line = format!("master_port:{master}");
             let is_in_step = |server: &Process| {
@@ -54,10 +47,10 @@ impl Group {
             if self.sentinels.iter().all(|sentinel| sentinel.has_info("sentinel", &told))
                 && self.servers.iter().all(is_in_step)
             {
-                return master;
+                return Ok(master);
             }
-            assert!(begun.elapsed() < PATIENCE, "the group around {master} is not whole");
-        }
+            Err(format!("the group around {master} is not whole"))
+        })
     }
 
     /// Ends the master, and brings it back when another takes writes. How long clients waited for that.
@@ -67,15 +60,13 @@ impl Group {
         let begun = Instant::now();
         match blow {
             Blow::Kill => self.servers[victim].kill(),
-            Blow::Stop => signal(&self.servers[victim], "-STOP"),
+            Blow::Stop => signal("STOP", self.servers[victim].child.id()),
         }
         let takes_writes = |group: &Group| {
             let told = group.sentinels.iter().filter_map(Process::master).find(|port| *port != old);
             told.is_some_and(|port| group.servers[group.server(port)].ask::<String>("SET first after").is_ok())
         };
-        while !takes_writes(self) {
-            assert!(begun.elapsed() < PATIENCE, "nobody takes the place of {old} after {blow:?}");
-        }
+        wait_until(&format!("a replica replaces {old} after {blow:?}"), || takes_writes(self));
         let waited = begun.elapsed();
         // A replica that still follows the old master would acknowledge what that one takes when it is back.
         let new = self.agreed_master();
@@ -85,7 +76,7 @@ impl Group {
         }
         match blow {
             Blow::Kill => self.servers[victim].restart(),
-            Blow::Stop => signal(&self.servers[victim], "-CONT"),
+            Blow::Stop => signal("CONT", self.servers[victim].child.id()),
         }
         assert_ne!(self.until_whole(), old, "who was ended comes back as a replica");
         waited
@@ -168,7 +159,7 @@ fn write(sentinels: &[u16], is_over: &AtomicBool) -> Vec<String> {
         connect(port)
     };
     let (mut acknowledged, mut number, mut last) = (Vec::new(), 0, Instant::now());
-    while !is_over.load(Ordering::Relaxed) && last.elapsed() < PATIENCE {
+    while !is_over.load(Ordering::Relaxed) && last.elapsed() < TIMEOUT {
         let Some(mut master) = sentinels.iter().find_map(|sentinel| find_master(*sentinel).ok()) else { continue };
         while !is_over.load(Ordering::Relaxed) {
             number += 1;
