@@ -108,7 +108,7 @@ def speed_cases() -> dict[str, Case]:
     if (NODE_MODULES / "bullmq").exists():
         cases["script: BullMQ's moveToActive"] = _bullmq_case()
     else:
-        print("Skipping BullMQ's moveToActive: run scripts/test to install BullMQ", file=sys.stderr)
+        print("Skipping BullMQ's moveToActive: run scripts/test --extended to install BullMQ", file=sys.stderr)
     return cases | dict(_eviction_cases())
 
 

@@ -332,8 +332,11 @@ pub fn check_with(config: &[(&str, &str)], transcript: &str) {
 fn check_everywhere(config: &[(&str, &str)], proto: Proto, transcript: &str) {
     let resp3 = [("client-default-resp", "3")];
     let local = if proto == Proto::Resp3 { [config, &resp3].concat() } else { config.to_vec() };
-    run(&mut TestNode::new(&local), transcript);
-    if !has_replies(transcript, Where::Sockets) {
+    let uses_sockets = has_replies(transcript, Where::Sockets);
+    if !uses_sockets || environment::tier() != Some(environment::Tier::Extended) {
+        run(&mut TestNode::new(&local), transcript);
+    }
+    if !uses_sockets {
         return;
     }
     let mut ours = Remote::start(Where::Sockets, env!("CARGO_BIN_EXE_russet"), config, proto);

@@ -408,7 +408,7 @@ fn each_seed<T>(history: fn(u64) -> T) -> Vec<T> {
 fn each_of_seeds<T>(usual: u64, history: fn(u64) -> T) -> Vec<T> {
     let first = environment::number("RUSSET_SIM_SEED", 1);
     let (mut results, mut failed) = (Vec::new(), Vec::new());
-    for seed in first..first + environment::count("RUSSET_SIM_SEEDS", usual) {
+    for seed in first..first + environment::count("RUSSET_SIM_SEEDS", environment::seed_count(usual)) {
         match std::panic::catch_unwind(|| history(seed)) {
             Ok(result) => results.push(result),
             Err(_) => {

@@ -237,7 +237,7 @@ impl Votes {
 fn one_sentinel_leads_an_epoch_and_every_group_heals() {
     let first = environment::number("RUSSET_SIM_SEED", 1);
     let mut virtual_us = 0;
-    for seed in first..first + environment::count("RUSSET_SIM_SENTINEL_SEEDS", 60) {
+    for seed in first..first + environment::count("RUSSET_SIM_SENTINEL_SEEDS", environment::seed_count(60)) {
         let mut group = Group::start(seed, if seed % 2 == 0 { 3 } else { 5 });
         group.live();
         group.check();

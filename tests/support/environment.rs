@@ -13,8 +13,33 @@ use std::io::{self, Write};
 use std::str::FromStr;
 use std::sync::Mutex;
 
-/// The path of the reference server in `variable`. Records a skip if there is none.
+/// The part of the tests that `scripts/test` is running.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Tier {
+    Basic,
+    Extended,
+}
+
+/// `None` under a plain `cargo test`, which runs every part of a test.
+pub fn tier() -> Option<Tier> {
+    match text("RUSSET_TEST_TIER")?.as_str() {
+        "basic" => Some(Tier::Basic),
+        "extended" => Some(Tier::Extended),
+        other => panic!("RUSSET_TEST_TIER must be basic or extended, not {other:?}"),
+    }
+}
+
+/// How many seeds of a simulation run by default: a tenth of `all` in the basic tier, but at least two.
+pub fn seed_count(all: u64) -> u64 {
+    if tier() == Some(Tier::Basic) { (all / 10).max(2).min(all) } else { all }
+}
+
+/// The path of the reference server in `variable`. Records a skip if there is none. The basic tier uses no reference
+/// servers, and reports that itself.
 pub fn reference_server(variable: &str) -> Option<String> {
+    if tier() == Some(Tier::Basic) {
+        return None;
+    }
     let path = text(variable).filter(|path| !path.is_empty());
     if path.is_none() {
         skip(&format!("{variable} is not set; scripts/reference-servers installs this server"));

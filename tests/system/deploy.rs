@@ -106,7 +106,7 @@ fn the_manifests_form_a_cluster() {
 #[test]
 fn the_helm_chart_forms_a_cluster() {
     let Some(program) = environment::text("RUSSET_TEST_HELM").filter(|path| !path.is_empty()) else {
-        return environment::skip("RUSSET_TEST_HELM is not set; scripts/test needs helm or micromamba");
+        return environment::skip("RUSSET_TEST_HELM is not set; scripts/test --extended needs helm or micromamba");
     };
     let helm = |action: &str, values: &str| {
         let mut command = Command::new(&program);

@@ -12,7 +12,7 @@ fn run_suite(name: &str) {
         ])
         .env("RUSSET", env!("CARGO_BIN_EXE_russet"))
         .output()
-        .expect("node runs; scripts/test installs it");
+        .expect("node runs; scripts/test --extended installs it");
     let (stdout, stderr) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
     assert!(output.status.success(), "{stdout}{stderr}");
 }
@@ -20,7 +20,7 @@ fn run_suite(name: &str) {
 fn run_suite_with(tool_variable: &str, name: &str) {
     match environment::text(tool_variable).filter(|path| !path.is_empty()) {
         Some(_) => run_suite(name),
-        None => environment::skip(&format!("{tool_variable} is not set; scripts/test installs this tool")),
+        None => environment::skip(&format!("{tool_variable} is not set; scripts/test --extended installs this tool")),
     }
 }
 

@@ -26,7 +26,7 @@ def add_arguments(parser: ArgumentParser) -> None:
 
 def run(args: Namespace) -> None:
     if not (workloads.NODE_MODULES / "bullmq").exists() and "NODE_PATH" not in os.environ:
-        raise BenchError("BullMQ is not installed: run scripts/test, or set NODE_PATH")
+        raise BenchError("BullMQ is not installed: run scripts/test --extended, or set NODE_PATH")
     report = Report(__doc__, options.with_preload(args.servers, args.preload), args.rounds)
     report.measure(partial(measure, args=args))
     print(report)

@@ -32,6 +32,6 @@ fn the_java_recipe_works() {
     std::fs::write(&path, [imports, include_str!("Recipe.java"), class].join("\n")).expect("the source is written");
     let mut command = Command::new("java");
     command.arg(&path);
-    suite::run(command, "the Java recipe (scripts/test installs a JDK)");
+    suite::run(command, "the Java recipe (scripts/test --extended installs a JDK)");
     std::fs::remove_file(path).expect("the source is removed");
 }

@@ -1,6 +1,6 @@
 //! The same random commands go to our server and to a real one; every reply and the final state must agree.
 //!
-//! `RUSSET_TEST_ORACLE` names the real server's program (scripts/test sets it); `RUSSET_DIFF_COMMANDS` and
+//! `RUSSET_TEST_ORACLE` names the real server's program (scripts/test --extended sets it); `RUSSET_DIFF_COMMANDS` and
 //! `RUSSET_DIFF_SEED` choose how many commands and which. A difference that is meant stands in `ALLOWED` with its reason.
 
 mod commands;

@@ -1,5 +1,5 @@
 //! What applications build on a server, unmodified: queues, locks, rate limiters and sessions, each with a suite, a server and
-//! processes of its own. `scripts/test` installs them at the versions that requirements.txt and package.json name.
+//! processes of its own. `scripts/test --extended` installs the versions in requirements.txt and package.json.
 
 mod search;
 

@@ -1,5 +1,5 @@
 //! Libraries that need JSON and search, on a single server and on a cluster of three masters and three replicas.
-//! `scripts/test` installs the versions in search-requirements.txt.
+//! `scripts/test --extended` installs the versions in search-requirements.txt.
 
 use crate::six::Six;
 use crate::{scripts, suite};

@@ -2,7 +2,7 @@
 //! its version allows, and what it then holds is compared. Prints who reads whose files.
 //!
 //! `RUSSET_TEST_REDIS_7`, `RUSSET_TEST_ORACLE`, `RUSSET_TEST_REDIS_8_10` and `RUSSET_TEST_VALKEY` name programs
-//! (scripts/test sets them); those that are not set are reported as skipped.
+//! (scripts/test --extended sets them); those that are not set are reported as skipped.
 
 mod data;
 mod functions;

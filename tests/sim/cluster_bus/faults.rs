@@ -131,7 +131,7 @@ fn an_orphaned_master_gets_a_replica_of_another() {
 
 /// `RUSSET_BUS_SEEDS` is a count (`1000`) or a range that excludes its end (`100-2000`).
 fn seeds() -> std::ops::Range<u64> {
-    let Some(text) = environment::text("RUSSET_BUS_SEEDS") else { return 0..30 };
+    let Some(text) = environment::text("RUSSET_BUS_SEEDS") else { return 0..environment::seed_count(30) };
     parse_seeds(&text)
         .unwrap_or_else(|| panic!("RUSSET_BUS_SEEDS must be COUNT or FIRST-END and select a seed, not {text:?}"))
 }

@@ -1,0 +1,91 @@
+# Sourced by `scripts/test --extended`. Installs the tools of the tests from Debian, conda-forge, PyPI and npm, and
+# exports their locations. Idempotent.
+# shellcheck shell=bash
+
+need_packages=()
+# The package redis-server would start a service on port 6379; the program is in this one too, under another name.
+command -v redis-check-rdb >/dev/null || need_packages+=(redis-tools)
+python3 -c 'import ensurepip' 2>/dev/null || need_packages+=(python3-venv)
+command -v valgrind >/dev/null || need_packages+=(valgrind)
+command -v npm >/dev/null || need_packages+=(nodejs npm)
+command -v javac >/dev/null || need_packages+=(default-jdk-headless)
+command -v openssl >/dev/null || need_packages+=(openssl)
+command -v spin >/dev/null || need_packages+=(spin)
+command -v ip >/dev/null || need_packages+=(iproute2)
+export RUSSET_TEST_CHROMIUM=${RUSSET_TEST_CHROMIUM:-$(command -v chromium || echo /usr/bin/chromium)}
+[ -x "$RUSSET_TEST_CHROMIUM" ] || need_packages+=(chromium)
+as_root=""; [ "$(id -u)" = 0 ] || as_root=sudo
+if [ ${#need_packages[@]} -gt 0 ]; then
+  say "installing ${need_packages[*]}"
+  $as_root apt-get update -qq
+  DEBIAN_FRONTEND=noninteractive $as_root apt-get install -y -qq --no-install-recommends "${need_packages[@]}"
+fi
+
+# The full-cluster benchmark uses the package index as its data. Container images often delete it.
+if command -v apt-get >/dev/null && [ "$(apt-cache dumpavail | grep -c '^Package:')" -lt 10000 ]; then
+  say "Debian's package index"
+  $as_root apt-get update -qq || echo "Cannot download the package index." >&2
+fi
+
+say "clients for the tests (Python and Node.js)"
+venv=target/test-venv
+[ -x $venv/bin/python ] || python3 -m venv $venv
+$venv/bin/python -c 'import redis, kubernetes_validate' 2>/dev/null ||
+  $venv/bin/pip install -q 'redis>=5,<8' kubernetes-validate
+node_dir=target/test-node
+if [ ! -d $node_dir/node_modules/ioredis ]; then
+  mkdir -p $node_dir
+  npm install --prefix $node_dir --no-audit --no-fund --silent ioredis@5 redis@5
+fi
+
+# The frameworks have their own environments, because they require other versions of the clients.
+frameworks=target/test-frameworks
+install_python_frameworks() {
+  local requirements=$1 directory=$frameworks/$2
+  if ! cmp -s "tests/interop/frameworks/$requirements" "$frameworks/$requirements"; then
+    rm -rf "$directory"
+    python3 -m venv "$directory"
+    "$directory/bin/pip" install -q -r "tests/interop/frameworks/$requirements"
+    cp "tests/interop/frameworks/$requirements" $frameworks/
+  fi
+}
+install_python_frameworks requirements.txt venv
+# The search libraries are tested with redis-py 8, which defaults to RESP3; `limits` supports only older versions.
+install_python_frameworks search-requirements.txt search-venv
+if ! cmp -s tests/interop/frameworks/package.json $frameworks/installed.json; then
+  rm -rf $frameworks/node
+  mkdir -p $frameworks/node
+  cp tests/interop/frameworks/package.json $frameworks/node/
+  npm install --prefix $frameworks/node --no-audit --no-fund --silent
+  cp tests/interop/frameworks/package.json $frameworks/installed.json
+fi
+
+say "Helm"
+helm=$PWD/target/test-helm
+if [ ! -x "$helm/bin/helm" ] && command -v micromamba >/dev/null; then
+  micromamba create -q -y -p "$helm" -c conda-forge kubernetes-helm=4 || echo "Cannot install Helm." >&2
+fi
+RUSSET_TEST_HELM=$(PATH=$helm/bin:$PATH command -v helm || true)
+export RUSSET_TEST_HELM
+
+say "Prometheus"
+prometheus=$PWD/target/test-prometheus
+if ! PATH=$prometheus/usr/bin:$PATH command -v promtool >/dev/null; then
+  # Installing the package would start a service, so it is only unpacked.
+  mkdir -p "$prometheus"
+  (cd "$prometheus" && $as_root apt-get update -qq && apt-get download -qq prometheus && dpkg -x prometheus_*.deb .) ||
+    echo "Cannot install Prometheus." >&2
+fi
+RUSSET_TEST_PROMETHEUS=$(PATH=$prometheus/usr/bin:$PATH command -v prometheus || true)
+export RUSSET_TEST_PROMETHEUS
+
+say "reference servers"
+servers=$(scripts/reference-servers)
+while IFS= read -r assignment; do
+  [ -z "$assignment" ] || export "${assignment?}"
+done <<<"$servers"
+
+export RUSSET_TEST_PYTHON=$PWD/$venv/bin/python RUSSET_TEST_NODE_DIR=$PWD/$node_dir
+export RUSSET_TEST_FRAMEWORKS_PYTHON=$PWD/$frameworks/venv/bin/python
+export RUSSET_TEST_SEARCH_PYTHON=$PWD/$frameworks/search-venv/bin/python
+export RUSSET_TEST_FRAMEWORKS_NODE_DIR=$PWD/$frameworks/node
