@@ -61,12 +61,14 @@ fn run(page: &str) {
     fs::create_dir_all(format!("{dir}/bin")).expect("a private directory");
     fs::write(&wrapper, WRAPPER).expect("the wrapper");
     fs::set_permissions(&wrapper, fs::Permissions::from_mode(0o755)).expect("an executable wrapper");
+    std::os::unix::fs::symlink(format!("{ROOT}/scripts"), format!("{dir}/scripts")).expect("a link to the scripts");
     let output = File::create(&trace).expect("the trace file");
     let mut shell = Command::new("timeout")
         .args(["240", "bash", "-c", &script])
         .current_dir(&dir)
         .env("PATH", format!("{dir}/bin:{}", std::env::var("PATH").expect("PATH")))
         .env("TEST_BINARY", RUSSET)
+        .env("RUSSET_BIN", RUSSET)
         .env("DEFAULT_PORT", replace_ports("6379", first_port))
         .env("RUSSET_CLUSTER_PORT", first_port.to_string())
         .env("RUSSET_CLUSTER_DIR", format!("{dir}/.cluster"))
