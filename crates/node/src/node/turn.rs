@@ -21,7 +21,28 @@ pub enum TurnStep {
 
 /// The position within a turn.
 #[derive(Debug, Default)]
-pub struct Turn(u8);
+pub struct Turn(Step);
+
+/// The steps of a turn, in order.
+#[derive(Clone, Copy, Debug, Default)]
+enum Step {
+    /// Executes the requests that were left over or unblocked.
+    #[default]
+    Execute,
+    Background,
+    Cron,
+    /// Passes the turn's writes to the AOF and the replicas (`service::commit`). No reply that reveals them is sent before.
+    Commit,
+    Write,
+    Act,
+    EndWrite,
+    /// Waits briefly for the fsync, if replies are held. Otherwise the next two steps are skipped.
+    AwaitFsync,
+    WriteReleased,
+    EndWriteReleased,
+    Files,
+    Done,
+}
 
 impl Turn {
     /// Runs the node's own steps up to the owner's next task. None at the end of the turn.
@@ -31,53 +52,49 @@ impl Turn {
 
     /// As `next`. Calls `ended` for each phase that ends in the middle of a step.
     pub fn next_timed(&mut self, node: &mut Node, ended: &mut impl FnMut(&'static str)) -> Option<TurnStep> {
-        self.0 += 1;
-        Some(match self.0 {
-            1 => {
+        let task;
+        (task, self.0) = match self.0 {
+            Step::Execute => {
                 node.go_on();
-                TurnStep::Ended("command")
+                (TurnStep::Ended("command"), Step::Background)
             }
-            2 => {
+            Step::Background => {
                 node.end_turn_timed(ended);
-                TurnStep::Ended(OTHER)
+                (TurnStep::Ended(OTHER), Step::Cron)
             }
-            3 => {
+            Step::Cron => {
                 node.cron();
-                TurnStep::Ended("cron")
+                (TurnStep::Ended("cron"), Step::Commit)
             }
-            // Replies are sent after the writes that they reveal are in the append-only file.
-            4 => {
+            Step::Commit => {
                 if node.server.sliced_replies.runnable() > 0 {
                     sliced::run(&mut node.server);
                     ended("large-reply");
                 }
                 let name = if node.server.slot_moves.is_quiet() { OTHER } else { "slot-migration" };
                 node.propagate_timed(ended);
-                TurnStep::Ended(name)
+                (TurnStep::Ended(name), Step::Write)
             }
-            5 => TurnStep::Write,
-            6 => TurnStep::Act,
-            7 => TurnStep::Ended("write"),
-            8 if node.server.held.is_empty() => {
-                self.0 = 10;
-                return self.next_timed(node, ended);
-            }
-            8 => {
+            Step::Write => (TurnStep::Write, Step::Act),
+            Step::Act => (TurnStep::Act, Step::EndWrite),
+            Step::EndWrite => (TurnStep::Ended("write"), Step::AwaitFsync),
+            Step::AwaitFsync if !node.server.held.is_empty() => {
                 node.wait_for_quick_sync();
-                TurnStep::Ended("aof-fsync-always")
+                (TurnStep::Ended("aof-fsync-always"), Step::WriteReleased)
             }
-            9 => TurnStep::Write,
-            10 => TurnStep::Ended("write"),
-            11 => {
+            Step::WriteReleased => (TurnStep::Write, Step::EndWriteReleased),
+            Step::EndWriteReleased => (TurnStep::Ended("write"), Step::Files),
+            Step::AwaitFsync | Step::Files => {
                 let name = match (&node.server.persistence.loading, &node.server.persistence.running) {
                     (Some(_), _) => "loading",
                     (None, Some(_)) => "snapshot",
                     (None, None) => OTHER,
                 };
                 node.work_on_files();
-                TurnStep::Ended(name)
+                (TurnStep::Ended(name), Step::Done)
             }
-            _ => return None,
-        })
+            Step::Done => return None,
+        };
+        Some(task)
     }
 }
