@@ -4,19 +4,14 @@ use crate::keyspace::DbIndex;
 use crate::resp::output::Mark;
 use crate::resp::{CommandError, Output, Reply};
 use crate::server::client::blocking::Block;
-use crate::server::client::wake::{
-    end_wait, prepare, wait_for_freeing, wait_for_nodes_conf, wait_for_orders, wait_for_search, work_long,
-    write_timeout,
-};
+use crate::server::client::wake::{end_wait, prepare, wait, work_long, write_timeout};
 use crate::server::client::{messages, tracking};
 use crate::server::context::BigArg;
 use crate::server::metrics::commandlog::{self, LogEntry, LogKind};
 use crate::server::metrics::hotkeys;
 use crate::server::metrics::slot_stats::{self, Usage};
 use crate::server::scripting::CallBefore;
-use crate::server::{
-    ClientFlags, CommandId, DataContext, Handler, Outcome, Server, ServerContext, ShutdownRequest, TimeoutReply,
-};
+use crate::server::{ClientFlags, CommandId, DataContext, Handler, Outcome, Server, ServerContext, ShutdownRequest};
 use crate::spec::{CommandInfo, Flags};
 
 use super::{deliver, script, sliced, unsynced, write_error};
@@ -424,18 +419,13 @@ fn apply_outcome(
         Outcome::Done => {}
         Outcome::Block(block) if deny_blocking => write_timeout(server, place, block.timeout_reply),
         Outcome::Block(block) => called = Called::Block(block),
-        Outcome::WhenFreed => wait_for_freeing(server, place),
+        Outcome::Wait(reason) => wait(server, place, reason, deny_blocking),
         Outcome::Later(work) => work_long(server, place, work, deny_blocking),
-        Outcome::WhenSearched(number) => wait_for_search(server, place, number),
         Outcome::Sliced(reply) => sliced::begin(server, place, *reply, argv, us),
         Outcome::Prepare(work) => {
             prepare(server, place, work);
             called = Called::Again;
         }
-        Outcome::WhenCarriedOut(_) if deny_blocking => write_timeout(server, place, TimeoutReply::CarriedOut),
-        Outcome::WhenCarriedOut(orders) => wait_for_orders(server, place, orders),
-        Outcome::WhenNodesSaved if deny_blocking => write_timeout(server, place, TimeoutReply::NodesSaved),
-        Outcome::WhenNodesSaved => wait_for_nodes_conf(server, place),
         Outcome::WithServer(run) => {
             let result = continue_with_server(server, place, run, argv, deny_blocking);
             called = apply_outcome(server, place, result, deny_blocking, argv, us);

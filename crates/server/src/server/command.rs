@@ -20,8 +20,8 @@ pub enum Outcome {
     Done,
     /// Nothing is written: the client waits for keys. In MULTI the timeout's reply is written instead.
     Block(Box<Block>),
-    /// Nothing is written: the reply is OK once all values discarded so far are freed. Never in MULTI.
-    WhenFreed,
+    /// The command has executed, and its reply is written when this event has happened.
+    Wait(WaitReason),
     /// Nothing is written: another thread writes the reply. In MULTI and scripts it is written at once.
     Later(LongWork),
     /// The command has executed. The rest of its reply is serialized from a snapshot, in slices.
@@ -29,13 +29,6 @@ pub enum Outcome {
     /// Nothing is written or changed: another thread fills `DataContext::prepared`, and the request then passes the gates and runs
     /// once more. Never where the command may not wait.
     Prepare(LongWork),
-    /// Nothing is written: the reply is OK once the append-only file's job has carried out this many orders. In MULTI
-    /// the reply comes at once.
-    WhenCarriedOut(u64),
-    /// Nothing is written: the search task with this number writes the reply. Never where the command may not wait.
-    WhenSearched(u64),
-    /// The client gets OK once nodes.conf holds what the command changed.
-    WhenNodesSaved,
     /// Nothing is written or changed: this function completes the command. For a data command whose rare case needs the
     /// server. The function must neither fail nor change keys, and its time is not counted in the command's statistics.
     WithServer(fn(&mut ServerContext<'_>) -> CommandResult),
@@ -47,6 +40,35 @@ pub enum Outcome {
     Close,
     /// SHUTDOWN.
     Shutdown(ShutdownRequest),
+}
+
+/// The event that a reply waits for. The reply is OK unless stated otherwise.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum WaitReason {
+    /// All values discarded so far are freed. Never in MULTI.
+    LazyFree,
+    /// The AOF's thread has executed this many orders. In MULTI the reply comes at once.
+    AofOrders(u64),
+    /// nodes.conf holds the command's change. In MULTI the reply comes at once.
+    NodesConf,
+    /// The search task with this number has written the reply. Never where the command may not wait.
+    Search(u64),
+}
+
+/// The released names of the outcomes that wait.
+#[doc(hidden)]
+#[expect(non_upper_case_globals, non_snake_case)]
+impl Outcome {
+    pub const WhenFreed: Outcome = Outcome::Wait(WaitReason::LazyFree);
+    pub const WhenNodesSaved: Outcome = Outcome::Wait(WaitReason::NodesConf);
+
+    pub fn WhenCarriedOut(orders: u64) -> Outcome {
+        Outcome::Wait(WaitReason::AofOrders(orders))
+    }
+
+    pub fn WhenSearched(number: u64) -> Outcome {
+        Outcome::Wait(WaitReason::Search(number))
+    }
 }
 
 /// The function behind a command. The variants differ in what the function may see.

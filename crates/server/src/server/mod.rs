@@ -24,7 +24,7 @@ pub mod workers;
 pub use client::blocking::{Block, Blocking, ReplicaWait, SlotChange, TimeoutReply};
 pub use client::pause::{Pause, PauseCause};
 pub use client::{Client, ClientFlags, ClientId, Clients};
-pub use command::{Command, CommandResult, Handler, Outcome};
+pub use command::{Command, CommandResult, Handler, Outcome, WaitReason};
 pub use context::{DataContext, ServerContext};
 pub use propagation::Propagation;
 // The path of version 0.1.0.

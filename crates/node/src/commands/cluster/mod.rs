@@ -11,7 +11,7 @@ mod slots;
 
 use crate::cluster::Cluster;
 use crate::resp::CommandError;
-use crate::server::{Command, CommandResult, Handler, ServerContext};
+use crate::server::{Command, CommandResult, Handler, Outcome, ServerContext, WaitReason};
 use crate::spec::*;
 
 /// The family.
@@ -83,5 +83,5 @@ fn check_count(cx: &ServerContext<'_>, most: usize) -> Result<(), CommandError> 
 
 /// Answers OK after a change of the cluster, once nodes.conf has it.
 fn done(_cx: &mut ServerContext<'_>) -> CommandResult {
-    Ok(crate::server::Outcome::WhenNodesSaved)
+    Ok(Outcome::Wait(WaitReason::NodesConf))
 }

@@ -5,7 +5,7 @@ use crate::persistence::aof::AofState;
 use crate::resp::CommandError;
 use crate::server::client::blocking::{Block, ReplicaWait, TimeoutReply, WaitPlace};
 use crate::server::context;
-use crate::server::{Command, CommandResult, DataContext, Handler, Outcome, ServerContext};
+use crate::server::{Command, CommandResult, DataContext, Handler, Outcome, ServerContext, WaitReason};
 use crate::service::replication::master;
 use crate::service::{aof, snapshot};
 use crate::spec::*;
@@ -154,7 +154,7 @@ fn flushdb(cx: &mut DataContext<'_>) -> CommandResult {
     let index = cx.db.index();
     let (lazy, may_wait) = (cx.config.lazyfree_lazy_user_flush, !cx.deny_blocking);
     if flush(cx.db.keyspace(), Some(index), cx.argv, lazy, may_wait)? == Answer::WhenFreed {
-        return Ok(Outcome::WhenFreed);
+        return Ok(Outcome::Wait(WaitReason::LazyFree));
     }
     cx.reply.ok();
     Ok(Outcome::Done)
@@ -176,7 +176,7 @@ fn flushall(cx: &mut ServerContext<'_>) -> CommandResult {
         }
     }
     if answer == Answer::WhenFreed {
-        return Ok(Outcome::WhenFreed);
+        return Ok(Outcome::Wait(WaitReason::LazyFree));
     }
     cx.reply.ok();
     Ok(Outcome::Done)

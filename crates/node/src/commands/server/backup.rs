@@ -4,7 +4,7 @@ use std::os::unix::ffi::OsStrExt;
 
 use crate::commands::help;
 use crate::persistence::aof::manifest::path_of;
-use crate::server::{Command, CommandResult, Handler, Outcome, ServerContext};
+use crate::server::{Command, CommandResult, Handler, Outcome, ServerContext, WaitReason};
 use crate::service::aof::backup;
 use crate::spec::*;
 
@@ -64,7 +64,7 @@ const BACKUP_CLEANUP: Command = Command {
 };
 fn backup_cleanup(cx: &mut ServerContext<'_>) -> CommandResult {
     if let Some(orders) = backup::clean_up(cx.server)? {
-        return Ok(Outcome::WhenCarriedOut(orders));
+        return Ok(Outcome::Wait(WaitReason::AofOrders(orders)));
     }
     cx.reply.ok();
     Ok(Outcome::Done)
@@ -136,7 +136,7 @@ const BACKUP_SEAL: Command = Command {
 };
 fn backup_seal(cx: &mut ServerContext<'_>) -> CommandResult {
     if let Some(orders) = backup::seal(cx.server, cx.deny_blocking)? {
-        return Ok(Outcome::WhenCarriedOut(orders));
+        return Ok(Outcome::Wait(WaitReason::AofOrders(orders)));
     }
     cx.reply.ok();
     Ok(Outcome::Done)

@@ -10,7 +10,7 @@ use crate::config::{Config, Directive, Flags as DirectiveFlags, ProtectedFrom};
 use crate::dispatch::memory;
 use crate::persistence::claims::Claimant;
 use crate::resp::CommandError;
-use crate::server::{Command, CommandResult, Handler, Outcome, Server, ServerContext, apply};
+use crate::server::{Command, CommandResult, Handler, Outcome, Server, ServerContext, WaitReason, apply};
 use crate::service::{aof, snapshot};
 use crate::spec::*;
 
@@ -253,7 +253,7 @@ fn config_set(cx: &mut ServerContext<'_>) -> CommandResult {
         snapshot::give_back_claims(cx.server);
         crate::service::quorum::follow_config(cx.server, changed.contains(&"sync-replication"));
         if let Some(orders) = follow_append_only(cx.server, &changed)? {
-            return Ok(Outcome::WhenCarriedOut(orders));
+            return Ok(Outcome::Wait(WaitReason::AofOrders(orders)));
         }
     }
     cx.reply.ok();

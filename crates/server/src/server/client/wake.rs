@@ -7,7 +7,7 @@ use super::blocking::{Block, Blocked, ReplicaWait, TimeoutReply, WaitPlace};
 use super::messages::{note_output, write_error};
 use super::tracking;
 use crate::server::workers::LongWork;
-use crate::server::{Client, ClientFlags, ClientId, Server};
+use crate::server::{Client, ClientFlags, ClientId, Server, WaitReason};
 
 /// Writes the reply for a client whose wait ends without a key.
 pub fn write_timeout(server: &mut Server, place: u32, reply: TimeoutReply) {
@@ -157,9 +157,16 @@ pub(crate) fn end_wait(server: &mut Server, id: ClientId) {
     woken(server, id);
 }
 
-/// Blocks a client until its search task has ended.
-pub(crate) fn wait_for_search(server: &mut Server, place: u32, number: u64) {
-    wait_for(server, place, TimeoutReply::Searched { number });
+/// Delays the reply of a command that has executed.
+pub(crate) fn wait(server: &mut Server, place: u32, reason: WaitReason, deny_blocking: bool) {
+    match reason {
+        WaitReason::LazyFree => wait_for_freeing(server, place),
+        WaitReason::AofOrders(_) if deny_blocking => write_timeout(server, place, TimeoutReply::CarriedOut),
+        WaitReason::AofOrders(orders) => wait_for_orders(server, place, orders),
+        WaitReason::NodesConf if deny_blocking => write_timeout(server, place, TimeoutReply::NodesSaved),
+        WaitReason::NodesConf => wait_for_nodes_conf(server, place),
+        WaitReason::Search(number) => _ = wait_for(server, place, TimeoutReply::Searched { number }),
+    }
 }
 
 /// Makes a client wait until all values discarded so far are freed.

@@ -9,7 +9,9 @@ use crate::search::Budget;
 use crate::server::client::messages::write_error;
 use crate::server::client::wake;
 use crate::server::search::{Running, Step, Task};
-use crate::server::{ClientFlags, ClientId, CommandId, CommandResult, Outcome, Server, ServerContext, TimeoutReply};
+use crate::server::{
+    ClientFlags, ClientId, CommandId, CommandResult, Outcome, Server, ServerContext, TimeoutReply, WaitReason,
+};
 use crate::storage::alloc;
 
 /// Steps that a task runs within its command.
@@ -48,7 +50,7 @@ pub fn run_command(cx: &mut ServerContext<'_>, mut task: impl Task + 'static) ->
     };
     let caller = Some((cx.client, cx.command));
     schedule(cx.server, number, Running { task: Box::new(task), caller, proto, out, wakes_at, charge });
-    Ok(Outcome::WhenSearched(number))
+    Ok(Outcome::Wait(WaitReason::Search(number)))
 }
 
 /// The error for a command that needs other shards where its client cannot be blocked.
