@@ -112,6 +112,11 @@ impl Node {
         while let Some((link, bytes)) = self.nodes_conf.as_mut().and_then(NodesConf::release) {
             self.server.actions.push(Action::Send { link, bytes });
         }
+        let is_master = self.server.cluster.as_ref().is_some_and(|cluster| cluster.nodes().myself().is_master());
+        debug_assert!(
+            !is_master || !self.server.is_replica() || self.server.is_recovering(),
+            "a master replicates nobody"
+        );
         self.resume_writes_if_saved();
         self.answer_changes();
         self.acknowledge_if_saved();

@@ -193,6 +193,9 @@ impl Node {
         }
         self.cron.last = Some(now.mono);
         let server = &mut self.server;
+        if cfg!(debug_assertions) {
+            server.check_invariants();
+        }
         if server.debug.pause_cron {
             return;
         }

@@ -39,6 +39,7 @@ pub(super) fn check(server: &mut Server, place: u32, id: CommandId, info: &Comma
     if !is_usual(server, place, info) {
         return check_each(server, place, id, argv);
     }
+    debug_assert!(!server.must_limit_writes(), "the fast path skips no gate that applies");
     if server.cluster.is_some() { check_slots(server, place, id, argv) } else { Verdict::Pass }
 }
 

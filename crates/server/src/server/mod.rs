@@ -354,6 +354,7 @@ impl Server {
 
     /// Holds back a client's output from `position` on until `epoch` is released.
     pub fn hold_output(&mut self, place: u32, position: u64, epoch: u64) {
+        debug_assert!(epoch <= self.persistence.aof.epoch, "a reply waits for no future epoch");
         let Some(client) = self.clients.at(place) else { return };
         if client.holds.is_empty() {
             self.held.push(place);
@@ -371,8 +372,8 @@ impl Server {
         }
     }
 
-    /// Sets how expired keys are treated. A replica hides them until its master deletes them. While writes are paused
-    /// they are hidden too. Commands that are being loaded see them as if they had no expiry.
+    /// Recomputes `limits_writes`, and sets how expired keys are treated. A replica hides them until its master deletes them.
+    /// While writes are paused they are hidden too. Commands that are being loaded see them as if they had no expiry.
     pub fn follow_role(&mut self) {
         if self.is_replica() {
             self.keyspace.clear_leases(None);
@@ -384,13 +385,27 @@ impl Server {
             _ if hides => OnDue::Hide,
             _ => OnDue::Delete,
         };
-        self.limits_writes = self.replication.master.is_some()
+        self.limits_writes = self.must_limit_writes();
+    }
+
+    /// The value that `limits_writes` caches. Call `follow_role` after changing any of these conditions.
+    pub(crate) fn must_limit_writes(&self) -> bool {
+        self.replication.master.is_some()
             || self.config.min_replicas_to_write > 0
             || self.migrations.in_flight.has_any()
             || !self.migrations.repairs.is_empty()
             || !self.search.holds.is_empty()
             || self.quorum.as_ref().is_some_and(|quorum| quorum.admission.is_limited)
-            || hands_over;
+            || self.slot_moves.is_handing_over()
+    }
+
+    /// Compares cached and redundant state with its recomputation. Development builds call it from cron.
+    pub fn check_invariants(&self) {
+        assert_eq!(self.limits_writes, self.must_limit_writes(), "limits_writes is current");
+        self.clients.check_invariants();
+        if let Some(quorum) = self.quorum.as_deref() {
+            assert!(!quorum.is_leading || !self.is_replica(), "only a master leads an in-sync set");
+        }
     }
 
     /// Does this server follow a master?

@@ -266,7 +266,7 @@ impl Server {
 
     /// Is this a master that replicates a member for the moment, to get its data back (`service::quorum::recovery`)?
     #[inline]
-    pub(crate) fn is_recovering(&self) -> bool {
+    pub fn is_recovering(&self) -> bool {
         self.replication.master.as_ref().is_some_and(|source| source.recovers_until.is_some())
     }
 

@@ -75,6 +75,13 @@ pub(super) fn gather(server: &mut Server) {
     }
     server.replication.has_diverged = false;
     server.propagation.clear();
+    let replication = &server.replication;
+    debug_assert!(
+        !replication.is_active
+            || replication.master.is_some()
+            || replication.offset_of(server.propagation.offset()) == replication.offset(),
+        "a master's log has every propagated byte"
+    );
     aof.epoch += 1;
     let epoch = aof.epoch;
     server.keyspace.unsynced.end_epoch(epoch);
@@ -108,6 +115,7 @@ fn release_replies(server: &mut Server) {
     let aof = &server.persistence.aof;
     let gathered = aof.epoch - 1;
     let on_disk = if aof.holds_replies { aof.released } else { gathered };
+    debug_assert!(on_disk <= gathered, "only a finished epoch is on disk");
     let committed =
         server.quorum.as_ref().and_then(|quorum| quorum.committed_epoch).map_or(on_disk, |epoch| epoch.min(on_disk));
     server.keyspace.unsynced.release(committed);

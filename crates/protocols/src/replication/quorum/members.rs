@@ -58,6 +58,8 @@ impl Peer {
 impl Members {
     /// Notes the writes of an epoch, which end at this offset.
     pub fn push(&mut self, epoch: u64, end: u64, at: MonoTime) {
+        debug_assert!(self.batches.back().is_none_or(|last| last.epoch < epoch), "epochs increase");
+        debug_assert!(self.batches.back().is_none_or(|last| last.end <= end), "the offset never decreases");
         let is_full = self.batches.len() >= BATCHES_MAX;
         match self.batches.back_mut() {
             Some(last) if is_full => (last.epoch, last.end) = (epoch, end),

@@ -189,6 +189,7 @@ impl Proposer {
             record.members.push(facts.myself.clone());
             record.members.sort_unstable();
         }
+        debug_assert!(register.version().is_none_or(|newest| newest.term <= term), "a record's term never decreases");
         record.version = Version { term, serial: 0 };
         self.phase = match record.is_active() {
             true => Phase::Leading { committed: None, proposed: Some(record.clone()) },

@@ -409,6 +409,13 @@ impl Clients {
         self.by_id.range(after).next().or_else(|| self.by_id.iter().next()).map(|(&id, _)| id)
     }
 
+    pub(crate) fn check_invariants(&self) {
+        let mut sum = ClientUsage::default();
+        self.iter().for_each(|client| sum.replace(&ClientUsage::default(), &client.usage));
+        assert_eq!(sum, self.usage, "the accounts are the sum of the clients' usage");
+        assert_eq!(self.by_id.len() + self.free.len(), self.places.len(), "every index is used or free");
+    }
+
     /// Number of clients.
     pub fn len(&self) -> usize {
         self.by_id.len()

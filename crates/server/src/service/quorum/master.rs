@@ -121,6 +121,7 @@ fn begin_term(server: &mut Server, now: MonoTime, record: &Record) {
         record.version.term.number,
         record.shown_members()
     ));
+    debug_assert!(!server.is_replica(), "only a master takes the record");
     if record.members.len() > 1 {
         replicas::activate(server);
     }
@@ -315,6 +316,7 @@ pub(crate) fn commit(server: &mut Server) {
     let Some(quorum) = server.quorum.as_deref_mut().filter(|quorum| quorum.admission.is_open) else { return };
     let before = (quorum.committed_epoch, quorum.admission.lease_until);
     while may_commit && let Some((epoch, at)) = quorum.members.poll_commit() {
+        debug_assert!(quorum.committed_epoch < Some(epoch), "epochs commit in order");
         (quorum.committed_epoch, quorum.may_be_restored) = (Some(epoch), false);
         quorum.stats.note_commit(now.since(at));
     }

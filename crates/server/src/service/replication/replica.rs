@@ -583,6 +583,7 @@ pub fn acknowledge_sync(server: &mut Server) {
 fn acknowledge_at(server: &mut Server, offset: u64, sync: Option<Ack>) {
     let Some(master) = server.replication.master.as_mut().filter(|master| master.is_up()) else { return };
     let Some(link) = master.ack_link.route(server.now.mono, master.link) else { return };
+    debug_assert!(sync.is_none_or(|ack| ack.offset <= offset), "a replica acknowledges only what it has applied");
     master.acked_offset = offset;
     let client = master.client.and_then(|id| server.clients.get_mut(ClientId(id)));
     let aof = &server.persistence.aof;
