@@ -1,6 +1,6 @@
-//! Commands of Redis and Valkey that this server lacks but ACL rules may name: an ACL file that allows `psync` or
-//! denies `migrate` must be read, shown and written back unchanged. The server answers them as unknown commands. When
-//! you add one of these commands, remove it from this list; a test of the command table checks that.
+//! Commands of Redis and Valkey that this server lacks but ACL rules may name: an ACL file that allows or denies
+//! one must be read, shown and written back unchanged. The server answers them as unknown commands. When you add one of
+//! these commands, remove it from this list; a test of the command table checks that.
 
 use crate::spec::Categories as C;
 
