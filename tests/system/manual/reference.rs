@@ -5,45 +5,62 @@ use std::fs;
 use std::io::{Read, Write};
 
 use russet::commands::{FAMILIES, sentinel};
-use russet::config::{DIRECTIVES, Flags};
+use russet::config::{Config, DIRECTIVES, Directive, Flags, Shape};
 use russet::server::CommandTable;
+use russet::spec::{ArgKind, Argument, CommandInfo, Group};
 
 use super::{ROOT, RUSSET};
 use crate::environment;
 use crate::server::Server;
 
-type Rows = BTreeMap<String, Vec<String>>;
-
 /// Text above this line is edited directly; text below it is generated.
 const MARKER: &str =
     "<!-- Generated below this line: RUSSET_REWRITE=1 cargo test --test system manual::reference -->\n";
 
+/// The directives that Redis, its modules or Valkey have too.
+const SHARED_DIRECTIVES: &str = include_str!("../../data/shared_directives.txt");
+
 #[test]
-fn the_command_list_is_current() {
+fn the_command_reference_is_current() {
     let sentinel = sentinel::COMMANDS.iter().filter(|command| command.info.name == "sentinel");
     let table = CommandTable::of(FAMILIES.iter().copied().flatten().chain(sentinel));
-    let name = |id| format!("`{}`", table.entry(id).info().name.to_uppercase());
-    let (mut groups, mut containers) = (Rows::new(), Rows::new());
+    let mut groups: BTreeMap<&str, BTreeMap<String, &CommandInfo>> = BTreeMap::new();
     for (id, entry) in table.iter() {
-        let row = match (entry.parent, entry.info().group.name()) {
-            (Some(parent), _) => containers.entry(name(parent)),
-            // COMMAND DOCS has one group for all modules, as in Redis.
-            (None, "module") => {
-                groups.entry(entry.full_name.split_once('.').map_or("vector-set", |(prefix, _)| prefix).to_owned())
-            }
-            (None, group) => groups.entry(group.to_owned()),
-        };
-        row.or_default().push(name(id));
+        let info = entry.info();
+        let needs_subcommand = !entry.subcommands.is_empty() && !info.arity.allows(1);
+        let is_for_nodes = info.name.trim_start_matches("ft.").starts_with('_') && info.name != "ft._list";
+        if needs_subcommand || is_for_nodes {
+            continue;
+        }
+        let heading = group_heading(table.entry(entry.parent.unwrap_or(id)).info());
+        groups.entry(heading).or_default().insert(entry.full_name.replace('|', " ").to_uppercase(), info);
     }
-    let mut text = String::new();
-    for (header, rows) in [("group | commands", groups), ("command | subcommands", containers)] {
-        text += &format!("\n| {header} |\n|---|---|\n");
-        for (label, mut names) in rows {
-            names.sort_by_key(|name| name.replace('`', ""));
-            text += &format!("| {label} | {} |\n", names.join(", "));
+    let mut text = contents(groups.keys().copied());
+    for (heading, commands) in groups {
+        text += &format!("\n## {heading}\n\n| syntax | description |\n|---|---|\n");
+        for (name, info) in commands {
+            let usage = format!("{name} {}", join(info.arguments, " "));
+            let note = if info.deprecated.is_some() { " Deprecated." } else { "" };
+            text += &format!("| `{}` | {}{note} |\n", cell(usage.trim_end()), cell(info.summary));
         }
     }
     check("docs/commands.md", &text);
+}
+
+#[test]
+fn the_directive_reference_is_current() {
+    let is_ignored = |flags: Flags| flags.contains(Flags::UNUSED) || flags.contains(Flags::ABSENT);
+    let directives: Vec<&Directive> = DIRECTIVES.iter().filter(|directive| !is_ignored(directive.flags)).collect();
+    let sections: Vec<&[&Directive]> = directives.chunk_by(|one, next| one.section == next.section).collect();
+    let mut text = contents(sections.iter().map(|section| section[0].section));
+    for section in sections {
+        text += &format!("\n## {}\n\n", section[0].section);
+        text += "| directive | default | `CONFIG SET` | meaning |\n|---|---|---|---|\n";
+        for directive in section {
+            text += &directive_row(directive);
+        }
+    }
+    check("docs/directives.md", &text);
 }
 
 #[test]
@@ -78,6 +95,104 @@ fn no_effect_lines(options: &str) -> Vec<String> {
     let text = fs::read_to_string(&log).expect("the log");
     fs::remove_file(&log).expect("the log is removed");
     text.lines().filter(|line| line.contains("no effect")).map(str::to_owned).collect()
+}
+
+fn group_heading(info: &CommandInfo) -> &'static str {
+    match info.group {
+        Group::Array => "Arrays",
+        Group::Bitmap => "Bitmaps",
+        Group::Cache => "Leases and rate limits",
+        Group::Cluster => "Cluster",
+        Group::Connection => "Connections",
+        Group::Generic => "Keys",
+        Group::Geo => "Geospatial indexes",
+        Group::Hash => "Hashes",
+        Group::Hyperloglog => "HyperLogLog",
+        Group::List => "Lists",
+        Group::Pubsub => "Publish and subscribe",
+        Group::Scripting => "Scripts and functions",
+        Group::Sentinel => "Sentinel",
+        Group::Server => "Server",
+        Group::Set => "Sets",
+        Group::SortedSet => "Sorted sets",
+        Group::Stream => "Streams",
+        Group::String => "Strings",
+        Group::Transactions => "Transactions",
+        // COMMAND DOCS has one group for all modules, as in Redis.
+        Group::Module => match info.name.split_once('.') {
+            None => "Vector sets",
+            Some(("json", _)) => "JSON",
+            Some(("ft", _)) => "Search",
+            Some(("bf" | "cf" | "cms" | "tdigest" | "topk", _)) => "Bloom filters and sketches",
+            Some((prefix, _)) => panic!("add a heading for the commands {prefix}.*"),
+        },
+    }
+}
+
+fn join(arguments: &[Argument], separator: &str) -> String {
+    arguments.iter().map(syntax).collect::<Vec<_>>().join(separator)
+}
+
+/// An argument in the notation that docs/commands.md explains.
+fn syntax(argument: &Argument) -> String {
+    let needs_no_delimiters = argument.is_optional && !argument.is_multiple && argument.token.is_none();
+    let value = match argument.kind {
+        ArgKind::PureToken => String::new(),
+        ArgKind::OneOf(choices) if needs_no_delimiters => join(choices, " | "),
+        ArgKind::OneOf(choices) => format!("<{}>", join(choices, " | ")),
+        ArgKind::Block(parts) => join(parts, " "),
+        _ => argument.display.unwrap_or(argument.name).to_owned(),
+    };
+    let token = match argument.token {
+        Some("") if argument.name == "empty-string" => "\"\"".to_owned(),
+        Some("") => argument.name.to_uppercase(),
+        token => token.unwrap_or_default().to_owned(),
+    };
+    let mut text = format!("{token} {value}").trim().to_owned();
+    if argument.is_multiple && argument.token.is_none() && matches!(argument.kind, ArgKind::OneOf(_)) {
+        text += " ...";
+    } else if argument.is_multiple {
+        let repeated = if argument.is_multiple_token || value.is_empty() { &text } else { &value };
+        text = format!("{text} [{repeated} ...]");
+    }
+    if argument.is_optional { format!("[{text}]") } else { text }
+}
+
+fn directive_row(directive: &Directive) -> String {
+    let config = Config::default();
+    let lines = directive.lines(&config, &config);
+    let values: Vec<String> = lines.iter().map(|line| format!("`{}`", String::from_utf8_lossy(&line.words))).collect();
+    let default = if values.is_empty() { "none".to_owned() } else { values.join(", ") };
+    let config_set = if directive.flags.contains(Flags::IMMUTABLE) {
+        "no"
+    } else if directive.flags.contains(Flags::PROTECTED) {
+        "protected"
+    } else {
+        "yes"
+    };
+    let mut meaning = directive.doc.to_owned();
+    if let Shape::Choice(names) = &directive.shape {
+        meaning += &format!(" Values: `{}`.", names.join("`, `"));
+    }
+    let mut shared = SHARED_DIRECTIVES.lines().filter(|line| !line.starts_with('#')).flat_map(str::split_whitespace);
+    if !shared.any(|name| name == directive.name()) {
+        meaning += " **Russet only.**";
+    }
+    format!("| `{}` | {} | {config_set} | {} |\n", directive.names.join("`, `"), cell(&default), cell(&meaning))
+}
+
+/// A list of links to the headings of a page.
+fn contents<'a>(headings: impl Iterator<Item = &'a str>) -> String {
+    let mut text = "\n".to_owned();
+    for heading in headings {
+        text += &format!("- [{heading}](#{})\n", heading.to_lowercase().replace(' ', "-"));
+    }
+    text
+}
+
+/// Escapes the character that would end a table cell.
+fn cell(text: &str) -> String {
+    text.replace('|', "\\|")
 }
 
 fn check(page: &str, generated: &str) {
