@@ -136,3 +136,16 @@ fn the_tools_refuse_a_replica_outside_the_set() {
         assert!(!output.status.success() && message.contains("outside the in-sync set"), "{words:?}: {message}");
     }
 }
+
+#[test]
+fn a_restarted_master_recovers_from_a_replica_that_may_not_be_promoted() {
+    let mut six = Six::start_with(&["--sync-replication", "yes", "--cluster-replica-no-failover", "yes"]);
+    six.ask::<()>(0, "CONFIG SET sync-replication-timeout 20000");
+    await_full_sets(&mut six);
+    six.ask::<()>(0, "SET {b}key value");
+    six.kill(0);
+    six.restart(0);
+    six.until("the master serves", |six| field(six, 0, "state") == "active");
+    assert_eq!(six.get(0, "{b}key"), "value");
+    assert!(six.is_master(0) && !six.is_master(3));
+}
