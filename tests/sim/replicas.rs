@@ -765,3 +765,17 @@ fn a_replica_that_was_told_to_be_a_master_takes_all_data_anew() {
     exchange(&mut world, 1, &[&["SET", "own", "1"], &["REPLICAOF", "NO", "ONE"], &["REPLICAOF", "10.0.0.1", "6379"]]);
     assert!(answers(&mut world, 1, &["DBSIZE"], ":0"));
 }
+
+#[test]
+fn a_replica_that_is_promoted_in_the_turn_of_a_write_does_not_log_that_write_again() {
+    let mut world = World::new(12, 2, &[CONFIG, &[("appendonly", "yes")]].concat());
+    ask(&mut world, 1, &["REPLICAOF", "10.0.0.1", "6379"]);
+    assert!(answers(&mut world, 1, &["INFO", "replication"], "master_link_status:up"));
+    let connection = world.connect(1).expect("the replica runs");
+    world.send(connection, b"XREAD BLOCK 0 STREAMS stream $\r\nREPLICAOF NO ONE\r\n");
+    world.run_for(100);
+    ask(&mut world, 0, &["XADD", "stream", "*", "field", "value"]);
+    assert!(answers(&mut world, 1, &["INFO", "replication"], "role:master"));
+    let replication = &world.node(1).expect("it runs").server.replication;
+    assert_eq!(replication.offset() as i64 + 1, replication.second_repl_offset);
+}

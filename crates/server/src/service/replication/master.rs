@@ -105,9 +105,9 @@ pub fn activate(server: &mut Server) {
     aof::follow(server);
 }
 
-/// Notes which offset of the stream belongs to the present one of propagation.
+/// Relates the offsets of propagation to those of the stream. The log does not have this turn's commands yet.
 pub(crate) fn align(server: &mut Server) {
-    server.replication.base = server.replication.log.end() as i64 - server.propagation.offset() as i64;
+    server.replication.base = server.replication.log.end() as i64 - server.propagation.ended_at() as i64;
 }
 
 /// PSYNC: the client at `place` goes on after `offset` of this history, or gets a snapshot. Returns the line to answer now.

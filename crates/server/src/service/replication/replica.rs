@@ -145,6 +145,8 @@ pub fn promote(server: &mut Server) {
     if !server.is_replica() {
         return;
     }
+    // The commands that this turn has applied are in the log already.
+    aof::write_now(server);
     server.replication.restored_db = None;
     leave_master(server);
     server.host.set_replica(false, &server.config);
