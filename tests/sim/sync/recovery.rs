@@ -138,6 +138,19 @@ fn a_master_whose_nodes_conf_lacks_a_slot_leaves_the_data_to_the_member() {
 }
 
 #[test]
+fn a_master_that_cannot_copy_reports_why_and_then_waits_for_no_timeout() {
+    let (mut scene, replica) = deployment(2, Files::None, 1);
+    scene.world.edit_config(0, |text| format!("{text}sync-replication-timeout 20000\n"));
+    assert_eq!(scene.ask(replica, "ACL SETUSER default -psync"), "+OK");
+    scene.world.kill(0);
+    scene.world.start(0);
+    scene.expect("the shard is down", 3000, |scene| scene.field(0, STATE) == "down");
+    assert!(scene.field(0, "sync_replication_reason").contains("cannot copy the data of member 10.0.0.4:6379"));
+    assert_eq!(scene.ask(replica, "ACL SETUSER default +psync"), "+OK");
+    scene.expect_recovery(10_000);
+}
+
+#[test]
 fn an_interrupted_copy_is_repeated_and_serves_nothing() {
     each_of_seeds(12, |seed| {
         let (mut scene, replica) = deployment(seed, Files::Aof, 1);

@@ -45,6 +45,8 @@ pub struct Quorum {
     pub(crate) wants_takeover: bool,
     /// A member whose data this master has, and when it last asked for a sync.
     pub(crate) sponsor: Option<(Sponsor, MonoTime)>,
+    /// The address of the member whose data this master has last failed to copy.
+    pub(crate) failed_source: Option<String>,
     /// Has this process not served yet? The voters may know of a record that its lost state file had.
     pub(crate) is_starting: bool,
     /// Does this node's membership rest only on an AOF after a crash, which may be a recent backup?

@@ -9,7 +9,8 @@ use crate::base::time::MonoTime;
 
 /// The master starts to wait for a replica that reaches the end of the log within this time.
 const CATCH_UP_US: u64 = 2 * HEARTBEAT_US;
-/// A copy that has been silent for so long is dropped early if another answers from its address, as after a full sync.
+/// A copy that has been silent for so long is dropped early if another answers from its address, as after a full sync,
+/// or if that is the master's own address.
 const REPLACED_US: u64 = 2 * HEARTBEAT_US;
 /// Beyond so many uncommitted batches, further ones are merged into the last.
 const BATCHES_MAX: usize = 4096;
@@ -138,10 +139,11 @@ impl Members {
     }
 
     /// The replicas that the next record should list: those that keep up, and those that have finished joining.
-    pub fn review(&mut self, now: MonoTime, timeout_us: u64) -> Vec<Member> {
+    pub fn review(&mut self, now: MonoTime, timeout_us: u64, own_address: &str) -> Vec<Member> {
         let mut wanted = Vec::new();
         let is_current = |peer: &&Peer| now.since(peer.heard_at) <= REPLACED_US;
-        let current: Vec<String> = self.peers.values().filter(is_current).map(|peer| peer.address.clone()).collect();
+        let others = self.peers.values().filter(is_current).map(|peer| peer.address.clone());
+        let current: Vec<String> = others.chain([own_address.to_owned()]).collect();
         self.peers.retain(|copy, peer| {
             let first_missing = self.batches.partition_point(|batch| peer.acknowledged >= Some(batch.end));
             let lags_since = self.batches.get(first_missing).map_or(now, |batch| batch.at.max(peer.waited_since));
@@ -207,9 +209,12 @@ mod tests {
         acknowledge(&mut members, 1310, 800, 900);
         acknowledge(&mut members, 1320, 900, 950);
         members.push(1, 960, ms(1320));
-        assert_eq!((members.poll_commit(), members.review(ms(1320), TIMEOUT_US)), (None, vec![]));
+        assert_eq!((members.poll_commit(), members.review(ms(1320), TIMEOUT_US, "master")), (None, vec![]));
         acknowledge(&mut members, 1330, 960, 960);
-        assert_eq!((members.poll_commit(), members.review(ms(1330), TIMEOUT_US).len()), (Some((1, ms(1320))), 1));
+        assert_eq!(
+            (members.poll_commit(), members.review(ms(1330), TIMEOUT_US, "master").len()),
+            (Some((1, ms(1320))), 1)
+        );
         assert_eq!(members.lease_until(), ms(1329).plus_us(LEASE_US));
     }
 
@@ -219,8 +224,8 @@ mod tests {
         members.list(ms(1000), &[&Member { copy: REPLICA, address: "replica".to_owned() }], |_| ms(1000));
         members.push(1, 100, ms(1000));
         acknowledge(&mut members, 1900, 50, 100);
-        assert_eq!(members.review(ms(1990), TIMEOUT_US).len(), 1);
-        assert_eq!((members.review(ms(2010), TIMEOUT_US), members.poll_commit()), (vec![], None));
+        assert_eq!(members.review(ms(1990), TIMEOUT_US, "master").len(), 1);
+        assert_eq!((members.review(ms(2010), TIMEOUT_US, "master"), members.poll_commit()), (vec![], None));
         members.list(ms(2020), &[], |_| ms(0));
         assert_eq!(members.poll_commit(), Some((1, ms(1000))));
     }

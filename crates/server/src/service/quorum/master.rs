@@ -128,7 +128,7 @@ fn begin_term(server: &mut Server, now: MonoTime, record: &Record) {
     let Some(quorum) = server.quorum.as_deref_mut() else { return };
     quorum.members.begin_term();
     (quorum.is_leading, quorum.is_successor, quorum.began_at) = (true, false, now);
-    server.replication.has_failed_command = false;
+    (quorum.failed_source, server.replication.has_failed_command) = (None, false);
     (quorum.timers.heartbeat_at, quorum.timers.link_request_at) = (now, now.plus_us(HEARTBEAT_US));
     update_admission(server, now);
     if server.keeps(Rule::CommitLogFirst) {
@@ -158,7 +158,7 @@ fn propose_changes(server: &mut Server, now: MonoTime, electors: &[Elector]) {
     let (is_enabled, waits_first) = (server.config.sync_replication, server.keeps(Rule::WaitBeforeAdd));
     let Some(Quorum { proposer, members, stored, .. }) = server.quorum.as_deref_mut() else { return };
     let Some(mut wanted) = proposer.committed().cloned() else { return };
-    wanted.members = members.review(now, timeout_us);
+    wanted.members = members.review(now, timeout_us, &address);
     if !waits_first {
         wanted.members.extend(members.outsiders());
     }

@@ -107,7 +107,7 @@ pub(crate) fn follow_role(server: &mut Server) {
     let now = server.now.mono;
     let Some(quorum) = server.quorum.as_deref_mut() else { return };
     quorum.proposer.resign(now);
-    (quorum.members, quorum.transfers, quorum.sponsor) = Default::default();
+    (quorum.members, quorum.transfers, quorum.sponsor, quorum.failed_source) = Default::default();
     (quorum.is_leading, quorum.is_successor) = (false, false);
     quorum.wants_takeover &= !is_replica;
     quorum.is_starting &= !is_replica;

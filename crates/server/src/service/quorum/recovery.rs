@@ -110,12 +110,16 @@ pub(super) fn step(server: &mut Server, now: MonoTime) {
     if is_complete {
         log::notice(&format!("Copied the data of member {address}"));
     } else if source.phase == Phase::Connect || source.is_silent(now, master::patience_us(server)) {
-        log::warning(&format!("The link to member {address} has closed before its data were copied; retrying later"));
+        log::warning(&format!(
+            "Cannot copy the data of member {address}: the link has closed or is silent; retrying later"
+        ));
     } else {
         return;
     }
-    server.quorum.iter_mut().for_each(|quorum| quorum.timers.copy_at = now.plus_us(RETRY_US));
     link::promote(server);
+    if let Some(quorum) = server.quorum.as_deref_mut() {
+        (quorum.timers.copy_at, quorum.failed_source) = (now.plus_us(RETRY_US), (!is_complete).then_some(address));
+    }
     // The state file's proof covers only the data from before the copy.
     replica::leave_set(server);
     import::settle_imports(server);

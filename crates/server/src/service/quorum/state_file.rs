@@ -97,6 +97,7 @@ fn install(server: &mut Server, stored: Stored, on_disk: DataClaim) -> Result<()
         is_successor: false,
         wants_takeover: false,
         sponsor: None,
+        failed_source: None,
         is_starting: !server.persistence.has_started,
         may_be_restored: matches!(on_disk, DataClaim::Fsynced(_)),
         has_changed_slots: false,

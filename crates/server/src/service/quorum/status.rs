@@ -19,7 +19,9 @@ pub(super) fn update_master(server: &mut Server, now: MonoTime, electors: &[Elec
     let since = &mut quorum.transfers.frozen_since;
     *since = is_transferring.then(|| since.unwrap_or(now));
     let is_overdue = |since: Option<MonoTime>| since.is_some_and(|since| now.since(since) >= patience_us);
-    let (is_down, is_transfer_stuck) = (is_overdue(quorum.blocked_since), is_overdue(quorum.transfers.frozen_since));
+    // Each attempt to copy a member's data restarts the wait.
+    let is_down = is_overdue(quorum.blocked_since) || quorum.failed_source.is_some() && quorum.blocked_since.is_some();
+    let is_transfer_stuck = is_overdue(quorum.transfers.frozen_since);
     let Some(quorum) = server.quorum.as_deref() else { return };
     let unsupported = electors
         .iter()
@@ -85,6 +87,8 @@ fn why_blocked(server: &Server, quorum: &Quorum, record: &Record, now: MonoTime)
     let (members, command) = (record.shown_members(), takeover_command(server));
     if quorum.saving.file.is_written(quorum.saving.file.ordered()) == Some(false) {
         "the state file cannot be written".to_owned()
+    } else if let Some(source) = &quorum.failed_source {
+        format!("this master cannot copy the data of member {source}. Check masterauth and that member's log")
     } else if voting::is_excluded(server) {
         format!(
             "this master may lack acknowledged writes. Waiting for a node of the in-sync set ({members}) that has its data and may be promoted; \
