@@ -136,6 +136,11 @@ fn restart_empty_and_unheard(scene: &mut Scene) {
 fn fail_a_command(scene: &mut Scene) {
     const RENAMED: &str = "\nrename-command SETRANGE \"\"\n";
     let (master, replica) = scene.pair();
+    // As in Redis, an AOF that has the command from an earlier task would not load.
+    if scene.world.node(replica).is_some_and(|node| node.server.config.appendonly) {
+        scene.ask(replica, "BGREWRITEAOF");
+        scene.run(500);
+    }
     scene.shut_down(replica);
     scene.world.edit_config(replica, |text| format!("{text}{RENAMED}"));
     scene.world.start(replica);
