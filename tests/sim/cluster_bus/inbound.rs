@@ -1,9 +1,11 @@
-//! Inbound links whose peer opens several, or vanishes without closing them.
+//! Inbound links whose peer opens several, sends on them out of order, or vanishes without closing them.
 
 use std::net::{IpAddr, Ipv4Addr};
 
 use russet::base::link::LinkEnd;
+use russet::base::slot::Slot;
 use russet::base::time::{MonoTime, Now};
+use russet::cluster::wire::{Packet, Status};
 use russet::cluster::{Cluster, Output, Settings};
 use russet::config::Config;
 
@@ -59,4 +61,39 @@ fn a_peer_keeps_its_inbound_link_when_a_second_one_closes() {
     assert!(!is_linked(&cluster));
     cluster.handle_received(at(4), lasting, &ping);
     assert!(is_linked(&cluster));
+}
+
+#[test]
+fn a_late_header_of_a_redis_candidate_leaves_its_slots_covered() {
+    let id = |node: char| node.to_string().repeat(40);
+    let view = |myself: char, master: char, epoch: u64| {
+        let line = |node: char| {
+            let flag = if node == myself { "myself," } else { "" };
+            let role = match node == master {
+                true => format!("master - 0 0 {epoch} connected 0-16383"),
+                false => format!("slave {} 0 0 {epoch} connected", id(master)),
+            };
+            format!("{} {IP}:700{node}@1700{node} {flag}{role}\n", id(node))
+        };
+        let file = line('1') + &line('2') + "vars currentEpoch 2 lastVoteEpoch 0\n";
+        Cluster::restore(file.as_bytes(), Settings::of(&Config::default()), at(1), 1).expect("a valid file")
+    };
+    let ping_of_redis = |view: Cluster| {
+        let mut packet = Packet::parse(&first_ping(view)).expect("a valid packet");
+        packet.header.as_mut().expect("a header").status = Status::default();
+        packet.emit()
+    };
+    let (candidacy, claim) = (ping_of_redis(view('2', '1', 1)), ping_of_redis(view('2', '2', 2)));
+    let mut cluster = view('1', '1', 1);
+    let owner = |cluster: &Cluster| {
+        let nodes = cluster.nodes();
+        nodes.owner(Slot::of_key(b"k")).and_then(|key| nodes.get(key)).map(|node| node.id.to_string())
+    };
+    let link = cluster.accept_link(at(1), IP, IP);
+    cluster.handle_received(at(1), link, &claim);
+    cluster.handle_received(at(1), link, &candidacy);
+    assert_eq!(owner(&cluster), Some(id('2')));
+    // An operator can demote a master without a new epoch.
+    cluster.handle_received(at(60), link, &candidacy);
+    assert_eq!(owner(&cluster), None);
 }

@@ -22,6 +22,7 @@ pub const TAGS: [&str; 4] = ["6ZJ", "4oi", "0TG", "wu"];
 pub struct Writer {
     pub key: String,
     ports: Vec<u16>,
+    is_reference: Vec<bool>,
     at: usize,
     conns: Vec<Option<BufReader<TcpStream>>>,
     pub count: u64,
@@ -57,6 +58,8 @@ impl Writer {
                         assert_eq!(count.parse(), Ok(self.count + 1), "{}: a write was lost or doubled", self.key);
                         self.count += 1;
                     }
+                    // Redis briefly drops a new master's slots if a header from before its promotion arrives late.
+                    None if line.starts_with("-CLUSTERDOWN ") && self.is_reference[self.at] => {}
                     None => {
                         assert!(line.starts_with("-MOVED "), "{}: {line}", self.key);
                         moved_to = line.trim_end().rsplit(':').next().and_then(|port| port.parse().ok());
@@ -77,7 +80,8 @@ impl Writer {
 pub fn start_writer(ports: &[u16], tag: &str, stop: &Arc<AtomicBool>, all: &Arc<AtomicU64>) -> JoinHandle<Writer> {
     let conns = ports.iter().map(|_| None).collect();
     let key = format!("{{{tag}}}:count");
-    let mut writer = Writer { key, ports: ports.to_vec(), at: 2, conns, count: 0, latencies: Vec::new() };
+    let is_reference = ports.iter().map(|port| is_reference_server(*port)).collect();
+    let mut writer = Writer { key, ports: ports.to_vec(), is_reference, at: 2, conns, count: 0, latencies: Vec::new() };
     let (stop, all) = (stop.clone(), all.clone());
     std::thread::spawn(move || {
         let pause = Duration::from_micros(1_000_000 * BATCH * TAGS.len() as u64 / RATE);
@@ -89,6 +93,13 @@ pub fn start_writer(ports: &[u16], tag: &str, stop: &Arc<AtomicBool>, all: &Arc<
         }
         writer
     })
+}
+
+/// Does Redis or Valkey listen on this port?
+fn is_reference_server(port: u16) -> bool {
+    let connection = redis::Client::open(("127.0.0.1", port)).and_then(|client| client.get_connection());
+    let info = connection.and_then(|mut connection| redis::cmd("INFO").query::<String>(&mut connection));
+    info.is_ok_and(|info| !info.contains("russet_version:"))
 }
 
 #[test]

@@ -372,11 +372,7 @@ impl Cluster {
                 node.told_address_at = Some(self.now.mono);
             }
         }
-        // The two links of a node are not ordered, so a header from before its promotion may come after its claim.
-        // A candidate's header already has the epoch that it wins.
-        let epoch_min = header.current_epoch.saturating_add(u64::from(!header.status.has(StatusFlags::ELECTING)));
-        let is_outdated = |node: &Node| node.is_voter() && header.master.is_some() && epoch_min <= node.config_epoch;
-        if !self.nodes.get(sender).is_some_and(is_outdated) {
+        if !self.predates_promotion(sender, header) {
             self.update_role(sender, header);
             self.update_claim(sender, header);
         }
@@ -386,6 +382,20 @@ impl Cluster {
             gossip.iter().for_each(|entry| self.handle_gossip(sender, entry));
         }
         self.take_extensions(sender, header, extensions);
+    }
+
+    /// Is this a replica's header from before its promotion? The two links of a node are not ordered, so it can arrive
+    /// after the claim.
+    fn predates_promotion(&self, sender: NodeKey, header: &Header) -> bool {
+        let Some(node) = self.nodes.get(sender).filter(|node| node.is_voter() && header.master.is_some()) else {
+            return false;
+        };
+        // A candidate's header already has the epoch that it wins. Redis and Valkey do not report their elections.
+        let may_be_candidate = match header.status.run {
+            Some(_) => header.status.has(StatusFlags::ELECTING),
+            None => node.promoted_at.is_some_and(|at| self.now.mono.since(at) < self.settings.node_timeout_us()),
+        };
+        header.current_epoch < node.config_epoch || header.current_epoch == node.config_epoch && may_be_candidate
     }
 
     /// Who answers on a link of this node's making? `None` if that is not whom the link was for.
@@ -572,7 +582,7 @@ impl Cluster {
     fn set_master(&mut self, key: NodeKey) {
         let Some(node) = self.nodes.get_mut(key) else { return };
         node.flags = node.flags.without(NodeFlags::REPLICA).or(NodeFlags::MASTER);
-        node.master = None;
+        (node.master, node.promoted_at) = (None, Some(self.now.mono));
         log::notice(&format!("Node {} is now a master", node.shown_at()));
         self.touch(SaveNeed::Lazy);
     }

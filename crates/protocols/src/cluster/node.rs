@@ -240,6 +240,8 @@ pub struct Node {
     pub(super) open_vote: Option<OpenVote>,
     /// When this node last confirmed its slots.
     pub(super) confirmed_at: Option<MonoTime>,
+    /// When this server learned of the node's promotion from replica to master.
+    pub(super) promoted_at: Option<MonoTime>,
 }
 
 /// The extensions that a node understands.
@@ -296,6 +298,7 @@ impl Node {
             process: Process::default(),
             open_vote: None,
             confirmed_at: None,
+            promoted_at: None,
         }
     }
 
