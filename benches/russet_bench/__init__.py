@@ -1,7 +1,7 @@
 """Benchmarks of whole servers: Russet, Redis and Valkey. `scripts/bench` is the entry point.
 
 Each module in `commands` is one benchmark. All of them share `client` (RESP), `launcher` (processes) and `report`
-(statistics and Markdown).
+(statistics and Markdown), which records its figures through `results`.
 """
 
 from pathlib import Path

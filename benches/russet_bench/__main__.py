@@ -87,7 +87,9 @@ def parse_arguments(argv: list[str]) -> argparse.Namespace:
             name, help=text.partition("\n")[0], description=text, formatter_class=argparse.RawDescriptionHelpFormatter
         )
         module.add_arguments(subparser)
-        subparser.set_defaults(run=module.run)
+        subparser.add_argument("--record", action="store_true", help="write the results to benches/results.tsv")
+        subparser.add_argument("--commit", help="the commit that Russet was built from (default: HEAD)")
+        subparser.set_defaults(run=module.run, benchmark=name)
     if not argv or (argv[0].startswith("-") and argv[0] not in ("-h", "--help")):
         argv = ["compare", *argv]
     return parser.parse_args(argv)

@@ -1,4 +1,4 @@
-"""Repeats measurements and renders them as Markdown, with method, median and range."""
+"""Repeats measurements and renders them as Markdown, with method, median and range, or as rows of results."""
 
 import datetime
 import os
@@ -7,26 +7,30 @@ import shlex
 import subprocess
 import sys
 import textwrap
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from argparse import Namespace
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 from statistics import median
 from typing import TypeAlias
 
-from . import ROOT
+from . import ROOT, results
 from .launcher import Program
 
 # Two samples of five from one distribution have disjoint ranges with a probability of 2 / 252.
 MIN_ROUNDS = 5
+# As in "duration (ms)" and "1,000 requests/s".
+UNIT_OF_LABEL = re.compile(r"(?<=\()[^()]+(?=\)$)|(1,000 )?\w+/s$")
 
 
 @dataclass(frozen=True)
 class Metric:
-    """A row of a report. The label includes the unit."""
+    """A row of a report. `unit` is needed only if the label does not end in one; counts and ratios have none."""
 
     label: str
     decimals: int = 2
     higher_is_better: bool = False
+    unit: str = ""
 
 
 Sample: TypeAlias = dict[Metric, float]
@@ -44,6 +48,7 @@ class Report:
         title, _, self._method = (description or "").partition("\n")
         self._title, self._programs, self._rounds = title.rstrip("."), programs, rounds
         self._rows: dict[Metric, list[list[float]]] = {}
+        self._commit, self._start_ticks = _head_commit(), _cpu_ticks()
 
     def measure(self, measure_once: Callable[[Program], Sample], case: str = "") -> None:
         """Alternates between the servers within each round, so that drift affects them equally."""
@@ -59,6 +64,13 @@ class Report:
     def add(self, column: int, sample: Sample) -> None:
         for metric, value in sample.items():
             self._rows.setdefault(metric, [[] for _ in self._programs])[column].append(value)
+
+    def publish(self, args: Namespace) -> None:
+        """Prints the report and, with `--record`, writes it to the file of results."""
+        self._commit = args.commit or self._commit
+        print(self)
+        if args.record:
+            results.record(results.PATH, list(self._results(args.benchmark)))
 
     def __str__(self) -> str:
         names = [program.name for program in self._programs]
@@ -77,7 +89,8 @@ class Report:
             for row, (metric, columns) in zip(rows, self._rows.items(), strict=True):
                 row.append((paired_comparison if self._is_paired else comparison)(metric, columns))
         table = [["measurement", *names], ["---"] * (len(names) + 1), *rows]
-        paragraphs = [_wrap(self._method), _wrap(f"{_provenance()} {legend}")]
+        origin = f"Measured with `{_command()}` on {datetime.date.today()}, at commit {self._commit}, on {_hardware()}."
+        paragraphs = [_wrap(self._method), _wrap(f"{origin} {legend}")]
         return "\n\n".join([f"## {self._title}", *paragraphs, "".join(f"| {' | '.join(row)} |\n" for row in table)])
 
     def _cell(self, metric: Metric, values: Sequence[float]) -> str:
@@ -86,6 +99,23 @@ class Report:
         middle, low, high = (f"{value:,.{metric.decimals}f}" for value in (median(values), min(values), max(values)))
         count = f", {len(values)} of {self._rounds} rounds" if len(values) < self._rounds else ""
         return f"{middle} ({low} to {high}{count})"
+
+    def _results(self, benchmark: str) -> Iterator[results.Result]:
+        ticks = [end - start for start, end in zip(self._start_ticks, _cpu_ticks(), strict=True)]
+        conditions = f"{_hardware()}; steal time {100 * ticks[-1] / max(sum(ticks), 1):.1f} %"
+        origin = (self._commit, str(datetime.date.today()), conditions, _command())
+
+        def result(metric: Metric, server: str, values: Sequence[float]) -> results.Result:
+            middle, low, high = (f"{statistic(values):.{metric.decimals}f}" for statistic in (median, min, max))
+            unit = metric.unit or (found[0] if (found := UNIT_OF_LABEL.search(metric.label)) else "")
+            return results.Result(benchmark, metric.label, server, middle, low, high, unit, str(len(values)), *origin)
+
+        for metric, columns in self._rows.items():
+            for program, values in zip(self._programs, columns, strict=True):
+                if values:
+                    yield result(metric, program.name, values)
+            if self._is_paired and len(columns) > 1:
+                yield result(Metric(metric.label, unit="ratio"), "paired ratio", _paired_ratios(metric, columns))
 
 
 def comparison(metric: Metric, columns: Sequence[Sequence[float]]) -> str:
@@ -107,8 +137,7 @@ def comparison(metric: Metric, columns: Sequence[Sequence[float]]) -> str:
 
 def paired_comparison(metric: Metric, columns: Sequence[Sequence[float]]) -> str:
     """The median and range of the first server's ratio to the best other one in each round."""
-    best = max if metric.higher_is_better else min
-    ratios = [subject / best(others) for subject, *others in zip(*columns, strict=True)]
+    ratios = _paired_ratios(metric, columns)
     if len(ratios) < MIN_ROUNDS:
         return "too few rounds"
     return f"{median(ratios):.2f} ({min(ratios):.2f} to {max(ratios):.2f})"
@@ -124,24 +153,32 @@ def percentile(values: Sequence[float], rank: float) -> float:
     return sorted(values)[min(int(len(values) * rank / 100), len(values) - 1)]
 
 
-def replace_sections(page: str, sections: Iterable[str]) -> str:
-    """Replaces the sections of a Markdown page that have the same headings, and appends those that are new."""
-    new = {section.partition("\n")[0]: section for section in sections}
-    parts = [new.pop(part.partition("\n")[0], part) for part in re.split(r"(?m)^(?=## )", page)]
-    return "\n\n".join(part.rstrip() for part in [*parts, *new.values()]) + "\n"
+def _paired_ratios(metric: Metric, columns: Sequence[Sequence[float]]) -> list[float]:
+    best = max if metric.higher_is_better else min
+    return [subject / best(others) for subject, *others in zip(*columns, strict=True)]
 
 
-def _provenance() -> str:
-    model = re.search(r"model name\s*: (.*)", Path("/proc/cpuinfo").read_text())
+def _head_commit() -> str:
     try:
         git = ["git", "rev-parse", "--short", "HEAD"]
-        commit = subprocess.check_output(git, cwd=ROOT, text=True, stderr=subprocess.DEVNULL).strip()
+        return subprocess.check_output(git, cwd=ROOT, text=True, stderr=subprocess.DEVNULL).strip()
     except (OSError, subprocess.CalledProcessError):
-        commit = "unknown"
+        return "unknown"
+
+
+def _command() -> str:
     # Reports are published, so absolute paths are reduced to their file names.
-    command = shlex.join(["scripts/bench", *(re.sub(r"(^|=)/.*/", r"\1", word) for word in sys.argv[1:])])
-    hardware = f"{len(os.sched_getaffinity(0))} cores of {model[1] if model else os.uname().machine}"
-    return f"Measured with `{command}` on {datetime.date.today()}, at commit {commit}, on {hardware}."
+    return shlex.join(["scripts/bench", *(re.sub(r"(^|=)/.*/", r"\1", word) for word in sys.argv[1:])])
+
+
+def _hardware() -> str:
+    model = re.search(r"model name\s*: (.*)", Path("/proc/cpuinfo").read_text())
+    return f"{len(os.sched_getaffinity(0))} cores of {model[1] if model else os.uname().machine}"
+
+
+def _cpu_ticks() -> list[int]:
+    """The machine's CPU time by state. The last is steal time, which the hypervisor gave to other guests."""
+    return [int(word) for word in Path("/proc/stat").read_text().split()[1:9]]
 
 
 def _wrap(text: str) -> str:

@@ -2,10 +2,8 @@ import contextlib
 import io
 import unittest
 
-from russet_bench import ROOT
-from russet_bench.commands import compare
 from russet_bench.launcher import Program
-from russet_bench.report import Metric, Report, comparison, paired_comparison, percentile, replace_sections
+from russet_bench.report import Metric, Report, comparison, paired_comparison, percentile
 
 TIME, RATE = Metric("time", 0), Metric("rate", higher_is_better=True)
 LOW, MIDDLE, HIGH = range(8, 13), range(18, 23), range(38, 43)
@@ -39,12 +37,3 @@ class ReportTest(unittest.TestCase):
 
     def test_percentiles(self):
         self.assertEqual([percentile([3, 1, 2], rank) for rank in (0, 50, 100)], [1, 2, 3])
-
-    def test_only_measured_sections_are_replaced(self):
-        page = replace_sections("# Page\n\n## A\nold\n\n## B\nkept\n", ["## A\nnew\n", "## C\nadded\n"])
-        self.assertEqual(page, "# Page\n\n## A\nnew\n\n## B\nkept\n\n## C\nadded\n")
-
-    def test_the_benchmarks_page_has_the_generated_sections(self):
-        lines = (ROOT / "BENCHMARKS.md").read_text().splitlines()
-        for description in (compare.CPU_TIME, compare.THROUGHPUT, compare.MEMORY):
-            self.assertIn(f"## {description.splitlines()[0]}", lines)

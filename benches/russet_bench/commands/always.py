@@ -33,7 +33,7 @@ def run(args: Namespace) -> None:
     method = f"{__doc__} The median fdatasync on this disk takes {fdatasync_ms(args.dir):.2f} ms."
     report = Report(method, args.server or [options.RELEASE_BUILD], args.rounds)
     report.measure(partial(measure, args=args))
-    print(report)
+    report.publish(args)
 
 
 def measure(program: Program, args: Namespace) -> Sample:

@@ -44,7 +44,7 @@ def run(args: Namespace) -> None:
             cluster_tool.wait_for_keys(target, count)
         if contents(source) != contents(target):
             raise BenchError("the restored data differs from the original")
-    print(report)
+    report.publish(args)
 
 
 def create(index: int) -> Iterator[Request]:

@@ -129,7 +129,7 @@ def run(args: Namespace) -> None:
         ):
             for _ in report.rounds(f"{', '.join(cases)}; pipeline {pipeline}"):
                 report.add(0, measure_cpu(cases, pipeline, max(1600, int(args.scale * requests))))
-    print(report)
+    report.publish(args)
 
 
 def measure_stampedes(report: Report, russet: Program, clients: int) -> None:
@@ -173,7 +173,7 @@ def measure_cpu(cases: dict[str, tuple[Server, str]], pipeline: int, requests: i
     parts = [[request_cpu_us(*case) for case in cases.values()] for _ in range(PARTS_PER_ROUND)]
     times = dict(zip(cases, map(fmean, zip(*parts, strict=True)), strict=True))
     baseline, *others = cases
-    sample = {Metric(f"{name}, pipeline {pipeline}"): time for name, time in times.items()}
+    sample = {Metric(f"{name}, pipeline {pipeline}", unit="µs"): time for name, time in times.items()}
     return sample | {
         Metric(f"{name} / {baseline}, pipeline {pipeline}"): times[name] / times[baseline] for name in others
     }

@@ -1,7 +1,9 @@
 """CPU time, throughput, latency and memory of Russet, Redis and Valkey.
 
-Builds Russet with the `tuned` profile, installs the other servers with scripts/reference-servers, and replaces the
-measured sections of BENCHMARKS.md. A run with --cases, --shapes, --together or --no-write only prints its report.
+Builds Russet with the `tuned` profile, and installs the other servers with scripts/reference-servers. CPU time is the
+server's, per request. Each round starts a new server on one core; redis-benchmark runs 50 clients on another, and
+reports throughput and latency. Memory is the growth of the resident set per key, field, member or element. --scale
+multiplies the numbers of requests and items, including those in the names of memory shapes.
 """
 
 import fnmatch
@@ -17,7 +19,7 @@ from functools import partial
 
 from .. import ROOT, BenchError, options, probes, workloads
 from ..launcher import LoadError, Program, Server, launch
-from ..report import Metric, Report, Sample, labelled, replace_sections
+from ..report import Metric, Report, Sample, labelled
 
 CPU_TIME = """CPU time per request
 User and system time of the server, in microseconds. Each round starts a new server without persistence on one core;
@@ -44,7 +46,6 @@ def add_arguments(parser: ArgumentParser) -> None:
         help="run all servers on one core at once, for machines whose speed varies; omits throughput and latency",
     )
     parser.add_argument("--all", action="store_true", help="include older versions of Redis")
-    parser.add_argument("--no-write", action="store_true", help="do not update BENCHMARKS.md")
 
 
 def run(args: Namespace) -> None:
@@ -55,10 +56,8 @@ def run(args: Namespace) -> None:
         memory = Report(MEMORY, programs, args.rounds)
         memory.measure(partial(measure_memory, args=args))
         reports.append(memory)
-    print(*reports, sep="\n")
-    if not (args.no_write or args.together or args.cases or args.shapes):
-        page = ROOT / "BENCHMARKS.md"
-        page.write_text(replace_sections(page.read_text(), map(str, reports)))
+    for report in reports:
+        report.publish(args)
 
 
 def select_cases(patterns: str) -> dict[str, workloads.Case]:
@@ -114,7 +113,7 @@ def measure_speed(programs: list[Program], cases: dict[str, workloads.Case], arg
                 raise BenchError(f"{name}: Russet rejected writes with an OOM error")
             for column, result in enumerate(results):
                 if result:
-                    cpu.add(column, {Metric(name): result["cpu_us"]})
+                    cpu.add(column, {Metric(name, unit="µs"): result["cpu_us"]})
                     throughput.add(column, labelled(name, client_view(result)))
     return [cpu] if args.together else [cpu, throughput]
 
@@ -160,5 +159,5 @@ def measure_memory(program: Program, args: Namespace) -> Sample:
         with launch(program, pin=True) as server:
             before = probes.resident_bytes(server)
             server.client.fill(map(shape.request, range(items)))
-            sample[Metric(name, 1)] = (probes.resident_bytes(server) - before) / items
+            sample[Metric(name, 1, unit="bytes")] = (probes.resident_bytes(server) - before) / items
     return sample

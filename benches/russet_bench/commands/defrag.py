@@ -55,7 +55,7 @@ def run(args: Namespace) -> None:
             for first in range(0, len(deleted), 100):
                 server.client.call("DEL", *deleted[first : first + 100])
             report.add(0, observe(server, with_reads=args.load))
-    print(report)
+    report.publish(args)
 
 
 def create(kind: str, number: int) -> Request:

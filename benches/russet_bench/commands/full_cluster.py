@@ -100,7 +100,7 @@ def run(args: Namespace) -> None:
                 report.add(column, labelled(name, to_sample(outcome, control, args.megabytes << 20)))
                 if is_russet(program):
                     problems += [f"{program.name}, {name}: {problem}" for problem in judge(name, outcome, control)]
-    print(report)
+    report.publish(args)
     if problems:
         raise BenchError("\n  ".join(["the operations disturbed the cache:", *problems]))
 

@@ -30,7 +30,7 @@ def add_arguments(parser: ArgumentParser) -> None:
 def run(args: Namespace) -> None:
     report = Report(__doc__, options.with_preload(args.server or [options.RELEASE_BUILD], args.preload), args.rounds)
     report.measure(partial(measure, args=args))
-    print(report)
+    report.publish(args)
 
 
 def measure(program: Program, args: Namespace) -> Sample:

@@ -43,7 +43,7 @@ def run(args: Namespace) -> None:
         for shape in args.shapes:
             keys = [f"key:{number}" for number in trace(shape, args.requests)]
             report.measure(partial(measure, policy=policy, keys=keys), f"`{policy}`, {shape}")
-    print(report)
+    report.publish(args)
 
 
 @cache

@@ -45,7 +45,7 @@ def run(args: Namespace) -> None:
         wait_until("all clients", lambda: int(server.client.info("clients")["connected_clients"]) > args.clients)
         for _ in report.rounds():
             report.add(0, measure(server))
-    print(report)
+    report.publish(args)
 
 
 def measure(server: Server) -> Sample:

@@ -37,7 +37,7 @@ def run(args: Namespace) -> None:
         command = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=localhost"
         subprocess.run(f"{command} -keyout key -out cert".split(), cwd=directory, check=True, capture_output=True)
         report.measure(partial(measure, directory=directory, args=args))
-    print(report)
+    report.publish(args)
 
 
 def measure(program: Program, directory: str, args: Namespace) -> Sample:
@@ -66,7 +66,7 @@ def measure_load(server: Server, arguments: str, args: Namespace) -> Sample:
     main, total = probes.main_thread_cpu_seconds(server), probes.cpu_seconds(server)
     result = server.load(f"{arguments} -n {args.requests} -c 200 {KEYS} {threads}")
     return {
-        Metric("main thread"): (probes.main_thread_cpu_seconds(server) - main) / args.requests * 1e6,
-        Metric("all threads"): (probes.cpu_seconds(server) - total) / args.requests * 1e6,
+        Metric("main thread", unit="µs"): (probes.main_thread_cpu_seconds(server) - main) / args.requests * 1e6,
+        Metric("all threads", unit="µs"): (probes.cpu_seconds(server) - total) / args.requests * 1e6,
         Metric("1,000 requests/s", 0, higher_is_better=True): result["rps"] / 1000,
     }

@@ -47,7 +47,7 @@ def run(args: Namespace) -> None:
     report = Report(__doc__, modules.programs(args, RIVAL), args.rounds)
     for count in (max(1, int(count * args.scale)) for count in KEY_COUNTS):
         report.measure(partial(measure, args=args, count=count), f"{count:,} documents")
-    print(report)
+    report.publish(args)
 
 
 def measure(program: Program, args: Namespace, count: int) -> Sample:
@@ -57,10 +57,10 @@ def measure(program: Program, args: Namespace, count: int) -> Sample:
         used, resident = probes.used_memory(server), probes.resident_bytes(server)
         server.client.fill(("JSON.SET", f"doc:{number:012}", "$", DOCUMENT) for number in range(count))
         sample = {
-            Metric("used memory, bytes each", 0): (probes.used_memory(server) - used) / count,
-            Metric("resident memory, bytes each", 0): (probes.resident_bytes(server) - resident) / count,
+            Metric("used memory, bytes each", 0, unit="bytes"): (probes.used_memory(server) - used) / count,
+            Metric("resident memory, bytes each", 0, unit="bytes"): (probes.resident_bytes(server) - resident) / count,
         }
         for name, load in LOADS.items():
             requests = max(50 * 16, int(REQUESTS * args.scale))
-            sample[Metric(name)] = cpu_us(server, requests, f"-c 50 -P 16 -r {count} {load}")
+            sample[Metric(name, unit="µs")] = cpu_us(server, requests, f"-c 50 -P 16 -r {count} {load}")
         return sample

@@ -44,7 +44,7 @@ def run(args: Namespace) -> None:
                 for column, (server, requests) in enumerate(zip(servers, cases, strict=True)):
                     if name in requests:
                         report.add(column, labelled(name, measure(server, requests[name])))
-    print(report)
+    report.publish(args)
 
 
 def prepare(client: Client, count: int) -> dict[str, Request]:

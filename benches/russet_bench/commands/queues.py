@@ -29,7 +29,7 @@ def run(args: Namespace) -> None:
         raise BenchError("BullMQ is not installed: run scripts/test --extended, or set NODE_PATH")
     report = Report(__doc__, options.with_preload(args.servers, args.preload), args.rounds)
     report.measure(partial(measure, args=args))
-    print(report)
+    report.publish(args)
 
 
 def measure(program: Program, args: Namespace) -> Sample:

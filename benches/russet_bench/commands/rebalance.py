@@ -32,7 +32,7 @@ def run(args: Namespace) -> None:
         for _ in report.rounds():
             for column, nodes in enumerate(clusters):
                 report.add(column, measure(nodes, russet, args.cli if column else None))
-    print(report)
+    report.publish(args)
 
 
 def measure(nodes: list[Server], russet: str, cli: str | None) -> Sample:

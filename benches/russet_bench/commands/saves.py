@@ -40,7 +40,7 @@ def run(args: Namespace) -> None:
     report = Report(__doc__, args.server or [options.RELEASE_BUILD], args.rounds)
     for shape in args.shapes:
         report.measure(partial(measure, shape=shape, args=args), shape)
-    print(report)
+    report.publish(args)
 
 
 def measure(program: Program, shape: str, args: Namespace) -> Sample:

@@ -206,7 +206,7 @@ def run(args: Namespace) -> None:
             if args.all or case in growing
         }
         report.add(column, sample)
-    print(report)
+    report.publish(args)
 
 
 def grows(small_us: float, large_us: float) -> bool:

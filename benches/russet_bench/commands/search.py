@@ -47,7 +47,7 @@ def run(args: Namespace) -> None:
         with ExitStack() as stack:
             servers = [stack.enter_context(modules.start(program, args)) for program in programs]
             measure(report, servers, max(100, int(count * args.scale)))
-    print(report)
+    report.publish(args)
 
 
 def measure_documents(report: Report, servers: Sequence[Server], count: int) -> None:
@@ -67,7 +67,9 @@ def measure_documents(report: Report, servers: Sequence[Server], count: int) -> 
         for name, queries in texts.items():
             requests = [("FT.SEARCH", "idx", query, "DIALECT", 2) for query in queries]
             for column, server in enumerate(servers):
-                report.add(column, labelled(case, {Metric(name, 1): cpu_us(server, requests, len(requests))}))
+                report.add(
+                    column, labelled(case, {Metric(name, 1, unit="µs"): cpu_us(server, requests, len(requests))})
+                )
 
 
 def measure_vectors(report: Report, servers: Sequence[Server], count: int) -> None:
@@ -86,9 +88,11 @@ def measure_vectors(report: Report, servers: Sequence[Server], count: int) -> No
     flat = [knn("exact", vector) for vector in queries[:FLAT_QUERIES]]
     for _ in report.rounds(case):
         for column, (server, requests) in enumerate(zip(servers, requests_by_server, strict=True)):
-            report.add(column, labelled(case, {Metric("KNN 10, HNSW", 1): cpu_us(server, requests, len(requests))}))
+            report.add(
+                column, labelled(case, {Metric("KNN 10, HNSW", 1, unit="µs"): cpu_us(server, requests, len(requests))})
+            )
         for column, server in enumerate(servers):
-            report.add(column, labelled(case, {Metric("KNN 10, FLAT", 1): cpu_us(server, flat, len(flat))}))
+            report.add(column, labelled(case, {Metric("KNN 10, FLAT", 1, unit="µs"): cpu_us(server, flat, len(flat))}))
 
 
 def documents(count: int) -> Iterator[Request]:
@@ -160,8 +164,10 @@ def is_built(server: Server, index: str) -> bool:
 
 def load(server: Server, writes: Iterable[Request], count: int) -> Sample:
     resident = probes.resident_bytes(server)
-    sample = {Metric("HSET", 1): cpu_us(server, writes, count, batch=256)}
-    return sample | {Metric("resident memory, bytes each", 0): (probes.resident_bytes(server) - resident) / count}
+    sample = {Metric("HSET", 1, unit="µs"): cpu_us(server, writes, count, batch=256)}
+    return sample | {
+        Metric("resident memory, bytes each", 0, unit="bytes"): (probes.resident_bytes(server) - resident) / count
+    }
 
 
 def cpu_us(server: Server, requests: Iterable[Request], count: int, batch: int = PIPELINE) -> float:

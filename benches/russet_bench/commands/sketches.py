@@ -30,7 +30,7 @@ def run(args: Namespace) -> None:
     for capacity in (int(capacity * args.scale) for capacity in CAPACITIES):
         report.measure(partial(measure_filter, args=args, capacity=capacity), f"capacity {capacity:,}")
     report.measure(partial(measure_small_filters, args=args), "default filters")
-    print(report)
+    report.publish(args)
 
 
 def measure_filter(program: Program, args: Namespace, capacity: int) -> Sample:
@@ -45,14 +45,14 @@ def measure_filter(program: Program, args: Namespace, capacity: int) -> Sample:
         server.client.call("BF.RESERVE", "filter", "0.01", capacity)
         server.load(f"-c 1 -n {batches} {items} BF.MADD filter{batch}")
         sample = {
-            Metric("used memory, MB"): (probes.used_memory(server) - used) / 1e6,
-            Metric("resident memory, MB"): (probes.resident_bytes(server) - resident) / 1e6,
+            Metric("used memory, MB", unit="MB"): (probes.used_memory(server) - used) / 1e6,
+            Metric("resident memory, MB", unit="MB"): (probes.resident_bytes(server) - resident) / 1e6,
         }
         for command, load in (("BF.EXISTS", items), ("BF.ADD", "-r 2000000000")):
             for pipeline, requests in REQUESTS_BY_PIPELINE.items():
                 count = max(50 * pipeline, int(requests * args.scale))
                 arguments = f"-c 50 -P {pipeline} {load} {command} filter item:__rand_int__"
-                sample[Metric(f"{command}, pipeline {pipeline}")] = cpu_us(server, count, arguments)
+                sample[Metric(f"{command}, pipeline {pipeline}", unit="µs")] = cpu_us(server, count, arguments)
         return sample
 
 
@@ -63,6 +63,6 @@ def measure_small_filters(program: Program, args: Namespace) -> Sample:
         used, resident = probes.used_memory(server), probes.resident_bytes(server)
         server.client.fill(("BF.ADD", f"filter:{number}", "item") for number in range(count))
         return {
-            Metric("used memory, bytes each", 0): (probes.used_memory(server) - used) / count,
-            Metric("resident memory, bytes each", 0): (probes.resident_bytes(server) - resident) / count,
+            Metric("used memory, bytes each", 0, unit="bytes"): (probes.used_memory(server) - used) / count,
+            Metric("resident memory, bytes each", 0, unit="bytes"): (probes.resident_bytes(server) - resident) / count,
         }

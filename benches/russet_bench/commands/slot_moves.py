@@ -32,7 +32,7 @@ def run(args: Namespace) -> None:
     cluster.enter_network_namespace()
     report = Report(__doc__, args.servers, args.rounds)
     report.measure(partial(measure, args=args))
-    print(report)
+    report.publish(args)
 
 
 class Writer:

@@ -32,7 +32,7 @@ def add_arguments(parser: ArgumentParser) -> None:
 def run(args: Namespace) -> None:
     report = Report(__doc__, [args.binary], args.rounds)
     report.measure(partial(measure, args=args))
-    print(report)
+    report.publish(args)
 
 
 def measure(program: Program, args: Namespace) -> Sample:

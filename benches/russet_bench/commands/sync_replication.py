@@ -55,8 +55,8 @@ def run(args: Namespace) -> None:
         for victim, role in enumerate(("master", "replica")):
             with shard(russet, russet, is_synchronous=True) as nodes:
                 seconds = outage(nodes[victim], nodes[1 - victim])
-            report.add(0, {Metric(f"outage after killing the {role}, s"): seconds})
-    print(report)
+            report.add(0, {Metric(f"outage after killing the {role}, s", unit="s"): seconds})
+    report.publish(args)
 
 
 @contextmanager
@@ -98,7 +98,7 @@ def throughput(generator: Path, master: Server, request: list[str], pipeline: in
 
 def with_ratios(rates: dict[str, float], pipeline: int) -> Sample:
     subject, *others = rates
-    sample = {Metric(f"{name}, pipeline {pipeline}", 0): rate for name, rate in rates.items()}
+    sample = {Metric(f"{name}, pipeline {pipeline}", 0, unit="writes/s"): rate for name, rate in rates.items()}
     return sample | {
         Metric(f"{subject} / {name}, pipeline {pipeline}"): rates[subject] / rates[name] for name in others
     }

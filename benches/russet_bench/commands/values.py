@@ -54,9 +54,9 @@ def run(args: Namespace) -> None:
         for server in servers:
             stack.enter_context(subscribers(server))
         for size in (64, 10240):
-            metric = Metric(f"PUBLISH of {size:,} bytes to {SUBSCRIBERS} subscribers", 1)
+            metric = Metric(f"PUBLISH of {size:,} bytes to {SUBSCRIBERS} subscribers", 1, unit="µs")
             measure_row(report, servers, metric, f"-c 10 PUBLISH news {'x' * size}", args)
-    print(report)
+    report.publish(args)
 
 
 @contextmanager
@@ -75,7 +75,9 @@ def measure_size(report: Report, servers: list[Server], size_kb: int, args: Name
             server.load(f"-t get -n {WARM_UP_READS * keys} {values}")
     for pipeline in (1, 4) if size_kb in PIPELINED_KB else (1,):
         for command in ("GET", "SET"):
-            metric = Metric(f"{command} {size_kb:,} KB" + (f", pipeline {pipeline}" if pipeline > 1 else ""), 1)
+            metric = Metric(
+                f"{command} {size_kb:,} KB" + (f", pipeline {pipeline}" if pipeline > 1 else ""), 1, unit="µs"
+            )
             measure_row(report, servers, metric, f"-t {command} -P {pipeline} {values}", args)
 
 

@@ -48,7 +48,7 @@ def run(args: Namespace) -> None:
         for quantization in args.quantizations.split(","):
             measure_once = partial(measure, dataset=dataset, quantization=quantization, port=args.port)
             report.measure(measure_once, f"{dim} dimensions, {quantization}")
-    print(report)
+    report.publish(args)
 
 
 def generate(dim: int, elements: int) -> Dataset:
@@ -81,7 +81,7 @@ def measure(program: Program, dataset: Dataset, quantization: str, port: int) ->
         server.client.fill(requests, batch_size=50)
         sample = {
             Metric("VADD CPU time (µs)", 0): (probes.cpu_seconds(server) - cpu) * 1e6 / count,
-            Metric("bytes per element", 0): (probes.used_memory(server) - memory) / count,
+            Metric("bytes per element", 0, unit="bytes"): (probes.used_memory(server) - memory) / count,
         }
         search(clients, dataset, EF_VALUES[0])
         for ef in EF_VALUES:
