@@ -24,6 +24,7 @@ def add_arguments(parser: ArgumentParser) -> None:
     options.add_server_option(parser)
     options.add_rounds(parser)
     options.add_pin(parser)
+    options.add_preload(parser)
     parser.add_argument("--clients", type=options.at_least(1), default=50, help="size of each group")
     parser.add_argument("--reads", type=options.at_least(1), default=200_000)
     parser.add_argument("--dir", help="a directory on the disk to measure")
@@ -31,7 +32,7 @@ def add_arguments(parser: ArgumentParser) -> None:
 
 def run(args: Namespace) -> None:
     method = f"{__doc__} The median fdatasync on this disk takes {fdatasync_ms(args.dir):.2f} ms."
-    report = Report(method, args.server or [options.RELEASE_BUILD], args.rounds)
+    report = Report(method, options.with_preload(args.server or [options.RELEASE_BUILD], args.preload), args.rounds)
     report.measure(partial(measure, args=args))
     report.publish(args)
 

@@ -5,12 +5,13 @@ The replica counts as in sync once it lags by at most 4 MB; "inf" means that thi
 proportional set size of the master and its child processes. Baselines are taken just before the sync.
 """
 
+import sys
 import time
 from argparse import ArgumentParser, Namespace
 from functools import partial
 
 from .. import options, probes
-from ..client import HOST
+from ..client import HOST, ReplyError
 from ..launcher import IMMEDIATE_SYNC, Program, Server, launch
 from ..pinger import pinging
 from ..report import Metric, Report, Sample, labelled
@@ -25,6 +26,14 @@ def add_arguments(parser: ArgumentParser) -> None:
     options.add_preload(parser)
     parser.add_argument("--keys", type=options.at_least(1), default=1_000_000)
     parser.add_argument("--readers", type=options.at_least(0), default=0, help="clients of the replica after the sync")
+    parser.add_argument(
+        "--tune",
+        action="append",
+        default=[],
+        nargs=2,
+        metavar=("DIRECTIVE", "VALUE"),
+        help="set on every server except the first, where it is supported; may be repeated",
+    )
 
 
 def run(args: Namespace) -> None:
@@ -35,6 +44,8 @@ def run(args: Namespace) -> None:
 
 def measure(program: Program, args: Namespace) -> Sample:
     with launch(program, IMMEDIATE_SYNC) as master, launch(program, IMMEDIATE_SYNC) as replica:
+        if args.server and program != args.server[0]:
+            tune(program, [master, replica], args.tune)
         master.load(f"-c 20 -P 50 -n {args.keys * 3} -r {args.keys} {WRITE}")
         with master.background_load(f"-c 20 -P 16 -r {args.keys} {WRITE}"):
             time.sleep(1)
@@ -44,6 +55,15 @@ def measure(program: Program, args: Namespace) -> Sample:
                     time.sleep(1)
                     sample |= labelled("with readers", watch_lag(master, replica))
     return sample
+
+
+def tune(program: Program, servers: list[Server], settings: list[list[str]]) -> None:
+    for directive, value in settings:
+        try:
+            for server in servers:
+                server.client.call("CONFIG", "SET", directive, value)
+        except ReplyError as error:
+            print(f"Skipping {directive} on {program.name}: {error}", file=sys.stderr)
 
 
 def synchronize(master: Server, replica: Server) -> Sample:

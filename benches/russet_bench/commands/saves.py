@@ -29,6 +29,7 @@ def add_arguments(parser: ArgumentParser) -> None:
     options.add_server_option(parser)
     options.add_rounds(parser)
     options.add_pin(parser)
+    options.add_preload(parser)
     parser.add_argument("--keys", type=options.at_least(1), default=3_000_000)
     parser.add_argument("--elements", type=options.at_least(1), default=5_000_000)
     parser.add_argument(
@@ -37,7 +38,7 @@ def add_arguments(parser: ArgumentParser) -> None:
 
 
 def run(args: Namespace) -> None:
-    report = Report(__doc__, args.server or [options.RELEASE_BUILD], args.rounds)
+    report = Report(__doc__, options.with_preload(args.server or [options.RELEASE_BUILD], args.preload), args.rounds)
     for shape in args.shapes:
         report.measure(partial(measure, shape=shape, args=args), shape)
     report.publish(args)
