@@ -10,7 +10,7 @@ import fnmatch
 import os
 import subprocess
 import threading
-from argparse import ArgumentParser, Namespace
+from argparse import SUPPRESS, ArgumentParser, Namespace
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from ctypes.util import find_library
@@ -46,6 +46,8 @@ def add_arguments(parser: ArgumentParser) -> None:
         help="run all servers on one core at once, for machines whose speed varies; omits throughput and latency",
     )
     parser.add_argument("--all", action="store_true", help="include older versions of Redis")
+    # Accepted for compatibility: only --record writes.
+    parser.add_argument("--no-write", action="store_true", help=SUPPRESS)
 
 
 def run(args: Namespace) -> None:
