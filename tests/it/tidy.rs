@@ -16,6 +16,21 @@ const LAYERS: &[&[&[&str]]] = &[
     &[&["commands"], &["node"]],
     &[&["admin"], &["http"], &["reactor"]],
 ];
+/// The layers within `service`, lowest first.
+const SERVICE_LAYERS: &[&[&str]] = &[
+    &["event", "decoder", "slot_migration", "search"],
+    &["epoch"],
+    &["snapshot"],
+    &["aof"],
+    &["history"],
+    &["quorum"],
+    &["propagation_error", "sentinel"],
+    &["replication"],
+    &["cluster"],
+    &["commit", "last_run"],
+    &["load", "memory", "snapshot_queue"],
+    &["shutdown"],
+];
 /// The modules that are alone in their crate.
 const SOLE_MODULES: &[&str] = &["search", "scripting", "cli"];
 
@@ -120,6 +135,56 @@ fn modules_import_only_lower_layers_of_their_crate() {
         }
     }
     assert!(wrong.is_empty(), "imports that go up or sideways:\n{}", wrong.join("\n"));
+}
+
+/// The modules named directly after each `prefix`, which may be a `{...}` group.
+fn modules_after<'a>(code: &'a str, prefix: &str) -> Vec<&'a str> {
+    let word = |text: &'a str| text.trim_start().split(|c: char| !c.is_alphanumeric() && c != '_').next().unwrap_or("");
+    let mut found = Vec::new();
+    for rest in code.split(prefix).skip(1) {
+        let Some(group) = rest.strip_prefix('{') else {
+            found.push(word(rest));
+            continue;
+        };
+        found.push(word(group));
+        let mut depth = 1;
+        for (at, c) in group.char_indices() {
+            depth += i32::from(c == '{') - i32::from(c == '}');
+            match (depth, c) {
+                (0, _) => break,
+                (1, ',') => found.push(word(&group[at + 1..])),
+                _ => {}
+            }
+        }
+    }
+    found
+}
+
+#[test]
+fn grouped_imports_are_found() {
+    assert_eq!(modules_after("use super::{a::{b, c}, d}; super::e::f();", "super::"), ["a", "d", "e"]);
+}
+
+#[test]
+fn services_import_only_lower_services() {
+    let (mut wrong, mut imports) = (Vec::new(), 0);
+    for (name, text) in sources() {
+        let Some(path) = name.strip_prefix("src/service/").filter(|path| *path != "mod.rs") else { continue };
+        let module = path.split(['/', '.']).next().expect("a name");
+        let own = layer_of(SERVICE_LAYERS, module).unwrap_or_else(|| panic!("add {module} to SERVICE_LAYERS"));
+        let parent = "super::".repeat(path.trim_end_matches("/mod.rs").split('/').count());
+        // Hidden re-exports keep released paths.
+        let code = joined(&text.replace("#[doc(hidden)]\npub use", "//"));
+        for other in [modules_after(&code, "service::"), modules_after(&code, &parent)].concat() {
+            let Some(layer) = layer_of(SERVICE_LAYERS, other).filter(|_| other != module) else { continue };
+            imports += 1;
+            if layer >= own {
+                wrong.push(format!("{name}: {module} imports {other}"));
+            }
+        }
+    }
+    assert!(imports > 0, "no import was recognized");
+    assert!(wrong.is_empty(), "return an event instead:\n{}", wrong.join("\n"));
 }
 
 #[test]

@@ -8,8 +8,9 @@ use crate::replication::quorum::wire::Introduction;
 use crate::replication::replicas::Channel;
 use crate::resp::CommandError;
 use crate::server::{ClientFlags, Command, CommandResult, Handler, Outcome, ServerContext, context};
-use crate::service::quorum;
+use crate::service::event::Event;
 use crate::service::replication::{dual_channel, failover, in_sync, lost_data, master, replica};
+use crate::service::{commit, quorum};
 use crate::spec::*;
 
 /// All commands of the family.
@@ -248,7 +249,8 @@ fn acknowledge(cx: &mut ServerContext<'_>, options: &[&[u8]]) {
     if cx.client().flags.has(ClientFlags::REPLICA)
         && let Some(offset) = offset_of(b"ack")
     {
-        master::acknowledge(cx.server, cx.client, offset, offset_of(b"fack"));
+        let event = master::acknowledge(cx.server, cx.client, offset, offset_of(b"fack"));
+        commit::route(cx.server, event);
         if let Some(state) = value_of(b"sync") {
             quorum::master::handle_ack(cx.server, cx.client, state);
         }
@@ -371,7 +373,8 @@ fn try_psync(cx: &mut ServerContext<'_>) -> CommandResult {
     // The offset on the wire is that of the first byte wanted, counted from one.
     let offset =
         parse_i64(cx.argv[2]).and_then(|next| u64::try_from(next).ok()?.checked_sub(1)).filter(|_| replid != "?");
-    quorum::recovery::handle_psync(cx.server, cx.client, &replid, offset);
+    let event = quorum::recovery::handle_psync(cx.server, cx.client, &replid, offset);
+    commit::route(cx.server, event);
     if !may_sync(cx)? {
         return Ok(Outcome::Done);
     }
@@ -382,6 +385,7 @@ fn try_psync(cx: &mut ServerContext<'_>) -> CommandResult {
     lost_data::check_psync(cx.server, cx.client, &replid, offset)?;
     let Some(place) = cx.server.clients.place(cx.client) else { return Ok(Outcome::Done) };
     if let Some(line) = master::begin_stream(cx.server, place, &replid, offset) {
+        commit::route(cx.server, Some(Event::ReplicaOnline));
         cx.reply.simple(&line);
     }
     Ok(Outcome::Done)

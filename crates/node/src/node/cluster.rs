@@ -6,9 +6,9 @@ use std::path::Path;
 use crate::base::time::MonoTime;
 use crate::cluster::{Cluster, Event, LocalState, Output, Settings};
 use crate::server::client::wake;
-use crate::server::{Action, PauseCause, Server};
+use crate::server::{Action, PauseCause, Server, slot_transfer};
 use crate::service::cluster::{handle_event, readiness};
-use crate::service::quorum::{transfer, voting};
+use crate::service::quorum::voting;
 use crate::service::replication::replica;
 
 use super::Node;
@@ -72,7 +72,7 @@ impl Node {
     /// The cluster's state machine, after telling it the current state of this server.
     pub(super) fn cluster_of_now(&mut self) -> Option<&mut Cluster> {
         let readiness = readiness(&self.server);
-        let is_settled = self.server.is_all_committed() && !transfer::is_pending(&self.server);
+        let is_settled = self.server.is_all_committed() && !slot_transfer::is_pending(&self.server);
         let Server { cluster, replication, pause, slot_moves, .. } = &mut self.server;
         let cluster = cluster.as_deref_mut()?;
         let master = replication.master.as_ref();

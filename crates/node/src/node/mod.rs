@@ -46,7 +46,7 @@ use crate::service::cluster::migrate;
 use crate::service::replication::{failover, full_sync, master, replica};
 use crate::service::search;
 use crate::service::slot_migration::{export, import};
-use crate::service::{aof, commit, load, quorum, sentinel as sentinel_service, shutdown, snapshot};
+use crate::service::{commit, load, quorum, sentinel as sentinel_service, shutdown, snapshot, snapshot_queue};
 use crate::tracking::Tracking;
 
 /// A new connection, as the reactor accepted it.
@@ -294,7 +294,8 @@ impl Node {
         transaction::discard(server, place);
         tracking::leave(server, id);
         memory::forget_memory(server, id);
-        master::forget(server, id);
+        let event = master::forget(server, id);
+        commit::route(server, event);
         import::client_gone(server, id);
         server.monitors.retain(|&monitor| monitor != id);
         let Some(client) = server.clients.remove(id) else { return };
@@ -397,7 +398,8 @@ impl Node {
 
     /// Runs synchronous replication, and sends its messages.
     fn run_quorum(&mut self) {
-        if quorum::run(&mut self.server) {
+        if quorum::is_due(&self.server) {
+            commit::step_sync_replication(&mut self.server);
             self.carry_out_cluster();
             sentinel_service::carry_out(&mut self.server);
         }
@@ -467,7 +469,7 @@ impl Node {
     pub fn wait_for_quick_sync(&mut self) {
         // While a script is parked, its writes are not in the append-only file yet.
         if !self.server.held.is_empty() && !self.is_script_parked() && !self.server.is_over {
-            aof::wait_for_quick_sync(&mut self.server);
+            commit::wait_for_quick_sync(&mut self.server);
         }
     }
 
@@ -493,7 +495,7 @@ impl Node {
             return snapshot::slice(&mut self.server, turn_us);
         }
         load::work(&mut self.server);
-        snapshot::settle(&mut self.server);
+        snapshot_queue::settle(&mut self.server);
         snapshot::slice(&mut self.server, turn_us);
     }
 

@@ -1,8 +1,11 @@
 //! Replies that reveal a write which is not durable yet. They are held until the commit step releases them.
 
+use std::collections::BTreeSet;
+
+use crate::base::log;
 use crate::replication::quorum::Rule;
 use crate::resp::output::Mark;
-use crate::server::Server;
+use crate::server::{Client, ClientId, Server};
 
 use super::{gates, write_error};
 
@@ -38,4 +41,45 @@ pub(crate) fn refuse_unsynced(server: &mut Server, place: u32, mark: Mark, chang
     }
     write_error(server, place, &error.to_string());
     true
+}
+
+/// Closes the connections of clients with held replies that depend on writes which may not reach the disk.
+pub(crate) fn drop_unacknowledged(server: &mut Server) {
+    let is_lost = |server: &Server, client: &Client| {
+        client.holds.iter().any(|&(_, epoch)| !server.persistence.aof.is_released(epoch))
+    };
+    for id in close_held(server, is_lost) {
+        log::warning(&format!("Closing client id={}: its writes did not reach the disk", id.0));
+    }
+}
+
+/// Closes the connections of clients whose replies wait for the in-sync replicas. Their writes may or may not survive, and an
+/// error would make a client repeat them.
+pub(crate) fn drop_uncommitted(server: &mut Server, why: &str) {
+    let mut count = close_held(server, Server::awaits_commit).len();
+    // A running search may have read writes that are now lost.
+    let searching = server.search.tasks.values().filter_map(|running| running.caller).map(|(client, _)| client);
+    for client in searching.filter(|_| !server.is_all_committed()).collect::<Vec<_>>() {
+        count += usize::from(server.clients.get(client).is_some_and(|client| !client.is_gone()));
+        server.close_client(client, false);
+    }
+    if let Some(quorum) = server.quorum.as_deref_mut().filter(|_| count > 0) {
+        quorum.stats.clients_closed += count as u64;
+        log::warning(&format!("Closing {count} client connections without a reply: {why}"));
+    }
+}
+
+/// Closes the clients among those with held replies, and that of a parked script, that must never get their reply.
+fn close_held(server: &mut Server, is_doomed: impl Fn(&Server, &Client) -> bool) -> Vec<ClientId> {
+    let mut ids: Vec<ClientId> = server.scripting.parked.iter().map(|running| running.client).collect();
+    ids.extend(server.held.iter().filter_map(|&place| server.clients.at(place).map(|client| client.id)));
+    ids.retain(|&id| server.clients.get(id).is_some_and(|client| !client.is_gone() && is_doomed(server, client)));
+    for &id in &ids {
+        server.close_client(id, false);
+        // The client of a running command gets its output back afterwards.
+        server.clients.get_mut(id).into_iter().for_each(|client| client.holds.push_front((0, u64::MAX)));
+    }
+    let places: BTreeSet<u32> = ids.iter().filter_map(|&id| server.clients.place(id)).collect();
+    server.held.retain(|held| !places.contains(held));
+    ids
 }

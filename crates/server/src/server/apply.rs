@@ -2,8 +2,10 @@
 
 use crate::base::log;
 use crate::cluster::Settings;
+use crate::config::AppendFsync;
 use crate::config::{Config, MaxmemoryPolicy, ShutdownFlags};
 use crate::keyspace::AccessPolicy;
+use crate::persistence::aof::{AofState, Trust};
 
 use super::{Server, permission};
 
@@ -61,4 +63,27 @@ pub fn warn_of_shutdown_flags(config: &Config, directives: &[&str]) {
             }
         }
     }
+}
+
+/// Recomputes whether writes are propagated and whether replies are held. Call it when the AOF, `appendfsync`, the
+/// replication log, an export or the in-sync set starts or stops.
+pub fn follow_consumers(server: &mut Server) {
+    let aof = &mut server.persistence.aof;
+    // A replica passes its master's stream on, and adds no commands of its own.
+    let has_stream = server.replication.is_active && server.replication.master.is_none();
+    let enabled = aof.writer.is_some() || has_stream || !server.slot_moves.exports.is_empty();
+    server.propagation.enabled = enabled;
+    server.keyspace.events.propagate_vanished = enabled;
+    let holds_back = aof.state == AofState::On || aof.turning_off.is_some();
+    let always = holds_back && server.config.appendfsync == AppendFsync::Always;
+    let is_clean = !aof.unsynced && aof.syncing_since.is_none() && aof.trust == Trust::Good;
+    // Without `always` no reply waits, so the current epoch is released too.
+    aof.released = match (always, is_clean) {
+        (false, _) => aof.epoch,
+        (true, true) => aof.epoch - 1,
+        (true, false) => aof.released.min(aof.epoch - 1),
+    };
+    aof.holds_replies = always;
+    let awaits_replicas = server.quorum.as_ref().is_some_and(|quorum| quorum.committed_epoch.is_some());
+    server.keyspace.unsynced.set_active(always || awaits_replicas, aof.epoch);
 }

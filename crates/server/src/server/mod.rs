@@ -18,6 +18,7 @@ pub mod scripting;
 pub mod search;
 pub mod sliced;
 pub mod slot_migration;
+pub mod slot_transfer;
 pub mod table;
 pub mod workers;
 
@@ -43,7 +44,7 @@ use crate::base::rng::Rng;
 use crate::base::time::{MonoTime, Now};
 use crate::cluster::Cluster;
 use crate::config::Config;
-use crate::keyspace::{Keyspace, OnDue};
+use crate::keyspace::{DbIndex, Keyspace, OnDue};
 use crate::persistence::Persistence;
 use crate::pubsub::Pubsub;
 use crate::replication::Replication;
@@ -412,6 +413,14 @@ impl Server {
     #[inline]
     pub fn is_replica(&self) -> bool {
         self.replication.master.is_some()
+    }
+
+    /// The database that the replication stream has selected.
+    pub(crate) fn stream_db(&self) -> Option<DbIndex> {
+        match &self.replication.master {
+            Some(master) => Some(DbIndex(master.db)),
+            None => self.propagation.selected(),
+        }
     }
 
     /// Reads the clocks again within a turn, after work that may have taken a while.

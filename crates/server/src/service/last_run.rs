@@ -10,7 +10,7 @@ use crate::persistence::state::Purpose;
 use crate::server::Server;
 
 use super::cluster::durability;
-use super::load;
+use super::decoder;
 use super::replication::master;
 
 /// Finds out how the previous process ended. Called before loading changes any file.
@@ -89,6 +89,6 @@ fn files(server: &Server) -> RunFiles {
         .filter(|_| server.config.appendonly)
         .map(|file| disk.absolute(&aof.names.path(&file.name)));
     let base = aof.manifest.base.as_ref().and_then(|_| aof_files.next());
-    let snapshot = base.unwrap_or_else(|| disk.absolute(&load::rdb_path(server)));
+    let snapshot = base.unwrap_or_else(|| disk.absolute(&decoder::rdb_path(server)));
     RunFiles { record, snapshot, incremental: aof_files.collect() }
 }

@@ -1,25 +1,22 @@
-//! Loading an RDB file, an AOF or a master's snapshot: starts the decoder job, inserts its output in time slices, and
+//! Loading an RDB file, an AOF or a master's snapshot: inserts the output of `decoder` in time slices, and
 //! handles the result.
 
 use std::io::ErrorKind;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use crate::base::disk::{self, parent, reason};
 use crate::base::log;
 use crate::base::time::MonoTime;
-use crate::config::RdbVersionCheck;
+use crate::keyspace::indexes;
 use crate::keyspace::load::OnExisting;
-use crate::keyspace::{DbIndex, indexes};
 use crate::persistence::aof::AofState;
 use crate::persistence::aof::loader::{AofSource, FileToLoad, TornEnd};
 use crate::persistence::aof::manifest::{Manifest, path_of};
 use crate::persistence::aof::reader::CommandBatch;
 use crate::persistence::claims::Claimant;
-use crate::persistence::load::{LoadSource, Loaded, Loading, RdbSource};
-use crate::persistence::rdb::build::BuildLimits;
-use crate::persistence::rdb::load::{LoadError, LoadOptions, LoadReport, REDIS_8_STREAM, RdbLoader};
-use crate::persistence::rdb::reader::Reader;
-use crate::persistence::state::{LoadedAside, LoadedFrom, LoadingState};
+use crate::persistence::load::Loaded;
+use crate::persistence::rdb::load::{LoadError, LoadOptions, LoadReport, REDIS_8_STREAM};
+use crate::persistence::state::{LoadedAside, LoadedFrom};
 use crate::search::Budget;
 use crate::server::scripting::Freeing;
 use crate::server::{Client, ClientFlags, Server};
@@ -31,6 +28,8 @@ use super::replication::{full_sync, replica};
 use super::slot_migration::import;
 use crate::dispatch::{deliver, script_libraries};
 
+pub use super::decoder::{begin, begin_rdb, load_options, rdb_path};
+
 /// Microseconds of inserting in one turn.
 const SLICE_US: u64 = 500;
 /// Commands of an append-only file between two looks at the clock.
@@ -38,77 +37,6 @@ const STEP_COMMANDS: usize = 32;
 /// How often, and how many microseconds apart, it is looked whether another server still writes the files.
 const CLAIM_TRIES: u32 = 20;
 const CLAIM_PAUSE_US: u64 = 25_000;
-
-/// How files are read as the configuration is.
-pub fn load_options(server: &Server) -> LoadOptions {
-    let config = &server.config;
-    LoadOptions {
-        limits: BuildLimits::new(config, server.keyspace.hash_seed()),
-        hasher: server.keyspace.key_hasher(),
-        databases: server.keyspace.databases(),
-        // A replica waits for its master to delete what is due.
-        drop_before: (!server.is_replica()).then_some(server.now.unix().0),
-        checksum: config.rdbchecksum,
-        any_version: config.rdb_version_check == RdbVersionCheck::Relaxed,
-        policy: server.keyspace.policy,
-        keeps_all_notes: false,
-        now: server.now.unix(),
-    }
-}
-
-/// The path of the RDB file.
-pub fn rdb_path(server: &Server) -> PathBuf {
-    Path::new(server.config.dbfilename.display().as_ref()).to_owned()
-}
-
-/// Begins to load the RDB file. False if there is none.
-///
-/// # Errors
-/// Why it cannot be opened.
-pub fn begin_rdb(server: &mut Server, path: &Path, on_existing: OnExisting) -> Result<bool, LoadError> {
-    let disk = server.host.disk();
-    let size = match disk.size(path) {
-        Ok(size) => size,
-        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(false),
-        Err(error) => return Err(LoadError::Io(error)),
-    };
-    let stream = disk.open(path).map_err(LoadError::Io)?;
-    let loader = RdbLoader::new(Reader::of_stream(stream, Some(size)), load_options(server));
-    begin(server, Box::new(RdbSource::new(loader)), LoadedFrom::Rdb, size, on_existing)?;
-    Ok(true)
-}
-
-/// Begins to load what `source` yields, so many bytes of files.
-///
-/// # Errors
-/// If the system gives no thread.
-pub fn begin(
-    server: &mut Server,
-    source: Box<dyn LoadSource>,
-    from: LoadedFrom,
-    total_bytes: u64,
-    on_existing: OnExisting,
-) -> Result<(), LoadError> {
-    let delay = server.config.key_load_delay.into();
-    let (loading, job) = Loading::new(source, delay, server.host.wake(), server.host.sleep());
-    server.host.spawn("load", job).map_err(LoadError::Io)?;
-    server.persistence.loading = Some(LoadingState {
-        loading,
-        from,
-        started: server.now,
-        file_started: MonoTime(server.host.mono_us()),
-        db: DbIndex(0),
-        total_bytes,
-        on_existing,
-        commands: None,
-        has_more: true,
-        access: server.keyspace.policy.access,
-        aside: None,
-    });
-    // What is due waits until everything is there.
-    server.follow_role();
-    Ok(())
-}
 
 /// Begins to load the append-only file. False if there is none.
 ///
@@ -306,17 +234,6 @@ fn take_place(
     }
     deliver::after_command(server);
     end
-}
-
-/// Gives a loading up. Are all data there that were there before?
-pub(super) fn abandon(server: &mut Server) -> bool {
-    let aside = server.persistence.loading.take().and_then(|state| state.aside);
-    server.follow_role();
-    let keeps_old = aside.is_some();
-    if let Some(aside) = aside {
-        server.keyspace.discard_aside(aside.dbs);
-    }
-    keeps_old
 }
 
 /// Repeats some commands as a client that nobody sees, and keeps the others for the next step.

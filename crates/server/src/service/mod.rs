@@ -1,10 +1,17 @@
 //! Services apply the subsystems' state machines to a `Server`: persistence, replication, the cluster, Sentinel, search and
 //! shutdown. Deliberately absent: the protocols themselves (lower layers), request routing (`dispatch`) and sockets.
 //! Called by `commands` and `node`.
+//!
+//! The submodules form layers, listed in `tests/it/tidy.rs`. One calls only those below it, and reports to those above it
+//! by returning an `event::Event`, which `commit::route` delivers.
 
 pub mod aof;
 pub mod cluster;
 pub mod commit;
+mod decoder;
+mod epoch;
+pub mod event;
+mod history;
 pub mod last_run;
 pub mod load;
 pub mod memory;
@@ -16,3 +23,4 @@ pub mod sentinel;
 pub mod shutdown;
 pub mod slot_migration;
 pub mod snapshot;
+pub mod snapshot_queue;

@@ -15,7 +15,7 @@ use crate::server::{Client, ClientFlags, ClientId, HandOver, PauseCause, Server,
 use super::aof::rewrite;
 use super::cluster::durability;
 use super::replication::{full_sync, master};
-use super::{aof, quorum, snapshot};
+use super::{aof, commit, quorum, snapshot, snapshot_queue};
 
 /// The answer to SHUTDOWN where the server does not end.
 const FAILED: &str = "ERR Errors trying to SHUTDOWN. Check logs.";
@@ -279,6 +279,7 @@ fn prepare_append_only_file(server: &mut Server, request: ShutdownRequest) -> bo
     if server.persistence.aof.state != AofState::Off {
         log::notice("Calling fsync() on the AOF file.");
         aof::sync_now(server);
+        commit::release(server);
     }
     true
 }
@@ -320,7 +321,7 @@ fn save_for_the_last_time(server: &mut Server, request: ShutdownRequest) -> bool
     let mut has_saved = false;
     if wants_save {
         log::notice("Saving the final RDB snapshot before exiting.");
-        has_saved = snapshot::save_now(server).is_ok();
+        has_saved = snapshot_queue::save_now(server).is_ok();
         if !has_saved {
             log::warning("Error trying to save the DB, can't exit.");
             if !request.force {

@@ -22,9 +22,12 @@ use crate::server::memory::SCAN_WINDOW_MAX;
 use crate::server::{REDIS_VERSION, Server, VALKEY_VERSION};
 use crate::storage::module::Fidelity;
 
-use super::aof::{backup, rewrite};
-use super::commit;
-use super::replication::master;
+use super::epoch;
+use super::event::Event;
+
+// The paths of version 0.2.0.
+#[doc(hidden)]
+pub use super::snapshot_queue::{save_now, settle};
 
 /// How long after a save was aborted for lack of memory the next one may begin.
 const RESUME_US: u64 = 5_000_000;
@@ -67,7 +70,7 @@ fn begin(server: &mut Server, how: Waiting) -> Result<(), SaveRefusal> {
     }
     // The file tells how far the log was. All that is in the data must be in the log by then.
     if !server.propagation.is_within_unit() && !server.persistence.is_ahead {
-        commit::gather(server);
+        epoch::end(server);
     }
     let dirty = server.keyspace.dirty;
     let size = server.keyspace.begin_cut();
@@ -221,7 +224,7 @@ pub fn rdb_options(server: &Server, size: CutSize, is_aof_base: bool) -> RdbOpti
     ];
     let continues_history = server.replication.is_active && server.replication.has_history && !is_aof_base;
     if continues_history {
-        let db = master::selected_db(server).map_or("-1".to_owned(), |db| db.0.to_string());
+        let db = server.stream_db().map_or("-1".to_owned(), |db| db.0.to_string());
         aux.push(("repl-stream-db", db.into_bytes()));
     }
     if server.replication.is_resumable() && !is_aof_base {
@@ -254,20 +257,20 @@ pub fn rdb_options(server: &Server, size: CutSize, is_aof_base: bool) -> RdbOpti
     }
 }
 
-/// Saves, and returns when the save is done (SAVE, DEBUG RELOAD, SHUTDOWN).
-///
-/// # Errors
-/// If the save fails.
-pub fn save_now(server: &mut Server) -> Result<(), SaveRefusal> {
-    if server.persistence.loading.is_some() {
-        return Err(SaveRefusal::Failed("only a part of the data is loaded".to_owned()));
-    }
-    // Only one cut can run. A rewrite of the append-only file or a full sync that is using it must end first.
+/// Blocks until a running snapshot that is not an RDB save has ended.
+#[must_use]
+pub(super) fn wait_for_other(server: &mut Server) -> Option<Event> {
     while server.persistence.running.as_ref().is_some_and(|running| running.purpose != Purpose::Rdb) {
-        take_all(server);
-        end_if_written(server);
+        if let Some(event) = take_all(server).or_else(|| end_if_written(server)) {
+            return Some(event);
+        }
         server.host.wait_for_jobs();
     }
+    None
+}
+
+/// Saves the RDB file while all clients wait. No snapshot for another purpose may be running.
+pub(super) fn save_blocking(server: &mut Server) -> Result<(), SaveRefusal> {
     while server.persistence.running.is_none() && !is_free(server) {
         if server.keyspace.cut_step() == CutStep::Done {
             server.host.wait_for_jobs();
@@ -277,7 +280,8 @@ pub fn save_now(server: &mut Server) -> Result<(), SaveRefusal> {
     server.persistence.rdb_waits = false;
     begin(server, Waiting::Yes)?;
     loop {
-        take_all(server);
+        let event = take_all(server);
+        debug_assert!(event.is_none(), "an RDB save concerns no other subsystem");
         let Some(running) = &server.persistence.running else { return Ok(()) };
         if let Some(end) = running.snapshot.end() {
             server.persistence.running = None;
@@ -300,7 +304,7 @@ pub fn save_now(server: &mut Server) -> Result<(), SaveRefusal> {
 }
 
 /// Takes the rest of the cut while all clients wait.
-fn take_all(server: &mut Server) {
+fn take_all(server: &mut Server) -> Option<Event> {
     while !all_is_taken(server) {
         if awaits_replicas(server) {
             // Nothing is sent while the event loop is blocked, so the rest of the snapshot would pile up in memory.
@@ -311,6 +315,7 @@ fn take_all(server: &mut Server) {
             server.host.wait_for_jobs();
         }
     }
+    None
 }
 
 fn all_is_taken(server: &Server) -> bool {
@@ -381,14 +386,16 @@ pub fn slice(server: &mut Server, turn_us: u64) {
 }
 
 /// Fails a snapshot that has delayed writers for `us` microseconds without writing anything.
-pub(super) fn fail_as_stopped(server: &mut Server, us: u64) {
+#[must_use]
+pub(super) fn fail_as_stopped(server: &mut Server, us: u64) -> Option<Event> {
     let why = format!("nothing was written for {} seconds, and no memory is left for further changes", us / 1_000_000);
-    finish(server, SnapshotEnd::Failed(why));
+    finish(server, SnapshotEnd::Failed(why))
 }
 
 /// Aborts the snapshot, because the process is near its memory limit. The disk is not at fault, so a save is repeated
 /// later. Until then it counts as in progress.
-pub(super) fn abort_for_memory(server: &mut Server) {
+#[must_use]
+pub(super) fn abort_for_memory(server: &mut Server) -> Option<Event> {
     const WHY: &str = "the process is near its memory limit";
     if !server.persistence.is_running(Purpose::Rdb) {
         return finish(server, SnapshotEnd::Failed(WHY.to_owned()));
@@ -397,48 +404,23 @@ pub(super) fn abort_for_memory(server: &mut Server) {
     cancel(server);
     server.persistence.rdb_waits = true;
     server.persistence.saves_resume_at = server.now.mono.plus_us(RESUME_US);
+    None
 }
 
-/// Handles the end of running operations, and begins the next ones.
-pub fn settle(server: &mut Server) {
-    master::share(server);
-    end_if_written(server);
-    master::begin_snapshot(server);
-    if server.persistence.rdb_waits && server.now.mono >= server.persistence.saves_resume_at && is_free(server) {
-        server.persistence.rdb_waits = false;
-        // If the save does not begin, the log tells why.
-        let _ = begin_rdb(server);
-    }
-    backup::begin_pending(server);
-    rewrite::begin_scheduled(server);
-    if server.persistence.rdb_scheduled && is_free(server) {
-        server.persistence.rdb_scheduled = false;
-        if begin_rdb(server).is_ok() {
-            log::notice("Background saving started");
-        }
-    }
+/// Ends the running snapshot if its writer has finished.
+#[must_use]
+pub(super) fn end_if_written(server: &mut Server) -> Option<Event> {
+    let end = server.persistence.running.as_ref()?.snapshot.end()?;
+    finish(server, end)
 }
 
-fn end_if_written(server: &mut Server) {
-    if let Some(running) = &server.persistence.running
-        && let Some(end) = running.snapshot.end()
-    {
-        finish(server, end);
-    }
-}
-
-fn finish(server: &mut Server, end: SnapshotEnd) {
-    let Some(running) = server.persistence.running.take() else { return };
+/// Records the result of an RDB save. Any other snapshot is reported to its consumer.
+fn finish(server: &mut Server, end: SnapshotEnd) -> Option<Event> {
+    let running = server.persistence.running.take()?;
     // The keys that the snapshot has held have no account.
     server.keyspace.garbage.retention.prune();
-    if running.purpose == Purpose::AofRewrite {
-        return rewrite::finish(server, &running, end);
-    }
-    if running.purpose == Purpose::SafetyCopy {
-        return super::replication::safety_copy::finish(server, &end);
-    }
-    if running.purpose == Purpose::Replicas {
-        return master::snapshot_ended(server, &end);
+    if running.purpose != Purpose::Rdb {
+        return Some(Event::SnapshotEnded(Box::new(running), end));
     }
     let seconds = server.now.mono.since(running.started) / 1_000_000;
     server.persistence.last_bgsave_seconds = seconds as i64;
@@ -457,6 +439,7 @@ fn finish(server: &mut Server, end: SnapshotEnd) {
             note_failure(server);
         }
     }
+    None
 }
 
 /// Cancels a running save as if it had never begun. Returns whether there was one.

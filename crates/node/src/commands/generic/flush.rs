@@ -7,7 +7,7 @@ use crate::server::client::blocking::{Block, ReplicaWait, TimeoutReply, WaitPlac
 use crate::server::context;
 use crate::server::{Command, CommandResult, DataContext, Handler, Outcome, ServerContext, WaitReason};
 use crate::service::replication::master;
-use crate::service::{aof, snapshot};
+use crate::service::{aof, snapshot, snapshot_queue};
 use crate::spec::*;
 
 pub(super) const DBSIZE: Command = Command {
@@ -171,7 +171,7 @@ fn flushall(cx: &mut ServerContext<'_>) -> CommandResult {
         if !server.config.save.0.is_empty() {
             // The log tells of a failure, and writes are refused after it.
             server.persistence.is_ahead = true;
-            let _ = snapshot::save_now(server);
+            let _ = snapshot_queue::save_now(server);
             server.persistence.is_ahead = false;
         }
     }

@@ -13,7 +13,7 @@ use crate::resp::{CommandError, Reply};
 use crate::server::context::{float, integer};
 use crate::server::scripting::Freeing;
 use crate::server::{Command, CommandResult, DebugSwitches, Handler, Outcome, ServerContext};
-use crate::service::{load, snapshot};
+use crate::service::{load, snapshot, snapshot_queue};
 use crate::spec::*;
 use crate::storage::{Encoding, EntryRef, Object, Type, Value};
 use crate::types::digest::{self, Digest};
@@ -131,7 +131,7 @@ fn reload(cx: &mut ServerContext<'_>, options: &[&[u8]]) -> Result<(), CommandEr
     }
     refuse_while_loading(cx)?;
     snapshot::cancel(cx.server);
-    if save && snapshot::save_now(cx.server).is_err() {
+    if save && snapshot_queue::save_now(cx.server).is_err() {
         return Err(CommandError::coded("ERR"));
     }
     if flush {

@@ -5,6 +5,7 @@ use crate::resp::CommandError;
 use crate::server::{Command, CommandResult, Handler, Outcome, ServerContext};
 use crate::service::aof::rewrite::{self, RewriteRefusal};
 use crate::service::snapshot::{self, SaveRefusal};
+use crate::service::snapshot_queue;
 use crate::spec::*;
 
 const IN_PROGRESS: &str = "Background save already in progress";
@@ -24,7 +25,7 @@ pub(super) const SAVE: Command = Command {
 };
 
 fn save(cx: &mut ServerContext<'_>) -> CommandResult {
-    match snapshot::save_now(cx.server) {
+    match snapshot_queue::save_now(cx.server) {
         Ok(()) => cx.reply.ok(),
         Err(SaveRefusal::Busy) => return Err(CommandError::err(IN_PROGRESS)),
         Err(SaveRefusal::Taken(why)) => return Err(CommandError::err(why)),

@@ -259,3 +259,18 @@ impl Blocking {
         self.deadlines.first().copied()
     }
 }
+
+impl Block {
+    /// A wait for an event other than a key.
+    pub(crate) fn without_keys(timeout_ms: u64, timeout_reply: TimeoutReply) -> Box<Block> {
+        Box::new(Block {
+            keys: Vec::new(),
+            wanted: None,
+            timeout_ms,
+            timeout_reply,
+            unblock_on_nokey: false,
+            request: None,
+            retry_ms: None,
+        })
+    }
+}

@@ -120,15 +120,7 @@ fn wait_for(server: &mut Server, place: u32, reply: TimeoutReply) -> Option<Clie
     if client.flags.has(ClientFlags::REPLY_OFF.or(ClientFlags::REPLY_SKIP)) {
         return None;
     }
-    let block = Block {
-        keys: Vec::new(),
-        wanted: None,
-        timeout_ms: 0,
-        timeout_reply: reply,
-        unblock_on_nokey: false,
-        request: None,
-        retry_ms: None,
-    };
+    let block = *Block::without_keys(0, reply);
     let blocked = Blocked { block, db: client.db, argv: Vec::new(), deadline: None, retry_at: None };
     client.flags = client.flags.or(ClientFlags::BLOCKED);
     client.blocked = Some(Box::new(blocked));

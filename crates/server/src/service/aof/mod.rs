@@ -15,7 +15,7 @@ use std::path::Path;
 use crate::base::disk::{parent, reason};
 use crate::base::log;
 use crate::config::AppendFsync;
-use crate::keyspace::{CutSize, DbIndex};
+use crate::keyspace::CutSize;
 use crate::persistence::aof::background::{Background, Order};
 use crate::persistence::aof::manifest::Names;
 use crate::persistence::aof::writer::Writer;
@@ -23,13 +23,13 @@ use crate::persistence::aof::{AofState, Trust};
 use crate::persistence::rdb::save::FileSink;
 use crate::persistence::rdb::writer::RdbWriter;
 use crate::persistence::snapshot::PieceSink;
-use crate::replication::Replication;
 use crate::server::Server;
 use crate::server::client::wake::{refuse_all_carried_out, wake_carried_out, wake_synced};
 
-use super::snapshot;
+use super::{epoch, snapshot};
+use crate::dispatch::unsynced;
 
-use super::commit;
+pub use crate::server::apply::follow_consumers as follow;
 
 /// One second: the interval of `everysec`, and the pause between two attempts after a failure.
 const SECOND_US: u64 = 1_000_000;
@@ -148,34 +148,13 @@ pub fn open_at_start(server: &mut Server) -> io::Result<()> {
     Ok(())
 }
 
-/// Updates everything that depends on appendfsync and on the state of the file.
-pub fn follow(server: &mut Server) {
-    let aof = &mut server.persistence.aof;
-    // A replica passes its master's stream on, and adds no commands of its own.
-    let has_stream = server.replication.is_active && server.replication.master.is_none();
-    let enabled = aof.writer.is_some() || has_stream || !server.slot_moves.exports.is_empty();
-    server.propagation.enabled = enabled;
-    server.keyspace.events.propagate_vanished = enabled;
-    let holds_back = aof.state == AofState::On || aof.turning_off.is_some();
-    let always = holds_back && server.config.appendfsync == AppendFsync::Always;
-    let is_clean = !aof.unsynced && aof.syncing_since.is_none() && aof.trust == Trust::Good;
-    // Without `always` no reply waits, so the current epoch is released too.
-    aof.released = match (always, is_clean) {
-        (false, _) => aof.epoch,
-        (true, true) => aof.epoch - 1,
-        (true, false) => aof.released.min(aof.epoch - 1),
-    };
-    aof.holds_replies = always;
-    let awaits_replicas = server.quorum.as_ref().is_some_and(|quorum| quorum.committed_epoch.is_some());
-    server.keyspace.unsynced.set_active(always || awaits_replicas, aof.epoch);
-}
-
-/// Waits a short time for the sync that this turn ordered, if replies wait for it and the latest syncs were quick.
-pub fn wait_for_quick_sync(server: &mut Server) {
+/// Waits briefly for the fsync that this turn ordered, if replies wait for it and recent ones were quick. True if it
+/// has completed.
+pub fn wait_for_quick_sync(server: &mut Server) -> bool {
     let now = server.now.mono;
     let aof = &server.persistence.aof;
     if server.held.is_empty() || !aof.holds_replies || aof.syncing_since != Some(now) || now < aof.slow_until {
-        return;
+        return false;
     }
     let is_done = |server: &Server| server.persistence.aof.background.as_ref().is_none_or(|job| job.waiting() == 0);
     let start = server.host.mono_us();
@@ -186,20 +165,13 @@ pub fn wait_for_quick_sync(server: &mut Server) {
             let pause = aof.sync_wait_pause_us.max(*SYNC_WAIT_PAUSES_US.start());
             aof.slow_until = now.plus_us(pause);
             aof.sync_wait_pause_us = (pause * 2).min(*SYNC_WAIT_PAUSES_US.end());
-            return;
+            return false;
         }
         server.host.wait_for_jobs_at_most(SYNC_WAIT_MAX_US - waited);
     }
     server.persistence.aof.sync_wait_pause_us = 0;
     settle(server);
-    commit::release(server);
-}
-
-/// The replication position to record in the file. A master's stream has the database that propagation has `selected`;
-/// with None its next command is a SELECT.
-pub(super) fn position(replication: &Replication, selected: Option<DbIndex>) -> Option<(&str, u64, u16)> {
-    let (replid, offset, db) = replication.position()?;
-    Some((replid, offset, selected.filter(|_| replication.master.is_none()).map_or(db, |db| db.0)))
+    true
 }
 
 /// May a write wait until a running sync has ended?
@@ -268,7 +240,7 @@ pub(super) fn flush(server: &mut Server, postpone: Postpone) {
             aof.last_retry = now;
             if !is_lost {
                 aof.trust = Trust::WriteFailed(reason(&error));
-                commit::drop_unacknowledged(server);
+                unsynced::drop_unacknowledged(server);
             }
         }
     }
@@ -290,9 +262,9 @@ fn sync_if_due(server: &mut Server) {
     }
     if spared {
         aof.released = aof.epoch - 1;
-        return commit::release(server);
+    } else {
+        order_sync(server);
     }
-    order_sync(server);
 }
 
 fn order_sync(server: &mut Server) {
@@ -317,7 +289,7 @@ pub fn settle(server: &mut Server) {
     let (commit, pin) = (background.take_commit(), background.take_pin());
     if let Some(why) = failure {
         if server.persistence.aof.turning_off.is_some() {
-            commit::drop_unacknowledged(server);
+            unsynced::drop_unacknowledged(server);
         }
         lose(server, why);
     }
@@ -360,7 +332,7 @@ fn replace_background(server: &mut Server) {
     let aof = &mut server.persistence.aof;
     aof.background = None;
     if aof.turning_off.take().is_some() {
-        commit::drop_unacknowledged(server);
+        unsynced::drop_unacknowledged(server);
     }
     if let Err(error) = start_background(server) {
         log::warning(&format!("Cannot restart the AOF background thread: {}", reason(&error)));
@@ -388,7 +360,7 @@ fn lose(server: &mut Server, why: String) {
         writer.forget_pending();
     }
     server.propagation.forget_selected();
-    commit::drop_unacknowledged(server);
+    unsynced::drop_unacknowledged(server);
     backup::lost(server);
 }
 
@@ -399,7 +371,7 @@ fn note_position(server: &mut Server) {
         && aof.trust == Trust::Good
         && let Some(writer) = &mut aof.writer
     {
-        writer.note(position(&server.replication, server.propagation.selected()));
+        writer.note(epoch::position(&server.replication, server.propagation.selected()));
         server.replication.has_diverged = false;
     }
 }
@@ -420,7 +392,7 @@ pub fn cron(server: &mut Server) {
 
 /// Writes all gathered commands and orders a sync.
 pub(super) fn write_and_sync(server: &mut Server) {
-    commit::gather(server);
+    epoch::end(server);
     note_position(server);
     flush(server, Postpone::Never);
     let aof = &server.persistence.aof;
@@ -433,7 +405,6 @@ pub(super) fn write_and_sync(server: &mut Server) {
 pub(super) fn sync_now(server: &mut Server) {
     write_and_sync(server);
     wait_for_background(server);
-    commit::release(server);
 }
 
 /// Returns when the background job has carried out all orders.
@@ -446,7 +417,7 @@ pub(super) fn wait_for_background(server: &mut Server) {
 
 /// Writes all gathered commands now.
 pub(super) fn write_now(server: &mut Server) {
-    commit::gather(server);
+    epoch::end(server);
     flush(server, Postpone::Never);
 }
 

@@ -4,13 +4,14 @@
 use crate::base::slot::Slot;
 use crate::cluster::admin::SlotAction;
 use crate::cluster::node::MYSELF;
-use crate::keyspace::DbIndex;
 use crate::replication::replicas::Replica;
 use crate::resp::CommandError;
 use crate::server::client::blocking::{Block, SlotChange, TimeoutReply};
 use crate::server::client::wake::{change_wait, unblock_client};
 use crate::server::{ClientId, Server};
 use crate::service::quorum;
+
+pub use crate::service::slot_migration::has_keys;
 
 /// The first version of Valkey whose replicas take slots from the stream. Russet's replicas tell a version of Valkey too;
 /// those of Redis tell none, and would answer with an error.
@@ -48,19 +49,7 @@ pub fn begin(
     let offset = server.propagation.offset();
     server.waiters.slot_changes.push(SlotChange { client, slot, action, offset, epoch: server.persistence.aof.epoch });
     server.replication.wants_ack = true;
-    Some(block(timeout_ms, TimeoutReply::SlotUntold))
-}
-
-pub(crate) fn block(timeout_ms: u64, timeout_reply: TimeoutReply) -> Box<Block> {
-    Box::new(Block {
-        keys: Vec::new(),
-        wanted: None,
-        timeout_ms,
-        timeout_reply,
-        unblock_on_nokey: false,
-        request: None,
-        retry_ms: None,
-    })
+    Some(Block::without_keys(timeout_ms, TimeoutReply::SlotUntold))
 }
 
 /// Replicates a change that cannot wait for the replicas, because it is part of a transaction.
@@ -99,12 +88,6 @@ pub fn check_no_atomic_migration(server: &Server) -> Result<(), CommandError> {
         (_, false) => Err(CommandError::err("Slot import in progress.")),
         _ => Ok(()),
     }
-}
-
-/// Are there keys in this slot?
-pub fn has_keys(server: &Server, slot: Slot) -> bool {
-    let keyspace = &server.keyspace;
-    (0..keyspace.databases()).any(|db| keyspace.count_in_slot(DbIndex(db as u16), slot) > 0)
 }
 
 /// Carries out the changes that all replicas have, in the order in which they came.

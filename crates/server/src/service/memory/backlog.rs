@@ -10,7 +10,7 @@ use crate::dispatch::backpressure;
 use crate::server::Server;
 use crate::server::memory::{BACKLOGGED, Backlog, Budget};
 use crate::service::slot_migration::export;
-use crate::service::snapshot;
+use crate::service::{commit, snapshot};
 
 /// Writers resume once a backlog is this far below its limit, or a quarter of the limit if that is less.
 const DRAIN_BYTES: usize = 2 << 20;
@@ -81,7 +81,10 @@ fn advance(server: &mut Server, budget: &Budget, account: Account, mut backlog: 
         backlog.delayed_since = Some(now);
         match account {
             _ if backlog.progress != before => {}
-            Account::Snapshots => snapshot::fail_as_stopped(server, STOPPED_US),
+            Account::Snapshots => {
+                let event = snapshot::fail_as_stopped(server, STOPPED_US);
+                commit::route(server, event);
+            }
             Account::SlotMigration => export::abort_for_memory(server),
             // The AOF stops waiting for its fsync after two seconds.
             _ => {}

@@ -18,7 +18,7 @@ use crate::server::memory::UNLIMITED;
 use crate::server::{ClientFlags, Server};
 use crate::service::replication::master;
 use crate::service::slot_migration::export;
-use crate::service::snapshot;
+use crate::service::{commit, snapshot};
 use crate::storage::alloc;
 
 /// The margin between `high` and the limit is this fraction of the limit, within these bounds.
@@ -185,7 +185,8 @@ fn abort_backlogs(server: &mut Server) {
     {
         export::abort_for_memory(server);
     } else if usage.of(Account::Snapshots) >= 2 * RELEASED_MIN {
-        snapshot::abort_for_memory(server);
+        let event = snapshot::abort_for_memory(server);
+        commit::route(server, event);
     }
 }
 

@@ -12,13 +12,14 @@ use crate::resp::CommandError;
 use crate::server::client::messages::note_output;
 use crate::server::client::wake;
 use crate::server::quorum::Quorum;
+use crate::server::slot_transfer;
 use crate::server::{ClientId, Server};
 
 use super::{open_slots, proof, recovery, status, transfer, voting};
-use crate::service::cluster::setslot;
-use crate::service::replication::master as replicas;
+use crate::dispatch::unsynced;
+use crate::service::event::Event;
 use crate::service::slot_migration::export;
-use crate::service::{aof, commit};
+use crate::service::{aof, history};
 
 /// Requests wait this much longer than `sync-replication-timeout` before they are refused.
 const PATIENCE_US: u64 = 2_000_000;
@@ -109,7 +110,7 @@ fn follow_record(server: &mut Server, now: MonoTime, before: Option<&Record>) {
         log::notice(&text)
     }
     if dropped > 0 && record.members.len() <= server.config.min_sync_replicas as usize {
-        commit::drop_uncommitted(server, "fewer replicas than min-sync-replicas have its writes");
+        unsynced::drop_uncommitted(server, "fewer replicas than min-sync-replicas have its writes");
     }
 }
 
@@ -123,7 +124,7 @@ fn begin_term(server: &mut Server, now: MonoTime, record: &Record) {
     ));
     debug_assert!(!server.is_replica(), "only a master takes the record");
     if record.members.len() > 1 {
-        replicas::activate(server);
+        history::activate(server);
     }
     let Some(quorum) = server.quorum.as_deref_mut() else { return };
     quorum.members.begin_term();
@@ -180,7 +181,7 @@ fn timeout_us(server: &Server) -> u64 {
 }
 
 /// How long requests wait before they are refused.
-pub(super) fn patience_us(server: &Server) -> u64 {
+pub(crate) fn patience_us(server: &Server) -> u64 {
     timeout_us(server) + PATIENCE_US
 }
 
@@ -299,21 +300,12 @@ pub fn handle_ack(server: &mut Server, link: ClientId, text: &[u8]) {
     }
 }
 
-/// Notes that the writes of this epoch have been passed to the replication log.
-#[inline]
-pub(crate) fn note_epoch(server: &mut Server, epoch: u64) {
-    if let Some(quorum) = server.quorum.as_deref_mut().filter(|quorum| quorum.committed_epoch.is_some()) {
-        quorum.members.push(epoch, server.replication.offset(), MonoTime(server.host.mono_us()));
-    }
-}
-
 /// Commits the writes that every member has acknowledged, and renews the lease. Called in each turn.
-pub(crate) fn commit(server: &mut Server) {
-    if server.quorum.as_ref().is_none_or(|quorum| quorum.committed_epoch.is_none()) {
-        return;
-    }
+#[must_use]
+pub(crate) fn commit(server: &mut Server) -> Option<Event> {
+    server.quorum.as_ref()?.committed_epoch?;
     let (now, may_commit) = (MonoTime(server.host.mono_us()), proof::may_acknowledge(server));
-    let Some(quorum) = server.quorum.as_deref_mut().filter(|quorum| quorum.admission.is_open) else { return };
+    let quorum = server.quorum.as_deref_mut().filter(|quorum| quorum.admission.is_open)?;
     let before = (quorum.committed_epoch, quorum.admission.lease_until);
     while may_commit && let Some((epoch, at)) = quorum.members.poll_commit() {
         debug_assert!(quorum.committed_epoch < Some(epoch), "epochs commit in order");
@@ -321,10 +313,10 @@ pub(crate) fn commit(server: &mut Server) {
         quorum.stats.note_commit(now.since(at));
     }
     let lease_until = lease_until(server, now);
-    let Some(quorum) = server.quorum.as_deref_mut() else { return };
+    let quorum = server.quorum.as_deref_mut()?;
     quorum.admission.lease_until = lease_until;
     if before == (quorum.committed_epoch, lease_until) {
-        return;
+        return None;
     }
     if quorum.blocked_since.is_some() || !quorum.transfers.finishing.is_empty() {
         quorum.wake();
@@ -332,7 +324,7 @@ pub(crate) fn commit(server: &mut Server) {
     if std::mem::take(&mut quorum.admission.has_postponed) {
         wake::let_go_on(server);
     }
-    setslot::wake(server);
+    Some(Event::Replicated)
 }
 
 /// Until when requests may run. Just after its promotion, a master gives its replicas time to reach `min-sync-replicas`.
@@ -361,7 +353,7 @@ pub(super) fn update_admission(server: &mut Server, now: MonoTime) {
     let is_isolated = |cluster: &Cluster| cluster.nodes().myself().is_voter() && !cluster.is_ok();
     let cannot_ask = !server.persistence.has_started || server.cluster.as_deref().is_some_and(is_isolated);
     let (lacks_replicas, frozen, epoch) =
-        (lacks_replicas(server), transfer::frozen_slots(server), server.persistence.aof.epoch);
+        (lacks_replicas(server), slot_transfer::frozen_slots(server), server.persistence.aof.epoch);
     let (timeout_us, waits_out_leases) = (timeout_us(server), server.keeps(Rule::WaitOutLease));
     let is_unsupported =
         is_master && !holds && voting::electors(server, now).iter().any(|elector| elector.is_unsupported);

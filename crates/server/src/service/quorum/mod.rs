@@ -21,32 +21,23 @@ use crate::resp::CommandError;
 use crate::server::Server;
 use crate::server::quorum::{Quorum, State};
 
-use super::commit;
+use crate::dispatch::unsynced;
 
 /// The interval of steps on a node that only votes.
 const VOTER_STEP_US: u64 = 1_000_000;
 
-/// Does what is due. Called in each turn, also while a script is parked, because other shards need this node's vote.
-/// False if nothing was due.
+/// Is a step due?
 #[inline]
-pub fn run(server: &mut Server) -> bool {
-    let is_due = server
-        .quorum
-        .as_deref()
-        .is_some_and(|quorum| server.now.mono >= quorum.timers.step_at || quorum.saving.has_news());
-    if is_due {
-        step(server);
-    }
-    is_due
+pub fn is_due(server: &Server) -> bool {
+    server.quorum.as_deref().is_some_and(|quorum| server.now.mono >= quorum.timers.step_at || quorum.saving.has_news())
 }
 
-/// When `run` has work next.
+/// When the next step is due.
 pub fn wakes_at(server: &Server) -> Option<MonoTime> {
     server.quorum.as_ref().map(|quorum| quorum.timers.step_at)
 }
 
-fn step(server: &mut Server) {
-    let now = MonoTime(server.host.mono_us());
+pub(super) fn step(server: &mut Server, now: MonoTime) {
     voting::follow_shard(server);
     let takes_part = server.sentinel.is_none() && (server.config.sync_replication || server.has_in_sync_set());
     let Some(quorum) = server.quorum.as_deref_mut() else { return };
@@ -59,9 +50,6 @@ fn step(server: &mut Server) {
     voting::send_saved(server, now);
     if server.sentinel.is_none() {
         proof::update(server, now);
-        if server.is_recovering() {
-            recovery::step(server, now);
-        }
         if server.is_replica() {
             replica::step(server, now)
         } else {
@@ -102,7 +90,7 @@ pub(crate) fn follow_role(server: &mut Server) {
     voting::follow_shard(server);
     let is_replica = server.is_replica();
     if is_replica && server.keeps(Rule::CloseUnknown) {
-        commit::drop_uncommitted(server, "this server is no longer the master");
+        unsynced::drop_uncommitted(server, "this server is no longer the master");
     }
     let now = server.now.mono;
     let Some(quorum) = server.quorum.as_deref_mut() else { return };

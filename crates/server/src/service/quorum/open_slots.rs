@@ -12,10 +12,11 @@ use crate::replication::quorum::record::{Record, Transfer, TransferStep};
 use crate::server::client::blocking::{Block, TimeoutReply};
 use crate::server::client::wake::{change_wait, unblock_client};
 use crate::server::quorum::SlotWait;
+use crate::server::slot_transfer;
 use crate::server::{Client, ClientId, Server};
 
-use super::{master, transfer, voting};
-use crate::service::cluster::setslot;
+use super::{master, voting};
+use crate::service::slot_migration;
 
 /// Distinguishes these transfers from those of atomic migrations, whose names are hexadecimal.
 const NAME_PREFIX: &str = "open-slot-";
@@ -36,7 +37,7 @@ pub fn begin(
         _ => return None,
     };
     let (peer, shard) = (nodes.get(peer)?.id, nodes.get(to)?.shard_id);
-    if !transfer::is_recorded(server, &peer) {
+    if !slot_transfer::is_recorded(server, &peer) {
         return None;
     }
     if owner == MYSELF {
@@ -47,12 +48,13 @@ pub fn begin(
     quorum.transfers.waits.push(SlotWait { client, slot, shard, request_at: MonoTime(0) });
     quorum.wake();
     let timeout_ms = if timeout_ms == 0 { 0 } else { timeout_ms.saturating_add(patience_ms) };
-    Some(setslot::block(timeout_ms, TimeoutReply::SlotNotTransferred))
+    Some(Block::without_keys(timeout_ms, TimeoutReply::SlotNotTransferred))
 }
 
 /// Notes, on the source, that a master is to get this slot.
 pub(super) fn handle_request(server: &mut Server, target: &NodeId, slot: Slot) {
-    let Some(shard) = transfer::shard_of(server, target).filter(|_| transfer::is_recorded(server, target)) else {
+    let Some(shard) = slot_transfer::shard_of(server, target).filter(|_| slot_transfer::is_recorded(server, target))
+    else {
         return;
     };
     if let Some(quorum) = server.quorum.as_deref_mut() {
@@ -67,7 +69,7 @@ pub(super) fn new_offers(server: &mut Server, record: &Record) -> Vec<Transfer> 
     let (mut requested, own) = (std::mem::take(&mut quorum.transfers.requested), quorum.stored.shard.clone());
     requested.retain(|slot, peer| {
         *peer != own
-            && !record.transfers.iter().any(|transfer| transfer::slots_of(transfer).has(*slot))
+            && !record.transfers.iter().any(|transfer| slot_transfer::slots_of(transfer).has(*slot))
             && may_leave(server, *slot, peer)
     });
     let offer = |(slot, peer): (&Slot, &String)| Transfer {
@@ -89,13 +91,13 @@ fn may_leave(server: &Server, slot: Slot, peer: &str) -> bool {
     cluster.nodes().owner(slot) == Some(MYSELF)
         && cluster.migrating_to(slot).is_none_or(|target| target.shard_id.as_str() == peer)
         && server.slot_moves.exports.is_empty()
-        && !setslot::has_keys(server, slot)
+        && !slot_migration::has_keys(server, slot)
 }
 
 /// Is this the offer of a slot that this master is importing key by key?
 pub(super) fn accepts(server: &Server, offer: &Transfer) -> bool {
     let is_importing = |slot| server.cluster.as_ref().is_some_and(|cluster| cluster.importing_from(slot).is_some());
-    offer.name.starts_with(NAME_PREFIX) && transfer::slots_of(offer).iter().all(is_importing)
+    offer.name.starts_with(NAME_PREFIX) && slot_transfer::slots_of(offer).iter().all(is_importing)
 }
 
 /// Replies to the clients whose slot has changed its owner. A target repeats its requests for the others.

@@ -14,7 +14,7 @@ use crate::replication::quorum::stored::{AofMark, Proof};
 use crate::server::Server;
 use crate::server::quorum::{DataClaim, Quorum};
 
-use crate::service::load;
+use crate::service::decoder;
 
 /// The interval at which the proof follows a growing AOF. After a crash, only another member can reveal a more recent backup.
 const MARK_US: u64 = 1_000_000;
@@ -85,7 +85,7 @@ pub(super) fn at_shutdown(server: &Server, has_saved: bool) -> Option<Proof> {
     if server.config.appendonly {
         return mark(&server.persistence.aof).map(Proof::AofClosed);
     }
-    has_saved.then(|| fingerprint(&*server.host.disk(), &load::rdb_path(server))).flatten().map(Proof::RdbSaved)
+    has_saved.then(|| fingerprint(&*server.host.disk(), &decoder::rdb_path(server))).flatten().map(Proof::RdbSaved)
 }
 
 /// Are the files that this process is about to load the ones of this proof?
@@ -98,6 +98,6 @@ pub(super) fn holds(server: &Server, proof: &Proof) -> bool {
     match proof {
         Proof::AofAlways(mark) => loads_aof && found >= *mark,
         Proof::AofClosed(mark) => loads_aof && found >= *mark && found.base_seq == mark.base_seq,
-        Proof::RdbSaved(saved) => !loads_aof && fingerprint(&*disk, &load::rdb_path(server)).as_ref() == Some(saved),
+        Proof::RdbSaved(saved) => !loads_aof && fingerprint(&*disk, &decoder::rdb_path(server)).as_ref() == Some(saved),
     }
 }

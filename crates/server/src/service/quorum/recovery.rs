@@ -6,59 +6,53 @@
 //! Safety rests on that comparison alone, so a copy may fail at any point.
 
 use crate::base::crc::crc64;
-use crate::base::log;
 use crate::base::time::MonoTime;
 use crate::cluster::node::NodeId;
-use crate::replication::master_link::Phase;
 use crate::replication::quorum::follower::Follower;
 use crate::replication::quorum::proposer::Sponsor;
 use crate::replication::replicas::Replica;
 use crate::server::{ClientId, Server};
 
-use super::{master, replica, voting};
-use crate::service::replication::replica as link;
-use crate::service::slot_migration::import;
+use super::voting;
+use crate::service::event::Event;
 
 /// The time within which a running member asks for a sync again.
 const MEMBER_SILENCE_US: u64 = 2_000_000;
-/// The pause after a copy, in which its source can become the sponsor and the operator's commands are accepted.
-const RETRY_US: u64 = 5_000_000;
 
 /// Handles the PSYNC of a replica whose data end at `offset` of the history `replid`.
-pub fn handle_psync(server: &mut Server, client: ClientId, replid: &str, offset: Option<u64>) {
-    let Some((quorum, requester)) = server.quorum.as_deref().zip(server.replication.replicas.get(client.0)) else {
-        return;
-    };
+#[must_use]
+pub fn handle_psync(server: &mut Server, client: ClientId, replid: &str, offset: Option<u64>) -> Option<Event> {
+    let (quorum, requester) = server.quorum.as_deref().zip(server.replication.replicas.get(client.0))?;
     let is_listed = |copy| quorum.record().is_some_and(|record| record.has_member(copy));
     let introduction = requester.introduction.as_ref();
-    let Some(member) = introduction.filter(|member| member.shard == quorum.stored.shard && is_listed(member.copy))
-    else {
-        return;
-    };
+    let member = introduction.filter(|member| member.shard == quorum.stored.shard && is_listed(member.copy))?;
     let now = MonoTime(server.host.mono_us());
     if member.is_eligible {
-        return postpone(server, now.plus_us(MEMBER_SILENCE_US));
+        postpone(server, now.plus_us(MEMBER_SILENCE_US));
+        return None;
     }
     if member.sponsored_slots != Some(slots_checksum(server))
         || now < quorum.timers.recovery_at
         || !is_needed(server, now)
     {
-        return;
+        return None;
     }
     let replication = &server.replication;
     if replication.has_failed_command || offset.is_none_or(|offset| !replication.includes(replid, offset)) {
-        if now >= quorum.timers.copy_at {
-            let (host, port) = address_of(server, client, requester);
-            begin_copy(server, &host, port, offset.unwrap_or(0));
-        }
-        return;
+        let (host, port) = address_of(server, client, requester);
+        return (now >= quorum.timers.copy_at).then_some(Event::BehindMember {
+            host,
+            port,
+            offset: offset.unwrap_or(0),
+        });
     }
     let sponsor = Sponsor { copy: member.copy, promised: member.promised };
-    let Some(quorum) = server.quorum.as_deref_mut() else { return };
+    let quorum = server.quorum.as_deref_mut()?;
     // The sponsor may have granted a lease until just now.
     (quorum.sponsor, quorum.follower) = (Some((sponsor, now)), Follower::after_restart(now));
     // One sponsor is enough, and another member's history may have another name.
     quorum.timers.copy_at = now.plus_us(MEMBER_SILENCE_US);
+    None
 }
 
 fn is_needed(server: &Server, now: MonoTime) -> bool {
@@ -90,39 +84,6 @@ fn address_of(server: &Server, client: ClientId, replica: &Replica) -> (String, 
         Some(address) => (address.ip.clone(), address.port),
         None => (server.replica_ip(client).to_owned(), replica.port),
     }
-}
-
-fn begin_copy(server: &mut Server, host: &str, port: u16, offset: u64) {
-    log::warning(&format!(
-        "This master may lack acknowledged writes, and no member of the in-sync set can be promoted. Copying the data of \
-         member {host}:{port}"
-    ));
-    link::follow(server, host, port);
-    server.replication.master.iter_mut().for_each(|source| source.recovers_until = Some(offset));
-    link::connect_if_due(server);
-}
-
-/// Ends the copy once it is complete or has failed. Called in each step of a recovering master.
-pub(super) fn step(server: &mut Server, now: MonoTime) {
-    let Some(source) = server.replication.master.as_deref() else { return };
-    let is_complete = source.is_up() && Some(server.replication.offset()) >= source.recovers_until;
-    let address = format!("{}:{}", source.host, source.port);
-    if is_complete {
-        log::notice(&format!("Copied the data of member {address}"));
-    } else if source.phase == Phase::Connect || source.is_silent(now, master::patience_us(server)) {
-        log::warning(&format!(
-            "Cannot copy the data of member {address}: the link has closed or is silent; retrying later"
-        ));
-    } else {
-        return;
-    }
-    link::promote(server);
-    if let Some(quorum) = server.quorum.as_deref_mut() {
-        (quorum.timers.copy_at, quorum.failed_source) = (now.plus_us(RETRY_US), (!is_complete).then_some(address));
-    }
-    // The state file's proof covers only the data from before the copy.
-    replica::leave_set(server);
-    import::settle_imports(server);
 }
 
 /// The slots for which this replica can sponsor a master. Its promise must be on disk, and the master would not learn of

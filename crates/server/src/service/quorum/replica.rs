@@ -118,7 +118,7 @@ pub(crate) fn note_failed_command(server: &mut Server) {
     }
 }
 
-pub(super) fn leave_set(server: &mut Server) {
+pub(crate) fn leave_set(server: &mut Server) {
     if let Some(quorum) = server.quorum.as_deref_mut() {
         (quorum.stored.copy, quorum.stored.proof) = (CopyId(server.rng.next_u64()), None);
         (quorum.saving.is_needed, quorum.saving.next_mark, quorum.may_be_restored) = (true, None, false);

@@ -6,15 +6,16 @@ use crate::replication::quorum::proposer::Elector;
 use crate::replication::quorum::record::Record;
 use crate::server::Server;
 use crate::server::quorum::{Quorum, State, Status};
+use crate::server::slot_transfer;
 
-use super::{master, proof, replica, transfer, voting};
-use crate::service::commit;
+use super::{master, proof, replica, voting};
+use crate::dispatch::unsynced;
 
 /// A master reports that the voters do not answer once a change of its record has waited for this long.
 const UNANSWERED_US: u64 = 1_000_000;
 
 pub(super) fn update_master(server: &mut Server, now: MonoTime, electors: &[Elector]) {
-    let (patience_us, is_transferring) = (master::patience_us(server), transfer::is_pending(server));
+    let (patience_us, is_transferring) = (master::patience_us(server), slot_transfer::is_pending(server));
     let Some(quorum) = server.quorum.as_deref_mut() else { return };
     let since = &mut quorum.transfers.frozen_since;
     *since = is_transferring.then(|| since.unwrap_or(now));
@@ -57,7 +58,7 @@ pub(super) fn update_master(server: &mut Server, now: MonoTime, electors: &[Elec
             .then(|| "TRYAGAIN The slot is changing its owner, and the other shard does not answer".to_owned()),
     };
     if state == State::Down {
-        commit::drop_uncommitted(server, "the in-sync replicas have not acknowledged its writes");
+        unsynced::drop_uncommitted(server, "the in-sync replicas have not acknowledged its writes");
     }
     server.quorum.iter_mut().for_each(|quorum| quorum.admission.refusal.clone_from(&refusal));
     set(server, Status { state, reason });

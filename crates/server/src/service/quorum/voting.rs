@@ -17,6 +17,7 @@ use crate::replication::quorum::wire::{Kind, Message, SentinelView};
 use crate::sentinel::{HELLO_CHANNEL, QUORUM_PREFIX, Sentinel};
 use crate::server::client::messages;
 use crate::server::quorum::{Quorum, Recipient};
+use crate::server::slot_transfer;
 use crate::server::{ClientId, Server};
 
 use super::{master, open_slots, replica, state_file, transfer};
@@ -261,7 +262,7 @@ pub fn handle_restart(server: &mut Server, node: &NodeId) {
     let has_set = |shard: &String| {
         server.quorum.as_ref().and_then(|quorum| quorum.stored.registers.get(shard)?.active()).is_some()
     };
-    if let Some(shard) = transfer::shard_of(server, node).filter(has_set) {
+    if let Some(shard) = slot_transfer::shard_of(server, node).filter(has_set) {
         send(server, Recipient::Node(node.to_string()), &shard, Kind::Reply(None));
     }
     if let Some(quorum) = server.quorum.as_deref_mut() {
@@ -393,7 +394,7 @@ pub(super) fn tell_cluster(server: &mut Server, now: MonoTime) {
         shards: active.filter_map(|(shard, _)| NodeId::parse(shard.as_bytes())).collect(),
         is_member: replica::membership(server, now).filter(|_| server.is_replica()),
         is_excluded: is_excluded(server),
-        has_taken_slots: transfer::taken_slots(server).is_some(),
+        has_taken_slots: slot_transfer::taken_slots(server).is_some(),
     };
     server.cluster.iter_mut().for_each(|cluster| cluster.set_quorum_facts(server.now, facts.clone()));
 }

@@ -26,7 +26,7 @@ use super::{master, replica};
 use crate::dispatch::{deliver, script_libraries};
 use crate::service::aof::rewrite;
 use crate::service::slot_migration::import;
-use crate::service::{aof, load, quorum, snapshot};
+use crate::service::{aof, decoder, quorum, snapshot};
 
 /// The AUX field in which a master whose process began without data lists all names that its history had since. A replica whose
 /// history is among them has its data from this process, which therefore did not lose them. Empty if the process began with data.
@@ -232,7 +232,7 @@ fn load_file(server: &mut Server, path: &Path) -> std::io::Result<()> {
 
 fn load_options(server: &Server) -> LoadOptions {
     // Keys that are due go when the master says so.
-    LoadOptions { drop_before: None, ..load::load_options(server) }
+    LoadOptions { drop_before: None, ..decoder::load_options(server) }
 }
 
 /// Loads the snapshot. The old data stay until its first key is there, or all of it.
@@ -243,7 +243,7 @@ fn begin_loading(server: &mut Server, source: Box<dyn LoadSource>, size: u64) {
     let serves = incoming.replid == server.replication.replid && server.replication.has_history;
     let keeps_old = incoming.keeps_old;
     log::notice("MASTER <-> REPLICA sync: Loading DB in memory");
-    if let Err(error) = load::begin(server, source, LoadedFrom::Master, size, OnExisting::Replace) {
+    if let Err(error) = decoder::begin(server, source, LoadedFrom::Master, size, OnExisting::Replace) {
         return fail(server, &error);
     }
     if let (Some(state), true) = (&mut server.persistence.loading, keeps_old) {
@@ -359,7 +359,7 @@ pub(crate) fn abandon(server: &mut Server) {
         let bad = BadFormat { offset: state.loading.bytes() as usize, what: "the link to the master was closed" };
         log::warning(&LoadError::Format(bad).to_string());
         let has_replaced = incoming.as_ref().is_some_and(|incoming| incoming.has_replaced);
-        if !load::abandon(server) && has_replaced {
+        if !decoder::abandon(server) && has_replaced {
             // A part of the master's data is of no use.
             empty(server);
         }
@@ -378,7 +378,7 @@ pub(crate) fn abandon(server: &mut Server) {
 fn keep_or_discard(server: &mut Server, destination: Destination) -> bool {
     let Destination::File(file) = destination else { return false };
     let disk = server.host.disk();
-    let rdb_path = disk.absolute(&load::rdb_path(server));
+    let rdb_path = disk.absolute(&decoder::rdb_path(server));
     // Save points may have come since: a file that was not synced is not to take the place of one that was.
     if !file.is_synced || !keeps_snapshot(server) {
         discard(server, file);

@@ -14,7 +14,6 @@ use crate::persistence::rdb::encode::Form;
 use crate::persistence::rdb::writer::{ByteSink, RdbWriter};
 use crate::persistence::snapshot::{PieceSink, SnapshotEnd};
 use crate::persistence::state::Purpose;
-use crate::replication::log::Log;
 use crate::replication::replicas::{Channel, Replica, SnapshotTransfer, Stage};
 use crate::replication::retention::Absent;
 use crate::replication::spool::{Delivery, Sharing, Spool, SpoolReader, SpoolSink};
@@ -24,10 +23,13 @@ use crate::server::{ClientFlags, ClientId, Server};
 use crate::storage::module::Fidelity;
 
 use super::{dual_channel, full_sync, retention, spill};
-use crate::service::cluster::setslot;
+use crate::service::epoch::{ASK_BYTES, GETACK};
+use crate::service::event::Event;
 use crate::service::slot_migration::import;
 use crate::service::snapshot::Waiting;
-use crate::service::{aof, quorum, snapshot};
+use crate::service::{aof, history, quorum, snapshot};
+
+pub use crate::service::history::activate;
 
 /// Bytes put into a replica's output at a time: about what one turn writes to a client.
 const FED_MAX: usize = 256 * 1024;
@@ -39,11 +41,7 @@ const BEHIND_MAX: usize = 16 << 20;
 const DISK_WAIT_US: u64 = 500;
 /// Bytes beyond those that memory holds since the disk does not take them.
 const STUCK_MAX: usize = 256 << 20;
-/// Bytes of the stream after which replicas are asked how far they are.
-const ASK_BYTES: u64 = 4 << 20;
 const SECOND_US: u64 = 1_000_000;
-/// The question how far a replica is.
-const GETACK: [&[u8]; 3] = [b"REPLCONF", b"GETACK", b"*"];
 
 /// The job's end of a snapshot for replicas.
 struct ToReplicas(SpoolSink);
@@ -84,33 +82,8 @@ pub(crate) fn name_of(server: &Server, client: u64) -> String {
     format!("{host}:{port}")
 }
 
-/// Begins the history that replicas follow, if there is none.
-pub fn activate(server: &mut Server) {
-    if server.replication.is_active {
-        return;
-    }
-    // What was written before is in no log.
-    aof::write_now(server);
-    let start = server.repl_offset().max(server.replication.offset());
-    server.replication.log = Log::at(start);
-    server.replication.is_active = true;
-    if server.replication.master.is_none() {
-        server.replication.new_replid(&mut server.rng);
-        log::notice(&format!(
-            "Replication backlog created, my new replication IDs are '{}' and '{}'",
-            server.replication.replid, server.replication.replid2
-        ));
-    }
-    align(server);
-    aof::follow(server);
-}
-
-/// Relates the offsets of propagation to those of the stream. The log does not have this turn's commands yet.
-pub(crate) fn align(server: &mut Server) {
-    server.replication.base = server.replication.log.end() as i64 - server.propagation.ended_at() as i64;
-}
-
-/// PSYNC: the client at `place` goes on after `offset` of this history, or gets a snapshot. Returns the line to answer now.
+/// PSYNC: the client at `place` goes on after `offset` of this history, or gets a snapshot. Returns the line to answer now,
+/// after which the caller routes `Event::ReplicaOnline`.
 pub fn begin_stream(server: &mut Server, place: u32, replid: &str, offset: Option<u64>) -> Option<String> {
     let client = server.clients.at(place)?.id.0;
     let now = server.now.mono;
@@ -163,7 +136,6 @@ pub fn begin_stream(server: &mut Server, place: u32, replid: &str, offset: Optio
     }
     if answer.is_some() {
         quorum::master::note_replica(server);
-        setslot::tell_all(server);
     }
     answer
 }
@@ -217,28 +189,28 @@ fn wake(server: &mut Server, place: u32) {
 }
 
 /// A client that may be a replica is gone.
-pub fn forget(server: &mut Server, client: ClientId) {
+#[must_use]
+pub fn forget(server: &mut Server, client: ClientId) -> Option<Event> {
     if server.replication.replicas.is_empty() {
-        return;
+        return None;
     }
     let name = name_of(server, client.0);
-    if let Some(replica) = server.replication.replicas.remove(client.0).filter(Replica::is_attached) {
-        super::in_sync::report(server, &replica.node_id);
-        if let Some(ack_link) = replica.ack_link {
-            server.close_client(ClientId(ack_link), false);
-        }
-        dual_channel::end(server, client.0, &replica);
-        retention::keep_place(server, name.clone(), &replica);
-        log::notice(&format!("Connection with replica {name} lost."));
-        if server.replication.replicas.attached().next().is_none() {
-            server.replication.alone_since = Some(server.now.mono);
-        }
-        // What only this replica needed of the stream goes.
-        let backlog = server.config.repl_backlog_size as u64;
-        server.replication.trim(backlog);
-        drop_unwanted(server);
-        setslot::wake(server);
+    let replica = server.replication.replicas.remove(client.0).filter(Replica::is_attached)?;
+    super::in_sync::report(server, &replica.node_id);
+    if let Some(ack_link) = replica.ack_link {
+        server.close_client(ClientId(ack_link), false);
     }
+    dual_channel::end(server, client.0, &replica);
+    retention::keep_place(server, name.clone(), &replica);
+    log::notice(&format!("Connection with replica {name} lost."));
+    if server.replication.replicas.attached().next().is_none() {
+        server.replication.alone_since = Some(server.now.mono);
+    }
+    // What only this replica needed of the stream goes.
+    let backlog = server.config.repl_backlog_size as u64;
+    server.replication.trim(backlog);
+    drop_unwanted(server);
+    Some(Event::Replicated)
 }
 
 /// Ends a snapshot that no replica takes any more.
@@ -271,20 +243,6 @@ pub fn disconnect_all(server: &mut Server) {
     let clients: Vec<u64> = server.replication.replicas.attached().map(|(client, _)| client).collect();
     for client in clients {
         server.close_client(ClientId(client), false);
-    }
-}
-
-/// Asks replicas how far they are, if a client waits for it, or much was written since they were asked.
-pub(crate) fn request_acks(server: &mut Server) {
-    let replication = &mut server.replication;
-    let end = replication.log.end();
-    let is_due = end >= replication.ask_at
-        && replication.master.is_none()
-        && replication.replicas.iter().any(|(_, replica)| replica.is_online());
-    if (replication.wants_ack || is_due) && !server.propagation.is_within_unit() {
-        replication.wants_ack = false;
-        replication.ask_at = end + ASK_BYTES;
-        server.propagation.tell_replicas(&GETACK);
     }
 }
 
@@ -476,11 +434,12 @@ pub fn add_ack_link(server: &mut Server, client: ClientId, token: &[u8]) -> bool
 }
 
 /// A replica has applied the stream up to this offset, and synced its append-only file up to the other one.
-pub fn acknowledge(server: &mut Server, client: ClientId, offset: u64, fsynced: Option<u64>) {
+#[must_use]
+pub fn acknowledge(server: &mut Server, client: ClientId, offset: u64, fsynced: Option<u64>) -> Option<Event> {
     let client = server.replication.replicas.of_ack_link(client.0).map_or(client, ClientId);
     let (now, asks) = (server.now.mono, server.replication.master.is_none());
     server.clients.get_mut(client).into_iter().for_each(|client| client.last_interaction = now);
-    let Some(replica) = server.replication.replicas.get_mut(client.0) else { return };
+    let replica = server.replication.replicas.get_mut(client.0)?;
     replica.ack_at = now;
     replica.acknowledge(offset, asks);
     replica.fsynced_offset = replica.fsynced_offset.max(fsynced.unwrap_or(0).min(replica.cursor));
@@ -497,14 +456,13 @@ pub fn acknowledge(server: &mut Server, client: ClientId, offset: u64, fsynced: 
     if is_ready {
         log::notice(&format!("Synchronization with replica {} succeeded", name_of(server, client.0)));
         quorum::master::note_replica(server);
-        setslot::tell_all(server);
     }
     if asks && server.cluster.is_some() && server.replication.offset() == 0 {
         // Other nodes take a replica at offset 0 for one that loads, and send it no clients.
         server.propagation.tell_replicas(&[b"ping"]);
     }
     wake_waiting(server);
-    setslot::wake(server);
+    Some(if is_ready { Event::ReplicaOnline } else { Event::Replicated })
 }
 
 /// Answers clients in WAIT and WAITAOF whose writes are where they were to be.
@@ -534,7 +492,7 @@ pub fn cron(server: &mut Server) {
         && server.config.repl_backlog_ttl > 0
         && now.since(since) / SECOND_US >= server.config.repl_backlog_ttl as u64
     {
-        give_up_history(server);
+        history::expire(server);
     }
     spill::cron(server);
     keep_limits(server, now);
@@ -552,20 +510,6 @@ pub fn cron(server: &mut Server) {
     }
     sign_life(server, now);
     end_silent(server, now);
-}
-
-/// The backlog goes after `repl-backlog-ttl` without replicas. From here on writes are not counted, so that the history needs a
-/// new name.
-fn give_up_history(server: &mut Server) {
-    aof::write_now(server);
-    let replication = &mut server.replication;
-    replication.is_active = false;
-    replication.alone_since = None;
-    replication.log = Log::at(replication.log.end());
-    replication.new_replid(&mut server.rng);
-    aof::follow(server);
-    let ttl = server.config.repl_backlog_ttl;
-    log::notice(&format!("Replication backlog freed after {ttl} seconds without connected replicas."));
 }
 
 /// Sends an empty line a second to replicas that wait for a snapshot.
@@ -842,13 +786,5 @@ pub(crate) fn snapshot_ended(server: &mut Server, end: &SnapshotEnd) {
             }
             server.sharing = None;
         }
-    }
-}
-
-/// The database that the stream has selected.
-pub(crate) fn selected_db(server: &Server) -> Option<DbIndex> {
-    match &server.replication.master {
-        Some(master) => Some(DbIndex(master.db)),
-        None => server.propagation.selected(),
     }
 }

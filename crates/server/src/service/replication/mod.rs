@@ -7,6 +7,7 @@ pub mod full_sync;
 pub mod in_sync;
 pub mod lost_data;
 pub mod master;
+pub(super) mod recovery;
 pub mod replica;
 pub(super) mod retention;
 pub(super) mod safety_copy;

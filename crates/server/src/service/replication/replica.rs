@@ -30,7 +30,7 @@ use crate::dispatch::redirect::Refusal;
 use crate::dispatch::{deliver, gates};
 use crate::service::propagation_error::{self, Origin};
 use crate::service::slot_migration::import;
-use crate::service::{aof, quorum, snapshot};
+use crate::service::{aof, history, quorum, snapshot};
 
 /// Microseconds of the master's stream in one turn.
 const SLICE_US: u64 = 500;
@@ -55,7 +55,7 @@ pub fn follow(server: &mut Server, host: &str, port: u16) {
         log::notice("Before turning into a replica, using my own master parameters to synthesize a cached master.");
     }
     // A master that goes on with the same history does not select the database again.
-    let db = master::selected_db(server).map(|db| db.0).or(server.replication.restored_db).unwrap_or(0);
+    let db = server.stream_db().map(|db| db.0).or(server.replication.restored_db).unwrap_or(0);
     leave_master(server);
     let mut master = Master::new(host.to_owned(), port, server.now.mono);
     master.db = db;
@@ -124,7 +124,7 @@ pub(crate) fn restore_history(server: &mut Server, report: &LoadReport) {
             server.replication.shift_replid(&mut server.rng);
             server.replication.alone_since = Some(server.now.mono);
             aof::follow(server);
-            master::align(server);
+            history::align(server);
         }
     }
 }
@@ -169,7 +169,7 @@ pub fn promote(server: &mut Server) {
     master::disconnect_all(server);
     server.propagation.forget_selected();
     aof::follow(server);
-    master::align(server);
+    history::align(server);
     server.replication.has_failed_command = false;
     quorum::follow_role(server);
     server.follow_role();

@@ -28,8 +28,8 @@ use crate::spec::Flags;
 
 use super::{export_redis, import, import_redis, tasks};
 use crate::dispatch::{deliver, lookup_command};
-use crate::service::aof;
-use crate::service::quorum::transfer;
+use crate::server::apply::follow_consumers;
+use crate::server::slot_transfer;
 
 /// Microseconds of walking in one turn.
 const SLICE_US: u64 = 200;
@@ -173,7 +173,7 @@ pub(crate) fn start(server: &mut Server, number: u64, about: SlotMove, puller: O
     server.slot_moves.exports.insert(number, export);
     // From here on the stream of writes is read, beginning with a SELECT.
     server.propagation.forget_selected();
-    aof::follow(server);
+    follow_consumers(server);
 }
 
 /// A link is there.
@@ -293,7 +293,7 @@ fn answer(server: &mut Server, number: u64, what: &[u8]) -> bool {
         .slot_moves
         .exports
         .get(&number)
-        .is_some_and(|export| transfer::is_recorded(server, &export.about.target));
+        .is_some_and(|export| slot_transfer::is_recorded(server, &export.about.target));
     let is_fenced = server.is_fenced();
     let Some(export) = server.slot_moves.exports.get_mut(&number) else { return true };
     let next = match (what, export.about.state) {
@@ -542,7 +542,7 @@ fn pause_if_ready(server: &mut Server, number: u64) {
     let prevent = server.slot_moves.prevent_pause
         || server.scripting.parked.is_some()
         || is_taking_over
-        || transfer::is_pending(server)
+        || slot_transfer::is_pending(server)
         || is_failing_over(server);
     let config = &server.config;
     let (most, later) =
@@ -589,7 +589,7 @@ fn end(server: &mut Server, number: u64, state: MoveState, message: &str) {
     }
     note_end(server, export.about, state, message);
     server.follow_role();
-    aof::follow(server);
+    follow_consumers(server);
     if !server.slot_moves.is_handing_over() && std::mem::take(&mut server.slot_moves.holds_clients) {
         wake::let_go_on(server);
     }
@@ -683,7 +683,7 @@ fn delete_leftovers(server: &mut Server, us: u64) {
         return;
     }
     let until = server.host.mono_us().saturating_add(us);
-    server.slot_moves.leftovers = server.slot_moves.leftovers.without(&transfer::protected_slots(server));
+    server.slot_moves.leftovers = server.slot_moves.leftovers.without(&slot_transfer::protected_slots(server));
     let leftovers: Vec<Slot> = server.slot_moves.leftovers.iter().collect();
     for slot in leftovers {
         loop {

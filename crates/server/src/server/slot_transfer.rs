@@ -1,0 +1,69 @@
+//! Queries about the slot transfers in the records of in-sync sets. `service::quorum::transfer` has the protocol.
+
+use super::Server;
+use crate::base::slot::Slot;
+use crate::cluster::node::NodeId;
+use crate::cluster::slots::SlotSet;
+use crate::replication::quorum::Rule;
+use crate::replication::quorum::record::{Transfer, TransferStep};
+
+/// Does a migration to this node change the slots' owner through the records?
+pub(crate) fn is_recorded(server: &Server, target: &NodeId) -> bool {
+    let Some((quorum, shard)) = server.quorum.as_ref().zip(shard_of(server, target)) else { return false };
+    let has_set = quorum.stored.registers.get(&shard).is_some_and(|register| register.active().is_some());
+    has_set && quorum.is_leading && server.config.sync_replication && server.keeps(Rule::RecordTransfers)
+}
+
+pub(crate) fn shard_of(server: &Server, node: &NodeId) -> Option<String> {
+    let nodes = server.cluster.as_ref()?.nodes();
+    Some(nodes.get(nodes.find(node)?)?.shard_id.to_string())
+}
+
+/// Is this shard between two owners of some slots?
+pub fn is_pending(server: &Server) -> bool {
+    entries(server).next().is_some()
+        || server.quorum.as_ref().is_some_and(|quorum| !quorum.transfers.finishing.is_empty())
+}
+
+/// The slots that this shard has offered, and must not serve.
+pub(crate) fn frozen_slots(server: &Server) -> Option<Box<SlotSet>> {
+    union(entries(server).filter(|transfer| transfer.step == TransferStep::Offered)).map(Box::new)
+}
+
+/// The slots that this shard has taken, whatever the bus says about them.
+pub(crate) fn taken_slots(server: &Server) -> Option<SlotSet> {
+    union(entries(server).filter(|transfer| matches!(transfer.step, TransferStep::Taken(_))))
+}
+
+/// The slots whose keys must stay although another node is their owner on the bus.
+pub(crate) fn protected_slots(server: &Server) -> SlotSet {
+    let Some((quorum, cluster)) =
+        server.quorum.as_ref().zip(server.cluster.as_deref()).filter(|_| server.has_in_sync_set())
+    else {
+        return SlotSet::default();
+    };
+    let announced = quorum.transfers.announced.values().flat_map(|record| &record.transfers);
+    let finishing =
+        union(announced.filter(|transfer| quorum.transfers.finishing.contains_key(&transfer.name))).unwrap_or_default();
+    let taken = taken_slots(server).unwrap_or_default();
+    let is_protected = |slot: &Slot| finishing.has(*slot) || taken.has(*slot) || cluster.nodes().is_in_own_shard(*slot);
+    server.slot_moves.leftovers.iter().filter(is_protected).collect()
+}
+
+pub(crate) fn slots_of(transfer: &Transfer) -> SlotSet {
+    transfer.slots.iter().flat_map(|(first, last)| (*first..=*last).filter_map(|slot| Slot::new(slot.into()))).collect()
+}
+
+pub(crate) fn union<'a>(transfers: impl Iterator<Item = &'a Transfer>) -> Option<SlotSet> {
+    let slots: Vec<Slot> = transfers.flat_map(|transfer| slots_of(transfer).iter().collect::<Vec<_>>()).collect();
+    (!slots.is_empty()).then(|| slots.into_iter().collect())
+}
+
+/// The entries of every record of this shard that may be the stored one.
+fn entries(server: &Server) -> impl Iterator<Item = &Transfer> {
+    let records = server
+        .quorum
+        .iter()
+        .flat_map(|quorum| quorum.proposer.committed().into_iter().chain(quorum.stored.own().active()));
+    records.flat_map(|record| &record.transfers)
+}

@@ -1,0 +1,97 @@
+//! Starts and aborts the background job that decodes an RDB file, an AOF or a master's snapshot. `load` inserts its output.
+
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+
+use crate::base::time::MonoTime;
+use crate::config::RdbVersionCheck;
+use crate::keyspace::DbIndex;
+use crate::keyspace::load::OnExisting;
+use crate::persistence::load::{LoadSource, Loading, RdbSource};
+use crate::persistence::rdb::build::BuildLimits;
+use crate::persistence::rdb::load::{LoadError, LoadOptions, RdbLoader};
+use crate::persistence::rdb::reader::Reader;
+use crate::persistence::state::{LoadedFrom, LoadingState};
+use crate::server::Server;
+
+/// The options for decoding, from the configuration.
+pub fn load_options(server: &Server) -> LoadOptions {
+    let config = &server.config;
+    LoadOptions {
+        limits: BuildLimits::new(config, server.keyspace.hash_seed()),
+        hasher: server.keyspace.key_hasher(),
+        databases: server.keyspace.databases(),
+        // A replica leaves the deletion of expired keys to its master.
+        drop_before: (!server.is_replica()).then_some(server.now.unix().0),
+        checksum: config.rdbchecksum,
+        any_version: config.rdb_version_check == RdbVersionCheck::Relaxed,
+        policy: server.keyspace.policy,
+        keeps_all_notes: false,
+        now: server.now.unix(),
+    }
+}
+
+/// The path of the RDB file.
+pub fn rdb_path(server: &Server) -> PathBuf {
+    Path::new(server.config.dbfilename.display().as_ref()).to_owned()
+}
+
+/// Begins to load the RDB file. False if there is none.
+///
+/// # Errors
+/// Why it cannot be opened.
+pub fn begin_rdb(server: &mut Server, path: &Path, on_existing: OnExisting) -> Result<bool, LoadError> {
+    let disk = server.host.disk();
+    let size = match disk.size(path) {
+        Ok(size) => size,
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(false),
+        Err(error) => return Err(LoadError::Io(error)),
+    };
+    let stream = disk.open(path).map_err(LoadError::Io)?;
+    let loader = RdbLoader::new(Reader::of_stream(stream, Some(size)), load_options(server));
+    begin(server, Box::new(RdbSource::new(loader)), LoadedFrom::Rdb, size, on_existing)?;
+    Ok(true)
+}
+
+/// Starts decoding `source`, which has `total_bytes`.
+///
+/// # Errors
+/// If the thread cannot be started.
+pub fn begin(
+    server: &mut Server,
+    source: Box<dyn LoadSource>,
+    from: LoadedFrom,
+    total_bytes: u64,
+    on_existing: OnExisting,
+) -> Result<(), LoadError> {
+    let delay = server.config.key_load_delay.into();
+    let (loading, job) = Loading::new(source, delay, server.host.wake(), server.host.sleep());
+    server.host.spawn("load", job).map_err(LoadError::Io)?;
+    server.persistence.loading = Some(LoadingState {
+        loading,
+        from,
+        started: server.now,
+        file_started: MonoTime(server.host.mono_us()),
+        db: DbIndex(0),
+        total_bytes,
+        on_existing,
+        commands: None,
+        has_more: true,
+        access: server.keyspace.policy.access,
+        aside: None,
+    });
+    // No key expires during loading.
+    server.follow_role();
+    Ok(())
+}
+
+/// Aborts loading. True if the previous data are intact.
+pub(super) fn abandon(server: &mut Server) -> bool {
+    let aside = server.persistence.loading.take().and_then(|state| state.aside);
+    server.follow_role();
+    let keeps_old = aside.is_some();
+    if let Some(aside) = aside {
+        server.keyspace.discard_aside(aside.dbs);
+    }
+    keeps_old
+}

@@ -1,0 +1,95 @@
+//! Ends an epoch: moves the commands propagated so far into the buffers of the replication log, the AOF and the slot
+//! exports. Nothing is written or sent here. The commit step does this once per turn; snapshots and role changes do it
+//! earlier, to get an exact position in the stream.
+
+use crate::base::time::MonoTime;
+use crate::keyspace::DbIndex;
+use crate::replication::Replication;
+use crate::server::propagation::Listeners;
+use crate::server::{Propagation, Server};
+
+use super::slot_migration::export;
+
+/// Bytes of the stream between two requests for acknowledgements.
+pub(super) const ASK_BYTES: u64 = 4 << 20;
+pub(super) const GETACK: [&[u8]; 3] = [b"REPLCONF", b"GETACK", b"*"];
+
+/// Ends the current epoch, if it has any commands.
+pub(super) fn end(server: &mut Server) {
+    request_acks(&mut server.replication, &mut server.propagation);
+    let aof = &mut server.persistence.aof;
+    let selected = server.propagation.selected();
+    let run = server.propagation.gathered();
+    if run.bytes.is_empty() {
+        if server.keyspace.unsynced.is_active() {
+            server.keyspace.unsynced.forget_fresh();
+        }
+        return;
+    }
+    if server.replication.is_active && server.replication.master.is_none() {
+        for (listeners, part) in run.parts() {
+            if listeners == Listeners::AppendOnlyFile {
+                // Commands for the file alone are replaced by empty lines, which a replica ignores. So the offsets of
+                // the log stay equal to those of propagation.
+                server.replication.log.append(&vec![b'\n'; part.len()]);
+            } else {
+                server.replication.log.append(part);
+            }
+        }
+    }
+    let exported = match server.slot_moves.exports.is_empty() {
+        true => Vec::new(),
+        false => run.parts_for(Listeners::Replicas).collect::<Vec<_>>().concat(),
+    };
+    let takes_commands = aof.takes_commands();
+    if let Some(writer) = aof.writer.as_mut().filter(|_| takes_commands) {
+        let now = server.config.aof_timestamp_enabled.then_some(server.now.unix().seconds());
+        let (position, is_stream) = (position(&server.replication, selected), !server.replication.has_diverged);
+        if run.is_for_all() {
+            writer.gather_at(run.bytes, now, position, is_stream);
+        } else {
+            // The epoch must end with a sync even if none of its commands is for the file.
+            aof.unsynced = true;
+            let mut commands = run.parts_for(Listeners::AppendOnlyFile).flatten().copied().collect();
+            writer.gather_at(&mut commands, now, position, false);
+        }
+    }
+    server.replication.has_diverged = false;
+    server.propagation.clear();
+    let replication = &server.replication;
+    debug_assert!(
+        !replication.is_active
+            || replication.master.is_some()
+            || replication.offset_of(server.propagation.offset()) == replication.offset(),
+        "a master's log has every propagated byte"
+    );
+    aof.epoch += 1;
+    let epoch = aof.epoch;
+    server.keyspace.unsynced.end_epoch(epoch);
+    if let Some(quorum) = server.quorum.as_deref_mut().filter(|quorum| quorum.committed_epoch.is_some()) {
+        quorum.members.push(epoch - 1, server.replication.offset(), MonoTime(server.host.mono_us()));
+    }
+    if !exported.is_empty() {
+        export::feed(server, &exported);
+    }
+}
+
+/// Requests acknowledgements if a client waits for them, or after `ASK_BYTES` of the stream.
+fn request_acks(replication: &mut Replication, propagation: &mut Propagation) {
+    let end = replication.log.end();
+    let is_due = end >= replication.ask_at
+        && replication.master.is_none()
+        && replication.replicas.iter().any(|(_, replica)| replica.is_online());
+    if (replication.wants_ack || is_due) && !propagation.is_within_unit() {
+        replication.wants_ack = false;
+        replication.ask_at = end + ASK_BYTES;
+        propagation.tell_replicas(&GETACK);
+    }
+}
+
+/// The replication position to record in the file. A master's stream has the database that propagation has `selected`;
+/// with None its next command is a SELECT.
+pub(super) fn position(replication: &Replication, selected: Option<DbIndex>) -> Option<(&str, u64, u16)> {
+    let (replid, offset, db) = replication.position()?;
+    Some((replid, offset, selected.filter(|_| replication.master.is_none()).map_or(db, |db| db.0)))
+}

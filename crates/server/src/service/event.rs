@@ -1,0 +1,16 @@
+//! The events by which a subsystem reports to those above it. `commit::route` delivers them.
+
+use crate::persistence::snapshot::SnapshotEnd;
+use crate::persistence::state::Running;
+
+/// An event must be routed before the next request executes.
+pub enum Event {
+    /// The snapshot for an AOF rewrite, a full sync or a safety copy has ended.
+    SnapshotEnded(Box<Running>, SnapshotEnd),
+    /// A replica has finished its full sync or partial resync.
+    ReplicaOnline,
+    /// Replicas have acknowledged more of the stream, or one that lagged has disconnected.
+    Replicated,
+    /// This master lacks acknowledged writes. A member that cannot be promoted has them, up to `offset`.
+    BehindMember { host: String, port: u16, offset: u64 },
+}

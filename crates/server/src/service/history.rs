@@ -1,0 +1,46 @@
+//! Starts and stops the replication log of a master, and relates its offsets to those of propagation.
+
+use crate::base::log;
+use crate::replication::log::Log;
+use crate::server::Server;
+
+use super::aof;
+
+/// Starts the replication log, unless it exists.
+pub fn activate(server: &mut Server) {
+    if server.replication.is_active {
+        return;
+    }
+    // Earlier writes are in no log.
+    aof::write_now(server);
+    let start = server.repl_offset().max(server.replication.offset());
+    server.replication.log = Log::at(start);
+    server.replication.is_active = true;
+    if server.replication.master.is_none() {
+        server.replication.new_replid(&mut server.rng);
+        log::notice(&format!(
+            "Replication backlog created, my new replication IDs are '{}' and '{}'",
+            server.replication.replid, server.replication.replid2
+        ));
+    }
+    align(server);
+    aof::follow(server);
+}
+
+/// Relates the offsets of propagation to those of the stream. The log does not have this turn's commands yet.
+pub(crate) fn align(server: &mut Server) {
+    server.replication.base = server.replication.log.end() as i64 - server.propagation.ended_at() as i64;
+}
+
+/// Frees the backlog after `repl-backlog-ttl` without replicas. Later writes are not counted, so the replication id changes.
+pub(super) fn expire(server: &mut Server) {
+    aof::write_now(server);
+    let replication = &mut server.replication;
+    replication.is_active = false;
+    replication.alone_since = None;
+    replication.log = Log::at(replication.log.end());
+    replication.new_replid(&mut server.rng);
+    aof::follow(server);
+    let ttl = server.config.repl_backlog_ttl;
+    log::notice(&format!("Replication backlog freed after {ttl} seconds without connected replicas."));
+}

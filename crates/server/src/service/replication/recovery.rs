@@ -1,0 +1,46 @@
+//! A master that replicates a member of its in-sync set once, to get its data back. `quorum::recovery` decides when.
+
+use crate::base::log;
+use crate::base::time::MonoTime;
+use crate::replication::master_link::Phase;
+use crate::server::Server;
+
+use super::replica;
+use crate::service::quorum;
+use crate::service::slot_migration::import;
+
+/// The pause after a copy, in which its source can become the sponsor and the operator's commands are accepted.
+const RETRY_US: u64 = 5_000_000;
+
+pub(crate) fn begin_copy(server: &mut Server, host: &str, port: u16, offset: u64) {
+    log::warning(&format!(
+        "This master may lack acknowledged writes, and no member of the in-sync set can be promoted. Copying the data of \
+         member {host}:{port}"
+    ));
+    replica::follow(server, host, port);
+    server.replication.master.iter_mut().for_each(|source| source.recovers_until = Some(offset));
+    replica::connect_if_due(server);
+}
+
+/// Ends the copy once it is complete or has failed. Called before each step of synchronous replication.
+pub(crate) fn step(server: &mut Server, now: MonoTime) {
+    let Some(source) = server.replication.master.as_deref().filter(|_| server.is_recovering()) else { return };
+    let is_complete = source.is_up() && Some(server.replication.offset()) >= source.recovers_until;
+    let address = format!("{}:{}", source.host, source.port);
+    if is_complete {
+        log::notice(&format!("Copied the data of member {address}"));
+    } else if source.phase == Phase::Connect || source.is_silent(now, quorum::master::patience_us(server)) {
+        log::warning(&format!(
+            "Cannot copy the data of member {address}: the link has closed or is silent; retrying later"
+        ));
+    } else {
+        return;
+    }
+    replica::promote(server);
+    if let Some(quorum) = server.quorum.as_deref_mut() {
+        (quorum.timers.copy_at, quorum.failed_source) = (now.plus_us(RETRY_US), (!is_complete).then_some(address));
+    }
+    // The state file's proof covers only the data from before the copy.
+    quorum::replica::leave_set(server);
+    import::settle_imports(server);
+}

@@ -1,0 +1,48 @@
+//! Only one snapshot runs at a time. This module decides who gets the next one: replicas, a postponed save, a backup, an
+//! AOF rewrite, and then a scheduled save.
+
+use crate::base::log;
+use crate::server::Server;
+
+use super::aof::{backup, rewrite};
+use super::commit;
+use super::replication::master;
+use super::snapshot::{self, SaveRefusal};
+
+/// Handles the end of the running snapshot, and starts the next one.
+pub fn settle(server: &mut Server) {
+    master::share(server);
+    let event = snapshot::end_if_written(server);
+    commit::route(server, event);
+    master::begin_snapshot(server);
+    if server.persistence.rdb_waits
+        && server.now.mono >= server.persistence.saves_resume_at
+        && snapshot::is_free(server)
+    {
+        server.persistence.rdb_waits = false;
+        // If the save does not begin, the log has the reason.
+        let _ = snapshot::begin_rdb(server);
+    }
+    backup::begin_pending(server);
+    rewrite::begin_scheduled(server);
+    if server.persistence.rdb_scheduled && snapshot::is_free(server) {
+        server.persistence.rdb_scheduled = false;
+        if snapshot::begin_rdb(server).is_ok() {
+            log::notice("Background saving started");
+        }
+    }
+}
+
+/// Saves the RDB file after the running snapshot, while all clients wait (SAVE, DEBUG RELOAD, SHUTDOWN).
+///
+/// # Errors
+/// If the save fails.
+pub fn save_now(server: &mut Server) -> Result<(), SaveRefusal> {
+    if server.persistence.loading.is_some() {
+        return Err(SaveRefusal::Failed("only a part of the data is loaded".to_owned()));
+    }
+    while let Some(event) = snapshot::wait_for_other(server) {
+        commit::route(server, Some(event));
+    }
+    snapshot::save_blocking(server)
+}
