@@ -154,7 +154,7 @@ fn convert_files(input: &Path, output: &Path, form: Option<Form>, seed: u64) -> 
     let (functions, catalog) =
         (node.server.scripting.libraries.codes(), node.server.keyspace.indexes.catalog().clone());
     let (keyspace, now) = (&mut node.server.keyspace, node.server.now.unix());
-    let size = keyspace.begin_cut();
+    let size = keyspace.begin_snapshot();
     if form == Some(Form::Redis70) && size.has_field_expiry {
         eprintln!("Redis 7.0 does not support hash field expiration: the fields are written without their TTLs.");
     }

@@ -934,7 +934,7 @@ fn who_has_waited_for_the_disk_goes_on_at_once() {
         node.host.run_jobs();
         // One turn, as the job's end causes it, after which replies are written and the reactor asks how long it may sleep.
         node.node.begin_turn(node.now());
-        node.node.go_on();
+        node.node.resume_input();
         node.node.end_turn();
         node.node.write_append_only_file();
         let written = std::mem::take(&mut node.node.server.pending_writes);

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use russet::base::rng::Rng;
 use russet::keyspace::evict::{EvictionPolicy, VictimOrder};
-use russet::keyspace::{CutPiece, CutStep, DbIndex};
+use russet::keyspace::{DbIndex, SnapshotPiece, SnapshotStep};
 use russet::persistence::rdb::encode;
 use russet::storage::EntryRef;
 use russet::storage::mover::Mover;
@@ -151,11 +151,11 @@ fn check_cuts(round: u64, moves: bool) {
             node.send("a", &request(&generate(&mut rng, keys)));
         }
         let expected = state_of(&mut node);
-        let size = node.node.server.keyspace.begin_cut();
+        let size = node.node.server.keyspace.begin_snapshot();
         assert_eq!(size.keys(), expected.len());
-        let (mut seen, mut steps, mut waiting) = (State::new(), CutStep::More, Vec::new());
+        let (mut seen, mut steps, mut waiting) = (State::new(), SnapshotStep::More, Vec::new());
         let moved_before = node.node.server.keyspace.defrag.mover.moved;
-        while steps == CutStep::More {
+        while steps == SnapshotStep::More {
             for _ in 0..rng.below(120) {
                 node.send("a", &request(&generate(&mut rng, keys)));
                 changed_meanwhile += 1;
@@ -166,16 +166,16 @@ fn check_cuts(round: u64, moves: bool) {
                     disturb(&mut node, &mut rng);
                 }
             }
-            steps = node.node.server.keyspace.cut_step();
-            waiting.extend(node.node.server.keyspace.take_cut_pieces());
+            steps = node.node.server.keyspace.snapshot_step();
+            waiting.extend(node.node.server.keyspace.take_snapshot_pieces());
             // Whoever writes them is late now and then: what they share with their keys must stay as it was.
-            if rng.below(4) == 0 || steps == CutStep::Done {
-                let pieces: Vec<CutPiece> = std::mem::take(&mut waiting);
-                pieces.iter().flat_map(CutPiece::iter).for_each(|(db, entry)| note(&mut seen, db, entry));
+            if rng.below(4) == 0 || steps == SnapshotStep::Done {
+                let pieces: Vec<SnapshotPiece> = std::mem::take(&mut waiting);
+                pieces.iter().flat_map(SnapshotPiece::iter).for_each(|(db, entry)| note(&mut seen, db, entry));
             }
         }
         assert!(seen == expected, "round {round}: the cut differs from the state when it began");
-        assert!(!node.node.server.keyspace.is_cutting());
+        assert!(!node.node.server.keyspace.is_snapshotting());
         moved_meanwhile += node.node.server.keyspace.defrag.mover.moved - moved_before;
         let after = state_of(&mut node);
         while !node.node.server.keyspace.move_entries(100) {}
@@ -205,21 +205,21 @@ fn a_discarded_cut_leaves_the_next_one_whole() {
         node.send("a", &request(&generate(&mut rng, 900)));
     }
     for stop_after in [0, 1, 3] {
-        node.node.server.keyspace.begin_cut();
+        node.node.server.keyspace.begin_snapshot();
         for _ in 0..stop_after {
-            node.node.server.keyspace.cut_step();
+            node.node.server.keyspace.snapshot_step();
         }
-        node.node.server.keyspace.discard_cut();
+        node.node.server.keyspace.discard_snapshot();
         for _ in 0..200 {
             node.send("a", &request(&generate(&mut rng, 900)));
         }
-        while node.node.server.keyspace.cut_step() == CutStep::More {}
-        assert!(node.node.server.keyspace.take_cut_pieces().is_empty());
+        while node.node.server.keyspace.snapshot_step() == SnapshotStep::More {}
+        assert!(node.node.server.keyspace.take_snapshot_pieces().is_empty());
         let expected = state_of(&mut node);
-        node.node.server.keyspace.begin_cut();
-        while node.node.server.keyspace.cut_step() == CutStep::More {}
+        node.node.server.keyspace.begin_snapshot();
+        while node.node.server.keyspace.snapshot_step() == SnapshotStep::More {}
         let mut seen = State::new();
-        for piece in node.node.server.keyspace.take_cut_pieces() {
+        for piece in node.node.server.keyspace.take_snapshot_pieces() {
             piece.iter().for_each(|(db, entry)| note(&mut seen, db, entry));
         }
         assert!(seen == expected, "after a cut discarded at step {stop_after}");
@@ -231,13 +231,13 @@ fn a_database_emptied_and_flushed_during_a_cut_gives_it_nothing_new() {
     let mut node = TestNode::new(&[]);
     assert_eq!(node.ask("SET old 1"), "OK");
     let expected = state_of(&mut node);
-    node.node.server.keyspace.begin_cut();
+    node.node.server.keyspace.begin_snapshot();
     assert_eq!(node.ask("DEL old"), "(int) 1");
     assert_eq!(node.ask("FLUSHDB ASYNC"), "OK");
     assert_eq!(node.ask("SET new 2"), "OK");
     let mut seen = State::new();
-    while node.node.server.keyspace.cut_step() == CutStep::More {}
-    for piece in node.node.server.keyspace.take_cut_pieces() {
+    while node.node.server.keyspace.snapshot_step() == SnapshotStep::More {}
+    for piece in node.node.server.keyspace.take_snapshot_pieces() {
         piece.iter().for_each(|(db, entry)| note(&mut seen, db, entry));
     }
     assert!(seen == expected, "{:?} {:?}", seen, expected);

@@ -23,7 +23,7 @@ const SERVICE_LAYERS: &[&[&str]] = &[
     &["snapshot"],
     &["aof"],
     &["history"],
-    &["quorum"],
+    &["sync_replication"],
     &["propagation_error", "sentinel"],
     &["replication"],
     &["cluster"],

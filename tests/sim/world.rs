@@ -24,7 +24,7 @@ use russet::cluster::Cluster;
 use russet::config::file::{self, ConfigFiles, Role, Sources};
 use russet::dispatch::backpressure;
 use russet::node::{LinkAddresses, NewConnection, Node, Turn, TurnStep};
-use russet::replication::quorum;
+use russet::replication::sync_replication;
 use russet::server::{Action, ClientId};
 use russet::service::replication::{in_sync, master};
 use russet::storage::alloc;

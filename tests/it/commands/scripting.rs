@@ -825,11 +825,11 @@ fn a_save_goes_on_while_a_script_takes_long() {
     let mut node = TestNode::new(&lines);
     node.host.tick_us.set(1000);
     run(&mut node, "> DEBUG POPULATE 20000\nOK\n> BGSAVE\nBackground saving started");
-    assert!(node.node.server.keyspace.is_cutting());
+    assert!(node.node.server.keyspace.is_snapshotting());
     let script = "redis.call('SET','late','1') redis.call('SET','key:7','late') for i=1,30000000 do end return 'end'";
     node.send("a", &request(&["EVAL", script, "0"]));
-    assert!(node.node.is_script_parked() && node.node.server.keyspace.is_cutting());
-    while node.node.server.keyspace.is_cutting() {
+    assert!(node.node.is_script_parked() && node.node.server.keyspace.is_snapshotting());
+    while node.node.server.keyspace.is_snapshotting() {
         assert!(node.node.is_script_parked(), "the script is quicker than the walk");
         node.turn();
     }

@@ -2,7 +2,7 @@
 //! list under test, and nodes 3 and 6 are its replicas.
 
 use russet::base::slot::Slot;
-use russet::replication::quorum::Rule;
+use russet::replication::sync_replication::Rule;
 use russet::server::slot_migration::MoveState;
 
 use super::Scene;

@@ -671,14 +671,14 @@ mod tests {
             let mut keyspace = ordered(order);
             prepare(&mut keyspace);
             let before = content(&mut keyspace);
-            keyspace.begin_cut();
+            keyspace.begin_snapshot();
             let announced = keyspace.changes_announced();
             step(&mut keyspace);
             assert!(keyspace.changes_announced() > announced, "{name} changes keys behind the cut's back");
             assert!(content(&mut keyspace) != before, "{name} changes nothing");
-            while keyspace.cut_step() == crate::keyspace::CutStep::More {}
+            while keyspace.snapshot_step() == crate::keyspace::SnapshotStep::More {}
             let mut cut = Content::new();
-            for piece in keyspace.take_cut_pieces() {
+            for piece in keyspace.take_snapshot_pieces() {
                 piece.iter().for_each(|(db, entry)| note(&mut cut, db, entry));
             }
             assert_eq!(cut, before, "{name} is announced after it has happened");

@@ -21,6 +21,7 @@ pub mod leases;
 pub mod load;
 pub mod lru;
 mod piece;
+mod released;
 pub mod retention;
 pub mod s3fifo;
 mod slot_export;
@@ -35,9 +36,12 @@ pub use event::{Events, Notify};
 pub use lazyfree::Garbage;
 pub use load::Aside;
 pub use lru::AccessPolicy;
-pub use snapshot::{CutPiece, CutSize, CutStep};
+pub use snapshot::{SnapshotPiece, SnapshotSize, SnapshotStep};
 pub(crate) use state::DbState;
 pub use state::Expiries;
+
+#[doc(hidden)]
+pub use self::{SnapshotPiece as CutPiece, SnapshotSize as CutSize, SnapshotStep as CutStep};
 
 use std::sync::Arc;
 
@@ -151,9 +155,9 @@ pub struct Keyspace {
     /// The running cut, slot walk and key scans. Boxed, so that each change tests only one word.
     cut: Option<Box<snapshot::Cut>>,
     /// The memory of complete pieces that are not dropped yet.
-    cut_in_flight: Arc<piece::InFlight>,
+    snapshot_in_flight: Arc<piece::InFlight>,
     /// The last pieces of a cut that has ended.
-    cut_pieces: Vec<CutPiece>,
+    snapshot_pieces: Vec<SnapshotPiece>,
     /// Number of calls of `flush`.
     flushes: u64,
     /// Keys of slots that are on their way to this server.
@@ -197,8 +201,8 @@ impl Keyspace {
             queues: s3fifo::Queues::default(),
             defrag: defrag::Defrag::default(),
             cut: None,
-            cut_in_flight: Arc::default(),
-            cut_pieces: Vec::new(),
+            snapshot_in_flight: Arc::default(),
+            snapshot_pieces: Vec::new(),
             flushes: 0,
             arrivals: slot_import::Arrivals::default(),
             seed: hash_seed,
@@ -352,7 +356,7 @@ impl Keyspace {
                 }
             }
             removed += keys;
-            match self.keep_for_cut(db, old).filter(|_| keys > 0) {
+            match self.keep_for_snapshot(db, old).filter(|_| keys > 0) {
                 Some(old) if lazy => self.garbage.push_db(old),
                 Some(_) => self.garbage.retention.note_flush(),
                 None => {}
@@ -377,7 +381,7 @@ impl Keyspace {
         }
         self.clear_leases(Some(a));
         self.clear_leases(Some(b));
-        self.swap_in_cut(a, b);
+        self.swap_in_snapshot(a, b);
         self.dbs.swap(usize::from(a.0), usize::from(b.0));
         if a != b && [a, b].contains(&indexes::INDEXED_DB) {
             self.rebuild_indexes();

@@ -18,7 +18,7 @@ const SHARED_MAX: usize = 256 * 1024;
 const HOLD_BYTES: usize = 160;
 
 /// Some entries of a snapshot, in runs of one database each.
-pub struct CutPiece {
+pub struct SnapshotPiece {
     /// Runs of consecutive entries of the same database: its number and the number of entries.
     runs: Vec<(DbIndex, usize)>,
     entries: EntryCopies,
@@ -50,11 +50,11 @@ struct Queued {
 pub(super) struct Pieces {
     account: Account,
     in_flight: Arc<InFlight>,
-    filling: Option<CutPiece>,
-    full: Vec<CutPiece>,
+    filling: Option<SnapshotPiece>,
+    full: Vec<SnapshotPiece>,
 }
 
-impl CutPiece {
+impl SnapshotPiece {
     /// The entries with the numbers that their databases had when the snapshot began.
     pub fn iter(&self) -> impl Iterator<Item = (DbIndex, EntryRef<'_>)> {
         dbs_of(&self.runs).zip(self.entries.iter())
@@ -103,7 +103,7 @@ impl Pieces {
         let piece = self.filling.get_or_insert_with(|| {
             let entries = EntryCopies::with_capacity(PIECE_BYTES + PIECE_BYTES / 8);
             let hold = Arc::new(retention.ledger().charge(self.account, entries.capacity()));
-            CutPiece { runs: Vec::new(), entries, shared: 0, hold, queued: None }
+            SnapshotPiece { runs: Vec::new(), entries, shared: 0, hold, queued: None }
         });
         match piece.runs.last_mut() {
             Some((last, count)) if *last == db => *count += 1,
@@ -137,7 +137,7 @@ impl Pieces {
     }
 
     /// Takes the complete pieces.
-    pub(super) fn take_full(&mut self) -> Vec<CutPiece> {
+    pub(super) fn take_full(&mut self) -> Vec<SnapshotPiece> {
         std::mem::take(&mut self.full)
     }
 

@@ -5,9 +5,9 @@
 
 use std::collections::BTreeSet;
 
-use super::piece::{CutPiece, Pieces};
+use super::piece::{Pieces, SnapshotPiece};
 use super::retention::Retention;
-use super::snapshot::{Cut, CutStep};
+use super::snapshot::{Cut, SnapshotStep};
 use super::state::Keys;
 use super::{DbIndex, Keyspace};
 use crate::base::account::Account;
@@ -60,21 +60,21 @@ impl SlotWalk {
 impl Keyspace {
     /// Begins the walk through a slot. One goes on at a time. Only for a keyspace in the order of slots.
     pub fn begin_slot_walk(&mut self, slot: Slot) {
-        let cut = self.cut.get_or_insert_with(|| Box::new(Cut::idle(&self.cut_in_flight)));
+        let cut = self.cut.get_or_insert_with(|| Box::new(Cut::idle(&self.snapshot_in_flight)));
         assert!(cut.slot.is_none(), "a walk ends before the next begins");
         cut.slot = Some(SlotWalk {
             slot,
             next: (0, first_hash_of(slot)),
             taken: BTreeSet::new(),
             now: self.now.0,
-            pieces: Pieces::new(Account::SlotMigration, &self.cut_in_flight),
+            pieces: Pieces::new(Account::SlotMigration, &self.snapshot_in_flight),
         });
     }
 
     /// Takes some hundred entries at most. Returns the pieces that are full, and all that are left when the walk has ended.
-    pub fn slot_walk_step(&mut self) -> (CutStep, Vec<CutPiece>) {
+    pub fn slot_walk_step(&mut self) -> (SnapshotStep, Vec<SnapshotPiece>) {
         let Some(walk) = self.cut.as_mut().and_then(|cut| cut.slot.as_mut()) else {
-            return (CutStep::Done, Vec::new());
+            return (SnapshotStep::Done, Vec::new());
         };
         let (db, hash) = walk.next;
         let table = self.dbs[usize::from(db)].table();
@@ -103,12 +103,12 @@ impl Keyspace {
             None => (db + 1, first_hash_of(walk.slot)),
         };
         if usize::from(walk.next.0) < self.dbs.len() {
-            return (CutStep::More, walk.pieces.take_full());
+            return (SnapshotStep::More, walk.pieces.take_full());
         }
         walk.pieces.complete();
         let pieces = walk.pieces.take_full();
         self.end_slot_walk();
-        (CutStep::Done, pieces)
+        (SnapshotStep::Done, pieces)
     }
 
     /// Ends the walk wherever it is.
@@ -166,9 +166,9 @@ mod tests {
                     change(&mut keyspace, &mut model, &mut rng);
                 }
                 if step == cut_at {
-                    keyspace.begin_cut();
+                    keyspace.begin_snapshot();
                 }
-                keyspace.cut_step();
+                keyspace.snapshot_step();
                 let (end, pieces) = keyspace.slot_walk_step();
                 for piece in &pieces {
                     seen.extend(piece.iter().map(|(db, entry)| match entry.value() {
@@ -176,14 +176,14 @@ mod tests {
                         _ => panic!("the test stores integers"),
                     }));
                 }
-                if end == CutStep::Done {
+                if end == SnapshotStep::Done {
                     break;
                 }
             }
             let count = seen.len();
             assert_eq!(seen.into_iter().collect::<BTreeMap<_, _>>(), expected, "round {round}");
             assert_eq!(count, expected.len(), "round {round}: shown twice");
-            while keyspace.cut_step() == CutStep::More {}
+            while keyspace.snapshot_step() == SnapshotStep::More {}
             assert!(keyspace.cut.is_none());
         }
     }

@@ -86,7 +86,7 @@ impl Keyspace {
 
     /// These slots belong to this server from here on, and their keys are seen.
     pub fn take_arrival(&mut self, number: u64) {
-        self.end_cut_of_arrival(number);
+        self.end_snapshot_of_arrival(number);
         self.complete_key_scans(None);
         let Some(arrival) = self.arrivals.all.remove(&number) else { return };
         self.arrivals.by_slot.retain(|_, of| *of != number);
@@ -115,7 +115,7 @@ impl Keyspace {
         let Some(arrival) = self.arrivals.all.remove(&number) else { return };
         self.arrivals.by_slot.retain(|_, of| *of != number);
         for (db, state) in arrival.dbs.into_iter().enumerate().filter(|(_, state)| !state.table().is_empty()) {
-            if let Some(state) = self.keep_arrived_for_cut(number, DbIndex(db as u16), state) {
+            if let Some(state) = self.keep_arrived_for_snapshot(number, DbIndex(db as u16), state) {
                 self.garbage.push_db(state);
             }
         }
@@ -132,7 +132,7 @@ mod tests {
     use super::*;
     use crate::base::hash::KeyOrder;
     use crate::base::time::UnixMillis;
-    use crate::keyspace::{CutStep, KeepTtl};
+    use crate::keyspace::{KeepTtl, SnapshotStep};
     use crate::storage::{NewValue, Type};
 
     const DB: DbIndex = DbIndex(0);
@@ -147,8 +147,8 @@ mod tests {
 
     /// Takes the rest of a cut, and counts its entries.
     fn take_all(keyspace: &mut Keyspace) -> usize {
-        while keyspace.cut_step() == CutStep::More {}
-        keyspace.take_cut_pieces().iter().map(|piece| piece.len()).sum()
+        while keyspace.snapshot_step() == SnapshotStep::More {}
+        keyspace.take_snapshot_pieces().iter().map(|piece| piece.len()).sum()
     }
 
     #[test]
@@ -159,7 +159,7 @@ mod tests {
             keyspace.now = UnixMillis(5);
             fill(&mut keyspace, "key", 1000);
             if cut == "before" {
-                keyspace.begin_cut();
+                keyspace.begin_snapshot();
             }
             keyspace.begin_arrival(7, vec![slot]);
             keyspace.exchange_arrival(7);
@@ -170,7 +170,7 @@ mod tests {
             assert!(keyspace.inspect(DB, b"{tag}:1").is_none());
             let mut expected = 1000;
             if cut == "during" {
-                assert_eq!(keyspace.begin_cut_with_arrivals().keys(), 4000);
+                assert_eq!(keyspace.begin_snapshot_with_arrivals().keys(), 4000);
                 expected = 4000;
                 keyspace.exchange_arrival(7);
                 fill(&mut keyspace, "{tag}", 3001);
@@ -192,7 +192,7 @@ mod tests {
             while keyspace.merge_expiries() {}
             while keyspace.active_expire_slice(100) == 100 {}
             assert_eq!((keyspace.db_size(DB).0, keyspace.db_size(DB).1), (2000, 0));
-            keyspace.begin_cut();
+            keyspace.begin_snapshot();
             assert_eq!(take_all(&mut keyspace), 2000);
         }
     }
@@ -205,7 +205,7 @@ mod tests {
         keyspace.exchange_arrival(1);
         fill(&mut keyspace, "{tag}", 1000);
         keyspace.exchange_arrival(1);
-        keyspace.begin_cut_with_arrivals();
+        keyspace.begin_snapshot_with_arrivals();
         keyspace.drop_arrival(1);
         assert!(!keyspace.has_arrivals() && keyspace.count_in_slot(DB, Slot::of_key(b"{tag}")) == 0);
         assert_eq!(take_all(&mut keyspace), 1010);

@@ -1,8 +1,8 @@
 //! A snapshot without fork, called a `cut`: a consistent view of all databases for saves, AOF rewrites and full syncs.
 //!
-//! Starting one flips the parity of every table and copies nothing. `cut_step` then copies one segment at a time, and
+//! Starting one flips the parity of every table and copies nothing. `snapshot_step` then copies one segment at a time, and
 //! **an entry that is about to change is copied first** (`before_change`). Entries go into the current piece; of a
-//! large value only the root node is copied. `take_cut_pieces` returns the full pieces for writing. A database that is
+//! large value only the root node is copied. `take_snapshot_pieces` returns the full pieces for writing. A database that is
 //! flushed meanwhile is kept until it has been copied. After SWAPDB the two database numbers refer to each other's part
 //! of the snapshot.
 //!
@@ -16,7 +16,7 @@ use std::sync::atomic::Ordering;
 use crate::base::account::{Account, Charge};
 
 use super::key_scan::KeyScans;
-pub use super::piece::CutPiece;
+pub use super::piece::SnapshotPiece;
 use super::piece::{InFlight, Pieces};
 use super::retention::Retention;
 use super::slot_export::SlotWalk;
@@ -25,7 +25,7 @@ use super::{DbIndex, DbState, Keyspace};
 
 /// What a cut contains, as known when it begins.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct CutSize {
+pub struct SnapshotSize {
     /// Every database that has keys: its number, its number of keys, and the number of keys that expire.
     pub dbs: Vec<(DbIndex, usize, usize)>,
     /// Do fields of any hash expire?
@@ -36,7 +36,7 @@ pub struct CutSize {
     pub has_arrays: bool,
 }
 
-impl CutSize {
+impl SnapshotSize {
     /// Number of keys in all databases.
     pub fn keys(&self) -> usize {
         self.dbs.iter().map(|(_, keys, _)| keys).sum()
@@ -45,10 +45,10 @@ impl CutSize {
 
 /// The result of one step of a cut.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum CutStep {
+pub enum SnapshotStep {
     /// There are more entries to take.
     More,
-    /// All entries are taken; `take_cut_pieces` returns the last pieces.
+    /// All entries are taken; `take_snapshot_pieces` returns the last pieces.
     Done,
 }
 
@@ -148,20 +148,20 @@ impl Cut {
 
 impl Keyspace {
     /// Begins a cut of all databases in their present state. Only one cut can run at a time.
-    pub fn begin_cut(&mut self) -> CutSize {
-        self.begin_cut_of(false)
+    pub fn begin_snapshot(&mut self) -> SnapshotSize {
+        self.begin_snapshot_of(false)
     }
 
     /// As `begin_cut`, with the keys that are on their way to this server: for who goes on with the stream behind it.
-    pub fn begin_cut_with_arrivals(&mut self) -> CutSize {
-        self.begin_cut_of(true)
+    pub fn begin_snapshot_with_arrivals(&mut self) -> SnapshotSize {
+        self.begin_snapshot_of(true)
     }
 
-    fn begin_cut_of(&mut self, with_arrivals: bool) -> CutSize {
-        assert!(!self.is_cutting(), "a cut ends before the next begins");
-        let mut cut = self.cut.take().unwrap_or_else(|| Box::new(Cut::idle(&self.cut_in_flight)));
+    fn begin_snapshot_of(&mut self, with_arrivals: bool) -> SnapshotSize {
+        assert!(!self.is_snapshotting(), "a cut ends before the next begins");
+        let mut cut = self.cut.take().unwrap_or_else(|| Box::new(Cut::idle(&self.snapshot_in_flight)));
         (cut.is_cut, cut.discarding) = (true, false);
-        let mut size = CutSize {
+        let mut size = SnapshotSize {
             dbs: Vec::new(),
             has_field_expiry: false,
             has_stream_extras: self.has_stream_extras,
@@ -198,24 +198,24 @@ impl Keyspace {
     }
 
     /// Is a cut running?
-    pub fn is_cutting(&self) -> bool {
+    pub fn is_snapshotting(&self) -> bool {
         self.cut.as_ref().is_some_and(|cut| cut.is_cut)
     }
 
     /// Takes what the cut still needs of an arrival, at once.
-    pub(super) fn end_cut_of_arrival(&mut self, number: u64) {
+    pub(super) fn end_snapshot_of_arrival(&mut self, number: u64) {
         let is_of = |part: &Part| matches!(part.place, Place::Arriving(of, _) if of == number);
         while let Some(cut) = &mut self.cut
             && let Some(at) = cut.parts.iter().position(is_of)
         {
             let part = cut.parts.remove(at);
             cut.parts.push(part);
-            self.cut_step();
+            self.snapshot_step();
         }
     }
 
     /// Keeps a database of an arrival that is given up, if the cut still needs it. Otherwise returns it.
-    pub(super) fn keep_arrived_for_cut(&mut self, number: u64, db: DbIndex, state: DbState) -> Option<DbState> {
+    pub(super) fn keep_arrived_for_snapshot(&mut self, number: u64, db: DbIndex, state: DbState) -> Option<DbState> {
         let is_it = |part: &&mut Part| matches!(part.place, Place::Arriving(of, at) if (of, at) == (number, db));
         let Some(part) = self.cut.as_mut().and_then(|cut| cut.parts.iter_mut().find(is_it)) else { return Some(state) };
         part.place = Place::flushed(&self.garbage.retention, state);
@@ -224,8 +224,8 @@ impl Keyspace {
 
     /// Takes one segment or a few small ones, at most some hundred entries, or a part of a segment with large entries.
     /// After `Done` the cut has ended.
-    pub fn cut_step(&mut self) -> CutStep {
-        let Some(cut) = self.cut.as_mut().filter(|cut| cut.is_cut) else { return CutStep::Done };
+    pub fn snapshot_step(&mut self) -> SnapshotStep {
+        let Some(cut) = self.cut.as_mut().filter(|cut| cut.is_cut) else { return SnapshotStep::Done };
         let Cut { parts, pieces, discarding, .. } = &mut **cut;
         if let Some(Part { db, place, cursor }) = parts.last_mut() {
             let state = match place {
@@ -247,20 +247,20 @@ impl Keyspace {
             }
         }
         if !cut.parts.is_empty() {
-            return CutStep::More;
+            return SnapshotStep::More;
         }
         cut.pieces.complete();
-        self.cut_pieces.extend(cut.pieces.take_full());
+        self.snapshot_pieces.extend(cut.pieces.take_full());
         (cut.is_cut, cut.discarding) = (false, false);
         if cut.is_idle() {
             self.cut = None;
         }
-        CutStep::Done
+        SnapshotStep::Done
     }
 
     /// Takes the full pieces; after `Done`, all pieces that are left.
-    pub fn take_cut_pieces(&mut self) -> Vec<CutPiece> {
-        let mut pieces = std::mem::take(&mut self.cut_pieces);
+    pub fn take_snapshot_pieces(&mut self) -> Vec<SnapshotPiece> {
+        let mut pieces = std::mem::take(&mut self.snapshot_pieces);
         if let Some(cut) = &mut self.cut {
             pieces.extend(cut.pieces.take_full());
         }
@@ -269,8 +269,8 @@ impl Keyspace {
 
     /// Discards the rest of this cut. The walk still goes through every segment, but copies nothing; the next cut can
     /// begin after that.
-    pub fn discard_cut(&mut self) {
-        self.cut_pieces.clear();
+    pub fn discard_snapshot(&mut self) {
+        self.snapshot_pieces.clear();
         if let Some(cut) = self.cut.as_mut().filter(|cut| cut.is_cut) {
             cut.discarding = true;
             cut.pieces.clear();
@@ -278,20 +278,20 @@ impl Keyspace {
     }
 
     /// Is the running cut being discarded?
-    pub fn is_discarding_cut(&self) -> bool {
+    pub fn is_discarding_snapshot(&self) -> bool {
         self.cut.as_ref().is_some_and(|cut| cut.discarding)
     }
 
     /// Bytes of copied entries in all pieces that are not dropped yet.
-    pub fn cut_bytes_in_flight(&self) -> usize {
+    pub fn snapshot_bytes_in_flight(&self) -> usize {
         let filling = self.cut.as_ref().map_or(0, |cut| cut.pieces.filling_bytes().0);
-        self.cut_in_flight.copies.load(Ordering::Relaxed) + filling
+        self.snapshot_in_flight.copies.load(Ordering::Relaxed) + filling
     }
 
-    /// As `cut_bytes_in_flight`, with the values that the pieces share with their keys.
-    pub fn cut_bytes_held(&self) -> usize {
+    /// As `snapshot_bytes_in_flight`, with the values that the pieces share with their keys.
+    pub fn snapshot_bytes_held(&self) -> usize {
         let filling = self.cut.as_ref().map_or(0, |cut| cut.pieces.filling_bytes().1);
-        self.cut_bytes_in_flight() + self.cut_in_flight.shared.load(Ordering::Relaxed) + filling
+        self.snapshot_bytes_in_flight() + self.snapshot_in_flight.shared.load(Ordering::Relaxed) + filling
     }
 
     /// Does this key exist, and can it change without adding to the memory of the running snapshot?
@@ -301,7 +301,7 @@ impl Keyspace {
     }
 
     /// Keeps the content of a database that is being emptied if the cut still needs it. Otherwise returns it.
-    pub(super) fn keep_for_cut(&mut self, db: DbIndex, state: DbState) -> Option<DbState> {
+    pub(super) fn keep_for_snapshot(&mut self, db: DbIndex, state: DbState) -> Option<DbState> {
         match self.cut.as_mut().filter(|cut| !cut.discarding).and_then(|cut| cut.part_at(db)) {
             Some(part) => {
                 part.place = Place::flushed(&self.garbage.retention, state);
@@ -318,7 +318,7 @@ impl Keyspace {
     }
 
     /// Exchanges two databases in the cut (SWAPDB).
-    pub(super) fn swap_in_cut(&mut self, a: DbIndex, b: DbIndex) {
+    pub(super) fn swap_in_snapshot(&mut self, a: DbIndex, b: DbIndex) {
         if let Some(cut) = self.cut.as_ref().filter(|cut| cut.within.is_none()) {
             cut.key_scans.swap(a, b);
         }

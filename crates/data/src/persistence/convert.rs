@@ -9,7 +9,7 @@ use crate::base::disk::{Disk, parent, read_all};
 use crate::base::hash::HashSeed;
 use crate::base::time::UnixMillis;
 use crate::config::Config;
-use crate::keyspace::{AccessPolicy, CutSize, CutStep, Keyspace, KeyspacePolicy};
+use crate::keyspace::{AccessPolicy, Keyspace, KeyspacePolicy, SnapshotSize, SnapshotStep};
 use crate::storage::module::Fidelity;
 
 use super::aof::loader::FileToLoad;
@@ -81,7 +81,7 @@ pub fn rdb_options(
     form: Form,
     aux: Vec<(&'static str, Vec<u8>)>,
     functions: Vec<Vec<u8>>,
-    size: CutSize,
+    size: SnapshotSize,
     report: &LoadReport,
     now: UnixMillis,
 ) -> RdbOptions {
@@ -118,8 +118,8 @@ pub fn rdb_options(
 pub fn write(keyspace: &mut Keyspace, sink: &mut dyn PieceSink, progress: &mut dyn FnMut(u64)) -> io::Result<u64> {
     let mut keys = 0;
     loop {
-        let step = keyspace.cut_step();
-        for mut piece in keyspace.take_cut_pieces() {
+        let step = keyspace.snapshot_step();
+        for mut piece in keyspace.take_snapshot_pieces() {
             let written = sink.piece(&mut piece, &mut || keys += 1);
             if let Err(error) = written {
                 sink.abandon();
@@ -127,7 +127,7 @@ pub fn write(keyspace: &mut Keyspace, sink: &mut dyn PieceSink, progress: &mut d
             }
             progress(keys);
         }
-        if step == CutStep::Done {
+        if step == SnapshotStep::Done {
             return sink.finish().inspect_err(|_| sink.abandon());
         }
     }

@@ -52,8 +52,13 @@ impl Pace {
     }
 
     /// May the cut go on now? A step may take longer than what it is owed; the next ones wait for that.
-    pub fn may_go_on(&self) -> bool {
+    pub fn may_continue(&self) -> bool {
         self.credit_us > 0
+    }
+
+    #[doc(hidden)]
+    pub fn may_go_on(&self) -> bool {
+        self.may_continue()
     }
 
     /// Is it the load that the cut waits for?
@@ -84,7 +89,7 @@ mod tests {
         for _ in 0..2000 {
             now += pause_us + turn_us;
             pace.turn(now, turn_us);
-            while pace.may_go_on() {
+            while pace.may_continue() {
                 now += 15;
                 spent += 15;
                 pace.spent(15, now);

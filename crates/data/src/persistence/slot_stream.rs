@@ -6,7 +6,7 @@ use std::sync::mpsc::{Receiver, Sender, TryRecvError, channel};
 
 use crate::base::account::{Account, Charge, Ledger};
 use crate::base::job::{Job, Progress, Received, Sleep, Wait, Wake, receive};
-use crate::keyspace::CutPiece;
+use crate::keyspace::SnapshotPiece;
 use crate::storage::alloc;
 
 use super::aof::rewrite::CommandSink;
@@ -14,7 +14,7 @@ use super::rdb::writer::ByteSink;
 use super::snapshot::write_charged;
 
 enum Order {
-    Piece(CutPiece),
+    Piece(SnapshotPiece),
     Commands(Vec<u8>, Charge),
 }
 
@@ -66,7 +66,7 @@ impl SlotStream {
     }
 
     /// Sends keys.
-    pub fn send_piece(&self, piece: CutPiece) {
+    pub fn send_piece(&self, piece: SnapshotPiece) {
         self.send(Order::Piece(piece));
     }
 

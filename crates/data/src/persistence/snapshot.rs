@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use crate::base::account::{Account, Charge, Ledger};
 use crate::base::disk::reason;
 use crate::base::job::{Job, Progress, Received, Sleep, Urgency, Wait, Wake, receive};
-use crate::keyspace::CutPiece;
+use crate::keyspace::SnapshotPiece;
 use crate::storage::{Type, Value, alloc};
 
 /// A sink may buffer a string of up to this length. It passes longer ones on in chunks.
@@ -19,7 +19,7 @@ pub(super) const BUFFERED_STRING_MAX: usize = 1 << 20;
 /// them for data.
 pub(super) fn write_charged(
     sink: &mut dyn PieceSink,
-    piece: &mut CutPiece,
+    piece: &mut SnapshotPiece,
     charge: &mut Charge,
     after_key: &mut dyn FnMut(),
 ) -> io::Result<()> {
@@ -47,7 +47,7 @@ pub trait PieceSink: Send {
     ///
     /// # Errors
     /// As the disk's or the link's.
-    fn piece(&mut self, piece: &mut CutPiece, after_key: &mut dyn FnMut()) -> io::Result<()>;
+    fn piece(&mut self, piece: &mut SnapshotPiece, after_key: &mut dyn FnMut()) -> io::Result<()>;
 
     /// A counter of the bytes that it has written, which advances within a large value too.
     fn written_bytes(&self) -> Arc<AtomicU64> {
@@ -82,7 +82,7 @@ pub enum SnapshotEnd {
 const SLEEP_STEP_US: i64 = 10_000;
 
 enum Order {
-    Piece(CutPiece),
+    Piece(SnapshotPiece),
     Finish,
 }
 
@@ -171,7 +171,7 @@ impl Snapshot {
     }
 
     /// Sends the next piece. If the job is gone, its end says why.
-    pub fn send(&self, piece: CutPiece) {
+    pub fn send(&self, piece: SnapshotPiece) {
         let _ = self.orders.send(Order::Piece(piece));
     }
 
@@ -244,7 +244,7 @@ impl SnapshotJob {
         self.shared.end.lock().unwrap_or_else(PoisonError::into_inner).is_some()
     }
 
-    fn take(&mut self, piece: &mut CutPiece) {
+    fn take(&mut self, piece: &mut SnapshotPiece) {
         self.drop_unwanted();
         let Some(sink) = &mut self.sink else { return };
         let (shared, sleep) = (&self.shared, &self.sleep);

@@ -4,13 +4,13 @@ use crate::base::log;
 use crate::base::number::parse_i64;
 use crate::replication::failover::{Failover, Target};
 use crate::replication::master_link::Master;
-use crate::replication::quorum::wire::Introduction;
 use crate::replication::replicas::Channel;
+use crate::replication::sync_replication::wire::Introduction;
 use crate::resp::CommandError;
 use crate::server::{ClientFlags, Command, CommandResult, Handler, Outcome, ServerContext, context};
 use crate::service::event::Event;
 use crate::service::replication::{dual_channel, failover, in_sync, lost_data, master, replica};
-use crate::service::{commit, quorum};
+use crate::service::{commit, sync_replication};
 use crate::spec::*;
 
 /// All commands of the family.
@@ -191,7 +191,7 @@ fn force_takeover(cx: &mut ServerContext<'_>) -> CommandResult {
         cx.server.config.replicaof = Default::default();
         log::notice("MASTER MODE enabled (user request)");
     }
-    quorum::force(cx.server);
+    sync_replication::force(cx.server);
     cx.reply.ok();
     Ok(Outcome::Done)
 }
@@ -223,9 +223,9 @@ fn replconf(cx: &mut ServerContext<'_>) -> CommandResult {
                 acknowledge(cx, options);
                 return Ok(Outcome::Done);
             }
-            b"sync-vote" if quorum::voting::handle_sentinel_reply(cx.server, cx.client, value) => {}
+            b"sync-vote" if sync_replication::voting::handle_sentinel_reply(cx.server, cx.client, value) => {}
             b"sync-vote" => return Err(CommandError::err("Malformed vote")),
-            b"sync-shard" => quorum::master::check_shard(cx.server, cx.client, value)?,
+            b"sync-shard" => sync_replication::master::check_shard(cx.server, cx.client, value)?,
             b"getack" => return Ok(Outcome::Done),
             b"cluster-master" => in_sync::check_node_id(cx.server, value)?,
             b"ack-for" if master::add_ack_link(cx.server, cx.client, value) => {}
@@ -252,7 +252,7 @@ fn acknowledge(cx: &mut ServerContext<'_>, options: &[&[u8]]) {
         let event = master::acknowledge(cx.server, cx.client, offset, offset_of(b"fack"));
         commit::route(cx.server, event);
         if let Some(state) = value_of(b"sync") {
-            quorum::master::handle_ack(cx.server, cx.client, state);
+            sync_replication::master::handle_ack(cx.server, cx.client, state);
         }
     }
 }
@@ -368,12 +368,12 @@ fn try_psync(cx: &mut ServerContext<'_>) -> CommandResult {
     if cx.argv.get(3).is_some_and(|word| word.eq_ignore_ascii_case(b"failover")) {
         take_over(cx)?;
     }
-    quorum::master::yield_if_behind(cx.server, cx.client, cx.argv[1], parse_i64(cx.argv[2]).unwrap_or(-1));
+    sync_replication::master::yield_if_behind(cx.server, cx.client, cx.argv[1], parse_i64(cx.argv[2]).unwrap_or(-1));
     let replid = String::from_utf8_lossy(cx.argv[1]).into_owned();
     // The offset on the wire is that of the first byte wanted, counted from one.
     let offset =
         parse_i64(cx.argv[2]).and_then(|next| u64::try_from(next).ok()?.checked_sub(1)).filter(|_| replid != "?");
-    let event = quorum::recovery::handle_psync(cx.server, cx.client, &replid, offset);
+    let event = sync_replication::recovery::handle_psync(cx.server, cx.client, &replid, offset);
     commit::route(cx.server, event);
     if !may_sync(cx)? {
         return Ok(Outcome::Done);
@@ -400,10 +400,10 @@ fn take_over(cx: &mut ServerContext<'_>) -> Result<(), CommandError> {
     if !replid.eq_ignore_ascii_case(&cx.server.replication.replid) {
         return Err(CommandError::err("PSYNC FAILOVER replid must match my replid."));
     }
-    quorum::check_member(cx.server, "FAILOVER TAKEOVER")?;
+    sync_replication::check_member(cx.server, "FAILOVER TAKEOVER")?;
     log::warning(&format!("Failover request received for replid {replid}."));
     replica::promote(cx.server);
-    cx.server.quorum.iter_mut().for_each(|quorum| quorum.is_successor = true);
+    cx.server.sync_replication.iter_mut().for_each(|sync| sync.is_successor = true);
     cx.server.config.replicaof = Default::default();
     log::notice("MASTER MODE enabled (failover request)");
     Ok(())
@@ -438,10 +438,10 @@ fn may_sync(cx: &mut ServerContext<'_>) -> Result<bool, CommandError> {
         return Ok(false);
     }
     let is_unlinked = cx.server.replication.master.as_ref().is_some_and(|master| !master.is_up());
-    if is_unlinked && !quorum::recovery::admit_master(cx.server, cx.client) {
+    if is_unlinked && !sync_replication::recovery::admit_master(cx.server, cx.client) {
         return Err(CommandError::coded("NOMASTERLINK Can't SYNC while not connected with my master"));
     }
-    quorum::master::check_sync(cx.server, cx.client)?;
+    sync_replication::master::check_sync(cx.server, cx.client)?;
     Ok(true)
 }
 

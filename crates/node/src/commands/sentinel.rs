@@ -8,8 +8,8 @@ use crate::sentinel::{
     ConfigRefusal, Crash, FailoverRefusal, Fields, HELLO_CHANNEL, Hello, MonitorRefusal, Reason, Sentinel, SetRefusal,
 };
 use crate::server::{Command, CommandResult, Handler, Outcome, ServerContext};
-use crate::service::quorum;
 use crate::service::sentinel::{carry_out, refuse_script};
+use crate::service::sync_replication;
 use crate::spec::*;
 
 use super::{help, pubsub, replication};
@@ -217,7 +217,7 @@ fn ckquorum(cx: &mut ServerContext<'_>) -> CommandResult {
     let usable = sentinel(cx)?.usable(name).ok_or_else(no_such_master)?;
     let count = usable.count;
     let why = match (usable.reaches_quorum, usable.reaches_majority) {
-        (true, true) if !quorum::voting::reaches_voters(cx.server, &String::from_utf8_lossy(name)) => {
+        (true, true) if !sync_replication::voting::reaches_voters(cx.server, &String::from_utf8_lossy(name)) => {
             "Most voters of the in-sync set are not available. If they are gone for good, send FAILOVER TAKEOVER to the master"
         }
         (true, true) => {

@@ -8,8 +8,8 @@ use crate::cluster::{Cluster, Event, LocalState, Output, Settings};
 use crate::server::client::wake;
 use crate::server::{Action, PauseCause, Server, slot_transfer};
 use crate::service::cluster::{handle_event, readiness};
-use crate::service::quorum::voting;
 use crate::service::replication::replica;
+use crate::service::sync_replication::voting;
 
 use super::Node;
 use crate::service::cluster::nodes_conf::NodesConf;
@@ -46,7 +46,7 @@ impl Node {
         cluster.set_secret(&secret);
         server.cluster = Some(Box::new(cluster));
         self.nodes_conf = Some(file);
-        self.carry_out_cluster();
+        self.apply_cluster_outputs();
         Ok(())
     }
 
@@ -66,7 +66,7 @@ impl Node {
         if cluster.poll_timeout().is_some_and(|at| at <= now.mono) {
             cluster.handle_timeout(now);
         }
-        self.carry_out_cluster();
+        self.apply_cluster_outputs();
     }
 
     /// The cluster's state machine, after telling it the current state of this server.
@@ -90,7 +90,7 @@ impl Node {
         Some(cluster)
     }
 
-    pub(super) fn carry_out_cluster(&mut self) {
+    pub(super) fn apply_cluster_outputs(&mut self) {
         while let Some(output) = self.server.cluster.as_mut().and_then(|cluster| cluster.poll_output()) {
             match output {
                 Output::Event(event) => self.handle_cluster_event(&event),
@@ -124,11 +124,11 @@ impl Node {
 
     /// Lets synchronous replication continue once nodes.conf shows the slots that have been opened or closed.
     fn acknowledge_if_saved(&mut self) {
-        if let Some((quorum, conf)) = self.server.quorum.as_deref_mut().zip(self.nodes_conf.as_mut()) {
-            if std::mem::take(&mut quorum.has_changed_slots) {
+        if let Some((sync, conf)) = self.server.sync_replication.as_deref_mut().zip(self.nodes_conf.as_mut()) {
+            if std::mem::take(&mut sync.has_changed_slots) {
                 conf.open_slots = conf.file.ordered();
             }
-            quorum.awaits_nodes_conf = conf.file.written() < conf.open_slots;
+            sync.awaits_nodes_conf = conf.file.written() < conf.open_slots;
         }
     }
 

@@ -12,7 +12,7 @@ use crate::service::cluster::{migrate, repair};
 use crate::service::replication::{master, replica};
 use crate::service::search;
 use crate::service::slot_migration::export;
-use crate::service::{aof, last_run, quorum, shutdown, snapshot};
+use crate::service::{aof, last_run, shutdown, snapshot, sync_replication};
 
 use super::{Node, settle};
 
@@ -70,7 +70,7 @@ impl Node {
         if let Some(at) = self.sentinel_wakes_at() {
             wait = wait.min(at.since(now));
         }
-        if let Some(at) = quorum::wakes_at(server) {
+        if let Some(at) = sync_replication::wakes_at(server) {
             wait = wait.min(at.since(now));
         }
         if let Some(at) = search::scheduler::wakes_at(server) {

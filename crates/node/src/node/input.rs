@@ -197,7 +197,7 @@ impl Node {
 
     /// Continues with clients whose input was more than a slice, after all other clients had their turn. Serves one
     /// client after the other until the turn's time is over, but at least one.
-    pub fn go_on(&mut self) {
+    pub fn resume_input(&mut self) {
         while let Some(id) = self.input_left.pop_front() {
             let Some(place) = self.server.clients.place(id) else { continue };
             if let Some(client) = self.server.clients.at(place) {
@@ -209,6 +209,11 @@ impl Node {
                 return;
             }
         }
+    }
+
+    #[doc(hidden)]
+    pub fn go_on(&mut self) {
+        self.resume_input();
     }
 
     /// Have the requests of this turn used up its time?

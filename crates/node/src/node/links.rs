@@ -82,7 +82,7 @@ impl Node {
     pub fn accept_link(&mut self, addresses: LinkAddresses) -> Option<LinkId> {
         let now = self.server.now;
         let link = self.cluster_of_now()?.accept_link(now, addresses.peer, addresses.local);
-        self.carry_out_cluster();
+        self.apply_cluster_outputs();
         Some(link)
     }
 
@@ -90,7 +90,7 @@ impl Node {
         let now = self.server.now;
         if let Some(cluster) = self.cluster_of_now() {
             handle(cluster, now);
-            self.carry_out_cluster();
+            self.apply_cluster_outputs();
         }
     }
 

@@ -46,7 +46,9 @@ use crate::service::cluster::migrate;
 use crate::service::replication::{failover, full_sync, master, replica};
 use crate::service::search;
 use crate::service::slot_migration::{export, import};
-use crate::service::{commit, load, quorum, sentinel as sentinel_service, shutdown, snapshot, snapshot_queue};
+use crate::service::{
+    commit, load, sentinel as sentinel_service, shutdown, snapshot, snapshot_queue, sync_replication,
+};
 use crate::tracking::Tracking;
 
 /// A new connection, as the reactor accepted it.
@@ -121,7 +123,7 @@ impl Node {
             watches: Default::default(),
             propagation: Propagation::default(),
             replication: Replication::new(String::new()),
-            quorum: None,
+            sync_replication: None,
             migrations: Default::default(),
             slot_moves: Default::default(),
             limits_writes: false,
@@ -336,18 +338,18 @@ impl Node {
         }
         self.run_cluster();
         self.run_sentinel();
-        self.run_quorum();
+        self.run_sync_replication();
         if self.server.cluster.is_some() {
             ended("cluster");
         } else if self.server.sentinel.is_some() {
             ended("sentinel");
         }
         if self.is_script_parked() {
-            self.go_on_with_script();
+            self.resume_script();
             ended("command");
         }
         if self.is_script_parked() {
-            shutdown::go_on(&mut self.server);
+            shutdown::resume(&mut self.server);
             self.resume_unblocked();
             return self.close_finished();
         }
@@ -363,8 +365,8 @@ impl Node {
         if self.server.is_replica() {
             ended("replication");
         }
-        failover::go_on(&mut self.server);
-        shutdown::go_on(&mut self.server);
+        failover::resume(&mut self.server);
+        shutdown::resume(&mut self.server);
         if self.has_expired_keys() {
             self.expire_due();
             ended("expire-cycle");
@@ -397,11 +399,11 @@ impl Node {
     }
 
     /// Runs synchronous replication, and sends its messages.
-    fn run_quorum(&mut self) {
-        if quorum::is_due(&self.server) {
+    fn run_sync_replication(&mut self) {
+        if sync_replication::is_due(&self.server) {
             commit::step_sync_replication(&mut self.server);
-            self.carry_out_cluster();
-            sentinel_service::carry_out(&mut self.server);
+            self.apply_cluster_outputs();
+            sentinel_service::apply_outputs(&mut self.server);
         }
     }
 
@@ -411,7 +413,7 @@ impl Node {
             .nodes_conf
             .iter()
             .map(|conf| &conf.file)
-            .chain(self.server.quorum.iter().map(|quorum| &quorum.saving.file));
+            .chain(self.server.sync_replication.iter().map(|sync| &sync.saving.file));
         files.into_iter().any(|file| file.is_written(file.ordered()).is_none())
     }
 
@@ -421,8 +423,8 @@ impl Node {
         self.server.scripting.parked.is_some()
     }
 
-    fn go_on_with_script(&mut self) {
-        match script::go_on(&mut self.server) {
+    fn resume_script(&mut self) {
+        match script::resume(&mut self.server) {
             Some((id, true)) => self.disconnect(id),
             Some((id, false)) => self.server.unblocked.push(id),
             None => {}
@@ -530,7 +532,7 @@ impl Node {
         if !server.follow_pause() {
             return;
         }
-        wake::let_go_on(server);
+        wake::resume_paused(server);
     }
 
     /// Takes the discarded values, which another thread frees.

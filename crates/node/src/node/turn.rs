@@ -55,7 +55,7 @@ impl Turn {
         let task;
         (task, self.0) = match self.0 {
             Step::Execute => {
-                node.go_on();
+                node.resume_input();
                 (TurnStep::Ended("command"), Step::Background)
             }
             Step::Background => {

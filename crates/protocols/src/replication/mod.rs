@@ -10,13 +10,16 @@ pub mod incoming;
 pub mod incoming_file;
 pub mod log;
 pub mod master_link;
-pub mod quorum;
 pub mod replicas;
 pub mod retention;
 pub mod spill_budget;
 pub mod spool;
 pub mod stream;
+pub mod sync_replication;
 pub mod temp_file;
+
+#[doc(hidden)]
+pub use sync_replication as quorum;
 
 use std::collections::{BTreeSet, VecDeque};
 use std::ops::Range;

@@ -14,7 +14,7 @@ use crate::admin::address::Address;
 use crate::cluster::node::{MYSELF, NodeFlags};
 use crate::cluster::{ClientTransport, Cluster};
 use crate::server::Server;
-use crate::server::quorum::State as SyncState;
+use crate::server::sync_replication::State as SyncState;
 
 const SNAPSHOT_INTERVAL_US: u64 = 1_000_000;
 
@@ -163,7 +163,7 @@ impl Member {
 /// The conditions of `russet ping --ready`, and shutdown.
 fn unready_cause(server: &Server) -> Option<&'static str> {
     let cluster = server.cluster.as_deref();
-    let sync_state = server.quorum.as_ref().map(|quorum| quorum.status.state);
+    let sync_state = server.sync_replication.as_ref().map(|quorum| quorum.status.state);
     Some(if server.is_over || server.shutdown_asap.is_some() || server.shutdown_wait.is_some() {
         "shutting down"
     } else if server.persistence.loading.is_some() {

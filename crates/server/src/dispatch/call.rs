@@ -4,7 +4,7 @@ use crate::keyspace::DbIndex;
 use crate::resp::output::Mark;
 use crate::resp::{CommandError, Output, Reply};
 use crate::server::client::blocking::Block;
-use crate::server::client::wake::{end_wait, prepare, wait, work_long, write_timeout};
+use crate::server::client::wake::{end_wait, offload, prepare, wait, write_timeout};
 use crate::server::client::{messages, tracking};
 use crate::server::context::BigArg;
 use crate::server::metrics::commandlog::{self, LogEntry, LogKind};
@@ -420,7 +420,7 @@ fn apply_outcome(
         Outcome::Block(block) if deny_blocking => write_timeout(server, place, block.timeout_reply),
         Outcome::Block(block) => called = Called::Block(block),
         Outcome::Wait(reason) => wait(server, place, reason, deny_blocking),
-        Outcome::Later(work) => work_long(server, place, work, deny_blocking),
+        Outcome::Later(work) => offload(server, place, work, deny_blocking),
         Outcome::Sliced(reply) => sliced::begin(server, place, *reply, argv, us),
         Outcome::Prepare(work) => {
             prepare(server, place, work);

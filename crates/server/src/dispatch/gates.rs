@@ -10,7 +10,7 @@ use crate::server::client::tracking;
 use crate::server::{Client, ClientFlags, CommandId, Server, permission};
 use crate::spec::{CommandInfo, Flags};
 
-use super::{backpressure, deliver, memory, migration_gates, quorum_gate, redirect, script};
+use super::{backpressure, deliver, memory, migration_gates, redirect, script, sync_replication_gate};
 
 /// The result of the gates.
 pub(super) enum Verdict {
@@ -108,7 +108,7 @@ fn check_each(server: &mut Server, place: u32, id: CommandId, argv: &[&[u8]]) ->
         }
     }
     if server.is_recovering()
-        && (lacks_flag(server, place, info, Flags::LOADING) || quorum_gate::is_unflagged(server, id))
+        && (lacks_flag(server, place, info, Flags::LOADING) || sync_replication_gate::is_unflagged(server, id))
     {
         return Verdict::Refuse(loading());
     }
@@ -122,7 +122,7 @@ fn check_each(server: &mut Server, place: u32, id: CommandId, argv: &[&[u8]]) ->
         match &verdict {
             // These redirections reveal that a key is missing.
             Verdict::Redirect(refusal) if refusal.depends_on_keys() => {
-                return quorum_gate::check_redirect(server, place, id, argv).unwrap_or(verdict);
+                return sync_replication_gate::check_redirect(server, place, id, argv).unwrap_or(verdict);
             }
             Verdict::Redirect(_) => return verdict,
             _ => {}
@@ -185,7 +185,7 @@ fn check_each(server: &mut Server, place: u32, id: CommandId, argv: &[&[u8]]) ->
     if server.pause.until.is_some() && is_paused(server, place, id, argv) {
         return Verdict::Postpone;
     }
-    if let Some(verdict) = quorum_gate::check(server, place, id, argv) {
+    if let Some(verdict) = sync_replication_gate::check(server, place, id, argv) {
         return verdict;
     }
     if server.migrations.in_flight.has_any() && migration_gates::wants_moving_key(server, place, id, argv) {
@@ -254,7 +254,7 @@ pub fn not_writable(server: &Server) -> Option<CommandError> {
         let refusal = || CommandError::coded("READONLY You can't write against a read only replica.");
         return config.replica_read_only.then(refusal);
     }
-    if server.quorum.as_ref().is_some_and(|quorum| quorum.admission.lacks_replicas) {
+    if server.sync_replication.as_ref().is_some_and(|sync| sync.admission.lacks_replicas) {
         return Some(CommandError::coded("NOREPLICAS Not enough in-sync replicas to write (min-sync-replicas)."));
     }
     let max_lag = config.min_replicas_max_lag.max(0) as u64;

@@ -259,7 +259,7 @@ pub(super) fn admission_flags(server: &Server, info: &CommandInfo, argv: &[&[u8]
 
 /// Gives the parked script its slice of the turn. If the script ends, returns its client, and whether the client is
 /// gone.
-pub fn go_on(server: &mut Server) -> Option<(crate::server::ClientId, bool)> {
+pub fn resume(server: &mut Server) -> Option<(crate::server::ClientId, bool)> {
     let mut running = server.scripting.parked.take()?;
     let id = running.client;
     let Some(place) = server.clients.place(id) else { return Some((id, true)) };
@@ -279,7 +279,7 @@ pub fn go_on(server: &mut Server) -> Option<(crate::server::ClientId, bool)> {
         call::end_script(server, place, &before, mark, failed);
     }
     if let Some(remaining) = remaining
-        && !transaction::go_on(server, place, remaining)
+        && !transaction::resume(server, place, remaining)
     {
         return None;
     }
@@ -442,3 +442,7 @@ fn may_call(server: &mut Server, place: u32, call: &Call) -> Result<bool, String
     }
     Ok(permission::check(server, place, id, &argv).is_ok())
 }
+
+// Released names.
+#[doc(hidden)]
+pub use self::resume as go_on;

@@ -35,7 +35,7 @@ pub(super) fn run_queued(server: &mut Server, place: u32, argv: &[&[u8]]) -> boo
 }
 
 /// Continues a transaction after its parked script has ended. False if another script is parked.
-pub(super) fn go_on(server: &mut Server, place: u32, mut remaining: Remaining) -> bool {
+pub(super) fn resume(server: &mut Server, place: u32, mut remaining: Remaining) -> bool {
     if !run_commands(server, place, &mut remaining.queue) {
         script::leave_remaining(server, remaining);
         return false;

@@ -16,7 +16,7 @@ use crate::server::{ClientFlags, ClientId, Server};
 
 use super::call::{self, Called};
 use super::deliver::after_command;
-use super::{find_command, gates, migration_gates, quorum_gate, redirect, reject};
+use super::{find_command, gates, migration_gates, redirect, reject, sync_replication_gate};
 
 /// The most rounds that one command can cause. Serving a client may make another key ready; the limit ends circles.
 const ROUNDS_MAX: usize = 1_000_000;
@@ -119,7 +119,7 @@ fn run_again(server: &mut Server, id: ClientId) {
     if let Ok(command) = command
         && (server.migrations.in_flight.has_any() && migration_gates::wants_moving_key(server, place, command, &argv)
             || server.slot_moves.is_handing_over() && migration_gates::must_wait(server, place, command, &argv)
-            || quorum_gate::touches_frozen_slot(server, server.commands.entry(command).info(), &argv))
+            || sync_replication_gate::touches_frozen_slot(server, server.commands.entry(command).info(), &argv))
     {
         // Its other key is on the way to another server.
         let retry_at = Some(server.now.mono.plus_us(MOVING_KEY_RETRY_US));

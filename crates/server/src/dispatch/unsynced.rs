@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::base::log;
-use crate::replication::quorum::Rule;
+use crate::replication::sync_replication::Rule;
 use crate::resp::output::Mark;
 use crate::server::{Client, ClientId, Server};
 
@@ -63,8 +63,8 @@ pub(crate) fn drop_uncommitted(server: &mut Server, why: &str) {
         count += usize::from(server.clients.get(client).is_some_and(|client| !client.is_gone()));
         server.close_client(client, false);
     }
-    if let Some(quorum) = server.quorum.as_deref_mut().filter(|_| count > 0) {
-        quorum.stats.clients_closed += count as u64;
+    if let Some(sync) = server.sync_replication.as_deref_mut().filter(|_| count > 0) {
+        sync.stats.clients_closed += count as u64;
         log::warning(&format!("Closing {count} client connections without a reply: {why}"));
     }
 }

@@ -84,6 +84,6 @@ pub fn follow_consumers(server: &mut Server) {
         (true, false) => aof.released.min(aof.epoch - 1),
     };
     aof.holds_replies = always;
-    let awaits_replicas = server.quorum.as_ref().is_some_and(|quorum| quorum.committed_epoch.is_some());
+    let awaits_replicas = server.sync_replication.as_ref().is_some_and(|sync| sync.committed_epoch.is_some());
     server.keyspace.unsynced.set_active(always || awaits_replicas, aof.epoch);
 }

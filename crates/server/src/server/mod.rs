@@ -13,12 +13,12 @@ pub mod metrics;
 pub mod migrate;
 pub mod permission;
 pub mod propagation;
-pub mod quorum;
 pub mod scripting;
 pub mod search;
 pub mod sliced;
 pub mod slot_migration;
 pub mod slot_transfer;
+pub mod sync_replication;
 pub mod table;
 pub mod workers;
 
@@ -48,8 +48,8 @@ use crate::keyspace::{DbIndex, Keyspace, OnDue};
 use crate::persistence::Persistence;
 use crate::pubsub::Pubsub;
 use crate::replication::Replication;
-use crate::replication::quorum::Rule;
 use crate::replication::spool::Sharing;
+use crate::replication::sync_replication::Rule;
 use crate::resp::Output;
 use crate::sentinel::Sentinel;
 use crate::tracking::Tracking;
@@ -225,7 +225,7 @@ pub struct Server {
     pub propagation: Propagation,
     pub replication: Replication,
     /// Synchronous replication, if this node takes any part in it.
-    pub quorum: Option<Box<quorum::Quorum>>,
+    pub sync_replication: Option<Box<sync_replication::SyncReplication>>,
     /// Keys on their way to other servers.
     pub migrations: migrate::Migrations,
     /// Whole slots on their way from or to other masters.
@@ -396,7 +396,7 @@ impl Server {
             || self.migrations.in_flight.has_any()
             || !self.migrations.repairs.is_empty()
             || !self.search.holds.is_empty()
-            || self.quorum.as_ref().is_some_and(|quorum| quorum.admission.is_limited)
+            || self.sync_replication.as_ref().is_some_and(|sync| sync.admission.is_limited)
             || self.slot_moves.is_handing_over()
     }
 
@@ -404,8 +404,8 @@ impl Server {
     pub fn check_invariants(&self) {
         assert_eq!(self.limits_writes, self.must_limit_writes(), "limits_writes is current");
         self.clients.check_invariants();
-        if let Some(quorum) = self.quorum.as_deref() {
-            assert!(!quorum.is_leading || !self.is_replica(), "only a master leads an in-sync set");
+        if let Some(sync) = self.sync_replication.as_deref() {
+            assert!(!sync.is_leading || !self.is_replica(), "only a master leads an in-sync set");
         }
     }
 
@@ -433,7 +433,7 @@ impl Server {
 
     /// `used_memory` of INFO. As in Redis, whose child process holds them, it omits the copies for a snapshot.
     pub fn used_memory(&self) -> usize {
-        let aside = self.pooled_bytes + self.keyspace.cut_bytes_in_flight() + self.slot_moves.waiting_bytes();
+        let aside = self.pooled_bytes + self.keyspace.snapshot_bytes_in_flight() + self.slot_moves.waiting_bytes();
         crate::storage::alloc::used_memory().saturating_sub(aside)
     }
 }

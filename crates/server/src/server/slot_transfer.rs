@@ -1,17 +1,17 @@
-//! Queries about the slot transfers in the records of in-sync sets. `service::quorum::transfer` has the protocol.
+//! Queries about the slot transfers in the records of in-sync sets. `service::sync_replication::transfer` has the protocol.
 
 use super::Server;
 use crate::base::slot::Slot;
 use crate::cluster::node::NodeId;
 use crate::cluster::slots::SlotSet;
-use crate::replication::quorum::Rule;
-use crate::replication::quorum::record::{Transfer, TransferStep};
+use crate::replication::sync_replication::Rule;
+use crate::replication::sync_replication::record::{Transfer, TransferStep};
 
 /// Does a migration to this node change the slots' owner through the records?
 pub(crate) fn is_recorded(server: &Server, target: &NodeId) -> bool {
-    let Some((quorum, shard)) = server.quorum.as_ref().zip(shard_of(server, target)) else { return false };
-    let has_set = quorum.stored.registers.get(&shard).is_some_and(|register| register.active().is_some());
-    has_set && quorum.is_leading && server.config.sync_replication && server.keeps(Rule::RecordTransfers)
+    let Some((sync, shard)) = server.sync_replication.as_ref().zip(shard_of(server, target)) else { return false };
+    let has_set = sync.stored.registers.get(&shard).is_some_and(|register| register.active().is_some());
+    has_set && sync.is_leading && server.config.sync_replication && server.keeps(Rule::RecordTransfers)
 }
 
 pub(crate) fn shard_of(server: &Server, node: &NodeId) -> Option<String> {
@@ -22,7 +22,7 @@ pub(crate) fn shard_of(server: &Server, node: &NodeId) -> Option<String> {
 /// Is this shard between two owners of some slots?
 pub fn is_pending(server: &Server) -> bool {
     entries(server).next().is_some()
-        || server.quorum.as_ref().is_some_and(|quorum| !quorum.transfers.finishing.is_empty())
+        || server.sync_replication.as_ref().is_some_and(|sync| !sync.transfers.finishing.is_empty())
 }
 
 /// The slots that this shard has offered, and must not serve.
@@ -37,14 +37,14 @@ pub(crate) fn taken_slots(server: &Server) -> Option<SlotSet> {
 
 /// The slots whose keys must stay although another node is their owner on the bus.
 pub(crate) fn protected_slots(server: &Server) -> SlotSet {
-    let Some((quorum, cluster)) =
-        server.quorum.as_ref().zip(server.cluster.as_deref()).filter(|_| server.has_in_sync_set())
+    let Some((sync, cluster)) =
+        server.sync_replication.as_ref().zip(server.cluster.as_deref()).filter(|_| server.has_in_sync_set())
     else {
         return SlotSet::default();
     };
-    let announced = quorum.transfers.announced.values().flat_map(|record| &record.transfers);
+    let announced = sync.transfers.announced.values().flat_map(|record| &record.transfers);
     let finishing =
-        union(announced.filter(|transfer| quorum.transfers.finishing.contains_key(&transfer.name))).unwrap_or_default();
+        union(announced.filter(|transfer| sync.transfers.finishing.contains_key(&transfer.name))).unwrap_or_default();
     let taken = taken_slots(server).unwrap_or_default();
     let is_protected = |slot: &Slot| finishing.has(*slot) || taken.has(*slot) || cluster.nodes().is_in_own_shard(*slot);
     server.slot_moves.leftovers.iter().filter(is_protected).collect()
@@ -62,8 +62,8 @@ pub(crate) fn union<'a>(transfers: impl Iterator<Item = &'a Transfer>) -> Option
 /// The entries of every record of this shard that may be the stored one.
 fn entries(server: &Server) -> impl Iterator<Item = &Transfer> {
     let records = server
-        .quorum
+        .sync_replication
         .iter()
-        .flat_map(|quorum| quorum.proposer.committed().into_iter().chain(quorum.stored.own().active()));
+        .flat_map(|sync| sync.proposer.committed().into_iter().chain(sync.stored.own().active()));
     records.flat_map(|record| &record.transfers)
 }

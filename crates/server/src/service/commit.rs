@@ -14,7 +14,7 @@ use super::aof::{self, Postpone, backup, rewrite};
 use super::cluster::setslot;
 use super::event::Event;
 use super::replication::{master, recovery, replica, safety_copy};
-use super::{epoch, quorum};
+use super::{epoch, sync_replication};
 
 /// Writes the turn's commands to the file, before the replies are sent.
 pub fn write_turn(server: &mut Server) {
@@ -31,7 +31,7 @@ pub fn write_turn(server: &mut Server) {
     if !server.replication.replicas.is_empty() || !server.replication.places.is_empty() {
         master::wake_replicas(server);
     }
-    if server.quorum.is_some() {
+    if server.sync_replication.is_some() {
         replica::acknowledge_sync(server);
     }
     backup::seal_after_turn(server);
@@ -48,7 +48,7 @@ pub fn wait_for_quick_sync(server: &mut Server) {
 pub fn step_sync_replication(server: &mut Server) {
     let now = MonoTime(server.host.mono_us());
     recovery::step(server, now);
-    quorum::step(server, now);
+    sync_replication::step(server, now);
 }
 
 /// Delivers an event to the subsystems that react to it.
@@ -87,17 +87,20 @@ pub(super) fn release(server: &mut Server) {
 }
 
 fn release_replies(server: &mut Server) {
-    let event = quorum::master::commit(server);
+    let event = sync_replication::master::commit(server);
     route(server, event);
-    if quorum::proof::claims_too_much(server) {
+    if sync_replication::proof::claims_too_much(server) {
         return;
     }
     let aof = &server.persistence.aof;
     let gathered = aof.epoch - 1;
     let on_disk = if aof.holds_replies { aof.released } else { gathered };
     debug_assert!(on_disk <= gathered, "only a finished epoch is on disk");
-    let committed =
-        server.quorum.as_ref().and_then(|quorum| quorum.committed_epoch).map_or(on_disk, |epoch| epoch.min(on_disk));
+    let committed = server
+        .sync_replication
+        .as_ref()
+        .and_then(|sync| sync.committed_epoch)
+        .map_or(on_disk, |epoch| epoch.min(on_disk));
     server.keyspace.unsynced.release(committed);
     let mut held = std::mem::take(&mut server.held);
     held.retain(|&place| {

@@ -66,8 +66,8 @@ pub(super) fn end(server: &mut Server) {
     aof.epoch += 1;
     let epoch = aof.epoch;
     server.keyspace.unsynced.end_epoch(epoch);
-    if let Some(quorum) = server.quorum.as_deref_mut().filter(|quorum| quorum.committed_epoch.is_some()) {
-        quorum.members.push(epoch - 1, server.replication.offset(), MonoTime(server.host.mono_us()));
+    if let Some(sync) = server.sync_replication.as_deref_mut().filter(|sync| sync.committed_epoch.is_some()) {
+        sync.members.push(epoch - 1, server.replication.offset(), MonoTime(server.host.mono_us()));
     }
     if !exported.is_empty() {
         export::feed(server, &exported);

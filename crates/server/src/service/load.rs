@@ -366,7 +366,7 @@ pub fn begin_at_start(server: &mut Server) {
 
 /// Reads the state of synchronous replication. The server exits if that fails.
 pub fn open_quorum(server: &mut Server) {
-    if let Err(why) = super::quorum::state_file::open_at_start(server) {
+    if let Err(why) = super::sync_replication::state_file::open_at_start(server) {
         log::warning(&why);
         server.exit(1);
     }
@@ -443,7 +443,7 @@ pub fn work(server: &mut Server) {
 /// Everything is there: opens the append-only file, if there is to be one, and serves clients.
 fn finish_start(server: &mut Server, from: LoadedFrom) {
     server.persistence.has_started = true;
-    server.quorum.iter_mut().for_each(|quorum| quorum.wake());
+    server.sync_replication.iter_mut().for_each(|sync| sync.wake());
     if server.config.appendonly && server.persistence.aof.state == AofState::Off {
         let opened = match from {
             LoadedFrom::Aof => aof::open_at_start(server).map_err(|error| reason(&error)),

@@ -32,7 +32,7 @@ pub(super) fn report(server: &mut Server, origin: Origin, name: &str, error: &Co
         log::user_data(&error)
     ));
     if origin == Origin::Master || server.has_in_sync_set() {
-        super::quorum::replica::note_failed_command(server);
+        super::sync_replication::replica::note_failed_command(server);
     }
     let behavior = server.config.propagation_error_behavior;
     let is_fatal = match origin {

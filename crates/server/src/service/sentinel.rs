@@ -18,7 +18,7 @@ const NOT_STARTED: i32 = 2;
 const CRASHED: u8 = 99;
 
 /// Does everything that is asked for. What is sent leaves when the turn ends, and so after the configuration is written.
-pub fn carry_out(server: &mut Server) {
+pub fn apply_outputs(server: &mut Server) {
     while let Some(output) = server.sentinel.as_mut().and_then(|sentinel| sentinel.poll_output()) {
         match output {
             Output::Connect { link, host, port } => {
@@ -45,7 +45,7 @@ pub fn carry_out(server: &mut Server) {
                 }
             }
             Output::QuorumRequest { instance, group, payload } => {
-                super::quorum::voting::handle_server_request(server, instance, &group, &payload);
+                super::sync_replication::voting::handle_server_request(server, instance, &group, &payload);
             }
             Output::KillScript { script } => server.host.kill_program(script),
             Output::Crash => {
@@ -102,3 +102,7 @@ pub fn refuse_script(server: &mut Server, option: &str, path: &str) -> Option<&'
         false => "Client reconfiguration script seems non existing or non executable",
     })
 }
+
+// Released names.
+#[doc(hidden)]
+pub use self::apply_outputs as carry_out;

@@ -15,7 +15,7 @@ use crate::server::{Client, ClientFlags, ClientId, HandOver, PauseCause, Server,
 use super::aof::rewrite;
 use super::cluster::durability;
 use super::replication::{full_sync, master};
-use super::{aof, commit, quorum, snapshot, snapshot_queue};
+use super::{aof, commit, snapshot, snapshot_queue, sync_replication};
 
 /// The answer to SHUTDOWN where the server does not end.
 const FAILED: &str = "ERR Errors trying to SHUTDOWN. Check logs.";
@@ -64,7 +64,7 @@ pub fn begin(server: &mut Server, request: ShutdownRequest, place: Option<u32>) 
 fn hands_over(server: &mut Server, request: ShutdownRequest) -> bool {
     let now = server.now;
     let has_successor = match server.has_in_sync_set() {
-        true => quorum::master::has_successor(server),
+        true => sync_replication::master::has_successor(server),
         false => online(server).any(|(_, replica)| replica.capa_russet),
     };
     let kept = if request.failover { Durability::None } else { durability(&server.config) };
@@ -72,7 +72,7 @@ fn hands_over(server: &mut Server, request: ShutdownRequest) -> bool {
         && has_successor
         && match &mut server.cluster {
             Some(cluster) => cluster.hand_over_keeping(now, kept),
-            None => quorum::voting::ask_for_failover(server),
+            None => sync_replication::voting::ask_for_failover(server),
         }
 }
 
@@ -84,7 +84,7 @@ fn wants_failover(server: &Server, request: ShutdownRequest) -> bool {
 fn awaits_sync(server: &Server, request: ShutdownRequest) -> bool {
     let mut replicas = server.replication.replicas.attached().map(|(_, replica)| replica);
     let is_needed = match server.has_in_sync_set() {
-        true => quorum::master::expects_successor(server),
+        true => sync_replication::master::expects_successor(server),
         false => {
             let is_volatile = durability(&server.config) == Durability::None && !request.save;
             is_volatile && replicas.any(|replica| !replica.node_id.is_empty() && !replica.is_online())
@@ -126,7 +126,7 @@ fn has_lagging(server: &mut Server) -> bool {
 }
 
 /// Ends the server when its replicas have everything, or the time for that is over: called at the end of each turn.
-pub fn go_on(server: &mut Server) {
+pub fn resume(server: &mut Server) {
     let Some(ShutdownWait { request, until, hand_over }) = server.shutdown_wait else { return };
     let now = server.now.mono;
     let is_over = match hand_over {
@@ -136,7 +136,7 @@ pub fn go_on(server: &mut Server) {
             }
             false
         }
-        HandOver::Asked => !go_on_leaving(server),
+        HandOver::Asked => !is_leaving(server),
         HandOver::Done(until) => has_lingered(server, until),
         HandOver::None => !has_lagging(server),
     };
@@ -152,9 +152,9 @@ pub fn go_on(server: &mut Server) {
 }
 
 /// Looks whether a replica has taken over. False if there is nothing left to wait for.
-fn go_on_leaving(server: &mut Server) -> bool {
+fn is_leaving(server: &mut Server) -> bool {
     if server.cluster.as_ref().is_some_and(|cluster| cluster.is_handing_over())
-        || quorum::voting::awaits_failover(server)
+        || sync_replication::voting::awaits_failover(server)
     {
         return true;
     }
@@ -216,7 +216,7 @@ fn stay(server: &mut Server) {
     server.host.accept_clients(&server.config);
     let now = server.now;
     server.cluster.iter_mut().for_each(|cluster| cluster.keep_slots(now));
-    server.quorum.iter_mut().for_each(|quorum| quorum.timers.leaving_until = MonoTime(0));
+    server.sync_replication.iter_mut().for_each(|sync| sync.timers.leaving_until = MonoTime(0));
     server.end_pause_of(PauseCause::Shutdown);
     let waiting: Vec<ClientId> =
         server.clients.iter().filter(|client| awaits_exit(client)).map(|client| client.id).collect();
@@ -332,6 +332,10 @@ fn save_for_the_last_time(server: &mut Server, request: ShutdownRequest) -> bool
     }
     aof::note_end(server);
     super::last_run::note_shutdown(server);
-    super::quorum::state_file::note_shutdown(server, has_saved);
+    super::sync_replication::state_file::note_shutdown(server, has_saved);
     true
 }
+
+// Released names.
+#[doc(hidden)]
+pub use self::resume as go_on;

@@ -8,7 +8,7 @@ use crate::base::disk::reason;
 use crate::base::job::Urgency;
 use crate::base::log;
 use crate::config::RdbDialect;
-use crate::keyspace::{AccessPolicy, CutSize, CutStep};
+use crate::keyspace::{AccessPolicy, SnapshotSize, SnapshotStep};
 use crate::persistence::aof::AofState;
 use crate::persistence::claims::{Claimant, Written};
 use crate::persistence::pace::Pace;
@@ -73,7 +73,7 @@ fn begin(server: &mut Server, how: Waiting) -> Result<(), SaveRefusal> {
         epoch::end(server);
     }
     let dirty = server.keyspace.dirty;
-    let size = server.keyspace.begin_cut();
+    let size = server.keyspace.begin_snapshot();
     let sink = rdb_sink(server, size.clone(), how);
     start(server, sink, Purpose::Rdb, how, &size, dirty).map_err(|why| {
         log::warning(&format!("Can't save in background: {why}"));
@@ -106,9 +106,9 @@ pub fn give_back_claims(server: &mut Server) {
 /// was given up, its cut must be walked to the end, which takes a few slices, and its copies must be written or
 /// dropped; a disk that hangs delays that.
 pub(super) fn is_free(server: &Server) -> bool {
-    let has_room = server.keyspace.cut_bytes_held() < SCAN_WINDOW_MAX / 2;
+    let has_room = server.keyspace.snapshot_bytes_held() < SCAN_WINDOW_MAX / 2;
     let is_whole = server.persistence.loading.is_none();
-    is_whole && server.persistence.running.is_none() && !server.keyspace.is_cutting() && has_room
+    is_whole && server.persistence.running.is_none() && !server.keyspace.is_snapshotting() && has_room
 }
 
 /// Starts the job that writes the pieces of a cut that has begun.
@@ -117,7 +117,7 @@ pub(super) fn start(
     sink: Box<dyn PieceSink>,
     purpose: Purpose,
     how: Waiting,
-    size: &CutSize,
+    size: &SnapshotSize,
     dirty: u64,
 ) -> Result<(), String> {
     let config = &server.config;
@@ -137,7 +137,7 @@ pub(super) fn start(
     let buffers = server.keyspace.ledger().charge(Account::Snapshots, 0);
     let (snapshot, job) = Snapshot::with_charge(sink, buffers, options, server.host.wake(), server.host.sleep());
     if let Err(error) = server.host.spawn("snapshot", job) {
-        server.keyspace.discard_cut();
+        server.keyspace.discard_snapshot();
         return Err(reason(&error));
     }
     server.persistence.running = Some(Running {
@@ -154,7 +154,7 @@ pub(super) fn start(
 }
 
 /// The writer of a save's file.
-fn rdb_sink(server: &mut Server, size: CutSize, how: Waiting) -> Box<dyn PieceSink> {
+fn rdb_sink(server: &mut Server, size: SnapshotSize, how: Waiting) -> Box<dyn PieceSink> {
     let path = path_of(&server.config.dbfilename.display());
     // Each save has its own temporary file: the writer of a cancelled save may still be about to remove its file.
     server.persistence.saves_begun += 1;
@@ -188,7 +188,7 @@ pub(super) fn version_aux(dialect: RdbDialect) -> (&'static str, Vec<u8>) {
 }
 
 /// The options for writing files, from the configuration.
-pub fn rdb_options(server: &Server, size: CutSize, is_aof_base: bool) -> RdbOptions {
+pub fn rdb_options(server: &Server, size: SnapshotSize, is_aof_base: bool) -> RdbOptions {
     let config = &server.config;
     let by_access = config.maxmemory_policy.name();
     let access = match server.keyspace.policy.access {
@@ -272,7 +272,7 @@ pub(super) fn wait_for_other(server: &mut Server) -> Option<Event> {
 /// Saves the RDB file while all clients wait. No snapshot for another purpose may be running.
 pub(super) fn save_blocking(server: &mut Server) -> Result<(), SaveRefusal> {
     while server.persistence.running.is_none() && !is_free(server) {
-        if server.keyspace.cut_step() == CutStep::Done {
+        if server.keyspace.snapshot_step() == SnapshotStep::Done {
             server.host.wait_for_jobs();
         }
     }
@@ -311,7 +311,7 @@ fn take_all(server: &mut Server) -> Option<Event> {
             return finish(server, SnapshotEnd::Failed("a foreground save cannot wait for a slow replica".to_owned()));
         }
         take_step(server);
-        if server.keyspace.cut_bytes_held() >= server.memory.scan_window() {
+        if server.keyspace.snapshot_bytes_held() >= server.memory.scan_window() {
             server.host.wait_for_jobs();
         }
     }
@@ -323,11 +323,11 @@ fn all_is_taken(server: &Server) -> bool {
 }
 
 /// Takes one step of the cut and sends the full pieces to the writer.
-fn take_step(server: &mut Server) -> CutStep {
-    let step = server.keyspace.cut_step();
+fn take_step(server: &mut Server) -> SnapshotStep {
+    let step = server.keyspace.snapshot_step();
     send_pieces(server);
     if let Some(running) = &mut server.persistence.running
-        && step == CutStep::Done
+        && step == SnapshotStep::Done
         && !running.all_taken
     {
         running.all_taken = true;
@@ -340,14 +340,14 @@ fn take_step(server: &mut Server) -> CutStep {
 fn send_pieces(server: &mut Server) {
     let Some(running) = &mut server.persistence.running else { return };
     running.copied_peak = running.copied_peak.max(server.keyspace.ledger().bytes(Account::Snapshots));
-    server.keyspace.take_cut_pieces().into_iter().for_each(|piece| running.snapshot.send(piece));
+    server.keyspace.take_snapshot_pieces().into_iter().for_each(|piece| running.snapshot.send(piece));
 }
 
 /// Is there a cut to take, and room for more copies?
 pub fn wants_slice(server: &Server) -> bool {
-    let has_cut =
-        server.keyspace.is_discarding_cut() || (server.persistence.running.is_some() && server.keyspace.is_cutting());
-    has_cut && server.keyspace.cut_bytes_held() < server.memory.scan_window() && !awaits_replicas(server)
+    let has_snapshot = server.keyspace.is_discarding_snapshot()
+        || (server.persistence.running.is_some() && server.keyspace.is_snapshotting());
+    has_snapshot && server.keyspace.snapshot_bytes_held() < server.memory.scan_window() && !awaits_replicas(server)
 }
 
 /// Is the running snapshot paused until replicas have read more of it?
@@ -363,11 +363,12 @@ pub fn is_held_back(server: &Server) -> bool {
 
 /// Called after a turn of `turn_us` microseconds: continues the cut for as long as its pace allows.
 pub fn slice(server: &mut Server, turn_us: u64) {
-    if server.persistence.running.is_some() && server.keyspace.cut_bytes_held() >= server.memory.scan_window() / 2 {
+    if server.persistence.running.is_some() && server.keyspace.snapshot_bytes_held() >= server.memory.scan_window() / 2
+    {
         // The writer has fallen behind, perhaps because it shares this CPU.
         server.host.give_way();
     }
-    if !server.keyspace.is_cutting() {
+    if !server.keyspace.is_snapshotting() {
         server.persistence.pace = Pace::new();
         return;
     }
@@ -375,8 +376,8 @@ pub fn slice(server: &mut Server, turn_us: u64) {
     send_pieces(server);
     let mut before = server.host.mono_us();
     server.persistence.pace.turn(before, turn_us);
-    while server.persistence.pace.may_go_on() && wants_slice(server) {
-        if take_step(server) == CutStep::Done {
+    while server.persistence.pace.may_continue() && wants_slice(server) {
+        if take_step(server) == SnapshotStep::Done {
             return;
         }
         let after = server.host.mono_us();
@@ -433,7 +434,7 @@ fn finish(server: &mut Server, end: SnapshotEnd) -> Option<Event> {
             log::notice("Background saving terminated with success");
         }
         SnapshotEnd::Failed(why) => {
-            server.keyspace.discard_cut();
+            server.keyspace.discard_snapshot();
             log::warning(&format!("Write error saving DB on disk: {why}"));
             log::warning("Background saving error");
             note_failure(server);
@@ -450,7 +451,7 @@ pub fn cancel(server: &mut Server) -> bool {
         return waited;
     }
     server.persistence.running = None;
-    server.keyspace.discard_cut();
+    server.keyspace.discard_snapshot();
     true
 }
 

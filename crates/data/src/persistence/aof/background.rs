@@ -235,7 +235,7 @@ impl BackgroundJob {
         *locked(&self.shared.failure) = Some(reason(error));
     }
 
-    fn carry_out(&mut self, order: Order) {
+    fn execute(&mut self, order: Order) {
         match order {
             Order::Sync { file, epoch, offset } => {
                 if self.distrusts {
@@ -322,7 +322,7 @@ impl Job for BackgroundJob {
         loop {
             match receive(&self.orders, wait) {
                 Received::Item(order) => {
-                    self.carry_out(order);
+                    self.execute(order);
                     self.shared.done.fetch_add(1, Ordering::AcqRel);
                     (self.wake)();
                 }

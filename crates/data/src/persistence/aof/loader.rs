@@ -205,7 +205,7 @@ impl AofSource {
     }
 
     /// What comes next of a file, or None at its end.
-    fn go_on(&mut self, file: &FileToLoad, current: Current) -> Option<Loaded> {
+    fn resume(&mut self, file: &FileToLoad, current: Current) -> Option<Loaded> {
         match current {
             Current::Rdb { mut source, size } => match source.next() {
                 Loaded::End(report) => {
@@ -332,7 +332,7 @@ impl LoadSource for AofSource {
                 }
             }
         };
-        self.go_on(&file, current).unwrap_or(Loaded::FileEnd(file))
+        self.resume(&file, current).unwrap_or(Loaded::FileEnd(file))
     }
 
     fn bytes(&self) -> u64 {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use super::reader::ARGUMENT_MAX;
-use crate::keyspace::{CutPiece, DbIndex};
+use crate::keyspace::{DbIndex, SnapshotPiece};
 use crate::persistence::rdb::encode;
 use crate::persistence::rdb::writer::ByteSink;
 use crate::persistence::snapshot::PieceSink;
@@ -371,7 +371,7 @@ impl PieceSink for CommandSink {
         matches!(type_, Type::VectorSet | Type::CountMin | Type::TopK | Type::TDigest | Type::Json)
     }
 
-    fn piece(&mut self, piece: &mut CutPiece, after_key: &mut dyn FnMut()) -> io::Result<()> {
+    fn piece(&mut self, piece: &mut SnapshotPiece, after_key: &mut dyn FnMut()) -> io::Result<()> {
         self.begin();
         for (db, entry) in piece.iter() {
             if self.db != Some(db) {

@@ -18,7 +18,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use crate::base::time::UnixMillis;
 use crate::base::{crc, log, lzf};
-use crate::keyspace::{CutPiece, CutSize, DbIndex, KeyspacePolicy, lru};
+use crate::keyspace::{DbIndex, KeyspacePolicy, SnapshotPiece, SnapshotSize, lru};
 use crate::persistence::snapshot::{BUFFERED_STRING_MAX, PieceSink};
 use crate::search::catalog::Catalog;
 use crate::storage::module::Fidelity;
@@ -83,7 +83,7 @@ pub struct RdbOptions {
     /// this server understand it.
     pub arrivals: Vec<(String, Vec<RangeInclusive<usize>>)>,
     /// What the cut is of.
-    pub size: CutSize,
+    pub size: SnapshotSize,
     /// What is told of the access of keys.
     pub access: AccessNote,
     /// How access is counted, for `access`.
@@ -281,7 +281,7 @@ impl PieceSink for RdbWriter {
         self.written.clone()
     }
 
-    fn piece(&mut self, piece: &mut CutPiece, after_key: &mut dyn FnMut()) -> io::Result<()> {
+    fn piece(&mut self, piece: &mut SnapshotPiece, after_key: &mut dyn FnMut()) -> io::Result<()> {
         self.begin();
         for (db, mut copy) in piece.iter_mut() {
             if self.db != Some(db) {

@@ -10,7 +10,7 @@ use crate::resp::CommandError;
 use crate::server::context;
 use crate::server::{Command, CommandResult, Handler, Outcome, ServerContext};
 use crate::service::replication::replica;
-use crate::service::{quorum, search};
+use crate::service::{search, sync_replication};
 use crate::spec::*;
 
 pub(super) const CLUSTER_BUMPEPOCH: Command = Command {
@@ -86,14 +86,14 @@ fn failover(cx: &mut ServerContext<'_>) -> CommandResult {
         return Err(CommandError::err("This node is shutting down. SHUTDOWN ABORT lets it take over"));
     }
     if how == Failover::Force {
-        quorum::check_member(cx.server, "CLUSTER FAILOVER TAKEOVER")?;
+        sync_replication::check_member(cx.server, "CLUSTER FAILOVER TAKEOVER")?;
     }
-    let is_stuck = how == Failover::Takeover && quorum::is_stuck(cx.server);
+    let is_stuck = how == Failover::Takeover && sync_replication::is_stuck(cx.server);
     if !is_stuck {
         cluster_of(cx)?.failover(now, how)?;
     }
     if is_stuck || how == Failover::Takeover && cx.server.is_replica() {
-        quorum::force(cx.server);
+        sync_replication::force(cx.server);
     }
     done(cx)
 }

@@ -9,8 +9,8 @@ use crate::resp::CommandError;
 use crate::server::context;
 use crate::server::{ClientFlags, Command, CommandResult, Handler, Outcome, ServerContext};
 use crate::service::cluster::{repair, setslot};
-use crate::service::quorum;
 use crate::service::slot_migration::export;
+use crate::service::sync_replication;
 use crate::spec::*;
 
 /// Milliseconds that CLUSTER SETSLOT waits for the replicas of this master, if its request names no other time.
@@ -340,7 +340,7 @@ fn setslot(cx: &mut ServerContext<'_>) -> CommandResult {
     };
     if is_from_master {
         cluster.note_slot(now, slot, action);
-        quorum::note_slot_change(cx.server);
+        sync_replication::note_slot_change(cx.server);
         return Ok(Outcome::Done);
     }
     let (server, client) = (&mut *cx.server, cx.client);
@@ -351,12 +351,12 @@ fn setslot(cx: &mut ServerContext<'_>) -> CommandResult {
     }
     if cx.deny_blocking {
         setslot::replicate(cx.server, argv);
-    } else if let Some(block) = quorum::open_slots::begin(cx.server, client, slot, action, timeout_ms)
+    } else if let Some(block) = sync_replication::open_slots::begin(cx.server, client, slot, action, timeout_ms)
         .or_else(|| setslot::begin(cx.server, client, slot, action, argv, timeout_ms))
     {
         return Ok(Outcome::Block(block));
     }
-    if setslot::carry_out(cx.server, slot, action)? {
+    if setslot::apply(cx.server, slot, action)? {
         return done(cx);
     }
     // Without these notes a crash leaves an open slot, which `redis-cli --cluster fix` closes. A thousand slots move in

@@ -251,7 +251,7 @@ fn config_set(cx: &mut ServerContext<'_>) -> CommandResult {
         // Where there are few keys, all have sensible access bits with the reply.
         memory::renew_access(cx.server);
         snapshot::give_back_claims(cx.server);
-        crate::service::quorum::follow_config(cx.server, changed.contains(&"sync-replication"));
+        crate::service::sync_replication::follow_config(cx.server, changed.contains(&"sync-replication"));
         if let Some(orders) = follow_append_only(cx.server, &changed)? {
             return Ok(Outcome::Wait(WaitReason::AofOrders(orders)));
         }

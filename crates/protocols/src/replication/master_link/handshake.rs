@@ -3,7 +3,7 @@
 use crate::base::log;
 use crate::base::time::MonoTime;
 use crate::replication::early::Way;
-use crate::replication::quorum::wire::Introduction;
+use crate::replication::sync_replication::wire::Introduction;
 
 use super::{MARK_BYTES, Master, Phase, Step, parse_offset, write_request};
 

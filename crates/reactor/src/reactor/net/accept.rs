@@ -147,7 +147,7 @@ impl MainLoop {
 
     /// Continues a TLS handshake. True if it is complete and the client is admitted.
     #[cold]
-    pub(super) fn shake_hands(&mut self, place: usize) -> bool {
+    pub(super) fn advance_handshake(&mut self, place: usize) -> bool {
         if self.handshakes_left == 0 {
             self.read_later(place);
             return false;

@@ -123,7 +123,7 @@ impl MainLoop {
                 return false;
             }
         }
-        if is_handshaking && !self.shake_hands(place) {
+        if is_handshaking && !self.advance_handshake(place) {
             return false;
         }
         let (Some(connection), Some(batch)) = (&mut self.connections[place], &mut self.gathered) else { return false };

@@ -223,7 +223,7 @@ impl MainLoop {
     pub(super) fn handle_link_event(&mut self, place: usize, event: &Event) {
         let Some(link) = self.links.at(place) else { return };
         if link.deadline.is_some() {
-            return self.go_on_connecting(place, event.is_error() || event.is_write_closed());
+            return self.resume_connecting(place, event.is_error() || event.is_write_closed());
         }
         if event.is_writable() {
             self.write_link(place);
@@ -236,7 +236,7 @@ impl MainLoop {
     }
 
     /// Looks whether a connection is there, and who is at its other end where that is proved.
-    fn go_on_connecting(&mut self, place: usize, has_failed: bool) {
+    fn resume_connecting(&mut self, place: usize, has_failed: bool) {
         let Some(link) = self.links.at(place) else { return };
         let id = link.id;
         let mut line = link.line.lock();

@@ -166,7 +166,7 @@ impl MainLoop {
     /// Begins to load the data files that an earlier process left.
     pub(super) fn load(&mut self) {
         self.node.load_at_start();
-        self.carry_out_actions();
+        self.apply_actions();
     }
 
     /// The configuration in force.
@@ -191,8 +191,8 @@ impl MainLoop {
             self.meet_deputy();
             let now = self.clock.now();
             let has_input = self.io.has_input() || self.gathered.as_ref().is_some_and(|batch| !batch.is_done());
-            let must_go_on = has_input || !self.unread.is_empty() || self.unaccepted || self.has_links_to_read();
-            let wait = if must_go_on { 0 } else { self.node.sleep_us(now.mono) };
+            let must_continue = has_input || !self.unread.is_empty() || self.unaccepted || self.has_links_to_read();
+            let wait = if must_continue { 0 } else { self.node.sleep_us(now.mono) };
             // epoll counts in milliseconds: mio rounds up, so a wait is never cut short to a busy loop.
             if let Err(error) = self.poll.poll(&mut events, Some(Duration::from_micros(wait)))
                 && error.kind() != io::ErrorKind::Interrupted
@@ -240,7 +240,7 @@ impl MainLoop {
                     self.write_pending();
                     self.submit_to_io_threads();
                 }
-                TurnStep::Act => self.carry_out_actions(),
+                TurnStep::Act => self.apply_actions(),
                 TurnStep::Ended(name) => {
                     phases.end(name);
                     // What others have said during a long command comes before any judgement of their silence, and is as new as
@@ -303,7 +303,7 @@ impl MainLoop {
         }
     }
 
-    fn carry_out_actions(&mut self) {
+    fn apply_actions(&mut self) {
         for action in self.node.take_actions() {
             match action {
                 Action::Close { client, flush } => {

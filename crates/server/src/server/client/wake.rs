@@ -184,7 +184,7 @@ pub fn wake_freed(server: &mut Server) {
 }
 
 /// Lets another thread write a client's reply. Where it cannot, or the client may not wait, the reply is written at once.
-pub fn work_long(server: &mut Server, place: u32, work: LongWork, deny_blocking: bool) {
+pub fn offload(server: &mut Server, place: u32, work: LongWork, deny_blocking: bool) {
     let Some(client) = server.clients.at(place) else { return };
     let (id, proto) = (client.id, client.proto);
     let refused = match deny_blocking {
@@ -235,7 +235,7 @@ pub fn wait_for_orders(server: &mut Server, place: u32, orders: u64) {
 }
 
 /// Answers the clients whose orders are carried out.
-pub fn wake_carried_out(server: &mut Server, done: u64) {
+pub fn wake_aof_waiters(server: &mut Server, done: u64) {
     while let Some(&(orders, id)) = server.waiters.aof_orders.front()
         && done >= orders
     {
@@ -245,7 +245,7 @@ pub fn wake_carried_out(server: &mut Server, done: u64) {
 }
 
 /// Sends an error to the client that waits for exactly this number of orders.
-pub fn refuse_carried_out(server: &mut Server, orders: u64, error: &str) {
+pub fn refuse_aof_waiter(server: &mut Server, orders: u64, error: &str) {
     if let Some(at) = server.waiters.aof_orders.iter().position(|&(awaited, _)| awaited == orders)
         && let Some((_, id)) = server.waiters.aof_orders.remove(at)
     {
@@ -254,7 +254,7 @@ pub fn refuse_carried_out(server: &mut Server, orders: u64, error: &str) {
 }
 
 /// Sends an error to all clients that wait for orders.
-pub fn refuse_all_carried_out(server: &mut Server, error: &str) {
+pub fn refuse_aof_waiters(server: &mut Server, error: &str) {
     for (_, id) in std::mem::take(&mut server.waiters.aof_orders) {
         answer(server, id, TimeoutReply::CarriedOut, Some(error));
     }
@@ -283,7 +283,7 @@ pub fn wake_migrated(server: &mut Server, id: ClientId, number: u64, error: Opti
 }
 
 /// Lets the clients go on that were held back by CLIENT PAUSE or by a key on its way. They are asked again whether they may.
-pub fn let_go_on(server: &mut Server) {
+pub fn resume_paused(server: &mut Server) {
     for id in server.clients.ids() {
         if let Some(client) = server.clients.get_mut(id)
             && client.flags.has(ClientFlags::PAUSED)
@@ -319,3 +319,10 @@ pub fn note_listeners(server: &mut Server) {
     server.keyspace.events.blocked_keys = server.blocking.key_count();
     tracking::follow(server);
 }
+
+// Released names.
+#[doc(hidden)]
+pub use self::{
+    offload as work_long, refuse_aof_waiter as refuse_carried_out, refuse_aof_waiters as refuse_all_carried_out,
+    resume_paused as let_go_on, wake_aof_waiters as wake_carried_out,
+};

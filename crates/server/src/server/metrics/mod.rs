@@ -6,10 +6,10 @@ pub mod history;
 pub mod hotkeys;
 pub mod info;
 pub mod latency;
-mod quorum_info;
 pub(super) mod replication_info;
 pub mod slot_stats;
 pub mod stats;
+mod sync_replication_info;
 
 use crate::base::time::Now;
 use crate::config::Config;

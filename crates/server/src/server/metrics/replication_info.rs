@@ -53,7 +53,7 @@ pub(crate) fn write(server: &mut Server, out: &mut String) {
     };
     fields! { out; "repl_backlog_first_byte_offset": first; }
     fields! { out; "repl_backlog_histlen": length; }
-    super::quorum_info::write(server, out);
+    super::sync_replication_info::write(server, out);
 }
 
 fn write_master(server: &Server, master: &Master, now: MonoTime, out: &mut String) {

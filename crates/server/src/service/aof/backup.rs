@@ -12,7 +12,7 @@ use crate::persistence::aof::{AofState, Trust};
 use crate::persistence::backup::BackupState;
 use crate::resp::CommandError;
 use crate::server::Server;
-use crate::server::client::wake::refuse_carried_out;
+use crate::server::client::wake::refuse_aof_waiter;
 
 use super::rewrite;
 use crate::service::{aof, snapshot};
@@ -240,7 +240,7 @@ fn stop_temporary_file(server: &mut Server) {
 /// Sends an error to the client that waits for BACKUP SEAL.
 fn refuse_seal(server: &mut Server, why: &str) {
     let orders = server.persistence.backup.pin_orders;
-    refuse_carried_out(server, orders, &format!("ERR {why}"));
+    refuse_aof_waiter(server, orders, &format!("ERR {why}"));
 }
 
 /// Gives up the backup because writes to the append-only file may be lost.

@@ -15,7 +15,7 @@ use std::path::Path;
 use crate::base::disk::{parent, reason};
 use crate::base::log;
 use crate::config::AppendFsync;
-use crate::keyspace::CutSize;
+use crate::keyspace::SnapshotSize;
 use crate::persistence::aof::background::{Background, Order};
 use crate::persistence::aof::manifest::Names;
 use crate::persistence::aof::writer::Writer;
@@ -24,7 +24,7 @@ use crate::persistence::rdb::save::FileSink;
 use crate::persistence::rdb::writer::RdbWriter;
 use crate::persistence::snapshot::PieceSink;
 use crate::server::Server;
-use crate::server::client::wake::{refuse_all_carried_out, wake_carried_out, wake_synced};
+use crate::server::client::wake::{refuse_aof_waiters, wake_aof_waiters, wake_synced};
 
 use super::{epoch, snapshot};
 use crate::dispatch::unsynced;
@@ -99,7 +99,7 @@ pub fn open_at_start(server: &mut Server) -> io::Result<()> {
         let path = names.path(&name);
         if is_rdb {
             let size =
-                CutSize { dbs: Vec::new(), has_field_expiry: false, has_stream_extras: false, has_arrays: false };
+                SnapshotSize { dbs: Vec::new(), has_field_expiry: false, has_stream_extras: false, has_arrays: false };
             let temp = names.path(&names.temp_manifest());
             let file = FileSink::new(disk.clone(), &temp, &path, false, server.host.breathe());
             RdbWriter::new(snapshot::rdb_options(server, size, true), loaded.sink(file)).finish()?;
@@ -320,7 +320,7 @@ pub fn settle(server: &mut Server) {
         aof.turning_off = None;
         follow(server);
     }
-    wake_carried_out(server, done);
+    wake_aof_waiters(server, done);
 }
 
 /// The background job has ended because of a fault in this program. Its remaining orders are lost, so the files are not
@@ -340,7 +340,7 @@ fn replace_background(server: &mut Server) {
     rewrite::committed(server, Err(why.clone()));
     lose(server, why.clone());
     follow(server);
-    refuse_all_carried_out(server, &format!("ERR {why}"));
+    refuse_aof_waiters(server, &format!("ERR {why}"));
 }
 
 /// Handles writes that may never reach the disk: the files are not trusted any more, and a rewrite must make a new

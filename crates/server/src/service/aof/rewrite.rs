@@ -95,7 +95,7 @@ fn try_begin(server: &mut Server) -> Result<(), String> {
     let base_is_rdb = server.config.aof_use_rdb_preamble;
     server.persistence.saves_begun += 1;
     let (process, number) = (server.identity.process_id, server.persistence.saves_begun);
-    let size = server.keyspace.begin_cut_with_arrivals();
+    let size = server.keyspace.begin_snapshot_with_arrivals();
     let disk = server.host.disk();
     let names = &server.persistence.aof.names;
     let temp_base = disk.absolute(&names.path(&names.temp_base(process, number)));
@@ -174,7 +174,7 @@ pub(crate) fn finish(server: &mut Server, running: &Running, end: SnapshotEnd) {
             commit(server, rewrite, base_bytes);
         }
         SnapshotEnd::Failed(why) => {
-            server.keyspace.discard_cut();
+            server.keyspace.discard_snapshot();
             log::warning(&format!("Background AOF rewrite terminated with error: {why}"));
             // The writer removes its file when it fails, unless it stopped unexpectedly, or failed after the last byte.
             server.persistence.aof.send(Order::Remove(vec![rewrite.temp_base]));
@@ -305,7 +305,7 @@ fn drop_temp_incremental(server: &mut Server, is_temp: bool) {
 pub(crate) fn abandon(server: &mut Server) {
     let Some(rewrite) = server.persistence.aof.rewrite.take() else { return };
     server.persistence.running = None;
-    server.keyspace.discard_cut();
+    server.keyspace.discard_snapshot();
     drop_temp_incremental(server, rewrite.incremental_is_temp);
     // The base may be written completely, and its writer then leaves it.
     server.persistence.aof.send(Order::Remove(vec![rewrite.temp_base]));

@@ -48,7 +48,7 @@ pub fn begin(server: &mut Server, target: Target, transfer: Transfer) {
         connect(server, number);
         number
     };
-    go_on(server, number);
+    resume(server, number);
 }
 
 fn new_way(server: &Server, target: Target, transfer: Transfer) -> Way {
@@ -79,7 +79,7 @@ pub fn link_opened(server: &mut Server, number: u64) {
         way.is_open = true;
         way.active_at = now;
     }
-    go_on(server, number);
+    resume(server, number);
 }
 
 /// Bytes have left.
@@ -91,7 +91,7 @@ pub fn link_sent(server: &mut Server, number: u64) {
 }
 
 /// Sends what may be sent, and answers the client whose keys have all arrived.
-fn go_on(server: &mut Server, number: u64) {
+fn resume(server: &mut Server, number: u64) {
     while let Some(way) = server.migrations.ways.get_mut(&number)
         && way.is_open
         && let Some(transfer) = way.transfers.front_mut()
@@ -151,9 +151,9 @@ fn answer(server: &mut Server, transfer: &Transfer) {
 /// are sent.
 fn follow_locks(server: &mut Server) {
     server.follow_role();
-    let may_go_on = !server.migrations.is_resting || !server.migrations.in_flight.has_any();
-    if may_go_on && std::mem::take(&mut server.migrations.holds_clients) {
-        wake::let_go_on(server);
+    let may_continue = !server.migrations.is_resting || !server.migrations.in_flight.has_any();
+    if may_continue && std::mem::take(&mut server.migrations.holds_clients) {
+        wake::resume_paused(server);
     }
 }
 
@@ -162,7 +162,7 @@ pub fn end_rest(server: &mut Server) {
     if server.migrations.is_resting && !server.migrations.in_flight.has_any() {
         server.migrations.is_resting = false;
         let numbers: Vec<u64> = server.migrations.ways.keys().copied().collect();
-        numbers.into_iter().for_each(|number| go_on(server, number));
+        numbers.into_iter().for_each(|number| resume(server, number));
     }
 }
 
@@ -228,7 +228,7 @@ pub fn link_received(server: &mut Server, number: u64, bytes: &[u8]) {
     if let Some(way) = server.migrations.ways.get_mut(&number) {
         way.received = rest;
     }
-    go_on(server, number);
+    resume(server, number);
 }
 
 /// Does the other server not know the form of a value?

@@ -36,6 +36,6 @@ pub fn cron(server: &mut Server) {
     if !server.migrations.repairs.is_empty() {
         server.migrations.repairs.retain(|_, active_at| server.now.mono.since(*active_at) < QUIET_US);
         server.follow_role();
-        wake::let_go_on(server);
+        wake::resume_paused(server);
     }
 }

@@ -9,7 +9,7 @@ use crate::resp::CommandError;
 use crate::server::client::blocking::{Block, SlotChange, TimeoutReply};
 use crate::server::client::wake::{change_wait, unblock_client};
 use crate::server::{ClientId, Server};
-use crate::service::quorum;
+use crate::service::sync_replication;
 
 pub use crate::service::slot_migration::has_keys;
 
@@ -22,9 +22,9 @@ fn has_readers(server: &Server) -> bool {
     // A member of the in-sync set must get every change, even if it is disconnected at present.
     let may_join = || server.replication.replicas.iter().any(|(_, replica)| replica.introduction.is_some());
     if server
-        .quorum
+        .sync_replication
         .as_ref()
-        .and_then(|quorum| quorum.record())
+        .and_then(|sync| sync.record())
         .is_some_and(|record| record.members.len() > 1 || may_join())
     {
         return true;
@@ -63,7 +63,7 @@ pub fn replicate(server: &mut Server, request: &[&[u8]]) {
 ///
 /// # Errors
 /// If it cannot be made.
-pub fn carry_out(server: &mut Server, slot: Slot, action: SlotAction) -> Result<bool, CommandError> {
+pub fn apply(server: &mut Server, slot: Slot, action: SlotAction) -> Result<bool, CommandError> {
     // An atomic migration may have begun while this change waited for the replicas.
     if matches!(action, SlotAction::Migrating(_) | SlotAction::Importing(_)) {
         check_no_atomic_migration(server)?;
@@ -75,7 +75,7 @@ pub fn carry_out(server: &mut Server, slot: Slot, action: SlotAction) -> Result<
     cluster.set_slot(now, slot, action, has_keys)?;
     server.keyspace.leases.invalidate_slot(slot);
     if is_involved || !matches!(action, SlotAction::Node(_)) {
-        quorum::note_slot_change(server);
+        sync_replication::note_slot_change(server);
     }
     Ok(matches!(action, SlotAction::Node(MYSELF)))
 }
@@ -113,7 +113,7 @@ pub fn wake(server: &mut Server) {
             server.waiters.slot_changes.push(change);
             continue;
         }
-        match carry_out(server, change.slot, change.action) {
+        match apply(server, change.slot, change.action) {
             Err(error) => {
                 abandoned.push(change.slot);
                 unblock_client(server, change.client, Some(&error.to_string()));
@@ -161,3 +161,7 @@ pub fn tell_all(server: &mut Server) {
         server.propagation.tell_replicas(&request);
     }
 }
+
+// Released names.
+#[doc(hidden)]
+pub use self::apply as carry_out;

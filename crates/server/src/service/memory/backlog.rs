@@ -47,7 +47,7 @@ pub(super) fn regulate(server: &mut Server) {
 /// Would a write add to this account, and will the account drain by itself?
 fn is_active(server: &Server, account: Account) -> bool {
     match account {
-        Account::Snapshots => server.persistence.running.is_some() && server.keyspace.is_cutting(),
+        Account::Snapshots => server.persistence.running.is_some() && server.keyspace.is_snapshotting(),
         Account::Aof => {
             let aof = &server.persistence.aof;
             aof.syncing_since.is_some() && aof.writer.as_ref().is_some_and(|writer| writer.pending() > 0)

@@ -41,7 +41,7 @@ pub fn is_known(server: &Server, target: Option<&Target>) -> bool {
 }
 
 /// Goes on with a failover, if there is one: called at the end of each turn.
-pub fn go_on(server: &mut Server) {
+pub fn resume(server: &mut Server) {
     let now = server.now.mono;
     let (target, until, timeout_us, is_forced) = match &mut server.replication.failover {
         Failover::None => return,
@@ -127,3 +127,7 @@ pub fn abort(server: &mut Server, why: &str) {
     }
     server.end_pause_of(PauseCause::Failover);
 }
+
+// Released names.
+#[doc(hidden)]
+pub use self::resume as go_on;

@@ -26,7 +26,7 @@ use super::{master, replica};
 use crate::dispatch::{deliver, script_libraries};
 use crate::service::aof::rewrite;
 use crate::service::slot_migration::import;
-use crate::service::{aof, decoder, quorum, snapshot};
+use crate::service::{aof, decoder, snapshot, sync_replication};
 
 /// The AUX field in which a master whose process began without data lists all names that its history had since. A replica whose
 /// history is among them has its data from this process, which therefore did not lose them. Empty if the process began with data.
@@ -298,7 +298,7 @@ fn fail(server: &mut Server, error: &LoadError) {
 
 /// Closes the append-only file and the replicas' connections: neither can go on with data of another history.
 fn leave_old_data(server: &mut Server) {
-    quorum::replica::discard_copy(server);
+    sync_replication::replica::discard_copy(server);
     server.replication.forget_applied();
     if server.persistence.aof.state != AofState::Off {
         // A file of the new data begins when they are there.

@@ -9,7 +9,7 @@ use crate::base::disk::reason;
 use crate::base::log;
 use crate::base::time::MonoTime;
 use crate::config::RdbDialect;
-use crate::keyspace::{CutPiece, DbIndex};
+use crate::keyspace::{DbIndex, SnapshotPiece};
 use crate::persistence::rdb::encode::Form;
 use crate::persistence::rdb::writer::{ByteSink, RdbWriter};
 use crate::persistence::snapshot::{PieceSink, SnapshotEnd};
@@ -27,7 +27,7 @@ use crate::service::epoch::{ASK_BYTES, GETACK};
 use crate::service::event::Event;
 use crate::service::slot_migration::import;
 use crate::service::snapshot::Waiting;
-use crate::service::{aof, history, quorum, snapshot};
+use crate::service::{aof, history, snapshot, sync_replication};
 
 pub use crate::service::history::activate;
 
@@ -62,7 +62,7 @@ impl ByteSink for ToReplicas {
 struct WithoutKeys(RdbWriter);
 
 impl PieceSink for WithoutKeys {
-    fn piece(&mut self, _: &mut CutPiece, _: &mut dyn FnMut()) -> io::Result<()> {
+    fn piece(&mut self, _: &mut SnapshotPiece, _: &mut dyn FnMut()) -> io::Result<()> {
         Ok(())
     }
 
@@ -135,7 +135,7 @@ pub fn begin_stream(server: &mut Server, place: u32, replid: &str, offset: Optio
         attach(server, place);
     }
     if answer.is_some() {
-        quorum::master::note_replica(server);
+        sync_replication::master::note_replica(server);
     }
     answer
 }
@@ -221,7 +221,7 @@ fn drop_unwanted(server: &mut Server) {
         if server.persistence.is_running(Purpose::Replicas) {
             log::notice("Diskless rdb transfer, last replica dropped, killing fork child.");
             server.persistence.running = None;
-            server.keyspace.discard_cut();
+            server.keyspace.discard_snapshot();
         }
     }
 }
@@ -426,7 +426,7 @@ pub fn add_ack_link(server: &mut Server, client: ClientId, token: &[u8]) -> bool
     if let Some(former) = replica.ack_link.replace(client.0) {
         server.close_client(ClientId(former), false);
     }
-    quorum::master::note_replica(server);
+    sync_replication::master::note_replica(server);
     if let Some(client) = server.clients.get_mut(client) {
         client.flags = client.flags.or(ClientFlags::REPLICA);
     }
@@ -455,7 +455,7 @@ pub fn acknowledge(server: &mut Server, client: ClientId, offset: u64, fsynced: 
     }
     if is_ready {
         log::notice(&format!("Synchronization with replica {} succeeded", name_of(server, client.0)));
-        quorum::master::note_replica(server);
+        sync_replication::master::note_replica(server);
     }
     if asks && server.cluster.is_some() && server.replication.offset() == 0 {
         // Other nodes take a replica at offset 0 for one that loads, and send it no clients.
@@ -646,7 +646,11 @@ pub fn begin_snapshot(server: &mut Server) {
         config.repl_diskless_sync && server.shutdown_wait.is_none() && all.iter().all(|replica| replica.capa_eof);
     // After an early failover, or if the in-sync set is small, the shard may have no candidate until this replica has synced.
     let is_urgent = server.cluster.as_ref().is_some_and(|cluster| cluster.was_just_promoted_early())
-        || server.quorum.as_ref().and_then(|quorum| quorum.record()).is_some_and(|record| record.members.len() <= 2);
+        || server
+            .sync_replication
+            .as_ref()
+            .and_then(|sync| sync.record())
+            .is_some_and(|record| record.members.len() <= 2);
     // `russet cluster backup` has no peers to share a snapshot with, and must retry if slots arrive while it waits.
     let is_backup =
         all.iter().any(|replica| replica.rdb_only && replica.capa_russet && replica.channel == Channel::Both);
@@ -684,7 +688,7 @@ pub fn begin_snapshot(server: &mut Server) {
     if !knows_arrivals {
         import::give_all_up(server, "A replica needs all data that cannot be told of slots on their way");
     }
-    let size = server.keyspace.begin_cut_with_arrivals();
+    let size = server.keyspace.begin_snapshot_with_arrivals();
     let disk = server.host.disk();
     let path = disk.absolute(Path::new(&format!("temp-{}.replicas.rdb", server.identity.process_id)));
     let (spool, sink) = Spool::new(disk, path, queue, delivery);
@@ -776,7 +780,7 @@ pub(crate) fn snapshot_ended(server: &mut Server, end: &SnapshotEnd) {
             share(server);
         }
         SnapshotEnd::Failed(why) => {
-            server.keyspace.discard_cut();
+            server.keyspace.discard_snapshot();
             log::warning(&format!("The snapshot for replicas failed: {why}"));
             let takes = |replica: &Replica| matches!(replica.stage, Stage::Snapshot(_));
             let clients =

@@ -1,4 +1,4 @@
-//! A master that replicates a member of its in-sync set once, to get its data back. `quorum::recovery` decides when.
+//! A master that replicates a member of its in-sync set once, to get its data back. `sync_replication::recovery` decides when.
 
 use crate::base::log;
 use crate::base::time::MonoTime;
@@ -6,8 +6,8 @@ use crate::replication::master_link::Phase;
 use crate::server::Server;
 
 use super::replica;
-use crate::service::quorum;
 use crate::service::slot_migration::import;
+use crate::service::sync_replication;
 
 /// The pause after a copy, in which its source can become the sponsor and the operator's commands are accepted.
 const RETRY_US: u64 = 5_000_000;
@@ -29,7 +29,7 @@ pub(crate) fn step(server: &mut Server, now: MonoTime) {
     let address = format!("{}:{}", source.host, source.port);
     if is_complete {
         log::notice(&format!("Copied the data of member {address}"));
-    } else if source.phase == Phase::Connect || source.is_silent(now, quorum::master::patience_us(server)) {
+    } else if source.phase == Phase::Connect || source.is_silent(now, sync_replication::master::patience_us(server)) {
         log::warning(&format!(
             "Cannot copy the data of member {address}: the link has closed or is silent; retrying later"
         ));
@@ -37,10 +37,10 @@ pub(crate) fn step(server: &mut Server, now: MonoTime) {
         return;
     }
     replica::promote(server);
-    if let Some(quorum) = server.quorum.as_deref_mut() {
-        (quorum.timers.copy_at, quorum.failed_source) = (now.plus_us(RETRY_US), (!is_complete).then_some(address));
+    if let Some(sync) = server.sync_replication.as_deref_mut() {
+        (sync.timers.copy_at, sync.failed_source) = (now.plus_us(RETRY_US), (!is_complete).then_some(address));
     }
     // The state file's proof covers only the data from before the copy.
-    quorum::replica::leave_set(server);
+    sync_replication::replica::leave_set(server);
     import::settle_imports(server);
 }

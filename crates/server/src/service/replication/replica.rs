@@ -18,8 +18,8 @@ use crate::replication::log::Log;
 use crate::replication::master_link::{
     self, ClusterGreeting, Greeting, Master, Phase, Step, parse_offset, write_request,
 };
-use crate::replication::quorum::wire::{Ack, LINK_REQUEST};
 use crate::replication::stream::Stream;
+use crate::replication::sync_replication::wire::{Ack, LINK_REQUEST};
 use crate::resp::CommandError;
 use crate::server::client::wake::unblock_client;
 use crate::server::metrics::slot_stats::{self, Usage};
@@ -30,7 +30,7 @@ use crate::dispatch::redirect::Refusal;
 use crate::dispatch::{deliver, gates};
 use crate::service::propagation_error::{self, Origin};
 use crate::service::slot_migration::import;
-use crate::service::{aof, history, quorum, snapshot};
+use crate::service::{aof, history, snapshot, sync_replication};
 
 /// Microseconds of the master's stream in one turn.
 const SLICE_US: u64 = 500;
@@ -61,7 +61,7 @@ pub fn follow(server: &mut Server, host: &str, port: u16) {
     master.db = db;
     server.replication.master = Some(Box::new(master));
     server.host.set_replica(true, &server.config);
-    quorum::follow_role(server);
+    sync_replication::follow_role(server);
     server.follow_role();
     aof::follow(server);
 }
@@ -69,7 +69,7 @@ pub fn follow(server: &mut Server, host: &str, port: u16) {
 /// Answers the clients that wait at a master which becomes a replica. In a cluster `redirect` answers those that wait for keys.
 fn end_waits(server: &mut Server, host: &str, port: u16) {
     // The transfer of this master's last slot may be the cause.
-    quorum::open_slots::step(server, server.now.mono);
+    sync_replication::open_slots::step(server, server.now.mono);
     let redirect = Refusal::to_master(host, port).error().to_string();
     for id in server.clients.ids() {
         let Some(client) = server.clients.get(id) else { continue };
@@ -171,7 +171,7 @@ pub fn promote(server: &mut Server) {
     aof::follow(server);
     history::align(server);
     server.replication.has_failed_command = false;
-    quorum::follow_role(server);
+    sync_replication::follow_role(server);
     server.follow_role();
     // A full sync that did not end has turned the file off.
     aof::follow_directive(server);
@@ -183,7 +183,7 @@ pub fn drop_copy(server: &mut Server) {
     import::forget_replicated(server);
     server.keyspace.dirty += server.keyspace.flush(None, true) as u64;
     server.replication.has_history = false;
-    quorum::replica::discard_copy(server);
+    sync_replication::replica::discard_copy(server);
     promote(server);
     server.propagation.instead(DbIndex(0), &[b"FLUSHALL"]);
 }
@@ -240,8 +240,8 @@ fn greeting(server: &mut Server) -> Greeting {
         is_failover,
         offers,
         cluster: cluster_greeting(server).filter(|_| !offers.is_recovering),
-        introduction: quorum::replica::introduction(server, stream_token(server)),
-        is_member: config.sync_replication && quorum::is_member(server) || offers.is_recovering,
+        introduction: sync_replication::replica::introduction(server, stream_token(server)),
+        is_member: config.sync_replication && sync_replication::is_member(server) || offers.is_recovering,
         second_connection: (
             can_have_two && config.repl_rdb_channel,
             can_have_two && config.dual_channel_replication_enabled,
@@ -337,13 +337,13 @@ pub fn link_opened(server: &mut Server, link: LinkId) {
     }
     let Some(master) = master_of(server, link) else { return };
     let step = master.handle_opened(now, &greeting);
-    carry_out(server, link, step);
+    apply_step(server, link, step);
 }
 
 /// The link to the master broke, or could not be made.
 pub fn link_closed(server: &mut Server, link: LinkId, end: LinkEnd) {
     let now = server.now.mono;
-    server.quorum.iter_mut().for_each(|quorum| quorum.wake());
+    server.sync_replication.iter_mut().for_each(|sync| sync.wake());
     if let Some(acks) = ack_link_of(server, link) {
         return acks.handle_closed(now);
     }
@@ -356,7 +356,7 @@ pub fn link_closed(server: &mut Server, link: LinkId, end: LinkEnd) {
     }
     let Some(master) = master_of(server, link) else { return };
     master.has_eof |= end == LinkEnd::Eof;
-    if !master.has_ended && can_go_on(master) {
+    if !master.has_ended && has_commands(master) {
         // A master that died may have sent its last writes to nobody else.
         master.has_ended = true;
         return;
@@ -425,7 +425,9 @@ pub fn link_received(server: &mut Server, link: LinkId, bytes: &[u8]) {
             acks.handle_closed(now);
             return server.actions.push(Action::CloseLink { link, flush: false });
         };
-        return heartbeats.into_iter().for_each(|heartbeat| quorum::replica::handle_heartbeat(server, link, heartbeat));
+        return heartbeats
+            .into_iter()
+            .for_each(|heartbeat| sync_replication::replica::handle_heartbeat(server, link, heartbeat));
     }
     server.stats.total_net_repl_input_bytes += bytes.len() as u64;
     let is_up = master_of(server, link).is_some_and(|master| master.is_up());
@@ -435,7 +437,7 @@ pub fn link_received(server: &mut Server, link: LinkId, bytes: &[u8]) {
         && master.early.link == Some(link)
     {
         master.handle_stream(now, bytes, &mut steps);
-        steps.into_iter().for_each(|step| carry_out(server, link, step));
+        steps.into_iter().for_each(|step| apply_step(server, link, step));
         return note_full(server);
     }
     let Some(master) = master_of(server, link) else { return };
@@ -444,12 +446,12 @@ pub fn link_received(server: &mut Server, link: LinkId, bytes: &[u8]) {
         if master_of(server, link).is_none() {
             return;
         }
-        carry_out(server, link, step);
+        apply_step(server, link, step);
     }
     failover::note_answer(server);
 }
 
-fn carry_out(server: &mut Server, link: LinkId, step: Step) {
+fn apply_step(server: &mut Server, link: LinkId, step: Step) {
     match step {
         Step::Send(bytes) => server.actions.push(Action::Send { link, bytes }),
         Step::SendForStream(bytes) => {
@@ -460,7 +462,7 @@ fn carry_out(server: &mut Server, link: LinkId, step: Step) {
             server.actions.extend(first.map(|link| Action::Send { link, bytes }));
         }
         Step::ConnectAgain => connect_again(server),
-        Step::Continue(replid) => go_on(server, replid),
+        Step::Continue(replid) => resume(server, replid),
         Step::FullSync { replid, offset, size } => full_sync::begin(server, replid, offset, size),
         Step::Snapshot(bytes) => full_sync::take_in(server, Some(bytes)),
         Step::SnapshotEnd => {
@@ -500,7 +502,7 @@ fn note_full(server: &mut Server) {
 }
 
 /// The stream goes on where it was.
-fn go_on(server: &mut Server, replid: Option<String>) {
+fn resume(server: &mut Server, replid: Option<String>) {
     server.replication.began_empty = false;
     if let Some(replid) = replid
         && replid != server.replication.replid
@@ -536,7 +538,7 @@ fn be_connected(server: &mut Server) {
     if let Some(client) = master.client.and_then(|id| server.clients.get_mut(ClientId(id))) {
         (client.laddr, client.fd) = master.socket.clone();
     }
-    let is_member = quorum::is_member(server);
+    let is_member = sync_replication::is_member(server);
     server.cluster.iter_mut().for_each(|cluster| cluster.note_master_link_up(is_member));
     server.replication.note_applied(server.propagation.offset());
     acknowledge(server);
@@ -577,7 +579,7 @@ fn acknowledge(server: &mut Server) {
 
 /// Acknowledges each batch and each heartbeat of a master that replicates synchronously. Called at the end of each turn.
 pub fn acknowledge_sync(server: &mut Server) {
-    if let Some(ack) = quorum::replica::poll_ack(server) {
+    if let Some(ack) = sync_replication::replica::poll_ack(server) {
         acknowledge_at(server, server.replication.offset(), Some(ack));
     }
 }
@@ -606,7 +608,7 @@ pub fn apply(server: &mut Server) {
     repair_if_needed(server);
     if let Some(master) = &server.replication.master
         && master.has_ended
-        && !can_go_on(master)
+        && !has_commands(master)
         && let Some(link) = master.link
     {
         link_closed(server, link, LinkEnd::Lost);
@@ -771,7 +773,7 @@ pub(crate) fn awaits_disk(server: &Server) -> bool {
 
 /// Is there more of the stream to execute?
 pub fn has_more(server: &Server) -> bool {
-    server.replication.master.as_deref().is_some_and(can_go_on) && !is_paused(server)
+    server.replication.master.as_deref().is_some_and(has_commands) && !is_paused(server)
 }
 
 /// Does CLIENT PAUSE hold the stream back? Not once the link has closed: the master may be dead, and this replica may
@@ -780,7 +782,7 @@ fn is_paused(server: &Server) -> bool {
     server.pause.is_by_client() && server.replication.master.as_ref().is_some_and(|master| !master.has_ended)
 }
 
-fn can_go_on(master: &Master) -> bool {
+fn has_commands(master: &Master) -> bool {
     master.is_up() && (master.stream.has_more() || master.early.bytes() > 0)
 }
 

@@ -50,7 +50,7 @@ fn begin(server: &mut Server) {
     let incremental = server.config.rdb_save_incremental_fsync;
     let file =
         FileSink::new(server.host.disk(), &path.with_added_extension("tmp"), &path, incremental, server.host.breathe());
-    let (dirty, size) = (server.keyspace.dirty, server.keyspace.begin_cut());
+    let (dirty, size) = (server.keyspace.dirty, server.keyspace.begin_snapshot());
     let mut options = snapshot::rdb_options(server, size.clone(), false);
     // A server that is restored from the copy begins a new history.
     options.aux.retain(|(name, _)| !name.starts_with("repl-"));
@@ -68,7 +68,7 @@ pub(crate) fn finish(server: &mut Server, end: &SnapshotEnd) {
             log::warning(&format!("Saved the data from before the resync as {}", path.display()))
         }
         SnapshotEnd::Failed(why) => {
-            server.keyspace.discard_cut();
+            server.keyspace.discard_snapshot();
             log::warning(&format!("Cannot save {} before the resync: {why}", path.display()));
         }
     }

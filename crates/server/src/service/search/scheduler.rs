@@ -102,7 +102,7 @@ pub fn run(server: &mut Server) {
     }
     if !server.search.holds.is_empty() {
         if server.search.holds.remove_dropped() {
-            wake::let_go_on(server);
+            wake::resume_paused(server);
         }
         server.follow_role();
     }

@@ -17,7 +17,7 @@ use crate::base::slot::Slot;
 use crate::base::time::MonoTime;
 use crate::cluster::node::{MYSELF, NodeId, NodeKey};
 use crate::cluster::slots::SlotSet;
-use crate::keyspace::{CutStep, DbIndex};
+use crate::keyspace::{DbIndex, SnapshotStep};
 use crate::persistence::slot_stream::{Encoded, SlotStream};
 use crate::replication::master_link::write_request;
 use crate::replication::stream::Stream;
@@ -308,7 +308,7 @@ fn answer(server: &mut Server, number: u64, what: &[u8]) -> bool {
     }
     if next == MoveState::Granted && is_recorded {
         export.is_offered = true;
-        server.quorum.iter_mut().for_each(|quorum| quorum.wake());
+        server.sync_replication.iter_mut().for_each(|sync| sync.wake());
     } else if next == MoveState::Granted {
         export.granted_at = Some(server.now.mono);
         tell(server, number, &[b"FAILOVER-GRANTED"]);
@@ -434,7 +434,7 @@ fn may_delete(server: &Server) -> bool {
 }
 
 fn may_walk(server: &Server, export: &Export) -> bool {
-    let has_room = export.waiting_bytes() + server.keyspace.cut_bytes_held() < server.memory.scan_window();
+    let has_room = export.waiting_bytes() + server.keyspace.snapshot_bytes_held() < server.memory.scan_window();
     match export.about.state {
         MoveState::Snapshotting => has_room && export.encoder.as_ref().is_some_and(SlotStream::is_open),
         MoveState::WaitingToSnapshot => !is_walking(server),
@@ -487,7 +487,7 @@ fn walk(server: &mut Server, number: u64) {
         };
         let (step, pieces) = server.keyspace.slot_walk_step();
         pieces.into_iter().for_each(|piece| encoder.send_piece(piece));
-        if step == CutStep::Done {
+        if step == SnapshotStep::Done {
             export.walking = None;
             export.walked.insert(slot);
             encoder.send_commands(export.held.take());
@@ -591,7 +591,7 @@ fn end(server: &mut Server, number: u64, state: MoveState, message: &str) {
     server.follow_role();
     follow_consumers(server);
     if !server.slot_moves.is_handing_over() && std::mem::take(&mut server.slot_moves.holds_clients) {
-        wake::let_go_on(server);
+        wake::resume_paused(server);
     }
 }
 
@@ -633,7 +633,7 @@ pub(crate) fn slots_lost(server: &mut Server, slots: &SlotSet, delete_keys: bool
     for number in touched.map(|(number, _)| *number).collect::<Vec<_>>() {
         end_without_slots(server, number);
     }
-    server.quorum.iter_mut().for_each(|quorum| quorum.wake());
+    server.sync_replication.iter_mut().for_each(|sync| sync.wake());
     if delete_keys {
         slots.iter().for_each(|slot| server.slot_moves.leftovers.insert(slot));
         begin_trim(server);

@@ -150,7 +150,7 @@ impl Worker {
         for _ in 0..super::QUEUE_MAX {
             match self.from_main.try_recv() {
                 Ok(Message::Inbound(inbound)) => self.recycle(inbound),
-                Ok(Message::Outbound(outbound)) => self.carry_out(outbound),
+                Ok(Message::Outbound(outbound)) => self.execute(outbound),
                 Err(_) => break,
             }
         }
@@ -174,7 +174,7 @@ impl Worker {
         }
     }
 
-    fn carry_out(&mut self, mut outbound: Box<Outbound>) {
+    fn execute(&mut self, mut outbound: Box<Outbound>) {
         let Outbound { orders, output, .. } = &mut *outbound;
         for (address, order) in orders.drain(..) {
             match order {

@@ -3,16 +3,16 @@
 use crate::base::log;
 use crate::base::time::MonoTime;
 use crate::cluster::Cluster;
-use crate::replication::quorum::proposer::{Candidacy, Elector};
-use crate::replication::quorum::record::{Member, Record, Register};
-use crate::replication::quorum::wire::{self, Ack, Heartbeat, Introduction};
-use crate::replication::quorum::{HEARTBEAT_US, Rule};
 use crate::replication::replicas::Replica;
+use crate::replication::sync_replication::proposer::{Candidacy, Elector};
+use crate::replication::sync_replication::record::{Member, Record, Register};
+use crate::replication::sync_replication::wire::{self, Ack, Heartbeat, Introduction};
+use crate::replication::sync_replication::{HEARTBEAT_US, Rule};
 use crate::resp::CommandError;
 use crate::server::client::messages::note_output;
 use crate::server::client::wake;
-use crate::server::quorum::Quorum;
 use crate::server::slot_transfer;
+use crate::server::sync_replication::SyncReplication;
 use crate::server::{ClientId, Server};
 
 use super::{open_slots, proof, recovery, status, transfer, voting};
@@ -33,10 +33,10 @@ pub(super) fn step(server: &mut Server, now: MonoTime) {
         return update_admission(server, now);
     }
     let electors = voting::electors(server, now);
-    let before = server.quorum.as_ref().and_then(|quorum| quorum.proposer.committed().cloned());
+    let before = server.sync_replication.as_ref().and_then(|sync| sync.proposer.committed().cloned());
     pursue_record(server, now, &electors);
     follow_record(server, now, before.as_ref());
-    if server.quorum.as_ref().is_some_and(|quorum| quorum.is_leading) {
+    if server.sync_replication.as_ref().is_some_and(|sync| sync.is_leading) {
         propose_changes(server, now, &electors);
         open_slots::step(server, now);
         send_heartbeats(server, now);
@@ -52,7 +52,9 @@ fn pursue_record(server: &mut Server, now: MonoTime, electors: &[Elector]) {
         !is_member && is_endorsed && (transfer::is_empty_shard(server) || is_abandoned(server, now));
     let (address, is_enabled) = (own_address(server), server.config.sync_replication);
     let sponsor = recovery::poll_sponsor(server, now);
-    let Some(Quorum { proposer, stored, wants_takeover, .. }) = server.quorum.as_deref_mut() else { return };
+    let Some(SyncReplication { proposer, stored, wants_takeover, .. }) = server.sync_replication.as_deref_mut() else {
+        return;
+    };
     let has_surveyed = stored.own().active().is_some_and(|record| proposer.has_surveyed(record));
     if std::mem::take(wants_takeover) || has_nothing_to_lose && has_surveyed && !proposer.is_forced() {
         proposer.force(now);
@@ -67,8 +69,8 @@ fn pursue_record(server: &mut Server, now: MonoTime, electors: &[Elector]) {
 /// Has the operator turned the guarantee off, while no member of the set turns up that could take over and retire it?
 fn is_abandoned(server: &Server, now: MonoTime) -> bool {
     let is_quiet =
-        |quorum: &Quorum| now.since(quorum.began_at.max(quorum.timers.member_seen_at)) >= patience_us(server);
-    !server.config.sync_replication && server.quorum.as_deref().is_some_and(is_quiet)
+        |sync: &SyncReplication| now.since(sync.began_at.max(sync.timers.member_seen_at)) >= patience_us(server);
+    !server.config.sync_replication && server.sync_replication.as_deref().is_some_and(is_quiet)
 }
 
 /// The writes of a parked script must not be propagated without the rest.
@@ -79,12 +81,12 @@ fn may_propagate(server: &Server) -> bool {
 /// Acts on a change of the committed record.
 fn follow_record(server: &mut Server, now: MonoTime, before: Option<&Record>) {
     let may_propagate = may_propagate(server);
-    let Some(quorum) = server.quorum.as_deref_mut() else { return };
-    let Some(record) = quorum.proposer.committed().cloned() else {
-        quorum.is_leading = false;
+    let Some(sync) = server.sync_replication.as_deref_mut() else { return };
+    let Some(record) = sync.proposer.committed().cloned() else {
+        sync.is_leading = false;
         return;
     };
-    if !quorum.is_leading && may_propagate {
+    if !sync.is_leading && may_propagate {
         begin_term(server, now, &record);
     }
     list_members(server, now);
@@ -92,13 +94,13 @@ fn follow_record(server: &mut Server, now: MonoTime, before: Option<&Record>) {
         transfer::announce_ends(server, before, &record);
     }
     let Some(before) = before.filter(|before| before.members != record.members) else { return };
-    let Some(quorum) = server.quorum.as_deref_mut() else { return };
+    let Some(sync) = server.sync_replication.as_deref_mut() else { return };
     let missing = |one: &Record, other: &Record| {
         one.members.iter().filter(|member| !other.has_member(member.copy)).count() as u64
     };
     let dropped = missing(before, &record);
-    quorum.stats.replicas_added += missing(&record, before);
-    quorum.stats.replicas_dropped += dropped;
+    sync.stats.replicas_added += missing(&record, before);
+    sync.stats.replicas_dropped += dropped;
     // Only an address has changed.
     if dropped == 0 && before.members.len() == record.members.len() {
         return;
@@ -126,11 +128,11 @@ fn begin_term(server: &mut Server, now: MonoTime, record: &Record) {
     if record.members.len() > 1 {
         history::activate(server);
     }
-    let Some(quorum) = server.quorum.as_deref_mut() else { return };
-    quorum.members.begin_term();
-    (quorum.is_leading, quorum.is_successor, quorum.began_at) = (true, false, now);
-    (quorum.failed_source, server.replication.has_failed_command) = (None, false);
-    (quorum.timers.heartbeat_at, quorum.timers.link_request_at) = (now, now.plus_us(HEARTBEAT_US));
+    let Some(sync) = server.sync_replication.as_deref_mut() else { return };
+    sync.members.begin_term();
+    (sync.is_leading, sync.is_successor, sync.began_at) = (true, false, now);
+    (sync.failed_source, server.replication.has_failed_command) = (None, false);
+    (sync.timers.heartbeat_at, sync.timers.link_request_at) = (now, now.plus_us(HEARTBEAT_US));
     update_admission(server, now);
     if server.keeps(Rule::CommitLogFirst) {
         server.propagation.tell_replicas(&[b"PING", wire::LINK_REQUEST]);
@@ -144,7 +146,10 @@ fn begin_term(server: &mut Server, now: MonoTime, record: &Record) {
 /// Waits for the members of every record that may be the stored one.
 fn list_members(server: &mut Server, now: MonoTime) {
     let stores_first = server.keeps(Rule::StoreBeforeDrop);
-    let Some(Quorum { proposer, members, follower, stored, .. }) = server.quorum.as_deref_mut() else { return };
+    let Some(SyncReplication { proposer, members, follower, stored, .. }) = server.sync_replication.as_deref_mut()
+    else {
+        return;
+    };
     let committed = proposer.committed().filter(|_| stores_first || proposer.proposed().is_none());
     let records = committed.into_iter().chain(proposer.proposed());
     let listed: Vec<&Member> =
@@ -157,7 +162,9 @@ fn propose_changes(server: &mut Server, now: MonoTime, electors: &[Elector]) {
     let transfers = may_propagate(server).then(|| transfer::review(server));
     let (timeout_us, address) = (timeout_us(server), own_address(server));
     let (is_enabled, waits_first) = (server.config.sync_replication, server.keeps(Rule::WaitBeforeAdd));
-    let Some(Quorum { proposer, members, stored, .. }) = server.quorum.as_deref_mut() else { return };
+    let Some(SyncReplication { proposer, members, stored, .. }) = server.sync_replication.as_deref_mut() else {
+        return;
+    };
     let Some(mut wanted) = proposer.committed().cloned() else { return };
     wanted.members = members.review(now, timeout_us, &address);
     if !waits_first {
@@ -187,16 +194,17 @@ pub(crate) fn patience_us(server: &Server) -> u64 {
 
 /// The address under which the record lists this node: the one that its cluster or its sentinels know it by.
 fn own_address(server: &Server) -> String {
-    let listed = server.quorum.as_ref().and_then(|quorum| {
-        Some(&quorum.record()?.members.iter().find(|member| member.copy == quorum.stored.copy)?.address)
-    });
+    let listed = server
+        .sync_replication
+        .as_ref()
+        .and_then(|sync| Some(&sync.record()?.members.iter().find(|member| member.copy == sync.stored.copy)?.address));
     let config = &server.config;
     let at = |host: &str| shown_address(host, if config.port == 0 { config.tls_port } else { config.port });
     let known: Vec<String> = match &server.cluster {
         Some(cluster) => vec![at(&cluster.nodes().myself().address.ip)],
         None if !config.replica_announce_ip.is_empty() => vec![at(&config.replica_announce_ip.display())],
         None => {
-            let voters = server.quorum.iter().flat_map(|quorum| &quorum.voter_clients);
+            let voters = server.sync_replication.iter().flat_map(|sync| &sync.voter_clients);
             let hosts = voters.filter_map(|id| server.clients.get(*id)?.laddr.rsplit_once(':'));
             hosts.map(|(host, _)| at(host.trim_matches(['[', ']']))).collect()
         }
@@ -212,13 +220,13 @@ fn shown_address(host: &str, port: u16) -> String {
 
 fn send_heartbeats(server: &mut Server, now: MonoTime) {
     let may_propagate = may_propagate(server);
-    let Server { quorum: Some(quorum), replication, clients, .. } = server else { return };
-    let is_due = now >= quorum.timers.heartbeat_at;
+    let Server { sync_replication: Some(sync), replication, clients, .. } = server else { return };
+    let is_due = now >= sync.timers.heartbeat_at;
     if is_due {
-        quorum.timers.heartbeat_at = now.plus_us(HEARTBEAT_US);
+        sync.timers.heartbeat_at = now.plus_us(HEARTBEAT_US);
     }
-    quorum.timers.step_at = quorum.timers.step_at.min(quorum.timers.heartbeat_at);
-    let Some(record) = quorum.proposer.committed() else { return };
+    sync.timers.step_at = sync.timers.step_at.min(sync.timers.heartbeat_at);
+    let Some(record) = sync.proposer.committed() else { return };
     let (mut written, mut lacks_link) = (Vec::new(), false);
     for (_, replica) in
         replication.replicas.iter_mut().filter(|(_, replica)| replica.introduction.is_some() && replica.is_online())
@@ -231,16 +239,16 @@ fn send_heartbeats(server: &mut Server, now: MonoTime) {
         if (is_due || is_news) && link.out.is_empty() {
             replica.told_record = Some(record.version);
             let register = Register { promised: record.version.term, record: is_news.then(|| record.clone()) };
-            Heartbeat { stamp: now.0, copy: quorum.stored.copy, shard: quorum.stored.shard.clone(), register }
+            Heartbeat { stamp: now.0, copy: sync.stored.copy, shard: sync.stored.shard.clone(), register }
                 .emit(link.out.tail());
             written.push(link.id);
         }
     }
     // A replica in a cluster opens its link unasked. One that has stopped together with this master would miss the request,
     // and need a full sync after the restart.
-    let request_at = quorum.timers.link_request_at.max(quorum.timers.leaving_until);
+    let request_at = sync.timers.link_request_at.max(sync.timers.leaving_until);
     if lacks_link && may_propagate && server.cluster.is_none() && now >= request_at {
-        quorum.timers.link_request_at = now.plus_us(LINK_REQUEST_US);
+        sync.timers.link_request_at = now.plus_us(LINK_REQUEST_US);
         server.propagation.tell_replicas(&[b"PING", wire::LINK_REQUEST]);
     }
     written.into_iter().for_each(|link| note_output(server, link));
@@ -248,15 +256,15 @@ fn send_heartbeats(server: &mut Server, now: MonoTime) {
 
 /// Does the committed record list a running replica that may be promoted?
 pub(crate) fn has_successor(server: &Server) -> bool {
-    let Some(quorum) = server.quorum.as_deref().filter(|quorum| quorum.is_leading) else { return false };
-    let is_listed = |copy| quorum.proposer.committed().is_some_and(|record| record.has_member(copy));
+    let Some(sync) = server.sync_replication.as_deref().filter(|sync| sync.is_leading) else { return false };
+    let is_listed = |copy| sync.proposer.committed().is_some_and(|record| record.has_member(copy));
     let mut copies = eligible_replicas(server).filter_map(|replica| replica.acknowledged_copy);
-    copies.any(|copy| is_listed(copy) && quorum.members.is_present(server.now.mono, copy))
+    copies.any(|copy| is_listed(copy) && sync.members.is_present(server.now.mono, copy))
 }
 
 /// Is there no successor yet, but a replica that can become one?
 pub(crate) fn expects_successor(server: &Server) -> bool {
-    let is_leading = server.quorum.as_ref().is_some_and(|quorum| quorum.is_leading);
+    let is_leading = server.sync_replication.as_ref().is_some_and(|sync| sync.is_leading);
     is_leading && eligible_replicas(server).next().is_some() && !has_successor(server)
 }
 
@@ -269,26 +277,28 @@ fn eligible_replicas(server: &Server) -> impl Iterator<Item = &Replica> {
 
 /// A replica has come online or opened its acknowledgement link.
 pub(crate) fn note_replica(server: &mut Server) {
-    if let Some(quorum) = server.quorum.as_deref_mut().filter(|quorum| quorum.is_leading) {
-        quorum.timers.link_request_at = MonoTime(0);
-        quorum.wake();
+    if let Some(sync) = server.sync_replication.as_deref_mut().filter(|sync| sync.is_leading) {
+        sync.timers.link_request_at = MonoTime(0);
+        sync.wake();
     }
 }
 
 /// Counts an acknowledgement that came on a replica's acknowledgement link.
 pub fn handle_ack(server: &mut Server, link: ClientId, text: &[u8]) {
     let Some((client, mut ack)) = server.replication.replicas.of_ack_link(link.0).zip(Ack::parse(text)) else { return };
-    let Some((replica, mut quorum)) = server.replication.replicas.get(client).zip(server.quorum.take()) else { return };
-    let is_superseded = quorum.proposer.term().is_some_and(|term| ack.promised > term);
-    if quorum.is_leading && !is_superseded {
+    let Some((replica, mut sync)) = server.replication.replicas.get(client).zip(server.sync_replication.take()) else {
+        return;
+    };
+    let is_superseded = sync.proposer.term().is_some_and(|term| ack.promised > term);
+    if sync.is_leading && !is_superseded {
         ack.offset = ack.offset.min(replica.cursor);
         let address = || shown_address(server.replica_ip(ClientId(client)), replica.port);
         let now = MonoTime(server.host.mono_us());
-        if quorum.members.handle_ack(now, &ack, server.replication.offset(), address) {
-            quorum.wake();
+        if sync.members.handle_ack(now, &ack, server.replication.offset(), address) {
+            sync.wake();
         }
     }
-    server.quorum = Some(quorum);
+    server.sync_replication = Some(sync);
     server
         .replication
         .replicas
@@ -303,45 +313,43 @@ pub fn handle_ack(server: &mut Server, link: ClientId, text: &[u8]) {
 /// Commits the writes that every member has acknowledged, and renews the lease. Called in each turn.
 #[must_use]
 pub(crate) fn commit(server: &mut Server) -> Option<Event> {
-    server.quorum.as_ref()?.committed_epoch?;
+    server.sync_replication.as_ref()?.committed_epoch?;
     let (now, may_commit) = (MonoTime(server.host.mono_us()), proof::may_acknowledge(server));
-    let quorum = server.quorum.as_deref_mut().filter(|quorum| quorum.admission.is_open)?;
-    let before = (quorum.committed_epoch, quorum.admission.lease_until);
-    while may_commit && let Some((epoch, at)) = quorum.members.poll_commit() {
-        debug_assert!(quorum.committed_epoch < Some(epoch), "epochs commit in order");
-        (quorum.committed_epoch, quorum.may_be_restored) = (Some(epoch), false);
-        quorum.stats.note_commit(now.since(at));
+    let sync = server.sync_replication.as_deref_mut().filter(|sync| sync.admission.is_open)?;
+    let before = (sync.committed_epoch, sync.admission.lease_until);
+    while may_commit && let Some((epoch, at)) = sync.members.poll_commit() {
+        debug_assert!(sync.committed_epoch < Some(epoch), "epochs commit in order");
+        (sync.committed_epoch, sync.may_be_restored) = (Some(epoch), false);
+        sync.stats.note_commit(now.since(at));
     }
     let lease_until = lease_until(server, now);
-    let quorum = server.quorum.as_deref_mut()?;
-    quorum.admission.lease_until = lease_until;
-    if before == (quorum.committed_epoch, lease_until) {
+    let sync = server.sync_replication.as_deref_mut()?;
+    sync.admission.lease_until = lease_until;
+    if before == (sync.committed_epoch, lease_until) {
         return None;
     }
-    if quorum.blocked_since.is_some() || !quorum.transfers.finishing.is_empty() {
-        quorum.wake();
+    if sync.blocked_since.is_some() || !sync.transfers.finishing.is_empty() {
+        sync.wake();
     }
-    if std::mem::take(&mut quorum.admission.has_postponed) {
-        wake::let_go_on(server);
+    if std::mem::take(&mut sync.admission.has_postponed) {
+        wake::resume_paused(server);
     }
     Some(Event::Replicated)
 }
 
 /// Until when requests may run. Just after its promotion, a master gives its replicas time to reach `min-sync-replicas`.
 fn lease_until(server: &Server, now: MonoTime) -> MonoTime {
-    match server.quorum.as_deref() {
-        Some(quorum)
-            if quorum.is_leading && lacks_replicas(server) && now.since(quorum.began_at) < timeout_us(server) =>
-        {
+    match server.sync_replication.as_deref() {
+        Some(sync) if sync.is_leading && lacks_replicas(server) && now.since(sync.began_at) < timeout_us(server) => {
             MonoTime(0)
         }
-        Some(quorum) if quorum.is_leading && server.keeps(Rule::Lease) => quorum.members.lease_until(),
+        Some(sync) if sync.is_leading && server.keeps(Rule::Lease) => sync.members.lease_until(),
         _ => MonoTime(u64::MAX),
     }
 }
 
 fn lacks_replicas(server: &Server) -> bool {
-    let committed = server.quorum.as_ref().and_then(|quorum| quorum.proposer.committed());
+    let committed = server.sync_replication.as_ref().and_then(|sync| sync.proposer.committed());
     let replicas = committed.map_or(0, |record| record.members.len().saturating_sub(1));
     server.config.sync_replication && replicas < server.config.min_sync_replicas as usize
 }
@@ -358,42 +366,42 @@ pub(super) fn update_admission(server: &mut Server, now: MonoTime) {
     let is_unsupported =
         is_master && !holds && voting::electors(server, now).iter().any(|elector| elector.is_unsupported);
     let is_enabled = server.config.sync_replication;
-    let Some(quorum) = server.quorum.as_deref_mut() else { return };
-    if cannot_ask && quorum.is_starting {
-        quorum.began_at = now;
+    let Some(sync) = server.sync_replication.as_deref_mut() else { return };
+    if cannot_ask && sync.is_starting {
+        sync.began_at = now;
     }
     // A term without a record shows that a replica has named a set, or that this master is creating one.
-    let Register { promised, record } = quorum.stored.own();
+    let Register { promised, record } = sync.stored.own();
     let is_set_named = server.cluster.is_none() && promised.number > 0 && record.is_none();
-    let may_discover = is_set_named || now.since(quorum.began_at) < DISCOVERY_US;
-    quorum.is_starting &= is_enabled && !holds && !is_unsupported && may_discover;
-    let free_at = if waits_out_leases { quorum.follower.free_at() } else { MonoTime(0) };
+    let may_discover = is_set_named || now.since(sync.began_at) < DISCOVERY_US;
+    sync.is_starting &= is_enabled && !holds && !is_unsupported && may_discover;
+    let free_at = if waits_out_leases { sync.follower.free_at() } else { MonoTime(0) };
     if holds && now < free_at {
-        quorum.timers.step_at = quorum.timers.step_at.min(free_at);
+        sync.timers.step_at = sync.timers.step_at.min(free_at);
     }
     let is_open = match holds {
-        true => quorum.is_leading && now >= free_at,
-        false => !quorum.is_starting,
+        true => sync.is_leading && now >= free_at,
+        false => !sync.is_starting,
     };
-    let held_before = quorum.committed_epoch.is_some();
-    quorum.committed_epoch = holds.then(|| quorum.committed_epoch.unwrap_or(epoch - 1));
+    let held_before = sync.committed_epoch.is_some();
+    sync.committed_epoch = holds.then(|| sync.committed_epoch.unwrap_or(epoch - 1));
     if held_before && !holds {
-        quorum.members = Default::default();
+        sync.members = Default::default();
     }
-    let is_settled = is_open && (!holds || now.since(quorum.began_at) >= timeout_us);
-    let admission = &mut quorum.admission;
+    let is_settled = is_open && (!holds || now.since(sync.began_at) >= timeout_us);
+    let admission = &mut sync.admission;
     (admission.is_limited, admission.is_open) = (holds || is_master && is_enabled, is_open);
     (admission.lacks_replicas, admission.frozen) = (admission.is_limited && lacks_replicas && is_settled, frozen);
     let lease_until = lease_until(server, now);
-    let Some(quorum) = server.quorum.as_deref_mut() else { return };
-    quorum.admission.lease_until = lease_until;
-    let is_blocked = quorum.admission.is_limited && (!is_open || now >= lease_until);
-    quorum.blocked_since = is_blocked.then(|| quorum.blocked_since.unwrap_or(now));
+    let Some(sync) = server.sync_replication.as_deref_mut() else { return };
+    sync.admission.lease_until = lease_until;
+    let is_blocked = sync.admission.is_limited && (!is_open || now >= lease_until);
+    sync.blocked_since = is_blocked.then(|| sync.blocked_since.unwrap_or(now));
     if !is_master {
-        quorum.admission.refusal = None;
+        sync.admission.refusal = None;
     }
-    if std::mem::take(&mut quorum.admission.has_postponed) {
-        wake::let_go_on(server);
+    if std::mem::take(&mut sync.admission.has_postponed) {
+        wake::resume_paused(server);
     }
     if held_before != holds {
         aof::follow(server);
@@ -405,15 +413,15 @@ pub(super) fn update_admission(server: &mut Server, now: MonoTime) {
 /// A member is also ahead after an ordinary power loss, so only one that can take over counts. `next_offset` counts from one,
 /// as in PSYNC.
 pub fn yield_if_behind(server: &mut Server, client: ClientId, replid: &[u8], next_offset: i64) {
-    let Server { quorum: Some(quorum), replication, .. } = server else { return };
+    let Server { sync_replication: Some(sync), replication, .. } = server else { return };
     let introduction = replication.replicas.get(client.0).and_then(|replica| replica.introduction.as_ref());
-    let register = quorum.stored.own();
+    let register = sync.stored.own();
     let is_member = introduction
         .filter(|replica| replica.is_eligible)
         .zip(register.active())
         .is_some_and(|(replica, record)| record.has_member(replica.copy) && replica.promised <= register.promised);
     let is_ahead = replid == replication.replid2.as_bytes() && next_offset > replication.second_repl_offset;
-    if quorum.may_be_restored && is_member && is_ahead && replication.master.is_none() {
+    if sync.may_be_restored && is_member && is_ahead && replication.master.is_none() {
         log::warning("An in-sync replica has more data than this master has loaded; this node leaves the in-sync set");
         super::replica::leave_set(server);
         super::follow_role(server);
@@ -426,17 +434,16 @@ pub fn yield_if_behind(server: &mut Server, client: ClientId, replid: &[u8], nex
 /// # Errors
 /// If this server belongs to another shard.
 pub fn check_shard(server: &mut Server, client: ClientId, shard: &[u8]) -> Result<(), CommandError> {
-    if server.quorum.as_ref().is_some_and(|quorum| quorum.stored.shard.as_bytes() == shard) {
+    if server.sync_replication.as_ref().is_some_and(|sync| sync.stored.shard.as_bytes() == shard) {
         return Ok(());
     }
     let introduction = server.replication.replicas.get(client.0).and_then(|replica| replica.introduction.as_ref());
     let promised = introduction.map(|introduction| introduction.promised).filter(|_| !server.is_replica());
-    let Some(quorum) = server.quorum.as_deref_mut().filter(|_| server.cluster.is_none()) else {
+    let Some(sync) = server.sync_replication.as_deref_mut().filter(|_| server.cluster.is_none()) else {
         return Err(other_shard());
     };
-    if let Some(promised) = promised.filter(|_| server.config.sync_replication && quorum.stored.own().record.is_none())
-    {
-        quorum.is_starting = true;
+    if let Some(promised) = promised.filter(|_| server.config.sync_replication && sync.stored.own().record.is_none()) {
+        sync.is_starting = true;
         voting::merge_own(server, &Register { promised, record: None });
         update_admission(server, server.now.mono);
     }
@@ -454,29 +461,31 @@ fn other_shard() -> CommandError {
 pub fn check_sync(server: &mut Server, client: ClientId) -> Result<(), CommandError> {
     let introduction = server.replication.replicas.get(client.0).and_then(|replica| replica.introduction.clone());
     let member = introduction.filter(|introduction| !introduction.shard.is_empty());
-    let Some(quorum) = server.quorum.as_deref_mut().filter(|quorum| quorum.admission.is_limited) else { return Ok(()) };
+    let Some(sync) = server.sync_replication.as_deref_mut().filter(|sync| sync.admission.is_limited) else {
+        return Ok(());
+    };
     let mut is_superseded = false;
-    if let Some(member) = member.as_ref().filter(|member| member.shard == quorum.stored.shard) {
-        quorum.follower.release(member.copy, member.promised);
-        if member.is_eligible && quorum.record().is_some_and(|record| record.has_member(member.copy)) {
-            quorum.timers.member_seen_at = server.now.mono;
+    if let Some(member) = member.as_ref().filter(|member| member.shard == sync.stored.shard) {
+        sync.follower.release(member.copy, member.promised);
+        if member.is_eligible && sync.record().is_some_and(|record| record.has_member(member.copy)) {
+            sync.timers.member_seen_at = server.now.mono;
         }
-        is_superseded = quorum.proposer.term().is_some_and(|term| member.promised > term);
-        quorum.wake();
+        is_superseded = sync.proposer.term().is_some_and(|term| member.promised > term);
+        sync.wake();
         voting::merge_own(server, &Register { promised: member.promised, record: None });
     }
-    let Some(quorum) = server.quorum.as_deref() else { return Ok(()) };
-    let may_sync = match quorum.record() {
-        Some(_) => quorum.is_leading && !is_superseded,
+    let Some(sync) = server.sync_replication.as_deref() else { return Ok(()) };
+    let may_sync = match sync.record() {
+        Some(_) => sync.is_leading && !is_superseded,
         // The replica knows of a record that this node has not found yet, unless that has been retired.
-        None => quorum.admission.is_open && (member.is_none() || quorum.stored.own().record.is_some()),
+        None => sync.admission.is_open && (member.is_none() || sync.stored.own().record.is_some()),
     };
-    let is_sponsored = quorum.sponsor.is_some_and(|(sponsor, heard_at)| {
-        heard_at >= server.now.mono && Some(sponsor.promised) == quorum.proposer.term()
+    let is_sponsored = sync.sponsor.is_some_and(|(sponsor, heard_at)| {
+        heard_at >= server.now.mono && Some(sponsor.promised) == sync.proposer.term()
     });
     if may_sync {
         Ok(())
-    } else if is_sponsored || quorum.admission.refusal.is_none() && !quorum.admission.is_open {
+    } else if is_sponsored || sync.admission.refusal.is_none() && !sync.admission.is_open {
         Err(CommandError::coded("TRYAGAIN This master is taking over the in-sync set"))
     } else {
         Err(CommandError::coded(

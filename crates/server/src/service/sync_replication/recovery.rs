@@ -8,9 +8,9 @@
 use crate::base::crc::crc64;
 use crate::base::time::MonoTime;
 use crate::cluster::node::NodeId;
-use crate::replication::quorum::follower::Follower;
-use crate::replication::quorum::proposer::Sponsor;
 use crate::replication::replicas::Replica;
+use crate::replication::sync_replication::follower::Follower;
+use crate::replication::sync_replication::proposer::Sponsor;
 use crate::server::{ClientId, Server};
 
 use super::voting;
@@ -22,17 +22,17 @@ const MEMBER_SILENCE_US: u64 = 2_000_000;
 /// Handles the PSYNC of a replica whose data end at `offset` of the history `replid`.
 #[must_use]
 pub fn handle_psync(server: &mut Server, client: ClientId, replid: &str, offset: Option<u64>) -> Option<Event> {
-    let (quorum, requester) = server.quorum.as_deref().zip(server.replication.replicas.get(client.0))?;
-    let is_listed = |copy| quorum.record().is_some_and(|record| record.has_member(copy));
+    let (sync, requester) = server.sync_replication.as_deref().zip(server.replication.replicas.get(client.0))?;
+    let is_listed = |copy| sync.record().is_some_and(|record| record.has_member(copy));
     let introduction = requester.introduction.as_ref();
-    let member = introduction.filter(|member| member.shard == quorum.stored.shard && is_listed(member.copy))?;
+    let member = introduction.filter(|member| member.shard == sync.stored.shard && is_listed(member.copy))?;
     let now = MonoTime(server.host.mono_us());
     if member.is_eligible {
         postpone(server, now.plus_us(MEMBER_SILENCE_US));
         return None;
     }
     if member.sponsored_slots != Some(slots_checksum(server))
-        || now < quorum.timers.recovery_at
+        || now < sync.timers.recovery_at
         || !is_needed(server, now)
     {
         return None;
@@ -40,18 +40,14 @@ pub fn handle_psync(server: &mut Server, client: ClientId, replid: &str, offset:
     let replication = &server.replication;
     if replication.has_failed_command || offset.is_none_or(|offset| !replication.includes(replid, offset)) {
         let (host, port) = address_of(server, client, requester);
-        return (now >= quorum.timers.copy_at).then_some(Event::BehindMember {
-            host,
-            port,
-            offset: offset.unwrap_or(0),
-        });
+        return (now >= sync.timers.copy_at).then_some(Event::BehindMember { host, port, offset: offset.unwrap_or(0) });
     }
     let sponsor = Sponsor { copy: member.copy, promised: member.promised };
-    let quorum = server.quorum.as_deref_mut()?;
+    let sync = server.sync_replication.as_deref_mut()?;
     // The sponsor may have granted a lease until just now.
-    (quorum.sponsor, quorum.follower) = (Some((sponsor, now)), Follower::after_restart(now));
+    (sync.sponsor, sync.follower) = (Some((sponsor, now)), Follower::after_restart(now));
     // One sponsor is enough, and another member's history may have another name.
-    quorum.timers.copy_at = now.plus_us(MEMBER_SILENCE_US);
+    sync.timers.copy_at = now.plus_us(MEMBER_SILENCE_US);
     None
 }
 
@@ -63,16 +59,16 @@ fn is_needed(server: &Server, now: MonoTime) -> bool {
 }
 
 fn postpone(server: &mut Server, until: MonoTime) {
-    server.quorum.iter_mut().for_each(|quorum| quorum.timers.recovery_at = quorum.timers.recovery_at.max(until));
+    server.sync_replication.iter_mut().for_each(|sync| sync.timers.recovery_at = sync.timers.recovery_at.max(until));
 }
 
 /// The member that has recently shown that this master has its data. Called in each step of a master.
 pub(super) fn poll_sponsor(server: &mut Server, now: MonoTime) -> Option<Sponsor> {
     // Besides this master's former copy and the sponsor, the set may have a member that can be promoted.
-    if server.quorum.as_ref()?.record()?.members.len() > 2 && !voting::is_excluded(server) {
+    if server.sync_replication.as_ref()?.record()?.members.len() > 2 && !voting::is_excluded(server) {
         postpone(server, now.plus_us(MEMBER_SILENCE_US));
     }
-    let (sponsor, heard_at) = server.quorum.as_ref()?.sponsor?;
+    let (sponsor, heard_at) = server.sync_replication.as_ref()?.sponsor?;
     (now.since(heard_at) < MEMBER_SILENCE_US).then_some(sponsor)
 }
 
@@ -89,7 +85,7 @@ fn address_of(server: &Server, client: ClientId, replica: &Replica) -> (String, 
 /// The slots for which this replica can sponsor a master. Its promise must be on disk, and the master would not learn of
 /// open slots.
 pub(super) fn sponsored_slots(server: &Server) -> Option<u64> {
-    let saving = &server.quorum.as_ref()?.saving;
+    let saving = &server.sync_replication.as_ref()?.saving;
     let is_saved = !saving.is_needed && saving.file.written() >= saving.registers_number;
     let has_open_slots = server.cluster.as_ref().is_some_and(|cluster| cluster.has_open_slots() != (false, false));
     (is_saved && super::is_member(server) && !has_open_slots).then(|| slots_checksum(server))
@@ -103,10 +99,11 @@ fn slots_checksum(server: &Server) -> u64 {
 
 /// Is this client a master that recovers from this member? It then gets the data although this replica's link is down.
 pub fn admit_master(server: &mut Server, client: ClientId) -> bool {
-    let Some((quorum, requester)) = server.quorum.as_deref().zip(server.replication.replicas.get(client.0)) else {
+    let Some((sync, requester)) = server.sync_replication.as_deref().zip(server.replication.replicas.get(client.0))
+    else {
         return false;
     };
-    let is_same_shard = requester.introduction.as_ref().is_some_and(|master| master.shard == quorum.stored.shard);
+    let is_same_shard = requester.introduction.as_ref().is_some_and(|master| master.shard == sync.stored.shard);
     let is_admitted = requester.offers.is_recovering && is_same_shard && super::is_member(server);
     if is_admitted {
         // The next PSYNC must name the history under which the data are sent.

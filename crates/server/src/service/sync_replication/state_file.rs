@@ -1,4 +1,4 @@
-//! Opens and writes the state file of synchronous replication (`replication::quorum::stored`).
+//! Opens and writes the state file of synchronous replication (`replication::sync_replication::stored`).
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -6,12 +6,12 @@ use std::path::{Path, PathBuf};
 use crate::base::disk::{self, reason};
 use crate::base::log;
 use crate::persistence::state_file::StateFile;
-use crate::replication::quorum::Rule;
-use crate::replication::quorum::follower::Follower;
-use crate::replication::quorum::record::{CopyId, StoreId};
-use crate::replication::quorum::stored::{Proof, Stored};
+use crate::replication::sync_replication::Rule;
+use crate::replication::sync_replication::follower::Follower;
+use crate::replication::sync_replication::record::{CopyId, StoreId};
+use crate::replication::sync_replication::stored::{Proof, Stored};
 use crate::server::Server;
-use crate::server::quorum::{DataClaim, Quorum, Saving};
+use crate::server::sync_replication::{DataClaim, Saving, SyncReplication};
 
 use super::proof;
 
@@ -57,7 +57,7 @@ pub(crate) fn open_at_start(server: &mut Server) -> Result<(), String> {
 
 /// Creates the state, unless it exists.
 pub(super) fn open(server: &mut Server) {
-    if server.quorum.is_some() {
+    if server.sync_replication.is_some() {
         return;
     }
     let rng = &mut server.rng;
@@ -81,7 +81,7 @@ fn install(server: &mut Server, stored: Stored, on_disk: DataClaim) -> Result<()
         next_mark: None,
         marked_at: now,
     };
-    server.quorum = Some(Box::new(Quorum {
+    server.sync_replication = Some(Box::new(SyncReplication {
         follower: if stored.own().active().is_some() { Follower::after_restart(now) } else { Follower::default() },
         stored,
         saving,
@@ -135,8 +135,8 @@ fn claim_of(stored: &Stored) -> DataClaim {
 
 /// Notes which texts have been written, and repeats a write that has failed.
 pub(super) fn settle(server: &mut Server) {
-    let Some(quorum) = server.quorum.as_deref_mut() else { return };
-    let saving = &mut quorum.saving;
+    let Some(sync) = server.sync_replication.as_deref_mut() else { return };
+    let saving = &mut sync.saving;
     while saving.has_news() {
         saving.claims.pop_front();
     }
@@ -144,7 +144,7 @@ pub(super) fn settle(server: &mut Server) {
 }
 
 pub(super) fn save_if_needed(server: &mut Server) {
-    let Some(Quorum { saving, stored, .. }) = server.quorum.as_deref_mut() else { return };
+    let Some(SyncReplication { saving, stored, .. }) = server.sync_replication.as_deref_mut() else { return };
     if !std::mem::take(&mut saving.is_needed) {
         return;
     }
@@ -160,13 +160,13 @@ pub(super) fn save_if_needed(server: &mut Server) {
 /// Records which files hold this node's data, after their last write. `has_saved`: the shutdown has saved the RDB file.
 pub(crate) fn note_shutdown(server: &mut Server, has_saved: bool) {
     let Some(proof) = proof::at_shutdown(server, has_saved).filter(|_| server.has_in_sync_set()) else { return };
-    let Some(quorum) = server.quorum.as_deref_mut() else { return };
-    (quorum.stored.proof, quorum.saving.is_needed) = (Some(proof), true);
+    let Some(sync) = server.sync_replication.as_deref_mut() else { return };
+    (sync.stored.proof, sync.saving.is_needed) = (Some(proof), true);
     save_if_needed(server);
     while server
-        .quorum
+        .sync_replication
         .as_ref()
-        .is_some_and(|quorum| quorum.saving.file.is_written(quorum.saving.file.ordered()).is_none())
+        .is_some_and(|sync| sync.saving.file.is_written(sync.saving.file.ordered()).is_none())
     {
         server.host.wait_for_jobs();
     }

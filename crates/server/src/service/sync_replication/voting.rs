@@ -11,13 +11,13 @@ use crate::base::time::MonoTime;
 use crate::cluster::node::{MYSELF, Node, NodeFlags, NodeId};
 use crate::cluster::{JOINT_STOP_US, QuorumFacts};
 use crate::pubsub::Kind as ChannelKind;
-use crate::replication::quorum::proposer::{Answer, Elector};
-use crate::replication::quorum::record::{Register, Voter};
-use crate::replication::quorum::wire::{Kind, Message, SentinelView};
+use crate::replication::sync_replication::proposer::{Answer, Elector};
+use crate::replication::sync_replication::record::{Register, Voter};
+use crate::replication::sync_replication::wire::{Kind, Message, SentinelView};
 use crate::sentinel::{HELLO_CHANNEL, QUORUM_PREFIX, Sentinel};
 use crate::server::client::messages;
-use crate::server::quorum::{Quorum, Recipient};
 use crate::server::slot_transfer;
+use crate::server::sync_replication::{Recipient, SyncReplication};
 use crate::server::{ClientId, Server};
 
 use super::{master, open_slots, replica, state_file, transfer};
@@ -39,35 +39,35 @@ const OUTBOX_MAX: usize = 4096;
 
 /// Keeps the name of a cluster node's shard up to date.
 pub(super) fn follow_shard(server: &mut Server) {
-    if let Server { quorum: Some(quorum), cluster: Some(cluster), .. } = server
-        && quorum.stored.shard != cluster.nodes().myself().shard_id.as_str()
+    if let Server { sync_replication: Some(sync), cluster: Some(cluster), .. } = server
+        && sync.stored.shard != cluster.nodes().myself().shard_id.as_str()
     {
-        quorum.stored.shard = cluster.nodes().myself().shard_id.to_string();
-        quorum.proposer = Default::default();
+        sync.stored.shard = cluster.nodes().myself().shard_id.to_string();
+        sync.proposer = Default::default();
     }
 }
 
 /// Makes a server outside a cluster a node of this shard. It has no use for its former shard's register.
-pub(super) fn join_shard(quorum: &mut Quorum, shard: String) {
-    quorum.stored.registers.clear();
-    (quorum.stored.shard, quorum.proposer) = (shard, Default::default());
-    quorum.saving.note_register_change();
+pub(super) fn join_shard(sync: &mut SyncReplication, shard: String) {
+    sync.stored.registers.clear();
+    (sync.stored.shard, sync.proposer) = (shard, Default::default());
+    sync.saving.note_register_change();
 }
 
 /// Merges a register into that of this node's shard.
 pub(super) fn merge_own(server: &mut Server, register: &Register) {
-    if let Some(quorum) = server.quorum.as_deref_mut() {
-        merge(quorum, &quorum.stored.shard.clone(), register);
+    if let Some(sync) = server.sync_replication.as_deref_mut() {
+        merge(sync, &sync.stored.shard.clone(), register);
     }
 }
 
-fn merge(quorum: &mut Quorum, shard: &str, register: &Register) {
-    if quorum.stored.merge(shard, register) {
-        if shard == quorum.stored.shard {
-            quorum.timers.member_seen_at = quorum.timers.stepped_at;
+fn merge(sync: &mut SyncReplication, shard: &str, register: &Register) {
+    if sync.stored.merge(shard, register) {
+        if shard == sync.stored.shard {
+            sync.timers.member_seen_at = sync.timers.stepped_at;
         }
-        quorum.saving.note_register_change();
-        quorum.wake();
+        sync.saving.note_register_change();
+        sync.wake();
     }
 }
 
@@ -78,39 +78,39 @@ fn send(server: &mut Server, to: Recipient, shard: &str, kind: Kind) {
         (None, Some(sentinel)) => sentinel.id(),
         (None, None) => "server",
     };
-    let Some(quorum) = server.quorum.as_deref_mut().filter(|quorum| quorum.saving.outbox.len() < OUTBOX_MAX) else {
+    let Some(sync) = server.sync_replication.as_deref_mut().filter(|sync| sync.saving.outbox.len() < OUTBOX_MAX) else {
         return;
     };
-    let from = Voter { name: Voter::name_of(id).to_owned(), store: quorum.stored.store };
-    let register = quorum.stored.registers.get(shard).cloned().unwrap_or_default();
+    let from = Voter { name: Voter::name_of(id).to_owned(), store: sync.stored.store };
+    let register = sync.stored.registers.get(shard).cloned().unwrap_or_default();
     let message = Message { from, shard: shard.to_owned(), register, kind };
-    quorum.saving.outbox.push_back((quorum.saving.registers_number, to, message));
-    quorum.wake();
+    sync.saving.outbox.push_back((sync.saving.registers_number, to, message));
+    sync.wake();
 }
 
 /// Sends this node's register to the voters if the proposer wants that.
 pub(super) fn ask_if_due(server: &mut Server, now: MonoTime) {
     let is_replica = server.is_replica();
-    let Some(quorum) = server.quorum.as_deref_mut() else { return };
+    let Some(sync) = server.sync_replication.as_deref_mut() else { return };
     // A master spreads even a retired record, for voters that have missed it.
-    if !quorum.proposer.is_asking() && (is_replica || quorum.stored.own().record.is_none()) {
+    if !sync.proposer.is_asking() && (is_replica || sync.stored.own().record.is_none()) {
         return;
     }
-    let has_transfers = quorum.record().is_some_and(|record| !record.transfers.is_empty());
-    if quorum.proposer.poll_ask(now, has_transfers || now < quorum.timers.leaving_until) {
+    let has_transfers = sync.record().is_some_and(|record| !record.transfers.is_empty());
+    if sync.proposer.poll_ask(now, has_transfers || now < sync.timers.leaving_until) {
         request(server, Recipient::Voters);
     }
-    if let Some(quorum) = server.quorum.as_deref_mut() {
-        quorum.timers.step_at = quorum.timers.step_at.min(quorum.proposer.ask_at());
+    if let Some(sync) = server.sync_replication.as_deref_mut() {
+        sync.timers.step_at = sync.timers.step_at.min(sync.proposer.ask_at());
     }
 }
 
 pub(super) fn request(server: &mut Server, to: Recipient) {
     let is_excluded = is_excluded(server) || awaits_failover(server) && !may_stop_jointly(server);
-    let Some(quorum) = &server.quorum else { return };
-    let version = quorum.stored.own().version();
-    let is_committed = quorum.proposer.committed().is_some_and(|record| Some(record.version) == version);
-    send(server, to, &quorum.stored.shard.clone(), Kind::Request { is_committed, is_excluded });
+    let Some(sync) = &server.sync_replication else { return };
+    let version = sync.stored.own().version();
+    let is_committed = sync.proposer.committed().is_some_and(|record| Some(record.version) == version);
+    send(server, to, &sync.stored.shard.clone(), Kind::Request { is_committed, is_excluded });
 }
 
 /// Asks the sentinels to replace this master, as they replace one that is outside the set. False if too few of them answer.
@@ -118,44 +118,44 @@ pub(crate) fn ask_for_failover(server: &mut Server) -> bool {
     let now = server.now.mono;
     let since = MonoTime(now.0.saturating_sub(SENTINEL_TRUST_US));
     let is_heard =
-        |quorum: &&mut Quorum| quorum.record().is_some_and(|record| quorum.proposer.has_heard(record, since));
-    let Some(quorum) = server.quorum.as_deref_mut().filter(is_heard) else { return false };
+        |sync: &&mut SyncReplication| sync.record().is_some_and(|record| sync.proposer.has_heard(record, since));
+    let Some(sync) = server.sync_replication.as_deref_mut().filter(is_heard) else { return false };
     log::notice("Asking the sentinels for a failover before shutting down.");
-    quorum.timers.leaving_until = now.plus_us(JOINT_STOP_US + LEAVING_US);
-    quorum.proposer.ask_now(now);
-    quorum.wake();
+    sync.timers.leaving_until = now.plus_us(JOINT_STOP_US + LEAVING_US);
+    sync.proposer.ask_now(now);
+    sync.wake();
     true
 }
 
 /// Is this a master that waits for the failover that it has asked for?
 pub(crate) fn awaits_failover(server: &Server) -> bool {
-    let is_leaving = server.quorum.as_ref().is_some_and(|quorum| server.now.mono < quorum.timers.leaving_until);
+    let is_leaving = server.sync_replication.as_ref().is_some_and(|sync| server.now.mono < sync.timers.leaving_until);
     is_leaving && !server.is_replica() && (!may_stop_jointly(server) || master::has_successor(server))
 }
 
 fn may_stop_jointly(server: &Server) -> bool {
-    server.quorum.as_ref().is_some_and(|quorum| server.now.mono.plus_us(LEAVING_US) < quorum.timers.leaving_until)
+    server.sync_replication.as_ref().is_some_and(|sync| server.now.mono.plus_us(LEAVING_US) < sync.timers.leaving_until)
 }
 
 /// Asks the source of a key-by-key migration to offer the slot.
 pub(super) fn request_slot(server: &mut Server, source: &NodeId, slot: Slot) {
-    if let Some(shard) = server.quorum.as_ref().map(|quorum| quorum.stored.shard.clone()) {
+    if let Some(shard) = server.sync_replication.as_ref().map(|sync| sync.stored.shard.clone()) {
         send(server, Recipient::Node(source.to_string()), &shard, Kind::SlotRequest(slot.index() as u16));
     }
 }
 
 /// Is this a master that a quorum has shown to be outside the in-sync set?
 pub(super) fn is_excluded(server: &Server) -> bool {
-    let Some(quorum) = server.quorum.as_ref().filter(|_| !server.is_replica()) else { return false };
-    let has_surveyed = quorum.stored.own().active().is_some_and(|record| quorum.proposer.has_surveyed(record));
-    has_surveyed && !super::is_member(server) && !quorum.proposer.is_forced()
+    let Some(sync) = server.sync_replication.as_ref().filter(|_| !server.is_replica()) else { return false };
+    let has_surveyed = sync.stored.own().active().is_some_and(|record| sync.proposer.has_surveyed(record));
+    has_surveyed && !super::is_member(server) && !sync.proposer.is_forced()
 }
 
 /// Sends the messages whose registers are on disk.
 pub(super) fn send_saved(server: &mut Server, now: MonoTime) {
-    while let Some(quorum) = server.quorum.as_deref_mut()
-        && let written = quorum.saving.file.written()
-        && let Some((_, to, message)) = quorum.saving.outbox.pop_front_if(|(number, ..)| *number <= written)
+    while let Some(sync) = server.sync_replication.as_deref_mut()
+        && let written = sync.saving.file.written()
+        && let Some((_, to, message)) = sync.saving.outbox.pop_front_if(|(number, ..)| *number <= written)
     {
         let nodes = match to {
             Recipient::Instance(instance) => {
@@ -189,7 +189,9 @@ pub(super) fn send_saved(server: &mut Server, now: MonoTime) {
 
 /// The nodes whose answer is needed, and those that are not known to have this register.
 fn recipients(server: &Server, message: &Message) -> Vec<NodeId> {
-    let Some((quorum, cluster)) = server.quorum.as_ref().zip(server.cluster.as_ref()) else { return Vec::new() };
+    let Some((sync, cluster)) = server.sync_replication.as_ref().zip(server.cluster.as_ref()) else {
+        return Vec::new();
+    };
     let record = message.register.record.as_ref();
     let named: BTreeSet<&str> =
         record.iter().flat_map(|record| record.all_voters()).map(|voter| voter.name.as_str()).collect();
@@ -198,35 +200,35 @@ fn recipients(server: &Server, message: &Message) -> Vec<NodeId> {
     let others = cluster.nodes().iter().filter(|(key, _)| *key != MYSELF).map(|(_, node)| node);
     let wanted = others.filter(|node| {
         let name = Voter::name_of(node.id.as_str());
-        let answer = quorum.proposer.answers().get(name);
+        let answer = sync.proposer.answers().get(name);
         let is_outdated = record.is_some() && answer.is_none_or(|answer| answer.version < message.register.version());
-        quorum.proposer.is_asking() && (node.is_voter() || named.contains(name))
+        sync.proposer.is_asking() && (node.is_voter() || named.contains(name))
             || !server.is_replica() && (is_outdated || node.is_master() && peers.contains(node.shard_id.as_str()))
     });
     wanted.map(|node| node.id).collect()
 }
 
 fn count_answer(server: &mut Server, message: &Message, now: MonoTime) {
-    let Some(quorum) = server.quorum.as_deref_mut().filter(|quorum| quorum.stored.shard == message.shard) else {
+    let Some(sync) = server.sync_replication.as_deref_mut().filter(|sync| sync.stored.shard == message.shard) else {
         return;
     };
     let Message { from, register, kind, .. } = message;
     let sentinel = if let Kind::Reply(view) = kind { view.clone() } else { None };
     let answer =
         Answer { store: from.store, promised: register.promised, version: register.version(), at: now, sentinel };
-    quorum.proposer.handle_answer(&from.name, answer);
-    if quorum.proposer.is_asking() {
-        quorum.wake();
+    sync.proposer.handle_answer(&from.name, answer);
+    if sync.proposer.is_asking() {
+        sync.wake();
     }
 }
 
 /// Stores the register of a message. False if there is no room for another shard.
 fn store(server: &mut Server, message: &Message) -> bool {
     state_file::open(server);
-    let Some(quorum) = server.quorum.as_deref_mut() else { return false };
-    let has_room = quorum.stored.registers.len() < SHARDS_MAX || quorum.stored.registers.contains_key(&message.shard);
+    let Some(sync) = server.sync_replication.as_deref_mut() else { return false };
+    let has_room = sync.stored.registers.len() < SHARDS_MAX || sync.stored.registers.contains_key(&message.shard);
     if has_room {
-        merge(quorum, &message.shard, &message.register);
+        merge(sync, &message.shard, &message.register);
     }
     has_room
 }
@@ -260,15 +262,15 @@ pub fn handle_bus_message(server: &mut Server, sender: &NodeId, bytes: &[u8]) {
 /// A node has restarted, perhaps without its state file and without the directive. It is told of its shard's record.
 pub fn handle_restart(server: &mut Server, node: &NodeId) {
     let has_set = |shard: &String| {
-        server.quorum.as_ref().and_then(|quorum| quorum.stored.registers.get(shard)?.active()).is_some()
+        server.sync_replication.as_ref().and_then(|sync| sync.stored.registers.get(shard)?.active()).is_some()
     };
     if let Some(shard) = slot_transfer::shard_of(server, node).filter(has_set) {
         send(server, Recipient::Node(node.to_string()), &shard, Kind::Reply(None));
     }
-    if let Some(quorum) = server.quorum.as_deref_mut() {
-        quorum.proposer.retain_answers(|name, _| name != Voter::name_of(node.as_str()));
-        quorum.proposer.ask_now(server.now.mono);
-        quorum.wake();
+    if let Some(sync) = server.sync_replication.as_deref_mut() {
+        sync.proposer.retain_answers(|name, _| name != Voter::name_of(node.as_str()));
+        sync.proposer.ask_now(server.now.mono);
+        sync.wake();
     }
 }
 
@@ -281,14 +283,14 @@ pub(crate) fn handle_server_request(server: &mut Server, instance: u64, group: &
     if server.sentinel.as_deref().is_some_and(is_foreign) || !store(server, &message) {
         return;
     }
-    let Server { sentinel: Some(sentinel), quorum: Some(quorum), .. } = server else { return };
+    let Server { sentinel: Some(sentinel), sync_replication: Some(sync), .. } = server else { return };
     let is_master = sentinel.is_master_instance(group, instance);
-    if is_master && message.register.record.is_some() && quorum.stored.shards.get(group) != Some(&message.shard) {
-        quorum.stored.shards.insert(group.to_owned(), message.shard.clone());
-        quorum.saving.note_register_change();
+    if is_master && message.register.record.is_some() && sync.stored.shards.get(group) != Some(&message.shard) {
+        sync.stored.shards.insert(group.to_owned(), message.shard.clone());
+        sync.saving.note_register_change();
     }
     // A server that has lost its state file learns from the reply which shard it belongs to.
-    let known = quorum.stored.shards.get(group).filter(|_| message.register.record.is_none());
+    let known = sync.stored.shards.get(group).filter(|_| message.register.record.is_none());
     let shard = known.unwrap_or(&message.shard).clone();
     let members = message.register.record.as_ref().map_or(0, |record| record.members.len());
     sentinel.note_request(group, instance, members, is_excluded);
@@ -303,14 +305,13 @@ pub fn handle_sentinel_reply(server: &mut Server, client: ClientId, bytes: &[u8]
         return false;
     };
     let now = MonoTime(server.host.mono_us());
-    let Some(quorum) = server.quorum.as_deref_mut().filter(|_| server.cluster.is_none()) else { return true };
-    quorum.voter_clients.insert(client);
-    if message.shard != quorum.stored.shard && message.register.record.is_some() && quorum.stored.own().record.is_none()
-    {
-        join_shard(quorum, message.shard.clone());
+    let Some(sync) = server.sync_replication.as_deref_mut().filter(|_| server.cluster.is_none()) else { return true };
+    sync.voter_clients.insert(client);
+    if message.shard != sync.stored.shard && message.register.record.is_some() && sync.stored.own().record.is_none() {
+        join_shard(sync, message.shard.clone());
     }
-    if message.shard == quorum.stored.shard {
-        merge(quorum, &message.shard, &message.register);
+    if message.shard == sync.stored.shard {
+        merge(sync, &message.shard, &message.register);
         count_answer(server, &message, now);
     }
     true
@@ -326,47 +327,46 @@ pub(super) fn electors(server: &Server, now: MonoTime) -> Vec<Elector> {
         };
         return voters.map(elector).collect();
     }
-    let Some(quorum) = &server.quorum else { return Vec::new() };
+    let Some(sync) = &server.sync_replication else { return Vec::new() };
     let mut reachable: BTreeMap<&str, bool> = BTreeMap::new();
-    for (name, is_up) in sentinel_views(quorum, now).filter(|view| view.is_master).flat_map(|view| &view.sentinels) {
+    for (name, is_up) in sentinel_views(sync, now).filter(|view| view.is_master).flat_map(|view| &view.sentinels) {
         *reachable.entry(name).or_default() |= is_up;
     }
     // A sentinel that the others hear, but that has never answered, does not know the protocol.
-    let has_had_time = now.since(quorum.began_at) >= SENTINEL_TRUST_US;
-    let is_named =
-        |name: &str| quorum.record().is_some_and(|record| record.all_voters().any(|voter| voter.name == name));
+    let has_had_time = now.since(sync.began_at) >= SENTINEL_TRUST_US;
+    let is_named = |name: &str| sync.record().is_some_and(|record| record.all_voters().any(|voter| voter.name == name));
     let elector = |(name, is_up): (&str, bool)| Elector {
         name: name.to_owned(),
-        is_unsupported: is_up && has_had_time && !quorum.proposer.answers().contains_key(name) && !is_named(name),
+        is_unsupported: is_up && has_had_time && !sync.proposer.answers().contains_key(name) && !is_named(name),
     };
     let is_live =
-        |name: &str| quorum.proposer.answers().get(name).is_some_and(|answer| now.since(answer.at) < SENTINEL_TRUST_US);
+        |name: &str| sync.proposer.answers().get(name).is_some_and(|answer| now.since(answer.at) < SENTINEL_TRUST_US);
     // Sentinels never forget each other, and replaced ones would in time outnumber the others.
     let has_enough = has_had_time && reachable.keys().filter(|name| is_live(name)).count() >= VOTERS_MIN;
     let counts = |Elector { name, is_unsupported }: &Elector| {
-        quorum.record().is_none() || *is_unsupported || is_live(name) || is_named(name) && !has_enough
+        sync.record().is_none() || *is_unsupported || is_live(name) || is_named(name) && !has_enough
     };
     reachable.into_iter().map(elector).filter(counts).collect()
 }
 
 /// Can this sentinel reach a majority of the voters of the master's in-sync set? True if it has none.
 pub fn reaches_voters(server: &Server, group: &str) -> bool {
-    let Server { sentinel: Some(sentinel), quorum: Some(quorum), .. } = server else { return true };
-    let record = quorum.stored.shards.get(group).and_then(|shard| quorum.stored.registers.get(shard)?.active());
+    let Server { sentinel: Some(sentinel), sync_replication: Some(sync), .. } = server else { return true };
+    let record = sync.stored.shards.get(group).and_then(|shard| sync.stored.registers.get(shard)?.active());
     let is_up =
         |voter: &Voter| sentinel.sentinels_of(group).any(|(id, is_up)| is_up && Voter::name_of(id) == voter.name);
     record.is_none_or(|record| record.has_quorum(is_up))
 }
 
 /// A sentinel that the others hear, but that has stopped answering this server. Another program may have taken its file.
-pub(super) fn silent_sentinel(quorum: &Quorum, now: MonoTime) -> Option<&str> {
-    let heard_at = |name: &str| quorum.proposer.answers().get(name).map_or(quorum.began_at, |answer| answer.at);
-    let mut sentinels = sentinel_views(quorum, now).flat_map(|view| &view.sentinels);
+pub(super) fn silent_sentinel(sync: &SyncReplication, now: MonoTime) -> Option<&str> {
+    let heard_at = |name: &str| sync.proposer.answers().get(name).map_or(sync.began_at, |answer| answer.at);
+    let mut sentinels = sentinel_views(sync, now).flat_map(|view| &view.sentinels);
     sentinels.find(|(name, is_up)| *is_up && now.since(heard_at(name)) >= SILENCE_US).map(|(name, _)| name.as_str())
 }
 
-fn sentinel_views(quorum: &Quorum, now: MonoTime) -> impl Iterator<Item = &SentinelView> {
-    let recent = quorum.proposer.answers().values().filter(move |answer| now.since(answer.at) < SENTINEL_TRUST_US);
+fn sentinel_views(sync: &SyncReplication, now: MonoTime) -> impl Iterator<Item = &SentinelView> {
+    let recent = sync.proposer.answers().values().filter(move |answer| now.since(answer.at) < SENTINEL_TRUST_US);
     recent.filter_map(|answer| answer.sentinel.as_ref())
 }
 
@@ -381,15 +381,15 @@ pub(super) fn is_endorsed(server: &Server, now: MonoTime) -> bool {
         let is_rival = |node: &Node| node.is_voter() && node.shard_id == myself.shard_id && outranks(node);
         return !cluster.is_unconfirmed() && !cluster.nodes().iter().any(|(_, node)| is_rival(node));
     }
-    let Some(quorum) = &server.quorum else { return false };
-    let lead: i64 = sentinel_views(quorum, now).map(|view| if view.is_master { 1 } else { -1 }).sum();
-    quorum.is_successor || lead > 0
+    let Some(sync) = &server.sync_replication else { return false };
+    let lead: i64 = sentinel_views(sync, now).map(|view| if view.is_master { 1 } else { -1 }).sum();
+    sync.is_successor || lead > 0
 }
 
 /// Passes the facts that elections depend on to the cluster.
 pub(super) fn tell_cluster(server: &mut Server, now: MonoTime) {
-    let Some(quorum) = server.quorum.as_ref().filter(|_| server.cluster.is_some()) else { return };
-    let active = quorum.stored.registers.iter().filter(|(_, register)| register.active().is_some());
+    let Some(sync) = server.sync_replication.as_ref().filter(|_| server.cluster.is_some()) else { return };
+    let active = sync.stored.registers.iter().filter(|(_, register)| register.active().is_some());
     let facts = QuorumFacts {
         shards: active.filter_map(|(shard, _)| NodeId::parse(shard.as_bytes())).collect(),
         is_member: replica::membership(server, now).filter(|_| server.is_replica()),
@@ -401,34 +401,34 @@ pub(super) fn tell_cluster(server: &mut Server, now: MonoTime) {
 
 /// Tells the sentinel which of its masters have an in-sync set, and forgets the shards of masters that have been removed.
 fn tell_sentinel(server: &mut Server) {
-    let Server { sentinel: Some(sentinel), quorum: Some(quorum), .. } = server else { return };
-    let stored = &mut quorum.stored;
+    let Server { sentinel: Some(sentinel), sync_replication: Some(sync), .. } = server else { return };
+    let stored = &mut sync.stored;
     let count = stored.shards.len();
     stored.shards.retain(|group, shard| {
         sentinel
             .set_in_sync_shard(group, stored.registers.get(shard).and_then(Register::active).map(|_| shard.as_str()))
     });
-    quorum.saving.is_needed |= stored.shards.len() != count;
+    sync.saving.is_needed |= stored.shards.len() != count;
 }
 
 /// Drops the registers of shards that have ceased to exist, and the answers of nodes that have.
 pub(super) fn forget_orphans(server: &mut Server, now: MonoTime) {
     tell_sentinel(server);
-    let Some(quorum) = server.quorum.as_deref_mut() else { return };
+    let Some(sync) = server.sync_replication.as_deref_mut() else { return };
     let mut shards: BTreeSet<&str> =
-        quorum.stored.shards.values().chain([&quorum.stored.shard]).map(String::as_str).collect();
+        sync.stored.shards.values().chain([&sync.stored.shard]).map(String::as_str).collect();
     if let Some(cluster) = &server.cluster {
         shards.extend(cluster.nodes().iter().map(|(_, node)| node.shard_id.as_str()));
         let names: BTreeSet<&str> = cluster.nodes().iter().map(|(_, node)| Voter::name_of(node.id.as_str())).collect();
-        quorum.proposer.retain_answers(|name, _| names.contains(name));
+        sync.proposer.retain_answers(|name, _| names.contains(name));
     } else {
-        quorum.proposer.retain_answers(|_, answer| now.since(answer.at) < ORPHAN_US);
-        quorum.voter_clients.retain(|id| server.clients.get(*id).is_some());
+        sync.proposer.retain_answers(|_, answer| now.since(answer.at) < ORPHAN_US);
+        sync.voter_clients.retain(|id| server.clients.get(*id).is_some());
     }
-    let orphans = quorum.stored.registers.keys().filter(|shard| !shards.contains(shard.as_str()));
-    quorum.orphans = orphans.map(|shard| (shard.clone(), quorum.orphans.get(shard).copied().unwrap_or(now))).collect();
-    for (shard, _) in quorum.orphans.iter().filter(|(_, since)| now.since(**since) >= ORPHAN_US) {
-        quorum.stored.registers.remove(shard);
-        quorum.saving.is_needed = true;
+    let orphans = sync.stored.registers.keys().filter(|shard| !shards.contains(shard.as_str()));
+    sync.orphans = orphans.map(|shard| (shard.clone(), sync.orphans.get(shard).copied().unwrap_or(now))).collect();
+    for (shard, _) in sync.orphans.iter().filter(|(_, since)| now.since(**since) >= ORPHAN_US) {
+        sync.stored.registers.remove(shard);
+        sync.saving.is_needed = true;
     }
 }

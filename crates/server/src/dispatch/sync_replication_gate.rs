@@ -23,14 +23,14 @@ const UNFLAGGED: [&str; 5] =
 /// None if the request may run.
 #[inline]
 pub(super) fn check(server: &mut Server, place: u32, id: CommandId, argv: &[&[u8]]) -> Option<Verdict> {
-    let quorum = server.quorum.as_deref().filter(|quorum| quorum.admission.is_limited)?;
-    let (admission, client) = (&quorum.admission, server.clients.at(place)?);
+    let sync = server.sync_replication.as_deref().filter(|sync| sync.admission.is_limited)?;
+    let (admission, client) = (&sync.admission, server.clients.at(place)?);
     // The clock is read after the request has arrived: the process may have been suspended since the turn began.
     let may_run = (client.flags.has(ClientFlags::ASYNC_REPLICATION) || server.host.mono_us() < admission.lease_until.0)
-        && quorum.members.uncommitted_bytes() < UNCOMMITTED_BYTES_MAX
+        && sync.members.uncommitted_bytes() < UNCOMMITTED_BYTES_MAX
         && (client.holds.is_empty() || client.out.len() - client.sendable() < HELD_BYTES_MAX);
     let is_blocked = !admission.is_open || !may_run;
-    let is_moving = quorum.record().is_some_and(|record| !record.transfers.is_empty())
+    let is_moving = sync.record().is_some_and(|record| !record.transfers.is_empty())
         || admission.frozen.is_some()
         || !server.slot_moves.exports.is_empty();
     if is_blocked || is_moving { check_request(server, place, id, argv, is_blocked) } else { None }
@@ -55,7 +55,9 @@ fn check_request(server: &mut Server, place: u32, id: CommandId, argv: &[&[u8]],
     let must_wait = match info.name {
         "exec" => gates::any_queued(server, place, waits),
         _ if server.clients.at(place)?.flags.has(ClientFlags::MULTI) => false,
-        "setslot" if server.quorum.as_ref()?.record().is_some_and(|record| !record.transfers.is_empty()) => true,
+        "setslot" if server.sync_replication.as_ref()?.record().is_some_and(|record| !record.transfers.is_empty()) => {
+            true
+        }
         _ => is_blocked && is_unflagged(server, id) || waits(server, info, argv),
     };
     if must_wait { delay(server) } else { None }
@@ -67,16 +69,18 @@ pub(super) fn is_unflagged(server: &Server, id: CommandId) -> bool {
 }
 
 fn delay(server: &mut Server) -> Option<Verdict> {
-    let admission = &mut server.quorum.as_mut()?.admission;
+    let admission = &mut server.sync_replication.as_mut()?.admission;
     admission.has_postponed = true;
     Some(admission.refusal.clone().map_or(Verdict::Postpone, |error| Verdict::Refuse(CommandError::coded(error))))
 }
 
 /// May this request use a slot that another shard serves by now? A write without keys may use any.
 pub(super) fn touches_frozen_slot(server: &Server, info: &CommandInfo, argv: &[&[u8]]) -> bool {
-    let Some(quorum) = server.quorum.as_ref().filter(|quorum| quorum.committed_epoch.is_some()) else { return false };
+    let Some(sync) = server.sync_replication.as_ref().filter(|sync| sync.committed_epoch.is_some()) else {
+        return false;
+    };
     let granted = server.slot_moves.exports.values().filter(|export| export.about.state == MoveState::Granted);
-    let mut frozen = granted.map(|export| &export.about.slots).chain(quorum.admission.frozen.as_deref());
+    let mut frozen = granted.map(|export| &export.about.slots).chain(sync.admission.frozen.as_deref());
     let keys = info.find_keys(argv).unwrap_or_default();
     frozen.any(|slots| match keys.is_empty() {
         true => gates::leaves_something(server, info, argv),

@@ -9,11 +9,11 @@
 
 use crate::cluster::Cluster;
 use crate::cluster::node::{MYSELF, Node, NodeId};
-use crate::replication::quorum::record::{Record, Register, Transfer, TransferStep};
+use crate::replication::sync_replication::record::{Record, Register, Transfer, TransferStep};
 use crate::server::Server;
-use crate::server::quorum::Recipient;
 use crate::server::slot_migration::MoveState;
 use crate::server::slot_transfer::{is_pending, shard_of, slots_of, union};
+use crate::server::sync_replication::Recipient;
 
 use super::{open_slots, voting};
 use crate::service::slot_migration::{export, import};
@@ -22,21 +22,21 @@ const REFUSED: &str = "The target shard has refused the slots";
 
 /// Notes another shard's committed record. True if that shard waits to hear that this one has finished a transfer.
 pub(super) fn note_committed(server: &mut Server, shard: String, record: Record) -> bool {
-    let Some(quorum) = server.quorum.as_deref_mut().filter(|quorum| quorum.is_leading) else { return false };
-    let names_this = record.transfers.iter().any(|transfer| transfer.peer == quorum.stored.shard);
-    let is_named = quorum.record().is_some_and(|own| own.transfers.iter().any(|transfer| transfer.peer == shard));
-    let known = quorum.transfers.announced.get(&shard);
+    let Some(sync) = server.sync_replication.as_deref_mut().filter(|sync| sync.is_leading) else { return false };
+    let names_this = record.transfers.iter().any(|transfer| transfer.peer == sync.stored.shard);
+    let is_named = sync.record().is_some_and(|own| own.transfers.iter().any(|transfer| transfer.peer == shard));
+    let known = sync.transfers.announced.get(&shard);
     if (names_this || is_named || known.is_some()) && known.is_none_or(|known| known.version < record.version) {
-        quorum.transfers.announced.insert(shard, record);
-        quorum.wake();
+        sync.transfers.announced.insert(shard, record);
+        sync.wake();
     }
     names_this && !is_named
 }
 
 /// Advances the transfers of a leading master. Returns the entries that its record should have.
 pub(super) fn review(server: &mut Server) -> Vec<Transfer> {
-    let Some(quorum) = server.quorum.as_ref().filter(|_| server.cluster.is_some()) else { return Vec::new() };
-    let Some(record) = quorum.proposer.proposed().or(quorum.proposer.committed()) else { return Vec::new() };
+    let Some(sync) = server.sync_replication.as_ref().filter(|_| server.cluster.is_some()) else { return Vec::new() };
+    let Some(record) = sync.proposer.proposed().or(sync.proposer.committed()) else { return Vec::new() };
     let (mut transfers, record) = (record.transfers.clone(), record.clone());
     let listed: Vec<String> = transfers.iter().map(|transfer| transfer.name.clone()).collect();
     claim_slots(server);
@@ -50,16 +50,16 @@ pub(super) fn review(server: &mut Server) -> Vec<Transfer> {
 
 /// Drops the records of shards that will never end their offers.
 fn forget_dissolved(server: &mut Server) {
-    let announced = server.quorum.iter().flat_map(|quorum| quorum.transfers.announced.keys());
+    let announced = server.sync_replication.iter().flat_map(|sync| sync.transfers.announced.keys());
     let dissolved: Vec<String> = announced.filter(|shard| !takes_part(server, shard)).cloned().collect();
-    if let Some(quorum) = server.quorum.as_deref_mut() {
-        quorum.transfers.announced.retain(|shard, _| !dissolved.contains(shard));
+    if let Some(sync) = server.sync_replication.as_deref_mut() {
+        sync.transfers.announced.retain(|shard, _| !dissolved.contains(shard));
     }
 }
 
 /// False if the shard has been forgotten, serves asynchronously, or has joined another one after losing its last slot.
 fn takes_part(server: &Server, shard: &str) -> bool {
-    let Some((quorum, cluster)) = server.quorum.as_ref().zip(server.cluster.as_deref()) else { return false };
+    let Some((sync, cluster)) = server.sync_replication.as_ref().zip(server.cluster.as_deref()) else { return false };
     let nodes = cluster.nodes();
     // A replica that is down has not followed its master to the other shard yet.
     let is_in_shard = |node: &Node| {
@@ -67,13 +67,13 @@ fn takes_part(server: &Server, shard: &str) -> bool {
             && node.master.and_then(|master| nodes.get(master)).is_none_or(|master| master.shard_id == node.shard_id)
     };
     nodes.iter().any(|(_, node)| is_in_shard(node))
-        && quorum.stored.registers.get(shard).is_none_or(|register| register.active().is_some())
+        && sync.stored.registers.get(shard).is_none_or(|register| register.active().is_some())
 }
 
 fn is_unfinished(server: &mut Server, transfer: &Transfer) -> bool {
-    let Some((quorum, cluster)) = server.quorum.as_ref().zip(server.cluster.as_deref()) else { return true };
+    let Some((sync, cluster)) = server.sync_replication.as_ref().zip(server.cluster.as_deref()) else { return true };
     let exists = takes_part(server, &transfer.peer);
-    let other = quorum.transfers.announced.get(&transfer.peer);
+    let other = sync.transfers.announced.get(&transfer.peer);
     let other_step = other
         .and_then(|other| other.transfers.iter().find(|entry| entry.name == transfer.name))
         .map(|entry| entry.step);
@@ -112,13 +112,13 @@ fn new_offers(server: &Server) -> Vec<Transfer> {
 
 /// Decides on the offers to this shard that have no entry yet.
 fn decisions(server: &mut Server, listed: &[String]) -> Vec<Transfer> {
-    let Some(quorum) = server.quorum.as_deref_mut() else { return Vec::new() };
-    quorum.transfers.finishing.retain(|name, _| !listed.contains(name));
+    let Some(sync) = server.sync_replication.as_deref_mut() else { return Vec::new() };
+    sync.transfers.finishing.retain(|name, _| !listed.contains(name));
     let mut offers = Vec::new();
-    for (source, record) in &quorum.transfers.announced {
+    for (source, record) in &sync.transfers.announced {
         let is_open = |transfer: &&Transfer| {
             transfer.step == TransferStep::Offered
-                && transfer.peer == quorum.stored.shard
+                && transfer.peer == sync.stored.shard
                 && !listed.contains(&transfer.name)
         };
         offers.extend(
@@ -130,11 +130,11 @@ fn decisions(server: &mut Server, listed: &[String]) -> Vec<Transfer> {
         );
     }
     // The source may have withdrawn an offer by force.
-    quorum.transfers.finishing.retain(|name, _| offers.iter().any(|(offer, _)| offer.name == *name));
+    sync.transfers.finishing.retain(|name, _| offers.iter().any(|(offer, _)| offer.name == *name));
     let mut decided = Vec::new();
     for (offer, version) in offers {
         finish_import(server, &offer.name);
-        let step = match server.quorum.as_ref().and_then(|quorum| quorum.transfers.finishing.get(&offer.name)) {
+        let step = match server.sync_replication.as_ref().and_then(|sync| sync.transfers.finishing.get(&offer.name)) {
             None if open_slots::accepts(server, &offer) => TransferStep::Taken(version),
             None => TransferStep::Refused(version),
             Some(epoch) if is_durable(server, *epoch) => TransferStep::Taken(version),
@@ -157,7 +157,7 @@ fn finish_import(server: &mut Server, name: &str) {
         return;
     }
     let epoch = server.persistence.aof.epoch;
-    server.quorum.iter_mut().for_each(|quorum| _ = quorum.transfers.finishing.insert(name.to_owned(), epoch));
+    server.sync_replication.iter_mut().for_each(|sync| _ = sync.transfers.finishing.insert(name.to_owned(), epoch));
     import::finish(server, number, MoveState::Success, "");
 }
 
@@ -169,9 +169,9 @@ fn is_durable(server: &Server, epoch: u64) -> bool {
 
 /// Claims the slots that the committed record gives to this master, but that the bus does not.
 fn claim_slots(server: &mut Server) {
-    let Server { quorum: Some(quorum), cluster: Some(cluster), now, .. } = server else { return };
-    let is_current = quorum.admission.is_open && now.mono < quorum.admission.lease_until && cluster.is_up_to_date(*now);
-    let Some(record) = quorum.proposer.committed().filter(|_| is_current) else { return };
+    let Server { sync_replication: Some(sync), cluster: Some(cluster), now, .. } = server else { return };
+    let is_current = sync.admission.is_open && now.mono < sync.admission.lease_until && cluster.is_up_to_date(*now);
+    let Some(record) = sync.proposer.committed().filter(|_| is_current) else { return };
     let taken = union(record.transfers.iter().filter(|transfer| matches!(transfer.step, TransferStep::Taken(_))));
     let mut missing = taken.clone().unwrap_or_default().without(&cluster.nodes().myself().slots);
     // A former master keeps the slots that it claimed just before its failover, but the keys are here.
@@ -187,7 +187,7 @@ fn claim_slots(server: &mut Server) {
         cluster.claim_slots(*now, &missing);
     }
     // A replica of the source may have been elected meanwhile. The voters have reported its epoch by now.
-    if std::mem::replace(&mut quorum.transfers.had_taken, taken.is_some()) && taken.is_none() {
+    if std::mem::replace(&mut sync.transfers.had_taken, taken.is_some()) && taken.is_none() {
         cluster.renew_claim(*now);
     }
 }
@@ -213,8 +213,8 @@ fn ended_offers<'a>(before: &'a Record, after: &'a Record) -> impl Iterator<Item
 /// Sends the target's claim ahead of a register that ends an offer. A voter that stores that register then elects no replica
 /// that has missed the claim, and would serve the slots again.
 pub(super) fn spread_claims(server: &mut Server, voters: &[NodeId], register: &Register) {
-    let Server { quorum: Some(quorum), cluster: Some(cluster), now, .. } = server else { return };
-    let Some((committed, sent)) = quorum.proposer.committed().zip(register.record.as_ref()) else { return };
+    let Server { sync_replication: Some(sync), cluster: Some(cluster), now, .. } = server else { return };
+    let Some((committed, sent)) = sync.proposer.committed().zip(register.record.as_ref()) else { return };
     for slot in ended_offers(committed, sent).filter_map(|transfer| slots_of(transfer).iter().next()) {
         cluster.send_owner_of(*now, voters, slot);
     }

@@ -1,5 +1,5 @@
 //! A server's state for synchronous replication. It exists once the directive is set, a state file is found, or another node has
-//! asked this one to vote. `service::quorum` drives it; `dispatch` reads `Admission`.
+//! asked this one to vote. `service::sync_replication` drives it; `dispatch` reads `Admission`.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -11,18 +11,18 @@ use crate::base::time::MonoTime;
 use crate::cluster::node::NodeId;
 use crate::cluster::slots::SlotSet;
 use crate::persistence::state_file::StateFile;
-use crate::replication::quorum::Rule;
-use crate::replication::quorum::follower::Follower;
-use crate::replication::quorum::members::Members;
-use crate::replication::quorum::proposer::{Proposer, Sponsor};
-use crate::replication::quorum::record::{CopyId, Record};
-use crate::replication::quorum::stored::{AofMark, Stored};
-use crate::replication::quorum::wire::Message;
+use crate::replication::sync_replication::Rule;
+use crate::replication::sync_replication::follower::Follower;
+use crate::replication::sync_replication::members::Members;
+use crate::replication::sync_replication::proposer::{Proposer, Sponsor};
+use crate::replication::sync_replication::record::{CopyId, Record};
+use crate::replication::sync_replication::stored::{AofMark, Stored};
+use crate::replication::sync_replication::wire::Message;
 use crate::sentinel::HELLO_CHANNEL;
 
 const LATENCY_PERIOD_US: u64 = 30_000_000;
 
-pub struct Quorum {
+pub struct SyncReplication {
     pub(crate) stored: Stored,
     pub saving: Saving,
     pub(crate) proposer: Proposer,
@@ -235,7 +235,7 @@ impl State {
     }
 }
 
-impl Quorum {
+impl SyncReplication {
     /// The record that is in force for this node's shard: the one that it has committed as the master, or else the newest it knows.
     pub(crate) fn record(&self) -> Option<&Record> {
         self.proposer.committed().or(self.stored.own().active())
@@ -250,14 +250,14 @@ impl Quorum {
 impl Server {
     /// Does this server's shard have an in-sync set whose data another server may be serving now?
     pub(crate) fn lacks_lease(&self) -> bool {
-        self.quorum.as_ref().filter(|_| self.has_in_sync_set()).is_some_and(|quorum| {
-            self.is_replica() || !quorum.admission.is_open || self.host.mono_us() >= quorum.admission.lease_until.0
+        self.sync_replication.as_ref().filter(|_| self.has_in_sync_set()).is_some_and(|sync| {
+            self.is_replica() || !sync.admission.is_open || self.host.mono_us() >= sync.admission.lease_until.0
         })
     }
 
     /// Does this node's shard have an in-sync set?
     pub fn has_in_sync_set(&self) -> bool {
-        self.quorum.as_ref().is_some_and(|quorum| quorum.record().is_some())
+        self.sync_replication.as_ref().is_some_and(|sync| sync.record().is_some())
     }
 
     /// Is a message on this channel the hello of a sentinel that votes? Its votes follow on the same connection, so the
@@ -266,7 +266,7 @@ impl Server {
         channel == HELLO_CHANNEL && self.cluster.is_none() && self.has_in_sync_set()
     }
 
-    /// Is this a master that replicates a member for the moment, to get its data back (`service::quorum::recovery`)?
+    /// Is this a master that replicates a member for the moment, to get its data back (`service::sync_replication::recovery`)?
     #[inline]
     pub fn is_recovering(&self) -> bool {
         self.replication.master.as_ref().is_some_and(|source| source.recovers_until.is_some())
@@ -274,12 +274,12 @@ impl Server {
 
     /// Is this a master that must not serve or delete keys, because another node may hold its shard's record?
     pub(crate) fn is_fenced(&self) -> bool {
-        self.quorum.as_ref().is_some_and(|quorum| quorum.admission.is_limited && !quorum.admission.is_open)
+        self.sync_replication.as_ref().is_some_and(|sync| sync.admission.is_limited && !sync.admission.is_open)
     }
 
     /// Do the in-sync replicas have the writes of this epoch, which has some?
     pub(crate) fn is_committed_past(&self, epoch: u64) -> bool {
-        self.quorum.as_ref().and_then(|quorum| quorum.committed_epoch).is_none_or(|committed| committed >= epoch)
+        self.sync_replication.as_ref().and_then(|sync| sync.committed_epoch).is_none_or(|committed| committed >= epoch)
     }
 
     /// Do the in-sync replicas have all writes up to this epoch? The turn's writes must have been gathered.
@@ -289,13 +289,15 @@ impl Server {
 
     /// Is no write waiting for the in-sync replicas?
     pub fn is_all_committed(&self) -> bool {
-        let holds = self.quorum.as_ref().is_some_and(|quorum| quorum.committed_epoch.is_some());
+        let holds = self.sync_replication.as_ref().is_some_and(|sync| sync.committed_epoch.is_some());
         !holds || self.propagation.offset() == self.propagation.ended_at() && self.is_committed(u64::MAX)
     }
 
     /// Does a reply of this client wait for the in-sync replicas?
     pub(crate) fn awaits_commit(&self, client: &Client) -> bool {
-        let Some(committed) = self.quorum.as_ref().and_then(|quorum| quorum.committed_epoch) else { return false };
+        let Some(committed) = self.sync_replication.as_ref().and_then(|sync| sync.committed_epoch) else {
+            return false;
+        };
         // A script's reply is held when the script ends.
         let script = client.flags.has(ClientFlags::SCRIPT).then_some(u64::MAX);
         let mut epochs = client.holds.iter().map(|&(_, epoch)| epoch).chain(script);

@@ -7,12 +7,12 @@ use crate::base::slot::Slot;
 use crate::base::time::MonoTime;
 use crate::cluster::admin::SlotAction;
 use crate::cluster::node::{MYSELF, NodeId};
-use crate::replication::quorum::HEARTBEAT_US;
-use crate::replication::quorum::record::{Record, Transfer, TransferStep};
+use crate::replication::sync_replication::HEARTBEAT_US;
+use crate::replication::sync_replication::record::{Record, Transfer, TransferStep};
 use crate::server::client::blocking::{Block, TimeoutReply};
 use crate::server::client::wake::{change_wait, unblock_client};
-use crate::server::quorum::SlotWait;
 use crate::server::slot_transfer;
+use crate::server::sync_replication::SlotWait;
 use crate::server::{Client, ClientId, Server};
 
 use super::{master, voting};
@@ -44,9 +44,9 @@ pub fn begin(
         handle_request(server, &peer, slot);
     }
     let patience_ms = master::patience_us(server) / 1000;
-    let quorum = server.quorum.as_deref_mut()?;
-    quorum.transfers.waits.push(SlotWait { client, slot, shard, request_at: MonoTime(0) });
-    quorum.wake();
+    let sync = server.sync_replication.as_deref_mut()?;
+    sync.transfers.waits.push(SlotWait { client, slot, shard, request_at: MonoTime(0) });
+    sync.wake();
     let timeout_ms = if timeout_ms == 0 { 0 } else { timeout_ms.saturating_add(patience_ms) };
     Some(Block::without_keys(timeout_ms, TimeoutReply::SlotNotTransferred))
 }
@@ -57,16 +57,16 @@ pub(super) fn handle_request(server: &mut Server, target: &NodeId, slot: Slot) {
     else {
         return;
     };
-    if let Some(quorum) = server.quorum.as_deref_mut() {
-        quorum.transfers.requested.insert(slot, shard);
-        quorum.wake();
+    if let Some(sync) = server.sync_replication.as_deref_mut() {
+        sync.transfers.requested.insert(slot, shard);
+        sync.wake();
     }
 }
 
 /// The entries for requested slots that `record` lacks. A request is dropped once it is listed, or if its slot cannot leave.
 pub(super) fn new_offers(server: &mut Server, record: &Record) -> Vec<Transfer> {
-    let Some(quorum) = server.quorum.as_deref_mut() else { return Vec::new() };
-    let (mut requested, own) = (std::mem::take(&mut quorum.transfers.requested), quorum.stored.shard.clone());
+    let Some(sync) = server.sync_replication.as_deref_mut() else { return Vec::new() };
+    let (mut requested, own) = (std::mem::take(&mut sync.transfers.requested), sync.stored.shard.clone());
     requested.retain(|slot, peer| {
         *peer != own
             && !record.transfers.iter().any(|transfer| slot_transfer::slots_of(transfer).has(*slot))
@@ -79,8 +79,8 @@ pub(super) fn new_offers(server: &mut Server, record: &Record) -> Vec<Transfer> 
         step: TransferStep::Offered,
     };
     let offers = requested.iter().map(offer).collect();
-    if let Some(quorum) = server.quorum.as_deref_mut() {
-        quorum.transfers.requested = requested;
+    if let Some(sync) = server.sync_replication.as_deref_mut() {
+        sync.transfers.requested = requested;
     }
     offers
 }
@@ -102,8 +102,8 @@ pub(super) fn accepts(server: &Server, offer: &Transfer) -> bool {
 
 /// Replies to the clients whose slot has changed its owner. A target repeats its requests for the others.
 pub(crate) fn step(server: &mut Server, now: MonoTime) {
-    let Some(quorum) = server.quorum.as_deref_mut() else { return };
-    let mut waits = std::mem::take(&mut quorum.transfers.waits);
+    let Some(sync) = server.sync_replication.as_deref_mut() else { return };
+    let mut waits = std::mem::take(&mut sync.transfers.waits);
     waits.retain_mut(|wait| {
         let is_waiting = |client: &Client| {
             let blocked = client.blocked.as_ref();
@@ -126,7 +126,7 @@ pub(crate) fn step(server: &mut Server, now: MonoTime) {
         }
         true
     });
-    if let Some(quorum) = server.quorum.as_deref_mut() {
-        quorum.transfers.waits = waits;
+    if let Some(sync) = server.sync_replication.as_deref_mut() {
+        sync.transfers.waits = waits;
     }
 }

@@ -10,9 +10,9 @@ use crate::config::{AppendFsync, Config};
 use crate::persistence::aof::manifest::Manifest;
 use crate::persistence::aof::{Aof, AofState, Trust};
 use crate::persistence::last_run::fingerprint;
-use crate::replication::quorum::stored::{AofMark, Proof};
+use crate::replication::sync_replication::stored::{AofMark, Proof};
 use crate::server::Server;
-use crate::server::quorum::{DataClaim, Quorum};
+use crate::server::sync_replication::{DataClaim, SyncReplication};
 
 use crate::service::decoder;
 
@@ -33,24 +33,24 @@ pub(super) fn fsyncs(server: &Server) -> bool {
 
 /// Would a restart draw the right conclusion about a write that this node acknowledges now?
 pub(super) fn may_acknowledge(server: &Server) -> bool {
-    let Some(quorum) = &server.quorum else { return false };
-    let expected = if fsyncs(server) { DataClaim::Fsynced(quorum.stored.copy) } else { DataClaim::Nothing };
-    !quorum.awaits_nodes_conf && quorum.saving.claims.iter().all(|(_, claim)| *claim == expected)
+    let Some(sync) = &server.sync_replication else { return false };
+    let expected = if fsyncs(server) { DataClaim::Fsynced(sync.stored.copy) } else { DataClaim::Nothing };
+    !sync.awaits_nodes_conf && sync.saving.claims.iter().all(|(_, claim)| *claim == expected)
 }
 
 /// Has `appendfsync always` been turned off, while the state file may still claim it?
 pub(crate) fn claims_too_much(server: &Server) -> bool {
     let claims_fsync =
-        |quorum: &Quorum| quorum.saving.claims.iter().any(|(_, claim)| matches!(claim, DataClaim::Fsynced(_)));
-    server.quorum.as_deref().is_some_and(claims_fsync) && !fsyncs(server)
+        |sync: &SyncReplication| sync.saving.claims.iter().any(|(_, claim)| matches!(claim, DataClaim::Fsynced(_)));
+    server.sync_replication.as_deref().is_some_and(claims_fsync) && !fsyncs(server)
 }
 
 /// Brings the proof in line with the persistence that is in force.
 pub(super) fn update(server: &mut Server, now: MonoTime) {
     let is_wanted = fsyncs(server) && (server.config.sync_replication || server.has_in_sync_set());
     let aof = &server.persistence.aof;
-    let Some(quorum) = server.quorum.as_deref_mut().filter(|_| server.persistence.has_started) else { return };
-    let (saving, proof) = (&mut quorum.saving, &mut quorum.stored.proof);
+    let Some(sync) = server.sync_replication.as_deref_mut().filter(|_| server.persistence.has_started) else { return };
+    let (saving, proof) = (&mut sync.saving, &mut sync.stored.proof);
     if !is_wanted {
         saving.next_mark = None;
         saving.is_needed |= proof.take().is_some();
@@ -66,7 +66,7 @@ pub(super) fn update(server: &mut Server, now: MonoTime) {
         saving.marked_at = now;
         saving.is_needed |= proof.replace(Proof::AofAlways(mark)) != Some(Proof::AofAlways(mark));
     } else if !has_proof && saving.next_mark.is_some() {
-        quorum.timers.step_at = quorum.timers.step_at.min(now.plus_us(POLL_US));
+        sync.timers.step_at = sync.timers.step_at.min(now.plus_us(POLL_US));
     }
 }
 

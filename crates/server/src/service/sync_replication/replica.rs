@@ -2,9 +2,9 @@
 
 use crate::base::link::LinkId;
 use crate::base::time::MonoTime;
-use crate::replication::quorum::HEARTBEAT_US;
-use crate::replication::quorum::record::CopyId;
-use crate::replication::quorum::wire::{Ack, Heartbeat, Introduction};
+use crate::replication::sync_replication::HEARTBEAT_US;
+use crate::replication::sync_replication::record::CopyId;
+use crate::replication::sync_replication::wire::{Ack, Heartbeat, Introduction};
 use crate::server::Server;
 
 use super::{proof, recovery, state_file, status, voting};
@@ -18,12 +18,12 @@ const CAUGHT_UP_US: u64 = 10_000_000;
 
 pub(super) fn step(server: &mut Server, now: MonoTime) {
     let must_ask = !hears_master(server, now) && server.has_in_sync_set();
-    let Some(quorum) = server.quorum.as_deref_mut() else { return };
-    quorum.may_be_restored &= must_ask || now.since(quorum.began_at) < CAUGHT_UP_US;
+    let Some(sync) = server.sync_replication.as_deref_mut() else { return };
+    sync.may_be_restored &= must_ask || now.since(sync.began_at) < CAUGHT_UP_US;
     if must_ask {
-        quorum.proposer.begin_asking(now);
+        sync.proposer.begin_asking(now);
     } else {
-        quorum.proposer.stop_asking();
+        sync.proposer.stop_asking();
     }
     status::update_replica(server, now);
 }
@@ -31,7 +31,7 @@ pub(super) fn step(server: &mut Server, now: MonoTime) {
 fn hears_master(server: &Server, now: MonoTime) -> bool {
     let link =
         server.replication.master.as_ref().filter(|master| master.is_up()).and_then(|master| master.ack_link.link);
-    let heard_at = server.quorum.as_ref().and_then(|quorum| quorum.follower.heard_on(link));
+    let heard_at = server.sync_replication.as_ref().and_then(|sync| sync.follower.heard_on(link));
     heard_at.is_some_and(|at| now.since(at) < HEARTBEAT_TRUST_US)
 }
 
@@ -39,18 +39,18 @@ fn hears_master(server: &Server, now: MonoTime) -> bool {
 ///
 /// This only keeps a useless candidate out of elections. A promoted replica checks again when it takes the record.
 pub(super) fn membership(server: &Server, now: MonoTime) -> Option<bool> {
-    let quorum = server.quorum.as_deref().filter(|_| server.persistence.has_started)?;
-    let record = quorum.record()?;
-    let is_recent = quorum.proposer.has_heard(record, MonoTime(now.0.saturating_sub(SURVEY_TRUST_US)));
-    (hears_master(server, now) || is_recent && quorum.proposer.has_surveyed(record)).then(|| super::is_member(server))
+    let sync = server.sync_replication.as_deref().filter(|_| server.persistence.has_started)?;
+    let record = sync.record()?;
+    let is_recent = sync.proposer.has_heard(record, MonoTime(now.0.saturating_sub(SURVEY_TRUST_US)));
+    (hears_master(server, now) || is_recent && sync.proposer.has_surveyed(record)).then(|| super::is_member(server))
 }
 
 /// The capability by which this replica offers to take part, whatever its own `sync-replication` says.
 pub(crate) fn introduction(server: &Server, stream_token: String) -> Introduction {
-    let Some(quorum) = server.quorum.as_ref().filter(|quorum| quorum.record().is_some()) else {
+    let Some(sync) = server.sync_replication.as_ref().filter(|sync| sync.record().is_some()) else {
         return Introduction { stream_token, ..Introduction::default() };
     };
-    let (stored, config) = (&quorum.stored, &server.config);
+    let (stored, config) = (&sync.stored, &server.config);
     let is_eligible =
         if server.cluster.is_some() { !config.cluster_replica_no_failover } else { config.replica_priority > 0 };
     Introduction {
@@ -67,25 +67,25 @@ pub(crate) fn introduction(server: &Server, stream_token: String) -> Introductio
 pub(crate) fn handle_heartbeat(server: &mut Server, link: LinkId, heartbeat: Heartbeat) {
     state_file::open(server);
     let now = MonoTime(server.host.mono_us());
-    let Some(quorum) = server.quorum.as_deref_mut() else { return };
-    if heartbeat.shard != quorum.stored.shard {
+    let Some(sync) = server.sync_replication.as_deref_mut() else { return };
+    if heartbeat.shard != sync.stored.shard {
         // In a cluster the bus is about to announce the master's shard.
         if server.cluster.is_some() {
             return;
         }
-        voting::join_shard(quorum, heartbeat.shard);
+        voting::join_shard(sync, heartbeat.shard);
     }
-    let is_news = quorum.proposer.is_asking() || quorum.follower.heard_on(Some(link)).is_none();
-    quorum.follower.handle_heartbeat(now, link, heartbeat.copy, heartbeat.register.promised, heartbeat.stamp);
+    let is_news = sync.proposer.is_asking() || sync.follower.heard_on(Some(link)).is_none();
+    sync.follower.handle_heartbeat(now, link, heartbeat.copy, heartbeat.register.promised, heartbeat.stamp);
     if is_news {
-        quorum.wake();
+        sync.wake();
     }
     voting::merge_own(server, &heartbeat.register);
 }
 
 /// The acknowledgement to send, if one is due.
 pub fn poll_ack(server: &mut Server) -> Option<Ack> {
-    let saving = &server.quorum.as_ref().filter(|_| !server.replication.has_failed_command)?.saving;
+    let saving = &server.sync_replication.as_ref().filter(|_| !server.replication.has_failed_command)?.saving;
     let link = server.replication.master.as_ref().filter(|master| master.is_up())?.ack_link.link?;
     // A member must know after a restart that its shard has a record.
     let is_saved = saving.file.written() > 0;
@@ -96,8 +96,8 @@ pub fn poll_ack(server: &mut Server) -> Option<Ack> {
         true => server.replication.fsynced_offset(server.persistence.aof.synced_offset),
         false => server.replication.offset(),
     };
-    let quorum = server.quorum.as_deref_mut()?;
-    quorum.follower.poll_ack(link, quorum.stored.copy, quorum.stored.own().promised, offset)
+    let sync = server.sync_replication.as_deref_mut()?;
+    sync.follower.poll_ack(link, sync.stored.copy, sync.stored.own().promised, offset)
 }
 
 /// Leaves the in-sync set, because this node's data are about to be replaced.
@@ -105,9 +105,9 @@ pub(crate) fn discard_copy(server: &mut Server) {
     server.replication.has_failed_command = false;
     leave_set(server);
     let may_change_shard = server.cluster.is_none() && !server.is_recovering();
-    if let Some(quorum) = server.quorum.as_deref_mut().filter(|_| may_change_shard) {
+    if let Some(sync) = server.sync_replication.as_deref_mut().filter(|_| may_change_shard) {
         // The new data may be of a master without an in-sync set. Any other master's heartbeats name its shard.
-        voting::join_shard(quorum, server.rng.hex_digits(40));
+        voting::join_shard(sync, server.rng.hex_digits(40));
     }
 }
 
@@ -119,9 +119,9 @@ pub(crate) fn note_failed_command(server: &mut Server) {
 }
 
 pub(crate) fn leave_set(server: &mut Server) {
-    if let Some(quorum) = server.quorum.as_deref_mut() {
-        (quorum.stored.copy, quorum.stored.proof) = (CopyId(server.rng.next_u64()), None);
-        (quorum.saving.is_needed, quorum.saving.next_mark, quorum.may_be_restored) = (true, None, false);
-        quorum.wake();
+    if let Some(sync) = server.sync_replication.as_deref_mut() {
+        (sync.stored.copy, sync.stored.proof) = (CopyId(server.rng.next_u64()), None);
+        (sync.saving.is_needed, sync.saving.next_mark, sync.may_be_restored) = (true, None, false);
+        sync.wake();
     }
 }

@@ -2,11 +2,11 @@
 
 use crate::base::log;
 use crate::base::time::MonoTime;
-use crate::replication::quorum::proposer::Elector;
-use crate::replication::quorum::record::Record;
+use crate::replication::sync_replication::proposer::Elector;
+use crate::replication::sync_replication::record::Record;
 use crate::server::Server;
-use crate::server::quorum::{Quorum, State, Status};
 use crate::server::slot_transfer;
+use crate::server::sync_replication::{State, Status, SyncReplication};
 
 use super::{master, proof, replica, voting};
 use crate::dispatch::unsynced;
@@ -16,14 +16,14 @@ const UNANSWERED_US: u64 = 1_000_000;
 
 pub(super) fn update_master(server: &mut Server, now: MonoTime, electors: &[Elector]) {
     let (patience_us, is_transferring) = (master::patience_us(server), slot_transfer::is_pending(server));
-    let Some(quorum) = server.quorum.as_deref_mut() else { return };
-    let since = &mut quorum.transfers.frozen_since;
+    let Some(sync) = server.sync_replication.as_deref_mut() else { return };
+    let since = &mut sync.transfers.frozen_since;
     *since = is_transferring.then(|| since.unwrap_or(now));
     let is_overdue = |since: Option<MonoTime>| since.is_some_and(|since| now.since(since) >= patience_us);
     // Each attempt to copy a member's data restarts the wait.
-    let is_down = is_overdue(quorum.blocked_since) || quorum.failed_source.is_some() && quorum.blocked_since.is_some();
-    let is_transfer_stuck = is_overdue(quorum.transfers.frozen_since);
-    let Some(quorum) = server.quorum.as_deref() else { return };
+    let is_down = is_overdue(sync.blocked_since) || sync.failed_source.is_some() && sync.blocked_since.is_some();
+    let is_transfer_stuck = is_overdue(sync.transfers.frozen_since);
+    let Some(sync) = server.sync_replication.as_deref() else { return };
     let unsupported = electors
         .iter()
         .find(|elector| elector.is_unsupported)
@@ -31,22 +31,22 @@ pub(super) fn update_master(server: &mut Server, now: MonoTime, electors: &[Elec
         .or_else(|| {
             Some(format!(
                 "sentinel {} does not answer and may be unable to take part",
-                voting::silent_sentinel(quorum, now)?
+                voting::silent_sentinel(sync, now)?
             ))
         });
     let blocked = if is_down { State::Down } else { State::Waiting };
-    let (state, reason) = match (quorum.record(), unsupported) {
-        _ if !quorum.admission.is_limited => (State::Off, String::new()),
-        (Some(record), _) if quorum.blocked_since.is_some() => (blocked, why_blocked(server, quorum, record, now)),
-        (None, _) if !quorum.admission.is_open => (blocked, "asking the voters for the in-sync set".to_owned()),
-        (None, unsupported) => (State::Inactive, unsupported.unwrap_or_else(|| why_inactive(server, quorum, electors))),
+    let (state, reason) = match (sync.record(), unsupported) {
+        _ if !sync.admission.is_limited => (State::Off, String::new()),
+        (Some(record), _) if sync.blocked_since.is_some() => (blocked, why_blocked(server, sync, record, now)),
+        (None, _) if !sync.admission.is_open => (blocked, "asking the voters for the in-sync set".to_owned()),
+        (None, unsupported) => (State::Inactive, unsupported.unwrap_or_else(|| why_inactive(server, sync, electors))),
         (Some(_), _) if !server.config.sync_replication => (State::Unguaranteed, "being turned off".to_owned()),
         (Some(_), Some(unsupported)) => (State::Unguaranteed, unsupported),
         (Some(_), None) if is_transfer_stuck => {
             (State::Active, "a slot migration waits for the other shard".to_owned())
         }
-        (Some(record), None) if !hears_voters(server, quorum, record, now) => (State::Active, no_quorum(server)),
-        (Some(_), None) if quorum.admission.lacks_replicas => {
+        (Some(record), None) if !hears_voters(server, sync, record, now) => (State::Active, no_quorum(server)),
+        (Some(_), None) if sync.admission.lacks_replicas => {
             (State::Active, "writes are refused because fewer than min-sync-replicas are in sync".to_owned())
         }
         (Some(_), None) => (State::Active, String::new()),
@@ -60,17 +60,17 @@ pub(super) fn update_master(server: &mut Server, now: MonoTime, electors: &[Elec
     if state == State::Down {
         unsynced::drop_uncommitted(server, "the in-sync replicas have not acknowledged its writes");
     }
-    server.quorum.iter_mut().for_each(|quorum| quorum.admission.refusal.clone_from(&refusal));
+    server.sync_replication.iter_mut().for_each(|sync| sync.admission.refusal.clone_from(&refusal));
     set(server, Status { state, reason });
 }
 
-fn hears_voters(server: &Server, quorum: &Quorum, record: &Record, now: MonoTime) -> bool {
+fn hears_voters(server: &Server, sync: &SyncReplication, record: &Record, now: MonoTime) -> bool {
     // Sentinels are asked every second, the nodes of a cluster only about changes.
     let since = match server.cluster {
-        Some(_) => quorum.proposer.asking_since().filter(|since| now.since(*since) >= UNANSWERED_US),
+        Some(_) => sync.proposer.asking_since().filter(|since| now.since(*since) >= UNANSWERED_US),
         None => Some(MonoTime(now.0.saturating_sub(3 * UNANSWERED_US))),
     };
-    since.is_none_or(|since| quorum.proposer.has_heard(record, since))
+    since.is_none_or(|since| sync.proposer.has_heard(record, since))
 }
 
 fn takeover_command(server: &Server) -> &'static str {
@@ -84,20 +84,20 @@ fn no_quorum(server: &Server) -> String {
     )
 }
 
-fn why_blocked(server: &Server, quorum: &Quorum, record: &Record, now: MonoTime) -> String {
+fn why_blocked(server: &Server, sync: &SyncReplication, record: &Record, now: MonoTime) -> String {
     let (members, command) = (record.shown_members(), takeover_command(server));
-    if quorum.saving.file.is_written(quorum.saving.file.ordered()) == Some(false) {
+    if sync.saving.file.is_written(sync.saving.file.ordered()) == Some(false) {
         "the state file cannot be written".to_owned()
-    } else if let Some(source) = &quorum.failed_source {
+    } else if let Some(source) = &sync.failed_source {
         format!("this master cannot copy the data of member {source}. Check masterauth and that member's log")
     } else if voting::is_excluded(server) {
         format!(
             "this master may lack acknowledged writes. Waiting for a node of the in-sync set ({members}) that has its data and may be promoted; \
              {command} accepts the loss"
         )
-    } else if quorum.proposer.is_asking() && !quorum.proposer.has_surveyed(record) {
+    } else if sync.proposer.is_asking() && !sync.proposer.has_surveyed(record) {
         no_quorum(server)
-    } else if quorum.is_leading {
+    } else if sync.is_leading {
         format!("waiting for the in-sync set ({members})")
     } else if !voting::is_endorsed(server, now) {
         "the voters do not regard this server as the master".to_owned()
@@ -108,9 +108,9 @@ fn why_blocked(server: &Server, quorum: &Quorum, record: &Record, now: MonoTime)
     }
 }
 
-fn why_inactive(server: &Server, quorum: &Quorum, electors: &[Elector]) -> String {
-    match electors.iter().find(|elector| !quorum.proposer.answers().contains_key(&elector.name)) {
-        _ if quorum.saving.file.written() == 0 => "the state file cannot be written".to_owned(),
+fn why_inactive(server: &Server, sync: &SyncReplication, electors: &[Elector]) -> String {
+    match electors.iter().find(|elector| !sync.proposer.answers().contains_key(&elector.name)) {
+        _ if sync.saving.file.written() == 0 => "the state file cannot be written".to_owned(),
         Some(elector) => format!("voter {} does not answer", elector.name),
         None if electors.is_empty() && server.cluster.is_none() => {
             "no sentinel that can take part monitors this server as a master (it must be a current Russet whose user has +replconf)".to_owned()
@@ -120,8 +120,8 @@ fn why_inactive(server: &Server, quorum: &Quorum, electors: &[Elector]) -> Strin
 }
 
 pub(super) fn update_replica(server: &mut Server, now: MonoTime) {
-    let Some(quorum) = server.quorum.as_deref() else { return };
-    let (state, reason) = match (quorum.record(), replica::membership(server, now)) {
+    let Some(sync) = server.sync_replication.as_deref() else { return };
+    let (state, reason) = match (sync.record(), replica::membership(server, now)) {
         (None, _) if server.config.sync_replication => (State::Inactive, "no in-sync set is known yet".to_owned()),
         (None, _) => (State::Off, String::new()),
         (Some(_), _) if server.is_recovering() => (State::Waiting, "copying the data of a member".to_owned()),
@@ -139,14 +139,14 @@ pub(super) fn update_replica(server: &mut Server, now: MonoTime) {
 
 /// Logs a change of the status. Short waits are part of normal operation.
 fn set(server: &mut Server, status: Status) {
-    let Some(quorum) = server.quorum.as_deref_mut() else { return };
-    if status.state != State::Waiting && status != quorum.logged_status {
+    let Some(sync) = server.sync_replication.as_deref_mut() else { return };
+    if status.state != State::Waiting && status != sync.logged_status {
         let Status { state, reason } = &status;
         match reason.as_str() {
             "" => log::notice(&format!("Synchronous replication is {}", state.name())),
             _ => log::warning(&format!("Synchronous replication is {}: {reason}", state.name())),
         }
-        quorum.logged_status = status.clone();
+        sync.logged_status = status.clone();
     }
-    quorum.status = status;
+    sync.status = status;
 }

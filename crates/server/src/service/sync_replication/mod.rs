@@ -1,7 +1,7 @@
 //! Synchronous replication on a server: a master holds replies until its in-sync replicas have the writes, and every node stores
 //! the shards' records as a voter. See docs/design/sync-replication.md.
 //!
-//! Deliberately absent: the protocol's state machines (`replication::quorum`), and the gate for requests (`dispatch::quorum_gate`).
+//! Deliberately absent: the protocol's state machines (`replication::sync_replication`), and the gate for requests (`dispatch::sync_replication_gate`).
 //! Called by `node`, `commands`, and the services for replication, commit, slot migration and shutdown.
 
 pub mod master;
@@ -16,10 +16,10 @@ pub mod voting;
 
 use crate::base::log;
 use crate::base::time::MonoTime;
-use crate::replication::quorum::{HEARTBEAT_US, Rule};
+use crate::replication::sync_replication::{HEARTBEAT_US, Rule};
 use crate::resp::CommandError;
 use crate::server::Server;
-use crate::server::quorum::{Quorum, State};
+use crate::server::sync_replication::{State, SyncReplication};
 
 use crate::dispatch::unsynced;
 
@@ -29,23 +29,26 @@ const VOTER_STEP_US: u64 = 1_000_000;
 /// Is a step due?
 #[inline]
 pub fn is_due(server: &Server) -> bool {
-    server.quorum.as_deref().is_some_and(|quorum| server.now.mono >= quorum.timers.step_at || quorum.saving.has_news())
+    server
+        .sync_replication
+        .as_deref()
+        .is_some_and(|sync| server.now.mono >= sync.timers.step_at || sync.saving.has_news())
 }
 
 /// When the next step is due.
 pub fn wakes_at(server: &Server) -> Option<MonoTime> {
-    server.quorum.as_ref().map(|quorum| quorum.timers.step_at)
+    server.sync_replication.as_ref().map(|sync| sync.timers.step_at)
 }
 
 pub(super) fn step(server: &mut Server, now: MonoTime) {
     voting::follow_shard(server);
     let takes_part = server.sentinel.is_none() && (server.config.sync_replication || server.has_in_sync_set());
-    let Some(quorum) = server.quorum.as_deref_mut() else { return };
-    quorum.timers.step_at = now.plus_us(if takes_part { HEARTBEAT_US } else { VOTER_STEP_US });
-    if now.since(std::mem::replace(&mut quorum.timers.stepped_at, now)) > 3 * HEARTBEAT_US {
-        quorum.members.excuse(now);
+    let Some(sync) = server.sync_replication.as_deref_mut() else { return };
+    sync.timers.step_at = now.plus_us(if takes_part { HEARTBEAT_US } else { VOTER_STEP_US });
+    if now.since(std::mem::replace(&mut sync.timers.stepped_at, now)) > 3 * HEARTBEAT_US {
+        sync.members.excuse(now);
     }
-    quorum.stats.begin_period_if_due(now);
+    sync.stats.begin_period_if_due(now);
     state_file::settle(server);
     voting::send_saved(server, now);
     if server.sentinel.is_none() {
@@ -69,22 +72,22 @@ pub fn follow_config(server: &mut Server, is_switched: bool) {
         state_file::open(server);
     }
     let now = server.now.mono;
-    let Some(quorum) = server.quorum.as_deref_mut() else { return };
-    quorum.wake();
-    if !server.config.sync_replication && server.cluster.is_none() && quorum.stored.own().record.is_none() {
+    let Some(sync) = server.sync_replication.as_deref_mut() else { return };
+    sync.wake();
+    if !server.config.sync_replication && server.cluster.is_none() && sync.stored.own().record.is_none() {
         // Forgets that a replica has named a set.
-        quorum.saving.is_needed |= quorum.stored.registers.remove(&quorum.stored.shard).is_some();
+        sync.saving.is_needed |= sync.stored.registers.remove(&sync.stored.shard).is_some();
     }
-    if is_switched && !quorum.is_leading {
-        quorum.began_at = now;
-        quorum.proposer.ask_now(now);
+    if is_switched && !sync.is_leading {
+        sync.began_at = now;
+        sync.proposer.ask_now(now);
         master::update_admission(server, now);
     }
 }
 
 /// Called when the server has become a master or a replica, before it executes another request.
 pub(crate) fn follow_role(server: &mut Server) {
-    if server.quorum.is_none() {
+    if server.sync_replication.is_none() {
         return;
     }
     voting::follow_shard(server);
@@ -93,33 +96,33 @@ pub(crate) fn follow_role(server: &mut Server) {
         unsynced::drop_uncommitted(server, "this server is no longer the master");
     }
     let now = server.now.mono;
-    let Some(quorum) = server.quorum.as_deref_mut() else { return };
-    quorum.proposer.resign(now);
-    (quorum.members, quorum.transfers, quorum.sponsor, quorum.failed_source) = Default::default();
-    (quorum.is_leading, quorum.is_successor) = (false, false);
-    quorum.wants_takeover &= !is_replica;
-    quorum.is_starting &= !is_replica;
-    (quorum.began_at, quorum.blocked_since) = (now, None);
-    quorum.wake();
+    let Some(sync) = server.sync_replication.as_deref_mut() else { return };
+    sync.proposer.resign(now);
+    (sync.members, sync.transfers, sync.sponsor, sync.failed_source) = Default::default();
+    (sync.is_leading, sync.is_successor) = (false, false);
+    sync.wants_takeover &= !is_replica;
+    sync.is_starting &= !is_replica;
+    (sync.began_at, sync.blocked_since) = (now, None);
+    sync.wake();
     master::update_admission(server, now);
 }
 
 /// Makes this master, or this replica once it is promoted, the only member of its shard's in-sync set.
 pub fn force(server: &mut Server) {
-    let Some(quorum) = server.quorum.as_deref_mut().filter(|quorum| quorum.record().is_some()) else { return };
+    let Some(sync) = server.sync_replication.as_deref_mut().filter(|sync| sync.record().is_some()) else { return };
     log::warning("Forced takeover of the in-sync set: acknowledged writes that this node lacks are lost");
-    quorum.wants_takeover = true;
-    quorum.wake();
+    sync.wants_takeover = true;
+    sync.wake();
 }
 
 /// Holds acknowledgements back until nodes.conf shows the slot that has just been opened or closed. A master also holds all
 /// replies until its replicas have acknowledged what it has propagated so far.
 pub fn note_slot_change(server: &mut Server) {
-    let Server { quorum: Some(quorum), cluster: Some(cluster), .. } = server else { return };
-    if quorum.record().is_some() {
+    let Server { sync_replication: Some(sync), cluster: Some(cluster), .. } = server else { return };
+    if sync.record().is_some() {
         cluster.save_config(server.now);
-        (quorum.has_changed_slots, quorum.awaits_nodes_conf) = (true, true);
-        if quorum.committed_epoch.is_some() {
+        (sync.has_changed_slots, sync.awaits_nodes_conf) = (true, true);
+        if sync.committed_epoch.is_some() {
             server.propagation.tell_replicas(&[b"PING"]);
             server.keyspace.unsynced.note_all();
         }
@@ -128,19 +131,18 @@ pub fn note_slot_change(server: &mut Server) {
 
 /// Is this a master that needs a forced takeover to serve, or to change its in-sync set?
 pub fn is_stuck(server: &Server) -> bool {
-    let is_stuck = |quorum: &Quorum| {
-        quorum.record().is_some()
-            && (quorum.status.state != State::Active
-                || !quorum.status.reason.is_empty() && !quorum.admission.lacks_replicas)
+    let is_stuck = |sync: &SyncReplication| {
+        sync.record().is_some()
+            && (sync.status.state != State::Active || !sync.status.reason.is_empty() && !sync.admission.lacks_replicas)
     };
-    !server.is_replica() && server.quorum.as_deref().is_some_and(is_stuck)
+    !server.is_replica() && server.sync_replication.as_deref().is_some_and(is_stuck)
 }
 
 /// # Errors
 /// If this replica is outside its shard's in-sync set, so that only a forced takeover can promote it.
 pub fn check_member(server: &Server, remedy: &str) -> Result<(), CommandError> {
-    match server.quorum.as_deref() {
-        Some(quorum) if quorum.record().is_some() && server.is_replica() && !is_member(server) => {
+    match server.sync_replication.as_deref() {
+        Some(sync) if sync.record().is_some() && server.is_replica() && !is_member(server) => {
             Err(CommandError::err(format!(
                 "This replica is not in the in-sync set, and may lack acknowledged writes. {remedy} promotes it anyway"
             )))
@@ -151,10 +153,9 @@ pub fn check_member(server: &Server, remedy: &str) -> Result<(), CommandError> {
 
 /// Does the newest record that this node knows list its copy of the data?
 pub(crate) fn is_member(server: &Server) -> bool {
-    let Some(quorum) = &server.quorum else { return false };
-    quorum
-        .stored
+    let Some(sync) = &server.sync_replication else { return false };
+    sync.stored
         .own()
         .active()
-        .is_some_and(|record| record.has_member(quorum.stored.copy) || !server.keeps(Rule::OnlyMembers))
+        .is_some_and(|record| record.has_member(sync.stored.copy) || !server.keeps(Rule::OnlyMembers))
 }

@@ -2,7 +2,7 @@
 //! master that proposes it, and the acknowledgements and leases of its members. See docs/design/sync-replication.md.
 //!
 //! Deliberately absent: transports, files, clients and elections. The cluster and Sentinel only choose which node tries to
-//! take the record; safety does not depend on their choice. Called by `service::quorum`.
+//! take the record; safety does not depend on their choice. Called by `service::sync_replication`.
 
 pub mod follower;
 pub mod members;
