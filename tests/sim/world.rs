@@ -166,7 +166,7 @@ pub struct World {
     pub watchers: Vec<Watcher>,
     pub input_filter: Option<InputFilter>,
     /// The rule of synchronous replication that all processes ignore.
-    broken_rule: Option<quorum::Rule>,
+    broken_rule: Option<sync_replication::Rule>,
     outside: u64,
     seed: u64,
 }
@@ -356,7 +356,7 @@ impl World {
     }
 
     /// Makes all present and future processes ignore a rule of synchronous replication.
-    pub fn set_broken_rule(&mut self, rule: Option<quorum::Rule>) {
+    pub fn set_broken_rule(&mut self, rule: Option<sync_replication::Rule>) {
         self.broken_rule = rule;
         let running = self.machines.iter_mut().filter_map(|machine| machine.running.as_mut());
         running.for_each(|(node, _)| node.server.debug.broken_rule = rule);

@@ -11,10 +11,13 @@ use crate::server::metrics::commandlog::{self, LogEntry, LogKind};
 use crate::server::metrics::hotkeys;
 use crate::server::metrics::slot_stats::{self, Usage};
 use crate::server::scripting::CallBefore;
-use crate::server::{ClientFlags, CommandId, DataContext, Handler, Outcome, Server, ServerContext, ShutdownRequest};
+use crate::server::{
+    ClientFlags, ClientId, CommandId, DataContext, Handler, Outcome, Server, ServerContext, ShutdownRequest,
+};
 use crate::spec::{CommandInfo, Flags};
 
-use super::{deliver, script, sliced, unsynced, write_error};
+use super::unsynced::{Draft, Reveals, complete_reply};
+use super::{deliver, script, sliced, write_error};
 
 /// The origin of a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -138,19 +141,47 @@ pub(super) fn call(
     if !matches!(called, Called::Again) {
         advance_reply_skip(server, place);
     }
-    let mut refused = false;
+    let mut draft = Draft { position, mark: None, has_changed: false };
     if server.keyspace.unsynced.is_active() {
         if command.info.keys.is_empty() && command.info.flags.has(Flags::READONLY) {
             server.keyspace.unsynced.see_all();
         }
-        let changed = wrote || server.keyspace.dirty != dirty_before || server.keyspace.events.has_vanished();
-        let mark = refusable.filter(|_| matches!(called, Called::Done | Called::Block(_)));
-        refused = mark.is_some_and(|mark| unsynced::refuse_unsynced(server, place, mark, changed));
-        if refused {
-            // A client that would have waited has got the error instead.
-            called = Called::Done;
-            end_wait(server, client_id);
-        }
+        draft.has_changed = wrote || server.keyspace.dirty != dirty_before || server.keyspace.events.has_vanished();
+        draft.mark = refusable.filter(|_| matches!(called, Called::Done | Called::Block(_)));
+    }
+    let call = Call { id, argv, mode, client_id, db, flags, dirty_before, out_before, us, failed, wrote, has_script };
+    complete_reply(server, place, draft, |server, refused| record(server, place, &call, &mut called, refused));
+    called
+}
+
+/// A call whose handler has returned.
+struct Call<'a> {
+    id: CommandId,
+    argv: &'a [&'a [u8]],
+    mode: Mode,
+    client_id: ClientId,
+    /// The client's database and flags before the call.
+    db: DbIndex,
+    flags: ClientFlags,
+    dirty_before: u64,
+    out_before: usize,
+    us: u64,
+    failed: bool,
+    /// Has its script propagated anything?
+    wrote: bool,
+    has_script: bool,
+}
+
+/// Reports a call to monitors and tracking, counts it, and propagates its writes.
+#[inline(always)]
+fn record(server: &mut Server, place: u32, call: &Call<'_>, called: &mut Called, refused: bool) -> Reveals {
+    let Call { id, argv, mode, client_id, db, flags, dirty_before, out_before, us, failed, mut wrote, has_script } =
+        *call;
+    let command = server.commands.entry(id).command;
+    if refused {
+        // A client that would have blocked has got the error instead.
+        *called = Called::Done;
+        end_wait(server, client_id);
     }
     let request = argv;
     let shown = if server.redacted.is_empty() { Vec::new() } else { shown_argv(server, argv) };
@@ -169,11 +200,8 @@ pub(super) fn call(
         if server.keyspace.dirty != dirty_before {
             deliver::propagate(server, db, request, false);
         }
-        if server.keyspace.unsynced.is_active() && matches!(called, Called::Block(_)) {
-            // A timeout reveals that the keys were empty.
-            unsynced::hold_reply(server, place, position, false);
-        }
-        return called;
+        // A timeout reveals that the keys were empty.
+        return if matches!(called, Called::Block(_)) { Reveals::Reads } else { Reveals::Nothing };
     }
     if flags.has(ClientFlags::TRACKING) {
         deliver::tell_trackers(server, Some(client_id));
@@ -203,12 +231,12 @@ pub(super) fn call(
     }
     // EXEC is left out, because each of its commands holds back its own reply. A muted command that only reads has no
     // reply to hold back.
-    let is_told = mode != Mode::Script && !refused && (wrote || !muted) && !matches!(called, Called::RunQueued);
-    if server.keyspace.unsynced.is_active() && is_told {
-        // A message is no data, and a sentinel's PING must not wait behind its hello message.
-        unsynced::hold_reply(server, place, position, wrote && !command.info.flags.has(Flags::PUBSUB));
+    let muted = flags.has(ClientFlags::REPLY_OFF.or(ClientFlags::REPLY_SKIP));
+    if mode == Mode::Script || muted && !wrote || matches!(called, Called::RunQueued) {
+        return Reveals::Nothing;
     }
-    called
+    // A message is not data, and a sentinel's PING must not wait behind its hello message.
+    if wrote && !command.info.flags.has(Flags::PUBSUB) { Reveals::Write } else { Reveals::Reads }
 }
 
 /// Remembers the keys of a client's command that expire: on a replica that clients may write to, nobody else deletes them.
@@ -319,19 +347,19 @@ pub(super) fn end_script(server: &mut Server, place: u32, before: &CallBefore, m
         muted = client.flags.has(ClientFlags::REPLY_OFF.or(ClientFlags::REPLY_SKIP));
     }
     advance_reply_skip(server, place);
-    let is_active = server.keyspace.unsynced.is_active();
-    let is_refusable = is_active && !muted && server.persistence.aof.refusal().is_some();
-    let changed = server.propagation.offset() != before.offset || server.keyspace.events.has_vanished();
-    let refused = is_refusable && unsynced::refuse_unsynced(server, place, mark, changed);
-    count(server, place, before.id, &argv, us, failed || refused, before.out_bytes);
-    deliver::propagate(server, before.db, &argv, false);
-    let wrote = server.propagation.offset() != before.offset;
-    if wrote && let Some(client) = server.clients.at(place) {
-        client.write_offset = server.propagation.offset();
-    }
-    if is_active && !refused && (wrote || !muted) {
-        unsynced::hold_reply(server, place, before.position, wrote);
-    }
+    let has_changed = server.propagation.offset() != before.offset || server.keyspace.events.has_vanished();
+    let draft = Draft { position: before.position, mark: (!muted).then_some(mark), has_changed };
+    complete_reply(server, place, draft, |server, refused| {
+        count(server, place, before.id, &argv, us, failed || refused, before.out_bytes);
+        deliver::propagate(server, before.db, &argv, false);
+        if server.propagation.offset() == before.offset {
+            return if muted { Reveals::Nothing } else { Reveals::Reads };
+        }
+        if let Some(client) = server.clients.at(place) {
+            client.write_offset = server.propagation.offset();
+        }
+        Reveals::Write
+    });
 }
 
 /// Runs one command of an append-only file as the client at `place`. Only its change to the data remains: the call is

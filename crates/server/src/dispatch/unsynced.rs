@@ -9,13 +9,53 @@ use crate::server::{Client, ClientId, Server};
 
 use super::{gates, write_error};
 
+/// A reply that is in its client's output, but may not be sent yet.
+#[derive(Clone, Copy)]
+pub(crate) struct Draft {
+    /// The offset in the output at which the reply begins.
+    pub(crate) position: u64,
+    /// The same point, if an error may replace the reply.
+    pub(crate) mark: Option<Mark>,
+    /// Has the command changed anything, if only by deleting an expired key?
+    pub(crate) has_changed: bool,
+}
+
+/// What a client can conclude from a reply, or from the lack of one.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Reveals {
+    Nothing,
+    /// The state of the keys that the command has read.
+    Reads,
+    /// That its write has been made.
+    Write,
+}
+
+/// Completes a reply. Every reply that can reveal data must pass through here, immediate or deferred.
+///
+/// If the reply would wait for a failing disk, an error replaces it. Then `record` counts and propagates the call; its
+/// argument says whether the reply was replaced. Last, the reply is held until what it reveals is durable.
+#[inline(always)]
+pub(crate) fn complete_reply(
+    server: &mut Server,
+    place: u32,
+    draft: Draft,
+    record: impl FnOnce(&mut Server, bool) -> Reveals,
+) {
+    let is_refused = server.keyspace.unsynced.is_active()
+        && draft.mark.is_some_and(|mark| refuse_unsynced(server, place, mark, draft.has_changed));
+    let reveals = record(server, is_refused);
+    if server.keyspace.unsynced.is_active() && !is_refused && reveals != Reveals::Nothing {
+        hold_reply(server, place, draft.position, reveals == Reveals::Write);
+    }
+}
+
 /// Called after a command of the client at `place`: holds back its reply, which begins at `position`, if the command
 /// wrote, or saw a write that could still be lost. The keyspace has noted what the command saw: the keys that it looked
 /// up, or all keys (`Unsynced::see_all`) if it reads without naming keys. Commands about the server instead of its data
 /// (INFO, CONFIG, CLIENT, BGSAVE) see nothing and are answered at once; the numbers of keys in INFO and MEMORY STATS
 /// are gauges.
 #[inline(never)]
-pub(crate) fn hold_reply(server: &mut Server, place: u32, position: u64, wrote: bool) {
+fn hold_reply(server: &mut Server, place: u32, position: u64, wrote: bool) {
     let seen = server.keyspace.unsynced.take_seen();
     let until = match wrote {
         true if server.keeps(Rule::HoldWrites) => server.persistence.aof.epoch,
@@ -31,7 +71,7 @@ pub(crate) fn hold_reply(server: &mut Server, place: u32, position: u64, wrote: 
 /// for that is replaced by an error. The reply begins at `mark`. Returns whether it was replaced. `changed`: the
 /// command changed something itself, such as deleting an expired key.
 #[cold]
-pub(crate) fn refuse_unsynced(server: &mut Server, place: u32, mark: Mark, changed: bool) -> bool {
+fn refuse_unsynced(server: &mut Server, place: u32, mark: Mark, changed: bool) -> bool {
     let seen = server.keyspace.unsynced.seen();
     let aof = &server.persistence.aof;
     let waits = aof.holds_replies && (changed || (seen > 0 && !aof.is_released(seen)));

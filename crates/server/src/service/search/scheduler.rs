@@ -3,7 +3,7 @@
 use crate::base::account::{Account, Charge};
 use crate::base::time::MonoTime;
 use crate::dispatch::memory::{self, Room};
-use crate::dispatch::unsynced;
+use crate::dispatch::unsynced::{Draft, Reveals, complete_reply};
 use crate::resp::{CommandError, Output, Proto, Reply};
 use crate::search::Budget;
 use crate::server::client::messages::write_error;
@@ -210,10 +210,8 @@ fn deliver(server: &mut Server, id: ClientId, result: Result<Output, CommandErro
     }
     if server.keyspace.unsynced.is_active() {
         server.keyspace.unsynced.see_all();
-        if !unsynced::refuse_unsynced(server, place, mark, false) {
-            unsynced::hold_reply(server, place, position, false);
-        }
     }
+    complete_reply(server, place, Draft { position, mark: Some(mark), has_changed: false }, |_, _| Reveals::Reads);
     server.clients.recount_output(place);
     wake::end_wait(server, id);
 }
