@@ -10,39 +10,39 @@ pub mod sketch;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use russet::acl::{self, Acl, NewChannels};
-use russet::base::glob::{self, Case};
-use russet::base::hash::{HashSeed, KeyHasher, KeyOrder};
-use russet::base::posix_regex::PosixRegex;
-use russet::base::rng::Rng;
-use russet::base::slot::Slot;
-use russet::base::texts::Texts;
-use russet::base::time::UnixMillis;
-use russet::config::Config;
-use russet::persistence::aof::manifest::Manifest;
-use russet::persistence::aof::reader::{CommandReader, Source, Stop};
-use russet::persistence::rdb::build::{BuildLimits, Head};
-use russet::persistence::rdb::load::{Item as RdbItem, LoadOptions, RdbLoader};
-use russet::persistence::rdb::reader::Reader;
-use russet::persistence::rdb::{decode, encode};
-use russet::resp::parser::{RequestLimits, Status};
-use russet::resp::{Parser, Proto};
-use russet::scripting::{End, Engine, Kind, Random, Run, Step, Versions};
-use russet::server::{CommandTable, permission};
-use russet::storage::array::{Array, INDEX_MAX, SliceLimits};
-use russet::storage::dict::Dict;
-use russet::storage::expiry::ExpiryIndex;
-use russet::storage::listpack::{self, Element};
-use russet::storage::mover::Mover;
-use russet::storage::packed::{self, Item};
-use russet::storage::quicklist::{NodeLimits, Quicklist};
-use russet::storage::stream::{
+use russet_core::base::glob::{self, Case};
+use russet_core::base::hash::{HashSeed, KeyHasher, KeyOrder};
+use russet_core::base::posix_regex::PosixRegex;
+use russet_core::base::rng::Rng;
+use russet_core::base::slot::Slot;
+use russet_core::base::texts::Texts;
+use russet_core::base::time::UnixMillis;
+use russet_core::config::Config;
+use russet_core::resp::parser::{RequestLimits, Status};
+use russet_core::resp::{Parser, Proto};
+use russet_core::storage::array::{Array, INDEX_MAX, SliceLimits};
+use russet_core::storage::dict::Dict;
+use russet_core::storage::expiry::ExpiryIndex;
+use russet_core::storage::listpack::{self, Element};
+use russet_core::storage::mover::Mover;
+use russet_core::storage::packed::{self, Item};
+use russet_core::storage::quicklist::{NodeLimits, Quicklist};
+use russet_core::storage::stream::{
     ConsumerGroup, Deletion, NodeLimits as StreamLimits, References, Stream, StreamId, Threshold, Trim,
 };
-use russet::storage::table::Table;
-use russet::storage::vectors::{Quantization, Shape, VectorSet};
-use russet::storage::zset::Zset;
-use russet::storage::{ByteRegion, Encoding, EntryRef, NewValue, Type, Value, alloc, intset};
+use russet_core::storage::table::Table;
+use russet_core::storage::vectors::{Quantization, Shape, VectorSet};
+use russet_core::storage::zset::Zset;
+use russet_core::storage::{ByteRegion, Encoding, EntryRef, NewValue, Type, Value, alloc, intset};
+use russet_data::persistence::aof::manifest::Manifest;
+use russet_data::persistence::aof::reader::{CommandReader, Source, Stop};
+use russet_data::persistence::rdb::build::{BuildLimits, Head};
+use russet_data::persistence::rdb::load::{Item as RdbItem, LoadOptions, RdbLoader};
+use russet_data::persistence::rdb::reader::Reader;
+use russet_data::persistence::rdb::{decode, encode};
+use russet_lua::scripting::{End, Engine, Kind, Random, Run, Step, Versions};
+use russet_server::acl::{self, Acl, NewChannels};
+use russet_server::server::{CommandTable, permission};
 
 /// Steps of one run, at most: a bound on time.
 const STEPS_MAX: usize = 2000;
@@ -304,11 +304,11 @@ pub fn quicklist(data: &[u8]) {
     }
 }
 
-fn entry_text(entry: russet::storage::quicklist::Entry<'_>, scratch: &mut Vec<u8>) -> Vec<u8> {
+fn entry_text(entry: russet_core::storage::quicklist::Entry<'_>, scratch: &mut Vec<u8>) -> Vec<u8> {
     scratch.clear();
     match entry {
-        russet::storage::quicklist::Entry::Packed(element) => element.write_to(scratch),
-        russet::storage::quicklist::Entry::Plain(bytes) => scratch.extend_from_slice(bytes),
+        russet_core::storage::quicklist::Entry::Packed(element) => element.write_to(scratch),
+        russet_core::storage::quicklist::Entry::Plain(bytes) => scratch.extend_from_slice(bytes),
     }
     scratch.clone()
 }
@@ -576,7 +576,7 @@ pub fn stream(data: &[u8]) {
         }
     }
     stream.check_invariants();
-    let read = |entry: russet::storage::stream::Entry<'_>| {
+    let read = |entry: russet_core::storage::stream::Entry<'_>| {
         let pairs = entry.fields().flat_map(|(name, value)| [shown(name), shown(value)]).collect::<Vec<_>>();
         (entry.id, pairs)
     };
@@ -621,7 +621,7 @@ pub fn vectors(data: &[u8]) {
 /// An expression of VSIM FILTER, asked of JSON: both may be anything.
 pub fn vector_filter(data: &[u8]) {
     let (text, json) = data.split_at(data.iter().position(|&byte| byte == 0).unwrap_or(data.len() / 2));
-    if let Ok(filter) = russet::types::filter::Filter::parse(text) {
+    if let Ok(filter) = russet_core::types::filter::Filter::parse(text) {
         filter.accepts(json.strip_prefix(b"\0").unwrap_or(json));
     }
 }
@@ -708,7 +708,7 @@ pub fn stream_payload(data: &[u8]) {
     assert!(held <= rdb_bytes_max(payload.len()), "{held} bytes for a payload of {}", payload.len());
     let again = encode::dump(entry.read());
     assert!(decode::payload(&again, head, &limits).is_ok());
-    let mut stream = russet::types::stream::read(entry.read()).expect("a stream").clone();
+    let mut stream = russet_core::types::stream::read(entry.read()).expect("a stream").clone();
     stream.check_invariants();
     let ids: Vec<StreamId> = stream.range(StreamId::MIN, StreamId::MAX).map(|entry| entry.id).collect();
     assert_eq!(ids.len() as u64, stream.len());
@@ -731,7 +731,7 @@ pub fn stream_payload(data: &[u8]) {
 pub fn rdb_file(data: &[u8]) {
     load_rdb(data.to_vec(), false);
     let Some((content, _)) = data.split_last_chunk::<8>() else { return };
-    let sum = russet::base::crc::crc64(0, content).to_le_bytes();
+    let sum = russet_core::base::crc::crc64(0, content).to_le_bytes();
     load_rdb([content, &sum].concat(), true);
 }
 
@@ -806,7 +806,7 @@ pub fn glob_pattern(data: &[u8]) {
 
 struct NoFiles;
 
-impl russet::config::file::ConfigFiles for NoFiles {
+impl russet_core::config::file::ConfigFiles for NoFiles {
     fn read(&mut self, _path: &[u8]) -> std::io::Result<Vec<u8>> {
         Err(std::io::ErrorKind::NotFound.into())
     }
@@ -822,7 +822,7 @@ impl russet::config::file::ConfigFiles for NoFiles {
 
 /// A configuration: taken or refused with a report.
 pub fn config_file(data: &[u8]) {
-    use russet::config::file::{Role, Sources, load};
+    use russet_core::config::file::{Role, Sources, load};
     let sources = Sources { path: None, stdin: Some(data), options: b"" };
     if let Err(error) = load(sources, Role::Server, &mut NoFiles) {
         assert!(!error.report("x").is_empty());
@@ -833,7 +833,7 @@ pub fn config_file(data: &[u8]) {
 /// and whom they let do what does not fail. The same bytes are an ACL file too.
 pub fn acl_rules(data: &[u8]) {
     static ACL: std::sync::OnceLock<Acl> = std::sync::OnceLock::new();
-    let acl = ACL.get_or_init(|| Acl::new(permission::catalog(&CommandTable::new(russet::commands::FAMILIES))));
+    let acl = ACL.get_or_init(|| Acl::new(permission::catalog(&CommandTable::new(russet_node::commands::FAMILIES))));
     let rules: Vec<&[u8]> = data.split(|&byte| byte == b'\n').collect();
     let new = if data.len().is_multiple_of(2) { NewChannels::All } else { NewChannels::None };
     match acl.edited(b"somebody", &rules, new) {

@@ -1,7 +1,7 @@
 //! The replica's side of the replication handshake, and the stream after it, on arbitrary bytes from a master.
 
-use russet::base::time::MonoTime;
-use russet::replication::master_link::{Greeting, Master, Phase, Step};
+use russet_core::base::time::MonoTime;
+use russet_protocols::replication::master_link::{Greeting, Master, Phase, Step};
 
 const NOW: MonoTime = MonoTime(1_000_000);
 

@@ -1,10 +1,10 @@
 //! JSON: the text parser, the decoders of payloads, and paths.
 
-use russet::base::hash::HashSeed;
-use russet::config::Config;
-use russet::persistence::rdb::build::{BuildLimits, Head};
-use russet::persistence::rdb::decode;
-use russet::types::json::{self, Budget, Condition, Document, Path, Write};
+use russet_core::base::hash::HashSeed;
+use russet_core::config::Config;
+use russet_core::types::json::{self, Budget, Condition, Document, Path, Write};
+use russet_data::persistence::rdb::build::{BuildLimits, Head};
+use russet_data::persistence::rdb::decode;
 
 /// The RDB id of `ReJSON-RL` in version 0.
 const ID: u64 = 0x45e2_5238_df91_2c00;

@@ -2,17 +2,17 @@
 
 use std::sync::Arc;
 
-use russet::base::hash::HashSeed;
-use russet::base::time::UnixMillis;
-use russet::persistence::convert;
-use russet::persistence::rdb::load::{Item, RdbLoader};
-use russet::persistence::rdb::reader::Reader;
-use russet::resp::{Output, Proto, Reply};
-use russet::search::catalog::Catalog;
-use russet::search::index::Index;
-use russet::search::plan::{Kind, Partial, Plan};
-use russet::search::schema::{Definition, Schema};
-use russet::search::{Budget, Progress, Scope, Shards};
+use russet_core::base::hash::HashSeed;
+use russet_core::base::time::UnixMillis;
+use russet_core::resp::{Output, Proto, Reply};
+use russet_data::persistence::convert;
+use russet_data::persistence::rdb::load::{Item, RdbLoader};
+use russet_data::persistence::rdb::reader::Reader;
+use russet_search::search::catalog::Catalog;
+use russet_search::search::index::Index;
+use russet_search::search::plan::{Kind, Partial, Plan};
+use russet_search::search::schema::{Definition, Schema};
+use russet_search::search::{Budget, Progress, Scope, Shards};
 
 const SCHEMA: &[u8] =
     b"idx\nSCHEMA\nt\nTEXT\nSORTABLE\nc\nTAG\nINDEXMISSING\nn\nNUMERIC\ng\nGEO\nv\nVECTOR\nFLAT\n6\nTYPE\nFLOAT32\nDIM\n1\nDISTANCE_METRIC\nL2";

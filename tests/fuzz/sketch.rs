@@ -1,16 +1,16 @@
 //! Filters and sketches: their decoders, and the array that holds their data.
 
-use russet::base::hash::HashSeed;
-use russet::config::Config;
-use russet::persistence::rdb::build::{BuildLimits, Head};
-use russet::persistence::rdb::{decode, encode};
-use russet::storage::paged::{EXTENT_BYTES, PagedBytes};
-use russet::types::sketch::bloom::Bloom;
-use russet::types::sketch::count_min::CountMin;
-use russet::types::sketch::cuckoo::{Compaction, Cuckoo};
-use russet::types::sketch::tdigest::TDigest;
-use russet::types::sketch::topk::TopK;
-use russet::types::sketch::{self, Budget, Layered};
+use russet_core::base::hash::HashSeed;
+use russet_core::config::Config;
+use russet_core::storage::paged::{EXTENT_BYTES, PagedBytes};
+use russet_core::types::sketch::bloom::Bloom;
+use russet_core::types::sketch::count_min::CountMin;
+use russet_core::types::sketch::cuckoo::{Compaction, Cuckoo};
+use russet_core::types::sketch::tdigest::TDigest;
+use russet_core::types::sketch::topk::TopK;
+use russet_core::types::sketch::{self, Budget, Layered};
+use russet_data::persistence::rdb::build::{BuildLimits, Head};
+use russet_data::persistence::rdb::{decode, encode};
 
 /// The RDB ids of the five types, at their current encoding versions.
 pub const IDS: [u64; 5] =
