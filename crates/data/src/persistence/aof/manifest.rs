@@ -62,7 +62,7 @@ impl FileInfo {
     }
 
     fn emit(&self, text: &mut Vec<u8>, with_offsets: bool) {
-        let is_plain = |byte: &u8| byte.is_ascii_graphic() && !matches!(byte, b'"' | b'\\');
+        let is_plain = |byte: &u8| byte.is_ascii_graphic() && !matches!(byte, b'"' | b'\'' | b'\\');
         text.extend_from_slice(b"file ");
         if !self.name.is_empty() && self.name.iter().all(is_plain) {
             text.extend_from_slice(&self.name);
@@ -387,6 +387,15 @@ mod tests {
         }
         let loose = b"# a comment\n  FILE a SEQ 1 TYPE incr newkey newvalue \r\n";
         assert_eq!(Manifest::parse(loose).unwrap().emit(), b"file a seq 1 type i\n");
+    }
+
+    #[test]
+    fn a_file_name_may_contain_any_byte_but_a_slash() {
+        for byte in (1..=u8::MAX).filter(|&byte| byte != b'/') {
+            let mut manifest = Manifest::default();
+            manifest.new_base(&Names::new(Path::new("dir"), &[b'a', byte, b'b']), true);
+            assert_eq!(Manifest::parse(&manifest.emit()), Ok(manifest));
+        }
     }
 
     #[test]
