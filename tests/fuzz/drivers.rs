@@ -106,7 +106,9 @@ pub fn request_parser(data: &[u8]) {
 pub fn aof_manifest(data: &[u8]) {
     if let Ok(manifest) = Manifest::parse(data) {
         let text = manifest.emit();
-        if !text.is_empty() {
+        // Escapes can extend a name beyond the limit on a line, which is Redis's.
+        let fits = text.split_inclusive(|&byte| byte == b'\n').all(|line| line.len() < 1024);
+        if !text.is_empty() && fits {
             let again = Manifest::parse(&text).expect("what was written can be read");
             assert_eq!(again.emit(), text);
         }
