@@ -17,9 +17,12 @@ use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
 /// What is used of jemalloc's interface, under the prefix that build.rs gives it.
 #[allow(non_snake_case)]
 mod ffi {
-    use libc::{c_char, c_int, c_void, size_t};
+    #[cfg(not(any(miri, fuzzing)))]
+    use libc::c_char;
+    use libc::{c_int, c_void, size_t};
 
     pub const MALLOCX_ZERO: c_int = 0x40;
+    #[cfg(not(any(miri, fuzzing)))]
     pub const MALLOCX_TCACHE_NONE: c_int = 0x100;
 
     /// The flag for an alignment, which is a power of two.
@@ -41,6 +44,7 @@ mod ffi {
         #[cfg(test)]
         #[link_name = "_rjem_nallocx"]
         pub fn nallocx(size: size_t, flags: c_int) -> size_t;
+        #[cfg(not(any(miri, fuzzing)))]
         #[link_name = "_rjem_mallctl"]
         pub fn mallctl(
             name: *const c_char,
@@ -242,7 +246,7 @@ pub fn track_other_threads() {
 
 /// Without jemalloc nothing is counted.
 #[cfg(any(miri, fuzzing))]
-pub(crate) fn track_other_threads() {}
+pub fn track_other_threads() {}
 
 /// Publishes this thread's balance now, where `used_memory` should be exact to the byte after a piece of work.
 pub fn publish_thread() {
