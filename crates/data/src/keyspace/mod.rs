@@ -41,7 +41,7 @@ pub(crate) use state::DbState;
 pub use state::Expiries;
 
 #[doc(hidden)]
-pub use self::{SnapshotPiece as CutPiece, SnapshotSize as CutSize, SnapshotStep as CutStep};
+pub use snapshot::{CutPiece, CutSize, CutStep};
 
 use std::sync::Arc;
 

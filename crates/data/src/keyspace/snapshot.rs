@@ -23,6 +23,10 @@ use super::slot_export::SlotWalk;
 use super::state::Keys;
 use super::{DbIndex, DbState, Keyspace};
 
+// Released names.
+#[doc(hidden)]
+pub use self::{SnapshotPiece as CutPiece, SnapshotSize as CutSize, SnapshotStep as CutStep};
+
 /// What a cut contains, as known when it begins.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SnapshotSize {

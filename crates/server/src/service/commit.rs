@@ -47,8 +47,9 @@ pub fn wait_for_quick_sync(server: &mut Server) {
 /// Runs a step of synchronous replication, also while a script is parked: other shards need this node's vote.
 pub fn step_sync_replication(server: &mut Server) {
     let now = MonoTime(server.host.mono_us());
-    recovery::step(server, now);
     sync_replication::step(server, now);
+    // The end of a copy changes the role, which requests another step.
+    recovery::step(server, now);
 }
 
 /// Delivers an event to the subsystems that react to it.

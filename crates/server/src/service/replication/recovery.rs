@@ -22,7 +22,7 @@ pub(crate) fn begin_copy(server: &mut Server, host: &str, port: u16, offset: u64
     replica::connect_if_due(server);
 }
 
-/// Ends the copy once it is complete or has failed. Called before each step of synchronous replication.
+/// Ends the copy once it is complete or has failed. Called after each step of synchronous replication.
 pub(crate) fn step(server: &mut Server, now: MonoTime) {
     let Some(source) = server.replication.master.as_deref().filter(|_| server.is_recovering()) else { return };
     let is_complete = source.is_up() && Some(server.replication.offset()) >= source.recovers_until;
