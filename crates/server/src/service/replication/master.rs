@@ -31,19 +31,19 @@ use crate::service::{aof, history, snapshot, sync_replication};
 
 pub use crate::service::history::activate;
 
-/// Bytes put into a replica's output at a time: about what one turn writes to a client.
+/// Bytes added to a replica's output buffer at a time: about as much as one turn writes to a client.
 const FED_MAX: usize = 256 * 1024;
-/// Bytes of the log beyond its backlog that memory holds: between these two, as the budget allows.
+/// Bounds on the log bytes kept in memory beyond the backlog. The memory budget sets the limit between them.
 const EXCESS_MIN: usize = 2 << 20;
 const EXCESS_MAX: usize = 24 << 20;
-/// Bytes beyond those at which a turn waits a little for the disk, and how many microseconds at most.
+/// Bytes over that limit at which a turn waits briefly for the disk, and the longest such wait in microseconds.
 const BEHIND_MAX: usize = 16 << 20;
 const DISK_WAIT_US: u64 = 500;
-/// Bytes beyond those that memory holds since the disk does not take them.
+/// Maximum bytes kept in memory beyond `EXCESS_MAX` while the disk cannot keep up.
 const STUCK_MAX: usize = 256 << 20;
 const SECOND_US: u64 = 1_000_000;
 
-/// The job's end of a snapshot for replicas.
+/// The sink to which the snapshot job writes a snapshot for replicas.
 struct ToReplicas(SpoolSink);
 
 impl ByteSink for ToReplicas {
@@ -58,7 +58,7 @@ impl ByteSink for ToReplicas {
     fn abandon(&mut self) {}
 }
 
-/// A snapshot of the functions alone.
+/// A snapshot that contains only the functions.
 struct WithoutKeys(RdbWriter);
 
 impl PieceSink for WithoutKeys {
@@ -82,15 +82,15 @@ pub(crate) fn name_of(server: &Server, client: u64) -> String {
     format!("{host}:{port}")
 }
 
-/// PSYNC: the client at `place` goes on after `offset` of this history, or gets a snapshot. Returns the line to answer now,
-/// after which the caller routes `Event::ReplicaOnline`.
+/// PSYNC: the client at `place` resumes after `offset` of the history `replid`, or gets a full sync. Returns the reply
+/// to send now, after which the caller routes `Event::ReplicaOnline`.
 pub fn begin_stream(server: &mut Server, place: u32, replid: &str, offset: Option<u64>) -> Option<String> {
     let client = server.clients.at(place)?.id.0;
     let now = server.now.mono;
     activate(server);
-    // The offset of the log must count the writes of this turn.
+    // The log offset must include this turn's writes.
     aof::write_now(server);
-    // What lies beyond the backlog by now is promised only to replicas whose place was kept.
+    // The log beyond the backlog is guaranteed only to replicas for which it was retained.
     let backlog = server.config.repl_backlog_size as u64;
     let replication = &mut server.replication;
     replication.trim(backlog);
@@ -140,7 +140,7 @@ pub fn begin_stream(server: &mut Server, place: u32, replid: &str, offset: Optio
     answer
 }
 
-/// A replica cannot go on from the log. Returns the line to answer now.
+/// Starts a full sync for a replica that cannot resume from the log. Returns the reply to send now.
 fn replica_needs_all(server: &mut Server, client: u64, name: &str) -> Option<String> {
     let offered = dual_channel::offer(server, client);
     if offered.is_none() {
@@ -178,7 +178,7 @@ fn attach(server: &mut Server, place: u32) {
     wake(server, place);
 }
 
-/// Lets the client at `place` be written to at the turn's end.
+/// Schedules a write to the client at `place` at the end of the turn.
 fn wake(server: &mut Server, place: u32) {
     if let Some(client) = server.clients.at(place)
         && !client.pending_write
@@ -188,7 +188,7 @@ fn wake(server: &mut Server, place: u32) {
     }
 }
 
-/// A client that may be a replica is gone.
+/// Handles the disconnection of a client that may be a replica.
 #[must_use]
 pub fn forget(server: &mut Server, client: ClientId) -> Option<Event> {
     if server.replication.replicas.is_empty() {
@@ -206,14 +206,14 @@ pub fn forget(server: &mut Server, client: ClientId) -> Option<Event> {
     if server.replication.replicas.attached().next().is_none() {
         server.replication.alone_since = Some(server.now.mono);
     }
-    // What only this replica needed of the stream goes.
+    // Free the part of the log that only this replica needed.
     let backlog = server.config.repl_backlog_size as u64;
     server.replication.trim(backlog);
     drop_unwanted(server);
     Some(Event::Replicated)
 }
 
-/// Ends a snapshot that no replica takes any more.
+/// Aborts the snapshot if no replica is receiving it any more.
 fn drop_unwanted(server: &mut Server) {
     let takes = |replica: &Replica| matches!(replica.stage, Stage::Snapshot(_));
     if server.sharing.is_some() && !server.replication.replicas.iter().any(|(_, replica)| takes(replica)) {
@@ -226,7 +226,7 @@ fn drop_unwanted(server: &mut Server) {
     }
 }
 
-/// All data were deleted: replicas that are receiving a snapshot of them ask for another one.
+/// Disconnects the replicas that are receiving a snapshot, after all data were flushed. They request a new snapshot.
 pub fn drop_snapshot(server: &mut Server) {
     if !server.persistence.is_running(Purpose::Replicas) {
         return;
@@ -238,7 +238,7 @@ pub fn drop_snapshot(server: &mut Server) {
     }
 }
 
-/// Closes the connections of all replicas: they come back and ask where to go on.
+/// Disconnects all replicas. They reconnect and request a resync.
 pub fn disconnect_all(server: &mut Server) {
     let clients: Vec<u64> = server.replication.replicas.attached().map(|(client, _)| client).collect();
     for client in clients {
@@ -246,13 +246,13 @@ pub fn disconnect_all(server: &mut Server) {
     }
 }
 
-/// Writes what was gathered, and asks replicas how far they are if the log has grown since they were asked for all of it.
+/// Flushes pending writes to the log, and requests acknowledgements if the log has grown since the last such request.
 ///
-/// Replicas of Redis answer with the offset before the question, and tell the end of the log up to a second later. They are asked
-/// twice in one message: who answers the second question has the first.
+/// A Redis replica replies with the offset before the GETACK, and reports the end of the log up to a second later.
+/// GETACK is therefore sent twice in one message: the reply to the second covers the first.
 pub(crate) fn ask_for_all(server: &mut Server) {
     if server.scripting.parked.is_some() {
-        // What it has changed so far must not be written without the rest.
+        // The parked script's changes so far must not be written without the rest.
         server.replication.wants_ack = true;
         return;
     }
@@ -269,10 +269,10 @@ pub(crate) fn ask_for_all(server: &mut Server) {
     server.replication.last_question = begin..server.replication.offset();
 }
 
-/// The queue for work on temporary files. The first use gives it a thread.
+/// The queue for I/O on temporary files. Its thread is spawned on first use.
 ///
 /// # Errors
-/// If the system gives no thread.
+/// If the thread cannot be spawned.
 pub(crate) fn disk_queue(server: &mut Server) -> io::Result<Arc<DiskQueue>> {
     if let Some(queue) = &server.replication.disk_queue {
         return Ok(queue.clone());
@@ -282,7 +282,7 @@ pub(crate) fn disk_queue(server: &mut Server) -> io::Result<Arc<DiskQueue>> {
     Ok(server.replication.disk_queue.insert(queue).clone())
 }
 
-/// Keeps what the log holds for slow replicas out of memory.
+/// Spills the part of the log that is kept for slow replicas to disk.
 fn spill(server: &mut Server) {
     let (backlog, bytes) = (server.config.repl_backlog_size as usize, server.replication.log.memory_bytes());
     if bytes <= backlog + EXCESS_MIN || server.now.mono < server.replication.spill_again_at {
@@ -311,7 +311,7 @@ fn spill(server: &mut Server) {
     }
 }
 
-/// Lets all replicas be written to that have something to read.
+/// Schedules a write to every replica that has data pending.
 pub fn wake_replicas(server: &mut Server) {
     server.replication.trim(server.config.repl_backlog_size as u64);
     spill(server);
@@ -329,7 +329,7 @@ pub fn wake_replicas(server: &mut Server) {
     }
 }
 
-/// Puts what comes next for a replica into the output of the client at `place`, up to a bound.
+/// Appends a replica's next data to the output buffer of the client at `place`, up to a limit.
 pub fn feed(server: &mut Server, place: u32) {
     let Server { clients, replication, sharing, .. } = server;
     let Some(client) = clients.at(place).filter(|client| !client.flags.has(ClientFlags::CLOSING)) else { return };
@@ -383,7 +383,8 @@ pub fn feed(server: &mut Server, place: u32) {
                 if !by_length {
                     client.out.tail().extend_from_slice(sharing.mark.as_bytes());
                 }
-                // One that knows where the snapshot ends reads on at once; the other says when it is ready.
+                // A replica that knows the snapshot's length can take the stream at once; any other reports when it is
+                // ready.
                 replica.stage = if by_length { Stage::Online } else { Stage::Loading };
                 if replica.rdb_only {
                     server.close_client(id, true);
@@ -401,7 +402,7 @@ pub fn feed(server: &mut Server, place: u32) {
     }
 }
 
-/// Is there more at hand for the replica at `place` than its output holds?
+/// Is more data available for the replica at `place` than its output buffer holds?
 pub fn has_more(server: &mut Server, place: u32) -> bool {
     let Some(client) = server.clients.at(place).map(|client| client.id.0) else { return false };
     let (end, asks) = (server.replication.log.end(), server.replication.master.is_none());
@@ -433,7 +434,7 @@ pub fn add_ack_link(server: &mut Server, client: ClientId, token: &[u8]) -> bool
     true
 }
 
-/// A replica has applied the stream up to this offset, and synced its append-only file up to the other one.
+/// Records that a replica has applied the stream up to `offset`, and fsynced its append-only file up to `fsynced`.
 #[must_use]
 pub fn acknowledge(server: &mut Server, client: ClientId, offset: u64, fsynced: Option<u64>) -> Option<Event> {
     let client = server.replication.replicas.of_ack_link(client.0).map_or(client, ClientId);
@@ -447,7 +448,7 @@ pub fn acknowledge(server: &mut Server, client: ClientId, offset: u64, fsynced: 
     if is_ready {
         replica.stage = Stage::Online;
     }
-    // It may be sent more.
+    // The acknowledgement may have opened the send window.
     if replica.cursor < server.replication.log.end()
         && let Some(place) = server.clients.place(client)
     {
@@ -458,14 +459,14 @@ pub fn acknowledge(server: &mut Server, client: ClientId, offset: u64, fsynced: 
         sync_replication::master::note_replica(server);
     }
     if asks && server.cluster.is_some() && server.replication.offset() == 0 {
-        // Other nodes take a replica at offset 0 for one that loads, and send it no clients.
+        // Other nodes assume that a replica at offset 0 is loading, and do not direct clients to it.
         server.propagation.tell_replicas(&[b"ping"]);
     }
     wake_waiting(server);
     Some(if is_ready { Event::ReplicaOnline } else { Event::Replicated })
 }
 
-/// Answers clients in WAIT and WAITAOF whose writes are where they were to be.
+/// Unblocks the clients in WAIT and WAITAOF whose writes have the requested acknowledgements.
 pub fn wake_waiting(server: &mut Server) {
     let mut waiting = std::mem::take(&mut server.waiters.replicas);
     waiting.retain(|&(id, wait)| {
@@ -484,7 +485,7 @@ pub fn wake_waiting(server: &mut Server) {
     server.waiters.replicas.append(&mut waiting);
 }
 
-/// What is due from time to time.
+/// Periodic work: backlog expiry, buffer limits, pings and timeouts.
 pub fn cron(server: &mut Server) {
     let now = server.now.mono;
     if let Some(since) = server.replication.alone_since
@@ -512,7 +513,7 @@ pub fn cron(server: &mut Server) {
     end_silent(server, now);
 }
 
-/// Sends an empty line a second to replicas that wait for a snapshot.
+/// Sends a newline once a second as a keepalive to replicas that are waiting for a snapshot.
 fn sign_life(server: &mut Server, now: MonoTime) {
     if now.since(server.replication.last_sign) < SECOND_US {
         return;
@@ -535,7 +536,8 @@ fn sign_life(server: &mut Server, now: MonoTime) {
     }
 }
 
-/// Closes replicas that have said nothing for `repl-timeout`, or taken nothing of their snapshot, for whose end others wait.
+/// Disconnects replicas that have been silent for `repl-timeout`, or have read none of their snapshot for that long,
+/// since other replicas wait for that transfer to finish.
 fn end_silent(server: &mut Server, now: MonoTime) {
     let timeout = server.config.repl_timeout.max(1) as u64;
     let mut stuck = Vec::new();
@@ -565,14 +567,14 @@ fn end_silent(server: &mut Server, now: MonoTime) {
     }
 }
 
-/// Closes replicas for which more waits than `client-output-buffer-limit replica` allows.
+/// Disconnects replicas whose pending data exceed `client-output-buffer-limit replica`.
 fn keep_limits(server: &mut Server, now: MonoTime) {
     let limit = retention::limit(server);
     let backlog = server.config.repl_backlog_size as u64;
     let end = server.replication.log.end();
     let mut over = Vec::new();
     for (client, replica) in server.replication.replicas.iter_mut() {
-        // What the backlog keeps anyway costs nothing more.
+        // Bytes that the backlog keeps anyway do not count.
         let bytes = replica.lacks_from().map_or(0, |from| end.saturating_sub(from).saturating_sub(backlog));
         let is_hard = limit.hard_bytes > 0 && bytes >= limit.hard_bytes;
         if limit.soft_bytes == 0 || bytes < limit.soft_bytes {
@@ -586,7 +588,7 @@ fn keep_limits(server: &mut Server, now: MonoTime) {
         }
     }
     let stuck = server.replication.excess_bytes(&server.config).saturating_sub(EXCESS_MAX);
-    // Those that are here come first.
+    // Connected replicas take priority over the log retained for disconnected replicas.
     let had_places = !server.replication.places.is_empty();
     retention::cron(server, now, stuck > STUCK_MAX / 2);
     if stuck > STUCK_MAX && !had_places {
@@ -620,19 +622,19 @@ pub fn release_log(server: &mut Server) {
     }
 }
 
-/// The form that a replica surely reads, and the oldest that holds the data.
+/// The oldest RDB format that can hold the data and that the replica is certain to read.
 fn form_for(replica: &Replica, has_newer: bool) -> Form {
     let is_redis_8 = replica.capa_rdb_channel || matches!(replica.channel, Channel::Snapshot(_));
     match (replica.capa_russet || is_redis_8 && replica.version.is_none(), replica.version) {
         (true, _) => Form::Redis,
         (false, Some(version)) if version >= [9, 0, 0] => Form::Valkey,
-        // It says nothing of itself: Redis 7, an older Valkey, or a tool.
+        // The replica did not identify itself: Redis 7, an older Valkey, or a tool.
         _ if has_newer => Form::Redis,
         _ => Form::Redis70,
     }
 }
 
-/// Begins a snapshot for replicas that wait for one, once nothing else needs the cut and `repl-diskless-sync-delay` has passed.
+/// Starts a snapshot for waiting replicas, once no other snapshot is running and `repl-diskless-sync-delay` has passed.
 pub fn begin_snapshot(server: &mut Server) {
     if server.replication.replicas.is_empty() || server.sharing.is_some() || server.persistence.loading.is_some() {
         return;
@@ -674,14 +676,14 @@ pub fn begin_snapshot(server: &mut Server) {
     let wants = all[0].wants;
     let knows_arrivals = all.iter().all(|replica| replica.capa_russet || replica.version >= Some([9, 0, 0]));
     let all_know_it = all.iter().all(|replica| replica.capa_russet);
-    // Only Valkey's replicas tell their version.
+    // Only Valkey replicas report their version.
     let is_valkey = |replica: &Replica| replica.version.is_some() && !replica.capa_russet;
     let for_valkey = is_valkey(all[0]);
     let queue = match disk_queue(server) {
         Ok(queue) => queue,
         Err(error) => return log::warning(&format!("Cannot start a snapshot for replicas: {}", reason(&error))),
     };
-    // The snapshot is of the instant between two turns of the stream.
+    // The snapshot corresponds to the point in the stream between two turns.
     aof::write_now(server);
     server.propagation.forget_selected();
     let dirty = server.keyspace.dirty;
@@ -755,7 +757,7 @@ fn began_empty(server: &Server) -> String {
     names.map(String::as_str).collect::<Vec<_>>().join(",")
 }
 
-/// Looks at what the job has written of the snapshot for replicas.
+/// Collects the snapshot job's new output and passes it to the replicas.
 pub fn share(server: &mut Server) {
     let Server { sharing: Some(sharing), replication, .. } = server else { return };
     sharing.spool.receive();
@@ -767,7 +769,7 @@ pub fn share(server: &mut Server) {
     wake_replicas(server);
 }
 
-/// The job has ended.
+/// Handles the completion or failure of the snapshot job.
 pub(crate) fn snapshot_ended(server: &mut Server, end: &SnapshotEnd) {
     match end {
         SnapshotEnd::Written(_) => {
