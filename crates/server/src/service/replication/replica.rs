@@ -32,29 +32,29 @@ use crate::service::propagation_error::{self, Origin};
 use crate::service::slot_migration::import;
 use crate::service::{aof, history, snapshot, sync_replication};
 
-/// Microseconds of the master's stream in one turn.
+/// Microseconds spent applying the master's stream in one turn.
 const SLICE_US: u64 = 500;
-/// Commands of the stream between two looks at the clock.
+/// Commands of the stream executed between two clock reads.
 const STEP_COMMANDS: usize = 16;
-/// Keys that clients wrote to a replica looked at in one cron.
+/// Maximum number of locally written keys that one cron run checks for expiry.
 const OWN_KEYS_MAX: usize = 200;
-/// Bytes of the stream that wait to be executed, at most: more is left to the link.
+/// Maximum bytes of the stream buffered for execution. Beyond this, the link is not read.
 const WAITING_MAX: usize = 4 << 20;
-/// Bytes of the stream after which the master is told that they are applied, at the latest.
+/// Maximum bytes of the stream applied before an acknowledgement is sent to the master.
 const ACK_BYTES: u64 = 4 << 20;
 const SECOND_US: u64 = 1_000_000;
-/// What clients read that wait for keys when the server becomes a replica.
+/// The error for clients that are blocked on keys when the server becomes a replica.
 const UNBLOCKED: &str = "UNBLOCKED force unblock from blocking operation, instance state changed (master -> replica?)";
 
 /// Makes this server a replica of another. The next cron connects to it.
 pub fn follow(server: &mut Server, host: &str, port: u16) {
-    // What was written before belongs to the history that the master is asked about.
+    // Earlier writes belong to the history that PSYNC asks the master to resume.
     aof::write_now(server);
     if server.replication.master.is_none() {
         end_waits(server, host, port);
         log::notice("Before turning into a replica, using my own master parameters to synthesize a cached master.");
     }
-    // A master that goes on with the same history does not select the database again.
+    // After a partial resync, the master does not select the database again.
     let db = server.stream_db().map(|db| db.0).or(server.replication.restored_db).unwrap_or(0);
     leave_master(server);
     let mut master = Master::new(host.to_owned(), port, server.now.mono);
@@ -66,7 +66,7 @@ pub fn follow(server: &mut Server, host: &str, port: u16) {
     aof::follow(server);
 }
 
-/// Answers the clients that wait at a master which becomes a replica. In a cluster `redirect` answers those that wait for keys.
+/// Unblocks the clients of a master that becomes a replica. In a cluster, `redirect` replies to those blocked on keys.
 fn end_waits(server: &mut Server, host: &str, port: u16) {
     // The transfer of this master's last slot may be the cause.
     sync_replication::open_slots::step(server, server.now.mono);
@@ -83,7 +83,7 @@ fn end_waits(server: &mut Server, host: &str, port: u16) {
     }
 }
 
-/// Follows the same master at another address. What it lost is refused there, too.
+/// Follows the same master at a new address. If the master has lost its data, the replica refuses to sync there too.
 pub fn follow_moved(server: &mut Server, host: &str, port: u16) {
     let is_trusted = server.replication.master.as_ref().is_some_and(|master| master.is_trusted_with_data);
     follow(server, host, port);
@@ -92,19 +92,19 @@ pub fn follow_moved(server: &mut Server, host: &str, port: u16) {
     }
 }
 
-/// At the start, before anything is loaded: follows the master that the configuration names.
+/// Follows the configured master. Called at startup, before any data are loaded.
 pub(crate) fn follow_configured(server: &mut Server) {
     full_sync::remove_leftovers(server);
     let (host, port) = (server.config.replicaof.host.display().into_owned(), server.config.replicaof.port);
     if !host.is_empty() {
         follow(server, &host, port);
     }
-    // What is loaded is of no history that a master knows, unless the file tells one.
+    // The loaded data belong to no history that a master knows, unless the file records a replication ID.
     server.replication.has_history = !server.is_replica();
 }
 
-/// Goes on with the history that an RDB file tells: a replica where it was, a master under a new name, so that its replicas need
-/// no full sync.
+/// Restores the replication history recorded in an RDB file. A replica resumes at its offset; a master continues under
+/// a new replication ID, so that its replicas need no full sync.
 pub(crate) fn restore_history(server: &mut Server, report: &LoadReport) {
     let offset = aux_field(report, b"repl-offset").and_then(|offset| parse_offset(&offset));
     let replid = aux_field(report, b"repl-id").filter(|replid| replid.len() == 40);
@@ -134,13 +134,13 @@ fn aux_field(report: &LoadReport, name: &[u8]) -> Option<String> {
     found.map(|(_, value)| String::from_utf8_lossy(value).into_owned())
 }
 
-/// The database that the stream had selected where the file's history ends; the first if this server has none of that number.
+/// The database that the stream had selected when the file was saved, or 0 if this server has no such database.
 fn stream_db(server: &Server, report: &LoadReport) -> u16 {
     let number = aux_field(report, b"repl-stream-db").and_then(|db| db.parse().ok());
     number.and_then(|number| server.keyspace.index_of(number)).map_or(0, |db| db.0)
 }
 
-/// Makes this server a master. Its data go on under a new name.
+/// Makes this server a master. Its history continues under a new replication ID.
 pub fn promote(server: &mut Server) {
     if !server.is_replica() {
         return;
@@ -153,7 +153,7 @@ pub fn promote(server: &mut Server) {
     if std::mem::replace(&mut server.replication.has_history, true) && !needs_repair(server) {
         server.replication.shift_replid(&mut server.rng);
     } else {
-        // Nobody who had a part of the master's data may go on from here.
+        // The data may be only part of the master's, so no replica may resume from this history.
         server.replication.log = Log::at(server.replication.log.end());
         server.replication.new_replid(&mut server.rng);
     }
@@ -165,7 +165,7 @@ pub fn promote(server: &mut Server) {
         "Setting secondary replication ID to {}, valid up to offset: {}. New replication ID is {}",
         server.replication.replid2, server.replication.second_repl_offset, server.replication.replid
     ));
-    // They come back, and learn the new name.
+    // The replicas reconnect and learn the new replication ID.
     master::disconnect_all(server);
     server.propagation.forget_selected();
     aof::follow(server);
@@ -173,11 +173,12 @@ pub fn promote(server: &mut Server) {
     server.replication.has_failed_command = false;
     sync_replication::follow_role(server);
     server.follow_role();
-    // A full sync that did not end has turned the file off.
+    // An unfinished full sync has turned the AOF off.
     aof::follow_directive(server);
 }
 
-/// Deletes the keys of a replica that leaves its shard, also from the append-only file. Nobody may go on from its offset.
+/// Deletes the keys of a replica that leaves its shard, also from the AOF. No partial resync from its offset is
+/// allowed.
 pub fn drop_copy(server: &mut Server) {
     give_up(server);
     import::forget_replicated(server);
@@ -189,7 +190,7 @@ pub fn drop_copy(server: &mut Server) {
 }
 
 fn leave_master(server: &mut Server) {
-    // A master deletes them like any other; what is loaded from another one has none.
+    // A master expires these keys like any other, and data loaded from another master contain none of them.
     server.replication.own_expiring.clear();
     forget_client(server);
     full_sync::abandon(server);
@@ -197,7 +198,7 @@ fn leave_master(server: &mut Server) {
     server.replication.master = None;
 }
 
-/// Closes whatever leads to the master.
+/// Closes all links to the master.
 fn close_links(server: &mut Server) {
     let Some(master) = &mut server.replication.master else { return };
     for link in
@@ -213,8 +214,8 @@ fn forget_client(server: &mut Server) {
     }
 }
 
-/// The name by which a master is asked for the stream: after a restart the name in the files, as long as nothing was added under
-/// the present one. Not after REPLICAOF NO ONE, by which operators get a full sync.
+/// The replication ID to send in PSYNC. After a restart this is the ID in the files, as long as nothing was written
+/// under the current ID. That does not apply after REPLICAOF NO ONE, which operators use to force a full sync.
 fn known_replid(replication: &Replication) -> &str {
     let is_unused = replication.log.end() as i64 + 1 == replication.second_repl_offset;
     if is_unused && replication.restored_db.is_some() { &replication.replid2 } else { &replication.replid }
@@ -234,7 +235,7 @@ fn greeting(server: &mut Server) -> Greeting {
         port: if config.replica_announce_port != 0 { config.replica_announce_port } else { own_port },
         announced_ip: config.replica_announce_ip.to_vec(),
         version: VALKEY_VERSION,
-        // The successor compares the name with its master's.
+        // The failover target compares the replication ID with its master's.
         replid: if is_failover { &server.replication.replid } else { known_replid(&server.replication) }.to_owned(),
         offset: (server.replication.has_history && !needs_repair(server)).then(|| server.replication.offset()),
         is_failover,
@@ -272,7 +273,7 @@ fn cluster_greeting(server: &Server) -> Option<ClusterGreeting> {
     })
 }
 
-/// The name of the link that carries the stream. During a dual-channel sync that is the first of two.
+/// The token that identifies the link carrying the stream. During a dual-channel sync that is the first of two links.
 fn stream_token(server: &Server) -> String {
     let link = server.replication.master.as_ref().and_then(|master| master.early.link.or(master.link));
     format!("{}-{}", server.identity.run_id, link.map_or(0, |link| link.number))
@@ -309,7 +310,7 @@ pub(crate) fn connect_if_due(server: &mut Server) {
     if server.shutdown_wait.is_some() && server.cluster.is_none() && server.has_in_sync_set() {
         return;
     }
-    // What the last run left comes first.
+    // Loading the data from the previous run comes first.
     if server.persistence.loading.is_some() || awaits_disk(server) || safety_copy::is_pending(server) {
         return;
     }
@@ -324,12 +325,12 @@ pub(crate) fn connect_if_due(server: &mut Server) {
     server.actions.push(Action::Connect { link, host: master.host.clone(), port: master.port, is_tls });
 }
 
-/// The master that this link leads to, if it is the present one.
+/// The master, if `link` is the current link to it.
 fn master_of(server: &mut Server, link: LinkId) -> Option<&mut Master> {
     server.replication.master.as_deref_mut().filter(|master| master.link == Some(link))
 }
 
-/// The link to the master is there.
+/// Handles a newly established link to the master.
 pub fn link_opened(server: &mut Server, link: LinkId) {
     let (now, greeting) = (server.now.mono, greeting(server));
     if let Some(bytes) = ack_link_of(server, link).map(|acks| acks.handle_opened(&greeting)) {
@@ -340,7 +341,7 @@ pub fn link_opened(server: &mut Server, link: LinkId) {
     apply_step(server, link, step);
 }
 
-/// The link to the master broke, or could not be made.
+/// Handles a link to the master that was closed or could not be established.
 pub fn link_closed(server: &mut Server, link: LinkId, end: LinkEnd) {
     let now = server.now.mono;
     server.sync_replication.iter_mut().for_each(|sync| sync.wake());
@@ -357,7 +358,7 @@ pub fn link_closed(server: &mut Server, link: LinkId, end: LinkEnd) {
     let Some(master) = master_of(server, link) else { return };
     master.has_eof |= end == LinkEnd::Eof;
     if !master.has_ended && has_commands(master) {
-        // A master that died may have sent its last writes to nobody else.
+        // A master that died may have sent its last writes only to this replica.
         master.has_ended = true;
         return;
     }
@@ -368,7 +369,7 @@ pub fn link_closed(server: &mut Server, link: LinkId, end: LinkEnd) {
         _ => log::warning("I/O error trying to sync with MASTER: connection lost"),
     }
     if master.phase == Phase::Loading {
-        // What is being loaded is whole: its end asks for the stream anew.
+        // The snapshot was fully received. The stream is requested again once it is loaded.
         master.link = None;
         return;
     }
@@ -380,7 +381,7 @@ pub fn link_closed(server: &mut Server, link: LinkId, end: LinkEnd) {
     connect_if_due(server);
 }
 
-/// Gives the link to the master up, if it is not gone already; another is made later.
+/// Closes the link to the master, if it is still open. The replica reconnects later.
 pub(crate) fn give_up(server: &mut Server) {
     close_links(server);
     let Some(master) = &mut server.replication.master else { return };
@@ -389,7 +390,7 @@ pub(crate) fn give_up(server: &mut Server) {
     forget_client(server);
 }
 
-/// Bytes of the stream that may wait for the snapshot which another connection brings.
+/// Maximum bytes of the stream to buffer while the snapshot arrives on another connection.
 fn early_max(server: &Server) -> usize {
     let limits = [
         server.config.replica_full_sync_buffer_limit.max(0) as u64,
@@ -399,7 +400,7 @@ fn early_max(server: &Server) -> usize {
     limits.into_iter().find(|limit| *limit > 0).unwrap_or(0) as usize
 }
 
-/// Is this link to the master to be read from? Not while a snapshot is loaded, or much waits that can be executed.
+/// Should this link to the master be read? Not while a snapshot is loading, or while too many commands await execution.
 pub fn takes_from(server: &Server, link: LinkId) -> bool {
     let Some(master) = &server.replication.master else { return true };
     let loads_early = master.phase == Phase::Loading && master.early.way.is_some();
@@ -411,13 +412,13 @@ pub fn takes_from(server: &Server, link: LinkId) -> bool {
 
 fn takes_stream(server: &Server) -> bool {
     let Some(master) = &server.replication.master else { return true };
-    // Of a command or transaction longer than the bound, the rest must come before anything can be executed.
+    // A command or transaction longer than the limit must be received in full before anything can be executed.
     let is_behind = master.is_up() && master.early.bytes() >= WAITING_MAX;
     let has_room = !is_behind && (master.stream.len() < WAITING_MAX || !master.stream.has_more());
     master.phase != Phase::Loading && has_room && master.incoming.as_ref().is_none_or(Incoming::has_room)
 }
 
-/// Bytes came from the master.
+/// Handles bytes received from the master.
 pub fn link_received(server: &mut Server, link: LinkId, bytes: &[u8]) {
     let now = server.now.mono;
     if let Some(acks) = ack_link_of(server, link) {
@@ -480,7 +481,7 @@ fn apply_step(server: &mut Server, link: LinkId, step: Step) {
     }
 }
 
-/// Makes the second connection of a full sync.
+/// Opens the second connection of a full sync.
 fn connect_again(server: &mut Server) {
     let number = server.replication.links_made;
     let Some(master) = &mut server.replication.master else { return };
@@ -490,7 +491,7 @@ fn connect_again(server: &mut Server) {
     server.actions.push(Action::Connect { link, host: master.host.clone(), port: master.port, is_tls });
 }
 
-/// Tells the operator once when the master has to keep what comes of the stream during a full sync.
+/// Logs once that the stream buffer has filled up during a full sync, so the master must keep the rest.
 fn note_full(server: &mut Server) {
     let max = early_max(server);
     if let Some(master) = &mut server.replication.master
@@ -501,7 +502,7 @@ fn note_full(server: &mut Server) {
     }
 }
 
-/// The stream goes on where it was.
+/// Resumes the stream after a partial resync.
 fn resume(server: &mut Server, replid: Option<String>) {
     server.replication.began_empty = false;
     if let Some(replid) = replid
@@ -546,24 +547,24 @@ fn be_connected(server: &mut Server) {
     log::notice("MASTER <-> REPLICA sync: Finished with success");
 }
 
-/// The master's data are here: the stream begins behind them.
+/// Prepares for the stream that follows the master's loaded snapshot.
 pub(crate) fn begin_stream(server: &mut Server, report: &LoadReport) {
     let db = stream_db(server, report);
-    // The stream of a master that is a replica itself goes on without another SELECT.
+    // If the master is itself a replica, its stream continues without another SELECT.
     forget_client(server);
     if let Some(master) = &mut server.replication.master {
-        // Also if its link is gone by now, these are its data.
+        // The data came from this master, even if the link has closed since.
         (master.db, master.is_trusted_with_data) = (db, true);
     }
 }
 
-/// Takes the stream of the link on which the snapshot came, or asks for it on another one if that link is gone.
+/// Reads the stream from the link that carried the snapshot, or requests it on a new link if that link has closed.
 pub(crate) fn continue_after_loading(server: &mut Server) {
     let now = server.now.mono;
     match &mut server.replication.master {
         Some(master) if master.link.is_none() => {
             master.handle_closed(now);
-            // The data are as new as if the stream had begun and broken off at once.
+            // The data are as recent as if the stream had started and been interrupted immediately.
             master.down_since = Some(now);
             server.replication.is_active = true;
         }
@@ -571,7 +572,7 @@ pub(crate) fn continue_after_loading(server: &mut Server) {
     }
 }
 
-/// Tells the master how far its stream is applied.
+/// Reports the applied offset to the master.
 fn acknowledge(server: &mut Server) {
     let offset = server.replication.offset();
     acknowledge_at(server, offset, None);
@@ -602,7 +603,7 @@ fn acknowledge_at(server: &mut Server, offset: u64, sync: Option<Ack>) {
     server.actions.push(Action::Send { link, bytes });
 }
 
-/// Executes what has come of the stream, for a slice of time.
+/// Executes the received part of the stream for one time slice.
 pub fn apply(server: &mut Server) {
     apply_stream(server);
     repair_if_needed(server);
@@ -638,7 +639,7 @@ fn apply_stream(server: &mut Server) {
         return give_up(server);
     }
     let until = server.host.mono_us() + SLICE_US;
-    // Positions in the stream's buffer, from which offsets follow.
+    // Positions in the stream's buffer, from which offsets are computed.
     let first = stream.position();
     let (begin, mut done, mut in_multi, mut count) = (server.replication.offset(), first, false, 0);
     let is_getack = |argv: &[&[u8]]| argv.get(1).is_some_and(|option| option.eq_ignore_ascii_case(b"getack"));
@@ -667,7 +668,7 @@ fn apply_stream(server: &mut Server) {
                 server.propagation.end_unit();
                 deliver::after_command(server);
             }
-            // The question is part of the stream: who waits for all of it needs no second answer.
+            // The offset includes the GETACK itself, so a master waiting for the whole stream needs no second reply.
             Some(name) if name.eq_ignore_ascii_case(b"replconf") && is_getack(&argv) => {
                 acknowledge_at(server, begin + (end - first) as u64, None);
             }
@@ -705,7 +706,7 @@ fn apply_stream(server: &mut Server) {
         client.commands_processed += count as u64;
         client.db.0
     });
-    // Replicas of this server get the bytes as they came.
+    // Replicas of this server receive the bytes unchanged.
     stream.forget(done, |bytes| {
         server.replication.has_diverged |= server.propagation.since(propagated) != Some(bytes);
         server.replication.log.append(bytes);
@@ -724,7 +725,7 @@ fn apply_stream(server: &mut Server) {
     if let Some(error) = disk_error.filter(|_| has_refused_write) {
         return suspend_for_disk(server, &error);
     }
-    // The master sends no more than a part that is not acknowledged.
+    // The master limits how much unacknowledged data it sends.
     let end = server.replication.offset();
     if server.replication.master.as_ref().is_some_and(|master| end >= master.acked_offset + ACK_BYTES) {
         acknowledge(server);
@@ -793,7 +794,7 @@ fn execute(server: &mut Server, place: u32, argv: &[&[u8]]) -> Result<(), Comman
     client.last_command = Some(id);
     let (db, dirty) = (client.db, server.keyspace.dirty);
     let begun_us = slot_stats::is_on(server).then(|| server.host.mono_us());
-    // It says itself what became of a key that is due.
+    // The master decides when a key expires, and propagates the deletion.
     server.keyspace.policy.on_due = OnDue::Ignore;
     let result = import::replay(server, place, id, argv);
     server.follow_role();
@@ -811,11 +812,11 @@ fn execute(server: &mut Server, place: u32, argv: &[&[u8]]) -> Result<(), Comman
     result
 }
 
-/// Deletes keys that clients wrote here and whose time has come, some at a time.
+/// Deletes expired keys that clients wrote to this replica, one batch per call.
 fn expire_own_keys(server: &mut Server) {
     let now = server.now.unix();
     server.keyspace.now = now;
-    // Each look begins behind the last key of the one before.
+    // Each batch starts after the last key of the previous batch.
     let all = server.replication.own_expiring.len();
     let after = server.replication.own_expired_to.take();
     let found = match &after {
@@ -838,7 +839,7 @@ fn expire_own_keys(server: &mut Server) {
     deliver::after_command(server);
 }
 
-/// CLIENT KILL of the master's client breaks the link.
+/// Closes the link if CLIENT KILL has killed the master's client.
 fn end_if_killed(server: &mut Server) {
     let Some(master) = &server.replication.master else { return };
     let client = master.client.and_then(|client| server.clients.get(ClientId(client)));
@@ -849,13 +850,13 @@ fn end_if_killed(server: &mut Server) {
     if master.phase != Phase::Loading {
         return give_up(server);
     }
-    // What is being loaded is whole: its end asks for the stream anew.
+    // The snapshot was fully received. The stream is requested again once it is loaded.
     let link = server.replication.master.as_mut().and_then(|master| master.link.take());
     server.actions.extend(link.map(|link| Action::CloseLink { link, flush: false }));
     forget_client(server);
 }
 
-/// What is due from time to time: connections, acknowledgements, timeouts.
+/// Periodic work: connections, acknowledgements and timeouts.
 pub fn cron(server: &mut Server) {
     let now = server.now.mono;
     let timeout = server.config.repl_timeout.max(1) as u64 * SECOND_US;
@@ -869,7 +870,7 @@ pub fn cron(server: &mut Server) {
     let takes = takes_stream(server);
     let Some(master) = &mut server.replication.master else { return };
     if !takes {
-        // The master is not silent: this server does not listen.
+        // This server is not reading the link, so the silence does not count against the master.
         master.last_io = now;
     }
     if master.is_silent(now, timeout) {
@@ -885,14 +886,14 @@ pub fn cron(server: &mut Server) {
     }
     let offset = server.replication.offset();
     let Some(master) = &mut server.replication.master else { return };
-    // A master that holds its writes back for a FAILOVER sends nothing more, and Redis's does not ask.
+    // A master that pauses writes for a FAILOVER sends nothing more, and a Redis master requests no acknowledgement.
     let stands_still =
         std::mem::replace(&mut master.looked_at_offset, offset) == offset && offset != master.acked_offset;
     if now.since(master.last_ack) >= SECOND_US || stands_still && master.phase == Phase::Connected {
         master.last_ack = now;
         match (&master.phase, master.link) {
             (Phase::Connected, _) => acknowledge(server),
-            // A sign of life while the snapshot is loaded.
+            // A keepalive while the snapshot is loading.
             (_, Some(link)) if server.persistence.loading.is_some() => {
                 let link = master.early.link.unwrap_or(link);
                 server.actions.push(Action::Send { link, bytes: b"\n".to_vec() })
