@@ -28,23 +28,24 @@ use crate::service::aof::rewrite;
 use crate::service::slot_migration::import;
 use crate::service::{aof, decoder, snapshot, sync_replication};
 
-/// The AUX field in which a master whose process began without data lists all names that its history had since. A replica whose
-/// history is among them has its data from this process, which therefore did not lose them. Empty if the process began with data.
+/// The AUX field in which a master that started without data lists every replication ID it has had since. A replica
+/// whose ID is listed got its data from this process, so the master did not lose them in a restart. Empty if the
+/// process started with data.
 pub(crate) const BEGAN_EMPTY: &str = "began-empty";
-/// The name of the file that a snapshot is received into: the number of the process stands between these.
+/// The name of the file that receives a snapshot is this prefix, the process ID and the suffix.
 const TEMP_PREFIX: &str = "temp-";
 const TEMP_SUFFIX: &str = ".master.rdb";
-/// Microseconds until a master is asked again whose snapshot was refused.
+/// Microseconds before the next sync attempt after a master's snapshot was refused.
 const ASK_AGAIN_US: u64 = 10_000_000;
 
-/// A master's snapshot, which may still come.
+/// A master's snapshot, which may still be in transfer.
 struct SnapshotSource {
     source: RdbSource,
-    /// Says whether the whole snapshot has come; None if it is loaded from a file.
+    /// Reports whether the whole snapshot has been received. None if it is loaded from a file.
     completeness: Option<Completeness>,
     /// Was the snapshot's head returned?
     has_begun: bool,
-    /// What was read before the head was known, and is returned after it.
+    /// Items that were read before the head was known, and are returned after it.
     read: VecDeque<Loaded>,
     /// A second reader of the file, to check it before the old data are flushed.
     dry_run: Option<RdbLoader<'static>>,
@@ -68,7 +69,7 @@ impl SnapshotSource {
 
     fn read(&mut self) -> Loaded {
         match self.source.next() {
-            // The data may end before the snapshot does: only the master's mark or length tells its end.
+            // The RDB data may end before the transfer does: only the master's EOF mark or length delimits it.
             Loaded::End(report) if self.completeness.is_some() && !self.source.is_at_end() => {
                 let bad = BadFormat {
                     offset: report.bytes as usize,
@@ -116,7 +117,7 @@ impl LoadSource for SnapshotSource {
     }
 }
 
-/// Is a snapshot loaded while it comes? Otherwise it is received into a file first.
+/// Is a snapshot loaded while it is being received? Otherwise it is written to a file first.
 fn is_loaded_directly(server: &mut Server) -> bool {
     match server.config.repl_diskless_load {
         ReplDisklessLoad::Disabled => false,
@@ -129,7 +130,7 @@ pub(crate) fn has_keys(server: &mut Server) -> bool {
     (0..server.keyspace.databases()).any(|db| !server.keyspace.db(DbIndex(db as u16)).is_empty())
 }
 
-/// Prepares for a snapshot of the history `replid` at `offset`. `size` is its length in bytes, if the master tells it.
+/// Prepares for a snapshot of the history `replid` at `offset`. `size` is its length in bytes, if the master sent it.
 pub(crate) fn begin(server: &mut Server, replid: String, offset: u64, size: Option<u64>) {
     let is_direct = is_loaded_directly(server);
     let what = match size {
@@ -170,7 +171,7 @@ fn set_incoming(server: &mut Server, incoming: Incoming) {
     }
 }
 
-/// Passes bytes of the snapshot on to the file or the loading thread; None is the snapshot's end.
+/// Passes bytes of the snapshot to the file or the loading thread. None marks the end of the snapshot.
 pub(crate) fn take_in(server: &mut Server, bytes: Option<Vec<u8>>) {
     let is_kept = keeps_snapshot(server);
     let queue = master::disk_queue(server);
@@ -192,12 +193,12 @@ pub(crate) fn take_in(server: &mut Server, bytes: Option<Vec<u8>>) {
     }
 }
 
-/// Does the file of a loaded snapshot become the RDB file of this server? Only with save points, which want such a file.
+/// Does the file of a loaded snapshot become this server's RDB file? Only if save points are configured.
 fn keeps_snapshot(server: &Server) -> bool {
     !server.config.save.0.is_empty() && !server.config.rdb_del_sync_files
 }
 
-/// Loads the snapshot when its file has all of it.
+/// Loads the snapshot once it is completely written to its file.
 pub(crate) fn load_if_written(server: &mut Server) {
     let incoming = server.replication.master.as_mut().and_then(|master| master.incoming.as_mut());
     let Some(file) = incoming.and_then(Incoming::file_mut) else { return };
@@ -231,15 +232,15 @@ fn load_file(server: &mut Server, path: &Path) -> std::io::Result<()> {
 }
 
 fn load_options(server: &Server) -> LoadOptions {
-    // Keys that are due go when the master says so.
+    // Expired keys are kept until the master deletes them.
     LoadOptions { drop_before: None, ..decoder::load_options(server) }
 }
 
-/// Loads the snapshot. The old data stay until its first key is there, or all of it.
+/// Starts loading the snapshot. The old data are kept until its first key is decoded, or until all of it is loaded.
 fn begin_loading(server: &mut Server, source: Box<dyn LoadSource>, size: u64) {
     let incoming = server.replication.master.as_ref().and_then(|master| master.incoming.as_ref());
     let Some(incoming) = incoming else { return };
-    // Old data of the same history are an earlier state of the new ones, so clients may read them meanwhile.
+    // Old data of the same history are an earlier state of the new data, so clients may read them during the load.
     let serves = incoming.replid == server.replication.replid && server.replication.has_history;
     let keeps_old = incoming.keeps_old;
     log::notice("MASTER <-> REPLICA sync: Loading DB in memory");
@@ -257,10 +258,10 @@ fn begin_loading(server: &mut Server, source: Box<dyn LoadSource>, size: u64) {
     }
 }
 
-/// Deletes the old data, since the first of the master's are decoded. With `swapdb` the old data stay until all are loaded.
+/// Deletes the old data once the snapshot's head is decoded. With `swapdb` they are kept until loading has finished.
 ///
 /// # Errors
-/// If the old data are not to be replaced by these.
+/// If this snapshot must not replace the old data.
 pub(crate) fn replace_old_data(server: &mut Server, head: &Head) -> Result<(), LoadError> {
     super::lost_data::check_snapshot(server, head)?;
     let Some(incoming) = server.replication.master.as_mut().and_then(|master| master.incoming.as_mut()) else {
@@ -268,7 +269,7 @@ pub(crate) fn replace_old_data(server: &mut Server, head: &Head) -> Result<(), L
     };
     let keeps_old = incoming.keeps_old;
     incoming.has_replaced |= !keeps_old;
-    // The snapshot says what is on its way to the master now.
+    // The snapshot lists the slots that the master is currently importing.
     import::forget_replicated(server);
     if !keeps_old {
         log::notice("MASTER <-> REPLICA sync: Flushing old data");
@@ -296,12 +297,12 @@ fn fail(server: &mut Server, error: &LoadError) {
     }
 }
 
-/// Closes the append-only file and the replicas' connections: neither can go on with data of another history.
+/// Closes the append-only file and disconnects the replicas: neither can continue with data of another history.
 fn leave_old_data(server: &mut Server) {
     sync_replication::replica::discard_copy(server);
     server.replication.forget_applied();
     if server.persistence.aof.state != AofState::Off {
-        // A file of the new data begins when they are there.
+        // A new AOF is started once the new data are loaded.
         aof::turn_off(server);
     }
     master::disconnect_all(server);
@@ -345,12 +346,12 @@ pub(crate) fn loaded(server: &mut Server, result: Result<LoadReport, LoadError>)
     replica::continue_after_loading(server);
     server.persistence.dirty_saved = server.keyspace.dirty;
     if !is_kept {
-        // Save points count what no file holds as changes.
+        // Keys that are in no file count as changes for the save points.
         server.keyspace.dirty += report.keys_loaded;
     }
 }
 
-/// Gives a snapshot up that did not come as a whole, or that nobody wants any more.
+/// Aborts a snapshot that was not fully received or is no longer needed.
 pub(crate) fn abandon(server: &mut Server) {
     let incoming = server.replication.master.as_mut().and_then(|master| master.incoming.take());
     if let Some(state) = &server.persistence.loading
@@ -360,7 +361,7 @@ pub(crate) fn abandon(server: &mut Server) {
         log::warning(&LoadError::Format(bad).to_string());
         let has_replaced = incoming.as_ref().is_some_and(|incoming| incoming.has_replaced);
         if !decoder::abandon(server) && has_replaced {
-            // A part of the master's data is of no use.
+            // A partially loaded data set is useless.
             empty(server);
         }
     }
@@ -368,23 +369,24 @@ pub(crate) fn abandon(server: &mut Server) {
     if let Destination::File(file) = incoming.destination {
         discard(server, file);
     }
-    // A part of the master's data is not written over the file of the old ones.
+    // A partially loaded data set must not overwrite the AOF of the old data.
     if !server.replication.is_incomplete {
         aof::follow_directive(server);
     }
 }
 
-/// The snapshot is loaded: its file takes the place of the RDB file, or goes. Returns whether the RDB file holds these data.
+/// Replaces the RDB file with the loaded snapshot's file, or deletes the latter. Returns whether it was replaced.
 fn keep_or_discard(server: &mut Server, destination: Destination) -> bool {
     let Destination::File(file) = destination else { return false };
     let disk = server.host.disk();
     let rdb_path = disk.absolute(&decoder::rdb_path(server));
-    // Save points may have come since: a file that was not synced is not to take the place of one that was.
+    // Save points may have been configured since the transfer: a file that was not fsynced must not replace one that
+    // was.
     if !file.is_synced || !keeps_snapshot(server) {
         discard(server, file);
         return false;
     }
-    // A save of the old data would put them in this place again.
+    // A running save would overwrite the file with the old data.
     snapshot::cancel_for_good(server);
     let replaced = disk.open(&rdb_path);
     if let Err(error) = disk.rename(&file.path, &rdb_path) {
@@ -407,7 +409,7 @@ fn keep_or_discard(server: &mut Server, destination: Destination) -> bool {
     true
 }
 
-/// Removes the file of a snapshot that is not loaded yet: the server ends.
+/// Removes the file of a snapshot that is not loaded yet. Called at shutdown.
 pub fn remove_file(server: &mut Server) {
     let incoming = server.replication.master.as_mut().and_then(|master| master.incoming.take());
     if let Some(Incoming { destination: Destination::File(file), .. }) = incoming {
@@ -415,7 +417,7 @@ pub fn remove_file(server: &mut Server) {
     }
 }
 
-/// Removes the files of snapshots whose process was killed. Those of other servers in this folder stay.
+/// Removes the snapshot files left by killed processes. Files of other running servers in this directory are kept.
 pub(crate) fn remove_leftovers(server: &mut Server) {
     let disk = server.host.disk();
     let found = disk.list(Path::new(".")).unwrap_or_default();
@@ -436,10 +438,10 @@ pub(crate) fn remove_leftovers(server: &mut Server) {
 
 /// Removes the file of a snapshot.
 fn discard(server: &mut Server, file: IncomingFile) {
-    // If the name stays it does no harm: the next one has the same.
+    // A failed unlink is harmless: the next snapshot reuses the file name.
     let unlinked = server.host.disk().unlink(&file.path);
     if let Ok(queue) = master::disk_queue(server) {
-        // The disk may take its time to free it.
+        // Freeing the file's blocks may be slow.
         queue.push(move || drop((unlinked, file)));
     }
 }
