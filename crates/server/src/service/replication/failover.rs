@@ -10,10 +10,10 @@ use crate::server::{ClientId, PauseCause, Server};
 
 use super::{master, replica};
 
-/// Microseconds that the target has at least to answer the server that was its master.
+/// Minimum microseconds that the target is given to reply to its former master.
 const ANSWER_US_MIN: u64 = 5_000_000;
 
-/// Begins a failover: to this replica, or to the first one that has everything.
+/// Starts a failover to `target`, or to the first replica that is in sync.
 pub fn begin(server: &mut Server, target: Option<Target>, timeout_ms: u64, is_forced: bool) {
     let timeout_us = timeout_ms.saturating_mul(1000);
     let until = end_of(server, timeout_us);
@@ -26,7 +26,8 @@ fn end_of(server: &Server, timeout_us: u64) -> Option<MonoTime> {
     (timeout_us > 0).then(|| server.now.mono.plus_us(timeout_us))
 }
 
-/// The replicas that could take over, by their addresses. Tools that read the stream have no port.
+/// The addresses and acknowledged offsets of the replicas that could take over. Tools that read the stream have no
+/// port.
 fn candidates(server: &Server) -> impl Iterator<Item = (Target, u64)> {
     let can_take_over = |(_, replica): &(u64, &Replica)| replica.is_online() && replica.port != 0;
     server.replication.replicas.iter().filter(can_take_over).map(|(client, replica)| {
@@ -35,12 +36,12 @@ fn candidates(server: &Server) -> impl Iterator<Item = (Target, u64)> {
     })
 }
 
-/// Is there a replica that could take over? Any, if none is named.
+/// Could `target` take over? Without a target, could any replica?
 pub fn is_known(server: &Server, target: Option<&Target>) -> bool {
     candidates(server).any(|(replica, _)| target.is_none_or(|target| replica == *target))
 }
 
-/// Goes on with a failover, if there is one: called at the end of each turn.
+/// Advances the failover in progress, if any. Called at the end of each turn.
 pub fn resume(server: &mut Server) {
     let now = server.now.mono;
     let (target, until, timeout_us, is_forced) = match &mut server.replication.failover {
@@ -57,7 +58,7 @@ pub fn resume(server: &mut Server) {
         }
     };
     let is_late = until.is_some_and(|until| now >= until);
-    // The log must have the writes of this turn, which came before the pause.
+    // The log must include this turn's writes, which preceded the pause.
     master::ask_for_all(server);
     let is_ready = |(replica, acknowledged): &(Target, u64)| {
         server.replication.is_all(*acknowledged)
@@ -79,12 +80,12 @@ pub fn resume(server: &mut Server) {
     }
 }
 
-/// The target has not answered in time.
+/// Handles a target that has not replied in time.
 fn give_up_waiting(server: &mut Server, was_asked: bool) {
     if !was_asked {
         return abort(server, "Failover target can't be reached");
     }
-    // Two masters would be worse than writes that wait.
+    // A split brain would be worse than blocked writes.
     log::warning(&format!(
         "FAILOVER to {}: the target was asked to take over and does not answer, so it may be the master. Writes wait until it \
          answers, or for FAILOVER ABORT, which makes this server the master again.",
@@ -95,13 +96,13 @@ fn give_up_waiting(server: &mut Server, was_asked: bool) {
 fn hand_over(server: &mut Server, target: Target, timeout_us: u64) {
     replica::follow(server, &target.host, target.port);
     server.config.replicaof = ReplicaOf { host: target.host.as_str().into(), port: target.port };
-    // A target that is busy may well answer. Redis waits for it without end.
+    // A busy target may still reply. Redis waits for it indefinitely.
     let until = end_of(server, if timeout_us > 0 { timeout_us.max(ANSWER_US_MIN) } else { 0 });
     server.replication.failover = Failover::InProgress { target, until, was_asked: false };
     replica::connect_if_due(server);
 }
 
-/// Looks at what the target answered to the request for its stream.
+/// Checks the target's reply to PSYNC.
 pub(crate) fn note_answer(server: &mut Server) {
     let Failover::InProgress { was_asked, .. } = &mut server.replication.failover else { return };
     let Some(master) = &server.replication.master else { return };
@@ -111,13 +112,13 @@ pub(crate) fn note_answer(server: &mut Server) {
     }
 }
 
-/// The target has taken over.
+/// Completes the failover after the target has taken over.
 pub(crate) fn end(server: &mut Server) {
     server.replication.failover = Failover::None;
     server.end_pause_of(PauseCause::Failover);
 }
 
-/// Gives a failover up: this server is the master, whatever it was meanwhile.
+/// Aborts a failover. This server is the master afterwards, even if it had already become a replica.
 pub fn abort(server: &mut Server, why: &str) {
     let failover = std::mem::take(&mut server.replication.failover);
     log::notice(&format!("FAILOVER to {} aborted: {why}", failover.target_name()));
