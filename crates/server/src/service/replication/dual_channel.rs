@@ -3,9 +3,9 @@
 //!
 //! | | Redis | Valkey |
 //! |---|---|---|
-//! | the answer to the replica's PSYNC | `+RDBCHANNELSYNC client` | `+DUALCHANNELSYNC` |
-//! | the second connection asks by | `PSYNC ? -1` | `SYNC`, answered `$ENDOFF:offset replid db client` |
-//! | the first connection gets the stream | as soon as the snapshot begins | when it asks for it by PSYNC |
+//! | the reply to the replica's PSYNC | `+RDBCHANNELSYNC client` | `+DUALCHANNELSYNC` |
+//! | the second connection sends | `PSYNC ? -1` | `SYNC`, answered with `$ENDOFF:offset replid db client` |
+//! | the first connection gets the stream | as soon as the snapshot begins | when it sends PSYNC |
 
 use crate::base::log;
 use crate::base::time::MonoTime;
@@ -17,11 +17,13 @@ use super::master;
 
 const SECOND_US: u64 = 1_000_000;
 
-/// Answers a replica that needs a snapshot and can take it on a second connection. None if this connection brings everything.
+/// The reply to a replica that needs a snapshot and can receive it on a second connection. None if this connection
+/// carries both the snapshot and the stream.
 pub(crate) fn offer(server: &mut Server, client: u64) -> Option<String> {
     let config = &server.config;
     let replica = server.replication.replicas.get_mut(client)?;
-    // Another server of this kind has nothing from it, since the log goes to the disk: it gets what its operator turned on.
+    // A Russet replica gains nothing from a second connection, since the log spills to disk. It gets one only if the
+    // operator has enabled dual-channel replication.
     let (redis, valkey) = (
         config.repl_rdb_channel && replica.capa_rdb_channel && !replica.capa_russet,
         config.dual_channel_replication_enabled && replica.capa_dual_channel,
@@ -37,8 +39,8 @@ pub(crate) fn offer(server: &mut Server, client: u64) -> Option<String> {
     Some(if valkey { "DUALCHANNELSYNC".to_owned() } else { format!("RDBCHANNELSYNC {client}") })
 }
 
-/// REPLCONF main-ch-client-id: the snapshot that `client` asks for belongs to the stream of another client. False if that one does
-/// not wait for it.
+/// REPLCONF main-ch-client-id: pairs the snapshot that `client` requests with the connection `stream`. False if
+/// `stream` is not waiting for a snapshot.
 pub fn join_stream(server: &mut Server, client: u64, stream: u64) -> bool {
     let replicas = &mut server.replication.replicas;
     let waits = replicas.get(stream).is_some_and(|replica| matches!(replica.stage, Stage::Apart));
@@ -48,15 +50,15 @@ pub fn join_stream(server: &mut Server, client: u64, stream: u64) -> bool {
     waits
 }
 
-/// REPLCONF set-rdb-client-id: `client` is about to ask for the stream behind the snapshot of another client. False if that one
-/// gets none, and got none lately.
+/// REPLCONF set-rdb-client-id: `client` is about to request the stream that follows the snapshot sent to the connection
+/// `snapshot`. False if that connection is not receiving a snapshot and has not received one recently.
 pub fn join_snapshot(server: &mut Server, client: u64, snapshot: u64) -> bool {
     let until = asks_until(server);
     let replication = &mut server.replication;
     let is_known = match replication.replicas.get_mut(snapshot) {
         Some(replica) if matches!(replica.channel, Channel::Snapshot(_)) && replica.is_attached() => {
             replica.channel = Channel::Snapshot(Some(client));
-            // Its place in the log is kept until the stream is asked for.
+            // The log is retained from the snapshot's offset until the stream is requested.
             let place = Place { absent: Absent::Snapshot(snapshot), offset: replica.cursor, until };
             replication.places.keep(place);
             true
@@ -70,22 +72,22 @@ pub fn join_snapshot(server: &mut Server, client: u64, snapshot: u64) -> bool {
     is_known
 }
 
-/// How long a replica has to ask for the stream behind its snapshot.
+/// The deadline for a replica to request the stream that follows its snapshot.
 fn asks_until(server: &Server) -> MonoTime {
     server.now.mono.plus_us(server.config.repl_timeout.max(1) as u64 * SECOND_US)
 }
 
-/// The first line on a connection that gets its snapshot now, if there is one.
+/// The line, if any, that precedes the snapshot on this connection.
 pub(crate) fn first_line(replica: &Replica, client: u64, replid: &str, offset: u64) -> Option<String> {
     match (replica.uses_sync, replica.channel) {
         (false, _) => Some(format!("+FULLRESYNC {replid} {offset}\r\n")),
-        // The stream selects its database anew behind a snapshot.
+        // The stream selects its database again after a snapshot.
         (true, Channel::Snapshot(_)) => Some(format!("$ENDOFF:{offset} {replid} -1 {client}\r\n")),
         (true, _) => None,
     }
 }
 
-/// The snapshots of these clients begin: the streams that belong to them do, too.
+/// Starts the streams paired with these clients, whose snapshots are starting.
 pub(crate) fn begin_streams(server: &mut Server, snapshots: &[u64], offset: u64) {
     for &snapshot in snapshots {
         let channel = server.replication.replicas.get(snapshot).map(|replica| replica.channel);
@@ -98,8 +100,8 @@ pub(crate) fn begin_streams(server: &mut Server, snapshots: &[u64], offset: u64)
     }
 }
 
-/// A connection is gone that was one of two: the other one is of no use if the snapshot has not come as a whole. After a whole
-/// snapshot the log is kept for a replica that has not asked for the stream yet.
+/// Handles the loss of one of a replica's two connections. If the snapshot is incomplete, the other connection is
+/// closed too. After a complete snapshot, the log is retained for a replica that has not requested the stream yet.
 pub(crate) fn end(server: &mut Server, client: u64, gone: &Replica) {
     let takes_snapshot = |stage: &Stage| matches!(stage, Stage::Waiting | Stage::Snapshot(_));
     let partner = match gone.channel {
