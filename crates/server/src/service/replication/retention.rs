@@ -9,25 +9,25 @@ use crate::replication::replicas::Replica;
 use crate::replication::retention::{Absent, Place};
 use crate::server::Server;
 
-/// Bytes that may wait for a replica where `client-output-buffer-limit replica` is as it was.
+/// Maximum bytes pending for a replica if `client-output-buffer-limit replica` has its default value.
 const WAITING_MAX: u64 = 16 << 30;
 const SECOND_US: u64 = 1_000_000;
 
-/// How much of the stream may wait for one replica.
+/// The limit on the stream data pending for one replica.
 pub(crate) fn limit(server: &Server) -> OutputBufferLimit {
     let limit = server.config.client_output_buffer_limit.replica;
     if limit == OutputBufferLimits::DEFAULT.replica {
-        // Made for what waits in memory; this waits on the disk.
+        // The default is meant for data buffered in memory, but these data are buffered on disk.
         return OutputBufferLimit { hard_bytes: WAITING_MAX, soft_bytes: 0, soft_seconds: 0 };
     }
     limit
 }
 
-/// Keeps the place of a replica whose connection is gone.
+/// Retains the log from the offset at which a disconnected replica would resume.
 pub(crate) fn keep_place(server: &mut Server, name: String, replica: &Replica) {
     let config = &server.config;
     let (ttl, backlog) = (config.repl_lost_replica_ttl.max(0) as u64, config.repl_backlog_size as u64);
-    // One that told no port, or asked by SYNC, is a tool that does not come back.
+    // A client that announced no port, or used SYNC, is a tool that will not resume.
     let comes_back = replica.port != 0 && !replica.uses_sync;
     if ttl == 0 || backlog <= BACKLOG_MIN || !comes_back {
         return;
@@ -38,8 +38,8 @@ pub(crate) fn keep_place(server: &mut Server, name: String, replica: &Replica) {
     }
 }
 
-/// Gives up places whose time is over, or for which the log would have to keep more than the limit. `is_stuck`: the disk does not
-/// take what the log holds for replicas that are behind.
+/// Releases retained offsets that have expired, or that would make the log exceed the limit. `is_stuck` means that the
+/// log kept for lagging replicas cannot be written to disk.
 pub(crate) fn cron(server: &mut Server, now: MonoTime, is_stuck: bool) {
     if server.replication.places.is_empty() {
         return;
