@@ -1,5 +1,5 @@
-//! Graceful shutdown: a master in a cluster or with an in-sync set fails over, any other master waits for its replicas to
-//! catch up, and then the data are saved.
+//! Graceful shutdown: a master in a cluster or with an in-sync set fails over, any other master waits for its replicas
+//! to catch up, and then the data are saved.
 
 use crate::base::log;
 use crate::base::time::MonoTime;
@@ -17,15 +17,16 @@ use super::cluster::durability;
 use super::replication::{full_sync, master};
 use super::{aof, commit, snapshot, snapshot_queue, sync_replication};
 
-/// The answer to SHUTDOWN where the server does not end.
+/// The reply to SHUTDOWN if the server does not shut down.
 const FAILED: &str = "ERR Errors trying to SHUTDOWN. Check logs.";
 /// Without clients, a former master lingers only this long, for the other nodes to learn of its successor.
 const IDLE_LINGER_US: u64 = 300_000;
 
-/// Ends the server, for the client at `place` or for a signal. A client is only answered if the server does not end.
+/// Starts a shutdown requested by the client at `place` or by a signal. The client gets a reply only if the server does
+/// not shut down.
 pub fn begin(server: &mut Server, request: ShutdownRequest, place: Option<u32>) {
     match &mut server.shutdown_wait {
-        // The last word counts.
+        // The most recent request takes effect.
         Some(wait) => wait.request = request,
         None => log::warning("User requested shutdown..."),
     }
@@ -93,14 +94,14 @@ fn awaits_sync(server: &Server, request: ShutdownRequest) -> bool {
     wants_failover(server, request) && is_needed
 }
 
-/// Waits until the replicas have everything that was written so far.
+/// Pauses writes until the replicas have acknowledged everything written so far.
 fn hold_writes(server: &mut Server) {
     log::notice("Waiting for replicas before shutting down.");
     server.pause(PauseCause::Shutdown, MonoTime(u64::MAX), true);
     master::ask_for_all(server);
 }
 
-/// The replicas that get the stream. Others have no data that could be brought up to date.
+/// The replicas that receive the stream. The others have no data that could be brought up to date.
 fn online(server: &Server) -> impl Iterator<Item = (u64, &Replica)> {
     server.replication.replicas.iter().filter(|(_, replica)| replica.is_online() && !replica.rdb_only)
 }
@@ -117,7 +118,7 @@ fn awaits_replicas(server: &mut Server) -> bool {
 }
 
 fn has_lagging(server: &mut Server) -> bool {
-    // The offset of the log must count the writes of this turn. A parked script began during the wait, so it only reads.
+    // The log offset must include this turn's writes. A parked script began during the wait, so it only reads.
     if server.scripting.parked.is_none() {
         aof::write_now(server);
     }
@@ -125,7 +126,7 @@ fn has_lagging(server: &mut Server) -> bool {
     has_held_replies || online(server).any(|(_, replica)| !server.replication.is_all(replica.ack_offset))
 }
 
-/// Ends the server when its replicas have everything, or the time for that is over: called at the end of each turn.
+/// Shuts down once the replicas are in sync or the timeout has expired. Called at the end of each turn.
 pub fn resume(server: &mut Server) {
     let Some(ShutdownWait { request, until, hand_over }) = server.shutdown_wait else { return };
     let now = server.now.mono;
@@ -151,7 +152,7 @@ pub fn resume(server: &mut Server) {
     }
 }
 
-/// Looks whether a replica has taken over. False if there is nothing left to wait for.
+/// Checks whether a replica has taken over. False if there is nothing left to wait for.
 fn is_leaving(server: &mut Server) -> bool {
     if server.cluster.as_ref().is_some_and(|cluster| cluster.is_handing_over())
         || sync_replication::voting::awaits_failover(server)
@@ -164,7 +165,7 @@ fn is_leaving(server: &mut Server) -> bool {
         wait.hand_over = if is_replica { HandOver::Done(lingers_until) } else { HandOver::None };
     }
     if is_replica {
-        // A client that is cut off in its first request, as in a topology refresh, may wait for a long timeout.
+        // A client disconnected during its first request, as in a topology refresh, may wait for a long timeout.
         server.host.refuse_clients();
         return true;
     }
@@ -179,7 +180,8 @@ fn linger_us(server: &Server) -> u64 {
     server.config.shutdown_linger as u64 * 1000
 }
 
-/// Have the clients had time to learn of the new master? Most do so from a redirection, and none from a closed connection.
+/// Have the clients had time to learn of the new master? Most do so from a redirection, and none from a closed
+/// connection.
 fn has_lingered(server: &Server, until: MonoTime) -> bool {
     let now = server.now.mono;
     let is_application =
@@ -198,7 +200,7 @@ pub fn awaits_first_aof(server: &Server, request: ShutdownRequest) -> bool {
     aof.state == AofState::WaitRewrite && aof.is_rewriting() && !request.force
 }
 
-/// SHUTDOWN ABORT. False if the server is not about to end.
+/// SHUTDOWN ABORT. False if no shutdown is in progress.
 pub fn abort(server: &mut Server) -> bool {
     let was_waiting = server.shutdown_wait.is_some();
     if server.shutdown_asap.take().is_none() && !was_waiting {
@@ -209,7 +211,7 @@ pub fn abort(server: &mut Server) -> bool {
     true
 }
 
-/// The server goes on: clients that asked for its end hear of it, and writes are executed again.
+/// Cancels the shutdown: the clients that requested it get an error, and writes resume.
 fn stay(server: &mut Server) {
     server.shutdown_wait = None;
     server.host.set_ending(false);
@@ -225,7 +227,7 @@ fn stay(server: &mut Server) {
     }
 }
 
-/// Ends the server now, unless that would lose what is to be kept.
+/// Shuts down now, unless that would lose data that must be persisted.
 fn finish(server: &mut Server, request: ShutdownRequest) -> bool {
     tell_of_replicas(server);
     if prepare(server, request) {
@@ -261,8 +263,8 @@ fn tell_of_replicas(server: &Server) {
     }
 }
 
-/// Gives up a rewrite and syncs the append-only file. False if the rewrite must not be given up because it creates the
-/// file for the first time.
+/// Aborts a running rewrite and fsyncs the append-only file. False if the rewrite must not be aborted because it
+/// creates the file for the first time.
 fn prepare_append_only_file(server: &mut Server, request: ShutdownRequest) -> bool {
     if server.persistence.aof.is_rewriting() {
         if server.persistence.aof.state == AofState::WaitRewrite {
@@ -284,8 +286,8 @@ fn prepare_append_only_file(server: &mut Server, request: ShutdownRequest) -> bo
     true
 }
 
-/// Does what is necessary before the server may end. False if it may not end; the log tells why. Otherwise no more
-/// requests are executed, because their writes would be in no file.
+/// Prepares the server to exit. False if it must not exit; the reason is logged. Otherwise no more requests are
+/// executed, because their writes would not be persisted.
 fn prepare(server: &mut Server, request: ShutdownRequest) -> bool {
     if request.safe
         && !request.force
@@ -299,8 +301,7 @@ fn prepare(server: &mut Server, request: ShutdownRequest) -> bool {
     if is_ready {
         server.stop_serving();
         full_sync::remove_file(server);
-        // A server that is started in place of this one can claim the files at once, however long this process takes to
-        // end.
+        // A replacement server can claim the files at once, however long this process takes to exit.
         server.persistence.claims = Claims::default();
     }
     is_ready
@@ -308,7 +309,7 @@ fn prepare(server: &mut Server, request: ShutdownRequest) -> bool {
 
 fn save_for_the_last_time(server: &mut Server, request: ShutdownRequest) -> bool {
     if let Some(running) = &server.scripting.parked {
-        // The script will never end, so its changes are dropped.
+        // The script will never finish, so its changes are discarded.
         server.propagation.discard_unit(running.unit);
     }
     if snapshot::cancel_for_good(server) {
