@@ -646,7 +646,8 @@ pub fn begin_snapshot(server: &mut Server) {
     // Tools that need the snapshot's length get it at once, as from Redis.
     let waits =
         config.repl_diskless_sync && server.shutdown_wait.is_none() && all.iter().all(|replica| replica.capa_eof);
-    // After an early failover, or if the in-sync set is small, the shard may have no candidate until this replica has synced.
+    // After an early failover, or if the in-sync set is small, the shard may have no candidate until this replica has
+    // synced.
     let is_urgent = server.cluster.as_ref().is_some_and(|cluster| cluster.was_just_promoted_early())
         || server
             .sync_replication

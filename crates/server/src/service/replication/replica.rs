@@ -310,7 +310,7 @@ pub(crate) fn connect_if_due(server: &mut Server) {
     if server.shutdown_wait.is_some() && server.cluster.is_none() && server.has_in_sync_set() {
         return;
     }
-    // Loading the data from the previous run comes first.
+    // The data from the previous run must first be loaded and, if a safety copy is due, saved.
     if server.persistence.loading.is_some() || awaits_disk(server) || safety_copy::is_pending(server) {
         return;
     }
@@ -578,7 +578,8 @@ fn acknowledge(server: &mut Server) {
     acknowledge_at(server, offset, None);
 }
 
-/// Acknowledges each batch and each heartbeat of a master that replicates synchronously. Called at the end of each turn.
+/// Acknowledges each batch and each heartbeat of a master that replicates synchronously. Called at the end of each
+/// turn.
 pub fn acknowledge_sync(server: &mut Server) {
     if let Some(ack) = sync_replication::replica::poll_ack(server) {
         acknowledge_at(server, server.replication.offset(), Some(ack));
