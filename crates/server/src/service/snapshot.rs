@@ -1,5 +1,5 @@
-//! Snapshots and RDB saves: starts a snapshot (a `cut` in `keyspace`) and its writer job, advances it in time slices,
-//! and handles the result. Only this file knows both the keyspace and the writer.
+//! Snapshots and RDB saves: starts a keyspace snapshot and its writer job, advances it in time slices, and handles the
+//! result. Only this file knows both the keyspace and the writer.
 
 use std::path::{Path, PathBuf};
 
@@ -32,18 +32,18 @@ pub use super::snapshot_queue::{save_now, settle};
 /// How long after a save was aborted for lack of memory the next one may begin.
 const RESUME_US: u64 = 5_000_000;
 
-/// Why a save does not begin.
+/// Why a save cannot start.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SaveRefusal {
     /// Another save is running.
     Busy,
-    /// No thread could be started, or the dialect cannot hold the data.
+    /// No thread could be started, or the RDB dialect cannot represent the data.
     Failed(String),
     /// Another server writes to the same file.
     Taken(String),
 }
 
-/// Begins a save in the background, of the present data.
+/// Starts a background save of the current dataset.
 ///
 /// # Errors
 /// If the save cannot begin.
@@ -51,7 +51,7 @@ pub fn begin_rdb(server: &mut Server) -> Result<(), SaveRefusal> {
     begin(server, Waiting::No)
 }
 
-/// Do all clients wait until the save is done?
+/// Whether all clients are blocked until the save completes.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Waiting {
     Yes,
@@ -68,7 +68,7 @@ fn begin(server: &mut Server, how: Waiting) -> Result<(), SaveRefusal> {
         server.persistence.rdb_waits = true;
         return Ok(());
     }
-    // The file tells how far the log was. All that is in the data must be in the log by then.
+    // The file records the replication offset, so every change in the dataset must be in the log by then.
     if !server.propagation.is_within_unit() && !server.persistence.is_ahead {
         epoch::end(server);
     }
@@ -89,7 +89,7 @@ pub(super) fn claim(server: &mut Server, written: Written) -> Result<(), String>
     server.persistence.claims.claim(written, claimant).inspect_err(|why| log::warning(why))
 }
 
-/// Gives up the claims on files that this server only writes on request, once they are written.
+/// Releases the claims on files that this server writes only on request, once they are written.
 pub fn give_back_claims(server: &mut Server) {
     let persistence = &mut server.persistence;
     if server.config.save.0.is_empty() && !persistence.is_saving() {
@@ -102,16 +102,16 @@ pub fn give_back_claims(server: &mut Server) {
     }
 }
 
-/// Can a snapshot begin? Not while data are being loaded, and not while another snapshot is running. After a snapshot
-/// was given up, its cut must be walked to the end, which takes a few slices, and its copies must be written or
-/// dropped; a disk that hangs delays that.
+/// Can a snapshot start? Not during loading, and not while another snapshot is running. After a snapshot is aborted,
+/// its scan must still run to the end, which takes a few slices, and its copies must be written or dropped; a hung disk
+/// delays that.
 pub(super) fn is_free(server: &Server) -> bool {
     let has_room = server.keyspace.snapshot_bytes_held() < SCAN_WINDOW_MAX / 2;
     let is_whole = server.persistence.loading.is_none();
     is_whole && server.persistence.running.is_none() && !server.keyspace.is_snapshotting() && has_room
 }
 
-/// Starts the job that writes the pieces of a cut that has begun.
+/// Starts the writer job for a snapshot that the keyspace has already begun.
 pub(super) fn start(
     server: &mut Server,
     sink: Box<dyn PieceSink>,
@@ -153,7 +153,7 @@ pub(super) fn start(
     Ok(())
 }
 
-/// The writer of a save's file.
+/// Creates the sink that writes the RDB file.
 fn rdb_sink(server: &mut Server, size: SnapshotSize, how: Waiting) -> Box<dyn PieceSink> {
     let path = path_of(&server.config.dbfilename.display());
     // Each save has its own temporary file: the writer of a cancelled save may still be about to remove its file.
@@ -169,7 +169,7 @@ fn rdb_sink(server: &mut Server, size: SnapshotSize, how: Waiting) -> Box<dyn Pi
     let mut options = rdb_options(server, size, false);
     let propagation = &server.propagation;
     if server.persistence.is_ahead || propagation.offset() != propagation.ended_at() {
-        // A replica that lacks the rest would go on without it after a restart.
+        // The data does not match the offset: after a restart, a replica could resume and miss the remaining writes.
         options.aux.retain(|(name, _)| !name.starts_with("repl-"));
     }
     Box::new(RdbWriter::new(options, Box::new(file)))
@@ -303,7 +303,7 @@ pub(super) fn save_blocking(server: &mut Server) -> Result<(), SaveRefusal> {
     }
 }
 
-/// Takes the rest of the cut while all clients wait.
+/// Scans the rest of the snapshot while all clients are blocked.
 fn take_all(server: &mut Server) -> Option<Event> {
     while !all_is_taken(server) {
         if awaits_replicas(server) {
@@ -322,7 +322,7 @@ fn all_is_taken(server: &Server) -> bool {
     server.persistence.running.as_ref().is_none_or(|running| running.all_taken)
 }
 
-/// Takes one step of the cut and sends the full pieces to the writer.
+/// Advances the snapshot by one step and sends the full pieces to the writer.
 fn take_step(server: &mut Server) -> SnapshotStep {
     let step = server.keyspace.snapshot_step();
     send_pieces(server);
@@ -336,14 +336,14 @@ fn take_step(server: &mut Server) -> SnapshotStep {
     step
 }
 
-/// Sends the full pieces to the writer: entries taken by the walk, and by commands before their changes.
+/// Sends the full pieces to the writer: entries copied by the scan, and by commands before modifying them.
 fn send_pieces(server: &mut Server) {
     let Some(running) = &mut server.persistence.running else { return };
     running.copied_peak = running.copied_peak.max(server.keyspace.ledger().bytes(Account::Snapshots));
     server.keyspace.take_snapshot_pieces().into_iter().for_each(|piece| running.snapshot.send(piece));
 }
 
-/// Is there a cut to take, and room for more copies?
+/// Is there a snapshot to advance, and memory for more copies?
 pub fn wants_slice(server: &Server) -> bool {
     let has_snapshot = server.keyspace.is_discarding_snapshot()
         || (server.persistence.running.is_some() && server.keyspace.is_snapshotting());
@@ -356,12 +356,12 @@ fn awaits_replicas(server: &Server) -> bool {
         && server.sharing.as_ref().is_some_and(|sharing| sharing.spool.is_congested())
 }
 
-/// Does the snapshot pause because requests are being served?
+/// Is the snapshot throttled because requests are being served?
 pub fn is_held_back(server: &Server) -> bool {
     server.persistence.pace.is_held_back()
 }
 
-/// Called after a turn of `turn_us` microseconds: continues the cut for as long as its pace allows.
+/// Called after a turn of `turn_us` microseconds: advances the snapshot for as long as its pace allows.
 pub fn slice(server: &mut Server, turn_us: u64) {
     if server.persistence.running.is_some() && server.keyspace.snapshot_bytes_held() >= server.memory.scan_window() / 2
     {
@@ -372,7 +372,7 @@ pub fn slice(server: &mut Server, turn_us: u64) {
         server.persistence.pace = Pace::new();
         return;
     }
-    // Pieces are sent even while the walk waits for room, because commands go on filling them.
+    // Pieces are sent even while the scan waits for memory, because commands keep filling them.
     send_pieces(server);
     let mut before = server.host.mono_us();
     server.persistence.pace.turn(before, turn_us);
@@ -393,7 +393,7 @@ pub(super) fn fail_as_stopped(server: &mut Server, us: u64) -> Option<Event> {
     finish(server, SnapshotEnd::Failed(why))
 }
 
-/// Aborts the snapshot, because the process is near its memory limit. The disk is not at fault, so a save is repeated
+/// Aborts the snapshot, because the process is near its memory limit. The disk is not at fault, so a save is retried
 /// later. Until then it counts as in progress.
 #[must_use]
 pub(super) fn abort_for_memory(server: &mut Server) -> Option<Event> {
@@ -408,7 +408,7 @@ pub(super) fn abort_for_memory(server: &mut Server) -> Option<Event> {
     None
 }
 
-/// Ends the running snapshot if its writer has finished.
+/// Completes the running snapshot if its writer has finished.
 #[must_use]
 pub(super) fn end_if_written(server: &mut Server) -> Option<Event> {
     let end = server.persistence.running.as_ref()?.snapshot.end()?;
@@ -418,7 +418,7 @@ pub(super) fn end_if_written(server: &mut Server) -> Option<Event> {
 /// Records the result of an RDB save. Any other snapshot is reported to its consumer.
 fn finish(server: &mut Server, end: SnapshotEnd) -> Option<Event> {
     let running = server.persistence.running.take()?;
-    // The keys that the snapshot has held have no account.
+    // Free the key names recorded for the snapshot's holds, which are not charged to any memory account.
     server.keyspace.garbage.retention.prune();
     if running.purpose != Purpose::Rdb {
         return Some(Event::SnapshotEnded(Box::new(running), end));
@@ -455,12 +455,12 @@ pub fn cancel(server: &mut Server) -> bool {
     true
 }
 
-/// As `cancel`, where the file in place is not to change any more, or other data are about to be there.
+/// Like `cancel`, for when the existing RDB file must no longer change, or the dataset is about to be replaced.
 pub(super) fn cancel_for_good(server: &mut Server) -> bool {
     let was_there = cancel(server);
     if was_there && let Some(temp) = server.persistence.temp_file.take() {
-        // Its writer may be about to put it in place, or not come to removing it before the process ends. It may also have been
-        // quicker.
+        // The writer thread may still rename the temporary file, or the process may exit before the writer deletes it.
+        // The file may also be gone already.
         let _ = server.host.disk().remove(&temp);
     }
     was_there
@@ -507,7 +507,7 @@ pub fn cron(server: &mut Server) {
     }
 }
 
-/// Repeats a failed save every few seconds, whether or not a save point is due.
+/// Retries a failed save every few seconds, whether or not a save point is due.
 pub(super) fn retry_failed(server: &mut Server) {
     const RETRY_US: u64 = 5_000_000;
     let persistence = &server.persistence;
