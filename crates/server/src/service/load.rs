@@ -30,18 +30,18 @@ use crate::dispatch::{deliver, script_libraries};
 
 pub use super::decoder::{begin, begin_rdb, load_options, rdb_path};
 
-/// Microseconds of inserting in one turn.
+/// Time budget per turn for inserting keys, in microseconds.
 const SLICE_US: u64 = 500;
-/// Commands of an append-only file between two looks at the clock.
+/// Number of AOF commands replayed between two clock reads.
 const STEP_COMMANDS: usize = 32;
-/// How often, and how many microseconds apart, it is looked whether another server still writes the files.
+/// Number of attempts to claim files that another server still writes, and the microseconds between attempts.
 const CLAIM_TRIES: u32 = 20;
 const CLAIM_PAUSE_US: u64 = 25_000;
 
-/// Begins to load the append-only file. False if there is none.
+/// Starts loading the AOF. Returns false if there is none.
 ///
 /// # Errors
-/// Why it cannot be loaded.
+/// If the AOF cannot be loaded.
 fn begin_aof(server: &mut Server) -> Result<bool, LoadError> {
     let disk = server.host.disk();
     let aof = &server.persistence.aof;
@@ -53,7 +53,7 @@ fn begin_aof(server: &mut Server) -> Result<bool, LoadError> {
         truncate: server.config.aof_load_truncated,
         corrupt_max: server.config.aof_load_corrupt_tail_max_size.max(0) as u64,
     };
-    // Keys that are due stay until all commands are repeated: one of them may have let a key live on.
+    // Expired keys are kept until all commands are replayed: a later command may extend a key's TTL.
     let options = LoadOptions { drop_before: None, ..load_options(server) };
     let source = Box::new(AofSource::new(disk, files, options, torn_end, server.config.proto_max_bulk_len));
     server.persistence.aof.loaded_checksum = source.checksum();
@@ -61,7 +61,7 @@ fn begin_aof(server: &mut Server) -> Result<bool, LoadError> {
     Ok(true)
 }
 
-/// Reads the manifest, if there is one. False (the log says why) if it cannot be understood.
+/// Reads the manifest, if there is one. Logs the reason and returns false if it is unreadable or invalid.
 fn read_manifest(server: &mut Server) -> bool {
     let names = aof::names(server);
     let path = names.path(&names.manifest());
@@ -87,7 +87,7 @@ fn read_manifest(server: &mut Server) -> bool {
     }
 }
 
-/// An append-only file of the old form, in one piece, becomes the base of one of the new form.
+/// Upgrades an old-style single-file AOF to the base file of a multi-part AOF.
 fn upgrade_old_file(server: &mut Server) -> std::io::Result<()> {
     let disk = server.host.disk();
     let aof = &mut server.persistence.aof;
@@ -118,7 +118,7 @@ fn upgrade_old_file(server: &mut Server) -> std::io::Result<()> {
     Ok(())
 }
 
-/// Puts what was decoded into the keyspace, for a slice of time. The end, once it is reached.
+/// Inserts decoded data into the keyspace for one time slice. Returns the result once loading has finished.
 pub fn slice(server: &mut Server, budget_us: u64) -> Option<Result<LoadReport, LoadError>> {
     let start = server.host.mono_us();
     loop {
@@ -213,7 +213,7 @@ pub fn slice(server: &mut Server, budget_us: u64) -> Option<Result<LoadReport, L
     }
 }
 
-/// Replaces all data by those that were loaded aside, or forgets the latter if they are not whole.
+/// Replaces the dataset with the one that was loaded aside, or discards the latter if loading failed.
 fn take_place(
     server: &mut Server,
     aside: LoadedAside,
@@ -236,14 +236,14 @@ fn take_place(
     end
 }
 
-/// Repeats some commands as a client that nobody sees, and keeps the others for the next step.
+/// Replays part of a batch through an internal client, and keeps the remaining commands for the next step.
 fn repeat_commands(server: &mut Server, mut batch: CommandBatch) -> Result<(), LoadError> {
     let Some(db) = server.persistence.loading.as_ref().map(|state| state.db) else { return Ok(()) };
     let flags = ClientFlags::AUTHENTICATED.or(ClientFlags::DENY_BLOCKING);
     let (id, place) = server.clients.add(Client { db, flags, ..Client::default() });
     server.keyspace.now = server.now.unix();
     server.keyspace.no_touch = false;
-    // What is repeated is no change of the data: the command that has it repeated (DEBUG LOADAOF) must not be written.
+    // Replay must not count as a change, or the command that triggered it (DEBUG LOADAOF) would be propagated.
     let dirty = server.keyspace.dirty;
     let enabled = std::mem::take(&mut server.propagation.enabled);
     let file = batch.file.clone();
@@ -269,7 +269,7 @@ fn repeat(server: &mut Server, place: u32, argv: &[&[u8]], file: &str) -> Result
         let name = server.commands.entry(id).full_name.clone();
         propagation_error::report(server, Origin::Aof, &name, &error).map_err(LoadError::Aof)?;
     }
-    // What a command told others of itself is no news now.
+    // Replayed commands do not trigger notifications again.
     if !server.keyspace.events.is_quiet() {
         server.keyspace.events.forget();
     }
@@ -285,10 +285,10 @@ fn note_file(server: &mut Server, file: &FileToLoad) {
     log::notice(&format!("DB loaded from {kind} file {}: {seconds:.3} seconds", file.name));
 }
 
-/// Loads the RDB file while everybody waits (DEBUG RELOAD).
+/// Loads the RDB file while all clients are blocked (DEBUG RELOAD).
 ///
 /// # Errors
-/// Why it was not loaded to its end.
+/// If the file cannot be loaded completely.
 pub fn load_now(server: &mut Server, path: &Path, on_existing: OnExisting) -> Result<(), LoadError> {
     if !begin_rdb(server, path, on_existing)? {
         return Ok(());
@@ -307,10 +307,10 @@ fn run_to_end(server: &mut Server) -> Result<LoadReport, LoadError> {
     }
 }
 
-/// Forgets everything and loads the append-only file as it is on the disk, while everybody waits (DEBUG LOADAOF).
+/// Flushes the dataset and reloads the AOF from disk while all clients are blocked (DEBUG LOADAOF).
 ///
 /// # Errors
-/// Why it was not loaded to its end.
+/// If the AOF cannot be loaded completely.
 pub fn reload_aof(server: &mut Server) -> Result<(), LoadError> {
     aof::settle_files(server);
     if !read_manifest(server) {
@@ -322,7 +322,7 @@ pub fn reload_aof(server: &mut Server) -> Result<(), LoadError> {
     script_libraries::flush_libraries(server, Freeing::Sync);
     server.keyspace.events.forget();
     let result = begin_aof(server).and_then(|begun| if begun { run_to_end(server).map(drop) } else { Ok(()) });
-    // Only now, since the file may be there for the backup alone.
+    // Fail the backup only after loading, since the AOF may exist solely for the backup.
     backup::fail(server, "debug loadaof executed");
     server.persistence.dirty_saved = server.keyspace.dirty;
     result
@@ -339,7 +339,7 @@ fn note_loaded(server: &mut Server, report: &LoadReport) {
     server.persistence.dirty_saved = server.keyspace.dirty;
 }
 
-/// Begins to load what the last run left. The server answers LOADING until `work` has put in the last key.
+/// Starts loading the persisted data at startup. The server replies LOADING until `work` has inserted the last key.
 pub fn begin_at_start(server: &mut Server) {
     if let Err(why) = claim_files(server) {
         log::warning(&format!("{why}. Give this server its own directory (dir), or disable both save and appendonly."));
@@ -372,12 +372,12 @@ pub fn open_quorum(server: &mut Server) {
     }
 }
 
-/// Begins to load the append-only files, or the RDB file. False if there is neither.
+/// Starts loading the AOF or the RDB file. Returns false if neither exists.
 fn begin_own_files(server: &mut Server) -> Result<bool, LoadError> {
     if server.config.appendonly {
         upgrade_old_file(server).map_err(LoadError::Io)?;
-        // Where there is a manifest its files are all data. The directory alone says nothing: a first start may have been
-        // interrupted.
+        // If there is a manifest, its files hold the whole dataset. The directory alone proves nothing: the first
+        // startup may have been interrupted.
         if !server.persistence.aof.manifest.is_empty() {
             return begin_aof(server);
         }
@@ -386,7 +386,7 @@ fn begin_own_files(server: &mut Server) -> Result<bool, LoadError> {
     begin_rdb(server, &path, OnExisting::Refuse)
 }
 
-/// Claims the files that the configuration has this server write, and waits a little for another one that is about to end.
+/// Claims the files that this server is configured to write. Retries briefly, in case another server is shutting down.
 fn claim_files(server: &mut Server) -> Result<(), String> {
     let (disk, process_id) = (server.host.disk(), server.identity.process_id);
     let mut tries = CLAIM_TRIES;
@@ -401,7 +401,7 @@ fn claim_files(server: &mut Server) -> Result<(), String> {
     }
 }
 
-/// Goes on loading at a turn's end.
+/// Continues loading at the end of a turn.
 pub fn work(server: &mut Server) {
     let Some(state) = &server.persistence.loading else { return };
     let (started, from) = (state.started.mono, state.from);
@@ -440,7 +440,7 @@ pub fn work(server: &mut Server) {
     }
 }
 
-/// Everything is there: opens the append-only file, if there is to be one, and serves clients.
+/// Completes startup after loading: opens the AOF if it is enabled, and starts serving clients.
 fn finish_start(server: &mut Server, from: LoadedFrom) {
     server.persistence.has_started = true;
     server.sync_replication.iter_mut().for_each(|sync| sync.wake());
@@ -456,14 +456,14 @@ fn finish_start(server: &mut Server, from: LoadedFrom) {
             return server.exit(1);
         }
     }
-    // Moves that went on when the server ended are over.
+    // Resolve the imports that were in progress when the server stopped.
     import::settle_imports(server);
     super::cluster::reconcile_loaded_keys(server);
     announce_ready(server);
 }
 
-/// Makes the RDB file that was loaded the base of the first append-only file, by a second name. So there is no time in which
-/// writes are answered that a crash takes away. False if there are append-only files, or the disk knows no second names.
+/// Hard-links the loaded RDB file as the base of the first AOF, so that there is no window in which a crash loses
+/// acknowledged writes. Returns false if an AOF already exists or the link cannot be created.
 fn adopt_rdb_file(server: &mut Server) -> bool {
     let (disk, path) = (server.host.disk(), rdb_path(server));
     if !server.persistence.aof.manifest.is_empty() || aof::prepare(server).is_err() {
@@ -472,13 +472,13 @@ fn adopt_rdb_file(server: &mut Server) -> bool {
     let aof = &mut server.persistence.aof;
     let mut manifest = aof.manifest.clone();
     let base = aof.names.path(&manifest.new_base(&aof.names, true));
-    // An earlier start may have come this far, and not to a manifest.
+    // An earlier startup may have created the link and stopped before writing the manifest.
     let _ = disk.remove(&base);
     let is_linked = disk.link(&path, &base).is_ok();
     if is_linked {
         log::notice(&format!("Creating the append-only file from the data in {}", path.display()));
         aof.manifest = manifest;
-        // An operator may write into the RDB file, as `cp` does: the base soon becomes a file of its own.
+        // An operator may overwrite the RDB file in place, as `cp` does, so a rewrite soon gives the base its own file.
         aof.rewrite_scheduled = true;
     }
     is_linked
@@ -493,7 +493,7 @@ fn give_up(server: &mut Server, error: &LoadError) {
     server.exit(1);
 }
 
-/// Tells the operator that clients are served.
+/// Logs that the server is ready to accept connections.
 fn announce_ready(server: &Server) {
     if server.config.port != 0 {
         log::notice("Ready to accept connections tcp");
