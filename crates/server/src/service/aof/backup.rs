@@ -41,7 +41,7 @@ pub fn start(server: &mut Server) -> Result<(), CommandError> {
     if !names.is_empty() {
         return Err(CommandError::err(format!("Backup directory {name} is not empty, CLEANUP it first")));
     }
-    // The numbering of pins continues, so that a late answer for the last backup is not taken for one to this backup.
+    // Pin numbers keep increasing, so that a late result for the previous backup is not attributed to this one.
     let pin = server.persistence.backup.pin;
     server.persistence.backup = Backup { state: BackupState::Pending, dir, pin, ..Backup::default() };
     begin_pending(server);
@@ -85,7 +85,7 @@ pub(crate) fn begin_pending(server: &mut Server) {
     server.persistence.backup.start_time = server.now.unix().seconds();
 }
 
-/// The rewrite has ended: its base becomes the first file of the backup.
+/// Handles a completed rewrite: its base becomes the first file of the backup.
 pub(crate) fn base_is_there(server: &mut Server) {
     if server.persistence.backup.state != BackupState::Snapshotting {
         return;
@@ -96,7 +96,7 @@ pub(crate) fn base_is_there(server: &mut Server) {
     }
 }
 
-/// Gives files of the append-only file second names in the backup's directory, then writes a manifest there.
+/// Hard-links AOF files into the backup directory, then writes `manifest` there, if given.
 fn pin(server: &mut Server, mut names: Vec<Vec<u8>>, manifest: Option<&Manifest>) {
     let disk = server.host.disk();
     let backup = &mut server.persistence.backup;
@@ -118,7 +118,7 @@ fn pin(server: &mut Server, mut names: Vec<Vec<u8>>, manifest: Option<&Manifest>
     backup.pin_orders = aof.orders();
 }
 
-/// Handles the answer to `pin`: the files have their second names, or the attempt failed.
+/// Handles the result of `pin`: the hard links were created, or the attempt failed.
 pub(crate) fn pinned(server: &mut Server, number: u64, result: Result<(), PinFailure>) {
     let now = server.now;
     let backup = &mut server.persistence.backup;
@@ -148,13 +148,13 @@ pub(crate) fn pinned(server: &mut Server, number: u64, result: Result<(), PinFai
             refuse_seal(server, reply);
             fail(server, why);
         }
-        // The backup was given up in the meantime, and its files are removed.
+        // The backup was aborted in the meantime, and its files are removed.
         _ => {}
     }
 }
 
-/// BACKUP SEAL. The backup is sealed once the append-only file's job has carried out the returned number of orders. In
-/// a transaction the answer is None: sealing waits for the end of the turn, so that the transaction is not split.
+/// BACKUP SEAL. The backup is sealed once the AOF background job has executed the returned number of requests. Returns
+/// `None` in a transaction: sealing is deferred to the end of the turn, so that the transaction is not split.
 ///
 /// # Errors
 /// If the backup cannot be sealed.
@@ -170,11 +170,11 @@ pub fn seal(server: &mut Server, in_transaction: bool) -> Result<Option<u64>, Co
     seal_now(server).map(Some)
 }
 
-/// Seals a backup whose BACKUP SEAL came in a transaction.
+/// Seals a backup whose BACKUP SEAL was issued in a transaction.
 pub fn seal_after_turn(server: &mut Server) {
     if std::mem::take(&mut server.persistence.backup.seals_after_turn) {
-        // If this fails, STATUS and the log show it: the reply to the client is written already, though it is sent only
-        // after this.
+        // A failure is reported only by STATUS and the log: the client's reply is already buffered, although it is sent
+        // only after this.
         let _ = seal_now(server);
         aof::wait_for_background(server);
     }
@@ -207,13 +207,12 @@ fn seal_now(server: &mut Server) -> Result<u64, CommandError> {
     Ok(server.persistence.backup.pin_orders)
 }
 
-/// Is the append-only file on only for the backup?
+/// Is the AOF enabled only for the backup?
 fn is_temporary(server: &Server) -> bool {
     server.persistence.backup.turned_on_aof && !server.config.appendonly
 }
 
-/// Turns off an append-only file that was on only for a backup. If there were no files before, all its files are
-/// removed.
+/// Disables an AOF that was enabled only for a backup, and removes all its files if none existed before.
 fn stop_temporary_file(server: &mut Server) {
     if !is_temporary(server) || server.persistence.aof.state == AofState::Off {
         return;
@@ -243,7 +242,7 @@ fn refuse_seal(server: &mut Server, why: &str) {
     refuse_aof_waiter(server, orders, &format!("ERR {why}"));
 }
 
-/// Gives up the backup because writes to the append-only file may be lost.
+/// Aborts the backup because writes to the AOF may be lost.
 pub(crate) fn lost(server: &mut Server) {
     if server.persistence.backup.state == BackupState::Sealing {
         refuse_seal(server, CANNOT_SYNC);
@@ -251,7 +250,7 @@ pub(crate) fn lost(server: &mut Server) {
     fail(server, "failed to fsync INCR AOF");
 }
 
-/// Gives up the backup that is being made, if any, and removes its files.
+/// Aborts the backup in progress, if any, and removes its files.
 pub fn fail(server: &mut Server, why: &str) {
     let backup = &mut server.persistence.backup;
     if !backup.state.is_in_progress() {
@@ -272,7 +271,7 @@ pub fn fail(server: &mut Server, why: &str) {
 /// BACKUP ABORT.
 ///
 /// # Errors
-/// If no backup is being made.
+/// If no backup is in progress.
 pub fn abort(server: &mut Server) -> Result<(), CommandError> {
     let state = server.persistence.backup.state;
     if !state.is_in_progress() {
@@ -285,11 +284,11 @@ pub fn abort(server: &mut Server) -> Result<(), CommandError> {
     Ok(())
 }
 
-/// BACKUP CLEANUP: removes all files in the backup's directory, whatever their origin. They are gone once the
-/// append-only file's job has carried out the returned number of orders.
+/// BACKUP CLEANUP: removes all files in the backup directory, whatever their origin. They are deleted once the AOF
+/// background job has executed the returned number of requests.
 ///
 /// # Errors
-/// If a backup is being made.
+/// If a backup is in progress.
 pub fn clean_up(server: &mut Server) -> Result<Option<u64>, CommandError> {
     if server.persistence.backup.state.is_in_progress() {
         return Err(CommandError::err("Backup is in progress"));

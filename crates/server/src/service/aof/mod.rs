@@ -31,18 +31,18 @@ use crate::dispatch::unsynced;
 
 pub use crate::server::apply::follow_consumers as follow;
 
-/// One second: the interval of `everysec`, and the pause between two attempts after a failure.
+/// One second: the interval of `everysec`, and the delay between retries after a failure.
 const SECOND_US: u64 = 1_000_000;
 /// Under `always` the next sync waits for the clients that were just answered, so that all writing clients share one
-/// sync instead of forming two groups that alternate. It waits this part of the last sync's duration, but at most
-/// `GATHERING_MAX_US`.
+/// sync instead of forming two groups that alternate. It waits for the last sync's duration divided by this value, but
+/// at most `GATHERING_MAX_US`.
 const GATHERING_PART: u64 = 4;
 const GATHERING_MAX_US: u64 = 1000;
 /// The longest time that a turn waits for its own sync under `always`, so that its replies go out without another turn.
-/// A fast disk may be quicker than the way back through the poll, and than getting the processor again.
+/// A fast disk may finish sooner than the thread can return through the poll and be rescheduled.
 const SYNC_WAIT_MAX_US: u64 = 300;
-/// After a sync that took longer, turns do not wait for a while. The pause grows with the number of such syncs in a
-/// row.
+/// After a sync exceeds that limit, turns stop waiting for a backoff period, which doubles with each consecutive slow
+/// sync.
 const SYNC_WAIT_PAUSES_US: RangeInclusive<u64> = 1000..=128_000;
 /// How long a write waits for a running sync, because the write could stall behind it.
 const POSTPONE_US: u64 = 2 * SECOND_US;
@@ -53,7 +53,7 @@ pub fn names(server: &Server) -> Names {
     Names::new(Path::new(config.appenddirname.display().as_ref()), &config.appendfilename.0)
 }
 
-/// Creates the directory of the files and starts the job that syncs them, if they do not exist.
+/// Creates the AOF directory and starts the job that syncs its files, if they do not exist.
 pub(super) fn prepare(server: &mut Server) -> io::Result<()> {
     server.persistence.aof.names = names(server);
     let disk = server.host.disk();
@@ -81,7 +81,7 @@ pub(super) fn start_background(server: &mut Server) -> io::Result<()> {
     Ok(())
 }
 
-/// Continues the files that were loaded, or creates the first ones.
+/// Opens the loaded AOF for appending, or creates its first files.
 ///
 /// # Errors
 /// If the files cannot be written.
@@ -148,8 +148,8 @@ pub fn open_at_start(server: &mut Server) -> io::Result<()> {
     Ok(())
 }
 
-/// Waits briefly for the fsync that this turn ordered, if replies wait for it and recent ones were quick. True if it
-/// has completed.
+/// Waits briefly for the fsync that this turn requested, if replies depend on it and recent fsyncs were fast. Returns
+/// true if it has completed.
 pub fn wait_for_quick_sync(server: &mut Server) -> bool {
     let now = server.now.mono;
     let aof = &server.persistence.aof;
@@ -174,7 +174,7 @@ pub fn wait_for_quick_sync(server: &mut Server) -> bool {
     true
 }
 
-/// May a write wait until a running sync has ended?
+/// Whether a write may be postponed until the sync in flight completes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Postpone {
     Allowed,
@@ -203,8 +203,8 @@ pub(super) fn flush(server: &mut Server, postpone: Postpone) {
         );
     }
     let is_retry = matches!(aof.trust, Trust::WriteFailed(_));
-    // After a loss, the file written here only counts once a rewrite has ended. Until then neither success nor failure
-    // of a write changes the state of the loss.
+    // After a loss, this file becomes valid only when a rewrite completes. Until then the state stays `Trust::Lost`,
+    // whether the write succeeds or fails.
     let is_lost = matches!(aof.trust, Trust::Lost(_));
     if (is_retry || is_lost) && postpone == Postpone::Allowed && now.since(aof.last_retry) < SECOND_US {
         return;
@@ -246,7 +246,7 @@ pub(super) fn flush(server: &mut Server, postpone: Postpone) {
     }
 }
 
-/// Orders a sync if appendfsync asks for one and none is running.
+/// Requests a sync if `appendfsync` calls for one and none is in flight.
 fn sync_if_due(server: &mut Server) {
     let now = server.now.mono;
     let spared = server.config.no_appendfsync_on_rewrite && server.persistence.running.is_some();
@@ -323,8 +323,8 @@ pub fn settle(server: &mut Server) {
     wake_aof_waiters(server, done);
 }
 
-/// The background job has ended because of a fault in this program. Its remaining orders are lost, so the files are not
-/// trusted any more, and a new job is started.
+/// Handles a background job that exited because of a bug. Its pending requests are lost, so the files are no longer
+/// trusted, and a new job is started.
 #[cold]
 fn replace_background(server: &mut Server) {
     let why = "the background thread is gone".to_owned();
@@ -364,7 +364,7 @@ fn lose(server: &mut Server, why: String) {
     backup::lost(server);
 }
 
-/// Notes in the file how far the replication stream is applied, which moves also where nothing is written.
+/// Records the applied replication offset in the AOF. The offset can advance even when nothing is written.
 fn note_position(server: &mut Server) {
     let aof = &mut server.persistence.aof;
     if aof.state == AofState::On
@@ -390,7 +390,7 @@ pub fn cron(server: &mut Server) {
     }
 }
 
-/// Writes all gathered commands and orders a sync.
+/// Writes all buffered commands and requests a sync.
 pub(super) fn write_and_sync(server: &mut Server) {
     epoch::end(server);
     note_position(server);
@@ -407,7 +407,7 @@ pub(super) fn sync_now(server: &mut Server) {
     wait_for_background(server);
 }
 
-/// Returns when the background job has carried out all orders.
+/// Blocks until the background job has executed all requests.
 pub(super) fn wait_for_background(server: &mut Server) {
     while server.persistence.aof.background.as_ref().is_some_and(|background| background.waiting() > 0) {
         server.host.wait_for_jobs();
@@ -415,23 +415,23 @@ pub(super) fn wait_for_background(server: &mut Server) {
     settle(server);
 }
 
-/// Writes all gathered commands now.
+/// Writes all buffered commands now.
 pub(super) fn write_now(server: &mut Server) {
     epoch::end(server);
     flush(server, Postpone::Never);
 }
 
-/// Writes all gathered commands and waits until a new manifest is in place, so that the files are as they would be if
-/// the server ended here.
+/// Writes all buffered commands and waits until any new manifest is installed, so that the files are as they would be
+/// if the server shut down now.
 pub fn settle_files(server: &mut Server) {
     write_now(server);
     wait_for_background(server);
 }
 
-/// CONFIG SET appendonly. The writes are safe once the background job has carried out the returned number of orders.
+/// CONFIG SET appendonly. The writes are durable once the background job has executed the returned number of requests.
 ///
 /// # Errors
-/// The error for the client if the file cannot be turned on.
+/// The error for the client if the AOF cannot be enabled.
 pub fn set_enabled(server: &mut Server, on: bool) -> Result<Option<u64>, String> {
     if server.persistence.loading.is_some() {
         // The configuration is read again when loading ends.
@@ -447,7 +447,7 @@ pub fn set_enabled(server: &mut Server, on: bool) -> Result<Option<u64>, String>
     }
 }
 
-/// Turns the file on or off as `appendonly` says, after a time in which that could not be done.
+/// Enables or disables the AOF to match `appendonly`, after a period in which the setting could not be applied.
 pub(super) fn follow_directive(server: &mut Server) {
     let on = server.config.appendonly;
     if let Err(why) = set_enabled(server, on) {
@@ -455,14 +455,14 @@ pub(super) fn follow_directive(server: &mut Server) {
     }
 }
 
-/// Notes the offset at which the file ends in the manifest, because no more commands will come (SHUTDOWN).
+/// Records the AOF's end offset in the manifest, because no more commands will follow (SHUTDOWN).
 pub(super) fn note_end(server: &mut Server) {
     order_end(server);
     wait_for_background(server);
 }
 
-/// Orders the offset at which the file ends to be written to the manifest. Not while a rewrite is being committed: the
-/// present manifest names files that are about to be replaced.
+/// Requests that the AOF's end offset be written to the manifest. Skipped while a rewrite is being committed: the
+/// current manifest names files that are about to be replaced.
 fn order_end(server: &mut Server) {
     let (disk, offset) = (server.host.disk(), server.propagation.offset());
     let aof = &mut server.persistence.aof;
@@ -473,7 +473,7 @@ fn order_end(server: &mut Server) {
     }
 }
 
-/// Stops writing commands to the file. Replies that wait for a sync go on waiting for the last one.
+/// Stops writing commands to the AOF. Replies that depend on a sync keep waiting for the final sync.
 pub(super) fn turn_off(server: &mut Server) -> Option<u64> {
     write_and_sync(server);
     rewrite::cancel(server);

@@ -27,19 +27,19 @@ use crate::service::aof;
 use crate::service::slot_migration::import;
 use crate::service::snapshot::{self, Waiting};
 
-/// The pause between two attempts to turn the file on, or to replace files that are not trusted. Each attempt writes
-/// all data, so the pause doubles after each failure, up to this many times.
+/// The delay between attempts to enable the AOF, or to replace untrusted files. Each attempt writes the whole dataset,
+/// so the delay doubles after each failure, up to `RETRY_DOUBLINGS_MAX` times.
 const RETRY_US: u64 = 1_000_000;
 const RETRY_DOUBLINGS_MAX: u64 = 5;
 
-/// Why a rewrite does not begin now.
+/// Why a rewrite cannot start now.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RewriteRefusal {
     /// Another background operation is running. The rewrite is scheduled.
     Scheduled,
     /// A rewrite is running already.
     Busy,
-    /// A call to the system failed.
+    /// A system call failed.
     Failed(String),
 }
 
@@ -56,7 +56,7 @@ pub fn request(server: &mut Server) -> Result<(), RewriteRefusal> {
         return Err(RewriteRefusal::Busy);
     }
     let is_free = snapshot::is_free(server);
-    // A backup that is being made needs the present files.
+    // A backup in progress needs the current files.
     let is_needed = server.persistence.backup.state.needs_files();
     if !is_free || is_needed || server.propagation.is_within_unit() {
         server.persistence.aof.rewrite_scheduled = true;
@@ -136,7 +136,7 @@ fn try_begin(server: &mut Server) -> Result<(), String> {
     Ok(())
 }
 
-/// Creates a new incremental file, to which commands go from here on.
+/// Creates a new incremental file, which receives all subsequent commands.
 pub(crate) fn open_incremental(server: &mut Server, is_temp: bool) -> std::io::Result<()> {
     let (disk, offset) = (server.host.disk(), server.propagation.offset());
     let aof = &mut server.persistence.aof;
@@ -157,7 +157,7 @@ pub(crate) fn open_incremental(server: &mut Server, is_temp: bool) -> std::io::R
     }
     let manifest = aof.new_manifest(&aof.manifest, |path| disk.absolute(path));
     aof.send(Order::Persist(manifest));
-    // If `always` has not released anything yet, this sync does.
+    // Under `always`, this sync releases any replies that are still held.
     aof.syncing_since = Some(server.now.mono);
     Ok(())
 }
@@ -183,7 +183,7 @@ pub(crate) fn finish(server: &mut Server, running: &Running, end: SnapshotEnd) {
     }
 }
 
-/// Orders the new files to replace the old ones.
+/// Asks the background job to replace the old files with the new ones.
 fn commit(server: &mut Server, rewrite: Rewrite, base_bytes: u64) {
     let disk = server.host.disk();
     let keeps_history = server.config.aof_disable_auto_gc;
@@ -214,7 +214,7 @@ fn commit(server: &mut Server, rewrite: Rewrite, base_bytes: u64) {
     aof.send(Order::Commit(Box::new(Commit { renames, manifest: new_manifest, removals, cleaned })));
 }
 
-/// Handles the result of `commit`: the new files are in place, or could not be put there.
+/// Handles the result of `commit`: the new files were installed, or installing them failed.
 pub(crate) fn committed(server: &mut Server, result: Result<(), String>) {
     let Some(Committing { rewrite, manifest, base_bytes, is_unwanted }) = server.persistence.aof.committing.take()
     else {
@@ -233,7 +233,7 @@ pub(crate) fn committed(server: &mut Server, result: Result<(), String>) {
     aof.last_rewrite_ok = true;
     aof.rewrites += 1;
     aof.limit.consecutive_failures = 0;
-    // The file may have been turned off since, and on again. Turning it on begins another rewrite.
+    // The AOF may have been disabled and re-enabled meanwhile. Enabling it starts another rewrite.
     if aof.state != AofState::Off
         && let Some(writer) = &mut aof.writer
     {
@@ -294,26 +294,26 @@ fn drop_temp_incremental(server: &mut Server, is_temp: bool) {
     if matches!(aof.trust, Trust::WriteFailed(_)) {
         aof.trust = Trust::Good;
     }
-    // The name is removed at once, because the next rewrite creates a file with the same name. If removing fails, the
-    // next rewrite empties the file.
+    // Unlink immediately, because the next rewrite creates a file with the same name. If unlinking fails, the next
+    // rewrite truncates the file.
     if let Ok(content) = disk.unlink(&aof.names.path(&name)) {
         aof.send(Order::Free(content));
     }
 }
 
-/// Gives up the running rewrite, if any.
+/// Aborts the running rewrite, if any.
 pub(crate) fn abandon(server: &mut Server) {
     let Some(rewrite) = server.persistence.aof.rewrite.take() else { return };
     server.persistence.running = None;
     server.keyspace.discard_snapshot();
     drop_temp_incremental(server, rewrite.incremental_is_temp);
-    // The base may be written completely, and its writer then leaves it.
+    // The writer does not delete a base that it has already written completely.
     server.persistence.aof.send(Order::Remove(vec![rewrite.temp_base]));
 }
 
-/// Called before other data replace those that a rewrite is writing. If the rewrite's files are independent of the
-/// present ones, the rewrite is given up and scheduled again. Otherwise it continues, because the data to be loaded are
-/// those in its files.
+/// Called before the dataset that a rewrite is writing is replaced. If the rewrite's files are independent of the
+/// current files, the rewrite is aborted and rescheduled. Otherwise it continues, because the data to be loaded is the
+/// same as in its files.
 pub(crate) fn begin_anew(server: &mut Server) {
     if server.persistence.aof.rewrite.as_ref().is_some_and(|rewrite| rewrite.incremental_is_temp) {
         abandon(server);
@@ -321,7 +321,7 @@ pub(crate) fn begin_anew(server: &mut Server) {
     }
 }
 
-/// Gives up the running rewrite because the append-only file is turned off.
+/// Aborts the running rewrite because the AOF is being disabled.
 pub(crate) fn cancel(server: &mut Server) {
     if server.persistence.aof.rewrite.is_some() {
         log::notice(&format!("Killing running AOF rewrite child: {}", server.identity.process_id));
@@ -329,7 +329,7 @@ pub(crate) fn cancel(server: &mut Server) {
     }
 }
 
-/// Turns the file on by beginning a rewrite.
+/// Enables the AOF by starting a rewrite.
 ///
 /// # Errors
 /// The error for the client if that fails.
@@ -358,7 +358,7 @@ pub(crate) fn turn_on(server: &mut Server) -> Result<(), String> {
     }
 }
 
-/// Removes unfinished files of rewrites whose process has ended. Only rewrites use these names.
+/// Removes unfinished files left by the rewrites of an earlier process. Only rewrites use these names.
 pub(crate) fn remove_leftovers(server: &mut Server) {
     let disk = server.host.disk();
     let aof = &mut server.persistence.aof;
@@ -371,7 +371,7 @@ pub(crate) fn remove_leftovers(server: &mut Server) {
     }
 }
 
-/// The pause before the next attempt after this many failures in a row.
+/// The delay before the next attempt after `failures` consecutive failures.
 fn retry_pause_us(failures: u64) -> u64 {
     RETRY_US << failures.saturating_sub(1).min(RETRY_DOUBLINGS_MAX)
 }
@@ -384,7 +384,7 @@ pub(crate) fn begin_scheduled(server: &mut Server) {
     let may_try = !waits || server.now.mono.since(aof.last_retry) >= retry_pause_us(aof.limit.consecutive_failures);
     let is_needed = server.persistence.backup.state.needs_files();
     if aof.rewrite_scheduled && is_free && aof.committing.is_none() && may_try && !is_needed {
-        // If the rewrite does not begin, the log tells why.
+        // `begin` logs any failure.
         let _ = begin(server);
     }
 }
@@ -416,15 +416,15 @@ pub(crate) fn cron(server: &mut Server) {
         (true, None) => {}
         (false, _) => {
             log::notice(&format!("Starting automatic rewriting of AOF on {growth}% growth"));
-            // If the rewrite does not begin, the log tells why.
+            // `begin` logs any failure.
             let _ = begin(server);
             server.persistence.aof.rewrite.iter_mut().for_each(|rewrite| rewrite.is_automatic = true);
         }
     }
 }
 
-/// Removes files that are not needed, unless the configuration keeps them. They are gone once the background job has
-/// carried out the returned number of orders.
+/// Removes obsolete history files, unless the configuration keeps them. They are deleted once the background job has
+/// executed the returned number of requests.
 pub fn remove_history(server: &mut Server) -> Option<u64> {
     let disk = server.host.disk();
     let keeps = server.config.aof_disable_auto_gc;
