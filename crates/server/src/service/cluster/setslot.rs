@@ -13,11 +13,11 @@ use crate::service::sync_replication;
 
 pub use crate::service::slot_migration::has_keys;
 
-/// The first version of Valkey whose replicas take slots from the stream. Russet's replicas tell a version of Valkey too;
-/// those of Redis tell none, and would answer with an error.
+/// The first Valkey version whose replicas accept SETSLOT in the replication stream. Russet replicas also report a
+/// Valkey version; Redis replicas report none, and would reply with an error.
 const SINCE: [u32; 3] = [8, 0, 0];
 
-/// Do this master's replicas take slots from the stream?
+/// Do this master's replicas accept SETSLOT in the replication stream?
 fn has_readers(server: &Server) -> bool {
     // A member of the in-sync set must get every change, even if it is disconnected at present.
     let may_join = || server.replication.replicas.iter().any(|(_, replica)| replica.introduction.is_some());
@@ -33,7 +33,8 @@ fn has_readers(server: &Server) -> bool {
     online.peek().is_some() && online.all(|(_, replica)| replica.version.is_some_and(|version| version >= SINCE))
 }
 
-/// Begins a change that has been checked. Returns how the client waits for the replicas; None if there are none to wait for.
+/// Replicates a validated change. Returns the `Block` on which the client waits for the replicas, or `None` if there
+/// are none to wait for.
 pub fn begin(
     server: &mut Server,
     client: ClientId,
@@ -59,10 +60,10 @@ pub fn replicate(server: &mut Server, request: &[&[u8]]) {
     }
 }
 
-/// Carries a change out. True if it is a claim, which counts once nodes.conf has it.
+/// Applies a change. Returns true if it claims the slot; a claim is final only once it is saved in nodes.conf.
 ///
 /// # Errors
-/// If it cannot be made.
+/// If the change is invalid in the current state.
 pub fn apply(server: &mut Server, slot: Slot, action: SlotAction) -> Result<bool, CommandError> {
     // An atomic migration may have begun while this change waited for the replicas.
     if matches!(action, SlotAction::Migrating(_) | SlotAction::Importing(_)) {
@@ -81,7 +82,7 @@ pub fn apply(server: &mut Server, slot: Slot, action: SlotAction) -> Result<bool
 }
 
 /// # Errors
-/// If an atomic migration is running, during which no slot may be opened.
+/// If an atomic migration is running, during which no slot may be set to migrating or importing.
 pub fn check_no_atomic_migration(server: &Server) -> Result<(), CommandError> {
     match (server.slot_moves.exports.is_empty(), server.slot_moves.imports.is_empty()) {
         (false, _) => Err(CommandError::err("Slot export in progress.")),
@@ -90,7 +91,7 @@ pub fn check_no_atomic_migration(server: &Server) -> Result<(), CommandError> {
     }
 }
 
-/// Carries out the changes that all replicas have, in the order in which they came.
+/// Applies the changes that all replicas have acknowledged, in arrival order.
 pub fn wake(server: &mut Server) {
     if server.waiters.slot_changes.is_empty() {
         return;
@@ -134,7 +135,7 @@ pub fn wake(server: &mut Server) {
 /// Sends replicas the actual state of a slot, after a change that they have applied and this master has not.
 fn revoke(server: &mut Server, slot: Slot) {
     let Some(cluster) = server.cluster.as_ref().filter(|_| !server.is_replica()) else { return };
-    // A later change of the slot has overtaken this one on the replicas.
+    // A later change to the slot has superseded this one on the replicas.
     if server.waiters.slot_changes.iter().any(|change| change.slot == slot) {
         return;
     }
@@ -148,7 +149,7 @@ fn revoke(server: &mut Server, slot: Slot) {
     }
 }
 
-/// Tells replicas of all open slots, since one of them has come anew.
+/// Sends all migrating and importing slots to the replicas, because a replica has come online.
 pub fn tell_all(server: &mut Server) {
     let Some(cluster) = server.cluster.as_ref() else { return };
     let open = cluster.open_slots();
@@ -162,6 +163,6 @@ pub fn tell_all(server: &mut Server) {
     }
 }
 
-// Released names.
+// Alias kept for compatibility with released versions.
 #[doc(hidden)]
 pub use self::apply as carry_out;
