@@ -31,13 +31,13 @@ use crate::dispatch::{deliver, lookup_command};
 use crate::server::apply::follow_consumers;
 use crate::server::slot_transfer;
 
-/// Microseconds of walking in one turn.
+/// Time budget per turn for scanning slots, in microseconds.
 const SLICE_US: u64 = 200;
-/// Microseconds of deleting keys whose slots others have, in one turn.
+/// Time budget per turn for deleting keys in slots that other nodes own, in microseconds.
 const DELETE_US: u64 = 200;
-/// Bytes that the link holds at a time.
+/// Limit on the unsent bytes queued on the link.
 const UNSENT_MAX: usize = 1 << 20;
-/// Longest line of a reply.
+/// Maximum length of a reply line.
 const LINE_MAX: usize = 64 << 10;
 const SECOND_US: u64 = 1_000_000;
 
@@ -51,7 +51,7 @@ pub(crate) fn link(number: u64) -> LinkId {
     LinkId { owner: LinkOwner::Slots, number }
 }
 
-/// Opens a link to a node's port for clients. None if its address is not known.
+/// Opens a link to a node's client port. Returns `None` if its address is unknown.
 pub(crate) fn connect(server: &mut Server, to: NodeKey) -> Option<u64> {
     let node = server.cluster.as_ref()?.nodes().get(to)?;
     let is_tls = server.config.tls_cluster;
@@ -62,7 +62,7 @@ pub(crate) fn connect(server: &mut Server, to: NodeKey) -> Option<u64> {
     Some(number)
 }
 
-/// The request that a link begins with, after a password where there is one. Returns how many replies are due.
+/// Sends the first request on a link, preceded by AUTH if `masterauth` is set. Returns the number of expected replies.
 pub(crate) fn greet(server: &mut Server, number: u64, request: &[&[u8]]) -> usize {
     let (mut bytes, mut replies) = (Vec::new(), 1);
     let config = &server.config;
@@ -81,7 +81,7 @@ pub(crate) fn close(server: &mut Server, number: u64) {
     server.actions.push(Action::CloseLink { link: link(number), flush: false });
 }
 
-/// A record of a move that begins.
+/// Creates the record of a new migration.
 pub(crate) fn describe(
     server: &mut Server,
     is_import: bool,
@@ -109,7 +109,7 @@ pub(crate) fn describe(
     }
 }
 
-/// Notes how a move ended.
+/// Logs and records the outcome of a migration.
 pub(crate) fn note_end(server: &mut Server, mut about: SlotMove, state: MoveState, message: &str) {
     (about.updated, about.ended) = (server.now.unix().0, server.now.unix().0);
     (about.state, about.message, about.ended_at) = (state, message.to_owned(), server.now.mono);
@@ -121,7 +121,7 @@ pub(crate) fn note_end(server: &mut Server, mut about: SlotMove, state: MoveStat
     server.slot_moves.note_ended(about, most);
 }
 
-/// Begins to move slots of this master to another. `task`: how that one calls the move, if it has asked for it.
+/// Starts migrating slots to another master. `task` is the target's name for the migration, if the target requested it.
 pub fn begin(server: &mut Server, slots: SlotSet, to: NodeKey, task: Option<NodeId>) {
     let Some(cluster) = &server.cluster else { return };
     let Some(target) = cluster.nodes().get(to).map(|node| node.id) else { return };
@@ -136,7 +136,7 @@ pub fn begin(server: &mut Server, slots: SlotSet, to: NodeKey, task: Option<Node
     start(server, number, about, None);
 }
 
-/// Notes a move that begins. From here on what is written to its slots is followed.
+/// Registers a new export. From now on, writes to its slots are tracked.
 pub(crate) fn start(server: &mut Server, number: u64, about: SlotMove, puller: Option<Puller>) {
     follow_flushes(server);
     let to_walk: Vec<Slot> = about.slots.iter().collect();
@@ -171,12 +171,12 @@ pub(crate) fn start(server: &mut Server, number: u64, about: SlotMove, puller: O
         others_asked_at: None,
     };
     server.slot_moves.exports.insert(number, export);
-    // From here on the stream of writes is read, beginning with a SELECT.
+    // The export reads the propagation stream from here on, so the stream must start with a SELECT.
     server.propagation.forget_selected();
     follow_consumers(server);
 }
 
-/// A link is there.
+/// Handles an established link.
 pub fn link_opened(server: &mut Server, number: u64) {
     let Some(export) = server.slot_moves.exports.get(&number) else { return tasks::pull_opened(server, number) };
     let about = &export.about;
@@ -197,7 +197,7 @@ pub(crate) fn ranges_as_words(slots: &SlotSet) -> Vec<Vec<u8>> {
     [b"SLOTSRANGE".to_vec()].into_iter().chain(ends.map(String::into_bytes)).collect()
 }
 
-/// Bytes have left.
+/// Handles bytes written to the link's socket.
 pub fn link_sent(server: &mut Server, number: u64, bytes: usize) {
     if let Some(export) = server.slot_moves.exports.get_mut(&number) {
         export.unsent = export.unsent.saturating_sub(bytes);
@@ -205,13 +205,13 @@ pub fn link_sent(server: &mut Server, number: u64, bytes: usize) {
     }
 }
 
-/// A link broke, or could not be made.
+/// Handles a link that closed or failed to connect.
 pub fn link_closed(server: &mut Server, number: u64, end: LinkEnd) {
     let Some(export) = server.slot_moves.exports.get(&number) else {
         return tasks::pull_closed(server, number, end);
     };
     match (export.about.state, end) {
-        // The target closes the link when it takes the slots, which the bus tells.
+        // The target closes the link when it claims the slots. The cluster bus reports the claim.
         (MoveState::Granted, _) => {}
         (MoveState::Connecting, LinkEnd::Refused) => {
             give_up(server, number, "Unable to connect to target node: Connection refused");
@@ -221,8 +221,8 @@ pub fn link_closed(server: &mut Server, number: u64, end: LinkEnd) {
     }
 }
 
-/// Takes status replies off the front of what came. An error ends the answer with its text, but for the reply that comes while
-/// `forgiven` are due.
+/// Consumes status replies from the front of `line`. Fails with the text of an error reply, unless that reply arrives
+/// while exactly `forgiven` replies are outstanding.
 pub(crate) fn take_replies(line: &mut Vec<u8>, due: &mut usize, forgiven: usize) -> Result<(), String> {
     while *due > 0
         && let Some(end) = memchr::memchr(b'\n', line)
@@ -238,7 +238,7 @@ pub(crate) fn take_replies(line: &mut Vec<u8>, due: &mut usize, forgiven: usize)
     if *due > 0 && line.len() > LINE_MAX { Err("no reply".to_owned()) } else { Ok(()) }
 }
 
-/// Replies and requests came.
+/// Handles replies and requests received on a link.
 pub fn link_received(server: &mut Server, number: u64, bytes: &[u8]) {
     let now = server.now;
     let Some(export) = server.slot_moves.exports.get_mut(&number) else {
@@ -248,7 +248,7 @@ pub fn link_received(server: &mut Server, number: u64, bytes: &[u8]) {
     export.about.acknowledged = now.unix().0;
     export.line.extend_from_slice(bytes);
     if let Err(text) = take_replies(&mut export.line, &mut export.replies_due, 0) {
-        // The first of two replies is that of AUTH.
+        // The first of two replies is the reply to AUTH.
         let message = match export.replies_due > 1 {
             true => format!("Failed to AUTH to target node: {text}"),
             false => format!("Received error during handshake to target: {text}"),
@@ -279,14 +279,14 @@ pub fn link_received(server: &mut Server, number: u64, bytes: &[u8]) {
     requests.forget(done, |_| ());
     match server.slot_moves.exports.get_mut(&number) {
         Some(export) if is_understood => export.requests = requests,
-        // A target that may have the slots already is not asked again.
+        // The target may already own the slots, so the migration is not aborted.
         Some(export) if export.about.state == MoveState::Granted => {}
         Some(_) => give_up(server, number, "The target sent a request that does not fit the state of the migration"),
         None => {}
     }
 }
 
-/// Answers a request of the target. False if it does not come at its time.
+/// Handles a request from the target. Returns false if the request is invalid in the current state.
 fn answer(server: &mut Server, number: u64, what: &[u8]) -> bool {
     let now = server.now.unix().0;
     let is_recorded = server
@@ -316,7 +316,7 @@ fn answer(server: &mut Server, number: u64, what: &[u8]) -> bool {
     true
 }
 
-/// Sends a word of the protocol behind everything else.
+/// Queues a CLUSTER SYNCSLOTS message after all pending output.
 fn tell(server: &mut Server, number: u64, words: &[&[u8]]) {
     let mut bytes = Vec::new();
     write_request(&mut bytes, &[&[b"CLUSTER".as_slice(), b"SYNCSLOTS"], words].concat());
@@ -329,7 +329,7 @@ fn tell(server: &mut Server, number: u64, words: &[&[u8]]) {
     }
 }
 
-/// Gives the link what it has room for.
+/// Moves queued output to the link, up to `UNSENT_MAX`.
 fn flush(server: &mut Server, number: u64) {
     let Some(export) = server.slot_moves.exports.get_mut(&number) else { return };
     if export.puller.is_some() {
@@ -345,7 +345,7 @@ fn flush(server: &mut Server, number: u64) {
     }
 }
 
-/// Passes the commands of a turn on that concern slots on their way.
+/// Forwards this turn's writes to the exports of the slots that they modify.
 pub(crate) fn feed(server: &mut Server, run: &[u8]) {
     let mut stream = Stream::default();
     stream.push(run);
@@ -388,7 +388,7 @@ pub(crate) fn slot_of_write(server: &Server, argv: &[&[u8]]) -> Option<Slot> {
 fn pass_on(server: &mut Server, slot: Slot, command: &[u8]) {
     let db = server.slot_moves.selected;
     for export in server.slot_moves.exports.values_mut().filter(|export| export.about.slots.has(slot)) {
-        // What is deleted by the server itself while the slots are handed over, the target deletes itself.
+        // During the ownership transfer only the server itself deletes keys, and the target deletes those on its own.
         if export.paused_at.is_some() {
             continue;
         }
@@ -400,7 +400,7 @@ fn pass_on(server: &mut Server, slot: Slot, command: &[u8]) {
     }
 }
 
-/// Goes on with all moves after a turn whose commands were passed on.
+/// Advances all migrations. Called after a turn's commands have been forwarded.
 pub fn work(server: &mut Server) {
     if server.slot_moves.is_quiet() {
         return;
@@ -421,7 +421,7 @@ pub fn work(server: &mut Server) {
     }
 }
 
-/// Does a walk wait for nothing but time?
+/// Is there migration work that needs only a time slice to proceed?
 pub fn wants_slice(server: &Server) -> bool {
     may_delete(server)
         || server.slot_moves.exports.values().any(|export| may_walk(server, export))
@@ -442,13 +442,13 @@ fn may_walk(server: &Server, export: &Export) -> bool {
     }
 }
 
-/// Does any move take keys? One does at a time.
+/// Is any export scanning keys? Only one does at a time.
 fn is_walking(server: &Server) -> bool {
     let is_it = |export: &Export| export.about.state == MoveState::Snapshotting && export.encoder.is_some();
     server.slot_moves.exports.values().any(is_it)
 }
 
-/// Takes keys for a slice of time.
+/// Scans keys for one time slice.
 fn walk(server: &mut Server, number: u64) {
     if !server.slot_moves.exports.get(&number).is_some_and(|export| may_walk(server, export)) {
         return;
@@ -470,7 +470,7 @@ fn walk(server: &mut Server, number: u64) {
         let Some(export) = server.slot_moves.exports.get_mut(&number) else { return };
         let Some(encoder) = &mut export.encoder else { return };
         let Some(slot) = export.walking else {
-            // What was written behind the keys of earlier slots goes before the keys of the next.
+            // Writes to slots that were already scanned are sent before the keys of the next slot.
             if !export.tail.is_empty() {
                 encoder.send_commands(export.tail.take());
             }
@@ -495,7 +495,7 @@ fn walk(server: &mut Server, number: u64) {
     }
 }
 
-/// Takes what the encoder has made.
+/// Moves the encoder's output to the outbox.
 fn collect(server: &mut Server, number: u64) {
     let Some(export) = server.slot_moves.exports.get_mut(&number) else { return };
     while let Some(encoder) = &export.encoder {
@@ -508,7 +508,8 @@ fn collect(server: &mut Server, number: u64) {
             Encoded::Nothing => break,
             Encoded::End => {
                 export.encoder = None;
-                // Redis closes the snapshot's connection when it reads this, so it must not leave before `flush` expects that.
+                // Redis closes the snapshot connection on reading this, so it must not be sent before `flush` expects
+                // the close.
                 let mut end = Vec::new();
                 write_request(&mut end, &[b"CLUSTER", b"SYNCSLOTS", b"SNAPSHOT-EOF"]);
                 export.outbox_bytes += end.len();
@@ -534,10 +535,10 @@ fn collect(server: &mut Server, number: u64) {
     }
 }
 
-/// Holds writes to the slots back once the target has asked for it and nearly has all.
+/// Pauses writes to the slots once the target has requested it and has nearly caught up.
 fn pause_if_ready(server: &mut Server, number: u64) {
     let now = server.now.mono;
-    // Two masters that hand slots to each other at once would claim them with the same epoch.
+    // Two masters that transfer slots to each other simultaneously would claim them with the same epoch.
     let is_taking_over = server.slot_moves.is_taking_over();
     let prevent = server.slot_moves.prevent_pause
         || server.scripting.parked.is_some()
@@ -566,12 +567,12 @@ fn pause_if_ready(server: &mut Server, number: u64) {
     tell(server, number, &[if is_pulled { b"STREAM-EOF" } else { b"PAUSED" }]);
 }
 
-/// Is a replica about to take over from this master? No slots begin to change hands then.
+/// Is this master about to fail over to a replica? No ownership transfer starts during a failover.
 pub(crate) fn is_failing_over(server: &Server) -> bool {
     server.cluster.as_ref().is_some_and(|cluster| cluster.is_failing_over())
 }
 
-/// Ends a move. The slots stay unless another master has them by now.
+/// Finishes an export. This node keeps the slots unless another master has already claimed them.
 fn end(server: &mut Server, number: u64, state: MoveState, message: &str) {
     let Some(mut export) = server.slot_moves.exports.remove(&number) else { return };
     if export.walking.is_some() {
@@ -595,13 +596,13 @@ fn end(server: &mut Server, number: u64, state: MoveState, message: &str) {
     }
 }
 
-/// Ends a move that has failed.
+/// Aborts an export and records it as failed.
 pub(crate) fn give_up(server: &mut Server, number: u64, message: &str) {
     end(server, number, MoveState::Failed, message);
 }
 
-/// CLUSTER CANCELSLOTMIGRATIONS: ends all moves to others, but those whose slots may be gone already. Returns how many there
-/// were.
+/// CLUSTER CANCELSLOTMIGRATIONS: cancels all exports, or the one named, except those whose target may already own the
+/// slots. Returns the number of matching exports, including those exceptions.
 pub fn cancel(server: &mut Server, name: Option<&str>) -> usize {
     let is_meant = |export: &Export| name.is_none_or(|name| export.about.name == name);
     let meant = server.slot_moves.exports.iter().filter(|(_, export)| is_meant(export));
@@ -612,7 +613,8 @@ pub fn cancel(server: &mut Server, name: Option<&str>) -> usize {
     meant.len()
 }
 
-/// Aborts the migrations that still accept writes. A paused one does not grow, and its target may own the slots already.
+/// Aborts the migrations that still accept writes. A paused migration does not grow, and its target may already own the
+/// slots.
 pub fn abort_for_memory(server: &mut Server) {
     let growing = server.slot_moves.exports.iter().filter(|(_, export)| export.paused_at.is_none());
     for number in growing.map(|(number, _)| *number).collect::<Vec<_>>() {
@@ -620,13 +622,14 @@ pub fn abort_for_memory(server: &mut Server) {
     }
 }
 
-/// Ends all moves to others.
+/// Aborts all exports.
 fn give_all_up(server: &mut Server, message: &str) {
     let numbers: Vec<u64> = server.slot_moves.exports.keys().copied().collect();
     numbers.into_iter().for_each(|number| give_up(server, number, message));
 }
 
-/// These slots belong to others from here on: moves of them have ended, and their keys are deleted in portions.
+/// Handles the loss of slots to other nodes: finishes their exports and, if `delete_keys`, deletes their keys
+/// incrementally.
 pub(crate) fn slots_lost(server: &mut Server, slots: &SlotSet, delete_keys: bool) {
     let is_touched = |export: &Export| export.about.slots.iter().any(|slot| slots.has(slot));
     let touched = server.slot_moves.exports.iter().filter(|(_, export)| is_touched(export));
@@ -641,13 +644,13 @@ pub(crate) fn slots_lost(server: &mut Server, slots: &SlotSet, delete_keys: bool
     }
 }
 
-/// This master has become a replica: that of its successor, or of the target that has got its last slots.
+/// Handles this master becoming a replica, either of its successor or of the target that received its last slots.
 pub(crate) fn demoted(server: &mut Server) {
     let numbers: Vec<u64> = server.slot_moves.exports.keys().copied().collect();
     numbers.into_iter().for_each(|number| end_without_slots(server, number));
 }
 
-/// Ends a move whose slots this node does not own any more. It has succeeded if the target has them.
+/// Finishes an export whose slots this node no longer owns. It has succeeded if the target owns them.
 fn end_without_slots(server: &mut Server, number: u64) {
     let Some((cluster, export)) = server.cluster.as_ref().zip(server.slot_moves.exports.get(&number)) else { return };
     let nodes = cluster.nodes();
@@ -659,7 +662,7 @@ fn end_without_slots(server: &mut Server, number: u64) {
     }
 }
 
-/// Notes that there are keys to delete whose slots others have.
+/// Schedules the deletion of keys in slots that other nodes own.
 fn begin_trim(server: &mut Server) {
     let databases = (0..server.keyspace.databases()).map(|db| DbIndex(db as u16));
     let slots: Vec<Slot> = server.slot_moves.leftovers.iter().collect();
@@ -670,10 +673,10 @@ fn begin_trim(server: &mut Server) {
     moves.trim.started += u64::from(!std::mem::replace(&mut moves.has_leftovers, true));
 }
 
-/// Deletes keys whose slots others have, for so many microseconds.
+/// Deletes keys in slots that other nodes own, for up to `us` microseconds.
 fn delete_leftovers(server: &mut Server, us: u64) {
     if server.is_replica() {
-        // The master tells what goes.
+        // The master propagates the deletions.
         server.slot_moves.leftovers = SlotSet::default();
         server.slot_moves.trim.cancelled += u64::from(std::mem::take(&mut server.slot_moves.has_leftovers));
         return;
@@ -709,7 +712,7 @@ fn is_role_uncertain(server: &Server) -> bool {
         || server.cluster.as_ref().is_some_and(|cluster| cluster.is_unconfirmed())
 }
 
-/// Finds keys that a former master of this shard had still to delete.
+/// Finds keys that a former master of this shard had not yet deleted.
 pub(crate) fn find_leftovers(server: &mut Server) {
     let Some(cluster) = &server.cluster else { return };
     let databases = server.keyspace.databases();
@@ -726,14 +729,14 @@ pub(crate) fn find_leftovers(server: &mut Server) {
     }
 }
 
-/// Deletes the rest of such keys at once, since slots may come back.
+/// Deletes all remaining leftover keys immediately, because their slots may be migrated back.
 pub fn end_leftovers(server: &mut Server) {
     if server.slot_moves.has_leftovers {
         delete_leftovers(server, u64::MAX);
     }
 }
 
-/// A flush ends all moves: the other side has keys that are gone here.
+/// Aborts all migrations after a flush: the peer has keys that no longer exist here.
 pub(crate) fn follow_flushes(server: &mut Server) {
     let flushes = server.keyspace.flushes();
     if std::mem::replace(&mut server.slot_moves.flushes_seen, flushes) != flushes {
@@ -742,7 +745,7 @@ pub(crate) fn follow_flushes(server: &mut Server) {
     }
 }
 
-/// What is due from time to time: signs of life, and the end of moves whose other side has none.
+/// Periodic work: sends heartbeats, and aborts migrations that have timed out.
 pub fn cron(server: &mut Server) {
     import::cron(server);
     tasks::cron(server);
@@ -757,17 +760,17 @@ pub fn cron(server: &mut Server) {
             continue;
         }
         let is_due = |at: MonoTime| now.since(at) >= SECOND_US;
-        // A target that pulls says nothing until it has all keys: its connections tell whether it is there.
+        // A pulling target sends nothing until it has all keys; only its connections show that it is alive.
         let is_pulled = export.puller.is_some() && export.about.state != MoveState::Connecting;
         let is_open = !is_pulled
             && !matches!(export.about.state, MoveState::Connecting | MoveState::AwaitingAnswer | MoveState::Granted);
         if export.is_offered {
-            // Only the target's record ends an offer.
+            // Only the target's record resolves an offer.
         } else if let Some(granted_at) = export.granted_at {
-            // A target takes the slots soon or not at all: what others know after half the time holds.
+            // A target claims the slots promptly or never, so what other nodes know after half the timeout is final.
             let (is_half, is_over) = (now.since(granted_at) >= pause_max / 2, now.since(granted_at) >= pause_max);
             let Some(cluster) = server.cluster.as_mut().filter(|_| is_half) else { continue };
-            // A node that was cut off may have a successor, and asks anew once it would know.
+            // A node that was partitioned may have been replaced, so it asks again once it is up to date.
             let is_up_to_date = cluster.is_up_to_date(server.now);
             let asked_at = export.others_asked_at.filter(|_| is_up_to_date);
             if is_up_to_date && asked_at.is_none() {
@@ -793,12 +796,12 @@ pub fn cron(server: &mut Server) {
     server.slot_moves.ended.truncate(most);
 }
 
-/// Has CLIENT KILL met a client that stands for a link?
+/// Has CLIENT KILL closed the pseudo-client that represents a link?
 pub(crate) fn is_killed(server: &Server, client: Option<ClientId>) -> bool {
     client.and_then(|client| server.clients.get(client)).is_some_and(|client| client.flags.has(ClientFlags::CLOSING))
 }
 
-/// Is this the owner of all these slots?
+/// Does this node own all of these slots?
 pub(crate) fn owns_all(server: &Server, slots: &SlotSet) -> bool {
     let Some(cluster) = &server.cluster else { return false };
     slots.iter().all(|slot| cluster.nodes().owner(slot) == Some(MYSELF))

@@ -20,11 +20,11 @@ use crate::server::{ClientFlags, ClientId, Server};
 
 use super::export;
 
-/// Bytes that a connection holds at a time.
+/// Limit on the unsent bytes queued on a connection.
 const UNSENT_MAX: usize = 1 << 20;
 const BUSY: &str = "Another migration task is already in progress";
 
-/// `CLUSTER SYNCSLOTS CONF NODE-ID id`: who pulls.
+/// `CLUSTER SYNCSLOTS CONF NODE-ID id`: identifies the pulling node.
 ///
 /// # Errors
 /// If no such node is known.
@@ -45,10 +45,10 @@ pub fn introduce(server: &mut Server, client: ClientId, options: &[&[u8]]) -> Re
     Ok(())
 }
 
-/// `CLUSTER SYNCSLOTS SYNC task first last ...`: begins to move these slots.
+/// `CLUSTER SYNCSLOTS SYNC task first last ...`: starts migrating these slots.
 ///
 /// # Errors
-/// If they cannot leave now.
+/// If the slots cannot be exported now.
 pub fn sync(server: &mut Server, client: ClientId, task: &[u8], slots: SlotSet) -> Result<(), CommandError> {
     let Some(cluster) = &server.cluster else { return Ok(()) };
     let nodes = cluster.nodes();
@@ -82,10 +82,10 @@ pub fn sync(server: &mut Server, client: ClientId, task: &[u8], slots: SlotSet) 
     Ok(())
 }
 
-/// `CLUSTER SYNCSLOTS RDBCHANNEL task`: the keys are to follow on this connection.
+/// `CLUSTER SYNCSLOTS RDBCHANNEL task`: selects this connection for the snapshot.
 ///
 /// # Errors
-/// If no such move waits for it.
+/// If no such migration is waiting for a snapshot connection.
 pub fn open_channel(server: &mut Server, client: ClientId, task: &[u8]) -> Result<(), CommandError> {
     let waits = |number: &u64| {
         let export = &server.slot_moves.exports[number];
@@ -131,15 +131,15 @@ pub fn acknowledged(server: &mut Server, client: ClientId) {
     }
 }
 
-/// `CLUSTER SYNCSLOTS FAIL text`: the target gives up.
+/// `CLUSTER SYNCSLOTS FAIL text`: the target has aborted the migration.
 pub fn failed(server: &mut Server, client: ClientId, text: &[u8]) {
     if let Some(number) = number_of(server, client) {
         export::give_up(server, number, &String::from_utf8_lossy(text));
     }
 }
 
-/// A connection is gone, which may be that of a target. The one for the keys may go once it has them all, and both once the target may
-/// have taken the slots.
+/// Handles the disconnection of a client, which may be a target. The snapshot connection may close after the whole
+/// snapshot, and both connections once the target may have claimed the slots. Any other close aborts the export.
 pub(crate) fn client_gone(server: &mut Server, client: ClientId) {
     server.slot_moves.pullers.remove(&client);
     let Some(number) = number_of(server, client) else { return };
@@ -148,7 +148,8 @@ pub(crate) fn client_gone(server: &mut Server, client: ClientId) {
     }
 }
 
-/// Gives the connection what it has room for. `is_end_of_keys`: gives it the rest of the keys, and takes the other one from here on.
+/// Moves queued output to the connection, up to `UNSENT_MAX`. With `is_end_of_keys`, moves the whole rest of the
+/// snapshot and switches to the other connection.
 pub(crate) fn flush(server: &mut Server, number: u64, is_end_of_keys: bool) {
     let Some(export) = server.slot_moves.exports.get_mut(&number) else { return };
     let Some(puller) = &mut export.puller else { return };
@@ -171,7 +172,7 @@ pub(crate) fn flush(server: &mut Server, number: u64, is_end_of_keys: bool) {
     note_output(server, id);
 }
 
-/// Ends the conversation: the target closes its connections itself where it has all it wants.
+/// Closes the target's connections. A target that has received everything also closes them itself.
 pub(crate) fn close(server: &mut Server, puller: &Puller) {
     for id in [Some(puller.stream), puller.keys].into_iter().flatten() {
         server.slot_moves.pullers.remove(&id);
@@ -179,15 +180,15 @@ pub(crate) fn close(server: &mut Server, puller: &Puller) {
     }
 }
 
-/// Makes the client a connection of another node of the cluster.
+/// Authenticates the client as an internal connection from another cluster node.
 ///
 /// # Errors
-/// If it does not know the secret of the cluster bus.
+/// If `secret` is not a cluster bus secret.
 pub fn admit_node(server: &mut Server, id: ClientId, secret: &[u8]) -> Result<(), CommandError> {
     let Some(cluster) = &server.cluster else {
         return Err(CommandError::err("Cannot authenticate as an internal connection on non-cluster instances"));
     };
-    // Digests are compared, so that the time tells nothing of the secret.
+    // Compare digests, so that timing reveals nothing about the secret.
     let secret = sha::sha256_hex(secret);
     if cluster.secrets().all(|known| sha::sha256_hex(known.as_bytes()) != secret) {
         return Err(CommandError::coded("WRONGPASS invalid internal password"));

@@ -22,19 +22,19 @@ use super::{export, export_redis, import_redis};
 use crate::dispatch::{call, deliver, memory};
 
 const SECOND_US: u64 = 1_000_000;
-/// The source holds writes back for at least so long after it was asked for the slots. They are claimed in half that time, or not
-/// at all.
+/// The source pauses writes for at least this long after the slots are requested. The target claims them within half
+/// that time, or not at all.
 const PAUSE_MS: i64 = 5000;
 
-/// Microseconds in one cron for putting expiry times of keys that arrived in order.
+/// Time budget per cron run for merging the expiry times of imported keys, in microseconds.
 const MERGE_US: u64 = 500;
 
-/// Microseconds that replicas of the target have for its last keys, while the source holds writes back.
+/// Microseconds allowed for the target's replicas to receive the last writes, while the source pauses writes.
 const LAG_US_MAX: u64 = SECOND_US;
-/// Microseconds that they have for the snapshot before that, while the source serves writes.
+/// Microseconds allowed for the replicas to receive the preceding snapshot, while the source still serves writes.
 const CATCH_UP_US_MAX: u64 = 10 * SECOND_US;
 
-/// Keys that one command deletes at replicas after a failure.
+/// Keys per UNLINK command when a failed import is rolled back on replicas.
 const UNDONE_KEYS: usize = 64;
 
 pub(crate) const FAILED_OVER: &str = "A failover occurred during slot import";
@@ -44,21 +44,21 @@ const ALONE: &str = "The target has lost touch with the majority of masters";
 const LOST_SOURCE: &str =
     "Connection lost to source. Check CLUSTER GETSLOTMIGRATIONS on the source node for more information.";
 
-/// What a request to begin says.
+/// The arguments of an ESTABLISH request.
 pub struct Proposal {
-    /// The master that has the slots.
+    /// The master that owns the slots.
     pub source: NodeId,
-    /// The name of the move.
+    /// The name of the migration.
     pub name: String,
     /// The slots.
     pub slots: SlotSet,
 }
 
 impl Proposal {
-    /// Understands `CLUSTER SYNCSLOTS ESTABLISH SOURCE id NAME name SLOTSRANGE first last ...`.
+    /// Parses `CLUSTER SYNCSLOTS ESTABLISH SOURCE id NAME name SLOTSRANGE first last ...`.
     ///
     /// # Errors
-    /// If it is anything else.
+    /// If the syntax or a slot range is invalid.
     pub fn parse(argv: &[&[u8]]) -> Result<Proposal, CommandError> {
         let (mut source, mut name, mut slots) = (None, None, None);
         let mut at = 3;
@@ -79,10 +79,10 @@ impl Proposal {
     }
 }
 
-/// Reads pairs of first and last slot, of which the first word is the one before `at`, up to a word that is no number.
+/// Parses pairs of first and last slot, from index `at - 1` up to the first non-numeric argument.
 ///
 /// # Errors
-/// If a slot is none, a range is empty, or two overlap.
+/// If a slot is invalid, a range is empty, or two ranges overlap.
 pub fn read_ranges(argv: &[&[u8]], at: &mut usize) -> Result<SlotSet, CommandError> {
     let (mut ranges, mut slots) = (Vec::new(), SlotSet::default());
     *at -= 1;
@@ -108,10 +108,10 @@ pub fn read_ranges(argv: &[&[u8]], at: &mut usize) -> Result<SlotSet, CommandErr
     if slots.is_empty() { Err(CommandError::err("No slot ranges specified")) } else { Ok(slots) }
 }
 
-/// The refusal of moves where slots are open, or this is no master.
+/// Checks that this node can start a migration.
 ///
 /// # Errors
-/// As told by the text.
+/// If it is not a master, is fenced, or has slots in the migrating or importing state.
 pub fn check_can_begin(server: &Server) -> Result<(), CommandError> {
     let Some(cluster) = &server.cluster else { return Ok(()) };
     match cluster.has_open_slots() {
@@ -125,10 +125,10 @@ pub fn check_can_begin(server: &Server) -> Result<(), CommandError> {
     }
 }
 
-/// The request of a source to take slots over.
+/// Handles a source's request to start an import.
 ///
 /// # Errors
-/// If they cannot come from there now.
+/// If the slots cannot be imported from that source now.
 pub fn establish(
     server: &mut Server,
     client: ClientId,
@@ -152,7 +152,7 @@ pub fn establish(
     if server.slot_moves.ended.iter().filter(is_canceled_task).any(|about| about.is_named(&proposal.name)) {
         return Err(CommandError::err("The migration was canceled on the target"));
     }
-    // Keys that lay here when the slots last left would be taken for those that come.
+    // Keys left over from an earlier export of these slots would be mistaken for imported keys.
     export::end_leftovers(server);
     export::follow_flushes(server);
     begin(server, proposal, Some(client));
@@ -175,7 +175,7 @@ pub(crate) fn begin_as(server: &mut Server, number: u64, proposal: Proposal, cli
     let mut about = export::describe(server, true, slots, source, myself);
     about.name = name;
     about.state = if client.is_some() { MoveState::AwaitingAck } else { MoveState::OnMaster };
-    // It may have been asked for here.
+    // This node may have requested the migration.
     let is_it = |pull: &Pull| pull.about.source == source && pull.about.slots == about.slots;
     if let Some(number) = server.slot_moves.pulls.iter().find(|(_, pull)| is_it(pull)).map(|(number, _)| *number) {
         export::close(server, number);
@@ -198,7 +198,7 @@ pub(crate) fn begin_as(server: &mut Server, number: u64, proposal: Proposal, cli
     server.slot_moves.imports.insert(number, import);
 }
 
-/// Lets the append-only file and replicas know of a word of the protocol.
+/// Propagates a CLUSTER SYNCSLOTS message to the AOF and the replicas.
 fn propagate_word(server: &mut Server, argv: &[&[u8]]) {
     if server.propagation.enabled {
         let db = server.propagation.selected().unwrap_or_default();
@@ -217,7 +217,7 @@ fn tell(server: &mut Server, number: u64, word: &[u8]) {
     note_output(server, id);
 }
 
-/// Executes what a source sends: a command on its keys, or a word of the protocol.
+/// Executes a command from a source: a write to the imported keys, or a protocol message.
 #[cold]
 pub fn take(server: &mut Server, place: u32, id: CommandId, argv: &[&[u8]]) {
     let Some(client) = server.clients.at(place).map(|client| client.id) else { return };
@@ -274,7 +274,7 @@ fn take_word(server: &mut Server, number: u64, word: &[u8]) {
     }
 }
 
-/// Do the replicas have all up to this offset of propagation, for which they were asked at `since`?
+/// Have the replicas acknowledged this propagation offset? The acknowledgment was requested at `since`.
 fn is_replicated(server: &Server, offset: u64, since: MonoTime) -> bool {
     let replicas = &server.replication.replicas;
     let online = replicas.iter().filter(|(_, replica)| replica.is_online()).count();
@@ -282,7 +282,7 @@ fn is_replicated(server: &Server, offset: u64, since: MonoTime) -> bool {
     if online == 0 {
         return !has_electable_replica(server);
     }
-    // A replica that stands still holds the others up for a moment only.
+    // A stalled replica delays the import only briefly if another replica has acknowledged.
     have_all == online || server.now.mono.since(since) >= LAG_US_MAX && have_all > 0
 }
 
@@ -293,7 +293,8 @@ fn has_electable_replica(server: &Server) -> bool {
     cluster.nodes().replicas_of(MYSELF).any(|(key, node)| !node.flags.has(is_excluded) && !cluster.is_loading(key))
 }
 
-/// Asks sources to hold writes back once the replicas have their snapshots: no writer is to wait while a replica catches up.
+/// Asks each source to pause writes once the replicas have its snapshot, so that no writer waits while a replica
+/// catches up.
 pub(crate) fn ask_for_pause(server: &mut Server) {
     let is_due =
         |(since, offset)| is_replicated(server, offset, since) || server.now.mono.since(since) >= CATCH_UP_US_MAX;
@@ -301,7 +302,7 @@ pub(crate) fn ask_for_pause(server: &mut Server) {
     for number in due.map(|(number, _)| *number).collect::<Vec<_>>() {
         let replicas = &server.replication.replicas;
         if !replicas.iter().any(|(_, replica)| replica.is_online()) && has_electable_replica(server) {
-            // A full sync is waited for, while the source serves writes.
+            // Wait for a full sync in progress; the source still serves writes.
             if replicas.attached().next().is_none() {
                 give_up(server, number, NO_REPLICA);
             }
@@ -314,15 +315,15 @@ pub(crate) fn ask_for_pause(server: &mut Server) {
     }
 }
 
-/// Asks for slots whose keys are all here, and as safe as the writes that the source acknowledged: on the disk with `appendfsync
-/// always`, and at the replicas that are in step.
+/// Requests ownership of slots whose keys have all arrived and are as durable as the writes that the source
+/// acknowledged: on disk with `appendfsync always`, and on the replicas that are in sync.
 pub(crate) fn ask_when_safe(server: &mut Server) {
     let (now, unix_ms) = (server.now.mono, server.now.unix().0);
     let waiting = server.slot_moves.imports.iter().filter(|(_, import)| import.about.state == MoveState::AwaitingPause);
     let waiting: Vec<_> = waiting.filter_map(|(number, import)| Some((*number, import.complete?))).collect();
     for (number, (since, epoch, offset)) in waiting {
         let is_safe = is_replicated(server, offset, since);
-        // Two masters that hand slots to each other at once would claim them with the same epoch.
+        // Two masters that transfer slots to each other simultaneously would claim them with the same epoch.
         let is_synced = server.persistence.aof.is_released(epoch) && server.is_committed(epoch) && !server.is_fenced();
         let is_backed = server.cluster.as_ref().is_some_and(|cluster| cluster.is_up_to_date(server.now));
         if export::is_failing_over(server) {
@@ -333,7 +334,7 @@ pub(crate) fn ask_when_safe(server: &mut Server) {
                 import.about.updated = unix_ms;
                 import.asked_at.get_or_insert(now);
             }
-            // A source of Redis has granted them by the end of its stream.
+            // A Redis source grants the slots implicitly by ending its stream.
             match server.slot_moves.imports.get_mut(&number).filter(|import| import.fetch.is_some()) {
                 Some(import) => {
                     import.about.state = MoveState::Granted;
@@ -379,7 +380,7 @@ fn take_write(server: &mut Server, place: u32, number: u64, id: CommandId, argv:
     let (db, dirty) = (server.clients.at(place).map_or(DbIndex(0), |client| client.db), server.keyspace.dirty);
     server.keyspace.now = server.now.unix();
     server.keyspace.no_touch = false;
-    // The source says itself what became of a key that is due.
+    // The source decides when a key expires, and sends the result.
     server.keyspace.policy.on_due = OnDue::Ignore;
     server.propagation.begin_unit();
     let before = std::mem::replace(&mut server.keyspace.policy.replays_redis_8_json, is_from_redis);
@@ -396,7 +397,7 @@ fn take_write(server: &mut Server, place: u32, number: u64, id: CommandId, argv:
     }
 }
 
-/// Executes a command on the keys of an arrival. Nobody hears of the changes: nobody sees these keys.
+/// Executes a command on the hidden keys of an import. No notifications are sent, since clients cannot see these keys.
 fn execute(server: &mut Server, place: u32, number: u64, id: CommandId, argv: &[&[u8]]) -> Result<(), CommandError> {
     let was_quiet = server.keyspace.events.is_quiet();
     server.keyspace.exchange_arrival(number);
@@ -408,7 +409,8 @@ fn execute(server: &mut Server, place: u32, number: u64, id: CommandId, argv: &[
     result
 }
 
-/// As `call::replay`, for the stream of a master or an append-only file, in which keys on their way to that master stand among others.
+/// Like `call::replay`, for a replication stream or an AOF, where writes to slots being imported are interleaved with
+/// other writes.
 pub(crate) fn replay(server: &mut Server, place: u32, id: CommandId, argv: &[&[u8]]) -> Result<(), CommandError> {
     if server.keyspace.has_arrivals()
         && let Some(slot) = export::slot_of_write(server, argv)
@@ -419,10 +421,10 @@ pub(crate) fn replay(server: &mut Server, place: u32, id: CommandId, argv: &[&[u
     call::replay(server, place, id, argv)
 }
 
-/// A word of the protocol in the stream of a master, or in an append-only file.
+/// Replays a CLUSTER SYNCSLOTS message from the replication stream or the AOF.
 ///
 /// # Errors
-/// If it is not understood.
+/// If the message is malformed.
 pub fn replay_word(server: &mut Server, argv: &[&[u8]]) -> Result<(), CommandError> {
     match argv[2].to_ascii_uppercase().as_slice() {
         b"ESTABLISH" => {
@@ -448,7 +450,7 @@ pub(crate) fn begin_replicated(server: &mut Server, proposal: Proposal) {
     begin(server, proposal, None);
 }
 
-/// Understands `CLUSTER SYNCSLOTS FINISH STATE state NAME name MESSAGE text`.
+/// Parses `CLUSTER SYNCSLOTS FINISH STATE state NAME name MESSAGE text`.
 fn parse_finish(argv: &[&[u8]]) -> Result<(MoveState, String, String), CommandError> {
     let value = |word: &str| {
         let at = argv.iter().skip(3).step_by(2).position(|arg| arg.eq_ignore_ascii_case(word.as_bytes()));
@@ -463,7 +465,7 @@ fn parse_finish(argv: &[&[u8]]) -> Result<(MoveState, String, String), CommandEr
     Ok((state, name, value("MESSAGE").unwrap_or_default()))
 }
 
-/// The source has granted the slots: they are this master's from here on, unless the grant is so old that the source may have gone on.
+/// Claims the slots that the source has granted, unless the grant is so old that the source may have resumed writes.
 fn claim(server: &mut Server, number: u64) {
     if server.slot_moves.prevent_failover {
         return;
@@ -483,7 +485,7 @@ fn claim(server: &mut Server, number: u64) {
     finish(server, number, MoveState::Success, "");
 }
 
-/// Ends a move, and lets replicas know.
+/// Finishes an import and propagates the outcome.
 pub(crate) fn finish(server: &mut Server, number: u64, state: MoveState, message: &str) {
     let Some(import) = server.slot_moves.imports.get(&number) else { return };
     let (name, client, is_fetched) = (import.about.name.clone(), import.client, import.fetch.is_some());
@@ -505,7 +507,8 @@ pub(crate) fn finish(server: &mut Server, number: u64, state: MoveState, message
     }
 }
 
-/// Replicas that run Redis have the keys of a move among all others, and learn of its failure by this alone.
+/// Deletes the keys of a failed import on Redis replicas, which store them as ordinary keys and have no other way to
+/// learn of the failure.
 fn undo_at_replicas_of_redis(server: &mut Server, number: u64) {
     let is_redis = |replica: &Replica| !replica.capa_russet && replica.version.is_none();
     let has_some = server.replication.replicas.iter().any(|(_, replica)| is_redis(replica));
@@ -524,7 +527,7 @@ fn undo_at_replicas_of_redis(server: &mut Server, number: u64) {
     }
 }
 
-/// Ends a move here: its keys are seen, or go.
+/// Finishes an import locally: its keys become visible on success, and are dropped otherwise.
 pub(crate) fn end(server: &mut Server, number: u64, state: MoveState, message: &str) {
     let Some(import) = server.slot_moves.imports.remove(&number) else { return };
     if state == MoveState::Success {
@@ -542,14 +545,14 @@ pub(crate) fn give_up(server: &mut Server, number: u64, message: &str) {
     finish(server, number, MoveState::Failed, message);
 }
 
-/// Ends all moves to this master.
+/// Aborts all imports into this master.
 pub(crate) fn give_all_up(server: &mut Server, message: &str) {
     let own = server.slot_moves.imports.iter().filter(|(_, import)| import.client.is_some());
     let numbers: Vec<u64> = own.map(|(number, _)| *number).collect();
     numbers.into_iter().for_each(|number| give_up(server, number, message));
 }
 
-/// A client is gone, which may be a source, or a target that pulls.
+/// Handles the disconnection of a client, which may be a source or a pulling target.
 pub fn client_gone(server: &mut Server, client: ClientId) {
     export_redis::client_gone(server, client);
     let is_it = |(_, import): &(&u64, &Import)| import.client == Some(client);
@@ -561,13 +564,13 @@ pub fn client_gone(server: &mut Server, client: ClientId) {
     }
 }
 
-/// The moves that go on, for the head of a snapshot of which others go on with the stream.
+/// The imports in progress, for the header of a snapshot that is followed by the command stream.
 pub(crate) fn arrivals(server: &Server) -> Vec<(String, Vec<std::ops::RangeInclusive<usize>>)> {
     let all = server.slot_moves.imports.values().map(|import| &import.about);
     all.map(|about| (about.name.clone(), about.slots.ranges())).collect()
 }
 
-/// The same as words of the protocol, for a file made of commands.
+/// Like `arrivals`, but as ESTABLISH commands, for a file in command format.
 pub(crate) fn arrivals_as_commands(server: &Server) -> Vec<u8> {
     let mut bytes = Vec::new();
     for about in server.slot_moves.imports.values().map(|import| &import.about) {
@@ -577,7 +580,7 @@ pub(crate) fn arrivals_as_commands(server: &Server) -> Vec<u8> {
     bytes
 }
 
-/// The word of the protocol that begins a move.
+/// The ESTABLISH command that starts a migration.
 fn beginning(about: &SlotMove) -> Vec<Vec<u8>> {
     let (source, name) = (about.source.to_string(), about.name.clone());
     let mut words: Vec<Vec<u8>> = [b"CLUSTER".as_slice(), b"SYNCSLOTS", b"ESTABLISH", b"SOURCE"].map(Vec::from).into();
@@ -586,20 +589,20 @@ fn beginning(about: &SlotMove) -> Vec<Vec<u8>> {
     words
 }
 
-/// Lets the append-only file and replicas know of a move that begins without such a word.
+/// Propagates ESTABLISH to the AOF and the replicas for an import that started without that command.
 pub(crate) fn propagate_beginning(server: &mut Server, number: u64) {
     let Some(words) = server.slot_moves.imports.get(&number).map(|import| beginning(&import.about)) else { return };
     propagate_word(server, &words.iter().map(Vec::as_slice).collect::<Vec<_>>());
 }
 
-/// A snapshot tells of slots that were on their way to the server that made it.
+/// Restores an import that was in progress on the server that wrote the snapshot being loaded.
 pub(crate) fn begin_loaded(server: &mut Server, name: &[u8], ranges: &[(u64, u64)]) {
     let slots = ranges.iter().flat_map(|(first, last)| (*first..=*last).map_while(Slot::new)).collect();
     let name = String::from_utf8_lossy(name).into_owned();
     begin_replicated(server, Proposal { source: NodeId::ZERO, name, slots });
 }
 
-/// Forgets what was on its way to the master whose data go.
+/// Discards the imports replicated from a master whose dataset is being replaced.
 pub(crate) fn forget_replicated(server: &mut Server) {
     let all = server.slot_moves.imports.iter().filter(|(_, import)| import.client.is_none());
     for number in all.map(|(number, _)| *number).collect::<Vec<_>>() {
@@ -607,8 +610,8 @@ pub(crate) fn forget_replicated(server: &mut Server) {
     }
 }
 
-/// This server has become a master, or has loaded its files. What was on its way to the former master is there if that one had claimed
-/// the slots, and goes otherwise.
+/// Resolves inherited imports after this server becomes a master or loads its files. An import succeeds if the former
+/// master had claimed the slots, and is aborted otherwise.
 pub fn settle_imports(server: &mut Server) {
     if server.is_replica() {
         return;
@@ -625,7 +628,7 @@ pub fn settle_imports(server: &mut Server) {
     }
 }
 
-/// Slots have changed their owners: a move ends whose slots the source has no more.
+/// After a change of slot ownership, aborts the imports whose source no longer owns the slots.
 pub(crate) fn follow_owners(server: &mut Server) {
     if server.is_replica() {
         return;

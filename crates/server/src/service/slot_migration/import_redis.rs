@@ -13,22 +13,22 @@ use crate::server::{Action, Client, ClientFlags, ClientId, Server};
 use super::export::{close, connect, link, take_replies};
 use super::import::{self, Proposal, give_up};
 
-/// Microseconds of what has come, in one turn.
+/// Time budget per turn for executing received commands, in microseconds.
 const SLICE_US: u64 = 500;
-/// Commands between two looks at the clock.
+/// Number of commands executed between two clock reads.
 const STEP_COMMANDS: usize = 16;
-/// Bytes of keys that wait to be executed, at most: more is left to the link.
+/// Limit on the snapshot bytes buffered for execution. At the limit, the link is not read.
 const WAITING_MAX: usize = 4 << 20;
-/// The same for what is written, once all keys are here. With no more than that the target is as good as in step.
+/// The same limit for writes, once the snapshot is complete. Within this lag the target counts as in sync.
 const LAG_MAX: usize = 64 << 10;
-/// Microseconds between two words about how much is here.
+/// Microseconds between two ACKs.
 const TELL_US: u64 = 1_000_000;
 /// Commands for search features that Russet lacks. They change no key, so the import continues without them.
 const SKIPPED_COMMANDS: [&str; 6] =
     ["_FT.DICTADD", "_FT.DICTDEL", "_FT.SYNUPDATE", "FT.DICTADD", "FT.DICTDEL", "FT.SYNUPDATE"];
 const LOST_SOURCE: &str = "Connection lost to source";
 
-/// Begins to pull slots from a node. False if its address is not known.
+/// Starts pulling slots from a node. Returns false if its address is unknown.
 pub(crate) fn begin(server: &mut Server, from: NodeKey, name: &str, slots: SlotSet) -> bool {
     let Some(source) = server.cluster.as_ref().and_then(|cluster| cluster.nodes().get(from)).map(|node| node.id) else {
         return false;
@@ -57,7 +57,7 @@ pub(crate) fn begin(server: &mut Server, from: NodeKey, name: &str, slots: SlotS
     true
 }
 
-/// The number of the move that a link belongs to.
+/// The number of the import that a link belongs to.
 fn number_of(server: &Server, number: u64) -> Option<u64> {
     let is_it =
         |fetch: &Fetch| fetch.writes.number == number || fetch.keys.as_ref().is_some_and(|keys| keys.number == number);
@@ -65,7 +65,7 @@ fn number_of(server: &Server, number: u64) -> Option<u64> {
     imports.find(|(_, import)| import.fetch.as_ref().is_some_and(is_it)).map(|(number, _)| *number)
 }
 
-/// A link is there: says who this is, and what it is for.
+/// Handles an established link: authenticates, and requests the snapshot or the write stream.
 pub(crate) fn link_opened(server: &mut Server, opened: u64) {
     let Some(number) = number_of(server, opened) else { return };
     let Some(cluster) = &server.cluster else { return };
@@ -108,7 +108,7 @@ fn send(number: u64, bytes: Vec<u8>) -> Action {
     Action::Send { link: link(number), bytes }
 }
 
-/// Replies and commands came.
+/// Handles replies and commands received on a link.
 pub(crate) fn link_received(server: &mut Server, from: u64, bytes: &[u8]) {
     let Some(number) = number_of(server, from) else { return };
     let (now, unix_ms) = (server.now.mono, server.now.unix().0);
@@ -164,7 +164,7 @@ pub(crate) fn link_received(server: &mut Server, from: u64, bytes: &[u8]) {
     }
 }
 
-/// A link broke, or could not be made.
+/// Handles a link that closed or failed to connect.
 pub(crate) fn link_closed(server: &mut Server, closed: u64, end: LinkEnd) {
     let Some(number) = number_of(server, closed) else { return };
     let fetch = server.slot_moves.imports.get_mut(&number).and_then(|import| import.fetch.as_mut());
@@ -176,12 +176,12 @@ pub(crate) fn link_closed(server: &mut Server, closed: u64, end: LinkEnd) {
     }
 }
 
-/// Are bytes of this link wanted for now?
+/// Should this link be read now?
 pub fn takes_from(server: &Server, number: u64) -> bool {
     let fetch = number_of(server, number).and_then(|number| server.slot_moves.imports.get(&number)?.fetch.as_ref());
     fetch.is_none_or(|fetch| match &fetch.keys {
         Some(keys) if keys.number == number => keys.stream.len() < WAITING_MAX,
-        // What is written meanwhile waits here and not at the source, which would take a full link for a dead one.
+        // Writes made during the snapshot are buffered here, because the source would treat a full link as dead.
         _ => !fetch.has_all_keys || fetch.writes.stream.len() < LAG_MAX,
     })
 }
@@ -195,7 +195,7 @@ pub(crate) fn has_more(server: &Server) -> bool {
     })
 }
 
-/// Executes what has come, for a slice of time.
+/// Executes received commands for one time slice.
 pub(crate) fn work(server: &mut Server) {
     let fetches = server.slot_moves.imports.iter().filter(|(_, import)| import.fetch.is_some());
     for number in fetches.map(|(number, _)| *number).collect::<Vec<_>>() {
@@ -248,13 +248,13 @@ fn apply(server: &mut Server, number: u64) {
         }
     }
     stream.forget(done, |_| ());
-    // The link for the keys is closed behind the last.
+    // The snapshot link is closed after the last key.
     if let Some(link) = link_of(server, number).filter(|link| link.number == from) {
         link.stream = stream;
     }
 }
 
-/// Lets the source know how much is here of what it has sent, once the rest is little.
+/// Acknowledges the applied offset to the source, once the remaining lag is small.
 fn acknowledge(server: &mut Server, number: u64) {
     let (now, unix_ms) = (server.now.mono, server.now.unix().0);
     let Some(import) = server.slot_moves.imports.get_mut(&number) else { return };
@@ -273,20 +273,20 @@ fn acknowledge(server: &mut Server, number: u64) {
     let mut bytes = Vec::new();
     let offset = offset.to_string();
     write_request(&mut bytes, &[b"CLUSTER", b"SYNCSLOTS", b"ACK", b"wait-stream-eof", offset.as_bytes()]);
-    // The source holds writes back after it has read this or the word before, and not sooner.
+    // The source pauses writes after reading this ACK or the previous one, and no earlier.
     import.asked_at = Some(fetch.told_at.replace(now).unwrap_or(now));
     (import.about.state, import.about.updated) = (MoveState::AwaitingPause, unix_ms);
     server.actions.push(Action::Send { link: link(number), bytes });
 }
 
-/// A word of the protocol among the commands.
+/// Handles a CLUSTER SYNCSLOTS message in the command stream.
 pub(crate) fn take_word(server: &mut Server, number: u64, word: &[u8]) {
     let now = server.now.mono;
     let (epoch, offset) = (server.persistence.aof.epoch, server.propagation.offset());
     let Some(import) = server.slot_moves.imports.get_mut(&number) else { return };
     let Some(fetch) = &mut import.fetch else { return };
     match (word, import.about.state) {
-        // How many keys a slot has.
+        // Reports the number of keys in a slot.
         (b"CONF", _) => {}
         (b"SNAPSHOT-EOF", MoveState::ReceivingSnapshot) if fetch.keys.is_some() => {
             fetch.has_all_keys = true;
@@ -302,7 +302,7 @@ pub(crate) fn take_word(server: &mut Server, number: u64, word: &[u8]) {
     }
 }
 
-/// Ends the conversation. A source that goes on with its slots is told why.
+/// Closes the links to the source. After a failure the source keeps its slots, and is sent the reason.
 pub(crate) fn end(server: &mut Server, fetch: &Fetch, client: ClientId, failure: Option<&str>) {
     if let Some(text) = failure {
         let mut bytes = Vec::new();
@@ -316,8 +316,8 @@ pub(crate) fn end(server: &mut Server, fetch: &Fetch, client: ClientId, failure:
     server.clients.remove(client);
 }
 
-/// `CLUSTER SYNCSLOTS CONF ASM-TASK task:source:target:operation:state:ranges`: a master of Redis 8 tells its replicas of slots that
-/// come to it. Those that leave it need no word: it says itself which keys go.
+/// `CLUSTER SYNCSLOTS CONF ASM-TASK task:source:target:operation:state:ranges`: a Redis 8 master notifies its replicas
+/// of an import. Exports need no handling, because the master propagates the deletion of their keys.
 pub(crate) fn replay_task(server: &mut Server, argv: &[&[u8]]) {
     let [_, _, _, option, task] = *argv else { return };
     let text = String::from_utf8_lossy(task);

@@ -13,11 +13,11 @@ use crate::server::{Action, Server};
 use super::{export, import, import_redis};
 
 const SECOND_US: u64 = 1_000_000;
-/// How often a task is begun anew: a second after its first failure, and twice as late after each further one.
+/// Maximum number of retries of a task. The delay is one second after the first failure, and doubles after each retry.
 const RETRIES_MAX: u32 = 6;
 const CALLED_OFF: &str = "The task was cancelled at its source";
 
-/// Asks the master of these slots to move them here (CLUSTER MIGRATION IMPORT). Returns the name of the task.
+/// Asks the owner of these slots to migrate them to this node (CLUSTER MIGRATION IMPORT). Returns the task name.
 pub fn pull(server: &mut Server, slots: SlotSet, from: NodeKey) -> String {
     let Some(cluster) = &server.cluster else { return String::new() };
     let nodes = cluster.nodes();
@@ -59,7 +59,7 @@ pub(crate) fn pull_opened(server: &mut Server, number: u64) {
     words.extend(export::ranges_as_words(&pull.about.slots));
     words.extend([b"NODE".to_vec(), pull.about.target.to_string().into_bytes()]);
     let words: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
-    // Valkey's nodes refuse to hear how the task is called here, and give the move a name of their own.
+    // Valkey nodes reject the task name, and give the migration a name of their own.
     let task = pull.about.name.clone();
     let naming: [&[u8]; 5] = [b"CLUSTER", b"SYNCSLOTS", b"CONF", b"TASK-ID", task.as_bytes()];
     let replies_due = export::greet(server, number, &naming) + 1;
@@ -96,8 +96,8 @@ fn end_pull(server: &mut Server, number: u64, state: MoveState, message: &str) {
     }
 }
 
-/// CLUSTER MIGRATION CANCEL: ends the moves to this server that are meant, but those that are being finished. Returns how many
-/// there were.
+/// CLUSTER MIGRATION CANCEL: cancels all imports, or the one named, except those whose slots are already granted.
+/// Returns the number cancelled.
 pub fn cancel(server: &mut Server, name: Option<&str>) -> usize {
     let is_meant = |about: &SlotMove| name.is_none_or(|name| about.is_named(name)) && about.state != MoveState::Granted;
     let imports = server.slot_moves.imports.iter().filter(|(_, import)| is_meant(&import.about));
@@ -114,10 +114,10 @@ pub fn cancel(server: &mut Server, name: Option<&str>) -> usize {
     count
 }
 
-/// The source's answer to a target that asks for a task.
+/// Checks on the source that the task a target requests has not been cancelled.
 ///
 /// # Errors
-/// If a user has ended this task here before.
+/// If a user has already cancelled the task on this node, explicitly or by a flush.
 pub fn check_not_called_off(server: &Server, task: NodeId) -> Result<(), CommandError> {
     let name = task.to_string();
     let is_called_off = |about: &SlotMove| about.state == MoveState::Cancelled || about.message == export::FLUSHED;
@@ -127,7 +127,7 @@ pub fn check_not_called_off(server: &Server, task: NodeId) -> Result<(), Command
     }
 }
 
-/// Gives up on sources that do not answer, and goes on with tasks that have failed.
+/// Times out requests to unresponsive sources, and retries failed tasks.
 pub(crate) fn cron(server: &mut Server) {
     let now = server.now.mono;
     let silence_max = server.config.repl_timeout.max(1) as u64 * SECOND_US;
@@ -143,7 +143,7 @@ pub(crate) fn cron(server: &mut Server) {
     }
 }
 
-/// Begins the failed task at this place among the ended moves anew, or cancels it if that makes no sense.
+/// Retries the failed task at index `at` of `ended`, or cancels it if it should not be retried.
 fn retry(server: &mut Server, at: usize) {
     let Some(nodes) = server.cluster.as_ref().map(|cluster| cluster.nodes()) else { return };
     let (moves, may_begin) = (&server.slot_moves, import::check_can_begin(server).is_ok());
