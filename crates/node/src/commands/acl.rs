@@ -117,7 +117,7 @@ const ACL_DRYRUN: Command = Command {
         since: "7.0.0",
         group: Group::Server,
         complexity: "O(1).",
-        summary: "Tells whether a user might run a command, without running it.",
+        summary: "Checks whether a user is permitted to run a command, without running it.",
         flags: Flags::ADMIN.or(Flags::LOADING).or(Flags::NOSCRIPT).or(Flags::STALE),
         arguments: &[string("username"), string("command"), string("arg").multiple().optional()],
         ..INFO
@@ -160,7 +160,7 @@ const ACL_GENPASS: Command = Command {
         since: "6.0.0",
         group: Group::Server,
         complexity: "O(1)",
-        summary: "Makes up a password that nobody can guess.",
+        summary: "Generates a random password in hexadecimal.",
         flags: Flags::LOADING.or(Flags::NOSCRIPT).or(Flags::STALE),
         arguments: &[integer("bits").optional()],
         ..INFO
@@ -195,7 +195,7 @@ const ACL_GETUSER: Command = Command {
         since: "6.0.0",
         group: Group::Server,
         complexity: "O(N). Where N is the number of password, command and pattern rules that the user has.",
-        summary: "Shows what makes a user.",
+        summary: "Shows the flags, password hashes and permissions of a user.",
         flags: Flags::ADMIN.or(Flags::LOADING).or(Flags::NOSCRIPT).or(Flags::STALE),
         arguments: &[string("username")],
         ..INFO
@@ -357,7 +357,7 @@ const ACL_LOG: Command = Command {
         since: "6.0.0",
         group: Group::Server,
         complexity: "O(N) with N being the number of entries shown.",
-        summary: "Shows who was turned away lately, or forgets it.",
+        summary: "Shows or clears the log of denied commands and failed authentications.",
         flags: Flags::ADMIN.or(Flags::LOADING).or(Flags::NOSCRIPT).or(Flags::STALE),
         arguments: &[oneof("operation", &[integer("count"), token("reset", "RESET")]).optional()],
         ..INFO
@@ -438,7 +438,7 @@ const ACL_SETUSER: Command = Command {
         since: "6.0.0",
         group: Group::Server,
         complexity: "O(N). Where N is the number of rules provided.",
-        summary: "Makes a user, or changes one, by rules.",
+        summary: "Creates or modifies a user by applying ACL rules.",
         flags: Flags::ADMIN.or(Flags::LOADING).or(Flags::NOSCRIPT).or(Flags::STALE),
         arguments: &[string("username"), string("rule").multiple().optional()],
         tips: &["request_policy:all_nodes", "response_policy:all_succeeded"],
@@ -486,7 +486,7 @@ const ACL_WHOAMI: Command = Command {
         since: "6.0.0",
         group: Group::Server,
         complexity: "O(1)",
-        summary: "Says which user the client is.",
+        summary: "Reports the user that the connection is authenticated as.",
         flags: Flags::LOADING.or(Flags::NOSCRIPT).or(Flags::STALE),
         ..INFO
     },

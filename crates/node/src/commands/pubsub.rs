@@ -20,7 +20,7 @@ const PSUBSCRIBE: Command = Command {
         since: "2.0.0",
         group: Group::Pubsub,
         complexity: "O(N) where N is the number of patterns to subscribe to.",
-        summary: "Listens to all channels whose names match patterns.",
+        summary: "Subscribes to all channels whose names match patterns.",
         flags: Flags::DENYOOM.or(Flags::LOADING).or(Flags::NOSCRIPT).or(Flags::PUBSUB).or(Flags::STALE),
         arguments: &[pattern("pattern").multiple()],
         ..INFO
@@ -38,7 +38,7 @@ pub(super) const PUBLISH: Command = Command {
         since: "2.0.0",
         group: Group::Pubsub,
         complexity: "O(N+M) where N is the number of clients subscribed to the receiving channel and M is the total number of subscribed patterns (by any client).",
-        summary: "Sends a message to all who listen to a channel.",
+        summary: "Sends a message to the subscribers of a channel.",
         flags: Flags::FAST.or(Flags::LOADING).or(Flags::PUBSUB).or(Flags::STALE),
         arguments: &[string("channel"), string("message")],
         ..INFO
@@ -77,7 +77,7 @@ const PUBSUB_CHANNELS: Command = Command {
         since: "2.8.0",
         group: Group::Pubsub,
         complexity: "O(N) where N is the number of active channels, and assuming constant time pattern matching (relatively short channels and patterns)",
-        summary: "Lists the channels that somebody listens to.",
+        summary: "Lists the channels that have subscribers.",
         flags: Flags::LOADING.or(Flags::PUBSUB).or(Flags::STALE),
         arguments: &[pattern("pattern").optional()],
         ..INFO
@@ -123,7 +123,7 @@ const PUBSUB_NUMPAT: Command = Command {
         since: "2.8.0",
         group: Group::Pubsub,
         complexity: "O(1)",
-        summary: "Counts the patterns that somebody listens to.",
+        summary: "Counts the patterns that have subscribers.",
         flags: Flags::LOADING.or(Flags::PUBSUB).or(Flags::STALE),
         ..INFO
     },
@@ -141,7 +141,7 @@ const PUBSUB_NUMSUB: Command = Command {
         since: "2.8.0",
         group: Group::Pubsub,
         complexity: "O(N) for the NUMSUB subcommand, where N is the number of requested channels",
-        summary: "Counts who listens to each of some channels.",
+        summary: "Counts the subscribers of each given channel.",
         flags: Flags::LOADING.or(Flags::PUBSUB).or(Flags::STALE),
         arguments: &[string("channel").multiple().optional()],
         ..INFO
@@ -159,7 +159,7 @@ const PUBSUB_SHARDCHANNELS: Command = Command {
         since: "7.0.0",
         group: Group::Pubsub,
         complexity: "O(N) where N is the number of active shard channels, and assuming constant time pattern matching (relatively short shard channels).",
-        summary: "Lists the shard channels that somebody listens to.",
+        summary: "Lists the shard channels that have subscribers.",
         flags: Flags::LOADING.or(Flags::PUBSUB).or(Flags::STALE),
         arguments: &[pattern("pattern").optional()],
         ..INFO
@@ -177,7 +177,7 @@ const PUBSUB_SHARDNUMSUB: Command = Command {
         since: "7.0.0",
         group: Group::Pubsub,
         complexity: "O(N) for the SHARDNUMSUB subcommand, where N is the number of requested shard channels",
-        summary: "Counts who listens to each of some shard channels.",
+        summary: "Counts the subscribers of each given shard channel.",
         flags: Flags::LOADING.or(Flags::PUBSUB).or(Flags::STALE),
         arguments: &[string("shardchannel").multiple().optional()],
         ..INFO
@@ -195,7 +195,7 @@ const PUNSUBSCRIBE: Command = Command {
         since: "2.0.0",
         group: Group::Pubsub,
         complexity: "O(N) where N is the number of patterns to unsubscribe.",
-        summary: "Listens no longer to channels by patterns.",
+        summary: "Unsubscribes from the given patterns, or from all patterns.",
         flags: Flags::LOADING.or(Flags::NOSCRIPT).or(Flags::PUBSUB).or(Flags::STALE),
         arguments: &[pattern("pattern").multiple().optional()],
         ..INFO
@@ -213,7 +213,7 @@ const SPUBLISH: Command = Command {
         since: "7.0.0",
         group: Group::Pubsub,
         complexity: "O(N) where N is the number of clients subscribed to the receiving shard channel.",
-        summary: "Sends a message to all who listen to a shard channel.",
+        summary: "Sends a message to the subscribers of a shard channel.",
         flags: Flags::FAST.or(Flags::LOADING).or(Flags::PUBSUB).or(Flags::STALE),
         keys: &[KeySpec::first(KeyFlags::NOT_KEY)],
         arguments: &[string("shardchannel"), string("message")],
@@ -232,7 +232,7 @@ const SSUBSCRIBE: Command = Command {
         since: "7.0.0",
         group: Group::Pubsub,
         complexity: "O(N) where N is the number of shard channels to subscribe to.",
-        summary: "Listens to shard channels.",
+        summary: "Subscribes the connection to shard channels.",
         flags: Flags::DENYOOM.or(Flags::LOADING).or(Flags::NOSCRIPT).or(Flags::PUBSUB).or(Flags::STALE),
         keys: &[KeySpec::range(1, -1, 1, KeyFlags::NOT_KEY)],
         arguments: &[string("shardchannel").multiple()],
@@ -251,7 +251,7 @@ const SUBSCRIBE: Command = Command {
         since: "2.0.0",
         group: Group::Pubsub,
         complexity: "O(N) where N is the number of channels to subscribe to.",
-        summary: "Listens to channels.",
+        summary: "Subscribes the connection to channels.",
         flags: Flags::DENYOOM.or(Flags::LOADING).or(Flags::NOSCRIPT).or(Flags::PUBSUB).or(Flags::STALE),
         arguments: &[string("channel").multiple()],
         ..INFO
@@ -269,7 +269,7 @@ const SUNSUBSCRIBE: Command = Command {
         since: "7.0.0",
         group: Group::Pubsub,
         complexity: "O(N) where N is the number of shard channels to unsubscribe.",
-        summary: "Listens no longer to shard channels.",
+        summary: "Unsubscribes from the given shard channels, or from all of them.",
         flags: Flags::LOADING.or(Flags::NOSCRIPT).or(Flags::PUBSUB).or(Flags::STALE),
         keys: &[KeySpec::range(1, -1, 1, KeyFlags::NOT_KEY)],
         arguments: &[string("shardchannel").multiple().optional()],
@@ -288,7 +288,7 @@ const UNSUBSCRIBE: Command = Command {
         since: "2.0.0",
         group: Group::Pubsub,
         complexity: "O(N) where N is the number of channels to unsubscribe.",
-        summary: "Listens no longer to channels.",
+        summary: "Unsubscribes from the given channels, or from all of them.",
         flags: Flags::LOADING.or(Flags::NOSCRIPT).or(Flags::PUBSUB).or(Flags::STALE),
         arguments: &[string("channel").multiple().optional()],
         ..INFO

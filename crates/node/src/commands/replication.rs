@@ -203,7 +203,7 @@ const REPLCONF: Command = Command {
         since: "3.0.0",
         group: Group::Server,
         complexity: "O(1)",
-        summary: "Carries what replicas and masters tell each other.",
+        summary: "Exchanges replication options and acknowledgements between a replica and its master.",
         flags: Flags::ADMIN.or(Flags::ALLOW_BUSY).or(Flags::LOADING).or(Flags::NOSCRIPT).or(Flags::STALE),
         ..INFO
     },
@@ -344,7 +344,7 @@ const PSYNC: Command = Command {
         since: "2.8.0",
         group: Group::Server,
         complexity: "O(1); a snapshot is made beside the commands",
-        summary: "Makes the connection that of a replica, which goes on where it was if that is known.",
+        summary: "Starts replication on this connection, with a partial resync if possible.",
         flags: Flags::ADMIN.or(Flags::NO_ASYNC_LOADING).or(Flags::NO_MULTI).or(Flags::NOSCRIPT),
         arguments: &[string("replicationid"), integer("offset")],
         ..INFO
@@ -416,7 +416,7 @@ const SYNC: Command = Command {
         since: "1.0.0",
         group: Group::Server,
         complexity: "O(1); a snapshot is made beside the commands",
-        summary: "Makes the connection that of a replica, as before PSYNC.",
+        summary: "Starts replication on this connection with a full sync; predates PSYNC.",
         flags: Flags::ADMIN.or(Flags::NO_ASYNC_LOADING).or(Flags::NO_MULTI).or(Flags::NOSCRIPT),
         ..INFO
     },
@@ -452,7 +452,7 @@ pub(super) const ROLE: Command = Command {
         since: "2.8.12",
         group: Group::Server,
         complexity: "O(1)",
-        summary: "Tells the part that the server plays in replication.",
+        summary: "Reports the replication role and state of the server.",
         flags: Flags::FAST.or(Flags::LOADING).or(Flags::NOSCRIPT).or(Flags::STALE),
         categories: Categories::ADMIN.or(Categories::DANGEROUS),
         ..INFO

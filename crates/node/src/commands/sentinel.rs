@@ -59,11 +59,16 @@ const SENTINEL: Command = Command {
             info: CommandInfo {
                 arity: Arity::AtLeast(4),
                 since: "6.2.0",
-                ..subcommand("config", "Shows or changes what holds for all masters.", CONFIG, config).info
+                ..subcommand("config", "Reads or changes the global settings of this sentinel.", CONFIG, config).info
             },
             handler: Handler::Server(config),
         },
-        subcommand("ckquorum", "Tells whether the sentinels could agree on a failover.", MASTER, ckquorum),
+        subcommand(
+            "ckquorum",
+            "Checks whether enough sentinels are reachable to authorise a failover.",
+            MASTER,
+            ckquorum,
+        ),
         Command {
             info: CommandInfo {
                 arity: Arity::AtLeast(2),
@@ -76,13 +81,27 @@ const SENTINEL: Command = Command {
         Command {
             info: CommandInfo {
                 arity: Arity::AtLeast(3),
-                ..subcommand("failover", "Promotes a replica without asking others.", FAILOVER, failover).info
+                ..subcommand(
+                    "failover",
+                    "Starts a failover without waiting for sentinels to agree that the master is down.",
+                    FAILOVER,
+                    failover,
+                )
+                .info
             },
             handler: Handler::Server(failover),
         },
         subcommand("flushconfig", "Writes the configuration file.", &[], flushconfig),
-        subcommand("get-master-addr-by-name", "Tells where a master is.", MASTER, address),
-        since("8.0.0", subcommand("get-primary-addr-by-name", "Tells where a primary is.", PRIMARY, address)),
+        subcommand("get-master-addr-by-name", "Reports the address and port of a monitored master.", MASTER, address),
+        since(
+            "8.0.0",
+            subcommand(
+                "get-primary-addr-by-name",
+                "Reports the address and port of a monitored primary.",
+                PRIMARY,
+                address,
+            ),
+        ),
         Command {
             info: CommandInfo {
                 since: "6.2.0",
@@ -99,26 +118,41 @@ const SENTINEL: Command = Command {
             },
             handler: Handler::Server(info_cache),
         },
-        subcommand("is-master-down-by-addr", "Tells whether a master is down, or votes.", DOWN, is_down),
+        subcommand(
+            "is-master-down-by-addr",
+            "Reports whether a master is down, and optionally votes for a failover leader.",
+            DOWN,
+            is_down,
+        ),
         since(
             "8.0.0",
-            subcommand("is-primary-down-by-addr", "Tells whether a primary is down, or votes.", DOWN, is_down),
+            subcommand(
+                "is-primary-down-by-addr",
+                "Reports whether a primary is down, and optionally votes for a failover leader.",
+                DOWN,
+                is_down,
+            ),
         ),
-        subcommand("master", "Shows a master.", MASTER, master),
-        subcommand("masters", "Shows all masters.", &[], masters),
-        subcommand("monitor", "Watches one more master.", MONITOR, monitor),
-        since("6.2.0", subcommand("myid", "Tells the sentinel's name.", &[], myid)),
-        subcommand("pending-scripts", "Lists scripts that run or wait.", &[], pending_scripts),
-        since("8.0.0", subcommand("primaries", "Shows all primaries.", &[], masters)),
-        since("8.0.0", subcommand("primary", "Shows a primary.", PRIMARY, master)),
-        subcommand("remove", "Watches a master no longer.", MASTER, remove),
+        subcommand("master", "Shows the state of a monitored master.", MASTER, master),
+        subcommand("masters", "Shows the state of all monitored masters.", &[], masters),
+        subcommand("monitor", "Adds a master to those that this sentinel monitors.", MONITOR, monitor),
+        since("6.2.0", subcommand("myid", "Reports the ID of this sentinel.", &[], myid)),
+        subcommand("pending-scripts", "Lists the running and queued scripts.", &[], pending_scripts),
+        since("8.0.0", subcommand("primaries", "Shows the state of all monitored primaries.", &[], masters)),
+        since("8.0.0", subcommand("primary", "Shows the state of a monitored primary.", PRIMARY, master)),
+        subcommand("remove", "Removes a master from those that this sentinel monitors.", MASTER, remove),
         since("5.0.0", subcommand("replicas", "Shows the replicas of a master.", MASTER, replicas)),
-        subcommand("reset", "Learns replicas and sentinels anew.", &[pattern("pattern")], reset),
+        subcommand(
+            "reset",
+            "Clears the state of matching masters and rediscovers their replicas and sentinels.",
+            &[pattern("pattern")],
+            reset,
+        ),
         subcommand("sentinels", "Shows the other sentinels of a master.", MASTER, sentinels),
         Command {
             info: CommandInfo {
                 arity: Arity::AtLeast(5),
-                ..subcommand("set", "Changes how a master is watched.", SET, set).info
+                ..subcommand("set", "Changes the monitoring options of a master.", SET, set).info
             },
             handler: Handler::Server(set),
         },
@@ -126,8 +160,13 @@ const SENTINEL: Command = Command {
             info: CommandInfo {
                 arity: Arity::AtLeast(3),
                 since: "3.2.0",
-                ..subcommand("simulate-failure", "Lets this sentinel crash in a failover.", SIMULATE, simulate_failure)
-                    .info
+                ..subcommand(
+                    "simulate-failure",
+                    "Makes this sentinel crash at a chosen stage of a failover, for tests.",
+                    SIMULATE,
+                    simulate_failure,
+                )
+                .info
             },
             handler: Handler::Server(simulate_failure),
         },

@@ -45,7 +45,7 @@ const EXEC: Command = Command {
         since: "1.2.0",
         group: Group::Transactions,
         complexity: "Depends on commands in the transaction",
-        summary: "Runs the queued commands with nothing in between.",
+        summary: "Runs the queued commands of a transaction atomically.",
         flags: Flags::LOADING.or(Flags::NOSCRIPT).or(Flags::SKIP_SLOWLOG).or(Flags::STALE),
         categories: Categories::TRANSACTION,
         ..INFO
@@ -119,7 +119,7 @@ const UNWATCH: Command = Command {
         since: "2.2.0",
         group: Group::Transactions,
         complexity: "O(1)",
-        summary: "Forgets all watched keys.",
+        summary: "Stops watching all keys.",
         flags: Flags::ALLOW_BUSY.or(Flags::FAST).or(Flags::LOADING).or(Flags::NOSCRIPT).or(Flags::STALE),
         categories: Categories::TRANSACTION,
         ..INFO
@@ -143,7 +143,7 @@ const WATCH: Command = Command {
         since: "2.2.0",
         group: Group::Transactions,
         complexity: "O(1) for every key.",
-        summary: "Lets the next EXEC run only if none of these keys changes until then.",
+        summary: "Watches keys, so that the next EXEC aborts if any of them changes.",
         flags: Flags::ALLOW_BUSY.or(Flags::FAST).or(Flags::LOADING).or(Flags::NOSCRIPT).or(Flags::STALE),
         categories: Categories::TRANSACTION,
         keys: &[KeySpec::range(1, -1, 1, KeyFlags::RO)],

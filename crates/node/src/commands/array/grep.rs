@@ -20,7 +20,7 @@ pub(super) const ARGREP: Command = Command {
         name: "argrep",
         arity: Arity::AtLeast(6),
         complexity: "O(N*P), N the number of elements in the range and P the number of predicates",
-        summary: "Finds the elements in a range of an array whose text is, holds or matches something.",
+        summary: "Searches a range of an array by exact value, substring, glob or regular expression.",
         flags: Flags::READONLY,
         keys: READ,
         arguments: &[

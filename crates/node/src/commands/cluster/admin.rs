@@ -20,7 +20,7 @@ pub(super) const CLUSTER_BUMPEPOCH: Command = Command {
         since: "3.0.0",
         group: Group::Cluster,
         complexity: "O(1)",
-        summary: "Makes this master's claim to its slots the newest.",
+        summary: "Gives this node the highest config epoch in the cluster, unless it already has it.",
         flags: Flags::ADMIN.or(Flags::NO_ASYNC_LOADING).or(Flags::STALE),
         tips: &["nondeterministic_output"],
         ..INFO
@@ -41,7 +41,7 @@ pub(super) const CLUSTER_COUNT_FAILURE_REPORTS: Command = Command {
         since: "3.0.0",
         group: Group::Cluster,
         complexity: "O(N) where N is the number of failure reports",
-        summary: "Counts the masters that say that a node fails.",
+        summary: "Counts the masters that currently report a node as failing.",
         flags: Flags::ADMIN.or(Flags::LOADING).or(Flags::STALE),
         arguments: &[string("node-id")],
         tips: &["nondeterministic_output"],
@@ -65,7 +65,7 @@ pub(super) const CLUSTER_FAILOVER: Command = Command {
         since: "3.0.0",
         group: Group::Cluster,
         complexity: "O(1)",
-        summary: "Lets this replica take over from its master.",
+        summary: "Starts a manual failover that promotes this replica.",
         flags: Flags::ADMIN.or(Flags::NO_ASYNC_LOADING).or(Flags::STALE),
         arguments: &[oneof("options", &[token("force", "FORCE"), token("takeover", "TAKEOVER")]).optional()],
         ..INFO
@@ -125,7 +125,7 @@ pub(super) const CLUSTER_MEET: Command = Command {
         since: "3.0.0",
         group: Group::Cluster,
         complexity: "O(1)",
-        summary: "Makes this node and another one members of one cluster.",
+        summary: "Starts a handshake with another node so that both join the same cluster.",
         flags: Flags::ADMIN.or(Flags::NO_ASYNC_LOADING).or(Flags::STALE),
         arguments: &[string("ip"), integer("port"), integer("cluster-bus-port").since("4.0.0").optional()],
         ..INFO
@@ -191,7 +191,7 @@ pub(super) const CLUSTER_RESET: Command = Command {
         since: "3.0.0",
         group: Group::Cluster,
         complexity: "O(N) where N is the number of known nodes, and the keys of a replica",
-        summary: "Lets this node forget the cluster, and with HARD also who it is.",
+        summary: "Clears this node's cluster state, and with HARD also generates a new node ID.",
         flags: Flags::ADMIN.or(Flags::NOSCRIPT).or(Flags::STALE),
         arguments: &[oneof("reset-type", &[token("hard", "HARD"), token("soft", "SOFT")]).optional()],
         ..INFO
@@ -225,7 +225,7 @@ pub(super) const CLUSTER_SAVECONFIG: Command = Command {
         since: "3.0.0",
         group: Group::Cluster,
         complexity: "O(N) where N is the number of nodes",
-        summary: "Writes what this node knows of the cluster to its file.",
+        summary: "Writes this node's cluster state to the cluster configuration file.",
         flags: Flags::ADMIN.or(Flags::NO_ASYNC_LOADING).or(Flags::STALE),
         ..INFO
     },
@@ -244,7 +244,7 @@ pub(super) const CLUSTER_SET_CONFIG_EPOCH: Command = Command {
         since: "3.0.0",
         group: Group::Cluster,
         complexity: "O(1)",
-        summary: "Gives a new node its first epoch.",
+        summary: "Assigns the initial config epoch of a new node.",
         flags: Flags::ADMIN.or(Flags::NO_ASYNC_LOADING).or(Flags::STALE),
         arguments: &[integer("config-epoch")],
         ..INFO

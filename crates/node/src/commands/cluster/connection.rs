@@ -12,7 +12,7 @@ pub(super) const ASKING: Command = Command {
         since: "3.0.0",
         group: Group::Cluster,
         complexity: "O(1)",
-        summary: "Lets the next command use a slot that is on its way to this node.",
+        summary: "Allows the next command to access a slot that this node is importing.",
         flags: Flags::FAST,
         categories: Categories::CONNECTION,
         ..INFO

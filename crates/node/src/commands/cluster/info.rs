@@ -87,7 +87,7 @@ pub(super) const CLUSTER_INFO: Command = Command {
         since: "3.0.0",
         group: Group::Cluster,
         complexity: "O(N) where N is the number of nodes",
-        summary: "Tells the state of the cluster.",
+        summary: "Reports the state of the cluster.",
         flags: Flags::LOADING.or(Flags::STALE),
         tips: &["nondeterministic_output"],
         ..INFO
@@ -143,7 +143,7 @@ pub(super) const CLUSTER_MYID: Command = Command {
         since: "3.0.0",
         group: Group::Cluster,
         complexity: "O(1)",
-        summary: "Tells the id of this node.",
+        summary: "Reports the ID of this node.",
         flags: Flags::LOADING.or(Flags::STALE),
         ..INFO
     },
@@ -162,7 +162,7 @@ pub(super) const CLUSTER_MYSHARDID: Command = Command {
         since: "7.2.0",
         group: Group::Cluster,
         complexity: "O(1)",
-        summary: "Tells the id of this node's shard.",
+        summary: "Reports the ID of this node's shard.",
         flags: Flags::LOADING.or(Flags::STALE),
         tips: &["nondeterministic_output"],
         ..INFO

@@ -20,7 +20,7 @@ pub(super) const CLUSTER_CANCELSLOTMIGRATIONS: Command = Command {
         since: "9.0.0",
         group: Group::Cluster,
         complexity: "O(N) where N is the number of migrations that go on",
-        summary: "Ends all migrations of slots to other masters.",
+        summary: "Cancels all outgoing atomic slot migrations.",
         flags: FLAGS,
         ..INFO
     },
@@ -42,7 +42,7 @@ pub(super) const CLUSTER_GETSLOTMIGRATIONS: Command = Command {
         since: "9.0.0",
         group: Group::Cluster,
         complexity: "O(N) where N is the number of migrations",
-        summary: "Tells the migrations of slots that go on, and the last that have ended.",
+        summary: "Lists active and recently finished atomic slot migrations.",
         flags: FLAGS,
         ..INFO
     },
@@ -101,7 +101,7 @@ pub(super) const CLUSTER_MIGRATESLOTS: Command = Command {
         since: "9.0.0",
         group: Group::Cluster,
         complexity: "O(N) where N is the number of slots",
-        summary: "Begins to move slots of this master to others, with their keys.",
+        summary: "Starts an atomic slot migration from this master to other masters.",
         flags: FLAGS,
         arguments: &[block(
             "migration-group",
@@ -192,7 +192,7 @@ pub(super) const CLUSTER_MIGRATION: Command = Command {
         since: "8.4.0",
         group: Group::Cluster,
         complexity: "O(N) where N is the number of slots, or of migrations",
-        summary: "Begins to move slots of another master to this one, with their keys; tells of such moves, and ends them.",
+        summary: "Starts an atomic slot import to this master, or inspects or cancels migrations.",
         flags: FLAGS,
         arguments: &[oneof(
             "subcommand",
@@ -322,7 +322,7 @@ pub(super) const CLUSTER_SYNCSLOTS: Command = Command {
         since: "8.4.0",
         group: Group::Cluster,
         complexity: "O(N) where N is the number of slots",
-        summary: "Moves slots between masters. Only they use it.",
+        summary: "Carries the internal protocol of atomic slot migration between nodes.",
         flags: FLAGS,
         tips: &["nondeterministic_output"],
         // As Redis tells them. The words of Valkey, which this server understands, are told by none.

@@ -22,7 +22,7 @@ pub(super) const CLUSTERSCAN: Command = Command {
         since: "9.1.0",
         group: Group::Cluster,
         complexity: "O(1) for each call, O(N) for a whole iteration",
-        summary: "Visits the keys of the cluster a few at a time.",
+        summary: "Scans the keys of the whole cluster incrementally with a cursor.",
         flags: Flags::READONLY,
         categories: Categories::KEYSPACE,
         keys: &[KeySpec::first(KeyFlags::NOT_KEY)],

@@ -16,7 +16,7 @@ pub(super) const CLUSTER_SLOT_STATS: Command = Command {
         since: "8.2.0",
         group: Group::Cluster,
         complexity: "O(N) where N is the number of slots, O(N log N) with ORDERBY",
-        summary: "Tells how many keys slots have, and what their requests cost.",
+        summary: "Reports key counts and resource usage per slot.",
         flags: Flags::LOADING.or(Flags::STALE),
         arguments: &[oneof(
             "filter",

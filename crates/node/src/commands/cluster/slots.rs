@@ -23,7 +23,7 @@ pub(super) const CLUSTER_ADDSLOTS: Command = Command {
         since: "3.0.0",
         group: Group::Cluster,
         complexity: "O(N) where N is the number of slots",
-        summary: "Gives slots without an owner to this node.",
+        summary: "Assigns unowned slots to this node.",
         flags: Flags::ADMIN.or(Flags::NO_ASYNC_LOADING).or(Flags::STALE),
         arguments: &[integer("slot").multiple()],
         ..INFO
@@ -46,7 +46,7 @@ pub(super) const CLUSTER_ADDSLOTSRANGE: Command = Command {
         since: "7.0.0",
         group: Group::Cluster,
         complexity: "O(N) where N is the number of slots",
-        summary: "Gives ranges of slots without an owner to this node.",
+        summary: "Assigns ranges of unowned slots to this node.",
         flags: Flags::ADMIN.or(Flags::NO_ASYNC_LOADING).or(Flags::STALE),
         arguments: &[block("range", &[integer("start-slot"), integer("end-slot")]).multiple()],
         ..INFO
@@ -95,7 +95,7 @@ pub(super) const CLUSTER_DELSLOTS: Command = Command {
         since: "3.0.0",
         group: Group::Cluster,
         complexity: "O(N) where N is the number of slots",
-        summary: "Lets this node forget who owns slots.",
+        summary: "Marks slots as unassigned in this node's slot map.",
         flags: Flags::ADMIN.or(Flags::NO_ASYNC_LOADING).or(Flags::STALE),
         arguments: &[integer("slot").multiple()],
         ..INFO
@@ -117,7 +117,7 @@ pub(super) const CLUSTER_DELSLOTSRANGE: Command = Command {
         since: "7.0.0",
         group: Group::Cluster,
         complexity: "O(N) where N is the number of slots",
-        summary: "Lets this node forget who owns ranges of slots.",
+        summary: "Marks ranges of slots as unassigned in this node's slot map.",
         flags: Flags::ADMIN.or(Flags::NO_ASYNC_LOADING).or(Flags::STALE),
         arguments: &[block("range", &[integer("start-slot"), integer("end-slot")]).multiple()],
         ..INFO
@@ -171,7 +171,7 @@ pub(super) const TRIMSLOTS: Command = Command {
         since: "8.4.0",
         group: Group::Server,
         complexity: "O(N) where N is the number of keys in the slots",
-        summary: "Deletes the keys in slots that others have.",
+        summary: "Deletes the keys in slots that this node does not serve.",
         flags: Flags::WRITE,
         categories: Categories::DANGEROUS.or(Categories::KEYSPACE),
         arguments: &[block(
@@ -213,7 +213,7 @@ pub(super) const CLUSTER_FLUSHSLOTS: Command = Command {
         since: "3.0.0",
         group: Group::Cluster,
         complexity: "O(1)",
-        summary: "Gives up all slots of this node.",
+        summary: "Unassigns all slots that this node owns.",
         flags: Flags::ADMIN.or(Flags::NO_ASYNC_LOADING).or(Flags::STALE),
         ..INFO
     },
@@ -267,7 +267,7 @@ pub(super) const CLUSTER_KEYSLOT: Command = Command {
         since: "3.0.0",
         group: Group::Cluster,
         complexity: "O(N) where N is the number of bytes in the key",
-        summary: "Tells the slot of a key.",
+        summary: "Reports the slot of a key.",
         flags: Flags::LOADING.or(Flags::STALE),
         arguments: &[string("key")],
         ..INFO
@@ -287,7 +287,7 @@ pub(super) const CLUSTER_SETSLOT: Command = Command {
         since: "3.0.0",
         group: Group::Cluster,
         complexity: "O(1)",
-        summary: "Begins or ends the move of a slot to another node.",
+        summary: "Sets the migration state or the owner of a slot.",
         flags: Flags::ADMIN.or(Flags::NO_ASYNC_LOADING).or(Flags::STALE),
         arguments: &[
             integer("slot"),

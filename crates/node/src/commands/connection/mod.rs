@@ -31,7 +31,7 @@ const AUTH: Command = Command {
         since: "1.0.0",
         group: Group::Connection,
         complexity: "O(N) where N is the number of passwords of the user",
-        summary: "Says who the client is by a password, and perhaps a user's name.",
+        summary: "Authenticates the client with a password and an optional username.",
         flags: Flags::ALLOW_BUSY
             .or(Flags::FAST)
             .or(Flags::LOADING)
@@ -87,7 +87,7 @@ const ECHO: Command = Command {
         since: "1.0.0",
         group: Group::Connection,
         complexity: "O(1)",
-        summary: "Repeats a message.",
+        summary: "Replies with the given message.",
         flags: Flags::FAST.or(Flags::LOADING).or(Flags::STALE),
         categories: Categories::CONNECTION,
         arguments: &[string("message")],
@@ -107,7 +107,7 @@ const HELLO: Command = Command {
         since: "6.0.0",
         group: Group::Connection,
         complexity: "O(1)",
-        summary: "Chooses the protocol version, perhaps authenticates and names the client, and tells about the server.",
+        summary: "Selects the protocol, optionally authenticates and names the client, and describes the server.",
         flags: Flags::ALLOW_BUSY
             .or(Flags::FAST)
             .or(Flags::LOADING)
@@ -206,7 +206,7 @@ const PING: Command = Command {
         since: "1.0.0",
         group: Group::Connection,
         complexity: "O(1)",
-        summary: "Tells whether the server is alive, or repeats a message.",
+        summary: "Replies with PONG or the given message, as a liveness check.",
         flags: Flags::FAST,
         categories: Categories::CONNECTION,
         arguments: &[string("message").optional()],
@@ -268,7 +268,7 @@ const RESET: Command = Command {
         since: "6.2.0",
         group: Group::Connection,
         complexity: "O(1)",
-        summary: "Brings the connection back to the state of a new one.",
+        summary: "Restores the connection to its initial state.",
         flags: Flags::ALLOW_BUSY
             .or(Flags::FAST)
             .or(Flags::LOADING)

@@ -18,7 +18,7 @@ pub(super) const CLIENT_CACHING: Command = Command {
         since: "6.0.0",
         group: Group::Connection,
         complexity: "O(1)",
-        summary: "Says whether what the next command reads is tracked.",
+        summary: "Controls whether the keys that the next command reads are tracked.",
         flags: Flags::LOADING.or(Flags::NOSCRIPT).or(Flags::STALE),
         categories: Categories::CONNECTION,
         arguments: &[oneof("mode", &[token("yes", "YES"), token("no", "NO")])],
@@ -54,7 +54,7 @@ pub(super) const CLIENT_TRACKING: Command = Command {
         since: "6.0.0",
         group: Group::Connection,
         complexity: "O(1). Some options may introduce additional complexity.",
-        summary: "Lets the server tell of changes of the keys that the client caches.",
+        summary: "Turns invalidation messages for client-side caching on or off.",
         flags: Flags::LOADING.or(Flags::NOSCRIPT).or(Flags::STALE),
         categories: Categories::CONNECTION,
         arguments: &[
@@ -188,7 +188,7 @@ pub(super) const CLIENT_TRACKINGINFO: Command = Command {
         since: "6.2.0",
         group: Group::Connection,
         complexity: "O(1)",
-        summary: "Tells what the client asked for by CLIENT TRACKING.",
+        summary: "Reports the CLIENT TRACKING settings of the connection.",
         flags: Flags::LOADING.or(Flags::NOSCRIPT).or(Flags::STALE),
         categories: Categories::CONNECTION,
         ..INFO
@@ -237,7 +237,7 @@ pub(super) const CLIENT_GETREDIR: Command = Command {
         since: "6.0.0",
         group: Group::Connection,
         complexity: "O(1)",
-        summary: "Tells which client gets the invalidation messages of this one.",
+        summary: "Reports the ID of the client that receives this connection's invalidation messages.",
         flags: Flags::LOADING.or(Flags::NOSCRIPT).or(Flags::STALE),
         categories: Categories::CONNECTION,
         ..INFO

@@ -52,7 +52,7 @@ pub(super) const SCAN: Command = Command {
         since: "2.8.0",
         group: Group::Generic,
         complexity: "O(1) for each call, O(N) for a whole iteration",
-        summary: "Visits the keys of the database a few at a time.",
+        summary: "Scans the keys of the database incrementally with a cursor.",
         flags: Flags::READONLY,
         categories: Categories::KEYSPACE,
         arguments: &[

@@ -28,7 +28,7 @@ pub(super) const BLMOVE: Command = Command {
         since: "6.2.0",
         group: Group::List,
         complexity: "O(1)",
-        summary: "Moves an element between two lists, waiting until there is one.",
+        summary: "Moves an element between two lists, blocking while the source is empty.",
         flags: Flags::BLOCKING.or(Flags::DENYOOM).or(Flags::WRITE),
         categories: Categories::LIST,
         keys: &[
@@ -54,7 +54,7 @@ pub(super) const BLMOVEM: Command = Command {
         since: "8.10.0",
         group: Group::List,
         complexity: "O(N) where N is the number of elements moved",
-        summary: "Moves several elements between two lists, waiting until there are some.",
+        summary: "Moves several elements between two lists, blocking until they are available.",
         flags: Flags::BLOCKING.or(Flags::DENYOOM).or(Flags::WRITE),
         categories: Categories::LIST,
         keys: &[
@@ -81,7 +81,7 @@ pub(super) const BRPOPLPUSH: Command = Command {
         since: "2.2.0",
         group: Group::List,
         complexity: "O(1)",
-        summary: "Moves the last element of a list to the front of another, waiting until there is one.",
+        summary: "Moves the tail of a list to the head of another, blocking while the source is empty.",
         flags: Flags::BLOCKING.or(Flags::DENYOOM).or(Flags::WRITE),
         categories: Categories::LIST,
         keys: &[
@@ -102,7 +102,7 @@ pub(super) const LMOVE: Command = Command {
         since: "6.2.0",
         group: Group::List,
         complexity: "O(1)",
-        summary: "Takes an element from an end of a list and adds it to an end of another.",
+        summary: "Moves an element from one end of a list to one end of another.",
         flags: Flags::DENYOOM.or(Flags::WRITE),
         categories: Categories::LIST,
         keys: &[
@@ -127,7 +127,7 @@ pub(super) const LMOVEM: Command = Command {
         since: "8.10.0",
         group: Group::List,
         complexity: "O(N) where N is the number of elements moved",
-        summary: "Takes several elements from an end of a list and adds them to an end of another.",
+        summary: "Moves several elements from one end of a list to one end of another.",
         flags: Flags::DENYOOM.or(Flags::WRITE),
         categories: Categories::LIST,
         keys: &[
@@ -153,7 +153,7 @@ pub(super) const RPOPLPUSH: Command = Command {
         since: "1.2.0",
         group: Group::List,
         complexity: "O(1)",
-        summary: "Takes the last element of a list and adds it to the front of another.",
+        summary: "Moves the tail of a list to the head of another.",
         flags: Flags::DENYOOM.or(Flags::WRITE),
         categories: Categories::LIST,
         keys: &[

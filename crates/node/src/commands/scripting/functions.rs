@@ -40,7 +40,7 @@ pub(super) const FCALL: Command = Command {
 pub(super) const FCALL_RO: Command = Command {
     info: CommandInfo {
         name: "fcall_ro",
-        summary: "Runs a function that only reads.",
+        summary: "Runs a read-only function.",
         flags: RUNNER.or(Flags::READONLY),
         keys: KEYS_READ,
         ..FCALL.info
@@ -170,7 +170,7 @@ const FUNCTION_HELP: Command = Command {
         name: "help",
         arity: Arity::Exactly(2),
         complexity: "O(1)",
-        summary: "Tells of the subcommands.",
+        summary: "Lists the subcommands.",
         flags: Flags::LOADING.or(Flags::STALE),
         ..PART
     },
@@ -202,7 +202,7 @@ const FUNCTION_KILL: Command = Command {
         name: "kill",
         arity: Arity::Exactly(2),
         complexity: "O(1)",
-        summary: "Ends the function that runs.",
+        summary: "Aborts the running function.",
         flags: Flags::ALLOW_BUSY.or(Flags::NOSCRIPT),
         tips: &["request_policy:all_shards", "response_policy:one_succeeded"],
         ..PART
@@ -282,7 +282,7 @@ const FUNCTION_LOAD: Command = Command {
         name: "load",
         arity: Arity::AtLeast(3),
         complexity: "O(1) (considering compilation time is redundant)",
-        summary: "Takes a library in.",
+        summary: "Loads a function library from its source code.",
         flags: Flags::DENYOOM.or(Flags::NOSCRIPT).or(Flags::WRITE),
         arguments: &[token("replace", "REPLACE").optional(), string("function-code")],
         tips: EVERYWHERE,
@@ -306,7 +306,7 @@ const FUNCTION_RESTORE: Command = Command {
         name: "restore",
         arity: Arity::AtLeast(3),
         complexity: "O(N) where N is the number of functions on the payload",
-        summary: "Takes serialised libraries in.",
+        summary: "Loads libraries serialised by FUNCTION DUMP.",
         flags: Flags::DENYOOM.or(Flags::NOSCRIPT).or(Flags::WRITE),
         arguments: &[
             string("serialized-value"),
@@ -347,7 +347,7 @@ const FUNCTION_STATS: Command = Command {
         name: "stats",
         arity: Arity::Exactly(2),
         complexity: "O(1)",
-        summary: "Tells of the function that runs, and of what there is.",
+        summary: "Reports the running function and the numbers of libraries and functions.",
         flags: Flags::ALLOW_BUSY.or(Flags::NOSCRIPT),
         tips: &["nondeterministic_output", "request_policy:all_shards", "response_policy:special"],
         ..PART

@@ -35,7 +35,7 @@ const EVAL: Command = Command {
         since: "2.6.0",
         group: Group::Scripting,
         complexity: "Depends on the script",
-        summary: "Runs a script in Lua.",
+        summary: "Runs a Lua script.",
         flags: RUNNER,
         categories: Categories::SCRIPTING,
         keys: KEYS,
@@ -53,7 +53,7 @@ const EVAL_RO: Command = Command {
     info: CommandInfo {
         name: "eval_ro",
         since: "7.0.0",
-        summary: "Runs a script in Lua that only reads.",
+        summary: "Runs a read-only Lua script.",
         flags: RUNNER.or(Flags::READONLY),
         keys: KEYS_READ,
         ..EVAL.info
@@ -69,7 +69,7 @@ fn eval(cx: &mut ServerContext<'_>, by_read_only: bool) -> CommandResult {
 const EVALSHA: Command = Command {
     info: CommandInfo {
         name: "evalsha",
-        summary: "Runs a script in Lua that the server knows, by its digest.",
+        summary: "Runs a cached Lua script, identified by its SHA1 digest.",
         arguments: &[
             string("sha1"),
             integer("numkeys"),
@@ -84,7 +84,7 @@ const EVALSHA_RO: Command = Command {
     info: CommandInfo {
         name: "evalsha_ro",
         since: "7.0.0",
-        summary: "Runs a script in Lua that the server knows and that only reads, by its digest.",
+        summary: "Runs a cached read-only Lua script, identified by its SHA1 digest.",
         flags: RUNNER.or(Flags::READONLY),
         keys: KEYS_READ,
         ..EVALSHA.info
@@ -212,7 +212,7 @@ const SCRIPT_EXISTS: Command = Command {
         since: "2.6.0",
         group: Group::Scripting,
         complexity: "O(N) where N is the number of digests",
-        summary: "Tells which scripts the server knows.",
+        summary: "Reports for each SHA1 digest whether its script is cached.",
         flags: Flags::NOSCRIPT,
         categories: Categories::SCRIPTING,
         arguments: &[string("sha1").multiple()],
@@ -237,7 +237,7 @@ const SCRIPT_FLUSH: Command = Command {
         since: "2.6.0",
         group: Group::Scripting,
         complexity: "O(N) where N is the number of scripts",
-        summary: "Forgets all scripts.",
+        summary: "Empties the script cache.",
         flags: Flags::NOSCRIPT,
         categories: Categories::SCRIPTING,
         arguments: &[oneof("flush-type", &[token("async", "ASYNC"), token("sync", "SYNC")]).optional().since("6.2.0")],
@@ -266,7 +266,7 @@ const SCRIPT_HELP: Command = Command {
         since: "5.0.0",
         group: Group::Scripting,
         complexity: "O(1)",
-        summary: "Tells of the subcommands.",
+        summary: "Lists the subcommands.",
         flags: Flags::LOADING.or(Flags::STALE),
         categories: Categories::SCRIPTING,
         ..INFO
@@ -296,7 +296,7 @@ const SCRIPT_KILL: Command = Command {
         since: "2.6.0",
         group: Group::Scripting,
         complexity: "O(1)",
-        summary: "Ends the script that runs.",
+        summary: "Aborts the running script.",
         flags: Flags::ALLOW_BUSY.or(Flags::NOSCRIPT),
         categories: Categories::SCRIPTING,
         tips: &["request_policy:all_shards", "response_policy:one_succeeded"],
@@ -331,7 +331,7 @@ const SCRIPT_LOAD: Command = Command {
         since: "2.6.0",
         group: Group::Scripting,
         complexity: "O(N) where N is the length of the script",
-        summary: "Takes a script in without running it.",
+        summary: "Compiles and caches a script without running it.",
         flags: Flags::NOSCRIPT.or(Flags::STALE),
         categories: Categories::SCRIPTING,
         arguments: &[string("script")],
@@ -353,7 +353,7 @@ const SCRIPT_SHOW: Command = Command {
         since: "8.0.0",
         group: Group::Scripting,
         complexity: "O(1)",
-        summary: "Shows a script.",
+        summary: "Returns the source code of a cached script.",
         flags: Flags::NOSCRIPT.or(Flags::STALE),
         categories: Categories::SCRIPTING,
         arguments: &[string("sha1")],

@@ -37,7 +37,7 @@ const BACKUP_ABORT: Command = Command {
         since: "8.10.0",
         group: Group::Server,
         complexity: "O(1)",
-        summary: "Gives up the backup that is being made.",
+        summary: "Aborts the backup in progress.",
         flags: Flags::ADMIN.or(Flags::NOSCRIPT),
         ..INFO
     },
@@ -128,7 +128,7 @@ const BACKUP_SEAL: Command = Command {
         since: "8.10.0",
         group: Group::Server,
         complexity: "O(1)",
-        summary: "Ends the backup with what happened up to this moment.",
+        summary: "Finalises the backup, including all writes up to this point.",
         flags: Flags::ADMIN.or(Flags::NOSCRIPT),
         ..INFO
     },
@@ -168,7 +168,7 @@ const BACKUP_STATUS: Command = Command {
         since: "8.10.0",
         group: Group::Server,
         complexity: "O(1)",
-        summary: "Tells how far the backup is.",
+        summary: "Reports the state of the backup.",
         flags: Flags::ADMIN.or(Flags::STALE),
         ..INFO
     },

@@ -37,7 +37,7 @@ const CONFIG_GET: Command = Command {
         since: "2.0.0",
         group: Group::Server,
         complexity: "O(N) when N is the number of configuration parameters provided",
-        summary: "Tells the values of directives, by name or pattern.",
+        summary: "Reports the values of directives, by name or pattern.",
         flags: Flags::ADMIN.or(Flags::LOADING).or(Flags::NOSCRIPT).or(Flags::STALE),
         arguments: &[string("parameter").multiple()],
         ..INFO
@@ -88,7 +88,7 @@ const CONFIG_RESETSTAT: Command = Command {
         since: "2.0.0",
         group: Group::Server,
         complexity: "O(1)",
-        summary: "Begins to count anew what INFO tells.",
+        summary: "Resets the statistics counters that INFO reports.",
         flags: Flags::ADMIN.or(Flags::LOADING).or(Flags::NOSCRIPT).or(Flags::STALE),
         tips: &["request_policy:all_nodes", "response_policy:all_succeeded"],
         ..INFO
@@ -116,7 +116,7 @@ const CONFIG_REWRITE: Command = Command {
         since: "2.8.0",
         group: Group::Server,
         complexity: "O(1)",
-        summary: "Writes the configuration in force to the configuration file.",
+        summary: "Writes the running configuration to the configuration file.",
         flags: Flags::ADMIN.or(Flags::LOADING).or(Flags::NOSCRIPT).or(Flags::STALE),
         tips: &["request_policy:all_nodes", "response_policy:all_succeeded"],
         ..INFO
@@ -165,7 +165,7 @@ const CONFIG_SET: Command = Command {
         since: "2.0.0",
         group: Group::Server,
         complexity: "O(N) when N is the number of configuration parameters provided",
-        summary: "Changes directives, all of them or none.",
+        summary: "Changes one or more directives atomically.",
         flags: Flags::ADMIN.or(Flags::LOADING).or(Flags::NOSCRIPT).or(Flags::STALE),
         arguments: &[block("data", &[string("parameter"), string("value")]).multiple()],
         tips: &["request_policy:all_nodes", "response_policy:all_succeeded"],

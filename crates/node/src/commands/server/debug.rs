@@ -29,7 +29,7 @@ pub(super) const DEBUG: Command = Command {
         since: "1.0.0",
         group: Group::Server,
         complexity: "Depends on subcommand.",
-        summary: "Looks inside the server and changes how it behaves, for tests.",
+        summary: "Inspects server internals and alters server behaviour, for tests.",
         flags: Flags::ADMIN.or(Flags::LOADING).or(Flags::NOSCRIPT).or(Flags::STALE),
         is_internal: true,
         ..INFO

@@ -29,7 +29,7 @@ const HOTKEYS_GET: Command = Command {
         since: "8.6.0",
         group: Group::Server,
         complexity: "O(K), K the number of keys that are named",
-        summary: "Tells what the latest session counted.",
+        summary: "Returns the results of the latest hot key tracking session.",
         flags: Flags::ADMIN.or(Flags::NOSCRIPT),
         tips: &["nondeterministic_output", "request_policy:special", "response_policy:special"],
         ..INFO
@@ -58,7 +58,7 @@ const HOTKEYS_RESET: Command = Command {
         since: "8.6.0",
         group: Group::Server,
         complexity: "O(1)",
-        summary: "Forgets what the latest session counted.",
+        summary: "Discards the results of the latest hot key tracking session.",
         flags: Flags::ADMIN.or(Flags::NOSCRIPT),
         tips: &["request_policy:special"],
         ..INFO
@@ -73,7 +73,7 @@ const HOTKEYS_START: Command = Command {
         since: "8.6.0",
         group: Group::Server,
         complexity: "O(1)",
-        summary: "Begins to count which keys take most time and most bytes.",
+        summary: "Starts tracking the keys that use the most CPU time and network traffic.",
         flags: Flags::ADMIN.or(Flags::NOSCRIPT),
         arguments: &[
             block("metrics", &[integer("count"), token("cpu", "CPU").optional(), token("net", "NET").optional()])
@@ -96,7 +96,7 @@ const HOTKEYS_STOP: Command = Command {
         since: "8.6.0",
         group: Group::Server,
         complexity: "O(1)",
-        summary: "Ends the session that is counting.",
+        summary: "Stops the active hot key tracking session.",
         flags: Flags::ADMIN.or(Flags::NOSCRIPT),
         tips: &["request_policy:special"],
         ..INFO

@@ -38,7 +38,7 @@ const MEMORY_DOCTOR: Command = Command {
         since: "4.0.0",
         group: Group::Server,
         complexity: "O(1)",
-        summary: "Tells in words whether memory is used well.",
+        summary: "Diagnoses memory usage problems in a plain-text report.",
         flags: Flags::NONE,
         tips: &["nondeterministic_output", "request_policy:all_shards", "response_policy:special"],
         ..INFO
@@ -159,7 +159,7 @@ const MEMORY_MALLOC_STATS: Command = Command {
         since: "4.0.0",
         group: Group::Server,
         complexity: "Depends on how much memory is allocated, could be slow",
-        summary: "Tells the allocator's own figures.",
+        summary: "Reports the internal statistics of the allocator.",
         flags: Flags::NONE,
         tips: &["nondeterministic_output", "request_policy:all_shards", "response_policy:special"],
         ..INFO
@@ -183,7 +183,7 @@ const MEMORY_PURGE: Command = Command {
         since: "4.0.0",
         group: Group::Server,
         complexity: "Depends on how much memory is allocated, could be slow",
-        summary: "Gives unused memory back to the system.",
+        summary: "Releases unused memory to the operating system.",
         flags: Flags::NONE,
         tips: &["request_policy:all_shards", "response_policy:all_succeeded"],
         ..INFO
@@ -203,7 +203,7 @@ const MEMORY_STATS: Command = Command {
         since: "4.0.0",
         group: Group::Server,
         complexity: "O(1)",
-        summary: "Tells what memory is used for.",
+        summary: "Reports a breakdown of memory usage.",
         flags: Flags::NONE,
         tips: &["nondeterministic_output", "request_policy:all_shards", "response_policy:special"],
         ..INFO
@@ -301,7 +301,7 @@ const MEMORY_USAGE: Command = Command {
         since: "4.0.0",
         group: Group::Server,
         complexity: "O(N) where N is the number of samples.",
-        summary: "Estimates the bytes that a key takes with all it holds.",
+        summary: "Estimates the memory that a key and its value use, in bytes.",
         flags: Flags::READONLY,
         keys: &[KeySpec::at(2, KeyFlags::RO)],
         arguments: &[key("key", 0), integer("count").token("SAMPLES").optional()],

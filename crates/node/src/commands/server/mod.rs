@@ -50,7 +50,7 @@ const INFO_COMMAND: Command = Command {
         since: "1.0.0",
         group: Group::Server,
         complexity: "O(1)",
-        summary: "Tells the state of the server, section by section.",
+        summary: "Reports the state of the server, section by section.",
         flags: Flags::LOADING.or(Flags::STALE),
         categories: Categories::DANGEROUS,
         arguments: &[string("section").multiple().optional()],
@@ -77,7 +77,7 @@ const LOLWUT: Command = Command {
         since: "5.0.0",
         group: Group::Server,
         complexity: "O(1)",
-        summary: "Draws something, and tells the version.",
+        summary: "Returns a text drawing and the server version.",
         flags: Flags::FAST.or(Flags::READONLY),
         arguments: &[integer("version").token("VERSION").optional()],
         ..INFO
@@ -146,7 +146,7 @@ const SHUTDOWN: Command = Command {
         since: "1.0.0",
         group: Group::Server,
         complexity: "O(N) when saving, where N is the total number of keys in all databases when saving data, otherwise O(1)",
-        summary: "Ends the server.",
+        summary: "Shuts down the server.",
         flags: Flags::ADMIN
             .or(Flags::ALLOW_BUSY)
             .or(Flags::LOADING)
@@ -210,7 +210,7 @@ const TIME: Command = Command {
         since: "2.6.0",
         group: Group::Server,
         complexity: "O(1)",
-        summary: "Tells the server's time: seconds since the epoch, and microseconds.",
+        summary: "Reports the server's time: seconds since the epoch, and microseconds.",
         flags: Flags::FAST.or(Flags::LOADING).or(Flags::STALE),
         tips: &["nondeterministic_output"],
         ..INFO

@@ -61,7 +61,7 @@ const MODULE_LIST: Command = Command {
         since: "4.0.0",
         group: Group::Server,
         complexity: "O(1)",
-        summary: "Lists what other servers have by modules.",
+        summary: "Lists the built-in features that Redis or Valkey provide as modules.",
         flags: Flags::ADMIN.or(Flags::NOSCRIPT),
         tips: &["nondeterministic_output_order"],
         ..INFO

@@ -17,7 +17,7 @@ pub(super) const SAVE: Command = Command {
         since: "1.0.0",
         group: Group::Server,
         complexity: "O(N), N being the keys of all databases",
-        summary: "Writes all data to the RDB file while everybody waits.",
+        summary: "Writes a snapshot to the RDB file, blocking all clients until it is complete.",
         flags: Flags::ADMIN.or(Flags::NO_ASYNC_LOADING).or(Flags::NO_MULTI).or(Flags::NOSCRIPT),
         ..INFO
     },
@@ -41,7 +41,7 @@ pub(super) const BGSAVE: Command = Command {
         since: "1.0.0",
         group: Group::Server,
         complexity: "O(1); the writing goes on beside the commands",
-        summary: "Writes all data, as they are at this instant, to the RDB file in the background.",
+        summary: "Writes a point-in-time snapshot to the RDB file in the background.",
         flags: Flags::ADMIN.or(Flags::NO_ASYNC_LOADING).or(Flags::NOSCRIPT),
         arguments: &[token("schedule", "SCHEDULE").optional().since("3.2.2")],
         ..INFO
@@ -105,7 +105,7 @@ pub(super) const BGREWRITEAOF: Command = Command {
         since: "1.0.0",
         group: Group::Server,
         complexity: "O(1); the writing goes on beside the commands",
-        summary: "Makes the append-only file as short as the data allow, in the background.",
+        summary: "Compacts the append-only file by rewriting it in the background.",
         flags: Flags::ADMIN.or(Flags::NO_ASYNC_LOADING).or(Flags::NOSCRIPT),
         ..INFO
     },
@@ -135,7 +135,7 @@ pub(super) const LASTSAVE: Command = Command {
         since: "1.0.0",
         group: Group::Server,
         complexity: "O(1)",
-        summary: "Tells when data were last saved, in seconds since the epoch.",
+        summary: "Reports the Unix time in seconds of the last successful save.",
         flags: Flags::FAST.or(Flags::LOADING).or(Flags::STALE),
         categories: Categories::ADMIN.or(Categories::DANGEROUS),
         tips: &["nondeterministic_output"],

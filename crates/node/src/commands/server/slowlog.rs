@@ -103,7 +103,7 @@ const SLOWLOG_RESET: Command = Command {
         since: "2.2.12",
         group: Group::Server,
         complexity: "O(N) where N is the number of entries in the slowlog",
-        summary: "Forgets all entries of the slow log.",
+        summary: "Empties the slow log.",
         flags: Flags::ADMIN.or(Flags::LOADING).or(Flags::STALE),
         tips: &["request_policy:all_nodes", "response_policy:all_succeeded"],
         ..INFO
@@ -216,7 +216,7 @@ const COMMANDLOG_RESET: Command = Command {
         since: "8.1.0",
         group: Group::Server,
         complexity: "O(N) where N is the number of entries in the commandlog",
-        summary: "Forgets all entries of a log of commands.",
+        summary: "Removes all entries from a command log.",
         flags: Flags::ADMIN.or(Flags::LOADING).or(Flags::STALE),
         arguments: &[oneof(
             "type",

@@ -16,7 +16,7 @@ pub(super) const LCS: Command = Command {
         since: "7.0.0",
         group: Group::String,
         complexity: "O(N*M) where N and M are the lengths of the strings",
-        summary: "Finds the longest sequence of bytes that two strings share.",
+        summary: "Computes the longest common subsequence of two strings.",
         flags: Flags::READONLY,
         categories: Categories::STRING,
         keys: &[KeySpec::range(1, 1, 1, KeyFlags::RO.or(KeyFlags::ACCESS))],

@@ -158,7 +158,7 @@ const STRLEN: Command = Command {
         since: "2.2.0",
         group: Group::String,
         complexity: "O(1)",
-        summary: "Tells the length of a string.",
+        summary: "Reports the length of a string.",
         flags: Flags::FAST.or(Flags::READONLY),
         categories: Categories::STRING,
         keys: &[KeySpec::first(KeyFlags::RO)],

@@ -26,7 +26,7 @@ pub const VADD: Command = Command {
         name: "vadd",
         arity: Arity::AtLeast(5),
         complexity: "O(log(N)), N the number of elements",
-        summary: "Adds an element with its vector to a vector set, or gives it another vector, making the set if there is none.",
+        summary: "Adds an element to a vector set or updates its vector, creating the set when absent.",
         flags: Flags::MODULE.or(Flags::WRITE).or(Flags::DENYOOM),
         arguments: &[
             key("key", 0),

@@ -52,7 +52,7 @@ const VDIM: Command = Command {
     info: CommandInfo {
         name: "vdim",
         arity: Arity::Exactly(2),
-        summary: "Tells how many components the vectors of a vector set have.",
+        summary: "Reports the number of dimensions of the vectors in a vector set.",
         flags: READS.or(Flags::FAST),
         arguments: &[key("key", 0)],
         ..MODULE
@@ -65,7 +65,7 @@ const VEMB: Command = Command {
         name: "vemb",
         arity: Arity::AtLeast(3),
         complexity: "O(N), N the number of components",
-        summary: "Returns the vector of an element, as far as it is kept.",
+        summary: "Returns the vector of an element, at its stored precision.",
         flags: READS.or(Flags::FAST),
         arguments: &[key("key", 0), string("element"), token("raw", "RAW").optional()],
         ..MODULE
@@ -102,7 +102,7 @@ const VISMEMBER: Command = Command {
         name: "vismember",
         arity: Arity::Exactly(3),
         since: "8.2.0",
-        summary: "Tells whether a vector set has an element.",
+        summary: "Reports whether a vector set has an element.",
         flags: READS,
         arguments: &[key("key", 0), string("element")],
         ..MODULE
@@ -127,7 +127,7 @@ const VRANDMEMBER: Command = Command {
         name: "vrandmember",
         arity: Arity::AtLeast(2),
         complexity: "O(N), N the number of elements returned",
-        summary: "Picks elements of a vector set by chance.",
+        summary: "Picks elements of a vector set at random.",
         flags: READS,
         arguments: &[key("key", 0), integer("count").optional()],
         ..MODULE
@@ -154,7 +154,7 @@ const VREM: Command = Command {
         name: "vrem",
         arity: Arity::Exactly(3),
         complexity: "O(log(N)), N the number of elements",
-        summary: "Removes an element from a vector set, and the set with its last element.",
+        summary: "Removes an element from a vector set, and deletes the key if none remain.",
         flags: Flags::MODULE.or(Flags::WRITE),
         arguments: &[key("key", 0), string("element")],
         ..MODULE
@@ -166,7 +166,7 @@ const VSETATTR: Command = Command {
     info: CommandInfo {
         name: "vsetattr",
         arity: Arity::Exactly(4),
-        summary: "Gives an element other attributes, or none.",
+        summary: "Replaces or removes the JSON attributes of an element.",
         flags: Flags::MODULE.or(Flags::WRITE).or(Flags::FAST),
         arguments: &[key("key", 0), string("element"), string("json")],
         ..MODULE
