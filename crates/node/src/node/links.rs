@@ -33,7 +33,7 @@ impl Node {
             LinkOwner::Sentinel => self.sentinel_link_opened(link, addresses),
             LinkOwner::Migration => migrate::link_opened(&mut self.server, link.number),
             LinkOwner::Slots => export::link_opened(&mut self.server, link.number),
-            LinkOwner::Search => search::links::opened(&mut self.server, link.number),
+            LinkOwner::Search => search::links::opened(&mut self.server.search, &mut self.server.actions, link.number),
         }
     }
 
@@ -74,7 +74,7 @@ impl Node {
             LinkOwner::Sentinel => self.with_sentinel(|sentinel, now| sentinel.handle_closed(now, link, end)),
             LinkOwner::Migration => migrate::link_closed(&mut self.server, link.number, end),
             LinkOwner::Slots => export::link_closed(&mut self.server, link.number, end),
-            LinkOwner::Search => search::links::closed(&mut self.server, link.number),
+            LinkOwner::Search => search::links::closed(&mut self.server.search, link.number),
         }
     }
 

@@ -1,6 +1,7 @@
 //! Calling a command: freeze the time, run the handler, measure and count the call, gather its effects.
 
-use crate::keyspace::DbIndex;
+use crate::keyspace::{DbIndex, Keyspace};
+use crate::replication::Replication;
 use crate::resp::output::Mark;
 use crate::resp::{CommandError, Output, Reply};
 use crate::server::client::blocking::Block;
@@ -12,7 +13,7 @@ use crate::server::metrics::hotkeys;
 use crate::server::metrics::slot_stats::{self, Usage};
 use crate::server::scripting::CallBefore;
 use crate::server::{
-    ClientFlags, ClientId, CommandId, DataContext, Handler, Outcome, Server, ServerContext, ShutdownRequest,
+    ClientFlags, ClientId, Clients, CommandId, DataContext, Handler, Outcome, Server, ServerContext, ShutdownRequest,
 };
 use crate::spec::{CommandInfo, Flags};
 
@@ -139,7 +140,7 @@ pub(super) fn call(
         other => apply_outcome(server, place, other, deny_blocking, argv, us),
     };
     if !matches!(called, Called::Again) {
-        advance_reply_skip(server, place);
+        advance_reply_skip(&mut server.clients, place);
     }
     let mut draft = Draft { position, mark: None, has_changed: false };
     if server.keyspace.unsynced.is_active() {
@@ -218,7 +219,7 @@ fn record(server: &mut Server, place: u32, call: &Call<'_>, called: &mut Called,
         selected: server.propagation.selected(),
     });
     if server.replication.master.is_some() && server.keyspace.dirty != dirty_before {
-        note_own_keys(server, db, &command.info, request);
+        note_own_keys(&mut server.replication, &server.keyspace, db, &command.info, request);
     }
     if server.keyspace.dirty != dirty_before || server.propagation.enabled {
         wrote |= deliver::propagate(server, db, request, server.keyspace.dirty != dirty_before && !failed);
@@ -241,11 +242,11 @@ fn record(server: &mut Server, place: u32, call: &Call<'_>, called: &mut Called,
 
 /// Remembers the keys of a client's command that expire: on a replica that clients may write to, nobody else deletes them.
 #[cold]
-fn note_own_keys(server: &mut Server, db: DbIndex, info: &CommandInfo, argv: &[&[u8]]) {
+fn note_own_keys(replication: &mut Replication, keyspace: &Keyspace, db: DbIndex, info: &CommandInfo, argv: &[&[u8]]) {
     for (at, _) in info.find_keys(argv).unwrap_or_default() {
         let Some(&key) = argv.get(at) else { continue };
-        if server.keyspace.inspect(db, key).is_some_and(|entry| entry.expire_at().is_some()) {
-            server.replication.own_expiring.insert((db.0, key.to_vec()));
+        if keyspace.inspect(db, key).is_some_and(|entry| entry.expire_at().is_some()) {
+            replication.own_expiring.insert((db.0, key.to_vec()));
         }
     }
 }
@@ -346,7 +347,7 @@ pub(super) fn end_script(server: &mut Server, place: u32, before: &CallBefore, m
         client.last_command = Some(before.id);
         muted = client.flags.has(ClientFlags::REPLY_OFF.or(ClientFlags::REPLY_SKIP));
     }
-    advance_reply_skip(server, place);
+    advance_reply_skip(&mut server.clients, place);
     let has_changed = server.propagation.offset() != before.offset || server.keyspace.events.has_vanished();
     let draft = Draft { position: before.position, mark: (!muted).then_some(mark), has_changed };
     complete_reply(server, place, draft, |server, refused| {
@@ -414,9 +415,9 @@ fn shown_argv<'a>(server: &mut Server, argv: &[&'a [u8]]) -> Vec<&'a [u8]> {
 
 /// CLIENT REPLY SKIP mutes the reply of the next command, once.
 #[inline]
-fn advance_reply_skip(server: &mut Server, place: u32) {
+fn advance_reply_skip(clients: &mut Clients, place: u32) {
     const SKIPS: ClientFlags = ClientFlags::REPLY_SKIP.or(ClientFlags::REPLY_SKIP_NEXT);
-    if let Some(client) = server.clients.at(place)
+    if let Some(client) = clients.at(place)
         && client.flags.has(SKIPS)
     {
         let skips_next = client.flags.has(ClientFlags::REPLY_SKIP_NEXT);

@@ -113,12 +113,12 @@ fn check_each(server: &mut Server, place: u32, id: CommandId, argv: &[&[u8]]) ->
         return Verdict::Refuse(loading());
     }
     if server.cluster.is_some() {
-        redirect::end_asking(server, place);
+        redirect::end_asking(&mut server.clients, place);
         let verdict = match in_multi {
             true => redirect::check(server, place, id, argv).map_or(Verdict::Pass, Verdict::Redirect),
             false => check_slots(server, place, id, argv),
         };
-        redirect::follow_asking(server, place, info);
+        redirect::follow_asking(&mut server.clients, place, info);
         match &verdict {
             // These redirections reveal that a key is missing.
             Verdict::Redirect(refusal) if refusal.depends_on_keys() => {
@@ -194,7 +194,10 @@ fn check_each(server: &mut Server, place: u32, id: CommandId, argv: &[&[u8]]) ->
     if !server.migrations.repairs.is_empty() && migration_gates::awaits_repair(server, place, id, argv) {
         return Verdict::Postpone;
     }
-    if !server.search.holds.is_empty() && !in_multi && migration_gates::awaits_queries(server, id, argv) {
+    if !server.search.holds.is_empty()
+        && !in_multi
+        && migration_gates::awaits_queries(&mut server.search, &server.commands, id, argv)
+    {
         return Verdict::Postpone;
     }
     if server.slot_moves.is_handing_over() && migration_gates::must_wait(server, place, id, argv) {

@@ -1,7 +1,8 @@
 //! The gates that postpone or refuse a request while keys or slots migrate.
 
 use crate::base::slot::Slot;
-use crate::server::{ClientFlags, CommandId, Server};
+use crate::server::search::Search;
+use crate::server::{ClientFlags, CommandId, CommandTable, Server};
 use crate::spec::{CommandInfo, Flags};
 
 use super::gates;
@@ -84,13 +85,13 @@ pub(super) fn awaits_repair(server: &mut Server, place: u32, id: CommandId, argv
 
 /// Must this request wait, because it would move keys or a slot away from a query that has already restarted for that reason?
 #[cold]
-pub(super) fn awaits_queries(server: &mut Server, id: CommandId, argv: &[&[u8]]) -> bool {
-    let continues_migration = match server.commands.entry(id).full_name.as_str() {
+pub(super) fn awaits_queries(search: &mut Search, commands: &CommandTable, id: CommandId, argv: &[&[u8]]) -> bool {
+    let continues_migration = match commands.entry(id).full_name.as_str() {
         "migrate" | "cluster|migrateslots" => true,
         "cluster|setslot" => argv.get(3).is_some_and(|action| action.eq_ignore_ascii_case(b"MIGRATING")),
         _ => false,
     };
-    continues_migration && server.search.holds.postpones()
+    continues_migration && search.holds.postpones()
 }
 
 /// May this connection of another node send this request? It is no user: it moves slots and does nothing else.

@@ -27,7 +27,7 @@ use crate::server::client::QueuedCommand;
 pub use crate::server::client::messages::write_error;
 use crate::server::context::BigArg;
 use crate::server::table::CommandEntry;
-use crate::server::{ClientFlags, CommandId, Server, ShutdownRequest};
+use crate::server::{ClientFlags, Clients, CommandId, Server, ShutdownRequest};
 use crate::spec::Flags;
 use crate::storage::alloc::good_size;
 
@@ -78,7 +78,7 @@ fn execute(server: &mut Server, place: u32, argv: &[&[u8]], bigs: &[BigArg]) -> 
     }
     match gates::check(server, place, id, server.commands.entry(id).info(), argv) {
         gates::Verdict::Pass => {}
-        gates::Verdict::Queue => return Dispatched::Done(queue(server, place, id, argv)),
+        gates::Verdict::Queue => return Dispatched::Done(queue(&mut server.clients, place, id, argv)),
         gates::Verdict::Postpone => return Dispatched::Done(Flow::Postpone),
         gates::Verdict::Stop => return Dispatched::Done(Flow::Stop),
         gates::Verdict::Import => return Dispatched::Import(id),
@@ -233,8 +233,8 @@ fn note_refusal(server: &mut Server, place: u32) {
     }
 }
 
-fn queue(server: &mut Server, place: u32, id: CommandId, argv: &[&[u8]]) -> Flow {
-    let Some(client) = server.clients.at(place) else { return Flow::Stop };
+fn queue(clients: &mut Clients, place: u32, id: CommandId, argv: &[&[u8]]) -> Flow {
+    let Some(client) = clients.at(place) else { return Flow::Stop };
     // The transaction cannot succeed after a refused command or a changed key, so no more commands are kept.
     if !client.flags.has(ClientFlags::DIRTY_EXEC.or(ClientFlags::DIRTY_CAS)) {
         let multi = client.multi.get_or_insert_default();

@@ -9,7 +9,7 @@ use crate::cluster::node::{MYSELF, Node};
 use crate::resp::CommandError;
 use crate::server::client::QueuedCommand;
 use crate::server::client::wake::unblock_client;
-use crate::server::{Client, ClientFlags, ClientId, CommandId, KeyPlace, Server};
+use crate::server::{Client, ClientFlags, ClientId, Clients, CommandId, KeyPlace, Server};
 use crate::spec::{CommandInfo, Flags, KeyFlags};
 
 use super::{find_command, script};
@@ -194,8 +194,8 @@ fn shown_endpoint(cluster: &Cluster, node: &Node, client: &Client) -> String {
 }
 
 /// Marks ASKING as used after a request was checked. ASKING is valid for one command, or for one transaction.
-pub(super) fn follow_asking(server: &mut Server, place: u32, info: &CommandInfo) {
-    let Some(client) = server.clients.at(place) else { return };
+pub(super) fn follow_asking(clients: &mut Clients, place: u32, info: &CommandInfo) {
+    let Some(client) = clients.at(place) else { return };
     let goes_on = client.flags.has(ClientFlags::MULTI) && !matches!(info.name, "exec" | "discard");
     if !client.flags.has(ClientFlags::ASKING) || goes_on || matches!(info.name, "asking" | "multi") {
         return;
@@ -205,8 +205,8 @@ pub(super) fn follow_asking(server: &mut Server, place: u32, info: &CommandInfo)
 }
 
 /// Removes an ASKING that an earlier command has used.
-pub(super) fn end_asking(server: &mut Server, place: u32) {
-    if let Some(client) = server.clients.at(place)
+pub(super) fn end_asking(clients: &mut Clients, place: u32) {
+    if let Some(client) = clients.at(place)
         && client.flags.has(ClientFlags::ASKED)
     {
         client.flags = client.flags.without(ClientFlags::ASKING.or(ClientFlags::ASKED));

@@ -7,14 +7,16 @@
 use smallvec::SmallVec;
 
 use crate::acl::Context;
+use crate::base::host::Host;
 use crate::base::log;
 use crate::base::shown::shown;
 use crate::base::slot::Slot;
+use crate::config::Config;
 use crate::resp::{CommandError, Output, Reply};
 use crate::scripting::ffi::machine::Exchange;
 use crate::scripting::{Call, End, Kind, Repeated, ScriptFlags, Sha, Shebang, Step, Words};
 use crate::server::propagation::Listeners;
-use crate::server::scripting::{CallBefore, ClientBefore, Remaining, Running, ScriptRequest};
+use crate::server::scripting::{CallBefore, ClientBefore, Remaining, Running, ScriptRequest, Scripting};
 use crate::server::{ClientFlags, CommandId, Server, permission};
 use crate::spec::{CommandInfo, Flags};
 
@@ -158,7 +160,7 @@ fn drive(server: &mut Server, place: u32, running: &mut Running, may_park: bool,
                     running.engine.kill(why)
                 } else if std::mem::take(&mut is_resumed) {
                     running.engine.go_on()
-                } else if may_park && takes_too_long(server, running, slice_start) {
+                } else if may_park && takes_too_long(&*server.host, &server.config, running, slice_start) {
                     running.step = Step::Tick;
                     break None;
                 } else {
@@ -172,13 +174,13 @@ fn drive(server: &mut Server, place: u32, running: &mut Running, may_park: bool,
     end
 }
 
-fn takes_too_long(server: &mut Server, running: &mut Running, slice_start: u64) -> bool {
-    let now = server.host.mono_us();
+fn takes_too_long(host: &dyn Host, config: &Config, running: &mut Running, slice_start: u64) -> bool {
+    let now = host.mono_us();
     if running.is_slow {
         return now.saturating_sub(slice_start) >= SLICE_US;
     }
     let elapsed_ms = now.saturating_sub(running.started_us) / 1000;
-    if (elapsed_ms as i64) < server.config.busy_reply_threshold {
+    if (elapsed_ms as i64) < config.busy_reply_threshold {
         return false;
     }
     running.is_slow = true;
@@ -289,8 +291,8 @@ pub fn resume(server: &mut Server) -> Option<(crate::server::ClientId, bool)> {
 }
 
 /// Keeps the rest of an EXEC until the script that interrupted it has ended.
-pub(super) fn leave_remaining(server: &mut Server, remaining: Remaining) {
-    if let Some(running) = &mut server.scripting.parked {
+pub(super) fn leave_remaining(scripting: &mut Scripting, remaining: Remaining) {
+    if let Some(running) = &mut scripting.parked {
         running.remaining = Some(remaining);
     }
 }

@@ -27,7 +27,7 @@ pub(super) fn run_queued(server: &mut Server, place: u32, argv: &[&[u8]]) -> boo
     let mut queue = std::collections::VecDeque::from(queue);
     if !run_commands(server, place, &mut queue) {
         let argv = argv.iter().map(|arg| arg.to_vec()).collect();
-        script::leave_remaining(server, Remaining { queue, argv, exec, position, begun_us });
+        script::leave_remaining(&mut server.scripting, Remaining { queue, argv, exec, position, begun_us });
         return false;
     }
     end(server, place, exec, argv, (position, begun_us));
@@ -37,7 +37,7 @@ pub(super) fn run_queued(server: &mut Server, place: u32, argv: &[&[u8]]) -> boo
 /// Continues a transaction after its parked script has ended. False if another script is parked.
 pub(super) fn resume(server: &mut Server, place: u32, mut remaining: Remaining) -> bool {
     if !run_commands(server, place, &mut remaining.queue) {
-        script::leave_remaining(server, remaining);
+        script::leave_remaining(&mut server.scripting, remaining);
         return false;
     }
     let argv: Vec<&[u8]> = remaining.argv.iter().map(Vec::as_slice).collect();

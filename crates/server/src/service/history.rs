@@ -1,8 +1,9 @@
 //! Starts and stops the replication log of a master, and relates its offsets to those of propagation.
 
 use crate::base::log;
+use crate::replication::Replication;
 use crate::replication::log::Log;
-use crate::server::Server;
+use crate::server::{Propagation, Server};
 
 use super::aof;
 
@@ -23,13 +24,13 @@ pub fn activate(server: &mut Server) {
             server.replication.replid, server.replication.replid2
         ));
     }
-    align(server);
+    align(&mut server.replication, &server.propagation);
     aof::follow(server);
 }
 
 /// Relates the offsets of propagation to those of the stream. The log does not have this turn's commands yet.
-pub(crate) fn align(server: &mut Server) {
-    server.replication.base = server.replication.log.end() as i64 - server.propagation.ended_at() as i64;
+pub(crate) fn align(replication: &mut Replication, propagation: &Propagation) {
+    replication.base = replication.log.end() as i64 - propagation.ended_at() as i64;
 }
 
 /// Frees the backlog after `repl-backlog-ttl` without replicas. Later writes are not counted, so the replication id changes.

@@ -43,7 +43,7 @@ pub fn cron(server: &mut Server) {
         master.and_then(|master| master.up_since),
     ));
     if version != server.persistence.recorded_run
-        && let Ok(queue) = master::disk_queue(server)
+        && let Ok(queue) = master::disk_queue(&mut server.replication, &mut *server.host)
     {
         server.persistence.recorded_run = version;
         let disk = server.host.disk();

@@ -5,10 +5,12 @@ use std::io::ErrorKind;
 use std::path::Path;
 
 use crate::base::disk::{self, parent, reason};
+use crate::base::host::Host;
 use crate::base::log;
 use crate::base::time::MonoTime;
-use crate::keyspace::indexes;
 use crate::keyspace::load::OnExisting;
+use crate::keyspace::{Keyspace, indexes};
+use crate::persistence::Persistence;
 use crate::persistence::aof::AofState;
 use crate::persistence::aof::loader::{AofSource, FileToLoad, TornEnd};
 use crate::persistence::aof::manifest::{Manifest, path_of};
@@ -179,7 +181,7 @@ pub fn slice(server: &mut Server, budget_us: u64) -> Option<Result<LoadReport, L
                 repeat_commands(server, batch).err().map(Err)
             }
             Loaded::FileEnd(file) => {
-                note_file(server, &file);
+                note_file(&mut server.persistence, &*server.host, &file);
                 None
             }
             Loaded::End(report) => {
@@ -276,9 +278,9 @@ fn repeat(server: &mut Server, place: u32, argv: &[&[u8]], file: &str) -> Result
     Ok(())
 }
 
-fn note_file(server: &mut Server, file: &FileToLoad) {
-    let now = MonoTime(server.host.mono_us());
-    let Some(state) = &mut server.persistence.loading else { return };
+fn note_file(persistence: &mut Persistence, host: &dyn Host, file: &FileToLoad) {
+    let now = MonoTime(host.mono_us());
+    let Some(state) = &mut persistence.loading else { return };
     let seconds = now.since(state.file_started) as f64 / 1e6;
     state.file_started = now;
     let kind = if file.is_base { "base" } else { "incr" };
@@ -294,7 +296,7 @@ pub fn load_now(server: &mut Server, path: &Path, on_existing: OnExisting) -> Re
         return Ok(());
     }
     let report = run_to_end(server)?;
-    note_loaded(server, &report);
+    note_loaded(&mut server.persistence, &server.keyspace, &report);
     Ok(())
 }
 
@@ -328,15 +330,15 @@ pub fn reload_aof(server: &mut Server) -> Result<(), LoadError> {
     result
 }
 
-fn note_loaded(server: &mut Server, report: &LoadReport) {
+fn note_loaded(persistence: &mut Persistence, keyspace: &Keyspace, report: &LoadReport) {
     let (loaded, expired) = (report.keys_loaded, report.keys_expired);
     let skipped = match report.empty_keys_skipped {
         0 => String::new(),
         count => format!(", empty keys skipped: {count}"),
     };
     log::notice(&format!("Done loading RDB, keys loaded: {loaded}, keys expired: {expired}{skipped}."));
-    server.persistence.last_load = (loaded, expired);
-    server.persistence.dirty_saved = server.keyspace.dirty;
+    persistence.last_load = (loaded, expired);
+    persistence.dirty_saved = keyspace.dirty;
 }
 
 /// Starts loading the persisted data at startup. The server replies LOADING until `work` has inserted the last key.
@@ -419,7 +421,7 @@ pub fn work(server: &mut Server) {
             let seconds = server.host.mono_us().saturating_sub(started.0) as f64 / 1e6;
             match from {
                 LoadedFrom::Rdb => {
-                    note_loaded(server, &report);
+                    note_loaded(&mut server.persistence, &server.keyspace, &report);
                     replica::restore_history(server, &report);
                     log::notice(&format!("DB loaded from disk: {seconds:.3} seconds"));
                 }

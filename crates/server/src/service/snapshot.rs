@@ -9,6 +9,7 @@ use crate::base::job::Urgency;
 use crate::base::log;
 use crate::config::RdbDialect;
 use crate::keyspace::{AccessPolicy, SnapshotSize, SnapshotStep};
+use crate::persistence::Persistence;
 use crate::persistence::aof::AofState;
 use crate::persistence::claims::{Claimant, Written};
 use crate::persistence::pace::Pace;
@@ -77,7 +78,7 @@ fn begin(server: &mut Server, how: Waiting) -> Result<(), SaveRefusal> {
     let sink = rdb_sink(server, size.clone(), how);
     start(server, sink, Purpose::Rdb, how, &size, dirty).map_err(|why| {
         log::warning(&format!("Can't save in background: {why}"));
-        note_failure(server);
+        note_failure(&mut server.persistence);
         SaveRefusal::Failed(why)
     })
 }
@@ -437,7 +438,7 @@ fn finish(server: &mut Server, end: SnapshotEnd) -> Option<Event> {
             server.keyspace.discard_snapshot();
             log::warning(&format!("Write error saving DB on disk: {why}"));
             log::warning("Background saving error");
-            note_failure(server);
+            note_failure(&mut server.persistence);
         }
     }
     None
@@ -477,9 +478,9 @@ fn note_success(server: &mut Server, dirty: u64) {
     persistence.last_bgsave_ok = true;
 }
 
-fn note_failure(server: &mut Server) {
-    server.persistence.last_bgsave_ok = false;
-    server.persistence.consecutive_failures += 1;
+fn note_failure(persistence: &mut Persistence) {
+    persistence.last_bgsave_ok = false;
+    persistence.consecutive_failures += 1;
 }
 
 /// Begins a save if a save point is reached.

@@ -2,10 +2,10 @@
 
 use crate::base::time::{MonoTime, UnixMillis};
 use crate::commands::string::expiration::{Base, Expiration, Unit};
-use crate::keyspace::{DbIndex, Notify};
+use crate::keyspace::{DbIndex, Keyspace, Notify};
 use crate::resp::CommandError;
 use crate::server::context::Args;
-use crate::server::{Command, CommandResult, Handler, Outcome, Server, ServerContext};
+use crate::server::{Command, CommandResult, Handler, Outcome, Propagation, Server, ServerContext};
 use crate::spec::*;
 use crate::storage::Type;
 use crate::types;
@@ -156,7 +156,7 @@ fn absent(cx: &mut ServerContext<'_>) -> CommandResult {
     }
     let mut db = cx.server.keyspace.db(index);
     if db.exists(key) && db.delete(key) {
-        announce_deletion(cx.server, index, key);
+        announce_deletion(&mut cx.server.keyspace, &mut cx.server.propagation, index, key);
     } else {
         db.invalidate_missing(key);
     }
@@ -181,7 +181,7 @@ fn invalidate(cx: &mut ServerContext<'_>) -> CommandResult {
         Some(Type::String) => {
             let until = after_ms(now, stale_ms.or(db.stale_period_ms(key)).unwrap_or(STALE_DEFAULT_MS));
             let entry = db.take(key);
-            announce_deletion(cx.server, index, key);
+            announce_deletion(&mut cx.server.keyspace, &mut cx.server.propagation, index, key);
             entry.map(|entry| (entry, until))
         }
         Some(_) => return Err(CommandError::WrongType),
@@ -222,11 +222,11 @@ fn reject_invalid_token(cx: &mut ServerContext<'_>, index: DbIndex, token: Optio
     is_invalid
 }
 
-fn announce_deletion(server: &mut Server, index: DbIndex, key: &[u8]) {
-    let mut db = server.keyspace.db(index);
+fn announce_deletion(keyspace: &mut Keyspace, propagation: &mut Propagation, index: DbIndex, key: &[u8]) {
+    let mut db = keyspace.db(index);
     db.modified(key);
     db.notify(Notify::GENERIC, "del", key);
-    server.propagation.instead(index, &[b"DEL", key]);
+    propagation.instead(index, &[b"DEL", key]);
 }
 
 fn non_negative(number: i64) -> Result<u64, CommandError> {

@@ -127,7 +127,8 @@ fn ft_cursor(cx: &mut ServerContext<'_>) -> CommandResult {
             scheduler::run_command(cx, page)
         }
         (b"DEL", 0) => {
-            cursor::take(cx.server, &caller.user, id).ok_or(CommandError::coded("Cursor does not exist"))?;
+            cursor::take(&mut cx.server.search, &cx.server.keyspace, &caller.user, id)
+                .ok_or(CommandError::coded("Cursor does not exist"))?;
             cx.reply.ok();
             Ok(Outcome::Done)
         }

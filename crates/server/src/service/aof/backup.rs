@@ -306,7 +306,8 @@ pub fn clean_up(server: &mut Server) -> Result<Option<u64>, CommandError> {
     if paths.is_empty() {
         return Ok(None);
     }
-    aof::start_background(server).map_err(|error| CommandError::err(reason(&error)))?;
+    aof::start_background(&mut server.persistence, &mut *server.host)
+        .map_err(|error| CommandError::err(reason(&error)))?;
     server.persistence.aof.send(Order::Remove(paths));
     Ok(Some(server.persistence.aof.orders()))
 }

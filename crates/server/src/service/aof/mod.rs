@@ -13,9 +13,11 @@ use std::ops::RangeInclusive;
 use std::path::Path;
 
 use crate::base::disk::{parent, reason};
+use crate::base::host::Host;
 use crate::base::log;
 use crate::config::AppendFsync;
 use crate::keyspace::SnapshotSize;
+use crate::persistence::Persistence;
 use crate::persistence::aof::background::{Background, Order};
 use crate::persistence::aof::manifest::Names;
 use crate::persistence::aof::writer::Writer;
@@ -62,7 +64,7 @@ pub(super) fn prepare(server: &mut Server) -> io::Result<()> {
         let dir = server.persistence.aof.names.dir().display();
         log::warning(&format!("Can't open or create append-only dir {dir}: {}", reason(error)));
     })?;
-    start_background(server)?;
+    start_background(&mut server.persistence, &mut *server.host)?;
     if is_new {
         // The directory is synced before any file in it: after a crash it could be missing, with all its files.
         server.persistence.aof.send(Order::SyncDir(parent(&dir).to_owned()));
@@ -71,12 +73,12 @@ pub(super) fn prepare(server: &mut Server) -> io::Result<()> {
 }
 
 /// Starts the background jobs for slow work, if they are not running.
-pub(super) fn start_background(server: &mut Server) -> io::Result<()> {
-    if server.persistence.aof.background.is_none() {
-        let (background, job, freeing) = Background::new(server.host.disk(), server.host.wake());
-        server.host.spawn("aof", job)?;
-        server.host.spawn("aof-free", freeing)?;
-        server.persistence.aof.background = Some(background);
+pub(super) fn start_background(persistence: &mut Persistence, host: &mut dyn Host) -> io::Result<()> {
+    if persistence.aof.background.is_none() {
+        let (background, job, freeing) = Background::new(host.disk(), host.wake());
+        host.spawn("aof", job)?;
+        host.spawn("aof-free", freeing)?;
+        persistence.aof.background = Some(background);
     }
     Ok(())
 }
@@ -143,7 +145,7 @@ pub fn open_at_start(server: &mut Server) -> io::Result<()> {
     aof.synced_offset = server.propagation.offset();
     aof.last_sync = server.now.mono;
     rewrite::remove_history(server);
-    rewrite::remove_leftovers(server);
+    rewrite::remove_leftovers(&mut server.persistence, &*server.host);
     follow(server);
     Ok(())
 }
@@ -334,7 +336,7 @@ fn replace_background(server: &mut Server) {
     if aof.turning_off.take().is_some() {
         unsynced::drop_unacknowledged(server);
     }
-    if let Err(error) = start_background(server) {
+    if let Err(error) = start_background(&mut server.persistence, &mut *server.host) {
         log::warning(&format!("Cannot restart the AOF background thread: {}", reason(&error)));
     }
     rewrite::committed(server, Err(why.clone()));

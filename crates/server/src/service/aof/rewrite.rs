@@ -9,7 +9,10 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::PathBuf;
 
 use crate::base::disk::reason;
+use crate::base::host::Host;
 use crate::base::log;
+use crate::base::time::Now;
+use crate::persistence::Persistence;
 use crate::persistence::aof::background::{Commit, Order};
 use crate::persistence::aof::checksum::SharedChecksum;
 use crate::persistence::aof::rewrite::CommandSink;
@@ -70,7 +73,7 @@ fn begin(server: &mut Server) -> Result<(), RewriteRefusal> {
     let result = try_begin(server);
     if let Err(why) = &result {
         log::warning(&format!("Can't rewrite append only file in background: {why}"));
-        note_failure(server);
+        note_failure(&mut server.persistence, server.now);
     }
     result.map_err(RewriteRefusal::Failed)
 }
@@ -262,18 +265,18 @@ pub(crate) fn committed(server: &mut Server, result: Result<(), String>) {
     backup::base_is_there(server);
 }
 
-fn note_failure(server: &mut Server) {
-    let aof = &mut server.persistence.aof;
+fn note_failure(persistence: &mut Persistence, now: Now) {
+    let aof = &mut persistence.aof;
     aof.last_rewrite_ok = false;
     aof.limit.consecutive_failures += 1;
-    aof.last_retry = server.now.mono;
+    aof.last_retry = now.mono;
     // These states only end with a successful rewrite, so another attempt is scheduled.
     aof.rewrite_scheduled = aof.state == AofState::WaitRewrite || matches!(aof.trust, Trust::Lost(_));
 }
 
 fn failed(server: &mut Server, incremental_is_temp: bool, why: &str) {
     drop_temp_incremental(server, incremental_is_temp);
-    note_failure(server);
+    note_failure(&mut server.persistence, server.now);
     aof::follow(server);
     if server.persistence.backup.state.needs_files() {
         backup::fail(server, &format!("snapshot rewrite failed: {why}"));
@@ -359,9 +362,9 @@ pub(crate) fn turn_on(server: &mut Server) -> Result<(), String> {
 }
 
 /// Removes unfinished files left by the rewrites of an earlier process. Only rewrites use these names.
-pub(crate) fn remove_leftovers(server: &mut Server) {
-    let disk = server.host.disk();
-    let aof = &mut server.persistence.aof;
+pub(crate) fn remove_leftovers(persistence: &mut Persistence, host: &dyn Host) {
+    let disk = host.disk();
+    let aof = &mut persistence.aof;
     let found = disk.list(aof.names.dir()).unwrap_or_default();
     let found = found.into_iter().filter(|name| aof.names.is_temp_base(name.as_os_str().as_bytes()));
     let paths: Vec<PathBuf> = found.map(|name| disk.absolute(&aof.names.dir().join(name))).collect();

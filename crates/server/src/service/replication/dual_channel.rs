@@ -9,6 +9,7 @@
 
 use crate::base::log;
 use crate::base::time::MonoTime;
+use crate::replication::Replication;
 use crate::replication::replicas::{Channel, Replica, Stage};
 use crate::replication::retention::{Absent, Place};
 use crate::server::{ClientId, Server};
@@ -88,11 +89,11 @@ pub(crate) fn first_line(replica: &Replica, client: u64, replid: &str, offset: u
 }
 
 /// Starts the streams paired with these clients, whose snapshots are starting.
-pub(crate) fn begin_streams(server: &mut Server, snapshots: &[u64], offset: u64) {
+pub(crate) fn begin_streams(replication: &mut Replication, snapshots: &[u64], offset: u64) {
     for &snapshot in snapshots {
-        let channel = server.replication.replicas.get(snapshot).map(|replica| replica.channel);
+        let channel = replication.replicas.get(snapshot).map(|replica| replica.channel);
         if let Some(Channel::Snapshot(Some(stream))) = channel
-            && let Some(replica) = server.replication.replicas.get_mut(stream)
+            && let Some(replica) = replication.replicas.get_mut(stream)
         {
             replica.stage = Stage::Parallel;
             (replica.cursor, replica.joined_at, replica.ack_offset) = (offset, offset, 0);

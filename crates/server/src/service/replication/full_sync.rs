@@ -15,6 +15,7 @@ use crate::persistence::rdb::BadFormat;
 use crate::persistence::rdb::load::{LoadError, LoadOptions, LoadReport, RdbLoader};
 use crate::persistence::rdb::reader::Reader;
 use crate::persistence::state::{LoadedAside, LoadedFrom};
+use crate::replication::Replication;
 use crate::replication::feed::{Completeness, Feed};
 use crate::replication::incoming::{Destination, Incoming};
 use crate::replication::incoming_file::IncomingFile;
@@ -147,7 +148,7 @@ pub(crate) fn begin(server: &mut Server, replid: String, offset: u64, size: Opti
         let completeness = reader.completeness();
         incoming.destination = Destination::Loader(Some(feed));
         let loader = RdbLoader::new(Reader::of_stream(Box::new(reader), size), load_options(server));
-        set_incoming(server, incoming);
+        set_incoming(&mut server.replication, incoming);
         return begin_loading(server, SnapshotSource::new(loader, Some(completeness)), size.unwrap_or(0));
     }
     let path = PathBuf::from(format!("{TEMP_PREFIX}{}{TEMP_SUFFIX}", server.identity.process_id));
@@ -155,7 +156,7 @@ pub(crate) fn begin(server: &mut Server, replid: String, offset: u64, size: Opti
     match disk.create(&path) {
         Ok(file) => {
             incoming.destination = Destination::File(IncomingFile::new(file, disk.absolute(&path)));
-            set_incoming(server, incoming);
+            set_incoming(&mut server.replication, incoming);
         }
         Err(error) => {
             let why = reason(&error);
@@ -165,8 +166,8 @@ pub(crate) fn begin(server: &mut Server, replid: String, offset: u64, size: Opti
     }
 }
 
-fn set_incoming(server: &mut Server, incoming: Incoming) {
-    if let Some(master) = &mut server.replication.master {
+fn set_incoming(replication: &mut Replication, incoming: Incoming) {
+    if let Some(master) = &mut replication.master {
         master.incoming = Some(incoming);
     }
 }
@@ -174,7 +175,7 @@ fn set_incoming(server: &mut Server, incoming: Incoming) {
 /// Passes bytes of the snapshot to the file or the loading thread. None marks the end of the snapshot.
 pub(crate) fn take_in(server: &mut Server, bytes: Option<Vec<u8>>) {
     let is_kept = keeps_snapshot(server);
-    let queue = master::disk_queue(server);
+    let queue = master::disk_queue(&mut server.replication, &mut *server.host);
     let incoming = server.replication.master.as_mut().and_then(|master| master.incoming.as_mut());
     match (incoming.map(|incoming| &mut incoming.destination), queue, bytes) {
         (Some(Destination::Loader(Some(feed))), _, Some(bytes)) => feed.push(bytes),
@@ -398,7 +399,7 @@ fn keep_or_discard(server: &mut Server, destination: Destination) -> bool {
         discard(server, file);
         return false;
     }
-    if let Ok(queue) = master::disk_queue(server) {
+    if let Ok(queue) = master::disk_queue(&mut server.replication, &mut *server.host) {
         queue.push(move || {
             if let Err(error) = disk.sync_dir(parent(&rdb_path)) {
                 log::warning(&format!("Cannot fsync the directory of the RDB file: {}", reason(&error)));
@@ -430,7 +431,7 @@ pub(crate) fn remove_leftovers(server: &mut Server) {
         }
         log::notice(&format!("Removing stale temporary file {}", name.display()));
         let unlinked = disk.unlink(name);
-        if let Ok(queue) = master::disk_queue(server) {
+        if let Ok(queue) = master::disk_queue(&mut server.replication, &mut *server.host) {
             queue.push(move || drop(unlinked));
         }
     }
@@ -440,7 +441,7 @@ pub(crate) fn remove_leftovers(server: &mut Server) {
 fn discard(server: &mut Server, file: IncomingFile) {
     // A failed unlink is harmless: the next snapshot reuses the file name.
     let unlinked = server.host.disk().unlink(&file.path);
-    if let Ok(queue) = master::disk_queue(server) {
+    if let Ok(queue) = master::disk_queue(&mut server.replication, &mut *server.host) {
         // Freeing the file's blocks may be slow.
         queue.push(move || drop((unlinked, file)));
     }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use crate::base::account::Account;
 use crate::base::disk::reason;
+use crate::base::host::Host;
 use crate::base::log;
 use crate::base::time::MonoTime;
 use crate::config::RdbDialect;
@@ -14,6 +15,7 @@ use crate::persistence::rdb::encode::Form;
 use crate::persistence::rdb::writer::{ByteSink, RdbWriter};
 use crate::persistence::snapshot::{PieceSink, SnapshotEnd};
 use crate::persistence::state::Purpose;
+use crate::replication::Replication;
 use crate::replication::replicas::{Channel, Replica, SnapshotTransfer, Stage};
 use crate::replication::retention::Absent;
 use crate::replication::spool::{Delivery, Sharing, Spool, SpoolReader, SpoolSink};
@@ -273,13 +275,13 @@ pub(crate) fn ask_for_all(server: &mut Server) {
 ///
 /// # Errors
 /// If the thread cannot be spawned.
-pub(crate) fn disk_queue(server: &mut Server) -> io::Result<Arc<DiskQueue>> {
-    if let Some(queue) = &server.replication.disk_queue {
+pub(crate) fn disk_queue(replication: &mut Replication, host: &mut dyn Host) -> io::Result<Arc<DiskQueue>> {
+    if let Some(queue) = &replication.disk_queue {
         return Ok(queue.clone());
     }
-    let (queue, worker) = DiskQueue::new(server.host.wake());
-    server.host.spawn("replica-disk", Box::new(worker))?;
-    Ok(server.replication.disk_queue.insert(queue).clone())
+    let (queue, worker) = DiskQueue::new(host.wake());
+    host.spawn("replica-disk", Box::new(worker))?;
+    Ok(replication.disk_queue.insert(queue).clone())
 }
 
 /// Spills the part of the log that is kept for slow replicas to disk.
@@ -297,7 +299,8 @@ fn spill(server: &mut Server) {
     }
     let disk = server.host.disk();
     let path = disk.absolute(Path::new(&format!("temp-{}.replication.log", server.identity.process_id)));
-    let result = disk_queue(server).and_then(|queue| server.replication.log.spill(memory_max, &queue, &disk, &path));
+    let result = disk_queue(&mut server.replication, &mut *server.host)
+        .and_then(|queue| server.replication.log.spill(memory_max, &queue, &disk, &path));
     if result.is_ok() && server.replication.log.memory_bytes() > memory_max + BEHIND_MAX {
         server.host.wait_for_jobs_at_most(DISK_WAIT_US);
     }
@@ -680,7 +683,7 @@ pub fn begin_snapshot(server: &mut Server) {
     // Only Valkey replicas report their version.
     let is_valkey = |replica: &Replica| replica.version.is_some() && !replica.capa_russet;
     let for_valkey = is_valkey(all[0]);
-    let queue = match disk_queue(server) {
+    let queue = match disk_queue(&mut server.replication, &mut *server.host) {
         Ok(queue) => queue,
         Err(error) => return log::warning(&format!("Cannot start a snapshot for replicas: {}", reason(&error))),
     };
@@ -733,7 +736,7 @@ pub fn begin_snapshot(server: &mut Server) {
         joined.push((client, dual_channel::first_line(replica, client, &replid, offset)));
     }
     let clients: Vec<u64> = joined.iter().map(|(client, _)| *client).collect();
-    dual_channel::begin_streams(server, &clients, offset);
+    dual_channel::begin_streams(&mut server.replication, &clients, offset);
     log::notice(&format!(
         "Background RDB transfer started by pid {} for {} replicas",
         server.identity.process_id,

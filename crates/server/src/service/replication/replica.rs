@@ -23,7 +23,7 @@ use crate::replication::sync_replication::wire::{Ack, LINK_REQUEST};
 use crate::resp::CommandError;
 use crate::server::client::wake::unblock_client;
 use crate::server::metrics::slot_stats::{self, Usage};
-use crate::server::{Action, Client, ClientFlags, ClientId, Server, VALKEY_VERSION};
+use crate::server::{Action, Client, ClientFlags, ClientId, Clients, Server, VALKEY_VERSION};
 
 use super::{failover, full_sync, lost_data, master, safety_copy};
 use crate::dispatch::redirect::Refusal;
@@ -124,7 +124,7 @@ pub(crate) fn restore_history(server: &mut Server, report: &LoadReport) {
             server.replication.shift_replid(&mut server.rng);
             server.replication.alone_since = Some(server.now.mono);
             aof::follow(server);
-            history::align(server);
+            history::align(&mut server.replication, &server.propagation);
         }
     }
 }
@@ -169,7 +169,7 @@ pub fn promote(server: &mut Server) {
     master::disconnect_all(server);
     server.propagation.forget_selected();
     aof::follow(server);
-    history::align(server);
+    history::align(&mut server.replication, &server.propagation);
     server.replication.has_failed_command = false;
     sync_replication::follow_role(server);
     server.follow_role();
@@ -192,7 +192,7 @@ pub fn drop_copy(server: &mut Server) {
 fn leave_master(server: &mut Server) {
     // A master expires these keys like any other, and data loaded from another master contain none of them.
     server.replication.own_expiring.clear();
-    forget_client(server);
+    forget_client(&mut server.replication, &mut server.clients);
     full_sync::abandon(server);
     close_links(server);
     server.replication.master = None;
@@ -208,9 +208,9 @@ fn close_links(server: &mut Server) {
     }
 }
 
-fn forget_client(server: &mut Server) {
-    if let Some(client) = server.replication.master.as_mut().and_then(|master| master.client.take()) {
-        server.clients.remove(ClientId(client));
+fn forget_client(replication: &mut Replication, clients: &mut Clients) {
+    if let Some(client) = replication.master.as_mut().and_then(|master| master.client.take()) {
+        clients.remove(ClientId(client));
     }
 }
 
@@ -301,8 +301,8 @@ fn connect_ack_link_if_due(server: &mut Server) {
     server.actions.push(Action::Connect { link, host: master.host.clone(), port: master.port, is_tls });
 }
 
-fn ack_link_of(server: &mut Server, link: LinkId) -> Option<&mut AckLink> {
-    server.replication.master.as_mut().map(|master| &mut master.ack_link).filter(|acks| acks.link == Some(link))
+fn ack_link_of(replication: &mut Replication, link: LinkId) -> Option<&mut AckLink> {
+    replication.master.as_mut().map(|master| &mut master.ack_link).filter(|acks| acks.link == Some(link))
 }
 
 pub(crate) fn connect_if_due(server: &mut Server) {
@@ -333,7 +333,7 @@ fn master_of(server: &mut Server, link: LinkId) -> Option<&mut Master> {
 /// Handles a newly established link to the master.
 pub fn link_opened(server: &mut Server, link: LinkId) {
     let (now, greeting) = (server.now.mono, greeting(server));
-    if let Some(bytes) = ack_link_of(server, link).map(|acks| acks.handle_opened(&greeting)) {
+    if let Some(bytes) = ack_link_of(&mut server.replication, link).map(|acks| acks.handle_opened(&greeting)) {
         return server.actions.push(Action::Send { link, bytes });
     }
     let Some(master) = master_of(server, link) else { return };
@@ -345,7 +345,7 @@ pub fn link_opened(server: &mut Server, link: LinkId) {
 pub fn link_closed(server: &mut Server, link: LinkId, end: LinkEnd) {
     let now = server.now.mono;
     server.sync_replication.iter_mut().for_each(|sync| sync.wake());
-    if let Some(acks) = ack_link_of(server, link) {
+    if let Some(acks) = ack_link_of(&mut server.replication, link) {
         return acks.handle_closed(now);
     }
     if let Some(master) = &mut server.replication.master
@@ -387,7 +387,7 @@ pub(crate) fn give_up(server: &mut Server) {
     let Some(master) = &mut server.replication.master else { return };
     master.handle_closed(server.now.mono);
     full_sync::abandon(server);
-    forget_client(server);
+    forget_client(&mut server.replication, &mut server.clients);
 }
 
 /// Maximum bytes of the stream to buffer while the snapshot arrives on another connection.
@@ -421,7 +421,7 @@ fn takes_stream(server: &Server) -> bool {
 /// Handles bytes received from the master.
 pub fn link_received(server: &mut Server, link: LinkId, bytes: &[u8]) {
     let now = server.now.mono;
-    if let Some(acks) = ack_link_of(server, link) {
+    if let Some(acks) = ack_link_of(&mut server.replication, link) {
         let Some(heartbeats) = acks.handle_received(bytes) else {
             acks.handle_closed(now);
             return server.actions.push(Action::CloseLink { link, flush: false });
@@ -551,7 +551,7 @@ fn be_connected(server: &mut Server) {
 pub(crate) fn begin_stream(server: &mut Server, report: &LoadReport) {
     let db = stream_db(server, report);
     // If the master is itself a replica, its stream continues without another SELECT.
-    forget_client(server);
+    forget_client(&mut server.replication, &mut server.clients);
     if let Some(master) = &mut server.replication.master {
         // The data came from this master, even if the link has closed since.
         (master.db, master.is_trusted_with_data) = (db, true);
@@ -854,7 +854,7 @@ fn end_if_killed(server: &mut Server) {
     // The snapshot was fully received. The stream is requested again once it is loaded.
     let link = server.replication.master.as_mut().and_then(|master| master.link.take());
     server.actions.extend(link.map(|link| Action::CloseLink { link, flush: false }));
-    forget_client(server);
+    forget_client(&mut server.replication, &mut server.clients);
 }
 
 /// Periodic work: connections, acknowledgements and timeouts.

@@ -212,7 +212,7 @@ pub(super) fn cron(server: &mut Server) {
         && !server.search.tasks.contains_key(&task)
     {
         let task = CatalogTask::new(server, Purpose::Repair);
-        server.search.last_sync = (scheduler::spawn(server, task), server.now.mono);
+        server.search.last_sync = (scheduler::spawn(&mut server.search, &server.keyspace, task), server.now.mono);
     }
 }
 

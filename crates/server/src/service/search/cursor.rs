@@ -1,11 +1,12 @@
 //! Cursors of FT.AGGREGATE. The result is complete before the first page, and stays on the node that the client asked.
 
 use crate::base::account::Account;
+use crate::keyspace::Keyspace;
 use crate::resp::{CommandError, Reply};
 use crate::search::aggregate::{CursorOptions, Merger};
 use crate::search::{Budget, Progress};
 use crate::server::Server;
-use crate::server::search::{Cursor, Step, Task};
+use crate::server::search::{Cursor, Search, Step, Task};
 
 use super::access::{self, Caller};
 use super::scheduler;
@@ -53,8 +54,8 @@ impl Page {
 
     /// FT.CURSOR READ.
     pub fn next(server: &mut Server, caller: &Caller, id: u64, count: Option<usize>) -> Result<Page, CommandError> {
-        let mut cursor =
-            take(server, &caller.user, id).ok_or_else(|| CommandError::coded(format!("Cursor not found, id: {id}")))?;
+        let mut cursor = take(&mut server.search, &server.keyspace, &caller.user, id)
+            .ok_or_else(|| CommandError::coded(format!("Cursor not found, id: {id}")))?;
         // A node without slots may lack the catalog.
         if let Ok(definition) = server.keyspace.indexes.catalog().find(&cursor.index) {
             caller.check(server, &definition.schema, access::READ)?;
@@ -88,9 +89,9 @@ impl Task for Page {
 }
 
 /// Removes a cursor of this user.
-pub fn take(server: &mut Server, user: &[u8], id: u64) -> Option<Cursor> {
-    server.search.cursors.get(&id).filter(|cursor| cursor.user == user)?;
-    server.search.cursors.remove(&id).filter(|cursor| !cursor.is_stale(&server.keyspace.indexes))
+pub fn take(search: &mut Search, keyspace: &Keyspace, user: &[u8], id: u64) -> Option<Cursor> {
+    search.cursors.get(&id).filter(|cursor| cursor.user == user)?;
+    search.cursors.remove(&id).filter(|cursor| !cursor.is_stale(&keyspace.indexes))
 }
 
 /// Removes the cursors that have been idle for too long, or whose index has been dropped or flushed.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use crate::keyspace::indexes::{INDEXED_DB, Origin};
-use crate::keyspace::{Freeing, Notify};
+use crate::keyspace::{Freeing, Keyspace, Notify};
 use crate::resp::{CommandError, Reply};
 use crate::search::Budget;
 use crate::search::catalog::{Catalog, Change, Words, not_found, rename_for_shard};
@@ -43,7 +43,8 @@ impl Edit {
         let origin = if server.persistence.loading.is_some() { Origin::Log } else { Origin::Command };
         // The index is dropped first, which saves removing each document from it.
         let changes = replace_catalog(server, Arc::new(catalog), origin);
-        let commands: Vec<_> = keys.into_iter().map(|key| delete_document(server, key)).chain(changes).collect();
+        let commands: Vec<_> =
+            keys.into_iter().map(|key| delete_document(&mut server.keyspace, key)).chain(changes).collect();
         propagate(server, &commands, framing);
         Ok(())
     }
@@ -94,8 +95,8 @@ fn documents_of(server: &mut Server, index: &[u8]) -> Vec<Vec<u8>> {
 }
 
 /// Returns the command that does the same.
-pub(super) fn delete_document(server: &mut Server, key: Vec<u8>) -> Words {
-    let mut db = server.keyspace.db(INDEXED_DB);
+pub(super) fn delete_document(keyspace: &mut Keyspace, key: Vec<u8>) -> Words {
+    let mut db = keyspace.db(INDEXED_DB);
     db.delete_by(&key, Freeing::Lazy);
     db.modified(&key);
     db.notify(Notify::GENERIC, "del", &key);

@@ -7,7 +7,7 @@ use crate::base::account::Account;
 use crate::base::link::{LinkId, LinkOwner};
 use crate::cluster::node::NodeId;
 use crate::resp::client::{Reply, write_request};
-use crate::server::search::{Inbox, Link};
+use crate::server::search::{Inbox, Link, Search};
 use crate::server::{Action, Server};
 
 /// The most links to one node. A long query delays the requests behind it, so each has its own link up to this number.
@@ -40,9 +40,9 @@ pub(super) fn send(server: &mut Server, node: NodeId, request: &[&[u8]]) -> Opti
     Some(inbox)
 }
 
-pub fn opened(server: &mut Server, number: u64) {
-    if let Some(bytes) = server.search.links.get_mut(&number).and_then(|link| link.unsent.take()) {
-        server.actions.push(Action::Send { link: id(number), bytes });
+pub fn opened(search: &mut Search, actions: &mut Vec<Action>, number: u64) {
+    if let Some(bytes) = search.links.get_mut(&number).and_then(|link| link.unsent.take()) {
+        actions.push(Action::Send { link: id(number), bytes });
     }
 }
 
@@ -55,17 +55,17 @@ pub fn received(server: &mut Server, number: u64, bytes: &[u8]) {
         let (reply, len) = match Reply::parse_up_to(&link.received, RESPONSE_BYTES_MAX) {
             Ok(Some(parsed)) => parsed,
             Ok(None) => return,
-            Err(_) => return close(server, number, "protocol error"),
+            Err(_) => return close(&mut server.search, &mut server.actions, number, "protocol error"),
         };
         link.received = link.received.split_off(len);
         link.charge.set(link.received.capacity());
         let result = match reply {
             Reply::Error(line) if line.starts_with(b"NOAUTH") => {
-                return close(server, number, &String::from_utf8_lossy(&line));
+                return close(&mut server.search, &mut server.actions, number, &String::from_utf8_lossy(&line));
             }
             Reply::Error(line) => Err(String::from_utf8_lossy(&line).into_owned()),
             Reply::Bulk(payload) | Reply::Simple(payload) => Ok(payload),
-            _ => return close(server, number, "protocol error"),
+            _ => return close(&mut server.search, &mut server.actions, number, "protocol error"),
         };
         match (link.awaited.pop_front(), result) {
             (Some(Some((task, inbox))), result) => {
@@ -78,15 +78,15 @@ pub fn received(server: &mut Server, number: u64, bytes: &[u8]) {
             (Some(None), Ok(_)) => {}
             // A node without a password rejects AUTH, and serves the link all the same.
             (Some(None), Err(line)) if line.starts_with("ERR AUTH") => {}
-            (Some(None), Err(line)) => return close(server, number, &line),
-            (None, Err(line)) => return close(server, number, &line),
-            (None, Ok(_)) => return close(server, number, "protocol error"),
+            (Some(None), Err(line)) => return close(&mut server.search, &mut server.actions, number, &line),
+            (None, Err(line)) => return close(&mut server.search, &mut server.actions, number, &line),
+            (None, Ok(_)) => return close(&mut server.search, &mut server.actions, number, "protocol error"),
         }
     }
 }
 
-pub fn closed(server: &mut Server, number: u64) {
-    fail(server, number, "the connection failed");
+pub fn closed(search: &mut Search, number: u64) {
+    fail(search, number, "the connection failed");
 }
 
 /// Closes idle links, and those whose requests have all been abandoned, as on a link to a node that hangs.
@@ -97,7 +97,9 @@ pub(super) fn close_unused(server: &mut Server) {
     };
     let unused: Vec<u64> =
         server.search.links.iter().filter(|(_, link)| is_unused(link)).map(|(number, _)| *number).collect();
-    unused.into_iter().for_each(|number| close(server, number, "the connection was closed"));
+    unused
+        .into_iter()
+        .for_each(|number| close(&mut server.search, &mut server.actions, number, "the connection was closed"));
 }
 
 fn connect(server: &mut Server, node: NodeId) -> Option<u64> {
@@ -128,16 +130,16 @@ fn connect(server: &mut Server, node: NodeId) -> Option<u64> {
     Some(number)
 }
 
-fn close(server: &mut Server, number: u64, why: &str) {
-    server.actions.push(Action::CloseLink { link: id(number), flush: false });
-    fail(server, number, why);
+fn close(search: &mut Search, actions: &mut Vec<Action>, number: u64, why: &str) {
+    actions.push(Action::CloseLink { link: id(number), flush: false });
+    fail(search, number, why);
 }
 
-fn fail(server: &mut Server, number: u64, why: &str) {
-    let Some(link) = server.search.links.remove(&number) else { return };
+fn fail(search: &mut Search, number: u64, why: &str) {
+    let Some(link) = search.links.remove(&number) else { return };
     for (task, inbox) in link.awaited.into_iter().flatten() {
         inbox.replace(Some(Err(why.to_owned())));
-        server.search.wake(task);
+        search.wake(task);
     }
 }
 

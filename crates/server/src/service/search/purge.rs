@@ -52,7 +52,7 @@ impl Purge {
         while !budget.is_spent()
             && let Some(key) = take_key(&self.live(server)?.index, &mut left)
         {
-            commands.push(definitions::delete_document(server, key));
+            commands.push(definitions::delete_document(&mut server.keyspace, key));
             server.keyspace.index_some_changed_keys(&mut budget);
             budget.spend(DELETE_NS);
         }

@@ -4,11 +4,12 @@ use crate::base::account::{Account, Charge};
 use crate::base::time::MonoTime;
 use crate::dispatch::memory::{self, Room};
 use crate::dispatch::unsynced::{Draft, Reveals, complete_reply};
+use crate::keyspace::Keyspace;
 use crate::resp::{CommandError, Output, Proto, Reply};
 use crate::search::Budget;
 use crate::server::client::messages::write_error;
 use crate::server::client::wake;
-use crate::server::search::{Running, Step, Task};
+use crate::server::search::{Running, Search, Step, Task};
 use crate::server::{
     ClientFlags, ClientId, CommandId, CommandResult, Outcome, Server, ServerContext, TimeoutReply, WaitReason,
 };
@@ -49,7 +50,7 @@ pub fn run_command(cx: &mut ServerContext<'_>, mut task: impl Task + 'static) ->
         }
     };
     let caller = Some((cx.client, cx.command));
-    schedule(cx.server, number, Running { task: Box::new(task), caller, proto, out, wakes_at, charge });
+    schedule(&mut cx.server.search, number, Running { task: Box::new(task), caller, proto, out, wakes_at, charge });
     Ok(Outcome::Wait(WaitReason::Search(number)))
 }
 
@@ -64,11 +65,11 @@ pub(super) fn out_of_memory() -> CommandError {
 }
 
 /// Starts a task that no client waits for. Returns its number.
-pub(super) fn spawn(server: &mut Server, task: impl Task + 'static) -> u64 {
-    let number = server.search.next_number();
+pub(super) fn spawn(search: &mut Search, keyspace: &Keyspace, task: impl Task + 'static) -> u64 {
+    let number = search.next_number();
     let (task, out) = (Box::new(task), Output::default());
-    let charge = server.keyspace.ledger().charge(Account::Queries, 0);
-    schedule(server, number, Running { task, caller: None, proto: Proto::Resp2, out, wakes_at: None, charge });
+    let charge = keyspace.ledger().charge(Account::Queries, 0);
+    schedule(search, number, Running { task, caller: None, proto: Proto::Resp2, out, wakes_at: None, charge });
     number
 }
 
@@ -179,8 +180,10 @@ fn step(server: &mut Server, number: u64) -> Option<CommandId> {
         client.write_offset = server.propagation.offset();
     }
     match (result, caller) {
-        (Ok(Step::More), _) => schedule(server, number, running),
-        (Ok(Step::Wait(until)), _) => schedule(server, number, Running { wakes_at: Some(until), ..running }),
+        (Ok(Step::More), _) => schedule(&mut server.search, number, running),
+        (Ok(Step::Wait(until)), _) => {
+            schedule(&mut server.search, number, Running { wakes_at: Some(until), ..running })
+        }
         (Ok(Step::Done(())), Some((client, _))) => deliver(server, client, Ok(running.out)),
         (Err(error), Some((client, command))) => {
             server.commands.entry_mut(command).stats.failed_calls += 1;
@@ -191,12 +194,12 @@ fn step(server: &mut Server, number: u64) -> Option<CommandId> {
     caller.map(|(_, command)| command)
 }
 
-fn schedule(server: &mut Server, number: u64, running: Running) {
+fn schedule(search: &mut Search, number: u64, running: Running) {
     match running.wakes_at {
-        Some(at) => drop(server.search.timers.insert((at, number))),
-        None => server.search.runnable.push_back(number),
+        Some(at) => drop(search.timers.insert((at, number))),
+        None => search.runnable.push_back(number),
     }
-    server.search.tasks.insert(number, running);
+    search.tasks.insert(number, running);
 }
 
 /// Unblocks a client. The reply may reveal any write so far, so it is held until those are durable.

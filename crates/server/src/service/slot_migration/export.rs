@@ -22,7 +22,7 @@ use crate::persistence::slot_stream::{Encoded, SlotStream};
 use crate::replication::master_link::write_request;
 use crate::replication::stream::Stream;
 use crate::server::client::wake;
-use crate::server::slot_migration::{Export, MoveState, Puller, SlotMove};
+use crate::server::slot_migration::{Export, MoveState, Puller, SlotMove, SlotMoves};
 use crate::server::{Action, Client, ClientFlags, ClientId, KeyPlace, Server};
 use crate::spec::Flags;
 
@@ -77,8 +77,8 @@ pub(crate) fn greet(server: &mut Server, number: u64, request: &[&[u8]]) -> usiz
     replies
 }
 
-pub(crate) fn close(server: &mut Server, number: u64) {
-    server.actions.push(Action::CloseLink { link: link(number), flush: false });
+pub(crate) fn close(actions: &mut Vec<Action>, number: u64) {
+    actions.push(Action::CloseLink { link: link(number), flush: false });
 }
 
 /// Creates the record of a new migration.
@@ -363,7 +363,7 @@ pub(crate) fn feed(server: &mut Server, run: &[u8]) {
             }
             [_, ..] => {
                 if let Some(slot) = slot_of_write(server, &argv) {
-                    pass_on(server, slot, bytes);
+                    pass_on(&mut server.slot_moves, slot, bytes);
                 }
             }
             [] => {}
@@ -385,9 +385,9 @@ pub(crate) fn slot_of_write(server: &Server, argv: &[&[u8]]) -> Option<Slot> {
     }
 }
 
-fn pass_on(server: &mut Server, slot: Slot, command: &[u8]) {
-    let db = server.slot_moves.selected;
-    for export in server.slot_moves.exports.values_mut().filter(|export| export.about.slots.has(slot)) {
+fn pass_on(slot_moves: &mut SlotMoves, slot: Slot, command: &[u8]) {
+    let db = slot_moves.selected;
+    for export in slot_moves.exports.values_mut().filter(|export| export.about.slots.has(slot)) {
         // During the ownership transfer only the server itself deletes keys, and the target deletes those on its own.
         if export.paused_at.is_some() {
             continue;
@@ -583,7 +583,7 @@ fn end(server: &mut Server, number: u64, state: MoveState, message: &str) {
     }
     match &export.puller {
         Some(puller) => export_redis::close(server, puller),
-        None => close(server, number),
+        None => close(&mut server.actions, number),
     }
     if let Some(client) = export.client {
         server.clients.remove(client);

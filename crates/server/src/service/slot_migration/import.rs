@@ -178,7 +178,7 @@ pub(crate) fn begin_as(server: &mut Server, number: u64, proposal: Proposal, cli
     // This node may have requested the migration.
     let is_it = |pull: &Pull| pull.about.source == source && pull.about.slots == about.slots;
     if let Some(number) = server.slot_moves.pulls.iter().find(|(_, pull)| is_it(pull)).map(|(number, _)| *number) {
-        export::close(server, number);
+        export::close(&mut server.actions, number);
         if let Some(pull) = server.slot_moves.pulls.remove(&number) {
             (about.task, about.retries) = (pull.about.name, pull.about.retries);
         }

@@ -7,7 +7,7 @@ use crate::base::slot::Slot;
 use crate::cluster::node::{NodeId, NodeKey};
 use crate::cluster::slots::SlotSet;
 use crate::replication::master_link::write_request;
-use crate::server::slot_migration::{Fetch, FetchLink, MoveState};
+use crate::server::slot_migration::{Fetch, FetchLink, MoveState, SlotMoves};
 use crate::server::{Action, Client, ClientFlags, ClientId, Server};
 
 use super::export::{close, connect, link, take_replies};
@@ -200,15 +200,15 @@ pub(crate) fn work(server: &mut Server) {
     let fetches = server.slot_moves.imports.iter().filter(|(_, import)| import.fetch.is_some());
     for number in fetches.map(|(number, _)| *number).collect::<Vec<_>>() {
         apply(server, number);
-        if link_of(server, number).is_some_and(|link| link.is_closed && !link.stream.has_more()) {
+        if link_of(&mut server.slot_moves, number).is_some_and(|link| link.is_closed && !link.stream.has_more()) {
             give_up(server, number, LOST_SOURCE);
         }
         acknowledge(server, number);
     }
 }
 
-fn link_of(server: &mut Server, number: u64) -> Option<&mut FetchLink> {
-    let fetch = server.slot_moves.imports.get_mut(&number)?.fetch.as_mut()?;
+fn link_of(slot_moves: &mut SlotMoves, number: u64) -> Option<&mut FetchLink> {
+    let fetch = slot_moves.imports.get_mut(&number)?.fetch.as_mut()?;
     match &mut fetch.keys {
         Some(keys) => Some(keys),
         None => fetch.has_all_keys.then_some(&mut fetch.writes),
@@ -218,7 +218,7 @@ fn link_of(server: &mut Server, number: u64) -> Option<&mut FetchLink> {
 fn apply(server: &mut Server, number: u64) {
     let client = server.slot_moves.imports.get(&number).and_then(|import| import.client);
     let Some(place) = client.and_then(|client| server.clients.place(client)) else { return };
-    let Some(link) = link_of(server, number) else { return };
+    let Some(link) = link_of(&mut server.slot_moves, number) else { return };
     let (from, mut stream) = (link.number, std::mem::take(&mut link.stream));
     if stream.parse().is_err() {
         return give_up(server, number, "The source sent something that is no command");
@@ -249,7 +249,7 @@ fn apply(server: &mut Server, number: u64) {
     }
     stream.forget(done, |_| ());
     // The snapshot link is closed after the last key.
-    if let Some(link) = link_of(server, number).filter(|link| link.number == from) {
+    if let Some(link) = link_of(&mut server.slot_moves, number).filter(|link| link.number == from) {
         link.stream = stream;
     }
 }
@@ -291,7 +291,7 @@ pub(crate) fn take_word(server: &mut Server, number: u64, word: &[u8]) {
         (b"SNAPSHOT-EOF", MoveState::ReceivingSnapshot) if fetch.keys.is_some() => {
             fetch.has_all_keys = true;
             if let Some(keys) = fetch.keys.take() {
-                close(server, keys.number);
+                close(&mut server.actions, keys.number);
             }
         }
         (b"STREAM-EOF", MoveState::AwaitingPause) if import.complete.is_none() => {
@@ -311,7 +311,7 @@ pub(crate) fn end(server: &mut Server, fetch: &Fetch, client: ClientId, failure:
     }
     server.actions.push(Action::CloseLink { link: link(fetch.writes.number), flush: true });
     if let Some(keys) = &fetch.keys {
-        close(server, keys.number);
+        close(&mut server.actions, keys.number);
     }
     server.clients.remove(client);
 }

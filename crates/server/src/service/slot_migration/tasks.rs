@@ -91,7 +91,7 @@ pub(crate) fn pull_closed(server: &mut Server, number: u64, end: LinkEnd) {
 
 fn end_pull(server: &mut Server, number: u64, state: MoveState, message: &str) {
     if let Some(pull) = server.slot_moves.pulls.remove(&number) {
-        export::close(server, number);
+        export::close(&mut server.actions, number);
         export::note_end(server, pull.about, state, message);
     }
 }
