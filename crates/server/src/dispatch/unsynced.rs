@@ -20,13 +20,13 @@ pub(crate) struct Draft {
     pub(crate) has_changed: bool,
 }
 
-/// What a client can conclude from a reply, or from the lack of one.
+/// The information that a reply, or the lack of one, gives its client.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Reveals {
     Nothing,
     /// The state of the keys that the command has read.
     Reads,
-    /// That its write has been made.
+    /// The command's own write.
     Write,
 }
 

@@ -201,20 +201,6 @@ fn swapdb(cx: &mut DataContext<'_>) -> CommandResult {
     Ok(Outcome::Done)
 }
 
-/// What waits for time alone, or for what is not a key.
-fn block(timeout_ms: u64, timeout_reply: TimeoutReply) -> Outcome {
-    let keys = Vec::new();
-    Outcome::Block(Box::new(Block {
-        keys,
-        wanted: None,
-        timeout_ms,
-        timeout_reply,
-        unblock_on_nokey: false,
-        request: None,
-        retry_ms: None,
-    }))
-}
-
 fn wait(cx: &mut ServerContext<'_>) -> CommandResult {
     let replicas = context::integer(cx.argv[1])?;
     let timeout_ms = context::timeout_whole_ms(cx.argv[2], cx.now.unix())?;
@@ -238,7 +224,7 @@ fn wait(cx: &mut ServerContext<'_>) -> CommandResult {
 fn wait_for_replicas(cx: &mut ServerContext<'_>, wait: ReplicaWait, timeout_ms: u64) -> Outcome {
     cx.server.waiters.replicas.push((cx.client, wait));
     cx.server.replication.wants_ack = true;
-    block(timeout_ms, wait.reply())
+    Outcome::Block(Block::without_keys(timeout_ms, wait.reply()))
 }
 
 fn waitaof(cx: &mut ServerContext<'_>) -> CommandResult {
@@ -273,7 +259,7 @@ fn waitaof(cx: &mut ServerContext<'_>) -> CommandResult {
     }
     if replicas == 0 {
         cx.server.waiters.fsync.push((offset, id));
-        return Ok(block(timeout_ms, TimeoutReply::Synced { offset }));
+        return Ok(Outcome::Block(Block::without_keys(timeout_ms, TimeoutReply::Synced { offset })));
     }
     Ok(wait_for_replicas(cx, wait, timeout_ms))
 }

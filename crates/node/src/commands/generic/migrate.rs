@@ -115,13 +115,5 @@ fn migrate(cx: &mut ServerContext<'_>) -> CommandResult {
     };
     let target = Target { host: String::from_utf8_lossy(cx.argv[1]).into_owned(), port };
     migrate::begin(cx.server, target, transfer);
-    Ok(Outcome::Block(Box::new(Block {
-        keys: Vec::new(),
-        wanted: None,
-        timeout_ms: 0,
-        timeout_reply: TimeoutReply::Migrated { number },
-        unblock_on_nokey: false,
-        request: None,
-        retry_ms: None,
-    })))
+    Ok(Outcome::Block(Block::without_keys(0, TimeoutReply::Migrated { number })))
 }

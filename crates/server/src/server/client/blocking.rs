@@ -262,7 +262,7 @@ impl Blocking {
 
 impl Block {
     /// A wait for an event other than a key.
-    pub(crate) fn without_keys(timeout_ms: u64, timeout_reply: TimeoutReply) -> Box<Block> {
+    pub fn without_keys(timeout_ms: u64, timeout_reply: TimeoutReply) -> Box<Block> {
         Box::new(Block {
             keys: Vec::new(),
             wanted: None,

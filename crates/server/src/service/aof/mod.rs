@@ -33,7 +33,7 @@ use crate::dispatch::unsynced;
 
 pub use crate::server::apply::follow_consumers as follow;
 
-/// One second: the interval of `everysec`, and the delay between retries after a failure.
+/// The interval of `everysec`, and the delay between retries after a failure.
 const SECOND_US: u64 = 1_000_000;
 /// Under `always` the next sync waits for the clients that were just answered, so that all writing clients share one
 /// sync instead of forming two groups that alternate. It waits for the last sync's duration divided by this value, but

@@ -1,8 +1,8 @@
 //! Synchronous replication on a server: a master holds replies until its in-sync replicas have the writes, and every node stores
 //! the shards' records as a voter. See docs/design/sync-replication.md.
 //!
-//! Deliberately absent: the protocol's state machines (`replication::sync_replication`), and the gate for requests (`dispatch::sync_replication_gate`).
-//! Called by `node`, `commands`, and the services for replication, commit, slot migration and shutdown.
+//! Deliberately absent: the protocol's state machines (`replication::sync_replication`), and the gate for requests
+//! (`dispatch::sync_replication_gate`). Called by `node`, `commands`, and the services above it.
 
 pub mod master;
 pub mod open_slots;
