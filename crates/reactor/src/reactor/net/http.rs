@@ -68,7 +68,7 @@ impl MainLoop {
             {
                 client.flags = client.flags.or(ClientFlags::TLS);
             }
-            self.add_local(index as usize, Connection::new(Socket::Unix(UnixStream::from_std(stream)), id));
+            self.add_local(index, Connection::new(Socket::Unix(UnixStream::from_std(stream)), id));
         }
         // If the request has timed out, the client reads an EOF.
         let _ = admission.send(accepted.map(drop));
