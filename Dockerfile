@@ -7,6 +7,7 @@ COPY .cargo .cargo
 COPY crates crates
 COPY src src
 COPY benches benches
+COPY tests/sim tests/sim
 RUN cargo build --profile tuned --locked --bin russet && strip --strip-debug target/tuned/russet
 
 FROM debian:bookworm-slim
