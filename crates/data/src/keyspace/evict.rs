@@ -154,7 +154,7 @@ impl Keyspace {
     fn fill_pool(&mut self, policy: EvictionPolicy) -> bool {
         let mut any = false;
         let (now, keep) = (self.now, self.policy);
-        for (index, db) in self.dbs.iter().enumerate() {
+        for (index, db) in self.occupied.of(&self.dbs) {
             let eligible = if policy.volatile_only { db.expiring() } else { db.table().len() };
             if eligible == 0 {
                 continue;
@@ -184,16 +184,17 @@ impl Keyspace {
     /// Evicts the key that expires first: the index of what expires knows it.
     fn evict_soonest(&mut self) -> bool {
         let due = |(index, db): (usize, &DbState)| db.next_key_due().map(|at| (at, index));
-        let Some((_, index)) = self.dbs.iter().enumerate().filter_map(due).min() else { return false };
+        let Some((_, index)) = self.occupied.of(&self.dbs).filter_map(due).min() else { return false };
         let Some(entry) = self.dbs[index].first_to_expire() else { return false };
         self.evict_pool.hold_key(entry.key());
         self.evict_chosen(DbIndex(index as u16))
     }
 
     pub(super) fn evict_random(&mut self, volatile_only: bool) -> bool {
-        let start = self.rng.below(self.dbs.len() as u64) as usize;
-        for step in 0..self.dbs.len() {
-            let index = (start + step) % self.dbs.len();
+        let count = self.occupied.0.len();
+        let start = self.rng.below(count as u64) as usize;
+        for step in 0..count {
+            let index = usize::from(self.occupied.0[(start + step) % count].0);
             let db = &self.dbs[index];
             let eligible = if volatile_only { db.expiring() } else { db.table().len() };
             if eligible == 0 {

@@ -12,7 +12,8 @@ impl Keyspace {
             return 0;
         }
         let mut removed = 0;
-        for index in 0..self.dbs.len() {
+        for position in 0..self.occupied.0.len() {
+            let index = usize::from(self.occupied.0[position].0);
             // A key has expired when its expiry time lies before `now`.
             let due = self.dbs[index].due_keys(self.now.0 - 1, limit - removed);
             removed += due.len();
@@ -32,7 +33,7 @@ impl Keyspace {
         }
         // Called twice a turn, so a database without expiries, as most are, must cost little.
         let mut next = None;
-        for db in &self.dbs {
+        for (_, db) in self.occupied.of(&self.dbs) {
             if db.has_expiries() {
                 next = [next, db.next_due()].into_iter().flatten().min();
             }

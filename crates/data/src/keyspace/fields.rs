@@ -95,7 +95,8 @@ impl Keyspace {
             return 0;
         }
         let mut removed = 0;
-        for index in 0..self.dbs.len() {
+        for position in 0..self.occupied.0.len() {
+            let index = usize::from(self.occupied.0[position].0);
             while removed < limit {
                 let Some(key) = self.dbs[index].due_hash(self.now.0 - 1) else { break };
                 let mut db = self.db(DbIndex(index as u16));

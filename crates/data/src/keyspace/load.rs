@@ -61,6 +61,7 @@ impl Keyspace {
     /// All databases give way to these. Another thread frees what they held.
     pub fn replace_by(&mut self, aside: Aside) {
         self.flush(None, true);
+        self.occupied.insert_all(&self.dbs);
         for (db, new) in self.dbs.iter_mut().zip(aside.0) {
             let resizing = db.table().resizing;
             *db = new;
@@ -81,6 +82,7 @@ impl Keyspace {
         let state = &mut self.dbs[usize::from(db.0)];
         if state.table().is_empty() && self.cut.is_none() {
             state.adopt_table(table);
+            self.occupied.insert(db);
         }
     }
 

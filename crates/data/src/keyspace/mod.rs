@@ -20,6 +20,7 @@ pub mod lazyfree;
 pub mod leases;
 pub mod load;
 pub mod lru;
+mod occupied;
 mod piece;
 mod released;
 pub mod retention;
@@ -112,6 +113,7 @@ struct KnownKey {
 /// All databases, and what they share.
 pub struct Keyspace {
     pub(crate) dbs: Vec<DbState>,
+    occupied: occupied::Occupied,
     /// The frozen time of the running command.
     pub now: UnixMillis,
     /// Do accesses leave the access bits of keys unchanged (CLIENT NO-TOUCH)?
@@ -179,6 +181,7 @@ impl Keyspace {
         let hasher = KeyHasher::new(hash_seed, order);
         Keyspace {
             dbs: (0..databases).map(|_| DbState::new(hasher)).collect(),
+            occupied: occupied::Occupied::new(),
             now: UnixMillis(0),
             no_touch: false,
             for_script: false,
@@ -299,13 +302,14 @@ impl Keyspace {
 
     /// Number of keys in all databases.
     pub fn total_keys(&self) -> usize {
-        self.dbs.iter().map(|db| db.table().len()).sum()
+        self.occupied.of(&self.dbs).map(|(_, db)| db.table().len()).sum()
     }
 
     /// Every change calls this before it happens. If a cut is running and has not taken the entry of `hash` in database
     /// `db`, it takes the entry here. The key's record in the lease table is dropped, and the key is queued for indexing.
     #[inline]
     pub(crate) fn before_change(&mut self, db: DbIndex, hash: u64, key: &[u8]) {
+        self.occupied.insert(db);
         if self.leases.is_active() {
             self.leases.invalidate(&mut self.events, db, hash);
         }
@@ -382,6 +386,8 @@ impl Keyspace {
         self.clear_leases(Some(a));
         self.clear_leases(Some(b));
         self.swap_in_snapshot(a, b);
+        self.occupied.insert(a);
+        self.occupied.insert(b);
         self.dbs.swap(usize::from(a.0), usize::from(b.0));
         if a != b && [a, b].contains(&indexes::INDEXED_DB) {
             self.rebuild_indexes();

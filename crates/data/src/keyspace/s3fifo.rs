@@ -180,7 +180,7 @@ impl Keyspace {
     }
 
     fn sample_queues(&mut self, samples: usize) {
-        for (index, db) in self.dbs.iter().enumerate().filter(|(_, db)| !db.table().is_empty()) {
+        for (index, db) in self.occupied.of(&self.dbs).filter(|(_, db)| !db.table().is_empty()) {
             let place = self.evict_pool.next_place(index, db.table(), &mut self.rng);
             let queues = &mut self.queues;
             db.table().sample(place, samples, |entry| {

@@ -103,6 +103,7 @@ impl Keyspace {
         for (state, arrived) in self.dbs.iter_mut().zip(arrival.dbs) {
             state.adopt(arrived, &arrival.slots);
         }
+        self.occupied.insert_all(&self.dbs);
         self.index_slots(&arrival.slots);
         self.changes_announced += 1;
         if self.unsynced.is_active() {

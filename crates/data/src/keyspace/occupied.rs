@@ -1,0 +1,45 @@
+//! The databases that may hold keys, so that the cost of expiry and eviction does not grow with empty ones.
+
+use super::{DbIndex, DbState, Keyspace};
+
+/// A sorted superset of the databases with keys. Database 0 is always a member, so adding a key to it costs one test.
+pub(super) struct Occupied(pub(super) Vec<DbIndex>);
+
+impl Occupied {
+    pub(super) fn new() -> Occupied {
+        Occupied(vec![DbIndex(0)])
+    }
+
+    /// Must be called when a database gets a key.
+    #[inline]
+    pub(super) fn insert(&mut self, db: DbIndex) {
+        if db != DbIndex(0) {
+            self.insert_other(db);
+        }
+    }
+
+    #[inline(never)]
+    fn insert_other(&mut self, db: DbIndex) {
+        if let Err(position) = self.0.binary_search(&db) {
+            self.0.insert(position, db);
+        }
+    }
+
+    /// For databases that are replaced as a whole.
+    pub(super) fn insert_all(&mut self, dbs: &[DbState]) {
+        self.0 = (0..dbs.len()).map(|index| DbIndex(index as u16)).collect();
+    }
+
+    #[inline]
+    pub(super) fn of<'a>(&self, dbs: &'a [DbState]) -> impl Iterator<Item = (usize, &'a DbState)> {
+        self.0.iter().map(move |db| (usize::from(db.0), &dbs[usize::from(db.0)]))
+    }
+}
+
+impl Keyspace {
+    /// Stops visiting the databases that have become empty. Called periodically, between commands.
+    pub fn forget_empty_databases(&mut self) {
+        self.occupied.0.retain(|db| db.0 == 0 || !self.dbs[usize::from(db.0)].table().is_empty());
+        debug_assert_eq!(self.total_keys(), self.dbs.iter().map(|db| db.table().len()).sum::<usize>());
+    }
+}
