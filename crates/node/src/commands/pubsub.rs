@@ -330,7 +330,7 @@ fn subscribe_to(cx: &mut ServerContext<'_>, kind: Kind, label: &[u8]) -> Command
         let id = cx.client;
         let client = cx.client();
         let subscriptions = client.subscriptions.get_or_insert_default();
-        let is_new = subscriptions.of(kind).insert(name.to_vec());
+        let is_new = subscriptions.insert(kind, name);
         let total = subscriptions.count_like(kind);
         client.flags = client.flags.or(ClientFlags::PUBSUB);
         if is_new {
@@ -363,7 +363,7 @@ fn forget(server: &mut Server, id: ClientId, kind: Kind, name: &[u8]) -> usize {
     server.pubsub.unsubscribe(kind, name, id.0);
     let Some(client) = server.clients.get_mut(id) else { return 0 };
     let Some(subscriptions) = &mut client.subscriptions else { return 0 };
-    subscriptions.of(kind).remove(name);
+    subscriptions.remove(kind, name);
     let left = subscriptions.count_like(kind);
     if subscriptions.is_empty() {
         client.subscriptions = None;

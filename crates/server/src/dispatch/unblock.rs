@@ -72,47 +72,49 @@ pub(super) fn serve_ready_keys(server: &mut Server) {
         // A key may have expired since the transaction that made it ready began.
         server.catch_up_clocks();
         let mut served = BTreeSet::new();
-        for (db, key) in &ready {
-            if served.insert((*db, key)) {
-                serve_key(server, *db, key);
+        for key in ready.iter().filter(|&key| served.insert(key)) {
+            let mut firsts = server.blocking.firsts(key);
+            while let Some(((serial, id), class)) = firsts.pop_first() {
+                if offer_key(server, key.0, &key.1, id) == Supply::Remains
+                    && let Some(next) = server.blocking.next(key, &class, serial)
+                {
+                    firsts.insert(next, class);
+                }
             }
         }
     }
 }
 
-fn serve_key(server: &mut Server, db: DbIndex, key: &[u8]) {
-    let mut is_leased = false;
-    for id in server.blocking.of(db, key) {
-        let blocked = server.clients.get(id).and_then(|client| client.blocked.as_ref());
-        if blocked.is_some_and(|blocked| blocked.block.timeout_reply == TimeoutReply::CacheMiss) {
-            // Once a waiter has taken the lease, the others continue to wait without running again.
-            is_leased = is_leased || server.keyspace.db(db).is_leased(key, server.now.mono);
-            if !is_leased && !redirect::redirect_lease_waiter(server, id) {
-                run_again(server, id);
-            }
-            continue;
+/// Whether a key could serve the next client of the same `WaitClass`.
+#[derive(PartialEq, Eq)]
+enum Supply {
+    Remains,
+    Exhausted,
+}
+
+fn offer_key(server: &mut Server, db: DbIndex, key: &[u8], id: ClientId) -> Supply {
+    let Some(blocked) = server.clients.get(id).and_then(|client| client.blocked.as_ref()) else {
+        return Supply::Remains;
+    };
+    if blocked.block.timeout_reply == TimeoutReply::CacheMiss {
+        // Once a waiter has taken the lease, the others continue to wait without running again.
+        if server.keyspace.db(db).is_leased(key, server.now.mono) {
+            return Supply::Exhausted;
         }
-        // An expired key counts as absent. As in Redis, it is left for a command or the expire cycle to delete.
-        let now = server.keyspace.now.0;
-        let entry = server.keyspace.inspect(db, key).filter(|entry| !is_due(entry.expire_at(), now));
-        let type_ = entry.map(|entry| entry.type_());
-        let Some(client) = server.clients.get(id) else { continue };
-        let Some(blocked) = &client.blocked else { continue };
-        let may_serve = match type_ {
-            Some(type_) => blocked.block.wanted == Some(type_) || blocked.block.unblock_on_nokey,
-            None => blocked.block.unblock_on_nokey,
-        };
-        if may_serve {
-            run_again(server, id);
-        }
+        return if redirect::redirect_lease_waiter(server, id) { Supply::Remains } else { run_again(server, id) };
     }
+    // An expired key counts as absent. As in Redis, it is left for a command or the expire cycle to delete.
+    let entry = server.keyspace.inspect(db, key).filter(|entry| !is_due(entry.expire_at(), server.keyspace.now.0));
+    let may_serve =
+        blocked.block.unblock_on_nokey || entry.is_some_and(|entry| blocked.block.wanted == Some(entry.type_()));
+    if may_serve { run_again(server, id) } else { Supply::Exhausted }
 }
 
 /// Runs a waiting client's command again. A client that is not served keeps its place in the queue.
-fn run_again(server: &mut Server, id: ClientId) {
-    let Some(index) = server.clients.index_of(id) else { return };
-    let Some(client) = server.clients.at(index) else { return };
-    let Some(blocked) = client.blocked.take() else { return };
+fn run_again(server: &mut Server, id: ClientId) -> Supply {
+    let Some(index) = server.clients.index_of(id) else { return Supply::Remains };
+    let Some(client) = server.clients.at(index) else { return Supply::Remains };
+    let Some(blocked) = client.blocked.take() else { return Supply::Remains };
     client.flags = client.flags.without(ClientFlags::BLOCKED);
     let argv: Vec<&[u8]> = blocked.argv.iter().map(Vec::as_slice).collect();
     let command = find_command(server, &argv);
@@ -123,7 +125,8 @@ fn run_again(server: &mut Server, id: ClientId) {
     {
         // Its other key is on the way to another server.
         let retry_at = Some(server.now.mono.plus_us(MOVING_KEY_RETRY_US));
-        return wait_on(server, id, blocked, retry_at);
+        wait_on(server, id, blocked, retry_at);
+        return Supply::Remains;
     }
     server.propagation.begin_unit();
     let called = match command {
@@ -141,10 +144,12 @@ fn run_again(server: &mut Server, id: ClientId) {
     let now = server.now.mono;
     if let Called::Block(block) = called {
         let retry_at = block.retry_ms.map(|ms| now.plus_us(ms.saturating_mul(1000)));
-        return wait_on(server, id, blocked, retry_at);
+        wait_on(server, id, blocked, retry_at);
+        return if block.group.is_some() { Supply::Exhausted } else { Supply::Remains };
     }
     server.blocking.remove(id, &blocked);
     woken(server, id);
+    Supply::Remains
 }
 
 /// Lets a client wait on, in its place of the queue.

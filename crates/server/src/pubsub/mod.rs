@@ -16,6 +16,8 @@ pub struct Subscriptions {
     pub channels: BTreeSet<Vec<u8>>,
     pub patterns: BTreeSet<Vec<u8>>,
     pub shard_channels: BTreeSet<Vec<u8>>,
+    /// The total length of all names.
+    name_bytes: usize,
 }
 
 impl Subscriptions {
@@ -24,7 +26,20 @@ impl Subscriptions {
         self.channels.is_empty() && self.patterns.is_empty() && self.shard_channels.is_empty()
     }
 
-    /// The set of this kind.
+    /// Adds a subscription. False if it existed.
+    pub fn insert(&mut self, kind: Kind, name: &[u8]) -> bool {
+        let is_new = self.of(kind).insert(name.to_vec());
+        self.name_bytes += if is_new { name.len() } else { 0 };
+        is_new
+    }
+
+    pub fn remove(&mut self, kind: Kind, name: &[u8]) {
+        if self.of(kind).remove(name) {
+            self.name_bytes -= name.len();
+        }
+    }
+
+    /// The set of this kind. Only `insert` and `remove` keep `memory_bytes` current.
     pub fn of(&mut self, kind: Kind) -> &mut BTreeSet<Vec<u8>> {
         match kind {
             Kind::Channel => &mut self.channels,
@@ -43,8 +58,7 @@ impl Subscriptions {
 
     /// Bytes of memory held.
     pub fn memory_bytes(&self) -> usize {
-        let all = self.channels.iter().chain(&self.patterns).chain(&self.shard_channels);
-        all.map(|name| name.capacity() + 64).sum()
+        self.name_bytes + 64 * (self.channels.len() + self.patterns.len() + self.shard_channels.len())
     }
 }
 

@@ -11,7 +11,7 @@ use crate::storage::alloc::good_size;
 /// A client, by its number.
 pub type Reader = u64;
 
-/// Keys with their hashes, and who has read each.
+/// Keys with their hashes, and the sorted readers of each.
 pub type Keys = BTreeMap<(u64, Vec<u8>), Vec<Reader>>;
 
 /// Bytes of a set with one reader.
@@ -46,7 +46,8 @@ pub struct Tracking {
     prefixes: BTreeMap<Vec<u8>, Prefix>,
     /// How many prefixes have each length.
     lengths: BTreeMap<usize, usize>,
-    has_changes: bool,
+    /// The prefixes with changes since the last broadcast.
+    changed: BTreeSet<Vec<u8>>,
     /// Clients that track.
     pub clients: usize,
     /// Clients that have ever tracked and are still there.
@@ -63,7 +64,7 @@ impl Tracking {
             key_bytes: 0,
             prefixes: BTreeMap::new(),
             lengths: BTreeMap::new(),
-            has_changes: false,
+            changed: BTreeSet::new(),
             clients: 0,
             readers: 0,
         }
@@ -93,15 +94,26 @@ impl Tracking {
 
     /// Notes that a client has read a key.
     pub fn note_read(&mut self, key: &[u8], reader: Reader) {
+        self.note_read_and_prune(key, reader, |_| true);
+    }
+
+    /// As `note_read`. Before the key's list of readers grows, those that have disconnected are removed from it.
+    pub fn note_read_and_prune(&mut self, key: &[u8], reader: Reader, is_connected: impl Fn(Reader) -> bool) {
         let place = self.place_of(key);
         let readers = self.keys.entry(place).or_default();
         if readers.is_empty() {
             self.key_bytes += good_size(key.len());
         }
-        if !readers.contains(&reader) {
-            readers.push(reader);
-            self.items += 1;
+        if readers.binary_search(&reader).is_ok() {
+            return;
         }
+        if readers.len() == readers.capacity() {
+            self.items -= readers.extract_if(.., |other| !is_connected(*other)).count();
+            // The free space pays for the next pass.
+            readers.reserve(readers.len());
+        }
+        readers.insert(readers.partition_point(|&other| other < reader), reader);
+        self.items += 1;
     }
 
     /// A key changes: those who have read it, to be told; they are forgotten.
@@ -167,10 +179,12 @@ impl Tracking {
 
     /// A key changes, by the doing of a client or nobody's: notes it for the next broadcast.
     pub fn note_change(&mut self, key: &[u8], by: Option<Reader>) {
-        let Tracking { prefixes, lengths, has_changes, .. } = self;
+        let Tracking { prefixes, lengths, changed, .. } = self;
         for prefix in lengths.keys().filter_map(|&length| key.get(..length)) {
             let Some(known) = prefixes.get_mut(prefix) else { continue };
-            *has_changes = true;
+            if known.changed.is_empty() {
+                changed.insert(prefix.to_vec());
+            }
             let all = known.changed.entry(key.to_vec()).or_insert(by);
             if *all != by {
                 *all = None;
@@ -180,15 +194,15 @@ impl Tracking {
 
     /// What is to be broadcast.
     pub fn take_broadcasts(&mut self) -> Vec<Broadcast> {
-        if !std::mem::take(&mut self.has_changes) {
+        if self.changed.is_empty() {
             return Vec::new();
         }
-        let all = self.prefixes.values_mut().filter(|prefix| !prefix.changed.is_empty());
-        all.map(|prefix| Broadcast {
-            readers: prefix.readers.iter().copied().collect(),
-            changed: std::mem::take(&mut prefix.changed).into_iter().collect(),
-        })
-        .collect()
+        let broadcast = |name: Vec<u8>| {
+            let prefix = self.prefixes.get_mut(&name)?;
+            let changed = std::mem::take(&mut prefix.changed).into_iter().collect();
+            Some(Broadcast { readers: prefix.readers.iter().copied().collect(), changed })
+        };
+        std::mem::take(&mut self.changed).into_iter().filter_map(broadcast).collect()
     }
 }
 

@@ -118,6 +118,7 @@ fn wait_for_fill(key: &[u8], timeout_ms: u64) -> Outcome {
         timeout_ms,
         timeout_reply: TimeoutReply::CacheMiss,
         unblock_on_nokey: false,
+        group: None,
         request: None,
         retry_ms: None,
     }))

@@ -282,6 +282,7 @@ fn wait_for(keys: &[&[u8]], timeout_ms: u64) -> Outcome {
         timeout_ms,
         timeout_reply: TimeoutReply::NullArray,
         unblock_on_nokey: false,
+        group: None,
         request: None,
         retry_ms: None,
     }))

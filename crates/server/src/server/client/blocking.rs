@@ -125,6 +125,8 @@ pub struct Block {
     pub timeout_reply: TimeoutReply,
     /// Does the command also run again when the key is deleted or changes its type (XREADGROUP)?
     pub unblock_on_nokey: bool,
+    /// The consumer group, if the client waits only for its new entries. When one such client finds none, so would the rest.
+    pub group: Option<Box<[u8]>>,
     /// The request to run again, if it differs from the one that the client sent (XREAD `$`).
     pub request: Option<Vec<Vec<u8>>>,
     /// Milliseconds after which the command runs again though none of its keys changed (XREADGROUP CLAIM).
@@ -149,7 +151,7 @@ pub struct Blocked {
 impl Blocked {
     /// An estimate of the memory of the request, and of its keys here and in `Blocking`.
     fn memory_bytes(&self) -> usize {
-        const KEY_ENTRY_BYTES: usize = 112;
+        const KEY_ENTRY_BYTES: usize = 184;
         // A wait without keys is small, and need not pass `Blocking::add`.
         if self.block.keys.is_empty() {
             return 0;
@@ -165,10 +167,28 @@ impl Blocked {
     }
 }
 
+/// Clients of one class compete for the same change of a key. Once one cannot be served, the rest need no attention.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct WaitClass {
+    wanted: Option<u8>,
+    unblock_on_nokey: bool,
+    group: Option<Box<[u8]>>,
+}
+
+/// The clients of one class that wait for a key, by serial. A key's queues are sorted by class.
+#[derive(Debug)]
+struct Queue {
+    class: WaitClass,
+    clients: VecDeque<(u64, ClientId)>,
+}
+
 /// All waiting clients, by key and by time.
 #[derive(Debug, Default)]
 pub struct Blocking {
-    by_key: BTreeMap<(DbIndex, Vec<u8>), VecDeque<ClientId>>,
+    by_key: BTreeMap<(DbIndex, Vec<u8>), Vec<Queue>>,
+    /// The position of each client in the order of all waits.
+    serials: BTreeMap<ClientId, u64>,
+    last_serial: u64,
     deadlines: BTreeSet<(MonoTime, ClientId)>,
     on_nokey: usize,
     /// The sum of `Blocked::memory_bytes`.
@@ -185,11 +205,19 @@ impl Blocking {
     /// Notes that a client waits.
     pub fn add(&mut self, client: ClientId, blocked: &Blocked) {
         self.bytes += blocked.memory_bytes();
+        self.last_serial += 1;
+        let (class, waiter) = (blocked.block.class(), (self.last_serial, client));
+        self.serials.insert(client, self.last_serial);
         for key in &blocked.block.keys {
-            let waiting = self.by_key.entry((blocked.db, key.clone())).or_default();
+            let queues = self.by_key.entry((blocked.db, key.clone())).or_insert_with(|| Vec::with_capacity(1));
+            let position = find_queue(queues, &class).unwrap_or_else(|position| {
+                queues.insert(position, Queue { class: class.clone(), clients: VecDeque::with_capacity(2) });
+                position
+            });
+            let waiting = &mut queues[position].clients;
             // A request may name a key twice.
-            if waiting.back() != Some(&client) {
-                waiting.push_back(client);
+            if waiting.back() != Some(&waiter) {
+                waiting.push_back(waiter);
                 self.on_nokey += usize::from(blocked.block.unblock_on_nokey);
             }
         }
@@ -201,16 +229,21 @@ impl Blocking {
     /// Notes that a client has stopped waiting.
     pub fn remove(&mut self, client: ClientId, blocked: &Blocked) {
         self.bytes = self.bytes.saturating_sub(blocked.memory_bytes());
+        let (class, serial) = (blocked.block.class(), self.serials.remove(&client).unwrap_or_default());
         for key in &blocked.block.keys {
-            let place = (blocked.db, key.clone());
-            let Some(waiting) = self.by_key.get_mut(&place) else { continue };
-            // Clients are served from the front, so serving all of them takes linear time.
-            if let Some(index) = waiting.iter().position(|&id| id == client) {
+            let key = (blocked.db, key.clone());
+            let Some(queues) = self.by_key.get_mut(&key) else { continue };
+            let Ok(position) = find_queue(queues, &class) else { continue };
+            let waiting = &mut queues[position].clients;
+            if let Ok(index) = waiting.binary_search(&(serial, client)) {
                 waiting.remove(index);
                 self.on_nokey -= usize::from(blocked.block.unblock_on_nokey);
             }
             if waiting.is_empty() {
-                self.by_key.remove(&place);
+                queues.remove(position);
+            }
+            if queues.is_empty() {
+                self.by_key.remove(&key);
             }
         }
         if let Some(at) = blocked.wakes_at() {
@@ -231,7 +264,22 @@ impl Blocking {
 
     /// The clients that wait for a key, the longest waiting first.
     pub fn of(&self, db: DbIndex, key: &[u8]) -> Vec<ClientId> {
-        self.by_key.get(&(db, key.to_vec())).map(|waiting| waiting.iter().copied().collect()).unwrap_or_default()
+        let queues = self.by_key.get(&(db, key.to_vec())).into_iter().flatten();
+        let waiters: BTreeSet<_> = queues.flat_map(|queue| &queue.clients).collect();
+        waiters.into_iter().map(|&(_, client)| client).collect()
+    }
+
+    /// The first client of each class that waits for a key, by serial.
+    pub(crate) fn firsts(&self, key: &(DbIndex, Vec<u8>)) -> BTreeMap<(u64, ClientId), WaitClass> {
+        let queues = self.by_key.get(key).into_iter().flatten();
+        queues.filter_map(|queue| Some((*queue.clients.front()?, queue.class.clone()))).collect()
+    }
+
+    /// The client of this class that follows `serial`.
+    pub(crate) fn next(&self, key: &(DbIndex, Vec<u8>), class: &WaitClass, serial: u64) -> Option<(u64, ClientId)> {
+        let queues = self.by_key.get(key)?;
+        let waiting = &queues[find_queue(queues, class).ok()?].clients;
+        waiting.get(waiting.partition_point(|&(other, _)| other <= serial)).copied()
     }
 
     /// All keys of a database that clients wait for.
@@ -261,7 +309,19 @@ impl Blocking {
     }
 }
 
+fn find_queue(queues: &[Queue], class: &WaitClass) -> Result<usize, usize> {
+    queues.binary_search_by(|queue| queue.class.cmp(class))
+}
+
 impl Block {
+    fn class(&self) -> WaitClass {
+        WaitClass {
+            wanted: self.wanted.map(|type_| type_ as u8),
+            unblock_on_nokey: self.unblock_on_nokey,
+            group: self.group.clone(),
+        }
+    }
+
     /// A wait for an event other than a key.
     pub fn without_keys(timeout_ms: u64, timeout_reply: TimeoutReply) -> Box<Block> {
         Box::new(Block {
@@ -270,6 +330,7 @@ impl Block {
             timeout_ms,
             timeout_reply,
             unblock_on_nokey: false,
+            group: None,
             request: None,
             retry_ms: None,
         })

@@ -114,7 +114,7 @@ pub fn note_command(server: &mut Server, index: ClientIndex, id: CommandId, argv
         return;
     }
     for (at, _) in info.find_keys(argv).unwrap_or_default() {
-        server.tracking.note_read(argv[at], reader.0);
+        server.tracking.note_read_and_prune(argv[at], reader.0, |other| server.clients.get(ClientId(other)).is_some());
     }
     forget_beyond_limit(server);
 }

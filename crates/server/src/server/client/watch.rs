@@ -40,7 +40,7 @@ struct Watcher {
     state: Watched,
 }
 
-/// Keys with the clients that watch them.
+/// Keys with the clients that watch them, sorted by ID.
 #[derive(Debug, Default)]
 pub struct Watches {
     by_key: BTreeMap<WatchedKey, Vec<Watcher>>,
@@ -60,17 +60,16 @@ impl Watches {
     /// Notes that a client watches a key whose state is `state`. False if the client watched it already.
     pub fn add(&mut self, db: DbIndex, key: &[u8], client: ClientId, state: Watched) -> bool {
         let watchers = self.by_key.entry((db, key.to_vec())).or_default();
-        let new = !watchers.iter().any(|watcher| watcher.client == client);
-        if new {
-            watchers.push(Watcher { client, state });
-        }
-        new
+        let missing = watchers.binary_search_by_key(&client, |watcher| watcher.client).err();
+        missing.map(|position| watchers.insert(position, Watcher { client, state })).is_some()
     }
 
     /// Notes that a client no longer watches a key.
     pub fn remove(&mut self, place: &WatchedKey, client: ClientId) {
         if let Some(watchers) = self.by_key.get_mut(place) {
-            watchers.retain(|watcher| watcher.client != client);
+            if let Ok(position) = watchers.binary_search_by_key(&client, |watcher| watcher.client) {
+                watchers.remove(position);
+            }
             if watchers.is_empty() {
                 self.by_key.remove(place);
             }
@@ -85,7 +84,7 @@ impl Watches {
     /// The state that a key had when this client watched it. None if the client does not watch it.
     pub fn state(&self, place: &WatchedKey, client: ClientId) -> Option<Watched> {
         let watchers = self.by_key.get(place)?;
-        watchers.iter().find(|watcher| watcher.client == client).map(|watcher| watcher.state)
+        Some(watchers[watchers.binary_search_by_key(&client, |watcher| watcher.client).ok()?].state)
     }
 
     /// Tells the watchers of a key that its state is `after`. Where `is_same` says that this is no change from the

@@ -136,7 +136,7 @@ fn end_shard_subscriptions(server: &mut Server, slots: &SlotSet) {
             server.pubsub.unsubscribe(Kind::Shard, &name, listener);
             let Some(client) = server.clients.get_mut(id) else { continue };
             let Some(subscriptions) = &mut client.subscriptions else { continue };
-            subscriptions.shard_channels.remove(&name);
+            subscriptions.remove(Kind::Shard, &name);
             let left = subscriptions.count_like(Kind::Shard);
             if subscriptions.is_empty() {
                 client.subscriptions = None;
