@@ -15,6 +15,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} executes no commands"
           description: A slow command or disk blocks it. Afterwards, read SLOWLOG GET and INFO stalls.
+      - alert: RussetOverloaded
+        expr: avg_over_time(russet_overloaded[2m]) > 0.5
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} receives more requests than it can execute"
+          description: Read INFO commandstats for the costly commands. Reduce the load, set user-limit, or add shards.
       - alert: RussetClusterDown
         expr: min by (job) (redis_cluster_state) == 0
         for: 30s

@@ -17,6 +17,7 @@ mod memory;
 mod migrate;
 #[path = "../support/node.rs"]
 mod node;
+mod overload;
 mod pipelines;
 mod propagation;
 mod remote;

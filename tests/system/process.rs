@@ -67,7 +67,11 @@ fn refusal(options: &[&str]) -> (String, String) {
 
 /// The same with a configuration file, where its name is not empty.
 fn refusal_of(file: &str, options: &[&str]) -> (String, String) {
-    let socket = std::env::temp_dir().join(format!("russet-refusal-{}.sock", std::process::id()));
+    let socket = std::env::temp_dir().join(format!(
+        "russet-refusal-{}-{:?}.sock",
+        std::process::id(),
+        std::thread::current().id()
+    ));
     let output = std::process::Command::new(env!("CARGO_BIN_EXE_russet"))
         .args([file].iter().filter(|file| !file.is_empty()))
         .args(["--port", "0", "--unixsocket", &socket.display().to_string()])
@@ -723,10 +727,11 @@ fn a_client_that_has_finished_sending_gets_all_its_replies() {
     };
     assert_eq!(told("GET big\r\n").len(), format!("${LEN}\r\n").len() + LEN + 2);
     assert_eq!(told(&"INCR n\r\n".repeat(20_000)).split(|&byte| byte == b'\n').count(), 20_001);
-    assert_eq!(told("SET k v\r\nFLUSHALL SYNC\r\nWAITAOF 1 0 0\r\n"), b"+OK\r\n+OK\r\n*2\r\n:1\r\n:0\r\n");
+    assert_eq!(told("SET k v\r\nFLUSHALL SYNC\r\nWAIT 1 0\r\nPING\r\n"), b"+OK\r\n+OK\r\n");
     assert_eq!(told("EVAL 'for i=1,30000000 do end return 7' 0\r\nPING\r\n"), b":7\r\n+PONG\r\n");
-    assert_eq!(ask(&mut conn, "CLIENT PAUSE 50 WRITE"), "+OK");
-    assert_eq!(told("SET k v\r\nPING\r\n"), b"+OK\r\n+PONG\r\n");
+    assert_eq!(ask(&mut conn, "CLIENT PAUSE 600000 WRITE"), "+OK");
+    assert_eq!(told("PING\r\nSET list v\r\nPING\r\n"), b"+PONG\r\n");
+    assert_eq!(ask(&mut conn, "CLIENT UNPAUSE"), "+OK");
     // An element would reach nobody if the client were gone.
     assert_eq!(told("PING\r\nBLPOP list 0\r\n"), b"+PONG\r\n");
     assert_eq!(ask(&mut conn, "RPUSH list element"), ":1");
@@ -796,7 +801,7 @@ fn a_second_server_does_not_write_the_files_of_the_first() {
     let folder = folder("shared");
     let path = folder.display().to_string();
     for (own, file) in [(SAVING.as_slice(), "dump.rdb"), (&APPENDING, "appendonlydir/appendonly.aof")] {
-        let first = Server::start(env!("CARGO_BIN_EXE_russet"), &[&["--dir", path.as_str()], own].concat());
+        let mut first = Server::start(env!("CARGO_BIN_EXE_russet"), &[&["--dir", path.as_str()], own].concat());
         let mut conn = BufReader::new(first.connect());
         wait_until("it serves", || ask(&mut conn, "SET k first") == "+OK");
         let pid = told(&ask(&mut conn, "INFO server"), "process_id");
@@ -826,6 +831,7 @@ fn a_second_server_does_not_write_the_files_of_the_first() {
         }
         // Whoever comes after the first one has ended has the files to itself.
         assert_eq!(ask(&mut conn, "SHUTDOWN"), "");
+        first.process.wait_for_exit();
         assert_eq!(ask(&mut other, "CONFIG SET save \"900 1\" appendonly yes"), "+OK");
         let third = refusal(&["--dir", &path, "--save", "900 1"]).1;
         assert!(third.contains("dump.rdb is written by another server"), "{third}");

@@ -2,6 +2,7 @@
 
 mod full_cache;
 mod io_threads;
+mod overload;
 mod zero_copy;
 
 use std::io::{ErrorKind, Read, Write};

@@ -7,6 +7,7 @@ mod choice;
 mod directive;
 pub mod file;
 pub mod modules;
+mod overload;
 pub mod rewrite;
 pub mod samples;
 pub mod set;
@@ -18,6 +19,7 @@ pub mod words;
 
 pub use choice::*;
 pub use directive::{Directive, Flags};
+pub use overload::{Subnets, UserLimit, UserLimits};
 pub use setting::check::{hostname as check_hostname, human_nodename as check_human_nodename};
 pub use setting::{Line, Origin, Setting, Shape, Text};
 pub use special::*;
@@ -34,6 +36,11 @@ impl Config {
     pub(crate) fn settle(&mut self) {
         self.hz = self.hz.clamp(1, 500);
         self.repl_backlog_size = self.repl_backlog_size.max(16 << 10);
+    }
+
+    /// The connections beyond `maxclients` that some client could use.
+    pub fn reserved_clients(&self) -> usize {
+        if self.priority_subnets.is_empty() { 0 } else { self.maxclients_reserved as usize }
     }
 
     /// The port of the cluster bus.

@@ -7,6 +7,7 @@ use crate::base::notify::Notify;
 
 use super::choice::*;
 use super::directive::{Directive, Flags, directives, shape_or};
+use super::overload::{Subnets, UserLimits};
 use super::setting::{Setting, Shape, Text, check};
 use super::special::*;
 
@@ -215,6 +216,18 @@ directives! {
         "acllog-max-len" => acllog_max_len: i64 = 128, MODIFIABLE, int(0, LONG_MAX);
         /// Channels that a new ACL user may use.
         "acl-pubsub-default" => acl_pubsub_default: AclPubsubDefault = AclPubsubDefault::ResetChannels, MODIFIABLE;
+    }
+    section "Overload" {
+        /// Under overload, share time between ACL users, serve the newest reads first and discard those of closed connections.
+        "overload-control" => overload_control: bool = true, MODIFIABLE;
+        /// Milliseconds of standing queueing delay above which the server is overloaded.
+        "overload-target-delay" => overload_target_delay: u32 = 20, MODIFIABLE, int(1, 60_000);
+        /// Addresses of administrative clients, which may use the reserved connections and bypass the queue.
+        "priority-subnets" => priority_subnets: Subnets = Subnets::default(), MODIFIABLE;
+        /// Connections beyond maxclients that are reserved for priority-subnets.
+        "maxclients-reserved" => maxclients_reserved: u32 = 16, MODIFIABLE, int(0, UINT_MAX);
+        /// Limits of an ACL user over all its connections (0 is no limit). Requests above a rate are delayed.
+        "user-limit" => user_limit: UserLimits = UserLimits::default(), MODIFIABLE;
     }
     section "Memory" {
         /// Limit of the data, above which maxmemory-policy applies (0 is no limit).

@@ -90,8 +90,16 @@ fn bracketed(value: &str) -> String {
 
 /// Whether a name stands once for each element of an array.
 pub(super) fn is_repeated(name: &str) -> bool {
-    const REPEATED: [&str; 7] =
-        ["save", "client-output-buffer-limit", "include", "rename-command", "user", "loadmodule", "sentinel"];
+    const REPEATED: [&str; 8] = [
+        "save",
+        "client-output-buffer-limit",
+        "user-limit",
+        "include",
+        "rename-command",
+        "user",
+        "loadmodule",
+        "sentinel",
+    ];
     REPEATED.contains(&name.to_ascii_lowercase().as_str())
 }
 

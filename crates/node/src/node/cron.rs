@@ -59,11 +59,15 @@ impl Node {
     pub fn sleep_us(&self, now: MonoTime) -> u64 {
         let server = &self.server;
         // A client that waited for the disk and was answered since continues in the next turn.
-        let has_more = !self.input_left.is_empty() || !server.pending_writes.is_empty() || !server.unblocked.is_empty();
+        let has_more =
+            server.overload.users.has_runnable() || !server.pending_writes.is_empty() || !server.unblocked.is_empty();
         if has_more || self.is_script_parked() || replica::has_more(server) || server.sliced_replies.runnable() > 0 {
             return 0;
         }
         let mut wait = self.cron.last.map_or(0, |last| (last.0 + self.cron_period_us()).saturating_sub(now.0));
+        if let Some(at) = server.overload.users.poll_timeout() {
+            wait = wait.min(at.since(now));
+        }
         if let Some(at) = self.cluster_wakes_at() {
             wait = wait.min(at.since(now));
         }
@@ -221,6 +225,7 @@ impl Node {
             memory::make_room(server);
             settle(server);
         }
+        server.keyspace.forget_empty_databases();
         history::cron(server);
         self.clients_cron();
         tracking::forget_beyond_limit(&mut self.server);
@@ -265,6 +270,7 @@ impl Node {
             }
             if timeout > 0
                 && !client.flags.has(spared)
+                && client.queued.is_none()
                 && !client.is_gone()
                 && !client.is_subscriber()
                 && now.since(client.last_interaction) / 1_000_000 > timeout

@@ -15,6 +15,7 @@ use crate::service::slot_migration::import;
 use crate::storage::{Incoming, Shared};
 
 use super::read_batch::{Read, ReadBatch, first_key, widen};
+use super::scheduler::RESCHEDULED;
 use super::{Node, log_closing};
 
 /// Requests parsed before the first of them is executed.
@@ -30,14 +31,11 @@ const SOURCE_BULK_MAX: i64 = 1 << 36;
 const OUTPUT_WATCH: usize = 64 * 1024;
 /// Beyond that, the budget of replies is checked once in this many bytes.
 const OUTPUT_CHECK_BYTES: u64 = 16 * 1024;
-/// Microseconds of requests in one turn, all clients together. Clients that are not reached are served first in the
-/// next turn.
-const TURN_US: u64 = 500;
 /// Microseconds of requests from one client at a time. The rest of its pipeline continues after the other clients.
 const SHARE_US: u64 = 100;
 /// A pipeline of up to this many bytes does not yield to other clients. Redis takes it in one read and executes it
 /// without interruption, and programs rely on that.
-const SHORT_PIPELINE_BYTES_MAX: usize = 16 * 1024;
+pub(super) const SHORT_PIPELINE_BYTES_MAX: usize = 16 * 1024;
 
 /// Buffers for the requests of one batch, kept between turns.
 #[derive(Debug, Default)]
@@ -84,8 +82,19 @@ enum Used {
 }
 
 impl Node {
-    /// Takes bytes read from the client at `index` and executes the complete requests.
+    /// Takes bytes read from the client at `index` and executes or queues the complete requests.
+    #[inline(never)]
     pub fn receive(&mut self, index: ClientIndex, bytes: &[u8]) {
+        let Some(client) = self.server.clients.at(index) else { return };
+        if (self.server.overload.is_scheduling || client.flags.has(RESCHEDULED)) && self.must_queue(index) {
+            self.queue_input(index, bytes);
+        } else {
+            self.execute_input(index, bytes);
+        }
+    }
+
+    /// Executes bytes that do not continue a long argument.
+    fn execute_bytes(&mut self, index: ClientIndex, bytes: &[u8]) {
         let Some(client) = self.server.clients.at(index) else { return };
         client.net_input_bytes += bytes.len() as u64;
         self.server.stats.total_net_input_bytes += bytes.len() as u64;
@@ -101,7 +110,7 @@ impl Node {
         } else {
             let is_stopped = client.flags.has(stopped());
             client.partial.get_or_insert_default().append(bytes, is_stopped);
-            self.resume(index);
+            self.resume_yielding_above(index, SHORT_PIPELINE_BYTES_MAX);
         }
     }
 
@@ -109,8 +118,12 @@ impl Node {
     pub fn receive_parsed(&mut self, batch: &mut ReadBatch, read: &Read) {
         let (index, bytes) = (read.index, widen(&read.bytes));
         let Some(client) = self.server.clients.at(index) else { return };
-        if client.partial.is_some() || client.flags.has(stopped()) || !client.is_authenticated() {
-            return self.receive_unparsed(index, &batch.bytes[bytes]);
+        if client.partial.is_some()
+            || client.flags.has(stopped().or(RESCHEDULED))
+            || !client.is_authenticated()
+            || self.server.overload.is_scheduling
+        {
+            return self.receive(index, &batch.bytes[bytes]);
         }
         client.net_input_bytes += bytes.len() as u64;
         client.last_interaction = self.server.now.mono;
@@ -131,15 +144,15 @@ impl Node {
         self.finish_input(index);
     }
 
-    /// As `receive`, for bytes that may have been read before the client's long argument was discovered.
-    #[inline(never)]
-    fn receive_unparsed(&mut self, index: ClientIndex, mut bytes: &[u8]) {
+    /// Executes bytes, which may have been read before the client's long argument was discovered.
+    #[inline]
+    pub(super) fn execute_input(&mut self, index: ClientIndex, mut bytes: &[u8]) {
         while !bytes.is_empty() {
             match self.fill_big(index, |space| std::io::Read::read(&mut bytes, space)) {
                 Some(Ok(1..)) => {}
                 // The argument is complete but was not executed: the client is over its limit and is being closed.
                 Some(_) => return,
-                None => return self.receive(index, bytes),
+                None => return self.execute_bytes(index, bytes),
             }
         }
     }
@@ -195,22 +208,6 @@ impl Node {
         end
     }
 
-    /// Continues with clients whose input was more than a slice, after all other clients had their turn. Serves one
-    /// client after the other until the turn's time is over, but at least one.
-    pub fn resume_input(&mut self) {
-        while let Some(id) = self.input_left.pop_front() {
-            let Some(index) = self.server.clients.index_of(id) else { continue };
-            if let Some(client) = self.server.clients.at(index) {
-                client.flags = client.flags.without(ClientFlags::INPUT_LEFT);
-            }
-            // The tail of a long pipeline is not a short pipeline.
-            self.resume_yielding_above(index, 0);
-            if self.is_turn_spent() {
-                return;
-            }
-        }
-    }
-
     #[doc(hidden)]
     pub fn go_on(&mut self) {
         self.resume_input();
@@ -218,20 +215,20 @@ impl Node {
 
     /// Have the requests of this turn used up its time?
     pub fn is_turn_spent(&self) -> bool {
-        self.server.host.mono_us() >= self.turn_start_us + TURN_US
+        self.server.host.mono_us() >= self.scheduler.deadline_us
     }
 
     /// As `is_turn_spent`, judged by the last reading of the clock.
     pub fn seems_turn_spent(&self) -> bool {
-        self.batch.slice_start_us.max(self.server.clock_us) >= self.turn_start_us + TURN_US
+        self.batch.slice_start_us.max(self.server.clock_us) >= self.scheduler.deadline_us
     }
 
-    /// Has the client at `index` sent more than may be executed for now? Then the caller reads nothing more from it.
+    /// Has the client at `index` sent more than may be executed for now?
     pub fn has_input_left(&mut self, index: ClientIndex) -> bool {
         self.server.clients.at(index).is_some_and(|client| client.flags.has(ClientFlags::INPUT_LEFT))
     }
 
-    /// Does a write of the client at `index` wait for a backlog? Then the caller reads nothing more from it.
+    /// Does a write of the client at `index` wait for a backlog?
     pub fn is_delayed(&mut self, index: ClientIndex) -> bool {
         self.server.clients.at(index).is_some_and(|client| client.flags.has(ClientFlags::DELAYED))
     }
@@ -257,11 +254,21 @@ impl Node {
 
     /// Continues with input that came while the client could not be served.
     pub(super) fn resume(&mut self, index: ClientIndex) {
+        let Server { clients, overload, now, .. } = &mut self.server;
+        if let Some(client) = clients.at(index)
+            && client.flags.of(stopped().or(ClientFlags::RATE_LIMITED)) == ClientFlags::RATE_LIMITED
+            && client.partial.is_some()
+            && self.scheduler.serving != Some(index)
+            && overload.users.is_throttled(client.user_index, now.mono)
+        {
+            client.flags = client.flags.or(ClientFlags::INPUT_LEFT);
+            return self.finish_input(index);
+        }
         self.resume_yielding_above(index, SHORT_PIPELINE_BYTES_MAX);
     }
 
     /// Executes a client's kept input: all of it, or one slice if it is longer than `bytes_max`.
-    fn resume_yielding_above(&mut self, index: ClientIndex, bytes_max: usize) {
+    pub(super) fn resume_yielding_above(&mut self, index: ClientIndex, bytes_max: usize) {
         // Eviction must not take the input for data while it is lent out.
         self.server.clients.recount(index);
         let Some(client) = self.server.clients.at(index) else { return };
@@ -503,6 +510,7 @@ impl Node {
         if let Some(client) = self.server.clients.at(index) {
             // The request has not used up an ASKING before it.
             client.flags = client.flags.or(ClientFlags::PAUSED).without(ClientFlags::ASKED);
+            self.server.waiters.postponed.insert(client.id);
         }
     }
 
@@ -563,9 +571,8 @@ impl Node {
             return;
         }
         client.partial = Some(partial);
-        if matches!(used, Used::Later(_)) && !client.flags.has(ClientFlags::INPUT_LEFT) {
+        if matches!(used, Used::Later(_)) {
             client.flags = client.flags.or(ClientFlags::INPUT_LEFT);
-            self.input_left.push_back(client.id);
         }
     }
 
@@ -595,7 +602,10 @@ impl Node {
     /// `return_argument`.
     #[inline]
     pub fn lend_argument(&mut self, index: ClientIndex) -> Option<Incoming> {
-        self.server.clients.at(index)?.partial.as_mut()?.big.as_mut().map(Incoming::lend)
+        let client = self.server.clients.at(index)?;
+        let argument = client.partial.as_mut()?.big.as_mut()?;
+        // Queued reads come before the bytes that are still in the socket.
+        (!client.flags.has(ClientFlags::QUEUED) || self.scheduler.serving == Some(index)).then(|| argument.lend())
     }
 
     /// Takes a long argument back, and continues with its request if it is complete.
@@ -622,7 +632,11 @@ impl Node {
         partial.bigs.push(Shared::new(bytes));
         partial.parser.big_done();
         partial.buf.extend_from_slice(&rest);
-        self.resume(index);
+        if !self.must_queue(index) {
+            self.resume(index);
+        } else if let Some(client) = self.server.clients.at(index) {
+            client.flags = client.flags.or(ClientFlags::INPUT_LEFT);
+        }
     }
 
     /// Executes a request with long arguments. Returns the input after it, or None if the client may not have more
@@ -671,21 +685,25 @@ impl Node {
 
     /// After input was executed: lists the client's output for writing, counts its memory, enforces its limits.
     fn finish_input(&mut self, index: ClientIndex) {
-        let server: &mut Server = &mut self.server;
+        let server = &mut self.server;
         deliver::note_output_at(server, index);
         let Some(client) = server.clients.at(index) else { return };
         let (query, had_input) = (client.query_bytes(), client.usage.input > 0);
+        let must_reschedule = client.flags.has(RESCHEDULED);
         let has_state = client.multi.is_some() || !client.watched.is_empty();
         if query > 0 && client.flags.has(ClientFlags::BLOCKED) {
             let id = client.id;
             unblock::break_lease_deadlock(server, id);
         }
         self.keep_query_limit(index);
-        let server: &mut Server = &mut self.server;
+        let server = &mut self.server;
         if server.config.maxmemory_clients.bytes(server.config.maxmemory) > 0 || query > 0 {
             memory::count_sender(server, index);
         } else if had_input || server.memory.is_gated && has_state {
             server.clients.recount(index);
+        }
+        if must_reschedule {
+            self.reschedule(index);
         }
     }
 }
@@ -715,7 +733,7 @@ impl Node {
 }
 
 /// A client with one of these flags gets no requests executed.
-fn stopped() -> ClientFlags {
+pub(super) const fn stopped() -> ClientFlags {
     ClientFlags::BLOCKED
         .or(ClientFlags::CLOSING)
         .or(ClientFlags::CLOSE_AFTER_REPLY)

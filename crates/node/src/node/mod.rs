@@ -6,9 +6,12 @@
 
 mod cluster;
 mod cron;
+mod departure;
 mod input;
 mod links;
 mod read_batch;
+mod request_class;
+mod scheduler;
 mod sentinel;
 mod turn;
 
@@ -17,7 +20,7 @@ pub use read_batch::READ_BYTES_MAX;
 pub use read_batch::{Read, ReadBatch};
 pub use turn::{Turn, TurnStep};
 
-use std::collections::VecDeque;
+use std::net::SocketAddr;
 
 use crate::acl::{Acl, DEFAULT_USER};
 use crate::base::hash::KeyOrder;
@@ -28,11 +31,10 @@ use crate::base::sha;
 use crate::base::time::Now;
 use crate::commands;
 use crate::config::{Config, ShutdownFlags};
-use crate::dispatch::{deliver, memory, script, transaction, unblock};
+use crate::dispatch::{deliver, memory, script, unblock};
 use crate::keyspace::Keyspace;
 use crate::keyspace::lazyfree::Waste;
 use crate::persistence::Persistence;
-use crate::pubsub::Kind;
 use crate::replication::Replication;
 use crate::server::apply::apply_config;
 use crate::server::client::tracking;
@@ -43,9 +45,9 @@ use crate::server::{
     Identity, Pause, Propagation, Server, ShutdownRequest, Stats, permission,
 };
 use crate::service::cluster::migrate;
-use crate::service::replication::{failover, full_sync, master, replica};
+use crate::service::replication::{failover, full_sync, replica};
 use crate::service::search;
-use crate::service::slot_migration::{export, import};
+use crate::service::slot_migration::export;
 use crate::service::{
     commit, load, sentinel as sentinel_service, shutdown, snapshot, snapshot_queue, sync_replication,
 };
@@ -66,6 +68,18 @@ pub struct NewConnection {
     pub is_handshaking: bool,
 }
 
+impl NewConnection {
+    /// Does it come from `priority-subnets`?
+    pub fn has_priority(&self, config: &Config) -> bool {
+        let subnets = &config.priority_subnets;
+        if self.is_unix {
+            subnets.has_unix_socket
+        } else {
+            self.addr.parse().is_ok_and(|addr: SocketAddr| subnets.contains(addr.ip()))
+        }
+    }
+}
+
 /// A server.
 pub struct Node {
     /// Its state.
@@ -73,10 +87,7 @@ pub struct Node {
     batch: input::Batch,
     /// The cluster's nodes.conf, in cluster mode.
     nodes_conf: Option<crate::service::cluster::nodes_conf::NodesConf>,
-    /// Clients with complete requests left that only wait for the other clients' turns.
-    input_left: VecDeque<ClientId>,
-    /// Clients that have sent their last byte and wait for replies.
-    finishing: Vec<ClientId>,
+    scheduler: scheduler::Scheduler,
     cron: cron::Cron,
     /// Commands processed when the turn began.
     commands_before_turn: u64,
@@ -134,6 +145,7 @@ impl Node {
             stats: Stats::default(),
             monitors: Vec::new(),
             pause: Pause::default(),
+            overload: Default::default(),
             eviction: Eviction::default(),
             memory: Default::default(),
             debug: DebugSwitches::default(),
@@ -175,8 +187,7 @@ impl Node {
             server,
             batch: input::Batch::default(),
             nodes_conf: None,
-            input_left: VecDeque::new(),
-            finishing: Vec::new(),
+            scheduler: Default::default(),
             cron: cron::Cron::default(),
             commands_before_turn: 0,
             turn_start_us: now.mono.0,
@@ -189,7 +200,9 @@ impl Node {
     /// The line to send before closing the connection, if the server refuses it.
     pub fn accept(&mut self, connection: NewConnection) -> Result<(ClientId, ClientIndex), String> {
         let server = &mut self.server;
-        if server.clients.len() >= server.config.maxclients as usize {
+        let has_priority = connection.has_priority(&server.config);
+        let reserved = if has_priority { server.config.reserved_clients() } else { 0 };
+        if server.clients.len() >= server.config.maxclients as usize + reserved {
             server.stats.rejected_connections += 1;
             return Err("-ERR max number of clients reached\r\n".to_owned());
         }
@@ -198,6 +211,14 @@ impl Node {
         }
         let server = &mut self.server;
         let mut flags = permission::initial_flags(&server.acl);
+        if has_priority {
+            flags = flags.or(ClientFlags::PRIORITY);
+        } else if flags.has(ClientFlags::AUTHENTICATED)
+            && !server.overload.users.admits(DEFAULT_USER, Default::default())
+        {
+            server.stats.rejected_connections += 1;
+            return Err(format!("-{}\r\n", permission::too_many_connections(DEFAULT_USER)));
+        }
         if connection.is_unix {
             flags = flags.or(ClientFlags::UNIX_SOCKET);
         }
@@ -209,7 +230,7 @@ impl Node {
         }
         let proto =
             if server.config.client_default_resp == 3 { crate::resp::Proto::Resp3 } else { crate::resp::Proto::Resp2 };
-        Ok(server.clients.add(Client {
+        let mut client = Client {
             flags,
             proto,
             user: DEFAULT_USER.to_vec(),
@@ -219,7 +240,9 @@ impl Node {
             created: server.now.mono,
             last_interaction: server.now.mono,
             ..Client::default()
-        }))
+        };
+        server.overload.users.assign(&mut client, server.now.mono);
+        Ok(server.clients.add(client))
     }
 
     /// Reseeds the generators whose output clients see (ids, RANDOMKEY), so that it does not reveal the seed of the hash function.
@@ -245,78 +268,11 @@ impl Node {
         Ok(())
     }
 
-    /// Notes that a client has sent its last byte. True if the connection can be closed at once: the client has no
-    /// reply to wait for, or it waits for keys, whose elements would be lost if it had disconnected. Otherwise the
-    /// connection is closed after all replies are sent.
-    pub fn end_input(&mut self, id: ClientId) -> bool {
-        const WAITS: ClientFlags = ClientFlags::BLOCKED
-            .or(ClientFlags::PAUSED)
-            .or(ClientFlags::OUTPUT_PAUSED)
-            .or(ClientFlags::SCRIPT)
-            .or(ClientFlags::INPUT_LEFT);
-        let Some(client) = self.server.clients.get_mut(id) else { return true };
-        let awaits_keys = client.blocked.as_ref().is_some_and(|blocked| !blocked.block.keys.is_empty());
-        let is_resuming = client.partial.is_some() && self.server.unblocked.contains(&id);
-        let is_awaited = (client.flags.has(WAITS) || is_resuming) && !awaits_keys;
-        if client.out.is_empty() && client.bytes_in_flight == 0 && !is_awaited {
-            return !client.flags.has(ClientFlags::CLOSING);
-        }
-        if is_awaited {
-            if !self.finishing.contains(&id) {
-                self.finishing.push(id);
-            }
-            return false;
-        }
-        unblock::forget_blocked(&mut self.server, id);
-        self.server.close_client(id, true);
-        false
-    }
-
-    /// Closes the clients that have sent their last byte and got all replies since.
-    fn close_finished(&mut self) {
-        for id in std::mem::take(&mut self.finishing) {
-            if self.end_input(id) {
-                self.server.close_client(id, true);
-            }
-        }
-    }
-
-    /// Removes the client of a closed connection.
-    pub fn disconnect(&mut self, id: ClientId) {
-        let server = &mut self.server;
-        let Some(index) = server.clients.index_of(id) else { return };
-        if let Some(running) = &mut server.scripting.parked
-            && running.client == id
-        {
-            // The client's script runs to its end, and the client is removed then.
-            running.is_orphan = true;
-            return;
-        }
-        unblock::forget_blocked(server, id);
-        transaction::discard(server, index);
-        tracking::leave(server, id);
-        memory::forget_memory(server, id);
-        let event = master::forget(server, id);
-        commit::route(server, event);
-        import::client_gone(server, id);
-        server.monitors.retain(|&monitor| monitor != id);
-        let Some(client) = server.clients.remove(id) else { return };
-        if let Some(subscriptions) = client.subscriptions {
-            let kinds = [
-                (Kind::Channel, subscriptions.channels),
-                (Kind::Pattern, subscriptions.patterns),
-                (Kind::Shard, subscriptions.shard_channels),
-            ];
-            for (kind, names) in kinds {
-                names.iter().for_each(|name| server.pubsub.unsubscribe(kind, name, id.0));
-            }
-        }
-    }
-
     /// Begins a turn at this time.
     pub fn begin_turn(&mut self, now: Now) {
         self.server.now = now;
         self.turn_start_us = now.mono.0;
+        self.scheduler.deadline_us = now.mono.0 + self.reading_budget_us();
         self.server.keyspace.now = now.unix();
         self.server.clock_us = now.mono.0;
         self.server.eviction.spent_us = 0;
@@ -350,8 +306,7 @@ impl Node {
         }
         if self.is_script_parked() {
             shutdown::resume(&mut self.server);
-            self.resume_unblocked();
-            return self.close_finished();
+            return self.resume_unblocked();
         }
         let now = self.server.now.mono;
         if self.server.keyspace.leases.next_due().is_some_and(|at| at <= now) {
@@ -390,7 +345,6 @@ impl Node {
             ended("command");
         }
         migrate::end_rest(&mut self.server);
-        self.close_finished();
         tracking::broadcast(&mut self.server);
         memory::evict_clients(&mut self.server);
         let stats = &mut self.server.stats;

@@ -13,9 +13,11 @@ const SPARE_LINKS: usize = 4;
 const HEADROOM: u64 = 1024;
 
 /// Is there a descriptor for another client while `links` links are open?
-pub(super) fn admits_client(server: &Server, links: usize) -> bool {
+pub(super) fn admits_client(server: &Server, links: usize, has_priority: bool) -> bool {
+    let reserved =
+        if has_priority { 0 } else { server.config.reserved_clients().min(server.config.maxclients as usize) };
     // The first client is always admitted, so that an operator can connect.
-    server.clients.is_empty() || fits(server, links.max(reserved_links(server)) + 1)
+    server.clients.is_empty() || fits(server, links.max(reserved_links(server)) + reserved + 1)
 }
 
 /// Is there a descriptor for another inbound bus link?

@@ -16,6 +16,8 @@ pub fn apply_changes(server: &mut Server, changed: &[&str]) {
     if changed.contains(&"requirepass") {
         let password = server.config.requirepass.to_vec();
         server.acl.set_default_password(&password);
+    }
+    if changed.contains(&"requirepass") || changed.contains(&"user-limit") {
         permission::follow_users(server, None);
     }
     if let Some(cluster) = &mut server.cluster {
@@ -46,6 +48,7 @@ pub fn apply_config(server: &mut Server) {
     policy.lazyfree_lazy_user_del = config.lazyfree_lazy_user_del;
     server.keyspace.events.notify_flags = config.notify_keyspace_events;
     server.keyspace.leases.bytes_max = config.lease_table_max_memory as usize;
+    server.overload.users.set_limits(&config.user_limit, server.now.mono);
     server.keyspace.reset_eviction_pool();
     server.metrics.hotkeys.look_again();
     server.follow_memory_limits();

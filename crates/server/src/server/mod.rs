@@ -11,6 +11,7 @@ pub mod context;
 pub mod memory;
 pub mod metrics;
 pub mod migrate;
+pub mod overload;
 pub mod permission;
 pub mod propagation;
 pub mod scripting;
@@ -35,7 +36,7 @@ pub use slot_migration as slot_moves;
 pub use table::{CommandId, CommandTable, KeyPlace};
 
 use std::borrow::Cow;
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 
 use crate::acl::Acl;
 use crate::base::commit::CommitEpoch;
@@ -191,7 +192,7 @@ impl Default for DebugSwitches {
     }
 }
 
-/// Clients that are blocked until the AOF or the replicas have reached some point.
+/// Clients that wait for something other than a key.
 #[derive(Default)]
 pub struct Waiters {
     /// Clients that wait for the append-only file's job, in order of arrival. The number says how many orders the job
@@ -204,6 +205,8 @@ pub struct Waiters {
     pub replicas: Vec<(ClientId, ReplicaWait)>,
     /// Changes of slots that replicas are to have first.
     pub(crate) slot_changes: Vec<SlotChange>,
+    /// Clients whose request has been postponed. Some may have resumed since.
+    pub postponed: BTreeSet<ClientId>,
 }
 
 /// The whole state of one server.
@@ -243,6 +246,7 @@ pub struct Server {
     /// Clients in MONITOR.
     pub monitors: Vec<ClientId>,
     pub pause: Pause,
+    pub overload: overload::Overload,
     pub eviction: Eviction,
     pub memory: memory::Memory,
     pub debug: DebugSwitches,
@@ -405,6 +409,7 @@ impl Server {
     pub fn check_invariants(&self) {
         assert_eq!(self.limits_writes, self.must_limit_writes(), "limits_writes is current");
         self.clients.check_invariants();
+        self.overload.users.check_invariants(self.clients.iter());
         if let Some(sync) = self.sync_replication.as_deref() {
             assert!(!sync.is_leading || !self.is_replica(), "only a master leads an in-sync set");
         }

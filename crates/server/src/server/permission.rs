@@ -8,6 +8,7 @@ use crate::spec::{Categories, Flags, KeyFlags};
 
 use super::absent::ABSENT;
 use super::client::describe::describe;
+use super::client::messages::write_error;
 use super::table::{CommandId, CommandTable};
 use super::{Client, ClientFlags, ClientId, ClientIndex, Server};
 
@@ -171,11 +172,32 @@ fn note(server: &mut Server, index: ClientIndex, refusal: Refusal) {
     server.acl.log.add(refusal, line, now, max);
 }
 
+/// Checks that `user-limit` allows this client as a connection of the user.
+///
+/// # Errors
+/// If the user has too many connections.
+pub fn check_connection_limit(server: &mut Server, id: ClientId, user: &[u8]) -> Result<(), CommandError> {
+    let is_admitted = |client: &Client| {
+        client.flags.has(ClientFlags::PRIORITY) || server.overload.users.admits(user, client.user_index)
+    };
+    if server.clients.get(id).is_none_or(is_admitted) {
+        return Ok(());
+    }
+    server.stats.rejected_connections += 1;
+    Err(too_many_connections(user))
+}
+
+/// The error for a connection above `user-limit`.
+pub fn too_many_connections(user: &[u8]) -> CommandError {
+    CommandError::err(format!("max number of clients reached for user '{}' (user-limit)", shown(user)))
+}
+
 /// Logs the client in as this user. The caller has checked the password or certificate.
 pub fn log_in(server: &mut Server, id: ClientId, user: &[u8]) {
     let Some(client) = server.clients.get_mut(id) else { return };
     client.user = user.to_vec();
     client.flags = client.flags.or(ClientFlags::AUTHENTICATED);
+    server.overload.users.assign(client, server.now.mono);
     restrict(&server.acl, client);
 }
 
@@ -184,7 +206,14 @@ pub fn log_in(server: &mut Server, id: ClientId, user: &[u8]) {
 pub fn log_in_by_certificate(server: &mut Server, id: ClientId, names: &[Vec<u8>]) {
     let known = names.iter().find(|name| server.acl.user(name).is_some_and(|user| user.is_on));
     if let Some(user) = known {
-        return log_in(server, id, user);
+        match (check_connection_limit(server, id, user), server.clients.index_of(id)) {
+            (Err(error), Some(index)) => {
+                write_error(server, index, &error.to_string());
+                server.close_client(id, true);
+            }
+            _ => log_in(server, id, user),
+        }
+        return;
     }
     let (Some(index), Some(user)) = (server.clients.index_of(id), names.first().cloned()) else { return };
     note(server, index, Refusal { reason: Reason::TlsCert, context: Context::Toplevel, object: Vec::new(), user });
@@ -196,6 +225,7 @@ pub fn log_out(server: &mut Server, id: ClientId) {
     client.user = DEFAULT_USER.to_vec();
     client.was_authenticated |= client.is_authenticated();
     client.flags = client.flags.without(ClientFlags::AUTHENTICATED).or(initial_flags(&server.acl));
+    server.overload.users.assign(client, server.now.mono);
     restrict(&server.acl, client);
 }
 
@@ -238,6 +268,7 @@ pub fn follow_users(server: &mut Server, asking: Option<ClientId>) -> bool {
             // Without a password every client of the default user counts as authenticated.
             client.flags = client.flags.or(ClientFlags::AUTHENTICATED);
         }
+        server.overload.users.assign(client, server.now.mono);
         if let Some(all) = &client.subscriptions {
             let mut channels = all.channels.iter().chain(&all.shard_channels);
             let keeps = channels.all(|channel| user.allows_channel(channel, false))

@@ -134,6 +134,12 @@ pub(super) const SCALARS: &[Metric] = metrics! {
     Gauge "russet_process_memory_limit_bytes" = "process_memory_limit", "Memory limit of the container or machine.";
     Counter "russet_client_output_pauses_total" = "client_output_pauses", "Pauses of clients with unread replies.";
     Counter "russet_delayed_writes_total" = "delayed_writes", "Writes that waited for working memory.";
+    Gauge "russet_overloaded" = "overloaded", "1 while requests wait longer than overload-target-delay.";
+    Gauge "russet_queue_delay_seconds" = "queue_delay_usec" / 1e6, "Longest wait for execution in the last second.";
+    Counter "russet_overload_episodes_total" = "overload_episodes", "Episodes of overload.";
+    Counter "russet_overload_disconnections_total" = "overload_disconnections",
+        "Closed connections whose reads were discarded under overload.";
+    Counter "russet_user_limit_delays_total" = "user_limit_delays", "Requests or pipelines that user-limit delayed.";
     Gauge "redis_number_of_cached_scripts" = "number_of_cached_scripts", "Cached scripts.";
     Gauge "redis_number_of_functions" = "number_of_functions", "Loaded functions.";
     Gauge "redis_lazyfree_pending_objects" = "lazyfree_pending_objects", "Values that wait to be freed.";

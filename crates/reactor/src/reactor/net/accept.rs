@@ -1,4 +1,4 @@
-//! New client connections: accepting them, their TLS handshakes and their admission.
+//! New client connections: accepting and admitting them.
 
 use std::io;
 use std::time::Duration;
@@ -6,42 +6,42 @@ use std::time::Duration;
 use mio::{Interest, Token};
 
 use super::MainLoop;
-use super::connection::{Connection, Peer, Socket, is_loopback};
+use super::connection::{Connection, Socket, is_loopback};
 use super::listener::{Kind, Stream};
 use crate::base::disk::reason;
 use crate::base::link::concerns_one_connection;
 use crate::base::log;
 use crate::node::NewConnection;
+use crate::reactor::descriptors;
 use crate::reactor::tls::stream::TlsStream;
-use crate::reactor::{descriptors, tls};
-use crate::server::{ClientId, ClientIndex, permission};
+use crate::server::ClientIndex;
 
-/// Microseconds after which an unfinished handshake is given up.
-const HANDSHAKE_US: u64 = 10_000_000;
+/// Under overload, accepting takes about this fraction of a turn. Reading and closing a connection cost as much again.
+const OVERLOAD_DIVISOR: u64 = 8;
 
 impl MainLoop {
-    pub(super) fn accept(&mut self) {
-        let config = &self.node.server.config;
-        let mut plain_left = config.max_new_connections_per_cycle.max(1);
-        let mut tls_left = config.max_new_tls_connections_per_cycle.max(1);
+    /// Accepts at least one connection from each listener, so that a flood on one address does not block the others.
+    pub(super) fn accept(&mut self, turn_start_us: u64) {
+        let now_us = self.clock.mono_us();
+        let deadline_us = self.node.is_shedding_load().then(|| now_us + (now_us - turn_start_us) / OVERLOAD_DIVISOR);
         // The poll does not report a connection again after accepting it has failed.
         let had_failed = self.accept_failed.take().is_some();
         let changes = self.changes.clone();
         for listener in &changes.borrow().listeners {
-            loop {
-                let left = if listener.kind() == Kind::Tls { &mut tls_left } else { &mut plain_left };
-                if *left == 0 {
+            let count_max = match listener.kind() {
+                Kind::Tls => self.config().max_new_tls_connections_per_cycle,
+                _ => self.config().max_new_connections_per_cycle,
+            };
+            for count in 0.. {
+                if count > 0 && (count >= count_max || deadline_us.is_some_and(|at| self.clock.mono_us() >= at)) {
                     self.unaccepted = true;
                     break;
                 }
                 match listener.accept() {
-                    Ok(stream) => {
-                        *left -= 1;
-                        self.add_connection(stream);
-                    }
+                    Ok(stream) => self.add_connection(stream),
                     Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
                     Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                    Err(error) if concerns_one_connection(&error) => *left -= 1,
+                    Err(error) if concerns_one_connection(&error) => {}
                     Err(error) => {
                         if !had_failed {
                             log::warning(&format!("Accepting client connection: {}", reason(&error)));
@@ -105,7 +105,8 @@ impl MainLoop {
                 (Socket::Unix(stream), connection)
             }
         };
-        let accepted = if descriptors::admits_client(&self.node.server, self.links.count()) {
+        let has_priority = connection.has_priority(self.config());
+        let accepted = if descriptors::admits_client(&self.node.server, self.links.count(), has_priority) {
             self.node.accept(connection)
         } else {
             self.node.server.stats.rejected_connections += 1;
@@ -121,13 +122,14 @@ impl MainLoop {
                 return;
             }
         };
+        let connection = Connection { has_priority, ..Connection::new(socket, client) };
         if self.io.is_active() {
-            self.add_remote(index, Connection::new(socket, client));
+            self.add_remote(index, connection);
         } else {
-            self.add_local(index, Connection::new(socket, client));
+            self.add_local(index, connection);
         }
         if is_tls {
-            self.handshakes.push_back((self.node.server.now.mono.0 + HANDSHAKE_US, index, client));
+            self.handshakes.add(self.node.server.now.mono.0, index, client);
         }
     }
 
@@ -143,72 +145,5 @@ impl MainLoop {
             self.connections.resize_with(index.as_usize() + 1, || None);
         }
         self.connections[index.as_usize()] = Some(connection);
-    }
-
-    /// Continues a TLS handshake. True if it is complete and the client is admitted.
-    #[cold]
-    pub(super) fn advance_handshake(&mut self, index: ClientIndex) -> bool {
-        if self.handshakes_left == 0 {
-            self.read_later(index);
-            return false;
-        }
-        self.handshakes_left -= 1;
-        let Some(Some(connection)) = self.connections.get_mut(index.as_usize()) else { return false };
-        let id = connection.client;
-        match connection.socket.handshake() {
-            Ok(peer) => {
-                let Err(line) = self.admit_tls_client(id, &peer) else { return true };
-                if let Some(connection) = &mut self.connections[index.as_usize()] {
-                    let _ = connection.socket.write_vectored(&[io::IoSlice::new(line.as_bytes())]);
-                }
-                self.close(index, id);
-            }
-            Err(error) if error.kind() == io::ErrorKind::WouldBlock => self.watch_own_bytes(index),
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => self.read_later(index),
-            Err(error) => self.give_up_handshake(index, id, &error.to_string()),
-        }
-        false
-    }
-
-    /// Applies protected mode, and logs the client in as the user that its certificate names.
-    ///
-    /// # Errors
-    /// The line to send before closing the connection.
-    pub(super) fn admit_tls_client(&mut self, id: ClientId, peer: &Peer) -> Result<(), String> {
-        self.node.admit(peer.is_local)?;
-        let field = self.node.server.config.tls_auth_clients_user;
-        if let Some(names) = peer.certificate.as_ref().and_then(|certificate| tls::user_names(field, certificate)) {
-            permission::log_in_by_certificate(&mut self.node.server, id, &names);
-        }
-        Ok(())
-    }
-
-    pub(super) fn give_up_handshake(&mut self, index: ClientIndex, id: ClientId, why: &str) {
-        if let Some(client) = self.node.server.clients.at(index) {
-            let (addr, laddr) = (&client.addr, &client.laddr);
-            log::verbose(&format!("Error accepting a client connection: {why} (addr={addr} laddr={laddr})"));
-        }
-        self.close(index, id);
-    }
-
-    /// Closes connections whose handshake takes too long.
-    pub(super) fn end_late_handshakes(&mut self, now: u64) {
-        while let Some(&(deadline, index, id)) = self.handshakes.front() {
-            let of_same = |connection: &&Connection| connection.client == id;
-            let socket = self
-                .connections
-                .get(index.as_usize())
-                .and_then(Option::as_ref)
-                .filter(of_same)
-                .map(|found| &found.socket);
-            let goes_on = socket.is_some_and(Socket::is_handshaking) || self.io.is_handshaking(index, id);
-            if goes_on && now < deadline {
-                return;
-            }
-            self.handshakes.pop_front();
-            if goes_on {
-                self.give_up_handshake(index, id, "the handshake timed out");
-            }
-        }
     }
 }

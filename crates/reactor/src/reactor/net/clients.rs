@@ -6,6 +6,7 @@ use mio::Token;
 use mio::event::Event;
 
 use super::connection::{Connection, ReadEnd, Socket};
+use super::io_threads::Address;
 use super::{MainLoop, SLICES, WRITTEN_PER_TURN};
 use crate::dispatch::backpressure;
 use crate::node::{Read, ReadBatch};
@@ -47,7 +48,7 @@ impl MainLoop {
         {
             // Closing connections takes time that `seems_turn_spent` does not see, so the clock is read then.
             let is_spent = if ended { self.node.is_turn_spent() } else { self.node.seems_turn_spent() };
-            if is_spent {
+            if is_spent || self.last_spent_turn == self.turns {
                 self.read_later(index);
             } else {
                 self.read(index);
@@ -61,7 +62,7 @@ impl MainLoop {
             return;
         }
         for _ in 0..self.unread.len() {
-            let Some((index, client)) = self.unread.pop_front() else { return };
+            let Some((index, client, _)) = self.unread.pop_front() else { return };
             if let Some(Some(connection)) = self.connections.get_mut(index.as_usize())
                 && connection.client == client
             {
@@ -70,6 +71,7 @@ impl MainLoop {
                 self.read(index);
             }
             if self.node.is_turn_spent() {
+                self.last_spent_turn = self.turns;
                 return;
             }
         }
@@ -81,17 +83,24 @@ impl MainLoop {
             && !connection.more_to_read
         {
             connection.more_to_read = true;
-            self.unread.push_back((index, connection.client));
+            self.unread.push_back((index, connection.client, self.node.server.now.mono));
         }
     }
 
-    /// Stops reading a connection until its delayed write has resumed, so that its input stays in the socket.
-    #[cold]
-    fn read_after_delay(&mut self, index: ClientIndex) {
-        if let Some(Some(connection)) = self.connections.get_mut(index.as_usize()) {
-            connection.more_to_read = true;
-            self.delayed.push((index, connection.client));
+    /// Reads the connections again that `Node::pause_reading` has paused.
+    pub(super) fn resume_reading(&mut self) {
+        while let Some((index, id)) = self.node.poll_readable() {
+            if self.connection(index, id).is_some() {
+                self.read_later(index);
+            } else {
+                self.resume_remote(Address { index, client: id });
+            }
         }
+    }
+
+    /// The connection of a client, if the main thread serves it.
+    pub(super) fn connection(&mut self, index: ClientIndex, id: ClientId) -> Option<&mut Connection> {
+        self.connections.get_mut(index.as_usize())?.as_mut().filter(|connection| connection.client == id)
     }
 
     /// Reads a connection. If the read ends within a long argument, its next part is read without another poll.
@@ -109,25 +118,25 @@ impl MainLoop {
     /// so that their keys are prefetched together.
     fn read_once(&mut self, index: ClientIndex) -> bool {
         let Some(client) = self.node.server.clients.at(index) else { return false };
-        let Some(Some(connection)) = self.connections.get(index.as_usize()) else { return false };
+        let Some(Some(connection)) = self.connections.get_mut(index.as_usize()) else { return false };
         if connection.closing || connection.more_to_read {
             return false;
         }
-        let (id, is_handshaking) = (connection.client, connection.socket.is_handshaking());
+        let id = connection.client;
+        if connection.socket.is_handshaking() {
+            self.handshakes.ready.push(connection, (index, id));
+            return false;
+        }
         let is_full = self.gathered.as_ref().is_some_and(|batch| batch.is_full());
-        let must_execute_first = is_full || connection.ended || client.partial.is_some();
+        let must_execute_first = is_full || connection.ended || client.partial.is_some() || client.queued.is_some();
         if must_execute_first {
-            if !self.execute_gathered() || self.node.has_input_left(index) {
+            if !self.execute_gathered() {
                 self.read_later(index);
                 return false;
             }
-            if self.node.is_delayed(index) {
-                self.read_after_delay(index);
+            if self.node.pause_reading(index) {
                 return false;
             }
-        }
-        if is_handshaking && !self.advance_handshake(index) {
-            return false;
         }
         let (Some(connection), Some(batch)) = (&mut self.connections[index.as_usize()], &mut self.gathered) else {
             return false;
@@ -380,7 +389,7 @@ impl MainLoop {
         connection.say_goodbye();
         // Closing the socket deregisters it in any case.
         let _ = self.poll.registry().deregister(connection.socket.source());
-        self.node.disconnect(id);
+        self.node.detach(id);
     }
 }
 

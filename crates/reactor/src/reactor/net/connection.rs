@@ -109,6 +109,10 @@ impl Socket {
         matches!(self, Socket::Tls(stream) if stream.is_handshaking())
     }
 
+    pub(super) fn has_answered_hello(&self) -> bool {
+        matches!(self, Socket::Tls(stream) if stream.has_answered_hello())
+    }
+
     /// Continues the TLS handshake; `WouldBlock` until it is complete.
     pub fn handshake(&mut self) -> io::Result<Peer> {
         let Socket::Tls(stream) = self else { return Err(io::ErrorKind::Unsupported.into()) };
@@ -176,6 +180,8 @@ pub struct Connection {
     pub(crate) sent_long_argument: bool,
     /// Did the last write leave output behind?
     pub(crate) has_backlog: bool,
+    /// Does it come from `priority-subnets`?
+    pub(crate) has_priority: bool,
     pub(crate) watermark: Watermark,
 }
 
@@ -192,18 +198,31 @@ impl Connection {
             resets_on_close: false,
             sent_long_argument: false,
             has_backlog: false,
+            has_priority: false,
             watermark: Watermark::default(),
         }
     }
 
-    /// Reads into the batch's buffer, and returns the number of bytes.
+    /// As `Socket::handshake`, but signs nothing for a peer that has left.
+    pub(super) fn handshake(&mut self) -> io::Result<Peer> {
+        if self.ended && !self.socket.has_answered_hello() {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+        self.socket.handshake()
+    }
+
+    /// Reads into the batch's buffer, and returns the number of bytes. A known EOF is reported with the last bytes, so
+    /// that the requests of a client that has left are recognized as such.
     #[inline]
     pub fn read(&mut self, batch: &mut ReadBatch) -> (usize, ReadEnd) {
         if self.sent_long_argument {
             return self.read_head(batch);
         }
         let result = self.socket.read(batch.buffer());
-        self.classify(result, READ_BYTES_MAX)
+        match result {
+            Ok(count @ ..READ_BYTES_MAX) if self.ended && !self.socket.may_hold_more() => (count, ReadEnd::Eof),
+            result => self.classify(result, READ_BYTES_MAX),
+        }
     }
 
     /// As `read`, but stops early if another long argument follows, which would have to be copied out of the buffer.

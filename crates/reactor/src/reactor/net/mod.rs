@@ -5,6 +5,7 @@ mod accept;
 mod bus_auth;
 mod clients;
 pub(super) mod connection;
+mod handshakes;
 pub(super) mod http;
 mod io_threads;
 mod line;
@@ -29,9 +30,10 @@ use rustls::{ClientConfig, ServerConfig};
 
 use crate::base::disk::reason;
 use crate::base::log;
+use crate::base::time::MonoTime;
 use crate::config::Config;
 use crate::node::{Node, ReadBatch, Turn, TurnStep};
-use crate::server::{Action, Client, ClientId, ClientIndex};
+use crate::server::{Action, Client, ClientFlags, ClientId, ClientIndex};
 
 use super::deputy::Deputy;
 use super::freeing::Freeing;
@@ -54,8 +56,6 @@ const WRITTEN_PER_TURN: usize = 256 * 1024;
 /// How often up to `WRITTEN_PER_TURN` bytes are written to a client when the server ends. Sockets stop taking bytes
 /// earlier.
 const WRITES_AT_END: u32 = 64;
-/// The most steps of TLS handshakes in one turn: a step with a signature may take a millisecond.
-const HANDSHAKES_PER_TURN: u32 = 4;
 /// Microseconds until accepting is tried again after a failure. The next run of cron comes at the latest then.
 const ACCEPT_AGAIN_US: u64 = 50_000;
 /// Turns that take longer than this many microseconds are recorded with their cause.
@@ -83,10 +83,7 @@ pub(super) struct MainLoop {
     bus_auth: bus_auth::BusAuth,
     links: Links,
     deputy: Arc<Deputy>,
-    /// TLS connections with the deadlines of their handshakes, in the order of the deadlines. A handshake may have
-    /// ended since.
-    handshakes: VecDeque<(u64, ClientIndex, ClientId)>,
-    handshakes_left: u32,
+    handshakes: handshakes::Handshakes,
     watermarks: Watermarks,
     reload: Reload,
     signals: UnixStream,
@@ -96,10 +93,10 @@ pub(super) struct MainLoop {
     /// Reads of clients that have not been executed yet. None only during their execution.
     gathered: Option<Box<ReadBatch>>,
     io: IoThreads,
-    /// Connections that have more to read than fitted the buffer, or than could be executed in one turn.
-    unread: VecDeque<(ClientIndex, ClientId)>,
-    /// Connections that are not read while their writes are delayed.
-    delayed: Vec<(ClientIndex, ClientId)>,
+    /// Connections that have more to read than fitted the buffer, or than could be executed in one turn, and since when.
+    unread: VecDeque<(ClientIndex, ClientId, MonoTime)>,
+    /// The last turn whose time was used up by `unread`. Its new events must not overtake that queue.
+    last_spent_turn: u64,
     turns: u64,
     /// The last turn in which a client got more than `WRITTEN_PER_TURN`.
     last_long_write_turn: u64,
@@ -139,8 +136,7 @@ impl MainLoop {
             tls_http: None,
             links: Links::default(),
             deputy,
-            handshakes: VecDeque::new(),
-            handshakes_left: HANDSHAKES_PER_TURN,
+            handshakes: Default::default(),
             watermarks: Watermarks::default(),
             reload: Reload::default(),
             signals,
@@ -149,7 +145,7 @@ impl MainLoop {
             gathered: Some(Box::new(ReadBatch::new(GATHERED_BYTES))),
             io: IoThreads::default(),
             unread: VecDeque::new(),
-            delayed: Vec::new(),
+            last_spent_turn: 0,
             turns: 0,
             last_long_write_turn: 0,
             unaccepted: false,
@@ -191,7 +187,11 @@ impl MainLoop {
             self.meet_deputy();
             let now = self.clock.now();
             let has_input = self.io.has_input() || self.gathered.as_ref().is_some_and(|batch| !batch.is_done());
-            let must_continue = has_input || !self.unread.is_empty() || self.unaccepted || self.has_links_to_read();
+            let must_continue = has_input
+                || !self.unread.is_empty()
+                || self.unaccepted
+                || !self.handshakes.ready.is_empty()
+                || self.has_links_to_read();
             let wait = if must_continue { 0 } else { self.node.sleep_us(now.mono) };
             // epoll counts in milliseconds: mio rounds up, so a wait is never cut short to a busy loop.
             if let Err(error) = self.poll.poll(&mut events, Some(Duration::from_micros(wait)))
@@ -212,7 +212,6 @@ impl MainLoop {
         // Reading the thread's processor time is a system call, so it is done only while a snapshot or rewrite runs.
         let worked = self.node.server.persistence.running.as_ref().and_then(|_| sys::thread_cpu_us());
         let mut phases = Phases { clock: self.clock.clone(), last: start.mono.0, worst: ("", 0), worked };
-        self.handshakes_left = HANDSHAKES_PER_TURN;
         let mut accepts = std::mem::take(&mut self.unaccepted);
         accepts |= self.accept_failed.is_some_and(|at| start.mono.0 >= at + ACCEPT_AGAIN_US);
         // Connections that wait since the last turn are read first.
@@ -233,6 +232,11 @@ impl MainLoop {
         self.receive_from_io_threads();
         self.take_resolved();
         self.read_links();
+        let unread_since = self.unread.front().map(|&(.., since)| since);
+        self.node.set_unread_since(match self.io.is_active() {
+            true => unread_since.into_iter().chain(self.io.unread_since(&self.clock)).min(),
+            false => unread_since,
+        });
         let mut turn = Turn::default();
         while let Some(step) = turn.next_timed(&mut self.node, &mut |name| phases.end(name)) {
             match step {
@@ -253,13 +257,14 @@ impl MainLoop {
                 }
             }
         }
-        if !self.delayed.is_empty() {
-            let resumed = self.delayed.extract_if(.., |(index, _)| !self.node.is_delayed(*index));
-            self.unread.extend(resumed);
-        }
+        self.resume_reading();
         // Established clients come before new ones.
         if accepts {
-            self.accept();
+            self.accept(start.mono.0);
+            phases.end("accept");
+        }
+        if !self.handshakes.ready.is_empty() {
+            self.advance_handshakes(start.mono.0);
             phases.end("accept");
         }
         let garbage = self.node.take_garbage();
@@ -308,6 +313,11 @@ impl MainLoop {
             match action {
                 Action::Close { client, flush } => {
                     let Some(index) = self.node.server.clients.index_of(client) else { continue };
+                    if self.node.server.clients.at(index).is_some_and(|client| client.flags.has(ClientFlags::DETACHED))
+                    {
+                        self.node.disconnect(client);
+                        continue;
+                    }
                     if flush && self.flush_and_close_remote(index, client) {
                         continue;
                     }

@@ -60,6 +60,11 @@ impl TlsStream {
         self.session.is_handshaking()
     }
 
+    /// Has the first message of the handshake been processed?
+    pub fn has_answered_hello(&self) -> bool {
+        self.session.protocol_version().is_some()
+    }
+
     /// The certificate that the client presented.
     pub fn certificate(&self) -> Option<&[u8]> {
         self.session.peer_certificates().and_then(|chain| chain.first()).map(|first| first.as_ref())

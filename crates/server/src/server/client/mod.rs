@@ -7,6 +7,7 @@ pub mod fieldset;
 mod input;
 pub mod messages;
 pub(super) mod pause;
+mod queued;
 pub mod tracking;
 pub mod transaction;
 mod usage;
@@ -24,11 +25,13 @@ use crate::pubsub::Subscriptions;
 use crate::resp::{Output, Proto};
 use crate::storage::Incoming;
 
+use super::overload::{Consumption, UserIndex};
 use super::table::CommandId;
 use super::workers::Prepared;
 use blocking::Blocked;
 use fieldset::Fieldsets;
 pub use input::Partial;
+pub use queued::{Queued, QueuedRead};
 use tracking::TrackingOptions;
 pub use usage::ClientUsage;
 use watch::WatchedKey;
@@ -91,7 +94,13 @@ bits! {
         FLUSHING = 32, "";
         OUTPUT_PAUSED = 33, "";
         DELAYED = 34, "";
+        QUEUED = 35, "";
+        READ_PAUSED = 36, "";
+        RATE_LIMITED = 37, "";
+        EOF = 38, "";
+        DETACHED = 39, "";
         ASYNC_REPLICATION = 40, "";
+        PRIORITY = 41, "";
     }
 }
 
@@ -143,6 +152,8 @@ pub struct Client {
     pub flags: ClientFlags,
     pub out: Output,
     pub partial: Option<Box<Partial>>,
+    /// The input after `partial`, while the client waits in the scheduler.
+    pub queued: Option<Box<Queued>>,
     pub multi: Option<Box<MultiState>>,
     pub watched: Vec<WatchedKey>,
     pub subscriptions: Option<Box<Subscriptions>>,
@@ -162,6 +173,9 @@ pub struct Client {
     pub lib_name: Vec<u8>,
     pub lib_ver: Vec<u8>,
     pub user: Vec<u8>,
+    pub user_index: UserIndex,
+    /// The part of its commands and bytes that has been charged to its user's limit.
+    pub charged: Consumption,
     pub addr: String,
     pub laddr: String,
     pub fd: i64,
@@ -272,6 +286,7 @@ impl Client {
         let announced = self.partial.as_ref().and_then(|partial| partial.big.as_ref()).map_or(0, Incoming::missing);
         size_of::<Client>()
             + self.query_capacity()
+            + self.queued_bytes()
             + announced
             + self.out.memory_bytes()
             + self.detached_bytes()

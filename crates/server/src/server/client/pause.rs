@@ -44,7 +44,7 @@ impl Pause {
     }
 
     /// Is a CLIENT PAUSE in force?
-    pub(crate) fn is_by_client(&self) -> bool {
+    pub fn is_by_client(&self) -> bool {
         self.causes[place_of(PauseCause::Client)].is_some()
     }
 

@@ -8,6 +8,8 @@ const CONNECTION_BYTES: usize = 256;
 const TLS_SESSION_BYTES: usize = 12 * 1024;
 /// The same for a watched key, here and in the table of all watches.
 const WATCH_BYTES: usize = 288;
+/// The same for a client's position in the scheduler.
+const QUEUED_BYTES: usize = 256;
 /// The most that one client's unwritten replies count as unread, so that sums do not overflow.
 const UNWRITTEN_MAX: u64 = 1 << 30;
 
@@ -20,6 +22,8 @@ pub struct ClientUsage {
     pub input: usize,
     /// The part of `input` that cannot wait: the request that is arriving, and a queued transaction.
     pub unfinished: usize,
+    /// The part of `input` that waits in the scheduler.
+    pub queued: usize,
     /// The memory of unsent replies, without the strings that they share.
     pub replies: usize,
     /// The same for pushes.
@@ -43,6 +47,7 @@ impl ClientUsage {
         self.connection = self.connection + new.connection - old.connection;
         self.input = self.input + new.input - old.input;
         self.unfinished = self.unfinished + new.unfinished - old.unfinished;
+        self.queued = self.queued + new.queued - old.queued;
         self.replies = self.replies + new.replies - old.replies;
         self.pushes = self.pushes + new.pushes - old.pushes;
         self.peer = self.peer + new.peer - old.peer;
@@ -83,11 +88,12 @@ impl Client {
         let names = self.name.capacity() + self.lib_name.capacity() + self.lib_ver.capacity();
         let state = self.watched.len() * WATCH_BYTES + prefixes + names + self.fieldset_bytes();
         let connection = size_of::<Client>() + CONNECTION_BYTES + tls + state;
-        let queued = self.multi.as_ref().map_or(0, |multi| multi.allocated + multi.queue.capacity() * 32);
+        let multi = self.multi.as_ref().map_or(0, |multi| multi.allocated + multi.queue.capacity() * 32);
         let (input, waiting) = self.partial.as_ref().map_or((0, 0), |partial| {
             (self.query_capacity(), partial.buffer_capacity().saturating_sub(partial.parser.parsed()))
         });
-        let (input, unfinished) = (input + queued, input - waiting + queued);
-        self.measure_output(ClientUsage { connection, input, unfinished, ..ClientUsage::default() })
+        let queued = if self.queued.is_some() { QUEUED_BYTES + self.queued_bytes() } else { 0 };
+        let (input, unfinished) = (input + multi + queued, input - waiting + multi);
+        self.measure_output(ClientUsage { connection, input, unfinished, queued, ..ClientUsage::default() })
     }
 }

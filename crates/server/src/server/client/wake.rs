@@ -284,7 +284,7 @@ pub fn wake_migrated(server: &mut Server, id: ClientId, number: u64, error: Opti
 
 /// Lets the clients go on that were held back by CLIENT PAUSE or by a key on its way. They are asked again whether they may.
 pub fn resume_paused(server: &mut Server) {
-    for id in server.clients.ids() {
+    for id in std::mem::take(&mut server.waiters.postponed) {
         if let Some(client) = server.clients.get_mut(id)
             && client.flags.has(ClientFlags::PAUSED)
         {

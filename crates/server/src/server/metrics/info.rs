@@ -515,6 +515,11 @@ fn write_stats(server: &mut Server, out: &mut String) {
         "evicted_clients": stats.evicted_clients;
         "client_output_pauses": stats.client_output_pauses;
         "delayed_writes": stats.delayed_writes;
+        "overloaded": u8::from(server.overload.detector.is_overloaded());
+        "queue_delay_usec": server.overload.detector.recent_delay_us();
+        "overload_episodes": stats.overload_episodes;
+        "overload_disconnections": stats.overload_disconnections;
+        "user_limit_delays": stats.user_limit_delays;
         "evicted_scripts": server.scripting.evicted_scripts;
         "total_eviction_exceeded_time": (stats.eviction_exceeded_us + exceeded_us) / 1000;
         "current_eviction_exceeded_time": exceeded_us / 1000;

@@ -120,6 +120,11 @@ pub struct Stats {
     pub client_output_pauses: u64,
     /// How often a write has waited for a snapshot, the AOF or a slot migration.
     pub delayed_writes: u64,
+    pub overload_episodes: u64,
+    /// Closed connections whose remaining reads were discarded.
+    pub overload_disconnections: u64,
+    /// Reads from sockets that were queued because their user was above its rate.
+    pub user_limit_delays: u64,
     pub throttled_requests: u64,
     /// Time during which memory was above `maxmemory` with more keys to evict. A period that still lasts is not
     /// included.

@@ -2,7 +2,9 @@
 //! after use. That bounds the queues, and lets the thread that allocated a buffer reuse or free it.
 
 use std::ops::Range;
+use std::time::Instant;
 
+use crate::base::account::Charge;
 use crate::node::ReadBatch;
 use crate::reactor::net::connection::{Connection, Peer};
 use crate::resp::output::Detached;
@@ -21,14 +23,16 @@ pub(super) enum Message {
 
 /// Names a connection. Its index is reused at once, so a message in flight may name a client that no longer exists.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Address {
-    pub(super) index: ClientIndex,
-    pub(super) client: ClientId,
+pub(in crate::reactor::net) struct Address {
+    pub(in crate::reactor::net) index: ClientIndex,
+    pub(in crate::reactor::net) client: ClientId,
 }
 
 /// Input for the main thread. A connection is not read again before the batch with its last read has returned.
 pub(super) struct Inbound {
     pub(super) batch: ReadBatch,
+    /// Since when the first read of `batch` had been ready.
+    pub(super) ready_since: Option<Instant>,
     /// Handled after the reads.
     pub(super) reports: Vec<(Address, Report)>,
     pub(super) progress: Progress,
@@ -53,6 +57,8 @@ pub(super) enum Report {
 pub(super) struct Outbound {
     pub(super) orders: Vec<(Address, Order)>,
     pub(super) output: Detached,
+    /// The long arguments of closed clients, which the I/O thread holds until it has executed `Order::Close`.
+    pub(super) charges: Vec<Charge>,
     /// Does the main thread need this batch back to send the next one?
     pub(super) is_awaited: bool,
     /// Is the process about to exit?

@@ -4,6 +4,7 @@
 
 mod activity;
 mod messages;
+mod readable;
 mod remote;
 mod unsent;
 mod worker;
@@ -21,11 +22,15 @@ use super::MainLoop;
 use crate::base::account::Ledger;
 use crate::base::hash::KeyHasher;
 use crate::base::log;
+use crate::base::time::MonoTime;
+use crate::reactor::host::Clock;
 use crate::reactor::logging::emergency;
 use crate::reactor::threads;
 use crate::resp::output::{Chunk, Detached};
 use crate::storage::alloc;
-use messages::{Address, INBOUND_BATCHES, Inbound, Message, OUTBOUND_BATCHES, Order, Outbound};
+pub(super) use messages::Address;
+use messages::{INBOUND_BATCHES, Inbound, Message, OUTBOUND_BATCHES, Order, Outbound};
+use readable::Backlog;
 use remote::Remote;
 use worker::Worker;
 
@@ -45,14 +50,13 @@ pub(super) struct IoThreads {
     remotes: Vec<Option<Remote>>,
     /// Batches to execute, oldest first, each with the index of its thread.
     received: VecDeque<(usize, Box<Inbound>)>,
-    /// Clients whose sockets are not read until the rest of their pipeline has been executed.
-    paused: Vec<Address>,
 }
 
 struct Thread {
     to_thread: SyncSender<Message>,
     from_thread: Receiver<Message>,
     waker: Waker,
+    backlog: Arc<Backlog>,
     /// The batch that collects orders. It keeps growing while `spare` is empty, by at most a window for each client.
     next: Box<Outbound>,
     spare: VecDeque<Box<Outbound>>,
@@ -70,6 +74,13 @@ impl IoThreads {
         !self.received.is_empty()
     }
 
+    /// Since when the oldest input has been ready that the node has not received yet.
+    pub(super) fn unread_since(&self, clock: &Clock) -> Option<MonoTime> {
+        let in_batches = self.received.iter().filter_map(|(_, inbound)| inbound.ready_since);
+        let since = in_batches.chain(self.threads.iter().filter_map(|thread| thread.backlog.since())).min()?;
+        Some(MonoTime(clock.mono_us().saturating_sub(since.elapsed().as_micros() as u64)))
+    }
+
     fn order(&mut self, thread: usize, address: Address, order: Order) {
         self.threads[thread].next.orders.push((address, order));
     }
@@ -81,6 +92,7 @@ impl Thread {
         let waker = Waker::new(poll.registry(), worker::WAKE)?;
         let ((to_thread, from_main), (to_main, from_thread)) = (sync_channel(QUEUE_MAX), sync_channel(QUEUE_MAX));
         let mut worker = Worker::new(poll, from_main, to_main, main, hasher);
+        let backlog = worker.backlog();
         threads::spawn(&format!("io_thd_{number}"), move || {
             // The panic hook has reported a panic already. Without this thread its clients would hang.
             if let Ok(error) = catch_unwind(AssertUnwindSafe(|| worker.run())) {
@@ -93,7 +105,7 @@ impl Thread {
             Box::new(Outbound { output, ..Outbound::default() })
         };
         let spare = (0..OUTBOUND_BATCHES).map(|_| outbound()).collect();
-        Ok(Thread { to_thread, from_thread, waker, next: outbound(), spare, needs_wake: false })
+        Ok(Thread { to_thread, from_thread, waker, backlog, next: outbound(), spare, needs_wake: false })
     }
 
     fn send(&mut self, message: Message) {
@@ -174,6 +186,7 @@ impl MainLoop {
             }
             Message::Outbound(mut outbound) => {
                 self.apply_progress(thread, &mut outbound.progress);
+                outbound.charges.clear();
                 let output = &mut outbound.output;
                 output.chunks.drain(..).filter_map(Chunk::into_buffer).for_each(|buffer| self.keep_buffer(buffer));
                 output.copied.clear();
@@ -195,9 +208,7 @@ impl MainLoop {
     }
 
     fn submit_orders(&mut self) {
-        for address in std::mem::take(&mut self.io.paused) {
-            self.resume_remote(address);
-        }
+        self.resume_reading();
         self.io.threads.iter_mut().for_each(|thread| thread.submit(&mut self.node.server.pooled_bytes));
     }
 

@@ -2,6 +2,7 @@
 
 use super::IoThreads;
 use super::messages::{Address, Inbound, Order, Progress, Report};
+use crate::base::account::Account;
 use crate::reactor::net::connection::{Connection, Peer};
 use crate::reactor::net::{MainLoop, WRITES_AT_END, WRITTEN_PER_TURN};
 use crate::server::{ClientFlags, ClientId, ClientIndex};
@@ -67,8 +68,11 @@ impl MainLoop {
                 self.execute_read(&mut inbound.batch, &read);
             }
             let special = ClientFlags::PEER.or(ClientFlags::CLOSING);
-            let client = self.node.server.clients.at(read.index);
-            if client.is_some_and(|client| client.partial.is_some() || client.flags.has(special)) {
+            let client = self.node.server.clients.get_at(read.index);
+            let is_queued = client.is_some_and(|client| client.queued.is_some());
+            if client.is_some_and(|client| client.partial.is_some() || client.flags.has(special))
+                || is_queued && self.node.pause_reading(read.index)
+            {
                 inbound.paused.push(address);
                 self.resume_remote(address);
             }
@@ -90,7 +94,7 @@ impl MainLoop {
                 remote.phase = Phase::Open;
                 self.admit_remote(address, &peer);
             }
-            Report::Handshake(Err(why)) => self.give_up_handshake(index, id, &why),
+            Report::Handshake(Err(why)) => self.abort_handshake(index, id, &why),
             Report::Argument(argument) => self.node.return_argument(address.index, *argument),
             // The main thread will find the EOF again.
             Report::Eof if remote.phase == Phase::Returning => {}
@@ -121,14 +125,12 @@ impl MainLoop {
     }
 
     /// Lets the thread read a paused connection again, now or when the node is ready for more input.
-    pub(super) fn resume_remote(&mut self, address: Address) {
+    pub(in crate::reactor::net) fn resume_remote(&mut self, address: Address) {
         let Some(&mut remote) = self.io.remote(address) else { return };
         let Some(flags) = self.node.server.clients.at(address.index).map(|client| client.flags) else { return };
         if flags.has(ClientFlags::PEER) {
             self.node.server.schedule_write(address.index);
-        } else if flags.has(ClientFlags::INPUT_LEFT.or(ClientFlags::DELAYED)) {
-            self.io.paused.push(address);
-        } else if !remote.is_closing {
+        } else if !remote.is_closing && !self.node.pause_reading(address.index) {
             let argument = if remote.phase == Phase::Open { self.node.lend_argument(address.index) } else { None };
             self.io.order(remote.thread.into(), address, Order::Resume(argument.map(Box::new)));
         }
@@ -208,7 +210,12 @@ impl MainLoop {
         let address = Address { index, client };
         if let Some(thread) = self.forget_remote(address) {
             self.io.order(thread, address, Order::Close);
-            self.node.disconnect(client);
+            if self.node.awaits_argument(index) {
+                let server = &self.node.server;
+                let bytes = server.clients.get_at(index).map_or(0, |client| client.usage.input);
+                self.io.threads[thread].next.charges.push(server.keyspace.ledger().charge(Account::ClientInput, bytes));
+            }
+            self.node.detach(client);
         }
     }
 

@@ -11,11 +11,13 @@ use mio::{Events, Interest, Poll, Token, Waker};
 
 use super::activity::Activity;
 use super::messages::{Address, INBOUND_BATCHES, Inbound, Message, Order, Outbound, Progress, Report};
+use super::readable::{Backlog, Readable};
 use super::unsent::{Unsent, Written};
 use crate::base::hash::KeyHasher;
 use crate::node::{READ_BYTES_MAX, ReadBatch};
+use crate::reactor::net::WRITES_AT_END;
 use crate::reactor::net::connection::{Connection, ReadEnd};
-use crate::reactor::net::{HANDSHAKES_PER_TURN, WRITES_AT_END};
+use crate::reactor::net::handshakes::ReadyHandshakes;
 use crate::resp::output::Detached;
 use crate::server::ClientIndex;
 use crate::storage::{Incoming, alloc};
@@ -23,7 +25,7 @@ use crate::storage::{Incoming, alloc};
 pub(super) const WAKE: Token = Token(usize::MAX);
 /// The memory of a thread's read buffers.
 pub(super) const BUFFER_BYTES: usize = INBOUND_BATCHES * (BATCH_BYTES + READ_BYTES_MAX);
-/// A batch is full with this many bytes, reads or reports.
+/// A batch is full with this many bytes, reads or reports. An EOF counts as a read.
 const BATCH_BYTES: usize = 192 * 1024;
 const BATCH_READS_MAX: usize = 128;
 const BATCH_REPORTS_MAX: usize = 8;
@@ -41,8 +43,9 @@ pub(super) struct Worker {
     /// By client index.
     sockets: Vec<Option<Box<Owned>>>,
     /// Connections that can be read, and connections that can be written, without a new event.
-    readable: VecDeque<Address>,
+    readable: Readable,
     writable: Vec<Address>,
+    handshakes: ReadyHandshakes<Address>,
     /// The batches that the main thread does not hold. The first is being filled.
     free: VecDeque<Box<Inbound>>,
     gathering_since: Option<Instant>,
@@ -78,7 +81,7 @@ impl Worker {
     ) -> Worker {
         let inbound = |_| {
             let (reports, progress, paused) = Default::default();
-            Box::new(Inbound { batch: ReadBatch::new(BATCH_BYTES), reports, progress, paused })
+            Box::new(Inbound { batch: ReadBatch::new(BATCH_BYTES), ready_since: None, reports, progress, paused })
         };
         Worker {
             poll,
@@ -87,7 +90,8 @@ impl Worker {
             main,
             hasher,
             sockets: Vec::new(),
-            readable: VecDeque::new(),
+            readable: Readable::new(Instant::now()),
+            handshakes: Default::default(),
             writable: Vec::new(),
             free: (0..INBOUND_BATCHES).map(inbound).collect(),
             gathering_since: None,
@@ -98,12 +102,16 @@ impl Worker {
         }
     }
 
+    pub(super) fn backlog(&self) -> Arc<Backlog> {
+        self.readable.backlog.clone()
+    }
+
     /// Serves connections until the process exits, or the poll fails.
     pub(super) fn run(&mut self) -> io::Error {
         let mut events = Events::with_capacity(256);
         loop {
-            let can_read = !self.readable.is_empty() && !self.free.is_empty();
-            let has_work = can_read || !self.writable.is_empty() || self.gather();
+            let can_read = (!self.readable.queue.is_empty() || !self.reports.is_empty()) && !self.free.is_empty();
+            let has_work = can_read || !self.handshakes.is_empty() || !self.writable.is_empty() || self.gather();
             if !has_work {
                 alloc::publish_thread();
             }
@@ -135,6 +143,7 @@ impl Worker {
     fn turn(&mut self, events: &Events) {
         let start = Instant::now();
         self.activity.advance(start);
+        self.readable.now = start;
         for event in events {
             let Some(Some(owned)) = self.sockets.get_mut(event.token().0) else { continue };
             let address = Address { index: ClientIndex(event.token().0 as u32), client: owned.connection.client };
@@ -157,6 +166,13 @@ impl Worker {
         }
         self.write_unsent();
         self.read_batch();
+        self.readable.publish();
+        // One step at a time, and not while requests wait in an unsent batch.
+        if self.gathering_since.is_none()
+            && let Some(address) = self.handshakes.pop()
+        {
+            self.advance_handshake(address);
+        }
         self.progress.busy_us += start.elapsed().as_micros() as u64;
     }
 
@@ -165,6 +181,7 @@ impl Worker {
         addresses.filter(|address| !inbound.paused.contains(address)).for_each(|address| self.resume(address, None));
         inbound.batch.clear();
         inbound.paused.clear();
+        inbound.ready_since = None;
         self.free.push_back(inbound);
     }
 
@@ -293,14 +310,19 @@ impl Worker {
     /// Reads the ready connections into the current batch. Sends it once no further input is ready.
     fn read_batch(&mut self) {
         let Some(mut inbound) = self.free.pop_front() else { return };
-        let (reads_before, mut handshakes_left) = (inbound.batch.reads.len(), HANDSHAKES_PER_TURN);
+        let reads_before = inbound.batch.reads.len();
         let mut is_full = false;
-        for _ in 0..self.readable.len() {
-            let Some(address) = self.readable.pop_front() else { break };
-            self.read(address, &mut inbound.batch, &mut handshakes_left);
+        for _ in 0..self.readable.queue.len() {
+            let Some((address, since)) = self.readable.queue.pop_front() else { break };
+            self.read(address, &mut inbound.batch);
+            if !inbound.batch.reads.is_empty() {
+                inbound.ready_since.get_or_insert(since);
+            }
             is_full = inbound.batch.is_full()
                 || inbound.batch.reads.len() >= BATCH_READS_MAX
-                || self.reports.len() >= BATCH_REPORTS_MAX;
+                || self.reports.len() >= BATCH_READS_MAX
+                || self.reports.iter().filter(|(_, report)| !matches!(report, Report::Eof)).count()
+                    >= BATCH_REPORTS_MAX;
             if is_full {
                 break;
             }
@@ -318,25 +340,14 @@ impl Worker {
         super::wake(&self.main);
     }
 
-    fn read(&mut self, address: Address, batch: &mut ReadBatch, handshakes_left: &mut u32) {
+    fn read(&mut self, address: Address, batch: &mut ReadBatch) {
         let Some(owned) = find(&mut self.sockets, address) else { return };
         let connection = &mut owned.connection;
-        connection.more_to_read = false;
+        if connection.socket.is_handshaking() {
+            return self.handshakes.push(connection, address);
+        }
         let mut report = None;
-        let end = if connection.socket.is_handshaking() {
-            let Some(left) = handshakes_left.checked_sub(1) else {
-                return owned.queue_read(address, &mut self.readable);
-            };
-            *handshakes_left = left;
-            match connection.socket.handshake() {
-                Err(error) if error.kind() == ErrorKind::WouldBlock => ReadEnd::Drained,
-                Err(error) if error.kind() == ErrorKind::Interrupted => ReadEnd::More,
-                result => {
-                    report = Some(Report::Handshake(result.map_err(|error| error.to_string())));
-                    ReadEnd::More
-                }
-            }
-        } else if let Some(argument) = &mut owned.argument {
+        let end = if let Some(argument) = &mut owned.argument {
             let (count, end) = connection.read_argument(argument);
             report = owned.argument.take_if(|_| count > 0).map(Report::Argument);
             end
@@ -349,6 +360,22 @@ impl Worker {
             }
             end
         };
+        self.after_read(address, end, report);
+    }
+
+    fn advance_handshake(&mut self, address: Address) {
+        let Some(owned) = find(&mut self.sockets, address) else { return };
+        let (end, report) = match owned.connection.handshake() {
+            Err(error) if error.kind() == ErrorKind::WouldBlock => (ReadEnd::Drained, None),
+            Err(error) if error.kind() == ErrorKind::Interrupted => (ReadEnd::More, None),
+            result => (ReadEnd::More, Some(Report::Handshake(result.map_err(|error| error.to_string())))),
+        };
+        self.after_read(address, end, report);
+    }
+
+    fn after_read(&mut self, address: Address, end: ReadEnd, mut report: Option<Report>) {
+        let Some(owned) = find(&mut self.sockets, address) else { return };
+        owned.connection.more_to_read = false;
         match end {
             ReadEnd::More | ReadEnd::Drained => {}
             ReadEnd::Eof => {
@@ -375,9 +402,9 @@ impl Worker {
 }
 
 impl Owned {
-    fn queue_read(&mut self, address: Address, readable: &mut VecDeque<Address>) {
+    fn queue_read(&mut self, address: Address, readable: &mut Readable) {
         if self.is_readable && !self.is_paused && !std::mem::replace(&mut self.connection.more_to_read, true) {
-            readable.push_back(address);
+            readable.push(address);
         }
     }
 

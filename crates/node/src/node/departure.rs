@@ -1,0 +1,149 @@
+//! Clients that close their connection. A close ends a wait that the client or an operator has asked for, as in Redis.
+//! Requests that only this server has delayed still execute, because Redis would have executed them before it saw the
+//! close.
+
+use super::Node;
+use crate::dispatch::{memory, transaction, unblock};
+use crate::pubsub::Kind;
+use crate::server::client::tracking;
+use crate::server::overload::Lane;
+use crate::server::{ClientFlags, ClientId, ClientIndex};
+use crate::service::commit;
+use crate::service::replication::master;
+use crate::service::slot_migration::import;
+
+/// A rate-limited user with this many waiting clients is treated as overloaded, or its departed clients would fill
+/// `maxclients`.
+const THROTTLED_CLIENTS_MAX: usize = 128;
+
+impl Node {
+    /// Notes that a client has sent its last byte. True if the owner must close the connection now. Otherwise an
+    /// `Action::Close` follows.
+    pub fn end_input(&mut self, id: ClientId) -> bool {
+        let Some(index) = self.server.clients.index_of(id) else { return true };
+        self.note_eof(index);
+        let is_idle = self.server.clients.at(index).is_some_and(|client| {
+            client.out.is_empty() && client.bytes_in_flight == 0 && !client.flags.has(ClientFlags::CLOSING)
+        });
+        if is_idle && !self.has_delayed_requests(index) {
+            return true;
+        }
+        self.close_if_finished(index);
+        false
+    }
+
+    /// Notes that the owner has closed a client's socket. A client with delayed requests stays without it, until an
+    /// `Action::Close`.
+    pub fn detach(&mut self, id: ClientId) {
+        let Some(index) = self.server.clients.index_of(id) else { return };
+        let is_delayed = self.has_delayed_requests(index);
+        let Some(client) = self.server.clients.at(index) else { return };
+        let is_executing =
+            client.flags.has(ClientFlags::BLOCKED.or(ClientFlags::SCRIPT).or(ClientFlags::OUTPUT_PAUSED));
+        if !is_delayed || is_executing || client.flags.has(ClientFlags::PEER) {
+            return self.disconnect(id);
+        }
+        client.flags = client.flags.or(ClientFlags::DETACHED).or(ClientFlags::REPLY_OFF);
+        self.note_eof(index);
+    }
+
+    /// Removes the client of a closed connection.
+    pub fn disconnect(&mut self, id: ClientId) {
+        let server = &mut self.server;
+        let Some(index) = server.clients.index_of(id) else { return };
+        if let Some(running) = &mut server.scripting.parked
+            && running.client == id
+        {
+            // The client's script runs to its end, and the client is removed then.
+            running.is_orphan = true;
+            return;
+        }
+        unblock::forget_blocked(server, id);
+        transaction::discard(server, index);
+        tracking::leave(server, id);
+        memory::forget_memory(server, id);
+        let event = master::forget(server, id);
+        commit::route(server, event);
+        import::client_gone(server, id);
+        server.monitors.retain(|&monitor| monitor != id);
+        server.waiters.postponed.remove(&id);
+        let Some(mut client) = server.clients.remove(id) else { return };
+        client.ticket().into_iter().for_each(|ticket| server.overload.users.remove(ticket, server.now.mono));
+        server.overload.users.release(&mut client, server.now.mono);
+        if let Some(subscriptions) = client.subscriptions {
+            let kinds = [
+                (Kind::Channel, subscriptions.channels),
+                (Kind::Pattern, subscriptions.patterns),
+                (Kind::Shard, subscriptions.shard_channels),
+            ];
+            for (kind, names) in kinds {
+                names.iter().for_each(|name| server.pubsub.unsubscribe(kind, name, id.0));
+            }
+        }
+    }
+
+    /// Closes a client that has sent its last byte, once none of its requests is left to execute.
+    pub(super) fn close_if_finished(&mut self, index: ClientIndex) {
+        if !self.has_delayed_requests(index)
+            && let Some(id) = self.server.clients.at(index).map(|client| client.id)
+        {
+            unblock::forget_blocked(&mut self.server, id);
+            self.server.close_client(id, true);
+        }
+    }
+
+    /// Closes a client that has probably timed out, if all its remaining requests are reads.
+    pub(super) fn discard_if_abandoned(&mut self, index: ClientIndex) {
+        if !self.is_abandoned(index) {
+            return;
+        }
+        let Some(client) = self.server.clients.at(index) else { return };
+        let (id, Some(input)) = (client.id, client.unexecuted_input()) else { return };
+        if self.lane_of(index, &input) == Some(Lane::Reads) {
+            self.server.stats.overload_disconnections += 1;
+            self.server.close_client(id, true);
+        }
+    }
+
+    fn note_eof(&mut self, index: ClientIndex) {
+        let Some(client) = self.server.clients.at(index).filter(|client| !client.flags.has(ClientFlags::EOF)) else {
+            return;
+        };
+        client.flags = client.flags.or(ClientFlags::EOF);
+        let Some(ticket) = client.ticket() else { return };
+        if self.is_abandoned(index) {
+            self.server.overload.users.note_abandoned(ticket.user, self.server.now.mono);
+            self.discard_if_abandoned(index);
+        }
+        self.update_ticket(index);
+    }
+
+    /// Has a waiting client closed its end under overload? Otherwise it may still be reading, as `nc` does.
+    fn is_abandoned(&self, index: ClientIndex) -> bool {
+        let server = &self.server;
+        let Some(client) = server.clients.get_at(index) else { return false };
+        let is_user_overloaded = client.flags.has(ClientFlags::RATE_LIMITED)
+            && server.overload.users.waiting_count(client.user_index) >= THROTTLED_CLIENTS_MAX;
+        client.flags.of(ClientFlags::EOF.or(ClientFlags::CLOSING).or(ClientFlags::PEER)) == ClientFlags::EOF
+            && server.config.overload_control
+            && (server.overload.detector.is_overloaded() || is_user_overloaded)
+    }
+
+    fn has_delayed_requests(&self, index: ClientIndex) -> bool {
+        let server = &self.server;
+        let Some(client) = server.clients.get_at(index) else { return false };
+        let flags = client.flags;
+        if flags.has(ClientFlags::CLOSING) {
+            false
+        } else if let Some(blocked) = &client.blocked {
+            !blocked.block.timeout_reply.may_end_early()
+        } else if flags.has(ClientFlags::PAUSED) {
+            flags.has(ClientFlags::DELAYED) || client.prepared.is_some() || !server.pause.is_by_client()
+        } else if flags.has(ClientFlags::OUTPUT_PAUSED) {
+            !flags.has(ClientFlags::DETACHED)
+        } else {
+            flags.has(ClientFlags::SCRIPT.or(ClientFlags::INPUT_LEFT).or(ClientFlags::QUEUED))
+                || client.partial.is_some() && server.unblocked.contains(&client.id)
+        }
+    }
+}

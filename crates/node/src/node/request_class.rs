@@ -1,0 +1,94 @@
+//! Classifies requests before their execution, for the scheduler.
+
+use smallvec::SmallVec;
+
+use crate::dispatch::find_command;
+use crate::resp::Parser;
+use crate::resp::parser::{ArgAt, RequestLimits, Status};
+use crate::server::{ClientFlags, ClientIndex, CommandId, Server, permission};
+use crate::spec::{Flags, Group};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Class {
+    /// Sets up or probes a connection.
+    Handshake,
+    /// Reports the server's state.
+    Monitoring,
+    /// Has no effect but its reply.
+    Read,
+    Admin,
+    /// May change data or reach other clients.
+    Write,
+    Other,
+}
+
+impl Class {
+    /// Is the request pointless once its client has left?
+    pub(super) fn is_discardable(self) -> bool {
+        matches!(self, Class::Handshake | Class::Monitoring | Class::Read)
+    }
+}
+
+/// The class and the length of the request at the start of `bytes`. None if it is incomplete or malformed, or has a
+/// long argument.
+pub(super) fn parse_first(
+    server: &mut Server,
+    parser: &mut Parser,
+    index: ClientIndex,
+    bytes: &[u8],
+) -> Option<(Class, usize)> {
+    parser.reset();
+    let status = parser.parse(bytes, RequestLimits { bulk_max: bytes.len() as i64, authenticated: true }).ok()?;
+    let in_buffer = |arg: &ArgAt| match *arg {
+        ArgAt::Buffer { start, len } => bytes.get(start..start + len),
+        ArgAt::Big(_) => None,
+    };
+    let (argv, consumed): (SmallVec<[&[u8]; 8]>, _) = match &status {
+        Status::Complete { consumed } => (parser.args.iter().filter_map(in_buffer).collect(), *consumed),
+        Status::Inline { consumed, argv } => (argv.iter().map(Vec::as_slice).collect(), *consumed),
+        Status::Nothing { consumed } => return Some((Class::Handshake, *consumed)),
+        Status::Incomplete | Status::Big { .. } => return None,
+    };
+    // Libraries probe for optional commands in their handshakes. The error changes nothing.
+    let Ok(id) = find_command(server, &argv) else { return Some((Class::Handshake, consumed)) };
+    let class = match classify(server, id) {
+        // A forbidden command must not get priority.
+        Class::Monitoring | Class::Admin if !is_permitted(server, index, id, &argv) => Class::Other,
+        class => class,
+    };
+    Some((class, consumed))
+}
+
+/// Is the client a sentinel? Any client can take such a name, so its user must also be allowed to fail the server over.
+pub(super) fn is_sentinel(server: &mut Server, index: ClientIndex) -> bool {
+    let Some(client) = server.clients.at(index).filter(|client| client.is_sentinel()) else { return false };
+    !client.flags.has(ClientFlags::RESTRICTED)
+        || [&b"slaveof"[..], b"replicaof"].into_iter().any(|name| {
+            server.commands.lookup(name).is_some_and(|id| is_permitted(server, index, id, &[name, b"no", b"one"]))
+        })
+}
+
+fn classify(server: &Server, id: CommandId) -> Class {
+    let entry = server.commands.entry(id);
+    let (info, name) = (entry.info(), entry.full_name.as_str());
+    match name {
+        "exec" | "publish" | "spublish" => Class::Write,
+        _ if info.flags.has(Flags::WRITE.or(Flags::SCRIPT_RUNNER)) => Class::Write,
+        // One connection carries all the searches of another shard.
+        _ if name.starts_with('_') => Class::Other,
+        _ if info.flags.has(Flags::ADMIN) => Class::Admin,
+        _ if info.flags.has(Flags::READONLY) => Class::Read,
+        "cache.get" | "time" => Class::Read,
+        "info" | "role" => Class::Monitoring,
+        "readonly" | "readwrite" | "asking" | "cluster|slots" | "cluster|shards" | "cluster|nodes" | "cluster|info"
+        | "cluster|myid" => Class::Handshake,
+        _ if info.group == Group::Connection => Class::Handshake,
+        _ if name == "command" || name.starts_with("command|") => Class::Read,
+        _ => Class::Other,
+    }
+}
+
+fn is_permitted(server: &mut Server, index: ClientIndex, id: CommandId, argv: &[&[u8]]) -> bool {
+    server.clients.at(index).is_some_and(|client| client.is_authenticated())
+        && permission::check(server, index, id, argv).is_ok()
+}

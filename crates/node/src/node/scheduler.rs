@@ -1,0 +1,316 @@
+//! Queues input that cannot be executed at once, and serves the queue: the rest of long pipelines, the requests of
+//! users above their limit, and under contention all requests. `server::overload` decides the order.
+
+use super::Node;
+use super::input::{SHORT_PIPELINE_BYTES_MAX, stopped};
+use super::request_class::{self, Class};
+use crate::base::time::MonoTime;
+use crate::dispatch::memory;
+use crate::resp::Parser;
+use crate::server::client::QueuedRead;
+use crate::server::overload::{Lane, Ticket, UserIndex};
+use crate::server::{Client, ClientFlags, ClientId, ClientIndex, Server};
+
+/// Microseconds of requests in one turn, all clients together.
+const TURN_US: u64 = 500;
+/// While all input is queued, a turn has separate budgets for reading and executing. Reading must keep up, because the
+/// scheduler can only choose among the requests that it has seen.
+const READING_US: u64 = 1000;
+const EXECUTING_US: u64 = 250;
+/// The queueing delay from which time is shared between users.
+const CONTENTION_US: u64 = 1000;
+/// Estimates of the socket's work, which the execution time omits.
+const SOCKET_US: u64 = 4;
+const SOCKET_BYTES_PER_US: usize = 4096;
+/// Under overload, a client is read until this much of its input waits, so that its writes and its close are seen.
+const READ_AHEAD_BYTES_MAX: usize = 64 * 1024;
+/// A handshake command bypasses the queue within the first bytes of a connection, or after the client was idle.
+const HANDSHAKE_BYTES_MAX: u64 = 1024;
+const PROBE_IDLE_US: u64 = 50_000;
+/// The most requests of one read that bypass the queue.
+const URGENT_REQUESTS_MAX: usize = 16;
+
+/// A client with one of these flags needs `reschedule` after its input has been handled.
+pub(super) const RESCHEDULED: ClientFlags = ClientFlags::INPUT_LEFT
+    .or(ClientFlags::QUEUED)
+    .or(ClientFlags::RATE_LIMITED)
+    .or(ClientFlags::READ_PAUSED)
+    .or(ClientFlags::EOF);
+
+#[derive(Debug, Default)]
+pub(super) struct Scheduler {
+    /// When the current phase of the turn has used up its time.
+    pub(super) deadline_us: u64,
+    /// The client whose queued input is executing.
+    pub(super) serving: Option<ClientIndex>,
+    unread_since: Option<MonoTime>,
+    /// Clients that accept input again.
+    readable: Vec<(ClientIndex, ClientId)>,
+    parser: Parser,
+}
+
+impl Node {
+    /// Serves waiting clients until the turn's time is over, but at least one.
+    #[inline]
+    pub fn resume_input(&mut self) {
+        let overload = &self.server.overload;
+        let was_busy =
+            overload.is_scheduling || overload.detector.is_overloaded() || overload.detector.recent_delay_us() > 0;
+        if was_busy || overload.users.has_waiting() || self.scheduler.unread_since.is_some() {
+            self.serve_queue();
+            self.sample_delay();
+        }
+    }
+
+    /// Reports since when the owner has known of input that it has not delivered yet.
+    #[inline]
+    pub fn set_unread_since(&mut self, since: Option<MonoTime>) {
+        self.scheduler.unread_since = since;
+    }
+
+    /// Should the owner limit its time for new connections?
+    #[inline]
+    pub fn is_shedding_load(&self) -> bool {
+        self.server.overload.detector.is_overloaded() && self.server.config.overload_control
+    }
+
+    /// Must further input of this client stay in its socket? If so, `poll_readable` returns the client when that ends.
+    pub fn pause_reading(&mut self, index: ClientIndex) -> bool {
+        let is_shedding = self.is_shedding_load();
+        let client = self.server.clients.at(index).filter(|client| !accepts_input(client, is_shedding));
+        client.map(|client| client.flags = client.flags.or(ClientFlags::READ_PAUSED)).is_some()
+    }
+
+    /// See `pause_reading`.
+    #[inline]
+    pub fn poll_readable(&mut self) -> Option<(ClientIndex, ClientId)> {
+        self.scheduler.readable.pop()
+    }
+
+    /// The time for the first phase of a turn.
+    #[inline]
+    pub(super) fn reading_budget_us(&self) -> u64 {
+        let server = &self.server;
+        if !server.overload.is_scheduling {
+            return TURN_US;
+        }
+        let is_full = server.clients.usage().queued > server.working_allowance() / 4;
+        if is_full && server.overload.users.has_runnable() { 0 } else { READING_US }
+    }
+
+    /// Must new input of this client go through the queue?
+    #[inline(never)]
+    pub(super) fn must_queue(&mut self, index: ClientIndex) -> bool {
+        let Server { clients, overload, now, .. } = &mut self.server;
+        let Some(client) = clients.at(index).filter(|_| self.scheduler.serving != Some(index)) else { return false };
+        if client.flags.has(ClientFlags::QUEUED) || overload.is_scheduling && client.flags.has(ClientFlags::INPUT_LEFT)
+        {
+            return true;
+        }
+        let (users, user) = (&overload.users, client.user_index);
+        let is_limited = client.flags.has(ClientFlags::RATE_LIMITED)
+            && (users.is_throttled(user, now.mono) || users.waiting_count(user) > 0);
+        (overload.is_scheduling || is_limited)
+            && !client.flags.has(stopped().or(ClientFlags::PEER))
+            && !request_class::is_sentinel(&mut self.server, index)
+    }
+
+    /// Executes the urgent requests at the start of a read, and queues the rest.
+    #[inline(never)]
+    pub(super) fn queue_input(&mut self, index: ClientIndex, mut bytes: &[u8]) {
+        for _ in 0..URGENT_REQUESTS_MAX {
+            let Some(length) = self.urgent_length(index, bytes) else { break };
+            self.execute_input(index, &bytes[..length]);
+            bytes = &bytes[length..];
+            if bytes.is_empty() || !self.must_queue(index) {
+                return self.execute_input(index, bytes);
+            }
+        }
+        let is_aligned = self.server.clients.at(index).is_some_and(|client| {
+            client
+                .queued
+                .as_ref()
+                .and_then(|queued| queued.reads.back())
+                .map_or(client.partial.is_none(), |last| last.is_aligned)
+        });
+        let lane =
+            if is_aligned && bytes.len() <= SHORT_PIPELINE_BYTES_MAX { self.lane_of(index, bytes) } else { None };
+        let (now, is_shedding) = (self.read_clock(), self.is_shedding_load());
+        let Server { clients, overload, stats, .. } = &mut self.server;
+        let Some(client) = clients.at(index) else { return };
+        stats.user_limit_delays += u64::from(overload.users.is_throttled(client.user_index, now));
+        client.last_interaction = now;
+        client.flags = client.flags.or(ClientFlags::QUEUED);
+        let (arrival, is_aligned) = (overload.users.arrive(now), lane.is_some());
+        let mut read = QueuedRead { bytes: bytes.into(), arrival, lane: lane.unwrap_or(Lane::Ordered), is_aligned };
+        if client.queued_bytes() + read.memory_bytes() > read_ahead_bytes(is_shedding) {
+            // The socket is no longer read, and may hold a write.
+            read.lane = Lane::Ordered;
+        }
+        client.queued.get_or_insert_default().push(read);
+        self.update_ticket(index);
+        memory::count_sender(&mut self.server, index);
+    }
+
+    /// The length of the first request in `bytes`, if it bypasses the queue.
+    fn urgent_length(&mut self, index: ClientIndex, bytes: &[u8]) -> Option<usize> {
+        let client =
+            self.server.clients.at(index).filter(|client| client.partial.is_none() && client.queued.is_none())?;
+        let has_priority = client.flags.has(ClientFlags::PRIORITY);
+        let is_occasional = client.net_input_bytes <= HANDSHAKE_BYTES_MAX
+            || self.server.now.mono.since(client.last_interaction) >= PROBE_IDLE_US;
+        let is_limited = client.flags.has(ClientFlags::RATE_LIMITED);
+        let (class, length) = request_class::parse_first(&mut self.server, &mut self.scheduler.parser, index, bytes)?;
+        let is_urgent = match class {
+            Class::Write => false,
+            Class::Admin | Class::Monitoring if !is_limited => true,
+            Class::Admin | Class::Monitoring | Class::Handshake => is_occasional || has_priority,
+            Class::Read | Class::Other => has_priority,
+        };
+        is_urgent.then_some(length)
+    }
+
+    /// The lane for these requests. None unless they are all complete.
+    pub(super) fn lane_of(&mut self, index: ClientIndex, mut bytes: &[u8]) -> Option<Lane> {
+        let mut lane = Lane::Reads;
+        while !bytes.is_empty() {
+            let (class, length) =
+                request_class::parse_first(&mut self.server, &mut self.scheduler.parser, index, bytes)?;
+            if !class.is_discardable() {
+                lane = Lane::Ordered;
+            }
+            bytes = &bytes[length..];
+        }
+        Some(lane)
+    }
+
+    /// Updates a client's limit, its position in the queue and the state of its connection after its input was handled.
+    #[inline(never)]
+    pub(super) fn reschedule(&mut self, index: ClientIndex) {
+        if self.scheduler.serving == Some(index) {
+            return;
+        }
+        self.update_ticket(index);
+        let is_shedding = self.is_shedding_load();
+        let Some(client) = self.server.clients.at(index) else { return };
+        self.server.overload.users.charge(client, self.server.now.mono);
+        if client.flags.has(ClientFlags::READ_PAUSED) && accepts_input(client, is_shedding) {
+            client.flags = client.flags.without(ClientFlags::READ_PAUSED);
+            self.scheduler.readable.push((index, client.id));
+        }
+        if client.flags.has(ClientFlags::EOF) {
+            self.close_if_finished(index);
+        }
+    }
+
+    pub(super) fn update_ticket(&mut self, index: ClientIndex) {
+        let (users, now) = (&mut self.server.overload.users, self.server.now.mono);
+        let Some(client) = self.server.clients.at(index) else { return };
+        let user = if client.flags.has(ClientFlags::PEER) { UserIndex::default() } else { client.user_index };
+        let old = client.ticket();
+        let new = if client.flags.has(ClientFlags::INPUT_LEFT) {
+            // Long pipelines take turns, unless one may have timed out: its writes must not undo their retries.
+            let may_be_retried = client.flags.has(ClientFlags::EOF) || users.is_newest_first(user, now);
+            let kept = client.queued.get_or_insert_default().executing.filter(|_| may_be_retried);
+            let arrival = kept.or(old.map(|ticket| ticket.arrival)).unwrap_or_else(|| users.arrive(now));
+            Some(Ticket { user, lane: Lane::Ordered, arrival })
+        } else {
+            let mut reads = client.queued.iter().flat_map(|queued| &queued.reads);
+            let read = reads.clone().find(|read| read.lane == Lane::Ordered).or_else(|| reads.next());
+            read.map(|read| Ticket { user, lane: read.lane, arrival: read.arrival })
+        };
+        if new != old {
+            old.into_iter().for_each(|ticket| users.remove(ticket, now));
+            new.into_iter().for_each(|ticket| users.insert(ticket, index, now));
+        }
+        match &mut client.queued {
+            Some(queued) if new.is_some() => queued.ticket = new,
+            queued => *queued = None,
+        }
+    }
+
+    #[inline(never)]
+    fn serve_queue(&mut self) {
+        if !self.server.overload.users.has_waiting() {
+            return;
+        }
+        let mut start = self.read_clock();
+        if self.server.overload.is_scheduling {
+            self.scheduler.deadline_us = start.0 + EXECUTING_US;
+        }
+        while let Some(index) = self.server.overload.users.next_client(self.server.now.mono) {
+            let ticket = self.server.clients.at(index).and_then(|client| client.queued.as_mut()?.ticket.take());
+            let ticket = ticket.expect("a client in the queue has a ticket");
+            self.server.overload.users.remove(ticket, self.server.now.mono);
+            let socket_us = SOCKET_US + (self.serve(index, ticket) / SOCKET_BYTES_PER_US) as u64;
+            let end = self.read_clock();
+            self.server.overload.users.note_served(ticket, end.since(start) + socket_us, self.server.now.mono);
+            self.reschedule(index);
+            self.server.clients.recount(index);
+            if self.server.overload.is_scheduling {
+                self.scheduler.deadline_us = self.scheduler.deadline_us.saturating_sub(socket_us);
+            }
+            if end.0 >= self.scheduler.deadline_us {
+                return;
+            }
+            start = end;
+        }
+    }
+
+    /// Executes one slice or one read of a client. Returns the length of the replies.
+    fn serve(&mut self, index: ClientIndex, ticket: Ticket) -> usize {
+        if ticket.lane == Lane::Reads {
+            self.discard_if_abandoned(index);
+        }
+        let Some(client) = self.server.clients.at(index) else { return 0 };
+        let output_before = client.out.len();
+        self.scheduler.serving = Some(index);
+        if client.flags.has(ClientFlags::INPUT_LEFT) {
+            client.flags = client.flags.without(ClientFlags::INPUT_LEFT);
+            // The tail of a long pipeline is not a short pipeline.
+            self.resume_yielding_above(index, 0);
+        } else if let Some(read) = client.pop_queued() {
+            self.execute_input(index, &read);
+        }
+        // The input behind a command that waits belongs in the query buffer.
+        while let Some(client) = self.server.clients.at(index).filter(|client| client.flags.has(stopped()))
+            && let Some(read) = client.pop_queued()
+        {
+            self.execute_input(index, &read);
+        }
+        self.scheduler.serving = None;
+        self.server.clients.at(index).map_or(0, |client| client.out.len().saturating_sub(output_before))
+    }
+
+    /// Measures the queueing delay, and decides whether the next turn queues all input.
+    #[inline(never)]
+    fn sample_delay(&mut self) {
+        let Server { overload, config, stats, clients, now, .. } = &mut self.server;
+        // Up to the start of the turn, so that a single slow command or preemption is not taken for a queue.
+        let since = overload.users.waiting_since().into_iter().chain(self.scheduler.unread_since).min();
+        let delay_us = since.map_or(0, |since| self.turn_start_us.saturating_sub(since.0));
+        overload.detector.handle_sample(stats, now.mono, delay_us, u64::from(config.overload_target_delay) * 1000);
+        let is_contended =
+            overload.detector.recent_delay_us() >= CONTENTION_US && overload.users.has_several_connected();
+        let is_queued = |index| clients.at(index).is_some_and(|client| client.flags.has(ClientFlags::QUEUED));
+        // New writes must not overtake those that are still queued.
+        overload.is_scheduling = config.overload_control && (overload.detector.is_overloaded() || is_contended)
+            || overload.is_scheduling && overload.users.runnable_clients().any(is_queued);
+    }
+
+    /// Reads the clock, also for `seems_turn_spent`.
+    fn read_clock(&mut self) -> MonoTime {
+        self.server.clock_us = self.server.host.mono_us();
+        MonoTime(self.server.clock_us)
+    }
+}
+
+fn accepts_input(client: &Client, is_shedding: bool) -> bool {
+    !client.flags.has(ClientFlags::DELAYED)
+        && client.queued_bytes() <= read_ahead_bytes(is_shedding)
+        && (!client.flags.has(ClientFlags::INPUT_LEFT) || is_shedding)
+}
+
+fn read_ahead_bytes(is_shedding: bool) -> usize {
+    if is_shedding { READ_AHEAD_BYTES_MAX } else { SHORT_PIPELINE_BYTES_MAX }
+}

@@ -1,0 +1,80 @@
+//! The reads of a client that wait in the scheduler. Each keeps its position in the order of arrival, so that a later
+//! write on this connection cannot overtake an earlier one on another.
+
+use std::collections::VecDeque;
+
+use super::{Client, ClientFlags};
+use crate::server::overload::{Arrival, Lane, Ticket};
+use crate::storage::alloc::good_size;
+
+/// A longer query buffer is not examined, because that would take too long.
+const EXAMINED_BYTES_MAX: usize = 128 * 1024;
+
+/// `ClientFlags::QUEUED` is set while `reads` is not empty.
+#[derive(Debug, Default)]
+pub struct Queued {
+    pub reads: VecDeque<QueuedRead>,
+    pub ticket: Option<Ticket>,
+    /// The arrival of the read whose execution has begun.
+    pub executing: Option<Arrival>,
+    bytes: usize,
+}
+
+#[derive(Debug)]
+pub struct QueuedRead {
+    pub bytes: Box<[u8]>,
+    pub arrival: Arrival,
+    pub lane: Lane,
+    /// Is it known to end with a complete request?
+    pub is_aligned: bool,
+}
+
+impl Queued {
+    pub fn push(&mut self, read: QueuedRead) {
+        self.bytes += read.memory_bytes();
+        self.reads.push_back(read);
+    }
+}
+
+impl QueuedRead {
+    pub fn memory_bytes(&self) -> usize {
+        good_size(self.bytes.len()) + 2 * size_of::<QueuedRead>()
+    }
+}
+
+impl Client {
+    pub fn ticket(&self) -> Option<Ticket> {
+        self.queued.as_ref()?.ticket
+    }
+
+    /// The memory of the queued reads.
+    #[inline]
+    pub fn queued_bytes(&self) -> usize {
+        self.queued.as_ref().map_or(0, |queued| queued.bytes)
+    }
+
+    /// Takes the oldest queued read for execution.
+    pub fn pop_queued(&mut self) -> Option<Box<[u8]>> {
+        let queued = self.queued.as_mut()?;
+        let read = queued.reads.pop_front()?;
+        queued.bytes -= read.memory_bytes();
+        queued.executing = Some(read.arrival);
+        if queued.reads.is_empty() {
+            self.flags = self.flags.without(ClientFlags::QUEUED);
+        }
+        Some(read.bytes)
+    }
+
+    /// A copy of all input that has not been executed. None if it is long or has long arguments.
+    pub fn unexecuted_input(&self) -> Option<Vec<u8>> {
+        let mut input = Vec::new();
+        if let Some(partial) = &self.partial {
+            let is_plain = partial.big.is_none() && partial.bigs.is_empty() && partial.backlog.is_empty();
+            input.extend_from_slice(
+                Some(&partial.buf[partial.done..]).filter(|rest| is_plain && rest.len() <= EXAMINED_BYTES_MAX)?,
+            );
+        }
+        self.queued.iter().flat_map(|queued| &queued.reads).for_each(|read| input.extend_from_slice(&read.bytes));
+        Some(input)
+    }
+}

@@ -1,0 +1,270 @@
+//! Shares the event loop's time between ACL users by start-time fair queueing, and enforces `user-limit`.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::lanes::{Arrival, Lane, Lanes};
+use crate::base::time::MonoTime;
+use crate::config::{UserLimit, UserLimits};
+use crate::server::{Client, ClientFlags, ClientIndex};
+
+/// A user that was idle may consume its allowance for this period at once.
+const BURST_US: u64 = 1_000_000;
+
+/// The default stands for no user: other servers, and clients that have not authenticated.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct UserIndex(u32);
+
+/// A client's position in the queue.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Ticket {
+    pub user: UserIndex,
+    pub lane: Lane,
+    pub arrival: Arrival,
+}
+
+/// A client's totals, as `user-limit` counts them.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Consumption {
+    commands: u64,
+    bytes: u64,
+}
+
+#[derive(Debug)]
+pub struct Users {
+    by_name: BTreeMap<Vec<u8>, UserIndex>,
+    users: Vec<User>,
+    /// The number of users that have connections.
+    connected_count: usize,
+    /// The users with waiting clients: by virtual time, or by the time at which their limit lets them continue.
+    runnable: BTreeSet<(u64, UserIndex)>,
+    throttled: BTreeSet<(MonoTime, UserIndex)>,
+    /// The virtual time of the user that was served last. A user that was idle continues from here.
+    virtual_us: u64,
+    last_serial: u64,
+}
+
+#[derive(Debug, Default)]
+struct User {
+    connections: u64,
+    lanes: Lanes,
+    /// The execution time that the user has had.
+    virtual_us: u64,
+    limit: UserLimit,
+    /// When the commands and the bytes so far would have been due at exactly the permitted rate, in nanoseconds.
+    due_ns: [u64; 2],
+}
+
+impl Default for Users {
+    fn default() -> Users {
+        let (by_name, runnable, throttled) = Default::default();
+        let users = vec![User::default()];
+        Users { by_name, users, connected_count: 0, runnable, throttled, virtual_us: 0, last_serial: 0 }
+    }
+}
+
+impl Users {
+    /// Applies `user-limit`. A user whose limit changes starts without debt. Call `assign` for every client afterwards.
+    pub(crate) fn set_limits(&mut self, limits: &UserLimits, now: MonoTime) {
+        let names: Vec<Vec<u8>> = self.by_name.keys().chain(limits.0.keys()).cloned().collect();
+        for name in names {
+            let (index, limit) = (self.index_of(&name), limits.0.get(&name).copied().unwrap_or_default());
+            if self.user(index).limit != limit {
+                self.update(index, now, |user| (user.limit, user.due_ns) = (limit, [0; 2]));
+            }
+        }
+    }
+
+    /// May a client that now counts for `current` become a connection of this user?
+    pub fn admits(&self, name: &[u8], current: UserIndex) -> bool {
+        let user = self.by_name.get(name).filter(|&&index| index != current).map(|&index| self.user(index));
+        user.is_none_or(|user| user.limit.connections == 0 || user.connections < user.limit.connections)
+    }
+
+    /// Counts a client for the user that it is authenticated as.
+    pub fn assign(&mut self, client: &mut Client, now: MonoTime) {
+        self.release(client, now);
+        if !client.is_authenticated() || client.user.is_empty() {
+            return;
+        }
+        (client.user_index, client.charged) = (self.index_of(&client.user), Consumption::of(client));
+        let user = &mut self.users[client.user_index.0 as usize];
+        self.connected_count += usize::from(user.connections == 0);
+        user.connections += 1;
+        if user.limit.commands_per_second > 0 || user.limit.bytes_per_second > 0 {
+            client.flags = client.flags.or(ClientFlags::RATE_LIMITED);
+        }
+    }
+
+    /// Undoes `assign`.
+    pub fn release(&mut self, client: &mut Client, now: MonoTime) {
+        self.charge(client, now);
+        client.flags = client.flags.without(ClientFlags::RATE_LIMITED);
+        if let UserIndex(index @ 1..) = std::mem::take(&mut client.user_index) {
+            let user = &mut self.users[index as usize];
+            user.connections -= 1;
+            self.connected_count -= usize::from(user.connections == 0);
+        }
+    }
+
+    /// Charges the commands and bytes of a client since the last call to its user's limit.
+    pub fn charge(&mut self, client: &mut Client, now: MonoTime) {
+        if !client.flags.has(ClientFlags::RATE_LIMITED) || client.flags.has(ClientFlags::PEER) {
+            return;
+        }
+        let total = Consumption::of(client);
+        let before = std::mem::replace(&mut client.charged, total);
+        let amounts = [total.commands.saturating_sub(before.commands), total.bytes.saturating_sub(before.bytes)];
+        self.update(client.user_index, now, |user| {
+            let rates = [user.limit.commands_per_second, user.limit.bytes_per_second];
+            for ((due_ns, amount), rate) in user.due_ns.iter_mut().zip(amounts).zip(rates) {
+                if let Some(ns) = amount.saturating_mul(1_000_000_000).checked_div(rate) {
+                    *due_ns = (*due_ns).max(now.0.saturating_mul(1000)).saturating_add(ns);
+                }
+            }
+        });
+    }
+
+    pub fn is_throttled(&self, index: UserIndex, now: MonoTime) -> bool {
+        self.user(index).throttled_until() > now
+    }
+
+    pub fn is_newest_first(&self, index: UserIndex, now: MonoTime) -> bool {
+        self.user(index).lanes.is_newest_first(now)
+    }
+
+    pub fn waiting_count(&self, index: UserIndex) -> usize {
+        self.user(index).lanes.len()
+    }
+
+    pub fn has_several_connected(&self) -> bool {
+        self.connected_count > 1
+    }
+
+    /// A position behind all earlier ones.
+    pub fn arrive(&mut self, now: MonoTime) -> Arrival {
+        self.last_serial += 1;
+        Arrival { serial: self.last_serial, at: now }
+    }
+
+    pub fn insert(&mut self, ticket: Ticket, client: ClientIndex, now: MonoTime) {
+        let replaced = self.update(ticket.user, now, |user| user.lanes.of(ticket.lane).insert(ticket.arrival, client));
+        debug_assert!(replaced.is_none(), "an arrival belongs to one client");
+    }
+
+    pub fn remove(&mut self, ticket: Ticket, now: MonoTime) {
+        let removed = self.update(ticket.user, now, |user| user.lanes.of(ticket.lane).remove(&ticket.arrival));
+        debug_assert!(removed.is_some(), "a client's ticket is in the queue");
+    }
+
+    /// The client to serve next. It stays in the queue.
+    pub fn next_client(&mut self, now: MonoTime) -> Option<ClientIndex> {
+        while let Some(&(_, index)) = self.throttled.first().filter(|(until, _)| *until <= now) {
+            self.update(index, now, |_| {});
+        }
+        let &(virtual_us, index) = self.runnable.first()?;
+        self.virtual_us = virtual_us;
+        self.user(index).lanes.next(now)
+    }
+
+    pub fn note_served(&mut self, ticket: Ticket, us: u64, now: MonoTime) {
+        self.update(ticket.user, now, |user| {
+            user.virtual_us += us;
+            user.lanes.note_served(ticket.lane, us);
+        });
+    }
+
+    /// Notes that a client has closed its connection while it was waiting.
+    pub fn note_abandoned(&mut self, index: UserIndex, now: MonoTime) {
+        self.users[index.0 as usize].lanes.note_abandoned(now);
+    }
+
+    #[inline]
+    pub fn has_waiting(&self) -> bool {
+        self.has_runnable() || !self.throttled.is_empty()
+    }
+
+    #[inline]
+    pub fn has_runnable(&self) -> bool {
+        !self.runnable.is_empty()
+    }
+
+    pub fn runnable_clients(&self) -> impl Iterator<Item = ClientIndex> {
+        self.runnable.iter().flat_map(|&(_, index)| self.user(index).lanes.clients())
+    }
+
+    /// When the first throttled user may continue.
+    #[inline]
+    pub fn poll_timeout(&self) -> Option<MonoTime> {
+        self.throttled.first().map(|&(until, _)| until)
+    }
+
+    /// Since when the oldest request has waited for the event loop. A wait for a user's limit does not count.
+    pub fn waiting_since(&self) -> Option<MonoTime> {
+        let since = |user: &User| Some(user.lanes.oldest()?.0.at.max(user.throttled_until()));
+        self.runnable.iter().filter_map(|&(_, index)| since(self.user(index))).min()
+    }
+
+    pub(crate) fn check_invariants<'a>(&self, clients: impl Iterator<Item = &'a Client>) {
+        let (mut connections, mut tickets) = (0, 0);
+        for client in clients {
+            connections += u64::from(client.user_index != UserIndex::default());
+            tickets += usize::from(client.ticket().is_some());
+            let waits = client.flags.has(ClientFlags::QUEUED.or(ClientFlags::INPUT_LEFT));
+            assert_eq!(waits, client.ticket().is_some(), "exactly the waiting clients have a ticket");
+        }
+        assert_eq!(connections, self.users.iter().map(|user| user.connections).sum::<u64>());
+        assert_eq!(tickets, self.users.iter().map(|user| user.lanes.len()).sum::<usize>());
+        let waiting = self.users.iter().filter(|user| user.lanes.len() > 0).count();
+        assert_eq!(waiting, self.runnable.len() + self.throttled.len(), "every waiting user is scheduled once");
+    }
+
+    fn user(&self, index: UserIndex) -> &User {
+        &self.users[index.0 as usize]
+    }
+
+    /// Changes a user, and keeps `runnable` and `throttled` current.
+    fn update<R>(&mut self, index: UserIndex, now: MonoTime, change: impl FnOnce(&mut User) -> R) -> R {
+        let user = &mut self.users[index.0 as usize];
+        if !self.runnable.remove(&(user.virtual_us, index)) {
+            self.throttled.remove(&(user.throttled_until(), index));
+            user.virtual_us = user.virtual_us.max(self.virtual_us);
+        }
+        let result = change(user);
+        if user.lanes.len() > 0 && user.throttled_until() > now {
+            self.throttled.insert((user.throttled_until(), index));
+        } else if user.lanes.len() > 0 {
+            self.runnable.insert((user.virtual_us, index));
+        }
+        result
+    }
+
+    /// Finds or adds a user. A new name reuses the index of a user without any state, so deleted users do not accumulate.
+    fn index_of(&mut self, name: &[u8]) -> UserIndex {
+        if let Some(&index) = self.by_name.get(name) {
+            return index;
+        }
+        let is_unused =
+            |user: &User| user.connections == 0 && user.lanes.len() == 0 && user.limit == UserLimit::default();
+        let unused = self.by_name.extract_if(.., |_, index| is_unused(&self.users[index.0 as usize])).next();
+        let index = unused.map_or(UserIndex(self.users.len() as u32), |(_, index)| index);
+        match self.users.get_mut(index.0 as usize) {
+            Some(user) => *user = User::default(),
+            None => self.users.push(User::default()),
+        }
+        self.by_name.insert(name.to_vec(), index);
+        index
+    }
+}
+
+impl User {
+    fn throttled_until(&self) -> MonoTime {
+        MonoTime((self.due_ns[0].max(self.due_ns[1]) / 1000).saturating_sub(BURST_US))
+    }
+}
+
+impl Consumption {
+    fn of(client: &Client) -> Consumption {
+        let bytes = client.net_input_bytes + client.net_output_bytes + client.out.len() as u64;
+        Consumption { commands: client.commands_processed, bytes }
+    }
+}

@@ -1,0 +1,317 @@
+//! Overload control, user limits and departed clients, on a virtual clock.
+
+use russet::base::rng::Rng;
+use russet::base::time::MonoTime;
+use russet::node::NewConnection;
+
+use crate::runner::{TestNode, encode};
+
+/// Delivers requests without finishing the turn.
+fn deliver(node: &mut TestNode, client: &str, lines: &str) {
+    let index = node.client(client);
+    node.node.receive(index, format!("{}\r\n", lines.replace("; ", "\r\n")).as_bytes());
+}
+
+fn ask(node: &mut TestNode, client: &str, lines: &str) -> String {
+    node.node.begin_turn(node.now());
+    deliver(node, client, lines);
+    node.settle();
+    replies(node, client)
+}
+
+fn replies(node: &mut TestNode, client: &str) -> String {
+    String::from_utf8(node.read_raw(client)).unwrap().trim_end().replace("\r\n", " ")
+}
+
+fn half_close(node: &mut TestNode, client: &str) {
+    let index = node.client(client);
+    let id = node.node.server.clients.at(index).unwrap().id;
+    if node.node.end_input(id) {
+        node.node.server.close_client(id, false);
+    }
+}
+
+fn field(node: &mut TestNode, name: &str) -> u64 {
+    let info = ask(node, "operator", "INFO stats clients");
+    info.split(' ').find_map(|line| line.strip_prefix(name)?.strip_prefix(':')).unwrap().parse().unwrap()
+}
+
+fn with_users(directives: &[(&str, &str)]) -> TestNode {
+    let mut node = TestNode::new(directives);
+    for user in ["app", "batch"] {
+        assert_eq!(node.ask(&format!("ACL SETUSER {user} on nopass ~* &* +@all -@dangerous")), "OK");
+    }
+    node
+}
+
+/// A node that stays overloaded, and serves one queued client in each turn.
+fn overloaded(directives: &[(&str, &str)]) -> TestNode {
+    let mut node = with_users(directives);
+    node.node.set_unread_since(Some(MonoTime(0)));
+    node.advance_ms(200);
+    assert_eq!(field(&mut node, "overloaded"), 1);
+    node.host.tick_us.set(100);
+    node
+}
+
+fn time_out_some_reads(node: &mut TestNode) {
+    for number in 0..5 {
+        deliver(node, &format!("gone{number}"), "GET k");
+        half_close(node, &format!("gone{number}"));
+    }
+    node.turn();
+}
+
+fn drain(node: &mut TestNode) {
+    while node.node.server.overload.users.has_runnable() {
+        node.turn();
+    }
+}
+
+/// Queues a read of each client, and returns the clients in the order of their replies.
+fn order_of_reads(node: &mut TestNode, count: usize) -> Vec<usize> {
+    (0..count).for_each(|number| deliver(node, &number.to_string(), "GET k"));
+    let mut order = Vec::new();
+    for _ in 0..count {
+        node.turn();
+        order.extend((0..count).filter(|number| node.read(&number.to_string()).is_some()));
+    }
+    assert_eq!(order.len(), count);
+    order
+}
+
+#[test]
+fn only_a_standing_queue_is_overload() {
+    let mut node = TestNode::new(&[]);
+    for (ms, episodes) in [(110, 0), (110, 0), (150, 1)] {
+        node.node.set_unread_since(Some(node.now().mono));
+        node.advance_ms(ms);
+        assert_eq!((field(&mut node, "overloaded"), field(&mut node, "overload_episodes")), (episodes, episodes));
+        assert_eq!(field(&mut node, "queue_delay_usec"), ms * 1000);
+        node.node.set_unread_since(None);
+        node.advance_ms(1100);
+        assert_eq!((field(&mut node, "overloaded"), field(&mut node, "queue_delay_usec")), (0, 0));
+        assert!(!node.node.server.overload.is_scheduling);
+    }
+}
+
+#[test]
+fn the_newest_reads_go_first_only_while_clients_time_out() {
+    let mut node = overloaded(&[]);
+    assert_eq!(order_of_reads(&mut node, 4), [0, 1, 2, 3]);
+    time_out_some_reads(&mut node);
+    let order = order_of_reads(&mut node, 40);
+    assert_eq!(order[..3], [39, 38, 37]);
+    assert!(order[..20].contains(&0), "the oldest progresses: {order:?}");
+    node.advance_ms(1100);
+    assert_eq!(order_of_reads(&mut node, 4), [0, 1, 2, 3]);
+}
+
+#[test]
+fn a_closed_connection_is_discarded_only_if_it_only_reads() {
+    let cases = [
+        ("GET k; PING; SELECT 1; CACHE.GET k", ""),
+        ("EXISTS k; INCR n", ":0 :1"),
+        ("PUBLISH channel message", ":0"),
+        ("EVAL_RO 'return 1' 0", ":1"),
+        ("MULTI; EXISTS k; EXEC", "+OK +QUEUED *1 :0"),
+    ];
+    for (requests, expected) in cases {
+        let mut node = overloaded(&[]);
+        deliver(&mut node, "c", requests);
+        half_close(&mut node, "c");
+        drain(&mut node);
+        assert_eq!(replies(&mut node, "c"), expected);
+        assert!(!node.is_connected("c"));
+        assert_eq!(field(&mut node, "overload_disconnections"), u64::from(expected.is_empty()));
+    }
+}
+
+#[test]
+fn the_switch_leaves_only_the_measurement() {
+    let mut node = overloaded(&[("overload-control", "no")]);
+    deliver(&mut node, "c", "EXISTS k");
+    half_close(&mut node, "c");
+    node.turn();
+    assert_eq!(replies(&mut node, "c"), ":0");
+}
+
+#[test]
+fn writes_execute_in_order_of_arrival_whatever_their_connections_do() {
+    for seed in 0..20 {
+        let (mut node, mut rng) = (overloaded(&[]), Rng::new(seed));
+        node.host.tick_us.set(10);
+        let (mut generations, mut written) = ([0; 12], 0);
+        for _ in 0..600 {
+            let number = rng.below(12) as usize;
+            let client = format!("{number}.{}", generations[number]);
+            let login = if node.is_connected(&client) { "" } else { "AUTH app x; " };
+            match rng.below(20) {
+                0 => node.turn(),
+                1..=3 => {
+                    half_close(&mut node, &client);
+                    generations[number] += 1;
+                }
+                4 => {
+                    let (id, _) = node.stop_reading(&client);
+                    node.node.detach(id);
+                    generations[number] += 1;
+                }
+                5..=12 => deliver(&mut node, &client, &format!("{login}GET k")),
+                _ => {
+                    deliver(&mut node, &client, &format!("{login}APPEND log {written},"));
+                    written += 1;
+                }
+            }
+            node.node.server.check_invariants();
+        }
+        drain(&mut node);
+        let expected: String = (0..written).map(|number| format!("{number},")).collect();
+        assert_eq!(ask(&mut node, "a", "GET log"), format!("${} {expected}", expected.len()), "seed {seed}");
+        assert!(field(&mut node, "connected_clients") <= 14);
+    }
+}
+
+#[test]
+fn queued_input_may_be_split_anywhere() {
+    for seed in 0..12 {
+        let (mut node, mut rng) = (overloaded(&[]), Rng::new(seed));
+        let (mut input, mut expected, mut length) = (Vec::new(), Vec::new(), 0);
+        for _ in 0..40 {
+            let value = b"PING\r\n".repeat([1, 1, 500, 6000, 20_000][rng.below(5) as usize]);
+            length += value.len();
+            input.extend(encode(&[b"APPEND".to_vec(), b"k".to_vec(), value]));
+            expected.push(format!(":{length}"));
+            if rng.below(5) == 0 {
+                input.extend(b"BLPOP list 0.005\r\n");
+                expected.push("*-1".to_owned());
+            }
+        }
+        let (index, mut rest) = (node.client("c"), &input[..]);
+        while !rest.is_empty() {
+            let length_max = [9, 65_536][rng.below(2) as usize];
+            let mut read = rest.split_off(..rest.len().min(1 + rng.below(length_max) as usize)).unwrap();
+            while node.node.pause_reading(index) || rng.below(3) == 0 {
+                node.turn();
+            }
+            node.node.fill_big(index, |space| std::io::Read::read(&mut read, space));
+            node.node.receive(index, read);
+            node.node.server.config.overload_control ^= rng.below(20) == 0;
+        }
+        (0..500).for_each(|_| node.turn());
+        assert_eq!(replies(&mut node, "c"), expected.join(" "), "seed {seed}");
+    }
+}
+
+#[test]
+fn other_users_operators_and_sentinels_do_not_wait_for_a_backlog() {
+    let mut node = overloaded(&[]);
+    for number in 0..100 {
+        deliver(&mut node, &format!("batch{number}"), "AUTH batch x; INCR n");
+        deliver(&mut node, &format!("default{number}"), "INCR n");
+    }
+    deliver(&mut node, "polite", "AUTH app x; EXISTS k");
+    (0..3).for_each(|_| node.turn());
+    assert_eq!(replies(&mut node, "polite"), "+OK :0");
+    assert_eq!(ask(&mut node, "probe", "PING; CONFIG SET hz 20"), "+PONG +OK");
+    assert_eq!(ask(&mut node, "sentinel", "CLIENT SETNAME sentinel-1-cmd; PUBLISH hello 1"), "+OK :0");
+    assert_eq!(ask(&mut node, "impostor", "AUTH batch x; CLIENT SETNAME sentinel-1-cmd; GET k"), "+OK +OK");
+}
+
+#[test]
+fn a_rate_limit_delays_only_its_user_and_loses_nothing() {
+    for limit in ["batch 100 0 0", "batch 0 1400 0"] {
+        let mut node = with_users(&[("user-limit", limit)]);
+        for number in 0..400 {
+            deliver(&mut node, &(number % 2).to_string(), if number < 2 { "AUTH batch x; INCR n" } else { "INCR n" });
+        }
+        half_close(&mut node, "0");
+        for expected in [100, 200, 300] {
+            let count: u64 = ask(&mut node, "a", "INCRBY n 0")[1..].parse().unwrap();
+            assert!(count.abs_diff(expected) <= 10, "{limit}: {count} instead of {expected}");
+            assert!((1..=10_000).contains(&node.node.sleep_us(node.now().mono)));
+            node.advance_ms(if expected < 300 { 1000 } else { 0 });
+        }
+        assert_eq!(field(&mut node, "overload_episodes"), 0);
+        assert_eq!(node.ask("CONFIG SET user-limit \"batch 0 0 0\""), "OK");
+        drain(&mut node);
+        assert!(replies(&mut node, "0").ends_with(":399") && replies(&mut node, "1").ends_with(":400"));
+        assert!(!node.is_connected("0"));
+    }
+}
+
+#[test]
+fn a_connection_limit_refuses_further_logins() {
+    let mut node = with_users(&[("user-limit", "batch 0 0 1")]);
+    assert_eq!(ask(&mut node, "first", "AUTH batch x; AUTH batch x"), "+OK +OK");
+    for login in ["AUTH batch x", "HELLO 3 AUTH batch x"] {
+        assert_eq!(ask(&mut node, "second", login), "-ERR max number of clients reached for user 'batch' (user-limit)");
+    }
+    assert_eq!(ask(&mut node, "first", "RESET"), "+RESET");
+    assert_eq!(ask(&mut node, "second", "AUTH batch x; QUIT"), "+OK +OK");
+    assert_eq!(ask(&mut node, "first", "AUTH batch x"), "+OK");
+}
+
+#[test]
+fn reserved_connections_are_for_the_priority_subnets() {
+    let subnets = ("priority-subnets", "192.0.2.0/25 2001:db8::1");
+    let mut node = TestNode::new(&[("maxclients", "1"), ("maxclients-reserved", "2"), subnets]);
+    for bad in ["priority-subnets 192.0.2.0/33", "priority-subnets host", "user-limit app", "user-limit \"app -1 0 0\""]
+    {
+        assert!(node.ask(&format!("CONFIG SET {bad}")).contains("expected"), "{bad}");
+    }
+    let accepted = ["192.0.2.128", "[2001:db8::2]", "[::ffff:192.0.2.127]", "[2001:db8::1]", "192.0.2.1"].map(|ip| {
+        node.node.accept(NewConnection { addr: format!("{ip}:1"), is_loopback: true, ..Default::default() }).is_ok()
+    });
+    assert_eq!(accepted, [false, false, true, true, false]);
+}
+
+#[test]
+fn a_close_ends_a_wait_and_the_commands_behind_it() {
+    for wait in ["WAIT 1 0", "WAITAOF 0 1 0", "BLPOP list 0", "CLIENT PAUSE 100 WRITE"] {
+        for mut node in [TestNode::new(&[]), overloaded(&[])] {
+            deliver(&mut node, "c", &format!("{wait}; SET k v"));
+            half_close(&mut node, "c");
+            node.turn();
+            assert!(!node.is_connected("c"), "{wait}");
+            node.advance_ms(200);
+            assert_eq!(ask(&mut node, "a", "EXISTS k"), ":0");
+        }
+    }
+}
+
+#[test]
+fn an_entry_wakes_one_worker_of_each_group_without_running_the_others() {
+    let mut node = TestNode::new(&[]);
+    ask(&mut node, "a", "XGROUP CREATE s 0 $ MKSTREAM; XGROUP CREATE s 1 $");
+    for number in 0..200 {
+        ask(&mut node, &number.to_string(), &format!("XREADGROUP GROUP {} {number} BLOCK 0 STREAMS s >", number % 2));
+    }
+    let hits = field(&mut node, "keyspace_hits");
+    let served = |node: &mut TestNode| (0..200).filter(|n| node.read(&n.to_string()).is_some()).collect::<Vec<_>>();
+    ask(&mut node, "a", "XADD s * f v");
+    assert_eq!(served(&mut node), [0, 1]);
+    assert!(field(&mut node, "keyspace_hits") - hits < 20);
+    ask(&mut node, "a", "XGROUP DESTROY s 1");
+    assert_eq!(served(&mut node), (3..200).step_by(2).collect::<Vec<_>>());
+}
+
+#[test]
+fn departed_readers_do_not_accumulate_in_the_tracking_table() {
+    let mut node = TestNode::new(&[]);
+    ask(&mut node, "stays", "HELLO 3; CLIENT TRACKING ON; GET k");
+    (0..100).for_each(|_| drop(ask(&mut node, "leaves", "HELLO 3; CLIENT TRACKING ON; GET k; QUIT")));
+    assert!(field(&mut node, "tracking_total_items") <= 4);
+    ask(&mut node, "a", "SET k v");
+    assert!(replies(&mut node, "stays").contains("invalidate"));
+}
+
+#[test]
+fn keys_expire_in_a_database_that_was_empty_before() {
+    let mut node = TestNode::new(&[("databases", "1000")]);
+    for (round, change) in ["PING", "MOVE k 500", "SWAPDB 999 500", "DEBUG RELOAD"].into_iter().enumerate() {
+        ask(&mut node, "a", &format!("SELECT 999; SET k v PX 300; {change}"));
+        node.advance_ms(600);
+        assert_eq!(field(&mut node, "expired_keys"), round as u64 + 1, "{change}");
+    }
+}

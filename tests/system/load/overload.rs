@@ -1,0 +1,59 @@
+//! Overload control over real sockets, with and without I/O threads. `tests/it/overload.rs` checks the order of service.
+
+use std::io::{Read, Write};
+use std::net::{Shutdown, TcpStream};
+
+use super::io_threads::{ask, request, send, wait_for, with_each_count};
+
+#[test]
+fn a_backlog_of_departed_clients_loses_its_reads_and_keeps_its_writes() {
+    with_each_count(&[], |server| {
+        ask(server, "SETRANGE a 1000 x\r\nSETRANGE b 1000 y");
+        let connect = |_| {
+            let mut client = send(server, "PING\r\n");
+            client.read_exact(&mut [0; 7]).unwrap();
+            client
+        };
+        let mut clients: Vec<TcpStream> = (0..400).map(connect).collect();
+        for (number, client) in clients.iter_mut().enumerate() {
+            let requests = if number % 4 == 0 { "INCR n\r\n".to_owned() } else { "LCS a b LEN\r\n".repeat(20) };
+            client.write_all(requests.as_bytes()).unwrap();
+        }
+        wait_for(server, "INFO stats", "overloaded:1");
+        drop(clients);
+        wait_for(server, "INFO clients", "connected_clients:1\r");
+        assert!(!ask(server, "INFO stats").contains("overload_disconnections:0"));
+        assert_eq!(ask(server, "INCRBY n 0"), ":100");
+        wait_for(server, "INFO stats", "overloaded:0");
+    });
+}
+
+#[test]
+fn a_throttled_bulk_load_gets_every_reply() {
+    with_each_count(&["--user-limit", "default 0 1mb 0"], |server| {
+        let sizes = [10, 100, 50_000].repeat(30);
+        let load: Vec<u8> = sizes.iter().flat_map(|&size| request(&[b"APPEND", b"k", &vec![b'v'; size]])).collect();
+        let mut client = send(server, load);
+        client.shutdown(Shutdown::Write).unwrap();
+        let mut replies = String::new();
+        client.read_to_string(&mut replies).unwrap();
+        assert_eq!(replies.lines().count(), sizes.len());
+        assert!(replies.ends_with(&format!(":{}\r\n", sizes.iter().sum::<usize>())));
+    });
+}
+
+#[test]
+fn a_delayed_write_survives_the_reset_of_its_connection() {
+    with_each_count(&["--user", "app", "on", "nopass", "~*", "+@all", "--user-limit", "app 0 1 0"], |server| {
+        let mut client = send(server, format!("AUTH app x\r\nECHO {}\r\n", "x".repeat(1000)));
+        client.peek(&mut [0]).unwrap();
+        client.write_all(b"SET k v\r\n").unwrap();
+        wait_for(server, "INFO stats", "user_limit_delays:1");
+        // The unread replies make this a reset.
+        drop(client);
+        assert_eq!(ask(server, "EXISTS k"), ":0");
+        ask(server, "CONFIG SET user-limit \"\"");
+        wait_for(server, "EXISTS k", ":1");
+        wait_for(server, "INFO clients", "connected_clients:1\r");
+    });
+}
