@@ -17,6 +17,7 @@ from .client import HOST, encode
 TIMEOUT_SECONDS = 0.25
 PROBE_INTERVAL_SECONDS = 0.1
 PROBE = encode(("INFO",))
+OPERATOR_HOST = "127.0.0.2"
 
 
 @dataclass
@@ -75,6 +76,8 @@ class OpenLoop:
             connection = self._idle.pop()
         else:
             connection = socket.socket(type=socket.SOCK_STREAM | socket.SOCK_NONBLOCK)
+            if is_probe:
+                connection.bind((OPERATOR_HOST, 0))
             connection.connect_ex((HOST, self._port))
             self._poll.register(connection, select.EPOLLIN | select.EPOLLOUT | select.EPOLLET)
         call = self._by_descriptor[connection.fileno()] = Call(connection, request, start, is_probe)

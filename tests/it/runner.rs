@@ -247,6 +247,7 @@ impl TestNode {
                         break;
                     }
                     client.out.advance(inbox.len() - before);
+                    client.net_output_bytes += (inbox.len() - before) as u64;
                 }
             }
             backpressure::note_output_sent(&mut self.node.server, *index);

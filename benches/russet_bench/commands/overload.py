@@ -5,7 +5,8 @@ each server, so that one load generator can exceed the capacity; a write is a SE
 throughput of a pipeline. The open-loop load starts requests on a schedule, opens a connection when none is idle, and
 closes it after 250 ms without a reply. Its first half second is not counted. Recovery lasts from the fall of the load to
 half the capacity until the start of the last request that times out. The polite user and the established TLS client
-send a GET each millisecond. "n/a" means that a server was built without TLS.
+send a GET each millisecond. The operator's address is in Russet's `priority-subnets`.
+"n/a" means that a server was built without TLS.
 """
 
 import multiprocessing
@@ -23,7 +24,7 @@ from functools import partial
 from .. import BenchError, options, tls_storm
 from ..client import HOST, Request, encode
 from ..launcher import LOAD_CORE, Program, Server, free_port, launch, wait_until
-from ..open_loop import TIMEOUT_SECONDS, Call, OpenLoop
+from ..open_loop import OPERATOR_HOST, TIMEOUT_SECONDS, Call, OpenLoop
 from ..report import Metric, Report, Sample, percentile
 from .compare import build, identify, reference_servers
 
@@ -44,6 +45,7 @@ def add_arguments(parser: ArgumentParser) -> None:
     parser.add_argument("--threads", type=options.at_least(1), default=1, help="io-threads (default: %(default)s)")
     parser.add_argument("--program", help="a Russet executable to use instead of building one")
     parser.add_argument("--also", action="append", default=[], metavar="PROGRAM", help="a further reference server")
+    parser.add_argument("--no-priority", action="store_true", help="leave the operator out of priority-subnets")
     parser.add_argument("--alone", action="store_true", help="omit the usual reference servers")
 
 
@@ -67,7 +69,8 @@ def run(args: Namespace) -> None:
 
 
 def open_loop(program: Program, args: Namespace, mix: Sequence[Request], factor: int) -> Sample:
-    with start(program, args) as server, on_load_core():
+    reserve = ["--priority-subnets", OPERATOR_HOST] if program.name == "Russet" and not args.no_priority else []
+    with start(program, args, *reserve) as server, on_load_core():
         calibrate(server, args.read_us)
         capacity = throughput(server, [*mix] * (100_000 // args.read_us // len(mix) + 1))
         with closing(OpenLoop(server.port, [encode(request) for request in mix])) as load:
@@ -115,9 +118,9 @@ def tls(program: Program, args: Namespace, key_type: str) -> Sample:
         directory, port = stack.enter_context(tempfile.TemporaryDirectory(prefix="russet-bench-")), free_port()
         command = f"openssl req -x509 -newkey {key_type} -nodes -subj /CN=localhost -keyout key -out cert"
         subprocess.run(command.split(), cwd=directory, check=True, capture_output=True)
-        files = ["--tls-cert-file", f"{directory}/cert", "--tls-key-file", f"{directory}/key"]
+        further = ["--tls-cert-file", f"{directory}/cert", "--tls-key-file", f"{directory}/key", "--tcp-backlog", "4096"]
         try:
-            stack.enter_context(start(program, args, "--tls-port", str(port), "--tls-auth-clients", "no", *files))
+            stack.enter_context(start(program, args, "--tls-port", str(port), "--tls-auth-clients", "no", *further))
         except BenchError:
             if program.name == "Russet":
                 raise
@@ -144,7 +147,7 @@ def tls(program: Program, args: Namespace, key_type: str) -> Sample:
 
 @contextmanager
 def start(program: Program, args: Namespace, *further: str) -> Iterator[Server]:
-    directives = ["--io-threads", str(args.threads), "--tcp-backlog", "4096", *further]
+    directives = ["--io-threads", str(args.threads), *further]
     with launch(program, directives, pin=True) as server:
         yield server
 

@@ -23,7 +23,7 @@ pub struct UserLimits(pub BTreeMap<Vec<u8>, UserLimit>);
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Subnets {
     /// Addresses with the lengths of their prefixes.
-    networks: Vec<(IpAddr, u32)>,
+    pub networks: Vec<(IpAddr, u32)>,
     pub has_unix_socket: bool,
 }
 

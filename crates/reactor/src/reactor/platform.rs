@@ -232,6 +232,18 @@ mod linux {
         unsafe { libc::setsockopt(socket.as_raw_fd(), libc::SOL_SOCKET, libc::SO_RCVLOWAT, value, len) == 0 }
     }
 
+    /// Filters a socket's incoming packets with a classic BPF program.
+    pub fn attach_filter(socket: &Socket, program: &[(u16, u8, u8, u32)]) -> io::Result<()> {
+        let instruction =
+            |&(code, if_true, if_false, operand)| socket2::SockFilter::new(code, if_true, if_false, operand);
+        socket.attach_filter(&program.iter().map(instruction).collect::<Vec<_>>())
+    }
+
+    pub fn detach_filter(socket: &Socket) {
+        // This fails only if there is no filter.
+        let _ = socket.detach_filter();
+    }
+
     /// Marks a socket for packet filters.
     pub fn mark_socket(socket: &Socket, id: u32) -> io::Result<()> {
         socket.set_mark(id)
@@ -385,6 +397,12 @@ mod portable {
         false
     }
 
+    pub(crate) fn attach_filter(_socket: &Socket, _program: &[(u16, u8, u8, u32)]) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
+    pub(crate) fn detach_filter(_socket: &Socket) {}
+
     pub(crate) fn mark_socket(_socket: &Socket, _id: u32) -> io::Result<()> {
         Err(io::ErrorKind::Unsupported.into())
     }
@@ -407,6 +425,7 @@ mod tests {
         thread_id executable_start is_main_thread is_sent_by_process thread_cpu_seconds resident_bytes anonymous_bytes
         physical_bytes oom_score set_oom_score argument_bounds mark_socket abstract_address
         allows_scheduling_hints CAN_SPLICE SEND_MORE resize_pipe lend_pages splice replace_pages set_low_watermark
+        attach_filter detach_filter
     }
 
     #[test]

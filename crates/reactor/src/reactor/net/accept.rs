@@ -16,8 +16,8 @@ use crate::reactor::descriptors;
 use crate::reactor::tls::stream::TlsStream;
 use crate::server::ClientIndex;
 
-/// Under overload, accepting takes about this fraction of a turn. Reading and closing a connection cost as much again.
-const OVERLOAD_DIVISOR: u64 = 8;
+/// Under overload, accepting takes about this fraction of a turn. Reading and closing a connection cost twice as much.
+const OVERLOAD_DIVISOR: u64 = 16;
 
 impl MainLoop {
     /// Accepts at least one connection from each listener, so that a flood on one address does not block the others.
@@ -27,7 +27,8 @@ impl MainLoop {
         // The poll does not report a connection again after accepting it has failed.
         let had_failed = self.accept_failed.take().is_some();
         let changes = self.changes.clone();
-        for listener in &changes.borrow().listeners {
+        let (listeners, mut behind) = (&changes.borrow().listeners, Vec::new());
+        for listener in listeners {
             let count_max = match listener.kind() {
                 Kind::Tls => self.config().max_new_tls_connections_per_cycle,
                 _ => self.config().max_new_connections_per_cycle,
@@ -35,6 +36,7 @@ impl MainLoop {
             for count in 0.. {
                 if count > 0 && (count >= count_max || deadline_us.is_some_and(|at| self.clock.mono_us() >= at)) {
                     self.unaccepted = true;
+                    behind.extend(deadline_us.map(|_| listener));
                     break;
                 }
                 match listener.accept() {
@@ -52,6 +54,7 @@ impl MainLoop {
                 }
             }
         }
+        self.syn_filter.update(now_us, listeners, &behind, &self.node.server.config.priority_subnets);
     }
 
     fn add_connection(&mut self, stream: Stream) {

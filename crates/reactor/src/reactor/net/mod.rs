@@ -12,6 +12,7 @@ mod line;
 mod links;
 pub(super) mod listener;
 mod low_watermark;
+mod syn_filter;
 pub(super) mod zero_copy;
 
 pub(super) use line::SharedLine;
@@ -102,6 +103,7 @@ pub(super) struct MainLoop {
     last_long_write_turn: u64,
     /// Are there listeners with waiting connections that exceeded the limit of accepted connections per turn?
     unaccepted: bool,
+    syn_filter: syn_filter::SynFilter,
     /// When accepting a waiting connection last failed, for example because no descriptors were left.
     accept_failed: Option<u64>,
     pool: Vec<Vec<u8>>,
@@ -149,6 +151,7 @@ impl MainLoop {
             turns: 0,
             last_long_write_turn: 0,
             unaccepted: false,
+            syn_filter: Default::default(),
             accept_failed: None,
             pool: Vec::new(),
             shutting_down,

@@ -199,7 +199,7 @@ impl TlsStream {
 
     /// Tells the peer that the session ends. Failures are ignored, because the connection closes anyway.
     pub fn say_goodbye(&mut self) {
-        if self.is_foreign {
+        if self.is_foreign || !self.has_answered_hello() {
             return;
         }
         self.session.send_close_notify();

@@ -1,0 +1,116 @@
+//! Reserves a flooded listen queue for `priority-subnets`. Accepting and closing a connection costs more than most
+//! requests, so the event loop cannot search a flood for the operator. The kernel drops the other connection attempts
+//! instead, as it would once the queue overflows, until the queue has drained.
+
+use std::net::IpAddr;
+
+use socket2::SockRef;
+
+use super::listener::Listener;
+use crate::base::log;
+use crate::config::Subnets;
+use crate::reactor::sys;
+
+/// A queue is flooded if it has not been empty for this long under overload.
+const FLOOD_US: u64 = 20_000;
+
+/// A classic BPF instruction: the operation, the jumps if true and if false, and the operand.
+type Instruction = (u16, u8, u8, u32);
+
+const LOAD_WORD: u16 = 0x20;
+const LOAD_BYTE: u16 = 0x30;
+const AND: u16 = 0x54;
+const JUMP_IF_EQUAL: u16 = 0x15;
+const PASS: Instruction = (0x06, 0, 0, u32::MAX);
+const DROP: Instruction = (0x06, 0, 0, 0);
+/// Offsets count from the TCP header, and from this value on from the IP header (`SKF_NET_OFF`).
+const IP_HEADER: u32 = -0x10_0000_i32 as u32;
+const TCP_FLAGS: u32 = 13;
+const SYN: u32 = 0x02;
+
+#[derive(Default)]
+pub(super) struct SynFilter {
+    behind_since_us: Option<u64>,
+    is_attached: bool,
+}
+
+impl SynFilter {
+    /// Takes the listeners whose queue this turn has not drained because of overload.
+    pub(super) fn update(&mut self, now_us: u64, all: &[Listener], behind: &[&Listener], subnets: &Subnets) {
+        if behind.is_empty() || subnets.networks.is_empty() {
+            if std::mem::take(self).is_attached {
+                all.iter().filter_map(client_socket).for_each(|socket| sys::detach_filter(&socket));
+            }
+        } else if now_us - *self.behind_since_us.get_or_insert(now_us) >= FLOOD_US && !self.is_attached {
+            self.is_attached = true;
+            for socket in behind.iter().copied().filter_map(client_socket) {
+                if let Err(error) = sys::attach_filter(&socket, &program(&subnets.networks)) {
+                    log::verbose(&format!("Cannot reserve the listen queue for priority-subnets: {error}"));
+                }
+            }
+        }
+    }
+}
+
+fn client_socket(listener: &Listener) -> Option<SockRef<'_>> {
+    match listener {
+        Listener::Tcp(socket) | Listener::Tls(socket) => Some(socket.into()),
+        Listener::Unix(..) | Listener::Bus(_) => None,
+    }
+}
+
+/// Accepted sockets inherit the filter, so it passes every segment other than a SYN.
+fn program(networks: &[(IpAddr, u32)]) -> Vec<Instruction> {
+    let mut program = pass_if_all(&[(LOAD_BYTE, TCP_FLAGS, SYN, 0)]);
+    for &(address, prefix) in networks {
+        let (version, source_offset, bits) = match address {
+            IpAddr::V4(address) => (4, 12, u128::from(address.to_bits()) << 96),
+            IpAddr::V6(address) => (6, 8, address.to_bits()),
+        };
+        let mask = !u128::MAX.unbounded_shr(prefix);
+        let mut tests = vec![(LOAD_BYTE, IP_HEADER, 0xf0, version << 4)];
+        for index in 0..prefix.div_ceil(32) {
+            let word = |bits: u128| (bits >> (96 - 32 * index)) as u32;
+            tests.push((LOAD_WORD, IP_HEADER + source_offset + 4 * index, word(mask), word(bits & mask)));
+        }
+        program.extend(pass_if_all(&tests));
+    }
+    program.push(DROP);
+    program
+}
+
+/// Each test is a load operation, an offset, a mask and the expected value. A failure continues after these instructions.
+fn pass_if_all(tests: &[(u16, u32, u32, u32)]) -> Vec<Instruction> {
+    let compile = |(index, &(load, offset, mask, expected))| {
+        let remaining = 3 * (tests.len() - index - 1) + 1;
+        [(load, 0, 0, offset), (AND, 0, 0, mask), (JUMP_IF_EQUAL, 0, remaining as u8, expected)]
+    };
+    tests.iter().enumerate().flat_map(compile).chain([PASS]).collect()
+}
+
+#[cfg(all(test, not(russet_portable)))]
+mod tests {
+    use std::io::{ErrorKind, Read, Write};
+    use std::net::TcpStream;
+    use std::time::Duration;
+
+    use super::*;
+
+    #[test]
+    fn a_flooded_listener_admits_only_the_subnets_until_it_has_drained() {
+        for (network, prefix, is_member) in [("127.0.0.0", 31, true), ("127.0.0.2", 31, false), ("::", 0, false)] {
+            let socket = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+            let all = [Listener::Tcp(mio::net::TcpListener::from_std(socket.try_clone().unwrap()))];
+            let networks = vec![("2001:db8::1".parse().unwrap(), 128), (network.parse().unwrap(), prefix)];
+            let (subnets, mut filter) = (Subnets { networks, has_unix_socket: false }, SynFilter::default());
+            let connect = |ms| TcpStream::connect_timeout(&socket.local_addr().unwrap(), Duration::from_millis(ms));
+            [0, FLOOD_US].into_iter().for_each(|now_us| filter.update(now_us, &all, &[&all[0]], &subnets));
+            if !is_member {
+                assert_eq!(connect(50).unwrap_err().kind(), ErrorKind::TimedOut);
+                filter.update(FLOOD_US, &all, &[], &subnets);
+            }
+            connect(60_000).unwrap().write_all(b"x").unwrap();
+            assert_eq!(socket.accept().unwrap().0.read(&mut [0; 2]).unwrap(), 1);
+        }
+    }
+}
