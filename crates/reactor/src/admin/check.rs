@@ -110,6 +110,29 @@ pub async fn check(client: &Client, survey: &Survey) -> Vec<Finding> {
     checker.findings
 }
 
+/// Describes the users and directives in which `node` differs from `reference`.
+pub async fn differences(client: &Client, reference: &Node, node: &Node) -> Result<Vec<String>> {
+    let (expected, actual) = (Settings::fetch(client, reference).await?, Settings::fetch(client, node).await?);
+    let (address, reference, mut found) = (&node.address, &reference.address, Vec::new());
+    for (name, rules) in &expected.users.0 {
+        match actual.users.0.get(name) {
+            None => found.push(format!("{address} lacks the user {name:?} of {reference}")),
+            Some(own) if own != rules => found.push(format!("user {name:?} differs between {address} and {reference}")),
+            Some(_) => {}
+        }
+    }
+    for name in SHARED_DIRECTIVES.iter().chain(SHARED_SECRETS) {
+        match (actual.config.0.get(*name), expected.config.0.get(*name)) {
+            (Some(own), Some(other)) if own != other => found.push(match SHARED_SECRETS.contains(name) {
+                true => format!("{name} differs between {address} and {reference}"),
+                false => format!("{name} is {own:?} on {address}, but {other:?} on {reference}"),
+            }),
+            _ => {}
+        }
+    }
+    Ok(found)
+}
+
 pub(crate) async fn is_restore_incomplete(client: &Client, survey: &Survey) -> Result<bool> {
     let owner = survey.owner_of(Slot::of_key(RESTORE_MARKER.as_bytes())).filter(|node| node.is_cluster_up());
     let Some(owner) = owner else { return Ok(false) };
@@ -227,7 +250,9 @@ impl Checker<'_> {
                     "Restart the master. If it is lost, run `russet cluster failover {} --force`.",
                     replica.address
                 ),
-                None => "Restart the master unless it is only busy: it has no reachable replica.".to_owned(),
+                None => "Restart the master unless it is only busy: it has no reachable replica. If the shard is \
+                         lost for good, run `russet cluster fix ADDR --forget-lost-shards`."
+                    .to_owned(),
             };
             return self.add(impact, "unreachable", error.to_string(), &remedy);
         }

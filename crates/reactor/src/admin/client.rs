@@ -88,7 +88,7 @@ fn is_broken(reply: &Result<Frame>) -> bool {
 pub struct Fields(pub BTreeMap<String, String>);
 
 impl Fields {
-    pub(crate) fn parse(reply: &Frame) -> Fields {
+    pub fn parse(reply: &Frame) -> Fields {
         let text = reply.text();
         let lines =
             text.lines().filter_map(|line| line.split_once(':')).map(|(name, value)| (name.into(), value.into()));

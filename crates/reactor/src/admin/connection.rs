@@ -60,6 +60,14 @@ impl Connection {
         }
     }
 
+    /// Returns a half that only reads and a half that only sends, for concurrent use.
+    pub fn split(self) -> (Connection, Connection) {
+        use tokio::io::{empty, join, split};
+        let (reader, writer) = split(self.stream);
+        let writer = Connection::new(self.address.clone(), Box::new(join(empty(), writer)), self.timeout);
+        (Connection { stream: Box::new(join(reader, empty())), ..self }, writer)
+    }
+
     /// Runs a command. An error reply is an error.
     pub async fn call(&mut self, words: &[&str]) -> Result<Frame> {
         let words: Vec<&[u8]> = words.iter().map(|word| word.as_bytes()).collect();

@@ -29,6 +29,7 @@ pub struct Shard {
 pub struct NodeStatus {
     pub id: String,
     pub address: Address,
+    pub hostname: Option<String>,
     pub role: &'static str,
     /// `ok`, `unreachable`, `loading`, `link-down`, `cluster-down`, `shard-down` or `out-of-sync`.
     pub state: &'static str,
@@ -94,6 +95,7 @@ impl NodeStatus {
         NodeStatus {
             id: node.id().to_owned(),
             address: node.address.clone(),
+            hostname: node.member.hostname.clone(),
             role: if node.member.is_master() { "master" } else { "replica" },
             state: state_of(node),
             error: node.error.as_ref().map(ToString::to_string),

@@ -122,6 +122,16 @@ impl Node {
         Ok(node)
     }
 
+    /// Like `query`, but presents a server without cluster mode as the only master of a cluster that is up.
+    pub async fn query_any(client: &Client, address: &Address) -> Result<Node> {
+        let info = client.fields(address, &["INFO"]).await?;
+        if info.number("cluster_enabled") == 1 {
+            return Node::query(client, address).await;
+        }
+        let member = Member::standalone(address);
+        Ok(Node { address: address.clone(), member, error: None, info, view: Vec::new(), migrations: Vec::new() })
+    }
+
     async fn of_member(client: &Client, seed: &Address, member: Member) -> Node {
         let mut result = Node::query_expecting(client, &member.address, &member.id).await;
         // The seed address is only the fallback, because it may belong to a load balancer.
@@ -161,18 +171,36 @@ impl Node {
         self.info.text("master_link_status") == "up"
     }
 
-    /// Is the node loading a file or receiving a full sync?
     /// The state of synchronous replication, unless that is off.
     pub fn sync_state(&self) -> Option<&str> {
         Some(self.info.text("sync_replication_state")).filter(|state| !matches!(*state, "" | "off"))
     }
 
+    /// Is the node loading a file or receiving a full sync?
     pub fn is_loading(&self) -> bool {
         self.info.number("loading") == 1 || self.info.number("master_sync_in_progress") == 1
     }
 
     pub fn is_cluster_up(&self) -> bool {
-        self.info.text("cluster_state") == "ok"
+        self.info.text("cluster_state") == "ok" || self.is_standalone()
+    }
+
+    pub fn is_standalone(&self) -> bool {
+        self.id().is_empty()
+    }
+
+    pub fn is_sentinel(&self) -> bool {
+        self.info.0.contains_key("sentinel_masters")
+    }
+
+    /// The addresses that INFO lists for the replicas that have completed their sync.
+    pub fn online_replicas(&self) -> Vec<Address> {
+        let parse = |line: &String| {
+            let field = |name| line.split(',').find_map(|field| field.strip_prefix(name));
+            let address = Address { host: field("ip=")?.to_owned(), port: field("port=")?.parse().ok()? };
+            (field("state=")? == "online" && address.port != 0).then_some(address)
+        };
+        (0..).map_while(|index| self.info.0.get(&format!("slave{index}"))).filter_map(parse).collect()
     }
 
     /// The server's name and version.

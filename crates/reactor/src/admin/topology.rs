@@ -16,8 +16,10 @@ pub struct Member {
     pub id: String,
     pub address: Address,
     pub bus_port: u16,
+    /// From `cluster-announce-hostname`.
+    pub hostname: Option<String>,
     flags: String,
-    pub(crate) master_id: Option<String>,
+    pub master_id: Option<String>,
     pub config_epoch: u64,
     pub slots: Box<SlotSet>,
     /// Slots in a key-by-key migration, with the other node's ID. A node reports only its own.
@@ -26,6 +28,22 @@ pub struct Member {
 }
 
 impl Member {
+    /// A server without cluster mode, as the master of all slots.
+    pub(super) fn standalone(address: &Address) -> Member {
+        Member {
+            id: String::new(),
+            address: address.clone(),
+            bus_port: 0,
+            hostname: None,
+            flags: "myself,master".to_owned(),
+            master_id: None,
+            config_epoch: 0,
+            slots: Box::new(all_slots()),
+            migrating: Vec::new(),
+            importing: Vec::new(),
+        }
+    }
+
     pub fn has_flag(&self, flag: &str) -> bool {
         self.flags.split(',').any(|name| name == flag)
     }
@@ -41,12 +59,14 @@ impl Member {
     fn parse(line: &str) -> Option<Member> {
         let words: Vec<&str> = line.split_ascii_whitespace().collect();
         let [id, address, flags, master, _, _, epoch, _, slots @ ..] = words.as_slice() else { return None };
+        let hostname = address.split(',').nth(1).filter(|name| !name.is_empty()).map(str::to_owned);
         let (address, bus_port) = address.split(',').next()?.split_once('@')?;
         let (host, port) = address.rsplit_once(':')?;
         let mut member = Member {
             id: id.to_string(),
             address: Address { host: host.to_owned(), port: port.parse().ok()? },
             bus_port: bus_port.parse().ok()?,
+            hostname,
             flags: flags.to_string(),
             master_id: (*master != "-").then(|| master.to_string()),
             config_epoch: epoch.parse().ok()?,
