@@ -9,6 +9,7 @@ use clap::Args;
 use super::config_file;
 use super::output::Outcome;
 use crate::admin::{Result, bail};
+use crate::base::disk::reason;
 use crate::base::log::{self, Level};
 use crate::config::Directive;
 use crate::config::file::{Loaded, Role};
@@ -28,15 +29,18 @@ pub(super) struct Arguments {
 
 pub(super) fn run(arguments: &Arguments) -> Result<Outcome> {
     let role = if arguments.sentinel { Role::Sentinel } else { Role::Server };
-    let loaded = config_file::load(Some(&arguments.file), b"", role)?;
+    let (loaded, entered) = config_file::load_with_dirs(Some(&arguments.file), b"", role)?;
     let config = &loaded.config;
     let dir = Path::new(OsStr::from_bytes(&config.dir));
     let parent = |file| dir.join(Path::new(OsStr::from_bytes(file)).parent().unwrap_or(dir));
-    for (directive, dir) in
-        [("dir", dir.to_owned()), ("logfile", parent(&config.logfile)), ("unixsocket", parent(&config.unixsocket))]
-    {
+    let parents = [("logfile", parent(&config.logfile)), ("unixsocket", parent(&config.unixsocket))];
+    for (directive, dir) in entered.into_iter().map(|dir| ("dir", dir)).chain(parents) {
         if !dir.is_dir() {
             bail!("{directive}: {} is not a directory", dir.display());
+        }
+        // Looking up any name in a directory needs the same permission as entering it.
+        if let Err(error) = dir.join(".").metadata() {
+            bail!("{directive}: cannot enter {}: {}", dir.display(), reason(&error));
         }
     }
     let mut warnings = validate(&loaded, role)?;

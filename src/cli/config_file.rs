@@ -12,7 +12,12 @@ use crate::reactor::start::{PRODUCT, RealFiles};
 
 /// Loads a file and then the lines in `options`. The paths of the ACL file and of TLS files become absolute.
 pub(super) fn load(path: Option<&Path>, options: &[u8], role: Role) -> Result<Loaded> {
-    let mut files = Files { dir: std::env::current_dir().at(Path::new("."))? };
+    Ok(load_with_dirs(path, options, role)?.0)
+}
+
+/// Also returns the directory of each `dir` line. A server enters all of them in turn.
+pub(super) fn load_with_dirs(path: Option<&Path>, options: &[u8], role: Role) -> Result<(Loaded, Vec<PathBuf>)> {
+    let mut files = Files { dir: std::env::current_dir().at(Path::new("."))?, entered: Vec::new() };
     let sources = Sources { path: path.map(|path| path.as_os_str().as_bytes()), stdin: None, options };
     let mut loaded = file::load(sources, role, &mut files).map_err(|error| without_banner(&error.report(PRODUCT)))?;
     let config = &mut loaded.config;
@@ -30,7 +35,7 @@ pub(super) fn load(path: Option<&Path>, options: &[u8], role: Role) -> Result<Lo
         }
     }
     config.dir.0 = files.dir.into_os_string().into_vec();
-    Ok(loaded)
+    Ok((loaded, files.entered))
 }
 
 /// Removes the heading of a server's start-up error.
@@ -40,6 +45,7 @@ pub(super) fn without_banner(report: &str) -> String {
 
 struct Files {
     dir: PathBuf,
+    entered: Vec<PathBuf>,
 }
 
 impl Files {
@@ -59,6 +65,7 @@ impl ConfigFiles for Files {
 
     fn enter(&mut self, dir: &[u8]) -> io::Result<()> {
         self.dir.push(OsStr::from_bytes(dir));
+        self.entered.push(if dir.is_empty() { PathBuf::new() } else { self.dir.clone() });
         Ok(())
     }
 }

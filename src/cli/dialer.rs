@@ -11,6 +11,7 @@ use tokio::net::{TcpStream, UnixStream};
 use tokio_rustls::TlsConnector;
 
 use super::config_file;
+use super::endpoint::Endpoint;
 use super::output::PathContext;
 use crate::admin::address::Address;
 use crate::admin::client::Connector;
@@ -32,6 +33,7 @@ pub(super) struct ConnectionOptions {
     #[arg(
         long,
         short = 'a',
+        alias = "pass",
         global = true,
         env = "RUSSET_PASSWORD",
         hide_env_values = true,
@@ -110,25 +112,32 @@ impl ConnectionOptions {
         Ok(())
     }
 
-    /// Options take precedence over `config`, which takes precedence over `REDISCLI_AUTH`.
-    pub(super) fn dialer(&self, config: &Config) -> Result<Dialer> {
+    /// The order of precedence is URLs, options, `config` and `REDISCLI_AUTH`.
+    pub(super) fn dialer(&self, config: &Config, endpoints: &[&Endpoint]) -> Result<Dialer> {
+        let mut urls =
+            endpoints.iter().map(|url| (url.user.clone(), url.password.clone())).filter(|url| *url != (None, None));
+        let url = urls.next().unwrap_or_default();
+        if urls.any(|other| other != url) {
+            bail!("the URLs have different credentials, but all nodes must accept the same");
+        }
+        let (named_user, password) = (url.0.or(self.user.clone().map(String::into_bytes)), url.1.or(self.password()?));
         let default_user = || b"default".to_vec();
-        let user = self.user.clone().map_or_else(default_user, String::into_bytes);
+        let user = named_user.clone().unwrap_or_else(default_user);
         let masteruser = if config.masteruser.is_empty() { default_user() } else { config.masteruser.to_vec() };
-        let credentials = match self.password()? {
+        let credentials = match password {
             Some(password) => Some((user, password)),
             None if user == b"default" && !config.requirepass.is_empty() => Some((user, config.requirepass.to_vec())),
-            None if (self.user.is_none() || user == masteruser) && !config.masterauth.is_empty() => {
+            None if (named_user.is_none() || user == masteruser) && !config.masterauth.is_empty() => {
                 Some((masteruser, config.masterauth.to_vec()))
             }
             None => match std::env::var_os("REDISCLI_AUTH") {
                 Some(password) => Some((user, password.as_bytes().to_vec())),
-                None => self.user.is_some().then_some((user, Vec::new())),
+                None => named_user.is_some().then_some((user, Vec::new())),
             },
         };
         let (mut config, mut tls) = (config.clone(), None);
         self.apply_tls(&mut config)?;
-        if self.uses_tls(&config) {
+        if self.uses_tls(&config) || endpoints.iter().any(|endpoint| endpoint.tls) {
             if config.tls_ca_cert_file.is_empty() && config.tls_ca_cert_dir.is_empty() {
                 bail!("TLS requires --cacert, the certificate that signed the nodes' certificates");
             }
@@ -138,10 +147,12 @@ impl ConnectionOptions {
     }
 }
 
+/// User and password.
+pub(super) type Credentials = Option<(Vec<u8>, Vec<u8>)>;
+
 #[derive(Clone)]
 pub(super) struct Dialer {
-    /// User and password.
-    pub(super) credentials: Option<(Vec<u8>, Vec<u8>)>,
+    pub(super) credentials: Credentials,
     tls: Option<TlsConnector>,
     /// Replaces every address.
     pub(super) unix_socket: Option<PathBuf>,
@@ -149,6 +160,14 @@ pub(super) struct Dialer {
 }
 
 impl Dialer {
+    pub(super) fn with_credentials(&self, credentials: Credentials) -> Dialer {
+        Dialer { credentials, ..self.clone() }
+    }
+
+    pub(super) fn uses_tls(&self) -> bool {
+        self.tls.is_some()
+    }
+
     async fn open(&self, address: &Address) -> std::io::Result<Box<dyn Stream>> {
         if let Some(path) = &self.unix_socket {
             return Ok(Box::new(UnixStream::connect(path).await?));

@@ -3,12 +3,17 @@
 
 mod check;
 mod check_config;
+mod client;
 mod cluster;
 mod config_file;
 mod dialer;
+mod endpoint;
 mod local;
+mod migrate;
 mod output;
 mod ping;
+mod reply;
+mod secrets;
 mod session;
 mod subcommands;
 mod tools;
@@ -27,6 +32,8 @@ use crate::server::{REDIS_VERSION, VALKEY_VERSION};
 const USAGE: &str = "\
 Usage: russet [CONFIG] [--DIRECTIVE VALUE]...
        russet --sentinel CONFIG [--DIRECTIVE VALUE]...
+       russet cli [OPTIONS] [COMMAND [ARG]...]
+       russet migrate SOURCE TARGET...
        russet cluster COMMAND [OPTIONS]
        russet sentinel local start|status|stop|destroy
        russet ping [ADDR] [--live | --ready]
@@ -41,6 +48,8 @@ A Redis-compatible clustered cache server. CONFIG is a redis.conf file, a .toml
 file, or - for standard input. Options override the directives in CONFIG.
 
 Tools:
+  cli           Send commands to a server or a cluster
+  migrate       Move a running deployment from Redis or Valkey, or back
   cluster       Create, inspect, scale, back up and restore a cluster
   sentinel      Run a Sentinel deployment on this machine
   ping          Probe a server
@@ -68,6 +77,9 @@ pub fn main() -> ExitCode {
     let called = arguments.first().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
     let name = Path::new(&called).file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
     let words: Vec<String> = arguments.iter().skip(1).map(|word| word.to_string_lossy().into_owned()).collect();
+    if name == "redis-cli" {
+        return subcommands::run([&["russet".into(), "cli".into(), "--no-redirect".into()], &arguments[1..]].concat());
+    }
     if subcommands::is_file_tool_help(&words) {
         return subcommands::print_help(&words[0]);
     }
@@ -97,6 +109,12 @@ pub fn main() -> ExitCode {
             return ExitCode::SUCCESS;
         }
         _ => {}
+    }
+    // The server would quote the URL as a bad directive or file name.
+    if words.iter().take(2).any(|word| word.starts_with("redis://") || word.starts_with("rediss://")) {
+        let tip = subcommands::suggestion(&words[0]).unwrap_or_default();
+        output::note(&format!("error: a URL needs a subcommand, as in `russet cli URL`{}", tip.trim_end()));
+        return ExitCode::FAILURE;
     }
     let (role, arguments) = role_of(&name, &arguments[1..]);
     let tip = words.first().and_then(|word| subcommands::suggestion(word)).unwrap_or_default();

@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 use crate::admin::Result;
 use crate::base::disk::reason;
 
+const COLUMNS: usize = 80;
 pub(super) const BYTES: &str = "{bytes} of {total_bytes}";
 
 /// The result of a subcommand, in both formats.
@@ -60,7 +61,7 @@ pub(super) fn note(text: &str) {
 }
 
 /// Escapes control characters, so that a reply or a key cannot control the terminal.
-fn printable(text: &str) -> String {
+pub(super) fn printable(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     for c in text.replace("\r\n", "\n").chars() {
         if c.is_control() && !matches!(c, '\n' | '\t') { out.extend(c.escape_default()) } else { out.push(c) }
@@ -78,6 +79,39 @@ pub(super) fn table(header: &str, mut rows: Vec<Vec<String>>) -> String {
         format!("{}\n", cells.join("  ").trim_end())
     };
     rows.iter().map(line).collect()
+}
+
+/// Like `table`, but columns beyond the width of a terminal continue in further tables, which repeat the first column.
+pub(super) fn folded_table(header: &str, rows: &[Vec<String>]) -> String {
+    let titles: Vec<&str> = header.split(' ').collect();
+    let part = |start: usize, end: usize| {
+        let rows = rows.iter().map(|row| [&row[..1], &row[start..end]].concat());
+        table(&[&titles[..1], &titles[start..end]].concat().join(" "), rows.collect())
+    };
+    let (mut parts, mut start) = (Vec::new(), 1);
+    while start < titles.len() {
+        let fits = |end: &usize| part(start, *end).lines().all(|line| line.len() <= COLUMNS);
+        let end = (start + 1..=titles.len()).take_while(fits).last().unwrap_or(start + 1);
+        parts.push(part(start, end));
+        start = end;
+    }
+    parts.join("\n")
+}
+
+/// Breaks a paragraph at the width of a terminal, and indents the further lines. A `command` stays on one line.
+pub(super) fn wrap(text: &str) -> String {
+    let (mut wrapped, mut width, mut is_command) = (String::new(), 0, false);
+    for word in text.split_inclusive(|c| {
+        is_command ^= c == '`';
+        c == ' ' && !is_command
+    }) {
+        if width > 2 && width + word.trim_end().len() > COLUMNS {
+            (wrapped, width) = (format!("{}\n  ", wrapped.trim_end()), 2);
+        }
+        wrapped += word;
+        width += word.len();
+    }
+    wrapped + "\n"
 }
 
 /// `1 key`, `2 keys`.

@@ -6,7 +6,8 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 
-use super::dialer::ConnectionOptions;
+use super::dialer::{ConnectionOptions, Dialer};
+use super::endpoint::Endpoint;
 use super::output::Outcome;
 use super::session::Deadline;
 use crate::admin::address::Address;
@@ -16,9 +17,9 @@ use crate::config::Config;
 
 #[derive(Args)]
 pub(super) struct Arguments {
-    /// HOST:PORT, or a port of this machine [default: from --config, or 6379]
+    /// HOST:PORT, a URL, or a port of this machine [default: from --config, or 6379]
     #[arg(value_name = "ADDR")]
-    address: Option<Address>,
+    address: Option<Endpoint>,
     /// Connect to a Unix socket
     #[arg(long, value_name = "PATH", conflicts_with = "address")]
     socket: Option<PathBuf>,
@@ -39,13 +40,8 @@ pub(super) struct Arguments {
 }
 
 pub(super) async fn run(arguments: &Arguments) -> Result<Outcome> {
-    let config = arguments.connection.server_config()?;
-    let port =
-        if arguments.connection.uses_tls(&config) && config.tls_port != 0 { config.tls_port } else { config.port };
-    let address = arguments.address.clone().unwrap_or_else(|| own_address(&config, port));
-    let mut dialer = arguments.connection.dialer(&config)?;
-    let configured_socket = Path::new(OsStr::from_bytes(&config.dir)).join(OsStr::from_bytes(&config.unixsocket));
-    dialer.unix_socket = arguments.socket.clone().or((address.port == 0).then_some(configured_socket));
+    let (mut dialer, address) = locate(&arguments.connection, arguments.address.as_ref())?;
+    dialer.unix_socket = arguments.socket.clone().or(dialer.unix_socket);
     if arguments.live {
         dialer.credentials = None;
     }
@@ -64,6 +60,17 @@ pub(super) async fn run(arguments: &Arguments) -> Result<Outcome> {
             Err(error) => deadline.retry(error).await?,
         }
     }
+}
+
+/// How to reach the given server, or else the one of `--config`.
+pub(super) fn locate(options: &ConnectionOptions, given: Option<&Endpoint>) -> Result<(Dialer, Address)> {
+    let config = options.server_config()?;
+    let port = if options.uses_tls(&config) && config.tls_port != 0 { config.tls_port } else { config.port };
+    let address = given.map_or_else(|| own_address(&config, port), |given| given.address.clone());
+    let mut dialer = options.dialer(&config, given.as_slice())?;
+    let socket = Path::new(OsStr::from_bytes(&config.dir)).join(OsStr::from_bytes(&config.unixsocket));
+    dialer.unix_socket = (address.port == 0).then_some(socket);
+    Ok((dialer, address))
 }
 
 /// Where a server with this configuration is reachable from its own machine.

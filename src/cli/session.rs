@@ -8,6 +8,7 @@ use futures_util::future::LocalBoxFuture;
 use serde_json::json;
 
 use super::dialer::{ConnectionOptions, Dialer};
+use super::endpoint::Endpoint;
 use super::output::{Outcome, note};
 use crate::admin::address::Address;
 use crate::admin::client::Client;
@@ -86,13 +87,22 @@ pub(super) struct Session<'a> {
 }
 
 impl Session<'_> {
-    pub(super) fn new<'a>(options: &'a Options, config: &Config) -> Result<Session<'a>> {
-        let dialer = options.connection.dialer(config)?;
+    pub(super) fn new<'a>(options: &'a Options, config: &Config, endpoints: &[&Endpoint]) -> Result<Session<'a>> {
+        let dialer = options.connection.dialer(config, endpoints)?;
         Ok(Session { options, client: Client::new(Box::new(dialer.clone())), dialer })
     }
 
     pub(super) fn survey<'a>(&'a self, seed: &'a Address) -> LocalBoxFuture<'a, Result<Survey>> {
         Box::pin(Survey::take(&self.client, seed))
+    }
+
+    /// Presents a server without cluster mode as a cluster of one master. None for a node of a cluster.
+    pub(super) async fn survey_standalone(&self, address: &Address) -> Result<Option<Survey>> {
+        let node = Node::query_any(&self.client, address).await?;
+        if node.is_sentinel() {
+            bail!("{address} is a sentinel; give the address of its master");
+        }
+        Ok(node.is_standalone().then(|| Survey { nodes: vec![node] }))
     }
 
     /// Surveys the cluster until `obstacle` finds nothing to wait for. The time limit is suspended while a node loads data

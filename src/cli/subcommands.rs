@@ -12,14 +12,15 @@ use futures_util::future::LocalBoxFuture;
 
 use super::output::{self, Outcome, PathContext};
 use super::session::Options;
-use super::{check_config, cluster, local, ping};
+use super::{check_config, client, cluster, local, migrate, ping, secrets};
 use crate::admin::{Error, Result};
 
 const DESCRIPTION: &str = "\
 Russet serves clients of Redis and Valkey. Without a subcommand it starts a server. CONFIG is a redis.conf file, a .toml \
 file, or - for standard input. Any directive can be given as --DIRECTIVE VALUE, which overrides the file.
 
-Under the names redis-server, redis-sentinel, redis-check-rdb and redis-check-aof, it behaves like those programs.
+Under the names redis-server, redis-sentinel, redis-cli, redis-check-rdb and redis-check-aof, it behaves like those \
+programs.
 
 The systemd service reads /etc/russet/russet.conf, which lists every directive, and keeps its data in /var/lib/russet.";
 
@@ -27,6 +28,16 @@ The systemd service reads /etc/russet/russet.conf, which lists every directive, 
 #[derive(Parser)]
 #[command(name = "russet", bin_name = "russet", long_about = DESCRIPTION, max_term_width = 110)]
 enum Tool {
+    /// Send commands to a server or a cluster
+    Cli(client::Arguments),
+    /// Move a running server, Sentinel group or cluster from Redis or Valkey, or back
+    #[command(arg_required_else_help = true)]
+    Migrate {
+        #[command(flatten)]
+        arguments: migrate::Arguments,
+        #[command(flatten)]
+        options: Options,
+    },
     /// Create, inspect, scale, back up and restore a cluster
     #[command(arg_required_else_help = true)]
     Cluster {
@@ -92,29 +103,19 @@ pub(super) fn suggestion(word: &str) -> Option<String> {
 }
 
 pub(super) fn run(arguments: Vec<OsString>) -> ExitCode {
+    let tool = match parse(arguments) {
+        Ok(tool) => tool,
+        Err(exit_code) => return ExitCode::from(exit_code),
+    };
     // A closed pipe or a file size limit must fail the write, not kill a command in the middle of a change.
     for signal in [libc::SIGPIPE, libc::SIGXFSZ] {
         let _ = signal_hook::flag::register(signal, Arc::default());
     }
-    if cluster::has_ambiguous_argument(&arguments) {
-        output::note("error: put -- before a command whose arguments start with a dash, and a space after -a");
-        return ExitCode::from(2);
-    }
-    let is_check = arguments.get(1..3).is_some_and(|words| words == ["cluster", "check"]);
-    let tool = match Tool::try_parse_from(local::separate_directives(arguments, Tool::command())) {
-        Ok(tool) => tool,
-        Err(error) => {
-            let _ = error.print();
-            return ExitCode::from(if is_check && error.use_stderr() {
-                cluster::UNKNOWN
-            } else {
-                error.exit_code() as u8
-            });
-        }
-    };
     let failure_code =
         if matches!(tool, Tool::Cluster { command: cluster::Command::Check(_), .. }) { cluster::UNKNOWN } else { 1 };
     let (result, json) = match &tool {
+        Tool::Cli(arguments) => (block_on(Box::pin(client::run(arguments))), false),
+        Tool::Migrate { arguments, options } => (block_on(Box::pin(migrate::run(arguments, options))), options.json),
         Tool::Cluster { command, options } => (block_on(Box::pin(cluster::run(command, options))), options.json),
         Tool::Sentinel { command: SentinelCommand::Local(arguments), options } => {
             (block_on(Box::pin(local::sentinel(arguments, options))), options.json)
@@ -134,6 +135,41 @@ pub(super) fn run(arguments: Vec<OsString>) -> ExitCode {
         }
     };
     output::finish(result.map_err(with_missing_option), json, failure_code)
+}
+
+/// Prints the help or a usage error, and then fails with the exit code.
+fn parse(arguments: Vec<OsString>) -> std::result::Result<Tool, u8> {
+    let words: Vec<String> = arguments.iter().skip(1).map(|word| word.to_string_lossy().into_owned()).collect();
+    // Options may precede the name of a cluster command.
+    let command = words.iter().find(|word| cluster::Command::has_subcommand(word)).map(String::as_str);
+    let usage_code = match (words[0].as_str(), command) {
+        ("cli", _) => 1,
+        ("cluster", Some("check")) => cluster::UNKNOWN,
+        ("cluster", Some("call")) if cluster::has_ambiguous_argument(&arguments) => {
+            output::note("error: put -- before a command whose arguments start with a dash, and a space after -a");
+            return Err(2);
+        }
+        _ => 2,
+    };
+    let arguments = if words[0] == "cli" {
+        client::mark_address(arguments)
+    } else {
+        local::separate_directives(arguments, Tool::command())
+    };
+    Tool::try_parse_from(arguments).map_err(|error| {
+        if !error.use_stderr() {
+            let _ = error.print();
+            return 0;
+        }
+        let message = match error.get(ContextKind::InvalidArg) {
+            Some(option) if words[0] == "cli" && error.kind() == clap::error::ErrorKind::UnknownArgument => {
+                format!("error: the option {option} is not supported; see `russet cli --help`")
+            }
+            _ => error.to_string(),
+        };
+        output::note(secrets::redact(&message, &words).trim_end());
+        usage_code
+    })
 }
 
 fn with_missing_option(error: Error) -> Error {

@@ -4,25 +4,25 @@ use clap::Args;
 
 use super::migrate::{self, MigrationOptions, Scope};
 use super::{Seed, join};
-use crate::admin::address::Address;
 use crate::admin::connection::FrameExt;
 use crate::admin::survey::{Node, Survey};
 use crate::admin::{Result, bail};
+use crate::cli::endpoint::{Endpoint, addresses, parse_node};
 use crate::cli::output::{Outcome, counted};
 use crate::cli::session::Session;
 
 #[derive(Args)]
 pub(in crate::cli) struct Arguments {
     #[command(flatten)]
-    seed: Seed,
+    pub(super) seed: Seed,
     /// The running, empty nodes to add
     #[arg(required = true)]
-    new: Vec<Address>,
+    pub(super) new: Vec<Endpoint>,
     /// Form new shards with this many replicas per master
     #[arg(long, value_name = "N", default_value_t = 0, group = "role")]
     replicas: u16,
     /// Add the nodes as replicas of this master (address or ID)
-    #[arg(long, value_name = "NODE", group = "role")]
+    #[arg(long, value_name = "NODE", group = "role", value_parser = parse_node)]
     replica_of: Option<String>,
     /// Add the nodes as replicas of the masters that have the fewest
     #[arg(long, group = "role")]
@@ -35,8 +35,8 @@ pub(in crate::cli) struct Arguments {
 }
 
 pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<Outcome> {
-    let survey = migrate::settled(session, &arguments.seed.address).await?;
-    let new = join::inspect(session, &arguments.new).await?;
+    let survey = migrate::settled(session, arguments.seed.address()).await?;
+    let new = join::inspect(session, &addresses(&arguments.new)).await?;
     let is_empty = |node: &Node| node.member.slots.is_empty() && node.info.key_count() == 0;
     let is_new = |id: &str| new.iter().any(|node| node.id() == id);
     for node in new.iter().filter(|node| survey.node(node.id()).is_none()) {
@@ -78,6 +78,14 @@ pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<
         return Ok(
             Outcome::message("The nodes already are replicas in this cluster.".to_owned()).with("moved_slots", 0)
         );
+    }
+    for node in &new {
+        let own_master = replicas.iter().find(|(replica, master)| replica.id() == node.id() && !is_new(master.id()));
+        if let Some(reference) =
+            own_master.map(|(_, master)| *master).or(survey.owners().find(|owner| !is_new(owner.id())))
+        {
+            plan.extend(join::warn_of_differences(session, reference, node).await);
+        }
     }
     if let Some(dry_run) = session.options.confirm(&plan)? {
         return Ok(dry_run);

@@ -35,14 +35,14 @@ const EOF_MARK_BYTES: usize = 40;
 #[derive(Args)]
 pub(in crate::cli) struct Arguments {
     #[command(flatten)]
-    seed: Seed,
+    pub(super) seed: Seed,
     /// The directory to create; an existing backup is never overwritten
     dir: PathBuf,
 }
 
 pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<Outcome> {
-    let (seed, dir) = (&arguments.seed.address, arguments.dir.as_path());
-    let survey = session.survey(seed).await?;
+    let (seed, dir) = (arguments.seed.address(), arguments.dir.as_path());
+    let survey = survey(session, seed).await?;
     survey.owners().try_for_each(Node::require_reachable)?;
     if survey.owners().count() == 0 {
         bail!("{seed} has not joined a cluster");
@@ -88,6 +88,13 @@ pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<
     // The parent need not be readable.
     let _ = sync(&dir.join(".."));
     Ok(Outcome::message(text).with("keys", keys).with("bytes", bytes).with("manifest", manifest))
+}
+
+async fn survey(session: &Session<'_>, seed: &Address) -> Result<Survey> {
+    match session.survey_standalone(seed).await? {
+        Some(survey) => Ok(survey),
+        None => session.survey(seed).await,
+    }
 }
 
 fn shard_files(dir: &Path) -> Result<Vec<PathBuf>> {
@@ -174,14 +181,14 @@ fn assign<'a>(survey: &'a Survey, missing: &SlotSet) -> Vec<(&'a Node, SlotSet)>
 /// The original seed may be the node that failed, or may have left the cluster.
 async fn survey_again(session: &Session<'_>, previous: &Survey) -> Result<Survey> {
     for node in previous.reachable() {
-        if let Ok(survey) = session.survey(&node.address).await
+        if let Ok(survey) = survey(session, &node.address).await
             && survey.node(node.id()).is_some()
             && survey.owners().count() > 0
         {
             return Ok(survey);
         }
     }
-    bail!("no node of the cluster is reachable any more")
+    bail!("no node is reachable any more")
 }
 
 /// Downloads a snapshot, and returns those of the wanted slots that it counts for.
@@ -208,7 +215,7 @@ async fn fetch(
     if let Some(message) = header.strip_prefix('-') {
         return Err(connection.error_reply(message));
     }
-    let after = Node::query(&session.client, &before.address).await?;
+    let after = Node::query_any(&session.client, &before.address).await?;
     let is_unchanged = after.info.text("run_id") == before.info.text("run_id")
         && after.member.config_epoch == before.member.config_epoch;
     let slots = common_slots(wanted, &after.member.slots).without(&after.member.open_slots());

@@ -12,7 +12,12 @@ use crate::admin::connection::{Frame, FrameExt};
 use crate::admin::survey::Node;
 use crate::admin::{Result, bail};
 use crate::cli::output::Outcome;
+use crate::cli::reply::{self, Reply, Token};
+use crate::cli::secrets::is_secret_command;
 use crate::cli::session::Session;
+
+/// Serializers and parsers of JSON are recursive, so deeper arrays are flattened.
+const JSON_DEPTH_MAX: usize = 100;
 
 /// Commands without the `write` flag that need confirmation too.
 const DISRUPTIVE: [&str; 6] = [
@@ -27,7 +32,7 @@ const DISRUPTIVE: [&str; 6] = [
 #[derive(Args)]
 pub(in crate::cli) struct Arguments {
     #[command(flatten)]
-    seed: Seed,
+    pub(super) seed: Seed,
     /// The command; put -- before it if an argument starts with a dash
     #[arg(required = true, allow_negative_numbers = true)]
     command: Vec<String>,
@@ -49,7 +54,7 @@ pub(in crate::cli) fn has_ambiguous_argument(arguments: &[OsString]) -> bool {
 }
 
 pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<Outcome> {
-    let (client, seed) = (&session.client, &arguments.seed.address);
+    let (client, seed) = (&session.client, arguments.seed.address());
     let survey = session.survey(seed).await?;
     let words: Vec<&str> = arguments.command.iter().map(String::as_str).collect();
     let (name, subcommand) = (words[0].to_lowercase(), words[..words.len().min(2)].join("|").to_lowercase());
@@ -66,8 +71,10 @@ pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<
     if nodes.is_empty() {
         bail!("no node has the selected role");
     }
+    let request: Vec<&[u8]> = words.iter().map(|word| word.as_bytes()).collect();
     if is_write || session.options.dry_run || DISRUPTIVE.iter().any(|known| *known == name || *known == subcommand) {
-        let mut plan = vec![format!("run `{}` on", words.join(" "))];
+        let shown = if is_secret_command(&request) { format!("{} ***", words[0]) } else { words.join(" ") };
+        let mut plan = vec![format!("run `{shown}` on")];
         plan.extend(nodes.iter().map(|node| format!("  {}", node.address)));
         if let Some(dry_run) = session.options.confirm(&plan)? {
             return Ok(dry_run);
@@ -75,11 +82,14 @@ pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<
     }
     let replies = join_all(nodes.iter().map(async |node| {
         node.require_reachable()?;
-        match client.call(&node.address, &words).await {
+        let mut connection = client.connect(&node.address).await?;
+        reply::send(&mut connection, &request).await?;
+        match Reply::read(&mut connection).await {
             // A successful SHUTDOWN has no reply.
-            Err(error) if name == "shutdown" && error.message.ends_with("closed the connection") => {
-                Ok(Frame::SimpleString("OK".into()))
+            Err(error) if name == "shutdown" && error.message.contains(" closed ") => {
+                Ok(Reply(vec![Token::Status("OK".into())]))
             }
+            Ok(reply) if let Some(message) = reply.error() => Err(connection.error_reply(&message)),
             reply => reply,
         }
     }));
@@ -101,27 +111,34 @@ pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<
     Ok(Outcome { text, json: json!({ "nodes": results }), exit_code })
 }
 
-fn to_text(reply: &Frame) -> String {
-    match reply {
-        Frame::Null => "(nil)".to_owned(),
-        Frame::Integer(number) => number.to_string(),
-        Frame::Error(message) => format!("(error) {message}"),
-        Frame::Array(elements) if elements.is_empty() => "(empty array)".to_owned(),
-        Frame::Array(elements) => elements.iter().map(to_text).collect::<Vec<_>>().join("\n"),
-        Frame::SimpleString(bytes) | Frame::BulkString(bytes) => {
-            escape_binary(bytes).trim_end_matches(['\r', '\n']).to_owned()
-        }
-    }
+fn to_text(reply: &Reply) -> String {
+    let line = |token: &Token| match token {
+        Token::Null => Some("(nil)".to_owned()),
+        Token::Error(message) => Some(format!("(error) {}", escape_binary(message))),
+        Token::Open(_, 0) => Some("(empty array)".to_owned()),
+        _ => Some(escape_binary(&token.text()?).trim_end_matches(['\r', '\n']).to_owned()),
+    };
+    reply.0.iter().filter_map(line).collect::<Vec<_>>().join("\n")
 }
 
-fn to_json(reply: &Frame) -> Value {
-    match reply {
-        Frame::Null => Value::Null,
-        Frame::Integer(number) => json!(number),
-        Frame::Error(message) => json!({ "error": message.to_string() }),
-        Frame::Array(elements) => elements.iter().map(to_json).collect(),
-        Frame::SimpleString(bytes) | Frame::BulkString(bytes) => escape_binary(bytes).into(),
+fn to_json(reply: &Reply) -> Value {
+    let (mut values, mut starts) = (Vec::new(), Vec::new());
+    for token in &reply.0 {
+        match token {
+            Token::Open(..) => starts.push(values.len()),
+            Token::Close => {
+                if let Some(start) = starts.pop().filter(|_| starts.len() < JSON_DEPTH_MAX) {
+                    let elements = values.split_off(start);
+                    values.push(Value::Array(elements));
+                }
+            }
+            Token::Null => values.push(Value::Null),
+            Token::Integer(number) => values.push(json!(number)),
+            Token::Error(message) => values.push(json!({ "error": escape_binary(message) })),
+            _ => values.extend(token.text().map(|text| escape_binary(&text).into())),
+        }
     }
+    values.pop().unwrap_or_default()
 }
 
 fn escape_binary(bytes: &[u8]) -> String {

@@ -6,7 +6,8 @@ use serde_json::json;
 use super::Seed;
 use crate::admin::Result;
 use crate::admin::check::{CODES, Severity, check};
-use crate::cli::output::{Outcome, counted};
+use crate::admin::survey::Survey;
+use crate::cli::output::{Outcome, counted, wrap};
 use crate::cli::session::Session;
 
 /// The exit code if the check could not run.
@@ -15,7 +16,7 @@ pub(in crate::cli) const UNKNOWN: u8 = 3;
 #[derive(Args)]
 pub(in crate::cli) struct Arguments {
     #[command(flatten)]
-    seed: Seed,
+    pub(super) seed: Seed,
     /// Omit these findings
     #[arg(long, value_name = "CODE,...", value_delimiter = ',', value_parser = CODES)]
     ignore: Vec<String>,
@@ -34,7 +35,7 @@ pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<
 
 /// Also returns whether there is a problem to wait for. An open bus stays open until the operator acts.
 async fn check_once(session: &Session<'_>, arguments: &Arguments) -> Result<(Outcome, bool)> {
-    let survey = session.survey(&arguments.seed.address).await?;
+    let survey = session.survey(arguments.seed.address()).await?;
     let mut findings = check(&session.client, &survey).await;
     findings.retain(|finding| !arguments.ignore.iter().any(|code| code == finding.code));
     let (state, exit_code) = match findings.first().map(|finding| finding.severity) {
@@ -45,8 +46,21 @@ async fn check_once(session: &Session<'_>, arguments: &Arguments) -> Result<(Out
     let problems = counted(findings.iter().filter(|finding| finding.severity != Severity::Notice).count(), "problem");
     let mut text = format!("{}: {problems} in {}\n", state.to_uppercase(), counted(survey.nodes.len(), "node"));
     for finding in &findings {
-        text += &format!("\n{:?} [{}]: {}\n  {}\n", finding.severity, finding.code, finding.message, finding.remedy);
+        let problem =
+            format!("{:?} [{}]: {}", finding.severity, finding.code, with_hostnames(&survey, &finding.message));
+        text += &format!("\n{}{}", wrap(&problem), wrap(&format!("  {}", finding.remedy)));
     }
     let may_improve = findings.iter().any(|finding| finding.severity != Severity::Notice && finding.code != "open-bus");
     Ok((Outcome { text, json: json!({ "state": state, "findings": findings }), exit_code }, may_improve))
+}
+
+/// Appends the announced hostname to each address.
+fn with_hostnames(survey: &Survey, message: &str) -> String {
+    let expand = |word: &str| {
+        let (address, punctuation) = word.split_at(word.trim_end_matches([':', ',', ';']).len());
+        let node =
+            survey.nodes.iter().find(|node| node.member.hostname.is_some() && node.address.to_string() == address)?;
+        Some(format!("{address} ({}){punctuation}", node.member.hostname.as_ref()?))
+    };
+    message.split(' ').map(|word| expand(word).unwrap_or_else(|| word.to_owned())).collect::<Vec<_>>().join(" ")
 }

@@ -7,21 +7,22 @@ use crate::admin::address::Address;
 use crate::admin::survey::Node;
 use crate::admin::{Result, bail};
 use crate::base::slot::SLOTS;
+use crate::cli::endpoint::{Endpoint, addresses};
 use crate::cli::output::Outcome;
 use crate::cli::session::Session;
 
 #[derive(Args)]
 pub(in crate::cli) struct Arguments {
-    /// The nodes: HOST:PORT, or a port of this machine
+    /// The nodes: HOST:PORT, a URL, or a port of this machine
     #[arg(value_name = "ADDR", required = true)]
-    addresses: Vec<Address>,
+    pub(super) nodes: Vec<Endpoint>,
     /// Replicas per master
     #[arg(long, value_name = "N", default_value_t = 0)]
     replicas: u16,
 }
 
 pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<Outcome> {
-    let nodes = join::inspect(session, &arguments.addresses).await?;
+    let nodes = join::inspect(session, &addresses(&arguments.nodes)).await?;
     let Some(plan) = Plan::new(session, &nodes, arguments.replicas).await? else {
         return Ok(Outcome::message("The nodes already form a cluster.".to_owned()));
     };

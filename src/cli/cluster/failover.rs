@@ -2,10 +2,11 @@
 
 use clap::Args;
 
-use crate::admin::address::Address;
-use crate::admin::survey::Survey;
+use super::join;
+use crate::admin::survey::{Node, Survey};
 use crate::admin::topology::View;
 use crate::admin::{Result, bail};
+use crate::cli::endpoint::Endpoint;
 use crate::cli::output::Outcome;
 use crate::cli::session::{Deadline, Session};
 
@@ -17,7 +18,7 @@ const ATTEMPTS_MAX: u32 = 3;
 pub(in crate::cli) struct Arguments {
     /// The replica to promote, or a master to replace with its most up-to-date replica
     #[arg(value_name = "ADDR")]
-    address: Address,
+    pub(super) node: Endpoint,
     /// Do nothing if ADDR already is a master, so that the command can be repeated
     #[arg(long)]
     promote: bool,
@@ -27,7 +28,7 @@ pub(in crate::cli) struct Arguments {
 }
 
 pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<Outcome> {
-    let (client, address) = (&session.client, &arguments.address);
+    let address = &arguments.node.address;
     let survey = session.survey(address).await?;
     let Some(node) = session.find(&survey, &address.to_string()).await? else {
         bail!("{address} has left the cluster")
@@ -67,9 +68,24 @@ pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<
         ));
         command.push("FORCE");
     }
+    if let Some(reference) = [master].into_iter().chain(survey.owners()).find(|node| node.error.is_none()) {
+        plan.extend(join::warn_of_differences(session, reference, replica).await);
+    }
     if let Some(dry_run) = session.options.confirm(&plan)? {
         return Ok(dry_run);
     }
+    promote(session, replica, master, &command).await?;
+    Ok(Outcome::message(format!("{} is now the master.", replica.address)).with("master", replica.address.to_string()))
+}
+
+/// Sends the replica a form of CLUSTER FAILOVER, and waits until all nodes know the new roles.
+pub(in crate::cli) async fn promote(
+    session: &Session<'_>,
+    replica: &Node,
+    master: &Node,
+    command: &[&str],
+) -> Result<()> {
+    let client = &session.client;
     let (mut attempts, mut deadline) = (0, Deadline::after(0));
     while !View::fetch(client, &replica.address).await?.myself.is_master() {
         if deadline.pause("not elected").await.is_err() {
@@ -79,7 +95,7 @@ pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<
                     replica.address
                 );
             }
-            client.call(&replica.address, &command).await?;
+            client.call(&replica.address, command).await?;
             (attempts, deadline) = (attempts + 1, Deadline::after(ATTEMPT_SECONDS));
         }
     }
@@ -92,5 +108,5 @@ pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<
     };
     let text = format!("{} is now the master.", replica.address);
     session.survey_until(&replica.address, &obstacle).await.map_err(|error| error.with_hint(&text))?;
-    Ok(Outcome::message(text).with("master", replica.address.to_string()))
+    Ok(())
 }

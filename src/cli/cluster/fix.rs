@@ -1,12 +1,14 @@
 //! `russet cluster fix`. An open slot is always completed forward, with both marks in place: clients then find each key on
 //! exactly one node throughout. Clearing a mark first would let a write recreate a key that has already moved.
 
+use clap::Args;
+
 use super::migrate::{count_keys, settled};
-use crate::admin::address::Address;
+use super::{Seed, lost_shard};
 use crate::admin::connection::FrameExt;
 use crate::admin::survey::{Node, Survey};
 use crate::admin::topology::abbreviate;
-use crate::admin::{Result, bail};
+use crate::admin::{ErrorKind, Result, bail};
 use crate::base::slot::{SLOTS, Slot};
 use crate::cli::output::{Outcome, bar, counted};
 use crate::cli::session::Session;
@@ -14,6 +16,15 @@ use crate::cluster::slots::SlotSet;
 
 const KEYS_PER_MIGRATE: &str = "100";
 const MIGRATE_TIMEOUT_MS: &[u8] = b"60000";
+
+#[derive(Args)]
+pub(in crate::cli) struct Arguments {
+    #[command(flatten)]
+    pub(super) seed: Seed,
+    /// Forget each shard whose nodes are all down, and assign its slots to the other masters; its keys are lost
+    #[arg(long)]
+    forget_lost_shards: bool,
+}
 
 struct Repair<'a> {
     slot: Slot,
@@ -23,21 +34,15 @@ struct Repair<'a> {
     stale: Vec<&'a Node>,
 }
 
-pub(super) async fn run(session: &Session<'_>, seed: &Address) -> Result<Outcome> {
-    let obstacle = |survey: &Survey| {
-        involved_masters(survey).try_for_each(|node| {
-            node.require_reachable()
-                .map_err(|error| error.with_hint("Restart this master, or fail over to its replica."))
-        })?;
-        let claims: usize = survey.owners().map(|node| node.member.slots.len()).sum();
-        let is_changing = claims + survey.uncovered_slots().len() != SLOTS
-            || survey.masters().any(|node| !node.migrations.is_empty());
-        Ok(is_changing.then(|| "slots are changing owners".to_owned()))
-    };
-    let survey = session.survey_until(seed, &obstacle).await?;
-    let Some(smallest) = survey.owners().min_by_key(|node| node.member.slots.len()) else {
-        bail!("{seed} has not joined a cluster")
-    };
+pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<Outcome> {
+    let (seed, (survey, lost)) = (arguments.seed.address(), inspect(session, arguments).await?);
+    let mut owners: Vec<&Node> = survey.owners().collect();
+    owners.sort_by_key(|node| node.member.slots.len());
+    let Some(&smallest) = owners.first() else { bail!("{seed} has not joined a cluster") };
+    // Consecutive empty slots go to one master until it has its share.
+    let share = SLOTS.div_ceil(owners.len());
+    let mut recipients =
+        owners.iter().flat_map(|node| std::iter::repeat_n(*node, share.saturating_sub(node.member.slots.len())));
     let uncovered = survey.uncovered_slots();
     let open: SlotSet = survey.masters().flat_map(|node| node.member.open_slots().iter().collect::<Vec<_>>()).collect();
     let affected: SlotSet = open.iter().chain(uncovered.iter()).collect();
@@ -56,7 +61,11 @@ pub(super) async fn run(session: &Session<'_>, seed: &Address) -> Result<Outcome
             key_counts.iter().filter(|(_, counts)| counts[slot.index()] > 0).map(|(node, _)| *node).collect();
         let owner = match (survey.owner_of(slot), holders.as_slice()) {
             (Some(owner), _) | (None, &[owner]) => owner,
-            (None, []) => survey.masters().find(|node| node.member.open_slots().has(slot)).unwrap_or(smallest),
+            (None, []) => survey
+                .masters()
+                .find(|node| node.member.open_slots().has(slot))
+                .or_else(|| recipients.next())
+                .unwrap_or(smallest),
             (None, _) => {
                 bail!("several masters have keys of the uncovered slot {slot}; choose one with CLUSTER ADDSLOTS")
             }
@@ -72,12 +81,12 @@ pub(super) async fn run(session: &Session<'_>, seed: &Address) -> Result<Outcome
     let assigning = assignments
         .iter()
         .map(|(node, slots)| format!("assign the uncovered slots {} to {}", abbreviate(slots), node.address));
-    if let Some(dry_run) =
-        session.options.confirm(&assigning.chain(repairs.iter().map(Repair::describe)).collect::<Vec<_>>())?
-    {
+    let mut plan = lost_shard::describe(&lost);
+    plan.extend(assigning.chain(repairs.iter().map(Repair::describe)));
+    if let Some(dry_run) = session.options.confirm(&plan)? {
         return Ok(dry_run);
     }
-    let current = session.survey(seed).await?;
+    let (current, _) = inspect(session, arguments).await?;
     if !current
         .owners()
         .map(|node| (node.id(), &node.member.slots))
@@ -85,14 +94,12 @@ pub(super) async fn run(session: &Session<'_>, seed: &Address) -> Result<Outcome
     {
         bail!("slots have changed owners meanwhile; stop any running resharding, and repeat the command");
     }
+    lost_shard::forget(session, survey.reachable().collect(), &lost.iter().map(Node::id).collect::<Vec<_>>(), seed)
+        .await?;
     let bar = bar("fixing", affected.len() as u64, "{pos} of {len} slots");
     for (node, slots) in &assignments {
-        for slot in slots.iter() {
-            // Unlike ADDSLOTS, this works while the node still attributes the slot to a former owner.
-            session.client.call(&node.address, &["CLUSTER", "SETSLOT", &slot.to_string(), "NODE", node.id()]).await?;
-            bar.inc(1);
-        }
-        session.client.call(&node.address, &["CLUSTER", "BUMPEPOCH"]).await?;
+        assign(session, node, slots).await?;
+        bar.inc(slots.len() as u64);
     }
     for repair in &repairs {
         repair.apply(session).await?;
@@ -102,6 +109,43 @@ pub(super) async fn run(session: &Session<'_>, seed: &Address) -> Result<Outcome
     session.survey_until(seed, &is_known).await?;
     settled(session, seed).await?;
     Ok(Outcome::message(format!("Fixed {}.", counted(affected.len(), "slot"))).with("fixed_slots", affected.len()))
+}
+
+/// Returns the cluster without the nodes to forget, and those nodes.
+async fn inspect(session: &Session<'_>, arguments: &Arguments) -> Result<(Survey, Vec<Node>)> {
+    let (seed, may_forget) = (arguments.seed.address(), arguments.forget_lost_shards);
+    let obstacle = |survey: &Survey| {
+        for master in involved_masters(survey).filter(|node| !may_forget || !lost_shard::is_lost(survey, node)) {
+            lost_shard::require_master(survey, master, seed)?;
+        }
+        if may_forget && let Some(cause) = lost_shard::unconfirmed(survey)? {
+            return Ok(Some(cause));
+        }
+        let claims: usize = survey.owners().map(|node| node.member.slots.len()).sum();
+        let is_changing = claims + survey.uncovered_slots().len() != SLOTS
+            || survey.masters().any(|node| !node.migrations.is_empty());
+        Ok(is_changing.then(|| "slots are changing owners".to_owned()))
+    };
+    let mut survey = session.survey_until(seed, &obstacle).await?;
+    let lost = if may_forget { lost_shard::extract(&mut survey) } else { Vec::new() };
+    Ok((survey, lost))
+}
+
+async fn assign(session: &Session<'_>, node: &Node, slots: &SlotSet) -> Result<()> {
+    let (client, address) = (&session.client, &node.address);
+    for range in slots.ranges() {
+        let [first, last] = [range.start(), range.end()].map(ToString::to_string);
+        match client.call(address, &["CLUSTER", "ADDSLOTSRANGE", &first, &last]).await {
+            // Only SETSLOT works while the node still attributes a slot to a former owner.
+            Err(error) if error.kind == ErrorKind::Reply => {
+                for slot in range {
+                    client.call(address, &["CLUSTER", "SETSLOT", &slot.to_string(), "NODE", node.id()]).await?;
+                }
+            }
+            result => drop(result?),
+        }
+    }
+    client.call(address, &["CLUSTER", "BUMPEPOCH"]).await.map(drop)
 }
 
 /// All masters except those that are down, own no slots and are the target of no migration, such as one that has been replaced.

@@ -4,6 +4,7 @@ use tokio::net::TcpStream;
 
 use super::placement::{Location, place};
 use crate::admin::address::Address;
+use crate::admin::check::differences;
 use crate::admin::client::Fields;
 use crate::admin::survey::{Node, Survey};
 use crate::admin::{ErrorKind, Result, bail};
@@ -14,7 +15,7 @@ use crate::cli::session::Session;
 const MEETINGS_MAX: usize = 16;
 
 /// Queries new nodes. In the result, `member.address` has the IP address at which other nodes can meet the node.
-pub(super) async fn inspect(session: &Session<'_>, addresses: &[Address]) -> Result<Vec<Node>> {
+pub(in crate::cli) async fn inspect(session: &Session<'_>, addresses: &[Address]) -> Result<Vec<Node>> {
     let (mut nodes, deadline) = (Vec::<Node>::new(), session.options.explicit_deadline());
     for address in addresses {
         let mut node = loop {
@@ -52,11 +53,16 @@ pub(super) fn form_shards(nodes: &[Node], replicas: u16) -> Result<Vec<usize>> {
     if nodes.len() < shard_size {
         bail!("a master with {} needs {shard_size} nodes", counted(replicas, "replica"));
     }
+    Ok(spread(nodes, nodes.len() / shard_size))
+}
+
+/// Like `form_shards`, for a number of shards that is at most the number of nodes.
+pub(in crate::cli) fn spread(nodes: &[Node], shard_count: usize) -> Vec<usize> {
     let location = |node: &Node| Location {
         host: node.member.address.host.clone(),
         zone: node.info.text("availability_zone").to_owned(),
     };
-    Ok(place(&nodes.iter().map(location).collect::<Vec<_>>(), nodes.len() / shard_size))
+    place(&nodes.iter().map(location).collect::<Vec<_>>(), shard_count)
 }
 
 pub(super) fn describe_replica(replica: &Node, master: &Node) -> String {
@@ -64,8 +70,19 @@ pub(super) fn describe_replica(replica: &Node, master: &Node) -> String {
     format!("make {} a replica of {}{remark}", replica.address, master.address)
 }
 
+/// Lines for a plan after which `node` may serve the clients of `reference`.
+pub(super) async fn warn_of_differences(session: &Session<'_>, reference: &Node, node: &Node) -> Vec<String> {
+    let found = differences(&session.client, reference, node).await;
+    let found = found.unwrap_or_else(|error| vec![format!("users and directives were not compared: {error}")]);
+    found.iter().map(|difference| format!("warning: {difference}")).collect()
+}
+
 /// Detects settings that would make joining time out. Nodes that deny CONFIG GET are not checked.
-pub(super) async fn check_settings(session: &Session<'_>, nodes: &[&Node], replicas: &[(&Node, &Node)]) -> Result<()> {
+pub(in crate::cli) async fn check_settings(
+    session: &Session<'_>,
+    nodes: &[&Node],
+    replicas: &[(&Node, &Node)],
+) -> Result<()> {
     const SECRETS: [&str; 2] = ["cluster-bus-secret", "cluster-bus-previous-secret"];
     let mut configs: Vec<(&Node, Fields)> = Vec::new();
     for node in nodes {
@@ -107,15 +124,14 @@ pub(super) async fn check_settings(session: &Session<'_>, nodes: &[&Node], repli
     Ok(())
 }
 
-/// Introduces the nodes from index `first_new` on to the earlier ones, attaches each replica to its master, and waits
-/// until all agree.
-pub(super) async fn join(
+/// Introduces the nodes from index `first_new` on to the earlier ones, and attaches each replica to its master.
+pub(in crate::cli) async fn introduce(
     session: &Session<'_>,
     nodes: &[&Node],
     first_new: usize,
     replicas: &[(&Node, &Node)],
-) -> Result<Survey> {
-    let (client, seed) = (&session.client, &nodes[0].address);
+) -> Result<()> {
+    let client = &session.client;
     for (index, node) in nodes.iter().enumerate().skip(first_new) {
         for peer in nodes[..index].iter().take(MEETINGS_MAX) {
             let (ip, port, bus_port) =
@@ -128,6 +144,17 @@ pub(super) async fn join(
         let attached = deadline.call(client, &replica.address, &["CLUSTER", "REPLICATE", master.id()]).await;
         attached.map_err(|error| error.with_hint("Check that the nodes reach each other's bus ports."))?;
     }
+    Ok(())
+}
+
+/// Like `introduce`, and waits until all nodes agree.
+pub(super) async fn join(
+    session: &Session<'_>,
+    nodes: &[&Node],
+    first_new: usize,
+    replicas: &[(&Node, &Node)],
+) -> Result<Survey> {
+    introduce(session, nodes, first_new, replicas).await?;
     let obstacle = |survey: &Survey| {
         Ok(nodes.iter().enumerate().find_map(|(index, expected)| {
             let address = &expected.address;
@@ -148,5 +175,5 @@ pub(super) async fn join(
             }
         }))
     };
-    session.survey_until(seed, &obstacle).await
+    session.survey_until(&nodes[0].address, &obstacle).await
 }

@@ -10,6 +10,7 @@ use indicatif::HumanBytes;
 
 pub(super) use super::balance::Scope;
 use super::balance::balance;
+use super::lost_shard;
 use crate::admin::address::Address;
 use crate::admin::connection::FrameExt;
 use crate::admin::migration::{Dialect, Migration};
@@ -64,16 +65,14 @@ impl fmt::Display for Move<'_> {
 }
 
 /// Waits until no migration runs and the masters agree on the owner of every slot. Fails at once if waiting cannot help.
-pub(super) async fn settled(session: &Session<'_>, seed: &Address) -> Result<Survey> {
+pub(in crate::cli) async fn settled(session: &Session<'_>, seed: &Address) -> Result<Survey> {
     let obstacle = |survey: &Survey| {
         if survey.owners().count() == 0 {
             bail!("{seed} has not joined a cluster; the first address must be a node of the existing cluster");
         }
         for node in survey.masters() {
             if !node.member.slots.is_empty() {
-                node.require_reachable().map_err(|error| {
-                    error.with_hint("This master owns slots. Restart it, or fail over to its replica.")
-                })?;
+                lost_shard::require_master(survey, node, seed)?;
             }
             if !node.member.open_slots().is_empty() {
                 bail!(

@@ -7,11 +7,12 @@ mod balance;
 mod call;
 mod check;
 pub(super) mod create;
-mod failover;
+pub(super) mod failover;
 mod fix;
-mod join;
+pub(super) mod join;
+mod lost_shard;
 mod manifest;
-mod migrate;
+pub(super) mod migrate;
 mod placement;
 mod rdb_file;
 mod rebalance;
@@ -22,6 +23,7 @@ pub(super) mod status;
 use clap::{Args, Subcommand};
 use futures_util::future::LocalBoxFuture;
 
+use super::endpoint::Endpoint;
 use super::local;
 use super::output::Outcome;
 use super::session::{Options, Session};
@@ -50,37 +52,64 @@ pub(super) enum Command {
     /// Promote a replica without losing writes
     Failover(failover::Arguments),
     /// Complete interrupted key-by-key migrations, and assign uncovered slots
-    Fix(Seed),
+    Fix(fix::Arguments),
     /// Run a command on every node
     Call(call::Arguments),
-    /// Save an RDB file per shard, and a manifest with checksums
+    /// Save an RDB file per shard or of one server, and a manifest with checksums
     Backup(backup::Arguments),
-    /// Load a backup or RDB files into a running cluster of any size
+    /// Load a backup or RDB files into a running cluster of any size, or into one server
     Restore(restore::Arguments),
 }
 
 #[derive(Args)]
 pub(super) struct Seed {
-    /// Any node of the cluster: HOST:PORT, or a port of this machine
+    /// Any node of the cluster: HOST:PORT, a URL, or a port of this machine
     #[arg(value_name = "ADDR")]
-    address: Address,
+    endpoint: Endpoint,
+}
+
+impl Seed {
+    fn address(&self) -> &Address {
+        &self.endpoint.address
+    }
+}
+
+impl Command {
+    fn endpoints(&self) -> Vec<&Endpoint> {
+        match self {
+            Command::Local(_) => Vec::new(),
+            Command::Create(arguments) => arguments.nodes.iter().collect(),
+            Command::AddNode(arguments) => arguments.new.iter().chain([&arguments.seed.endpoint]).collect(),
+            Command::Failover(arguments) => vec![&arguments.node],
+            Command::Status(seed)
+            | Command::Check(check::Arguments { seed, .. })
+            | Command::RemoveNode(remove_node::Arguments { seed, .. })
+            | Command::Rebalance(rebalance::Arguments { seed, .. })
+            | Command::Fix(fix::Arguments { seed, .. })
+            | Command::Call(call::Arguments { seed, .. })
+            | Command::Backup(backup::Arguments { seed, .. })
+            | Command::Restore(restore::Arguments { seed, .. }) => vec![&seed.endpoint],
+        }
+    }
 }
 
 pub(super) async fn run(command: &Command, options: &Options) -> Result<Outcome> {
     if let Command::Local(arguments) = command {
         return local::cluster(arguments, options).await;
     }
-    let session = &Session::new(options, &options.connection.server_config()?)?;
+    let endpoints = command.endpoints();
+    endpoints.iter().try_for_each(|endpoint| endpoint.require_no_db())?;
+    let session = &Session::new(options, &options.connection.server_config()?, &endpoints)?;
     let work: LocalBoxFuture<'_, Result<Outcome>> = match command {
         Command::Local(_) => unreachable!("a local cluster has its own credentials"),
         Command::Create(arguments) => Box::pin(create::run(session, arguments)),
-        Command::Status(seed) => Box::pin(status::run(session, &seed.address)),
+        Command::Status(seed) => Box::pin(status::run(session, seed.address())),
         Command::Check(arguments) => Box::pin(check::run(session, arguments)),
         Command::AddNode(arguments) => Box::pin(add_node::run(session, arguments)),
         Command::RemoveNode(arguments) => Box::pin(remove_node::run(session, arguments)),
         Command::Rebalance(arguments) => Box::pin(rebalance::run(session, arguments)),
         Command::Failover(arguments) => Box::pin(failover::run(session, arguments)),
-        Command::Fix(seed) => Box::pin(fix::run(session, &seed.address)),
+        Command::Fix(arguments) => Box::pin(fix::run(session, arguments)),
         Command::Call(arguments) => Box::pin(call::run(session, arguments)),
         Command::Backup(arguments) => Box::pin(backup::run(session, arguments)),
         Command::Restore(arguments) => Box::pin(restore::run(session, arguments)),

@@ -7,13 +7,14 @@ use clap::Args;
 use super::Seed;
 use super::migrate::{self, MigrationOptions, Scope};
 use crate::admin::Result;
+use crate::cli::endpoint::parse_node;
 use crate::cli::output::{Outcome, counted};
 use crate::cli::session::Session;
 
 #[derive(Args)]
 pub(in crate::cli) struct Arguments {
     #[command(flatten)]
-    seed: Seed,
+    pub(super) seed: Seed,
     /// A master's relative share; the default is 1, and 0 drains it. May be repeated
     #[arg(long, value_name = "NODE=WEIGHT", value_parser = parse_weight)]
     weight: Vec<(String, f64)>,
@@ -25,7 +26,7 @@ pub(in crate::cli) struct Arguments {
 }
 
 pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<Outcome> {
-    let survey = migrate::settled(session, &arguments.seed.address).await?;
+    let survey = migrate::settled(session, arguments.seed.address()).await?;
     let mut given = BTreeMap::new();
     for (name, weight) in &arguments.weight {
         // A drained master becomes a replica, and a repeated command still names it.
@@ -48,8 +49,8 @@ pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<
 }
 
 fn parse_weight(text: &str) -> std::result::Result<(String, f64), &'static str> {
-    match text.split_once('=').map(|(node, weight)| (node, weight.parse())) {
-        Some((node, Ok(weight @ 0.0..=1e6))) => Ok((node.to_owned(), weight)),
+    match text.rsplit_once('=').map(|(node, weight)| (node, weight.parse())) {
+        Some((node, Ok(weight @ 0.0..=1e6))) => Ok((parse_node(node)?, weight)),
         _ => Err("expected NODE=WEIGHT, with a weight from 0 to 1000000"),
     }
 }

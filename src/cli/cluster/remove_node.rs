@@ -7,10 +7,11 @@ use clap::Args;
 
 use super::add_node::neediest_master;
 use super::migrate::{self, MigrationOptions, Scope};
-use super::{Seed, join};
+use super::{Seed, join, lost_shard};
 use crate::admin::address::Address;
 use crate::admin::survey::{Node, Survey};
 use crate::admin::{ErrorKind, Result, bail};
+use crate::cli::endpoint::parse_node;
 use crate::cli::output::{Outcome, counted};
 use crate::cli::session::Session;
 
@@ -20,9 +21,9 @@ const REDIRECT_PERIOD: Duration = Duration::from_secs(2);
 #[derive(Args)]
 pub(in crate::cli) struct Arguments {
     #[command(flatten)]
-    seed: Seed,
+    pub(super) seed: Seed,
     /// Addresses or IDs. Replicas of a removed master that are not listed move to other masters
-    #[arg(value_name = "NODE", required = true)]
+    #[arg(value_name = "NODE", required = true, value_parser = parse_node)]
     nodes: Vec<String>,
     /// Shut the nodes down afterwards
     #[arg(long)]
@@ -32,7 +33,7 @@ pub(in crate::cli) struct Arguments {
 }
 
 pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<Outcome> {
-    let initial = session.survey(&arguments.seed.address).await?;
+    let initial = session.survey(arguments.seed.address()).await?;
     let mut leaving = Vec::new();
     for name in &arguments.nodes {
         match session.find(&initial, name).await? {
@@ -45,12 +46,13 @@ pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<
         return Ok(Outcome::message("Nothing to remove.".to_owned()).with("moved_slots", 0));
     }
     let stays = |node: &&Node| !leaving.contains(&node.id());
+    initial.owners().try_for_each(|node| lost_shard::require_master(&initial, node, arguments.seed.address()))?;
     for node in initial.nodes.iter().filter(stays) {
         node.require_reachable()
             .map_err(|error| error.with_hint("Restart that node, or remove it in the same command."))?;
     }
     let Some(seed) = initial.owners().find(stays).map(|node| &node.address) else {
-        bail!("no master with slots would remain in the cluster of {}", arguments.seed.address);
+        bail!("no master with slots would remain in the cluster of {}", arguments.seed.address());
     };
     let survey = migrate::settled(session, seed).await?;
     let weights: Vec<(&Node, f64)> = survey.owners().map(|node| (node, f64::from(stays(&node)))).collect();
@@ -77,7 +79,7 @@ pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<
     for (replica, master) in orphans {
         session.client.call(&replica.address, &["CLUSTER", "REPLICATE", master.id()]).await?;
     }
-    detach(session, &survey, &leaving, &arguments.seed.address).await?;
+    detach(session, &survey, &leaving, arguments.seed.address()).await?;
     for node in survey.reachable().filter(|node| arguments.shutdown && !stays(node)) {
         match session.client.call(&node.address, &["SHUTDOWN"]).await {
             Err(error) if error.kind != ErrorKind::Connection => return Err(error.with_hint("The nodes were removed.")),
@@ -113,23 +115,14 @@ fn describe(survey: &Survey, leaving: &[&str], orphans: &[(&Node, &Node)], argum
 
 async fn detach(session: &Session<'_>, survey: &Survey, leaving: &[&str], seed: &Address) -> Result<()> {
     let client = &session.client;
-    let (mut removed, mut remaining): (Vec<&Node>, Vec<&Node>) =
+    let (mut removed, remaining): (Vec<&Node>, Vec<&Node>) =
         survey.reachable().partition(|node| leaving.contains(&node.id()));
     removed.sort_by_key(|node| node.member.is_master());
     for node in &removed {
         // A drained master may still be deleting the migrated keys.
         session.options.deadline().call(client, &node.address, &["CLUSTER", "RESET", "SOFT"]).await?;
     }
-    // The seed forgets last, because a repeated command starts from its view.
-    remaining.sort_by_key(|node| node.address == *seed);
-    for node in remaining {
-        for id in leaving {
-            match client.call(&node.address, &["CLUSTER", "FORGET", id]).await {
-                Err(error) if !error.message.contains("Unknown node") => return Err(error),
-                _ => {}
-            }
-        }
-    }
+    lost_shard::forget(session, remaining, leaving, seed).await?;
     // The old IDs are banned for a minute. With new ones, the nodes can be added again at once.
     for node in removed {
         client.call(&node.address, &["CLUSTER", "RESET", "HARD"]).await?;

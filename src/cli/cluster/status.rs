@@ -1,40 +1,56 @@
 //! `russet cluster status`.
 
-use indicatif::HumanBytes;
+use std::collections::BTreeSet;
+
 use serde_json::json;
 
 use crate::admin::Result;
 use crate::admin::address::Address;
 use crate::admin::status::{NodeStatus, Shard, Status};
-use crate::cli::output::{Outcome, counted, table};
+use crate::cli::output::{Outcome, counted, folded_table, wrap};
 use crate::cli::session::Session;
 
 pub(in crate::cli) async fn run(session: &Session<'_>, seed: &Address) -> Result<Outcome> {
     let survey = session.survey(seed).await?;
     let status = Status::of(&survey);
-    let rows = status.shards.iter().flat_map(|shard| shard.nodes.iter().map(move |node| row(shard, node)));
+    let nodes = || status.shards.iter().flat_map(|shard| &shard.nodes);
+    let mut header = "NODE ID ROLE STATE SLOTS KEYS MEMORY OPS/S LAG".to_owned();
+    let mut rows: Vec<_> =
+        status.shards.iter().flat_map(|shard| shard.nodes.iter().map(move |node| row(shard, node))).collect();
+    let mut add_column = |title: &str, cell: fn(&NodeStatus) -> Option<&str>| {
+        header += &format!(" {title}");
+        rows.iter_mut().zip(nodes()).for_each(|(row, node)| row.push(cell(node).unwrap_or("-").to_owned()));
+    };
+    let versions: BTreeSet<&str> = nodes().filter_map(|node| node.version.as_deref()).collect();
+    if versions.len() > 1 {
+        add_column("VERSION", |node| node.version.as_deref());
+    }
+    if nodes().any(|node| node.hostname.is_some()) {
+        add_column("HOSTNAME", |node| node.hostname.as_deref());
+    }
     let sync_rows: Vec<Vec<String>> = status.shards.iter().filter_map(|shard| sync_row(shard.nodes.first()?)).collect();
     let mut text = format!(
-        "Cluster {}: {}, {}, {}\n\n{}\n",
+        "Cluster {}: {}, {}, {}\nVersion: {}\n\n{}\n",
         status.state,
         counted(survey.owners().count(), "shard"),
         counted(survey.nodes.len(), "node"),
         counted(status.keys, "key"),
-        table("NODE ID ROLE STATE SLOTS KEYS MEMORY OPS/S LAG VERSION", rows.collect())
+        Vec::from_iter(versions).join(", "),
+        folded_table(&header, &rows)
     );
     if !sync_rows.is_empty() {
-        text += &format!("\n{}\n", table("MASTER SYNC-REPLICATION COMMIT-P50 COMMIT-P99 IN-SYNC-SET", sync_rows));
+        text += &format!("{}\n", folded_table("MASTER SYNC-REPLICATION COMMIT-P50 COMMIT-P99 IN-SYNC-SET", &sync_rows));
     }
     for migration in &status.migrations {
         let [source, target] = [&migration.source_id, &migration.target_id]
             .map(|id| survey.node(id).map_or(id.clone(), |node| node.address.to_string()));
-        text += &format!("Migrating slots {} from {source} to {target}: {}\n", migration.slots, migration.state);
+        text += &wrap(&format!("Migrating slots {} from {source} to {target}: {}", migration.slots, migration.state));
     }
     for error in survey.nodes.iter().filter_map(|node| node.error.as_ref()) {
-        text += &format!("{error}\n");
+        text += &wrap(&error.message);
     }
     if status.state != "ok" {
-        text += &format!("Run `russet cluster check {seed}` for causes and remedies.\n");
+        text += &wrap(&format!("Run `russet cluster check {seed}` for causes and remedies."));
     }
     Ok(Outcome::new(text, json!(status)))
 }
@@ -50,8 +66,8 @@ fn sync_row(master: &NodeStatus) -> Option<Vec<String>> {
 fn row(shard: &Shard, node: &NodeStatus) -> Vec<String> {
     let is_master = node.role == "master";
     let memory = node.used_memory.map(|used| match used.saturating_mul(100).checked_div(node.maxmemory.unwrap_or(0)) {
-        Some(percent) => format!("{} ({percent}%)", HumanBytes(used)),
-        None => HumanBytes(used).to_string(),
+        Some(percent) => format!("{} {percent}%", size(used)),
+        None => size(used),
     });
     let cells = [
         Some(format!("{}{}", if is_master { "" } else { "  " }, node.address)),
@@ -62,8 +78,14 @@ fn row(shard: &Shard, node: &NodeStatus) -> Vec<String> {
         node.keys.map(|keys| keys.to_string()),
         memory,
         node.ops_per_sec.map(|rate| rate.to_string()),
-        node.lag_bytes.map(|lag| HumanBytes(lag).to_string()),
-        node.version.clone(),
+        node.lag_bytes.map(size),
     ];
     cells.into_iter().map(|cell| cell.unwrap_or_else(|| "-".to_owned())).collect()
+}
+
+/// In the style of `ls -h`.
+fn size(bytes: u64) -> String {
+    let power = bytes.checked_ilog(1024).unwrap_or(0) as usize;
+    let amount = bytes as f64 / (1u64 << (10 * power)) as f64;
+    format!("{amount:.*}{}", usize::from(power > 0 && amount < 10.0), ["", "K", "M", "G", "T", "P", "E"][power])
 }

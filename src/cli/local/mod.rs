@@ -143,7 +143,7 @@ async fn run(action: &Action, deployment: &Deployment, options: &Options) -> Res
 
 async fn status(deployment: &Deployment, options: &Options) -> Result<Outcome> {
     let config = settings::stored(deployment)?.config;
-    let session = Session::new(options, &config)?;
+    let session = Session::new(options, &config, &[])?;
     let (mut rows, mut nodes) = (Vec::new(), Vec::new());
     for port in deployment.layout.ports() {
         let pid = process::find(&deployment.node_dir(port));

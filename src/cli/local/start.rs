@@ -26,7 +26,7 @@ pub(super) async fn run(deployment: &Deployment, directives: &[OsString], option
         bail!("{} was not created by this command; choose another --dir", deployment.config_path().display());
     }
     let loaded = settings::resolve(deployment, directives, &options.connection)?;
-    let (config, session) = (&loaded.config, Session::new(options, &loaded.config)?);
+    let (config, session) = (&loaded.config, Session::new(options, &loaded.config, &[])?);
     if options.dry_run
         && let Some(dry_run) = options.confirm(&[format!("start {layout} in {}", dir.display())])?
     {

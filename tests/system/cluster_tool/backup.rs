@@ -223,3 +223,22 @@ fn a_missing_permission_stops_a_restore_before_it_deletes_keys() {
     }
     assert!(!lab.ok("cluster check @0 --ignore no-replica").contains("restore"));
 }
+
+#[test]
+fn one_server_is_restored_with_the_indexes_of_its_backup() {
+    let mut lab = Lab::new();
+    lab.start(0, RUSSET, "--cluster-enabled no");
+    lab.ok("ping @0 --wait 60");
+    let run = |line: &str| lab.ok(&format!("cli @0 -e {line}"));
+    for line in ["FT.CREATE books SCHEMA title TEXT", "HSET book title apples", "-n 5 SET other 1"] {
+        run(line);
+    }
+    assert_eq!(lab.json("cluster backup @0 backup")["keys"], 2);
+    for line in ["FT.DROPINDEX books", "FT.CREATE books SCHEMA year NUMERIC", "SET later 1"] {
+        run(line);
+    }
+    lab.fails("cluster restore @0 backup --yes", "the server has 3 keys");
+    lab.ok("cluster restore @0 backup --flush --yes");
+    assert_eq!(run("KEYS *") + &run("-n 5 GET other"), "book\n1\n");
+    wait_until(|| run("FT.SEARCH books @title:apples NOCONTENT") == "1\nbook\n");
+}

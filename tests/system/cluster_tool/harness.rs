@@ -16,7 +16,7 @@ use crate::server::{ServerProcess, free_ports};
 use crate::wait::wait_for;
 
 pub const RUSSET: &str = env!("CARGO_BIN_EXE_russet");
-const PORT_COUNT: u16 = 10;
+const PORT_COUNT: u16 = 12;
 
 /// In command lines, `@3` stands for the port of node 3.
 pub struct Lab {
@@ -54,7 +54,17 @@ impl Lab {
         let words = self.words(&format!("{line} --repl-diskless-sync-delay 0 {options}"));
         let mut command = Command::new(program);
         command.args(words).current_dir(dir);
+        self.launch(node, command);
+    }
+
+    pub fn launch(&mut self, node: u16, command: Command) {
         self.nodes.insert(node, ServerProcess::spawn(command));
+    }
+
+    /// Kills all these nodes, and then starts them again.
+    pub fn restart(&mut self, nodes: std::ops::Range<u16>) {
+        self.nodes.range_mut(nodes.clone()).for_each(|(_, process)| process.kill());
+        self.nodes.range_mut(nodes).for_each(|(_, process)| process.restart());
     }
 
     pub fn stop(&mut self, node: u16, signal: rustix::process::Signal) {
@@ -66,6 +76,7 @@ impl Lab {
 
     pub fn words(&self, line: &str) -> Vec<String> {
         let line = (0..PORT_COUNT)
+            .rev()
             .fold(line.to_owned(), |line, node| line.replace(&format!("@{node}"), &self.port(node).to_string()));
         line.split_whitespace().map(str::to_owned).collect()
     }

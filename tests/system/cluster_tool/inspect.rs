@@ -19,9 +19,13 @@ fn check_reports_each_problem_with_its_severity() {
     lab.call::<()>(2, "ACL SETUSER shop on >secret");
     lab.call::<()>(4, "CONFIG SET masteruser nobody masterauth hunter2");
     lab.call::<()>(4, "CLIENT KILL TYPE master");
+    lab.call::<()>(4, "CONFIG SET cluster-announce-hostname russet-4.russet-headless.shop.svc.cluster.local");
     let report = expect(&mut lab.tool("cluster check @0"), 1, "WARNING");
     for finding in ["maxmemory differs", "masterauth differs", "user \"shop\" differs", "[replica-down]"] {
         assert!(report.contains(finding) && !report.contains("hunter2"), "{finding}: {report}");
+    }
+    for text in [report, lab.ok("cluster status @0")] {
+        assert!(text.contains("russet-4.russet") && text.lines().all(|line| line.len() <= 80), "{text}");
     }
     lab.fails("ping @4 --ready", "not in sync");
     lab.fails("cluster failover @1 --yes", "no connected replica");
@@ -34,6 +38,7 @@ fn check_reports_each_problem_with_its_severity() {
     expect(&mut lab.tool("cluster check @0"), 2, "--force");
     expect(&mut lab.tool("cluster check @2"), 3, "Connection refused");
     expect(&mut lab.tool("cluster check @0 --ignore nosuch"), 3, "possible values");
+    expect(&mut lab.tool("cluster --json check"), 3, "required");
     assert_eq!(lab.json("cluster status @0")["state"], "down");
     lab.fails("cluster call @0 PING", "Connection refused");
     lab.fails("cluster failover @5 --yes", "--force");
@@ -70,6 +75,8 @@ fn check_config_finds_what_would_stop_a_server_and_writes_nothing() {
         ("tls-port 1", "", 1, "tls-cert-file"),
         ("rename-command nosuch x", "", 1, "No such command"),
         ("dir missing", "", 1, "not a directory"),
+        ("dir missing\ndir /", "", 1, "not a directory"),
+        ("dir \"\"", "", 1, "not a directory"),
         ("sentinel monitor m 127.0.0.1 1 2", "--sentinel", 0, "is valid"),
         ("sentinel auth-pass unknown x", "--sentinel --json", 1, "\"error\""),
     ] {

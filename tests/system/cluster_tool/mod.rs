@@ -1,8 +1,9 @@
 //! `russet cluster` and the other subcommands, against real processes.
 
 mod backup;
+mod client;
 mod harness;
 mod inspect;
 mod local;
+mod migrate;
 mod scale;
-// Some tests need only its ports.

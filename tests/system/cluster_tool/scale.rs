@@ -59,7 +59,7 @@ fn removal_never_discards_data() {
     assert_eq!((lab.shards().len(), lab.key_count()), (2, 600));
     lab.fails("ping @2", "");
     lab.stop(1, Signal::KILL);
-    lab.fails("cluster remove-node @0 @1 --yes", "This master owns slots");
+    lab.fails("cluster remove-node @0 @1 --yes", "Restart this master");
 }
 
 #[test]
@@ -188,4 +188,30 @@ fn a_rolling_restart_loses_no_write() {
         }
     }
     writes.verify();
+}
+
+#[test]
+fn a_lost_shard_is_forgotten_only_on_request() {
+    let mut lab = Lab::cluster(3, 0, "");
+    lab.start(3, RUSSET, "--maxmemory 1gb");
+    lab.call::<()>(2, "ACL SETUSER shop on >secret");
+    let adding = "cluster add-node @0 @3 --replica-of redis://localhost:@2 --wait 60";
+    assert!(lab.ok(&format!("{adding} --dry-run")).contains("lacks the user \"shop\""));
+    lab.ok(&format!("{adding} --yes"));
+    assert!(lab.ok("cluster failover @3 --dry-run").contains("warning: maxmemory is"));
+    lab.call::<()>(3, "CONFIG SET cluster-replica-no-failover yes");
+    lab.call::<()>(0, "SET bar kept");
+
+    lab.stop(2, Signal::KILL);
+    lab.fails("cluster fix @0 --forget-lost-shards --yes", "fail over to its replica");
+    lab.stop(3, Signal::KILL);
+    for command in ["fix @0", "rebalance @0", "remove-node @0 @2"] {
+        lab.fails(&format!("cluster {command} --yes"), "--forget-lost-shards");
+    }
+    (0..2).for_each(|node| lab.call(node, "CONFIG SET cluster-node-timeout 2000"));
+    assert_eq!(lab.json("cluster fix @0 --forget-lost-shards --yes")["fixed_slots"], 5461);
+    for shard in lab.shards() {
+        assert!(shard["slot_count"] == 8192 && shard["slots"][2].is_null(), "{shard}");
+    }
+    assert_eq!(lab.key_count(), 1);
 }

@@ -13,6 +13,7 @@ use indicatif::HumanBytes;
 use super::Seed;
 use super::migrate::{require_memory, require_no_eviction, settled};
 use super::rdb_file::RdbFile;
+use crate::admin::address::Address;
 use crate::admin::check::RESTORE_MARKER as MARKER;
 use crate::admin::connection::FrameExt;
 use crate::admin::survey::{Node, Survey};
@@ -20,6 +21,7 @@ use crate::admin::{ErrorKind, Result, bail};
 use crate::base::slot::{SLOTS, Slot};
 use crate::cli::output::{BYTES, Outcome, bar, counted};
 use crate::cli::session::Session;
+use crate::search::catalog;
 use source::Source;
 use writer::{Writer, encode_payload};
 
@@ -30,14 +32,14 @@ const REQUEST_OVERHEAD_BYTES: u64 = 256 << 10;
 #[derive(Args)]
 pub(in crate::cli) struct Arguments {
     #[command(flatten)]
-    seed: Seed,
+    pub(super) seed: Seed,
     /// A backup directory, RDB files, or a directory of RDB files
     #[arg(value_name = "PATH", required = true)]
     paths: Vec<PathBuf>,
-    /// Delete all keys of the cluster first
+    /// Delete all keys first, and replace the search indexes that the backup defines
     #[arg(long, conflicts_with = "merge")]
     flush: bool,
-    /// Keep the cluster's keys, but overwrite those with the same name
+    /// Keep the existing keys, but overwrite those with the same name
     #[arg(long)]
     merge: bool,
     /// Continue even if a master exceeds maxmemory and evicts keys
@@ -46,8 +48,8 @@ pub(in crate::cli) struct Arguments {
 }
 
 pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<Outcome> {
-    let seed = &arguments.seed.address;
-    let survey = settled(session, seed).await?;
+    let seed = arguments.seed.address();
+    let survey = destination(session, seed).await?;
     let now_us = survey.owners().map(|node| node.info.number("server_time_usec")).min().unwrap_or(0);
     let source = Source::verify(&arguments.paths, (now_us / 1000) as i64)
         .map_err(|error| error.with_hint("Nothing was written."))?;
@@ -55,15 +57,32 @@ pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<
         return Ok(dry_run);
     }
     // Verification and the prompt may have taken a long time.
-    let survey = settled(session, seed).await?;
+    let survey = destination(session, seed).await?;
     plan(session, &survey, &source, arguments).await?;
     let written = write(session, &survey, &source, arguments).await;
     written.map_err(|error| error.with_hint("The restore is incomplete. Repeat the command to complete it."))?;
-    let text = format!("Restored {} into {}.", counted(source.keys, "key"), counted(survey.owners().count(), "shard"));
+    let text = format!("Restored {} into {}.", counted(source.keys, "key"), describe(&survey));
     Ok(Outcome::message(text)
         .with("keys", source.keys)
         .with("expired_keys", source.expired_keys)
         .with("libraries", source.libraries.len()))
+}
+
+async fn destination(session: &Session<'_>, seed: &Address) -> Result<Survey> {
+    match session.survey_standalone(seed).await? {
+        Some(survey) if survey.nodes[0].info.text("role") != "master" => {
+            bail!("{seed} is a replica; restore into its master")
+        }
+        Some(survey) => Ok(survey),
+        None => settled(session, seed).await,
+    }
+}
+
+fn describe(survey: &Survey) -> String {
+    match &survey.nodes[..] {
+        [server] if server.is_standalone() => server.address.to_string(),
+        _ => counted(survey.owners().count(), "shard"),
+    }
 }
 
 /// Checks everything that is known to make the restore fail, and describes it.
@@ -77,15 +96,15 @@ async fn plan(session: &Session<'_>, survey: &Survey, source: &Source, arguments
     let existing: u64 = survey.owners().map(|node| node.info.key_count()).sum();
     let is_repeat =
         session.client.call(&marker_owner(survey)?.address, &["GET", MARKER]).await?.text() == source.fingerprint;
-    let mut plan = Vec::new();
+    let (mut plan, whole) = (Vec::new(), if survey.nodes[0].is_standalone() { "server" } else { "cluster" });
     match counted(existing, "key") {
-        keys if arguments.flush => plan.push(format!("DELETE all keys of the cluster ({keys})")),
+        keys if arguments.flush => plan.push(format!("DELETE all keys of the {whole} ({keys})")),
         _ if existing == 0 => {}
         keys if arguments.merge => {
-            plan.push(format!("keep the cluster's {keys}, but overwrite those with the same name"))
+            plan.push(format!("keep the {whole}'s {keys}, but overwrite those with the same name"))
         }
         _ if is_repeat => plan.push("repeat an interrupted restore, overwriting keys with the same name".to_owned()),
-        keys => bail!("the cluster has {keys}; pass --flush to delete them first, or --merge to keep them"),
+        keys => bail!("the {whole} has {keys}; pass --flush to delete them first, or --merge to keep them"),
     }
     for master in survey.owners() {
         check_master(session, master, source).await?;
@@ -97,11 +116,7 @@ async fn plan(session: &Session<'_>, survey: &Survey, source: &Source, arguments
         }
     }
     let (keys, files) = (counted(source.keys, "key"), counted(source.files.len(), "verified file"));
-    plan.push(format!(
-        "restore {keys} from {files} ({}) into {}",
-        HumanBytes(source.bytes),
-        counted(survey.owners().count(), "shard")
-    ));
+    plan.push(format!("restore {keys} from {files} ({}) into {}", HumanBytes(source.bytes), describe(survey)));
     if source.expired_keys > 0 {
         plan.push(format!("skip {}", counted(source.expired_keys, "expired key")));
     }
@@ -113,8 +128,9 @@ async fn plan(session: &Session<'_>, survey: &Survey, source: &Source, arguments
     }
     if !source.catalog.definitions().is_empty() {
         plan.push(format!(
-            "create the search indexes ({}), keeping those with the same name",
-            source.catalog.definitions().len()
+            "create the search indexes ({}), {} those with the same name",
+            source.catalog.definitions().len(),
+            if arguments.flush { "replacing" } else { "keeping" }
         ));
     }
     if source.has_library_conflict {
@@ -136,9 +152,8 @@ async fn check_master(session: &Session<'_>, master: &Node, source: &Source) -> 
     let needed = source.largest.0 + REQUEST_OVERHEAD_BYTES;
     if let Some(name) = config.0.keys().find(|name| config.number(name) < needed) {
         let (key, needed_mb) = (source.largest.1.escape_ascii(), needed.div_ceil(1 << 20));
-        bail!(
-            "key \"{key}\" exceeds {name}; run `russet cluster call {address} CONFIG SET {name} {needed_mb}mb` first"
-        );
+        let tool = if master.is_standalone() { "cli redis://" } else { "cluster call " };
+        bail!("key \"{key}\" exceeds {name}; run `russet {tool}{address} CONFIG SET {name} {needed_mb}mb` first");
     }
     let mut connection = session.client.connect(address).await?;
     // The payload is invalid and the key does not exist, so this only tests whether the master accepts the commands.
@@ -152,7 +167,8 @@ async fn check_master(session: &Session<'_>, master: &Node, source: &Source) -> 
     }
     match connection.call(&["SELECT", &source.highest_db.to_string()]).await {
         Err(error) if error.kind == ErrorKind::Reply => {
-            bail!("the files use database {}; raise cluster-databases on every node", source.highest_db)
+            let directive = if master.is_standalone() { "databases" } else { "cluster-databases on every node" };
+            bail!("the files use database {}; raise {directive}", source.highest_db)
         }
         result => result.map(drop),
     }
@@ -187,6 +203,9 @@ async fn write(session: &Session<'_>, survey: &Survey, source: &Source, argument
         client.call(marker_address, &["SET", MARKER, "flushing"]).await?;
         load_libraries(session, master, source).await?;
     }
+    if arguments.flush {
+        drop_indexes(session, marker_owner(survey)?, source).await?;
+    }
     client.call(marker_address, &["SET", MARKER, &source.fingerprint]).await?;
     create_indexes(session, marker_owner(survey)?, source).await?;
     if let Err(error) = write_keys(session, survey, source, arguments).await {
@@ -195,7 +214,7 @@ async fn write(session: &Session<'_>, survey: &Survey, source: &Source, argument
         return Err(error);
     }
     for master in survey.owners() {
-        let current = Node::query(client, &master.address).await?;
+        let current = Node::query_any(client, &master.address).await?;
         if current.info.text("run_id") != master.info.text("run_id")
             || current.member.slots != master.member.slots
             || !current.is_cluster_up()
@@ -210,6 +229,19 @@ async fn load_libraries(session: &Session<'_>, master: &Node, source: &Source) -
     let mut connection = session.client.connect(&master.address).await?;
     for code in source.libraries.values() {
         connection.call_bytes(&[b"FUNCTION", b"LOAD", b"REPLACE", code]).await?;
+    }
+    Ok(())
+}
+
+/// Drops the indexes that the source defines, because they may have changed since.
+async fn drop_indexes(session: &Session<'_>, master: &Node, source: &Source) -> Result<()> {
+    let mut connection = session.client.connect(&master.address).await?;
+    for definition in source.catalog.definitions() {
+        let name = &definition.schema.name;
+        match connection.call_bytes(&[b"FT.DROPINDEX", name]).await {
+            Err(error) if error.message.ends_with(&catalog::not_found(name).to_string()) => {}
+            result => drop(result?),
+        }
     }
     Ok(())
 }
@@ -262,7 +294,11 @@ async fn write_keys(session: &Session<'_>, survey: &Survey, source: &Source, arg
     }
     for writer in &mut writers {
         let (master, deadline) = (writer.master, session.options.deadline());
-        while !writer.is_replicated(survey.replicas_of(master).filter(|replica| replica.is_link_up()).count()).await? {
+        let replicas = match master.is_standalone() {
+            true => master.online_replicas().len(),
+            false => survey.replicas_of(master).filter(|replica| replica.is_link_up()).count(),
+        };
+        while !writer.is_replicated(replicas).await? {
             deadline.pause(&format!("the replicas of {} have not received all keys", master.address)).await?;
         }
         check_eviction(master).await?;

@@ -1,0 +1,122 @@
+//! The modes that need no terminal.
+
+use std::io::{self, BufRead, Read};
+use std::os::unix::ffi::OsStrExt;
+use std::pin::pin;
+
+use futures_util::future::select;
+
+use super::Arguments;
+use super::format::Printer;
+use super::link::Link;
+use crate::admin::{Error, Result, bail};
+use crate::base::disk::reason;
+use crate::base::sha::hex;
+use crate::cli::output::{Outcome, PathContext, note};
+use crate::cli::reply::{self, Reply, Token};
+use crate::reactor::start::random_seed;
+use crate::resp::parser::split_args;
+
+/// How long `--pipe` waits for a reply after its input has ended, perhaps in the middle of a command.
+const PIPE_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(30);
+
+pub(super) async fn command(link: &mut Link, printer: &Printer<'_>, arguments: &Arguments) -> Result<()> {
+    let mut words: Vec<Vec<u8>> = arguments.command.iter().map(|word| word.as_bytes().to_vec()).collect();
+    if let Some(path) = &arguments.eval {
+        let key_count = words.iter().take_while(|word| *word != b",").count();
+        let head = [b"EVAL".to_vec(), std::fs::read(path).at(path)?, key_count.to_string().into_bytes()];
+        words = [&head, &words[..key_count], words.get(key_count + 1..).unwrap_or_default()].concat();
+    }
+    if arguments.append_input {
+        let mut input = Vec::new();
+        io::stdin().read_to_end(&mut input).map_err(input_error)?;
+        words.push(input);
+    }
+    for round in 0..u64::try_from(arguments.repeat).unwrap_or(u64::MAX) {
+        if let Some(interval) = arguments.interval.filter(|_| round > 0) {
+            tokio::time::sleep(interval).await;
+        }
+        link.run(printer, &words).await?;
+    }
+    Ok(())
+}
+
+/// Runs a command per line of standard input.
+pub(super) async fn lines(link: &mut Link, printer: &Printer<'_>) -> Result<()> {
+    for (line, number) in io::stdin().lock().split(b'\n').zip(1u64..) {
+        let Some(words) = split_args(&line.map_err(input_error)?) else { bail!("line {number} has unbalanced quotes") };
+        match words.first().map(|name| name.to_ascii_lowercase()).as_deref() {
+            None => {}
+            Some(b"quit" | b"exit") => break,
+            Some(_) => link.run(printer, &words).await?,
+        }
+    }
+    Ok(())
+}
+
+pub(super) async fn scan(link: &mut Link, printer: &Printer<'_>, arguments: &Arguments) -> Result<()> {
+    let (connection, count) = (link.connection().await?, arguments.count.to_string());
+    let mut cursor = bytes::Bytes::from("0");
+    loop {
+        reply::send(
+            connection,
+            &[b"SCAN", &cursor, b"MATCH", arguments.pattern.as_bytes(), b"COUNT", count.as_bytes()],
+        )
+        .await?;
+        let reply = Reply::read(connection).await?;
+        if let Some(message) = reply.error() {
+            return Err(connection.error_reply(&message));
+        }
+        let mut scalars = reply.scalars();
+        cursor = scalars.next().ok_or_else(|| connection.failure("invalid reply to SCAN"))?;
+        scalars.try_for_each(|key| printer.print(&[], &Reply(vec![Token::Bulk(key)])))?;
+        if cursor == "0" {
+            return Ok(());
+        }
+        if let Some(interval) = arguments.interval {
+            tokio::time::sleep(interval).await;
+        }
+    }
+}
+
+/// The input is not parsed. The echo of a random mark shows that all its replies have arrived.
+pub(super) async fn pipe(mut link: Link) -> Result<Outcome> {
+    let (mut reader, mut writer) = link.take_connection().await?.split();
+    let (mark, replies) = (hex(&random_seed()), std::cell::Cell::new(0u64));
+    let send = async {
+        let mut buffer = vec![0; 64 << 10];
+        while let length @ 1.. = io::stdin().read(&mut buffer).map_err(input_error)? {
+            writer.send(&buffer[..length]).await?;
+            tokio::task::yield_now().await;
+        }
+        writer.send(b"\r\n").await?;
+        reply::send(&mut writer, &[b"ECHO", mark.as_bytes()]).await?;
+        loop {
+            let before = replies.get();
+            tokio::time::sleep(PIPE_TIMEOUT).await;
+            if replies.get() == before {
+                bail!("no reply for {} s; is the last command complete?", PIPE_TIMEOUT.as_secs());
+            }
+        }
+    };
+    let receive = async {
+        let mut errors = 0u64;
+        loop {
+            let reply = Reply::read(&mut reader).await?;
+            if matches!(&reply.0[..], [Token::Bulk(text)] if *text == mark) {
+                let text = format!("errors: {errors}, replies: {}", replies.get());
+                return Ok(Outcome { exit_code: u8::from(errors > 0), ..Outcome::message(text) });
+            }
+            replies.update(|count| count + 1);
+            if let Some(message) = reply.error() {
+                note(&message);
+                errors += 1;
+            }
+        }
+    };
+    select(pin!(receive), pin!(send)).await.factor_first().0
+}
+
+fn input_error(error: io::Error) -> Error {
+    format!("cannot read standard input: {}", reason(&error)).into()
+}

@@ -1,0 +1,186 @@
+//! `russet cli`: a client with the common options and the output of redis-cli. Deliberately absent: redis-cli's
+//! diagnostic modes, and `--cluster`, which `cluster` replaces. Called by `subcommands`.
+
+mod batch;
+mod format;
+mod help;
+mod link;
+mod prompt;
+
+use std::ffi::OsString;
+use std::io::{self, IsTerminal};
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::{ArgAction, Args};
+
+use super::dialer::ConnectionOptions;
+use super::endpoint::{DEFAULT_PORT, Endpoint};
+use super::output::Outcome;
+use super::ping;
+use crate::admin::{Result, bail};
+use format::{Format, Printer};
+use link::Link;
+
+#[derive(Args)]
+#[command(
+    disable_help_flag = true,
+    args_override_self = true,
+    override_usage = "russet cli [ADDR] [OPTIONS] [COMMAND [ARG]...]",
+    mut_arg("timeout", |option| option.short('t').help("Time limit for connecting"))
+)]
+pub(super) struct Arguments {
+    /// Host [default: 127.0.0.1]
+    #[arg(short)]
+    host: Option<String>,
+    /// Port [default: 6379]
+    #[arg(short)]
+    port: Option<u16>,
+    /// Unix socket
+    #[arg(short, value_name = "PATH")]
+    socket: Option<PathBuf>,
+    /// A redis:// or rediss:// URL, HOST:PORT or a port; as the first argument, it needs no -u
+    #[arg(short, value_name = "ADDR")]
+    url: Option<Endpoint>,
+    /// Database
+    #[arg(short = 'n')]
+    db: Option<u32>,
+    /// Use RESP2; the default, except with --json
+    #[arg(short = '2', conflicts_with = "resp3")]
+    resp2: bool,
+    /// Use RESP3
+    #[arg(short = '3')]
+    resp3: bool,
+    /// Follow redirects; the default, except under the name redis-cli
+    #[arg(short = 'c', overrides_with = "no_redirect")]
+    redirect: bool,
+    /// Print redirects instead of following them
+    #[arg(long)]
+    no_redirect: bool,
+    /// Run the command this often; -1 is forever
+    #[arg(short, value_name = "COUNT", default_value_t = 1, allow_negative_numbers = true, requires = "command")]
+    repeat: i64,
+    /// Pause between repetitions, and between the steps of --scan
+    #[arg(short, value_name = "SECONDS", value_parser = parse_seconds)]
+    interval: Option<Duration>,
+    /// Read the last argument from standard input
+    #[arg(short = 'x', requires = "command")]
+    append_input: bool,
+    /// Stop at an error reply, and exit with 1
+    #[arg(short)]
+    exit_on_error: bool,
+    /// Print replies without types and quotes; the default if standard output is not a terminal
+    #[arg(long, overrides_with_all = ["no_raw", "csv", "json"])]
+    raw: bool,
+    /// Print replies as on a terminal
+    #[arg(long, overrides_with_all = ["csv", "json"])]
+    no_raw: bool,
+    /// Print replies as CSV
+    #[arg(long, overrides_with = "json")]
+    csv: bool,
+    /// Print replies as JSON
+    #[arg(long)]
+    json: bool,
+    /// Separate the elements of a raw reply with this instead of a newline
+    #[arg(short, value_name = "TEXT", default_value = "\n", hide_default_value = true)]
+    delimiter: String,
+    /// List the keys of this node
+    #[arg(long, conflicts_with_all = ["command", "pipe", "eval"])]
+    scan: bool,
+    /// The keys that --scan lists
+    #[arg(long, default_value = "*", requires = "scan")]
+    pattern: OsString,
+    /// Keys per step of --scan
+    #[arg(long, default_value_t = 100, requires = "scan")]
+    count: u32,
+    /// Send standard input as one pipeline, and count the replies
+    #[arg(long, conflicts_with_all = ["command", "eval"])]
+    pipe: bool,
+    /// Run a Lua script; the arguments are KEY... , ARG...
+    #[arg(long, value_name = "FILE")]
+    eval: Option<PathBuf>,
+    /// There is no such warning, but scripts pass the option.
+    #[arg(long, hide = true)]
+    no_auth_warning: bool,
+    /// Print the version
+    #[arg(short, long)]
+    version: bool,
+    /// Print help
+    #[arg(long, action = ArgAction::Help)]
+    help: Option<bool>,
+    /// Without a command, commands are read from the terminal or from standard input
+    #[arg(trailing_var_arg = true)]
+    command: Vec<OsString>,
+    #[command(flatten)]
+    connection: ConnectionOptions,
+}
+
+/// Puts `-u` before an address that follows `russet cli`, where clap would take it for the command.
+pub(super) fn mark_address(mut arguments: Vec<OsString>) -> Vec<OsString> {
+    let first = arguments.get(2).and_then(|word| word.to_str()).unwrap_or_default();
+    if !first.starts_with('-') && (first.contains(':') || first.parse::<u16>().is_ok()) {
+        arguments.insert(2, "-u".into());
+    }
+    arguments
+}
+
+pub(super) async fn run(arguments: &Arguments) -> Result<Outcome> {
+    if arguments.version {
+        let (redis, own) = (crate::server::REDIS_VERSION, env!("CARGO_PKG_VERSION"));
+        return Ok(Outcome::message(format!("redis-cli {redis} (Russet {own})")));
+    }
+    // The server would quote it as an unknown command.
+    if arguments.eval.is_none() && arguments.command.first().is_some_and(|word| word.to_string_lossy().contains("://"))
+    {
+        bail!("a URL must be the first argument, or follow -u");
+    }
+    let mut link = arguments.link()?;
+    link.connection().await?;
+    let printer =
+        Printer { format: arguments.format(), delimiter: &arguments.delimiter, errors_fail: arguments.exit_on_error };
+    if arguments.scan {
+        batch::scan(&mut link, &printer, arguments).await?;
+    } else if arguments.pipe {
+        return batch::pipe(link).await;
+    } else if arguments.eval.is_some() || !arguments.command.is_empty() {
+        batch::command(&mut link, &printer, arguments).await?;
+    } else if io::stdin().is_terminal() {
+        prompt::run(&mut link, &printer).await?;
+    } else {
+        batch::lines(&mut link, &printer).await?;
+    }
+    Ok(Outcome::message(String::new()))
+}
+
+impl Arguments {
+    fn link(&self) -> Result<Link> {
+        let (mut dialer, mut address) = ping::locate(&self.connection, self.url.as_ref())?;
+        if self.host.is_some() || self.port.is_some() {
+            address.host = self.host.clone().unwrap_or(address.host);
+            address.port = self.port.unwrap_or(if address.port == 0 { DEFAULT_PORT } else { address.port });
+            dialer.unix_socket = None;
+        }
+        dialer.unix_socket = self.socket.clone().or(dialer.unix_socket);
+        let mut link = Link::new(dialer, address);
+        link.db = self.db.or(self.url.as_ref().and_then(|url| url.db)).unwrap_or(0);
+        link.is_resp3 = self.resp3 || (self.json && !self.resp2);
+        link.follows_redirects = !self.no_redirect;
+        Ok(link)
+    }
+
+    fn format(&self) -> Format {
+        match self {
+            Arguments { json: true, .. } => Format::Json,
+            Arguments { csv: true, .. } => Format::Csv,
+            _ if self.no_raw || (!self.raw && io::stdout().is_terminal()) => Format::Terminal,
+            _ => Format::Raw,
+        }
+    }
+}
+
+fn parse_seconds(text: &str) -> std::result::Result<Duration, &'static str> {
+    text.parse()
+        .ok()
+        .and_then(|seconds| Duration::try_from_secs_f64(seconds).ok())
+        .ok_or("expected a number of seconds")
+}

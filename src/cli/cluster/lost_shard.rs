@@ -1,0 +1,76 @@
+//! Shards of which no node is left: `russet cluster fix --forget-lost-shards`, and the refusals that name it.
+
+use crate::admin::address::Address;
+use crate::admin::survey::{Node, Survey};
+use crate::admin::{ErrorKind, Result, bail};
+use crate::cli::output::counted;
+use crate::cli::session::Session;
+
+/// Fails with the remedy if a master is unreachable.
+pub(super) fn require_master(survey: &Survey, master: &Node, seed: &Address) -> Result<()> {
+    master.require_reachable().map_err(|error| match is_lost(survey, master) {
+        true => error.with_hint(&format!(
+            "Restart this master. If its shard is lost for good, give up its keys with \
+             `russet cluster fix {seed} --forget-lost-shards`."
+        )),
+        false => error.with_hint("Restart this master, or fail over to its replica."),
+    })
+}
+
+/// Are this node and all others of its shard gone? A node that replies with an error is still running.
+pub(super) fn is_lost(survey: &Survey, node: &Node) -> bool {
+    let is_gone = |node: &Node| {
+        node.error.as_ref().is_some_and(|error| !matches!(error.kind, ErrorKind::Denied | ErrorKind::Reply))
+    };
+    let master = survey.master_of(node).unwrap_or(node);
+    is_gone(master) && survey.replicas_of(master).all(is_gone)
+}
+
+/// Names a lost node that a master still considers healthy: perhaps only this tool cannot reach it.
+pub(super) fn unconfirmed(survey: &Survey) -> Result<Option<String>> {
+    if survey.owners().count() > 0 && survey.owners().all(|node| node.error.is_some()) {
+        bail!("no master with slots is left; create a new cluster");
+    }
+    Ok(survey.owners().find_map(|observer| {
+        let mut healthy =
+            observer.view.iter().filter(|seen| !["fail", "fail?", "noaddr"].iter().any(|flag| seen.has_flag(flag)));
+        let seen = healthy.find(|seen| survey.node(&seen.id).is_some_and(|node| is_lost(survey, node)))?;
+        Some(format!("{} does not consider {} failed", observer.address, seen.address))
+    }))
+}
+
+/// Removes the lost nodes from a survey, whose slots then are uncovered.
+pub(super) fn extract(survey: &mut Survey) -> Vec<Node> {
+    let ids: Vec<String> =
+        survey.nodes.iter().filter(|node| is_lost(survey, node)).map(|node| node.id().to_owned()).collect();
+    survey.nodes.extract_if(.., |node| ids.contains(&node.member.id)).collect()
+}
+
+pub(super) fn describe(lost: &[Node]) -> Vec<String> {
+    let step = |node: &Node| match node.member.slots.len() {
+        0 => format!("forget node {} at {}", node.id(), node.address),
+        slots => format!(
+            "forget node {} at {}, and LOSE the keys of its {}",
+            node.id(),
+            node.address,
+            counted(slots, "slot")
+        ),
+    };
+    let warning =
+        "warning: these nodes must be stopped, not just partitioned, and must never start with their old files";
+    lost.iter().map(step).chain(lost.first().map(|_| warning.to_owned())).collect()
+}
+
+/// The seed forgets last, because a repeated command starts from its view.
+pub(super) async fn forget(session: &Session<'_>, mut nodes: Vec<&Node>, ids: &[&str], seed: &Address) -> Result<()> {
+    nodes.sort_by_key(|node| node.address == *seed);
+    for node in nodes {
+        for id in ids {
+            match session.client.call(&node.address, &["CLUSTER", "FORGET", id]).await {
+                Err(error) if !error.message.contains("Unknown node") => return Err(error),
+                _ => {}
+            }
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,134 @@
+//! Compares each target with its master while clients write. A key that differs may just have changed, so it is compared
+//! again, and finally while the master's writes are paused.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use futures_util::future::try_join;
+use indicatif::ProgressBar;
+
+use super::compatibility::indexes;
+use super::keys::Database;
+use super::sync::catch_up;
+use super::{Migration, fingerprint};
+use crate::admin::client::Fields;
+use crate::admin::connection::FrameExt;
+use crate::admin::survey::Node;
+use crate::admin::{Error, Result, bail};
+use crate::cli::output::{bar, counted};
+use crate::cli::session::Session;
+
+/// A pause ends after this time even if the tool is killed.
+const PAUSE_MS_MAX: &str = "1000";
+const KEYS_PER_PAUSE: usize = 100;
+/// A pause may time out, and keys expire during it.
+const ATTEMPTS: usize = 3;
+
+struct Pair<'a> {
+    session: &'a Session<'a>,
+    master: &'a Node,
+    target: &'a Node,
+}
+
+/// Returns the number of compared keys, over all targets.
+pub(super) async fn all(migration: &Migration<'_>) -> Result<u64> {
+    let (session, shards) = (migration.session, &migration.layout.shards);
+    let pairs = || {
+        shards
+            .iter()
+            .flat_map(|shard| shard.targets.iter().map(|target| Pair { session, master: &shard.master, target }))
+    };
+    let bar = bar(
+        "comparing",
+        pairs().map(|pair| pair.master.info.key_count()).fold(0, u64::saturating_add),
+        "{pos} of {len} keys",
+    );
+    for pair in pairs() {
+        for (db, _) in pair.keyspace(pair.master).await?.databases() {
+            pair.compare_keys(db, &bar).await?;
+        }
+        pair.require_no_extra_keys().await?;
+        if pair.libraries(pair.master).await? != pair.libraries(pair.target).await? {
+            return Err(pair.mismatch("the function libraries"));
+        }
+        if let Some(name) =
+            indexes(migration, pair.master).await?.difference(&indexes(migration, pair.target).await?).next()
+        {
+            bail!("{} has not loaded the search index {name}; see its log, or pass --skip {name}", pair.target.address);
+        }
+    }
+    Ok(bar.position())
+}
+
+impl Pair<'_> {
+    async fn compare_keys(&self, db: &str, bar: &ProgressBar) -> Result<()> {
+        let mut sides = [
+            Database::open(self.session, self.master, db).await?,
+            Database::open(self.session, self.target, db).await?,
+        ];
+        while let Some(keys) = sides[0].scan().await? {
+            let mut suspects = differing(&mut sides, &keys).await?;
+            for _ in 0..ATTEMPTS {
+                if !suspects.is_empty() {
+                    catch_up(self.session, self.master, self.target).await?;
+                    suspects = differing(&mut sides, &suspects).await?;
+                }
+            }
+            for mut suspects in suspects.chunks(KEYS_PER_PAUSE).map(<[Bytes]>::to_vec) {
+                for _ in 0..ATTEMPTS {
+                    if !suspects.is_empty() {
+                        suspects = self.paused(differing(&mut sides, &suspects)).await?;
+                    }
+                }
+                if let Some(key) = suspects.first() {
+                    return Err(self.mismatch(&format!("the key \"{}\" of database {db}", key.escape_ascii())));
+                }
+            }
+            bar.inc(keys.len() as u64);
+        }
+        Ok(())
+    }
+
+    /// The master may have more keys: expired ones that its snapshot omitted.
+    async fn require_no_extra_keys(&self) -> Result<()> {
+        let mut extra = 0;
+        for _ in 0..ATTEMPTS {
+            let (master, target) =
+                self.paused(try_join(self.keyspace(self.master), self.keyspace(self.target))).await?;
+            extra = target.key_count().saturating_sub(master.key_count());
+            if extra == 0 {
+                return Ok(());
+            }
+        }
+        Err(self.mismatch(&counted(extra, "additional key")))
+    }
+
+    /// Runs `work` while both servers are at the same offset.
+    async fn paused<T>(&self, work: impl Future<Output = Result<T>>) -> Result<T> {
+        let (client, address) = (&self.session.client, &self.master.address);
+        catch_up(self.session, self.master, self.target).await?;
+        client.call(address, &["CLIENT", "PAUSE", PAUSE_MS_MAX, "WRITE"]).await?;
+        catch_up(self.session, self.master, self.target).await?;
+        let result = work.await;
+        client.call(address, &["CLIENT", "UNPAUSE"]).await.and(result)
+    }
+
+    async fn keyspace(&self, node: &Node) -> Result<Fields> {
+        self.session.client.fields(&node.address, &["INFO", "keyspace"]).await
+    }
+
+    async fn libraries(&self, node: &Node) -> Result<BTreeSet<String>> {
+        let reply = self.session.client.call(&node.address, &["FUNCTION", "LIST", "WITHCODE"]).await?;
+        Ok(reply.elements().iter().map(|library| Fields::parse(library).text("library_code").to_owned()).collect())
+    }
+
+    fn mismatch(&self, what: &str) -> Error {
+        Error::from(format!("{} differs from {} in {what}", self.target.address, self.master.address))
+            .with_hint("See its log, and restart it without its data files to get a full sync.")
+    }
+}
+
+async fn differing([master, target]: &mut [Database; 2], keys: &[Bytes]) -> Result<Vec<Bytes>> {
+    let (expected, actual) = try_join(fingerprint::of(master, keys), fingerprint::of(target, keys)).await?;
+    Ok((0..keys.len()).filter(|index| expected[*index] != actual[*index]).map(|index| keys[index].clone()).collect())
+}

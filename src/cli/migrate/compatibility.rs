@@ -1,0 +1,227 @@
+//! Finds what cannot move to the targets. It only reads.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+
+use super::keys::Database;
+use super::layout::Shard;
+use super::{Findings, Migration};
+use crate::admin::connection::{Frame, FrameExt};
+use crate::admin::survey::Node;
+use crate::admin::{ErrorKind, Result};
+use crate::cli::output::{bar, counted};
+use crate::cli::session::Session;
+
+/// What TYPE replies, and a command of the servers that can load the type.
+const TYPES: [(&str, &str); 15] = [
+    ("string", "get"),
+    ("list", "llen"),
+    ("set", "scard"),
+    ("zset", "zcard"),
+    ("hash", "hlen"),
+    ("stream", "xlen"),
+    ("array", "arget"),
+    ("vectorset", "vcard"),
+    ("ReJSON-RL", "json.get"),
+    ("MBbloom--", "bf.scandump"),
+    ("MBbloomCF", "cf.add"),
+    ("CMSk-TYPE", "cms.query"),
+    ("TopK-TYPE", "topk.add"),
+    ("TDIS-TYPE", "tdigest.add"),
+    ("TSDB-TYPE", "ts.add"),
+];
+
+/// Something that the source uses, and the command by which a server shows that it supports it.
+struct Feature {
+    description: String,
+    command: String,
+    /// None if the feature's absence loses no data.
+    remedy: Option<String>,
+}
+
+pub(super) async fn check(migration: &Migration<'_>, shard: &Shard, findings: &mut Findings) -> Result<()> {
+    let (session, master) = (migration.session, &shard.master);
+    check_configuration(migration, shard, findings).await?;
+    let Some(successor) = shard.successor() else { return Ok(()) };
+    check_permissions(session, master, findings).await?;
+    if [master, successor].iter().all(|node| node.product().0 != "Russet") {
+        findings.obstacles.push(format!("neither {} nor {} runs Russet", master.address, successor.address));
+    }
+    let mut features = stored_features(migration, master).await?;
+    for name in indexes(migration, master).await? {
+        if master.is_standalone() || master.product().0 == successor.product().0 {
+            let (description, remedy) =
+                (format!("the search index {name}"), Some(format!("drop it, or pass --skip {name}")));
+            features.push(Feature { description, command: "ft.create".to_owned(), remedy });
+        } else {
+            findings.obstacles.push(format!("the search index {name} of {} does not work in a mixed cluster; pass --skip {name}, and recreate it afterwards", master.address));
+        }
+    }
+    features.extend(used_commands(migration, master).await?);
+    for target in &shard.targets {
+        let commands = session.client.call(&target.address, &["COMMAND", "LIST"]).await?;
+        let commands: BTreeSet<String> = commands.elements().iter().map(|name| name.text().to_lowercase()).collect();
+        for feature in features.iter().filter(|feature| !commands.contains(&feature.command)) {
+            let problem = format!("{} does not support {}", target.address, feature.description);
+            match &feature.remedy {
+                Some(remedy) => findings.obstacles.push(format!("{problem}; {remedy}")),
+                None => findings.warnings.push(problem),
+            }
+        }
+    }
+    if master.info.number("number_of_cached_scripts") > 0 {
+        findings
+            .warnings
+            .push(format!("the cached scripts of {} do not move; clients must handle NOSCRIPT", master.address));
+    }
+    if !shard.old_replicas.is_empty() && !shard.has_new_replica() {
+        findings.warnings.push(format!("all replicas of {} will be old servers", successor.address));
+    }
+    Ok(())
+}
+
+/// The names of a server's search indexes, except for skipped ones.
+pub(super) async fn indexes(migration: &Migration<'_>, node: &Node) -> Result<BTreeSet<String>> {
+    let (client, address) = (&migration.session.client, &node.address);
+    // In a cluster, FT._LIST involves every master, and fails while they run different servers.
+    if client.fields(address, &["INFO", "search"]).await?.text("search_number_of_indexes") == "0" {
+        return Ok(BTreeSet::new());
+    }
+    match client.call(address, &["FT._LIST"]).await {
+        Err(error) if ["unknown command", "upgrade every master"].iter().any(|cause| error.message.contains(cause)) => {
+            Ok(BTreeSet::new())
+        }
+        reply => {
+            Ok(reply?.elements().iter().map(Frame::text).filter(|name| !migration.arguments.skips(name)).collect())
+        }
+    }
+}
+
+/// The directives that the operator must set.
+async fn check_configuration(migration: &Migration<'_>, shard: &Shard, findings: &mut Findings) -> Result<()> {
+    let (session, master) = (migration.session, &shard.master);
+    let source = session.client.fields(&master.address, &["CONFIG", "GET", "*"]).await?;
+    let databases = if master.is_standalone() { "databases" } else { "cluster-databases" };
+    let tls = match master.is_standalone() {
+        true if session.dialer.uses_tls() => "yes",
+        true => "no",
+        false => source.text("tls-replication"),
+    };
+    for node in shard.targets.iter().chain([master]) {
+        let config = session.client.fields(&node.address, &["CONFIG", "GET", "*"]).await?;
+        let mut needs = |what: &str| findings.obstacles.push(format!("{} needs {what}", node.address));
+        if config.number(databases).max(1) < source.number(databases) {
+            needs(&format!("{databases} {}, like the source", source.text(databases)));
+        }
+        if (config.text("tls-replication") == "yes") != (tls == "yes") {
+            needs(if tls == "yes" {
+                "tls-replication yes"
+            } else {
+                "tls-replication no, unless all addresses use TLS"
+            });
+        }
+        if source.text("cluster-preferred-endpoint-type") == "hostname"
+            && config.text("cluster-announce-hostname").is_empty()
+        {
+            needs("cluster-announce-hostname, because the cluster redirects to hostnames");
+        }
+        if config.text("replica-read-only") == "no" {
+            needs("replica-read-only yes, or it would accept and lose writes as a replica");
+        }
+        if node.sync_state().is_some() {
+            needs("sync-replication no until the old servers are removed");
+        }
+    }
+    let lacks_file = |node: &&Node| !migration.arguments.no_persist && node.info.text("config_file").is_empty();
+    for Node { address, .. } in shard.targets.iter().filter(lacks_file) {
+        findings.obstacles.push(format!(
+            "{address} has no configuration file to keep its users and role in; start it with one, or pass --no-persist"
+        ));
+    }
+    for Node { address, .. } in shard.old_servers().filter(lacks_file) {
+        findings.warnings.push(format!("{address} has no configuration file, so a restart undoes its changes"));
+    }
+    Ok(())
+}
+
+/// The commands that the tool first needs after it has changed something. The targets get the same users.
+async fn check_permissions(session: &Session<'_>, master: &Node, findings: &mut Findings) -> Result<()> {
+    let switching: &[&str] = match master.is_standalone() {
+        true => &["FAILOVER", "REPLICAOF NO ONE", "CLIENT KILL TYPE normal"],
+        false => &["CLUSTER FAILOVER", "CLUSTER MEET host 1", "CLUSTER REPLICATE id"],
+    };
+    let mut connection = session.client.connect(&master.address).await?;
+    let user = connection.call(&["ACL", "WHOAMI"]).await?.text();
+    for command in ["CONFIG SET hz 10", "CONFIG REWRITE", "CLIENT PAUSE 1", "CLIENT UNPAUSE"].iter().chain(switching) {
+        let words: Vec<&str> = ["ACL", "DRYRUN", &user].into_iter().chain(command.split(' ')).collect();
+        match connection.call(&words).await {
+            Ok(reply) if reply.bytes() == b"OK" => {}
+            Ok(reply) => findings.obstacles.push(format!("{}: {}", master.address, reply.text())),
+            Err(error) if error.kind == ErrorKind::Reply => findings.obstacles.push(error.message),
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(())
+}
+
+async fn stored_features(migration: &Migration<'_>, master: &Node) -> Result<Vec<Feature>> {
+    let mut features = Vec::new();
+    let mut add = |description, command: &str, remedy: &str| {
+        features.push(Feature { description, command: command.to_owned(), remedy: Some(remedy.to_owned()) })
+    };
+    for (name, (count, example)) in count_types(migration.session, master).await? {
+        let command = TYPES.iter().find(|(known, _)| name == known).map_or("", |(_, command)| command);
+        add(
+            format!("the type {} ({}, such as {example})", name.escape_ascii(), counted(count, "key")),
+            command,
+            "delete these keys",
+        );
+    }
+    let mut counters = master.info.databases().flat_map(|(db, _)| master.info.text(&format!("db{db}")).split(','));
+    if counters.any(|counter| matches!(counter.split_once('='), Some(("subexpiry" | "keys_with_volatile_items", count)) if count != "0")) {
+        add("the TTLs of hash fields".to_owned(), "hpersist", "remove them with HPERSIST");
+    }
+    Ok(features)
+}
+
+/// The number of keys of each type, and one of them.
+async fn count_types(session: &Session<'_>, master: &Node) -> Result<BTreeMap<Bytes, (u64, String)>> {
+    let (mut types, bar) = (BTreeMap::new(), bar("inspecting", master.info.key_count(), "{pos} of {len} keys"));
+    for (db, _) in master.info.databases() {
+        let mut database = Database::open(session, master, db).await?;
+        while let Some(keys) = database.scan().await? {
+            for (name, key) in
+                database.each("TYPE _", &keys).await?.into_iter().zip(&keys).filter(|(name, _)| name != "none")
+            {
+                types.entry(name).or_insert_with(|| (0, format!("\"{}\" in database {db}", key.escape_ascii()))).0 += 1;
+            }
+            bar.inc(keys.len() as u64);
+        }
+    }
+    Ok(types)
+}
+
+async fn used_commands(migration: &Migration<'_>, master: &Node) -> Result<Vec<Feature>> {
+    let (client, mut features) = (&migration.session.client, Vec::new());
+    for (name, counters) in client.fields(&master.address, &["INFO", "commandstats"]).await?.0 {
+        let command = name.trim_start_matches("cmdstat_").to_lowercase();
+        // Servers, libraries and this tool send these on their own.
+        let is_optional = command.contains('_') && command.contains("ft.") || command.starts_with("client|");
+        if is_optional || counters.starts_with("calls=0,") || migration.arguments.skips(&command) {
+            continue;
+        }
+        let info = client.call(&master.address, &["COMMAND", "INFO", &command]).await?;
+        let mut flags =
+            info.elements().iter().filter_map(|command| command.elements().get(2)).flat_map(Frame::elements);
+        let remedy = flags
+            .any(|flag| flag.bytes() == b"write")
+            .then(|| format!("if it is no longer used, pass --skip {command}"));
+        features.push(Feature {
+            description: format!("the command {command}, which clients have sent"),
+            command,
+            remedy,
+        });
+    }
+    Ok(features)
+}

@@ -1,0 +1,303 @@
+//! Finds the old servers, and assigns each target to a shard. A deployment without cluster mode is one shard.
+
+use super::sentinel::Sentinel;
+use super::{Arguments, Findings};
+use crate::admin::address::Address;
+use crate::admin::connection::FrameExt;
+use crate::admin::survey::{Node, Survey};
+use crate::admin::{Result, bail};
+use crate::cli::cluster::join;
+use crate::cli::cluster::migrate::settled;
+use crate::cli::output::counted;
+use crate::cli::session::Session;
+
+pub(super) struct Layout {
+    pub(super) shards: Vec<Shard>,
+    pub(super) sentinel: Option<Sentinel>,
+}
+
+pub(super) struct Shard {
+    /// The master when the command started. `member.address` is where its replicas reach it.
+    pub(super) master: Node,
+    /// Is that master a target already?
+    pub(super) is_switched: bool,
+    /// The targets except that master. The first is promoted, unless the shard is switched.
+    pub(super) targets: Vec<Node>,
+    pub(super) old_replicas: Vec<Node>,
+}
+
+impl Layout {
+    pub(super) async fn discover(
+        session: &Session<'_>,
+        arguments: &Arguments,
+        targets: &[Address],
+        findings: &mut Findings,
+    ) -> Result<Layout> {
+        let (mut source, mut sentinel) = (query(session, &arguments.source.address).await?, None);
+        if source.is_sentinel() {
+            let found =
+                sentinel.insert(Sentinel::find(session, &source.address, arguments.master_name.as_deref()).await?);
+            source = query(session, &found.master(session).await?).await?;
+        } else if arguments.master_name.is_some() {
+            bail!("{} is not a sentinel, so --master-name does not apply", source.address);
+        } else if session
+            .client
+            .call(&source.address, &["PUBSUB", "CHANNELS", "__sentinel__:hello"])
+            .await?
+            .elements()
+            .len()
+            == 1
+        {
+            bail!("sentinels monitor {}; give the address of one of them as the source", source.address);
+        }
+        let mut nodes = Vec::new();
+        for address in targets {
+            let node = query(session, address).await?;
+            if node.is_sentinel() || node.is_standalone() != source.is_standalone() {
+                let mode = if source.is_standalone() { "no" } else { "yes" };
+                bail!(
+                    "{address} must be a server with cluster-enabled {mode}, like {}; `russet cluster backup` and `restore` move data between the modes",
+                    source.address
+                );
+            }
+            if let Some(other) =
+                nodes.iter().chain(sentinel.is_none().then_some(&source)).find(|other| is_same(other, &node))
+            {
+                bail!("{} and {address} are the same server", other.address);
+            }
+            nodes.push(node);
+        }
+        let shards = match source.is_standalone() {
+            true => vec![standalone(session, source, nodes, findings).await?],
+            false => cluster(session, &source.address, targets, findings).await?,
+        };
+        Ok(Layout { shards, sentinel })
+    }
+
+    /// Are replicas promoted automatically?
+    pub(super) fn has_elections(&self) -> bool {
+        self.sentinel.is_some() || !self.shards[0].master.is_standalone()
+    }
+
+    /// The inspection and the prompt may have taken a long time, and a sync deletes a target's data.
+    pub(super) async fn require_unchanged(&self, session: &Session<'_>) -> Result<()> {
+        for shard in &self.shards {
+            shard.current_master(session).await?;
+            for target in &shard.targets {
+                require_unused(&Node::query_any(&session.client, &target.address).await?)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Shard {
+    /// The target that has yet to be promoted.
+    pub(super) fn successor(&self) -> Option<&Node> {
+        self.targets.first().filter(|_| !self.is_switched)
+    }
+
+    pub(super) fn new_master(&self) -> &Node {
+        self.successor().unwrap_or(&self.master)
+    }
+
+    pub(super) fn new_replicas(&self) -> &[Node] {
+        &self.targets[usize::from(!self.is_switched)..]
+    }
+
+    pub(super) fn has_new_replica(&self) -> bool {
+        !self.new_replicas().is_empty()
+    }
+
+    pub(super) fn old_servers(&self) -> impl Iterator<Item = &Node> {
+        (!self.is_switched).then_some(&self.master).into_iter().chain(&self.old_replicas)
+    }
+
+    /// Queries the master again, and fails if the plan no longer applies to it.
+    pub(super) async fn current_master(&self, session: &Session<'_>) -> Result<Node> {
+        let current = Node::query_any(&session.client, &self.master.address).await?;
+        if !is_same(&current, &self.master) || !is_master(&current) || current.member.slots != self.master.member.slots
+        {
+            bail!("{} has restarted, failed over or migrated slots meanwhile", current.address);
+        }
+        Ok(current)
+    }
+}
+
+pub(super) fn is_same(one: &Node, other: &Node) -> bool {
+    one.info.text("run_id") == other.info.text("run_id")
+}
+
+pub(super) fn is_master(node: &Node) -> bool {
+    node.info.text("role") == "master"
+}
+
+pub(super) fn is_failing_over(node: &Node) -> bool {
+    !matches!(node.info.text("master_failover_state"), "" | "no-failover")
+}
+
+fn upstream(node: &Node) -> Option<Address> {
+    format!("{}:{}", node.info.text("master_host"), node.info.text("master_port")).parse().ok()
+}
+
+/// The replica may know its master under another name.
+fn follows(replica: &Node, master: &Node) -> bool {
+    let shares_history = replica.info.text("master_replid") == master.info.text("master_replid");
+    upstream(replica).is_some_and(|address| address == master.address || shares_history)
+}
+
+fn require_unused(target: &Node) -> Result<()> {
+    let info = &target.info;
+    if is_master(target) && (info.key_count() > 0 || info.number("number_of_libraries") > 0 || target.is_loading()) {
+        bail!("{} has keys or functions, which a sync would delete; a target must be empty", target.address);
+    }
+    Ok(())
+}
+
+/// Waits for a FAILOVER that an interrupted run has started.
+async fn query(session: &Session<'_>, address: &Address) -> Result<Node> {
+    let deadline = session.options.deadline();
+    loop {
+        let node = Node::query_any(&session.client, address).await?;
+        let version = node.info.text("redis_version");
+        if !node.is_sentinel() && !matches!(version.split('.').next().map(str::parse::<u32>), Some(Ok(7..))) {
+            bail!("{address} runs Redis {version}, but 7.0 is required; migrate its files instead");
+        }
+        if !is_failing_over(&node) {
+            return Ok(node);
+        }
+        deadline
+            .pause(&format!("{address} is in a FAILOVER; if the target is still a replica, send FAILOVER ABORT"))
+            .await?;
+    }
+}
+
+async fn standalone(
+    session: &Session<'_>,
+    source: Node,
+    mut targets: Vec<Node>,
+    findings: &mut Findings,
+) -> Result<Shard> {
+    let mut listed = source.online_replicas();
+    let promoted =
+        targets.iter().position(|target| is_master(target) && (is_same(target, &source) || follows(&source, target)));
+    let (master, mut old_replicas) = match (promoted.map(|index| targets.remove(index)), upstream(&source)) {
+        (_, None) => (source, Vec::new()),
+        (Some(mut master), Some(address)) => {
+            master.member.address = address;
+            listed.extend(master.online_replicas());
+            (master, vec![source])
+        }
+        (None, Some(address)) if targets.iter().any(|target| target.address == address) => {
+            bail!(
+                "{} and {address} are both replicas; send REPLICAOF NO ONE to the one with the newer data",
+                source.address
+            )
+        }
+        (None, Some(address)) => bail!("{} is a replica of {address}; the source must be the master", source.address),
+    };
+    for address in listed {
+        match Node::query_any(&session.client, &address).await {
+            Ok(node) if targets.iter().chain(&old_replicas).any(|known| is_same(known, &node)) => {}
+            Ok(node) if old_replicas.iter().chain([&master]).any(|known| follows(&node, known)) => {
+                old_replicas.push(node)
+            }
+            Ok(_) => findings
+                .warnings
+                .push(format!("the replica listed as {address} is not reconfigured: another server has that address")),
+            Err(error) => findings.warnings.push(format!("a replica is not reconfigured: {error}")),
+        }
+    }
+    let is_local = |node: &Node| node.address.is_loopback() || node.address.host == "localhost";
+    for target in &targets {
+        require_unused(target)?;
+        let mut known = targets.iter().filter(|other| is_master(other)).chain(&old_replicas).chain([&master]);
+        if let Some(address) = upstream(target).filter(|_| !known.any(|known| follows(target, known))) {
+            bail!("{} is a replica of another server, {address}; a target must be empty", target.address);
+        }
+        if is_local(&master) && !is_local(target) {
+            bail!(
+                "{} could not reach {} at a loopback address; give its network address",
+                target.address,
+                master.address
+            );
+        }
+    }
+    Ok(Shard { master, is_switched: promoted.is_some(), targets, old_replicas })
+}
+
+async fn cluster(
+    session: &Session<'_>,
+    seed: &Address,
+    targets: &[Address],
+    findings: &mut Findings,
+) -> Result<Vec<Shard>> {
+    let (survey, targets) = (settled(session, seed).await?, join::inspect(session, targets).await?);
+    let is_target = |id: &str| targets.iter().any(|target| target.id() == id);
+    for target in &targets {
+        let is_foreign = target.view.iter().any(|known| survey.node(&known.id).is_none() && !is_target(&known.id));
+        if survey.node(target.id()).is_none() && (is_foreign || !target.member.slots.is_empty()) {
+            bail!(
+                "{} belongs to another cluster; the targets must be new nodes, or cleared with CLUSTER RESET",
+                target.address
+            );
+        }
+        if target.member.slots.is_empty() {
+            require_unused(target)?;
+        }
+    }
+    join::check_settings(session, &survey.reachable().chain(&targets).collect::<Vec<_>>(), &[]).await?;
+    let mut shards = old_shards(survey, &is_target, findings);
+    if targets.len() < shards.len() {
+        bail!("the cluster has {}; list at least as many targets", counted(shards.len(), "shard"));
+    }
+    assign(&mut shards, targets);
+    if let Some(shard) = shards.iter().find(|shard| !shard.is_switched && shard.targets.is_empty()) {
+        bail!("no target is left for {}, because all replicate other masters", shard.master.address);
+    }
+    Ok(shards)
+}
+
+/// The shards in the order of their slots, which a failover does not change.
+fn old_shards(survey: Survey, is_target: &dyn Fn(&str) -> bool, findings: &mut Findings) -> Vec<Shard> {
+    let (mut owners, others): (Vec<_>, Vec<_>) =
+        survey.nodes.into_iter().partition(|node| !node.member.slots.is_empty());
+    owners.sort_by_key(|node| node.member.slots.iter().next());
+    let shard = |master: Node| Shard {
+        is_switched: is_target(master.id()),
+        master,
+        targets: Vec::new(),
+        old_replicas: Vec::new(),
+    };
+    let mut shards: Vec<Shard> = owners.into_iter().map(shard).collect();
+    for node in others.into_iter().filter(|node| !is_target(node.id())) {
+        if let Some(error) = &node.error {
+            findings.warnings.push(format!("a node is not reconfigured: {error}"));
+        } else if let Some(index) = shard_of(&shards, &node) {
+            shards[index].old_replicas.push(node);
+        }
+    }
+    shards
+}
+
+fn shard_of(shards: &[Shard], replica: &Node) -> Option<usize> {
+    shards.iter().position(|shard| replica.member.master_id.as_deref() == Some(shard.master.id()))
+}
+
+/// A target that already belongs to a shard stays there. The others are spread over hosts and zones.
+fn assign(shards: &mut [Shard], targets: Vec<Node>) {
+    let head_of = join::spread(&targets, shards.len());
+    let mut targets: Vec<_> =
+        targets.into_iter().enumerate().filter(|(_, node)| node.member.slots.is_empty()).collect();
+    targets
+        .sort_by_key(|(index, node)| (shard_of(shards, node).is_none(), head_of[*index] != *index && is_master(node)));
+    for (index, target) in targets {
+        let preferred = (0..head_of[index]).filter(|earlier| head_of[*earlier] == *earlier).count();
+        let load = |shard: &usize| {
+            (shards[*shard].targets.len() + usize::from(shards[*shard].is_switched), *shard != preferred)
+        };
+        let shard = shard_of(shards, &target).or((0..shards.len()).min_by_key(load)).unwrap_or(preferred);
+        let members = &mut shards[shard].targets;
+        members.insert(if head_of[index] == index && shard == preferred { 0 } else { members.len() }, target);
+    }
+}

@@ -1,0 +1,204 @@
+//! `russet migrate`: moves a server, a Sentinel group or a cluster to other servers by replication.
+//!
+//! The servers swap roles themselves, with FAILOVER or CLUSTER FAILOVER, so a shard has at most one master that accepts
+//! writes whenever the tool is killed. Each run derives its plan from the servers' state. Deliberately absent: deleting
+//! data, and stopping the old servers, which remain replicas. Called by `subcommands`.
+
+mod compare;
+mod compatibility;
+mod fingerprint;
+mod keys;
+mod layout;
+mod login;
+mod sentinel;
+mod settings;
+mod switch;
+mod sync;
+
+use clap::Args;
+use serde_json::json;
+
+use super::endpoint::{Endpoint, addresses};
+use super::output::{Outcome, counted, note};
+use super::session::{Options, Session};
+use crate::admin::survey::Node;
+use crate::admin::{Result, bail};
+use layout::Layout;
+use settings::Changes;
+
+#[derive(Args)]
+pub(super) struct Arguments {
+    /// The master, one of its sentinels, or any node of the cluster: HOST:PORT, a URL, or a port of this machine
+    source: Endpoint,
+    /// The running, empty servers. Without cluster mode, the first becomes the master and the others its replicas
+    #[arg(value_name = "TARGET", required = true)]
+    targets: Vec<Endpoint>,
+    /// The group to move, if the sentinel monitors several
+    #[arg(long, value_name = "NAME")]
+    master_name: Option<String>,
+    /// Users and directives not to copy, and commands and search indexes that the targets may lack
+    #[arg(long, value_name = "NAME,...", value_delimiter = ',')]
+    skip: Vec<String>,
+    /// Stop when the targets are replicas with the same data
+    #[arg(long)]
+    no_switch: bool,
+    /// Do not compare the data
+    #[arg(long)]
+    no_compare: bool,
+    /// Do not rewrite the servers' configuration and ACL files
+    #[arg(long)]
+    no_persist: bool,
+    /// Switch over even if the data exceed a target's maxmemory, so that it evicts keys
+    #[arg(long)]
+    allow_eviction: bool,
+}
+
+impl Arguments {
+    fn skips(&self, name: &str) -> bool {
+        self.skip.iter().any(|skipped| skipped == name)
+    }
+}
+
+/// What the inspection found before anything was changed.
+#[derive(Default)]
+struct Findings {
+    /// Any of these prevents the migration.
+    obstacles: Vec<String>,
+    warnings: Vec<String>,
+}
+
+struct Migration<'a> {
+    session: &'a Session<'a>,
+    arguments: &'a Arguments,
+    layout: Layout,
+}
+
+pub(super) async fn run(arguments: &Arguments, options: &Options) -> Result<Outcome> {
+    let (session, mut findings) = (&login::session(arguments, options)?, Findings::default());
+    let layout = Layout::discover(session, arguments, &addresses(&arguments.targets), &mut findings).await?;
+    let migration = Migration { session, arguments, layout };
+    let mut changes = Vec::new();
+    for shard in &migration.layout.shards {
+        compatibility::check(&migration, shard, &mut findings).await?;
+        changes.extend(settings::plan(&migration, shard, &mut findings).await?);
+    }
+    if !findings.obstacles.is_empty() {
+        bail!("cannot migrate, and nothing was changed:\n  {}", findings.obstacles.join("\n  "));
+    }
+    let mut plan = settings::describe(&changes);
+    plan.extend(migration.describe());
+    plan.extend(findings.warnings.iter().map(|warning| format!("warning: {warning}")));
+    if let Some(dry_run) = options.confirm(&plan)? {
+        return Ok(dry_run);
+    }
+    migration
+        .apply(&changes)
+        .await
+        .map_err(|error| error.with_hint("The migration is incomplete. Repeat the command to continue."))
+}
+
+impl Migration<'_> {
+    fn describe(&self) -> Vec<String> {
+        let (arguments, layout, mut plan) = (self.arguments, &self.layout, Vec::new());
+        for shard in layout.shards.iter().filter(|shard| !shard.targets.is_empty()) {
+            let (master, (product, version)) = (&shard.master, shard.master.product());
+            let keys = counted(master.info.key_count(), "key");
+            plan.push(format!(
+                "replicate {} ({product} {version}, {keys}) to {}",
+                master.address,
+                list(&shard.targets)
+            ));
+        }
+        if !plan.is_empty() && !arguments.no_compare {
+            plan.push("compare the data, which pauses writes briefly".to_owned());
+        }
+        for shard in layout.shards.iter().filter(|_| !arguments.no_switch) {
+            plan.push(match shard.successor() {
+                Some(successor) => {
+                    format!("promote {}, and make {} its replica", successor.address, shard.master.address)
+                }
+                None => format!("keep {}, which already is the master", shard.master.address),
+            });
+            if layout.has_elections() && shard.has_new_replica() && shard.old_servers().count() > 0 {
+                plan.push(format!("exclude {} from automatic failover", list(shard.old_servers())));
+            }
+        }
+        if !arguments.no_persist {
+            plan.push("save the changes in the configuration and ACL files of the old and new servers".to_owned());
+        }
+        if !layout.has_elections()
+            && !arguments.no_switch
+            && let Some(successor) = layout.shards[0].successor()
+        {
+            plan.push(format!(
+                "warning: writes then fail with READONLY until clients connect to {}",
+                successor.address
+            ));
+        }
+        plan
+    }
+
+    async fn apply(&self, changes: &[Changes<'_>]) -> Result<Outcome> {
+        let (arguments, shards) = (self.arguments, &self.layout.shards);
+        self.layout.require_unchanged(self.session).await?;
+        // Clients may be waiting for the rest of an interrupted switchover.
+        for shard in shards.iter().filter(|shard| shard.is_switched && shard.master.is_standalone()) {
+            switch::announce(self, shard, &shard.master.member.address).await?;
+        }
+        note("Copying users and directives...");
+        for change in changes {
+            change.apply(self).await?;
+        }
+        note("Replicating...");
+        sync::replicate(self).await?;
+        let mut compared = 0;
+        if !arguments.no_compare {
+            note("Comparing the data...");
+            compared = compare::all(self).await?;
+        }
+        for shard in shards {
+            switch::require_ready(self, shard).await?;
+        }
+        if arguments.no_switch {
+            for target in shards.iter().flat_map(|shard| &shard.targets) {
+                settings::persist(self, target).await?;
+            }
+            let text = "The targets are in sync. Repeat the command without --no-switch to switch over.";
+            return Ok(Outcome::message(text.to_owned()).with("compared_keys", compared));
+        }
+        note("Switching over...");
+        let mut warnings = Vec::new();
+        for shard in shards {
+            switch::promote(self, shard).await?;
+            warnings.extend(switch::finish(self, shard).await?);
+        }
+        warnings.iter().for_each(|warning| note(&format!("warning: {warning}")));
+        let masters: Vec<_> = shards.iter().map(|shard| &shard.new_master().address).collect();
+        Ok(Outcome::message(self.summary())
+            .with("masters", json!(masters))
+            .with("compared_keys", compared)
+            .with("warnings", warnings))
+    }
+
+    fn summary(&self) -> String {
+        let shards = &self.layout.shards;
+        let mut text = format!("Migrated to {}.", list(shards.iter().map(|shard| shard.new_master())));
+        let old = list(shards.iter().flat_map(|shard| shard.old_servers())).replace(',', "");
+        if !old.is_empty() {
+            let master = shards[0].new_master();
+            let source = if self.layout.sentinel.is_some() { &self.arguments.source.address } else { &master.address };
+            text += &format!("\nThe old servers are replicas. To go back:\n  russet migrate {source} {old}");
+            text.extend(self.arguments.master_name.iter().map(|name| format!(" --master-name {name}")));
+            if !master.is_standalone() {
+                text += &format!(
+                    "\nTo remove them, once no client has them as seeds:\n  russet cluster remove-node {source} {old}"
+                );
+            }
+        }
+        text
+    }
+}
+
+fn list<'a>(nodes: impl IntoIterator<Item = &'a Node>) -> String {
+    nodes.into_iter().map(|node| node.address.to_string()).collect::<Vec<_>>().join(", ")
+}

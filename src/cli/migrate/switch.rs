@@ -1,0 +1,160 @@
+//! Swaps the roles of a shard's old and new servers, and saves them.
+
+use indicatif::HumanBytes;
+
+use super::Migration;
+use super::layout::{Shard, is_failing_over, is_master, is_same};
+use super::settings::{Candidacy, persist, set_candidacy};
+use super::sync::{catch_up, follow};
+use crate::admin::address::Address;
+use crate::admin::survey::Node;
+use crate::admin::{Result, bail};
+use crate::cli::cluster::failover;
+use crate::cli::output::note;
+use crate::cli::session::{Deadline, Session};
+
+/// How long the old master pauses writes for its successor to catch up.
+const CATCH_UP_MS: &str = "5000";
+/// After that, the old master would try to reach its successor forever, with writes paused.
+const FAILOVER_SECONDS: u32 = 15;
+
+/// Fails if the successor would lose data or refuse writes as a master.
+pub(super) async fn require_ready(migration: &Migration<'_>, shard: &Shard) -> Result<()> {
+    let Some(successor) = shard.successor() else { return Ok(()) };
+    let (session, address) = (migration.session, &successor.address);
+    catch_up(session, &shard.current_master(session).await?, successor).await?;
+    let current = Node::query_any(&session.client, address).await?;
+    let info = &current.info;
+    if !is_same(&current, successor) {
+        bail!("{address} has restarted meanwhile");
+    }
+    if info.number("unexpected_error_replies") > successor.info.number("unexpected_error_replies") {
+        bail!("{address} could not apply some of its master's writes; see its log");
+    }
+    if let Some(field) =
+        ["aof_last_write_status", "rdb_last_bgsave_status"].iter().find(|field| info.text(field) == "err")
+    {
+        bail!("{address} reports {field}:err; see its log");
+    }
+    let used = info.number("used_memory").saturating_sub(info.number("mem_not_counted_for_evict"));
+    let can_evict = info.text("maxmemory_policy") != "noeviction";
+    if (1..used).contains(&info.number("maxmemory")) && !(can_evict && migration.arguments.allow_eviction) {
+        let (used, limit) = (HumanBytes(used), HumanBytes(info.number("maxmemory")));
+        let alternative = if can_evict { ", or pass --allow-eviction" } else { "" };
+        bail!("{address} needs {used}, but its maxmemory is {limit}; raise it and pass --skip maxmemory{alternative}");
+    }
+    Ok(())
+}
+
+pub(super) async fn promote(migration: &Migration<'_>, shard: &Shard) -> Result<()> {
+    let (session, Some(successor)) = (migration.session, shard.successor()) else { return Ok(()) };
+    set_candidacy(migration, successor, Candidacy::Allowed).await?;
+    if let Some(sentinel) = &migration.layout.sentinel {
+        for replica in shard.new_replicas().iter().chain(&shard.old_replicas) {
+            set_candidacy(migration, replica, Candidacy::Excluded).await?;
+        }
+        sentinel.await_sole_candidate(session, successor).await?;
+    }
+    require_ready(migration, shard).await?;
+    if !successor.is_standalone() {
+        failover::promote(session, successor, &shard.master, &["CLUSTER", "FAILOVER"]).await?;
+        note(&format!("{} is now a master.", successor.address));
+        return Ok(());
+    }
+    let address = listed_address(session, shard, successor).await?;
+    // From here on, Ctrl-C would leave the roles unsaved and the sentinels uninformed. All remaining waits are bounded.
+    for signal in [libc::SIGINT, libc::SIGTERM] {
+        let _ = signal_hook::flag::register(signal, std::sync::Arc::default());
+    }
+    fail_over(session, &shard.master, successor, &address).await?;
+    note(&format!("{} is now the master.", successor.address));
+    announce(migration, shard, &address).await
+}
+
+/// Without cluster mode, directs the other servers and the sentinels to the new master at `address`.
+pub(super) async fn announce(migration: &Migration<'_>, shard: &Shard, address: &Address) -> Result<()> {
+    let (session, master) = (migration.session, shard.new_master());
+    // Until the roles are saved, a restart restores the old ones. `finish` tries again, and reports failures.
+    for node in [master].into_iter().chain(shard.old_servers().next()) {
+        let _ = persist(migration, node).await;
+    }
+    let attached = shard.new_replicas().iter().filter(|target| !shard.is_switched || !is_master(target));
+    for replica in attached.chain(&shard.old_replicas) {
+        // A replica that has failed must not delay the sentinels.
+        if let Err(error) = follow(session, replica, address).await {
+            note(&format!("warning: a replica is not reconfigured: {error}"));
+        }
+    }
+    if let Some(sentinel) = &migration.layout.sentinel {
+        sentinel.adopt(session, master, address).await?;
+        // Many clients ask the sentinels again only after a disconnect.
+        for node in shard.old_servers() {
+            session.client.call(&node.address, &["CLIENT", "KILL", "TYPE", "normal"]).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Saves the final roles. Returns a warning for each old server that could not.
+pub(super) async fn finish(migration: &Migration<'_>, shard: &Shard) -> Result<Vec<String>> {
+    let (master, mut warnings) = (shard.new_master(), Vec::new());
+    persist(migration, master).await?;
+    for replica in shard.new_replicas() {
+        catch_up(migration.session, master, replica).await?;
+        set_candidacy(migration, replica, Candidacy::Allowed).await?;
+        persist(migration, replica).await?;
+    }
+    for node in shard.old_servers() {
+        if shard.has_new_replica() {
+            set_candidacy(migration, node, Candidacy::Excluded).await?;
+        }
+        if let Err(error) = persist(migration, node).await {
+            warnings.push(format!("{error}; do not restart this server with its old configuration"));
+        }
+    }
+    Ok(warnings)
+}
+
+/// FAILOVER accepts only the address under which the master lists the replica, and connects to it.
+async fn listed_address(session: &Session<'_>, shard: &Shard, replica: &Node) -> Result<Address> {
+    let deadline = session.options.deadline();
+    loop {
+        for address in shard.current_master(session).await?.online_replicas() {
+            if Node::query_any(&session.client, &address).await.is_ok_and(|node| is_same(&node, replica)) {
+                return Ok(address);
+            }
+        }
+        let cause = format!(
+            "{} is not reachable at the address that its master lists; set its replica-announce-ip and replica-announce-port",
+            replica.address
+        );
+        deadline.pause(&cause).await?;
+    }
+}
+
+async fn fail_over(session: &Session<'_>, master: &Node, successor: &Node, address: &Address) -> Result<()> {
+    let (client, old, deadline) = (&session.client, &master.address, Deadline::after(FAILOVER_SECONDS));
+    let state = async |node: &Node| Node::query_any(client, &node.address).await;
+    client.call(old, &["FAILOVER", "TO", &address.host, &address.port.to_string(), "TIMEOUT", CATCH_UP_MS]).await?;
+    while is_failing_over(&state(master).await?) {
+        if deadline.pause("").await.is_err() {
+            // An abort after the promotion would leave two masters.
+            if !state(successor).await.is_ok_and(|node| !is_master(&node)) {
+                bail!(
+                    "{old} has paused writes and waits for {address}; to resume them, stop {address} and send FAILOVER ABORT to {old}"
+                );
+            }
+            client.call(old, &["FAILOVER", "ABORT"]).await?;
+        }
+    }
+    match (is_master(&state(master).await?), is_master(&state(successor).await?)) {
+        (false, true) => Ok(()),
+        (true, false) => bail!(
+            "{old} is still the master: {address} did not catch up, or {old} cannot connect or log in to it; see their logs"
+        ),
+        (true, true) => {
+            bail!("{old} has aborted the failover and serves the clients, but {address} is a master too; empty it")
+        }
+        (false, false) => bail!("{old} and {address} are both replicas; see their logs"),
+    }
+}

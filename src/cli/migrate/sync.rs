@@ -1,0 +1,113 @@
+//! Makes the targets replicas, and waits until they have the data.
+
+use indicatif::HumanBytes;
+
+use super::Migration;
+use super::layout::{Shard, is_master};
+use super::settings::{Candidacy, set_candidacy};
+use crate::admin::address::Address;
+use crate::admin::survey::Node;
+use crate::admin::{Result, bail};
+use crate::cli::cluster::join;
+use crate::cli::output::bar;
+use crate::cli::session::Session;
+
+/// Per target. More mean that the syncs keep failing.
+const FULL_SYNCS_MAX: u64 = 4;
+
+pub(super) async fn replicate(migration: &Migration<'_>) -> Result<()> {
+    let (session, shards) = (migration.session, &migration.layout.shards);
+    let (mut nodes, mut joining): (Vec<&Node>, _) = (shards.iter().map(|shard| &shard.master).collect(), Vec::new());
+    nodes.extend(shards.iter().flat_map(|shard| &shard.old_replicas));
+    for Shard { master, targets, .. } in shards {
+        for target in targets {
+            // A target must not be promoted before its data have been compared.
+            if is_master(target) {
+                set_candidacy(migration, target, Candidacy::Excluded).await?;
+            }
+            if target.is_standalone() {
+                follow(session, target, &master.member.address).await?;
+            } else if target.member.master_id.as_deref() != Some(master.id()) {
+                nodes.push(target);
+                joining.push((target, master));
+            }
+        }
+    }
+    join::introduce(session, &nodes, nodes.len() - joining.len(), &joining).await?;
+    for shard in shards {
+        for target in &shard.targets {
+            let hint = format!("See the log of {}. It keeps trying to sync until you stop it.", target.address);
+            await_sync(session, shard, target).await.map_err(|error| error.with_hint(&hint))?;
+        }
+    }
+    if !nodes[0].is_standalone() {
+        // Masters vote only for a replica that they know.
+        session
+            .survey_until(&nodes[0].address, &|survey| Ok(survey.owners().find_map(|node| survey.disagreement(node))))
+            .await?;
+    }
+    Ok(())
+}
+
+/// Does nothing if the server already is a replica of this address.
+pub(super) async fn follow(session: &Session<'_>, replica: &Node, master: &Address) -> Result<()> {
+    let (client, port) = (&session.client, master.port.to_string());
+    let info = client.fields(&replica.address, &["INFO", "replication"]).await?;
+    if (info.text("master_host"), info.text("master_port")) != (&master.host, &port) {
+        session.options.deadline().call(client, &replica.address, &["REPLICAOF", &master.host, &port]).await?;
+    }
+    Ok(())
+}
+
+/// Waits until the replica has every write that the master has now.
+pub(super) async fn catch_up(session: &Session<'_>, master: &Node, replica: &Node) -> Result<()> {
+    let state = async |node: &Node| session.client.fields(&node.address, &["INFO", "replication"]).await;
+    let (goal, deadline) = (state(master).await?, session.options.deadline());
+    loop {
+        // Writes may be paused, and the replica is usually less than a round trip behind.
+        for _ in 0..3 {
+            let own = state(replica).await?;
+            if own.text("master_link_status") == "up"
+                && own.text("master_replid") == goal.text("master_replid")
+                && own.number("slave_repl_offset") >= goal.number("master_repl_offset")
+            {
+                return Ok(());
+            }
+        }
+        deadline.pause(&format!("{} has not caught up with {}", replica.address, master.address)).await?;
+    }
+}
+
+/// The time limit applies only while nothing progresses.
+async fn await_sync(session: &Session<'_>, shard: &Shard, target: &Node) -> Result<()> {
+    let (address, mut deadline) = (&target.address, session.options.deadline());
+    let bar = bar("syncing", shard.master.info.key_count(), "{prefix}, {pos} of {len} keys");
+    loop {
+        let master = shard.current_master(session).await?;
+        let current = match Node::query_any(&session.client, address).await {
+            Ok(current) => current,
+            // A server may not reply while it loads.
+            Err(error) => {
+                deadline.retry(error).await?;
+                continue;
+            }
+        };
+        let (info, reason) = (&current.info, current.info.text("master_link_down_reason"));
+        // Until its first rewrite ends, an AOF would not survive a restart.
+        let is_rewriting = info.number("aof_rewrite_in_progress") == 1;
+        if current.is_link_up() && !is_rewriting && info.number("aof_rewrite_scheduled") == 0 {
+            return catch_up(session, &master, target).await;
+        }
+        let full_syncs = master.info.number("sync_full").saturating_sub(shard.master.info.number("sync_full"));
+        let cause = format!("{address} cannot sync with {} {reason}", master.address);
+        if reason == "unsupported-snapshot" || full_syncs > FULL_SYNCS_MAX * shard.targets.len() as u64 {
+            bail!("{}", cause.trim_end());
+        }
+        if current.is_loading() || is_rewriting || master.info.number("rdb_bgsave_in_progress") == 1 {
+            deadline.extend();
+        }
+        bar.set_prefix(format!("{} received", HumanBytes(info.number("master_sync_read_bytes"))));
+        bar.set_position(info.key_count());
+        deadline.pause(cause.trim_end()).await?;
+    }
+}

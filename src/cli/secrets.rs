@@ -1,0 +1,36 @@
+//! Keeps passwords out of messages and the client's history.
+
+use crate::config::{Directive, Flags};
+
+/// Hides the credentials in a message that may quote the command line, which need not be valid.
+pub(super) fn redact(message: &str, arguments: &[String]) -> String {
+    let mut message = message.to_owned();
+    for argument in arguments {
+        let rest = argument.split_once("://").map(|(_, rest)| rest);
+        match (rest.unwrap_or(argument).rsplit_once('@'), rest) {
+            (Some((credentials, host)), _) if !host.contains('?') => {
+                message = message.replace(&format!("{credentials}@{host}"), &format!("***@{host}"));
+            }
+            (_, Some(rest)) if rest.contains([':', '?']) => message = message.replace(&format!("://{rest}"), "://***"),
+            _ => {}
+        }
+    }
+    message
+}
+
+pub(super) fn is_secret_directive(name: &[u8]) -> bool {
+    Directive::find(name).is_some_and(|directive| directive.flags.contains(Flags::SENSITIVE))
+}
+
+/// Can this command contain a password?
+pub(super) fn is_secret_command(words: &[&[u8]]) -> bool {
+    let words: Vec<Vec<u8>> = words.iter().map(|word| word.to_ascii_lowercase()).collect();
+    match words.iter().map(Vec::as_slice).collect::<Vec<_>>().as_slice() {
+        [b"auth", ..] | [b"acl", b"setuser", ..] => true,
+        [b"config", b"set", rest @ ..] => rest.iter().any(|name| is_secret_directive(name)),
+        [b"hello" | b"migrate" | b"sentinel" | b"cluster", rest @ ..] => {
+            rest.iter().any(|word| word.starts_with(b"auth") || *word == b"sentinel-pass")
+        }
+        _ => false,
+    }
+}

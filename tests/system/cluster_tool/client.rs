@@ -1,0 +1,127 @@
+//! `russet cli`, and URLs.
+
+use std::fs::{self, File};
+use std::os::unix::process::CommandExt;
+use std::process::Command;
+
+use super::harness::{Lab, RUSSET, expect};
+
+fn server(options: &str) -> Lab {
+    let mut lab = Lab::new();
+    lab.start(0, RUSSET, &format!("--cluster-enabled no {options}"));
+    lab.ok("ping @0 --live --wait 60");
+    lab
+}
+
+fn input(lab: &Lab, text: &str) -> File {
+    let path = lab.dir.join("input");
+    fs::write(&path, text).and_then(|()| File::open(&path)).expect("a file")
+}
+
+#[test]
+fn the_output_equals_that_of_redis_cli() {
+    const COMMANDS: &str = r#"FLUSHALL
+        SET k "a\"b'\\\n\t\a\x01"
+        GET k
+        MGET k missing
+
+        HSET h a 1 b 2
+        HGETALL h
+        HGETALL missing
+        SADD s 1 2
+        SMEMBERS s
+        SMEMBERS missing
+        ZADD z 1.5 a
+        ZRANGE z 0 -1 WITHSCORES
+        INCR h
+        EVAL "return {1,2,3,4,5,6,7,8,{},{1,{'a','b'}},true}" 0
+        DEBUG PROTOCOL true
+        INFO cluster
+    "#;
+    let lab = server("");
+    for options in [
+        "",
+        "-3 -d ;",
+        "--no-raw",
+        "-3 --no-raw",
+        "--csv",
+        "-3 --csv",
+        "--json",
+        "-n 2 -x -r 2 ECHO",
+        "--scan --pattern h*",
+    ] {
+        let options = format!("-h 127.0.0.1 -p @0 {options}");
+        let expected = expect(Command::new("redis-cli").args(lab.words(&options)).stdin(input(&lab, COMMANDS)), 0, "");
+        // After a slow command, redis-cli prints its duration.
+        let expected: String = expected.split_inclusive('\n').filter(|line| !line.ends_with("s)\n")).collect();
+        assert_eq!(
+            expect(lab.tool(&options).arg0("redis-cli").stdin(input(&lab, COMMANDS)), 0, ""),
+            expected,
+            "{options}"
+        );
+    }
+    expect(
+        lab.tool("cli @0 --pipe").stdin(input(&lab, &("INCR n\n".repeat(20_000) + "INCR h"))),
+        1,
+        "errors: 1, replies: 20001",
+    );
+    input(&lab, "return {KEYS[1], ARGV[1]}");
+    assert_eq!(lab.ok("cli @0 --eval input key , -a"), "key\n-a\n");
+    lab.fails("cli @0 -e INCR h", "WRONGTYPE");
+    lab.fails("cli --bigkeys", "--bigkeys is not supported");
+    assert_eq!(lab.ok("cli @0 SHUTDOWN NOSAVE"), "");
+}
+
+#[test]
+fn redirects_are_followed_except_in_a_transaction() {
+    let lab = Lab::cluster(2, 0, "");
+    assert_eq!(lab.ok("cli @0 SET foo 1"), "OK\n");
+    expect(lab.tool("-p @0 GET foo").arg0("redis-cli"), 0, "MOVED");
+    expect(lab.tool("cli @0").stdin(input(&lab, "MULTI\nINCR foo\nEXEC")), 0, "EXECABORT");
+    assert_eq!(expect(lab.tool("-c -p @0 GET foo").arg0("redis-cli"), 0, ""), "1\n");
+    let [first, second] = [0, 1].map(|node| lab.call::<String>(node, "CLUSTER MYID"));
+    lab.call::<()>(0, &format!("CLUSTER SETSLOT 12182 IMPORTING {second}"));
+    lab.call::<()>(1, &format!("CLUSTER SETSLOT 12182 MIGRATING {first}"));
+    assert_eq!(lab.ok("cli @0 SET {foo}new 1"), "OK\n");
+
+    let deep = "local t = {'core'} for i = 1, 5000 do t = {t} end return t";
+    for line in ["cli @0 --no-raw", "cluster call @0", "cluster call @0 --json"] {
+        expect(lab.tool(line).args(["EVAL", deep, "0"]), 0, "core");
+    }
+    assert!(lab.ok("cluster call @0 HELLO 3").contains("proto"));
+}
+
+#[test]
+fn urls_supply_credentials_that_are_never_printed() {
+    let lab = server("--requirepass hunter2/");
+    for (line, code, text) in [
+        ("ping redis://:hunter2%2F@localhost:@0", 0, "PONG"),
+        ("cli redis://default:hunter2/@localhost:@0/3 CLIENT INFO", 0, "db=3"),
+        ("cluster backup redis://:hunter2/@localhost:@0 backup", 0, "Saved"),
+        ("cluster restore redis://:hunter2/@localhost:@0/3 backup --flush", 1, "remove /3"),
+        ("ping redis://:hunter2@localhost:@0", 1, "WRONGPASS"),
+        ("ping rediss://:hunter2@localhost:@0", 1, "--cacert"),
+        ("ping redis://:hunter2@localhost:x", 2, "invalid value"),
+        ("ping redis://localhost:@0?password=hunter2", 2, "invalid value"),
+        ("ping @0 redis://:hunter2@localhost:@0", 2, "unexpected"),
+        ("cli -p @0 redis://:hunter2@localhost:@0", 1, "first argument"),
+        ("pnig redis://:hunter2@localhost:@0", 1, "russet ping"),
+    ] {
+        let output = lab.tool(line).output().expect("the tool runs");
+        let printed = String::from_utf8([output.stdout, output.stderr].concat()).expect("text");
+        assert!(
+            output.status.code() == Some(code) && printed.contains(text) && !printed.contains("hunter2"),
+            "{line}: {printed}"
+        );
+    }
+}
+
+#[test]
+fn the_prompt_has_completion_help_and_a_history_without_passwords() {
+    let lab = server("--requirepass hunter2");
+    let mut terminal = Command::new("python3");
+    terminal.args(["-c", include_str!("prompt.py"), RUSSET]).args(lab.words("cli @0"));
+    expect(terminal.env("RUSSET_HISTORY", lab.dir.join("history")).env("TERM", "xterm"), 0, "");
+    let history = fs::read_to_string(lab.dir.join("history")).expect("a history");
+    assert!(history.contains("hincrbyfloat h") && !history.contains("hunter2"), "{history}");
+}

@@ -1,0 +1,272 @@
+//! `russet migrate`.
+
+use std::fs;
+use std::io::{BufRead, BufReader};
+use std::ops::Range;
+use std::process::{Command, Stdio};
+use std::sync::mpsc::{self, RecvTimeoutError, Sender};
+use std::thread::{self, JoinHandle};
+use std::time::Duration;
+
+use redis::cluster::ClusterClient;
+use redis::{ConnectionLike, RedisResult, cmd};
+
+use super::harness::{Lab, RUSSET, expect, wait_until};
+use crate::environment::reference_server;
+
+const SECURED: &str = "requirepass hunter2\nuser shop on >apple ~* +@all -@admin (%R~report:* +get)\nmaxmemory 200mb";
+const LIBRARY: &str = "#!lua name=shop\nredis.register_function('answer', function() return 42 end)";
+const SETS: usize = 50;
+
+#[test]
+fn a_server_moves_from_redis_and_back_despite_interruptions() {
+    let Some(redis) = reference_server("RUSSET_TEST_REDIS_8_10") else { return };
+    let mut lab = Lab::new();
+    fs::write(lab.dir.join("users.acl"), "").expect("an ACL file");
+    start(&mut lab, 0..1, &redis, SECURED);
+    start(&mut lab, 1..2, RUSSET, "requirepass temporary");
+    start(&mut lab, 2..3, RUSSET, "aclfile ../users.acl");
+    for line in
+        ["HSET h a 1 b 2", "ZADD z 0.1 a 1e30 b", "XADD x * a 1", "RPUSH l a", "-n 3 SET s a EX 9999", "PFADD p a"]
+    {
+        admin(&lab, 0, line);
+    }
+    expect(lab.tool("cli @0 -a hunter2 FUNCTION LOAD").arg(LIBRARY), 0, "shop");
+    let mut ports = [lab.port(0), lab.port(1)].into_iter().cycle();
+    let shop = Shop::start(move || connect(ports.next().expect("a cycle")));
+
+    let line = "migrate redis://:hunter2@localhost:@0 redis://:temporary@localhost:@1 @2";
+    let plan = lab.ok(&format!("{line} --dry-run"));
+    assert!(
+        plan.contains("copy the user shop") && plan.contains("set maxmemory") && !plan.contains("hunter2"),
+        "{plan}"
+    );
+    assert_eq!(lab.call::<Vec<String>>(2, "ACL USERS"), ["default"]);
+    migrate_with_interruptions(&lab, line);
+    shop.await_writes(&lab, 1);
+    await_roles(&lab, 0..3, 1..2);
+    assert_eq!(lab.ok("cli @1 --user shop -a apple FCALL answer 0"), "42\n");
+
+    admin(&lab, 1, "ACL SETUSER later on >pear +ping");
+    lab.ok("migrate @1 @0 -a hunter2 --yes");
+    shop.await_writes(&lab, 0);
+    let written = shop.stop();
+    restart(&mut lab, 0..3);
+    await_roles(&lab, 0..3, 0..1);
+    lab.ok("ping @0 --user later -a pear");
+    lab.ok("migrate @0 @1 @2 -a hunter2 --yes");
+    restart(&mut lab, 0..3);
+    await_roles(&lab, 0..3, 1..2);
+    (0..3).for_each(|node| assert_eq!(stored(connect(lab.port(node))), written));
+    assert_eq!(admin(&lab, 1, "CONFIG GET maxmemory"), "maxmemory\n209715200\n");
+}
+
+#[test]
+fn a_cluster_moves_from_valkey_and_back() {
+    let Some(valkey) = reference_server("RUSSET_TEST_VALKEY") else { return };
+    let mut lab = Lab::new();
+    start(&mut lab, 0..6, &valkey, &format!("cluster-enabled yes\nmasterauth hunter2\n{SECURED}"));
+    start(&mut lab, 6..12, RUSSET, "cluster-enabled yes");
+    lab.ok("cluster create @0 @1 @2 @3 @4 @5 --replicas 1 -a hunter2 --yes");
+    let client = ClusterClient::new([url(lab.port(0))]).expect("a client");
+    let connect = move || -> Connected { Ok(Box::new(client.get_connection()?)) };
+    let shop = Shop::start(connect.clone());
+    lab.fails("migrate @0 @6 @7 -a hunter2 --yes", "has 3 shards");
+    lab.ok("migrate @0 @6 @7 @8 @9 @10 @11 -a hunter2 --yes");
+    await_roles(&lab, 0..12, 6..9);
+    assert!(lab.ok("migrate @0 @6 @7 @8 @9 @10 @11 -a hunter2 --dry-run").contains("already is the master"));
+    lab.ok("migrate @6 @0 @1 @2 @3 @4 @5 -a hunter2 --yes");
+    let written = shop.stop();
+    await_roles(&lab, 0..12, 0..3);
+    restart(&mut lab, 0..12);
+    await_roles(&lab, 0..12, 0..3);
+    assert_eq!(stored(connect()), written);
+    lab.ok("ping @11 --user shop -a apple");
+}
+
+#[test]
+fn a_group_moves_under_a_redis_sentinel() {
+    let Some(redis) = reference_server("RUSSET_TEST_REDIS_8_10") else { return };
+    let mut lab = Lab::new();
+    start(&mut lab, 0..1, &redis, SECURED);
+    start(&mut lab, 1..2, RUSSET, "");
+    // A sentinel would take ten seconds to discover a later replica.
+    lab.ok("migrate @0 @1 -a hunter2 --no-switch --yes");
+    let monitor = format!("sentinel monitor shop 127.0.0.1 {} 1\nsentinel auth-pass shop hunter2", lab.port(0));
+    start(&mut lab, 2..3, &redis, &monitor);
+    let mut sentinel = lab.connect(2);
+    let shop = Shop::start(move || {
+        let (_, port): (String, u16) =
+            cmd("SENTINEL").arg(&["GET-MASTER-ADDR-BY-NAME", "shop"]).query(&mut sentinel)?;
+        connect(port)
+    });
+    wait_until(|| admin(&lab, 0, "PUBSUB CHANNELS").contains("hello"));
+    lab.fails("migrate @0 @1 -a hunter2 --yes", "sentinels monitor");
+    lab.fails("migrate @2 @1 -a hunter2 --master-name other --yes", "monitors [\"shop\"]");
+    lab.ok("migrate @2 @1 -a hunter2 --yes");
+    shop.await_writes(&lab, 1);
+    lab.ok("migrate @2 @1 -a hunter2 --yes");
+    await_roles(&lab, 0..2, 1..2);
+    assert_eq!(shop.stop(), stored(connect(lab.port(1))));
+}
+
+#[test]
+fn what_cannot_move_is_named_before_any_change() {
+    let Some(redis) = reference_server("RUSSET_TEST_REDIS_7") else { return };
+    let mut lab = Lab::new();
+    start(&mut lab, 0..1, RUSSET, "user reader on nopass +json.get\nmaxmemory 1gb");
+    lab.start(1, &redis, "--cluster-enabled no --databases 2 --requirepass hunter2");
+    lab.ok("ping @1 --live --wait 60");
+    for line in ["JSON.SET doc $ 1", "HSETEX h EX 9999 FIELDS 1 a 1", "FT.CREATE books SCHEMA a TEXT"] {
+        admin(&lab, 0, line);
+    }
+    let refusal = expect(&mut lab.tool("migrate @0 @1 -a hunter2 --yes --json"), 1, "nothing was changed");
+    for cause in [
+        "ReJSON-RL",
+        "hash fields",
+        "--skip books",
+        "--skip hsetex",
+        "--skip reader",
+        "databases 16",
+        "--no-persist",
+        "requires a password",
+    ] {
+        assert!(refusal.contains(cause), "{cause}: {refusal}");
+    }
+    assert_eq!(admin(&lab, 1, "CONFIG GET maxmemory") + &admin(&lab, 1, "ACL USERS"), "maxmemory\n0\ndefault\n");
+    lab.fails("migrate @1 @0 -a hunter2 --yes", "must be empty");
+    lab.fails("migrate @0 localhost:@0 --yes", "same server");
+}
+
+#[test]
+fn differing_data_or_a_lack_of_memory_prevent_the_switch() {
+    let mut lab = Lab::new();
+    start(&mut lab, 0..2, RUSSET, "maxmemory-policy allkeys-lru");
+    for line in ["SET s a", "HSET h a 1", "ZADD z 1 a", "SETRANGE large 9000000 a"] {
+        admin(&lab, 0, line);
+    }
+    assert_eq!(lab.json("migrate @0 @1 --no-switch --yes")["compared_keys"], 4);
+    for (damage, cause) in [
+        ("SET s b", "\"s\""),
+        ("PEXPIREAT s 9999999999999", "\"s\""),
+        ("HSET h a 2", "\"h\""),
+        ("ZADD z 2 a", "\"z\""),
+        ("DEL s", "\"s\""),
+        ("SET more a", "1 additional key"),
+    ] {
+        for line in ["CONFIG SET replica-read-only no", damage, "CONFIG SET replica-read-only yes"] {
+            admin(&lab, 1, line);
+        }
+        lab.fails("migrate @0 @1 --yes", cause);
+        admin(&lab, 0, damage);
+    }
+    admin(&lab, 1, "CONFIG SET maxmemory 8mb");
+    lab.fails("migrate @0 @1 --yes", "--allow-eviction");
+    await_roles(&lab, 0..2, 0..1);
+    lab.ok("migrate @0 @1 --allow-eviction --yes");
+}
+
+fn start(lab: &mut Lab, nodes: Range<u16>, program: &str, directives: &str) {
+    for node in nodes {
+        let (dir, port) = (lab.dir.join(node.to_string()), lab.port(node));
+        let common = format!("port {port}\nbind 127.0.0.1\nlogfile log\nrepl-diskless-sync-delay 0\n");
+        fs::create_dir(&dir).and_then(|()| fs::write(dir.join("server.conf"), common + directives)).expect("a file");
+        let mut command = Command::new(program);
+        command.arg("server.conf").args(directives.starts_with("sentinel").then_some("--sentinel")).current_dir(dir);
+        lab.launch(node, command);
+        lab.ok(&format!("ping @{node} --live --wait 60"));
+    }
+}
+
+fn restart(lab: &mut Lab, nodes: Range<u16>) {
+    nodes.clone().for_each(|node| drop(admin(lab, node, "SAVE")));
+    lab.restart(nodes);
+}
+
+#[track_caller]
+fn admin(lab: &Lab, node: u16, line: &str) -> String {
+    lab.ok(&format!("cli @{node} -a hunter2 -e {line}"))
+}
+
+#[track_caller]
+fn await_roles(lab: &Lab, nodes: Range<u16>, masters: Range<u16>) {
+    for node in nodes {
+        lab.ok(&format!("ping @{node} -a hunter2 --ready --wait 60"));
+        assert_eq!(admin(lab, node, "ROLE").starts_with("master"), masters.contains(&node), "node {node}");
+    }
+}
+
+/// Kills the tool as each phase begins, and then lets it finish.
+fn migrate_with_interruptions(lab: &Lab, line: &str) {
+    let line = format!("{line} --yes");
+    for phase in ["Copying", "Replicating", "Comparing", "Switching", "is now"] {
+        let mut tool = lab.tool(&line).stdout(Stdio::null()).stderr(Stdio::piped()).spawn().expect("the tool starts");
+        let lines = BufReader::new(tool.stderr.take().expect("a pipe")).lines().map_while(Result::ok);
+        let seen: Vec<String> = lines.take_while(|line| !line.contains(phase)).collect();
+        tool.kill().and_then(|()| tool.wait()).expect("the tool is killed");
+        assert!(!seen.iter().any(|line| line.starts_with("error")), "{seen:#?}");
+    }
+    lab.ok(&line);
+}
+
+type Connected = RedisResult<Box<dyn ConnectionLike + Send>>;
+
+fn url(port: u16) -> String {
+    format!("redis://shop:apple@127.0.0.1:{port}")
+}
+
+fn connect(port: u16) -> Connected {
+    Ok(Box::new(redis::Client::open(url(port))?.get_connection()?))
+}
+
+fn stored(connection: Connected) -> usize {
+    let mut connection = connection.expect("a connection");
+    (0..SETS).map(|set| cmd("SCARD").arg(set).query::<usize>(&mut *connection).expect("a size")).sum()
+}
+
+/// An application that adds consecutive numbers to sets. It reconnects after READONLY or a disconnect, and any other
+/// error fails the test.
+struct Shop {
+    stop: Sender<()>,
+    thread: JoinHandle<usize>,
+}
+
+impl Shop {
+    fn start(mut connect: impl FnMut() -> Connected + Send + 'static) -> Shop {
+        let (mut connection, (stop, stopped)) = (connect(), mpsc::channel());
+        let thread = thread::spawn(move || {
+            let mut count = 0;
+            loop {
+                let is_last = stopped.recv_timeout(Duration::from_millis(2)) != Err(RecvTimeoutError::Timeout);
+                connection = match connection
+                    .and_then(|mut open| cmd("SADD").arg(count % SETS).arg(count).exec(&mut *open).map(|()| open))
+                {
+                    Ok(_) if is_last => return count + 1,
+                    Ok(open) => {
+                        count += 1;
+                        Ok(open)
+                    }
+                    Err(error)
+                        if !is_last
+                            && (error.is_io_error() || matches!(error.code(), Some("READONLY" | "UNBLOCKED"))) =>
+                    {
+                        connect()
+                    }
+                    Err(error) => panic!("a write failed: {error}"),
+                };
+            }
+        });
+        Shop { stop, thread }
+    }
+
+    fn await_writes(&self, lab: &Lab, node: u16) {
+        let before = admin(lab, node, "SCARD 0");
+        wait_until(|| self.thread.is_finished() || admin(lab, node, "SCARD 0") != before);
+    }
+
+    /// Returns the number of acknowledged writes.
+    fn stop(self) -> usize {
+        drop(self.stop);
+        self.thread.join().expect("the application succeeds")
+    }
+}
