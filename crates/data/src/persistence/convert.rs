@@ -52,7 +52,7 @@ fn files_of_file(disk: &dyn Disk, path: &Path) -> Result<(Vec<FileToLoad>, u64),
         let manifest = Manifest::parse(&text).map_err(|bad| LoadError::Aof(bad.report().concat()))?;
         return FileToLoad::all(disk, &manifest, |name| parent(path).join(path_of(name)));
     }
-    let is_known = [b"REDIS".as_slice(), b"VALKEY", b"*", b"#"].iter().any(|start| head.starts_with(start));
+    let is_known = super::rdb::has_signature(&head) || matches!(head.first(), Some(b'*' | b'#'));
     if !is_known {
         return Err(LoadError::Aof("it is neither an RDB file nor an append-only file".to_owned()));
     }

@@ -83,7 +83,7 @@ impl<'a> Check<'a> {
             self.all(path)
         } else {
             self.console.show("Start checking Old-Style AOF\n");
-            self.file("AOF", path, head.starts_with(b"REDIS") || head.starts_with(b"VALKEY"), true)
+            self.file("AOF", path, rdb::has_signature(&head), true)
         };
         match result {
             Ok(()) => 0,
@@ -104,7 +104,7 @@ impl<'a> Check<'a> {
             let mut head = Vec::new();
             // What cannot be opened is told below.
             let _ = self.disk.open(&path).and_then(|file| file.take(6).read_to_end(&mut head));
-            let is_rdb = head.starts_with(b"REDIS") || head.starts_with(b"VALKEY");
+            let is_rdb = rdb::has_signature(&head);
             let format = if is_rdb { "RDB" } else { "RESP" };
             self.console.show(&format!("Start to check BASE AOF ({format} format).\n"));
             self.file("BASE AOF", &path, is_rdb, manifest.incremental.is_empty())?;

@@ -181,7 +181,7 @@ impl AofSource {
         let stream = self.disk.open(&file.path).map_err(failed)?;
         let size = self.disk.size(&file.path).map_err(failed)?;
         let stream = self.checksum.reader(stream, size);
-        if !head.starts_with(b"REDIS") && !head.starts_with(b"VALKEY") {
+        if !crate::persistence::rdb::has_signature(&head) {
             return Ok(Current::Commands(self.commands_of(file, size, (Vec::new(), stream), 0)));
         }
         log::notice(if name.contains(".base.") {

@@ -15,7 +15,7 @@ use crate::types::hash::EXPIRE_AT_MAX;
 
 use super::build::{self, BuildLimits, Building, BuildingZset, Duplicate, Head};
 use super::reader::Reader;
-use super::{BadFormat, VERSION_MAX, VERSION_VALKEY, code, element, legacy, module, stream};
+use super::{BadFormat, VERSION_MAX, VERSION_VALKEY, VERSION_VALKEY_MAX, code, element, legacy, module, stream};
 
 /// Elements that are read before they are added to a collection.
 const BATCH: usize = 512;
@@ -26,7 +26,7 @@ pub fn has_valid_footer(payload: &[u8], skip_checksum: bool) -> bool {
     let Some((_, footer)) = payload.split_last_chunk::<10>() else { return false };
     let version = u16::from_le_bytes([footer[0], footer[1]]);
     let Some((body, checksum)) = payload.split_last_chunk::<8>() else { return false };
-    let known = version <= VERSION_MAX || version == VERSION_VALKEY;
+    let known = version <= VERSION_MAX || (VERSION_VALKEY..=VERSION_VALKEY_MAX).contains(&version);
     known && (skip_checksum || *checksum == [0; 8] || crc::crc64(0, body).to_le_bytes() == *checksum)
 }
 

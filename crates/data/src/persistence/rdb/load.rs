@@ -17,7 +17,7 @@ use super::check::kind_name;
 use super::decode::Decoder;
 use super::indexes;
 use super::reader::Reader;
-use super::{BadFormat, VERSION_MAX, VERSION_VALKEY, code, opcode};
+use super::{BadFormat, VERSION_MAX, VERSION_VALKEY, VERSION_VALKEY_MAX, code, compressed, opcode};
 
 /// The first version that ends in a checksum.
 const VERSION_CHECKSUM: u32 = 5;
@@ -44,6 +44,10 @@ pub enum LoadError {
     Kind(u8),
     /// It holds a key of a module type, given by its 64-bit ID, that this server does not implement.
     Module { id: u64, key: Vec<u8> },
+    /// It holds a key of a type that Valkey added after 9.1.
+    ValkeyType { kind: u8, key: Vec<u8> },
+    /// It is compressed as a whole with this unsupported codec.
+    Codec(&'static str),
     /// Something in it cannot be understood.
     Format(BadFormat),
     /// A library of functions cannot be taken in, for this reason.
@@ -75,11 +79,20 @@ impl std::fmt::Display for LoadError {
             LoadError::Aof(why) | LoadError::Function(why) | LoadError::Unwanted(why) => f.write_str(why),
             LoadError::Module { id, key } => write!(
                 f,
-                "Key '{}' has the module type '{}' (encoding version {}), which this server does not support",
+                "Key '{}' has the module type '{}' (encoding version {}), which this server does not support{}",
                 log::user_data(&key.escape_ascii().to_string()),
                 module::name_of(*id),
-                module::version_of(*id)
+                module::version_of(*id),
+                if module::name_of(*id) == "TSDB-TYPE" { ": it is a time series" } else { "" }
             ),
+            LoadError::ValkeyType { kind, key } => write!(
+                f,
+                "Key '{}' is a path hash or a newer type of Valkey (RDB type {kind}), which this server does not support",
+                log::user_data(&key.escape_ascii().to_string())
+            ),
+            LoadError::Codec(codec) => {
+                write!(f, "Can't handle an RDB file compressed with {codec}; save it again with 'rdbcompression yes'")
+            }
             LoadError::Kind(kind) => write!(f, "Unknown RDB object type {kind}"),
             LoadError::Format(bad) => write!(f, "Internal error in RDB reading: integrity check failed: {bad}"),
         }
@@ -89,8 +102,8 @@ impl std::fmt::Display for LoadError {
 impl LoadError {
     /// Does the file need a feature or setting that this server lacks? Another copy of it would fail in the same way.
     pub fn is_unsupported(&self) -> bool {
-        use LoadError::{Databases, Function, Kind, Module, Version};
-        matches!(self, Version(_) | Databases(_) | Kind(_) | Module { .. } | Function(_))
+        use LoadError::{Codec, Databases, Function, Kind, Module, ValkeyType, Version};
+        matches!(self, Version(_) | Databases(_) | Kind(_) | Module { .. } | ValkeyType { .. } | Codec(_) | Function(_))
     }
 }
 
@@ -274,7 +287,7 @@ impl<'a> RdbLoader<'a> {
 
     /// How far the file is read.
     pub fn offset(&self) -> u64 {
-        self.reader.offset()
+        self.reader.file_offset()
     }
 
     /// The memory that the server used that wrote the file, once the field that says so was read.
@@ -328,12 +341,16 @@ impl<'a> RdbLoader<'a> {
 
     fn header(&mut self) -> Result<(), LoadError> {
         self.begun = true;
+        if self.reader.skip_prefix(compressed::MAGIC) {
+            compressed::check_envelope(self.reader.array()?).map_err(LoadError::Codec)?;
+            self.reader.enter_frame();
+        }
         let mut signature = [0; 9];
         let Ok(bytes) = self.reader.take(9) else { return Err(LoadError::Signature) };
         signature.copy_from_slice(bytes);
         let (digits, known) = match (signature.strip_prefix(b"REDIS"), signature.strip_prefix(b"VALKEY")) {
             (Some(digits), _) => (digits, 1..=u32::from(VERSION_MAX)),
-            (_, Some(digits)) => (digits, u32::from(VERSION_VALKEY)..=u32::from(VERSION_VALKEY)),
+            (_, Some(digits)) => (digits, u32::from(VERSION_VALKEY)..=u32::from(VERSION_VALKEY_MAX)),
             _ => return Err(LoadError::Signature),
         };
         let version = std::str::from_utf8(digits).ok().and_then(|digits| digits.parse().ok()).unwrap_or(0);
@@ -496,6 +513,10 @@ impl<'a> RdbLoader<'a> {
         {
             return Err(LoadError::Module { id, key: self.key.clone() });
         }
+        // Redis gives these numbers to other types.
+        if kind > code::HASH_2 && self.report.version > u32::from(VERSION_VALKEY) {
+            return Err(LoadError::ValkeyType { kind, key: self.key.clone() });
+        }
         let mut policy = self.options.policy;
         if self.options.keeps_all_notes && access.frequency.is_some() {
             policy.access = AccessPolicy::Lfu;
@@ -528,10 +549,14 @@ impl<'a> RdbLoader<'a> {
 
     fn check_sum(&mut self) -> Result<(), LoadError> {
         if self.report.version < VERSION_CHECKSUM {
+            self.reader.leave_frame()?;
             return Ok(());
         }
         let got = self.reader.checksum();
         let expected = u64::from_le_bytes(self.reader.array()?);
+        if self.reader.leave_frame()? {
+            return Ok(());
+        }
         // Zero says that whoever wrote the file made no checksum.
         self.report.has_checksum = Some(expected != 0);
         if self.options.checksum && expected != 0 && expected != got {

@@ -3,6 +3,7 @@
 
 pub mod build;
 pub mod check;
+mod compressed;
 pub mod decode;
 pub mod encode;
 pub mod functions;
@@ -26,8 +27,15 @@ pub const VERSION_FIELD_TTL: u16 = 12;
 pub const VERSION_MAX: u16 = 15;
 /// The version that knows streams which remember additions, and pending entries that were given back.
 pub const VERSION_STREAM_5: u16 = 15;
-/// The version of Valkey 9's that is read.
+/// The version of Valkey 9.0 and 9.1.
 pub const VERSION_VALKEY: u16 = 80;
+/// The version of Valkey 9.2. It adds path hashes, which are refused.
+pub const VERSION_VALKEY_MAX: u16 = 81;
+
+/// Does an RDB file begin with these bytes? Six of them suffice.
+pub fn has_signature(head: &[u8]) -> bool {
+    head.starts_with(b"REDIS") || head.starts_with(b"VALKEY") || head.starts_with(compressed::MAGIC)
+}
 
 /// The oldest version that has this type byte.
 pub fn version_of(kind: u8) -> u16 {

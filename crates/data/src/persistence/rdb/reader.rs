@@ -8,6 +8,7 @@ use crate::base::{crc, lzf};
 use crate::storage::module::TOO_LARGE;
 use crate::storage::paged::PagedBytes;
 
+use super::compressed::{self, Frame, FrameInput};
 use super::{BadFormat, TOO_EARLY};
 
 /// How much is read from a stream at a time.
@@ -18,6 +19,8 @@ const UNPACK_MAX: u64 = 90;
 /// Bytes, and how far they are read.
 pub struct Reader<'a> {
     source: Option<Box<dyn Read + Send + 'a>>,
+    /// Replaces `source` within an LZ4 frame. Offsets then count decompressed bytes.
+    frame: Option<Box<Frame<'a>>>,
     window: Cow<'a, [u8]>,
     at: usize,
     /// Offset of the window's first byte.
@@ -41,6 +44,7 @@ impl<'a> Reader<'a> {
     pub fn of_bytes(bytes: &'a [u8]) -> Reader<'a> {
         Reader {
             source: None,
+            frame: None,
             window: Cow::Borrowed(bytes),
             at: 0,
             start: 0,
@@ -59,6 +63,39 @@ impl<'a> Reader<'a> {
     /// The offset of the next byte.
     pub fn offset(&self) -> u64 {
         self.start + self.at as u64
+    }
+
+    /// As `offset`, but counts compressed bytes within a frame.
+    pub(super) fn file_offset(&self) -> u64 {
+        self.frame.as_ref().map_or(self.offset(), |frame| frame.get_ref().offset)
+    }
+
+    /// Consumes `prefix` if it comes next.
+    pub(super) fn skip_prefix(&mut self, prefix: &[u8]) -> bool {
+        let Ok(is_next) = self.take(prefix.len()).map(|next| next == prefix) else { return false };
+        if !is_next {
+            self.at -= prefix.len();
+        }
+        is_next
+    }
+
+    /// Continues with the content of the LZ4 frame that comes next.
+    pub(super) fn enter_frame(&mut self) {
+        let offset = self.offset();
+        let (rest, source) = std::mem::replace(self, Reader::of_bytes(&[])).into_rest();
+        let file = Box::new(std::io::Cursor::new(rest).chain(source.unwrap_or_else(|| Box::new(std::io::empty()))));
+        (self.frame, self.end) = (Some(Box::new(Frame::new(FrameInput { file, offset }))), None);
+    }
+
+    /// Verifies that the frame ends here, and continues after it. False outside a frame.
+    pub(super) fn leave_frame(&mut self) -> Result<bool, BadFormat> {
+        if self.frame.is_some() && !self.is_at_end() {
+            return Err(self.bad("trailing bytes in the LZ4 frame"));
+        }
+        let Some(frame) = self.frame.take() else { return Ok(false) };
+        let FrameInput { file, offset } = frame.into_inner();
+        *self = Reader { start: offset, ..Reader::of_stream(file, None) };
+        Ok(true)
     }
 
     /// Why the stream could not be read, if that is what went wrong.
@@ -86,7 +123,7 @@ impl<'a> Reader<'a> {
     /// Makes `count` bytes from `at` on part of the window, if they exist.
     #[cold]
     fn fill(&mut self, count: usize) -> Result<(), BadFormat> {
-        if self.source.is_none() || count as u64 > self.left() {
+        if (self.source.is_none() && self.frame.is_none()) || count as u64 > self.left() {
             return Err(self.bad(TOO_EARLY));
         }
         self.checksum();
@@ -96,9 +133,10 @@ impl<'a> Reader<'a> {
         while window.len() < count {
             let (from, step) = (window.len(), STEP_BYTES.max(window.len() / 4));
             window.resize(from + step, 0);
-            let read = match &mut self.source {
-                Some(source) => source.read(&mut window[from..]),
-                None => Ok(0),
+            let read = match (&mut self.source, &mut self.frame) {
+                (Some(source), _) => source.read(&mut window[from..]),
+                (_, Some(frame)) => compressed::read(frame, &mut window[from..]),
+                _ => Ok(0),
             };
             window.truncate(from + read.as_ref().copied().unwrap_or(0));
             match read {
