@@ -81,6 +81,8 @@ pub struct Loaded {
     pub module_settings: Vec<Entry>,
     /// Directives that asked for something that this server does not have. They are at their defaults.
     pub left_out: Vec<&'static Directive>,
+    /// Directives and module arguments that configure something that this server lacks. Their values are not kept.
+    pub skipped: Vec<String>,
 }
 
 /// Why a configuration was refused.
@@ -240,6 +242,18 @@ const DEPTH_MAX: usize = 32;
 /// Names that older servers knew and that mean nothing: taken with one value.
 const FORGOTTEN: [&[u8]; 3] = [b"list-max-ziplist-entries", b"list-max-ziplist-value", b"lua-replicate-commands"];
 
+/// Prefixes of the directives that are skipped unless the table has them: those of Redis's modules, and of Valkey 9.2.
+const SKIPPED: [&[u8]; 8] = [
+    b"search-",
+    b"ts-",
+    b"bgsave-default-method",
+    b"forkless-",
+    b"hotkeys-sampling-percentage",
+    b"hotkeys-top-k",
+    b"hotkeys-window-seconds",
+    b"repl-compression",
+];
+
 struct Loader<'a> {
     loaded: Loaded,
     /// Directives that had a line.
@@ -302,6 +316,10 @@ impl Loader<'_> {
             (b"sentinel", 2..) => return Err(entry.error("sentinel directive while not in sentinel mode")),
             (name, 2) if FORGOTTEN.contains(&name) => {}
             (name, 2..) if name.contains(&b'.') => self.loaded.module_settings.push(entry),
+            (name, 2..) if SKIPPED.iter().any(|prefix| name.starts_with(prefix)) => {
+                self.loaded.skipped.push(name.escape_ascii().to_string());
+            }
+            (b"role", 2..) => return Err(entry.error("ACL roles are not supported; give the rules to each user")),
             _ => return Err(entry.error("Bad directive or wrong number of arguments")),
         }
         Ok(())
@@ -343,14 +361,16 @@ impl Loader<'_> {
         Ok(())
     }
 
-    /// The arguments of a built-in module are pairs of a directive and its value.
+    /// The arguments of RedisBloom are pairs of a directive and its value. Those of other modules are skipped.
     fn add_module(&mut self, entry: Entry) -> Result<(), LoadError> {
-        if BuiltInModule::of_path(&entry.words[1]).is_some() {
+        if BuiltInModule::of_path(&entry.words[1]).is_some_and(|module| module.name == "bf") {
             for pair in entry.words[2..].chunks(2) {
                 let directive = modules::directive_of(&pair[0]).and_then(|name| Directive::find(&name));
                 let directive = directive.ok_or_else(|| entry.error("Unknown module argument"))?;
                 self.read_directive(directive, &Entry { words: pair.to_vec(), ..entry.clone() })?;
             }
+        } else if entry.words.len() > 2 {
+            self.loaded.skipped.push(format!("the arguments of {}", entry.words[1].escape_ascii()));
         }
         self.loaded.load_modules.push(entry);
         Ok(())

@@ -27,6 +27,11 @@ impl BuiltInModule {
     }
 }
 
+/// Does this path name RedisTimeSeries? It is not built in, but the stock configuration of Redis 8 loads it.
+pub fn is_time_series(path: &[u8]) -> bool {
+    path.rsplit(|byte| *byte == b'/').next() == Some(b"redistimeseries.so")
+}
+
 /// The directive that a module argument sets. RedisBloom also accepts three older names.
 pub(super) fn directive_of(argument: &[u8]) -> Option<Vec<u8>> {
     match argument.to_ascii_lowercase().as_slice() {

@@ -5,6 +5,23 @@ use super::setting::{Line, Origin, Setting, Shape, Text, only_word};
 use crate::base::notify::Notify;
 use crate::base::number::{format_f64, parse_f64, parse_i64, parse_memory};
 
+/// `rdbcompression`: a switch, which the names of Valkey's codecs also turn on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RdbCompression(pub bool);
+
+impl Setting for RdbCompression {
+    const SHAPE: Shape = Shape::Bool;
+
+    fn read(&mut self, words: &[&[u8]], shape: &Shape, origin: Origin) -> Result<(), String> {
+        let is_codec = matches!(only_word(words)?.to_ascii_lowercase().as_slice(), b"lzf" | b"lz4" | b"zstd");
+        self.0.read(if is_codec { &[b"yes"] } else { words }, shape, origin)
+    }
+
+    fn show(&self, shape: &Shape) -> Vec<u8> {
+        self.0.show(shape)
+    }
+}
+
 /// One point of the `save` rule: save after `seconds` if at least `changes` keys changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SavePoint {

@@ -295,8 +295,8 @@ directives! {
         "save" => save: SavePoints = SavePoints::usual(), MODIFIABLE;
         /// Refuse writes after a save failed.
         "stop-writes-on-bgsave-error" => stop_writes_on_bgsave_error: bool = true, MODIFIABLE;
-        /// Compress strings in RDB files.
-        "rdbcompression" => rdbcompression: bool = true, MODIFIABLE;
+        /// Compress strings in RDB files with LZF. Valkey's values `lzf`, `lz4` and `zstd` mean `yes`.
+        "rdbcompression" => rdbcompression: RdbCompression = RdbCompression(true), MODIFIABLE;
         /// Write and verify the checksum of RDB files.
         "rdbchecksum" => rdbchecksum: bool = true, IMMUTABLE;
         /// Whether to attempt loading RDB files of a newer version.

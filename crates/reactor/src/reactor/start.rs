@@ -18,7 +18,7 @@ use crate::base::log;
 use crate::base::sha;
 use crate::commands;
 use crate::config::file::{self, ConfigFiles, Entry, LoadError, Loaded, Role, Sources};
-use crate::config::modules::BuiltInModule;
+use crate::config::modules::{BuiltInModule, is_time_series};
 use crate::config::{Config, Directive, Text};
 use crate::node::Node;
 use crate::server::apply::warn_of_shutdown_flags;
@@ -125,7 +125,8 @@ fn start(
         format!("{}{usage}", error.report(PRODUCT))
     })?;
     logging::probe(&loaded.config).map_err(|why| LoadError::Whole(why).report(PRODUCT))?;
-    let Loaded { mut config, users, rename_commands, load_modules, module_settings, left_out, sentinel } = loaded;
+    let Loaded { mut config, users, rename_commands, load_modules, module_settings, left_out, skipped, sentinel } =
+        loaded;
     if role == Role::Sentinel {
         check_sentinel_file(config_file.as_deref())?;
         // A sentinel has no data. A server's files may lie in its folder.
@@ -164,7 +165,7 @@ fn start(
         log::notice(&format!("These directives are set but have no effect in Russet: {}", ignored.join(", ")));
     }
     warn_of_shutdown_flags(&config, &["shutdown-on-sigint", "shutdown-on-sigterm"]);
-    check_modules(&load_modules, &module_settings)?;
+    check_modules(&load_modules, &module_settings, &skipped)?;
     crate::storage::alloc::track_other_threads();
     adjust_open_files(&mut config);
     if config.disable_thp {
@@ -241,7 +242,7 @@ fn start(
 /// Runs the start-up checks that neither listen nor write a file.
 pub fn validate(loaded: &Loaded, role: Role) -> Result<(), StartError> {
     let config = &loaded.config;
-    check_modules(&loaded.load_modules, &loaded.module_settings)?;
+    check_modules(&loaded.load_modules, &loaded.module_settings, &loaded.skipped)?;
     tls::configure(config).map_err(|()| StartError::Logged)?;
     if config.unixsocket.is_empty() && (config.bind.0.is_empty() || (config.port, config.tls_port) == (0, 0)) {
         return Err(StartError::logged("No port, tls-port or unixsocket to listen on"));
@@ -257,9 +258,16 @@ pub fn validate(loaded: &Loaded, role: Role) -> Result<(), StartError> {
     Ok(())
 }
 
-fn check_modules(load_modules: &[Entry], module_settings: &[Entry]) -> Result<(), StartError> {
+fn check_modules(load_modules: &[Entry], module_settings: &[Entry], skipped: &[String]) -> Result<(), StartError> {
+    if !skipped.is_empty() {
+        log::warning(&format!("WARNING: These settings have no effect in Russet: {}", skipped.join(", ")));
+    }
     for library in load_modules.iter().filter_map(|entry| entry.words.get(1)) {
         let path = String::from_utf8_lossy(library);
+        if is_time_series(library) {
+            log::warning(&format!("WARNING: Time series (TS.*) are not supported; {path} is not loaded"));
+            continue;
+        }
         let Some(BuiltInModule { name, .. }) = BuiltInModule::of_path(library) else {
             return Err(StartError::logged(&format!("Can't load module from {path}: server aborting")));
         };

@@ -231,6 +231,7 @@ fn apply_to_selector(selector: &mut Selector, rule: &[u8], catalog: &Catalog) ->
             let dbs: Result<BTreeSet<i64>, Why> = list.split(|&byte| byte == b',').map(database).collect();
             selector.set_dbs(Some(dbs?));
         }
+        [b'+' | b'-', name @ ..] if is_time_series(name) => {}
         [b'+', b'@', name @ ..] => set_category(selector, catalog, name, Grant::Allow)?,
         [b'-', b'@', name @ ..] => set_category(selector, catalog, name, Grant::Deny)?,
         [b'+', name @ ..] => allow_command(selector, catalog, name)?,
@@ -240,6 +241,11 @@ fn apply_to_selector(selector: &mut Selector, rule: &[u8], catalog: &Catalog) ->
         _ => return Err(Why::Syntax),
     }
     Ok(())
+}
+
+/// Users from Redis 8 may have rules for these commands, which do not exist here.
+fn is_time_series(name: &[u8]) -> bool {
+    name.eq_ignore_ascii_case(b"@timeseries") || name.to_ascii_lowercase().starts_with(b"ts.")
 }
 
 /// Patterns are words: they could not be written to a file otherwise.

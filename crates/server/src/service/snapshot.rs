@@ -243,7 +243,7 @@ pub fn rdb_options(server: &Server, size: SnapshotSize, is_aof_base: bool) -> Rd
             RdbDialect::Valkey => Form::Valkey,
             RdbDialect::Redis70 => Form::Redis70,
         },
-        compression: if config.rdbcompression { Compression::Lzf } else { Compression::None },
+        compression: if config.rdbcompression.0 { Compression::Lzf } else { Compression::None },
         checksum: config.rdbchecksum,
         functions: server.scripting.libraries.codes(),
         catalog: server.keyspace.indexes.catalog().clone(),
