@@ -18,7 +18,8 @@ COPY deploy/packaging/container-start deploy/packaging/container-health /usr/loc
 COPY config/russet.conf /etc/russet/russet.conf
 # Clients come from outside the container.
 RUN sed -i 's/^#protected-mode yes$/protected-mode no/' /etc/russet/russet.conf \
-  && for name in redis-server redis-sentinel redis-check-rdb redis-check-aof; do ln -s russet /usr/local/bin/$name; done
+  && ln -s container-start /usr/local/bin/redis-server \
+  && for name in redis-cli redis-sentinel redis-check-rdb redis-check-aof; do ln -s russet /usr/local/bin/$name; done
 USER russet
 WORKDIR /data
 VOLUME /data

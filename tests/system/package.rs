@@ -51,15 +51,16 @@ fn pid_of(server: &Server) -> String {
 
 /// Tries what stands under this folder as it would stand in a system.
 fn check_installed(root: &Path) {
-    let program = root.join("usr/bin/russet").display().to_string();
-    let configuration = root.join("etc/russet/russet.conf").display().to_string();
-    assert_eq!(ask(&Server::start(&program, &[&configuration]), "PING"), "+PONG\r\n");
-    let unit = std::fs::read_to_string(root.join("usr/lib/systemd/system/russet.service")).expect("the unit");
-    let start = unit.lines().find_map(|line| line.strip_prefix("ExecStart=")).expect("what the unit starts");
-    let named: Vec<&str> = start.split(' ').filter(|word| word.starts_with('/')).collect();
-    assert_eq!(named.len(), 2);
-    for path in named {
-        assert!(root.join(&path[1..]).is_file(), "{path} is not in the package");
+    for (name, state) in [("russet", "russet"), ("russet@", "russet-%i"), ("russet-sentinel", "russet-sentinel")] {
+        let unit =
+            std::fs::read_to_string(root.join(format!("usr/lib/systemd/system/{name}.service"))).expect("a unit");
+        assert!(unit.contains(&format!("StateDirectory={state}\n")) && unit.contains(&format!("=/var/lib/{state}\n")));
+        let start = unit.lines().find_map(|line| line.strip_prefix("ExecStart=")).expect("what the unit starts");
+        let relocate =
+            |word: &str| word.strip_prefix('/').map_or(word.into(), |path| format!("{}/{path}", root.display()));
+        let words: Vec<String> = start.replace("%i", "russet").split(' ').map(relocate).collect();
+        let server = Server::start(&words[0], &words[1..].iter().map(String::as_str).collect::<Vec<_>>());
+        assert_eq!(ask(&server, "ROLE").contains("sentinel"), name == "russet-sentinel");
     }
     let manual = run(Command::new("gzip").arg("-dc").arg(root.join("usr/share/man/man1/russet.1.gz")));
     for word in ["check\\-rdb", "check\\-aof", "convert", "/etc/russet/russet.conf"] {
@@ -70,8 +71,12 @@ fn check_installed(root: &Path) {
 #[test]
 fn packages_hold_a_server_that_runs_where_they_are_unpacked() {
     let folder = Folder::new("made");
-    let made = run(Command::new(format!("{ROOT}/scripts/package")).arg(PROGRAM).arg(&folder.0));
+    let script = format!("{ROOT}/scripts/package");
+    let made = run(Command::new("sh").args(["-c", r#"umask 027 && exec "$@""#, "sh", &script, PROGRAM]).arg(&folder.0));
     let [tarball, package] = made.lines().collect::<Vec<_>>()[..] else { panic!("{made}") };
+    for entry in run(Command::new("tar").arg("-tvzf").arg(tarball)).lines() {
+        assert!(["drwxr-xr-x", "-rwxr-xr-x", "-rw-r--r--"].contains(&&entry[..10]), "{entry}");
+    }
     let unpacked = folder.0.join("tarball");
     std::fs::create_dir(&unpacked).expect("a folder");
     run(Command::new("tar").arg("-xzf").arg(tarball).arg("--strip-components=1").arg("-C").arg(&unpacked));
@@ -84,6 +89,19 @@ fn packages_hold_a_server_that_runs_where_they_are_unpacked() {
     for script in ["postinst", "prerm"] {
         run(Command::new("sh").arg("-n").arg(format!("{ROOT}/deploy/packaging/{script}")));
     }
+}
+
+#[test]
+fn the_package_configures_without_its_configuration_file() {
+    let folder = Folder::new("postinst");
+    let mut script = std::fs::read_to_string(format!("{ROOT}/deploy/packaging/postinst")).expect("the script");
+    for dir in ["/etc/", "/var/", "/run/"] {
+        script = script.replace(dir, &format!(".{dir}"));
+    }
+    // The current user stands in for the service's.
+    let script = script.replace("-o russet -g russet", "").replace("russet:russet", "$(id -u)");
+    let script = format!("useradd() {{ :; }}\n{script}");
+    run(Command::new("sh").args(["-c", &script, "postinst", "configure"]).current_dir(&folder.0));
 }
 
 /// What the image's first process would execute for these arguments.
@@ -104,6 +122,13 @@ fn a_container_adds_options_to_its_configuration() {
     assert_eq!(started_for(&[]), "russet /etc/russet/russet.conf");
     assert_eq!(started_for(&["--maxmemory", "1gb"]), "russet /etc/russet/russet.conf --maxmemory 1gb");
     assert_eq!(started_for(&["/my.conf", "--port", "1"]), "russet /my.conf --port 1");
+    assert_eq!(
+        started_for(&["redis-server", "--appendonly", "yes"]),
+        "russet /etc/russet/russet.conf --appendonly yes"
+    );
+    assert_eq!(started_for(&["redis-server", "/my.conf"]), "russet /my.conf");
+    assert_eq!(started_for(&["russet", "--sentinel", "/my.conf"]), "russet --sentinel /my.conf");
+    assert_eq!(started_for(&["cli", "PING"]), "russet cli PING");
     assert_eq!(started_for(&["--version"]), "russet --version");
     assert_eq!(started_for(&["echo", "a command"]), "a command");
     let license = format!("{ROOT}/LICENSE-MIT");
