@@ -97,6 +97,7 @@ interface Responses {
   "GET cluster": ClusterStatus;
   "GET findings": Finding[];
   "GET help": Help[];
+  "POST permissions": string[];
   "POST commands": Reply[];
 }
 

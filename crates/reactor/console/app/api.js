@@ -8,6 +8,9 @@ const REDIRECTS_MAX = 5;
 /** The latest state of the serving node. The shell fills it before it shows a view. */
 export const server = /** @type {ServerState} */ ({});
 
+/** The user's permissions when the page was loaded. */
+export const session = { may: (/** @type {string} */ _command) => true };
+
 /**
  * @template {keyof Responses} Route
  * @param {Route} route
@@ -61,6 +64,12 @@ export async function routed(node, command, db) {
     node = `${host || node.slice(0, node.lastIndexOf(":"))}:${port}`;
     commands = kind === "ASK" ? [["ASKING"], command] : [command];
   }
+}
+
+/** Returns a test of whether the user may run a command, such as `client|list`. @param {number} [db] @param {Bytes} [key] */
+export async function permissions(db, key) {
+  const names = new Set(await request("POST permissions", { db, key }));
+  return (/** @type {string} */ command) => names.has(command.toLowerCase());
 }
 
 /** The members that the console may query, by address. */

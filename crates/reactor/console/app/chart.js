@@ -6,8 +6,9 @@ import { card } from "./widgets.js";
 
 /**
  * @typedef {import("./history.js").Sample} Sample
- * @typedef {{label?: string, color: number, value: (sample: Sample) => number}} Line
- * @typedef {{title: string, note: string, format: import("./format.js").Format, max?: number, isLogarithmic?: boolean, lines: Line[]}} ChartSpec
+ * @typedef {{label?: string, color: number, isLimit?: boolean, value: (sample: Sample) => number}} Line
+ * @typedef {{title: string, note: string, format: import("./format.js").Format, max?: number, isLogarithmic?: boolean, isSum?: boolean, lines: Line[]}} ChartSpec
+ * @typedef {{gaps: boolean[], failoversMs: number[]}} Marks `gaps` has an element per row.
  */
 
 const HEIGHT = 170;
@@ -19,6 +20,24 @@ const DECIMAL_STEPS = POWERS_OF_TEN.flatMap((step) => [step, 2 * step, 5 * step]
 function isolatedRows(plot, series) {
   const has = [...plot.data[series]].map(Number.isFinite);
   return [...has.keys()].filter((row) => has[row] && !has[row - 1] && !has[row + 1]);
+}
+
+/** Shades the gaps, and draws a line at each failover. @param {import("uplot")} plot @param {Marks} marks @param {string} shade @param {string} line */
+function drawMarks(plot, { gaps, failoversMs }, shade, line) {
+  const {
+    ctx,
+    bbox,
+    data: [times],
+  } = plot;
+  /** @param {number} time */
+  const x = (time) => Math.round(plot.valToPos(time, "x", true));
+  ctx.save();
+  ctx.fillStyle = shade;
+  for (let row = 1; row < gaps.length; row++)
+    if (gaps[row]) ctx.fillRect(x(times[row - 1]), bbox.top, x(times[row]) - x(times[row - 1]), bbox.height);
+  ctx.fillStyle = line;
+  for (const time of failoversMs) ctx.fillRect(x(time), bbox.top, 1.5 * devicePixelRatio, bbox.height);
+  ctx.restore();
 }
 
 /** @param {ChartSpec} spec @param {AbortSignal} signal */
@@ -48,6 +67,8 @@ export function chart({ title, note, format, max, isLogarithmic, lines }, signal
     for (const [index, value] of values.entries()) fill(value, format(data[index + 1][row]));
     fill(caption, typeof cursor.idx === "number" ? time(data[0][row]) : note);
   };
+  /** @type {Marks} */
+  let marks = { gaps: [], failoversMs: [] };
   const axis = {
     stroke: colorOf(caption),
     font: `11px ${getComputedStyle(document.body).fontFamily}`,
@@ -90,14 +111,18 @@ export function chart({ title, note, format, max, isLogarithmic, lines }, signal
     ],
     series: [
       {},
-      ...swatches.map((swatch) => ({
+      ...swatches.map((swatch, index) => ({
         stroke: colorOf(swatch),
-        fill: colorOf(swatch, 0.09),
+        ...(lines[index].isLimit ? { dash: [5, 4] } : { fill: colorOf(swatch, 0.09) }),
         width: 1.5,
         points: { show: true, size: 3, fill: colorOf(swatch), filter: isolatedRows },
       })),
     ],
-    hooks: { setCursor: [showValues], setData: [showValues] },
+    hooks: {
+      setCursor: [showValues],
+      setData: [showValues],
+      draw: [(plot) => drawMarks(plot, marks, colorOf(caption, 0.16)(), colorOf(area)())],
+    },
   };
   const plot = new window.uPlot(options, [[], ...lines.map(() => [])], area);
   const observer = new ResizeObserver(() => plot.setSize({ width: area.clientWidth, height: HEIGHT }));
@@ -107,8 +132,9 @@ export function chart({ title, note, format, max, isLogarithmic, lines }, signal
     observer.disconnect();
     plot.destroy();
   });
-  /** @param {number[]} timesMs @param {(Sample | null)[]} samples */
-  const update = (timesMs, samples) => {
+  /** @param {number[]} timesMs @param {(Sample | null)[]} samples @param {Marks} newMarks */
+  const update = (timesMs, samples, newMarks) => {
+    marks = newMarks;
     const columns = lines.map(({ value }) =>
       samples.map((sample) => (sample && Number.isFinite(value(sample)) ? value(sample) : null)),
     );

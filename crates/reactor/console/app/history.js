@@ -2,7 +2,10 @@
 
 /** @typedef {Record<string, number>} Sample */
 
-const COUNTERS = ["requests", "hits", "misses", "evicted", "expired"];
+const COUNTERS = ["requests", "hits", "misses", "evicted", "expired", "errors"];
+const SAMPLES_MAX = 360;
+/** A gauge stands for samples up to this age. */
+const GAUGE_MS = 4000;
 
 /** Shifts the samples to the browser's clock, because the nodes' clocks may differ. @param {Record<string, string>} info @param {number} nowMs @returns {Sample[]} */
 export function parseSamples(info, nowMs) {
@@ -16,17 +19,42 @@ export function parseSamples(info, nowMs) {
     const sample = Object.fromEntries(
       names.map((name, column) => [name.slice("history_".length), columns[column][row]]),
     );
-    return { ...sample, unix_ms: sample.unix_ms + shift };
+    return { ...sample, node_ms: sample.unix_ms, unix_ms: sample.unix_ms + shift };
   });
 }
+
+/**
+ * Updates a node's samples, and keeps those from before its restart. If its history lacks the queueing delay, the
+ * current value applies to the samples since the previous poll.
+ * @param {Sample[]} known
+ * @param {Record<string, string>} info
+ * @param {number} nowMs
+ * @returns {Sample[]}
+ */
+export function extend(known, info, nowMs) {
+  const delays = new Map(known.map((sample) => [sample.node_ms, sample.queue_delay_usec]));
+  const current = Number(info.queue_delay_usec ?? -Infinity);
+  const samples = parseSamples(info, nowMs);
+  for (const sample of samples)
+    sample.queue_delay_usec ??= delays.get(sample.node_ms) ?? (nowMs - sample.unix_ms < GAUGE_MS ? current : -Infinity);
+  const start = samples[0]?.node_ms ?? Infinity;
+  return [...known.filter((sample) => sample.node_ms < start), ...samples].slice(-SAMPLES_MAX);
+}
+
+/** When the node became a master. @param {Sample[]} history */
+export const promotions = (history) =>
+  history
+    .filter((sample, row) => sample.is_master && history[row - 1]?.is_master === 0)
+    .map((sample) => sample.unix_ms - sample.elapsed_ms / 2);
 
 /**
  * For each time, sums the nodes' rates per second, memory and clients. Percentiles cannot be summed: the highest is used.
  * @param {Sample[][]} histories
  * @param {number[]} timesMs
+ * @param {number} shards Assumed for nodes that do not record their number.
  * @returns {(Sample | null)[]}
  */
-export function combine(histories, timesMs) {
+export function combine(histories, timesMs, shards = 1) {
   return timesMs.map((time) => {
     const samples = histories.flatMap((history) => {
       const sample = history.find((sample) => sample.unix_ms >= time);
@@ -39,7 +67,22 @@ export function combine(histories, timesMs) {
     return Object.fromEntries([
       ...COUNTERS.map((name) => [name, sum((sample) => (sample[name] * 1000) / sample.elapsed_ms)]),
       ...["used_memory", "clients"].map((name) => [name, sum((sample) => sample[name])]),
-      ...["p50_ns", "p99_ns"].map((name) => [name, Math.max(...samples.map((sample) => sample[name]))]),
+      ["maxmemory", sum((sample) => sample.maxmemory || NaN)],
+      ["missing_shards", Math.max(0, Math.min(...samples.map((sample) => sample.shards ?? shards)) - samples.length)],
+      ...["p50_ns", "p99_ns", "queue_delay_usec"].map((name) => [
+        name,
+        Math.max(...samples.map((sample) => sample[name] ?? -Infinity)),
+      ]),
     ]);
   });
+}
+
+/** Drops the sums that cover fewer shards than a later one. A lost history would otherwise look like growth. @param {(Sample | null)[]} samples */
+export function comparableSums(samples) {
+  let fewestMissing = Infinity;
+  const reversed = samples.toReversed().map((sample) => {
+    fewestMissing = Math.min(fewestMissing, sample?.missing_shards ?? Infinity);
+    return sample?.missing_shards === fewestMissing ? sample : null;
+  });
+  return reversed.reverse();
 }

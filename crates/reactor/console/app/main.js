@@ -1,4 +1,4 @@
-import { request, server } from "./api.js";
+import { permissions, request, server, session } from "./api.js";
 import { fill } from "./dom.js";
 import { logIn } from "./login.js";
 import { showShell } from "./shell.js";
@@ -9,6 +9,7 @@ fill(document.body, loading());
 try {
   if (!sessionStorage.getItem("token")) sessionStorage.setItem("token", await logIn());
   Object.assign(server, await request("GET state"));
+  session.may = await permissions();
   showShell();
 } catch (error) {
   fill(

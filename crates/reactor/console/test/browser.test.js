@@ -144,6 +144,63 @@ test("a JSON document is shown, and a large one by path", async () => {
   assert.equal(await value.inputValue(), '[\n  "Zoë"\n]');
 });
 
+test("keys of the common types are created and edited, and grouped by prefix", async () => {
+  /** @param {Record<string, string>} fields */
+  const submit = async (fields, error = "") => {
+    for (const [name, value] of Object.entries(fields))
+      await page.locator("dialog").getByRole("textbox", { name, exact: true }).fill(value);
+    await press("Save", "dialog");
+    await (error ? see(error, "dialog") : page.locator("dialog").waitFor({ state: "detached" }));
+  };
+  /** @param {string} label @param {Record<string, string>} fields */
+  const create = async (label, fields, error = "") => {
+    await press("New key");
+    await page.locator("dialog select").selectOption({ label });
+    await submit(fields, error);
+  };
+  await create("String", { Name: "new:string", Value: "ü" });
+  await create("Set", { Name: "new:string", Member: "a" }, "already exists");
+  await submit({ Name: "new:set" });
+  await press("Add member");
+  await submit({ Member: "b" });
+  await press("Remove", "tr:has(code:text-is('a'))");
+  await press("Remove", "dialog");
+  await page.locator("tr:has(code:text-is('a'))").waitFor({ state: "detached" });
+  await create("Stream", { Name: "new:stream", Field: "f", Value: "v" });
+  await see("f=v");
+  await create("List", { Name: "new:list", Value: "a" });
+  await press("Edit");
+  await submit({ Value: "b" });
+  await create("Sorted set", { Name: "new:zset", Member: "a", Score: "x" }, "not a valid float");
+  await submit({ Score: "0.1" });
+  await press("Edit");
+  await submit({ Score: "2" });
+  await create("Hash", { Name: "new:hash", Field: "f", Value: "a" });
+  await press("Edit");
+  await cli("HSETEX new:hash EX 9000 FIELDS 1 f other");
+  await submit({ Value: "b" }, "has changed");
+  await press("Cancel");
+  await press("Refresh");
+  await see("other", ".elements");
+  await press("Edit");
+  await submit({ Value: "b" });
+  assert.ok(Number(await cli("HTTL new:hash FIELDS 1 f")) > 0);
+  await create("JSON", { Name: `new:${MARKUP}:json`, Value: "[1]" });
+  await page.getByLabel("JSON value").fill("[2]");
+  await press("Save");
+  await press("Overwrite");
+  await see("Saved.");
+  const reads = ["GET new:string", "SMEMBERS new:set", "LINDEX new:list 0", "ZSCORE new:zset a", "HGET new:hash f"];
+  assert.deepEqual(await Promise.all(reads.map((line) => cli(line))), ["ü", "b", "b", "2", "b"]);
+  assert.equal(await cli("JSON.GET", `new:${MARKUP}:json`), "[2]");
+
+  await page.getByLabel("Layout").selectOption("tree");
+  await enter("Search keys", "new:*");
+  await page.locator("summary", { hasText: "7 keys" }).click();
+  await see(`${MARKUP}:`, "summary");
+  await see("Sorted set", ".keys");
+});
+
 test("the command line has help, follows redirects and asks before it destroys", async () => {
   await follow("Command line");
   await enter("Command", "help getrange");
@@ -186,13 +243,21 @@ test("markup and binary data stay text in every view", async () => {
 });
 
 test("a restricted user sees only its keys", async () => {
-  for (const node of nodes) await node.cli("ACL SETUSER shop on >pw ~shop:* +@read");
+  for (const node of nodes) await node.cli("ACL SETUSER shop on >pw %R~shop:* ~shop:{b} +@read +set");
   const keys = ["shop:{a}", "shop:{b}", "shop:{c}"];
   for (const key of keys) await cli(`SET ${key} 1`);
   await press("Log out");
   await logIn("shop", "pw");
   await see(/^3 keys$/);
   assert.deepEqual((await page.locator(".keys code").allInnerTexts()).sort(), keys);
+  for (const [key, actions] of Object.entries({ "shop:{a}": ["Refresh"], "shop:{b}": ["Refresh", "Save"] })) {
+    await openKey(key);
+    await page.getByLabel("String value").waitFor();
+    assert.deepEqual(await page.locator("[aria-label=Value] button").allInnerTexts(), actions);
+  }
+  await follow("Diagnosis");
+  await see("Analyze");
+  assert.deepEqual(await page.locator("main .tabs a").allInnerTexts(), ["Memory"]);
   await follow("Topology");
   await see("Not permitted");
   await cli("ACL DELUSER shop");
@@ -213,8 +278,28 @@ test("the topology shows a running migration, and the failover of a killed maste
   await eventually(async () => assert.equal(await cli("GET shop:{a}"), "1"));
   await follow("Keys");
   await see("shop:{a}");
+  await follow("Overview");
+  await see("Failover at");
+  await see("history is missing");
+  await follow("Topology");
+  for (const node of nodes.slice(3)) node.child.kill("SIGKILL");
+  await see("Shard 3 is down", ".slots");
   nodes[0].child.kill("SIGKILL");
   await see("Disconnected");
+});
+
+test("an overloaded node is marked, with its queueing delay", async () => {
+  await page.route("**/api/commands", async (route) => {
+    const [info] = await (await route.fetch()).json();
+    const gauges = "overloaded:1\r\noverload_episodes:3\r\nqueue_delay_usec:25000\r\n";
+    await route.fulfill({ json: [info.replace(/history_queue_delay.*\r\n/, "") + gauges] });
+  });
+  await page.goto((await startNode()).url);
+  await see("Overloaded: localhost");
+  await see("25 ms", "section:has-text('Queueing delay')");
+  await follow("Topology");
+  await see("overloaded 3 overloads");
+  await page.unrouteAll({ behavior: "ignoreErrors" });
 });
 
 test("a sentinel reports a master that is down", async () => {

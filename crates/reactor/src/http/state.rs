@@ -9,7 +9,7 @@ use serde::Serialize;
 use super::access::Policy;
 use super::prometheus::Snapshot;
 use super::timeline::Timeline;
-use crate::acl::{Request, User};
+use crate::acl::{Catalog, Request, User};
 use crate::admin::address::Address;
 use crate::cluster::node::{MYSELF, NodeFlags};
 use crate::cluster::{ClientTransport, Cluster};
@@ -35,8 +35,7 @@ pub(super) struct State {
     pub(super) tls: Tls,
     /// Sorted by name.
     users: Arc<[User]>,
-    /// The ACL numbers of INFO and CLUSTER NODES.
-    command_numbers: [Option<u16>; 2],
+    pub(super) commands: Arc<Catalog>,
     /// This node comes first, and is the only member outside cluster mode.
     pub(super) members: Vec<Member>,
     pub(super) timeline: Arc<Timeline>,
@@ -77,7 +76,6 @@ impl State {
             Some(state) if state.users.iter().eq(server.acl.users()) => state.users.clone(),
             _ => server.acl.users().cloned().collect(),
         };
-        let number = |name| server.commands.iter().find(|(_, entry)| entry.full_name == name).map(|(id, _)| id.0);
         let members = match &server.cluster {
             Some(cluster) => Member::all(cluster, server.config.tls_cluster),
             None => vec![Member::alone(server)],
@@ -91,7 +89,7 @@ impl State {
             policy: Policy::of(server),
             tls,
             users,
-            command_numbers: previous.map_or_else(|| ["info", "cluster|nodes"].map(number), |old| old.command_numbers),
+            commands: previous.map_or_else(|| Arc::new(server.acl.catalog.clone()), |old| old.commands.clone()),
             timeline: Timeline::advance(previous.map(|state| &state.timeline), server, &members[0].address),
             members,
             snapshot,
@@ -109,7 +107,10 @@ impl State {
     }
 
     pub(super) fn permits(&self, user: &User, permission: Permission) -> bool {
-        let number = self.command_numbers[permission as usize];
+        let number = self.commands.find(match permission {
+            Permission::Info => b"info",
+            Permission::ClusterNodes => b"cluster|nodes",
+        });
         number.is_some_and(|command| user.check(&Request { command, ..Request::default() }).is_ok())
     }
 

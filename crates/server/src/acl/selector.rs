@@ -206,6 +206,11 @@ impl Selector {
             })
     }
 
+    /// Is there a key that may be written?
+    pub fn writes_some_key(&self) -> bool {
+        self.all_keys || self.keys.iter().any(|known| known.access.writes)
+    }
+
     /// May every key be touched so?
     pub fn allows_every_key(&self, access: KeyAccess) -> bool {
         let is_enough = |given: KeyAccess| (given.reads || !access.reads) && (given.writes || !access.writes);

@@ -1,4 +1,4 @@
-import { errorOf, nodes, request, routed, server, text } from "../api.js";
+import { errorOf, nodes, request, routed, server, session, text } from "../api.js";
 import { display, plainText, quote, splitArguments } from "../bytes.js";
 import { fill, h } from "../dom.js";
 import { clip } from "../format.js";
@@ -50,7 +50,8 @@ export function commandLine() {
   let position = recalled.length;
 
   const showHelp = () => {
-    const matches = search(commands, input.value.replace(/^help\s+/i, "")).slice(0, 30);
+    const permitted = commands.filter(({ name }) => session.may(name.replace(" ", "|")));
+    const matches = search(permitted, input.value.replace(/^help\s+/i, "")).slice(0, 30);
     fill(
       reference,
       matches.length > 0

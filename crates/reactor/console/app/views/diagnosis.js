@@ -1,4 +1,4 @@
-import { callAll, fields, infoRows, list, nodes, text } from "../api.js";
+import { callAll, fields, infoRows, list, nodes, session, text } from "../api.js";
 import { parseEscapes } from "../bytes.js";
 import { fill, h, linkWith } from "../dom.js";
 import { compact, counted, duration, integer, micros, size, time } from "../format.js";
@@ -24,20 +24,23 @@ import { memory } from "./memory.js";
 const ROWS_MAX = 200;
 const REFRESH_MS = 3000;
 const TABS = [
-  { id: "hot-keys", title: "Hot keys", view: hotKeys },
-  { id: "memory", title: "Memory", view: memory },
-  { id: "accounts", title: "Accounts", view: accounts },
-  { id: "slow-log", title: "Slow log", view: slowLog },
-  { id: "pauses", title: "Pauses", view: pauses },
-  { id: "clients", title: "Clients", view: clients },
+  { id: "hot-keys", title: "Hot keys", view: hotKeys, needs: ["info"] },
+  { id: "memory", title: "Memory", view: memory, needs: ["scan", "memory|usage"] },
+  { id: "accounts", title: "Accounts", view: accounts, needs: ["info"] },
+  { id: "slow-log", title: "Slow log", view: slowLog, needs: ["slowlog|get"] },
+  { id: "pauses", title: "Pauses", view: pauses, needs: ["info"] },
+  { id: "clients", title: "Clients", view: clients, needs: ["client|list"] },
 ];
 
 /** @type {View} */
 export function diagnosis(signal, params) {
-  const current = TABS.find((tab) => tab.id === params.get("tab")) ?? TABS[0];
+  const tabs = TABS.filter((tab) => tab.needs.every(session.may));
+  const current = tabs.find((tab) => tab.id === params.get("tab")) ?? tabs[0];
+  if (!current)
+    return [heading("Diagnosis"), h("div", "card", empty("Not permitted", "This page needs the INFO command."))];
   const scope = parameterMenu(params, "node", [["", "All nodes"], ...nodes().map((member) => [member.address])]);
   const members = () => nodes().filter((member) => (scope.value ? member.address === scope.value : member.is_linked));
-  const links = TABS.map(({ id, title }) =>
+  const links = tabs.map(({ id, title }) =>
     h("a", { id, href: linkWith({ tab: id }), ariaCurrent: id === current.id ? "page" : null }, title),
   );
   return [

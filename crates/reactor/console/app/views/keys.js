@@ -2,11 +2,15 @@ import { batch, errorOf, routed, server, text } from "../api.js";
 import { encode, parseEscapes } from "../bytes.js";
 import { fill, h, linkWith } from "../dom.js";
 import { counted } from "../format.js";
+import { TYPE_NAMES, typeName } from "../key-types.js";
 import { Scan } from "../scan.js";
 import { button, code, databaseMenu, empty, failure, form, heading, incomplete, loading, select } from "../widgets.js";
-import { TYPES, valuePanel } from "./value.js";
+import { newKeyButton } from "./new-key.js";
+import { PrefixTree } from "./prefix-tree.js";
+import { valuePanel } from "./value.js";
 
 const PAGE_SIZE = 100;
+const TREE_PAGE_SIZE = 2000;
 const WILDCARD = /[*?[]/;
 
 /** @type {View} */
@@ -19,8 +23,10 @@ export function keys(signal, params) {
     spellcheck: false,
     autocapitalize: "off",
   });
-  const type = select("Type", [["", "All types"], ...TYPES.map((name) => [name])], params.get("type"));
+  const type = select("Type", [["", "All types"], ...TYPE_NAMES], params.get("type"));
   const database = databaseMenu(params.get("db"));
+  const layout = select("Layout", Object.entries({ list: "List", tree: "Prefix tree" }), params.get("layout"));
+  const actions = h("span");
   const results = h("section", { className: "card", ariaLabel: "Results" });
   const detail = h(
     "section",
@@ -48,21 +54,36 @@ export function keys(signal, params) {
     history.replaceState(
       null,
       "",
-      `#/keys?${new URLSearchParams({ q: query.value, type: type.value, db: database.value })}`,
+      `#/keys?${new URLSearchParams({ q: query.value, type: type.value, db: database.value, layout: layout.value })}`,
     );
     fill(
       results,
-      resultList(current.signal, { query: query.value, type: type.value, db: Number(database.value) }, open),
+      resultList(
+        current.signal,
+        { query: query.value, type: type.value, db: Number(database.value), isTree: layout.value === "tree" },
+        open,
+      ),
     );
   };
+  /** @param {KeyRef} ref */
+  const showCreated = (ref) => {
+    search();
+    open(ref, search);
+  };
+  const enterDatabase = async () => {
+    search();
+    fill(actions);
+    fill(actions, await newKeyButton(Number(database.value), showCreated).catch(() => null));
+  };
   type.onchange = search;
-  database.onchange = search;
-  search();
+  layout.onchange = search;
+  database.onchange = enterDatabase;
+  enterDatabase();
   const key = params.get("key");
   if (key !== null) open({ node: server.members[0].address, db: Number(database.value), key }, search);
   return [
-    heading("Keys"),
-    form("controls search", search, query, type, database, h("button", "primary", "Search")),
+    heading("Keys", actions),
+    form("controls search", search, query, type, database, layout, h("button", "primary", "Search")),
     h("div", "browser", results, detail),
   ];
 }
@@ -74,33 +95,39 @@ function toPattern(query) {
   return parts.some((part, index) => index % 2 === 0 && WILDCARD.test(part)) ? pattern : `*${pattern}*`;
 }
 
-/** @param {AbortSignal} signal @param {{query: string, type: string, db: number}} filter @param {(ref: KeyRef, onDelete: () => void) => void} open */
-function resultList(signal, { query, type, db }, open) {
+/** @param {AbortSignal} signal @param {{query: string, type: string, db: number, isTree: boolean}} filter @param {(ref: KeyRef, onDelete: () => void) => void} open */
+function resultList(signal, { query, type, db, isTree }, open) {
   const scan = new Scan(db, [...(query ? ["MATCH", toPattern(query)] : []), ...(type ? ["TYPE", type] : [])]);
   const rows = h("div", { className: "keys scroll", onkeydown: moveFocus });
   const [status, count, more] = [h("div", {}, loading()), h("span"), button("Stop", () => toggle())];
   const seen = new Set();
-  let wanted = PAGE_SIZE;
+  const [tree, pageSize] = isTree ? [new PrefixTree(rows), TREE_PAGE_SIZE] : [null, PAGE_SIZE];
+  let wanted = pageSize;
   let isRunning = true;
 
   /** @param {string} node @param {Bytes} key @param {string} type */
   const add = (node, key, type) => {
     if (seen.has(key) || type === "none") return;
     seen.add(key);
-    const row = h("button", { tabIndex: rows.firstChild ? -1 : 0 }, code(key), h("span", "note", type));
+    const row = h("button", { tabIndex: rows.firstChild ? -1 : 0 }, code(key), h("span", "note", typeName(type)));
     row.onclick = () => {
-      for (const other of rows.children) other.ariaCurrent = other === row ? "true" : null;
+      for (const other of rows.querySelectorAll("button")) other.ariaCurrent = other === row ? "true" : null;
       open({ node, db, key }, () => {
         row.remove();
-        rows.firstElementChild?.setAttribute("tabindex", "0");
+        tree?.count(key, -1);
+        rows.querySelector("button")?.setAttribute("tabindex", "0");
         showStatus();
       });
     };
-    rows.append(row);
+    (tree?.count(key, 1) ?? rows).append(row);
   };
   const showStatus = () => {
     const isComplete = scan.isDone && !isRunning;
-    fill(count, counted(rows.childElementCount, "key"), !isComplete && (isRunning ? ", searching…" : " so far"));
+    fill(
+      count,
+      counted(rows.querySelectorAll("button").length, "key"),
+      !isComplete && (isRunning ? ", searching…" : " so far"),
+    );
     fill(more, isRunning ? "Stop" : "Load more");
     more.hidden = isComplete;
     if (rows.firstChild) fill(status, incomplete(scan.errors));
@@ -131,7 +158,7 @@ function resultList(signal, { query, type, db }, open) {
     showStatus();
   };
   const toggle = () => {
-    wanted = isRunning ? 0 : seen.size + PAGE_SIZE;
+    wanted = isRunning ? 0 : seen.size + pageSize;
     if (!isRunning) load();
   };
   // An exact name is found at once, however many keys there are.
@@ -144,10 +171,11 @@ function resultList(signal, { query, type, db }, open) {
   return [status, rows, h("footer", "note", count, more)];
 }
 
-/** The list is one tab stop; the arrow keys move within it. @param {KeyboardEvent} event */
+/** The keys are one tab stop; the arrow keys move among them. @param {KeyboardEvent} event */
 function moveFocus(event) {
-  const row = document.activeElement;
-  const next = { ArrowDown: row?.nextElementSibling, ArrowUp: row?.previousElementSibling }[event.key];
+  const rows = [...document.querySelectorAll(".keys :is(button, summary)")].filter((row) => row.checkVisibility());
+  const index = rows.findIndex((row) => row.matches(":focus"));
+  const next = { ArrowDown: rows[index + 1], ArrowUp: rows[index - 1] }[event.key];
   if (next instanceof HTMLElement) {
     event.preventDefault();
     next.focus();

@@ -4,6 +4,7 @@ import { batch, errorOf, text } from "../api.js";
 import { display } from "../bytes.js";
 import { fill, h, refresh } from "../dom.js";
 import { counted, integer, size } from "../format.js";
+import { typeName } from "../key-types.js";
 import { Scan } from "../scan.js";
 import {
   card,
@@ -124,7 +125,12 @@ class Usage {
         meter((100 * bytes) / this.bytes),
       ];
     });
-    const keys = this.biggest.map(({ key, type, bytes, node }) => [keyLink(key, this.db), type, size(bytes), node]);
+    const keys = this.biggest.map(({ key, type, bytes, node }) => [
+      keyLink(key, this.db),
+      typeName(type),
+      size(bytes),
+      node,
+    ]);
     return h(
       "div",
       "grid halves",

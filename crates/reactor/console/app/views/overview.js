@@ -1,8 +1,8 @@
 import { callAll, fields, infoRows, nodes, server } from "../api.js";
 import { chart } from "../chart.js";
 import { h } from "../dom.js";
-import { compact, duration, integer, micros, percent, size } from "../format.js";
-import { combine, parseSamples } from "../history.js";
+import { clip, compact, duration, integer, micros, percent, size, time } from "../format.js";
+import { combine, comparableSums, extend, promotions } from "../history.js";
 import { empty, facts, heading, incomplete, live, notice, parameterMenu } from "../widgets.js";
 
 /** Zero means that no command ran. The server measures whole microseconds. @param {number} ns */
@@ -10,7 +10,13 @@ const toMicros = (ns) => (ns > 0 ? Math.max(1, Math.round(ns / 1000)) : NaN);
 
 /** @type {import("../chart.js").ChartSpec[]} */
 const CHARTS = [
-  { title: "Requests", note: "per second", format: compact, lines: [{ color: 0, value: (s) => s.requests }] },
+  {
+    title: "Requests",
+    note: "per second",
+    format: compact,
+    isSum: true,
+    lines: [{ color: 0, value: (s) => s.requests }],
+  },
   {
     title: "Hit ratio",
     note: "of key lookups",
@@ -28,17 +34,46 @@ const CHARTS = [
       { label: "p50", color: 2, value: (s) => toMicros(s.p50_ns) },
     ],
   },
-  { title: "Memory", note: "in use", format: size, lines: [{ color: 2, value: (s) => s.used_memory }] },
+  {
+    title: "Memory",
+    note: "and maxmemory",
+    format: size,
+    isSum: true,
+    lines: [
+      { label: "used", color: 2, value: (s) => s.used_memory },
+      { label: "limit", color: 4, isLimit: true, value: (s) => s.maxmemory },
+    ],
+  },
   {
     title: "Evictions",
     note: "keys per second",
     format: compact,
+    isSum: true,
     lines: [
       { label: "evicted", color: 5, value: (s) => s.evicted },
       { label: "expired", color: 4, value: (s) => s.expired },
     ],
   },
-  { title: "Clients", note: "connections", format: compact, lines: [{ color: 1, value: (s) => s.clients }] },
+  {
+    title: "Clients",
+    note: "connections",
+    format: compact,
+    isSum: true,
+    lines: [{ color: 1, value: (s) => s.clients }],
+  },
+  {
+    title: "Errors",
+    note: "per second, with redirects",
+    format: compact,
+    isSum: true,
+    lines: [{ color: 5, value: (s) => s.errors }],
+  },
+  {
+    title: "Queueing delay",
+    note: "slowest node",
+    format: micros,
+    lines: [{ color: 3, value: (s) => s.queue_delay_usec }],
+  },
 ];
 
 /** @type {View} */
@@ -59,6 +94,7 @@ export function overview(signal, params) {
     const { replies, errors } = await callAll(members, [
       "INFO",
       "server",
+      "stats",
       "replication",
       "keyspace",
       `history_${range.value}`,
@@ -68,31 +104,38 @@ export function overview(signal, params) {
       info: fields(reply),
       databases: infoRows(reply, /^db\d/),
     }));
-    // Replicas repeat their master's writes and memory.
-    for (const { node, info } of infos)
-      histories.set(
-        node,
-        parseSamples(info, now).filter((sample) => isSingle || sample.is_master),
-      );
+    for (const { node, info } of infos) histories.set(node, extend(histories.get(node) ?? [], info, now));
     // The axis ends where every node has a complete sample.
     const end = Math.floor((now - stepMs - 1200) / stepMs) * stepMs;
     const times = Array.from({ length: steps }, (_, index) => end - (steps - 1 - index) * stepMs);
-    const samples = combine([...histories.values()], times);
-    if (!signal.aborted) for (const { update } of charts) update(times, samples);
+    const { members: all } = server;
+    const shards = all.filter((member) => member.owns_keys).length;
+    // Replicas repeat their master's writes and memory.
+    const counted = [...histories.values()].map((history) => history.filter((sample) => isSingle || sample.is_master));
+    const samples = combine(counted, times, shards);
+    const sums = isSingle ? samples : comparableSums(samples);
+    const first = samples.findIndex(Boolean);
+    const marks = {
+      gaps: samples.map((sample, row) => (sample ? !isSingle && sample.missing_shards > 0 : first >= 0 && row > first)),
+      failoversMs: [...histories.values()]
+        .flatMap(promotions)
+        .filter((at) => at > times[0] && at <= end)
+        .sort((a, b) => a - b),
+    };
+    if (!signal.aborted)
+      for (const [index, { update }] of charts.entries()) update(times, CHARTS[index].isSum ? sums : samples, marks);
 
     const databases = infos.filter(({ info }) => isSingle || info.role === "master").flatMap((node) => node.databases);
     const [keys, expiring] = ["keys", "expires"].map((name) =>
       databases.reduce((sum, db) => sum + Number(db.values[name]), 0),
     );
     const withoutHistory = infos.filter(({ info }) => info.history_unix_ms === undefined).map(({ node }) => node);
-    const { members: all } = server;
+    const overloaded = infos.filter(({ info }) => info.overloaded === "1").map(({ node }) => node);
     return [
       facts([
         ["Keys", integer(keys)],
         ["With a TTL", percent((100 * expiring) / keys)],
-        isSingle
-          ? ["Role", infos[0]?.info.role.replace("slave", "replica")]
-          : ["Shards", all.filter((member) => member.owns_keys).length],
+        isSingle ? ["Role", infos[0]?.info.role.replace("slave", "replica")] : ["Shards", shards],
         isSingle
           ? ["Replicas", infos[0]?.info.connected_slaves]
           : ["Nodes up", `${all.filter((member) => member.is_linked).length} of ${all.length}`],
@@ -101,6 +144,8 @@ export function overview(signal, params) {
           duration(Math.min(...infos.map(({ info }) => Number(info.uptime_in_seconds)))),
         ],
       ]),
+      legend(marks),
+      overloaded.length > 0 && notice("warning", `Overloaded: ${overloaded.join(", ")}.`),
       incomplete(errors),
       withoutHistory.length > 0 &&
         notice("neutral", `The charts omit nodes that keep no history: ${withoutHistory.join(", ")}.`),
@@ -115,4 +160,15 @@ export function overview(signal, params) {
       charts.map(({ element }) => element),
     ),
   ];
+}
+
+/** @param {import("../chart.js").Marks} marks */
+function legend({ gaps, failoversMs }) {
+  const entries = [
+    gaps.includes(true) &&
+      h("span", {}, h("i", "swatch gap"), "A node's history is missing. Each other node still shows its own."),
+    failoversMs.length > 0 &&
+      h("span", {}, h("i", "swatch failover"), `Failover at ${clip(failoversMs.map(time).join(", "), 80)}`),
+  ];
+  return entries.some(Boolean) && h("footer", "note", entries);
 }

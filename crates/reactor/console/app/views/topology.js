@@ -1,4 +1,4 @@
-import { call, fields, infoRows, list, pairs, request, server } from "../api.js";
+import { call, callAll, fields, infoRows, list, nodes as members, pairs, request, server } from "../api.js";
 import { display } from "../bytes.js";
 import { h, styled } from "../dom.js";
 import { clip, compact, counted, duration, integer, size, time } from "../format.js";
@@ -31,6 +31,19 @@ const stateBadge = (state) => badge(TONES[state] ?? "warning", state);
 /** @param {HTMLElement} element @param {number} index */
 const colored = (element, index) => styled(element, { background: `var(--series-${(index + 1) % 6})` });
 
+/** @param {Record<string, string>} stats */
+const overload = ({ overloaded, overload_episodes: episodes }) => [
+  overloaded === "1" && [" ", badge("warning", "overloaded")],
+  Number(episodes) > 0 && h("span", "note", ` ${counted(Number(episodes), "overload")}`),
+];
+
+/** A master that the console may not query is judged by its bus link. @param {Shard} shard */
+function isDown({ nodes: [master] }) {
+  if (master.error && !server.may_contact_peers)
+    return server.members.some((member) => member.address === master.address && !member.is_linked);
+  return ["unreachable", "loading", "shard-down"].includes(master.state);
+}
+
 /** @type {View} */
 export function topology(signal) {
   if (!server.may_run_info || !server.may_see_topology) {
@@ -57,14 +70,25 @@ export function topology(signal) {
 }
 
 async function cluster() {
-  const { shards, migrations, uncovered_slots } = await request("GET cluster");
+  const [{ shards, migrations, uncovered_slots }, stats] = await Promise.all([
+    request("GET cluster"),
+    callAll(
+      members().filter((member) => member.is_linked),
+      ["INFO", "stats"],
+    ).catch(() => null),
+  ]);
+  const overloads = new Map(stats?.replies.map(({ node, reply }) => [node, overload(fields(reply))]));
   // This order keeps a shard's number and colour across failovers.
   shards.sort((a, b) => (a.slots[0]?.[0] ?? SLOTS) - (b.slots[0]?.[0] ?? SLOTS));
   const all = shards.flatMap((shard) => shard.nodes);
   /** @param {string} id */
   const address = (id) => all.find((node) => node.id === id)?.address ?? id;
-  const coverage =
-    uncovered_slots > 0 ? badge("critical", `${counted(uncovered_slots, "slot")} unassigned`) : "all slots assigned";
+  const downSlots = shards.filter(isDown).reduce((sum, shard) => sum + shard.slot_count, 0);
+  const coverage = [
+    downSlots > 0 && badge("critical", `${counted(downSlots, "slot")} down`),
+    uncovered_slots > 0 && badge("critical", `${counted(uncovered_slots, "slot")} unassigned`),
+    downSlots + uncovered_slots === 0 && "all slots assigned",
+  ];
   const moves = migrations.map((move) => [
     code(move.slots),
     address(move.source_id),
@@ -86,7 +110,7 @@ async function cluster() {
       counted(all.length, "node"),
       table(
         ["Shard", "Node", "Role", "State", ">Keys", ">Memory", ">Requests/s", ">Lag", "Version"],
-        shards.flatMap(shardRows),
+        shards.flatMap((shard, index) => shardRows(shard, index, overloads)),
       ),
     ),
     syncCard(shards.map(({ nodes }) => nodes[0])),
@@ -130,13 +154,18 @@ function slotMap(shards, migrating) {
       width: `${width}%`,
     });
   };
-  const owned = shards.map(({ slots, nodes }, index) =>
-    slots.map((range) => colored(segment(range, "", nodes[0].address, `Shard ${index + 1}`), index)),
+  const names = shards.map((shard, index) => `Shard ${index + 1}${isDown(shard) ? " is down" : ""}`);
+  const owned = shards.map((shard, index) =>
+    shard.slots.map((range) =>
+      isDown(shard)
+        ? segment(range, "down", `${shard.nodes[0].address} is down`, names[index])
+        : colored(segment(range, "", shard.nodes[0].address, names[index]), index),
+    ),
   );
   const moving = migrating.map((range) => segment(range.split("-").map(Number), "migrating", "migrating"));
   const description = clip(
     shards
-      .map(({ slots }, index) => `Shard ${index + 1}: ${slots.map((range) => range.join(" to ")).join(", ")}`)
+      .map(({ slots }, index) => `${names[index]}: ${slots.map((range) => range.join(" to ")).join(", ")}`)
       .join(". "),
   );
   return h(
@@ -151,8 +180,8 @@ function slotMap(shards, migrating) {
   );
 }
 
-/** @param {Shard} shard @param {number} index */
-function shardRows({ nodes, slot_count }, index) {
+/** @param {Shard} shard @param {number} index @param {Map<string, Child>} overloads */
+function shardRows({ nodes, slot_count }, index, overloads) {
   const name =
     slot_count > 0
       ? [
@@ -171,6 +200,7 @@ function shardRows({ nodes, slot_count }, index) {
       "span",
       { title: node.error ?? "" },
       stateBadge(node.error && !server.may_contact_peers ? "not queried" : node.state),
+      overloads.get(node.address),
     ),
     integer(node.keys),
     [size(node.used_memory), node.maxmemory ? h("span", "note", ` of ${size(node.maxmemory)}`) : null],
@@ -182,7 +212,7 @@ function shardRows({ nodes, slot_count }, index) {
 
 async function standalone() {
   const { address } = server.members[0];
-  const reply = await call(address, ["INFO", "replication"]);
+  const reply = await call(address, ["INFO", "replication", "stats"]);
   const info = fields(reply);
   const offset = Number(info.master_repl_offset);
   const master = info.master_host
@@ -191,7 +221,7 @@ async function standalone() {
   const myself = [
     `${address} (this node)`,
     info.master_host ? "replica" : "master",
-    stateBadge(server.unready_cause ?? "ok"),
+    [stateBadge(server.unready_cause ?? "ok"), overload(info)],
     integer(offset),
     "–",
   ];

@@ -1,9 +1,11 @@
 // One key: its value in pages, and the actions that change it.
 
-import { checked, errorOf, list, pairs, routed, text } from "../api.js";
-import { display, encode, parseEscapes, plainText } from "../bytes.js";
+import { checked, errorOf, list, pairs, permissions, routed, text } from "../api.js";
+import { encode } from "../bytes.js";
 import { fill, h } from "../dom.js";
+import { BINARY_HINT, bytesInput } from "../editor.js";
 import { duration, integer, size } from "../format.js";
+import { JSON_TYPE, typeName } from "../key-types.js";
 import {
   button,
   code,
@@ -17,9 +19,12 @@ import {
   notice,
   table,
 } from "../widgets.js";
+import { addButton, CHANGED, rowButtons, WRITERS } from "./elements.js";
 
 /**
  * @typedef {(name: string, ...words: Command) => Promise<Reply>} Run Runs a command on the key.
+ * @typedef {(question: string, action: string, apply: () => Promise<unknown>, subject?: Bytes) => unknown} Change Confirms, applies and reloads.
+ * @typedef {{run: Run, may: (command: string) => boolean, change: Change, saved: () => Promise<void>}} KeyActions
  * @typedef {{rows: Bytes[][], next: Bytes | null}} Page
  * @typedef {{length: string, columns: string[], start: Bytes, read: (run: Run, cursor: Bytes, count: number) => Promise<Page>}} Reader
  */
@@ -130,13 +135,10 @@ const DESCRIPTIONS = {
   "TDIS-TYPE": "TDIGEST.INFO",
 };
 
-const JSON_TYPE = "ReJSON-RL";
-
-export const TYPES = [...Object.keys(READERS), JSON_TYPE, ...Object.keys(DESCRIPTIONS)];
-
 /** @param {KeyRef} ref @param {() => void} onDelete */
 export function valuePanel({ node, db, key }, onDelete) {
   const [status, content] = [h("div"), h("div", { tabIndex: -1 }, loading())];
+  const buttons = h("div", "controls");
   /** @param {Command} command */
   const send = async (command) => {
     const result = await routed(node, command, db);
@@ -146,14 +148,19 @@ export function valuePanel({ node, db, key }, onDelete) {
   /** @type {Run} */
   const run = async (name, ...words) => checked(await send([name, key, ...words]));
 
-  /** @param {string} question @param {string} action @param {() => Promise<unknown>} apply */
-  const change = async (question, action, apply) => {
-    if (!(await confirmAction(question, code(key), action))) return;
+  /** The pages up to the current one, which a change keeps. @type {Bytes[]} */
+  const cursors = [];
+  const saved = async (message = "Saved.") => {
+    await reload();
+    fill(status, notice("good", message));
+    content.focus();
+  };
+  /** @type {Change} */
+  const change = async (question, action, apply, subject = key) => {
+    if (!(await confirmAction(question, code(subject), action))) return;
     try {
       await apply();
-      await reload();
-      fill(status, notice("good", action === "Delete" ? "Deleted." : "Saved."));
-      content.focus();
+      await saved(action === "Delete" ? "Deleted." : undefined);
     } catch (error) {
       fill(status, notice("critical", messageOf(error)));
     }
@@ -171,7 +178,10 @@ export function valuePanel({ node, db, key }, onDelete) {
 
   const load = async () => {
     const type = text(await run("TYPE"));
-    remove.disabled = type === "none";
+    const may = await permissions(db, key);
+    const actions = { run, may, change, saved };
+    const writer = WRITERS[type];
+    fill(buttons, writer && addButton(writer, actions), type !== "none" && (may("UNLINK") || may("DEL")) && remove);
     if (type === "none") return empty("This key does not exist");
     const reader = READERS[type];
     const [ttl, memory] = [Number(await send(["TTL", key])), Number(await send(["MEMORY", "USAGE", key]))];
@@ -179,19 +189,25 @@ export function valuePanel({ node, db, key }, onDelete) {
     const isEditable = type === "string" && Number(length) <= STRING_BYTES;
     return [
       facts([
-        ["Type", type],
+        ["Type", typeName(type)],
         ["Length", integer(length)],
         ["Memory", size(memory)],
         ["TTL", ttl < 0 ? "none" : duration(ttl)],
         ["Node", node],
       ]),
-      ttlEditor(run, change, ttl),
+      ttlEditor(actions, ttl),
       isEditable
-        ? stringEditor(text(await run("GET")), run, change)
+        ? stringEditor(text(await run("GET")), actions)
         : reader
-          ? pager(reader, run, Math.min(ROWS_MAX, Math.ceil((PAGE_BYTES * Number(length)) / memory) || ROWS_MAX))
+          ? pager(
+              reader,
+              run,
+              Math.min(ROWS_MAX, Math.ceil((PAGE_BYTES * Number(length)) / memory) || ROWS_MAX),
+              cursors,
+              (row) => writer && rowButtons(writer, actions, row),
+            )
           : type === JSON_TYPE
-            ? jsonViewer(run, async (path) => checked(await send(["JSON.DEBUG", "MEMORY", key, path])))
+            ? jsonEditor(actions, async (path) => checked(await send(["JSON.DEBUG", "MEMORY", key, path])))
             : empty("No viewer for this type", `Use ${DESCRIPTIONS[type] ?? "a command"} on the command line.`),
     ];
   };
@@ -199,18 +215,20 @@ export function valuePanel({ node, db, key }, onDelete) {
     fill(status);
     fill(content, await load().catch(failure));
   };
+  const restart = () => {
+    cursors.length = 0;
+    reload();
+  };
   reload();
   return [
-    h("header", {}, h("h2", {}, code(key)), h("div", "controls", button("Refresh", reload), remove)),
+    h("header", {}, h("h2", {}, code(key)), h("div", "controls", button("Refresh", restart), buttons)),
     status,
     content,
   ];
 }
 
-/** @typedef {(question: string, action: string, apply: () => Promise<unknown>) => unknown} Change Confirms, applies and reloads. */
-
-/** @param {Run} run @param {Change} change @param {number} ttl */
-function ttlEditor(run, change, ttl) {
+/** @param {KeyActions} actions @param {number} ttl */
+function ttlEditor({ run, may, change }, ttl) {
   const seconds = h("input", {
     type: "number",
     min: "1",
@@ -226,60 +244,61 @@ function ttlEditor(run, change, ttl) {
   return form(
     "controls body",
     expire,
-    seconds,
-    h("button", {}, "Set TTL"),
-    ttl !== -1 && button("Remove TTL", persist),
+    may("EXPIRE") && [seconds, h("button", {}, "Set TTL")],
+    may("PERSIST") && ttl !== -1 && button("Remove TTL", persist),
   );
 }
 
-/** @param {Bytes} original @param {Run} run @param {Change} change */
-function stringEditor(original, run, change) {
-  const plain = plainText(original);
-  const editor = h("textarea", {
-    value: plain ?? display(original),
-    rows: 12,
-    spellcheck: false,
-    ariaLabel: "String value",
-  });
+/** @param {Bytes} original @param {KeyActions} actions */
+function stringEditor(original, { run, may, change }) {
+  const { area, isBinary, read } = bytesInput("String value", original, 12);
+  area.readOnly = !may("SET");
   const save = async () => {
-    const value = plain === null ? parseEscapes(editor.value) : encode(editor.value);
+    const value = read();
     const reply = await run("SET", value, "IFEQ", original, "KEEPTTL").catch(async (error) => {
       if (messageOf(error) !== "ERR syntax error") throw error;
       // An older Redis or Valkey node lacks IFEQ.
       return (await run("GET")) === original ? run("SET", value, "XX", "KEEPTTL") : null;
     });
-    if (reply === null) throw new Error("Not saved: the key has changed since it was loaded.");
+    if (reply === null) throw new Error(CHANGED);
   };
-  const hint =
-    plain === null ? "Binary value: \\xHH is a byte, \\\\ a backslash." : "UTF-8 text. Saving keeps the TTL.";
+  return valueForm(area, isBinary ? BINARY_HINT : "UTF-8 text. Saving keeps the TTL.", change, save);
+}
+
+/** @param {HTMLTextAreaElement} area @param {string} hint @param {Change} change @param {() => Promise<void>} save */
+function valueForm(area, hint, change, save) {
   return form(
     "",
     () => change("Overwrite this value?", "Overwrite", save),
-    h("div", "body", editor),
-    h("footer", "note", hint, h("button", "primary", "Save")),
+    h("div", "body", area),
+    !area.readOnly && h("footer", "note", hint, h("button", "primary", "Save")),
   );
 }
 
-/** Shows the values at a path, unless they are large. @param {Run} run @param {(path: Bytes) => Promise<Reply>} sizesAt */
-function jsonViewer(run, sizesAt) {
+/** Shows the values at a path, unless they are large. Only the whole document is editable. @param {KeyActions} actions @param {(path: Bytes) => Promise<Reply>} sizesAt */
+function jsonEditor({ run, may, change }, sizesAt) {
   const path = h("input", { value: "$", required: true, spellcheck: false, ariaLabel: "JSONPath" });
-  const content = h("div", "body", loading());
+  const content = h("div", {}, loading());
   const load = async () => {
     // The legacy root path returns the document without an enclosing array.
     const query = path.value === "$" ? "." : encode(path.value);
     const bytes = [await sizesAt(query)].flat().reduce((/** @type {number} */ sum, item) => sum + Number(item), 0);
     if (bytes > PAGE_BYTES) return empty(`Too large to show: ${size(bytes)}`, "Enter a narrower path, such as $.name.");
-    const json = text(await run("JSON.GET", "INDENT", "  ", "NEWLINE", "\n", "SPACE", " ", query));
-    const value = plainText(json) ?? display(json);
-    return h("textarea", { value, rows: 20, readOnly: true, spellcheck: false, ariaLabel: "JSON value" });
+    const get = async () => text(await run("JSON.GET", "INDENT", "  ", "NEWLINE", "\n", "SPACE", " ", query));
+    const original = await get();
+    const { area, isBinary, read } = bytesInput("JSON value", original, 16);
+    area.readOnly = query !== "." || !may("JSON.SET");
+    return valueForm(area, isBinary ? BINARY_HINT : "Saving keeps the TTL.", change, async () => {
+      if ((await get()) !== original || (await run("JSON.SET", "$", read(), "XX")) === null) throw new Error(CHANGED);
+    });
   };
   const show = async () => fill(content, await load().catch(failure));
   show();
   return [form("controls body", show, path, h("button", {}, "Show")), content];
 }
 
-/** @param {Reader} reader @param {Run} run @param {number} count Rows per page. */
-function pager(reader, run, count) {
+/** @param {Reader} reader @param {Run} run @param {number} count Rows per page. @param {Bytes[]} visited Holds the cursors up to the current page. @param {(row: Bytes[]) => Child} buttonsOf */
+function pager(reader, run, count, visited, buttonsOf) {
   const [content, position] = [h("div", "elements", loading()), h("span")];
   const [previous, next] = [h("button", {}, "Previous"), h("button", {}, "Next")];
   /** @param {Bytes[]} cursors Of all pages up to the wanted one. */
@@ -289,10 +308,11 @@ function pager(reader, run, count) {
       fill(
         content,
         table(
-          reader.columns,
-          rows.map((row) => row.map((cell) => code(cell, 4 * STRING_BYTES))),
+          [...reader.columns, ">"],
+          rows.map((row) => [...row.map((cell) => code(cell, 4 * STRING_BYTES)), buttonsOf(row)]),
         ),
       );
+      visited.splice(0, Infinity, ...cursors);
       fill(position, `Page ${cursors.length}`);
       previous.disabled = cursors.length === 1;
       previous.onclick = () => show(cursors.slice(0, -1));
@@ -307,6 +327,6 @@ function pager(reader, run, count) {
       }
     }
   };
-  show([reader.start]);
+  show(visited.length > 0 ? [...visited] : [reader.start]);
   return [content, h("footer", "note", position, h("div", "controls", previous, next))];
 }

@@ -6,6 +6,7 @@ mod budget;
 mod dialer;
 mod encode;
 mod help;
+mod permissions;
 mod redact;
 mod relay;
 mod sessions;
@@ -77,6 +78,10 @@ pub(super) async fn api(shared: &Arc<Shared>, caller: Caller, request: Request) 
         "GET /api/help" => json(&help::commands(state.mode)),
         "GET /api/cluster" => json(&Status::of(&survey(&state, &session).await?)),
         "GET /api/findings" => json(&check(&session.client, &survey(&state, &session).await?).await),
+        "POST /api/permissions" => {
+            let _permit = session.budget.running_batches.acquire().await;
+            json(&permissions::commands(&state.commands, user, &read_json(request, BATCH_BYTES_MAX).await?))
+        }
         "POST /api/commands" => {
             let _permit = session.budget.running_batches.acquire().await;
             relay::run(&session, user, read_json(request, BATCH_BYTES_MAX).await?).await

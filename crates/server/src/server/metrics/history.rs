@@ -7,8 +7,8 @@ use super::latency::Histogram;
 use crate::base::time::MonoTime;
 use crate::server::{KeyPlace, Server};
 
-/// `requests` to `expired` count the events of the `elapsed_ms` before `unix_ms`.
-const COLUMNS: [&str; 12] = [
+/// `requests` to `errors` count the events of the `elapsed_ms` before `unix_ms`.
+const COLUMNS: [&str; 15] = [
     "unix_ms",
     "elapsed_ms",
     "requests",
@@ -16,11 +16,14 @@ const COLUMNS: [&str; 12] = [
     "misses",
     "evicted",
     "expired",
+    "errors",
     "used_memory",
+    "maxmemory",
     "clients",
     "p50_ns",
     "p99_ns",
     "is_master",
+    "shards",
 ];
 
 pub(crate) struct History {
@@ -38,7 +41,7 @@ struct Series {
 #[derive(Clone)]
 struct Totals {
     at: MonoTime,
-    counters: [u64; 5],
+    counters: [u64; 6],
     latency: Histogram,
 }
 
@@ -86,7 +89,7 @@ impl Series {
     fn record(&mut self, server: &mut Server, totals: &Totals) {
         let previous = std::mem::replace(&mut self.previous, totals.clone());
         // CONFIG RESETSTAT restarts the counters.
-        let [requests, hits, misses, evicted, expired] = std::array::from_fn(|index| {
+        let [requests, hits, misses, evicted, expired, errors] = std::array::from_fn(|index| {
             totals.counters[index].checked_sub(previous.counters[index]).unwrap_or(totals.counters[index])
         });
         let latency = totals.latency.since(&previous.latency);
@@ -101,11 +104,14 @@ impl Series {
             misses,
             evicted,
             expired,
+            errors,
             server.used_memory() as u64,
+            server.config.maxmemory,
             server.clients.len() as u64,
             latency.percentile_ns(50.0),
             latency.percentile_ns(99.0),
             u64::from(!server.is_replica()),
+            server.cluster.as_ref().map_or(1, |cluster| cluster.nodes().size() as u64),
         ]);
     }
 
@@ -136,6 +142,7 @@ impl Totals {
             keys.keyspace_misses,
             keys.evicted_keys,
             keys.expired_keys,
+            server.stats.total_error_replies,
         ];
         Totals { at: server.now.mono, counters, latency }
     }
