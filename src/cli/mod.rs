@@ -9,6 +9,7 @@ mod dialer;
 mod local;
 mod output;
 mod ping;
+mod pod;
 mod session;
 mod subcommands;
 mod tools;

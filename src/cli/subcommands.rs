@@ -47,6 +47,14 @@ enum Tool {
     Ping(ping::Arguments),
     /// Validate a configuration file without starting a server
     CheckConfig(check_config::Arguments),
+    /// Steps that the Helm chart runs inside its pods
+    #[command(hide = true)]
+    Pod {
+        #[command(subcommand)]
+        command: super::pod::Command,
+        #[command(flatten)]
+        options: Options,
+    },
     /// Print a shell completion script
     Completions { shell: clap_complete::Shell },
     /// Write the man pages to a directory
@@ -121,6 +129,7 @@ pub(super) fn run(arguments: Vec<OsString>) -> ExitCode {
         }
         Tool::Ping(arguments) => (block_on(Box::pin(ping::run(arguments))), arguments.json),
         Tool::CheckConfig(arguments) => (check_config::run(arguments), arguments.json),
+        Tool::Pod { command, options } => (block_on(Box::pin(super::pod::run(command, options))), options.json),
         Tool::Completions { shell } => {
             let mut script = Vec::new();
             clap_complete::generate(*shell, &mut documented(), "russet", &mut script);

@@ -16,6 +16,8 @@ pub struct Member {
     pub id: String,
     pub address: Address,
     pub bus_port: u16,
+    /// From `cluster-announce-hostname`.
+    pub hostname: Option<String>,
     flags: String,
     pub(crate) master_id: Option<String>,
     pub config_epoch: u64,
@@ -34,6 +36,10 @@ impl Member {
         self.has_flag("master")
     }
 
+    pub fn replicates(&self, master: &Member) -> bool {
+        self.master_id.as_ref() == Some(&master.id)
+    }
+
     pub fn open_slots(&self) -> SlotSet {
         self.migrating.iter().chain(&self.importing).map(|(slot, _)| *slot).collect()
     }
@@ -41,12 +47,14 @@ impl Member {
     fn parse(line: &str) -> Option<Member> {
         let words: Vec<&str> = line.split_ascii_whitespace().collect();
         let [id, address, flags, master, _, _, epoch, _, slots @ ..] = words.as_slice() else { return None };
+        let hostname = address.split(',').nth(1).filter(|name| !name.is_empty()).map(str::to_owned);
         let (address, bus_port) = address.split(',').next()?.split_once('@')?;
         let (host, port) = address.rsplit_once(':')?;
         let mut member = Member {
             id: id.to_string(),
             address: Address { host: host.to_owned(), port: port.parse().ok()? },
             bus_port: bus_port.parse().ok()?,
+            hostname,
             flags: flags.to_string(),
             master_id: (*master != "-").then(|| master.to_string()),
             config_epoch: epoch.parse().ok()?,

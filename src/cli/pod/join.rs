@@ -1,0 +1,161 @@
+//! `russet pod join`. Each attempt derives one step from the state of all pods, until this pod's node has a role.
+
+use std::time::Duration;
+
+use clap::{Args, Parser};
+use futures_util::future::join_all;
+
+use super::lost_nodes::{self, is_lost};
+use super::{addresses, lock};
+use crate::admin::address::Address;
+use crate::admin::survey::Node;
+use crate::admin::{Result, bail};
+use crate::base::slot::SLOTS;
+use crate::cli::cluster::{self, create};
+use crate::cli::output::{Outcome, note};
+use crate::cli::session::Session;
+use crate::reactor::start::random_seed;
+
+#[derive(Args)]
+pub(in crate::cli) struct Arguments {
+    /// This pod's HOST:PORT
+    #[arg(long, value_name = "ADDR")]
+    myself: Address,
+    /// HOST:PORT of all pods, with % in place of the ordinal
+    #[arg(long, value_name = "PATTERN")]
+    pods: Address,
+    /// The number of masters
+    #[arg(long, value_name = "N")]
+    shards: u16,
+    /// Replicas per master
+    #[arg(long, value_name = "N")]
+    replicas: u16,
+}
+
+#[derive(Parser)]
+struct ClusterCommandLine {
+    #[command(subcommand)]
+    command: cluster::Command,
+}
+
+struct Joiner<'a> {
+    session: &'a Session<'a>,
+    arguments: &'a Arguments,
+    addresses: Vec<Address>,
+    /// Is this node a new master that has yet to receive its whole share of the slots?
+    is_growing: bool,
+}
+
+pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<Outcome> {
+    let Arguments { myself, pods, shards, replicas } = arguments;
+    let addresses = addresses(pods, shards.saturating_mul(replicas.saturating_add(1)));
+    if !addresses.contains(myself) {
+        bail!("{myself} is not one of the first {} pods of {pods}", addresses.len());
+    }
+    session.options.confirm(&[format!("make {myself} a member of a cluster with {shards} shards")])?;
+    let (mut joiner, mut reported) = (Joiner { session, arguments, addresses, is_growing: false }, String::new());
+    for attempts in 1u64.. {
+        match joiner.attempt().await {
+            Ok(true) => break,
+            Err(error) if error.message != reported => {
+                note(&format!("Waiting: {error}"));
+                reported = error.message;
+            }
+            _ => {}
+        }
+        // The pause grows to about two seconds. Its random part separates pods that compete for the lock.
+        tokio::time::sleep(Duration::from_millis(50 + u64::from(random_seed()[0]) * attempts.div_ceil(4).min(16)))
+            .await;
+    }
+    Ok(Outcome::message(format!("{myself} is a member of the cluster.")))
+}
+
+impl Joiner<'_> {
+    /// True if nothing is left to do.
+    async fn attempt(&mut self) -> Result<bool> {
+        let client = &self.session.client;
+        let pods = self.query().await?;
+        let (myself, is_first) = (self.myself(&pods), self.arguments.myself == self.addresses[0]);
+        lost_nodes::forget(client, &pods).await?;
+        let must_create = is_first && seed_of(&pods).is_none() && !myself.is_cluster_up();
+        let has_predecessor =
+            pods.iter().flat_map(|pod| &pod.view).any(|member| is_lost(std::slice::from_ref(myself), member));
+        if has_role(myself) && myself.view.len() > 1 && !(self.is_growing || must_create || has_predecessor) {
+            return Ok(true);
+        }
+        if !is_first && seed_of(&pods).is_none() {
+            bail!("{} has not created the cluster, or some slots have no master", self.addresses[0]);
+        }
+        let _lock = lock::acquire(client, &myself.address, &pods).await?;
+        let pods = self.query().await?;
+        match seed_of(&pods) {
+            Some(seed) => self.join(&pods, seed).await?,
+            // This requires that every pod is reachable and unused.
+            None => create::form(self.session, &self.addresses, self.arguments.replicas).await?,
+        }
+        Ok(false)
+    }
+
+    async fn join(&mut self, pods: &[Node], seed: &Node) -> Result<()> {
+        let (client, myself) = (&self.session.client, self.myself(pods));
+        if has_role(myself) && !self.is_growing {
+            for peer in pods.iter().filter(|pod| myself.view.len() == 1 && pod.view.len() > 1).map(|pod| &pod.member) {
+                let (port, bus_port) = (peer.address.port.to_string(), peer.bus_port.to_string());
+                client.call(&myself.address, &["CLUSTER", "MEET", &peer.address.host, &port, &bus_port]).await?;
+            }
+            return Ok(());
+        }
+        let owners = || seed.view.iter().filter(|member| !member.slots.is_empty());
+        if let Some(lost) = owners().find(|member| is_lost(std::slice::from_ref(myself), member)) {
+            return lost_nodes::replace_master(client, pods, seed, myself, lost).await;
+        }
+        if let Some(lost) = seed.view.iter().find(|member| is_lost(pods, member)) {
+            bail!("the lost node {} has not been replaced", lost.id);
+        }
+        let mut words = vec!["add-node".to_owned(), seed.address.to_string(), myself.address.to_string()];
+        self.is_growing = has_role(myself) || owners().count() < self.arguments.shards.into();
+        if !self.is_growing {
+            let shares_zone = |id: &str| {
+                let zone = myself.info.text("availability_zone");
+                pods.iter().any(|pod| pod.id() == id && pod.info.text("availability_zone") == zone)
+            };
+            // Another pod may have become a replica too recently for the seed to know.
+            let members = seed
+                .view
+                .iter()
+                .map(|seen| pods.iter().find(|pod| pod.id() == seen.id).map_or(seen, |pod| &pod.member));
+            let neediest = owners().min_by_key(|master| {
+                (members.clone().filter(|member| member.replicates(master)).count(), shares_zone(&master.id))
+            });
+            words.extend(neediest.map(|master| format!("--replica-of={}", master.id)));
+        }
+        let line = ClusterCommandLine::try_parse_from([String::new()].into_iter().chain(words));
+        cluster::run(&line.map_err(|error| error.to_string())?.command, self.session.options).await?;
+        self.is_growing = false;
+        Ok(())
+    }
+
+    /// The reachable pods, which include this one.
+    async fn query(&self) -> Result<Vec<Node>> {
+        let replies = join_all(self.addresses.iter().map(|address| Node::query(&self.session.client, address))).await;
+        let replies = replies.into_iter().zip(&self.addresses);
+        replies
+            .filter(|(reply, address)| reply.is_ok() || **address == self.arguments.myself)
+            .map(|(reply, _)| reply)
+            .collect()
+    }
+
+    fn myself<'p>(&self, pods: &'p [Node]) -> &'p Node {
+        pods.iter().find(|pod| pod.address == self.arguments.myself).expect("the query includes this pod")
+    }
+}
+
+fn has_role(node: &Node) -> bool {
+    !node.member.is_master() || !node.member.slots.is_empty()
+}
+
+/// The member with the newest complete slot map.
+fn seed_of(pods: &[Node]) -> Option<&Node> {
+    let members = pods.iter().filter(|pod| has_role(pod) && pod.info.number("cluster_slots_assigned") == SLOTS as u64);
+    members.max_by_key(|pod| (pod.info.number("cluster_current_epoch"), pod.info.number("cluster_size")))
+}

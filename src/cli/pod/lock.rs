@@ -1,0 +1,25 @@
+//! Lets one pod at a time change the cluster. A pod subscribes to a channel on its own node, and holds the lock if no
+//! other node has a subscriber. Unlike a key, this works while the cluster is down, and ends with the process.
+
+use crate::admin::address::Address;
+use crate::admin::client::Client;
+use crate::admin::connection::{Connection, Frame, FrameExt};
+use crate::admin::survey::Node;
+use crate::admin::{Result, bail};
+
+const CHANNEL: &str = "russet:pod-joining";
+
+/// The lock is held until the connection is dropped. Pods that try at the same time may all fail.
+pub(super) async fn acquire(client: &Client, myself: &Address, pods: &[Node]) -> Result<Connection> {
+    let mut subscription = client.connect(myself).await?;
+    subscription.call(&["SUBSCRIBE", CHANNEL]).await?;
+    for pod in pods.iter().filter(|pod| pod.address != *myself) {
+        if !matches!(
+            client.call(&pod.address, &["PUBSUB", "NUMSUB", CHANNEL]).await?.elements(),
+            [_, Frame::Integer(0)]
+        ) {
+            bail!("{} is changing the cluster", pod.address);
+        }
+    }
+    Ok(subscription)
+}

@@ -1,0 +1,90 @@
+//! Replaces members whose volume is gone. A member is *lost* if the pod with its host name replies with another node ID.
+//! A member that is merely unreachable is never replaced.
+
+use crate::admin::client::Client;
+use crate::admin::survey::Node;
+use crate::admin::topology::{Member, abbreviate, common_slots};
+use crate::admin::{Result, bail};
+use crate::cli::output::note;
+use crate::cli::session::Deadline;
+
+/// How long a replica pursues `CLUSTER FAILOVER`.
+const ELECTION_SECONDS: u32 = 5;
+
+pub(super) fn is_lost(pods: &[Node], member: &Member) -> bool {
+    member.hostname.is_some() && pods.iter().any(|pod| pod.member.hostname == member.hostname && pod.id() != member.id)
+}
+
+/// Makes all pods forget the lost members, except those that some pod still sees as a master with slots or replicas.
+pub(super) async fn forget(client: &Client, pods: &[Node]) -> Result<()> {
+    for pod in pods {
+        for lost in pod.view.iter().filter(|member| is_lost(pods, member)) {
+            let has_slots =
+                pods.iter().flat_map(|pod| &pod.view).any(|seen| seen.id == lost.id && !seen.slots.is_empty());
+            if has_slots || pods.iter().any(|pod| pod.member.replicates(lost)) {
+                continue;
+            }
+            match client.call(&pod.address, &["CLUSTER", "FORGET", &lost.id]).await {
+                Err(error) if !error.message.contains("Unknown node") => return Err(error),
+                _ => {}
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Finds a successor for `lost`, the master that ran in the pod `myself`: its replica or, if none is left, `myself`.
+pub(super) async fn replace_master(
+    client: &Client,
+    pods: &[Node],
+    seed: &Node,
+    myself: &Node,
+    lost: &Member,
+) -> Result<()> {
+    if let Some(successor) = pods.iter().find(|pod| !common_slots(&pod.member.slots, &lost.slots).is_empty()) {
+        bail!("{} does not know yet that {} has replaced node {}", seed.address, successor.address, lost.id);
+    }
+    let mut replicas: Vec<&Node> = Vec::new();
+    for member in
+        pods.iter().flat_map(|pod| &pod.view).filter(|member| member.replicates(lost) && !is_lost(pods, member))
+    {
+        let Some(replica) = pods.iter().find(|pod| pod.id() == member.id && !pod.is_loading()) else {
+            bail!(
+                "{}, which may have the data of the lost node {}, is unreachable or loading",
+                member.address,
+                lost.id
+            );
+        };
+        replicas.extend(replica.member.replicates(lost).then_some(replica));
+    }
+    let Some(best) = replicas.into_iter().max_by_key(|replica| replica.info.number("slave_repl_offset")) else {
+        return claim_slots(client, pods, myself, lost).await;
+    };
+    let (lost_voters, voters): (Vec<&Member>, Vec<&Member>) =
+        seed.view.iter().filter(|member| !member.slots.is_empty()).partition(|member| is_lost(pods, member));
+    // A takeover ignores the in-sync set, so under synchronous replication only the operator may order one.
+    if best.sync_state().is_some() {
+        bail!("the shard of the lost node {} has not failed over", lost.id);
+    }
+    // An election needs a majority of the masters.
+    let mode = if voters.len() > lost_voters.len() { "FORCE" } else { "TAKEOVER" };
+    client.call(&best.address, &["CLUSTER", "FAILOVER", mode]).await?;
+    let deadline = Deadline::after(ELECTION_SECONDS);
+    while client.fields(&best.address, &["INFO", "replication"]).await?.text("role") != "master" {
+        deadline.pause(&format!("{} has not been elected", best.address)).await?;
+    }
+    Ok(())
+}
+
+/// The claim wins by its epoch once the node meets the cluster, so the slots are never unassigned.
+async fn claim_slots(client: &Client, pods: &[Node], myself: &Node, lost: &Member) -> Result<()> {
+    note(&format!("warning: every copy of slots {} is lost; they restart empty", abbreviate(&lost.slots)));
+    let epoch = pods.iter().map(|pod| pod.info.number("cluster_current_epoch")).max().unwrap_or(0).saturating_add(1);
+    let bounds: Vec<String> =
+        lost.slots.ranges().iter().flat_map(|range| [range.start().to_string(), range.end().to_string()]).collect();
+    let assign: Vec<&str> = ["CLUSTER", "ADDSLOTSRANGE"].into_iter().chain(bounds.iter().map(String::as_str)).collect();
+    // Only a node without peers accepts an epoch. A node that has keys refuses the reset.
+    client.call(&myself.address, &["CLUSTER", "RESET", "HARD"]).await?;
+    client.call(&myself.address, &["CLUSTER", "SET-CONFIG-EPOCH", &epoch.to_string()]).await?;
+    client.call(&myself.address, &assign).await.map(drop)
+}

@@ -1,0 +1,110 @@
+//! `russet pod find-master` and `step-down`. A pod's configuration is read-only, so it asks for its role at each start.
+
+use clap::{Args, value_parser};
+use futures_util::future::join_all;
+
+use super::addresses;
+use crate::admin::address::Address;
+use crate::admin::client::{Client, Fields};
+use crate::admin::{Result, bail};
+use crate::cli::output::Outcome;
+use crate::cli::session::Session;
+
+#[derive(Args)]
+pub(in crate::cli) struct Group {
+    /// The name under which the sentinels monitor the master
+    #[arg(long, env = "MASTER_NAME")]
+    master_name: String,
+    /// HOST:PORT of all sentinels, with % in place of the ordinal
+    #[arg(long, env = "SENTINELS", value_name = "PATTERN")]
+    sentinels: Address,
+    /// The number of sentinels
+    #[arg(long, env = "SENTINEL_COUNT", value_name = "N")]
+    sentinel_count: u16,
+    /// HOST:PORT of all servers, with % in place of the ordinal
+    #[arg(long, env = "SERVERS", value_name = "PATTERN")]
+    servers: Address,
+    /// The number of servers
+    #[arg(long, env = "SERVER_COUNT", value_name = "N", value_parser = value_parser!(u16).range(1..))]
+    server_count: u16,
+}
+
+#[derive(Args)]
+pub(in crate::cli) struct FindArguments {
+    #[command(flatten)]
+    group: Group,
+    /// Do not wait for a majority of the sentinels. If no pod knows a master, print the first server
+    #[arg(long)]
+    bootstrap: bool,
+}
+
+pub(super) async fn find_master(session: &Session<'_>, arguments: &FindArguments) -> Result<Outcome> {
+    let deadline = session.options.deadline();
+    loop {
+        match current_master(&session.client, arguments).await {
+            Ok(host) => return Ok(Outcome::message(host)),
+            Err(error) => deadline.pause(&error.message).await?,
+        }
+    }
+}
+
+async fn current_master(client: &Client, FindArguments { group, bootstrap }: &FindArguments) -> Result<String> {
+    let views = group.views(client).await;
+    if views.iter().any(is_failing_over) && !bootstrap {
+        bail!("a failover is in progress");
+    }
+    let newest = views.iter().max_by_key(|(_, view)| view.number("config-epoch")).map(|(_, view)| view.text("ip"));
+    if let Some(host) = newest.filter(|_| views.len() > usize::from(group.sentinel_count / 2)) {
+        return Ok(host.to_owned());
+    }
+    let servers = ask_all(client, addresses(&group.servers, group.server_count), &["INFO", "replication"]).await;
+    let masters = servers.iter().filter(|(_, info)| info.text("role") == "master");
+    if let Some((address, _)) = masters.max_by_key(|(_, info)| info.number("connected_slaves")) {
+        return Ok(address.host.clone());
+    }
+    if !bootstrap {
+        bail!("no master is running, and only {} of {} sentinels reply", views.len(), group.sentinel_count);
+    }
+    let known = newest.or(servers.first().map(|(_, info)| info.text("master_host")));
+    Ok(known.map_or_else(|| group.servers.host.replace('%', "0"), str::to_owned))
+}
+
+/// Also waits until the sentinels have reconfigured the other replicas.
+pub(super) async fn step_down(session: &Session<'_>, group: &Group) -> Result<Outcome> {
+    let (client, deadline) = (&session.client, session.options.deadline());
+    loop {
+        let views = group.views(client).await;
+        let info = client.fields(&Address::loopback(group.servers.port), &["INFO", "replication"]).await?;
+        let mut cause = "the failover has not finished".to_owned();
+        if !views.iter().any(is_failing_over) {
+            if info.text("role") != "master" || info.number("connected_slaves") == 0 || views.is_empty() {
+                return Ok(Outcome::message(format!("The server's role is {}.", info.text("role"))));
+            }
+            for (sentinel, _) in &views {
+                match client.call(sentinel, &["SENTINEL", "FAILOVER", &group.master_name, "COORDINATED"]).await {
+                    Ok(_) => break,
+                    Err(error) => cause = error.message,
+                }
+            }
+        }
+        deadline.pause(&cause).await?;
+    }
+}
+
+impl Group {
+    /// What each reachable sentinel reports about the master.
+    async fn views(&self, client: &Client) -> Vec<(Address, Fields)> {
+        ask_all(client, addresses(&self.sentinels, self.sentinel_count), &["SENTINEL", "MASTER", &self.master_name])
+            .await
+    }
+}
+
+fn is_failing_over((_, view): &(Address, Fields)) -> bool {
+    view.text("flags").contains("failover_in_progress")
+}
+
+/// Omits the pods that fail.
+async fn ask_all(client: &Client, pods: Vec<Address>, command: &[&str]) -> Vec<(Address, Fields)> {
+    let replies = join_all(pods.iter().map(|pod| client.fields(pod, command))).await;
+    pods.into_iter().zip(replies).filter_map(|(pod, reply)| Some((pod, reply.ok()?))).collect()
+}
