@@ -9,7 +9,7 @@ use std::process::{Command, Output};
 
 use crate::server::Server;
 use crate::{environment, server};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::wait::wait_until;
 
@@ -41,10 +41,10 @@ fn private_dir(name: &str) -> PathBuf {
     dir
 }
 
-/// The resources in these files, by kind.
+/// The first resource of each kind in these files.
 fn resources(files: &[PathBuf]) -> Value {
     let script = "import json, sys, yaml; \
-        print(json.dumps({d['kind']: d for f in sys.argv[1:] for d in yaml.safe_load_all(open(f)) if d}))";
+        print(json.dumps({d['kind']: d for f in sys.argv[1:] for d in [*yaml.safe_load_all(open(f))][::-1] if d}))";
     serde_json::from_str(&stdout_of(python().args(["-c", script]).args(files))).expect("JSON")
 }
 
@@ -103,27 +103,81 @@ fn the_manifests_form_a_cluster() {
     run_job_and_probe(&resources(&files), private_dir("manifests"), &read("russet.conf"), &secret);
 }
 
-#[test]
-fn the_helm_chart_forms_a_cluster() {
-    let Some(program) = environment::text("RUSSET_TEST_HELM").filter(|path| !path.is_empty()) else {
-        return environment::skip("RUSSET_TEST_HELM is not set; scripts/test --extended needs helm or micromamba");
-    };
-    let helm = |action: &str, values: &str| {
-        let mut command = Command::new(&program);
-        command.env("KUBECONFIG", "/dev/null").args(action.split(' ')).args(["deploy/helm/russet", "--set", values]);
+fn has_tool(variable: &str) -> bool {
+    let is_set = environment::text(variable).is_some_and(|path| !path.is_empty());
+    if !is_set {
+        environment::skip(&format!("{variable} is not set; scripts/test --extended installs this tool"));
+    }
+    is_set
+}
+
+fn helm(action: &str, values: &str) -> Command {
+    let mut command = Command::new(environment::text("RUSSET_TEST_HELM").expect("Helm"));
+    command.env("KUBECONFIG", "/dev/null").args(action.split(' ')).args(["deploy/helm/russet", "--set", values]);
+    command
+}
+
+/// Runs a scenario of `chart/scenarios.py`. Its network, mounts and processes end with its namespaces.
+fn operate_chart(mode: &str) {
+    let unshare = || {
+        let mut command = Command::new("unshare");
+        command.args(["--net", "--pid", "--mount-proc", "--kill-child"]);
         command
     };
-    assert!(!helm("template", "shards=2").output().expect("helm runs").status.success());
-    let dir = private_dir("helm");
-    let files = [dir.join("rendered.yaml")];
-    let customized =
-        "tls.existingSecret=tls,auth.existingSecret=own,shards=5,persistence.storageClass=fast,podAnnotations.a=b";
-    for (values, count) in [(customized, 7), ("auth.password=a \"quoted\" password,config=timeout 100", 8)] {
-        stdout_of(&mut helm("lint --strict", values));
-        std::fs::write(&files[0], stdout_of(&mut helm("template", values))).expect("the rendered chart");
-        check_schemas(&files, count);
+    if !unshare().args(["ip", "link"]).output().is_ok_and(|output| output.status.success()) {
+        return environment::skip("network namespaces need root, unshare and ip");
     }
-    let all = resources(&files);
+    if has_tool("RUSSET_TEST_HELM") && has_tool("RUSSET_TEST_PROMETHEUS") {
+        let script = ["-B", "tests/system/chart/scenarios.py", env!("CARGO_BIN_EXE_russet"), mode];
+        stdout_of(unshare().arg(python().get_program()).args(script));
+    }
+}
+
+#[test]
+fn the_charts_single_server_keeps_its_data() {
+    operate_chart("standalone");
+}
+
+#[test]
+fn the_charts_sentinel_group_fails_over_alerts_and_restarts() {
+    operate_chart("sentinel");
+}
+
+#[test]
+fn the_charts_cluster_grows_and_replaces_lost_volumes() {
+    operate_chart("cluster");
+}
+
+#[test]
+fn the_helm_chart_is_valid_and_its_job_forms_a_cluster() {
+    if !has_tool("RUSSET_TEST_HELM") {
+        return;
+    }
+    assert_eq!(stdout_of(&mut helm("template", "enabled=false")).trim(), "");
+    for invalid in ["shards=2", "mode=ring", "auth.users.app.rules=+get"] {
+        assert!(!helm("template", invalid).output().expect("helm runs").status.success(), "{invalid}");
+    }
+    let dir = private_dir("helm");
+    let variants = [
+        "tls.existingSecret=tls,auth.existingSecret=own,shards=5,persistence.storageClass=fast,podAnnotations.a=b",
+        "mode=sentinel,auth.users.a.password=b,auth.users.a.rules=+get,commonAnnotations.a=b,priorityClassName=high",
+        "mode=standalone,persistence.enabled=false,extraEnv[0].name=A,readinessProbe.periodSeconds=1",
+        // The nulls are absent after `helm upgrade --reuse-values`.
+        "autoJoin=false,auth.password=a \"quoted\" password,config=timeout 100,commonLabels.a=b,podLabels.c=d,\
+         enabled=null,mode=null,persistence.enabled=null,sentinel=null,service=null,serviceMonitor=null",
+    ];
+    let files = [0, 1, 2, 3].map(|index| dir.join(format!("{index}.yaml")));
+    for (values, file) in variants.into_iter().zip(&files) {
+        stdout_of(&mut helm("lint --strict", values));
+        std::fs::write(file, stdout_of(&mut helm("template", values))).expect("the rendered chart");
+    }
+    check_schemas(&files, 7 + 11 + 6 + 9);
+    let all = resources(&files[3..]);
+    let immutable = &all["StatefulSet"]["spec"];
+    let selector = json!({ "app.kubernetes.io/name": "russet", "app.kubernetes.io/instance": "release-name" });
+    assert_eq!(immutable["selector"]["matchLabels"], selector);
+    assert_eq!(immutable["serviceName"], "release-name-russet-nodes");
+    assert_eq!(immutable["volumeClaimTemplates"][0]["metadata"], json!({ "name": "data" }));
     let [config, secret] = [&all["ConfigMap"]["data"]["russet.conf"], &all["Secret"]["stringData"]["password.conf"]];
     run_job_and_probe(&all, dir, config.as_str().expect("a file"), secret.as_str().expect("a file"));
 }

@@ -1,6 +1,6 @@
 apiVersion: v2
 name: russet
-description: A Redis-compatible cache cluster with automatic failover
+description: A Redis-compatible cache, as a cluster, a Sentinel group or one server
 type: application
 version: 0.2.0
 appVersion: 0.2.0

@@ -1,3 +1,9 @@
+# false renders nothing, for use as the `condition` of a dependency.
+enabled: true
+
+# cluster, sentinel or standalone. It cannot be changed later.
+mode: cluster
+
 image:
   # Build the image from the Dockerfile and push it to your registry.
   repository: russet
@@ -5,10 +11,31 @@ image:
   pullPolicy: IfNotPresent
   pullSecrets: []
 
-# These determine the number of pods, and the cluster that the installation creates. After raising them, run
-# `russet cluster add-node`. Before lowering them, run `russet cluster remove-node` on the highest-numbered pods.
+# A cluster has `shards` masters, a Sentinel group one. Before lowering either value in a cluster, run
+# `russet cluster remove-node` on the highest-numbered pods.
 shards: 3
 replicasPerShard: 1
+
+# A second container creates the cluster, and adds new pods and those that lost their volume. With false, a Job creates
+# the cluster, and you run `russet cluster add-node`.
+autoJoin: true
+# Replaces that container's 100m of CPU and 64Mi of memory.
+joinResources: {}
+
+sentinel:
+  # The quorum is a majority of them.
+  replicas: 3
+  # It cannot be changed later.
+  masterName: mymaster
+  downAfterMilliseconds: 5000
+  failoverTimeout: 30000
+  # Further lines of sentinel.conf.
+  config: ""
+  volumeSize: 1Gi
+  affinity: {}
+  resources:
+    requests: { cpu: 50m, memory: 64Mi }
+    limits: { memory: 128Mi }
 
 auth:
   # Empty values are generated on installation and kept on upgrades. Tools that only render the chart, such as
@@ -17,10 +44,14 @@ auth:
   busSecret: ""
   # A Secret whose key password.conf sets requirepass, masterauth and cluster-bus-secret.
   existingSecret: ""
+  # ACL users, each with `password` or `passwordHash` (SHA-256 in hex). A change causes a rolling restart.
+  #   shop: { password: secret, rules: "~shop:* &* +@all -@admin" }
+  users: {}
 
 tls:
   # A Secret with tls.crt, tls.key and ca.crt. Enables TLS for clients, replication and the cluster bus. The certificate
-  # must be valid for both server and client authentication.
+  # must be valid for both server and client authentication, and name NAME.NAMESPACE.svc, *.NAME-nodes.NAMESPACE.svc and,
+  # with sentinels, *.NAME-sentinel.NAMESPACE.svc.
   existingSecret: ""
   # Require certificates from clients.
   authClients: false
@@ -35,6 +66,8 @@ resources:
 config: ""
 
 persistence:
+  # false keeps the data only in memory and on the replicas. These values cannot be changed later.
+  enabled: true
   size: 4Gi
   storageClass: ""
 
@@ -42,7 +75,39 @@ networkPolicy:
   # Admit only the nodes to the bus port.
   enabled: true
 
+service:
+  # Only a standalone server is usable from outside Kubernetes.
+  type: ClusterIP
+  annotations: {}
+
+serviceMonitor:
+  # Requires the Prometheus Operator.
+  enabled: false
+  interval: 30s
+  # The labels by which your Prometheus selects monitors, such as `release: prometheus`.
+  labels: {}
+
+# These cannot be changed later.
+nameOverride: ""
+fullnameOverride: ""
+
+commonLabels: {}
+commonAnnotations: {}
+podLabels: {}
 podAnnotations: {}
 nodeSelector: {}
 tolerations: []
 affinity: {}
+priorityClassName: ""
+serviceAccountName: ""
+extraEnv: []
+extraVolumes: []
+extraVolumeMounts: []
+# Replaces the spread across machines. A missing labelSelector is filled in.
+topologySpreadConstraints: []
+# These replace the defaults: user 1000, a read-only root and no capabilities.
+podSecurityContext: {}
+securityContext: {}
+# Timing of the probes, such as `periodSeconds: 10`.
+livenessProbe: {}
+readinessProbe: {}

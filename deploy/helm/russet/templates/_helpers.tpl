@@ -1,77 +1,52 @@
+{{/*
+Names, labels and sizes. `helm upgrade --reuse-values` omits the defaults of values that were added after the installed
+chart, so all templates tolerate their absence.
+*/}}
+
 {{- define "russet.name" -}}
-{{ ternary .Release.Name (printf "%s-russet" .Release.Name) (contains "russet" .Release.Name) | trunc 50 | trimSuffix "-" }}
+{{- $chart := .Values.nameOverride | default "russet" -}}
+{{- $name := ternary .Release.Name (printf "%s-%s" .Release.Name $chart) (contains $chart .Release.Name) -}}
+{{ .Values.fullnameOverride | default $name | trunc (ternary 43 50 (eq (include "russet.mode" .) "sentinel")) | trimSuffix "-" }}
+{{- end }}
+
+{{/* Empty if the chart is disabled. */}}
+{{- define "russet.mode" -}}
+{{ if ne .Values.enabled false }}{{ .Values.mode | default "cluster" }}{{ end }}
 {{- end }}
 
 {{- define "russet.podCount" -}}
-{{ mul .Values.shards (add1 .Values.replicasPerShard) }}
+{{- $shard := add1 .Values.replicasPerShard -}}
+{{ get (dict "standalone" 1 "sentinel" $shard "cluster" (mul .Values.shards $shard)) (include "russet.mode" .) }}
 {{- end }}
 
+{{/* What follows a pod's name in its host name. */}}
+{{- define "russet.domain" -}}
+{{ include "russet.name" . }}-nodes.{{ .Release.Namespace }}.svc
+{{- end }}
+
+{{- define "russet.sentinelDomain" -}}
+{{ include "russet.name" . }}-sentinel.{{ .Release.Namespace }}.svc
+{{- end }}
+
+{{/* A StatefulSet's selector is immutable: a further label here would break upgrades. */}}
 {{- define "russet.selector" -}}
-app.kubernetes.io/name: russet
+app.kubernetes.io/name: {{ .Values.nameOverride | default "russet" | quote }}
 app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- end }}
 
-{{- define "russet.labels" -}}
-{{ include "russet.selector" . }}
-app.kubernetes.io/managed-by: {{ .Release.Service }}
-helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version }}
+{{- define "russet.sentinelSelector" -}}
+app.kubernetes.io/name: {{ .Values.nameOverride | default "russet" }}-sentinel
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- end }}
 
-{{/* Pod settings of both the nodes and the Job. */}}
-{{- define "russet.pod" -}}
-automountServiceAccountToken: false
-enableServiceLinks: false
-securityContext: { fsGroup: 1000, runAsNonRoot: true, runAsUser: 1000, seccompProfile: { type: RuntimeDefault } }
-imagePullSecrets: {{ toJson .Values.image.pullSecrets }}
-nodeSelector: {{ toJson .Values.nodeSelector }}
-tolerations: {{ toJson .Values.tolerations }}
-volumes:
-  - name: node
-    configMap: { name: {{ include "russet.name" . }} }
-  - name: secret
-    secret: { secretName: {{ .Values.auth.existingSecret | default (include "russet.name" .) | quote }} }
-  {{- with .Values.tls.existingSecret }}
-  - name: tls
-    secret: { secretName: {{ quote . }} }
-  {{- end }}
+{{/* Takes the context as `root`, and optionally a `suffix` of the name, `labels` and `annotations`. */}}
+{{- define "russet.metadata" -}}
+{{- $root := .root -}}
+{{- $own := dict "app.kubernetes.io/managed-by" $root.Release.Service "app.kubernetes.io/version" $root.Chart.AppVersion -}}
+{{- $_ := set $own "helm.sh/chart" (printf "%s-%s" $root.Chart.Name $root.Chart.Version | replace "+" "_") -}}
+name: {{ include "russet.name" $root }}{{ .suffix }}
+labels: {{- merge (include "russet.selector" $root | fromYaml) $own (.labels | default dict) ($root.Values.commonLabels | default dict) | toYaml | nindent 2 }}
+{{- with merge dict (.annotations | default dict) ($root.Values.commonAnnotations | default dict) }}
+annotations: {{- toYaml . | nindent 2 }}
 {{- end }}
-
-{{/* Container settings of both. They end with volumeMounts, which the nodes extend. */}}
-{{- define "russet.container" -}}
-image: "{{ .Values.image.repository }}:{{ .Values.image.tag }}"
-imagePullPolicy: {{ .Values.image.pullPolicy }}
-securityContext:
-  allowPrivilegeEscalation: false
-  readOnlyRootFilesystem: true
-  capabilities: { drop: [ALL] }
-volumeMounts:
-  - { name: node, mountPath: /etc/russet/node }
-  - { name: secret, mountPath: /etc/russet/secret }
-  {{- if .Values.tls.existingSecret }}
-  - { name: tls, mountPath: /etc/russet/tls }
-  {{- end }}
-{{- end }}
-
-{{- define "russet.config" -}}
-include /etc/russet/secret/password.conf
-cluster-enabled yes
-cluster-bus-require-auth yes
-appendonly yes
-maxmemory {{ .Values.maxmemory }}
-shutdown-timeout 30
-http-port 9121
-http-bind * -::*
-{{- if .Values.tls.existingSecret }}
-port 0
-tls-port 6379
-http-tls yes
-tls-cluster yes
-tls-replication yes
-tls-cert-file /etc/russet/tls/tls.crt
-tls-key-file /etc/russet/tls/tls.key
-tls-ca-cert-file /etc/russet/tls/ca.crt
-tls-auth-clients {{ ternary "yes" "no" .Values.tls.authClients }}
-tls-auto-reload-interval 60
-{{- end }}
-{{ .Values.config }}
 {{- end }}

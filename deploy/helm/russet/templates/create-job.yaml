@@ -1,12 +1,10 @@
 {{- $name := include "russet.name" . }}
 {{- $status := (lookup "apps/v1" "StatefulSet" .Release.Namespace $name).status | default dict }}
-{{- if not $status.readyReplicas }}
+{{- if and (eq (include "russet.mode" .) "cluster") (eq .Values.autoJoin false) (not $status.readyReplicas) }}
 # Creates the cluster unless it exists. As a hook it would never run: `helm install --wait` first waits for ready pods.
 apiVersion: batch/v1
 kind: Job
-metadata:
-  name: {{ include "russet.name" . }}-create-{{ .Release.Revision }}
-  labels: {{- include "russet.labels" . | nindent 4 }}
+metadata: {{- include "russet.metadata" (dict "root" . "suffix" (print "-create-" .Release.Revision)) | nindent 2 }}
 spec:
   backoffLimit: 20
   template:

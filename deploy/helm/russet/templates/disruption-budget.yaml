@@ -1,9 +1,11 @@
+{{- $selectors := dict "cluster" (dict "" "russet.selector") "sentinel" (dict "" "russet.selector" "-sentinel" "russet.sentinelSelector") }}
+{{- range $suffix, $selector := get $selectors (include "russet.mode" .) | default dict }}
+---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
-metadata:
-  name: {{ include "russet.name" . }}
-  labels: {{- include "russet.labels" . | nindent 4 }}
+metadata: {{- include "russet.metadata" (dict "root" $ "suffix" $suffix) | nindent 2 }}
 spec:
   maxUnavailable: 1
   selector:
-    matchLabels: {{- include "russet.selector" . | nindent 6 }}
+    matchLabels: {{- include $selector $ | nindent 6 }}
+{{- end }}

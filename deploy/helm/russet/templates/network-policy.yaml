@@ -1,9 +1,7 @@
-{{- if .Values.networkPolicy.enabled }}
+{{- if and (eq (include "russet.mode" .) "cluster") .Values.networkPolicy.enabled }}
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
-metadata:
-  name: {{ include "russet.name" . }}
-  labels: {{- include "russet.labels" . | nindent 4 }}
+metadata: {{- include "russet.metadata" (dict "root" .) | nindent 2 }}
 spec:
   podSelector:
     matchLabels: {{- include "russet.selector" . | nindent 6 }}

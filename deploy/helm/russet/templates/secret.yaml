@@ -1,12 +1,10 @@
-{{- if not .Values.auth.existingSecret }}
+{{- if and (include "russet.mode" .) (not .Values.auth.existingSecret) }}
 {{- $stored := (lookup "v1" "Secret" .Release.Namespace (include "russet.name" .)).data | default dict }}
 {{- $password := .Values.auth.password | default (get $stored "password" | b64dec) | default (randAlphaNum 40) }}
 {{- $busSecret := .Values.auth.busSecret | default (get $stored "bus-secret" | b64dec) | default (randAlphaNum 40) }}
 apiVersion: v1
 kind: Secret
-metadata:
-  name: {{ include "russet.name" . }}
-  labels: {{- include "russet.labels" . | nindent 4 }}
+metadata: {{- include "russet.metadata" (dict "root" .) | nindent 2 }}
 stringData:
   password: {{ quote $password }}
   bus-secret: {{ quote $busSecret }}

@@ -1,71 +1,65 @@
-{{- $scheme := ternary "http" "https" (empty .Values.tls.existingSecret) }}
+{{- $mode := include "russet.mode" . }}
+{{- if $mode }}
+{{- $joins := and (eq $mode "cluster") (ne .Values.autoJoin false) }}
+{{- $env := include "russet.env" (dict "root" . "domain" (include "russet.domain" .)) }}
 apiVersion: apps/v1
 kind: StatefulSet
-metadata:
-  name: {{ include "russet.name" . }}
-  labels: {{- include "russet.labels" . | nindent 4 }}
+metadata: {{- include "russet.metadata" (dict "root" .) | nindent 2 }}
 spec:
   serviceName: {{ include "russet.name" . }}-nodes
   replicas: {{ include "russet.podCount" . }}
-  # No node is ready before the cluster is up.
-  podManagementPolicy: Parallel
-  selector:
-    matchLabels: {{- include "russet.selector" . | nindent 6 }}
-  template:
-    metadata:
-      labels: {{- include "russet.selector" . | nindent 8 }}
-      annotations:
-        checksum/config: {{ include "russet.config" . | sha256sum | quote }}
-        {{- $scrape := dict "prometheus.io/scrape" "true" "prometheus.io/port" "9121" "prometheus.io/scheme" $scheme }}
-        {{- mergeOverwrite $scrape .Values.podAnnotations | toYaml | nindent 8 }}
-    spec:
-      {{- include "russet.pod" . | nindent 6 }}
-      terminationGracePeriodSeconds: 60
-      affinity: {{ toJson .Values.affinity }}
-      topologySpreadConstraints:
-        - maxSkew: 1
-          topologyKey: kubernetes.io/hostname
-          whenUnsatisfiable: ScheduleAnyway
-          labelSelector:
-            matchLabels: {{- include "russet.selector" . | nindent 14 }}
+  {{- if eq $mode "sentinel" }}
+  # Sentinels refresh their view of a restarted replica every ten seconds.
+  minReadySeconds: 10
+  {{- end }}
+  {{- include "russet.statefulSet" (dict "root" . "component" "server" "selector" (include "russet.selector" .)
+    "config" (include "russet.config" .) "size" .Values.persistence.size "affinity" .Values.affinity) | nindent 2 }}
+        {{- if $joins }}
+        - { name: run, emptyDir: {} }
+        {{- end }}
       containers:
         - name: russet
           {{- include "russet.container" . | nindent 10 }}
             - { name: data, mountPath: /data }
+          {{- $env | nindent 10 }}
+          {{- if eq $mode "sentinel" }}
+          command: [sh, /etc/russet/node/start-server]
+          lifecycle:
+            preStop:
+              exec:
+                command: [russet, pod, step-down, --config=/etc/russet/node/russet.conf, --wait=25]
+          {{- else }}
           args:
             - /etc/russet/node/russet.conf
+            {{- if eq $mode "cluster" }}
             - --cluster-announce-hostname
-            - $(POD_NAME).{{ include "russet.name" . }}-nodes.{{ .Release.Namespace }}.svc
-            # Lets `russet cluster create` place a master and its replicas on different machines.
+            - $(POD_HOST)
+            # Places a master and its replicas on different machines.
             - --availability-zone
             - $(NODE_NAME)
-          env:
-            - name: POD_NAME
-              valueFrom: { fieldRef: { fieldPath: metadata.name } }
-            - name: NODE_NAME
-              valueFrom: { fieldRef: { fieldPath: spec.nodeName } }
+            {{- end }}
+          {{- end }}
           ports:
             - { name: clients, containerPort: 6379 }
+            {{- if eq $mode "cluster" }}
             - { name: bus, containerPort: 16379 }
+            {{- end }}
             - { name: http, containerPort: 9121 }
           resources: {{ toJson .Values.resources }}
-          livenessProbe:
-            httpGet: { path: /healthz, port: http, scheme: {{ upper $scheme }} }
-            timeoutSeconds: 6
-            periodSeconds: 30
-            failureThreshold: 10
+          {{- include "russet.probes" . | nindent 10 }}
+        {{- if $joins }}
+        - name: join
+          {{- include "russet.container" . | nindent 10 }}
+            - { name: run, mountPath: /run/russet }
+          {{- $env | nindent 10 }}
+          command: [sh, /etc/russet/node/join]
+          args: ["--myself=$(POD_HOST):6379", --pods=$(SERVERS), --shards=$(SHARDS), --replicas=$(REPLICAS)]
+          {{- $small := dict "cpu" "100m" "memory" "64Mi" }}
+          resources: {{ .Values.joinResources | default (dict "requests" $small "limits" $small) | toJson }}
+          # A new node passes its own probe as soon as it has met the others, which is before it has a role.
           readinessProbe:
-            httpGet: { path: /readyz, port: http, scheme: {{ upper $scheme }} }
+            exec:
+              command: [test, -e, /run/russet/joined]
             timeoutSeconds: 6
-            periodSeconds: 5
-            failureThreshold: 6
-  volumeClaimTemplates:
-    - metadata:
-        name: data
-      spec:
-        accessModes: [ReadWriteOnce]
-        {{- with .Values.persistence.storageClass }}
-        storageClassName: {{ quote . }}
         {{- end }}
-        resources:
-          requests: { storage: {{ quote .Values.persistence.size }} }
+{{- end }}

@@ -1,0 +1,126 @@
+{{/* What the pods of servers, sentinels and the Job have in common. */}}
+
+{{/* Pod settings. They end with volumes, which a StatefulSet extends. */}}
+{{- define "russet.pod" -}}
+automountServiceAccountToken: false
+enableServiceLinks: false
+{{- with .Values.podSecurityContext }}
+securityContext: {{ toJson . }}
+{{- else }}
+securityContext: { fsGroup: 1000, runAsNonRoot: true, runAsUser: 1000, seccompProfile: { type: RuntimeDefault } }
+{{- end }}
+{{- range $name, $value := pick .Values "serviceAccountName" "priorityClassName" }}
+{{- if $value }}
+{{ $name }}: {{ quote $value }}
+{{- end }}
+{{- end }}
+imagePullSecrets: {{ toJson .Values.image.pullSecrets }}
+nodeSelector: {{ toJson .Values.nodeSelector }}
+tolerations: {{ toJson .Values.tolerations }}
+volumes:
+  - name: node
+    configMap: { name: {{ include "russet.name" . }} }
+  - name: secret
+    secret: { secretName: {{ .Values.auth.existingSecret | default (include "russet.name" .) | quote }} }
+  {{- if .Values.auth.users }}
+  - name: users
+    secret: { secretName: {{ include "russet.name" . }}-users }
+  {{- end }}
+  {{- with .Values.tls.existingSecret }}
+  - name: tls
+    secret: { secretName: {{ quote . }} }
+  {{- end }}
+  {{- range .Values.extraVolumes }}
+  - {{ toJson . }}
+  {{- end }}
+{{- end }}
+
+{{/* Container settings. They end with volumeMounts, which the caller may extend. */}}
+{{- define "russet.container" -}}
+image: "{{ .Values.image.repository }}:{{ .Values.image.tag }}"
+imagePullPolicy: {{ .Values.image.pullPolicy }}
+{{- with .Values.securityContext }}
+securityContext: {{ toJson . }}
+{{- else }}
+securityContext: { allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: { drop: [ALL] } }
+{{- end }}
+volumeMounts:
+  - { name: node, mountPath: /etc/russet/node }
+  - { name: secret, mountPath: /etc/russet/secret }
+  {{- if .Values.auth.users }}
+  - { name: users, mountPath: /etc/russet/users }
+  {{- end }}
+  {{- if .Values.tls.existingSecret }}
+  - { name: tls, mountPath: /etc/russet/tls }
+  {{- end }}
+  {{- range .Values.extraVolumeMounts }}
+  - {{ toJson . }}
+  {{- end }}
+{{- end }}
+
+{{/* Takes `root` and the pod's `domain`. The sizes come from the ConfigMap, so that scaling restarts no pod. */}}
+{{- define "russet.env" -}}
+envFrom:
+  - configMapRef: { name: {{ include "russet.name" .root }}-topology }
+env:
+  - name: POD_NAME
+    valueFrom: { fieldRef: { fieldPath: metadata.name } }
+  - name: NODE_NAME
+    valueFrom: { fieldRef: { fieldPath: spec.nodeName } }
+  - name: POD_HOST
+    value: $(POD_NAME).{{ .domain }}
+  {{- range .root.Values.extraEnv }}
+  - {{ toJson . }}
+  {{- end }}
+{{- end }}
+
+{{- define "russet.probes" -}}
+{{- $scheme := ternary "HTTP" "HTTPS" (empty .Values.tls.existingSecret) -}}
+livenessProbe:
+  httpGet: { path: /healthz, port: http, scheme: {{ $scheme }} }
+  {{- mergeOverwrite (dict "timeoutSeconds" 6 "periodSeconds" 30 "failureThreshold" 10) (.Values.livenessProbe | default dict) | toYaml | nindent 2 }}
+readinessProbe:
+  httpGet: { path: /readyz, port: http, scheme: {{ $scheme }} }
+  {{- mergeOverwrite (dict "timeoutSeconds" 6 "periodSeconds" 5 "failureThreshold" 6) (.Values.readinessProbe | default dict) | toYaml | nindent 2 }}
+{{- end }}
+
+{{/* A StatefulSet's spec up to the pod's volumes. Takes `root`, `selector`, `component`, `config`, `size` and `affinity`. */}}
+{{- define "russet.statefulSet" -}}
+{{- $values := .root.Values -}}
+# The pods wait for each other to become ready.
+podManagementPolicy: Parallel
+selector:
+  matchLabels: {{- .selector | nindent 4 }}
+{{- if ne $values.persistence.enabled false }}
+volumeClaimTemplates:
+  - metadata:
+      name: data
+    spec:
+      accessModes: [ReadWriteOnce]
+      {{- with $values.persistence.storageClass }}
+      storageClassName: {{ quote . }}
+      {{- end }}
+      resources:
+        requests: { storage: {{ quote .size }} }
+{{- end }}
+template:
+  metadata:
+    labels: {{- merge (fromYaml .selector) (dict "app.kubernetes.io/component" .component) ($values.podLabels | default dict) ($values.commonLabels | default dict) | toYaml | nindent 6 }}
+    annotations:
+      checksum/config: {{ print .config (include "russet.users" $values.auth) | sha256sum | quote }}
+      {{- $scheme := ternary "http" "https" (empty $values.tls.existingSecret) }}
+      {{- $scrape := dict "prometheus.io/scrape" "true" "prometheus.io/port" "9121" "prometheus.io/scheme" $scheme }}
+      {{- mergeOverwrite $scrape $values.podAnnotations | toYaml | nindent 6 }}
+  spec:
+    terminationGracePeriodSeconds: 60
+    affinity: {{ toJson .affinity }}
+    topologySpreadConstraints:
+      {{- $byHost := dict "maxSkew" 1 "topologyKey" "kubernetes.io/hostname" "whenUnsatisfiable" "ScheduleAnyway" }}
+      {{- range $values.topologySpreadConstraints | default (list $byHost) }}
+      - {{ set (deepCopy .) "labelSelector" (.labelSelector | default (dict "matchLabels" (fromYaml $.selector))) | toJson }}
+      {{- end }}
+    {{- include "russet.pod" .root | nindent 4 }}
+      {{- if eq $values.persistence.enabled false }}
+      - { name: data, emptyDir: {} }
+      {{- end }}
+{{- end }}

@@ -1,0 +1,26 @@
+{{- if and (include "russet.mode" .) (.Values.serviceMonitor).enabled }}
+{{- $name := include "russet.name" . }}
+apiVersion: monitoring.coreos.com/v1
+kind: ServiceMonitor
+metadata: {{- include "russet.metadata" (dict "root" . "labels" .Values.serviceMonitor.labels) | nindent 2 }}
+spec:
+  selector:
+    matchLabels: {{- include "russet.selector" . | nindent 6 }}
+      russet/metrics: "true"
+  endpoints:
+    - port: http
+      {{- with .Values.serviceMonitor.interval }}
+      interval: {{ . }}
+      {{- end }}
+      {{- with .Values.tls.existingSecret }}
+      scheme: https
+      tlsConfig:
+        ca: { secret: { name: {{ quote . }}, key: ca.crt } }
+        serverName: {{ $name }}.{{ $.Release.Namespace }}.svc
+      {{- end }}
+      relabelings:
+        # The alert rules need one job per deployment, with "russet" in its name.
+        - { action: replace, targetLabel: job, replacement: russet/{{ .Release.Namespace }}/{{ $name }} }
+        # Unlike its address, a pod's name survives a restart.
+        - { action: replace, targetLabel: instance, sourceLabels: [__meta_kubernetes_pod_name] }
+{{- end }}
