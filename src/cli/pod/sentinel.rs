@@ -74,7 +74,14 @@ pub(super) async fn step_down(session: &Session<'_>, group: &Group) -> Result<Ou
     let (client, deadline) = (&session.client, session.options.deadline());
     loop {
         let views = group.views(client).await;
-        let info = client.fields(&Address::loopback(group.servers.port), &["INFO", "replication"]).await?;
+        let info = match client.fields(&Address::loopback(group.servers.port), &["INFO", "replication"]).await {
+            Ok(info) => info,
+            // A sentinel disconnects the clients of a server whose role it changes.
+            Err(error) => {
+                deadline.retry(error).await?;
+                continue;
+            }
+        };
         let mut cause = "the failover has not finished".to_owned();
         if !views.iter().any(is_failing_over) {
             if info.text("role") != "master" || info.number("connected_slaves") == 0 || views.is_empty() {

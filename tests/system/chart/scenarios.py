@@ -22,7 +22,9 @@ def standalone() -> None:
 
 
 def sentinel() -> None:
-    release = Release(mode="sentinel", tls=TLS, serviceMonitor={"enabled": True})
+    # On a loaded machine, the default would start failovers that the scenario does not expect.
+    patient = {"downAfterMilliseconds": 60_000}
+    release = Release(mode="sentinel", sentinel=patient, tls=TLS, serviceMonitor={"enabled": True})
     start_prometheus(release)
     sentinels = [f"cache-sentinel-{ordinal}" for ordinal in range(3)]
 
