@@ -11,6 +11,9 @@ export const server = /** @type {ServerState} */ ({});
 /** The user's permissions when the page was loaded. */
 export const session = { may: (/** @type {string} */ _command) => true };
 
+/** A poll may be refused before the logout has its reply. */
+let isLoggingOut = false;
+
 /**
  * @template {keyof Responses} Route
  * @param {Route} route
@@ -19,6 +22,7 @@ export const session = { may: (/** @type {string} */ _command) => true };
  */
 export async function request(route, body) {
   const [method, path] = route.split(" ");
+  isLoggingOut ||= route === "DELETE session";
   const token = sessionStorage.getItem("token");
   const response = await fetch(`api/${path}`, {
     method,
@@ -29,7 +33,7 @@ export async function request(route, body) {
     throw new Error(`No response from ${location.host}`);
   });
   if (response.ok) return response.json();
-  if (response.status === 401 && token) endSession("expired");
+  if (response.status === 401 && token) endSession(isLoggingOut ? "logout" : "expired");
   throw new Error((await response.text()).trim());
 }
 

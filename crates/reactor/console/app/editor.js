@@ -10,6 +10,11 @@ export const BINARY_HINT = "Binary value: \\xHH is a byte, \\\\ a backslash.";
 export function bytesInput(label, original, rows) {
   const plain = plainText(original);
   const area = h("textarea", { value: plain ?? display(original), rows, spellcheck: false, ariaLabel: label });
+  area.onkeydown = (event) => {
+    if (rows > 1 || event.key !== "Enter" || event.shiftKey || event.isComposing) return;
+    event.preventDefault();
+    area.form?.requestSubmit();
+  };
   return { area, isBinary: plain === null, read: () => (plain === null ? parseEscapes : encode)(area.value) };
 }
 
@@ -28,6 +33,7 @@ export function labelledInputs(labels, originals = []) {
 export function editDialog(title, content, save) {
   const [dialog, status, submit] = [h("dialog", { ariaLabel: title }), h("div"), h("button", "primary", "Save")];
   const attempt = async () => {
+    if (submit.disabled) return;
     submit.disabled = true;
     await save().then(
       () => dialog.close(),

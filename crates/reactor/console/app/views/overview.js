@@ -110,8 +110,10 @@ export function overview(signal, params) {
     const times = Array.from({ length: steps }, (_, index) => end - (steps - 1 - index) * stepMs);
     const { members: all } = server;
     const shards = all.filter((member) => member.owns_keys).length;
-    // Replicas repeat their master's writes and memory.
-    const counted = [...histories.values()].map((history) => history.filter((sample) => isSingle || sample.is_master));
+    // Replicas repeat their master's writes and memory. A new node is a master until it joins.
+    const counted = [...histories.values()].map((history) =>
+      history.filter((sample) => isSingle || (sample.is_master && sample.shards !== 0)),
+    );
     const samples = combine(counted, times, shards);
     const sums = isSingle ? samples : comparableSums(samples);
     const first = samples.findIndex(Boolean);
@@ -165,8 +167,7 @@ export function overview(signal, params) {
 /** @param {import("../chart.js").Marks} marks */
 function legend({ gaps, failoversMs }) {
   const entries = [
-    gaps.includes(true) &&
-      h("span", {}, h("i", "swatch gap"), "A node's history is missing. Each other node still shows its own."),
+    gaps.includes(true) && h("span", {}, h("i", "swatch gap"), "A node's history is missing, so sums are incomplete."),
     failoversMs.length > 0 &&
       h("span", {}, h("i", "swatch failover"), `Failover at ${clip(failoversMs.map(time).join(", "), 80)}`),
   ];

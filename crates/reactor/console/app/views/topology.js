@@ -39,7 +39,7 @@ const overload = ({ overloaded, overload_episodes: episodes }) => [
 
 /** A master that the console may not query is judged by its bus link. @param {Shard} shard */
 function isDown({ nodes: [master] }) {
-  if (master.error && !server.may_contact_peers)
+  if (master.error && (!server.may_contact_peers || /WRONGPASS|NOPERM|NOAUTH/.test(master.error)))
     return server.members.some((member) => member.address === master.address && !member.is_linked);
   return ["unreachable", "loading", "shard-down"].includes(master.state);
 }
