@@ -9,6 +9,7 @@ from typing import Any
 
 import redis
 import yaml
+
 from kubelet import REPOSITORY, WORK, Pod, Resource, shell
 
 PASSWORD = 'a "quoted" $password'

@@ -3,6 +3,7 @@
 import sys
 
 import redis
+
 from kubelet import WORK, set_up_machine
 from monitoring import has_result, start_prometheus
 from release import APPLICATION, Release, wait_until
