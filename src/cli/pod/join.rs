@@ -138,11 +138,14 @@ impl Joiner<'_> {
     /// The reachable pods, which include this one.
     async fn query(&self) -> Result<Vec<Node>> {
         let replies = join_all(self.addresses.iter().map(|address| Node::query(&self.session.client, address))).await;
-        let replies = replies.into_iter().zip(&self.addresses);
-        replies
-            .filter(|(reply, address)| reply.is_ok() || **address == self.arguments.myself)
-            .map(|(reply, _)| reply)
-            .collect()
+        let mut pods = Vec::new();
+        for (reply, address) in replies.into_iter().zip(&self.addresses) {
+            if reply.is_ok() || *address == self.arguments.myself {
+                pods.push(reply?);
+            }
+        }
+        lost_nodes::complete_hostnames(&mut pods);
+        Ok(pods)
     }
 
     fn myself<'p>(&self, pods: &'p [Node]) -> &'p Node {

@@ -1,6 +1,8 @@
 //! Replaces members whose volume is gone. A member is *lost* if the pod with its host name replies with another node ID.
 //! A member that is merely unreachable is never replaced.
 
+use std::collections::BTreeMap;
+
 use crate::admin::client::Client;
 use crate::admin::survey::Node;
 use crate::admin::topology::{Member, abbreviate, common_slots};
@@ -10,6 +12,16 @@ use crate::cli::session::Deadline;
 
 /// How long a replica pursues `CLUSTER FAILOVER`.
 const ELECTION_SECONDS: u32 = 5;
+
+/// A node learns a host name only from its owner, so a recent node may never learn that of a lost one.
+pub(super) fn complete_hostnames(pods: &mut [Node]) {
+    let members = pods.iter().flat_map(|pod| &pod.view);
+    let names: BTreeMap<String, String> =
+        members.filter_map(|member| Some((member.id.clone(), member.hostname.clone()?))).collect();
+    for member in pods.iter_mut().flat_map(|pod| &mut pod.view) {
+        member.hostname = names.get(&member.id).cloned();
+    }
+}
 
 pub(super) fn is_lost(pods: &[Node], member: &Member) -> bool {
     member.hostname.is_some() && pods.iter().any(|pod| pod.member.hostname == member.hostname && pod.id() != member.id)
@@ -67,7 +79,15 @@ pub(super) async fn replace_master(
         bail!("the shard of the lost node {} has not failed over", lost.id);
     }
     // An election needs a majority of the masters.
-    let mode = if voters.len() > lost_voters.len() { "FORCE" } else { "TAKEOVER" };
+    let majority = (voters.len() + lost_voters.len()) / 2 + 1;
+    let reachable = voters.iter().filter(|voter| pods.iter().any(|pod| pod.id() == voter.id)).count();
+    let mode = if reachable >= majority {
+        "FORCE"
+    } else if voters.len() < majority {
+        "TAKEOVER"
+    } else {
+        bail!("too few masters are reachable to elect {}", best.address);
+    };
     client.call(&best.address, &["CLUSTER", "FAILOVER", mode]).await?;
     let deadline = Deadline::after(ELECTION_SECONDS);
     while client.fields(&best.address, &["INFO", "replication"]).await?.text("role") != "master" {
