@@ -12,6 +12,7 @@ mod local;
 mod migrate;
 mod output;
 mod ping;
+mod pod;
 mod reply;
 mod secrets;
 mod session;

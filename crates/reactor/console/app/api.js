@@ -8,6 +8,12 @@ const REDIRECTS_MAX = 5;
 /** The latest state of the serving node. The shell fills it before it shows a view. */
 export const server = /** @type {ServerState} */ ({});
 
+/** The user's permissions when the page was loaded. */
+export const session = { may: (/** @type {string} */ _command) => true };
+
+/** A poll may be refused before the logout has its reply. */
+let isLoggingOut = false;
+
 /**
  * @template {keyof Responses} Route
  * @param {Route} route
@@ -16,6 +22,7 @@ export const server = /** @type {ServerState} */ ({});
  */
 export async function request(route, body) {
   const [method, path] = route.split(" ");
+  isLoggingOut ||= route === "DELETE session";
   const token = sessionStorage.getItem("token");
   const response = await fetch(`api/${path}`, {
     method,
@@ -26,7 +33,7 @@ export async function request(route, body) {
     throw new Error(`No response from ${location.host}`);
   });
   if (response.ok) return response.json();
-  if (response.status === 401 && token) endSession("expired");
+  if (response.status === 401 && token) endSession(isLoggingOut ? "logout" : "expired");
   throw new Error((await response.text()).trim());
 }
 
@@ -61,6 +68,12 @@ export async function routed(node, command, db) {
     node = `${host || node.slice(0, node.lastIndexOf(":"))}:${port}`;
     commands = kind === "ASK" ? [["ASKING"], command] : [command];
   }
+}
+
+/** Returns a test of whether the user may run a command, such as `client|list`. @param {number} [db] @param {Bytes} [key] */
+export async function permissions(db, key) {
+  const names = new Set(await request("POST permissions", { db, key }));
+  return (/** @type {string} */ command) => names.has(command.toLowerCase());
 }
 
 /** The members that the console may query, by address. */

@@ -52,6 +52,10 @@ impl Member {
         self.has_flag("master")
     }
 
+    pub fn replicates(&self, master: &Member) -> bool {
+        self.master_id.as_ref() == Some(&master.id)
+    }
+
     pub fn open_slots(&self) -> SlotSet {
         self.migrating.iter().chain(&self.importing).map(|(slot, _)| *slot).collect()
     }
