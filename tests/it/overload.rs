@@ -240,6 +240,48 @@ fn a_rate_limit_delays_only_its_user_and_loses_nothing() {
     }
 }
 
+/// A node on which the client `c` has put the user `batch` into debt for a second.
+fn throttled() -> TestNode {
+    let mut node = with_users(&[("user-limit", "batch 10 0 0")]);
+    ask(&mut node, "c", &format!("AUTH batch x{}", "; GET k".repeat(19)));
+    node
+}
+
+#[test]
+fn a_throttled_write_of_a_departed_client_executes_before_its_retry() {
+    for meanwhile in ["PING", "CONFIG SET user-limit ''", "CLIENT PAUSE 1500 WRITE"] {
+        let mut node = throttled();
+        assert_eq!(ask(&mut node, "c", "APPEND k old,"), "");
+        half_close(&mut node, "c");
+        deliver(&mut node, "a", meanwhile);
+        deliver(&mut node, "retry", "AUTH batch x; APPEND k new");
+        node.advance_ms(3000);
+        assert_eq!(ask(&mut node, "reader", "GET k"), "$7 old,new", "{meanwhile}");
+    }
+}
+
+#[test]
+fn a_throttled_pop_of_a_departed_client_takes_nothing() {
+    let mut node = throttled();
+    ask(&mut node, "c", "BLPOP jobs 0");
+    half_close(&mut node, "c");
+    node.ask("RPUSH jobs job");
+    node.advance_ms(3000);
+    assert_eq!(ask(&mut node, "a", "LLEN jobs"), ":1");
+}
+
+#[test]
+fn messages_below_the_byte_rate_leave_no_debt() {
+    let mut node = with_users(&[("user-limit", "batch 0 100 0")]);
+    ask(&mut node, "subscriber", "AUTH batch x; SUBSCRIBE news");
+    for _ in 0..20 {
+        node.ask("PUBLISH news message");
+        node.advance_ms(1000);
+    }
+    ask(&mut node, "subscriber", "QUIT");
+    assert_eq!(ask(&mut node, "c", "AUTH batch x; EXISTS k"), "+OK :0");
+}
+
 #[test]
 fn a_connection_limit_refuses_further_logins() {
     let mut node = with_users(&[("user-limit", "batch 0 0 1")]);

@@ -258,6 +258,8 @@ impl Node {
             memory::count_client(server, index);
             backpressure::note_output_sent(server, index);
             let Some(client) = server.clients.at(index) else { continue };
+            // Pushed messages count too, although the client sends nothing.
+            server.overload.users.charge(client, now);
             let spared = ClientFlags::BLOCKED.or(ClientFlags::DELAYED).or(ClientFlags::MONITOR).or(ClientFlags::PEER);
             let output = client.out.len() + client.detached_bytes();
             let reset_ms = server.debug.replybuffer_peak_reset_ms;

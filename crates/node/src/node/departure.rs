@@ -3,6 +3,7 @@
 //! close.
 
 use super::Node;
+use super::request_class::{self, Class};
 use crate::dispatch::{memory, transaction, unblock};
 use crate::pubsub::Kind;
 use crate::server::client::tracking;
@@ -105,11 +106,30 @@ impl Node {
         }
     }
 
+    /// Closes a departed client whose next queued request is a blocking pop. It could take an element that was pushed
+    /// after the close, and nobody would receive it.
+    pub(super) fn end_blocking_pop(&mut self, index: ClientIndex) {
+        let state = ClientFlags::EOF.or(ClientFlags::MULTI).or(ClientFlags::PEER);
+        let Some(client) = self.server.clients.at(index).filter(|client| client.flags.of(state) == ClientFlags::EOF)
+        else {
+            return;
+        };
+        let (id, Some(input)) = (client.id, client.unexecuted_input()) else { return };
+        if let Some((Class::BlockingPop, _)) =
+            request_class::parse_first(&mut self.server, &mut self.scheduler.parser, index, &input)
+        {
+            self.server.close_client(id, true);
+        }
+    }
+
     fn note_eof(&mut self, index: ClientIndex) {
         let Some(client) = self.server.clients.at(index).filter(|client| !client.flags.has(ClientFlags::EOF)) else {
             return;
         };
         client.flags = client.flags.or(ClientFlags::EOF);
+        if self.server.pause.is_by_client() {
+            client.flags = client.flags.or(ClientFlags::EOF_IN_PAUSE);
+        }
         let Some(ticket) = client.ticket() else { return };
         if self.is_abandoned(index) {
             self.server.overload.users.note_abandoned(ticket.user, self.server.now.mono);
@@ -138,7 +158,7 @@ impl Node {
         } else if let Some(blocked) = &client.blocked {
             !blocked.block.timeout_reply.may_end_early()
         } else if flags.has(ClientFlags::PAUSED) {
-            flags.has(ClientFlags::DELAYED) || client.prepared.is_some() || !server.pause.is_by_client()
+            flags.has(ClientFlags::DELAYED) || client.prepared.is_some() || !flags.has(ClientFlags::EOF_IN_PAUSE)
         } else if flags.has(ClientFlags::OUTPUT_PAUSED) {
             !flags.has(ClientFlags::DETACHED)
         } else {

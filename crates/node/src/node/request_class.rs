@@ -19,6 +19,7 @@ pub(super) enum Class {
     Admin,
     /// May change data or reach other clients.
     Write,
+    BlockingPop,
     Other,
 }
 
@@ -73,6 +74,9 @@ fn classify(server: &Server, id: CommandId) -> Class {
     let (info, name) = (entry.info(), entry.full_name.as_str());
     match name {
         "exec" | "publish" | "spublish" => Class::Write,
+        _ if info.flags.has(Flags::BLOCKING) && matches!(info.group, Group::List | Group::SortedSet) => {
+            Class::BlockingPop
+        }
         _ if info.flags.has(Flags::WRITE.or(Flags::SCRIPT_RUNNER)) => Class::Write,
         // One connection carries all the searches of another shard.
         _ if name.starts_with('_') => Class::Other,

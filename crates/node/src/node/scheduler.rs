@@ -17,6 +17,8 @@ const TURN_US: u64 = 500;
 /// scheduler can only choose among the requests that it has seen.
 const READING_US: u64 = 1000;
 const EXECUTING_US: u64 = 250;
+/// After `overload-control` was turned off, executing must outrun reading until the queue is empty.
+const DRAINING_US: u64 = 20_000;
 /// The queueing delay from which time is shared between users.
 const CONTENTION_US: u64 = 1000;
 /// Estimates of the socket's work, which the execution time omits.
@@ -35,7 +37,8 @@ pub(super) const RESCHEDULED: ClientFlags = ClientFlags::INPUT_LEFT
     .or(ClientFlags::QUEUED)
     .or(ClientFlags::RATE_LIMITED)
     .or(ClientFlags::READ_PAUSED)
-    .or(ClientFlags::EOF);
+    .or(ClientFlags::EOF)
+    .or(ClientFlags::YIELDING);
 
 #[derive(Debug, Default)]
 pub(super) struct Scheduler {
@@ -46,7 +49,7 @@ pub(super) struct Scheduler {
     unread_since: Option<MonoTime>,
     /// Clients that accept input again.
     readable: Vec<(ClientIndex, ClientId)>,
-    parser: Parser,
+    pub(super) parser: Parser,
 }
 
 impl Node {
@@ -95,7 +98,11 @@ impl Node {
             return TURN_US;
         }
         let is_full = server.clients.usage().queued > server.working_allowance() / 4;
-        if is_full && server.overload.users.has_runnable() { 0 } else { READING_US }
+        if (is_full || !server.config.overload_control) && server.overload.users.has_runnable() {
+            0
+        } else {
+            READING_US
+        }
     }
 
     /// Must new input of this client go through the queue?
@@ -162,10 +169,10 @@ impl Node {
         let is_limited = client.flags.has(ClientFlags::RATE_LIMITED);
         let (class, length) = request_class::parse_first(&mut self.server, &mut self.scheduler.parser, index, bytes)?;
         let is_urgent = match class {
-            Class::Write => false,
+            Class::Write | Class::BlockingPop => false,
             Class::Admin | Class::Monitoring if !is_limited => true,
             Class::Admin | Class::Monitoring | Class::Handshake => is_occasional || has_priority,
-            Class::Read | Class::Other => has_priority,
+            Class::Read | Class::Other => has_priority && !is_limited,
         };
         is_urgent.then_some(length)
     }
@@ -189,6 +196,12 @@ impl Node {
     pub(super) fn reschedule(&mut self, index: ClientIndex) {
         if self.scheduler.serving == Some(index) {
             return;
+        }
+        if let Some(client) = self.server.clients.at(index).filter(|client| client.flags.has(ClientFlags::YIELDING)) {
+            client.flags = client.flags.without(ClientFlags::YIELDING);
+            if client.partial.is_some() && !client.flags.has(stopped()) {
+                client.flags = client.flags.or(ClientFlags::INPUT_LEFT);
+            }
         }
         self.update_ticket(index);
         let is_shedding = self.is_shedding_load();
@@ -236,7 +249,8 @@ impl Node {
         }
         let mut start = self.read_clock();
         if self.server.overload.is_scheduling {
-            self.scheduler.deadline_us = start.0 + EXECUTING_US;
+            self.scheduler.deadline_us =
+                start.0 + if self.server.config.overload_control { EXECUTING_US } else { DRAINING_US };
         }
         while let Some(index) = self.server.overload.users.next_client(self.server.now.mono) {
             let ticket = self.server.clients.at(index).and_then(|client| client.queued.as_mut()?.ticket.take());
@@ -261,6 +275,8 @@ impl Node {
     fn serve(&mut self, index: ClientIndex, ticket: Ticket) -> usize {
         if ticket.lane == Lane::Reads {
             self.discard_if_abandoned(index);
+        } else {
+            self.end_blocking_pop(index);
         }
         let Some(client) = self.server.clients.at(index) else { return 0 };
         let output_before = client.out.len();

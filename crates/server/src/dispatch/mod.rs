@@ -125,7 +125,8 @@ pub fn flow_of(server: &mut Server, index: ClientIndex) -> Flow {
         .or(ClientFlags::CLOSE_AFTER_REPLY)
         .or(ClientFlags::BLOCKED)
         .or(ClientFlags::SCRIPT)
-        .or(ClientFlags::OUTPUT_PAUSED);
+        .or(ClientFlags::OUTPUT_PAUSED)
+        .or(ClientFlags::YIELDING);
     match server.clients.at(index) {
         Some(client) if !client.flags.has(stopped) => Flow::Next,
         _ => Flow::Stop,

@@ -17,6 +17,8 @@ pub fn apply_changes(server: &mut Server, changed: &[&str]) {
         let password = server.config.requirepass.to_vec();
         server.acl.set_default_password(&password);
     }
+    // New writes must not overtake those that a removed limit has queued.
+    server.overload.is_scheduling |= changed.contains(&"user-limit") && server.overload.users.has_waiting();
     if changed.contains(&"requirepass") || changed.contains(&"user-limit") {
         permission::follow_users(server, None);
     }

@@ -224,7 +224,10 @@ pub fn log_out(server: &mut Server, id: ClientId) {
     let Some(client) = server.clients.get_mut(id) else { return };
     client.user = DEFAULT_USER.to_vec();
     client.was_authenticated |= client.is_authenticated();
-    client.flags = client.flags.without(ClientFlags::AUTHENTICATED).or(initial_flags(&server.acl));
+    client.flags = client.flags.without(ClientFlags::AUTHENTICATED);
+    if client.flags.has(ClientFlags::PRIORITY) || server.overload.users.admits(DEFAULT_USER, client.user_index) {
+        client.flags = client.flags.or(initial_flags(&server.acl));
+    }
     server.overload.users.assign(client, server.now.mono);
     restrict(&server.acl, client);
 }

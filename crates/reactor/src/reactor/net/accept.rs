@@ -27,8 +27,8 @@ impl MainLoop {
         // The poll does not report a connection again after accepting it has failed.
         let had_failed = self.accept_failed.take().is_some();
         let changes = self.changes.clone();
-        let (listeners, mut behind) = (&changes.borrow().listeners, Vec::new());
-        for listener in listeners {
+        for listener in &changes.borrow().listeners {
+            let mut is_behind = false;
             let count_max = match listener.kind() {
                 Kind::Tls => self.config().max_new_tls_connections_per_cycle,
                 _ => self.config().max_new_connections_per_cycle,
@@ -36,7 +36,7 @@ impl MainLoop {
             for count in 0.. {
                 if count > 0 && (count >= count_max || deadline_us.is_some_and(|at| self.clock.mono_us() >= at)) {
                     self.unaccepted = true;
-                    behind.extend(deadline_us.map(|_| listener));
+                    is_behind = deadline_us.is_some();
                     break;
                 }
                 match listener.accept() {
@@ -53,8 +53,8 @@ impl MainLoop {
                     }
                 }
             }
+            self.syn_filter.update(now_us, listener, is_behind, &self.node.server.config.priority_subnets);
         }
-        self.syn_filter.update(now_us, listeners, &behind, &self.node.server.config.priority_subnets);
     }
 
     fn add_connection(&mut self, stream: Stream) {

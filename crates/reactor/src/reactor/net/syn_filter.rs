@@ -2,7 +2,9 @@
 //! requests, so the event loop cannot search a flood for the operator. The kernel drops the other connection attempts
 //! instead, as it would once the queue overflows, until the queue has drained.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::os::fd::{AsRawFd, RawFd};
 
 use socket2::SockRef;
 
@@ -28,25 +30,30 @@ const IP_HEADER: u32 = -0x10_0000_i32 as u32;
 const TCP_FLAGS: u32 = 13;
 const SYN: u32 = 0x02;
 
+/// The listeners that are behind, by descriptor.
 #[derive(Default)]
-pub(super) struct SynFilter {
-    behind_since_us: Option<u64>,
-    is_attached: bool,
+pub(super) struct SynFilter(BTreeMap<RawFd, State>);
+
+enum State {
+    BehindSince(u64),
+    Filtered,
 }
 
 impl SynFilter {
-    /// Takes the listeners whose queue this turn has not drained because of overload.
-    pub(super) fn update(&mut self, now_us: u64, all: &[Listener], behind: &[&Listener], subnets: &Subnets) {
-        if behind.is_empty() || subnets.networks.is_empty() {
-            if std::mem::take(self).is_attached {
-                all.iter().filter_map(client_socket).for_each(|socket| sys::detach_filter(&socket));
+    /// `is_behind` says whether this turn has left connections in the listener's queue because of overload.
+    pub(super) fn update(&mut self, now_us: u64, listener: &Listener, is_behind: bool, subnets: &Subnets) {
+        let Some(socket) = client_socket(listener) else { return };
+        if !is_behind || subnets.networks.is_empty() {
+            if let Some(State::Filtered) = self.0.remove(&socket.as_raw_fd()) {
+                sys::detach_filter(&socket);
             }
-        } else if now_us - *self.behind_since_us.get_or_insert(now_us) >= FLOOD_US && !self.is_attached {
-            self.is_attached = true;
-            for socket in behind.iter().copied().filter_map(client_socket) {
-                if let Err(error) = sys::attach_filter(&socket, &program(&subnets.networks)) {
-                    log::verbose(&format!("Cannot reserve the listen queue for priority-subnets: {error}"));
-                }
+            return;
+        }
+        let state = self.0.entry(socket.as_raw_fd()).or_insert(State::BehindSince(now_us));
+        if matches!(*state, State::BehindSince(since_us) if now_us >= since_us + FLOOD_US) {
+            *state = State::Filtered;
+            if let Err(error) = sys::attach_filter(&socket, &program(&subnets.networks)) {
+                log::verbose(&format!("Cannot reserve the listen queue for priority-subnets: {error}"));
             }
         }
     }
@@ -100,14 +107,14 @@ mod tests {
     fn a_flooded_listener_admits_only_the_subnets_until_it_has_drained() {
         for (network, prefix, is_member) in [("127.0.0.0", 31, true), ("127.0.0.2", 31, false), ("::", 0, false)] {
             let socket = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-            let all = [Listener::Tcp(mio::net::TcpListener::from_std(socket.try_clone().unwrap()))];
+            let listener = Listener::Tcp(mio::net::TcpListener::from_std(socket.try_clone().unwrap()));
             let networks = vec![("2001:db8::1".parse().unwrap(), 128), (network.parse().unwrap(), prefix)];
             let (subnets, mut filter) = (Subnets { networks, has_unix_socket: false }, SynFilter::default());
             let connect = |ms| TcpStream::connect_timeout(&socket.local_addr().unwrap(), Duration::from_millis(ms));
-            [0, FLOOD_US].into_iter().for_each(|now_us| filter.update(now_us, &all, &[&all[0]], &subnets));
+            [0, FLOOD_US].into_iter().for_each(|now_us| filter.update(now_us, &listener, true, &subnets));
             if !is_member {
                 assert_eq!(connect(50).unwrap_err().kind(), ErrorKind::TimedOut);
-                filter.update(FLOOD_US, &all, &[], &subnets);
+                filter.update(FLOOD_US, &listener, false, &subnets);
             }
             connect(60_000).unwrap().write_all(b"x").unwrap();
             assert_eq!(socket.accept().unwrap().0.read(&mut [0; 2]).unwrap(), 1);

@@ -101,6 +101,8 @@ bits! {
         DETACHED = 39, "";
         ASYNC_REPLICATION = 40, "";
         PRIORITY = 41, "";
+        YIELDING = 42, "";
+        EOF_IN_PAUSE = 43, "";
     }
 }
 

@@ -82,6 +82,7 @@ impl Users {
 
     /// Counts a client for the user that it is authenticated as.
     pub fn assign(&mut self, client: &mut Client, now: MonoTime) {
+        let previous = client.user_index;
         self.release(client, now);
         if !client.is_authenticated() || client.user.is_empty() {
             return;
@@ -92,6 +93,10 @@ impl Users {
         user.connections += 1;
         if user.limit.commands_per_second > 0 || user.limit.bytes_per_second > 0 {
             client.flags = client.flags.or(ClientFlags::RATE_LIMITED);
+            // The requests behind an AUTH must not pass those that already wait for this user.
+            if client.user_index != previous && (user.throttled_until() > now || user.lanes.len() > 0) {
+                client.flags = client.flags.or(ClientFlags::YIELDING);
+            }
         }
     }
 
