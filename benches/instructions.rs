@@ -20,6 +20,7 @@ use russet::resp::Proto;
 use russet::resp::output::Output;
 use russet::resp::parser::{Parser, RequestLimits, Status};
 use russet::resp::reply::Reply;
+use russet::server::ClientIndex;
 
 #[path = "../tests/support/environment.rs"]
 mod environment;
@@ -268,9 +269,9 @@ fn node_of_cluster() -> Node {
     let (mut node, host) = node::new(&[("cluster-enabled", "yes")]);
     node.open_cluster().expect("a new cluster");
     let connection = NewConnection { is_loopback: true, ..NewConnection::default() };
-    let (id, place) = node.accept(connection).expect("room for a client");
+    let (id, index) = node.accept(connection).expect("room for a client");
     node.begin_turn(node.server.now);
-    node.receive(place, &request(&["CLUSTER", "ADDSLOTSRANGE", "0", "16383"]));
+    node.receive(index, &request(&["CLUSTER", "ADDSLOTSRANGE", "0", "16383"]));
     while !node.server.cluster.as_ref().is_some_and(|cluster| cluster.is_ok()) {
         host.run_jobs();
         node.begin_turn(node.server.now.plus_us(100_000));
@@ -284,21 +285,21 @@ fn node_of_cluster() -> Node {
 /// Requests to a node with many keys, whose table was filled and emptied so many times before.
 fn serve_wide(rounds: usize, times: usize, request_of: fn(usize) -> Vec<u8>) {
     let (mut node, _) = node::new(&[("save", "")]);
-    let (id, place) = node.accept(NewConnection { is_loopback: true, ..NewConnection::default() }).expect("room");
+    let (id, index) = node.accept(NewConnection { is_loopback: true, ..NewConnection::default() }).expect("room");
     for time in 0..times {
         let names: Vec<String> = (0..WIDE_KEYS).map(|n| format!("old:{time}:{n:010}")).collect();
         // Together, as callgrind takes its time for what is not counted too.
         for names in names.chunks(100) {
             let pairs = names.iter().flat_map(|name| [name.as_str(), "value:00000000000000000000000000"]);
-            turn(&mut node, place, &request(&["MSET"].into_iter().chain(pairs).collect::<Vec<_>>()));
+            turn(&mut node, index, &request(&["MSET"].into_iter().chain(pairs).collect::<Vec<_>>()));
         }
         for names in names.chunks(100) {
             let names = names.iter().map(String::as_str);
-            turn(&mut node, place, &request(&["DEL"].into_iter().chain(names).collect::<Vec<_>>()));
+            turn(&mut node, index, &request(&["DEL"].into_iter().chain(names).collect::<Vec<_>>()));
         }
     }
     for n in 0..WIDE_KEYS {
-        turn(&mut node, place, &request(&["SET", &wide(n), &value(n)]));
+        turn(&mut node, index, &request(&["SET", &wide(n), &value(n)]));
     }
     node.disconnect(id);
     serve_by(node, rounds, PIPELINE, request_of);
@@ -306,13 +307,13 @@ fn serve_wide(rounds: usize, times: usize, request_of: fn(usize) -> Vec<u8>) {
 
 fn serve_by(mut node: Node, rounds: usize, pipeline: usize, request_of: fn(usize) -> Vec<u8>) {
     let connection = NewConnection { is_loopback: true, ..NewConnection::default() };
-    let (id, place) = node.accept(connection).expect("room for a client");
+    let (id, index) = node.accept(connection).expect("room for a client");
     for n in 0..KEYS {
         let fields: Vec<String> = (0..10).flat_map(|field| [format!("field:{field}"), value(field)]).collect();
         let key = hash(n);
         let hset: Vec<&str> = ["HSET", &key].into_iter().chain(fields.iter().map(String::as_str)).collect();
         let first = [set(n), request(&hset), zadd(n), request(&["SET", &counter(n), "1000"])];
-        turn(&mut node, place, &first.concat());
+        turn(&mut node, index, &first.concat());
     }
     let turns: Vec<Vec<u8>> = (0..2 * ROUND / pipeline)
         .map(|turn| (0..pipeline).flat_map(|at| request_of(turn * pipeline + at)).collect())
@@ -321,25 +322,25 @@ fn serve_by(mut node: Node, rounds: usize, pipeline: usize, request_of: fn(usize
     for bytes in &turns[..rounds * ROUND / pipeline] {
         node.begin_turn(node.server.now);
         batch.buffer()[..bytes.len()].copy_from_slice(bytes);
-        batch.push(place, id, bytes.len(), hasher);
+        batch.push(index, id, bytes.len(), hasher);
         let read = batch.take().expect("the read");
         node.receive_parsed(&mut batch, &read);
         batch.clear();
-        end_turn(&mut node, place);
+        end_turn(&mut node, index);
     }
 }
 
 /// One turn of a node: bytes in, replies out.
-fn turn(node: &mut Node, place: u32, bytes: &[u8]) {
+fn turn(node: &mut Node, index: ClientIndex, bytes: &[u8]) {
     node.begin_turn(node.server.now);
-    node.receive(place, bytes);
-    end_turn(node, place);
+    node.receive(index, bytes);
+    end_turn(node, index);
 }
 
-fn end_turn(node: &mut Node, place: u32) {
+fn end_turn(node: &mut Node, index: ClientIndex) {
     node.end_turn();
     node.server.pending_writes.clear();
-    let client = node.server.clients.at(place).expect("the client is still there");
+    let client = node.server.clients.at(index).expect("the client is still there");
     client.pending_write = false;
     let (slices, count) = client.out.slices::<64>(usize::MAX);
     let len: usize = black_box(&slices[..count]).iter().map(|slice| slice.len()).sum();

@@ -66,7 +66,7 @@ fn structures_agree_with_their_models() {
 fn rdb_sample(dialect: &str, compression: &str) -> Vec<u8> {
     let (mut node, host) = node::new(&[("rdb-dialect", dialect), ("rdbcompression", compression), ("save", "")]);
     let connection = russet::node::NewConnection { is_loopback: true, ..Default::default() };
-    let (_, place) = node.accept(connection).expect("room for a client");
+    let (_, index) = node.accept(connection).expect("room for a client");
     let now = russet::base::time::Now { mono: russet::base::time::MonoTime(1_000_000), unix_us: node::EPOCH_US };
     let many = |command: &str, count: usize, element: fn(usize) -> String| {
         (0..count).map(|n| format!("{command} {}\r\n", element(n))).collect::<String>()
@@ -92,7 +92,7 @@ fn rdb_sample(dialect: &str, compression: &str) -> Vec<u8> {
     ];
     for request in requests {
         node.begin_turn(now);
-        node.receive(place, request.as_bytes());
+        node.receive(index, request.as_bytes());
         node.end_turn();
     }
     russet::base::disk::read_all(&host.disk, std::path::Path::new("dump.rdb")).expect("a file was saved")
@@ -116,10 +116,10 @@ fn rdb_files_are_loaded_or_refused_in_bounded_memory() {
 fn filters_and_sketches_are_usable_or_refused() {
     let (mut node, _host) = node::new(&[]);
     let connection = russet::node::NewConnection { is_loopback: true, ..Default::default() };
-    let (_, place) = node.accept(connection).expect("room for a client");
+    let (_, index) = node.accept(connection).expect("room for a client");
     node.begin_turn(russet::base::time::Now { mono: russet::base::time::MonoTime(1), unix_us: node::EPOCH_US });
     node.receive(
-        place,
+        index,
         b"BF.INSERT 0 CAPACITY 2 ITEMS a b c\r\nCF.INSERT 1 CAPACITY 4 ITEMS a b c d e f\r\n\
           CMS.INITBYDIM 2 20 2\r\nCMS.INCRBY 2 a 7\r\nTOPK.RESERVE 3 3 2 2 0.9\r\nTOPK.ADD 3 a b a\r\n\
           TDIGEST.CREATE 4 COMPRESSION 2\r\nTDIGEST.ADD 4 1 2 3 4 5 6 7 8 9\r\n",

@@ -48,14 +48,14 @@ fn filled(config: &[(&str, &str)]) -> TestNode {
 
 /// Executes a request without running a turn.
 fn start(node: &mut TestNode, client: &str, line: &str) {
-    let place = node.client(client);
+    let index = node.client(client);
     node.node.begin_turn(node.now());
-    node.node.receive(place, &request(line));
+    node.node.receive(index, &request(line));
 }
 
 fn is_sliced(node: &mut TestNode, client: &str) -> bool {
-    let place = node.client(client);
-    node.node.server.clients.at(place).is_some_and(|client| client.out.unwritten_bytes_min() > 0)
+    let index = node.client(client);
+    node.node.server.clients.at(index).is_some_and(|client| client.out.unwritten_bytes_min() > 0)
 }
 
 fn run_until_idle(node: &mut TestNode) {
@@ -368,8 +368,8 @@ fn only_a_snapshot_that_is_kept_for_the_client_counts_toward_its_limit() {
         (0, "LRANGE list 0 -1", false),
     ] {
         node.ask(&format!("CONFIG SET client-output-buffer-limit 'normal {limit} 0 0'"));
-        let (id, place) = node.stop_reading("b");
-        node.node.receive(place, format!("{line}\r\n").as_bytes());
+        let (id, index) = node.stop_reading("b");
+        node.node.receive(index, format!("{line}\r\n").as_bytes());
         run_until_idle(&mut node);
         node.ask("CONFIG SET client-output-buffer-limit 'normal 1000000 0 0'");
         node.advance_ms(1000);

@@ -262,8 +262,8 @@ fn near_the_process_limit_backlogs_go_first_and_then_writes_are_refused() {
     node.host.resident_overhead.set(Some(8 * MB));
     node.advance_ms(200);
     node.ask(&format!("SET small {}", "v".repeat(1000)));
-    let (id, place) = node.stop_reading("stuck");
-    node.node.receive(place, &b"GET small\r\n".repeat(10_000));
+    let (id, index) = node.stop_reading("stuck");
+    node.node.receive(index, &b"GET small\r\n".repeat(10_000));
     let refused = (0..10_000).find(|&key| write(&mut node, Shape::String, key, b'1').as_deref() != Some("OK"));
     assert!(refused.is_some_and(|key| key * VALUE_BYTES > 45 * MB), "{refused:?}");
     assert!(node.node.server.clients.get(id).is_none());

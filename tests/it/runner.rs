@@ -30,7 +30,7 @@ use russet::node::{NewConnection, Node, Turn};
 use russet::resp::Parser;
 use russet::resp::Proto;
 use russet::resp::parser::{ArgAt, RequestLimits, Status, split_args};
-use russet::server::{Action, ClientId};
+use russet::server::{Action, ClientId, ClientIndex};
 
 use crate::environment;
 use crate::node::{self, EPOCH_US, TestHost};
@@ -43,7 +43,7 @@ const WRITES_MAX: usize = 100;
 pub struct TestNode {
     pub node: Node,
     pub host: TestHost,
-    clients: BTreeMap<String, (ClientId, u32)>,
+    clients: BTreeMap<String, (ClientId, ClientIndex)>,
     inboxes: BTreeMap<String, Vec<u8>>,
     /// By how much the wall clock was set forwards or back, in microseconds.
     pub wall_us: i64,
@@ -138,9 +138,9 @@ impl TestNode {
     }
 
     /// The place of a client, which is connected if it was not.
-    pub fn client(&mut self, name: &str) -> u32 {
-        if let Some(&(_, place)) = self.clients.get(name) {
-            return place;
+    pub fn client(&mut self, name: &str) -> ClientIndex {
+        if let Some(&(_, index)) = self.clients.get(name) {
+            return index;
         }
         let connection = NewConnection {
             addr: format!("127.0.0.1:{}", 50_000 + self.clients.len()),
@@ -154,16 +154,16 @@ impl TestNode {
     }
 
     /// Lets nobody read any more what a client is sent. Returns what the node knows it by.
-    pub fn stop_reading(&mut self, client: &str) -> (ClientId, u32) {
+    pub fn stop_reading(&mut self, client: &str) -> (ClientId, ClientIndex) {
         self.client(client);
         self.clients.remove(client).expect("it was just there")
     }
 
     /// Sends bytes as a client and runs one turn.
     pub fn send(&mut self, client: &str, bytes: &[u8]) {
-        let place = self.client(client);
+        let index = self.client(client);
         self.node.begin_turn(self.now());
-        self.node.receive(place, bytes);
+        self.node.receive(index, bytes);
         self.settle();
     }
 
@@ -233,9 +233,9 @@ impl TestNode {
             self.node.end_turn();
         }
         self.node.server.pending_writes.clear();
-        for (name, (_, place)) in &self.clients {
-            replicating::feed(&mut self.node.server, *place);
-            if let Some(client) = self.node.server.clients.at(*place) {
+        for (name, (_, index)) in &self.clients {
+            replicating::feed(&mut self.node.server, *index);
+            if let Some(client) = self.node.server.clients.at(*index) {
                 client.pending_write = false;
                 let inbox = self.inboxes.entry(name.clone()).or_default();
                 for _ in 0..WRITES_MAX {
@@ -249,7 +249,7 @@ impl TestNode {
                     client.out.advance(inbox.len() - before);
                 }
             }
-            backpressure::note_output_sent(&mut self.node.server, *place);
+            backpressure::note_output_sent(&mut self.node.server, *index);
         }
         for action in self.node.take_actions() {
             match action {

@@ -187,9 +187,9 @@ fn what_cannot_be_loaded_to_its_end_is_served_to_nobody() {
         }
         // The turn that carries out the end has requests of those who were there, and of those who came.
         for client in ["a", "b"] {
-            let place = node.client(client);
+            let index = node.client(client);
             node.node.begin_turn(node.now());
-            node.node.receive(place, &[request("GET key:1"), request("SAVE"), request("BGREWRITEAOF")].concat());
+            node.node.receive(index, &[request("GET key:1"), request("SAVE"), request("BGREWRITEAOF")].concat());
         }
         node.node.shut_down_by_signal(false);
         node.advance_ms(200);

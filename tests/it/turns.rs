@@ -100,7 +100,7 @@ fn requests_behind_a_long_one_that_a_pause_held_back_are_not_lost() {
     node.send("b", &requests(&["CLIENT PAUSE 100 ALL"]));
     let set = encode(&[b"SET".to_vec(), b"k".to_vec(), vec![b'x'; 100_000]]);
     node.send("a", &set[..90_000]);
-    let place = node.client("a");
+    let index = node.client("a");
     let mut tail = set[90_000..].to_vec();
     tail.extend(requests(&["STRLEN k", "PING"]));
     let mut left = tail.as_slice();
@@ -111,11 +111,11 @@ fn requests_behind_a_long_one_that_a_pause_held_back_are_not_lost() {
             Ok::<usize, ()>(count)
         };
         node.node.begin_turn(node.now());
-        match node.node.fill_big(place, read) {
+        match node.node.fill_big(index, read) {
             Some(Ok(count)) => left = &left[count..],
             _ => {
                 let rest = left.to_vec();
-                node.node.receive(place, &rest);
+                node.node.receive(index, &rest);
                 left = &[];
             }
         }
@@ -340,8 +340,8 @@ fn a_reply_without_end_takes_no_more_than_slices() {
             assert_eq!(node.ask("DEL s bigh bigz"), "(int) 3");
         }
         for client in ["b", "c", "d"] {
-            let place = node.client(client);
-            let held = node.node.server.clients.at(place).map_or(0, |client| client.out.len());
+            let index = node.client(client);
+            let held = node.node.server.clients.at(index).map_or(0, |client| client.out.len());
             assert!(held < 20_000, "{held} bytes are held");
             let taken = node.read_raw(client).len();
             assert!(taken > 0);
@@ -384,8 +384,8 @@ fn a_long_backlog_behind_a_blocked_command_is_executed_whole_and_in_order() {
     }
     let listed = node.ask("CLIENT LIST");
     assert!(listed.contains(&format!(" qbuf={} ", pipeline.len())), "{listed}");
-    let place = node.client("c");
-    let capacity = node.node.server.clients.at(place).unwrap().query_capacity();
+    let index = node.client("c");
+    let capacity = node.node.server.clients.at(index).unwrap().query_capacity();
     assert!(capacity < pipeline.len() + (600 << 10), "{capacity} bytes hold {}", pipeline.len());
 
     node.send("b", &requests(&["RPUSH l x"]));

@@ -569,8 +569,8 @@ fn nothing_that_is_not_written_is_let_go_of_while_a_script_takes_long() {
     // In one turn: a sync of what was written so far is asked for, somebody writes, and a script begins that keeps it from being written.
     node.node.begin_turn(node.now());
     for (client, request) in [("w", "SET other 1"), ("a", "BGREWRITEAOF"), ("b", "SET k after")] {
-        let place = node.client(client);
-        node.node.receive(place, &encode(&split_args(request.as_bytes()).expect("a request")));
+        let index = node.client(client);
+        node.node.receive(index, &encode(&split_args(request.as_bytes()).expect("a request")));
     }
     let_scripts_be_slow(&mut node);
     node.send("c", &encode(&["EVAL", SLOW, "0"].map(|word| word.as_bytes().to_vec())));

@@ -424,8 +424,8 @@ impl World {
     pub fn connect_without_reading(&mut self, index: usize, bytes: &[u8]) -> ClientId {
         let Some(End::Client(_, client)) = self.accept_client(index, Ipv4Addr::LOCALHOST) else { panic!("a client") };
         self.with_node(index, |node| {
-            let place = node.server.clients.place(client).expect("the client");
-            node.receive(place, bytes);
+            let client_index = node.server.clients.index_of(client).expect("the client");
+            node.receive(client_index, bytes);
         });
         client
     }
@@ -552,15 +552,16 @@ impl World {
                     filter(&mut bytes);
                 }
                 self.with_node(index, |node| {
-                    if let Some(place) = node.server.clients.place(client) {
+                    if let Some(client_index) = node.server.clients.index_of(client) {
                         // As in the reactor, a long argument is read into its own allocation.
                         let mut rest = &bytes[..];
                         while !rest.is_empty()
-                            && let Some(Ok(1..)) = node.fill_big(place, |space| std::io::Read::read(&mut rest, space))
+                            && let Some(Ok(1..)) =
+                                node.fill_big(client_index, |space| std::io::Read::read(&mut rest, space))
                         {
                         }
                         if !rest.is_empty() {
-                            node.receive(place, rest);
+                            node.receive(client_index, rest);
                         }
                     }
                 });
@@ -664,7 +665,7 @@ impl World {
             || node.server.sharing.is_some()
             || !node.server.held.is_empty()
                 && persistence.aof.unsynced
-                && persistence.aof.released + 1 < persistence.aof.epoch
+                && persistence.aof.released < node.server.propagation.ended_epoch()
                 && is_always
             || node.is_saving_state()
             || persistence.aof.background.as_ref().is_some_and(|job| job.waiting() > 0);
@@ -729,12 +730,12 @@ impl Machine {
 fn write_output(node: &mut Node, index: usize, network: &mut Network, now_us: u64) {
     node.server.pending_writes.clear();
     for id in node.server.clients.ids() {
-        let Some(place) = node.server.clients.place(id) else { continue };
+        let Some(client_index) = node.server.clients.index_of(id) else { continue };
         let end = End::Client(index, id);
         let mut bytes = Vec::new();
         loop {
-            master::feed(&mut node.server, place);
-            let Some(client) = node.server.clients.at(place) else { break };
+            master::feed(&mut node.server, client_index);
+            let Some(client) = node.server.clients.at(client_index) else { break };
             client.pending_write = false;
             client.out.write_on();
             let before = bytes.len();
@@ -751,7 +752,7 @@ fn write_output(node: &mut Node, index: usize, network: &mut Network, now_us: u6
         if !bytes.is_empty() {
             uncounted(|| network.send(now_us, end, bytes));
         }
-        backpressure::note_output_sent(&mut node.server, place);
+        backpressure::note_output_sent(&mut node.server, client_index);
         if is_tracked(node, id) {
             network.set_reset_on_close(end, !in_sync::check(&mut node.server, id));
         }

@@ -537,10 +537,10 @@ fn a_client_that_has_never_authenticated_gets_small_buffers() {
     let mut node = TestNode::new(&[("requirepass", "secret")]);
     assert_eq!(node.ask("AUTH secret"), "OK");
     let mut survives = |first: &str, request: &str, count: usize| {
-        let (id, place) = node.stop_reading("b");
-        node.node.receive(place, first.as_bytes());
+        let (id, index) = node.stop_reading("b");
+        node.node.receive(index, first.as_bytes());
         for _ in 0..count {
-            node.node.receive(place, request.repeat(1000).as_bytes());
+            node.node.receive(index, request.repeat(1000).as_bytes());
             node.turn();
         }
         node.node.server.clients.get(id).is_some()

@@ -426,10 +426,10 @@ fn keys_that_were_read_are_forgotten_with_the_last_who_would_be_told() {
 #[test]
 fn a_client_is_told_to_take_what_counts_against_maxmemory_clients() {
     let mut node = TestNode::new(&[("maxmemory-clients", "10mb")]);
-    let place = node.client("a");
+    let index = node.client("a");
     for bytes in [b"*2\r\n$100000\r\n".as_slice(), &[b'x'; 40_000], &[b'x'; 60_000], b"\r\n"] {
         node.send("a", bytes);
-        let client = node.node.server.clients.at(place).expect("a client");
+        let client = node.node.server.clients.at(index).expect("a client");
         let (id, counted) = (client.id.0, client.counted_memory);
         assert!(counted > 100_000, "what is announced counts before it comes");
         node.send("b", format!("CLIENT LIST ID {id}\r\n").as_bytes());

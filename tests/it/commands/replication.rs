@@ -179,10 +179,10 @@ fn a_replica_that_takes_nothing_of_its_snapshot_does_not_keep_others_from_theirs
     let mut node = TestNode::new(&[("repl-diskless-sync-delay", "0"), ("repl-timeout", "10")]);
     assert_eq!(node.ask("SET key 1"), "OK");
     send(&mut node, "stuck", &["REPLCONF", "capa", "eof"]);
-    let (id, place) = node.stop_reading("stuck");
+    let (id, index) = node.stop_reading("stuck");
     let argv: Vec<Vec<u8>> = ["PSYNC", "?", "-1"].iter().map(|word| word.as_bytes().to_vec()).collect();
     node.node.begin_turn(node.now());
-    node.node.receive(place, &encode(&argv));
+    node.node.receive(index, &encode(&argv));
     node.settle();
     node.advance_ms(1000);
     assert!(node.node.server.sharing.is_some());

@@ -851,8 +851,8 @@ fn a_function_without_end_can_be_killed_when_its_client_is_gone() {
          l",
     );
     node.send("a", &request(&["FCALL", "f", "0"]));
-    let place = node.client("a");
-    let id = node.node.server.clients.at(place).map(|client| client.id).expect("a client");
+    let index = node.client("a");
+    let id = node.node.server.clients.at(index).map(|client| client.id).expect("a client");
     node.node.disconnect(id);
     run(
         &mut node,

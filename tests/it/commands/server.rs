@@ -404,8 +404,8 @@ fn monitors_see_what_fails_and_the_database_that_is_selected() {
 #[test]
 fn monitors_see_unix_sockets_by_their_path() {
     let mut node = TestNode::new(&[]);
-    let place = node.client("u");
-    let client = node.node.server.clients.at(place).expect("a client");
+    let index = node.client("u");
+    let client = node.node.server.clients.at(index).expect("a client");
     client.flags = client.flags.or(russet::server::ClientFlags::UNIX_SOCKET);
     client.addr = "/run/russet.sock:0".to_owned();
     run(

@@ -4,6 +4,7 @@
 
 pub mod account;
 pub mod bits;
+pub mod commit;
 pub mod crc;
 pub mod disk;
 pub mod glob;

@@ -5,6 +5,8 @@
 
 use std::collections::BTreeMap;
 
+use crate::base::commit::CommitEpoch;
+
 /// The hash that stands for the libraries of functions.
 const LIBRARIES: u64 = u64::MAX;
 /// The table of recent changes has 2 to the power of this entries.
@@ -15,19 +17,19 @@ const TABLE_BITS: u32 = 12;
 pub struct Unsynced {
     active: bool,
     /// The current epoch.
-    epoch: u64,
+    epoch: CommitEpoch,
     /// Pairs of a hash and the last epoch in which such a key was changed. An entry of a released epoch is free.
-    table: Vec<(u64, u64)>,
+    table: Vec<(u64, CommitEpoch)>,
     /// The pairs whose entry in the table was taken.
-    overflow: BTreeMap<u64, u64>,
-    /// Hashes that were noted in the current epoch, each with the epoch noted before (0 for none).
-    fresh: Vec<(u64, u64)>,
-    /// The last epoch in which all keys were changed at once (FLUSHALL, SWAPDB); 0 for none.
-    all: u64,
+    overflow: BTreeMap<u64, CommitEpoch>,
+    /// Hashes that were noted in the current epoch, each with the epoch noted before (`NONE` if there is none).
+    fresh: Vec<(u64, CommitEpoch)>,
+    /// The last epoch in which all keys were changed at once (FLUSHALL, SWAPDB); `NONE` if there is none.
+    all: CommitEpoch,
     /// The latest epoch whose changes the running command has seen.
-    seen: u64,
+    seen: CommitEpoch,
     /// The last epoch that was released.
-    released: u64,
+    released: CommitEpoch,
 }
 
 impl Unsynced {
@@ -38,11 +40,11 @@ impl Unsynced {
     }
 
     /// Begins to note changes, in this epoch, or stops and forgets all of them.
-    pub fn set_active(&mut self, active: bool, epoch: u64) {
+    pub fn set_active(&mut self, active: bool, epoch: CommitEpoch) {
         if active && self.active {
             return;
         }
-        let table = if active { vec![(0, 0); 1 << TABLE_BITS] } else { Vec::new() };
+        let table = if active { vec![(0, CommitEpoch::NONE); 1 << TABLE_BITS] } else { Vec::new() };
         *self = Unsynced { active, epoch, table, ..Unsynced::default() };
     }
 
@@ -52,15 +54,19 @@ impl Unsynced {
         self.seen = self.seen.max(self.last_change(hash)).max(self.all);
     }
 
-    /// The last epoch in which a key with this hash was changed; 0 if that is released.
+    /// The last epoch in which a key with this hash was changed; `NONE` if that is released.
     #[inline(never)]
-    fn last_change(&self, hash: u64) -> u64 {
-        let in_table = self.table.get(table_index(hash)).filter(|entry| entry.0 == hash).map_or(0, |entry| entry.1);
-        let epoch = in_table.max(self.overflow.get(&hash).copied().unwrap_or(0));
-        if epoch > self.released { epoch } else { 0 }
+    fn last_change(&self, hash: u64) -> CommitEpoch {
+        let in_table = self
+            .table
+            .get(table_index(hash))
+            .filter(|entry| entry.0 == hash)
+            .map_or(CommitEpoch::NONE, |entry| entry.1);
+        let epoch = in_table.max(self.overflow.get(&hash).copied().unwrap_or(CommitEpoch::NONE));
+        if epoch > self.released { epoch } else { CommitEpoch::NONE }
     }
 
-    fn set_last_change(&mut self, hash: u64, epoch: u64) {
+    fn set_last_change(&mut self, hash: u64, epoch: CommitEpoch) {
         match self.table.get_mut(table_index(hash)) {
             Some(entry) if entry.0 == hash || entry.1 <= self.released => *entry = (hash, epoch),
             _ => _ = self.overflow.insert(hash, epoch),
@@ -106,23 +112,23 @@ impl Unsynced {
         }
     }
 
-    /// The latest epoch whose changes were seen since `take_seen`; 0 for none.
-    pub fn seen(&self) -> u64 {
+    /// The latest epoch whose changes were seen since `take_seen`; `NONE` if there is none.
+    pub fn seen(&self) -> CommitEpoch {
         self.seen
     }
 
     /// As `seen`, and resets it.
-    pub fn take_seen(&mut self) -> u64 {
+    pub fn take_seen(&mut self) -> CommitEpoch {
         std::mem::take(&mut self.seen)
     }
 
     /// Restores the value that `take_seen` returned, after other commands ran in between.
-    pub fn resume_seen(&mut self, seen: u64) {
+    pub fn resume_seen(&mut self, seen: CommitEpoch) {
         self.seen = seen;
     }
 
     /// Ends the current epoch, whose changes were written to the file. The next epoch is `epoch`.
-    pub fn end_epoch(&mut self, epoch: u64) {
+    pub fn end_epoch(&mut self, epoch: CommitEpoch) {
         self.epoch = epoch;
         self.fresh.clear();
     }
@@ -134,20 +140,20 @@ impl Unsynced {
             self.set_last_change(hash, before);
         }
         if self.all == self.epoch {
-            self.all = self.epoch - 1;
+            self.all = self.epoch.previous();
         }
     }
 
     /// Forgets the changes up to this epoch, which are safe now. Called in each turn; walks through the overflow only
     /// if the epoch is new.
-    pub fn release(&mut self, epoch: u64) {
+    pub fn release(&mut self, epoch: CommitEpoch) {
         if epoch <= self.released {
             return;
         }
         self.released = epoch;
         self.overflow.retain(|_, last| *last > epoch);
         if self.all <= epoch {
-            self.all = 0;
+            self.all = CommitEpoch::NONE;
         }
     }
 }
@@ -164,41 +170,44 @@ mod tests {
     #[test]
     fn colliding_hashes_keep_their_own_epochs() {
         let (mut rng, mut unsynced, mut model) = (crate::base::rng::Rng::new(1), Unsynced::default(), BTreeMap::new());
-        unsynced.set_active(true, 1);
+        unsynced.set_active(true, CommitEpoch(1));
         for epoch in 1..40 {
             let hashes: Vec<u64> = (0..1500).map(|_| rng.below(20_000)).collect();
             hashes.iter().for_each(|hash| unsynced.note_change(*hash));
             unsynced.forget_fresh();
             hashes[..1000].iter().for_each(|hash| unsynced.note_change(*hash));
-            model.extend(hashes[..1000].iter().map(|hash| (*hash, epoch)));
-            unsynced.end_epoch(epoch + 1);
-            unsynced.release(epoch.saturating_sub(4));
-            model.retain(|_, last| *last + 4 > epoch);
-            assert!((0..20_000).all(|hash| unsynced.last_change(hash) == model.get(&hash).copied().unwrap_or(0)));
+            model.extend(hashes[..1000].iter().map(|hash| (*hash, CommitEpoch(epoch))));
+            unsynced.end_epoch(CommitEpoch(epoch + 1));
+            unsynced.release(CommitEpoch(epoch.saturating_sub(4)));
+            model.retain(|_, last| last.0 + 4 > epoch);
+            assert!(
+                (0..20_000)
+                    .all(|hash| unsynced.last_change(hash) == model.get(&hash).copied().unwrap_or(CommitEpoch::NONE))
+            );
         }
     }
 
     #[test]
     fn readers_learn_of_the_last_change_that_is_not_released() {
         let mut unsynced = Unsynced::default();
-        unsynced.set_active(true, 1);
+        unsynced.set_active(true, CommitEpoch(1));
         unsynced.note_change(10);
-        assert_eq!(unsynced.take_seen(), 0);
+        assert_eq!(unsynced.take_seen(), CommitEpoch(0));
         unsynced.note_read(10);
         unsynced.note_read(11);
-        assert_eq!(unsynced.take_seen(), 1);
-        unsynced.end_epoch(2);
+        assert_eq!(unsynced.take_seen(), CommitEpoch(1));
+        unsynced.end_epoch(CommitEpoch(2));
         unsynced.note_change(11);
         unsynced.forget_fresh();
         unsynced.note_read(11);
-        assert_eq!(unsynced.take_seen(), 0);
+        assert_eq!(unsynced.take_seen(), CommitEpoch(0));
         unsynced.note_all();
-        unsynced.end_epoch(3);
-        unsynced.release(1);
+        unsynced.end_epoch(CommitEpoch(3));
+        unsynced.release(CommitEpoch(1));
         unsynced.note_read(99);
-        assert_eq!(unsynced.take_seen(), 2);
-        unsynced.release(2);
+        assert_eq!(unsynced.take_seen(), CommitEpoch(2));
+        unsynced.release(CommitEpoch(2));
         unsynced.note_read(10);
-        assert_eq!(unsynced.take_seen(), 0);
+        assert_eq!(unsynced.take_seen(), CommitEpoch(0));
     }
 }

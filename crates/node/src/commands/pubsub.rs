@@ -1,5 +1,6 @@
 //! Publish and subscribe: messages to whoever listens to a channel, a pattern or a shard channel.
 
+use crate::base::commit::CommitEpoch;
 use crate::base::glob::{self, Case};
 use crate::pubsub::Kind;
 use crate::sentinel::{HELLO_CHANNEL, QUORUM_PREFIX};
@@ -305,7 +306,8 @@ fn publish_to(cx: &mut ServerContext<'_>, kind: Kind) -> CommandResult {
         cx.reply.int(0);
         return Ok(Outcome::Done);
     }
-    let epoch = cx.server.clients.place(cx.client).map_or(0, |place| messages::known_to(cx.server, place));
+    let epoch =
+        cx.server.clients.index_of(cx.client).map_or(CommitEpoch::NONE, |index| messages::known_to(cx.server, index));
     let receivers = messages::publish(cx.server, kind, cx.argv[1], cx.argv[2], epoch);
     let now = cx.now;
     let is_local = cx.server.is_voters_hello(cx.argv[1]);
@@ -384,7 +386,7 @@ pub(super) fn unsubscribe_from_all(server: &mut Server, id: ClientId) {
 
 /// Tells the client what it listens to. This is a message, not a reply: CLIENT REPLY does not mute it.
 fn confirm(cx: &mut ServerContext<'_>, label: &[u8], name: Option<&[u8]>, total: usize) {
-    messages::send_now(cx.server, cx.client, 0, |reply| {
+    messages::send_now(cx.server, cx.client, CommitEpoch::NONE, |reply| {
         reply.push(3);
         reply.bulk(label);
         match name {

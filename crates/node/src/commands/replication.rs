@@ -383,8 +383,8 @@ fn try_psync(cx: &mut ServerContext<'_>) -> CommandResult {
         log::warning(&format!("Replica {addr} asks for synchronization but with a wrong offset"));
     })?;
     lost_data::check_psync(cx.server, cx.client, &replid, offset)?;
-    let Some(place) = cx.server.clients.place(cx.client) else { return Ok(Outcome::Done) };
-    if let Some(line) = master::begin_stream(cx.server, place, &replid, offset) {
+    let Some(index) = cx.server.clients.index_of(cx.client) else { return Ok(Outcome::Done) };
+    if let Some(line) = master::begin_stream(cx.server, index, &replid, offset) {
         commit::route(cx.server, Some(Event::ReplicaOnline));
         cx.reply.simple(&line);
     }
@@ -425,9 +425,9 @@ const SYNC: Command = Command {
 
 fn sync(cx: &mut ServerContext<'_>) -> CommandResult {
     if may_sync(cx)?
-        && let Some(place) = cx.server.clients.place(cx.client)
+        && let Some(index) = cx.server.clients.index_of(cx.client)
     {
-        master::begin_old_sync(cx.server, place);
+        master::begin_old_sync(cx.server, index);
     }
     Ok(Outcome::Done)
 }

@@ -3,14 +3,14 @@
 use crate::resp::CommandError;
 use crate::server::client::watch::Watched;
 use crate::server::client::{tracking, transaction};
-use crate::server::{ClientFlags, Command, CommandResult, Handler, Outcome, ServerContext};
+use crate::server::{ClientFlags, ClientIndex, Command, CommandResult, Handler, Outcome, ServerContext};
 use crate::spec::*;
 
 /// The family.
 pub const COMMANDS: &[Command] = &[DISCARD, EXEC, MULTI, UNWATCH, WATCH];
 
-fn place_of(cx: &mut ServerContext<'_>) -> Option<u32> {
-    cx.server.clients.place(cx.client)
+fn client_index(cx: &mut ServerContext<'_>) -> Option<ClientIndex> {
+    cx.server.clients.index_of(cx.client)
 }
 
 const DISCARD: Command = Command {
@@ -31,8 +31,8 @@ fn discard(cx: &mut ServerContext<'_>) -> CommandResult {
     if !cx.client().flags.has(ClientFlags::MULTI) {
         return Err(CommandError::err("DISCARD without MULTI"));
     }
-    if let Some(place) = place_of(cx) {
-        transaction::discard(cx.server, place);
+    if let Some(index) = client_index(cx) {
+        transaction::discard(cx.server, index);
     }
     cx.reply.ok();
     Ok(Outcome::Done)
@@ -57,20 +57,20 @@ fn exec(cx: &mut ServerContext<'_>) -> CommandResult {
     if !flags.has(ClientFlags::MULTI) {
         return Err(CommandError::err("EXEC without MULTI"));
     }
-    let Some(place) = place_of(cx) else { return Ok(Outcome::Done) };
+    let Some(index) = client_index(cx) else { return Ok(Outcome::Done) };
     let is_changed = flags.has(ClientFlags::DIRTY_CAS) || a_watched_key_expired(cx);
     if flags.has(ClientFlags::DIRTY_EXEC) {
-        transaction::discard(cx.server, place);
+        transaction::discard(cx.server, index);
         return Err(CommandError::coded("EXECABORT Transaction discarded because of previous errors."));
     }
     if is_changed {
-        transaction::discard(cx.server, place);
+        transaction::discard(cx.server, index);
         // That a key changed may be what could still be lost.
         cx.server.keyspace.unsynced.see_all();
         cx.reply.null_array();
         return Ok(Outcome::Done);
     }
-    transaction::unwatch(cx.server, place);
+    transaction::unwatch(cx.server, index);
     Ok(Outcome::RunQueued)
 }
 
@@ -79,9 +79,9 @@ fn a_watched_key_expired(cx: &mut ServerContext<'_>) -> bool {
     let id = cx.client;
     // They are lent out for the moment, since looking at a key may change what is known of it.
     let watched = std::mem::take(&mut cx.client().watched);
-    let is_expired = watched.iter().any(|place| {
-        cx.server.watches.state(place, id) == Some(Watched::Present)
-            && Watched::of(&mut cx.server.keyspace.db(place.0), &place.1) == Watched::Due
+    let is_expired = watched.iter().any(|key| {
+        cx.server.watches.state(key, id) == Some(Watched::Present)
+            && Watched::of(&mut cx.server.keyspace.db(key.0), &key.1) == Watched::Due
     });
     cx.client().watched = watched;
     is_expired
@@ -127,8 +127,8 @@ const UNWATCH: Command = Command {
     handler: Handler::Server(unwatch),
 };
 fn unwatch(cx: &mut ServerContext<'_>) -> CommandResult {
-    if let Some(place) = place_of(cx) {
-        transaction::unwatch(cx.server, place);
+    if let Some(index) = client_index(cx) {
+        transaction::unwatch(cx.server, index);
     }
     let client = cx.client();
     client.flags = client.flags.without(ClientFlags::DIRTY_CAS);

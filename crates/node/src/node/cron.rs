@@ -248,11 +248,11 @@ impl Node {
             let server = &mut self.server;
             let Some(id) = server.clients.next_after(self.cron.next_client) else { return };
             self.cron.next_client = id;
-            let Some(place) = server.clients.place(id) else { continue };
-            crate::dispatch::deliver::check_output_limit(server, place);
-            memory::count_client(server, place);
-            backpressure::note_output_sent(server, place);
-            let Some(client) = server.clients.at(place) else { continue };
+            let Some(index) = server.clients.index_of(id) else { continue };
+            crate::dispatch::deliver::check_output_limit(server, index);
+            memory::count_client(server, index);
+            backpressure::note_output_sent(server, index);
+            let Some(client) = server.clients.at(index) else { continue };
             let spared = ClientFlags::BLOCKED.or(ClientFlags::DELAYED).or(ClientFlags::MONITOR).or(ClientFlags::PEER);
             let output = client.out.len() + client.detached_bytes();
             let reset_ms = server.debug.replybuffer_peak_reset_ms;

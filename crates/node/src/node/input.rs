@@ -9,7 +9,7 @@ use crate::resp::parser::{ArgAt, RequestLimits, Status};
 use crate::resp::{Parser, ProtocolError};
 use crate::server::client::Partial;
 use crate::server::context::BigArg;
-use crate::server::{ClientFlags, Server};
+use crate::server::{ClientFlags, ClientIndex, Server};
 use crate::service::shutdown;
 use crate::service::slot_migration::import;
 use crate::storage::{Incoming, Shared};
@@ -84,9 +84,9 @@ enum Used {
 }
 
 impl Node {
-    /// Takes bytes read from the client at `place` and executes the complete requests.
-    pub fn receive(&mut self, place: u32, bytes: &[u8]) {
-        let Some(client) = self.server.clients.at(place) else { return };
+    /// Takes bytes read from the client at `index` and executes the complete requests.
+    pub fn receive(&mut self, index: ClientIndex, bytes: &[u8]) {
+        let Some(client) = self.server.clients.at(index) else { return };
         client.net_input_bytes += bytes.len() as u64;
         self.server.stats.total_net_input_bytes += bytes.len() as u64;
         self.server.stats.total_reads_processed += 1;
@@ -95,22 +95,22 @@ impl Node {
             self.begin_slice(bytes.len() > SHORT_PIPELINE_BYTES_MAX);
             let mut parser = std::mem::take(&mut self.batch.parser);
             parser.reset();
-            let used = self.execute_all(place, bytes, 0, &mut parser);
-            self.keep_rest(place, bytes, parser, used);
-            self.finish_input(place);
+            let used = self.execute_all(index, bytes, 0, &mut parser);
+            self.keep_rest(index, bytes, parser, used);
+            self.finish_input(index);
         } else {
             let is_stopped = client.flags.has(stopped());
             client.partial.get_or_insert_default().append(bytes, is_stopped);
-            self.resume(place);
+            self.resume(index);
         }
     }
 
     /// As `receive`, for one read of a batch.
     pub fn receive_parsed(&mut self, batch: &mut ReadBatch, read: &Read) {
-        let (place, bytes) = (read.index, widen(&read.bytes));
-        let Some(client) = self.server.clients.at(place) else { return };
+        let (index, bytes) = (read.index, widen(&read.bytes));
+        let Some(client) = self.server.clients.at(index) else { return };
         if client.partial.is_some() || client.flags.has(stopped()) || !client.is_authenticated() {
-            return self.receive_unparsed(place, &batch.bytes[bytes]);
+            return self.receive_unparsed(index, &batch.bytes[bytes]);
         }
         client.net_input_bytes += bytes.len() as u64;
         client.last_interaction = self.server.now.mono;
@@ -123,23 +123,23 @@ impl Node {
                 let (buf, mut parser) = (&batch.bytes[..bytes.end], std::mem::take(&mut self.batch.parser));
                 parser.reset();
                 if let Used::Until(done) = used {
-                    used = self.execute_all(place, buf, done, &mut parser);
+                    used = self.execute_all(index, buf, done, &mut parser);
                 }
-                self.keep_rest(place, buf, parser, used);
+                self.keep_rest(index, buf, parser, used);
             }
         }
-        self.finish_input(place);
+        self.finish_input(index);
     }
 
     /// As `receive`, for bytes that may have been read before the client's long argument was discovered.
     #[inline(never)]
-    fn receive_unparsed(&mut self, place: u32, mut bytes: &[u8]) {
+    fn receive_unparsed(&mut self, index: ClientIndex, mut bytes: &[u8]) {
         while !bytes.is_empty() {
-            match self.fill_big(place, |space| std::io::Read::read(&mut bytes, space)) {
+            match self.fill_big(index, |space| std::io::Read::read(&mut bytes, space)) {
                 Some(Ok(1..)) => {}
                 // The argument is complete but was not executed: the client is over its limit and is being closed.
                 Some(_) => return,
-                None => return self.receive(place, bytes),
+                None => return self.receive(index, bytes),
             }
         }
     }
@@ -199,12 +199,12 @@ impl Node {
     /// client after the other until the turn's time is over, but at least one.
     pub fn resume_input(&mut self) {
         while let Some(id) = self.input_left.pop_front() {
-            let Some(place) = self.server.clients.place(id) else { continue };
-            if let Some(client) = self.server.clients.at(place) {
+            let Some(index) = self.server.clients.index_of(id) else { continue };
+            if let Some(client) = self.server.clients.at(index) {
                 client.flags = client.flags.without(ClientFlags::INPUT_LEFT);
             }
             // The tail of a long pipeline is not a short pipeline.
-            self.resume_yielding_above(place, 0);
+            self.resume_yielding_above(index, 0);
             if self.is_turn_spent() {
                 return;
             }
@@ -226,14 +226,14 @@ impl Node {
         self.batch.slice_start_us.max(self.server.clock_us) >= self.turn_start_us + TURN_US
     }
 
-    /// Has the client at `place` sent more than may be executed for now? Then the caller reads nothing more from it.
-    pub fn has_input_left(&mut self, place: u32) -> bool {
-        self.server.clients.at(place).is_some_and(|client| client.flags.has(ClientFlags::INPUT_LEFT))
+    /// Has the client at `index` sent more than may be executed for now? Then the caller reads nothing more from it.
+    pub fn has_input_left(&mut self, index: ClientIndex) -> bool {
+        self.server.clients.at(index).is_some_and(|client| client.flags.has(ClientFlags::INPUT_LEFT))
     }
 
-    /// Does a write of the client at `place` wait for a backlog? Then the caller reads nothing more from it.
-    pub fn is_delayed(&mut self, place: u32) -> bool {
-        self.server.clients.at(place).is_some_and(|client| client.flags.has(ClientFlags::DELAYED))
+    /// Does a write of the client at `index` wait for a backlog? Then the caller reads nothing more from it.
+    pub fn is_delayed(&mut self, index: ClientIndex) -> bool {
+        self.server.clients.at(index).is_some_and(|client| client.flags.has(ClientFlags::DELAYED))
     }
 
     fn begin_slice(&mut self, may_yield: bool) {
@@ -256,62 +256,62 @@ impl Node {
     }
 
     /// Continues with input that came while the client could not be served.
-    pub(super) fn resume(&mut self, place: u32) {
-        self.resume_yielding_above(place, SHORT_PIPELINE_BYTES_MAX);
+    pub(super) fn resume(&mut self, index: ClientIndex) {
+        self.resume_yielding_above(index, SHORT_PIPELINE_BYTES_MAX);
     }
 
     /// Executes a client's kept input: all of it, or one slice if it is longer than `bytes_max`.
-    fn resume_yielding_above(&mut self, place: u32, bytes_max: usize) {
+    fn resume_yielding_above(&mut self, index: ClientIndex, bytes_max: usize) {
         // Eviction must not take the input for data while it is lent out.
-        self.server.clients.recount(place);
-        let Some(client) = self.server.clients.at(place) else { return };
+        self.server.clients.recount(index);
+        let Some(client) = self.server.clients.at(index) else { return };
         if !client.flags.has(stopped())
             && let Some(partial) = client.partial.take()
         {
             self.begin_slice(partial.buf.len() - partial.done > bytes_max);
-            self.use_partial(place, partial);
+            self.use_partial(index, partial);
         }
-        self.finish_input(place);
+        self.finish_input(index);
     }
 
     /// Executes the complete requests in a client's kept input, and keeps the rest.
-    fn use_partial(&mut self, place: u32, mut partial: Box<Partial>) {
+    fn use_partial(&mut self, index: ClientIndex, mut partial: Box<Partial>) {
         loop {
             if partial.big.is_some() {
-                return self.put_back(place, partial);
+                return self.put_back(index, partial);
             }
             if partial.parser.is_complete() {
                 // A request with long arguments is complete.
-                match self.execute_partial(place, partial) {
+                match self.execute_partial(index, partial) {
                     Some(rest) => partial = rest,
                     None => return,
                 }
             }
             if partial.bigs.is_empty() {
                 let Partial { buf, done, parser, .. } = &mut *partial;
-                let used = self.execute_all(place, buf, *done, parser);
-                return self.keep_rest_of(place, partial, used);
+                let used = self.execute_all(index, buf, *done, parser);
+                return self.keep_rest_of(index, partial, used);
             }
-            match partial.parser.parse(&partial.buf, self.limits(place)) {
+            match partial.parser.parse(&partial.buf, self.limits(index)) {
                 Ok(Status::Complete { .. }) => {}
                 Ok(Status::Big { consumed, len }) => {
                     partial.big = Some(Incoming::new(&partial.buf[consumed..], len + 2));
                     partial.buf.truncate(consumed);
                 }
-                Ok(_) => return self.put_back(place, partial),
-                Err(error) => return self.protocol_error(place, &error),
+                Ok(_) => return self.put_back(index, partial),
+                Err(error) => return self.protocol_error(index, &error),
             }
         }
     }
 
-    fn put_back(&mut self, place: u32, partial: Box<Partial>) {
-        if let Some(client) = self.server.clients.at(place) {
+    fn put_back(&mut self, index: ClientIndex, partial: Box<Partial>) {
+        if let Some(client) = self.server.clients.at(index) {
             client.partial = Some(partial);
         }
     }
 
-    fn limits(&mut self, place: u32) -> RequestLimits {
-        let client = self.server.clients.at(place);
+    fn limits(&mut self, index: ClientIndex) -> RequestLimits {
+        let client = self.server.clients.at(index);
         let authenticated = client.as_ref().is_some_and(|client| client.is_authenticated());
         // The source of a slot migration sends writes that have succeeded under its own limit.
         let is_source = client.is_some_and(|client| client.flags.has(ClientFlags::SLOT_SOURCE));
@@ -320,11 +320,11 @@ impl Node {
     }
 
     /// Executes the requests in `buf` from `pos` on. `parser` may have parsed a part of the first one already.
-    fn execute_all(&mut self, place: u32, buf: &[u8], mut pos: usize, parser: &mut Parser) -> Used {
+    fn execute_all(&mut self, index: ClientIndex, buf: &[u8], mut pos: usize, parser: &mut Parser) -> Used {
         loop {
             self.batch.requests.clear();
             self.batch.args.clear();
-            let limits = self.limits(place);
+            let limits = self.limits(index);
             let begin = pos;
             let mut ending = None;
             let limit = self.batch.limit.max(1);
@@ -361,7 +361,7 @@ impl Node {
                 }
             }
             if !self.batch.requests.is_empty() {
-                let used = self.execute_batch(place, buf);
+                let used = self.execute_batch(index, buf);
                 if self.batch.args.capacity() > BATCH_ARGS_KEPT {
                     self.batch.args = Vec::new();
                 }
@@ -383,14 +383,14 @@ impl Node {
                 Some(Ok(Status::Inline { consumed, argv })) => {
                     let argv: SmallVec<[&[u8]; 8]> = argv.iter().map(Vec::as_slice).collect();
                     self.server.metrics.slot_stats.inline_bytes = Some(consumed);
-                    let flow = execute_request(&mut self.server, place, &argv, &[]);
+                    let flow = execute_request(&mut self.server, index, &argv, &[]);
                     self.server.metrics.slot_stats.inline_bytes = None;
                     parser.reset();
                     match flow {
-                        Flow::Next if !self.must_stop_for_output(place) => pos += consumed,
+                        Flow::Next if !self.must_stop_for_output(index) => pos += consumed,
                         Flow::Next | Flow::Stop => return Used::Stopped(pos + consumed),
                         Flow::Postpone => {
-                            self.mark_paused(place);
+                            self.mark_paused(index);
                             return Used::Stopped(pos);
                         }
                     }
@@ -409,8 +409,8 @@ impl Node {
     }
 
     /// Executes the batch. Some if the client must stop, or if its slice is used up.
-    fn execute_batch(&mut self, place: u32, buf: &[u8]) -> Option<Used> {
-        self.prefetch(place, buf);
+    fn execute_batch(&mut self, client_index: ClientIndex, buf: &[u8]) -> Option<Used> {
+        self.prefetch(client_index, buf);
         let mut argv: SmallVec<[&[u8]; 24]> = SmallVec::new();
         for index in 0..self.batch.requests.len() {
             let request = self.batch.requests[index];
@@ -420,7 +420,7 @@ impl Node {
             if let (Some(key), Some(&hash)) = (argv.get(request.key), self.batch.hashes.get(index)) {
                 self.server.keyspace.know_key(key, hash);
             }
-            if let Some(used) = self.execute_one(place, &argv, buf, request.start, request.end) {
+            if let Some(used) = self.execute_one(client_index, &argv, buf, request.start, request.end) {
                 self.batch.executed = index + 1;
                 return Some(used);
             }
@@ -430,16 +430,23 @@ impl Node {
 
     /// Executes the request in `buf[start..end]`. Some if the client must stop, or if its slice is used up.
     #[inline(always)]
-    fn execute_one(&mut self, place: u32, argv: &[&[u8]], buf: &[u8], start: usize, end: usize) -> Option<Used> {
-        match execute_request(&mut self.server, place, argv, &[]) {
+    fn execute_one(
+        &mut self,
+        index: ClientIndex,
+        argv: &[&[u8]],
+        buf: &[u8],
+        start: usize,
+        end: usize,
+    ) -> Option<Used> {
+        match execute_request(&mut self.server, index, argv, &[]) {
             Flow::Next => {}
             Flow::Stop => return Some(Used::Stopped(end)),
             Flow::Postpone => {
-                self.mark_paused(place);
+                self.mark_paused(index);
                 return Some(Used::Stopped(start));
             }
         }
-        if self.must_stop_for_output(place) {
+        if self.must_stop_for_output(index) {
             return Some(Used::Stopped(end));
         }
         (self.server.clock_us >= self.batch.slice_end_us && self.end_slice(&buf[end..])).then_some(Used::Later(end))
@@ -447,14 +454,14 @@ impl Node {
 
     /// Called after each request. Must the client stop, because of the output that it has not read?
     #[inline(always)]
-    fn must_stop_for_output(&mut self, place: u32) -> bool {
-        self.server.clients.at(place).is_some_and(|client| client.out.len() > OUTPUT_WATCH) && self.limit_output(place)
+    fn must_stop_for_output(&mut self, index: ClientIndex) -> bool {
+        self.server.clients.at(index).is_some_and(|client| client.out.len() > OUTPUT_WATCH) && self.limit_output(index)
     }
 
     #[inline(never)]
-    fn limit_output(&mut self, place: u32) -> bool {
-        deliver::check_output_limit(&mut self.server, place);
-        let Some(client) = self.server.clients.at(place).filter(|client| !client.flags.has(ClientFlags::CLOSING))
+    fn limit_output(&mut self, index: ClientIndex) -> bool {
+        deliver::check_output_limit(&mut self.server, index);
+        let Some(client) = self.server.clients.at(index).filter(|client| !client.flags.has(ClientFlags::CLOSING))
         else {
             return true;
         };
@@ -471,17 +478,17 @@ impl Node {
             return false;
         }
         client.next_output_check = position + OUTPUT_CHECK_BYTES;
-        backpressure::pause_if_backlogged(&mut self.server, place)
+        backpressure::pause_if_backlogged(&mut self.server, index)
     }
 
     /// Prefetches the buckets, then the entries, of the keys that the batch will look up.
-    fn prefetch(&mut self, place: u32, buf: &[u8]) {
+    fn prefetch(&mut self, index: ClientIndex, buf: &[u8]) {
         let Batch { requests, args, hashes, .. } = &mut self.batch;
         hashes.clear();
         if requests.len() < 2 {
             return;
         }
-        let Some(db) = self.server.clients.at(place).map(|client| client.db) else { return };
+        let Some(db) = self.server.clients.at(index).map(|client| client.db) else { return };
         for request in requests.iter() {
             // A request without arguments has no key.
             let (start, len) = if request.args > request.key { args[request.first_arg + request.key] } else { (0, 0) };
@@ -492,19 +499,19 @@ impl Node {
         }
     }
 
-    fn mark_paused(&mut self, place: u32) {
-        if let Some(client) = self.server.clients.at(place) {
+    fn mark_paused(&mut self, index: ClientIndex) {
+        if let Some(client) = self.server.clients.at(index) {
             // The request has not used up an ASKING before it.
             client.flags = client.flags.or(ClientFlags::PAUSED).without(ClientFlags::ASKED);
         }
     }
 
     /// Keeps the part of newly read bytes that could not be executed yet.
-    fn keep_rest(&mut self, place: u32, buf: &[u8], parser: Parser, used: Used) {
+    fn keep_rest(&mut self, index: ClientIndex, buf: &[u8], parser: Parser, used: Used) {
         let done = match used {
             Used::Until(done) | Used::Stopped(done) | Used::Later(done) => done,
             Used::Big { start, .. } => start,
-            Used::Broken(error) => return self.protocol_error(place, &error),
+            Used::Broken(error) => return self.protocol_error(index, &error),
         };
         if done == buf.len() {
             self.batch.parser = parser;
@@ -516,11 +523,11 @@ impl Node {
         };
         let rest = Box::new(Partial { buf: buf[done..end].to_vec(), parser, big, ..Partial::default() });
         let used = if let Used::Later(_) = used { Used::Later(0) } else { Used::Until(0) };
-        self.keep_rest_of(place, rest, used);
+        self.keep_rest_of(index, rest, used);
     }
 
     /// Keeps the part of a client's kept input that could not be executed yet.
-    fn keep_rest_of(&mut self, place: u32, mut partial: Box<Partial>, mut used: Used) {
+    fn keep_rest_of(&mut self, index: ClientIndex, mut partial: Box<Partial>, mut used: Used) {
         let has_backlog = !partial.backlog.is_empty();
         match used {
             // A long argument stays in the buffer if its rest is already in the backlog.
@@ -549,9 +556,9 @@ impl Node {
                 partial.done = 0;
                 partial.big = Some(big);
             }
-            Used::Broken(error) => return self.protocol_error(place, &error),
+            Used::Broken(error) => return self.protocol_error(index, &error),
         }
-        let Some(client) = self.server.clients.at(place) else { return };
+        let Some(client) = self.server.clients.at(index) else { return };
         if client.flags.has(ClientFlags::CLOSING) {
             return;
         }
@@ -562,24 +569,24 @@ impl Node {
         }
     }
 
-    /// Reads the next bytes of the long argument that the client at `place` is sending, directly into the argument's
+    /// Reads the next bytes of the long argument that the client at `index` is sending, directly into the argument's
     /// allocation. Returns the result of `read`, or None if the client is not sending a long argument.
     pub fn fill_big<E>(
         &mut self,
-        place: u32,
+        index: ClientIndex,
         read: impl FnOnce(&mut [u8]) -> Result<usize, E>,
     ) -> Option<Result<usize, E>> {
-        let mut argument = self.lend_argument(place)?;
+        let mut argument = self.lend_argument(index)?;
         let result = argument.read(read);
-        self.return_argument(place, argument);
+        self.return_argument(index, argument);
         Some(result)
     }
 
     /// Is the client in the middle of a long argument?
-    pub fn awaits_argument(&mut self, place: u32) -> bool {
+    pub fn awaits_argument(&mut self, index: ClientIndex) -> bool {
         self.server
             .clients
-            .at(place)
+            .at(index)
             .and_then(|client| client.partial.as_ref())
             .is_some_and(|partial| partial.big.is_some())
     }
@@ -587,40 +594,40 @@ impl Node {
     /// Takes the long argument that the client is sending, to read into it. The client must get no other input before
     /// `return_argument`.
     #[inline]
-    pub fn lend_argument(&mut self, place: u32) -> Option<Incoming> {
-        self.server.clients.at(place)?.partial.as_mut()?.big.as_mut().map(Incoming::lend)
+    pub fn lend_argument(&mut self, index: ClientIndex) -> Option<Incoming> {
+        self.server.clients.at(index)?.partial.as_mut()?.big.as_mut().map(Incoming::lend)
     }
 
     /// Takes a long argument back, and continues with its request if it is complete.
-    pub fn return_argument(&mut self, place: u32, argument: Incoming) {
-        let Some(client) = self.server.clients.at(place) else { return };
+    pub fn return_argument(&mut self, index: ClientIndex, argument: Incoming) {
+        let Some(client) = self.server.clients.at(index) else { return };
         let Some(placeholder) = client.partial.as_mut().and_then(|partial| partial.big.as_mut()) else { return };
         let count = argument.len() - placeholder.len();
         *placeholder = argument;
         client.net_input_bytes += count as u64;
         client.last_interaction = self.server.now.mono;
         self.server.stats.total_net_input_bytes += count as u64;
-        if count > 0 && self.keep_query_limit(place) {
-            self.big_complete(place);
-            self.finish_input(place);
+        if count > 0 && self.keep_query_limit(index) {
+            self.big_complete(index);
+            self.finish_input(index);
         }
     }
 
     /// If the long argument is complete, continues with its request.
-    fn big_complete(&mut self, place: u32) {
-        let Some(client) = self.server.clients.at(place) else { return };
+    fn big_complete(&mut self, index: ClientIndex) {
+        let Some(client) = self.server.clients.at(index) else { return };
         let Some(partial) = client.partial.as_mut() else { return };
         let Some(big) = partial.big.take_if(|big| big.missing() == 0) else { return };
         let (bytes, rest) = big.into_bytes();
         partial.bigs.push(Shared::new(bytes));
         partial.parser.big_done();
         partial.buf.extend_from_slice(&rest);
-        self.resume(place);
+        self.resume(index);
     }
 
     /// Executes a request with long arguments. Returns the input after it, or None if the client may not have more
     /// requests executed for now.
-    fn execute_partial(&mut self, place: u32, mut partial: Box<Partial>) -> Option<Box<Partial>> {
+    fn execute_partial(&mut self, client_index: ClientIndex, mut partial: Box<Partial>) -> Option<Box<Partial>> {
         let mut bigs: SmallVec<[BigArg; 2]> = SmallVec::new();
         let flow = {
             let mut argv: SmallVec<[&[u8]; 16]> = SmallVec::new();
@@ -633,14 +640,14 @@ impl Node {
                     }
                 }
             }
-            execute_request(&mut self.server, place, &argv, &bigs)
+            execute_request(&mut self.server, client_index, &argv, &bigs)
         };
         if flow == Flow::Postpone {
-            self.mark_paused(place);
-            self.put_back(place, partial);
+            self.mark_paused(client_index);
+            self.put_back(client_index, partial);
             return None;
         }
-        let must_stop = flow != Flow::Next || self.must_stop_for_output(place);
+        let must_stop = flow != Flow::Next || self.must_stop_for_output(client_index);
         let buf = partial.buf.split_off(partial.parser.parsed());
         if buf.is_empty() {
             return None;
@@ -649,45 +656,45 @@ impl Node {
         if !must_stop {
             return Some(rest);
         }
-        self.put_back(place, rest);
+        self.put_back(client_index, rest);
         None
     }
 
-    fn protocol_error(&mut self, place: u32, error: &ProtocolError) {
-        let Some(client) = self.server.clients.at(place) else { return };
+    fn protocol_error(&mut self, index: ClientIndex, error: &ProtocolError) {
+        let Some(client) = self.server.clients.at(index) else { return };
         log_closing(client, &error.to_string());
         client.flags = client.flags.or(ClientFlags::PROTOCOL_ERROR);
         let id = client.id;
-        crate::dispatch::write_error(&mut self.server, place, &error.to_string());
+        crate::dispatch::write_error(&mut self.server, index, &error.to_string());
         self.server.close_client(id, true);
     }
 
     /// After input was executed: lists the client's output for writing, counts its memory, enforces its limits.
-    fn finish_input(&mut self, place: u32) {
+    fn finish_input(&mut self, index: ClientIndex) {
         let server: &mut Server = &mut self.server;
-        deliver::note_output_at(server, place);
-        let Some(client) = server.clients.at(place) else { return };
+        deliver::note_output_at(server, index);
+        let Some(client) = server.clients.at(index) else { return };
         let (query, had_input) = (client.query_bytes(), client.usage.input > 0);
         let has_state = client.multi.is_some() || !client.watched.is_empty();
         if query > 0 && client.flags.has(ClientFlags::BLOCKED) {
             let id = client.id;
             unblock::break_lease_deadlock(server, id);
         }
-        self.keep_query_limit(place);
+        self.keep_query_limit(index);
         let server: &mut Server = &mut self.server;
         if server.config.maxmemory_clients.bytes(server.config.maxmemory) > 0 || query > 0 {
-            memory::count_sender(server, place);
+            memory::count_sender(server, index);
         } else if had_input || server.memory.is_gated && has_state {
-            server.clients.recount(place);
+            server.clients.recount(index);
         }
     }
 }
 
 impl Node {
     /// Closes a client whose unfinished request exceeds client-query-buffer-limit. False if it does.
-    fn keep_query_limit(&mut self, place: u32) -> bool {
+    fn keep_query_limit(&mut self, index: ClientIndex) -> bool {
         let server = &mut self.server;
-        let Some(client) = server.clients.at(place) else { return false };
+        let Some(client) = server.clients.at(index) else { return false };
         let query = client.query_bytes();
         server.stats.client_recent_max_input_buffer = server.stats.client_recent_max_input_buffer.max(query);
         if query <= ANONYMOUS_QUERY_MAX
@@ -720,12 +727,12 @@ fn stopped() -> ClientFlags {
 
 /// Dispatches a request, and calls the service that completes it if there is one.
 #[inline(always)]
-fn execute_request(server: &mut Server, place: u32, argv: &[&[u8]], bigs: &[BigArg]) -> Flow {
-    match dispatch::execute_request(server, place, argv, bigs) {
+fn execute_request(server: &mut Server, index: ClientIndex, argv: &[&[u8]], bigs: &[BigArg]) -> Flow {
+    match dispatch::execute_request(server, index, argv, bigs) {
         Dispatched::Done(flow) => return flow,
-        Dispatched::Import(id) => import::take(server, place, id, argv),
-        Dispatched::Shutdown(request) => shutdown::begin(server, request, Some(place)),
+        Dispatched::Import(id) => import::take(server, index, id, argv),
+        Dispatched::Shutdown(request) => shutdown::begin(server, request, Some(index)),
     }
     server.keyspace.forget_key();
-    dispatch::flow_of(server, place)
+    dispatch::flow_of(server, index)
 }

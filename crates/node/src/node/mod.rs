@@ -39,8 +39,8 @@ use crate::server::client::tracking;
 use crate::server::client::wake::{self, wake_found, wake_freed};
 use crate::server::metrics::Metrics;
 use crate::server::{
-    Action, Blocking, Client, ClientFlags, ClientId, Clients, CommandTable, DebugSwitches, Eviction, Identity, Pause,
-    Propagation, Server, ShutdownRequest, Stats, permission,
+    Action, Blocking, Client, ClientFlags, ClientId, ClientIndex, Clients, CommandTable, DebugSwitches, Eviction,
+    Identity, Pause, Propagation, Server, ShutdownRequest, Stats, permission,
 };
 use crate::service::cluster::migrate;
 use crate::service::replication::{failover, full_sync, master, replica};
@@ -187,7 +187,7 @@ impl Node {
     ///
     /// # Errors
     /// The line to send before closing the connection, if the server refuses it.
-    pub fn accept(&mut self, connection: NewConnection) -> Result<(ClientId, u32), String> {
+    pub fn accept(&mut self, connection: NewConnection) -> Result<(ClientId, ClientIndex), String> {
         let server = &mut self.server;
         if server.clients.len() >= server.config.maxclients as usize {
             server.stats.rejected_connections += 1;
@@ -284,7 +284,7 @@ impl Node {
     /// Removes the client of a closed connection.
     pub fn disconnect(&mut self, id: ClientId) {
         let server = &mut self.server;
-        let Some(place) = server.clients.place(id) else { return };
+        let Some(index) = server.clients.index_of(id) else { return };
         if let Some(running) = &mut server.scripting.parked
             && running.client == id
         {
@@ -293,7 +293,7 @@ impl Node {
             return;
         }
         unblock::forget_blocked(server, id);
-        transaction::discard(server, place);
+        transaction::discard(server, index);
         tracking::leave(server, id);
         memory::forget_memory(server, id);
         let event = master::forget(server, id);
@@ -440,8 +440,8 @@ impl Node {
                 break;
             }
             for id in ids {
-                if let Some(place) = self.server.clients.place(id) {
-                    self.resume(place);
+                if let Some(index) = self.server.clients.index_of(id) {
+                    self.resume(index);
                 }
             }
         }

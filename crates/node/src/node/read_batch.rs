@@ -9,7 +9,7 @@ use std::ops::Range;
 use crate::base::hash::KeyHasher;
 use crate::resp::Parser;
 use crate::resp::parser::{RequestLimits, Status, parse_complete};
-use crate::server::ClientId;
+use crate::server::{ClientId, ClientIndex};
 
 /// The most bytes of one read from a connection. Less than any `proto-max-bulk-len`.
 pub const READ_BYTES_MAX: usize = 64 * 1024;
@@ -36,7 +36,7 @@ pub struct ReadBatch {
 /// The result of one read from a client's socket.
 #[derive(Clone, Debug)]
 pub struct Read {
-    pub index: u32,
+    pub index: ClientIndex,
     pub client: ClientId,
     pub(super) bytes: Range<u32>,
     /// The complete requests at the start of `bytes`.
@@ -45,7 +45,7 @@ pub struct Read {
 
 #[derive(Clone, Debug)]
 pub(super) struct Request {
-    pub(super) client_index: u32,
+    pub(super) client_index: ClientIndex,
     /// The offset after its last byte.
     pub(super) end: u32,
     pub(super) args: Range<u32>,
@@ -98,7 +98,7 @@ impl ReadBatch {
     }
 
     /// Adds the first `count` bytes of `buffer` as a read of this client, and parses them.
-    pub fn push(&mut self, index: u32, client: ClientId, count: usize, hasher: KeyHasher) {
+    pub fn push(&mut self, index: ClientIndex, client: ClientId, count: usize, hasher: KeyHasher) {
         let (start, first_request) = (self.filled(), self.requests.len());
         let (mut offset, end) = (start, start + count);
         while offset < end && self.requests.len() - first_request < REQUESTS_PER_READ_MAX {

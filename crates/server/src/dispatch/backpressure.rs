@@ -5,7 +5,7 @@ use crate::base::account::Account;
 use crate::base::slot::Slot;
 use crate::keyspace::DbIndex;
 use crate::server::client::messages::BACKLOG_MIN;
-use crate::server::{ClientFlags, CommandId, Server};
+use crate::server::{ClientFlags, ClientIndex, CommandId, Server};
 use crate::spec::{CommandInfo, Flags};
 
 use super::{gates, script};
@@ -13,13 +13,13 @@ use super::{gates, script};
 /// Pauses the execution of a client's requests if it has many unread replies and their account is near its budget. Its
 /// socket is still read, because many libraries write a whole pipeline before they read. Returns whether it is paused.
 #[cold]
-pub fn pause_if_backlogged(server: &mut Server, place: u32) -> bool {
-    server.clients.recount_output(place);
-    let is_backlogged = server.clients.at(place).is_some_and(|client| client.usage.unread >= BACKLOG_MIN);
+pub fn pause_if_backlogged(server: &mut Server, index: ClientIndex) -> bool {
+    server.clients.recount_output(index);
+    let is_backlogged = server.clients.at(index).is_some_and(|client| client.usage.unread >= BACKLOG_MIN);
     if !is_backlogged || !lacks_memory_for_replies(server) {
         return false;
     }
-    if let Some(client) = server.clients.at(place).filter(|client| !client.flags.has(ClientFlags::OUTPUT_PAUSED)) {
+    if let Some(client) = server.clients.at(index).filter(|client| !client.flags.has(ClientFlags::OUTPUT_PAUSED)) {
         client.flags = client.flags.or(ClientFlags::OUTPUT_PAUSED);
         server.stats.client_output_pauses += 1;
     }
@@ -27,14 +27,14 @@ pub fn pause_if_backlogged(server: &mut Server, place: u32) -> bool {
 }
 
 /// Counts a client's output after some of it was sent, and resumes the client if it no longer has to pause.
-pub fn note_output_sent(server: &mut Server, place: u32) {
-    server.clients.recount_output(place);
-    let Some(client) = server.clients.at(place).filter(|client| client.flags.has(ClientFlags::OUTPUT_PAUSED)) else {
+pub fn note_output_sent(server: &mut Server, index: ClientIndex) {
+    server.clients.recount_output(index);
+    let Some(client) = server.clients.at(index).filter(|client| client.flags.has(ClientFlags::OUTPUT_PAUSED)) else {
         return;
     };
     let (id, has_read) = (client.id, client.usage.unread < BACKLOG_MIN);
     if (has_read || !lacks_memory_for_replies(server))
-        && let Some(client) = server.clients.at(place)
+        && let Some(client) = server.clients.at(index)
     {
         client.flags = client.flags.without(ClientFlags::OUTPUT_PAUSED);
         server.unblocked.push(id);
@@ -47,15 +47,15 @@ fn lacks_memory_for_replies(server: &Server) -> bool {
 
 /// Must this request wait, because it would add to a backlog that is at its budget? If so, the client is noted.
 #[cold]
-pub(super) fn delays_write(server: &mut Server, place: u32, id: CommandId, argv: &[&[u8]]) -> bool {
+pub(super) fn delays_write(server: &mut Server, index: ClientIndex, id: CommandId, argv: &[&[u8]]) -> bool {
     let info = server.commands.entry(id).info();
-    let Some((db, flags)) = server.clients.at(place).map(|client| (client.db, client.flags)) else { return false };
+    let Some((db, flags)) = server.clients.at(index).map(|client| (client.db, client.flags)) else { return false };
     let adds = |server: &Server, info: &CommandInfo, argv: &[&[u8]]| adds_to_backlog(server, db, info, argv);
     let must_wait = match info.name {
-        "exec" => gates::any_queued(server, place, adds),
+        "exec" => gates::any_queued(server, index, adds),
         _ => !flags.has(ClientFlags::MULTI) && adds(server, info, argv),
     };
-    if must_wait && let Some(client) = server.clients.at(place).filter(|_| !flags.has(ClientFlags::DELAYED)) {
+    if must_wait && let Some(client) = server.clients.at(index).filter(|_| !flags.has(ClientFlags::DELAYED)) {
         client.flags = client.flags.or(ClientFlags::DELAYED);
         server.memory.delayed.push(client.id);
         server.stats.delayed_writes += 1;

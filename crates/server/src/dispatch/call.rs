@@ -13,7 +13,8 @@ use crate::server::metrics::hotkeys;
 use crate::server::metrics::slot_stats::{self, Usage};
 use crate::server::scripting::CallBefore;
 use crate::server::{
-    ClientFlags, ClientId, Clients, CommandId, DataContext, Handler, Outcome, Server, ServerContext, ShutdownRequest,
+    ClientFlags, ClientId, ClientIndex, Clients, CommandId, DataContext, Handler, Outcome, Server, ServerContext,
+    ShutdownRequest,
 };
 use crate::spec::{CommandInfo, Flags};
 
@@ -50,17 +51,17 @@ pub(super) enum Called {
     Shutdown(ShutdownRequest),
 }
 
-/// Runs one command for the client at `place`.
+/// Runs one command for the client at `index`.
 pub(super) fn call(
     server: &mut Server,
-    place: u32,
+    index: ClientIndex,
     id: CommandId,
     argv: &[&[u8]],
     bigs: &[BigArg],
     mode: Mode,
 ) -> Called {
     let command = server.commands.entry(id).command;
-    let Some(client) = server.clients.at(place) else { return Called::Done };
+    let Some(client) = server.clients.at(index) else { return Called::Done };
     client.last_command = Some(id);
     let (client_id, db, proto, flags) = (client.id, client.db, client.proto, client.flags);
     let (out_before, position) = (client.out.len(), client.out.position());
@@ -102,7 +103,7 @@ pub(super) fn call(
             let reply = Reply::new(silent.as_mut().unwrap_or(&mut out), proto);
             let mut cx = ServerContext { server, client: client_id, argv, reply, now, command: id, deny_blocking };
             let result = run(&mut cx);
-            if let Some(client) = server.clients.at(place) {
+            if let Some(client) = server.clients.at(index) {
                 // Messages that reached this client while the handler ran are placed after the reply.
                 let mut others = std::mem::replace(&mut client.out, out);
                 if let Some(silent) = &mut silent
@@ -125,7 +126,7 @@ pub(super) fn call(
         let offset_before = server.propagation.offset();
         let before =
             CallBefore { id, argv: Vec::new(), db, start_us, out_bytes: out_before, position, offset: offset_before };
-        match run_script(server, place, argv, mode, before, &mut result) {
+        match run_script(server, index, argv, mode, before, &mut result) {
             script::Ran::Parked => return Called::Parked,
             script::Ran::Done { failed: has_failed } => failed = has_failed,
         }
@@ -137,10 +138,10 @@ pub(super) fn call(
     let us = server.clock_us - start_us;
     let mut called = match result {
         Ok(Outcome::Done) => Called::Done,
-        other => apply_outcome(server, place, other, deny_blocking, argv, us),
+        other => apply_outcome(server, index, other, deny_blocking, argv, us),
     };
     if !matches!(called, Called::Again) {
-        advance_reply_skip(&mut server.clients, place);
+        advance_reply_skip(&mut server.clients, index);
     }
     let mut draft = Draft { position, mark: None, has_changed: false };
     if server.keyspace.unsynced.is_active() {
@@ -151,7 +152,7 @@ pub(super) fn call(
         draft.mark = refusable.filter(|_| matches!(called, Called::Done | Called::Block(_)));
     }
     let call = Call { id, argv, mode, client_id, db, flags, dirty_before, out_before, us, failed, wrote, has_script };
-    complete_reply(server, place, draft, |server, refused| record(server, place, &call, &mut called, refused));
+    complete_reply(server, index, draft, |server, refused| record(server, index, &call, &mut called, refused));
     called
 }
 
@@ -175,7 +176,7 @@ struct Call<'a> {
 
 /// Reports a call to monitors and tracking, counts it, and propagates its writes.
 #[inline(always)]
-fn record(server: &mut Server, place: u32, call: &Call<'_>, called: &mut Called, refused: bool) -> Reveals {
+fn record(server: &mut Server, index: ClientIndex, call: &Call<'_>, called: &mut Called, refused: bool) -> Reveals {
     let Call { id, argv, mode, client_id, db, flags, dirty_before, out_before, us, failed, mut wrote, has_script } =
         *call;
     let command = server.commands.entry(id).command;
@@ -192,8 +193,8 @@ fn record(server: &mut Server, place: u32, call: &Call<'_>, called: &mut Called,
         let is_shown = mode != Mode::Unblocked && !has_script && !matches!(called, Called::RunQueued | Called::Again);
         if is_shown && !command.info.flags.has(Flags::ADMIN) {
             let writes = command.info.flags.has(Flags::WRITE);
-            let after = if writes { server.persistence.aof.epoch } else { messages::known_to(server, place) };
-            deliver::feed_monitors(server, place, argv, after);
+            let after = if writes { server.propagation.epoch() } else { messages::known_to(server, index) };
+            deliver::feed_monitors(server, index, argv, after);
         }
     }
     if matches!(called, Called::Block(_) | Called::Again) {
@@ -206,11 +207,11 @@ fn record(server: &mut Server, place: u32, call: &Call<'_>, called: &mut Called,
     }
     if flags.has(ClientFlags::TRACKING) {
         deliver::tell_trackers(server, Some(client_id));
-        tracking::note_command(server, place, id, request);
+        tracking::note_command(server, index, id, request);
     }
-    count(server, place, id, argv, us, failed || refused, out_before);
+    count(server, index, id, argv, us, failed || refused, out_before);
     if server.metrics.hotkeys.is_next() {
-        note_hotkeys(server, place, id, request, mode, us, out_before);
+        note_hotkeys(server, index, id, request, mode, us, out_before);
     }
     let counted = slot_stats::is_on(server).then(|| Effects {
         cpu_us: us,
@@ -223,12 +224,12 @@ fn record(server: &mut Server, place: u32, call: &Call<'_>, called: &mut Called,
     }
     if server.keyspace.dirty != dirty_before || server.propagation.enabled {
         wrote |= deliver::propagate(server, db, request, server.keyspace.dirty != dirty_before && !failed);
-        if wrote && let Some(client) = server.clients.at(place) {
+        if wrote && let Some(client) = server.clients.at(index) {
             client.write_offset = server.propagation.offset();
         }
     }
     if let Some(before) = counted {
-        note_slots(server, place, id, request, mode, &before);
+        note_slots(server, index, id, request, mode, &before);
     }
     // EXEC is left out, because each of its commands holds back its own reply. A muted command that only reads has no
     // reply to hold back.
@@ -263,14 +264,14 @@ struct Effects {
 #[cold]
 fn note_hotkeys(
     server: &mut Server,
-    place: u32,
+    index: ClientIndex,
     id: CommandId,
     argv: &[&[u8]],
     mode: Mode,
     us: u64,
     out_before: usize,
 ) {
-    let Some(client) = server.clients.at(place).filter(|_| mode != Mode::Script) else {
+    let Some(client) = server.clients.at(index).filter(|_| mode != Mode::Script) else {
         hotkeys::pass(server);
         return;
     };
@@ -280,18 +281,18 @@ fn note_hotkeys(
 
 /// Counts a call for the slot of its keys.
 #[cold]
-fn note_slots(server: &mut Server, place: u32, id: CommandId, argv: &[&[u8]], mode: Mode, before: &Effects) {
+fn note_slots(server: &mut Server, index: ClientIndex, id: CommandId, argv: &[&[u8]], mode: Mode, before: &Effects) {
     slot_stats::note_command(server, id, argv);
     let cpu_us = before.cpu_us;
     if matches!(mode, Mode::Script | Mode::Transaction) {
         return;
     }
     if server.commands.entry(id).info().name == "exec" {
-        let bytes_in = slot_stats::transaction_bytes(server, place) as u64;
+        let bytes_in = slot_stats::transaction_bytes(server, index) as u64;
         server.metrics.slot_stats.transaction = Usage { cpu_us, bytes_in, bytes_out: 0 };
         return;
     }
-    let Some(client) = server.clients.at(place) else { return };
+    let Some(client) = server.clients.at(index) else { return };
     let (db, reply) = (client.db, client.out.len().saturating_sub(before.out_before) as u64);
     let grown = server.propagation.offset() - before.offset;
     let written = grown.saturating_sub(slot_stats::select_bytes(before.selected, db));
@@ -305,7 +306,7 @@ fn note_slots(server: &mut Server, place: u32, id: CommandId, argv: &[&[u8]], mo
 #[inline(never)]
 fn run_script(
     server: &mut Server,
-    place: u32,
+    index: ClientIndex,
     argv: &[&[u8]],
     mode: Mode,
     before: CallBefore,
@@ -316,15 +317,15 @@ fn run_script(
     };
     // Monitors see the request before the commands of its script.
     if !server.monitors.is_empty() {
-        let after = messages::known_to(server, place);
-        deliver::feed_monitors(server, place, argv, after);
+        let after = messages::known_to(server, index);
+        deliver::feed_monitors(server, index, argv, after);
     }
     let id = before.id;
     let may_park = mode != Mode::Unblocked;
-    match script::run(server, place, request, may_park.then_some((before, argv))) {
+    match script::run(server, index, request, may_park.then_some((before, argv))) {
         Ok(ran) => {
             if matches!(ran, script::Ran::Done { .. })
-                && let Some(client) = server.clients.at(place)
+                && let Some(client) = server.clients.at(index)
             {
                 client.last_command = Some(id);
             }
@@ -338,39 +339,44 @@ fn run_script(
 }
 
 /// Ends the command of a parked script, as `call` does for other commands. Its reply begins at `mark`.
-pub(super) fn end_script(server: &mut Server, place: u32, before: &CallBefore, mark: Mark, failed: bool) {
+pub(super) fn end_script(server: &mut Server, index: ClientIndex, before: &CallBefore, mark: Mark, failed: bool) {
     server.clock_us = server.host.mono_us();
     let us = server.clock_us.saturating_sub(before.start_us);
     let argv: Vec<&[u8]> = before.argv.iter().map(Vec::as_slice).collect();
     let mut muted = false;
-    if let Some(client) = server.clients.at(place) {
+    if let Some(client) = server.clients.at(index) {
         client.last_command = Some(before.id);
         muted = client.flags.has(ClientFlags::REPLY_OFF.or(ClientFlags::REPLY_SKIP));
     }
-    advance_reply_skip(&mut server.clients, place);
+    advance_reply_skip(&mut server.clients, index);
     let has_changed = server.propagation.offset() != before.offset || server.keyspace.events.has_vanished();
     let draft = Draft { position: before.position, mark: (!muted).then_some(mark), has_changed };
-    complete_reply(server, place, draft, |server, refused| {
-        count(server, place, before.id, &argv, us, failed || refused, before.out_bytes);
+    complete_reply(server, index, draft, |server, refused| {
+        count(server, index, before.id, &argv, us, failed || refused, before.out_bytes);
         deliver::propagate(server, before.db, &argv, false);
         if server.propagation.offset() == before.offset {
             return if muted { Reveals::Nothing } else { Reveals::Reads };
         }
-        if let Some(client) = server.clients.at(place) {
+        if let Some(client) = server.clients.at(index) {
             client.write_offset = server.propagation.offset();
         }
         Reveals::Write
     });
 }
 
-/// Runs one command of an append-only file as the client at `place`. Only its change to the data remains: the call is
+/// Runs one command of an append-only file as the client at `index`. Only its change to the data remains: the call is
 /// not counted, not shown to monitors and not propagated.
 ///
 /// # Errors
 /// The error that a client would read.
-pub(crate) fn replay(server: &mut Server, place: u32, id: CommandId, argv: &[&[u8]]) -> Result<(), CommandError> {
+pub(crate) fn replay(
+    server: &mut Server,
+    index: ClientIndex,
+    id: CommandId,
+    argv: &[&[u8]],
+) -> Result<(), CommandError> {
     let command = server.commands.entry(id).command;
-    let Some(client) = server.clients.at(place) else { return Ok(()) };
+    let Some(client) = server.clients.at(index) else { return Ok(()) };
     let (client_id, db, proto) = (client.id, client.db, client.proto);
     let mut silent = Output::default();
     let reply = Reply::new(&mut silent, proto);
@@ -396,7 +402,7 @@ pub(crate) fn replay(server: &mut Server, place: u32, id: CommandId, argv: &[&[u
     };
     // Some servers write scripts to their files instead of the commands that the scripts called.
     if let Outcome::RunScript(request) = result? {
-        script::run(server, place, request, None)?;
+        script::run(server, index, request, None)?;
     }
     Ok(())
 }
@@ -415,9 +421,9 @@ fn shown_argv<'a>(server: &mut Server, argv: &[&'a [u8]]) -> Vec<&'a [u8]> {
 
 /// CLIENT REPLY SKIP mutes the reply of the next command, once.
 #[inline]
-fn advance_reply_skip(clients: &mut Clients, place: u32) {
+fn advance_reply_skip(clients: &mut Clients, index: ClientIndex) {
     const SKIPS: ClientFlags = ClientFlags::REPLY_SKIP.or(ClientFlags::REPLY_SKIP_NEXT);
-    if let Some(client) = clients.at(place)
+    if let Some(client) = clients.at(index)
         && client.flags.has(SKIPS)
     {
         let skips_next = client.flags.has(ClientFlags::REPLY_SKIP_NEXT);
@@ -430,7 +436,7 @@ fn advance_reply_skip(clients: &mut Clients, place: u32) {
 #[inline(never)]
 fn apply_outcome(
     server: &mut Server,
-    place: u32,
+    index: ClientIndex,
     result: Result<Outcome, CommandError>,
     deny_blocking: bool,
     argv: &[&[u8]],
@@ -439,30 +445,30 @@ fn apply_outcome(
     let outcome = match result {
         Ok(outcome) => outcome,
         Err(error) => {
-            write_error(server, place, &error.to_string());
+            write_error(server, index, &error.to_string());
             return Called::Done;
         }
     };
     let mut called = Called::Done;
     match outcome {
         Outcome::Done => {}
-        Outcome::Block(block) if deny_blocking => write_timeout(server, place, block.timeout_reply),
+        Outcome::Block(block) if deny_blocking => write_timeout(server, index, block.timeout_reply),
         Outcome::Block(block) => called = Called::Block(block),
-        Outcome::Wait(reason) => wait(server, place, reason, deny_blocking),
-        Outcome::Later(work) => offload(server, place, work, deny_blocking),
-        Outcome::Sliced(reply) => sliced::begin(server, place, *reply, argv, us),
+        Outcome::Wait(reason) => wait(server, index, reason, deny_blocking),
+        Outcome::Later(work) => offload(server, index, work, deny_blocking),
+        Outcome::Sliced(reply) => sliced::begin(server, index, *reply, argv, us),
         Outcome::Prepare(work) => {
-            prepare(server, place, work);
+            prepare(server, index, work);
             called = Called::Again;
         }
         Outcome::WithServer(run) => {
-            let result = continue_with_server(server, place, run, argv, deny_blocking);
-            called = apply_outcome(server, place, result, deny_blocking, argv, us);
+            let result = continue_with_server(server, index, run, argv, deny_blocking);
+            called = apply_outcome(server, index, result, deny_blocking, argv, us);
         }
         Outcome::RunQueued => called = Called::RunQueued,
         Outcome::RunScript(_) => {}
         Outcome::Close => {
-            if let Some(client) = server.clients.at(place) {
+            if let Some(client) = server.clients.at(index) {
                 client.flags = client.flags.or(ClientFlags::CLOSE_AFTER_REPLY);
                 let id = client.id;
                 server.close_client(id, true);
@@ -476,19 +482,19 @@ fn apply_outcome(
 /// Runs the function of `Outcome::WithServer`.
 fn continue_with_server(
     server: &mut Server,
-    place: u32,
+    index: ClientIndex,
     run: fn(&mut ServerContext<'_>) -> Result<Outcome, CommandError>,
     argv: &[&[u8]],
     deny_blocking: bool,
 ) -> Result<Outcome, CommandError> {
     let now = server.now;
-    let Some(client) = server.clients.at(place) else { return Ok(Outcome::Done) };
+    let Some(client) = server.clients.at(index) else { return Ok(Outcome::Done) };
     let Some(command) = client.last_command else { return Ok(Outcome::Done) };
     let is_muted = client.flags.has(ClientFlags::REPLY_OFF.or(ClientFlags::REPLY_SKIP));
     let mut out = if is_muted { Output::default() } else { std::mem::take(&mut client.out) };
     let (reply, client) = (Reply::new(&mut out, client.proto), client.id);
     let result = run(&mut ServerContext { server, client, argv, reply, now, command, deny_blocking });
-    if let Some(client) = server.clients.at(place).filter(|_| !is_muted) {
+    if let Some(client) = server.clients.at(index).filter(|_| !is_muted) {
         let mut messages = std::mem::replace(&mut client.out, out);
         client.out.append(&mut messages);
     }
@@ -496,9 +502,17 @@ fn continue_with_server(
 }
 
 #[inline(always)]
-fn count(server: &mut Server, place: u32, id: CommandId, argv: &[&[u8]], us: u64, failed: bool, out_before: usize) {
+fn count(
+    server: &mut Server,
+    index: ClientIndex,
+    id: CommandId,
+    argv: &[&[u8]],
+    us: u64,
+    failed: bool,
+    out_before: usize,
+) {
     server.stats.total_commands_processed += 1;
-    if let Some(client) = server.clients.at(place) {
+    if let Some(client) = server.clients.at(index) {
         client.commands_processed += 1;
     }
     server.stats.eventloop_duration_cmd_sum_us += us;
@@ -524,7 +538,7 @@ fn count(server: &mut Server, place: u32, id: CommandId, argv: &[&[u8]], us: u64
     }
     let config = &server.config;
     let is_slow = config.slowlog_log_slower_than >= 0 && us >= config.slowlog_log_slower_than as u64;
-    let Some(client) = server.clients.at(place) else { return };
+    let Some(client) = server.clients.at(index) else { return };
     let reply_bytes = client.out.len().saturating_sub(out_before);
     let is_large =
         config.commandlog_reply_larger_than >= 0 && reply_bytes as u64 >= config.commandlog_reply_larger_than as u64;
@@ -533,14 +547,14 @@ fn count(server: &mut Server, place: u32, id: CommandId, argv: &[&[u8]], us: u64
     let is_long = config.commandlog_request_larger_than >= 0
         && request_bytes as u64 >= config.commandlog_request_larger_than as u64;
     if is_slow || is_large || is_long {
-        log_command(server, place, argv, [us, request_bytes as u64, reply_bytes as u64].map(Some));
+        log_command(server, index, argv, [us, request_bytes as u64, reply_bytes as u64].map(Some));
     }
 }
 
 /// Adds a command to each log whose threshold it reaches: by its duration, request bytes and reply bytes.
 #[cold]
-pub(super) fn log_command(server: &mut Server, place: u32, argv: &[&[u8]], values: [Option<u64>; 3]) {
-    let Some(client) = server.clients.at(place) else { return };
+pub(super) fn log_command(server: &mut Server, index: ClientIndex, argv: &[&[u8]], values: [Option<u64>; 3]) {
+    let Some(client) = server.clients.at(index) else { return };
     let (addr, name) = (client.addr.clone(), client.name.clone());
     let time = server.now.unix().seconds();
     let config = &server.config;

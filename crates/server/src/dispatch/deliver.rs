@@ -1,6 +1,7 @@
 //! Delivering the effects of a command: propagation, keyspace notifications, watchers, waiting clients, messages to
 //! other clients.
 
+use crate::base::commit::CommitEpoch;
 use crate::keyspace::event::{Notification, Touched, Vanished};
 use crate::keyspace::{DbIndex, Notify};
 use crate::pubsub::Kind;
@@ -8,7 +9,7 @@ pub use crate::server::client::messages::{check_output_limit, note_output, note_
 use crate::server::client::messages::{publish, quoted, send};
 use crate::server::client::tracking;
 use crate::server::client::watch::{Watched, WatchedKey};
-use crate::server::{ClientFlags, ClientId, Server};
+use crate::server::{ClientFlags, ClientId, ClientIndex, Server};
 use crate::storage::{EntryRef, Type};
 
 use super::unblock;
@@ -99,9 +100,9 @@ fn touch_watched(server: &mut Server, db: DbIndex, key: &[u8]) {
 
 /// Tells the watchers of a key its state after a change. A watcher's transaction will fail unless `is_same` accepts the
 /// state that the key had when it was watched.
-fn review_watch(server: &mut Server, place: &WatchedKey, after: Watched, is_same: impl Fn(Watched) -> bool) {
+fn review_watch(server: &mut Server, watched: &WatchedKey, after: Watched, is_same: impl Fn(Watched) -> bool) {
     let Server { watches, clients, .. } = server;
-    watches.review(place, after, is_same, |id| {
+    watches.review(watched, after, is_same, |id| {
         if let Some(client) = clients.get_mut(id) {
             client.flags = client.flags.or(ClientFlags::DIRTY_CAS);
         }
@@ -111,8 +112,8 @@ fn review_watch(server: &mut Server, place: &WatchedKey, after: Watched, is_same
 /// Reviews the watched keys of an emptied database. A key that was absent or expired when it was watched has not
 /// changed.
 fn flush_watched(server: &mut Server, db: DbIndex) {
-    for place in server.watches.in_db(db) {
-        review_watch(server, &place, Watched::Absent, |before| before != Watched::Present);
+    for watched in server.watches.in_db(db) {
+        review_watch(server, &watched, Watched::Absent, |before| before != Watched::Present);
     }
     for key in server.blocking.keys_in(db) {
         server.keyspace.events.ready(db, &key);
@@ -121,10 +122,10 @@ fn flush_watched(server: &mut Server, db: DbIndex) {
 
 fn swap_watched(server: &mut Server, a: DbIndex, b: DbIndex) {
     for db in [a, b] {
-        for place in server.watches.in_db(db) {
-            let after = Watched::of(&mut server.keyspace.db(db), &place.1);
+        for watched in server.watches.in_db(db) {
+            let after = Watched::of(&mut server.keyspace.db(db), &watched.1);
             let is_same = |before| before != Watched::Present && after != Watched::Present;
-            review_watch(server, &place, after, is_same);
+            review_watch(server, &watched, after, is_same);
         }
         for key in server.blocking.keys_in(db) {
             server.keyspace.events.ready(db, &key);
@@ -136,7 +137,7 @@ fn publish_notification(server: &mut Server, notification: &Notification) {
     let Notification { class: _, event, key, db, subkeys } = notification;
     let flags = server.keyspace.events.notify_flags;
     // The notification reveals a change of the current epoch.
-    let epoch = server.persistence.aof.epoch;
+    let epoch = server.propagation.epoch();
     let db = db.0;
     if flags.has(Notify::KEYSPACE) {
         let mut channel = format!("__keyspace@{db}__:").into_bytes();
@@ -194,8 +195,8 @@ fn publish_notification(server: &mut Server, notification: &Notification) {
 
 /// Shows a command to all clients in MONITOR. `epoch` is the last epoch whose writes the line may reveal. The line
 /// names the database that the client has selected after the command: for SELECT, the new one.
-pub(super) fn feed_monitors(server: &mut Server, place: u32, argv: &[&[u8]], epoch: u64) {
-    let Some(client) = server.clients.at(place) else { return };
+pub(super) fn feed_monitors(server: &mut Server, index: ClientIndex, argv: &[&[u8]], epoch: CommitEpoch) {
+    let Some(client) = server.clients.at(index) else { return };
     let us = server.now.unix_us;
     let mut line = format!(
         "{}.{:06} [{} {}]",

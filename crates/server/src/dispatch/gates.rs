@@ -7,7 +7,7 @@ use crate::replication::failover::Failover;
 use crate::resp::{CommandError, Proto};
 use crate::scripting::Kind;
 use crate::server::client::tracking;
-use crate::server::{Client, ClientFlags, CommandId, Server, permission};
+use crate::server::{Client, ClientFlags, ClientIndex, CommandId, Server, permission};
 use crate::spec::{CommandInfo, Flags};
 
 use super::{backpressure, deliver, memory, migration_gates, redirect, script, sync_replication_gate};
@@ -35,27 +35,33 @@ const NEVER_QUEUED: [&str; 6] = ["exec", "discard", "multi", "watch", "quit", "r
 
 /// Passes a request through all gates.
 #[inline]
-pub(super) fn check(server: &mut Server, place: u32, id: CommandId, info: &CommandInfo, argv: &[&[u8]]) -> Verdict {
-    if !is_usual(server, place, info) {
-        return check_each(server, place, id, argv);
+pub(super) fn check(
+    server: &mut Server,
+    index: ClientIndex,
+    id: CommandId,
+    info: &CommandInfo,
+    argv: &[&[u8]],
+) -> Verdict {
+    if !is_usual(server, index, info) {
+        return check_each(server, index, id, argv);
     }
     debug_assert!(!server.must_limit_writes(), "the fast path skips no gate that applies");
-    if server.cluster.is_some() { check_slots(server, place, id, argv) } else { Verdict::Pass }
+    if server.cluster.is_some() { check_slots(server, index, id, argv) } else { Verdict::Pass }
 }
 
 /// Does this node serve the slots of the request's keys?
 #[inline]
-fn check_slots(server: &mut Server, place: u32, id: CommandId, argv: &[&[u8]]) -> Verdict {
-    if redirect::is_served_at_sight(server, place, id, argv) {
+fn check_slots(server: &mut Server, index: ClientIndex, id: CommandId, argv: &[&[u8]]) -> Verdict {
+    if redirect::is_served_at_sight(server, index, id, argv) {
         return Verdict::Pass;
     }
-    redirect::check(server, place, id, argv).map_or(Verdict::Pass, Verdict::Redirect)
+    redirect::check(server, index, id, argv).map_or(Verdict::Pass, Verdict::Redirect)
 }
 
 /// A fast check for the usual case, in which no gate can refuse the request. It covers all gates except the slots of a
 /// cluster.
 #[inline]
-fn is_usual(server: &mut Server, place: u32, info: &CommandInfo) -> bool {
+fn is_usual(server: &mut Server, index: ClientIndex, info: &CommandInfo) -> bool {
     const LOOKED_AT: ClientFlags = ClientFlags::AUTHENTICATED
         .or(ClientFlags::RESTRICTED)
         .or(ClientFlags::MULTI)
@@ -64,7 +70,7 @@ fn is_usual(server: &mut Server, place: u32, info: &CommandInfo) -> bool {
         .or(ClientFlags::SLOT_SOURCE)
         .or(ClientFlags::SLOT_TARGET)
         .or(ClientFlags::ASKING);
-    let Some(client) = server.clients.at(place) else { return false };
+    let Some(client) = server.clients.at(index) else { return false };
     client.flags.of(LOOKED_AT) == ClientFlags::AUTHENTICATED
         && client.subscriptions.is_none()
         && !info.flags.has(Flags::ADMIN)
@@ -78,14 +84,14 @@ fn is_usual(server: &mut Server, place: u32, info: &CommandInfo) -> bool {
 }
 
 #[inline(never)]
-fn check_each(server: &mut Server, place: u32, id: CommandId, argv: &[&[u8]]) -> Verdict {
+fn check_each(server: &mut Server, index: ClientIndex, id: CommandId, argv: &[&[u8]]) -> Verdict {
     let info = server.commands.entry(id).info();
-    let Some(client) = server.clients.at(place) else { return Verdict::Stop };
+    let Some(client) = server.clients.at(index) else { return Verdict::Stop };
     let in_multi = client.flags.has(ClientFlags::MULTI);
     let is_restricted = client.flags.has(ClientFlags::RESTRICTED);
     let needs_authentication = needs_authentication(client, info);
     if client.flags.has(ClientFlags::REPLICA) && !matches!(info.name, "replconf" | "psync" | "sync") {
-        return reject_replica(server, place, id);
+        return reject_replica(server, index, id);
     }
     if client.flags.has(ClientFlags::SLOT_SOURCE) {
         if server.scripting.parked.is_some() {
@@ -97,45 +103,45 @@ fn check_each(server: &mut Server, place: u32, id: CommandId, argv: &[&[u8]]) ->
         return Verdict::Refuse(CommandError::err("Connections of other nodes only move slots"));
     }
     if let Some(error) =
-        protected_command(server, place, id).or(needs_authentication).or_else(|| not_in_transaction(info, in_multi))
+        protected_command(server, index, id).or(needs_authentication).or_else(|| not_in_transaction(info, in_multi))
     {
         return Verdict::Refuse(error);
     }
     if is_restricted {
         let context = if in_multi { Context::Multi } else { Context::Toplevel };
-        if let Some(error) = not_permitted(server, place, id, argv, context) {
+        if let Some(error) = not_permitted(server, index, id, argv, context) {
             return Verdict::Refuse(error);
         }
     }
     if server.is_recovering()
-        && (lacks_flag(server, place, info, Flags::LOADING) || sync_replication_gate::is_unflagged(server, id))
+        && (lacks_flag(server, index, info, Flags::LOADING) || sync_replication_gate::is_unflagged(server, id))
     {
         return Verdict::Refuse(loading());
     }
     if server.cluster.is_some() {
-        redirect::end_asking(&mut server.clients, place);
+        redirect::end_asking(&mut server.clients, index);
         let verdict = match in_multi {
-            true => redirect::check(server, place, id, argv).map_or(Verdict::Pass, Verdict::Redirect),
-            false => check_slots(server, place, id, argv),
+            true => redirect::check(server, index, id, argv).map_or(Verdict::Pass, Verdict::Redirect),
+            false => check_slots(server, index, id, argv),
         };
-        redirect::follow_asking(&mut server.clients, place, info);
+        redirect::follow_asking(&mut server.clients, index, info);
         match &verdict {
             // These redirections reveal that a key is missing.
             Verdict::Redirect(refusal) if refusal.depends_on_keys() => {
-                return sync_replication_gate::check_redirect(server, place, id, argv).unwrap_or(verdict);
+                return sync_replication_gate::check_redirect(server, index, id, argv).unwrap_or(verdict);
             }
             Verdict::Redirect(_) => return verdict,
             _ => {}
         }
     } else if server.is_replica()
-        && let Some(verdict) = send_to_master(server, place, id, argv)
+        && let Some(verdict) = send_to_master(server, index, id, argv)
     {
         return verdict;
     }
     // Nothing is evicted while a script is parked: the script, or the transaction around it, may have seen the keys.
     if server.memory.data_limit > 0 && server.scripting.parked.is_none() {
-        server.eviction.is_exhausted = memory::evict_before_request(server, Some(place)) == memory::Room::None;
-        if server.eviction.is_exhausted && is_of_kind(server, place, id, argv, Flags::DENYOOM) {
+        server.eviction.is_exhausted = memory::evict_before_request(server, Some(index)) == memory::Room::None;
+        if server.eviction.is_exhausted && is_of_kind(server, index, id, argv, Flags::DENYOOM) {
             return Verdict::Refuse(CommandError::coded("OOM command not allowed when used memory > 'maxmemory'."));
         }
     }
@@ -145,35 +151,35 @@ fn check_each(server: &mut Server, place: u32, id: CommandId, argv: &[&[u8]]) ->
         tracking::forget_beyond_limit(server);
         deliver::after_command(server);
     }
-    let Some(client) = server.clients.at(place) else { return Verdict::Stop };
+    let Some(client) = server.clients.at(index) else { return Verdict::Stop };
     if client.flags.has(ClientFlags::CLOSING) {
         return Verdict::Stop;
     }
     if server.persistence.is_failing()
-        && let Some(error) = cannot_persist(server, place, id, argv)
+        && let Some(error) = cannot_persist(server, index, id, argv)
     {
         return Verdict::Refuse(error);
     }
     if server.limits_writes
-        && is_of_kind(server, place, id, argv, Flags::WRITE)
+        && is_of_kind(server, index, id, argv, Flags::WRITE)
         && let Some(error) = not_writable(server)
     {
         return Verdict::Refuse(error);
     }
-    let Some(client) = server.clients.at(place) else { return Verdict::Stop };
+    let Some(client) = server.clients.at(index) else { return Verdict::Stop };
     if let Some(error) = only_subscriptions(client, server.commands.entry(id).full_name.as_str()) {
         return Verdict::Refuse(error);
     }
     if server.is_replica()
         && is_stale(server)
-        && lacks_flag(server, place, info, Flags::STALE)
-        && !is_recovery(server, place, info)
+        && lacks_flag(server, index, info, Flags::STALE)
+        && !is_recovery(server, index, info)
     {
         return Verdict::Refuse(stale());
     }
     if let Some(is_async) = server.persistence.loading.as_ref().map(|loading| loading.serves())
-        && lacks_flag(server, place, info, Flags::LOADING)
-        && (!is_async || is_of_kind(server, place, id, argv, Flags::NO_ASYNC_LOADING))
+        && lacks_flag(server, index, info, Flags::LOADING)
+        && (!is_async || is_of_kind(server, index, id, argv, Flags::NO_ASYNC_LOADING))
     {
         return Verdict::Refuse(loading());
     }
@@ -182,16 +188,16 @@ fn check_each(server: &mut Server, place: u32, id: CommandId, argv: &[&[u8]]) ->
     {
         return Verdict::Refuse(is_busy(running.request.kind));
     }
-    if server.pause.until.is_some() && is_paused(server, place, id, argv) {
+    if server.pause.until.is_some() && is_paused(server, index, id, argv) {
         return Verdict::Postpone;
     }
-    if let Some(verdict) = sync_replication_gate::check(server, place, id, argv) {
+    if let Some(verdict) = sync_replication_gate::check(server, index, id, argv) {
         return verdict;
     }
-    if server.migrations.in_flight.has_any() && migration_gates::wants_moving_key(server, place, id, argv) {
+    if server.migrations.in_flight.has_any() && migration_gates::wants_moving_key(server, index, id, argv) {
         return Verdict::Postpone;
     }
-    if !server.migrations.repairs.is_empty() && migration_gates::awaits_repair(server, place, id, argv) {
+    if !server.migrations.repairs.is_empty() && migration_gates::awaits_repair(server, index, id, argv) {
         return Verdict::Postpone;
     }
     if !server.search.holds.is_empty()
@@ -200,10 +206,10 @@ fn check_each(server: &mut Server, place: u32, id: CommandId, argv: &[&[u8]]) ->
     {
         return Verdict::Postpone;
     }
-    if server.slot_moves.is_handing_over() && migration_gates::must_wait(server, place, id, argv) {
+    if server.slot_moves.is_handing_over() && migration_gates::must_wait(server, index, id, argv) {
         return Verdict::Postpone;
     }
-    if server.memory.delays_writers() && backpressure::delays_write(server, place, id, argv) {
+    if server.memory.delays_writers() && backpressure::delays_write(server, index, id, argv) {
         return Verdict::Postpone;
     }
     if in_multi && !NEVER_QUEUED.contains(&server.commands.entry(id).full_name.as_str()) {
@@ -213,12 +219,12 @@ fn check_each(server: &mut Server, place: u32, id: CommandId, argv: &[&[u8]]) ->
 }
 
 /// Sends a client that follows redirections to this replica's master: with writes, and with reads unless it is in READONLY.
-fn send_to_master(server: &mut Server, place: u32, id: CommandId, argv: &[&[u8]]) -> Option<Verdict> {
-    let flags = server.clients.at(place).filter(|client| client.capa_redirect)?.flags;
+fn send_to_master(server: &mut Server, index: ClientIndex, id: CommandId, argv: &[&[u8]]) -> Option<Verdict> {
+    let flags = server.clients.at(index).filter(|client| client.capa_redirect)?.flags;
     let reads = Flags::READONLY.or(Flags::SCRIPT_RUNNER);
     let kinds = if flags.has(ClientFlags::READONLY) { Flags::WRITE } else { Flags::WRITE.or(reads) };
     let wants_lease = !flags.has(ClientFlags::READONLY) && server.commands.entry(id).info().name == "cache.get";
-    if !wants_lease && !is_of_kind(server, place, id, argv, kinds) {
+    if !wants_lease && !is_of_kind(server, index, id, argv, kinds) {
         return None;
     }
     let master = server.replication.master.as_ref()?;
@@ -231,10 +237,10 @@ fn send_to_master(server: &mut Server, place: u32, id: CommandId, argv: &[&[u8]]
 
 /// Disconnects a replica that sends a command: it would take the reply for a part of the replication stream.
 #[cold]
-fn reject_replica(server: &mut Server, place: u32, id: CommandId) -> Verdict {
+fn reject_replica(server: &mut Server, index: ClientIndex, id: CommandId) -> Verdict {
     let entry = server.commands.entry(id);
     let (name, flags) = (entry.full_name.clone(), entry.info().flags);
-    if let Some(client) = server.clients.at(place) {
+    if let Some(client) = server.clients.at(index) {
         let id = client.id;
         if flags.has(Flags::READONLY) || flags.has(Flags::WRITE) {
             log::warning(&format!(
@@ -267,8 +273,8 @@ pub fn not_writable(server: &Server) -> Option<CommandError> {
 }
 
 /// Is this the PSYNC of a master that recovers from this replica? The command checks that claim.
-fn is_recovery(server: &mut Server, place: u32, info: &CommandInfo) -> bool {
-    let requester = server.clients.at(place).and_then(|client| server.replication.replicas.get(client.id.0));
+fn is_recovery(server: &mut Server, index: ClientIndex, info: &CommandInfo) -> bool {
+    let requester = server.clients.at(index).and_then(|client| server.replication.replicas.get(client.id.0));
     info.name == "psync" && requester.is_some_and(|requester| requester.offers.is_recovering)
 }
 
@@ -297,29 +303,34 @@ fn needs_authentication(client: &Client, info: &CommandInfo) -> Option<CommandEr
 
 /// As `not_permitted`, for the request of a waiting client, which was permitted when it came.
 #[inline]
-pub(super) fn still_permitted(server: &mut Server, place: u32, id: CommandId, argv: &[&[u8]]) -> Option<CommandError> {
-    let is_restricted = server.clients.at(place).is_some_and(|client| client.flags.has(ClientFlags::RESTRICTED));
-    if is_restricted { not_permitted(server, place, id, argv, Context::Toplevel) } else { None }
+pub(super) fn still_permitted(
+    server: &mut Server,
+    index: ClientIndex,
+    id: CommandId,
+    argv: &[&[u8]],
+) -> Option<CommandError> {
+    let is_restricted = server.clients.at(index).is_some_and(|client| client.flags.has(ClientFlags::RESTRICTED));
+    if is_restricted { not_permitted(server, index, id, argv, Context::Toplevel) } else { None }
 }
 
 /// The error if the ACL rules of the client's user forbid the request.
 #[cold]
 pub(super) fn not_permitted(
     server: &mut Server,
-    place: u32,
+    index: ClientIndex,
     id: CommandId,
     argv: &[&[u8]],
     context: Context,
 ) -> Option<CommandError> {
-    let denied = permission::check(server, place, id, argv).err()?;
-    permission::note_denied(server, place, id, argv, denied, context);
-    let user = server.clients.at(place).map(|client| client.user.clone()).unwrap_or_default();
+    let denied = permission::check(server, index, id, argv).err()?;
+    permission::note_denied(server, index, id, argv, denied, context);
+    let user = server.clients.at(index).map(|client| client.user.clone()).unwrap_or_default();
     Some(permission::refusal(server, &user, id, denied))
 }
 
 /// The error for DEBUG, and for commands that load or unload modules, unless the configuration allows them.
 #[inline]
-fn protected_command(server: &mut Server, place: u32, id: CommandId) -> Option<CommandError> {
+fn protected_command(server: &mut Server, index: ClientIndex, id: CommandId) -> Option<CommandError> {
     let entry = server.commands.entry(id);
     if !entry.info().flags.has(Flags::ADMIN) {
         return None;
@@ -332,7 +343,7 @@ fn protected_command(server: &mut Server, place: u32, id: CommandId) -> Option<C
     let allowed = match allowed {
         ProtectedFrom::Yes => true,
         ProtectedFrom::No => false,
-        ProtectedFrom::Local => server.clients.at(place).is_some_and(|client| client.is_local()),
+        ProtectedFrom::Local => server.clients.at(index).is_some_and(|client| client.is_local()),
     };
     (!allowed).then(|| {
         CommandError::err(format!(
@@ -350,26 +361,26 @@ fn not_in_transaction(info: &CommandInfo, in_multi: bool) -> Option<CommandError
 }
 
 /// Does the request have the flag `kind`? For EXEC: does any of the queued commands have it?
-fn is_of_kind(server: &mut Server, place: u32, id: CommandId, argv: &[&[u8]], kind: Flags) -> bool {
+fn is_of_kind(server: &mut Server, index: ClientIndex, id: CommandId, argv: &[&[u8]], kind: Flags) -> bool {
     let info = server.commands.entry(id).info();
     if info.name != "exec" {
         return script::admission_flags(server, info, argv).has(kind);
     }
-    any_queued(server, place, |server, info, argv| script::admission_flags(server, info, argv).has(kind))
+    any_queued(server, index, |server, info, argv| script::admission_flags(server, info, argv).has(kind))
 }
 
 /// Does the command lack `flag`? For EXEC: does any of the queued commands lack it?
-fn lacks_flag(server: &mut Server, place: u32, info: &CommandInfo, flag: Flags) -> bool {
-    !info.flags.has(flag) || info.name == "exec" && any_queued(server, place, |_, queued, _| !queued.flags.has(flag))
+fn lacks_flag(server: &mut Server, index: ClientIndex, info: &CommandInfo, flag: Flags) -> bool {
+    !info.flags.has(flag) || info.name == "exec" && any_queued(server, index, |_, queued, _| !queued.flags.has(flag))
 }
 
 /// After a failed save, or while the append-only file cannot be written, writes are refused, because they could be lost
 /// too. PING returns the error as well.
 #[cold]
-fn cannot_persist(server: &mut Server, place: u32, id: CommandId, argv: &[&[u8]]) -> Option<CommandError> {
+fn cannot_persist(server: &mut Server, index: ClientIndex, id: CommandId, argv: &[&[u8]]) -> Option<CommandError> {
     let refusal = disk_refusal(server)?;
     let is_ping = server.commands.entry(id).info().name == "ping";
-    (is_ping || is_of_kind(server, place, id, argv, Flags::WRITE)).then_some(refusal)
+    (is_ping || is_of_kind(server, index, id, argv, Flags::WRITE)).then_some(refusal)
 }
 
 /// The error for writes while the disk does not keep them.
@@ -430,12 +441,12 @@ fn only_subscriptions(client: &Client, name: &str) -> Option<CommandError> {
 }
 
 /// Does CLIENT PAUSE hold this request back?
-fn is_paused(server: &mut Server, place: u32, id: CommandId, argv: &[&[u8]]) -> bool {
+fn is_paused(server: &mut Server, index: ClientIndex, id: CommandId, argv: &[&[u8]]) -> bool {
     if server.pause.until.is_none_or(|until| server.now.mono >= until) {
         return false;
     }
     let info = server.commands.entry(id).info();
-    let Some(client) = server.clients.at(place) else { return false };
+    let Some(client) = server.clients.at(index) else { return false };
     let in_multi = client.flags.has(ClientFlags::MULTI);
     // Replicas only acknowledge, and clients in WAIT need to know of it.
     if client.flags.has(ClientFlags::REPLICA) || in_multi && info.name != "exec" {
@@ -451,7 +462,7 @@ fn is_paused(server: &mut Server, place: u32, id: CommandId, argv: &[&[u8]]) -> 
     if info.name != "exec" {
         return leaves_something(server, info, argv);
     }
-    any_queued(server, place, leaves_something)
+    any_queued(server, index, leaves_something)
 }
 
 /// Can a command have effects that must be propagated? PUBLISH can, and so can PFCOUNT, which caches its result, though
@@ -466,15 +477,15 @@ pub(super) fn leaves_something(server: &Server, info: &CommandInfo, argv: &[&[u8
 /// Does `is_such` hold for any of the client's queued commands?
 pub(super) fn any_queued(
     server: &mut Server,
-    place: u32,
+    index: ClientIndex,
     is_such: impl Fn(&Server, &CommandInfo, &[&[u8]]) -> bool,
 ) -> bool {
-    let Some(multi) = server.clients.at(place).and_then(|client| client.multi.take()) else { return false };
+    let Some(multi) = server.clients.at(index).and_then(|client| client.multi.take()) else { return false };
     let any = multi.queue.iter().any(|queued| {
         let argv: Vec<&[u8]> = queued.argv.iter().map(Vec::as_slice).collect();
         is_such(server, server.commands.entry(queued.id).info(), &argv)
     });
-    if let Some(client) = server.clients.at(place) {
+    if let Some(client) = server.clients.at(index) {
         client.multi = Some(multi);
     }
     any

@@ -4,7 +4,7 @@
 use crate::base::time::MonoTime;
 use crate::config::{Config, DEFRAG_IGNORE_BYTES_DEFAULT, MaxmemoryPolicy};
 use crate::keyspace::evict::{EvictionPolicy, VictimOrder};
-use crate::server::{ClientFlags, ClientId, Server};
+use crate::server::{ClientFlags, ClientId, ClientIndex, Server};
 use crate::storage::alloc;
 
 /// Microseconds of eviction for one command, however much it must make up for: what `maxmemory-eviction-tenacity` is; 10
@@ -69,11 +69,11 @@ pub fn make_room(server: &mut Server) -> Room {
 
 /// As `make_room`, before a request of this client, whose earlier replies may not be counted yet.
 #[inline]
-pub(super) fn evict_before_request(server: &mut Server, client: Option<u32>) -> Room {
+pub(super) fn evict_before_request(server: &mut Server, client: Option<ClientIndex>) -> Room {
     if alloc::used_memory() <= server.eviction.safe_below && server.eviction.left_over == 0 {
         return Room::Enough;
     }
-    client.into_iter().for_each(|place| server.clients.recount_output(place));
+    client.into_iter().for_each(|index| server.clients.recount_output(index));
     evict(server)
 }
 
@@ -298,9 +298,9 @@ pub fn evict_clients(server: &mut Server) {
 }
 
 /// Brings the sum of client memory up to date with one client.
-pub fn count_client(server: &mut Server, place: u32) {
-    server.clients.recount(place);
-    if let Some(client) = server.clients.at(place) {
+pub fn count_client(server: &mut Server, index: ClientIndex) {
+    server.clients.recount(index);
+    if let Some(client) = server.clients.at(index) {
         let bytes = if client.is_gone() { 0 } else { client.memory_bytes() };
         server.client_memory = server.client_memory + bytes - client.counted_memory;
         client.counted_memory = bytes;
@@ -309,9 +309,9 @@ pub fn count_client(server: &mut Server, place: u32) {
 
 /// Counts a client that sent something. If it holds more than before and clients hold too much, some go at once: whoever
 /// asks next in the same turn finds them gone.
-pub fn count_sender(server: &mut Server, place: u32) {
+pub fn count_sender(server: &mut Server, index: ClientIndex) {
     let before = server.client_memory;
-    count_client(server, place);
+    count_client(server, index);
     let limit = server.config.maxmemory_clients.bytes(server.config.maxmemory) as usize;
     if server.client_memory > before && limit > 0 && server.client_memory > limit {
         evict_clients(server);

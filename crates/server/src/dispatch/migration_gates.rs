@@ -2,7 +2,7 @@
 
 use crate::base::slot::Slot;
 use crate::server::search::Search;
-use crate::server::{ClientFlags, CommandId, CommandTable, Server};
+use crate::server::{ClientFlags, ClientIndex, CommandId, CommandTable, Server};
 use crate::spec::{CommandInfo, Flags};
 
 use super::gates;
@@ -10,9 +10,9 @@ use super::gates;
 /// Must this request wait, because it may change a key that is in flight? Scripts may change any key, and so may writes without
 /// keys, like FLUSHALL.
 #[cold]
-pub(super) fn wants_moving_key(server: &mut Server, place: u32, id: CommandId, argv: &[&[u8]]) -> bool {
+pub(super) fn wants_moving_key(server: &mut Server, index: ClientIndex, id: CommandId, argv: &[&[u8]]) -> bool {
     let info = server.commands.entry(id).info();
-    let in_multi = server.clients.at(place).is_some_and(|client| client.flags.has(ClientFlags::MULTI));
+    let in_multi = server.clients.at(index).is_some_and(|client| client.flags.has(ClientFlags::MULTI));
     // Scripts and writes without keys wait until no key is in flight, other writes only for their own keys.
     let wants_all = |server: &Server, info: &CommandInfo, argv: &[&[u8]]| {
         if info.flags.has(Flags::SCRIPT_RUNNER) {
@@ -26,7 +26,7 @@ pub(super) fn wants_moving_key(server: &mut Server, place: u32, id: CommandId, a
         info.flags.has(Flags::WRITE) && keys.iter().any(is_moving)
     };
     let (needs_rest, must_wait) = match (info.name, in_multi) {
-        ("exec", _) => (gates::any_queued(server, place, wants_all), gates::any_queued(server, place, wants_one)),
+        ("exec", _) => (gates::any_queued(server, index, wants_all), gates::any_queued(server, index, wants_one)),
         (_, true) => (false, false),
         _ => (wants_all(server, info, argv), wants_one(server, info, argv)),
     };
@@ -39,9 +39,9 @@ pub(super) fn wants_moving_key(server: &mut Server, place: u32, id: CommandId, a
 /// Must this request wait, because it may write to a slot that is being handed over? Scripts without keys may write anywhere, and so
 /// may writes without keys, like FLUSHALL.
 #[cold]
-pub(super) fn must_wait(server: &mut Server, place: u32, id: CommandId, argv: &[&[u8]]) -> bool {
+pub(super) fn must_wait(server: &mut Server, index: ClientIndex, id: CommandId, argv: &[&[u8]]) -> bool {
     let info = server.commands.entry(id).info();
-    let in_multi = server.clients.at(place).is_some_and(|client| client.flags.has(ClientFlags::MULTI));
+    let in_multi = server.clients.at(index).is_some_and(|client| client.flags.has(ClientFlags::MULTI));
     let writes_there = |server: &Server, info: &CommandInfo, argv: &[&[u8]]| {
         if !gates::leaves_something(server, info, argv) || matches!(info.name, "publish" | "spublish") {
             return false;
@@ -52,7 +52,7 @@ pub(super) fn must_wait(server: &mut Server, place: u32, id: CommandId, argv: &[
         keys.is_empty() || keys.iter().filter_map(|(at, _)| argv.get(*at)).map(|key| Slot::of_key(key)).any(is_held)
     };
     let must_wait = match (info.name, in_multi) {
-        ("exec", _) => gates::any_queued(server, place, writes_there),
+        ("exec", _) => gates::any_queued(server, index, writes_there),
         (_, true) => false,
         _ => writes_there(server, info, argv),
     };
@@ -62,9 +62,9 @@ pub(super) fn must_wait(server: &mut Server, place: u32, id: CommandId, argv: &[
 
 /// Must this request wait, because one of its keys is missing in a slot that is being repaired? Notes the keys that arrive.
 #[cold]
-pub(super) fn awaits_repair(server: &mut Server, place: u32, id: CommandId, argv: &[&[u8]]) -> bool {
+pub(super) fn awaits_repair(server: &mut Server, index: ClientIndex, id: CommandId, argv: &[&[u8]]) -> bool {
     let info = server.commands.entry(id).info();
-    let Some((db, flags)) = server.clients.at(place).map(|client| (client.db, client.flags)) else { return false };
+    let Some((db, flags)) = server.clients.at(index).map(|client| (client.db, client.flags)) else { return false };
     let lacks_key = |server: &Server, info: &CommandInfo, argv: &[&[u8]]| {
         let keys = info.find_keys(argv).unwrap_or_default();
         keys.iter().filter_map(|(at, _)| argv.get(*at)).any(|key| {
@@ -78,7 +78,7 @@ pub(super) fn awaits_repair(server: &mut Server, place: u32, id: CommandId, argv
             server.migrations.repairs.entry(Slot::of_key(key)).and_modify(|active_at| *active_at = server.now.mono);
             false
         }
-        ("exec", _) => gates::any_queued(server, place, lacks_key),
+        ("exec", _) => gates::any_queued(server, index, lacks_key),
         _ => !flags.has(ClientFlags::MULTI) && lacks_key(server, info, argv),
     }
 }

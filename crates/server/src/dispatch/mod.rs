@@ -27,7 +27,7 @@ use crate::server::client::QueuedCommand;
 pub use crate::server::client::messages::write_error;
 use crate::server::context::BigArg;
 use crate::server::table::CommandEntry;
-use crate::server::{ClientFlags, Clients, CommandId, Server, ShutdownRequest};
+use crate::server::{ClientFlags, ClientIndex, Clients, CommandId, Server, ShutdownRequest};
 use crate::spec::Flags;
 use crate::storage::alloc::good_size;
 
@@ -51,48 +51,48 @@ pub enum Dispatched {
     Shutdown(ShutdownRequest),
 }
 
-/// Executes one request of the client at `place`. Its reply is in the client's output afterwards.
-pub fn execute_request(server: &mut Server, place: u32, argv: &[&[u8]], bigs: &[BigArg]) -> Dispatched {
-    let dispatched = execute(server, place, argv, bigs);
+/// Executes one request of the client at `index`. Its reply is in the client's output afterwards.
+pub fn execute_request(server: &mut Server, index: ClientIndex, argv: &[&[u8]], bigs: &[BigArg]) -> Dispatched {
+    let dispatched = execute(server, index, argv, bigs);
     // The remembered key lies in the arguments, whose memory is used again after the request.
     server.keyspace.forget_key();
     dispatched
 }
 
 #[inline]
-fn execute(server: &mut Server, place: u32, argv: &[&[u8]], bigs: &[BigArg]) -> Dispatched {
-    let Some(client) = server.clients.at(place) else { return Dispatched::Done(Flow::Stop) };
+fn execute(server: &mut Server, index: ClientIndex, argv: &[&[u8]], bigs: &[BigArg]) -> Dispatched {
+    let Some(client) = server.clients.at(index) else { return Dispatched::Done(Flow::Stop) };
     client.last_interaction = server.now.mono;
     let plain = server.commands.lookup(argv[0]).filter(|&id| server.commands.entry(id).subcommands.is_empty());
     let id = match plain.map_or_else(|| lookup_command(server, argv), Ok) {
         Ok(id) => id,
-        Err(_) if is_other_protocol(argv[0]) => return Dispatched::Done(close_intruder(server, place)),
+        Err(_) if is_other_protocol(argv[0]) => return Dispatched::Done(close_intruder(server, index)),
         Err(error) => {
-            reject(server, place, None, &error);
+            reject(server, index, None, &error);
             return Dispatched::Done(Flow::Next);
         }
     };
     if let Err(error) = check_arity(server, id, argv) {
-        reject(server, place, Some(id), &error);
+        reject(server, index, Some(id), &error);
         return Dispatched::Done(Flow::Next);
     }
-    match gates::check(server, place, id, server.commands.entry(id).info(), argv) {
+    match gates::check(server, index, id, server.commands.entry(id).info(), argv) {
         gates::Verdict::Pass => {}
-        gates::Verdict::Queue => return Dispatched::Done(queue(&mut server.clients, place, id, argv)),
+        gates::Verdict::Queue => return Dispatched::Done(queue(&mut server.clients, index, id, argv)),
         gates::Verdict::Postpone => return Dispatched::Done(Flow::Postpone),
         gates::Verdict::Stop => return Dispatched::Done(Flow::Stop),
         gates::Verdict::Import => return Dispatched::Import(id),
         gates::Verdict::Refuse(error) => {
-            reject(server, place, Some(id), &error);
+            reject(server, index, Some(id), &error);
             return Dispatched::Done(Flow::Next);
         }
         gates::Verdict::Redirect(refusal) => {
-            redirect::answer(server, place, id, &refusal);
+            redirect::answer(server, index, id, &refusal);
             return Dispatched::Done(Flow::Next);
         }
     }
     server.propagation.begin_unit();
-    let called = call::call(server, place, id, argv, bigs, call::Mode::Client);
+    let called = call::call(server, index, id, argv, bigs, call::Mode::Client);
     if !matches!(called, call::Called::RunQueued | call::Called::Parked) {
         server.propagation.end_unit();
     }
@@ -101,32 +101,32 @@ fn execute(server: &mut Server, place: u32, argv: &[&[u8]], bigs: &[BigArg]) -> 
     }
     Dispatched::Done(match called {
         call::Called::Shutdown(request) => return Dispatched::Shutdown(request),
-        call::Called::Done => flow_of(server, place),
+        call::Called::Done => flow_of(server, index),
         call::Called::RunQueued => {
-            if !transaction::run_queued(server, place, argv) {
+            if !transaction::run_queued(server, index, argv) {
                 return Dispatched::Done(Flow::Stop);
             }
             server.propagation.end_unit();
             deliver::after_command(server);
-            flow_of(server, place)
+            flow_of(server, index)
         }
         call::Called::Parked => Flow::Stop,
         call::Called::Again => Flow::Postpone,
         call::Called::Block(block) => {
-            unblock::block_client(server, place, *block, argv);
+            unblock::block_client(server, index, *block, argv);
             Flow::Stop
         }
     })
 }
 
 /// Does the client take further requests?
-pub fn flow_of(server: &mut Server, place: u32) -> Flow {
+pub fn flow_of(server: &mut Server, index: ClientIndex) -> Flow {
     let stopped = ClientFlags::CLOSING
         .or(ClientFlags::CLOSE_AFTER_REPLY)
         .or(ClientFlags::BLOCKED)
         .or(ClientFlags::SCRIPT)
         .or(ClientFlags::OUTPUT_PAUSED);
-    match server.clients.at(place) {
+    match server.clients.at(index) {
         Some(client) if !client.flags.has(stopped) => Flow::Next,
         _ => Flow::Stop,
     }
@@ -180,8 +180,8 @@ fn is_other_protocol(name: &[u8]) -> bool {
 
 /// Closes the connection of a client that speaks HTTP, before commands in the HTTP body are executed.
 #[cold]
-fn close_intruder(server: &mut Server, place: u32) -> Flow {
-    if let Some(client) = server.clients.at(place) {
+fn close_intruder(server: &mut Server, index: ClientIndex) -> Flow {
+    if let Some(client) = server.clients.at(index) {
         let id = client.id;
         log::warning(&format!(
             "Possible SECURITY ATTACK: {} sent an HTTP request (POST or Host:), which suggests cross-protocol \
@@ -209,32 +209,32 @@ fn unknown_command(argv: &[&[u8]]) -> CommandError {
 
 /// Sends an error for a request that is not executed. In MULTI the transaction fails too: at once if the request is
 /// EXEC, otherwise when EXEC comes.
-pub(crate) fn reject(server: &mut Server, place: u32, id: Option<CommandId>, error: &CommandError) {
+pub(crate) fn reject(server: &mut Server, index: ClientIndex, id: Option<CommandId>, error: &CommandError) {
     if let Some(id) = id {
         let entry = server.commands.entry_mut(id);
         entry.stats.rejected_calls += 1;
         if entry.info().name == "exec" {
-            transaction::discard(server, place);
+            transaction::discard(server, index);
             let text = error.to_string();
             let why = text.strip_prefix("ERR ").unwrap_or(&text);
-            return write_error(server, place, &format!("EXECABORT Transaction discarded because of: {why}"));
+            return write_error(server, index, &format!("EXECABORT Transaction discarded because of: {why}"));
         }
     }
-    note_refusal(server, place);
-    write_error(server, place, &error.to_string());
+    note_refusal(server, index);
+    write_error(server, index, &error.to_string());
 }
 
 /// A request that does not run spoils its transaction, and needs nothing that was prepared for it.
-fn note_refusal(server: &mut Server, place: u32) {
-    let Some(client) = server.clients.at(place) else { return };
+fn note_refusal(server: &mut Server, index: ClientIndex) {
+    let Some(client) = server.clients.at(index) else { return };
     client.prepared = None;
     if client.flags.has(ClientFlags::MULTI) {
         client.flags = client.flags.or(ClientFlags::DIRTY_EXEC);
     }
 }
 
-fn queue(clients: &mut Clients, place: u32, id: CommandId, argv: &[&[u8]]) -> Flow {
-    let Some(client) = clients.at(place) else { return Flow::Stop };
+fn queue(clients: &mut Clients, index: ClientIndex, id: CommandId, argv: &[&[u8]]) -> Flow {
+    let Some(client) = clients.at(index) else { return Flow::Stop };
     // The transaction cannot succeed after a refused command or a changed key, so no more commands are kept.
     if !client.flags.has(ClientFlags::DIRTY_EXEC.or(ClientFlags::DIRTY_CAS)) {
         let multi = client.multi.get_or_insert_default();

@@ -9,7 +9,7 @@ use crate::cluster::node::{MYSELF, Node};
 use crate::resp::CommandError;
 use crate::server::client::QueuedCommand;
 use crate::server::client::wake::unblock_client;
-use crate::server::{Client, ClientFlags, ClientId, Clients, CommandId, KeyPlace, Server};
+use crate::server::{Client, ClientFlags, ClientId, ClientIndex, Clients, CommandId, KeyPlace, Server};
 use crate::spec::{CommandInfo, Flags, KeyFlags};
 
 use super::{find_command, script};
@@ -101,7 +101,7 @@ impl<'a> Wish<'a> {
 
 /// A fast check for the usual cases. True if the request has no keys, or a single key whose slot this node serves.
 #[inline]
-pub(super) fn is_served_at_sight(server: &mut Server, place: u32, id: CommandId, argv: &[&[u8]]) -> bool {
+pub(super) fn is_served_at_sight(server: &mut Server, index: ClientIndex, id: CommandId, argv: &[&[u8]]) -> bool {
     let entry = server.commands.entry(id);
     match (entry.key_place, &server.cluster, argv) {
         (KeyPlace::First, Some(cluster), [_, key, ..]) => {
@@ -110,43 +110,43 @@ pub(super) fn is_served_at_sight(server: &mut Server, place: u32, id: CommandId,
             cluster.serves(slot)
                 || cluster.serves_reads(slot)
                     && entry.info().flags.has(Flags::READONLY)
-                    && server.clients.at(place).is_some_and(reads)
+                    && server.clients.at(index).is_some_and(reads)
         }
         (key_place, ..) => key_place == KeyPlace::Nowhere,
     }
 }
 
-/// Checks a request of the client at `place`. None if this node serves it.
-pub(super) fn check(server: &mut Server, place: u32, id: CommandId, argv: &[&[u8]]) -> Option<Refusal> {
+/// Checks a request of the client at `index`. None if this node serves it.
+pub(super) fn check(server: &mut Server, index: ClientIndex, id: CommandId, argv: &[&[u8]]) -> Option<Refusal> {
     server.cluster.as_ref()?;
     let info = server.commands.entry(id).info();
     if info.name == "exec" {
-        let multi = server.clients.at(place)?.multi.take()?;
-        let refusal = check_queued(server, place, &multi.queue);
-        server.clients.at(place)?.multi = Some(multi);
+        let multi = server.clients.at(index)?.multi.take()?;
+        let refusal = check_queued(server, index, &multi.queue);
+        server.clients.at(index)?.multi = Some(multi);
         return refusal;
     }
     let mut wish = Wish::default();
     wish.add(info, script::admission_flags(server, info, argv), argv);
-    decide(server, place, &wish, info.flags.has(Flags::ASKING))
+    decide(server, index, &wish, info.flags.has(Flags::ASKING))
 }
 
-fn check_queued(server: &mut Server, place: u32, queue: &[QueuedCommand]) -> Option<Refusal> {
+fn check_queued(server: &mut Server, index: ClientIndex, queue: &[QueuedCommand]) -> Option<Refusal> {
     let mut wish = Wish::default();
     for queued in queue {
         let argv: Vec<&[u8]> = queued.argv.iter().map(Vec::as_slice).collect();
         let info = server.commands.entry(queued.id).info();
         wish.add(info, script::admission_flags(server, info, &argv), &argv);
     }
-    decide(server, place, &wish, false)
+    decide(server, index, &wish, false)
 }
 
-fn decide(server: &mut Server, place: u32, wish: &Wish<'_>, is_asking: bool) -> Option<Refusal> {
+fn decide(server: &mut Server, index: ClientIndex, wish: &Wish<'_>, is_asking: bool) -> Option<Refusal> {
     let slot = wish.slot?;
     if wish.is_cross_slot {
         return Some(Refusal::CrossSlot);
     }
-    let client = server.clients.at(place)?;
+    let client = server.clients.at(index)?;
     let (flags, db) = (client.flags, client.db);
     let Server { cluster, keyspace, clients, .. } = server;
     let cluster = cluster.as_deref()?;
@@ -172,7 +172,7 @@ fn decide(server: &mut Server, place: u32, wish: &Wish<'_>, is_asking: bool) -> 
         return match count_missing() {
             0 => (wish.writes && cluster.is_in_doubt(slot)).then_some(Refusal::InDoubt),
             missing if missing < wish.keys.len() => Some(Refusal::TryAgain),
-            _ => Some(Refusal::Ask(slot, shown_endpoint(cluster, target, clients.at(place)?))),
+            _ => Some(Refusal::Ask(slot, shown_endpoint(cluster, target, clients.at(index)?))),
         };
     }
     // A client that was sent to the target may arrive after its demotion.
@@ -184,7 +184,7 @@ fn decide(server: &mut Server, place: u32, wish: &Wish<'_>, is_asking: bool) -> 
     if is_here {
         return None;
     }
-    Some(Refusal::Moved(slot, shown_endpoint(cluster, owner, clients.at(place)?)))
+    Some(Refusal::Moved(slot, shown_endpoint(cluster, owner, clients.at(index)?)))
 }
 
 /// A node's address as redirections show it. If the host is empty, the client uses the host that it has asked.
@@ -194,8 +194,8 @@ fn shown_endpoint(cluster: &Cluster, node: &Node, client: &Client) -> String {
 }
 
 /// Marks ASKING as used after a request was checked. ASKING is valid for one command, or for one transaction.
-pub(super) fn follow_asking(clients: &mut Clients, place: u32, info: &CommandInfo) {
-    let Some(client) = clients.at(place) else { return };
+pub(super) fn follow_asking(clients: &mut Clients, index: ClientIndex, info: &CommandInfo) {
+    let Some(client) = clients.at(index) else { return };
     let goes_on = client.flags.has(ClientFlags::MULTI) && !matches!(info.name, "exec" | "discard");
     if !client.flags.has(ClientFlags::ASKING) || goes_on || matches!(info.name, "asking" | "multi") {
         return;
@@ -205,8 +205,8 @@ pub(super) fn follow_asking(clients: &mut Clients, place: u32, info: &CommandInf
 }
 
 /// Removes an ASKING that an earlier command has used.
-pub(super) fn end_asking(clients: &mut Clients, place: u32) {
-    if let Some(client) = clients.at(place)
+pub(super) fn end_asking(clients: &mut Clients, index: ClientIndex) {
+    if let Some(client) = clients.at(index)
         && client.flags.has(ClientFlags::ASKED)
     {
         client.flags = client.flags.without(ClientFlags::ASKING.or(ClientFlags::ASKED));
@@ -220,7 +220,7 @@ pub(super) fn end_asking(clients: &mut Clients, place: u32) {
 /// The error for the script.
 pub(super) fn check_call(
     server: &mut Server,
-    place: u32,
+    index: ClientIndex,
     id: CommandId,
     argv: &[&[u8]],
     only_slot: Option<Slot>,
@@ -229,7 +229,7 @@ pub(super) fn check_call(
     let mut wish = Wish::default();
     wish.add(info, info.flags, argv);
     let refuse = |text: &'static str| Err(CommandError::err(text));
-    match decide(server, place, &wish, false) {
+    match decide(server, index, &wish, false) {
         None if only_slot.is_some_and(|only| wish.slot.is_some_and(|slot| slot != only)) => {}
         None => return Ok(wish.slot),
         Some(Refusal::CrossSlot) => {}
@@ -255,9 +255,11 @@ pub fn redirect_blocked(server: &mut Server) {
             continue;
         };
         let argv: Vec<&[u8]> = request.iter().map(Vec::as_slice).collect();
-        let Some((place, command)) = server.clients.place(id).zip(find_command(server, &argv).ok()) else { continue };
+        let Some((index, command)) = server.clients.index_of(id).zip(find_command(server, &argv).ok()) else {
+            continue;
+        };
         // While a slot is moving, its clients go on waiting: their key may still be created here.
-        let refusal = match check(server, place, command, &argv) {
+        let refusal = match check(server, index, command, &argv) {
             None | Some(Refusal::Ask(..) | Refusal::TryAgain | Refusal::InDoubt) => continue,
             Some(Refusal::Unserved) if server.cluster.as_ref().is_some_and(|cluster| !cluster.is_ok()) => {
                 Refusal::Down { serves_reads: false }
@@ -273,30 +275,30 @@ pub fn redirect_blocked(server: &mut Server) {
 pub(super) fn redirect_lease_waiter(server: &mut Server, id: ClientId) -> bool {
     let Some(client) = server.clients.get(id).filter(|_| server.cluster.is_some()) else { return false };
     let Some(request) = client.blocked.as_ref().map(|blocked| blocked.argv.clone()) else { return false };
-    let Some((place, command)) = server.clients.place(id).zip(client.last_command) else { return false };
+    let Some((index, command)) = server.clients.index_of(id).zip(client.last_command) else { return false };
     let argv: Vec<&[u8]> = request.iter().map(Vec::as_slice).collect();
-    let refusal = check(server, place, command, &argv);
+    let refusal = check(server, index, command, &argv);
     refusal.is_some_and(|refusal| unblock_client(server, id, Some(&refusal.error().to_string())))
 }
 
 /// Sends the error for a request that this node does not serve. In MULTI the transaction fails too: at once if the
 /// request is EXEC, otherwise when EXEC comes.
-pub(super) fn answer(server: &mut Server, place: u32, id: CommandId, refusal: &Refusal) {
+pub(super) fn answer(server: &mut Server, index: ClientIndex, id: CommandId, refusal: &Refusal) {
     let entry = server.commands.entry_mut(id);
     entry.stats.rejected_calls += 1;
     let is_exec = entry.info().name == "exec";
     if is_exec {
-        super::transaction::discard(server, place);
+        super::transaction::discard(server, index);
     } else {
-        super::note_refusal(server, place);
+        super::note_refusal(server, index);
     }
     if refusal.depends_on_keys()
         && server.has_in_sync_set()
         && server.keyspace.unsynced.is_active()
-        && let Some(position) = server.clients.at(place).map(|client| client.out.position())
+        && let Some(position) = server.clients.at(index).map(|client| client.out.position())
     {
         // The deletion of a migrated key, or the opening of the slot, may be uncommitted.
-        server.hold_output(place, position, server.persistence.aof.epoch);
+        server.hold_output(index, position, server.propagation.epoch());
     }
-    super::write_error(server, place, &refusal.error().to_string());
+    super::write_error(server, index, &refusal.error().to_string());
 }

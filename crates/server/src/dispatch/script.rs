@@ -7,6 +7,7 @@
 use smallvec::SmallVec;
 
 use crate::acl::Context;
+use crate::base::commit::CommitEpoch;
 use crate::base::host::Host;
 use crate::base::log;
 use crate::base::shown::shown;
@@ -17,7 +18,7 @@ use crate::scripting::ffi::machine::Exchange;
 use crate::scripting::{Call, End, Kind, Repeated, ScriptFlags, Sha, Shebang, Step, Words};
 use crate::server::propagation::Listeners;
 use crate::server::scripting::{CallBefore, ClientBefore, Remaining, Running, ScriptRequest, Scripting};
-use crate::server::{ClientFlags, CommandId, Server, permission};
+use crate::server::{ClientFlags, ClientIndex, CommandId, Server, permission};
 use crate::spec::{CommandInfo, Flags};
 
 use super::call::{self, Mode};
@@ -34,14 +35,14 @@ pub(super) enum Ran {
     Parked,
 }
 
-/// Runs a script for the client at `place`. If `call` is given, the script may be parked; the command that runs it then
+/// Runs a script for the client at `index`. If `call` is given, the script may be parked; the command that runs it then
 /// ends later.
 ///
 /// # Errors
 /// If the script may not run.
 pub(super) fn run(
     server: &mut Server,
-    place: u32,
+    index: ClientIndex,
     request: Box<ScriptRequest>,
     call: Option<(CallBefore, &[&[u8]])>,
 ) -> Result<Ran, CommandError> {
@@ -55,7 +56,7 @@ pub(super) fn run(
     let Some(mut engine) = server.scripting.engine(kind).take() else {
         return Err(CommandError::err("There is no Lua state to run the script"));
     };
-    let Some(client) = server.clients.at(place) else { return Ok(Ran::Done { failed: false }) };
+    let Some(client) = server.clients.at(index) else { return Ok(Ran::Done { failed: false }) };
     let before =
         ClientBefore { db: client.db, proto: client.proto, flags: client.flags, out: std::mem::take(&mut client.out) };
     client.own_proto = Some(client.proto);
@@ -86,12 +87,12 @@ pub(super) fn run(
         call: None,
         remaining: None,
         unit: None,
-        seen: 0,
+        seen: CommitEpoch::NONE,
         is_orphan: false,
     };
     let started_us = running.started_us;
-    if let Some(end) = drive(server, place, &mut running, may_park, started_us) {
-        return Ok(Ran::Done { failed: finish(server, place, running, end).0 });
+    if let Some(end) = drive(server, index, &mut running, may_park, started_us) {
+        return Ok(Ran::Done { failed: finish(server, index, running, end).0 });
     }
     running.unit = server.propagation.suspend_unit();
     running.seen = server.keyspace.unsynced.take_seen();
@@ -138,7 +139,13 @@ fn may_begin(server: &mut Server, request: &ScriptRequest, is_out_of_memory: boo
 }
 
 /// Continues a script until it ends, has run too long, or has used up its slice of the turn. Returns how it ended, if it did.
-fn drive(server: &mut Server, place: u32, running: &mut Running, may_park: bool, slice_start: u64) -> Option<End> {
+fn drive(
+    server: &mut Server,
+    index: ClientIndex,
+    running: &mut Running,
+    may_park: bool,
+    slice_start: u64,
+) -> Option<End> {
     let mut turn = server.now;
     server.now = running.now;
     // A script that was parked runs for at least one tick in its slice.
@@ -147,13 +154,13 @@ fn drive(server: &mut Server, place: u32, running: &mut Running, may_park: bool,
         running.step = match std::mem::replace(&mut running.step, Step::Tick) {
             Step::End(end) => break Some(end),
             Step::Call(mut call) => {
-                call_command(server, place, running, &mut call);
+                call_command(server, index, running, &mut call);
                 // The script's time stands still even if a command has moved the clocks.
                 turn = turn.plus_us(server.now.mono.since(turn.mono));
                 server.now = running.now;
                 running.engine.answer(call.exchange)
             }
-            Step::MayCall(call) => running.engine.permit(may_call(server, place, &call)),
+            Step::MayCall(call) => running.engine.permit(may_call(server, index, &call)),
             Step::Tick => {
                 if let Some(why) = running.killed.filter(|_| !running.is_told) {
                     running.is_told = true;
@@ -198,10 +205,10 @@ fn takes_too_long(host: &dyn Host, config: &Config, running: &mut Running, slice
 
 /// Ends a script: restores the client's state and writes the reply. Returns whether the script failed, and whether the
 /// client is gone.
-fn finish(server: &mut Server, place: u32, running: Running, end: End) -> (bool, bool) {
+fn finish(server: &mut Server, index: ClientIndex, running: Running, end: End) -> (bool, bool) {
     let Running { request, engine, client: id, before, is_orphan, .. } = running;
     *server.scripting.engine(request.kind) = Some(engine);
-    let Some(client) = server.clients.at(place).filter(|client| client.id == id) else { return (true, true) };
+    let Some(client) = server.clients.at(index).filter(|client| client.id == id) else { return (true, true) };
     client.db = before.db;
     client.proto = before.proto;
     client.own_proto = None;
@@ -216,11 +223,11 @@ fn finish(server: &mut Server, place: u32, running: Running, end: End) -> (bool,
     let failed = matches!(end, End::Failed { .. });
     match end {
         End::Reply(bytes) if !is_muted => Reply::new(&mut client.out, client.proto).raw(&bytes),
-        End::Failed { line, is_counted: false } => write_error(server, place, &shown(&line)),
+        End::Failed { line, is_counted: false } => write_error(server, index, &shown(&line)),
         End::Failed { line, .. } if !is_muted => Reply::new(&mut client.out, client.proto).error(&shown(&line)),
         _ => {}
     }
-    if let Some(client) = server.clients.at(place)
+    if let Some(client) = server.clients.at(index)
         && !client.flags.has(ClientFlags::DENY_BLOCKING)
         && let Some(mut deferred) = client.deferred.take()
     {
@@ -264,11 +271,11 @@ pub(super) fn admission_flags(server: &Server, info: &CommandInfo, argv: &[&[u8]
 pub fn resume(server: &mut Server) -> Option<(crate::server::ClientId, bool)> {
     let mut running = server.scripting.parked.take()?;
     let id = running.client;
-    let Some(place) = server.clients.place(id) else { return Some((id, true)) };
+    let Some(index) = server.clients.index_of(id) else { return Some((id, true)) };
     server.propagation.resume_unit(running.unit);
     server.keyspace.unsynced.resume_seen(running.seen);
     let slice_start = server.host.mono_us();
-    let Some(end) = drive(server, place, &mut running, true, slice_start) else {
+    let Some(end) = drive(server, index, &mut running, true, slice_start) else {
         running.unit = server.propagation.suspend_unit();
         running.seen = server.keyspace.unsynced.take_seen();
         server.scripting.parked = Some(running);
@@ -276,12 +283,12 @@ pub fn resume(server: &mut Server) -> Option<(crate::server::ClientId, bool)> {
     };
     let (before, remaining) = (running.call.take(), running.remaining.take());
     let mark = running.before.out.mark();
-    let (failed, is_orphan) = finish(server, place, *running, end);
+    let (failed, is_orphan) = finish(server, index, *running, end);
     if let Some(before) = before {
-        call::end_script(server, place, &before, mark, failed);
+        call::end_script(server, index, &before, mark, failed);
     }
     if let Some(remaining) = remaining
-        && !transaction::resume(server, place, remaining)
+        && !transaction::resume(server, index, remaining)
     {
         return None;
     }
@@ -307,10 +314,10 @@ fn refused(server: &mut Server, error: &CommandError) -> Vec<u8> {
 }
 
 /// Executes a command for a script, and puts the reply into the call's exchange.
-fn call_command(server: &mut Server, place: u32, running: &mut Running, call: &mut Call) {
+fn call_command(server: &mut Server, index: ClientIndex, running: &mut Running, call: &mut Call) {
     let Exchange { argv, reply } = &mut *call.exchange;
     let argv: SmallVec<[&[u8]; 8]> = argv.iter().collect();
-    let id = match may_execute(server, place, running, &argv, call.words) {
+    let id = match may_execute(server, index, running, &argv, call.words) {
         Ok(id) => id,
         Err((id, error)) => {
             if let Some(id) = id {
@@ -323,7 +330,7 @@ fn call_command(server: &mut Server, place: u32, running: &mut Running, call: &m
     if server.commands.entry(id).info().flags.has(Flags::WRITE) {
         running.has_written = true;
     }
-    let Some(client) = server.clients.at(place) else { return };
+    let Some(client) = server.clients.at(index) else { return };
     client.proto = call.proto;
     client.out.lend(std::mem::take(reply));
     server.propagation.listeners = match call.repeated {
@@ -338,10 +345,10 @@ fn call_command(server: &mut Server, place: u32, running: &mut Running, call: &m
         // As in Redis, a script that waits for the clock ends after the busy threshold. Its keys still do not expire.
         server.catch_up_clocks();
     }
-    call::call(server, place, id, &argv, &[], Mode::Script);
+    call::call(server, index, id, &argv, &[], Mode::Script);
     server.keyspace.for_script = false;
     server.propagation.listeners = Listeners::All;
-    if let Some(client) = server.clients.at(place) {
+    if let Some(client) = server.clients.at(index) {
         let out = std::mem::take(&mut client.out);
         *reply = if out.piece_count() == 0 { out.into_vec() } else { flatten(server, out) };
     }
@@ -369,7 +376,7 @@ type Refusal = (Option<CommandId>, CommandError);
 /// The command that a script calls, if the script may call it.
 fn may_execute(
     server: &mut Server,
-    place: u32,
+    index: ClientIndex,
     running: &mut Running,
     argv: &[&[u8]],
     words: Words,
@@ -391,11 +398,11 @@ fn may_execute(
     if !info.flags.has(Flags::STALE) && gates::is_stale(server) {
         return refuse("Can not execute the command on a stale replica");
     }
-    if server.clients.at(place).is_some_and(|client| client.flags.has(ClientFlags::RESTRICTED))
-        && let Err(denied) = permission::check(server, place, id, argv)
+    if server.clients.at(index).is_some_and(|client| client.flags.has(ClientFlags::RESTRICTED))
+        && let Err(denied) = permission::check(server, index, id, argv)
     {
-        permission::note_denied(server, place, id, argv, denied, Context::Lua);
-        let user = server.clients.at(place).map(|client| client.user.clone()).unwrap_or_default();
+        permission::note_denied(server, index, id, argv, denied, Context::Lua);
+        let user = server.clients.at(index).map(|client| client.user.clone()).unwrap_or_default();
         let line = permission::refusal(server, &user, id, denied).to_string();
         let why = line.strip_prefix("NOPERM ").unwrap_or(&line);
         return Err((Some(id), CommandError::err(format!("ACL failure in script: {why}"))));
@@ -421,7 +428,7 @@ fn may_execute(
     if server.cluster.is_some() {
         // A script without a `#!` line may use several slots of this node.
         let is_bound = running.request.flags.is_some_and(|flags| !flags.has(ScriptFlags::ALLOW_CROSS_SLOT_KEYS));
-        let slot = redirect::check_call(server, place, id, argv, running.slot.filter(|_| is_bound))
+        let slot = redirect::check_call(server, index, id, argv, running.slot.filter(|_| is_bound))
             .map_err(|error| (Some(id), error))?;
         running.slot = running.slot.or(slot);
     }
@@ -434,7 +441,7 @@ fn may_execute(
 }
 
 /// Do the ACL rules allow the client's user to call this command?
-fn may_call(server: &mut Server, place: u32, call: &Call) -> Result<bool, String> {
+fn may_call(server: &mut Server, index: ClientIndex, call: &Call) -> Result<bool, String> {
     let argv: Vec<&[u8]> = call.exchange.argv.iter().collect();
     let Ok(id) = lookup_command(server, &argv) else {
         return Err(format!("ERR Invalid command passed to {}.acl_check_cmd()", call.words.table()));
@@ -442,7 +449,7 @@ fn may_call(server: &mut Server, place: u32, call: &Call) -> Result<bool, String
     if !server.commands.entry(id).info().arity.allows(argv.len()) {
         return Err(format!("ERR Wrong number of args for {}.acl_check_cmd()", call.words.table()));
     }
-    Ok(permission::check(server, place, id, &argv).is_ok())
+    Ok(permission::check(server, index, id, &argv).is_ok())
 }
 
 // Released names.

@@ -5,7 +5,7 @@ use crate::base::texts::Texts;
 use crate::server::metrics::hotkeys;
 use crate::server::metrics::slot_stats::{self, Usage};
 use crate::server::sliced::{Call, SlicedReply, Task, WINDOW_BYTES};
-use crate::server::{ClientFlags, Server};
+use crate::server::{ClientFlags, ClientIndex, Server};
 
 use super::{backpressure, call, deliver, memory};
 
@@ -22,8 +22,8 @@ const SHUTDOWN_WINDOW_BYTES: usize = 4 * 1024 * 1024;
 
 /// Starts the reply that a handler returned after `handler_us`.
 #[cold]
-pub(super) fn begin(server: &mut Server, place: u32, reply: SlicedReply, argv: &[&[u8]], handler_us: u64) {
-    let Some(client) = server.clients.at(place) else { return };
+pub(super) fn begin(server: &mut Server, index: ClientIndex, reply: SlicedReply, argv: &[&[u8]], handler_us: u64) {
+    let Some(client) = server.clients.at(index) else { return };
     let is_muted = client.flags.has(ClientFlags::REPLY_OFF.or(ClientFlags::REPLY_SKIP));
     let Some(command) = client.last_command.filter(|_| !is_muted) else { return };
     let must_complete = server.keyspace.for_script
@@ -57,7 +57,7 @@ pub(super) fn begin(server: &mut Server, place: u32, reply: SlicedReply, argv: &
             .min(left(limit.soft_bytes, own_bytes));
         task.hold_snapshot(&mut server.keyspace);
         server.sliced_replies.add(task, &mut client.out, pinned_bytes_max);
-        backpressure::pause_if_backlogged(server, place);
+        backpressure::pause_if_backlogged(server, index);
     }
 }
 
@@ -85,9 +85,9 @@ pub fn run(server: &mut Server) {
         if !must_pause {
             server.sliced_replies.push(&shared);
         }
-        if let Some(place) = server.clients.place(client) {
-            deliver::check_output_limit(server, place);
-            memory::count_sender(server, place);
+        if let Some(index) = server.clients.index_of(client) {
+            deliver::check_output_limit(server, index);
+            memory::count_sender(server, index);
         }
     }
 }
@@ -107,10 +107,10 @@ fn charge(server: &mut Server, call: &Call, reply_bytes: u64) {
             server.metrics.slot_stats.add(Slot::of_key(key), usage);
         }
     }
-    let Some(place) = server.clients.place(call.client) else { return };
+    let Some(index) = server.clients.index_of(call.client) else { return };
     // `call` logs a command that reaches a threshold without its slices.
     let config = &server.config;
     let us = (config.slowlog_log_slower_than > call.handler_us as i64).then_some(call.handler_us + call.sliced_us);
     let reply_bytes = (config.commandlog_reply_larger_than > 0).then_some(reply_bytes);
-    call::log_command(server, place, &argv, [us, None, reply_bytes]);
+    call::log_command(server, index, &argv, [us, None, reply_bytes]);
 }

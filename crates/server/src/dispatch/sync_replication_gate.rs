@@ -6,7 +6,7 @@
 use crate::base::slot::Slot;
 use crate::resp::CommandError;
 use crate::server::slot_migration::MoveState;
-use crate::server::{ClientFlags, CommandId, Server};
+use crate::server::{ClientFlags, ClientIndex, CommandId, Server};
 use crate::spec::{Categories, CommandInfo, Flags};
 
 use super::gates::{self, Verdict};
@@ -22,9 +22,9 @@ const UNFLAGGED: [&str; 5] =
 
 /// None if the request may run.
 #[inline]
-pub(super) fn check(server: &mut Server, place: u32, id: CommandId, argv: &[&[u8]]) -> Option<Verdict> {
+pub(super) fn check(server: &mut Server, index: ClientIndex, id: CommandId, argv: &[&[u8]]) -> Option<Verdict> {
     let sync = server.sync_replication.as_deref().filter(|sync| sync.admission.is_limited)?;
-    let (admission, client) = (&sync.admission, server.clients.at(place)?);
+    let (admission, client) = (&sync.admission, server.clients.at(index)?);
     // The clock is read after the request has arrived: the process may have been suspended since the turn began.
     let may_run = (client.flags.has(ClientFlags::ASYNC_REPLICATION) || server.host.mono_us() < admission.lease_until.0)
         && sync.members.uncommitted_bytes() < UNCOMMITTED_BYTES_MAX
@@ -33,19 +33,30 @@ pub(super) fn check(server: &mut Server, place: u32, id: CommandId, argv: &[&[u8
     let is_moving = sync.record().is_some_and(|record| !record.transfers.is_empty())
         || admission.frozen.is_some()
         || !server.slot_moves.exports.is_empty();
-    if is_blocked || is_moving { check_request(server, place, id, argv, is_blocked) } else { None }
+    if is_blocked || is_moving { check_request(server, index, id, argv, is_blocked) } else { None }
 }
 
 /// As `check`, for a request whose redirection reveals that a key is missing. Unlike its execution, that is not deferred to EXEC.
 #[cold]
-pub(super) fn check_redirect(server: &mut Server, place: u32, id: CommandId, argv: &[&[u8]]) -> Option<Verdict> {
-    let needs_lease = !server.clients.at(place)?.flags.has(ClientFlags::ASYNC_REPLICATION);
+pub(super) fn check_redirect(
+    server: &mut Server,
+    index: ClientIndex,
+    id: CommandId,
+    argv: &[&[u8]],
+) -> Option<Verdict> {
+    let needs_lease = !server.clients.at(index)?.flags.has(ClientFlags::ASYNC_REPLICATION);
     let may_be_outdated = server.is_fenced() || needs_lease && server.lacks_lease();
-    if may_be_outdated && !server.is_replica() { delay(server) } else { check(server, place, id, argv) }
+    if may_be_outdated && !server.is_replica() { delay(server) } else { check(server, index, id, argv) }
 }
 
 #[cold]
-fn check_request(server: &mut Server, place: u32, id: CommandId, argv: &[&[u8]], is_blocked: bool) -> Option<Verdict> {
+fn check_request(
+    server: &mut Server,
+    index: ClientIndex,
+    id: CommandId,
+    argv: &[&[u8]],
+    is_blocked: bool,
+) -> Option<Verdict> {
     let info = server.commands.entry(id).info();
     let waits = |server: &Server, info: &CommandInfo, argv: &[&[u8]]| {
         (info.flags.has(Flags::READONLY.or(Flags::WRITE).or(Flags::SCRIPT_RUNNER))
@@ -53,8 +64,8 @@ fn check_request(server: &mut Server, place: u32, id: CommandId, argv: &[&[u8]],
             && (is_blocked || touches_frozen_slot(server, info, argv))
     };
     let must_wait = match info.name {
-        "exec" => gates::any_queued(server, place, waits),
-        _ if server.clients.at(place)?.flags.has(ClientFlags::MULTI) => false,
+        "exec" => gates::any_queued(server, index, waits),
+        _ if server.clients.at(index)?.flags.has(ClientFlags::MULTI) => false,
         "setslot" if server.sync_replication.as_ref()?.record().is_some_and(|record| !record.transfers.is_empty()) => {
             true
         }

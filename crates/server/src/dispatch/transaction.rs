@@ -7,15 +7,15 @@ use crate::server::client::messages;
 pub use crate::server::client::transaction::discard;
 use crate::server::metrics::slot_stats;
 use crate::server::scripting::Remaining;
-use crate::server::{ClientFlags, CommandId, Server, permission};
+use crate::server::{ClientFlags, ClientIndex, CommandId, Server, permission};
 
 use super::call::{self, Called};
 use super::{deliver, script, write_error};
 
 /// Runs the commands that MULTI queued, after EXEC's handler has checked that they may run. False if a script among
 /// them is parked; the rest then waits for its end.
-pub(super) fn run_queued(server: &mut Server, place: u32, argv: &[&[u8]]) -> bool {
-    let Some(client) = server.clients.at(place) else { return true };
+pub(super) fn run_queued(server: &mut Server, index: ClientIndex, argv: &[&[u8]]) -> bool {
+    let Some(client) = server.clients.at(index) else { return true };
     let exec = client.last_command;
     let queue = client.multi.take().map(|multi| multi.queue).unwrap_or_default();
     client.flags = client.flags.without(ClientFlags::MULTI.or(ClientFlags::DIRTY_EXEC).or(ClientFlags::DIRTY_CAS));
@@ -25,39 +25,43 @@ pub(super) fn run_queued(server: &mut Server, place: u32, argv: &[&[u8]]) -> boo
         Reply::new(&mut client.out, client.proto).array(queue.len());
     }
     let mut queue = std::collections::VecDeque::from(queue);
-    if !run_commands(server, place, &mut queue) {
+    if !run_commands(server, index, &mut queue) {
         let argv = argv.iter().map(|arg| arg.to_vec()).collect();
         script::leave_remaining(&mut server.scripting, Remaining { queue, argv, exec, position, begun_us });
         return false;
     }
-    end(server, place, exec, argv, (position, begun_us));
+    end(server, index, exec, argv, (position, begun_us));
     true
 }
 
 /// Continues a transaction after its parked script has ended. False if another script is parked.
-pub(super) fn resume(server: &mut Server, place: u32, mut remaining: Remaining) -> bool {
-    if !run_commands(server, place, &mut remaining.queue) {
+pub(super) fn resume(server: &mut Server, index: ClientIndex, mut remaining: Remaining) -> bool {
+    if !run_commands(server, index, &mut remaining.queue) {
         script::leave_remaining(&mut server.scripting, remaining);
         return false;
     }
     let argv: Vec<&[u8]> = remaining.argv.iter().map(Vec::as_slice).collect();
-    end(server, place, remaining.exec, &argv, (remaining.position, remaining.begun_us));
+    end(server, index, remaining.exec, &argv, (remaining.position, remaining.begun_us));
     true
 }
 
 /// Runs queued commands one after the other. False if the script of one of them is parked.
-fn run_commands(server: &mut Server, place: u32, queue: &mut std::collections::VecDeque<QueuedCommand>) -> bool {
+fn run_commands(
+    server: &mut Server,
+    index: ClientIndex,
+    queue: &mut std::collections::VecDeque<QueuedCommand>,
+) -> bool {
     while let Some(queued) = queue.pop_front() {
         let argv: Vec<&[u8]> = queued.argv.iter().map(Vec::as_slice).collect();
-        if let Some(why) = no_longer_permitted(server, place, queued.id, &argv) {
-            write_error(server, place, &why);
+        if let Some(why) = no_longer_permitted(server, index, queued.id, &argv) {
+            write_error(server, index, &why);
             continue;
         }
-        match call::call(server, place, queued.id, &argv, &[], call::Mode::Transaction) {
+        match call::call(server, index, queued.id, &argv, &[], call::Mode::Transaction) {
             Called::Done | Called::Block(_) | Called::Again => {}
             Called::Parked => return false,
             Called::RunQueued | Called::Shutdown(_) => {
-                write_error(server, place, "ERR Command not allowed inside a transaction")
+                write_error(server, index, "ERR Command not allowed inside a transaction")
             }
         }
     }
@@ -65,7 +69,13 @@ fn run_commands(server: &mut Server, place: u32, queue: &mut std::collections::V
 }
 
 /// Ends the transaction. Its reply begins at `position`, its commands began at `begun_us`.
-fn end(server: &mut Server, place: u32, exec: Option<CommandId>, argv: &[&[u8]], (position, begun_us): (u64, u64)) {
+fn end(
+    server: &mut Server,
+    index: ClientIndex,
+    exec: Option<CommandId>,
+    argv: &[&[u8]],
+    (position, begun_us): (u64, u64),
+) {
     // As a script's, the time of EXEC includes that of its commands.
     let us = server.clock_us.saturating_sub(begun_us);
     if let Some(exec) = exec {
@@ -73,11 +83,11 @@ fn end(server: &mut Server, place: u32, exec: Option<CommandId>, argv: &[&[u8]],
     }
     if slot_stats::is_on(server) {
         let mut usage = std::mem::take(&mut server.metrics.slot_stats.transaction);
-        let end = server.clients.at(place).map_or(position, |client| client.out.position());
+        let end = server.clients.at(index).map_or(position, |client| client.out.position());
         (usage.cpu_us, usage.bytes_out) = (usage.cpu_us + us, end.saturating_sub(position));
         server.metrics.slot_stats.charge(usage);
     }
-    let Some(client) = server.clients.at(place) else { return };
+    let Some(client) = server.clients.at(index) else { return };
     client.flags = client.flags.without(ClientFlags::DENY_BLOCKING);
     client.last_command = exec;
     if let Some(tracking) = &mut client.tracking {
@@ -88,20 +98,20 @@ fn end(server: &mut Server, place: u32, exec: Option<CommandId>, argv: &[&[u8]],
     }
     // Monitors see EXEC after the commands that it ran.
     if !server.monitors.is_empty() {
-        let epoch = messages::known_to(server, place);
-        deliver::feed_monitors(server, place, argv, epoch);
+        let epoch = messages::known_to(server, index);
+        deliver::feed_monitors(server, index, argv, epoch);
     }
     // The whole reply is sent at once, when its last part may be sent.
-    server.hold_whole(place, position);
+    server.hold_whole(index, position);
 }
 
 /// The error for a command that the user's rules allowed when it was queued, but forbid at EXEC.
-fn no_longer_permitted(server: &mut Server, place: u32, id: CommandId, argv: &[&[u8]]) -> Option<String> {
-    if !server.clients.at(place).is_some_and(|client| client.flags.has(ClientFlags::RESTRICTED)) {
+fn no_longer_permitted(server: &mut Server, index: ClientIndex, id: CommandId, argv: &[&[u8]]) -> Option<String> {
+    if !server.clients.at(index).is_some_and(|client| client.flags.has(ClientFlags::RESTRICTED)) {
         return None;
     }
-    let denied = permission::check(server, place, id, argv).err()?;
-    permission::note_denied(server, place, id, argv, denied, Context::Multi);
+    let denied = permission::check(server, index, id, argv).err()?;
+    permission::note_denied(server, index, id, argv, denied, Context::Multi);
     let why = match denied {
         Denied::Command => "no permission to execute the command or subcommand",
         Denied::Key(_) => "no permission to touch the specified keys",

@@ -12,7 +12,7 @@ use crate::keyspace::db::is_due;
 use crate::server::client::blocking::{Block, Blocked, TimeoutReply};
 pub use crate::server::client::wake::forget_blocked;
 use crate::server::client::wake::{note_listeners, unblock_client, woken};
-use crate::server::{ClientFlags, ClientId, Server};
+use crate::server::{ClientFlags, ClientId, ClientIndex, Server};
 
 use super::call::{self, Called};
 use super::deliver::after_command;
@@ -25,10 +25,10 @@ const MOVING_KEY_RETRY_US: u64 = 1000;
 /// A longer chain of clients that wait for each other's leases counts as a deadlock.
 const LEASE_CHAIN_MAX: usize = 64;
 
-/// Makes the client at `place` wait.
-pub(super) fn block_client(server: &mut Server, place: u32, block: Block, argv: &[&[u8]]) {
+/// Makes the client at `index` wait.
+pub(super) fn block_client(server: &mut Server, index: ClientIndex, block: Block, argv: &[&[u8]]) {
     let now = server.now.mono;
-    let Some(client) = server.clients.at(place) else { return };
+    let Some(client) = server.clients.at(index) else { return };
     let after_ms = |ms: u64| now.plus_us(ms.saturating_mul(1000));
     let deadline = (block.timeout_ms > 0).then(|| after_ms(block.timeout_ms));
     let retry_at = block.retry_ms.map(after_ms);
@@ -110,15 +110,15 @@ fn serve_key(server: &mut Server, db: DbIndex, key: &[u8]) {
 
 /// Runs a waiting client's command again. A client that is not served keeps its place in the queue.
 fn run_again(server: &mut Server, id: ClientId) {
-    let Some(place) = server.clients.place(id) else { return };
-    let Some(client) = server.clients.at(place) else { return };
+    let Some(index) = server.clients.index_of(id) else { return };
+    let Some(client) = server.clients.at(index) else { return };
     let Some(blocked) = client.blocked.take() else { return };
     client.flags = client.flags.without(ClientFlags::BLOCKED);
     let argv: Vec<&[u8]> = blocked.argv.iter().map(Vec::as_slice).collect();
     let command = find_command(server, &argv);
     if let Ok(command) = command
-        && (server.migrations.in_flight.has_any() && migration_gates::wants_moving_key(server, place, command, &argv)
-            || server.slot_moves.is_handing_over() && migration_gates::must_wait(server, place, command, &argv)
+        && (server.migrations.in_flight.has_any() && migration_gates::wants_moving_key(server, index, command, &argv)
+            || server.slot_moves.is_handing_over() && migration_gates::must_wait(server, index, command, &argv)
             || sync_replication_gate::touches_frozen_slot(server, server.commands.entry(command).info(), &argv))
     {
         // Its other key is on the way to another server.
@@ -128,12 +128,12 @@ fn run_again(server: &mut Server, id: ClientId) {
     server.propagation.begin_unit();
     let called = match command {
         // The user's ACL rules may have changed since the client began to wait.
-        Ok(command) => match gates::still_permitted(server, place, command, &argv) {
+        Ok(command) => match gates::still_permitted(server, index, command, &argv) {
             Some(error) => {
-                reject(server, place, Some(command), &error);
+                reject(server, index, Some(command), &error);
                 Called::Done
             }
-            None => call::call(server, place, command, &argv, &[], call::Mode::Unblocked),
+            None => call::call(server, index, command, &argv, &[], call::Mode::Unblocked),
         },
         Err(_) => Called::Done,
     };

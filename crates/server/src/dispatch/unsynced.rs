@@ -2,10 +2,11 @@
 
 use std::collections::BTreeSet;
 
+use crate::base::commit::CommitEpoch;
 use crate::base::log;
 use crate::replication::sync_replication::Rule;
 use crate::resp::output::Mark;
-use crate::server::{Client, ClientId, Server};
+use crate::server::{Client, ClientId, ClientIndex, Server};
 
 use super::{gates, write_error};
 
@@ -37,33 +38,33 @@ pub(crate) enum Reveals {
 #[inline(always)]
 pub(crate) fn complete_reply(
     server: &mut Server,
-    place: u32,
+    index: ClientIndex,
     draft: Draft,
     record: impl FnOnce(&mut Server, bool) -> Reveals,
 ) {
     let is_refused = server.keyspace.unsynced.is_active()
-        && draft.mark.is_some_and(|mark| refuse_unsynced(server, place, mark, draft.has_changed));
+        && draft.mark.is_some_and(|mark| refuse_unsynced(server, index, mark, draft.has_changed));
     let reveals = record(server, is_refused);
     if server.keyspace.unsynced.is_active() && !is_refused && reveals != Reveals::Nothing {
-        hold_reply(server, place, draft.position, reveals == Reveals::Write);
+        hold_reply(server, index, draft.position, reveals == Reveals::Write);
     }
 }
 
-/// Called after a command of the client at `place`: holds back its reply, which begins at `position`, if the command
+/// Called after a command of the client at `index`: holds back its reply, which begins at `position`, if the command
 /// wrote, or saw a write that could still be lost. The keyspace has noted what the command saw: the keys that it looked
 /// up, or all keys (`Unsynced::see_all`) if it reads without naming keys. Commands about the server instead of its data
 /// (INFO, CONFIG, CLIENT, BGSAVE) see nothing and are answered at once; the numbers of keys in INFO and MEMORY STATS
 /// are gauges.
 #[inline(never)]
-fn hold_reply(server: &mut Server, place: u32, position: u64, wrote: bool) {
+fn hold_reply(server: &mut Server, index: ClientIndex, position: u64, wrote: bool) {
     let seen = server.keyspace.unsynced.take_seen();
     let until = match wrote {
-        true if server.keeps(Rule::HoldWrites) => server.persistence.aof.epoch,
+        true if server.keeps(Rule::HoldWrites) => server.propagation.epoch(),
         false if server.keeps(Rule::HoldReads) => seen,
-        _ => 0,
+        _ => CommitEpoch::NONE,
     };
-    if until > 0 {
-        server.hold_output(place, position, until);
+    if until > CommitEpoch::NONE {
+        server.hold_output(index, position, until);
     }
 }
 
@@ -71,22 +72,26 @@ fn hold_reply(server: &mut Server, place: u32, position: u64, wrote: bool) {
 /// for that is replaced by an error. The reply begins at `mark`. Returns whether it was replaced. `changed`: the
 /// command changed something itself, such as deleting an expired key.
 #[cold]
-fn refuse_unsynced(server: &mut Server, place: u32, mark: Mark, changed: bool) -> bool {
+fn refuse_unsynced(server: &mut Server, index: ClientIndex, mark: Mark, changed: bool) -> bool {
     let seen = server.keyspace.unsynced.seen();
     let aof = &server.persistence.aof;
-    let waits = aof.holds_replies && (changed || (seen > 0 && !aof.is_released(seen)));
+    let waits = aof.holds_replies
+        && (changed || (seen > CommitEpoch::NONE && !aof.is_released(seen, server.propagation.ended_epoch())));
     let Some(error) = gates::append_only_refusal(server).filter(|_| waits) else { return false };
-    if let Some(client) = server.clients.at(place) {
+    if let Some(client) = server.clients.at(index) {
         client.out.truncate(mark);
     }
-    write_error(server, place, &error.to_string());
+    write_error(server, index, &error.to_string());
     true
 }
 
 /// Closes the connections of clients with held replies that depend on writes which may not reach the disk.
 pub(crate) fn drop_unacknowledged(server: &mut Server) {
     let is_lost = |server: &Server, client: &Client| {
-        client.holds.iter().any(|&(_, epoch)| !server.persistence.aof.is_released(epoch))
+        client
+            .holds
+            .iter()
+            .any(|&(_, epoch)| !server.persistence.aof.is_released(epoch, server.propagation.ended_epoch()))
     };
     for id in close_held(server, is_lost) {
         log::warning(&format!("Closing client id={}: its writes did not reach the disk", id.0));
@@ -112,14 +117,14 @@ pub(crate) fn drop_uncommitted(server: &mut Server, why: &str) {
 /// Closes the clients among those with held replies, and that of a parked script, that must never get their reply.
 fn close_held(server: &mut Server, is_doomed: impl Fn(&Server, &Client) -> bool) -> Vec<ClientId> {
     let mut ids: Vec<ClientId> = server.scripting.parked.iter().map(|running| running.client).collect();
-    ids.extend(server.held.iter().filter_map(|&place| server.clients.at(place).map(|client| client.id)));
+    ids.extend(server.held.iter().filter_map(|&index| server.clients.at(index).map(|client| client.id)));
     ids.retain(|&id| server.clients.get(id).is_some_and(|client| !client.is_gone() && is_doomed(server, client)));
     for &id in &ids {
         server.close_client(id, false);
         // The client of a running command gets its output back afterwards.
-        server.clients.get_mut(id).into_iter().for_each(|client| client.holds.push_front((0, u64::MAX)));
+        server.clients.get_mut(id).into_iter().for_each(|client| client.holds.push_front((0, CommitEpoch::MAX)));
     }
-    let places: BTreeSet<u32> = ids.iter().filter_map(|&id| server.clients.place(id)).collect();
-    server.held.retain(|held| !places.contains(held));
+    let closed: BTreeSet<ClientIndex> = ids.iter().filter_map(|&id| server.clients.index_of(id)).collect();
+    server.held.retain(|held| !closed.contains(held));
     ids
 }

@@ -79,11 +79,11 @@ pub fn follow_consumers(server: &mut Server) {
     let is_clean = !aof.unsynced && aof.syncing_since.is_none() && aof.trust == Trust::Good;
     // Without `always` no reply waits, so the current epoch is released too.
     aof.released = match (always, is_clean) {
-        (false, _) => aof.epoch,
-        (true, true) => aof.epoch - 1,
-        (true, false) => aof.released.min(aof.epoch - 1),
+        (false, _) => server.propagation.epoch(),
+        (true, true) => server.propagation.ended_epoch(),
+        (true, false) => aof.released.min(server.propagation.ended_epoch()),
     };
     aof.holds_replies = always;
     let awaits_replicas = server.sync_replication.as_ref().is_some_and(|sync| sync.committed_epoch.is_some());
-    server.keyspace.unsynced.set_active(always || awaits_replicas, aof.epoch);
+    server.keyspace.unsynced.set_active(always || awaits_replicas, server.propagation.epoch());
 }

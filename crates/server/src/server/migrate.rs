@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use crate::base::commit::CommitEpoch;
 use crate::base::slot::Slot;
 use crate::base::time::MonoTime;
 use crate::keyspace::DbIndex;
@@ -36,8 +37,8 @@ pub struct Transfer {
     pub keys: VecDeque<Vec<u8>>,
     /// The first error that the other server replied with.
     pub error: Option<String>,
-    /// The epoch of the append-only file in which the last of the keys was deleted here.
-    pub epoch: u64,
+    /// The commit epoch in which the last of the keys was deleted here.
+    pub epoch: CommitEpoch,
 }
 
 /// A request on its way, whose reply comes in its turn.

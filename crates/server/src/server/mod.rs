@@ -24,7 +24,7 @@ pub mod workers;
 
 pub use client::blocking::{Block, Blocking, ReplicaWait, SlotChange, TimeoutReply};
 pub use client::pause::{Pause, PauseCause};
-pub use client::{Client, ClientFlags, ClientId, Clients};
+pub use client::{Client, ClientFlags, ClientId, ClientIndex, Clients};
 pub use command::{Command, CommandResult, Handler, Outcome, WaitReason};
 pub use context::{DataContext, ServerContext};
 pub use propagation::Propagation;
@@ -38,6 +38,7 @@ use std::borrow::Cow;
 use std::collections::VecDeque;
 
 use crate::acl::Acl;
+use crate::base::commit::CommitEpoch;
 use crate::base::host::Host;
 use crate::base::link::LinkId;
 use crate::base::rng::Rng;
@@ -254,8 +255,8 @@ pub struct Server {
     /// The monotonic clock at the end of the last command, in microseconds.
     pub clock_us: u64,
     pub actions: Vec<Action>,
-    /// Places of the clients whose output is to be written at the end of the turn.
-    pub pending_writes: Vec<u32>,
+    /// Clients whose output is to be written at the end of the turn.
+    pub pending_writes: Vec<ClientIndex>,
     /// Clients that stopped waiting, and whose further requests must be executed.
     pub unblocked: Vec<ClientId>,
     /// Clients that wait for discarded values to be freed, in order of arrival. The number says how many values must be
@@ -270,8 +271,8 @@ pub struct Server {
     /// Clients whose changes of the cluster are on their way to nodes.conf, in order. The number says which text of the file
     /// holds the change; None until the text is written.
     pub awaiting_nodes_conf: VecDeque<(Option<u64>, ClientId)>,
-    /// Places of the clients that have output held back.
-    pub held: Vec<u32>,
+    /// Clients that have output held back.
+    pub held: Vec<ClientIndex>,
     /// Bytes of empty reply buffers kept for the next turn. They hold no data, so `used_memory` leaves them out.
     pub pooled_bytes: usize,
     /// The requested shutdown, until it is carried out.
@@ -340,25 +341,25 @@ impl Server {
                 client.deferred = None;
             }
             self.actions.push(Action::Close { client: id, flush });
-            if let Some(place) = self.clients.place(id) {
-                self.clients.recount_output(place);
+            if let Some(index) = self.clients.index_of(id) {
+                self.clients.recount_output(index);
             }
         }
     }
 
     /// Lists a client for the next write step.
-    pub fn schedule_write(&mut self, place: u32) {
-        if self.clients.at(place).is_some_and(|client| !std::mem::replace(&mut client.pending_write, true)) {
-            self.pending_writes.push(place);
+    pub fn schedule_write(&mut self, index: ClientIndex) {
+        if self.clients.at(index).is_some_and(|client| !std::mem::replace(&mut client.pending_write, true)) {
+            self.pending_writes.push(index);
         }
     }
 
     /// Holds back a client's output from `position` on until `epoch` is released.
-    pub fn hold_output(&mut self, place: u32, position: u64, epoch: u64) {
-        debug_assert!(epoch <= self.persistence.aof.epoch, "a reply waits for no future epoch");
-        let Some(client) = self.clients.at(place) else { return };
+    pub fn hold_output(&mut self, index: ClientIndex, position: u64, epoch: CommitEpoch) {
+        debug_assert!(epoch <= self.propagation.epoch(), "a reply waits for no future epoch");
+        let Some(client) = self.clients.at(index) else { return };
         if client.holds.is_empty() {
-            self.held.push(place);
+            self.held.push(index);
         }
         if client.holds.back().is_none_or(|&(_, last)| last < epoch) {
             client.holds.push_back((position, epoch));
@@ -366,8 +367,8 @@ impl Server {
     }
 
     /// If any output after `position` is held back, holds back everything from `position` on.
-    pub fn hold_whole(&mut self, place: u32, position: u64) {
-        let Some(client) = self.clients.at(place) else { return };
+    pub fn hold_whole(&mut self, index: ClientIndex, position: u64) {
+        let Some(client) = self.clients.at(index) else { return };
         if let Some(hold) = client.holds.iter_mut().find(|(at, _)| *at >= position) {
             hold.0 = position;
         }

@@ -9,7 +9,7 @@ use crate::spec::{Categories, Flags, KeyFlags};
 use super::absent::ABSENT;
 use super::client::describe::describe;
 use super::table::{CommandId, CommandTable};
-use super::{Client, ClientFlags, ClientId, Server};
+use super::{Client, ClientFlags, ClientId, ClientIndex, Server};
 
 /// The most bytes of a key, channel or user name that ACL LOG keeps.
 const LOGGED_MAX: usize = 64 * 1024;
@@ -83,8 +83,8 @@ pub fn request_of<'a>(
 
 /// May this client run this command? Called only for clients whose user is restricted.
 #[cold]
-pub fn check(server: &mut Server, place: u32, id: CommandId, argv: &[&[u8]]) -> Result<(), Denied> {
-    let Some(client) = server.clients.at(place) else { return Ok(()) };
+pub fn check(server: &mut Server, index: ClientIndex, id: CommandId, argv: &[&[u8]]) -> Result<(), Denied> {
+    let Some(client) = server.clients.at(index) else { return Ok(()) };
     let request = request_of(&server.commands, id, argv, i64::from(client.db.0), server.config.databases);
     // The clients of a deleted user may do nothing until they are closed.
     server.acl.user(&client.user).map_or(Err(Denied::Command), |user| user.check(&request))
@@ -117,26 +117,33 @@ pub fn verbose_refusal(server: &Server, user: &[u8], id: CommandId, argv: &[&[u8
 }
 
 /// Logs and counts the refusal of a client's request.
-pub fn note_denied(server: &mut Server, place: u32, id: CommandId, argv: &[&[u8]], denied: Denied, context: Context) {
+pub fn note_denied(
+    server: &mut Server,
+    index: ClientIndex,
+    id: CommandId,
+    argv: &[&[u8]],
+    denied: Denied,
+    context: Context,
+) {
     let (reason, object) = match denied {
         Denied::Command => (Reason::Command, server.commands.entry(id).full_name.clone().into_bytes()),
         Denied::Key(at) => (Reason::Key, logged(argv[at])),
         Denied::Channel(at) => (Reason::Channel, logged(argv[at])),
         Denied::Database(at) => (Reason::Database, logged(argv[at])),
     };
-    let Some(client) = server.clients.at(place) else { return };
+    let Some(client) = server.clients.at(index) else { return };
     if context == Context::Toplevel {
         client.last_command = Some(id);
     }
     let user = client.user.clone();
-    note(server, place, Refusal { reason, context, object, user });
+    note(server, index, Refusal { reason, context, object, user });
 }
 
 /// Logs and counts a failed login. `object` is the command that tried to log in.
 pub fn note_failed_login(server: &mut Server, client: ClientId, object: &[u8], user: &[u8], context: Context) {
-    let Some(place) = server.clients.place(client) else { return };
+    let Some(index) = server.clients.index_of(client) else { return };
     let (object, user) = (logged(object), logged(user));
-    note(server, place, Refusal { reason: Reason::Auth, context, object, user });
+    note(server, index, Refusal { reason: Reason::Auth, context, object, user });
 }
 
 /// The part of a text that the log keeps: a refused client must not decide how much memory the log takes.
@@ -144,7 +151,7 @@ fn logged(text: &[u8]) -> Vec<u8> {
     text.get(..LOGGED_MAX).unwrap_or(text).to_vec()
 }
 
-fn note(server: &mut Server, place: u32, refusal: Refusal) {
+fn note(server: &mut Server, index: ClientIndex, refusal: Refusal) {
     let denied = &mut server.stats.acl_access_denied;
     let count = match refusal.reason {
         Reason::Auth => &mut denied.auth,
@@ -156,10 +163,10 @@ fn note(server: &mut Server, place: u32, refusal: Refusal) {
     };
     *count += 1;
     let (max, now) = (server.config.acllog_max_len.max(0) as usize, server.now.unix());
-    let Some(client) = server.clients.at(place).map(std::mem::take) else { return };
+    let Some(client) = server.clients.at(index).map(std::mem::take) else { return };
     let line = describe(server, &client);
-    if let Some(place) = server.clients.at(place) {
-        *place = client;
+    if let Some(entry) = server.clients.at(index) {
+        *entry = client;
     }
     server.acl.log.add(refusal, line, now, max);
 }
@@ -179,8 +186,8 @@ pub fn log_in_by_certificate(server: &mut Server, id: ClientId, names: &[Vec<u8>
     if let Some(user) = known {
         return log_in(server, id, user);
     }
-    let (Some(place), Some(user)) = (server.clients.place(id), names.first().cloned()) else { return };
-    note(server, place, Refusal { reason: Reason::TlsCert, context: Context::Toplevel, object: Vec::new(), user });
+    let (Some(index), Some(user)) = (server.clients.index_of(id), names.first().cloned()) else { return };
+    note(server, index, Refusal { reason: Reason::TlsCert, context: Context::Toplevel, object: Vec::new(), user });
 }
 
 /// Makes the client the default user, authenticated only where no password is needed.

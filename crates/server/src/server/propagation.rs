@@ -2,6 +2,7 @@
 //! its place. All commands of a turn are gathered as one run of RESP with the SELECTs between them; every byte of the
 //! run counts in the offset. Commands for only one kind of listener are marked.
 
+use crate::base::commit::CommitEpoch;
 use crate::keyspace::DbIndex;
 
 /// The listeners that get a command.
@@ -50,6 +51,8 @@ pub struct Propagation {
     unit: Option<Unit>,
     /// Bytes of all earlier turns.
     offset: u64,
+    /// The last epoch that has ended.
+    ended_epoch: CommitEpoch,
 }
 
 /// The commands of one turn.
@@ -111,6 +114,25 @@ fn insert_for_all(marks: &mut Vec<(usize, Listeners)>, start: usize, len: usize)
 }
 
 impl Propagation {
+    /// The current epoch, to which the commands in the buffer belong.
+    #[inline]
+    pub fn epoch(&self) -> CommitEpoch {
+        self.ended_epoch.next()
+    }
+
+    /// The last epoch whose commands were passed to the AOF and the replication log.
+    #[inline]
+    pub fn ended_epoch(&self) -> CommitEpoch {
+        self.ended_epoch
+    }
+
+    /// Ends the current epoch, and returns it.
+    pub(crate) fn end_epoch(&mut self) -> CommitEpoch {
+        debug_assert!(self.bytes.is_empty(), "the epoch's commands have been passed on");
+        self.ended_epoch = self.epoch();
+        self.ended_epoch
+    }
+
     /// The memory of the buffers.
     #[inline]
     pub(crate) fn memory_bytes(&self) -> usize {

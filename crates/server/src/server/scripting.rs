@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use crate::base::commit::CommitEpoch;
 use crate::base::slot::Slot;
 use crate::base::time::Now;
 use crate::keyspace::DbIndex;
@@ -106,8 +107,8 @@ pub struct Running {
     pub remaining: Option<Remaining>,
     /// The unit of propagation that was open when the script was suspended.
     pub unit: Option<Unit>,
-    /// The latest epoch of the append-only file whose writes the script may have seen.
-    pub seen: u64,
+    /// The latest commit epoch whose writes the script may have seen.
+    pub seen: CommitEpoch,
     /// Has the script's client disconnected?
     pub is_orphan: bool,
 }

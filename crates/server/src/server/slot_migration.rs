@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use crate::base::commit::CommitEpoch;
 use crate::base::slot::Slot;
 use crate::base::time::MonoTime;
 use crate::cluster::node::{NodeId, NodeKey};
@@ -229,8 +230,8 @@ pub struct Import {
     pub told_at: MonoTime,
     /// Since when the snapshot is here, and the offset of propagation by which a replica has it too.
     pub loaded: Option<(MonoTime, u64)>,
-    /// Since when all keys are here, with the epoch of the append-only file and the offset of propagation by which they are safe.
-    pub complete: Option<(MonoTime, u64, u64)>,
+    /// Since when all keys are here, with the commit epoch and the offset of propagation by which they are safe.
+    pub complete: Option<(MonoTime, CommitEpoch, u64)>,
     /// When the source was asked for the slots.
     pub asked_at: Option<MonoTime>,
     /// Where the source is a node of Redis 8: the links to it, for which `client` stands.

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use super::ClientId;
 use super::metrics::latency::Histogram;
 use super::{Client, ClientFlags, Server};
+use crate::base::commit::CommitEpoch;
 use crate::base::slot::Slot;
 use crate::base::time::MonoTime;
 use crate::cluster::node::NodeId;
@@ -32,7 +33,7 @@ pub struct SyncReplication {
     pub status: Status,
     pub logged_status: Status,
     /// The last epoch that every member has acknowledged. None while replies do not wait for replicas.
-    pub(crate) committed_epoch: Option<u64>,
+    pub(crate) committed_epoch: Option<CommitEpoch>,
     /// Has this master stored its term and begun to commit its log?
     pub(crate) is_leading: bool,
     /// When this node started, changed its role, began to lead, or had the directive set.
@@ -75,7 +76,7 @@ pub struct Saving {
     /// Messages, each with the number of the text that it waits for.
     pub(crate) outbox: VecDeque<(u64, Recipient, Message)>,
     /// A point of the AOF that becomes the proof once this epoch is fsynced.
-    pub(crate) next_mark: Option<(u64, AofMark)>,
+    pub(crate) next_mark: Option<(CommitEpoch, AofMark)>,
     pub marked_at: MonoTime,
 }
 
@@ -151,7 +152,7 @@ pub struct Transfers {
     /// The newest committed record of each shard that has a transfer with this one.
     pub(crate) announced: BTreeMap<String, Record>,
     /// Imports by name whose keys have become visible in this epoch, which must commit before the slots are taken.
-    pub(crate) finishing: BTreeMap<String, u64>,
+    pub(crate) finishing: BTreeMap<String, CommitEpoch>,
     /// Did the committed record have taken slots at the last step?
     pub had_taken: bool,
     pub frozen_since: Option<MonoTime>,
@@ -278,19 +279,19 @@ impl Server {
     }
 
     /// Do the in-sync replicas have the writes of this epoch, which has some?
-    pub(crate) fn is_committed_past(&self, epoch: u64) -> bool {
+    pub(crate) fn is_committed_past(&self, epoch: CommitEpoch) -> bool {
         self.sync_replication.as_ref().and_then(|sync| sync.committed_epoch).is_none_or(|committed| committed >= epoch)
     }
 
     /// Do the in-sync replicas have all writes up to this epoch? The turn's writes must have been gathered.
-    pub(crate) fn is_committed(&self, epoch: u64) -> bool {
-        self.is_committed_past(epoch.min(self.persistence.aof.epoch - 1))
+    pub(crate) fn is_committed(&self, epoch: CommitEpoch) -> bool {
+        self.is_committed_past(epoch.min(self.propagation.ended_epoch()))
     }
 
     /// Is no write waiting for the in-sync replicas?
     pub fn is_all_committed(&self) -> bool {
         let holds = self.sync_replication.as_ref().is_some_and(|sync| sync.committed_epoch.is_some());
-        !holds || self.propagation.offset() == self.propagation.ended_at() && self.is_committed(u64::MAX)
+        !holds || self.propagation.offset() == self.propagation.ended_at() && self.is_committed(CommitEpoch::MAX)
     }
 
     /// Does a reply of this client wait for the in-sync replicas?
@@ -299,7 +300,7 @@ impl Server {
             return false;
         };
         // A script's reply is held when the script ends.
-        let script = client.flags.has(ClientFlags::SCRIPT).then_some(u64::MAX);
+        let script = client.flags.has(ClientFlags::SCRIPT).then_some(CommitEpoch::MAX);
         let mut epochs = client.holds.iter().map(|&(_, epoch)| epoch).chain(script);
         epochs.any(|epoch| epoch > committed && client.is_sync_in(epoch))
     }

@@ -94,7 +94,7 @@ fn release_replies(server: &mut Server) {
         return;
     }
     let aof = &server.persistence.aof;
-    let gathered = aof.epoch - 1;
+    let gathered = server.propagation.ended_epoch();
     let on_disk = if aof.holds_replies { aof.released } else { gathered };
     debug_assert!(on_disk <= gathered, "only a finished epoch is on disk");
     let committed = server
@@ -104,8 +104,8 @@ fn release_replies(server: &mut Server) {
         .map_or(on_disk, |epoch| epoch.min(on_disk));
     server.keyspace.unsynced.release(committed);
     let mut held = std::mem::take(&mut server.held);
-    held.retain(|&place| {
-        let Some(client) = server.clients.at(place) else { return false };
+    held.retain(|&index| {
+        let Some(client) = server.clients.at(index) else { return false };
         let released = |client: &Client, epoch| if client.is_sync_in(epoch) { committed } else { on_disk };
         // An epoch that wrote nothing depends on the earlier ones.
         while client.holds.front().is_some_and(|&(_, epoch)| epoch.min(gathered) <= released(client, epoch)) {
@@ -113,7 +113,7 @@ fn release_replies(server: &mut Server) {
         }
         if client.sendable() > 0 && !client.pending_write {
             client.pending_write = true;
-            server.pending_writes.push(place);
+            server.pending_writes.push(index);
         }
         !client.holds.is_empty()
     });

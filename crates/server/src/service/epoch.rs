@@ -63,11 +63,10 @@ pub(super) fn end(server: &mut Server) {
             || replication.offset_of(server.propagation.offset()) == replication.offset(),
         "a master's log has every propagated byte"
     );
-    aof.epoch += 1;
-    let epoch = aof.epoch;
-    server.keyspace.unsynced.end_epoch(epoch);
+    let epoch = server.propagation.end_epoch();
+    server.keyspace.unsynced.end_epoch(epoch.next());
     if let Some(sync) = server.sync_replication.as_deref_mut().filter(|sync| sync.committed_epoch.is_some()) {
-        sync.members.push(epoch - 1, server.replication.offset(), MonoTime(server.host.mono_us()));
+        sync.members.push(epoch, server.replication.offset(), MonoTime(server.host.mono_us()));
     }
     if !exported.is_empty() {
         export::feed(server, &exported);

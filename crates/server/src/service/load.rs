@@ -21,7 +21,7 @@ use crate::persistence::rdb::load::{LoadError, LoadOptions, LoadReport, REDIS_8_
 use crate::persistence::state::{LoadedAside, LoadedFrom};
 use crate::search::Budget;
 use crate::server::scripting::Freeing;
-use crate::server::{Client, ClientFlags, Server};
+use crate::server::{Client, ClientFlags, ClientIndex, Server};
 
 use super::aof;
 use super::aof::{backup, rewrite};
@@ -242,14 +242,14 @@ fn take_place(
 fn repeat_commands(server: &mut Server, mut batch: CommandBatch) -> Result<(), LoadError> {
     let Some(db) = server.persistence.loading.as_ref().map(|state| state.db) else { return Ok(()) };
     let flags = ClientFlags::AUTHENTICATED.or(ClientFlags::DENY_BLOCKING);
-    let (id, place) = server.clients.add(Client { db, flags, ..Client::default() });
+    let (id, index) = server.clients.add(Client { db, flags, ..Client::default() });
     server.keyspace.now = server.now.unix();
     server.keyspace.no_touch = false;
     // Replay must not count as a change, or the command that triggered it (DEBUG LOADAOF) would be propagated.
     let dirty = server.keyspace.dirty;
     let enabled = std::mem::take(&mut server.propagation.enabled);
     let file = batch.file.clone();
-    let result = batch.visit_some(STEP_COMMANDS, |argv| repeat(server, place, argv, &file));
+    let result = batch.visit_some(STEP_COMMANDS, |argv| repeat(server, index, argv, &file));
     server.propagation.enabled = enabled;
     server.keyspace.dirty = dirty;
     let db = server.clients.remove(id).map_or(db, |client| client.db);
@@ -260,13 +260,13 @@ fn repeat_commands(server: &mut Server, mut batch: CommandBatch) -> Result<(), L
     result.map(drop)
 }
 
-fn repeat(server: &mut Server, place: u32, argv: &[&[u8]], file: &str) -> Result<(), LoadError> {
+fn repeat(server: &mut Server, index: ClientIndex, argv: &[&[u8]], file: &str) -> Result<(), LoadError> {
     let unknown = || {
         let name = argv.first().map(|name| String::from_utf8_lossy(name)).unwrap_or_default();
         LoadError::Aof(format!("Unknown command '{name}' reading the append only file {file}"))
     };
     let id = crate::dispatch::lookup_command(server, argv).map_err(|_| unknown())?;
-    let result = crate::dispatch::check_arity(server, id, argv).and_then(|()| import::replay(server, place, id, argv));
+    let result = crate::dispatch::check_arity(server, id, argv).and_then(|()| import::replay(server, index, id, argv));
     if let Err(error) = result {
         let name = server.commands.entry(id).full_name.clone();
         propagation_error::report(server, Origin::Aof, &name, &error).map_err(LoadError::Aof)?;

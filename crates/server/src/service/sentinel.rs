@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use crate::acl::file::config_lines;
+use crate::base::commit::CommitEpoch;
 use crate::base::disk::reason;
 use crate::base::log::{self, Level};
 use crate::config::Config;
@@ -30,7 +31,7 @@ pub fn apply_outputs(server: &mut Server) {
             Output::Event { name, text, is_grave } => {
                 let level = if is_grave { Level::Warning } else { Level::Notice };
                 log::log(level, &format!("{name} {text}"));
-                messages::publish(server, Kind::Channel, name.as_bytes(), text.as_bytes(), 0);
+                messages::publish(server, Kind::Channel, name.as_bytes(), text.as_bytes(), CommitEpoch::NONE);
             }
             Output::StartScript { script, argv } => {
                 let started = server.host.start_program(script, &argv);

@@ -10,7 +10,9 @@ use crate::replication::replicas::Replica;
 use crate::server::client::blocking::TimeoutReply;
 use crate::server::client::messages::write_error;
 use crate::server::client::wake::{unblock_client, wait_for_end};
-use crate::server::{Client, ClientFlags, ClientId, HandOver, PauseCause, Server, ShutdownRequest, ShutdownWait};
+use crate::server::{
+    Client, ClientFlags, ClientId, ClientIndex, HandOver, PauseCause, Server, ShutdownRequest, ShutdownWait,
+};
 
 use super::aof::rewrite;
 use super::cluster::durability;
@@ -22,9 +24,9 @@ const FAILED: &str = "ERR Errors trying to SHUTDOWN. Check logs.";
 /// Without clients, a former master lingers only this long, for the other nodes to learn of its successor.
 const IDLE_LINGER_US: u64 = 300_000;
 
-/// Starts a shutdown requested by the client at `place` or by a signal. The client gets a reply only if the server does
+/// Starts a shutdown requested by the client at `index` or by a signal. The client gets a reply only if the server does
 /// not shut down.
-pub fn begin(server: &mut Server, request: ShutdownRequest, place: Option<u32>) {
+pub fn begin(server: &mut Server, request: ShutdownRequest, index: Option<ClientIndex>) {
     match &mut server.shutdown_wait {
         // The most recent request takes effect.
         Some(wait) => wait.request = request,
@@ -49,15 +51,15 @@ pub fn begin(server: &mut Server, request: ShutdownRequest, place: Option<u32>) 
                 hold_writes(server);
             }
         }
-        if let Some(place) = place {
-            wait_for_end(server, place);
+        if let Some(index) = index {
+            wait_for_end(server, index);
         }
         return;
     }
     if !finish(server, request)
-        && let Some(place) = place
+        && let Some(index) = index
     {
-        write_error(server, place, FAILED);
+        write_error(server, index, FAILED);
     }
 }
 

@@ -7,8 +7,8 @@ use crate::runner::TestNode;
 fn wait(node: &mut TestNode, count: usize) -> Vec<String> {
     let names: Vec<String> = (0..count).map(|number| format!("waiter{number}")).collect();
     for name in &names {
-        let place = node.client(name);
-        node.node.receive(place, b"CACHE.GET k LEASE 100 WAIT 5000\r\n");
+        let index = node.client(name);
+        node.node.receive(index, b"CACHE.GET k LEASE 100 WAIT 5000\r\n");
     }
     node.settle();
     names

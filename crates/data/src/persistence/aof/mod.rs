@@ -15,6 +15,7 @@ pub mod reader;
 pub mod rewrite;
 pub mod writer;
 
+use crate::base::commit::CommitEpoch;
 use crate::base::time::MonoTime;
 
 use background::{Background, NewManifest, Order};
@@ -52,7 +53,7 @@ pub struct Rewrite {
     /// Does what happens meanwhile go to a file that counts only if the rewrite succeeds?
     pub incremental_is_temp: bool,
     /// The last epoch, and the offset of propagation, that the base holds.
-    pub epoch: u64,
+    pub epoch: CommitEpoch,
     /// See `epoch`.
     pub offset: u64,
     /// When it began.
@@ -129,10 +130,8 @@ pub struct Aof {
     pub background: Option<Background>,
     /// Can it be written?
     pub trust: Trust,
-    /// The epoch of the turn in hand.
-    pub epoch: u64,
     /// The last epoch whose replies may be seen.
-    pub released: u64,
+    pub released: CommitEpoch,
     /// Do replies wait for the fsync of their writes?
     pub holds_replies: bool,
     /// Offset of propagation up to which everything was written, and up to which everything is on the disk.
@@ -195,8 +194,7 @@ impl Default for Aof {
             writer: None,
             background: None,
             trust: Trust::Good,
-            epoch: 1,
-            released: 0,
+            released: CommitEpoch::NONE,
             holds_replies: false,
             written_offset: 0,
             synced_offset: 0,
@@ -262,9 +260,9 @@ impl Aof {
         (self.unsynced && self.syncing_since.is_none() && waiting < wanted).then_some(until)
     }
 
-    /// May replies of this epoch be seen? One that wrote nothing depends on those before it.
-    pub fn is_released(&self, epoch: u64) -> bool {
-        !self.holds_replies || self.released >= epoch.min(self.epoch - 1)
+    /// May replies of this epoch be sent? An epoch after `ended` has written nothing, and depends on the earlier ones.
+    pub fn is_released(&self, epoch: CommitEpoch, ended: CommitEpoch) -> bool {
+        !self.holds_replies || self.released >= epoch.min(ended)
     }
 
     /// The manifest as it is to be written.

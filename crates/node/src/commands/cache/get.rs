@@ -137,6 +137,6 @@ fn may_fill(cx: &mut ServerContext<'_>, key: &[u8]) -> bool {
     }
     let set = CommandId(cx.command.0 + 1);
     debug_assert_eq!(server.commands.entry(set).full_name, "cache.set");
-    let place = server.clients.place(cx.client);
-    place.is_some_and(|place| permission::check(server, place, set, &[b"cache.set", key, b""]).is_ok())
+    let index = server.clients.index_of(cx.client);
+    index.is_some_and(|index| permission::check(server, index, set, &[b"cache.set", key, b""]).is_ok())
 }

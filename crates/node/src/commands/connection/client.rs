@@ -1,5 +1,6 @@
 //! CLIENT: what clients are connected, and what one may set, ask and do about them.
 
+use crate::base::commit::CommitEpoch;
 use crate::base::shown::shown;
 use crate::resp::CommandError;
 use crate::server::client::describe::describe;
@@ -371,7 +372,7 @@ const CLIENT_ASYNC_REPLICATION: Command = Command {
 fn client_async_replication(cx: &mut ServerContext<'_>) -> CommandResult {
     let client = cx.client();
     if !client.flags.has(ClientFlags::ASYNC_REPLICATION) {
-        client.last_sync_epoch = client.holds.back().map_or(0, |&(_, epoch)| epoch);
+        client.last_sync_epoch = client.holds.back().map_or(CommitEpoch::NONE, |&(_, epoch)| epoch);
     }
     switch(cx, ClientFlags::ASYNC_REPLICATION)
 }

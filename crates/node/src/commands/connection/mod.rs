@@ -282,8 +282,8 @@ const RESET: Command = Command {
 };
 fn reset(cx: &mut ServerContext<'_>) -> CommandResult {
     let id = cx.client;
-    if let Some(place) = cx.server.clients.place(id) {
-        transaction::discard(cx.server, place);
+    if let Some(index) = cx.server.clients.index_of(id) {
+        transaction::discard(cx.server, index);
     }
     cx.server.monitors.retain(|&monitor| monitor != id);
     pubsub::unsubscribe_from_all(cx.server, id);

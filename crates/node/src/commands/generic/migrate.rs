@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use crate::base::commit::CommitEpoch;
 use crate::resp::CommandError;
 use crate::server::client::blocking::{Block, TimeoutReply};
 use crate::server::context::{self, Args};
@@ -111,7 +112,7 @@ fn migrate(cx: &mut ServerContext<'_>) -> CommandResult {
         auth,
         keys: keys.into_iter().map(<[u8]>::to_vec).collect(),
         error: None,
-        epoch: 0,
+        epoch: CommitEpoch::NONE,
     };
     let target = Target { host: String::from_utf8_lossy(cx.argv[1]).into_owned(), port };
     migrate::begin(cx.server, target, transfer);

@@ -44,9 +44,9 @@ const FT_WRITE: Command = Command {
 
 fn execute(cx: &mut ServerContext<'_>) -> CommandResult {
     // A request names the user that it runs as. Whoever may replicate can read all data anyway.
-    let (psync, place) = (cx.server.commands.lookup(b"psync"), cx.server.clients.place(cx.client));
-    let may_replicate = |(id, place)| permission::check(cx.server, place, id, &[b"psync", b"?", b"-1"]).is_ok();
-    if !psync.zip(place).is_some_and(may_replicate) {
+    let (psync, index) = (cx.server.commands.lookup(b"psync"), cx.server.clients.index_of(cx.client));
+    let may_replicate = |(id, index)| permission::check(cx.server, index, id, &[b"psync", b"?", b"-1"]).is_ok();
+    if !psync.zip(index).is_some_and(may_replicate) {
         return Err(CommandError::coded("NOPERM This command also requires the permission to run PSYNC"));
     }
     if cx.argv[1] != protocol::VERSION {

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use super::record::{CopyId, Member};
 use super::wire::Ack;
 use super::{HEARTBEAT_US, LEASE_US};
+use crate::base::commit::CommitEpoch;
 use crate::base::time::MonoTime;
 
 /// The master starts to wait for a replica that reaches the end of the log within this time.
@@ -18,7 +19,7 @@ const BATCHES_MAX: usize = 4096;
 /// The writes of one turn.
 #[derive(Clone, Copy, Debug)]
 struct Batch {
-    epoch: u64,
+    epoch: CommitEpoch,
     /// The replication offset after them.
     end: u64,
     at: MonoTime,
@@ -58,7 +59,7 @@ impl Peer {
 
 impl Members {
     /// Notes the writes of an epoch, which end at this offset.
-    pub fn push(&mut self, epoch: u64, end: u64, at: MonoTime) {
+    pub fn push(&mut self, epoch: CommitEpoch, end: u64, at: MonoTime) {
         debug_assert!(self.batches.back().is_none_or(|last| last.epoch < epoch), "epochs increase");
         debug_assert!(self.batches.back().is_none_or(|last| last.end <= end), "the offset never decreases");
         let is_full = self.batches.len() >= BATCHES_MAX;
@@ -69,7 +70,7 @@ impl Members {
     }
 
     /// Commits the oldest batch if all have acknowledged it. Returns its epoch, and when it was pushed.
-    pub fn poll_commit(&mut self) -> Option<(u64, MonoTime)> {
+    pub fn poll_commit(&mut self) -> Option<(CommitEpoch, MonoTime)> {
         let end = self.batches.front()?.end;
         let has_batch = |peer: &Peer| peer.acknowledged.is_some_and(|offset| offset >= end);
         let is_committed = self.peers.values().all(|peer| !peer.is_waited_for() || has_batch(peer));
@@ -208,12 +209,12 @@ mod tests {
         assert_eq!(members.lease_until(), MonoTime(u64::MAX), "it took too long to catch up");
         acknowledge(&mut members, 1310, 800, 900);
         acknowledge(&mut members, 1320, 900, 950);
-        members.push(1, 960, ms(1320));
+        members.push(CommitEpoch(1), 960, ms(1320));
         assert_eq!((members.poll_commit(), members.review(ms(1320), TIMEOUT_US, "master")), (None, vec![]));
         acknowledge(&mut members, 1330, 960, 960);
         assert_eq!(
             (members.poll_commit(), members.review(ms(1330), TIMEOUT_US, "master").len()),
-            (Some((1, ms(1320))), 1)
+            (Some((CommitEpoch(1), ms(1320))), 1)
         );
         assert_eq!(members.lease_until(), ms(1329).plus_us(LEASE_US));
     }
@@ -222,11 +223,11 @@ mod tests {
     fn a_late_member_is_waited_for_until_it_is_unlisted() {
         let mut members = Members::default();
         members.list(ms(1000), &[&Member { copy: REPLICA, address: "replica".to_owned() }], |_| ms(1000));
-        members.push(1, 100, ms(1000));
+        members.push(CommitEpoch(1), 100, ms(1000));
         acknowledge(&mut members, 1900, 50, 100);
         assert_eq!(members.review(ms(1990), TIMEOUT_US, "master").len(), 1);
         assert_eq!((members.review(ms(2010), TIMEOUT_US, "master"), members.poll_commit()), (vec![], None));
         members.list(ms(2020), &[], |_| ms(0));
-        assert_eq!(members.poll_commit(), Some((1, ms(1000))));
+        assert_eq!(members.poll_commit(), Some((CommitEpoch(1), ms(1000))));
     }
 }

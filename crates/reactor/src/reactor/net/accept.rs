@@ -14,7 +14,7 @@ use crate::base::log;
 use crate::node::NewConnection;
 use crate::reactor::tls::stream::TlsStream;
 use crate::reactor::{descriptors, tls};
-use crate::server::{ClientId, permission};
+use crate::server::{ClientId, ClientIndex, permission};
 
 /// Microseconds after which an unfinished handshake is given up.
 const HANDSHAKE_US: u64 = 10_000_000;
@@ -112,7 +112,7 @@ impl MainLoop {
             let links = if self.node.server.cluster.is_some() { " + cluster connections" } else { "" };
             Err(format!("-ERR max number of clients{links} reached\r\n"))
         };
-        let (client, place) = match accepted {
+        let (client, index) = match accepted {
             Ok(added) => added,
             Err(line) => {
                 // The connection is closed whether or not the client gets the line. Before a TLS handshake it cannot be
@@ -121,51 +121,51 @@ impl MainLoop {
                 return;
             }
         };
-        let place = place as usize;
         if self.io.is_active() {
-            self.add_remote(place, Connection::new(socket, client));
+            self.add_remote(index, Connection::new(socket, client));
         } else {
-            self.add_local(place, Connection::new(socket, client));
+            self.add_local(index, Connection::new(socket, client));
         }
         if is_tls {
-            self.handshakes.push_back((self.node.server.now.mono.0 + HANDSHAKE_US, place, client));
+            self.handshakes.push_back((self.node.server.now.mono.0 + HANDSHAKE_US, index, client));
         }
     }
 
     /// Serves a connection on the main thread.
-    pub(super) fn add_local(&mut self, place: usize, mut connection: Connection) {
-        if let Err(error) = self.poll.registry().register(connection.socket.source(), Token(place), Interest::READABLE)
+    pub(super) fn add_local(&mut self, index: ClientIndex, mut connection: Connection) {
+        if let Err(error) =
+            self.poll.registry().register(connection.socket.source(), Token(index.as_usize()), Interest::READABLE)
         {
             log::warning(&format!("Error registering fd event for the new client: {}", reason(&error)));
             return self.node.disconnect(connection.client);
         }
-        if self.connections.len() <= place {
-            self.connections.resize_with(place + 1, || None);
+        if self.connections.len() <= index.as_usize() {
+            self.connections.resize_with(index.as_usize() + 1, || None);
         }
-        self.connections[place] = Some(connection);
+        self.connections[index.as_usize()] = Some(connection);
     }
 
     /// Continues a TLS handshake. True if it is complete and the client is admitted.
     #[cold]
-    pub(super) fn advance_handshake(&mut self, place: usize) -> bool {
+    pub(super) fn advance_handshake(&mut self, index: ClientIndex) -> bool {
         if self.handshakes_left == 0 {
-            self.read_later(place);
+            self.read_later(index);
             return false;
         }
         self.handshakes_left -= 1;
-        let Some(Some(connection)) = self.connections.get_mut(place) else { return false };
+        let Some(Some(connection)) = self.connections.get_mut(index.as_usize()) else { return false };
         let id = connection.client;
         match connection.socket.handshake() {
             Ok(peer) => {
                 let Err(line) = self.admit_tls_client(id, &peer) else { return true };
-                if let Some(connection) = &mut self.connections[place] {
+                if let Some(connection) = &mut self.connections[index.as_usize()] {
                     let _ = connection.socket.write_vectored(&[io::IoSlice::new(line.as_bytes())]);
                 }
-                self.close(place, id);
+                self.close(index, id);
             }
-            Err(error) if error.kind() == io::ErrorKind::WouldBlock => self.watch_own_bytes(place),
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => self.read_later(place),
-            Err(error) => self.give_up_handshake(place, id, &error.to_string()),
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => self.watch_own_bytes(index),
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => self.read_later(index),
+            Err(error) => self.give_up_handshake(index, id, &error.to_string()),
         }
         false
     }
@@ -183,27 +183,31 @@ impl MainLoop {
         Ok(())
     }
 
-    pub(super) fn give_up_handshake(&mut self, place: usize, id: ClientId, why: &str) {
-        if let Some(client) = self.node.server.clients.at(place as u32) {
+    pub(super) fn give_up_handshake(&mut self, index: ClientIndex, id: ClientId, why: &str) {
+        if let Some(client) = self.node.server.clients.at(index) {
             let (addr, laddr) = (&client.addr, &client.laddr);
             log::verbose(&format!("Error accepting a client connection: {why} (addr={addr} laddr={laddr})"));
         }
-        self.close(place, id);
+        self.close(index, id);
     }
 
     /// Closes connections whose handshake takes too long.
     pub(super) fn end_late_handshakes(&mut self, now: u64) {
-        while let Some(&(deadline, place, id)) = self.handshakes.front() {
+        while let Some(&(deadline, index, id)) = self.handshakes.front() {
             let of_same = |connection: &&Connection| connection.client == id;
-            let socket =
-                self.connections.get(place).and_then(Option::as_ref).filter(of_same).map(|found| &found.socket);
-            let goes_on = socket.is_some_and(Socket::is_handshaking) || self.io.is_handshaking(place, id);
+            let socket = self
+                .connections
+                .get(index.as_usize())
+                .and_then(Option::as_ref)
+                .filter(of_same)
+                .map(|found| &found.socket);
+            let goes_on = socket.is_some_and(Socket::is_handshaking) || self.io.is_handshaking(index, id);
             if goes_on && now < deadline {
                 return;
             }
             self.handshakes.pop_front();
             if goes_on {
-                self.give_up_handshake(place, id, "the handshake timed out");
+                self.give_up_handshake(index, id, "the handshake timed out");
             }
         }
     }

@@ -10,7 +10,7 @@ use super::{MainLoop, SLICES, WRITTEN_PER_TURN};
 use crate::dispatch::backpressure;
 use crate::node::{Read, ReadBatch};
 use crate::resp::Output;
-use crate::server::{ClientFlags, ClientId};
+use crate::server::{ClientFlags, ClientId, ClientIndex};
 use crate::service::replication::{in_sync, master};
 use crate::storage::alloc;
 
@@ -31,23 +31,26 @@ const FEW_SLICES: usize = 4;
 const FAN_OUT_MIN: usize = 32;
 
 impl MainLoop {
-    pub(super) fn handle_event(&mut self, place: usize, event: &Event) {
+    pub(super) fn handle_event(&mut self, index: ClientIndex, event: &Event) {
         let ended = event.is_read_closed() || event.is_error();
-        if ended && let Some(Some(connection)) = self.connections.get_mut(place) {
+        if ended && let Some(Some(connection)) = self.connections.get_mut(index.as_usize()) {
             connection.ended = true;
         }
         // The output may hold replies to this turn's writes, which the AOF and the replicas must get first.
         if event.is_writable() {
-            self.node.server.schedule_write(place as u32);
+            self.node.server.schedule_write(index);
         }
         let was_read = |connection: &Connection| connection.read_on_in == self.turns;
-        if ended || event.is_readable() && !self.connections.get(place).and_then(Option::as_ref).is_some_and(was_read) {
+        if ended
+            || event.is_readable()
+                && !self.connections.get(index.as_usize()).and_then(Option::as_ref).is_some_and(was_read)
+        {
             // Closing connections takes time that `seems_turn_spent` does not see, so the clock is read then.
             let is_spent = if ended { self.node.is_turn_spent() } else { self.node.seems_turn_spent() };
             if is_spent {
-                self.read_later(place);
+                self.read_later(index);
             } else {
-                self.read(place);
+                self.read(index);
             }
         }
     }
@@ -58,13 +61,13 @@ impl MainLoop {
             return;
         }
         for _ in 0..self.unread.len() {
-            let Some((place, client)) = self.unread.pop_front() else { return };
-            if let Some(Some(connection)) = self.connections.get_mut(place)
+            let Some((index, client)) = self.unread.pop_front() else { return };
+            if let Some(Some(connection)) = self.connections.get_mut(index.as_usize())
                 && connection.client == client
             {
                 connection.more_to_read = false;
                 connection.read_on_in = self.turns;
-                self.read(place);
+                self.read(index);
             }
             if self.node.is_turn_spent() {
                 return;
@@ -73,40 +76,40 @@ impl MainLoop {
     }
 
     /// Adds a connection to `unread`, so that it is read without a new event.
-    pub(super) fn read_later(&mut self, place: usize) {
-        if let Some(Some(connection)) = self.connections.get_mut(place)
+    pub(super) fn read_later(&mut self, index: ClientIndex) {
+        if let Some(Some(connection)) = self.connections.get_mut(index.as_usize())
             && !connection.more_to_read
         {
             connection.more_to_read = true;
-            self.unread.push_back((place, connection.client));
+            self.unread.push_back((index, connection.client));
         }
     }
 
     /// Stops reading a connection until its delayed write has resumed, so that its input stays in the socket.
     #[cold]
-    fn read_after_delay(&mut self, place: usize) {
-        if let Some(Some(connection)) = self.connections.get_mut(place) {
+    fn read_after_delay(&mut self, index: ClientIndex) {
+        if let Some(Some(connection)) = self.connections.get_mut(index.as_usize()) {
             connection.more_to_read = true;
-            self.delayed.push((place, connection.client));
+            self.delayed.push((index, connection.client));
         }
     }
 
     /// Reads a connection. If the read ends within a long argument, its next part is read without another poll.
-    fn read(&mut self, place: usize) {
-        if !self.read_once(place) {
+    fn read(&mut self, index: ClientIndex) {
+        if !self.read_once(index) {
             return;
         }
-        let is_in_argument = self.node.awaits_argument(place as u32);
-        if !is_in_argument || self.node.is_turn_spent() || self.read_once(place) {
-            self.read_later(place);
+        let is_in_argument = self.node.awaits_argument(index);
+        if !is_in_argument || self.node.is_turn_spent() || self.read_once(index) {
+            self.read_later(index);
         }
     }
 
     /// True if the connection must be read again without a new event. Short reads are gathered before they are executed,
     /// so that their keys are prefetched together.
-    fn read_once(&mut self, place: usize) -> bool {
-        let Some(client) = self.node.server.clients.at(place as u32) else { return false };
-        let Some(Some(connection)) = self.connections.get(place) else { return false };
+    fn read_once(&mut self, index: ClientIndex) -> bool {
+        let Some(client) = self.node.server.clients.at(index) else { return false };
+        let Some(Some(connection)) = self.connections.get(index.as_usize()) else { return false };
         if connection.closing || connection.more_to_read {
             return false;
         }
@@ -114,35 +117,37 @@ impl MainLoop {
         let is_full = self.gathered.as_ref().is_some_and(|batch| batch.is_full());
         let must_execute_first = is_full || connection.ended || client.partial.is_some();
         if must_execute_first {
-            if !self.execute_gathered() || self.node.has_input_left(place as u32) {
-                self.read_later(place);
+            if !self.execute_gathered() || self.node.has_input_left(index) {
+                self.read_later(index);
                 return false;
             }
-            if self.node.is_delayed(place as u32) {
-                self.read_after_delay(place);
+            if self.node.is_delayed(index) {
+                self.read_after_delay(index);
                 return false;
             }
         }
-        if is_handshaking && !self.advance_handshake(place) {
+        if is_handshaking && !self.advance_handshake(index) {
             return false;
         }
-        let (Some(connection), Some(batch)) = (&mut self.connections[place], &mut self.gathered) else { return false };
-        let end = if let Some(mut argument) = self.node.lend_argument(place as u32) {
+        let (Some(connection), Some(batch)) = (&mut self.connections[index.as_usize()], &mut self.gathered) else {
+            return false;
+        };
+        let end = if let Some(mut argument) = self.node.lend_argument(index) {
             let (_, end) = connection.read_argument(&mut argument);
-            self.watermarks.adjust(self.node.server.now.mono.0, place, connection, argument.missing(), end);
-            self.node.return_argument(place as u32, argument);
+            self.watermarks.adjust(self.node.server.now.mono.0, index, connection, argument.missing(), end);
+            self.node.return_argument(index, argument);
             end
         } else {
             let (count, end) = connection.read(batch);
             if count > 0 {
-                batch.push(place as u32, id, count, self.node.server.keyspace.key_hasher());
+                batch.push(index, id, count, self.node.server.keyspace.key_hasher());
             }
             end
         };
         let is_ready =
             batch.is_full() || batch.request_count() >= self.node.server.config.prefetch_batch_max_size as usize;
         if connection.socket.wants_write() {
-            self.watch_own_bytes(place);
+            self.watch_own_bytes(index);
         }
         match end {
             ReadEnd::Drained if !is_ready => {}
@@ -150,7 +155,7 @@ impl MainLoop {
             ReadEnd::Eof | ReadEnd::Failed => {
                 while !self.execute_gathered() {}
                 if end == ReadEnd::Failed || self.node.end_input(id) {
-                    self.close(place, id);
+                    self.close(index, id);
                 }
             }
         }
@@ -188,24 +193,24 @@ impl MainLoop {
             client.out.lend(pooled.unwrap_or_else(|| Vec::with_capacity(POOL_BUFFER_FIRST)));
         }
         self.node.receive_parsed(batch, read);
-        self.reclaim(read.index as usize);
+        self.reclaim(read.index);
     }
 
     /// If the TLS session has bytes of its own to send, makes the poll report when the socket can take more.
-    pub(super) fn watch_own_bytes(&mut self, place: usize) {
-        if let Some(Some(connection)) = self.connections.get_mut(place)
+    pub(super) fn watch_own_bytes(&mut self, index: ClientIndex) {
+        if let Some(Some(connection)) = self.connections.get_mut(index.as_usize())
             && connection.socket.wants_write()
-            && connection.watch_write(self.poll.registry(), Token(place), true).is_err()
+            && connection.watch_write(self.poll.registry(), Token(index.as_usize()), true).is_err()
         {
             let id = connection.client;
-            self.close(place, id);
+            self.close(index, id);
         }
     }
 
     /// Takes back the output buffer of a client that has nothing to send.
     #[inline]
-    pub(super) fn reclaim(&mut self, place: usize) {
-        let Some(client) = self.node.server.clients.at(place as u32) else { return };
+    pub(super) fn reclaim(&mut self, index: ClientIndex) {
+        let Some(client) = self.node.server.clients.at(index) else { return };
         if let Some(buffer) = client.out.reclaim() {
             self.keep_buffer(buffer);
         }
@@ -229,17 +234,17 @@ impl MainLoop {
     }
 
     /// Writes to the cluster replicas among `pending` ahead of all clients, and keeps their proof of being in sync true.
-    fn write_tracked_replicas(&mut self, pending: &mut Vec<u32>) {
+    fn write_tracked_replicas(&mut self, pending: &mut Vec<ClientIndex>) {
         // Backwards, since a failed write removes the replica from the list.
         for index in (0..self.node.server.replication.replicas.tracked.len()).rev() {
             let Some(id) = in_sync::tracked(&self.node.server, index) else { continue };
-            let Some(place) = self.node.server.clients.place(id) else { continue };
-            if let Some(at) = pending.iter().rposition(|other| *other == place) {
+            let Some(client_index) = self.node.server.clients.index_of(id) else { continue };
+            if let Some(at) = pending.iter().rposition(|other| *other == client_index) {
                 pending.swap_remove(at);
-                self.node.server.clients.at(place).into_iter().for_each(|client| client.pending_write = false);
-                self.write(place as usize);
+                self.node.server.clients.at(client_index).into_iter().for_each(|client| client.pending_write = false);
+                self.write(client_index);
             }
-            if let Some(Some(connection)) = self.connections.get_mut(place as usize) {
+            if let Some(Some(connection)) = self.connections.get_mut(client_index.as_usize()) {
                 let has_all = in_sync::check(&mut self.node.server, id) && !connection.socket.wants_write();
                 connection.set_reset_on_close(!has_all);
             }
@@ -247,48 +252,50 @@ impl MainLoop {
     }
 
     pub(super) fn write_pending(&mut self) {
-        let mut places = std::mem::take(&mut self.node.server.pending_writes);
-        self.write_tracked_replicas(&mut places);
-        if places.len() >= FAN_OUT_MIN && !self.node.server.pubsub.is_empty() {
+        let mut pending = std::mem::take(&mut self.node.server.pending_writes);
+        self.write_tracked_replicas(&mut pending);
+        if pending.len() >= FAN_OUT_MIN && !self.node.server.pubsub.is_empty() {
             // Publishers then send their next messages during the fan-out, and one write carries several of them.
-            places.sort_by_cached_key(|&place| {
-                self.node.server.clients.at(place).is_some_and(|client| client.is_subscriber())
+            pending.sort_by_cached_key(|&index| {
+                self.node.server.clients.at(index).is_some_and(|client| client.is_subscriber())
             });
         }
-        for &place in &places {
-            if let Some(client) = self.node.server.clients.at(place) {
+        for &index in &pending {
+            if let Some(client) = self.node.server.clients.at(index) {
                 client.pending_write = false;
             }
-            self.write(place as usize);
+            self.write(index);
         }
         if self.node.server.pending_writes.is_empty() {
             // Keep the allocation.
-            self.node.server.pending_writes = places;
+            self.node.server.pending_writes = pending;
             self.node.server.pending_writes.clear();
         }
     }
 
     /// Writes a client's output until the socket takes no more or the turn's limit is reached. True if the socket would
     /// take more.
-    pub(super) fn write(&mut self, place: usize) -> bool {
-        let takes_more = self.write_output(place);
+    pub(super) fn write(&mut self, index: ClientIndex) -> bool {
+        let takes_more = self.write_output(index);
         let server = &mut self.node.server;
-        if server.clients.at(place as u32).is_some_and(|client| client.usage.has_output() || !client.out.is_empty()) {
-            backpressure::note_output_sent(server, place as u32);
+        if server.clients.at(index).is_some_and(|client| client.usage.has_output() || !client.out.is_empty()) {
+            backpressure::note_output_sent(server, index);
         }
         takes_more
     }
 
     #[inline(always)]
-    fn write_output(&mut self, place: usize) -> bool {
-        let Some(Some(connection)) = self.connections.get_mut(place) else { return self.write_remote(place) };
-        let Some(client) = self.node.server.clients.at(place as u32) else { return false };
+    fn write_output(&mut self, index: ClientIndex) -> bool {
+        let Some(Some(connection)) = self.connections.get_mut(index.as_usize()) else {
+            return self.write_remote(index);
+        };
+        let Some(client) = self.node.server.clients.at(index) else { return false };
         let id = connection.client;
         let is_replica = client.flags.has(ClientFlags::REPLICA);
         if is_replica {
-            master::feed(&mut self.node.server, place as u32);
+            master::feed(&mut self.node.server, index);
         }
-        let Some(client) = self.node.server.clients.at(place as u32) else { return false };
+        let Some(client) = self.node.server.clients.at(index) else { return false };
         let (mut failed, mut is_blocked) = (false, false);
         let mut written = 0;
         client.out.write_on();
@@ -337,15 +344,15 @@ impl MainLoop {
         connection.has_backlog = waits;
         if is_replica {
             self.node.server.stats.total_net_repl_output_bytes += written as u64;
-            waits |= master::has_more(&mut self.node.server, place as u32);
+            waits |= master::has_more(&mut self.node.server, index);
         }
-        let Some(client) = self.node.server.clients.at(place as u32) else { return false };
+        let Some(client) = self.node.server.clients.at(index) else { return false };
         // The next slice of a long reply, and output above the turn's limit, are written in the next turn without an
         // event of the socket.
         let goes_on = !failed && (client.out.awaits_writing() || (waits && !is_blocked));
         if goes_on && !client.pending_write {
             client.pending_write = true;
-            self.node.server.pending_writes.push(place as u32);
+            self.node.server.pending_writes.push(index);
         }
         self.node.server.stats.total_net_output_bytes += written as u64;
         self.node.server.stats.total_writes_processed += u64::from(written > 0);
@@ -353,21 +360,21 @@ impl MainLoop {
         let asks = owes || (waits && !goes_on);
         if failed
             || (closing && is_empty && !owes)
-            || connection.watch_write(self.poll.registry(), Token(place), asks).is_err()
+            || connection.watch_write(self.poll.registry(), Token(index.as_usize()), asks).is_err()
         {
-            self.close(place, id);
+            self.close(index, id);
             return false;
         }
         if is_empty {
-            self.reclaim(place);
+            self.reclaim(index);
         }
         goes_on
     }
 
-    pub(super) fn close(&mut self, place: usize, id: ClientId) {
-        let slot = self.connections.get_mut(place);
+    pub(super) fn close(&mut self, index: ClientIndex, id: ClientId) {
+        let slot = self.connections.get_mut(index.as_usize());
         let Some(mut connection) = slot.and_then(|slot| slot.take_if(|connection| connection.client == id)) else {
-            return self.close_remote(place, id);
+            return self.close_remote(index, id);
         };
         connection.set_reset_on_close(self.node.server.replication.replicas.tracked.contains(&id.0));
         connection.say_goodbye();

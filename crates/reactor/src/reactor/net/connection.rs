@@ -155,7 +155,7 @@ impl Socket {
     }
 }
 
-/// A connection of the loop, at the same place as its client in the node.
+/// A connection of the loop, at the same index as its client in the node.
 pub struct Connection {
     pub(crate) socket: Socket,
     pub(crate) client: ClientId,

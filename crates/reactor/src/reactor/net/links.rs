@@ -23,7 +23,7 @@ use crate::reactor::bus_auth::Session;
 use crate::reactor::tls::stream::TlsStream;
 use crate::reactor::{descriptors, threads};
 
-/// Tokens of links begin here; those of clients are their places, far below.
+/// Tokens of links begin here; those of clients are their indexes, far below.
 pub(super) const FIRST_LINK: usize = 1 << 40;
 /// Reads from one link in a turn, of a buffer each.
 const READS_PER_TURN: usize = 4;

@@ -9,7 +9,7 @@ use std::os::fd::AsFd;
 use super::MainLoop;
 use super::connection::{Connection, ReadEnd, Socket};
 use crate::reactor::sys;
-use crate::server::ClientId;
+use crate::server::{ClientId, ClientIndex};
 
 /// Fewer bytes arrive in too few segments to pay for two system calls.
 const BYTES_MIN: usize = 64 * 1024;
@@ -32,7 +32,7 @@ pub(super) struct Watermarks(VecDeque<Expiry>);
 
 struct Expiry {
     at_us: u64,
-    place: usize,
+    index: ClientIndex,
     client: ClientId,
     serial: u16,
 }
@@ -42,7 +42,7 @@ impl Watermarks {
     pub(super) fn adjust(
         &mut self,
         now_us: u64,
-        place: usize,
+        index: ClientIndex,
         connection: &mut Connection,
         missing: usize,
         end: ReadEnd,
@@ -58,7 +58,7 @@ impl Watermarks {
         if set(&connection.socket, missing.min(BYTES_MAX)) {
             let serial = connection.watermark.serial.wrapping_add(1);
             connection.watermark = Watermark { is_set: true, has_expired: false, serial };
-            self.0.push_back(Expiry { at_us: now_us + LIFETIME_US, place, client: connection.client, serial });
+            self.0.push_back(Expiry { at_us: now_us + LIFETIME_US, index, client: connection.client, serial });
         }
     }
 }
@@ -67,14 +67,14 @@ impl MainLoop {
     /// Reads the connections whose awaited bytes have not arrived in time.
     pub(super) fn expire_watermarks(&mut self, now_us: u64) {
         while let Some(expiry) = self.watermarks.0.pop_front_if(|expiry| expiry.at_us <= now_us) {
-            if let Some(Some(connection)) = self.connections.get_mut(expiry.place)
+            if let Some(Some(connection)) = self.connections.get_mut(expiry.index.as_usize())
                 && connection.client == expiry.client
                 && connection.watermark.is_set
                 && connection.watermark.serial == expiry.serial
             {
                 clear(connection);
                 connection.watermark.has_expired = true;
-                self.read_later(expiry.place);
+                self.read_later(expiry.index);
             }
         }
     }

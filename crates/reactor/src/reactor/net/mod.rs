@@ -31,7 +31,7 @@ use crate::base::disk::reason;
 use crate::base::log;
 use crate::config::Config;
 use crate::node::{Node, ReadBatch, Turn, TurnStep};
-use crate::server::{Action, Client, ClientId};
+use crate::server::{Action, Client, ClientId, ClientIndex};
 
 use super::deputy::Deputy;
 use super::freeing::Freeing;
@@ -85,7 +85,7 @@ pub(super) struct MainLoop {
     deputy: Arc<Deputy>,
     /// TLS connections with the deadlines of their handshakes, in the order of the deadlines. A handshake may have
     /// ended since.
-    handshakes: VecDeque<(u64, usize, ClientId)>,
+    handshakes: VecDeque<(u64, ClientIndex, ClientId)>,
     handshakes_left: u32,
     watermarks: Watermarks,
     reload: Reload,
@@ -97,9 +97,9 @@ pub(super) struct MainLoop {
     gathered: Option<Box<ReadBatch>>,
     io: IoThreads,
     /// Connections that have more to read than fitted the buffer, or than could be executed in one turn.
-    unread: VecDeque<(usize, ClientId)>,
+    unread: VecDeque<(ClientIndex, ClientId)>,
     /// Connections that are not read while their writes are delayed.
-    delayed: Vec<(usize, ClientId)>,
+    delayed: Vec<(ClientIndex, ClientId)>,
     turns: u64,
     /// The last turn in which a client got more than `WRITTEN_PER_TURN`.
     last_long_write_turn: u64,
@@ -224,7 +224,7 @@ impl MainLoop {
                 JOBS => {}
                 Token(number) if number >= FIRST_LISTENER => accepts = true,
                 Token(number) if number >= FIRST_LINK => self.handle_link_event(number - FIRST_LINK, event),
-                Token(place) => self.handle_event(place, event),
+                Token(token) => self.handle_event(ClientIndex(token as u32), event),
             }
         }
         if !self.node.seems_turn_spent() {
@@ -254,7 +254,7 @@ impl MainLoop {
             }
         }
         if !self.delayed.is_empty() {
-            let resumed = self.delayed.extract_if(.., |(place, _)| !self.node.is_delayed(*place as u32));
+            let resumed = self.delayed.extract_if(.., |(index, _)| !self.node.is_delayed(*index));
             self.unread.extend(resumed);
         }
         // Established clients come before new ones.
@@ -307,20 +307,19 @@ impl MainLoop {
         for action in self.node.take_actions() {
             match action {
                 Action::Close { client, flush } => {
-                    let Some(place) = self.node.server.clients.place(client) else { continue };
-                    let place = place as usize;
-                    if flush && self.flush_and_close_remote(place, client) {
+                    let Some(index) = self.node.server.clients.index_of(client) else { continue };
+                    if flush && self.flush_and_close_remote(index, client) {
                         continue;
                     }
                     let has_output = |client: &mut Client| !client.out.is_empty();
                     let owes = |connection: &Connection| connection.socket.wants_write();
-                    let waits = self.node.server.clients.at(place as u32).is_some_and(has_output)
-                        || self.connections.get(place).and_then(Option::as_ref).is_some_and(owes);
+                    let waits = self.node.server.clients.at(index).is_some_and(has_output)
+                        || self.connections.get(index.as_usize()).and_then(Option::as_ref).is_some_and(owes);
                     if !flush || !waits {
-                        self.close(place, client);
-                    } else if let Some(Some(connection)) = self.connections.get_mut(place) {
+                        self.close(index, client);
+                    } else if let Some(Some(connection)) = self.connections.get_mut(index.as_usize()) {
                         connection.closing = true;
-                        self.write(place);
+                        self.write(index);
                     }
                 }
                 Action::Exit { code } => self.exit_code = Some(code),
@@ -413,12 +412,12 @@ impl MainLoop {
         self.write_pending();
         // Replies that are already written are sent, as far as the sockets take them.
         for id in self.node.server.clients.ids() {
-            let Some(place) = self.node.server.clients.place(id).map(|place| place as usize) else { continue };
+            let Some(index) = self.node.server.clients.index_of(id) else { continue };
             let mut left = WRITES_AT_END;
-            while left > 0 && self.write(place) {
+            while left > 0 && self.write(index) {
                 left -= 1;
             }
-            if let Some(Some(connection)) = self.connections.get_mut(place) {
+            if let Some(Some(connection)) = self.connections.get_mut(index.as_usize()) {
                 connection.say_goodbye();
             }
         }

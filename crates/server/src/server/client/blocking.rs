@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use crate::base::commit::CommitEpoch;
 use crate::base::slot::Slot;
 use crate::base::time::MonoTime;
 use crate::cluster::admin::SlotAction;
@@ -108,7 +109,7 @@ pub struct SlotChange {
     /// The offset of propagation behind the change.
     pub offset: u64,
     /// The epoch in which it was propagated.
-    pub epoch: u64,
+    pub epoch: CommitEpoch,
 }
 
 /// A handler's request to let its client wait.

@@ -1,6 +1,7 @@
 //! Writing to clients: errors to the client that asks, messages to any client, and the limits on pending output.
 
 use crate::base::account::Account;
+use crate::base::commit::CommitEpoch;
 pub use crate::base::quote::quoted;
 use crate::base::slot::Slot;
 use crate::pubsub::{Kind, Listener};
@@ -8,7 +9,7 @@ use crate::resp::{Output, Proto, Reply};
 use crate::storage::Shared;
 
 use crate::server::metrics::slot_stats::{self, Usage};
-use crate::server::{ClientFlags, ClientId, Server};
+use crate::server::{ClientFlags, ClientId, ClientIndex, Server};
 
 /// A client with this many unsent bytes has a backlog.
 pub(crate) const BACKLOG_MIN: usize = 64 * 1024;
@@ -17,14 +18,14 @@ const PUSH_CHECK_BYTES: usize = 256 * 1024;
 
 /// Writes an error line to a client and counts it. A replica is disconnected instead: it would take the line for a part of
 /// the replication stream.
-pub fn write_error(server: &mut Server, place: u32, line: &str) {
+pub fn write_error(server: &mut Server, index: ClientIndex, line: &str) {
     if server.stats.count_error(line) {
         crate::base::log::warning(
             "Errorstats stopped adding new errors because the number of errors reached the limit (128). \
              Current errors code list: see INFO errorstats",
         );
     }
-    if let Some(client) = server.clients.at(place) {
+    if let Some(client) = server.clients.at(index) {
         if client.flags.has(ClientFlags::REPLICA) {
             let (id, line) = (client.id, line.replace(char::is_control, " "));
             crate::base::log::warning(&format!("Disconnecting replica id={}, whose request has failed: {line}", id.0));
@@ -38,21 +39,21 @@ pub fn write_error(server: &mut Server, place: u32, line: &str) {
     }
 }
 
-/// The latest epoch of the append-only file whose writes this client may know of: its own writes, or writes that its
+/// The latest epoch whose writes this client may know of: its own writes, or writes that its
 /// pending replies reveal. A message that the client causes must wait for the same epoch.
-pub fn known_to(server: &mut Server, place: u32) -> u64 {
-    let epoch = server.persistence.aof.epoch;
-    match server.clients.at(place) {
+pub fn known_to(server: &mut Server, index: ClientIndex) -> CommitEpoch {
+    let epoch = server.propagation.epoch();
+    match server.clients.at(index) {
         // A script may have read writes that no reply has revealed yet.
         Some(client) if client.flags.has(ClientFlags::SCRIPT) => epoch,
-        Some(client) => client.holds.back().map_or(0, |&(_, last)| last),
+        Some(client) => client.holds.back().map_or(CommitEpoch::NONE, |&(_, last)| last),
         None => epoch,
     }
 }
 
 /// Sends a message to all subscribers of a channel, and returns their number. `epoch` is the last epoch whose writes
 /// the message may reveal.
-pub fn publish(server: &mut Server, kind: Kind, channel: &[u8], message: &[u8], epoch: u64) -> usize {
+pub fn publish(server: &mut Server, kind: Kind, channel: &[u8], message: &[u8], epoch: CommitEpoch) -> usize {
     if server.pubsub.is_empty() {
         return 0;
     }
@@ -73,7 +74,7 @@ pub fn publish(server: &mut Server, kind: Kind, channel: &[u8], message: &[u8], 
 }
 
 /// Sends one push message to several clients, and returns how many got it. It is encoded once, and shared if it is long.
-fn send_to_all(server: &mut Server, listeners: &[Listener], epoch: u64, elements: &[&[u8]]) -> usize {
+fn send_to_all(server: &mut Server, listeners: &[Listener], epoch: CommitEpoch, elements: &[&[u8]]) -> usize {
     if listeners.is_empty() {
         return 0;
     }
@@ -101,39 +102,44 @@ fn encode(proto: Proto, elements: &[&[u8]]) -> Shared<Vec<u8>> {
 
 /// Sends a message to any client: at once, or after the reply of EXEC if the client's transaction is running. The
 /// message waits until `epoch` is released. False if the client is gone.
-pub fn send(server: &mut Server, id: ClientId, epoch: u64, write: impl FnOnce(&mut Reply<'_>)) -> bool {
-    let Some(place) = server.clients.place(id) else { return false };
-    match server.clients.at(place) {
+pub fn send(server: &mut Server, id: ClientId, epoch: CommitEpoch, write: impl FnOnce(&mut Reply<'_>)) -> bool {
+    let Some(index) = server.clients.index_of(id) else { return false };
+    match server.clients.at(index) {
         Some(client) if client.flags.has(ClientFlags::CLOSING) => false,
         Some(client) if client.flags.has(ClientFlags::DENY_BLOCKING) => {
             let proto = client.message_proto();
             let deferred = client.deferred.get_or_insert_default();
             write(&mut Reply::new(deferred, proto));
             let deferred_bytes = deferred.limited_bytes();
-            check_limit(server, place, deferred_bytes);
+            check_limit(server, index, deferred_bytes);
             true
         }
-        Some(_) => send_now_at(server, place, epoch, write),
+        Some(_) => send_now_at(server, index, epoch, write),
         None => false,
     }
 }
 
 /// Sends a message to any client at once, between its replies. The message waits until `epoch` is released. False if
 /// the client is gone.
-pub fn send_now(server: &mut Server, id: ClientId, epoch: u64, write: impl FnOnce(&mut Reply<'_>)) -> bool {
-    server.clients.place(id).is_some_and(|place| send_now_at(server, place, epoch, write))
+pub fn send_now(server: &mut Server, id: ClientId, epoch: CommitEpoch, write: impl FnOnce(&mut Reply<'_>)) -> bool {
+    server.clients.index_of(id).is_some_and(|index| send_now_at(server, index, epoch, write))
 }
 
-fn send_now_at(server: &mut Server, place: u32, epoch: u64, write: impl FnOnce(&mut Reply<'_>)) -> bool {
-    let Some(client) = server.clients.at(place) else { return false };
+fn send_now_at(
+    server: &mut Server,
+    index: ClientIndex,
+    epoch: CommitEpoch,
+    write: impl FnOnce(&mut Reply<'_>),
+) -> bool {
+    let Some(client) = server.clients.at(index) else { return false };
     if client.flags.has(ClientFlags::CLOSING) {
         return false;
     }
-    if epoch > 0 && server.keyspace.unsynced.is_active() {
+    if epoch > CommitEpoch::NONE && server.keyspace.unsynced.is_active() {
         let position = client.out.position();
-        server.hold_output(place, position, epoch);
+        server.hold_output(index, position, epoch);
     }
-    let Some(client) = server.clients.at(place) else { return false };
+    let Some(client) = server.clients.at(index) else { return false };
     // CLIENT REPLY mutes replies, not messages.
     let before = client.out.len();
     write(&mut Reply::new(&mut client.out, client.proto));
@@ -141,9 +147,9 @@ fn send_now_at(server: &mut Server, place: u32, epoch: u64, write: impl FnOnce(&
     client.unread_pushes = client.unread_pushes.min(before) + bytes;
     let has_backlog = before >= BACKLOG_MIN;
     client.out.limit_tail();
-    note_output_at(server, place);
+    note_output_at(server, index);
     if has_backlog {
-        server.clients.recount_output(place);
+        server.clients.recount_output(index);
         server.memory.pushed_bytes += bytes;
         if server.memory.pushed_bytes >= PUSH_CHECK_BYTES {
             limit_pushes(server);
@@ -186,39 +192,39 @@ pub(crate) fn limit_pushes(server: &mut Server) {
 
 /// Adds a client to the list of clients whose output is written at the end of the turn, and checks its output limit.
 pub fn note_output(server: &mut Server, id: ClientId) {
-    let Some(place) = server.clients.place(id) else { return };
-    note_output_at(server, place);
+    let Some(index) = server.clients.index_of(id) else { return };
+    note_output_at(server, index);
 }
 
-/// As `note_output`, for the client at a place.
+/// As `note_output`, for the client at `index`.
 #[inline]
-pub fn note_output_at(server: &mut Server, place: u32) {
-    let Some(client) = server.clients.at(place) else { return };
+pub fn note_output_at(server: &mut Server, index: ClientIndex) {
+    let Some(client) = server.clients.at(index) else { return };
     if client.out.is_empty() {
         return;
     }
     client.buf_peak = client.buf_peak.max(client.out.len());
     if !client.pending_write {
         client.pending_write = true;
-        server.pending_writes.push(place);
+        server.pending_writes.push(index);
     }
     if server.memory.is_gated {
-        server.clients.recount_output(place);
+        server.clients.recount_output(index);
     }
-    check_output_limit(server, place);
+    check_output_limit(server, index);
 }
 
 /// Closes a client whose output exceeds client-output-buffer-limit.
 #[inline]
-pub fn check_output_limit(server: &mut Server, place: u32) {
-    check_limit(server, place, 0);
+pub fn check_output_limit(server: &mut Server, index: ClientIndex) {
+    check_limit(server, index, 0);
 }
 
 /// As `check_output_limit`, counting `deferred_bytes` of messages that will follow the client's output.
 #[inline]
-fn check_limit(server: &mut Server, place: u32, deferred_bytes: usize) {
+fn check_limit(server: &mut Server, index: ClientIndex, deferred_bytes: usize) {
     let now = server.now.mono;
-    let Some(client) = server.clients.at(place) else { return };
+    let Some(client) = server.clients.at(index) else { return };
     if client.flags.has(ClientFlags::PEER) {
         // Replicas have their own limit, on the part of the stream that is kept for them.
         return;

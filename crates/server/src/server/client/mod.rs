@@ -16,6 +16,7 @@ pub mod watch;
 use std::collections::VecDeque;
 
 use crate::base::bits::bits;
+use crate::base::commit::CommitEpoch;
 use crate::base::time::MonoTime;
 use crate::cluster::ClientTransport;
 use crate::keyspace::DbIndex;
@@ -38,6 +39,19 @@ pub const UNREPORTED_BYTES_MAX: usize = 16 * 1024;
 /// The number of a client. A process never uses a number twice.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ClientId(pub u64);
+
+/// A client's position in `Clients`, for lookups in constant time. Unlike a `ClientId`, it is reused as soon as the client
+/// has disconnected.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct ClientIndex(pub u32);
+
+impl ClientIndex {
+    /// The index into a table with one entry per client.
+    #[inline]
+    pub const fn as_usize(self) -> usize {
+        self.0 as usize
+    }
+}
 
 bits! {
     /// The kind and state of a client, with the letters that CLIENT LIST shows.
@@ -174,9 +188,9 @@ pub struct Client {
     pub unread_pushes: usize,
     /// Pairs of output position and epoch (`service::commit`), in order. Output from the position on is held back
     /// until the epoch is released.
-    pub holds: VecDeque<(u64, u64)>,
+    pub holds: VecDeque<(u64, CommitEpoch)>,
     /// The last held epoch when the client opted out of synchronous replication. Replies up to it still wait for the replicas.
-    pub last_sync_epoch: u64,
+    pub last_sync_epoch: CommitEpoch,
     /// The offset of propagation after its last write.
     pub write_offset: u64,
     /// Is it in the list of clients whose output is to be written?
@@ -206,7 +220,7 @@ impl Client {
 
     /// Does its output of this epoch wait for the in-sync replicas, if there are any?
     #[inline]
-    pub(crate) fn is_sync_in(&self, epoch: u64) -> bool {
+    pub(crate) fn is_sync_in(&self, epoch: CommitEpoch) -> bool {
         !self.flags.has(ClientFlags::ASYNC_REPLICATION) || epoch <= self.last_sync_epoch
     }
 
@@ -311,40 +325,42 @@ impl Client {
     }
 }
 
-/// All clients, by number. A client keeps its place while it is connected, so that looking it up is an index.
+/// All clients, by ID and by index.
 #[derive(Debug, Default)]
 pub struct Clients {
-    places: Vec<Option<Box<Client>>>,
-    free: Vec<u32>,
-    /// Place of each client, in order of their numbers.
-    by_id: std::collections::BTreeMap<ClientId, u32>,
+    by_index: Vec<Option<Box<Client>>>,
+    free: Vec<ClientIndex>,
+    /// The index of each client.
+    by_id: std::collections::BTreeMap<ClientId, ClientIndex>,
     next_id: u64,
     /// The sum of all clients' `usage`.
     usage: ClientUsage,
 }
 
 impl Clients {
-    /// Adds a client, gives it its number, and returns both number and place.
-    pub fn add(&mut self, mut client: Client) -> (ClientId, u32) {
+    /// Adds a client, and returns the ID and the index assigned to it.
+    pub fn add(&mut self, mut client: Client) -> (ClientId, ClientIndex) {
         self.next_id += 1;
         let id = ClientId(self.next_id);
         client.id = id;
         client.usage = client.measure();
         self.usage.replace(&ClientUsage::default(), &client.usage);
-        let place = self.free.pop().unwrap_or(self.places.len() as u32);
-        if place as usize == self.places.len() {
-            self.places.push(None);
+        let index = self.free.pop().unwrap_or(ClientIndex(self.by_index.len() as u32));
+        if index.as_usize() == self.by_index.len() {
+            self.by_index.push(None);
         }
-        self.places[place as usize] = Some(Box::new(client));
-        self.by_id.insert(id, place);
-        (id, place)
+        self.by_index[index.as_usize()] = Some(Box::new(client));
+        self.by_id.insert(id, index);
+        (id, index)
     }
 
     /// Removes a client.
     pub fn remove(&mut self, id: ClientId) -> Option<Box<Client>> {
-        let place = self.by_id.remove(&id)?;
-        self.free.push(place);
-        self.places[place as usize].take().inspect(|client| self.usage.replace(&client.usage, &ClientUsage::default()))
+        let index = self.by_id.remove(&id)?;
+        self.free.push(index);
+        self.by_index[index.as_usize()]
+            .take()
+            .inspect(|client| self.usage.replace(&client.usage, &ClientUsage::default()))
     }
 
     /// The working memory of all clients, as last counted.
@@ -354,47 +370,59 @@ impl Clients {
     }
 
     /// Counts the working memory of a client again. Not while its requests execute: its input is lent out then.
-    pub fn recount(&mut self, place: u32) {
-        self.update(place, Client::measure);
+    pub fn recount(&mut self, index: ClientIndex) {
+        self.update(index, Client::measure);
     }
 
     /// Counts the output of a client again.
-    pub fn recount_output(&mut self, place: u32) {
-        self.update(place, |client| client.measure_output(client.usage));
+    pub fn recount_output(&mut self, index: ClientIndex) {
+        self.update(index, |client| client.measure_output(client.usage));
     }
 
     #[inline]
-    fn update(&mut self, place: u32, measure: impl FnOnce(&mut Client) -> ClientUsage) {
-        if let Some(Some(client)) = self.places.get_mut(place as usize) {
+    fn update(&mut self, index: ClientIndex, measure: impl FnOnce(&mut Client) -> ClientUsage) {
+        if let Some(Some(client)) = self.by_index.get_mut(index.as_usize()) {
             let new = measure(client);
             self.usage.replace(&std::mem::replace(&mut client.usage, new), &new);
         }
     }
 
-    /// The place of a client.
-    pub fn place(&self, id: ClientId) -> Option<u32> {
+    /// The index of a client.
+    pub fn index_of(&self, id: ClientId) -> Option<ClientIndex> {
         self.by_id.get(&id).copied()
     }
 
-    /// The client at a place.
+    // The name in version 0.1.0.
+    #[doc(hidden)]
+    pub fn place(&self, id: ClientId) -> Option<ClientIndex> {
+        self.index_of(id)
+    }
+
+    /// The client at an index.
     #[inline]
-    pub fn at(&mut self, place: u32) -> Option<&mut Client> {
-        self.places.get_mut(place as usize)?.as_deref_mut()
+    pub fn at(&mut self, index: ClientIndex) -> Option<&mut Client> {
+        self.by_index.get_mut(index.as_usize())?.as_deref_mut()
+    }
+
+    /// The client at an index, to read.
+    #[inline]
+    pub fn get_at(&self, index: ClientIndex) -> Option<&Client> {
+        self.by_index.get(index.as_usize())?.as_deref()
     }
 
     /// One client.
     pub fn get(&self, id: ClientId) -> Option<&Client> {
-        self.places[*self.by_id.get(&id)? as usize].as_deref()
+        self.by_index[self.by_id.get(&id)?.as_usize()].as_deref()
     }
 
     /// One client, to change.
     pub fn get_mut(&mut self, id: ClientId) -> Option<&mut Client> {
-        self.places[*self.by_id.get(&id)? as usize].as_deref_mut()
+        self.by_index[self.by_id.get(&id)?.as_usize()].as_deref_mut()
     }
 
     /// All clients, the oldest first.
     pub fn iter(&self) -> impl Iterator<Item = &Client> {
-        self.by_id.values().filter_map(|&place| self.places[place as usize].as_deref())
+        self.by_id.values().filter_map(|&index| self.by_index[index.as_usize()].as_deref())
     }
 
     /// The numbers of all clients, the oldest first.
@@ -413,7 +441,7 @@ impl Clients {
         let mut sum = ClientUsage::default();
         self.iter().for_each(|client| sum.replace(&ClientUsage::default(), &client.usage));
         assert_eq!(sum, self.usage, "the accounts are the sum of the clients' usage");
-        assert_eq!(self.by_id.len() + self.free.len(), self.places.len(), "every index is used or free");
+        assert_eq!(self.by_id.len() + self.free.len(), self.by_index.len(), "every index is used or free");
     }
 
     /// Number of clients.

@@ -2,12 +2,13 @@
 
 use std::collections::BTreeSet;
 
+use crate::base::commit::CommitEpoch;
 use crate::spec::{Categories, Flags};
 use crate::tracking::Tracking;
 
 use super::messages;
 use crate::server::table::CommandId;
-use crate::server::{ClientFlags, ClientId, Server};
+use crate::server::{ClientFlags, ClientId, ClientIndex, Server};
 
 /// The channel on which RESP2 clients get invalidation messages.
 const CHANNEL: &[u8] = b"__redis__:invalidate";
@@ -96,9 +97,9 @@ pub fn follow(server: &mut Server) {
 
 /// After a command of a tracking client: notes the keys that it has read.
 #[cold]
-pub fn note_command(server: &mut Server, place: u32, id: CommandId, argv: &[&[u8]]) {
+pub fn note_command(server: &mut Server, index: ClientIndex, id: CommandId, argv: &[&[u8]]) {
     let info = server.commands.entry(id).info();
-    let Some(client) = server.clients.at(place) else { return };
+    let Some(client) = server.clients.at(index) else { return };
     let (reader, in_multi) = (client.id, client.flags.has(ClientFlags::MULTI.or(ClientFlags::DENY_BLOCKING)));
     let Some(options) = &mut client.tracking else { return };
     let is_meant = if options.opt_in { options.caching == Some(true) } else { options.caching != Some(false) };
@@ -197,7 +198,7 @@ fn tell(server: &mut Server, id: ClientId, keys: Option<&[&[u8]]>) {
     if !is_resp3 && (redirect.is_none() || !receiver.is_subscriber()) {
         return;
     }
-    let epoch = server.persistence.aof.epoch;
+    let epoch = server.propagation.epoch();
     messages::send(server, target, epoch, |reply| {
         if is_resp3 {
             reply.push(2);
@@ -222,7 +223,7 @@ fn tell_of_broken_redirect(server: &mut Server, id: ClientId, target: ClientId) 
     let Some(client) = server.clients.get_mut(id) else { return };
     client.flags = client.flags.or(ClientFlags::TRACKING_BROKEN);
     if client.message_proto() == crate::resp::Proto::Resp3 {
-        messages::send(server, id, 0, |reply| {
+        messages::send(server, id, CommitEpoch::NONE, |reply| {
             reply.push(2);
             reply.bulk(b"tracking-redir-broken");
             reply.int(target.0 as i64);

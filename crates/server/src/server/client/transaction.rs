@@ -1,24 +1,24 @@
 //! Ending a transaction without running it, and releasing watched keys.
 
 use super::tracking;
-use crate::server::{ClientFlags, Server};
+use crate::server::{ClientFlags, ClientIndex, Server};
 
 /// Releases all keys that a client watches.
-pub fn unwatch(server: &mut Server, place: u32) {
-    let Some(client) = server.clients.at(place) else { return };
+pub fn unwatch(server: &mut Server, index: ClientIndex) {
+    let Some(client) = server.clients.at(index) else { return };
     let id = client.id;
-    for place in std::mem::take(&mut client.watched) {
-        server.watches.remove(&place, id);
+    for key in std::mem::take(&mut client.watched) {
+        server.watches.remove(&key, id);
     }
     tracking::follow(server);
 }
 
 /// Ends a transaction without running it.
-pub fn discard(server: &mut Server, place: u32) {
-    if let Some(client) = server.clients.at(place) {
+pub fn discard(server: &mut Server, index: ClientIndex) {
+    if let Some(client) = server.clients.at(index) {
         client.multi = None;
         let ended = ClientFlags::MULTI.or(ClientFlags::DIRTY_CAS).or(ClientFlags::DIRTY_EXEC);
         client.flags = client.flags.without(ended);
     }
-    unwatch(server, place);
+    unwatch(server, index);
 }

@@ -7,11 +7,11 @@ use super::blocking::{Block, Blocked, ReplicaWait, TimeoutReply, WaitPlace};
 use super::messages::{note_output, write_error};
 use super::tracking;
 use crate::server::workers::LongWork;
-use crate::server::{Client, ClientFlags, ClientId, Server, WaitReason};
+use crate::server::{Client, ClientFlags, ClientId, ClientIndex, Server, WaitReason};
 
 /// Writes the reply for a client whose wait ends without a key.
-pub fn write_timeout(server: &mut Server, place: u32, reply: TimeoutReply) {
-    let Some(client) = server.clients.at(place) else { return };
+pub fn write_timeout(server: &mut Server, index: ClientIndex, reply: TimeoutReply) {
+    let Some(client) = server.clients.at(index) else { return };
     let mut writer = Reply::new(&mut client.out, client.proto);
     match reply {
         // The reply itself is written by `wake_found`, or by the search task.
@@ -82,19 +82,19 @@ pub fn woken(server: &mut Server, id: ClientId) {
 /// Ends a client's wait without serving it, with `error` or else the reply of its timeout. False if the client does not
 /// wait.
 pub fn unblock_client(server: &mut Server, id: ClientId, error: Option<&str>) -> bool {
-    let Some(place) = server.clients.place(id) else { return false };
-    let Some(client) = server.clients.at(place) else { return false };
+    let Some(index) = server.clients.index_of(id) else { return false };
+    let Some(client) = server.clients.at(index) else { return false };
     let Some(blocked) = client.blocked.take() else { return false };
     client.flags = client.flags.without(ClientFlags::BLOCKED);
     server.blocking.remove(id, &blocked);
     // A command is counted when its client is served. FLUSHALL and the like have done their work before the wait and
     // are already counted.
     if !blocked.block.timeout_reply.is_afterwards() {
-        count_unserved(server, place, error.is_some());
+        count_unserved(server, index, error.is_some());
     }
     match error {
-        Some(line) => write_error(server, place, line),
-        None => write_timeout(server, place, blocked.block.timeout_reply),
+        Some(line) => write_error(server, index, line),
+        None => write_timeout(server, index, blocked.block.timeout_reply),
     }
     woken(server, id);
     true
@@ -103,20 +103,20 @@ pub fn unblock_client(server: &mut Server, id: ClientId, error: Option<&str>) ->
 /// Counts the call of a waiting client as done, and lets the client wait on, without a timeout, until `answer` is called with
 /// this reply.
 pub fn change_wait(server: &mut Server, id: ClientId, reply: TimeoutReply) {
-    let Some(place) = server.clients.place(id) else { return };
-    let Some(mut blocked) = server.clients.at(place).and_then(|client| client.blocked.take()) else { return };
+    let Some(index) = server.clients.index_of(id) else { return };
+    let Some(mut blocked) = server.clients.at(index).and_then(|client| client.blocked.take()) else { return };
     server.blocking.remove(id, &blocked);
-    count_unserved(server, place, false);
+    count_unserved(server, index, false);
     (blocked.deadline, blocked.block.timeout_reply) = (None, reply);
-    if let Some(client) = server.clients.at(place) {
+    if let Some(client) = server.clients.at(index) {
         client.blocked = Some(blocked);
     }
 }
 
 /// Makes a client wait without keys or timeout until `answer` is called with this reply. None if CLIENT REPLY mutes the
 /// client.
-fn wait_for(server: &mut Server, place: u32, reply: TimeoutReply) -> Option<ClientId> {
-    let client = server.clients.at(place)?;
+fn wait_for(server: &mut Server, index: ClientIndex, reply: TimeoutReply) -> Option<ClientId> {
+    let client = server.clients.at(index)?;
     if client.flags.has(ClientFlags::REPLY_OFF.or(ClientFlags::REPLY_SKIP)) {
         return None;
     }
@@ -150,27 +150,27 @@ pub(crate) fn end_wait(server: &mut Server, id: ClientId) {
 }
 
 /// Delays the reply of a command that has executed.
-pub(crate) fn wait(server: &mut Server, place: u32, reason: WaitReason, deny_blocking: bool) {
+pub(crate) fn wait(server: &mut Server, index: ClientIndex, reason: WaitReason, deny_blocking: bool) {
     match reason {
-        WaitReason::LazyFree => wait_for_freeing(server, place),
-        WaitReason::AofOrders(_) if deny_blocking => write_timeout(server, place, TimeoutReply::CarriedOut),
-        WaitReason::AofOrders(orders) => wait_for_orders(server, place, orders),
-        WaitReason::NodesConf if deny_blocking => write_timeout(server, place, TimeoutReply::NodesSaved),
-        WaitReason::NodesConf => wait_for_nodes_conf(server, place),
-        WaitReason::Search(number) => _ = wait_for(server, place, TimeoutReply::Searched { number }),
+        WaitReason::LazyFree => wait_for_freeing(server, index),
+        WaitReason::AofOrders(_) if deny_blocking => write_timeout(server, index, TimeoutReply::CarriedOut),
+        WaitReason::AofOrders(orders) => wait_for_orders(server, index, orders),
+        WaitReason::NodesConf if deny_blocking => write_timeout(server, index, TimeoutReply::NodesSaved),
+        WaitReason::NodesConf => wait_for_nodes_conf(server, index),
+        WaitReason::Search(number) => _ = wait_for(server, index, TimeoutReply::Searched { number }),
     }
 }
 
 /// Makes a client wait until all values discarded so far are freed.
-pub fn wait_for_freeing(server: &mut Server, place: u32) {
-    if let Some(id) = wait_for(server, place, TimeoutReply::Freed) {
+pub fn wait_for_freeing(server: &mut Server, index: ClientIndex) {
+    if let Some(id) = wait_for(server, index, TimeoutReply::Freed) {
         server.awaiting_freed.push_back((server.keyspace.garbage.thrown(), id));
     }
 }
 
 /// Makes a client wait until the server ends, or does not.
-pub fn wait_for_end(server: &mut Server, place: u32) {
-    wait_for(server, place, TimeoutReply::ShuttingDown);
+pub fn wait_for_end(server: &mut Server, index: ClientIndex) {
+    wait_for(server, index, TimeoutReply::ShuttingDown);
 }
 
 /// Answers the clients whose discarded values are freed.
@@ -184,8 +184,8 @@ pub fn wake_freed(server: &mut Server) {
 }
 
 /// Lets another thread write a client's reply. Where it cannot, or the client may not wait, the reply is written at once.
-pub fn offload(server: &mut Server, place: u32, work: LongWork, deny_blocking: bool) {
-    let Some(client) = server.clients.at(place) else { return };
+pub fn offload(server: &mut Server, index: ClientIndex, work: LongWork, deny_blocking: bool) {
+    let Some(client) = server.clients.at(index) else { return };
     let (id, proto) = (client.id, client.proto);
     let refused = match deny_blocking {
         true => Err(work),
@@ -193,10 +193,10 @@ pub fn offload(server: &mut Server, place: u32, work: LongWork, deny_blocking: b
     };
     match refused {
         Ok(number) => {
-            wait_for(server, place, TimeoutReply::Found { number });
+            wait_for(server, index, TimeoutReply::Found { number });
         }
         Err(work) => {
-            if let Some(client) = server.clients.at(place) {
+            if let Some(client) = server.clients.at(index) {
                 (work.0)(&mut Reply::new(&mut client.out, proto));
             }
         }
@@ -204,8 +204,8 @@ pub fn offload(server: &mut Server, place: u32, work: LongWork, deny_blocking: b
 }
 
 /// Lets another thread prepare the second run of a client's request. Without a thread that run comes at once.
-pub fn prepare(server: &mut Server, place: u32, work: LongWork) {
-    let Some(client) = server.clients.at(place) else { return };
+pub fn prepare(server: &mut Server, index: ClientIndex, work: LongWork) {
+    let Some(client) = server.clients.at(index) else { return };
     if server.long_works.begin(&mut *server.host, client.id, client.proto, work).is_err() {
         server.long_works.skip(client.id);
     }
@@ -228,8 +228,8 @@ pub fn wake_found(server: &mut Server) {
 }
 
 /// Makes a client wait until the append-only file's job has carried out this many orders.
-pub fn wait_for_orders(server: &mut Server, place: u32, orders: u64) {
-    if let Some(id) = wait_for(server, place, TimeoutReply::CarriedOut) {
+pub fn wait_for_orders(server: &mut Server, index: ClientIndex, orders: u64) {
+    if let Some(id) = wait_for(server, index, TimeoutReply::CarriedOut) {
         server.waiters.aof_orders.push_back((orders, id));
     }
 }
@@ -266,8 +266,8 @@ pub fn wake_synced(server: &mut Server, offset: u64, id: ClientId, error: Option
 }
 
 /// Makes a client wait until nodes.conf holds what it changed.
-pub fn wait_for_nodes_conf(server: &mut Server, place: u32) {
-    if let Some(id) = wait_for(server, place, TimeoutReply::NodesSaved) {
+pub fn wait_for_nodes_conf(server: &mut Server, index: ClientIndex) {
+    if let Some(id) = wait_for(server, index, TimeoutReply::NodesSaved) {
         server.awaiting_nodes_conf.push_back((None, id));
     }
 }
@@ -295,8 +295,8 @@ pub fn resume_paused(server: &mut Server) {
 }
 
 /// Counts a call that ends without being served.
-fn count_unserved(server: &mut Server, place: u32, failed: bool) {
-    let Some(client) = server.clients.at(place) else { return };
+fn count_unserved(server: &mut Server, index: ClientIndex, failed: bool) {
+    let Some(client) = server.clients.at(index) else { return };
     client.commands_processed += 1;
     let Some(command) = client.last_command else { return };
     server.stats.total_commands_processed += 1;

@@ -8,7 +8,7 @@ use crate::base::slot::{SLOTS, Slot};
 use crate::config;
 use crate::keyspace::DbIndex;
 
-use crate::server::{CommandId, Server};
+use crate::server::{ClientIndex, CommandId, Server};
 
 /// The counters of one slot.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -113,8 +113,8 @@ pub fn request_bytes<T: AsRef<[u8]>>(argv: &[T]) -> usize {
 }
 
 /// The length of MULTI, the queued commands of a client and EXEC.
-pub fn transaction_bytes(server: &mut Server, place: u32) -> usize {
-    let multi = server.clients.at(place).and_then(|client| client.multi.as_ref());
+pub fn transaction_bytes(server: &mut Server, index: ClientIndex) -> usize {
+    let multi = server.clients.at(index).and_then(|client| client.multi.as_ref());
     let queued = multi.map_or(0, |multi| multi.queue.iter().map(|queued| request_bytes(&queued.argv)).sum());
     request_bytes(&["MULTI"]) + queued + request_bytes(&["EXEC"])
 }

@@ -263,7 +263,7 @@ fn sync_if_due(server: &mut Server) {
         return;
     }
     if spared {
-        aof.released = aof.epoch - 1;
+        aof.released = server.propagation.ended_epoch();
     } else {
         order_sync(server);
     }
@@ -273,7 +273,11 @@ fn order_sync(server: &mut Server) {
     let now = server.now.mono;
     let aof = &mut server.persistence.aof;
     let Some(writer) = &aof.writer else { return };
-    let order = Order::Sync { file: writer.file().clone(), epoch: aof.epoch - 1, offset: aof.written_offset };
+    let order = Order::Sync {
+        file: writer.file().clone(),
+        epoch: server.propagation.ended_epoch(),
+        offset: aof.written_offset,
+    };
     aof.unsynced = false;
     aof.last_sync = now;
     aof.syncing_since = Some(now);

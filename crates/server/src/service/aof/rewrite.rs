@@ -118,7 +118,7 @@ fn try_begin(server: &mut Server) -> Result<(), String> {
     };
     let dirty = server.keyspace.dirty;
     let started = server.now.mono;
-    let epoch = server.persistence.aof.epoch - 1;
+    let epoch = server.propagation.ended_epoch();
     server.persistence.aof.rewrite = Some(Rewrite {
         base_is_rdb,
         incremental_is_temp,
@@ -156,7 +156,11 @@ pub(crate) fn open_incremental(server: &mut Server, is_temp: bool) -> std::io::R
     aof.manifest = manifest;
     if let Some(old) = old {
         aof.other_bytes += old.len();
-        aof.send(Order::Sync { file: old.file().clone(), epoch: aof.epoch - 1, offset: aof.written_offset });
+        aof.send(Order::Sync {
+            file: old.file().clone(),
+            epoch: server.propagation.ended_epoch(),
+            offset: aof.written_offset,
+        });
     }
     let manifest = aof.new_manifest(&aof.manifest, |path| disk.absolute(path));
     aof.send(Order::Persist(manifest));

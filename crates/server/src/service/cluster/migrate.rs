@@ -3,6 +3,7 @@
 //! It does not block the server. A key is locked from when its value is sent until the reply arrives: writers wait
 //! (`dispatch::migration_gates`), readers are served. A window bounds the bytes in flight.
 
+use crate::base::commit::CommitEpoch;
 use crate::base::link::{LinkEnd, LinkId, LinkOwner};
 use crate::base::log;
 use crate::base::slot::Slot;
@@ -133,16 +134,16 @@ fn resume(server: &mut Server, number: u64) {
 
 /// Answers the client of a transfer, once the deletion of its keys is as safe as any acknowledged write.
 fn answer(server: &mut Server, transfer: &Transfer) {
-    let Some(place) = server.clients.place(transfer.client) else { return };
-    let position = server.clients.at(place).map_or(0, |client| client.out.position());
+    let Some(index) = server.clients.index_of(transfer.client) else { return };
+    let position = server.clients.at(index).map_or(0, |client| client.out.position());
     wake::wake_migrated(server, transfer.client, transfer.number, transfer.error.as_deref());
-    if transfer.epoch == 0 {
+    if transfer.epoch == CommitEpoch::NONE {
         return;
     }
     if server.keyspace.unsynced.is_active() {
-        server.hold_output(place, position, transfer.epoch);
+        server.hold_output(index, position, transfer.epoch);
     }
-    if let Some(client) = server.clients.at(place) {
+    if let Some(client) = server.clients.at(index) {
         client.write_offset = server.propagation.offset();
     }
 }
@@ -237,7 +238,7 @@ fn is_foreign(reply: &[u8]) -> bool {
 }
 
 fn take_reply(server: &mut Server, number: u64, sent: Sent, line: &[u8]) {
-    let (is_replica, epoch) = (server.is_replica(), server.persistence.aof.epoch);
+    let (is_replica, epoch) = (server.is_replica(), server.propagation.epoch());
     let Some(way) = server.migrations.ways.get_mut(&number) else { return };
     let Some(transfer) = way.transfers.front_mut() else { return };
     let error = line

@@ -6,6 +6,7 @@ pub mod nodes_conf;
 pub mod repair;
 pub mod setslot;
 
+use crate::base::commit::CommitEpoch;
 use crate::base::log;
 use crate::base::slot::Slot;
 use crate::cluster::node::NodeId;
@@ -87,7 +88,7 @@ pub fn handle_event(server: &mut Server, event: &Event) {
         Event::StateChanged { .. } => redirect_blocked(server),
         Event::Publish { channel, message, is_sharded } => {
             let kind = if *is_sharded { Kind::Shard } else { Kind::Channel };
-            publish(server, kind, channel, message, 0);
+            publish(server, kind, channel, message, CommitEpoch::NONE);
         }
         Event::PauseWrites { until } => {
             server.pause(PauseCause::Failover, *until, true);
@@ -141,7 +142,7 @@ fn end_shard_subscriptions(server: &mut Server, slots: &SlotSet) {
                 client.subscriptions = None;
                 client.flags = client.flags.without(ClientFlags::PUBSUB);
             }
-            send(server, id, 0, |reply| {
+            send(server, id, CommitEpoch::NONE, |reply| {
                 reply.push(3);
                 reply.bulk(b"sunsubscribe");
                 reply.bulk(&name);

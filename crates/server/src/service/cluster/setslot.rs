@@ -48,7 +48,7 @@ pub fn begin(
     }
     server.propagation.tell_replicas(request);
     let offset = server.propagation.offset();
-    server.waiters.slot_changes.push(SlotChange { client, slot, action, offset, epoch: server.persistence.aof.epoch });
+    server.waiters.slot_changes.push(SlotChange { client, slot, action, offset, epoch: server.propagation.epoch() });
     server.replication.wants_ack = true;
     Some(Block::without_keys(timeout_ms, TimeoutReply::SlotUntold))
 }

@@ -21,7 +21,7 @@ use crate::replication::retention::Absent;
 use crate::replication::spool::{Delivery, Sharing, Spool, SpoolReader, SpoolSink};
 use crate::replication::temp_file::DiskQueue;
 use crate::server::client::wake::unblock_client;
-use crate::server::{ClientFlags, ClientId, Server};
+use crate::server::{ClientFlags, ClientId, ClientIndex, Server};
 use crate::storage::module::Fidelity;
 
 use super::{dual_channel, full_sync, retention, spill};
@@ -84,10 +84,10 @@ pub(crate) fn name_of(server: &Server, client: u64) -> String {
     format!("{host}:{port}")
 }
 
-/// PSYNC: the client at `place` resumes after `offset` of the history `replid`, or gets a full sync. Returns the reply
+/// PSYNC: the client at `index` resumes after `offset` of the history `replid`, or gets a full sync. Returns the reply
 /// to send now, after which the caller routes `Event::ReplicaOnline`.
-pub fn begin_stream(server: &mut Server, place: u32, replid: &str, offset: Option<u64>) -> Option<String> {
-    let client = server.clients.at(place)?.id.0;
+pub fn begin_stream(server: &mut Server, index: ClientIndex, replid: &str, offset: Option<u64>) -> Option<String> {
+    let client = server.clients.at(index)?.id.0;
     let now = server.now.mono;
     activate(server);
     // The log offset must include this turn's writes.
@@ -134,7 +134,7 @@ pub fn begin_stream(server: &mut Server, place: u32, replid: &str, offset: Optio
     replication.places.give_up(&Absent::Replica(name));
     joins.map(|snapshot| replication.places.give_up(&Absent::Snapshot(snapshot)));
     if replication.replicas.get(client).is_some_and(Replica::is_attached) {
-        attach(server, place);
+        attach(server, index);
     }
     if answer.is_some() {
         sync_replication::master::note_replica(server);
@@ -152,13 +152,13 @@ fn replica_needs_all(server: &mut Server, client: u64, name: &str) -> Option<Str
     offered
 }
 
-/// SYNC: the client at `place` gets a snapshot, and then the stream.
-pub fn begin_old_sync(server: &mut Server, place: u32) {
-    let Some(client) = server.clients.at(place).map(|client| client.id.0) else { return };
+/// SYNC: the client at `index` gets a snapshot, and then the stream.
+pub fn begin_old_sync(server: &mut Server, index: ClientIndex) {
+    let Some(client) = server.clients.at(index).map(|client| client.id.0) else { return };
     activate(server);
     await_snapshot(server, client);
     server.replication.replicas.of(client, server.now.mono).uses_sync = true;
-    attach(server, place);
+    attach(server, index);
 }
 
 fn await_snapshot(server: &mut Server, client: u64) {
@@ -170,23 +170,23 @@ fn await_snapshot(server: &mut Server, client: u64) {
     (replica.stage, replica.ack_at) = (Stage::Waiting, server.now.mono);
 }
 
-fn attach(server: &mut Server, place: u32) {
+fn attach(server: &mut Server, index: ClientIndex) {
     server.replication.alone_since = None;
     server.replication.ask_at = server.replication.log.end() + ASK_BYTES;
-    if let Some(client) = server.clients.at(place) {
+    if let Some(client) = server.clients.at(index) {
         client.flags = client.flags.or(ClientFlags::REPLICA);
         client.name.clear();
     }
-    wake(server, place);
+    wake(server, index);
 }
 
-/// Schedules a write to the client at `place` at the end of the turn.
-fn wake(server: &mut Server, place: u32) {
-    if let Some(client) = server.clients.at(place)
+/// Schedules a write to the client at `index` at the end of the turn.
+fn wake(server: &mut Server, index: ClientIndex) {
+    if let Some(client) = server.clients.at(index)
         && !client.pending_write
     {
         client.pending_write = true;
-        server.pending_writes.push(place);
+        server.pending_writes.push(index);
     }
 }
 
@@ -326,16 +326,16 @@ pub fn wake_replicas(server: &mut Server) {
     };
     let found = server.replication.replicas.iter().filter(|(_, replica)| has_more(replica)).map(|(client, _)| client);
     for client in found.collect::<Vec<_>>() {
-        if let Some(place) = server.clients.place(ClientId(client)) {
-            wake(server, place);
+        if let Some(index) = server.clients.index_of(ClientId(client)) {
+            wake(server, index);
         }
     }
 }
 
-/// Appends a replica's next data to the output buffer of the client at `place`, up to a limit.
-pub fn feed(server: &mut Server, place: u32) {
+/// Appends a replica's next data to the output buffer of the client at `index`, up to a limit.
+pub fn feed(server: &mut Server, index: ClientIndex) {
     let Server { clients, replication, sharing, .. } = server;
-    let Some(client) = clients.at(place).filter(|client| !client.flags.has(ClientFlags::CLOSING)) else { return };
+    let Some(client) = clients.at(index).filter(|client| !client.flags.has(ClientFlags::CLOSING)) else { return };
     let id = client.id;
     let asks = replication.master.is_none();
     let Some(replica) = replication.replicas.get_mut(id.0) else { return };
@@ -392,7 +392,7 @@ pub fn feed(server: &mut Server, place: u32) {
                 if replica.rdb_only {
                     server.close_client(id, true);
                 } else if by_length {
-                    feed(server, place);
+                    feed(server, index);
                 }
                 drop_unwanted(server);
             }
@@ -405,9 +405,9 @@ pub fn feed(server: &mut Server, place: u32) {
     }
 }
 
-/// Is more data available for the replica at `place` than its output buffer holds?
-pub fn has_more(server: &mut Server, place: u32) -> bool {
-    let Some(client) = server.clients.at(place).map(|client| client.id.0) else { return false };
+/// Is more data available for the replica at `index` than its output buffer holds?
+pub fn has_more(server: &mut Server, index: ClientIndex) -> bool {
+    let Some(client) = server.clients.at(index).map(|client| client.id.0) else { return false };
     let (end, asks) = (server.replication.log.end(), server.replication.master.is_none());
     let Some(replica) = server.replication.replicas.get(client) else { return false };
     let is_there = match &replica.stage {
@@ -453,9 +453,9 @@ pub fn acknowledge(server: &mut Server, client: ClientId, offset: u64, fsynced: 
     }
     // The acknowledgement may have opened the send window.
     if replica.cursor < server.replication.log.end()
-        && let Some(place) = server.clients.place(client)
+        && let Some(index) = server.clients.index_of(client)
     {
-        wake(server, place);
+        wake(server, index);
     }
     if is_ready {
         log::notice(&format!("Synchronization with replica {} succeeded", name_of(server, client.0)));
@@ -530,11 +530,11 @@ fn sign_life(server: &mut Server, now: MonoTime) {
     };
     let waiting = server.replication.replicas.iter().filter(|(_, replica)| waits(replica)).map(|(client, _)| client);
     for client in waiting.collect::<Vec<_>>() {
-        if let Some(place) = server.clients.place(ClientId(client)) {
-            if let Some(client) = server.clients.at(place) {
+        if let Some(index) = server.clients.index_of(ClientId(client)) {
+            if let Some(client) = server.clients.at(index) {
                 client.out.tail().push(b'\n');
             }
-            wake(server, place);
+            wake(server, index);
         }
     }
 }
@@ -743,11 +743,11 @@ pub fn begin_snapshot(server: &mut Server) {
         joined.len()
     ));
     for (client, line) in joined {
-        let Some(place) = server.clients.place(ClientId(client)) else { continue };
-        if let (Some(client), Some(line)) = (server.clients.at(place), line) {
+        let Some(index) = server.clients.index_of(ClientId(client)) else { continue };
+        if let (Some(client), Some(line)) = (server.clients.at(index), line) {
             client.out.tail().extend_from_slice(line.as_bytes());
         }
-        wake(server, place);
+        wake(server, index);
     }
 }
 

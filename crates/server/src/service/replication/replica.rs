@@ -23,7 +23,7 @@ use crate::replication::sync_replication::wire::{Ack, LINK_REQUEST};
 use crate::resp::CommandError;
 use crate::server::client::wake::unblock_client;
 use crate::server::metrics::slot_stats::{self, Usage};
-use crate::server::{Action, Client, ClientFlags, ClientId, Clients, Server, VALKEY_VERSION};
+use crate::server::{Action, Client, ClientFlags, ClientId, ClientIndex, Clients, Server, VALKEY_VERSION};
 
 use super::{failover, full_sync, lost_data, master, safety_copy};
 use crate::dispatch::redirect::Refusal;
@@ -630,7 +630,8 @@ fn apply_stream(server: &mut Server) {
     }
     let disk_error = disk_error(server);
     let Some(master) = &mut server.replication.master else { return };
-    let Some((place, link)) = master.client.and_then(|client| server.clients.place(ClientId(client))).zip(master.link)
+    let Some((index, link)) =
+        master.client.and_then(|client| server.clients.index_of(ClientId(client))).zip(master.link)
     else {
         return;
     };
@@ -651,7 +652,7 @@ fn apply_stream(server: &mut Server) {
     let (mut has_refused_write, mut wants_ack_link) = (false, false);
     loop {
         if count % STEP_COMMANDS == 0 {
-            prefetch(server, place, &stream);
+            prefetch(server, index, &stream);
         }
         let Some((argv, end)) = stream.next_command() else { break };
         if disk_error.is_some() && may_write(&argv) {
@@ -679,7 +680,7 @@ fn apply_stream(server: &mut Server) {
                 if !in_multi {
                     server.propagation.begin_unit();
                 }
-                if let Err(error) = execute(server, place, &argv)
+                if let Err(error) = execute(server, index, &argv)
                     && let Err(why) =
                         propagation_error::report(server, Origin::Master, &String::from_utf8_lossy(name), &error)
                 {
@@ -701,7 +702,7 @@ fn apply_stream(server: &mut Server) {
             break;
         }
     }
-    let db = server.clients.at(place).map_or(0, |client| {
+    let db = server.clients.at(index).map_or(0, |client| {
         client.last_interaction = now;
         client.net_input_bytes += (done - first) as u64;
         client.commands_processed += count as u64;
@@ -734,8 +735,8 @@ fn apply_stream(server: &mut Server) {
 }
 
 /// Prefetches the keys of the stream's next step, so that their cache misses overlap.
-fn prefetch(server: &mut Server, place: u32, stream: &Stream) {
-    let Some(db) = server.clients.at(place).map(|client| client.db) else { return };
+fn prefetch(server: &mut Server, index: ClientIndex, stream: &Stream) {
+    let Some(db) = server.clients.at(index).map(|client| client.db) else { return };
     let (keyspace, count) = (&server.keyspace, STEP_COMMANDS.min(server.config.prefetch_batch_max_size as usize));
     let hashes: SmallVec<[_; STEP_COMMANDS]> =
         stream.next_keys(count).map(|key| keyspace.prefetch_bucket(db, key)).collect();
@@ -789,15 +790,15 @@ fn has_commands(master: &Master) -> bool {
 }
 
 /// Executes one command of the master.
-fn execute(server: &mut Server, place: u32, argv: &[&[u8]]) -> Result<(), CommandError> {
+fn execute(server: &mut Server, index: ClientIndex, argv: &[&[u8]]) -> Result<(), CommandError> {
     let id = crate::dispatch::find_command(server, argv)?;
-    let Some(client) = server.clients.at(place) else { return Ok(()) };
+    let Some(client) = server.clients.at(index) else { return Ok(()) };
     client.last_command = Some(id);
     let (db, dirty) = (client.db, server.keyspace.dirty);
     let begun_us = slot_stats::is_on(server).then(|| server.host.mono_us());
     // The master decides when a key expires, and propagates the deletion.
     server.keyspace.policy.on_due = OnDue::Ignore;
-    let result = import::replay(server, place, id, argv);
+    let result = import::replay(server, index, id, argv);
     server.follow_role();
     server.stats.total_commands_processed += 1;
     server.commands.entry_mut(id).stats.calls += 1;

@@ -204,17 +204,17 @@ fn schedule(search: &mut Search, number: u64, running: Running) {
 
 /// Unblocks a client. The reply may reveal any write so far, so it is held until those are durable.
 fn deliver(server: &mut Server, id: ClientId, result: Result<Output, CommandError>) {
-    let Some(place) = server.clients.place(id) else { return };
-    let Some(client) = server.clients.at(place) else { return };
+    let Some(index) = server.clients.index_of(id) else { return };
+    let Some(client) = server.clients.at(index) else { return };
     let (position, mark) = (client.out.position(), client.out.mark());
     match result {
         Ok(mut out) => client.out.append(&mut out),
-        Err(error) => write_error(server, place, &error.to_string()),
+        Err(error) => write_error(server, index, &error.to_string()),
     }
     if server.keyspace.unsynced.is_active() {
         server.keyspace.unsynced.see_all();
     }
-    complete_reply(server, place, Draft { position, mark: Some(mark), has_changed: false }, |_, _| Reveals::Reads);
-    server.clients.recount_output(place);
+    complete_reply(server, index, Draft { position, mark: Some(mark), has_changed: false }, |_, _| Reveals::Reads);
+    server.clients.recount_output(index);
     wake::end_wait(server, id);
 }

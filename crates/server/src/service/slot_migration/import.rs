@@ -15,7 +15,7 @@ use crate::replication::replicas::Replica;
 use crate::resp::CommandError;
 use crate::server::client::messages::note_output;
 use crate::server::slot_migration::{Import, MoveState, Pull, SlotMove};
-use crate::server::{ClientFlags, ClientId, CommandId, Server, permission};
+use crate::server::{ClientFlags, ClientId, ClientIndex, CommandId, Server, permission};
 use crate::spec::Flags;
 
 use super::{export, export_redis, import_redis};
@@ -219,8 +219,8 @@ fn tell(server: &mut Server, number: u64, word: &[u8]) {
 
 /// Executes a command from a source: a write to the imported keys, or a protocol message.
 #[cold]
-pub fn take(server: &mut Server, place: u32, id: CommandId, argv: &[&[u8]]) {
-    let Some(client) = server.clients.at(place).map(|client| client.id) else { return };
+pub fn take(server: &mut Server, index: ClientIndex, id: CommandId, argv: &[&[u8]]) {
+    let Some(client) = server.clients.at(index).map(|client| client.id) else { return };
     let is_it = |(_, import): &(&u64, &mut Import)| import.client == Some(client);
     let now = server.now;
     let Some((&number, import)) = server.slot_moves.imports.iter_mut().find(is_it) else {
@@ -234,23 +234,23 @@ pub fn take(server: &mut Server, place: u32, id: CommandId, argv: &[&[u8]]) {
     let is_from_redis = import.fetch.is_some();
     let name = server.commands.entry(id).full_name.as_str();
     if matches!(name, "_ft._restoreifnx" | "ft._restoreifnx") {
-        if is_from_redis || permission::check(server, place, id, argv).is_ok() {
-            return take_definitions(server, place, id, argv, "search indexes");
+        if is_from_redis || permission::check(server, index, id, argv).is_ok() {
+            return take_definitions(server, index, id, argv, "search indexes");
         }
         return give_up(server, number, "The source may not create search indexes");
     }
     match name {
         "cluster|syncslots" => take_word(server, number, &argv[2].to_ascii_uppercase()),
         "multi" | "exec" | "ping" => {}
-        "select" => drop(call::replay(server, place, id, argv)),
-        "function|restore" if is_from_redis => take_definitions(server, place, id, argv, "functions"),
-        _ => take_write(server, place, number, id, argv),
+        "select" => drop(call::replay(server, index, id, argv)),
+        "function|restore" if is_from_redis => take_definitions(server, index, id, argv, "functions"),
+        _ => take_write(server, index, number, id, argv),
     }
 }
 
 fn take_word(server: &mut Server, number: u64, word: &[u8]) {
     let (now, unix_ms) = (server.now.mono, server.now.unix().0);
-    let (epoch, offset) = (server.persistence.aof.epoch, server.propagation.offset());
+    let (epoch, offset) = (server.propagation.epoch(), server.propagation.offset());
     let Some(import) = server.slot_moves.imports.get_mut(&number) else { return };
     import.about.updated = unix_ms;
     if import.fetch.is_some() {
@@ -324,7 +324,9 @@ pub(crate) fn ask_when_safe(server: &mut Server) {
     for (number, (since, epoch, offset)) in waiting {
         let is_safe = is_replicated(server, offset, since);
         // Two masters that transfer slots to each other simultaneously would claim them with the same epoch.
-        let is_synced = server.persistence.aof.is_released(epoch) && server.is_committed(epoch) && !server.is_fenced();
+        let is_synced = server.persistence.aof.is_released(epoch, server.propagation.ended_epoch())
+            && server.is_committed(epoch)
+            && !server.is_fenced();
         let is_backed = server.cluster.as_ref().is_some_and(|cluster| cluster.is_up_to_date(server.now));
         if export::is_failing_over(server) {
             give_up(server, number, FAILED_OVER);
@@ -349,11 +351,11 @@ pub(crate) fn ask_when_safe(server: &mut Server) {
 }
 
 /// Applies the functions or index definitions that a Redis source sends with its keys.
-fn take_definitions(server: &mut Server, place: u32, id: CommandId, argv: &[&[u8]], kind: &str) {
+fn take_definitions(server: &mut Server, index: ClientIndex, id: CommandId, argv: &[&[u8]], kind: &str) {
     let dirty = server.keyspace.dirty;
     server.propagation.begin_unit();
     server.keyspace.policy.on_due = OnDue::Ignore;
-    let result = call::replay(server, place, id, argv);
+    let result = call::replay(server, index, id, argv);
     server.follow_role();
     // A definition that this server cannot use does not prevent the import of keys.
     if let Err(error) = result {
@@ -364,7 +366,7 @@ fn take_definitions(server: &mut Server, place: u32, id: CommandId, argv: &[&[u8
     server.propagation.end_unit();
 }
 
-fn take_write(server: &mut Server, place: u32, number: u64, id: CommandId, argv: &[&[u8]]) {
+fn take_write(server: &mut Server, index: ClientIndex, number: u64, id: CommandId, argv: &[&[u8]]) {
     let info = server.commands.entry(id).info();
     let keys = info.find_keys(argv).unwrap_or_default();
     let Some(import) = server.slot_moves.imports.get(&number) else { return };
@@ -377,14 +379,14 @@ fn take_write(server: &mut Server, place: u32, number: u64, id: CommandId, argv:
     if info.flags.has(Flags::DENYOOM) && is_full(server) {
         return give_up(server, number, "OOM: the target has no memory for further keys");
     }
-    let (db, dirty) = (server.clients.at(place).map_or(DbIndex(0), |client| client.db), server.keyspace.dirty);
+    let (db, dirty) = (server.clients.at(index).map_or(DbIndex(0), |client| client.db), server.keyspace.dirty);
     server.keyspace.now = server.now.unix();
     server.keyspace.no_touch = false;
     // The source decides when a key expires, and sends the result.
     server.keyspace.policy.on_due = OnDue::Ignore;
     server.propagation.begin_unit();
     let before = std::mem::replace(&mut server.keyspace.policy.replays_redis_8_json, is_from_redis);
-    let result = execute(server, place, number, id, argv);
+    let result = execute(server, index, number, id, argv);
     server.keyspace.policy.replays_redis_8_json = before;
     server.follow_role();
     if server.propagation.enabled {
@@ -398,10 +400,16 @@ fn take_write(server: &mut Server, place: u32, number: u64, id: CommandId, argv:
 }
 
 /// Executes a command on the hidden keys of an import. No notifications are sent, since clients cannot see these keys.
-fn execute(server: &mut Server, place: u32, number: u64, id: CommandId, argv: &[&[u8]]) -> Result<(), CommandError> {
+fn execute(
+    server: &mut Server,
+    index: ClientIndex,
+    number: u64,
+    id: CommandId,
+    argv: &[&[u8]],
+) -> Result<(), CommandError> {
     let was_quiet = server.keyspace.events.is_quiet();
     server.keyspace.exchange_arrival(number);
-    let result = call::replay(server, place, id, argv);
+    let result = call::replay(server, index, id, argv);
     server.keyspace.exchange_arrival(number);
     if was_quiet {
         server.keyspace.events.forget();
@@ -411,14 +419,19 @@ fn execute(server: &mut Server, place: u32, number: u64, id: CommandId, argv: &[
 
 /// Like `call::replay`, for a replication stream or an AOF, where writes to slots being imported are interleaved with
 /// other writes.
-pub(crate) fn replay(server: &mut Server, place: u32, id: CommandId, argv: &[&[u8]]) -> Result<(), CommandError> {
+pub(crate) fn replay(
+    server: &mut Server,
+    index: ClientIndex,
+    id: CommandId,
+    argv: &[&[u8]],
+) -> Result<(), CommandError> {
     if server.keyspace.has_arrivals()
         && let Some(slot) = export::slot_of_write(server, argv)
         && let Some(number) = server.keyspace.arrival_of(slot)
     {
-        return execute(server, place, number, id, argv);
+        return execute(server, index, number, id, argv);
     }
-    call::replay(server, place, id, argv)
+    call::replay(server, index, id, argv)
 }
 
 /// Replays a CLUSTER SYNCSLOTS message from the replication stream or the AOF.

@@ -217,7 +217,7 @@ fn link_of(slot_moves: &mut SlotMoves, number: u64) -> Option<&mut FetchLink> {
 
 fn apply(server: &mut Server, number: u64) {
     let client = server.slot_moves.imports.get(&number).and_then(|import| import.client);
-    let Some(place) = client.and_then(|client| server.clients.place(client)) else { return };
+    let Some(index) = client.and_then(|client| server.clients.index_of(client)) else { return };
     let Some(link) = link_of(&mut server.slot_moves, number) else { return };
     let (from, mut stream) = (link.number, std::mem::take(&mut link.stream));
     if stream.parse().is_err() {
@@ -231,7 +231,7 @@ fn apply(server: &mut Server, number: u64) {
             continue;
         }
         match crate::dispatch::find_command(server, &argv) {
-            Ok(id) => import::take(server, place, id, &argv),
+            Ok(id) => import::take(server, index, id, &argv),
             Err(error) if SKIPPED_COMMANDS.iter().any(|name| argv[0].eq_ignore_ascii_case(name.as_bytes())) => {
                 log::warning(&format!(
                     "Cannot import a search dictionary or synonym group of the source node: {error}"
@@ -282,7 +282,7 @@ fn acknowledge(server: &mut Server, number: u64) {
 /// Handles a CLUSTER SYNCSLOTS message in the command stream.
 pub(crate) fn take_word(server: &mut Server, number: u64, word: &[u8]) {
     let now = server.now.mono;
-    let (epoch, offset) = (server.persistence.aof.epoch, server.propagation.offset());
+    let (epoch, offset) = (server.propagation.epoch(), server.propagation.offset());
     let Some(import) = server.slot_moves.imports.get_mut(&number) else { return };
     let Some(fetch) = &mut import.fetch else { return };
     match (word, import.about.state) {

@@ -361,7 +361,7 @@ pub(super) fn update_admission(server: &mut Server, now: MonoTime) {
     let is_isolated = |cluster: &Cluster| cluster.nodes().myself().is_voter() && !cluster.is_ok();
     let cannot_ask = !server.persistence.has_started || server.cluster.as_deref().is_some_and(is_isolated);
     let (lacks_replicas, frozen, epoch) =
-        (lacks_replicas(server), slot_transfer::frozen_slots(server), server.persistence.aof.epoch);
+        (lacks_replicas(server), slot_transfer::frozen_slots(server), server.propagation.epoch());
     let (timeout_us, waits_out_leases) = (timeout_us(server), server.keeps(Rule::WaitOutLease));
     let is_unsupported =
         is_master && !holds && voting::electors(server, now).iter().any(|elector| elector.is_unsupported);
@@ -384,7 +384,7 @@ pub(super) fn update_admission(server: &mut Server, now: MonoTime) {
         false => !sync.is_starting,
     };
     let held_before = sync.committed_epoch.is_some();
-    sync.committed_epoch = holds.then(|| sync.committed_epoch.unwrap_or(epoch - 1));
+    sync.committed_epoch = holds.then(|| sync.committed_epoch.unwrap_or(epoch.previous()));
     if held_before && !holds {
         sync.members = Default::default();
     }

@@ -5,6 +5,7 @@
 
 use std::path::Path;
 
+use crate::base::commit::CommitEpoch;
 use crate::base::time::MonoTime;
 use crate::config::{AppendFsync, Config};
 use crate::persistence::aof::manifest::Manifest;
@@ -58,10 +59,12 @@ pub(super) fn update(server: &mut Server, now: MonoTime) {
     }
     let has_proof = matches!(proof, Some(Proof::AofAlways(_)));
     if saving.next_mark.is_none() && (!has_proof || now.since(saving.marked_at) >= MARK_US) {
-        saving.next_mark = mark(aof).map(|mark| (aof.epoch, mark));
+        saving.next_mark = mark(aof).map(|mark| (server.propagation.epoch(), mark));
     }
-    let is_synced =
-        |epoch: u64| aof.released >= epoch || !aof.unsynced && aof.syncing_since.is_none() && aof.is_released(epoch);
+    let is_synced = |epoch: CommitEpoch| {
+        aof.released >= epoch
+            || !aof.unsynced && aof.syncing_since.is_none() && aof.is_released(epoch, server.propagation.ended_epoch())
+    };
     if let Some((_, mark)) = saving.next_mark.take_if(|(epoch, _)| aof.trust == Trust::Good && is_synced(*epoch)) {
         saving.marked_at = now;
         saving.is_needed |= proof.replace(Proof::AofAlways(mark)) != Some(Proof::AofAlways(mark));

@@ -7,6 +7,7 @@
 //!
 //! Either shard may fail over at any step, since its next master finds the entry in the record.
 
+use crate::base::commit::CommitEpoch;
 use crate::cluster::Cluster;
 use crate::cluster::node::{MYSELF, Node, NodeId};
 use crate::replication::sync_replication::record::{Record, Register, Transfer, TransferStep};
@@ -156,15 +157,17 @@ fn finish_import(server: &mut Server, name: &str) {
     if server.slot_moves.prevent_failover {
         return;
     }
-    let epoch = server.persistence.aof.epoch;
+    let epoch = server.propagation.epoch();
     server.sync_replication.iter_mut().for_each(|sync| _ = sync.transfers.finishing.insert(name.to_owned(), epoch));
     import::finish(server, number, MoveState::Success, "");
 }
 
-fn is_durable(server: &Server, epoch: u64) -> bool {
+fn is_durable(server: &Server, epoch: CommitEpoch) -> bool {
     let aof = &server.persistence.aof;
-    let is_gathered = epoch < aof.epoch || !server.propagation.enabled;
-    is_gathered && server.is_committed(epoch) && (!aof.holds_replies || aof.is_released(epoch))
+    let is_gathered = epoch < server.propagation.epoch() || !server.propagation.enabled;
+    is_gathered
+        && server.is_committed(epoch)
+        && (!aof.holds_replies || aof.is_released(epoch, server.propagation.ended_epoch()))
 }
 
 /// Claims the slots that the committed record gives to this master, but that the bus does not.

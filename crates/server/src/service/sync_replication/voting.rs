@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::base::commit::CommitEpoch;
 use crate::base::log;
 use crate::base::slot::Slot;
 use crate::base::time::MonoTime;
@@ -168,7 +169,7 @@ pub(super) fn send_saved(server: &mut Server, now: MonoTime) {
                     ChannelKind::Channel,
                     HELLO_CHANNEL,
                     &[QUORUM_PREFIX, &message.emit()].concat(),
-                    0,
+                    CommitEpoch::NONE,
                 );
                 continue;
             }

@@ -6,7 +6,7 @@ use std::ops::Range;
 use crate::node::ReadBatch;
 use crate::reactor::net::connection::{Connection, Peer};
 use crate::resp::output::Detached;
-use crate::server::ClientId;
+use crate::server::{ClientId, ClientIndex};
 use crate::storage::Incoming;
 
 /// Batches of each I/O thread: it fills one while the main thread executes the other.
@@ -22,7 +22,7 @@ pub(super) enum Message {
 /// Names a connection. Its index is reused at once, so a message in flight may name a client that no longer exists.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Address {
-    pub(super) index: u32,
+    pub(super) index: ClientIndex,
     pub(super) client: ClientId,
 }
 

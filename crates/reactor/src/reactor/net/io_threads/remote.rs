@@ -4,7 +4,7 @@ use super::IoThreads;
 use super::messages::{Address, Inbound, Order, Progress, Report};
 use crate::reactor::net::connection::{Connection, Peer};
 use crate::reactor::net::{MainLoop, WRITES_AT_END, WRITTEN_PER_TURN};
-use crate::server::{ClientFlags, ClientId};
+use crate::server::{ClientFlags, ClientId, ClientIndex};
 
 /// No further output is passed to a thread while it holds this much of a client's.
 const WINDOW_BYTES: usize = WRITTEN_PER_TURN;
@@ -32,30 +32,30 @@ enum Phase {
 
 impl IoThreads {
     fn remote(&mut self, address: Address) -> Option<&mut Remote> {
-        self.remotes.get_mut(address.index as usize)?.as_mut().filter(|remote| remote.client == address.client)
+        self.remotes.get_mut(address.index.as_usize())?.as_mut().filter(|remote| remote.client == address.client)
     }
 
-    pub(in crate::reactor::net) fn is_handshaking(&mut self, index: usize, client: ClientId) -> bool {
-        self.remote(Address { index: index as u32, client }).is_some_and(|remote| remote.phase == Phase::Handshake)
+    pub(in crate::reactor::net) fn is_handshaking(&mut self, index: ClientIndex, client: ClientId) -> bool {
+        self.remote(Address { index, client }).is_some_and(|remote| remote.phase == Phase::Handshake)
     }
 }
 
 impl MainLoop {
     /// Gives a new connection to the thread with the fewest clients.
-    pub(in crate::reactor::net) fn add_remote(&mut self, index: usize, connection: Connection) {
+    pub(in crate::reactor::net) fn add_remote(&mut self, index: ClientIndex, connection: Connection) {
         let server = &mut self.node.server;
         let least_used = server.stats.io_threads.iter_mut().enumerate().min_by_key(|(_, stats)| stats.clients);
-        let (Some((thread, stats)), Some(client)) = (least_used, server.clients.at(index as u32)) else { return };
+        let (Some((thread, stats)), Some(client)) = (least_used, server.clients.at(index)) else { return };
         stats.clients += 1;
         client.io_thread = thread as u16 + 1;
-        if self.io.remotes.len() <= index {
-            self.io.remotes.resize(index + 1, None);
+        if self.io.remotes.len() <= index.as_usize() {
+            self.io.remotes.resize(index.as_usize() + 1, None);
         }
         let phase = if connection.socket.is_handshaking() { Phase::Handshake } else { Phase::Open };
         let client = client.id;
-        self.io.remotes[index] =
+        self.io.remotes[index.as_usize()] =
             Some(Remote { client, thread: thread as u16, phase, is_closing: false, awaits_progress: false });
-        self.io.order(thread, Address { index: index as u32, client }, Order::Adopt(Box::new(connection)));
+        self.io.order(thread, Address { index, client }, Order::Adopt(Box::new(connection)));
     }
 
     /// Executes at least one read of a batch. True if the batch is finished.
@@ -84,7 +84,7 @@ impl MainLoop {
 
     fn handle_report(&mut self, address: Address, report: Report) {
         let Some(remote) = self.io.remote(address) else { return };
-        let (index, id) = (address.index as usize, address.client);
+        let (index, id) = (address.index, address.client);
         match report {
             Report::Handshake(Ok(peer)) => {
                 remote.phase = Phase::Open;
@@ -150,13 +150,13 @@ impl MainLoop {
     }
 
     /// Passes a client's sendable output to its thread, as far as the window allows. True if more can follow at once.
-    pub(in crate::reactor::net) fn write_remote(&mut self, index: usize) -> bool {
+    pub(in crate::reactor::net) fn write_remote(&mut self, index: ClientIndex) -> bool {
         let server = &mut self.node.server;
-        let (Some(Some(remote)), Some(client)) = (self.io.remotes.get_mut(index), server.clients.at(index as u32))
+        let (Some(Some(remote)), Some(client)) = (self.io.remotes.get_mut(index.as_usize()), server.clients.at(index))
         else {
             return false;
         };
-        let address = Address { index: index as u32, client: remote.client };
+        let address = Address { index, client: remote.client };
         let outbound = &mut *self.io.threads[usize::from(remote.thread)].next;
         if client.flags.has(ClientFlags::PEER) || remote.phase == Phase::Returning {
             // A replica must get each write before any client gets the reply, which only the main thread can ensure.
@@ -197,15 +197,15 @@ impl MainLoop {
     }
 
     /// Closes the connection once its output is written. False if no I/O thread serves it.
-    pub(in crate::reactor::net) fn flush_and_close_remote(&mut self, index: usize, client: ClientId) -> bool {
-        let Some(remote) = self.io.remote(Address { index: index as u32, client }) else { return false };
+    pub(in crate::reactor::net) fn flush_and_close_remote(&mut self, index: ClientIndex, client: ClientId) -> bool {
+        let Some(remote) = self.io.remote(Address { index, client }) else { return false };
         remote.is_closing = true;
         self.write_remote(index);
         true
     }
 
-    pub(in crate::reactor::net) fn close_remote(&mut self, index: usize, client: ClientId) {
-        let address = Address { index: index as u32, client };
+    pub(in crate::reactor::net) fn close_remote(&mut self, index: ClientIndex, client: ClientId) {
+        let address = Address { index, client };
         if let Some(thread) = self.forget_remote(address) {
             self.io.order(thread, address, Order::Close);
             self.node.disconnect(client);
@@ -215,7 +215,7 @@ impl MainLoop {
     /// Returns the thread that served the connection.
     fn forget_remote(&mut self, address: Address) -> Option<usize> {
         let thread = usize::from(self.io.remote(address)?.thread);
-        self.io.remotes[address.index as usize] = None;
+        self.io.remotes[address.index.as_usize()] = None;
         self.node.server.stats.io_threads[thread].clients -= 1;
         self.node.server.clients.at(address.index).into_iter().for_each(|client| client.io_thread = 0);
         Some(thread)

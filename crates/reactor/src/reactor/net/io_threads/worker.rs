@@ -17,6 +17,7 @@ use crate::node::{READ_BYTES_MAX, ReadBatch};
 use crate::reactor::net::connection::{Connection, ReadEnd};
 use crate::reactor::net::{HANDSHAKES_PER_TURN, WRITES_AT_END};
 use crate::resp::output::Detached;
+use crate::server::ClientIndex;
 use crate::storage::{Incoming, alloc};
 
 pub(super) const WAKE: Token = Token(usize::MAX);
@@ -136,7 +137,7 @@ impl Worker {
         self.activity.advance(start);
         for event in events {
             let Some(Some(owned)) = self.sockets.get_mut(event.token().0) else { continue };
-            let address = Address { index: event.token().0 as u32, client: owned.connection.client };
+            let address = Address { index: ClientIndex(event.token().0 as u32), client: owned.connection.client };
             owned.connection.ended |= event.is_read_closed() || event.is_error();
             if event.is_readable() || owned.connection.ended || owned.connection.socket.is_handshaking() {
                 owned.is_readable = true;
@@ -214,12 +215,13 @@ impl Worker {
     }
 
     fn adopt(&mut self, address: Address, mut connection: Connection) {
-        let index = address.index as usize;
-        let registered = self.poll.registry().register(connection.socket.source(), Token(index), Interest::READABLE);
-        if self.sockets.len() <= index {
-            self.sockets.resize_with(index + 1, || None);
+        let index = address.index;
+        let registered =
+            self.poll.registry().register(connection.socket.source(), Token(index.as_usize()), Interest::READABLE);
+        if self.sockets.len() <= index.as_usize() {
+            self.sockets.resize_with(index.as_usize() + 1, || None);
         }
-        self.sockets[index] = Some(Box::new(Owned {
+        self.sockets[index.as_usize()] = Some(Box::new(Owned {
             connection,
             is_readable: false,
             is_paused: false,
@@ -235,7 +237,7 @@ impl Worker {
     }
 
     fn remove(&mut self, address: Address) -> Option<Connection> {
-        let slot = self.sockets.get_mut(address.index as usize)?;
+        let slot = self.sockets.get_mut(address.index.as_usize())?;
         let mut connection = slot.take_if(|owned| owned.connection.client == address.client)?.connection;
         // This fails only if the socket was never registered.
         let _ = self.poll.registry().deregister(connection.socket.source());
@@ -270,7 +272,7 @@ impl Worker {
         if written == Written::Partly {
             owned.queue_write(address, &mut self.writable);
         }
-        let (registry, token) = (self.poll.registry(), Token(address.index as usize));
+        let (registry, token) = (self.poll.registry(), Token(address.index.as_usize()));
         if written == Written::Failed
             || owned.connection.watch_write(registry, token, written == Written::Blocked).is_err()
         {
@@ -388,6 +390,6 @@ impl Owned {
 
 /// The connection, unless it has been closed or has failed.
 fn find(sockets: &mut [Option<Box<Owned>>], address: Address) -> Option<&mut Owned> {
-    let owned = sockets.get_mut(address.index as usize)?.as_deref_mut()?;
+    let owned = sockets.get_mut(address.index.as_usize())?.as_deref_mut()?;
     (owned.connection.client == address.client && !owned.has_failed).then_some(owned)
 }
