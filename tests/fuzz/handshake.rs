@@ -1,5 +1,7 @@
 //! The replica's side of the replication handshake, and the stream after it, on arbitrary bytes from a master.
 
+use russet::base::commit::ReplOffset;
+
 use russet_core::base::time::MonoTime;
 use russet_protocols::replication::master_link::{Greeting, Master, Phase, Step};
 
@@ -19,7 +21,7 @@ pub fn run(data: &[u8]) -> Transcript {
     let [settings, read_size, bytes @ ..] = data else { return Transcript::default() };
     let greeting = Greeting {
         password: if settings & 1 == 0 { Vec::new() } else { b"secret".to_vec() },
-        offset: (settings & 2 != 0).then_some(100),
+        offset: (settings & 2 != 0).then_some(ReplOffset(100)),
         is_failover: settings & 4 != 0,
         cluster: (settings & 8 != 0).then(Default::default),
         ..Greeting::default()
@@ -57,7 +59,7 @@ fn replay(greeting: &Greeting, bytes: &[u8], read_size: usize) -> Option<Transcr
                     }
                     Step::SnapshotEnd => drop(master.end_second()),
                     Step::Continue(_) => assert!(greeting.offset.is_some() && !has_second, "an unrequested resync"),
-                    Step::FullSync { offset, .. } => assert!(*offset < i64::MAX as u64),
+                    Step::FullSync { offset, .. } => assert!(offset.0 < i64::MAX as u64),
                     _ => {}
                 }
                 // A master that replies before it is asked may preempt a request for the stream.

@@ -2,6 +2,7 @@
 
 use crate::world::World;
 use crate::{ask, exchange};
+use russet::base::commit::ReplOffset;
 
 /// A node's process, how many links to masters it made and whether the last is up; its history; and how far that goes.
 type Seen = ((String, u64, bool), String, u64);
@@ -11,7 +12,7 @@ fn look(world: &mut World, node: usize) -> Option<Seen> {
     let (replid, offset, _) = server.replication.position()?;
     let is_up = server.replication.master.as_ref().is_some_and(|master| master.is_up());
     let run = (server.identity.run_id.clone(), server.replication.links_made, is_up);
-    Some((run, replid.to_owned(), offset))
+    Some((run, replid.to_owned(), offset.0))
 }
 
 /// Within one history no offset goes back, unless a replica asked anew and got the snapshot of a server that is behind. No replica is
@@ -144,7 +145,7 @@ mod tests {
         assert_eq!((offsets.check(&mut world), equal_data(&mut world)), (Ok(()), Ok(())));
         let log = |world: &mut World, node: usize, by: i64| {
             let log = &mut world.node(node).expect("a node").server.replication.log;
-            *log = Log::at(log.end().saturating_add_signed(by));
+            *log = Log::at(ReplOffset(log.end().0.saturating_add_signed(by)));
         };
         log(&mut world, 1, -1);
         assert!(offsets.check(&mut world).unwrap_err().contains("goes back"));

@@ -777,5 +777,5 @@ fn a_replica_that_is_promoted_in_the_turn_of_a_write_does_not_log_that_write_aga
     ask(&mut world, 0, &["XADD", "stream", "*", "field", "value"]);
     assert!(answers(&mut world, 1, &["INFO", "replication"], "role:master"));
     let replication = &world.node(1).expect("it runs").server.replication;
-    assert_eq!(replication.offset() as i64 + 1, replication.second_repl_offset);
+    assert_eq!(replication.offset().0 as i64 + 1, replication.second_repl_offset);
 }

@@ -1,5 +1,6 @@
 //! Who follows whom: REPLICAOF, what replicas and masters say to each other (REPLCONF, PSYNC, SYNC), ROLE.
 
+use crate::base::commit::ReplOffset;
 use crate::base::log;
 use crate::base::number::parse_i64;
 use crate::replication::failover::{Failover, Target};
@@ -245,7 +246,7 @@ fn acknowledge(cx: &mut ServerContext<'_>, options: &[&[u8]]) {
     let value_of =
         |name: &[u8]| options.chunks_exact(2).find(|pair| pair[0].eq_ignore_ascii_case(name)).map(|pair| pair[1]);
     // After SYNC, Redis and Valkey know no offset and acknowledge the snapshot with -1.
-    let offset_of = |name: &[u8]| parse_i64(value_of(name)?).map(|offset| offset.max(0) as u64);
+    let offset_of = |name: &[u8]| parse_i64(value_of(name)?).map(|offset| ReplOffset(offset.max(0) as u64));
     if cx.client().flags.has(ClientFlags::REPLICA)
         && let Some(offset) = offset_of(b"ack")
     {
@@ -371,8 +372,10 @@ fn try_psync(cx: &mut ServerContext<'_>) -> CommandResult {
     sync_replication::master::yield_if_behind(cx.server, cx.client, cx.argv[1], parse_i64(cx.argv[2]).unwrap_or(-1));
     let replid = String::from_utf8_lossy(cx.argv[1]).into_owned();
     // The offset on the wire is that of the first byte wanted, counted from one.
-    let offset =
-        parse_i64(cx.argv[2]).and_then(|next| u64::try_from(next).ok()?.checked_sub(1)).filter(|_| replid != "?");
+    let offset = parse_i64(cx.argv[2])
+        .and_then(|next| u64::try_from(next).ok()?.checked_sub(1))
+        .map(ReplOffset)
+        .filter(|_| replid != "?");
     let event = sync_replication::recovery::handle_psync(cx.server, cx.client, &replid, offset);
     commit::route(cx.server, event);
     if !may_sync(cx)? {
@@ -461,7 +464,7 @@ pub(super) const ROLE: Command = Command {
 };
 
 fn role(cx: &mut ServerContext<'_>) -> CommandResult {
-    let (offset, replication) = (cx.server.repl_offset() as i64, &cx.server.replication);
+    let (offset, replication) = (cx.server.repl_offset().0 as i64, &cx.server.replication);
     let reply = &mut cx.reply;
     if let Some(master) = &replication.master {
         reply.array(5);

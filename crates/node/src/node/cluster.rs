@@ -78,7 +78,7 @@ impl Node {
         let master = replication.master.as_ref();
         cluster.readiness = readiness;
         cluster.local = LocalState {
-            repl_offset: replication.applied_offset(),
+            repl_offset: replication.applied_offset().0,
             is_incomplete: replication.is_incomplete,
             is_master_link_up: master.is_some_and(|master| master.is_up()),
             master_link_down_since: master.and_then(|master| master.down_since),

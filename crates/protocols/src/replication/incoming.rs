@@ -1,5 +1,7 @@
 //! The snapshot of a full sync on the replica's side.
 
+use crate::base::commit::ReplOffset;
+
 use super::feed::Feed;
 use super::incoming_file::IncomingFile;
 
@@ -16,7 +18,7 @@ pub struct Incoming {
     /// The name of the snapshot's history.
     pub replid: String,
     /// The snapshot's offset in that history.
-    pub offset: u64,
+    pub offset: ReplOffset,
     /// Where its bytes go.
     pub destination: Destination,
     /// Do the old data stay until the whole snapshot is loaded?

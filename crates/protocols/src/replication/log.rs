@@ -8,6 +8,7 @@ use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
+use crate::base::commit::ReplOffset;
 use crate::base::disk::Disk;
 
 use super::temp_file::{DiskQueue, ReadBack, TempFile};
@@ -90,19 +91,19 @@ pub struct Log {
 
 impl Log {
     /// An empty log that goes on from this offset.
-    pub fn at(offset: u64) -> Log {
+    pub fn at(ReplOffset(offset): ReplOffset) -> Log {
         Log { blocks_start: offset, start: offset, end: offset, ..Log::default() }
     }
 
     /// The offset behind the last byte.
     #[inline]
-    pub fn end(&self) -> u64 {
-        self.end
+    pub fn end(&self) -> ReplOffset {
+        ReplOffset(self.end)
     }
 
     /// The offset of the first byte.
-    pub fn start(&self) -> u64 {
-        self.start
+    pub fn start(&self) -> ReplOffset {
+        ReplOffset(self.start)
     }
 
     /// Bytes of memory.
@@ -117,8 +118,8 @@ impl Log {
     }
 
     /// The offset before which the log is in files or being written to them, if it has files.
-    pub fn spilled_end(&self) -> Option<u64> {
-        self.overflow.as_ref().map(|overflow| overflow.handed)
+    pub fn spilled_end(&self) -> Option<ReplOffset> {
+        self.overflow.as_ref().map(|overflow| ReplOffset(overflow.handed))
     }
 
     /// Takes on what comes next.
@@ -143,8 +144,8 @@ impl Log {
     ///
     /// # Errors
     /// As the disk's.
-    pub fn read<'a>(&'a self, offset: u64, back: &'a mut ReadBack) -> io::Result<Option<&'a [u8]>> {
-        let Some(distance) = offset.checked_sub(self.blocks_start).filter(|_| self.has(offset)) else {
+    pub fn read<'a>(&'a self, ReplOffset(offset): ReplOffset, back: &'a mut ReadBack) -> io::Result<Option<&'a [u8]>> {
+        let Some(distance) = offset.checked_sub(self.blocks_start).filter(|_| self.has(ReplOffset(offset))) else {
             return Ok(Some(&[]));
         };
         let (index, at) = ((distance / BLOCK_BYTES as u64) as usize, (distance % BLOCK_BYTES as u64) as usize);
@@ -166,7 +167,7 @@ impl Log {
     }
 
     /// Can a reader go on from this offset?
-    pub fn has(&self, offset: u64) -> bool {
+    pub fn has(&self, ReplOffset(offset): ReplOffset) -> bool {
         (self.start..=self.end).contains(&offset)
     }
 
@@ -236,7 +237,7 @@ impl Log {
     }
 
     /// Forgets what lies before this offset. Memory and disk go by whole blocks and files.
-    pub fn forget_before(&mut self, offset: u64) {
+    pub fn forget_before(&mut self, ReplOffset(offset): ReplOffset) {
         self.start = self.start.max(offset.min(self.end));
         while self.blocks_start + BLOCK_BYTES as u64 <= self.start {
             self.blocks_start += BLOCK_BYTES as u64;
@@ -300,7 +301,7 @@ mod tests {
     fn read_all(log: &Log, worker: &mut DiskWorker, mut offset: u64) -> Vec<u8> {
         let (mut all, mut back) = (Vec::new(), ReadBack::default());
         loop {
-            match log.read(offset, &mut back).unwrap() {
+            match log.read(ReplOffset(offset), &mut back).unwrap() {
                 Some([]) => return all,
                 Some(part) => {
                     offset += part.len() as u64;
@@ -315,19 +316,23 @@ mod tests {
     fn any_offset_that_is_kept_can_be_read_from() {
         let stream: Vec<u8> = (0..400_000u32).map(|number| (number / 7) as u8).collect();
         let (_queue, mut worker) = DiskQueue::new(Arc::new(|| {}));
-        let mut log = Log::at(1000);
+        let mut log = Log::at(ReplOffset(1000));
         for part in stream.chunks(7777) {
             log.append(part);
         }
-        assert_eq!((log.start(), log.end()), (1000, 401_000));
+        assert_eq!((log.start().0, log.end().0), (1000, 401_000));
         for offset in [1000, 1001, 66_535, 66_536, 66_537, 400_999, 401_000] {
             assert_eq!(read_all(&log, &mut worker, offset), stream[offset as usize - 1000..], "from {offset}");
         }
-        log.forget_before(200_000);
-        assert!(!log.has(199_999) && read_all(&log, &mut worker, 199_999).is_empty() && !log.has(401_001));
+        log.forget_before(ReplOffset(200_000));
+        assert!(
+            !log.has(ReplOffset(199_999))
+                && read_all(&log, &mut worker, 199_999).is_empty()
+                && !log.has(ReplOffset(401_001))
+        );
         assert_eq!(read_all(&log, &mut worker, 200_000), stream[199_000..]);
         assert!(log.memory_bytes() < 300_000);
-        log.forget_before(u64::MAX);
+        log.forget_before(ReplOffset::MAX);
         log.append(b"more");
         assert_eq!(read_all(&log, &mut worker, 401_000), b"more");
     }
@@ -338,14 +343,14 @@ mod tests {
         let memory_disk = MemoryDisk::default();
         let disk: Arc<dyn Disk> = Arc::new(memory_disk.clone());
         let (queue, mut worker) = DiskQueue::new(Arc::new(|| {}));
-        let mut log = Log::at(5);
+        let mut log = Log::at(ReplOffset(5));
         for (number, part) in stream.chunks(50_000).enumerate() {
             log.append(part);
             log.spill(200_000, &queue, &disk, "overflow".as_ref()).unwrap();
             // What is on its way can be read meanwhile.
             if number % 100 == 0 {
-                let offset = log.end() - 1_000_000.min(log.end() - 5);
-                assert_eq!(read_all(&log, &mut worker, offset), stream[offset as usize - 5..log.end() as usize - 5]);
+                let offset = log.end().0 - 1_000_000.min(log.end().0 - 5);
+                assert_eq!(read_all(&log, &mut worker, offset), stream[offset as usize - 5..log.end().0 as usize - 5]);
             }
             if number % 3 == 0 {
                 worker.run(Wait::Never);
@@ -359,10 +364,10 @@ mod tests {
         for offset in [5, 65_541, 700_000, 67_000_000, 80_000_005] {
             assert!(read_all(&log, &mut worker, offset) == stream[offset as usize - 5..], "from {offset}");
         }
-        log.forget_before(70_000_000);
+        log.forget_before(ReplOffset(70_000_000));
         assert_eq!(log.overflow.as_ref().unwrap().files.len(), 1, "the disk gets room back");
         assert!(read_all(&log, &mut worker, 70_000_000) == stream[69_999_995..]);
-        log.forget_before(79_990_000);
+        log.forget_before(ReplOffset(79_990_000));
         assert!(log.overflow.is_none() && memory_disk.names().is_empty());
         assert!(read_all(&log, &mut worker, 79_990_000) == stream[79_989_995..]);
     }
@@ -373,7 +378,7 @@ mod tests {
         let memory_disk = MemoryDisk::default();
         let disk: Arc<dyn Disk> = Arc::new(memory_disk.clone());
         let (queue, mut worker) = DiskQueue::new(Arc::new(|| {}));
-        let mut log = Log::at(0);
+        let mut log = Log::at(ReplOffset(0));
         log.append(&stream);
         memory_disk.set_room(200_000);
         log.spill(100_000, &queue, &disk, "overflow".as_ref()).unwrap();

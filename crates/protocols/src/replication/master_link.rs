@@ -2,6 +2,7 @@
 
 mod handshake;
 
+use crate::base::commit::ReplOffset;
 use crate::base::link::{LinkId, LinkOwner};
 use crate::base::log;
 use crate::base::time::MonoTime;
@@ -49,7 +50,7 @@ pub enum Step {
     /// The stream goes on where it was; the history may have a new name.
     Continue(Option<String>),
     /// A snapshot comes of this history, as it was at this offset; of so many bytes, if the master knows.
-    FullSync { replid: String, offset: u64, size: Option<u64> },
+    FullSync { replid: String, offset: ReplOffset, size: Option<u64> },
     /// Bytes of the snapshot.
     Snapshot(Vec<u8>),
     /// The snapshot is complete.
@@ -84,7 +85,7 @@ pub enum Phase {
     /// PSYNC was sent.
     Psync,
     /// A snapshot is announced, of this history at this offset.
-    SnapshotHeader { replid: String, offset: u64 },
+    SnapshotHeader { replid: String, offset: ReplOffset },
     /// A snapshot of so many bytes comes.
     SnapshotByLength { left: u64 },
     /// A snapshot comes that ends with this mark.
@@ -128,11 +129,11 @@ pub struct Master {
     /// When it was last told how far this replica is.
     pub last_ack: MonoTime,
     /// What it was told then.
-    pub acked_offset: u64,
+    pub acked_offset: ReplOffset,
     /// Is the link gone, and not all applied that came on it?
     pub has_ended: bool,
     /// How far the stream was at the last look at what is due.
-    pub looked_at_offset: u64,
+    pub looked_at_offset: ReplOffset,
     /// Since when the stream comes.
     pub up_since: Option<MonoTime>,
     /// What has come of the stream.
@@ -155,7 +156,7 @@ pub struct Master {
     /// Has an operator named this master? Then it may belong to any shard.
     pub is_operators_choice: bool,
     /// Set if it is the member from which a master recovers: the offset at which the copy is complete.
-    pub recovers_until: Option<u64>,
+    pub recovers_until: Option<ReplOffset>,
     /// Did it fail to confirm, on the last link, that it belongs to this replica's shard?
     is_unconfirmed: bool,
     /// Full syncs in a row that this replica has refused for that reason.
@@ -196,8 +197,8 @@ fn snapshot_retry_us(earlier: u32) -> u64 {
 }
 
 /// Parses a replication offset.
-pub fn parse_offset(text: &str) -> Option<u64> {
-    text.parse().ok().filter(|offset| *offset <= OFFSET_MAX)
+pub fn parse_offset(text: &str) -> Option<ReplOffset> {
+    text.parse().ok().filter(|offset| *offset <= OFFSET_MAX).map(ReplOffset)
 }
 
 impl Master {
@@ -217,9 +218,9 @@ impl Master {
             snapshot_bytes: (None, 0),
             incoming: None,
             last_ack: now,
-            acked_offset: 0,
+            acked_offset: ReplOffset::ZERO,
             has_ended: false,
-            looked_at_offset: 0,
+            looked_at_offset: ReplOffset::ZERO,
             up_since: None,
             stream: Stream::default(),
             early: Early::default(),
@@ -483,7 +484,7 @@ mod tests {
             for part in text.as_bytes().chunks(step) {
                 master.handle_received(NOW, part, &greeting, &mut steps);
             }
-            assert_eq!(steps[0], Step::FullSync { replid: ID.to_owned(), offset: 77, size: None });
+            assert_eq!(steps[0], Step::FullSync { replid: ID.to_owned(), offset: ReplOffset(77), size: None });
             let bytes: Vec<u8> = steps
                 .iter()
                 .filter_map(|step| if let Step::Snapshot(bytes) = step { Some(bytes) } else { None })

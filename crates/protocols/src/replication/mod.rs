@@ -25,6 +25,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;
 
+use crate::base::commit::{PropagationOffset, ReplOffset};
 use crate::base::rng::Rng;
 use crate::base::time::MonoTime;
 use crate::config::Config;
@@ -83,9 +84,9 @@ pub struct Replication {
     pub began_empty: bool,
     /// Offsets of propagation, and those of the master's stream that they stand for, where the append-only file is not known to be
     /// synced up to them.
-    applied: VecDeque<(u64, u64)>,
+    applied: VecDeque<(PropagationOffset, ReplOffset)>,
     applied_is_full: bool,
-    fsynced: u64,
+    fsynced: ReplOffset,
     /// Keys with a time to live that clients wrote on this writable replica, by database: no master deletes them.
     pub own_expiring: BTreeSet<(u16, Vec<u8>)>,
     /// The last of `own_expiring` that was looked at, unless the next look begins with the first.
@@ -118,9 +119,9 @@ pub struct Replication {
     /// Does a client wait for replicas to acknowledge what they have?
     pub wants_ack: bool,
     /// The offset at which replicas are asked again without that, so that they can be sent more.
-    pub ask_at: u64,
+    pub ask_at: ReplOffset,
     /// The part of the log that asks replicas whether they have all before it.
-    pub last_question: Range<u64>,
+    pub last_question: Range<ReplOffset>,
     /// Full syncs, partial ones, and partial ones that were refused.
     pub syncs: [u64; 3],
 }
@@ -146,7 +147,7 @@ impl Replication {
             began_empty: false,
             applied: VecDeque::new(),
             applied_is_full: false,
-            fsynced: 0,
+            fsynced: ReplOffset::ZERO,
             own_expiring: BTreeSet::new(),
             own_expired_to: None,
             is_applying: false,
@@ -162,26 +163,26 @@ impl Replication {
             disk_full_errors: 0,
             last_sign: MonoTime(0),
             wants_ack: false,
-            ask_at: u64::MAX,
-            last_question: 0..0,
+            ask_at: ReplOffset::MAX,
+            last_question: Range::default(),
             syncs: [0; 3],
         }
     }
 
     /// The offset of the stream.
-    pub fn offset(&self) -> u64 {
+    pub fn offset(&self) -> ReplOffset {
         self.log.end()
     }
 
     /// Has a replica all of the log that acknowledged this offset?
-    pub fn is_all(&self, acknowledged: u64) -> bool {
+    pub fn is_all(&self, acknowledged: ReplOffset) -> bool {
         let (end, question) = (self.offset(), &self.last_question);
         acknowledged >= end || question.end == end && acknowledged >= question.start
     }
 
     /// The offset up to which the data here are a replica's, as other servers compare replicas by it.
-    pub fn applied_offset(&self) -> u64 {
-        if self.is_incomplete { 0 } else { self.offset() }
+    pub fn applied_offset(&self) -> ReplOffset {
+        if self.is_incomplete { ReplOffset::ZERO } else { self.offset() }
     }
 
     /// May a file name the history of its data? After a failed command, a restart must not lead to a partial resync.
@@ -191,19 +192,19 @@ impl Replication {
 
     /// The history and the offset of the data that are here, if other servers could go on from them, and the database that the stream
     /// has selected.
-    pub fn position(&self) -> Option<(&str, u64, u16)> {
+    pub fn position(&self) -> Option<(&str, ReplOffset, u16)> {
         let is_known = self.is_resumable() && !self.is_incomplete && !self.is_applying;
         let db = self.master.as_ref().map_or(0, |master| master.db);
         is_known.then(|| (self.replid.as_str(), self.log.end(), db))
     }
 
     /// The offset of the stream that corresponds to one of propagation.
-    pub fn offset_of(&self, propagated: u64) -> u64 {
-        u64::try_from(propagated as i64 + self.base).unwrap_or(0)
+    pub fn offset_of(&self, propagated: PropagationOffset) -> ReplOffset {
+        ReplOffset(u64::try_from(propagated.0 as i64 + self.base).unwrap_or(0))
     }
 
     /// Notes that the stream is applied up to its present end, which an append-only file has once it is synced up to `propagated`.
-    pub fn note_applied(&mut self, propagated: u64) {
+    pub fn note_applied(&mut self, propagated: PropagationOffset) {
         let end = self.log.end();
         match self.applied.back_mut().filter(|(at, _)| *at == propagated || self.applied_is_full) {
             Some(last) => *last = (propagated, end),
@@ -215,13 +216,13 @@ impl Replication {
     /// Forgets how far the stream is fsynced, since the data have been replaced.
     pub fn forget_applied(&mut self) {
         self.applied.clear();
-        (self.applied_is_full, self.fsynced) = (false, 0);
+        (self.applied_is_full, self.fsynced) = (false, ReplOffset::ZERO);
     }
 
     /// The offset up to which the master's stream is in an append-only file that is synced up to `synced`.
-    pub fn fsynced_offset(&mut self, synced: u64) -> u64 {
+    pub fn fsynced_offset(&mut self, synced: PropagationOffset) -> ReplOffset {
         while self.applied.front().is_some_and(|&(propagated, _)| propagated <= synced) {
-            self.fsynced = self.applied.pop_front().map_or(0, |(_, offset)| offset);
+            self.fsynced = self.applied.pop_front().map_or(ReplOffset::ZERO, |(_, offset)| offset);
         }
         self.applied_is_full = self.applied.len() >= APPLIED_MAX;
         self.fsynced
@@ -245,7 +246,7 @@ impl Replication {
             self.earlier_replids.truncate(EARLIER_REPLIDS_MAX - 1);
             self.earlier_replids.push_front((second, self.second_repl_offset));
         }
-        self.second_repl_offset = self.log.end() as i64 + 1;
+        self.second_repl_offset = self.log.end().0 as i64 + 1;
     }
 
     /// A history of its own begins.
@@ -272,9 +273,9 @@ impl Replication {
     }
 
     /// Do this server's data include the history `replid` up to `offset`, whether or not the backlog reaches back so far?
-    pub fn includes(&self, replid: &str, offset: u64) -> bool {
+    pub fn includes(&self, replid: &str, offset: ReplOffset) -> bool {
         let is_current = replid.eq_ignore_ascii_case(&self.replid) && offset <= self.log.end();
-        is_current || self.end_of_former(replid).is_some_and(|end| u64::try_from(end).is_ok_and(|end| offset < end))
+        is_current || self.end_of_former(replid).is_some_and(|end| u64::try_from(end).is_ok_and(|end| offset.0 < end))
     }
 
     /// The offset, counted from one, of the first byte that was written after the history had this name.
@@ -289,7 +290,7 @@ impl Replication {
     ///
     /// # Errors
     /// Why it must have a full sync, as the log tells it.
-    pub fn continue_from(&self, replid: &str, offset: u64) -> Result<(), String> {
+    pub fn continue_from(&self, replid: &str, offset: ReplOffset) -> Result<(), String> {
         let wanted = offset + 1;
         if !replid.eq_ignore_ascii_case(&self.replid) {
             let Some(end) = self.end_of_former(replid) else {
@@ -299,7 +300,7 @@ impl Replication {
                     self.replid, self.replid2
                 ));
             };
-            if wanted as i64 > end {
+            if wanted.0 as i64 > end {
                 return Err(format!(
                     "Partial resynchronization not accepted: Requested offset for second ID was {wanted}, but I can reply \
                      up to {end}",

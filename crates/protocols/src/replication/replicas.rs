@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use crate::base::commit::ReplOffset;
 use crate::base::time::MonoTime;
 
 use super::master_link::Offers;
@@ -89,17 +90,17 @@ pub struct Replica {
     /// Does it want the functions, and the keys?
     pub wants: (bool, bool),
     /// The offset of the stream that it gets next.
-    pub cursor: u64,
+    pub cursor: ReplOffset,
     /// The offset from which on it gets the stream: it has what lies before, or loads it.
-    pub joined_at: u64,
+    pub joined_at: ReplOffset,
     /// What of the stream comes from the disk.
     pub read_back: ReadBack,
     /// Bytes that it is sent beyond those that it has applied.
     window: u64,
     /// What it has acknowledged as applied, and as safe in its append-only file.
-    pub ack_offset: u64,
+    pub ack_offset: ReplOffset,
     /// See `ack_offset`.
-    pub fsynced_offset: u64,
+    pub fsynced_offset: ReplOffset,
     /// When it last said anything.
     pub ack_at: MonoTime,
     /// Since when more waits for it than the soft limit allows.
@@ -140,12 +141,12 @@ impl Replica {
             uses_sync: false,
             rdb_only: false,
             wants: (true, true),
-            cursor: 0,
-            joined_at: 0,
+            cursor: ReplOffset::ZERO,
+            joined_at: ReplOffset::ZERO,
             read_back: ReadBack::default(),
             window: UNAPPLIED_MAX,
-            ack_offset: 0,
-            fsynced_offset: 0,
+            ack_offset: ReplOffset::ZERO,
+            fsynced_offset: ReplOffset::ZERO,
             ack_at: now,
             soft_limit_since: None,
             offers: Offers::default(),
@@ -181,12 +182,12 @@ impl Replica {
     }
 
     /// The offset of the stream from which on it has to be sent.
-    pub fn lacks_from(&self) -> Option<u64> {
+    pub fn lacks_from(&self) -> Option<ReplOffset> {
         self.reads_stream().then_some(self.cursor)
     }
 
     /// The offset that it asks for if its connection breaks now, or an earlier one. None if it needs a snapshot then.
-    pub fn resumes_from(&self) -> Option<u64> {
+    pub fn resumes_from(&self) -> Option<ReplOffset> {
         let has_data = matches!(self.stage, Stage::Loading | Stage::Parallel | Stage::Online);
         (has_data && self.reads_stream()).then(|| self.ack_offset.max(self.joined_at))
     }
@@ -194,16 +195,16 @@ impl Replica {
     /// The offset up to which it is sent the stream for now. `asks`: does this server ask its replicas often how far they are?
     ///
     /// Nothing bounds what is sent to one that may never tell, as tools do that only read.
-    pub fn window_end(&self, asks: bool) -> u64 {
+    pub fn window_end(&self, asks: bool) -> ReplOffset {
         let tells = self.capa_russet || asks && self.ack_offset > self.joined_at;
         match self.resumes_from().filter(|_| tells && self.is_online()) {
             Some(applied) => applied.saturating_add(self.window),
-            None => u64::MAX,
+            None => ReplOffset::MAX,
         }
     }
 
     /// It has applied the stream up to this offset.
-    pub fn acknowledge(&mut self, offset: u64, asks: bool) {
+    pub fn acknowledge(&mut self, offset: ReplOffset, asks: bool) {
         // None can have what it was not sent.
         let offset = offset.min(self.cursor);
         if offset > self.ack_offset {
@@ -216,9 +217,9 @@ impl Replica {
     }
 
     /// The offset from which on the stream must be kept for it. See `window_end`.
-    pub fn needs_from(&self, asks: bool) -> Option<u64> {
+    pub fn needs_from(&self, asks: bool) -> Option<ReplOffset> {
         let unapplied = match self.stage {
-            Stage::Online if self.window_end(asks) == u64::MAX => {
+            Stage::Online if self.window_end(asks) == ReplOffset::MAX => {
                 // One that cannot go on from an offset is a tool.
                 let kept = if self.capa_psync2 { GATHERED_MAX } else { UNAPPLIED_MAX };
                 self.resumes_from()?.max(self.cursor.saturating_sub(kept))
@@ -329,12 +330,12 @@ impl Replicas {
     }
 
     /// How many have acknowledged everything up to this offset.
-    pub fn count_acknowledged(&self, offset: u64) -> usize {
+    pub fn count_acknowledged(&self, offset: ReplOffset) -> usize {
         self.iter().filter(|(_, replica)| replica.is_online() && replica.ack_offset >= offset).count()
     }
 
     /// How many have everything up to this offset in an append-only file that is synced.
-    pub fn count_fsynced(&self, offset: u64) -> usize {
+    pub fn count_fsynced(&self, offset: ReplOffset) -> usize {
         self.iter().filter(|(_, replica)| replica.is_online() && replica.fsynced_offset >= offset).count()
     }
 

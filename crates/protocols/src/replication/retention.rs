@@ -1,6 +1,7 @@
 //! The offsets from which the log is retained for disconnected replicas. A replica that returns in time gets a partial
 //! resync, even beyond the backlog.
 
+use crate::base::commit::ReplOffset;
 use crate::base::time::MonoTime;
 
 /// Who is to come back.
@@ -18,7 +19,7 @@ pub struct Place {
     /// Whose it is.
     pub absent: Absent,
     /// The offset of the stream that the replica will ask for, or an earlier one.
-    pub offset: u64,
+    pub offset: ReplOffset,
     /// When the place is given up.
     pub until: MonoTime,
 }
@@ -62,7 +63,7 @@ impl Places {
     }
 
     /// The first offset that any of them needs.
-    pub fn first_offset(&self) -> Option<u64> {
+    pub fn first_offset(&self) -> Option<ReplOffset> {
         self.0.iter().map(|place| place.offset).min()
     }
 }
@@ -76,11 +77,11 @@ mod tests {
         let mut places = Places::default();
         let [a, b] = ["10.0.0.1:1", "10.0.0.2:1"].map(|name| Absent::Replica(name.to_owned()));
         for (absent, offset) in [(&a, 5), (&b, 9), (&a, 7)] {
-            places.keep(Place { absent: absent.clone(), offset, until: MonoTime(0) });
+            places.keep(Place { absent: absent.clone(), offset: ReplOffset(offset), until: MonoTime(0) });
         }
-        assert_eq!((places.iter().count(), places.first_offset()), (2, Some(7)));
+        assert_eq!((places.iter().count(), places.first_offset()), (2, Some(ReplOffset(7))));
         assert!(places.give_up(&a) && !places.give_up(&a) && places.has(&b));
-        places.retain(|place| place.offset > 9);
+        places.retain(|place| place.offset > ReplOffset(9));
         assert!(places.is_empty() && places.first_offset().is_none());
     }
 }

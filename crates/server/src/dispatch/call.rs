@@ -1,5 +1,6 @@
 //! Calling a command: freeze the time, run the handler, measure and count the call, gather its effects.
 
+use crate::base::commit::PropagationOffset;
 use crate::keyspace::{DbIndex, Keyspace};
 use crate::replication::Replication;
 use crate::resp::output::Mark;
@@ -256,7 +257,7 @@ fn note_own_keys(replication: &mut Replication, keyspace: &Keyspace, db: DbIndex
 struct Effects {
     cpu_us: u64,
     out_before: usize,
-    offset: u64,
+    offset: PropagationOffset,
     selected: Option<DbIndex>,
 }
 

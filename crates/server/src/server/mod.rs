@@ -38,7 +38,7 @@ use std::borrow::Cow;
 use std::collections::VecDeque;
 
 use crate::acl::Acl;
-use crate::base::commit::CommitEpoch;
+use crate::base::commit::{CommitEpoch, PropagationOffset};
 use crate::base::host::Host;
 use crate::base::link::LinkId;
 use crate::base::rng::Rng;
@@ -199,7 +199,7 @@ pub struct Waiters {
     pub(crate) aof_orders: VecDeque<(u64, ClientId)>,
     /// Clients that wait for their writes to be synced (WAITAOF), with the offset of propagation that must be on the
     /// disk.
-    pub fsync: Vec<(u64, ClientId)>,
+    pub fsync: Vec<(PropagationOffset, ClientId)>,
     /// Clients that wait for replicas to have their writes (WAIT, WAITAOF).
     pub replicas: Vec<(ClientId, ReplicaWait)>,
     /// Changes of slots that replicas are to have first.

@@ -2,7 +2,7 @@
 //! its place. All commands of a turn are gathered as one run of RESP with the SELECTs between them; every byte of the
 //! run counts in the offset. Commands for only one kind of listener are marked.
 
-use crate::base::commit::CommitEpoch;
+use crate::base::commit::{CommitEpoch, PropagationOffset};
 use crate::keyspace::DbIndex;
 
 /// The listeners that get a command.
@@ -285,22 +285,22 @@ impl Propagation {
 
     /// The offset of propagation: bytes gathered since the server began.
     #[inline]
-    pub fn offset(&self) -> u64 {
-        self.offset + self.bytes.len() as u64
+    pub fn offset(&self) -> PropagationOffset {
+        PropagationOffset(self.offset + self.bytes.len() as u64)
     }
 
     /// The offset at the end of the last turn.
-    pub fn ended_at(&self) -> u64 {
-        self.offset
+    pub fn ended_at(&self) -> PropagationOffset {
+        PropagationOffset(self.offset)
     }
 
     /// Continues from the offset at which an earlier process ended its append-only file.
-    pub fn resume(&mut self, offset: u64) {
+    pub fn resume(&mut self, PropagationOffset(offset): PropagationOffset) {
         self.offset = self.offset.max(offset);
     }
 
     /// The commands that were gathered since the offset was this one; None if some of them are gone.
-    pub fn since(&self, offset: u64) -> Option<&[u8]> {
+    pub fn since(&self, PropagationOffset(offset): PropagationOffset) -> Option<&[u8]> {
         self.bytes.get(usize::try_from(offset.checked_sub(self.offset)?).ok()?..)
     }
 
@@ -343,7 +343,7 @@ mod tests {
         propagation.end_unit();
         let offset = propagation.offset();
         let run = propagation.gathered();
-        assert_eq!(offset, run.bytes.len() as u64);
+        assert_eq!(offset.0, run.bytes.len() as u64);
         assert!(run.is_for_all());
         let expected = "*2 $6 SELECT $1 0 *3 $3 SET $1 a $1 1 *1 $5 MULTI *2 $6 SELECT $1 1 *2 $3 DEL $1 b *2 $6 SELECT $1 0 \
                         *2 $3 DEL $1 c *1 $4 EXEC ";

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::base::commit::CommitEpoch;
+use crate::base::commit::{CommitEpoch, PropagationOffset};
 use crate::base::slot::Slot;
 use crate::base::time::Now;
 use crate::keyspace::DbIndex;
@@ -67,7 +67,7 @@ pub struct CallBefore {
     pub start_us: u64,
     pub out_bytes: usize,
     pub position: u64,
-    pub offset: u64,
+    pub offset: PropagationOffset,
 }
 
 /// The running script.

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use crate::base::commit::CommitEpoch;
+use crate::base::commit::{CommitEpoch, PropagationOffset};
 use crate::base::slot::Slot;
 use crate::base::time::MonoTime;
 use crate::cluster::node::{NodeId, NodeKey};
@@ -229,9 +229,9 @@ pub struct Import {
     pub heard_at: MonoTime,
     pub told_at: MonoTime,
     /// Since when the snapshot is here, and the offset of propagation by which a replica has it too.
-    pub loaded: Option<(MonoTime, u64)>,
+    pub loaded: Option<(MonoTime, PropagationOffset)>,
     /// Since when all keys are here, with the commit epoch and the offset of propagation by which they are safe.
-    pub complete: Option<(MonoTime, CommitEpoch, u64)>,
+    pub complete: Option<(MonoTime, CommitEpoch, PropagationOffset)>,
     /// When the source was asked for the slots.
     pub asked_at: Option<MonoTime>,
     /// Where the source is a node of Redis 8: the links to it, for which `client` stands.

@@ -5,6 +5,7 @@
 //! fsynced under `appendfsync always`, and until the in-sync replicas have it under `sync-replication`. All other replies
 //! are sent at once.
 
+use crate::base::commit::PropagationOffset;
 use crate::base::time::MonoTime;
 use crate::persistence::state::Purpose;
 use crate::server::client::wake::wake_synced;
@@ -78,7 +79,7 @@ pub(super) fn release(server: &mut Server) {
         release_replies(server);
     }
     let synced = server.persistence.aof.synced_offset;
-    let served = |offset: u64| offset <= synced;
+    let served = |offset: PropagationOffset| offset <= synced;
     if server.waiters.fsync.iter().any(|&(offset, _)| served(offset)) {
         let (done, rest): (Vec<_>, Vec<_>) =
             std::mem::take(&mut server.waiters.fsync).into_iter().partition(|&(offset, _)| served(offset));

@@ -90,5 +90,5 @@ fn request_acks(replication: &mut Replication, propagation: &mut Propagation) {
 /// with None its next command is a SELECT.
 pub(super) fn position(replication: &Replication, selected: Option<DbIndex>) -> Option<(&str, u64, u16)> {
     let (replid, offset, db) = replication.position()?;
-    Some((replid, offset, selected.filter(|_| replication.master.is_none()).map_or(db, |db| db.0)))
+    Some((replid, offset.0, selected.filter(|_| replication.master.is_none()).map_or(db, |db| db.0)))
 }

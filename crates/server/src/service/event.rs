@@ -1,5 +1,6 @@
 //! The events by which a subsystem reports to those above it. `commit::route` delivers them.
 
+use crate::base::commit::ReplOffset;
 use crate::persistence::snapshot::SnapshotEnd;
 use crate::persistence::state::Running;
 
@@ -12,5 +13,5 @@ pub enum Event {
     /// Replicas have acknowledged more of the stream, or one that lagged has disconnected.
     Replicated,
     /// This master lacks acknowledged writes. A member that cannot be promoted has them, up to `offset`.
-    BehindMember { host: String, port: u16, offset: u64 },
+    BehindMember { host: String, port: u16, offset: ReplOffset },
 }

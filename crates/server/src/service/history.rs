@@ -30,7 +30,7 @@ pub fn activate(server: &mut Server) {
 
 /// Relates the offsets of propagation to those of the stream. The log does not have this turn's commands yet.
 pub(crate) fn align(replication: &mut Replication, propagation: &Propagation) {
-    replication.base = replication.log.end() as i64 - propagation.ended_at() as i64;
+    replication.base = replication.log.end().0 as i64 - propagation.ended_at().0 as i64;
 }
 
 /// Frees the backlog after `repl-backlog-ttl` without replicas. Later writes are not counted, so the replication id changes.

@@ -249,7 +249,7 @@ fn tell_of_replicas(server: &Server) {
     let (mut all, mut in_sync) = (0, 0);
     for (client, replica) in online(server) {
         all += 1;
-        let behind = end.saturating_sub(replica.ack_offset);
+        let behind = end.bytes_since(replica.ack_offset);
         if server.replication.is_all(replica.ack_offset) {
             in_sync += 1;
             continue;

@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use crate::base::commit::CommitEpoch;
+use crate::base::commit::{CommitEpoch, PropagationOffset};
 use crate::base::disk::{Disk, DiskFile, Unlinked, append_all, parent, reason};
 use crate::base::job::{Job, Progress, Received, Urgency, Wait, Wake, receive};
 
@@ -91,7 +91,7 @@ pub enum Order {
         /// The last epoch it holds.
         epoch: CommitEpoch,
         /// The offset of propagation up to which it holds everything.
-        offset: u64,
+        offset: PropagationOffset,
     },
     /// Put a manifest in place.
     Persist(NewManifest),
@@ -179,8 +179,11 @@ impl Background {
     }
 
     /// The last epoch, and the offset, up to which everything is on the disk.
-    pub fn synced(&self) -> (CommitEpoch, u64) {
-        (CommitEpoch(self.shared.epoch.load(Ordering::Acquire)), self.shared.offset.load(Ordering::Acquire))
+    pub fn synced(&self) -> (CommitEpoch, PropagationOffset) {
+        (
+            CommitEpoch(self.shared.epoch.load(Ordering::Acquire)),
+            PropagationOffset(self.shared.offset.load(Ordering::Acquire)),
+        )
     }
 
     /// Why a sync or a manifest failed since this was last asked.
@@ -245,7 +248,7 @@ impl BackgroundJob {
                 match file.sync() {
                     Ok(()) => {
                         self.shared.epoch.fetch_max(epoch.0, Ordering::AcqRel);
-                        self.shared.offset.fetch_max(offset, Ordering::AcqRel);
+                        self.shared.offset.fetch_max(offset.0, Ordering::AcqRel);
                     }
                     Err(error) => self.fail("Fail to fsync the AOF file", &error),
                 }
@@ -471,9 +474,12 @@ mod tests {
         })));
         background.send(Order::Remove(vec!["absent".into()]));
         let file = disk.create(Path::new("incr.2")).unwrap();
-        background.send(Order::Sync { file, epoch: CommitEpoch(7), offset: 70 });
+        background.send(Order::Sync { file, epoch: CommitEpoch(7), offset: PropagationOffset(70) });
         job.run(Wait::Never);
-        assert_eq!((background.waiting(), background.synced(), disk.syncs()), (0, (CommitEpoch(7), 70), 3));
+        assert_eq!(
+            (background.waiting(), background.synced(), disk.syncs()),
+            (0, (CommitEpoch(7), PropagationOffset(70)), 3)
+        );
         // What has no name any more is still there to be freed.
         let named = ["rename new", "rename temp", "unlink base", "unlink incr", "rename temp", "unlink absent"];
         assert_eq!(*locked(&events), named);

@@ -15,7 +15,7 @@ pub mod reader;
 pub mod rewrite;
 pub mod writer;
 
-use crate::base::commit::CommitEpoch;
+use crate::base::commit::{CommitEpoch, PropagationOffset};
 use crate::base::time::MonoTime;
 
 use background::{Background, NewManifest, Order};
@@ -55,7 +55,7 @@ pub struct Rewrite {
     /// The last epoch, and the offset of propagation, that the base holds.
     pub epoch: CommitEpoch,
     /// See `epoch`.
-    pub offset: u64,
+    pub offset: PropagationOffset,
     /// When it began.
     pub started: MonoTime,
     /// Where the base lies until it is committed.
@@ -135,9 +135,9 @@ pub struct Aof {
     /// Do replies wait for the fsync of their writes?
     pub holds_replies: bool,
     /// Offset of propagation up to which everything was written, and up to which everything is on the disk.
-    pub written_offset: u64,
+    pub written_offset: PropagationOffset,
     /// See `written_offset`.
-    pub synced_offset: u64,
+    pub synced_offset: PropagationOffset,
     /// When the sync that goes on began; None if none does.
     pub syncing_since: Option<MonoTime>,
     /// With appendfsync `always`, the next sync waits until so many clients wait for it, or until this time: whoever was just
@@ -196,8 +196,8 @@ impl Default for Aof {
             trust: Trust::Good,
             released: CommitEpoch::NONE,
             holds_replies: false,
-            written_offset: 0,
-            synced_offset: 0,
+            written_offset: PropagationOffset::ZERO,
+            synced_offset: PropagationOffset::ZERO,
             syncing_since: None,
             gathering: (0, MonoTime(0)),
             slow_until: MonoTime(0),

@@ -1,5 +1,6 @@
 //! A replica's requests to its master and the master's replies, from PING to the header of the snapshot.
 
+use crate::base::commit::ReplOffset;
 use crate::base::log;
 use crate::base::time::MonoTime;
 use crate::replication::early::Way;
@@ -23,7 +24,7 @@ pub struct Greeting {
     /// The history that it has, and the offset up to which.
     pub replid: String,
     /// See `replid`; None asks for a full sync.
-    pub offset: Option<u64>,
+    pub offset: Option<ReplOffset>,
     /// Is the other server asked to become a master?
     pub is_failover: bool,
     /// Can this server take the snapshot on a second connection, in the ways of Redis and of Valkey?

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use super::LEASE_WAIT_US;
 use super::record::{CopyId, Term};
 use super::wire::Ack;
+use crate::base::commit::ReplOffset;
 use crate::base::link::LinkId;
 use crate::base::time::MonoTime;
 
@@ -12,7 +13,7 @@ use crate::base::time::MonoTime;
 pub struct Follower {
     latest: Option<Latest>,
     /// The offset and stamp of the last acknowledgement.
-    sent: Option<(u64, u64)>,
+    sent: Option<(ReplOffset, u64)>,
     /// By master: the term in which it got a lease, and until when that binds this node.
     leases: BTreeMap<CopyId, (Term, MonoTime)>,
 }
@@ -41,7 +42,7 @@ impl Follower {
     }
 
     /// The acknowledgement to send on this link, if the master has sent heartbeats there and anything is new.
-    pub fn poll_ack(&mut self, link: LinkId, copy: CopyId, promised: Term, offset: u64) -> Option<Ack> {
+    pub fn poll_ack(&mut self, link: LinkId, copy: CopyId, promised: Term, offset: ReplOffset) -> Option<Ack> {
         let stamp = self.latest.filter(|latest| latest.link == link)?.stamp;
         (self.sent.replace((offset, stamp)) != Some((offset, stamp))).then_some(Ack { copy, promised, offset, stamp })
     }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use super::record::{CopyId, Member};
 use super::wire::Ack;
 use super::{HEARTBEAT_US, LEASE_US};
-use crate::base::commit::CommitEpoch;
+use crate::base::commit::{CommitEpoch, ReplOffset};
 use crate::base::time::MonoTime;
 
 /// The master starts to wait for a replica that reaches the end of the log within this time.
@@ -21,25 +21,25 @@ const BATCHES_MAX: usize = 4096;
 struct Batch {
     epoch: CommitEpoch,
     /// The replication offset after them.
-    end: u64,
+    end: ReplOffset,
     at: MonoTime,
 }
 
 #[derive(Debug, Default)]
 struct Peer {
     address: String,
-    acknowledged: Option<u64>,
+    acknowledged: Option<ReplOffset>,
     lease_until: MonoTime,
     /// When its last echo arrived that was quick enough to keep up a lease.
     heard_at: MonoTime,
     /// Does the committed or the proposed record list it?
     is_listed: bool,
     /// Set from when the master waits for it until it is listed: the offset that was committed without it.
-    joins_from: Option<u64>,
+    joins_from: Option<ReplOffset>,
     /// The lag counts from this time on.
     waited_since: MonoTime,
     /// The end of the log at some time, to measure how quickly it catches up.
-    target: Option<(u64, MonoTime)>,
+    target: Option<(ReplOffset, MonoTime)>,
     may_join_at: MonoTime,
 }
 
@@ -48,7 +48,7 @@ struct Peer {
 pub struct Members {
     peers: BTreeMap<CopyId, Peer>,
     batches: VecDeque<Batch>,
-    committed_end: u64,
+    committed_end: ReplOffset,
 }
 
 impl Peer {
@@ -59,7 +59,7 @@ impl Peer {
 
 impl Members {
     /// Notes the writes of an epoch, which end at this offset.
-    pub fn push(&mut self, epoch: CommitEpoch, end: u64, at: MonoTime) {
+    pub fn push(&mut self, epoch: CommitEpoch, end: ReplOffset, at: MonoTime) {
         debug_assert!(self.batches.back().is_none_or(|last| last.epoch < epoch), "epochs increase");
         debug_assert!(self.batches.back().is_none_or(|last| last.end <= end), "the offset never decreases");
         let is_full = self.batches.len() >= BATCHES_MAX;
@@ -81,11 +81,10 @@ impl Members {
 
     /// Bytes of the replication stream that are not committed.
     pub fn uncommitted_bytes(&self) -> u64 {
-        let first = self
-            .batches
-            .front()
-            .map_or(0, |first| if self.committed_end == 0 { first.end } else { self.committed_end });
-        self.batches.back().map_or(0, |last| last.end.saturating_sub(first))
+        let first = self.batches.front().map_or(ReplOffset::ZERO, |first| {
+            if self.committed_end == ReplOffset::ZERO { first.end } else { self.committed_end }
+        });
+        self.batches.back().map_or(0, |last| last.end.bytes_since(first))
     }
 
     /// Until when no other member can serve as a master.
@@ -95,7 +94,7 @@ impl Members {
     }
 
     /// Counts an acknowledgement while the log ends at `end`. True if the set may have to change.
-    pub fn handle_ack(&mut self, now: MonoTime, ack: &Ack, end: u64, address: impl FnOnce() -> String) -> bool {
+    pub fn handle_ack(&mut self, now: MonoTime, ack: &Ack, end: ReplOffset, address: impl FnOnce() -> String) -> bool {
         let peer = self.peers.entry(ack.copy).or_default();
         let lease_until = MonoTime(ack.stamp.min(now.0)).plus_us(LEASE_US);
         // Once for each heartbeat: a member can return at another address.
@@ -197,6 +196,7 @@ mod tests {
     }
 
     fn acknowledge(members: &mut Members, at_ms: u64, offset: u64, end: u64) {
+        let (offset, end) = (ReplOffset(offset), ReplOffset(end));
         let ack = Ack { copy: REPLICA, promised: Term::default(), offset, stamp: ms(at_ms - 1).0 };
         members.handle_ack(ms(at_ms), &ack, end, || "replica".to_owned());
     }

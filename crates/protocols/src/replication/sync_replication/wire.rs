@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::record::{CopyId, Record, Register, StoreId, Term, TransferStep, Voter};
+use crate::base::commit::ReplOffset;
 use crate::base::slot::SLOTS;
 
 /// The longest message. It fits the voters of the largest cluster.
@@ -62,7 +63,7 @@ pub struct Ack {
     /// A master of a lower term must not count this acknowledgement.
     pub promised: Term,
     /// The replication offset up to which the replica has the stream, on disk if its `appendfsync` is `always`.
-    pub offset: u64,
+    pub offset: ReplOffset,
     /// The stamp of the latest heartbeat. The echo grants a lease.
     pub(crate) stamp: u64,
 }
@@ -121,7 +122,12 @@ impl Ack {
     pub fn parse(text: &[u8]) -> Option<Ack> {
         let mut fields = std::str::from_utf8(text).ok()?.split('/');
         let (copy, promised) = parse_identity(&mut fields)?;
-        Some(Ack { copy, promised, offset: fields.next()?.parse().ok()?, stamp: fields.next()?.parse().ok()? })
+        Some(Ack {
+            copy,
+            promised,
+            offset: ReplOffset(fields.next()?.parse().ok()?),
+            stamp: fields.next()?.parse().ok()?,
+        })
     }
 
     pub fn emit(&self) -> String {
@@ -217,7 +223,7 @@ mod tests {
         let message = message();
         assert_eq!(Message::parse(&message.emit()), Some(message.clone()));
         let (copy, promised) = (CopyId(u64::MAX), message.register.promised);
-        let ack = Ack { copy, promised, offset: 1 << 40, stamp: 5 };
+        let ack = Ack { copy, promised, offset: ReplOffset(1 << 40), stamp: 5 };
         assert_eq!(Ack::parse(ack.emit().as_bytes()), Some(ack));
         let introduction = Introduction {
             stream_token: "run-1".to_owned(),

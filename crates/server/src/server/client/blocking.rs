@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use crate::base::commit::CommitEpoch;
+use crate::base::commit::{CommitEpoch, PropagationOffset};
 use crate::base::slot::Slot;
 use crate::base::time::MonoTime;
 use crate::cluster::admin::SlotAction;
@@ -49,11 +49,11 @@ pub enum TimeoutReply {
     /// Two integers (WAITAOF): whether this server's append-only file is on the disk up to this offset of propagation,
     /// and how many replicas have theirs on the disk up to it.
     Synced {
-        offset: u64,
+        offset: PropagationOffset,
     },
     /// How many replicas have everything up to this offset of propagation (WAIT).
     Acknowledged {
-        offset: u64,
+        offset: PropagationOffset,
     },
 }
 
@@ -81,7 +81,7 @@ impl TimeoutReply {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReplicaWait {
     /// The offset of propagation after the client's last write.
-    pub offset: u64,
+    pub offset: PropagationOffset,
     /// How many replicas must have the writes up to `offset`.
     pub replicas: usize,
     /// Whether the replicas must have the writes in memory or on the disk.
@@ -107,7 +107,7 @@ pub struct SlotChange {
     /// What becomes of it.
     pub action: SlotAction,
     /// The offset of propagation behind the change.
-    pub offset: u64,
+    pub offset: PropagationOffset,
     /// The epoch in which it was propagated.
     pub epoch: CommitEpoch,
 }

@@ -16,7 +16,7 @@ pub mod watch;
 use std::collections::VecDeque;
 
 use crate::base::bits::bits;
-use crate::base::commit::CommitEpoch;
+use crate::base::commit::{CommitEpoch, PropagationOffset};
 use crate::base::time::MonoTime;
 use crate::cluster::ClientTransport;
 use crate::keyspace::DbIndex;
@@ -192,7 +192,7 @@ pub struct Client {
     /// The last held epoch when the client opted out of synchronous replication. Replies up to it still wait for the replicas.
     pub last_sync_epoch: CommitEpoch,
     /// The offset of propagation after its last write.
-    pub write_offset: u64,
+    pub write_offset: PropagationOffset,
     /// Is it in the list of clients whose output is to be written?
     pub pending_write: bool,
     /// The I/O thread that serves its socket; 0 is the main thread.

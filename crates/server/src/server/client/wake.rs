@@ -1,5 +1,6 @@
 //! Unblocking clients: on timeout, by another client, or when the awaited event has happened.
 
+use crate::base::commit::PropagationOffset;
 use crate::persistence::aof::{Aof, AofState};
 use crate::resp::Reply;
 
@@ -46,7 +47,7 @@ pub fn write_timeout(server: &mut Server, index: ClientIndex, reply: TimeoutRepl
 }
 
 /// Is the append-only file on the disk up to this offset of propagation?
-fn is_synced(aof: &Aof, offset: u64) -> bool {
+fn is_synced(aof: &Aof, offset: PropagationOffset) -> bool {
     aof.state != AofState::Off && aof.synced_offset >= offset
 }
 
@@ -261,7 +262,7 @@ pub fn refuse_aof_waiters(server: &mut Server, error: &str) {
 }
 
 /// Answers a client in WAITAOF, with `error` if it is given.
-pub fn wake_synced(server: &mut Server, offset: u64, id: ClientId, error: Option<&str>) {
+pub fn wake_synced(server: &mut Server, offset: PropagationOffset, id: ClientId, error: Option<&str>) {
     answer(server, id, TimeoutReply::Synced { offset }, error);
 }
 

@@ -2,6 +2,7 @@
 
 use std::fmt::Write;
 
+use crate::base::commit::ReplOffset;
 use crate::base::time::MonoTime;
 use crate::persistence::aof::AofState;
 use crate::replication::master_link::Master;
@@ -30,7 +31,7 @@ pub(crate) fn write(server: &mut Server, out: &mut String) {
             Absent::Snapshot(_) => waiting += 1,
             Absent::Replica(_) => {
                 lost += 1;
-                lost_bytes = lost_bytes.max(server.replication.log.end().saturating_sub(place.offset));
+                lost_bytes = lost_bytes.max(server.replication.log.end().bytes_since(place.offset));
             }
         }
     }
@@ -48,7 +49,7 @@ pub(crate) fn write(server: &mut Server, out: &mut String) {
     fields! { out; "repl_backlog_active": u8::from(replication.is_active); }
     fields! { out; "repl_backlog_size": config.repl_backlog_size; }
     let (first, length) = match replication.is_active {
-        true => (replication.log.start() + 1, replication.log.end() - replication.log.start()),
+        true => (replication.log.start().0 + 1, replication.log.end() - replication.log.start()),
         false => (0, 0),
     };
     fields! { out; "repl_backlog_first_byte_offset": first; }
@@ -123,9 +124,9 @@ fn write_replicas(server: &Server, now: MonoTime, out: &mut String) {
 
 impl Server {
     /// The offset of the replication stream. Without a stream but with an append-only file, the offset of propagation.
-    pub fn repl_offset(&self) -> u64 {
+    pub fn repl_offset(&self) -> ReplOffset {
         if !self.replication.is_active && self.persistence.aof.state != AofState::Off {
-            return self.propagation.offset();
+            return ReplOffset(self.propagation.offset().0);
         }
         self.replication.offset()
     }

@@ -191,7 +191,7 @@ fn seal_now(server: &mut Server) -> Result<u64, CommandError> {
         return Err(CommandError::err(CANNOT_SYNC));
     }
     let offset = server.propagation.offset();
-    server.persistence.aof.manifest.end_last_incremental(offset);
+    server.persistence.aof.manifest.end_last_incremental(offset.0);
     let manifest = server.persistence.aof.manifest.for_backup();
     let names = manifest.incremental.iter().map(|file| file.name.clone()).collect();
     if is_temporary(server) {

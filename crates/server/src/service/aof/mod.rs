@@ -12,6 +12,7 @@ use std::io;
 use std::ops::RangeInclusive;
 use std::path::Path;
 
+use crate::base::commit::PropagationOffset;
 use crate::base::disk::{parent, reason};
 use crate::base::host::Host;
 use crate::base::log;
@@ -117,11 +118,11 @@ pub fn open_at_start(server: &mut Server) -> io::Result<()> {
             log::notice(&format!("Opening AOF incr file {} on server start", String::from_utf8_lossy(&last.name)));
             let path = names.path(&last.name);
             let (file, len) = (disk.open_append(&path)?, disk.size(&path)?);
-            server.propagation.resume(manifest.reopen_last_incremental(len));
+            server.propagation.resume(PropagationOffset(manifest.reopen_last_incremental(len)));
             Writer::with_checksum(file, len, loaded.lock().clone())
         }
         None => {
-            let name = manifest.new_incremental(&names, server.propagation.offset());
+            let name = manifest.new_incremental(&names, server.propagation.offset().0);
             log::notice(&format!("Creating AOF incr file {} on server start", String::from_utf8_lossy(&name)));
             Writer::with_checksum(disk.create(&names.path(&name))?, 0, loaded.lock().next_file())
         }
@@ -473,7 +474,7 @@ fn order_end(server: &mut Server) {
     let (disk, offset) = (server.host.disk(), server.propagation.offset());
     let aof = &mut server.persistence.aof;
     let is_whole = aof.state == AofState::On && aof.trust == Trust::Good && aof.committing.is_none();
-    if is_whole && aof.manifest.end_last_incremental(offset) {
+    if is_whole && aof.manifest.end_last_incremental(offset.0) {
         let manifest = aof.new_manifest(&aof.manifest, |path| disk.absolute(path));
         aof.send(Order::Persist(manifest));
     }

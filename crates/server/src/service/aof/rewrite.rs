@@ -144,7 +144,7 @@ pub(crate) fn open_incremental(server: &mut Server, is_temp: bool) -> std::io::R
     let (disk, offset) = (server.host.disk(), server.propagation.offset());
     let aof = &mut server.persistence.aof;
     let mut manifest = aof.manifest.clone();
-    let name = if is_temp { aof.names.temp_incremental() } else { manifest.new_incremental(&aof.names, offset) };
+    let name = if is_temp { aof.names.temp_incremental() } else { manifest.new_incremental(&aof.names, offset.0) };
     log::notice(&format!("Creating AOF incr file {} on background rewrite", text(&name)));
     let file = disk.create(&aof.names.path(&name))?;
     let checksum = aof.writer.as_ref().map(|old| old.checksum().next_file()).unwrap_or_default();
@@ -202,7 +202,7 @@ fn commit(server: &mut Server, rewrite: Rewrite, base_bytes: u64) {
     log::notice(&format!("The new AOF base file is {}", text(&base)));
     let is_on = aof.state != AofState::Off;
     if rewrite.incremental_is_temp && is_on {
-        let name = manifest.new_incremental(&aof.names, rewrite.offset);
+        let name = manifest.new_incremental(&aof.names, rewrite.offset.0);
         log::notice(&format!("The new AOF incr file is {}", text(&name)));
         renames.push((absolute(&aof.names.temp_incremental()), absolute(&name)));
     }

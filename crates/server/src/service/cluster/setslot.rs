@@ -1,6 +1,7 @@
 //! CLUSTER SETSLOT on a master with replicas. The change is replicated before the master applies it, so that it
 //! survives a failover.
 
+use crate::base::commit::ReplOffset;
 use crate::base::slot::Slot;
 use crate::cluster::admin::SlotAction;
 use crate::cluster::node::MYSELF;
@@ -97,7 +98,7 @@ pub fn wake(server: &mut Server) {
         return;
     }
     let online = server.replication.replicas.iter().filter(|(_, replica)| replica.is_online());
-    let told = online.map(|(_, replica): (_, &Replica)| replica.ack_offset).min().unwrap_or(u64::MAX);
+    let told = online.map(|(_, replica): (_, &Replica)| replica.ack_offset).min().unwrap_or(ReplOffset::MAX);
     let is_told = |server: &Server, change: &SlotChange| {
         server.replication.offset_of(change.offset) <= told && server.is_committed_past(change.epoch)
     };

@@ -7,6 +7,7 @@
 //! | the second connection sends | `PSYNC ? -1` | `SYNC`, answered with `$ENDOFF:offset replid db client` |
 //! | the first connection gets the stream | as soon as the snapshot begins | when it sends PSYNC |
 
+use crate::base::commit::ReplOffset;
 use crate::base::log;
 use crate::base::time::MonoTime;
 use crate::replication::Replication;
@@ -79,7 +80,7 @@ fn asks_until(server: &Server) -> MonoTime {
 }
 
 /// The line, if any, that precedes the snapshot on this connection.
-pub(crate) fn first_line(replica: &Replica, client: u64, replid: &str, offset: u64) -> Option<String> {
+pub(crate) fn first_line(replica: &Replica, client: u64, replid: &str, offset: ReplOffset) -> Option<String> {
     match (replica.uses_sync, replica.channel) {
         (false, _) => Some(format!("+FULLRESYNC {replid} {offset}\r\n")),
         // The stream selects its database again after a snapshot.
@@ -89,14 +90,14 @@ pub(crate) fn first_line(replica: &Replica, client: u64, replid: &str, offset: u
 }
 
 /// Starts the streams paired with these clients, whose snapshots are starting.
-pub(crate) fn begin_streams(replication: &mut Replication, snapshots: &[u64], offset: u64) {
+pub(crate) fn begin_streams(replication: &mut Replication, snapshots: &[u64], offset: ReplOffset) {
     for &snapshot in snapshots {
         let channel = replication.replicas.get(snapshot).map(|replica| replica.channel);
         if let Some(Channel::Snapshot(Some(stream))) = channel
             && let Some(replica) = replication.replicas.get_mut(stream)
         {
             replica.stage = Stage::Parallel;
-            (replica.cursor, replica.joined_at, replica.ack_offset) = (offset, offset, 0);
+            (replica.cursor, replica.joined_at, replica.ack_offset) = (offset, offset, ReplOffset::ZERO);
         }
     }
 }

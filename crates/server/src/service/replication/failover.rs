@@ -1,5 +1,6 @@
 //! FAILOVER: pauses writes until a replica is in sync, then replicates it and promotes it by `PSYNC ... FAILOVER`.
 
+use crate::base::commit::ReplOffset;
 use crate::base::log;
 use crate::base::time::MonoTime;
 use crate::config::ReplicaOf;
@@ -28,7 +29,7 @@ fn end_of(server: &Server, timeout_us: u64) -> Option<MonoTime> {
 
 /// The addresses and acknowledged offsets of the replicas that could take over. Tools that read the stream have no
 /// port.
-fn candidates(server: &Server) -> impl Iterator<Item = (Target, u64)> {
+fn candidates(server: &Server) -> impl Iterator<Item = (Target, ReplOffset)> {
     let can_take_over = |(_, replica): &(u64, &Replica)| replica.is_online() && replica.port != 0;
     server.replication.replicas.iter().filter(can_take_over).map(|(client, replica)| {
         let host = server.replica_ip(ClientId(client)).to_owned();
@@ -60,7 +61,7 @@ pub fn resume(server: &mut Server) {
     let is_late = until.is_some_and(|until| now >= until);
     // The log must include this turn's writes, which preceded the pause.
     master::ask_for_all(server);
-    let is_ready = |(replica, acknowledged): &(Target, u64)| {
+    let is_ready = |(replica, acknowledged): &(Target, ReplOffset)| {
         server.replication.is_all(*acknowledged)
             && server.is_all_committed()
             && target.as_ref().is_none_or(|target| replica == target)

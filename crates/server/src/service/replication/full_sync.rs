@@ -4,6 +4,7 @@
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
 
+use crate::base::commit::ReplOffset;
 use crate::base::disk::{parent, reason};
 use crate::base::log;
 use crate::config::ReplDisklessLoad;
@@ -132,7 +133,7 @@ pub(crate) fn has_keys(server: &mut Server) -> bool {
 }
 
 /// Prepares for a snapshot of the history `replid` at `offset`. `size` is its length in bytes, if the master sent it.
-pub(crate) fn begin(server: &mut Server, replid: String, offset: u64, size: Option<u64>) {
+pub(crate) fn begin(server: &mut Server, replid: String, offset: ReplOffset, size: Option<u64>) {
     let is_direct = is_loaded_directly(server);
     let what = match size {
         Some(size) => format!("receiving {size} bytes from master"),

@@ -4,6 +4,7 @@
 //! Otherwise a master that started empty replies `-EMPTYMASTER`. The replica then keeps its data for a bounded time, in which
 //! Sentinel or an operator can promote it, saves a copy, and follows. Masters of other servers are judged by their snapshot.
 
+use crate::base::commit::ReplOffset;
 use crate::base::log;
 use crate::cluster::node::NodeId;
 use crate::persistence::last_run::LastRun;
@@ -27,7 +28,7 @@ pub fn check_psync(
     server: &mut Server,
     client: ClientId,
     replid: &str,
-    offset: Option<u64>,
+    offset: Option<ReplOffset>,
 ) -> Result<(), CommandError> {
     let replication = &server.replication;
     // The in-sync set decides which node of a cluster has the data.
@@ -56,13 +57,13 @@ pub fn check_psync(
 }
 
 /// Does a replica at this position have everything that this master loaded after a crash, and more?
-fn is_ahead(server: &Server, offers: Offers, replid: &str, offset: Option<u64>) -> bool {
+fn is_ahead(server: &Server, offers: Offers, replid: &str, offset: Option<ReplOffset>) -> bool {
     let (LastRun::Crashed { replid: last, .. }, Some(offset)) = (&server.persistence.last_run, offset) else {
         return false;
     };
     if server.persistence.last_run.former_master().is_some() {
         // The history may have been renamed any number of times since that snapshot, but offsets continue.
-        return offset as i64 >= server.replication.second_repl_offset;
+        return offset.0 as i64 >= server.replication.second_repl_offset;
     }
     // The history gets a new name at a promotion or a restart.
     let is_rdb_from_before_rename = *last != server.replication.replid2 && !server.config.appendonly;
@@ -71,7 +72,7 @@ fn is_ahead(server: &Server, offers: Offers, replid: &str, offset: Option<u64>) 
         return false;
     }
     if replid == server.replication.replid2 {
-        return offset as i64 >= server.replication.second_repl_offset;
+        return offset.0 as i64 >= server.replication.second_repl_offset;
     }
     replid == last && is_rdb_from_before_rename
 }

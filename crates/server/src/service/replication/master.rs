@@ -5,6 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use crate::base::account::Account;
+use crate::base::commit::ReplOffset;
 use crate::base::disk::reason;
 use crate::base::host::Host;
 use crate::base::log;
@@ -86,7 +87,12 @@ pub(crate) fn name_of(server: &Server, client: u64) -> String {
 
 /// PSYNC: the client at `index` resumes after `offset` of the history `replid`, or gets a full sync. Returns the reply
 /// to send now, after which the caller routes `Event::ReplicaOnline`.
-pub fn begin_stream(server: &mut Server, index: ClientIndex, replid: &str, offset: Option<u64>) -> Option<String> {
+pub fn begin_stream(
+    server: &mut Server,
+    index: ClientIndex,
+    replid: &str,
+    offset: Option<ReplOffset>,
+) -> Option<String> {
     let client = server.clients.at(index)?.id.0;
     let now = server.now.mono;
     activate(server);
@@ -111,7 +117,7 @@ pub fn begin_stream(server: &mut Server, index: ClientIndex, replid: &str, offse
             assert!(offset <= replication.log.end(), "a replica resumes within the log");
             replica.stage = if joins.is_some() { Stage::Parallel } else { Stage::Online };
             (replica.cursor, replica.joined_at) = (offset, offset);
-            replica.ack_offset = if joins.is_some() { 0 } else { offset };
+            replica.ack_offset = if joins.is_some() { ReplOffset::ZERO } else { offset };
             replication.syncs[1] += 1;
             let backlog = replication.log.end() - offset;
             log::notice(&format!(
@@ -262,7 +268,7 @@ pub(crate) fn ask_for_all(server: &mut Server) {
     if server.replication.offset() == server.replication.last_question.end {
         return;
     }
-    let mut begin = 0;
+    let mut begin = ReplOffset::ZERO;
     for _ in 0..2 {
         begin = server.replication.offset();
         server.propagation.tell_replicas(&GETACK);
@@ -439,14 +445,19 @@ pub fn add_ack_link(server: &mut Server, client: ClientId, token: &[u8]) -> bool
 
 /// Records that a replica has applied the stream up to `offset`, and fsynced its append-only file up to `fsynced`.
 #[must_use]
-pub fn acknowledge(server: &mut Server, client: ClientId, offset: u64, fsynced: Option<u64>) -> Option<Event> {
+pub fn acknowledge(
+    server: &mut Server,
+    client: ClientId,
+    offset: ReplOffset,
+    fsynced: Option<ReplOffset>,
+) -> Option<Event> {
     let client = server.replication.replicas.of_ack_link(client.0).map_or(client, ClientId);
     let (now, asks) = (server.now.mono, server.replication.master.is_none());
     server.clients.get_mut(client).into_iter().for_each(|client| client.last_interaction = now);
     let replica = server.replication.replicas.get_mut(client.0)?;
     replica.ack_at = now;
     replica.acknowledge(offset, asks);
-    replica.fsynced_offset = replica.fsynced_offset.max(fsynced.unwrap_or(0).min(replica.cursor));
+    replica.fsynced_offset = replica.fsynced_offset.max(fsynced.unwrap_or(ReplOffset::ZERO).min(replica.cursor));
     let is_ready = matches!(replica.stage, Stage::Loading | Stage::Parallel);
     if is_ready {
         replica.stage = Stage::Online;
@@ -461,7 +472,7 @@ pub fn acknowledge(server: &mut Server, client: ClientId, offset: u64, fsynced: 
         log::notice(&format!("Synchronization with replica {} succeeded", name_of(server, client.0)));
         sync_replication::master::note_replica(server);
     }
-    if asks && server.cluster.is_some() && server.replication.offset() == 0 {
+    if asks && server.cluster.is_some() && server.replication.offset() == ReplOffset::ZERO {
         // Other nodes assume that a replica at offset 0 is loading, and do not direct clients to it.
         server.propagation.tell_replicas(&[b"ping"]);
     }
@@ -578,7 +589,7 @@ fn keep_limits(server: &mut Server, now: MonoTime) {
     let mut over = Vec::new();
     for (client, replica) in server.replication.replicas.iter_mut() {
         // Bytes that the backlog keeps anyway do not count.
-        let bytes = replica.lacks_from().map_or(0, |from| end.saturating_sub(from).saturating_sub(backlog));
+        let bytes = replica.lacks_from().map_or(0, |from| end.bytes_since(from).saturating_sub(backlog));
         let is_hard = limit.hard_bytes > 0 && bytes >= limit.hard_bytes;
         if limit.soft_bytes == 0 || bytes < limit.soft_bytes {
             replica.soft_limit_since = None;
@@ -613,7 +624,7 @@ fn keep_limits(server: &mut Server, now: MonoTime) {
 /// Frees the log that the most lagging replica needs, because the process is near its memory limit.
 pub fn release_log(server: &mut Server) {
     if !server.replication.places.is_empty() {
-        spill::forget_lost_replicas(server, u64::MAX);
+        spill::forget_lost_replicas(server, ReplOffset::MAX);
         server.replication.trim(server.config.repl_backlog_size as u64);
     }
     let offsets =
@@ -732,7 +743,7 @@ pub fn begin_snapshot(server: &mut Server) {
         let taken = (0, server.now.mono);
         replica.stage =
             Stage::Snapshot(SnapshotTransfer { reader: SpoolReader::default(), by_length, has_begun: false, taken });
-        (replica.cursor, replica.joined_at, replica.ack_offset) = (offset, offset, 0);
+        (replica.cursor, replica.joined_at, replica.ack_offset) = (offset, offset, ReplOffset::ZERO);
         joined.push((client, dual_channel::first_line(replica, client, &replid, offset)));
     }
     let clients: Vec<u64> = joined.iter().map(|(client, _)| *client).collect();

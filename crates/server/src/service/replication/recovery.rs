@@ -1,5 +1,6 @@
 //! A master that replicates a member of its in-sync set once, to get its data back. `sync_replication::recovery` decides when.
 
+use crate::base::commit::ReplOffset;
 use crate::base::log;
 use crate::base::time::MonoTime;
 use crate::replication::master_link::Phase;
@@ -12,7 +13,7 @@ use crate::service::sync_replication;
 /// The pause after a copy, in which its source can become the sponsor and the operator's commands are accepted.
 const RETRY_US: u64 = 5_000_000;
 
-pub(crate) fn begin_copy(server: &mut Server, host: &str, port: u16, offset: u64) {
+pub(crate) fn begin_copy(server: &mut Server, host: &str, port: u16, offset: ReplOffset) {
     log::warning(&format!(
         "This master may lack acknowledged writes, and no member of the in-sync set can be promoted. Copying the data of \
          member {host}:{port}"

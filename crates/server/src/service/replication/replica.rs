@@ -4,6 +4,7 @@ use std::ops::Bound;
 
 use smallvec::SmallVec;
 
+use crate::base::commit::ReplOffset;
 use crate::base::link::{LinkEnd, LinkId, LinkOwner};
 use crate::base::log;
 use crate::config::OutputBufferLimits;
@@ -217,7 +218,7 @@ fn forget_client(replication: &mut Replication, clients: &mut Clients) {
 /// The replication ID to send in PSYNC. After a restart this is the ID in the files, as long as nothing was written
 /// under the current ID. That does not apply after REPLICAOF NO ONE, which operators use to force a full sync.
 fn known_replid(replication: &Replication) -> &str {
-    let is_unused = replication.log.end() as i64 + 1 == replication.second_repl_offset;
+    let is_unused = replication.log.end().0 as i64 + 1 == replication.second_repl_offset;
     if is_unused && replication.restored_db.is_some() { &replication.replid2 } else { &replication.replid }
 }
 
@@ -586,7 +587,7 @@ pub fn acknowledge_sync(server: &mut Server) {
     }
 }
 
-fn acknowledge_at(server: &mut Server, offset: u64, sync: Option<Ack>) {
+fn acknowledge_at(server: &mut Server, offset: ReplOffset, sync: Option<Ack>) {
     let Some(master) = server.replication.master.as_mut().filter(|master| master.is_up()) else { return };
     let Some(link) = master.ack_link.route(server.now.mono, master.link) else { return };
     debug_assert!(sync.is_none_or(|ack| ack.offset <= offset), "a replica acknowledges only what it has applied");

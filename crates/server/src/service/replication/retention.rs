@@ -46,7 +46,7 @@ pub(crate) fn cron(server: &mut Server, now: MonoTime, is_stuck: bool) {
     }
     let (hard, end) = (limit(server).hard_bytes, server.replication.log.end());
     let backlog = server.config.repl_backlog_size as u64;
-    let needs = |place: &Place| end.saturating_sub(place.offset).saturating_sub(backlog);
+    let needs = |place: &Place| end.bytes_since(place.offset).saturating_sub(backlog);
     server.replication.places.retain(|place| {
         let bytes = needs(place);
         let why = match (now >= place.until, is_stuck, hard > 0 && bytes >= hard) {

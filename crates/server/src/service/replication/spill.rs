@@ -4,6 +4,7 @@
 use std::path::Path;
 use std::sync::atomic::Ordering::Relaxed;
 
+use crate::base::commit::ReplOffset;
 use crate::base::log;
 use crate::replication::replicas::{Replica, Stage};
 use crate::replication::retention::Absent;
@@ -42,7 +43,7 @@ pub(crate) fn cron(server: &mut Server) {
 }
 
 /// Stops keeping the log for disconnected replicas that would resume before `offset`.
-pub(crate) fn forget_lost_replicas(server: &mut Server, offset: u64) {
+pub(crate) fn forget_lost_replicas(server: &mut Server, offset: ReplOffset) {
     server.replication.places.retain(|place| match &place.absent {
         Absent::Replica(name) if place.offset < offset => {
             log::warning(&format!(
@@ -61,7 +62,7 @@ fn snapshot_bytes(server: &Server) -> u64 {
 }
 
 fn delete_files(server: &mut Server) {
-    let spilled_end = server.replication.log.spilled_end().unwrap_or(0);
+    let spilled_end = server.replication.log.spilled_end().unwrap_or(ReplOffset::ZERO);
     let has_spool_file = server.sharing.as_ref().is_some_and(|sharing| sharing.spool.has_spilled());
     let needs_files = |replica: &Replica| {
         replica.lacks_from().is_some_and(|from| from < spilled_end)

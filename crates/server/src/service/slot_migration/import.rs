@@ -4,6 +4,7 @@
 //! The AOF and the replicas get the same commands between ESTABLISH and FINISH, so neither a failover nor a restart
 //! exposes a partial import.
 
+use crate::base::commit::PropagationOffset;
 use crate::base::log;
 use crate::base::slot::Slot;
 use crate::base::time::MonoTime;
@@ -275,7 +276,7 @@ fn take_word(server: &mut Server, number: u64, word: &[u8]) {
 }
 
 /// Have the replicas acknowledged this propagation offset? The acknowledgment was requested at `since`.
-fn is_replicated(server: &Server, offset: u64, since: MonoTime) -> bool {
+fn is_replicated(server: &Server, offset: PropagationOffset, since: MonoTime) -> bool {
     let replicas = &server.replication.replicas;
     let online = replicas.iter().filter(|(_, replica)| replica.is_online()).count();
     let have_all = replicas.count_acknowledged(server.replication.offset_of(offset));

@@ -5,6 +5,7 @@
 //! the sponsor has promised the master's term, the master has every write of earlier terms, and takes the record as a member would.
 //! Safety rests on that comparison alone, so a copy may fail at any point.
 
+use crate::base::commit::ReplOffset;
 use crate::base::crc::crc64;
 use crate::base::time::MonoTime;
 use crate::cluster::node::NodeId;
@@ -21,7 +22,7 @@ const MEMBER_SILENCE_US: u64 = 2_000_000;
 
 /// Handles the PSYNC of a replica whose data end at `offset` of the history `replid`.
 #[must_use]
-pub fn handle_psync(server: &mut Server, client: ClientId, replid: &str, offset: Option<u64>) -> Option<Event> {
+pub fn handle_psync(server: &mut Server, client: ClientId, replid: &str, offset: Option<ReplOffset>) -> Option<Event> {
     let (sync, requester) = server.sync_replication.as_deref().zip(server.replication.replicas.get(client.0))?;
     let is_listed = |copy| sync.record().is_some_and(|record| record.has_member(copy));
     let introduction = requester.introduction.as_ref();
@@ -40,7 +41,11 @@ pub fn handle_psync(server: &mut Server, client: ClientId, replid: &str, offset:
     let replication = &server.replication;
     if replication.has_failed_command || offset.is_none_or(|offset| !replication.includes(replid, offset)) {
         let (host, port) = address_of(server, client, requester);
-        return (now >= sync.timers.copy_at).then_some(Event::BehindMember { host, port, offset: offset.unwrap_or(0) });
+        return (now >= sync.timers.copy_at).then_some(Event::BehindMember {
+            host,
+            port,
+            offset: offset.unwrap_or(ReplOffset::ZERO),
+        });
     }
     let sponsor = Sponsor { copy: member.copy, promised: member.promised };
     let sync = server.sync_replication.as_deref_mut()?;
