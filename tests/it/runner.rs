@@ -31,6 +31,7 @@ use russet::resp::Parser;
 use russet::resp::Proto;
 use russet::resp::parser::{ArgAt, RequestLimits, Status, split_args};
 use russet::server::{Action, ClientId, ClientIndex};
+use russet::service::replication::ReplicationContext;
 
 use crate::environment;
 use crate::node::{self, EPOCH_US, TestHost};
@@ -234,7 +235,7 @@ impl TestNode {
         }
         self.node.server.pending_writes.clear();
         for (name, (_, index)) in &self.clients {
-            replicating::feed(&mut self.node.server, *index);
+            replicating::feed(&mut ReplicationContext::of(&mut self.node.server), *index);
             if let Some(client) = self.node.server.clients.at(*index) {
                 client.pending_write = false;
                 let inbox = self.inboxes.entry(name.clone()).or_default();

@@ -26,7 +26,7 @@ use russet::dispatch::backpressure;
 use russet::node::{LinkAddresses, NewConnection, Node, Turn, TurnStep};
 use russet::replication::sync_replication;
 use russet::server::{Action, ClientId};
-use russet::service::replication::{in_sync, master};
+use russet::service::replication::{ReplicationContext, in_sync, master};
 use russet::storage::alloc;
 
 use crate::network::{End, Network, Rule, Segment, SocketId, Verdict};
@@ -734,7 +734,7 @@ fn write_output(node: &mut Node, index: usize, network: &mut Network, now_us: u6
         let end = End::Client(index, id);
         let mut bytes = Vec::new();
         loop {
-            master::feed(&mut node.server, client_index);
+            master::feed(&mut ReplicationContext::of(&mut node.server), client_index);
             let Some(client) = node.server.clients.at(client_index) else { break };
             client.pending_write = false;
             client.out.write_on();
@@ -754,7 +754,7 @@ fn write_output(node: &mut Node, index: usize, network: &mut Network, now_us: u6
         }
         backpressure::note_output_sent(&mut node.server, client_index);
         if is_tracked(node, id) {
-            network.set_reset_on_close(end, !in_sync::check(&mut node.server, id));
+            network.set_reset_on_close(end, !in_sync::check(&mut ReplicationContext::of(&mut node.server), id));
         }
     }
 }

@@ -3,10 +3,12 @@
 use std::path::Path;
 
 use crate::acl::selector::Selector;
-use crate::acl::{self, DEFAULT_USER, User, catalog, file};
+use crate::acl::{self, Acl, DEFAULT_USER, User, catalog, file};
+use crate::base::host::Host;
 use crate::base::number::format_f64;
 use crate::base::shown::shown;
 use crate::base::{disk, log, sha};
+use crate::config::Config;
 use crate::resp::{CommandError, Reply};
 use crate::server::{Command, CommandResult, Handler, Outcome, Server, ServerContext, context, permission};
 use crate::spec::*;
@@ -105,7 +107,8 @@ fn acl_deluser(cx: &mut ServerContext<'_>) -> CommandResult {
         return Err(CommandError::err("The 'default' user cannot be removed"));
     }
     let removed = cx.argv[2..].iter().filter(|name| cx.server.acl.remove(name)).count();
-    let is_lost = permission::follow_users(cx.server, Some(cx.client));
+    let is_lost =
+        permission::follow_users(&mut cx.server.clients, &cx.server.acl, &mut cx.server.actions, Some(cx.client));
     cx.reply.int(removed as i64);
     Ok(if is_lost { Outcome::Close } else { Outcome::Done })
 }
@@ -319,9 +322,11 @@ const ACL_LOAD: Command = Command {
 };
 fn acl_load(cx: &mut ServerContext<'_>) -> CommandResult {
     let path = acl_file(cx.server)?;
-    let users = users_of_file(cx.server, &path).map_err(CommandError::err)?;
+    let users =
+        users_of_file(&cx.server.acl, &mut *cx.server.host, &cx.server.config, &path).map_err(CommandError::err)?;
     cx.server.acl.replace_all(users);
-    let is_lost = permission::follow_users(cx.server, Some(cx.client));
+    let is_lost =
+        permission::follow_users(&mut cx.server.clients, &cx.server.acl, &mut cx.server.actions, Some(cx.client));
     cx.reply.ok();
     Ok(if is_lost { Outcome::Close } else { Outcome::Done })
 }
@@ -342,12 +347,11 @@ fn acl_file(server: &Server) -> Result<String, CommandError> {
 ///
 /// # Errors
 /// All that is wrong with it.
-pub fn users_of_file(server: &mut Server, path: &str) -> Result<Vec<User>, String> {
-    let content = server
-        .host
+pub fn users_of_file(acl: &Acl, host: &mut dyn Host, config: &Config, path: &str) -> Result<Vec<User>, String> {
+    let content = host
         .read_file(Path::new(path))
         .map_err(|error| format!("Error loading ACLs, opening file '{path}': {}", disk::reason(&error)))?;
-    file::parse(&server.acl, path, &content, permission::new_channels(server))
+    file::parse(acl, path, &content, permission::new_channels(config))
 }
 
 const ACL_LOG: Command = Command {
@@ -452,10 +456,11 @@ fn acl_setuser(cx: &mut ServerContext<'_>) -> CommandResult {
     if !acl::is_name(name) {
         return Err(CommandError::err("Usernames can't contain spaces or null characters"));
     }
-    let new = permission::new_channels(cx.server);
+    let new = permission::new_channels(&cx.server.config);
     let user = cx.server.acl.edited(name, &cx.argv[3..], new).map_err(|error| CommandError::err(error.text()))?;
     cx.server.acl.put(user);
-    let is_lost = permission::follow_users(cx.server, Some(cx.client));
+    let is_lost =
+        permission::follow_users(&mut cx.server.clients, &cx.server.acl, &mut cx.server.actions, Some(cx.client));
     cx.reply.ok();
     Ok(if is_lost { Outcome::Close } else { Outcome::Done })
 }

@@ -2,10 +2,10 @@
 
 use crate::base::commit::CommitEpoch;
 use crate::base::glob::{self, Case};
-use crate::pubsub::Kind;
+use crate::pubsub::{Kind, Pubsub};
 use crate::sentinel::{HELLO_CHANNEL, QUORUM_PREFIX};
 use crate::server::client::messages;
-use crate::server::{ClientFlags, ClientId, Command, CommandResult, Handler, Outcome, Server, ServerContext};
+use crate::server::{ClientFlags, ClientId, Clients, Command, CommandResult, Handler, Outcome, ServerContext};
 use crate::spec::*;
 
 use super::help;
@@ -306,8 +306,11 @@ fn publish_to(cx: &mut ServerContext<'_>, kind: Kind) -> CommandResult {
         cx.reply.int(0);
         return Ok(Outcome::Done);
     }
-    let epoch =
-        cx.server.clients.index_of(cx.client).map_or(CommitEpoch::NONE, |index| messages::known_to(cx.server, index));
+    let epoch = cx
+        .server
+        .clients
+        .index_of(cx.client)
+        .map_or(CommitEpoch::NONE, |index| messages::known_to(&cx.server.clients, &cx.server.propagation, index));
     let receivers = messages::publish(cx.server, kind, cx.argv[1], cx.argv[2], epoch);
     let now = cx.now;
     let is_local = cx.server.is_voters_hello(cx.argv[1]);
@@ -348,7 +351,7 @@ fn unsubscribe_from(cx: &mut ServerContext<'_>, kind: Kind, label: &[u8]) -> Com
         cx.client().subscriptions.iter_mut().flat_map(|all| all.of(kind).iter().cloned()).collect()
     };
     for name in &named {
-        let total = forget(cx.server, cx.client, kind, name);
+        let total = forget(&mut cx.server.clients, &mut cx.server.pubsub, cx.client, kind, name);
         confirm(cx, label, Some(name), total);
     }
     if named.is_empty() {
@@ -359,9 +362,9 @@ fn unsubscribe_from(cx: &mut ServerContext<'_>, kind: Kind, label: &[u8]) -> Com
 }
 
 /// Ends one subscription. Returns how many of this sort are left.
-fn forget(server: &mut Server, id: ClientId, kind: Kind, name: &[u8]) -> usize {
-    server.pubsub.unsubscribe(kind, name, id.0);
-    let Some(client) = server.clients.get_mut(id) else { return 0 };
+fn forget(clients: &mut Clients, pubsub: &mut Pubsub, id: ClientId, kind: Kind, name: &[u8]) -> usize {
+    pubsub.unsubscribe(kind, name, id.0);
+    let Some(client) = clients.get_mut(id) else { return 0 };
     let Some(subscriptions) = &mut client.subscriptions else { return 0 };
     subscriptions.of(kind).remove(name);
     let left = subscriptions.count_like(kind);
@@ -373,13 +376,13 @@ fn forget(server: &mut Server, id: ClientId, kind: Kind, name: &[u8]) -> usize {
 }
 
 /// Ends all subscriptions without a word (RESET).
-pub(super) fn unsubscribe_from_all(server: &mut Server, id: ClientId) {
+pub(super) fn unsubscribe_from_all(clients: &mut Clients, pubsub: &mut Pubsub, id: ClientId) {
     for kind in [Kind::Channel, Kind::Pattern, Kind::Shard] {
-        let Some(client) = server.clients.get_mut(id) else { return };
+        let Some(client) = clients.get_mut(id) else { return };
         let names: Vec<Vec<u8>> =
             client.subscriptions.iter_mut().flat_map(|all| all.of(kind).iter().cloned()).collect();
         names.iter().for_each(|name| {
-            forget(server, id, kind, name);
+            forget(clients, pubsub, id, kind, name);
         });
     }
 }

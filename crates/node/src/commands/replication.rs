@@ -10,7 +10,8 @@ use crate::replication::sync_replication::wire::Introduction;
 use crate::resp::CommandError;
 use crate::server::{ClientFlags, Command, CommandResult, Handler, Outcome, ServerContext, context};
 use crate::service::event::Event;
-use crate::service::replication::{dual_channel, failover, in_sync, lost_data, master, replica};
+use crate::service::replication::{ReplicationContext, dual_channel, failover, in_sync, lost_data, master, replica};
+use crate::service::sync_replication::SyncContext;
 use crate::service::{commit, sync_replication};
 use crate::spec::*;
 
@@ -192,7 +193,7 @@ fn force_takeover(cx: &mut ServerContext<'_>) -> CommandResult {
         cx.server.config.replicaof = Default::default();
         log::notice("MASTER MODE enabled (user request)");
     }
-    sync_replication::force(cx.server);
+    sync_replication::force(cx.server.sync_replication.as_deref_mut());
     cx.reply.ok();
     Ok(Outcome::Done)
 }
@@ -224,12 +225,25 @@ fn replconf(cx: &mut ServerContext<'_>) -> CommandResult {
                 acknowledge(cx, options);
                 return Ok(Outcome::Done);
             }
-            b"sync-vote" if sync_replication::voting::handle_sentinel_reply(cx.server, cx.client, value) => {}
+            b"sync-vote"
+                if sync_replication::voting::handle_sentinel_reply(
+                    &mut SyncContext::of(cx.server),
+                    cx.client,
+                    value,
+                ) => {}
             b"sync-vote" => return Err(CommandError::err("Malformed vote")),
             b"sync-shard" => sync_replication::master::check_shard(cx.server, cx.client, value)?,
             b"getack" => return Ok(Outcome::Done),
             b"cluster-master" => in_sync::check_node_id(cx.server, value)?,
-            b"ack-for" if master::add_ack_link(cx.server, cx.client, value) => {}
+            b"ack-for"
+                if master::add_ack_link(
+                    cx.server.sync_replication.as_deref_mut(),
+                    &mut cx.server.replication,
+                    &mut cx.server.clients,
+                    &mut cx.server.actions,
+                    cx.client,
+                    value,
+                ) => {}
             b"ack-for" => return Err(CommandError::err("No replica has this stream token")),
             _ => note_option(cx, &name, value)?,
         }
@@ -253,7 +267,7 @@ fn acknowledge(cx: &mut ServerContext<'_>, options: &[&[u8]]) {
         let event = master::acknowledge(cx.server, cx.client, offset, offset_of(b"fack"));
         commit::route(cx.server, event);
         if let Some(state) = value_of(b"sync") {
-            sync_replication::master::handle_ack(cx.server, cx.client, state);
+            sync_replication::master::handle_ack(&mut SyncContext::of(cx.server), cx.client, state);
         }
     }
 }
@@ -310,13 +324,13 @@ fn note_option(cx: &mut ServerContext<'_>, name: &[u8], value: &[u8]) -> Result<
         }
         b"main-ch-client-id" => {
             let stream = context::integer(value)?;
-            if !dual_channel::join_stream(cx.server, cx.client.0, stream as u64) {
+            if !dual_channel::join_stream(&mut cx.server.replication, cx.server.now.mono, cx.client.0, stream as u64) {
                 return Err(CommandError::err(format!("Unrecognized RDB client id: {stream}")));
             }
         }
         b"set-rdb-client-id" => {
             let snapshot = context::integer(value)?;
-            if !dual_channel::join_snapshot(cx.server, cx.client.0, snapshot as u64) {
+            if !dual_channel::join_snapshot(&mut ReplicationContext::of(cx.server), cx.client.0, snapshot as u64) {
                 return Err(CommandError::err(format!("Unrecognized RDB client id {snapshot}")));
             }
         }
@@ -385,7 +399,7 @@ fn try_psync(cx: &mut ServerContext<'_>) -> CommandResult {
         let addr = cx.server.clients.get(cx.client).map_or("", |client| client.addr.as_str());
         log::warning(&format!("Replica {addr} asks for synchronization but with a wrong offset"));
     })?;
-    lost_data::check_psync(cx.server, cx.client, &replid, offset)?;
+    lost_data::check_psync(&mut ReplicationContext::of(cx.server), cx.client, &replid, offset)?;
     let Some(index) = cx.server.clients.index_of(cx.client) else { return Ok(Outcome::Done) };
     if let Some(line) = master::begin_stream(cx.server, index, &replid, offset) {
         commit::route(cx.server, Some(Event::ReplicaOnline));
@@ -441,10 +455,10 @@ fn may_sync(cx: &mut ServerContext<'_>) -> Result<bool, CommandError> {
         return Ok(false);
     }
     let is_unlinked = cx.server.replication.master.as_ref().is_some_and(|master| !master.is_up());
-    if is_unlinked && !sync_replication::recovery::admit_master(cx.server, cx.client) {
+    if is_unlinked && !sync_replication::recovery::admit_master(&mut SyncContext::of(cx.server), cx.client) {
         return Err(CommandError::coded("NOMASTERLINK Can't SYNC while not connected with my master"));
     }
-    sync_replication::master::check_sync(cx.server, cx.client)?;
+    sync_replication::master::check_sync(&mut SyncContext::of(cx.server), cx.client)?;
     Ok(true)
 }
 

@@ -617,7 +617,7 @@ fn set_option(cx: &mut ServerContext<'_>, name: &str, words: &[&[u8]]) -> Result
     let set = match words[..] {
         [value] if !option.eq_ignore_ascii_case("rename-command") => {
             let set = sentinel(cx)?.check_option(option);
-            if let (Ok(()), Some(refusal)) = (set, refuse_script(cx.server, option, value)) {
+            if let (Ok(()), Some(refusal)) = (set, refuse_script(&mut *cx.server.host, option, value)) {
                 return Err(CommandError::err(refusal));
             }
             set.and_then(|()| sentinel(cx).map_or(Ok(()), |sentinel| sentinel.set(name, option, value)))

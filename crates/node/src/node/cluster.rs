@@ -9,7 +9,7 @@ use crate::server::client::wake;
 use crate::server::{Action, PauseCause, Server, slot_transfer};
 use crate::service::cluster::{handle_event, readiness};
 use crate::service::replication::replica;
-use crate::service::sync_replication::voting;
+use crate::service::sync_replication::{SyncContext, voting};
 
 use super::Node;
 use crate::service::cluster::nodes_conf::NodesConf;
@@ -72,7 +72,8 @@ impl Node {
     /// The cluster's state machine, after telling it the current state of this server.
     pub(super) fn cluster_of_now(&mut self) -> Option<&mut Cluster> {
         let readiness = readiness(&self.server);
-        let is_settled = self.server.is_all_committed() && !slot_transfer::is_pending(&self.server);
+        let is_settled =
+            self.server.is_all_committed() && !slot_transfer::is_pending(self.server.sync_replication.as_deref());
         let Server { cluster, replication, pause, slot_moves, .. } = &mut self.server;
         let cluster = cluster.as_deref_mut()?;
         let master = replication.master.as_ref();
@@ -172,8 +173,10 @@ impl Node {
                 self.pause_writes_until_saved();
             }
             Event::MasterRestarted => replica::reconnect_now(server),
-            Event::QuorumMessage { sender, payload } => voting::handle_bus_message(server, sender, payload),
-            Event::NodeStarted { id } => voting::handle_restart(server, id),
+            Event::QuorumMessage { sender, payload } => {
+                voting::handle_bus_message(&mut SyncContext::of(server), sender, payload)
+            }
+            Event::NodeStarted { id } => voting::handle_restart(&mut SyncContext::of(server), id),
             Event::ClaimChanged => self.nodes_conf.iter_mut().for_each(NodesConf::note_claim),
             _ => {}
         }

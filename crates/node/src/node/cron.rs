@@ -10,8 +10,8 @@ use crate::server::{ClientFlags, ClientId, Server};
 use crate::service::aof::backup;
 use crate::service::cluster::{migrate, repair};
 use crate::service::replication::{master, replica};
-use crate::service::search;
 use crate::service::slot_migration::export;
+use crate::service::{PersistenceContext, search};
 use crate::service::{aof, last_run, shutdown, snapshot, sync_replication};
 
 use super::{Node, settle};
@@ -97,7 +97,7 @@ impl Node {
         if export::wants_slice(server) {
             return 0;
         }
-        if snapshot::wants_slice(server) {
+        if snapshot::wants_slice(&server.persistence, &server.keyspace, &server.sharing, &server.memory) {
             if !snapshot::is_held_back(server) {
                 return 0;
             }
@@ -169,7 +169,7 @@ impl Node {
     /// Continues converting the access bits of keys after the eviction policy changed, for a slice of time.
     pub(super) fn renew_access(&mut self) {
         if self.server.keyspace.is_renewing_access() {
-            memory::renew_access(&mut self.server);
+            memory::renew_access(&mut self.server.keyspace, &*self.server.host);
         }
     }
 
@@ -226,7 +226,7 @@ impl Node {
         tracking::forget_beyond_limit(&mut self.server);
         snapshot::cron(&mut self.server);
         aof::cron(&mut self.server);
-        backup::cron(&mut self.server);
+        backup::cron(&mut PersistenceContext::of(&mut self.server));
         last_run::cron(&mut self.server);
         replica::cron(&mut self.server);
         master::cron(&mut self.server);
@@ -250,7 +250,7 @@ impl Node {
             self.cron.next_client = id;
             let Some(index) = server.clients.index_of(id) else { continue };
             crate::dispatch::deliver::check_output_limit(server, index);
-            memory::count_client(server, index);
+            memory::count_client(&mut server.clients, &mut server.client_memory, index);
             backpressure::note_output_sent(server, index);
             let Some(client) = server.clients.at(index) else { continue };
             let spared = ClientFlags::BLOCKED.or(ClientFlags::DELAYED).or(ClientFlags::MONITOR).or(ClientFlags::PEER);

@@ -665,7 +665,13 @@ impl Node {
         log_closing(client, &error.to_string());
         client.flags = client.flags.or(ClientFlags::PROTOCOL_ERROR);
         let id = client.id;
-        crate::dispatch::write_error(&mut self.server, index, &error.to_string());
+        crate::dispatch::write_error(
+            &mut self.server.clients,
+            &mut self.server.stats,
+            &mut self.server.actions,
+            index,
+            &error.to_string(),
+        );
         self.server.close_client(id, true);
     }
 
@@ -734,5 +740,5 @@ fn execute_request(server: &mut Server, index: ClientIndex, argv: &[&[u8]], bigs
         Dispatched::Shutdown(request) => shutdown::begin(server, request, Some(index)),
     }
     server.keyspace.forget_key();
-    dispatch::flow_of(server, index)
+    dispatch::flow_of(&server.clients, index)
 }

@@ -9,7 +9,8 @@ use crate::cluster::Cluster;
 use crate::service::cluster::migrate;
 use crate::service::replication::replica;
 use crate::service::search;
-use crate::service::slot_migration::{export, import_redis};
+use crate::service::search::SearchContext;
+use crate::service::slot_migration::{MigrationContext, export, import_redis};
 
 use super::Node;
 
@@ -32,7 +33,7 @@ impl Node {
             }),
             LinkOwner::Sentinel => self.sentinel_link_opened(link, addresses),
             LinkOwner::Migration => migrate::link_opened(&mut self.server, link.number),
-            LinkOwner::Slots => export::link_opened(&mut self.server, link.number),
+            LinkOwner::Slots => export::link_opened(&mut MigrationContext::of(&mut self.server), link.number),
             LinkOwner::Search => search::links::opened(&mut self.server.search, &mut self.server.actions, link.number),
         }
     }
@@ -48,7 +49,9 @@ impl Node {
     pub fn link_sent(&mut self, link: LinkId, bytes: usize) {
         match (link.owner, &mut self.server.cluster) {
             (LinkOwner::Bus, Some(cluster)) => cluster.handle_sent(link, bytes),
-            (LinkOwner::Migration, _) => migrate::link_sent(&mut self.server, link.number),
+            (LinkOwner::Migration, _) => {
+                migrate::link_sent(&mut self.server.migrations, self.server.now.mono, link.number)
+            }
             (LinkOwner::Slots, _) => export::link_sent(&mut self.server, link.number, bytes),
             _ => {}
         }
@@ -62,7 +65,7 @@ impl Node {
             LinkOwner::Sentinel => self.with_sentinel(|sentinel, now| sentinel.handle_received(now, link, bytes)),
             LinkOwner::Migration => migrate::link_received(&mut self.server, link.number, bytes),
             LinkOwner::Slots => export::link_received(&mut self.server, link.number, bytes),
-            LinkOwner::Search => search::links::received(&mut self.server, link.number, bytes),
+            LinkOwner::Search => search::links::received(&mut SearchContext::of(&mut self.server), link.number, bytes),
         }
     }
 

@@ -43,9 +43,9 @@ use crate::server::{
     Identity, Pause, Propagation, Server, ShutdownRequest, Stats, permission,
 };
 use crate::service::cluster::migrate;
-use crate::service::replication::{failover, full_sync, master, replica};
-use crate::service::search;
+use crate::service::replication::{ReplicationContext, failover, full_sync, master, replica};
 use crate::service::slot_migration::{export, import};
+use crate::service::{PersistenceContext, search};
 use crate::service::{
     commit, load, sentinel as sentinel_service, shutdown, snapshot, snapshot_queue, sync_replication,
 };
@@ -295,8 +295,8 @@ impl Node {
         unblock::forget_blocked(server, id);
         transaction::discard(server, index);
         tracking::leave(server, id);
-        memory::forget_memory(server, id);
-        let event = master::forget(server, id);
+        memory::forget_memory(&mut server.clients, &mut server.client_memory, id);
+        let event = master::forget(&mut ReplicationContext::of(server), id);
         commit::route(server, event);
         import::client_gone(server, id);
         server.monitors.retain(|&monitor| monitor != id);
@@ -494,11 +494,11 @@ impl Node {
             // A running snapshot can continue: it shows the instant at which it began, since old values are saved
             // before the script changes them. No new snapshot may begin, and none may be put in place, because it would
             // hold half of the script's changes.
-            return snapshot::slice(&mut self.server, turn_us);
+            return snapshot::slice(&mut PersistenceContext::of(&mut self.server), turn_us);
         }
         load::work(&mut self.server);
         snapshot_queue::settle(&mut self.server);
-        snapshot::slice(&mut self.server, turn_us);
+        snapshot::slice(&mut PersistenceContext::of(&mut self.server), turn_us);
     }
 
     /// Handles SIGINT or SIGTERM: the next cron shuts down as the configuration says.
@@ -517,7 +517,7 @@ impl Node {
         };
         if self.server.persistence.loading.as_ref().is_some_and(|loading| !loading.serves()) {
             log::warning("Received shutdown signal during loading, exiting now.");
-            full_sync::remove_file(&mut self.server);
+            full_sync::remove_file(&mut self.server.replication, &mut *self.server.host);
             return self.server.exit(0);
         }
         if shutdown::awaits_first_aof(&self.server, request) {
@@ -532,7 +532,7 @@ impl Node {
         if !server.follow_pause() {
             return;
         }
-        wake::resume_paused(server);
+        wake::resume_paused(&mut server.clients, &mut server.unblocked);
     }
 
     /// Takes the discarded values, which another thread frees.

@@ -22,7 +22,7 @@ impl Node {
         for (place, line) in lines.iter().enumerate() {
             let words: Vec<_> = line.iter().map(|word| String::from_utf8_lossy(word)).collect();
             if let [option, _, path] = &words[..]
-                && let Some(refusal) = refuse_script(server, option, path)
+                && let Some(refusal) = refuse_script(&mut *server.host, option, path)
             {
                 return Err((place, format!("{refusal}.")));
             }

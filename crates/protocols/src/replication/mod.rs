@@ -169,6 +169,18 @@ impl Replication {
         }
     }
 
+    /// Does this server follow a master?
+    #[inline]
+    pub fn is_replica(&self) -> bool {
+        self.master.is_some()
+    }
+
+    /// Is this a master that temporarily replicates a member of its in-sync set, to recover its data?
+    #[inline]
+    pub fn is_recovering(&self) -> bool {
+        self.master.as_ref().is_some_and(|source| source.recovers_until.is_some())
+    }
+
     /// The offset of the stream.
     pub fn offset(&self) -> ReplOffset {
         self.log.end()

@@ -336,7 +336,7 @@ fn load_users(node: &mut Node, users: &[Entry]) -> Result<(), StartError> {
              ACL file or declare users directly in the configuration file, but not both.",
         ));
     }
-    let new = permission::new_channels(server);
+    let new = permission::new_channels(&server.config);
     for entry in users {
         let [_, name, rules @ ..] = entry.words.as_slice() else { continue };
         // A whole rule in quotes would be one long name, and would leave the default user open.
@@ -352,7 +352,7 @@ fn load_users(node: &mut Node, users: &[Entry]) -> Result<(), StartError> {
         server.acl.put(user);
     }
     if !path.is_empty() {
-        let read = commands::acl::users_of_file(server, &path);
+        let read = commands::acl::users_of_file(&server.acl, &mut *server.host, &server.config, &path);
         let users =
             read.map_err(|why| StartError::logged(&format!("Aborting startup because of ACL errors: {why}")))?;
         server.acl.replace_all(users);

@@ -5,7 +5,8 @@ use crate::base::account::Account;
 use crate::base::slot::Slot;
 use crate::keyspace::DbIndex;
 use crate::server::client::messages::BACKLOG_MIN;
-use crate::server::{ClientFlags, ClientIndex, CommandId, Server};
+use crate::server::memory::Memory;
+use crate::server::{ClientFlags, ClientId, ClientIndex, Clients, CommandId, Server};
 use crate::spec::{CommandInfo, Flags};
 
 use super::{gates, script};
@@ -92,11 +93,11 @@ fn adds_to_backlog(server: &Server, db: DbIndex, info: &CommandInfo, argv: &[&[u
 }
 
 /// Lets the delayed writers try again.
-pub fn resume_writers(server: &mut Server) {
-    for id in std::mem::take(&mut server.memory.delayed) {
-        if let Some(client) = server.clients.get_mut(id) {
+pub fn resume_writers(clients: &mut Clients, memory: &mut Memory, unblocked: &mut Vec<ClientId>) {
+    for id in std::mem::take(&mut memory.delayed) {
+        if let Some(client) = clients.get_mut(id) {
             client.flags = client.flags.without(ClientFlags::DELAYED.or(ClientFlags::PAUSED));
-            server.unblocked.push(id);
+            unblocked.push(id);
         }
     }
 }

@@ -187,14 +187,18 @@ fn record(server: &mut Server, index: ClientIndex, call: &Call<'_>, called: &mut
         end_wait(server, client_id);
     }
     let request = argv;
-    let shown = if server.redacted.is_empty() { Vec::new() } else { shown_argv(server, argv) };
+    let shown = if server.redacted.is_empty() { Vec::new() } else { shown_argv(&mut server.redacted, argv) };
     let argv = if shown.is_empty() { argv } else { &shown };
     if !server.monitors.is_empty() {
         // `run_script` shows requests that run a script, and the end of the transaction shows EXEC.
         let is_shown = mode != Mode::Unblocked && !has_script && !matches!(called, Called::RunQueued | Called::Again);
         if is_shown && !command.info.flags.has(Flags::ADMIN) {
             let writes = command.info.flags.has(Flags::WRITE);
-            let after = if writes { server.propagation.epoch() } else { messages::known_to(server, index) };
+            let after = if writes {
+                server.propagation.epoch()
+            } else {
+                messages::known_to(&server.clients, &server.propagation, index)
+            };
             deliver::feed_monitors(server, index, argv, after);
         }
     }
@@ -273,7 +277,7 @@ fn note_hotkeys(
     out_before: usize,
 ) {
     let Some(client) = server.clients.at(index).filter(|_| mode != Mode::Script) else {
-        hotkeys::pass(server);
+        hotkeys::pass(&mut server.metrics, &server.config, server.now.mono);
         return;
     };
     let (db, reply_bytes) = (client.db, client.out.len().saturating_sub(out_before) as u64);
@@ -283,13 +287,13 @@ fn note_hotkeys(
 /// Counts a call for the slot of its keys.
 #[cold]
 fn note_slots(server: &mut Server, index: ClientIndex, id: CommandId, argv: &[&[u8]], mode: Mode, before: &Effects) {
-    slot_stats::note_command(server, id, argv);
+    slot_stats::note_command(server.cluster.as_deref(), &mut server.metrics, &server.commands, id, argv);
     let cpu_us = before.cpu_us;
     if matches!(mode, Mode::Script | Mode::Transaction) {
         return;
     }
     if server.commands.entry(id).info().name == "exec" {
-        let bytes_in = slot_stats::transaction_bytes(server, index) as u64;
+        let bytes_in = slot_stats::transaction_bytes(&server.clients, index) as u64;
         server.metrics.slot_stats.transaction = Usage { cpu_us, bytes_in, bytes_out: 0 };
         return;
     }
@@ -318,7 +322,7 @@ fn run_script(
     };
     // Monitors see the request before the commands of its script.
     if !server.monitors.is_empty() {
-        let after = messages::known_to(server, index);
+        let after = messages::known_to(&server.clients, &server.propagation, index);
         deliver::feed_monitors(server, index, argv, after);
     }
     let id = before.id;
@@ -410,9 +414,9 @@ pub(crate) fn replay(
 
 /// The request for logs and monitors, with secret arguments replaced.
 #[cold]
-fn shown_argv<'a>(server: &mut Server, argv: &[&'a [u8]]) -> Vec<&'a [u8]> {
+fn shown_argv<'a>(redacted: &mut Vec<usize>, argv: &[&'a [u8]]) -> Vec<&'a [u8]> {
     let mut shown = argv.to_vec();
-    for index in std::mem::take(&mut server.redacted) {
+    for index in std::mem::take(redacted) {
         if let Some(arg) = shown.get_mut(index) {
             *arg = b"(redacted)";
         }
@@ -446,20 +450,24 @@ fn apply_outcome(
     let outcome = match result {
         Ok(outcome) => outcome,
         Err(error) => {
-            write_error(server, index, &error.to_string());
+            write_error(&mut server.clients, &mut server.stats, &mut server.actions, index, &error.to_string());
             return Called::Done;
         }
     };
     let mut called = Called::Done;
     match outcome {
         Outcome::Done => {}
-        Outcome::Block(block) if deny_blocking => write_timeout(server, index, block.timeout_reply),
+        Outcome::Block(block) if deny_blocking => {
+            write_timeout(&server.replication, &server.persistence.aof, &mut server.clients, index, block.timeout_reply)
+        }
         Outcome::Block(block) => called = Called::Block(block),
         Outcome::Wait(reason) => wait(server, index, reason, deny_blocking),
-        Outcome::Later(work) => offload(server, index, work, deny_blocking),
+        Outcome::Later(work) => {
+            offload(&mut server.clients, &mut server.long_works, &mut *server.host, index, work, deny_blocking)
+        }
         Outcome::Sliced(reply) => sliced::begin(server, index, *reply, argv, us),
         Outcome::Prepare(work) => {
-            prepare(server, index, work);
+            prepare(&server.clients, &mut server.long_works, &mut *server.host, index, work);
             called = Called::Again;
         }
         Outcome::WithServer(run) => {

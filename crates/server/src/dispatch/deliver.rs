@@ -3,13 +3,13 @@
 
 use crate::base::commit::CommitEpoch;
 use crate::keyspace::event::{Notification, Touched, Vanished};
-use crate::keyspace::{DbIndex, Notify};
+use crate::keyspace::{DbIndex, Keyspace, Notify};
 use crate::pubsub::Kind;
 pub use crate::server::client::messages::{check_output_limit, note_output, note_output_at};
 use crate::server::client::messages::{publish, quoted, send};
 use crate::server::client::tracking;
-use crate::server::client::watch::{Watched, WatchedKey};
-use crate::server::{ClientFlags, ClientId, ClientIndex, Server};
+use crate::server::client::watch::{Watched, WatchedKey, Watches};
+use crate::server::{ClientFlags, ClientId, ClientIndex, Clients, Propagation, Server};
 use crate::storage::{EntryRef, Type};
 
 use super::unblock;
@@ -23,7 +23,7 @@ pub fn after_command(server: &mut Server) {
     // Serving a waiting client changes keys again, so this repeats until the queues are empty.
     while !server.keyspace.events.is_quiet() {
         server.keyspace.index_changed_keys();
-        propagate_vanished(server);
+        propagate_vanished(&mut server.keyspace, &mut server.propagation);
         if server.tracking.is_active() {
             tell_trackers(server, None);
         }
@@ -66,23 +66,23 @@ pub(super) fn tell_trackers(server: &mut Server, acting: Option<ClientId>) {
 
 /// Propagates the deletion of keys that the server deleted by itself. The deletions precede the command that found the
 /// expired keys, because the command may have created a key again.
-fn propagate_vanished(server: &mut Server) {
-    let vanished = std::mem::take(&mut server.keyspace.events.vanished);
-    if !server.propagation.enabled {
+fn propagate_vanished(keyspace: &mut Keyspace, propagation: &mut Propagation) {
+    let vanished = std::mem::take(&mut keyspace.events.vanished);
+    if !propagation.enabled {
         return;
     }
     for (db, key, why) in vanished {
         let lazy = match why {
-            Vanished::Expired => server.keyspace.policy.lazyfree_lazy_expire,
-            Vanished::Evicted => server.keyspace.policy.lazyfree_lazy_eviction,
+            Vanished::Expired => keyspace.policy.lazyfree_lazy_expire,
+            Vanished::Evicted => keyspace.policy.lazyfree_lazy_eviction,
             Vanished::SlotLost => true,
             Vanished::FieldExpired(field) => {
-                server.propagation.command(db, &[b"HDEL", &key, &field]);
+                propagation.command(db, &[b"HDEL", &key, &field]);
                 continue;
             }
         };
         let name: &[u8] = if lazy { b"UNLINK" } else { b"DEL" };
-        server.propagation.command(db, &[name, &key]);
+        propagation.command(db, &[name, &key]);
     }
 }
 
@@ -90,7 +90,7 @@ fn touch_watched(server: &mut Server, db: DbIndex, key: &[u8]) {
     if server.watches.has(db, key) {
         let after = Watched::of(&mut server.keyspace.db(db), key);
         let is_same = |before| before == Watched::Due && after == Watched::Absent;
-        review_watch(server, &(db, key.to_vec()), after, is_same);
+        review_watch(&mut server.clients, &mut server.watches, &(db, key.to_vec()), after, is_same);
     }
     let is_stream = |entry: EntryRef<'_>| entry.type_() == Type::Stream;
     if server.blocking.nokey_count() > 0 && !server.keyspace.db(db).peek(key).is_some_and(is_stream) {
@@ -100,8 +100,13 @@ fn touch_watched(server: &mut Server, db: DbIndex, key: &[u8]) {
 
 /// Tells the watchers of a key its state after a change. A watcher's transaction will fail unless `is_same` accepts the
 /// state that the key had when it was watched.
-fn review_watch(server: &mut Server, watched: &WatchedKey, after: Watched, is_same: impl Fn(Watched) -> bool) {
-    let Server { watches, clients, .. } = server;
+fn review_watch(
+    clients: &mut Clients,
+    watches: &mut Watches,
+    watched: &WatchedKey,
+    after: Watched,
+    is_same: impl Fn(Watched) -> bool,
+) {
     watches.review(watched, after, is_same, |id| {
         if let Some(client) = clients.get_mut(id) {
             client.flags = client.flags.or(ClientFlags::DIRTY_CAS);
@@ -113,7 +118,9 @@ fn review_watch(server: &mut Server, watched: &WatchedKey, after: Watched, is_sa
 /// changed.
 fn flush_watched(server: &mut Server, db: DbIndex) {
     for watched in server.watches.in_db(db) {
-        review_watch(server, &watched, Watched::Absent, |before| before != Watched::Present);
+        review_watch(&mut server.clients, &mut server.watches, &watched, Watched::Absent, |before| {
+            before != Watched::Present
+        });
     }
     for key in server.blocking.keys_in(db) {
         server.keyspace.events.ready(db, &key);
@@ -125,7 +132,7 @@ fn swap_watched(server: &mut Server, a: DbIndex, b: DbIndex) {
         for watched in server.watches.in_db(db) {
             let after = Watched::of(&mut server.keyspace.db(db), &watched.1);
             let is_same = |before| before != Watched::Present && after != Watched::Present;
-            review_watch(server, &watched, after, is_same);
+            review_watch(&mut server.clients, &mut server.watches, &watched, after, is_same);
         }
         for key in server.blocking.keys_in(db) {
             server.keyspace.events.ready(db, &key);
@@ -225,7 +232,7 @@ pub(super) fn feed_monitors(server: &mut Server, index: ClientIndex, argv: &[&[u
 pub(crate) fn propagate(server: &mut Server, db: DbIndex, argv: &[&[u8]], changed: bool) -> bool {
     let before = server.propagation.offset();
     // An expired key that the command found was deleted before the command did anything.
-    propagate_vanished(server);
+    propagate_vanished(&mut server.keyspace, &mut server.propagation);
     server.propagation.settle(db, argv, changed);
     server.propagation.offset() != before
 }

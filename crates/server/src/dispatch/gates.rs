@@ -3,11 +3,12 @@
 use crate::acl::Context;
 use crate::base::log;
 use crate::config::ProtectedFrom;
+use crate::replication::Replication;
 use crate::replication::failover::Failover;
 use crate::resp::{CommandError, Proto};
 use crate::scripting::Kind;
 use crate::server::client::tracking;
-use crate::server::{Client, ClientFlags, ClientIndex, CommandId, Server, permission};
+use crate::server::{Action, Client, ClientFlags, ClientIndex, Clients, CommandId, CommandTable, Server, permission};
 use crate::spec::{CommandInfo, Flags};
 
 use super::{backpressure, deliver, memory, migration_gates, redirect, script, sync_replication_gate};
@@ -61,7 +62,7 @@ fn check_slots(server: &mut Server, index: ClientIndex, id: CommandId, argv: &[&
 /// A fast check for the usual case, in which no gate can refuse the request. It covers all gates except the slots of a
 /// cluster.
 #[inline]
-fn is_usual(server: &mut Server, index: ClientIndex, info: &CommandInfo) -> bool {
+fn is_usual(server: &Server, index: ClientIndex, info: &CommandInfo) -> bool {
     const LOOKED_AT: ClientFlags = ClientFlags::AUTHENTICATED
         .or(ClientFlags::RESTRICTED)
         .or(ClientFlags::MULTI)
@@ -70,7 +71,7 @@ fn is_usual(server: &mut Server, index: ClientIndex, info: &CommandInfo) -> bool
         .or(ClientFlags::SLOT_SOURCE)
         .or(ClientFlags::SLOT_TARGET)
         .or(ClientFlags::ASKING);
-    let Some(client) = server.clients.at(index) else { return false };
+    let Some(client) = server.clients.get_at(index) else { return false };
     client.flags.of(LOOKED_AT) == ClientFlags::AUTHENTICATED
         && client.subscriptions.is_none()
         && !info.flags.has(Flags::ADMIN)
@@ -91,7 +92,7 @@ fn check_each(server: &mut Server, index: ClientIndex, id: CommandId, argv: &[&[
     let is_restricted = client.flags.has(ClientFlags::RESTRICTED);
     let needs_authentication = needs_authentication(client, info);
     if client.flags.has(ClientFlags::REPLICA) && !matches!(info.name, "replconf" | "psync" | "sync") {
-        return reject_replica(server, index, id);
+        return reject_replica(&mut server.clients, &mut server.actions, &server.commands, index, id);
     }
     if client.flags.has(ClientFlags::SLOT_SOURCE) {
         if server.scripting.parked.is_some() {
@@ -173,7 +174,7 @@ fn check_each(server: &mut Server, index: ClientIndex, id: CommandId, argv: &[&[
     if server.is_replica()
         && is_stale(server)
         && lacks_flag(server, index, info, Flags::STALE)
-        && !is_recovery(server, index, info)
+        && !is_recovery(&server.replication, &server.clients, index, info)
     {
         return Verdict::Refuse(stale());
     }
@@ -219,8 +220,8 @@ fn check_each(server: &mut Server, index: ClientIndex, id: CommandId, argv: &[&[
 }
 
 /// Sends a client that follows redirections to this replica's master: with writes, and with reads unless it is in READONLY.
-fn send_to_master(server: &mut Server, index: ClientIndex, id: CommandId, argv: &[&[u8]]) -> Option<Verdict> {
-    let flags = server.clients.at(index).filter(|client| client.capa_redirect)?.flags;
+fn send_to_master(server: &Server, index: ClientIndex, id: CommandId, argv: &[&[u8]]) -> Option<Verdict> {
+    let flags = server.clients.get_at(index).filter(|client| client.capa_redirect)?.flags;
     let reads = Flags::READONLY.or(Flags::SCRIPT_RUNNER);
     let kinds = if flags.has(ClientFlags::READONLY) { Flags::WRITE } else { Flags::WRITE.or(reads) };
     let wants_lease = !flags.has(ClientFlags::READONLY) && server.commands.entry(id).info().name == "cache.get";
@@ -237,10 +238,16 @@ fn send_to_master(server: &mut Server, index: ClientIndex, id: CommandId, argv: 
 
 /// Disconnects a replica that sends a command: it would take the reply for a part of the replication stream.
 #[cold]
-fn reject_replica(server: &mut Server, index: ClientIndex, id: CommandId) -> Verdict {
-    let entry = server.commands.entry(id);
+fn reject_replica(
+    clients: &mut Clients,
+    actions: &mut Vec<Action>,
+    commands: &CommandTable,
+    index: ClientIndex,
+    id: CommandId,
+) -> Verdict {
+    let entry = commands.entry(id);
     let (name, flags) = (entry.full_name.clone(), entry.info().flags);
-    if let Some(client) = server.clients.at(index) {
+    if let Some(client) = clients.get_at(index) {
         let id = client.id;
         if flags.has(Flags::READONLY) || flags.has(Flags::WRITE) {
             log::warning(&format!(
@@ -249,7 +256,7 @@ fn reject_replica(server: &mut Server, index: ClientIndex, id: CommandId) -> Ver
             ));
         }
         log::warning(&format!("Replica generated a reply to command '{name}', disconnecting it: id={}", id.0));
-        server.close_client(id, false);
+        clients.close(actions, id, false);
     }
     Verdict::Stop
 }
@@ -273,8 +280,8 @@ pub fn not_writable(server: &Server) -> Option<CommandError> {
 }
 
 /// Is this the PSYNC of a master that recovers from this replica? The command checks that claim.
-fn is_recovery(server: &mut Server, index: ClientIndex, info: &CommandInfo) -> bool {
-    let requester = server.clients.at(index).and_then(|client| server.replication.replicas.get(client.id.0));
+fn is_recovery(replication: &Replication, clients: &Clients, index: ClientIndex, info: &CommandInfo) -> bool {
+    let requester = clients.get_at(index).and_then(|client| replication.replicas.get(client.id.0));
     info.name == "psync" && requester.is_some_and(|requester| requester.offers.is_recovering)
 }
 
@@ -330,7 +337,7 @@ pub(super) fn not_permitted(
 
 /// The error for DEBUG, and for commands that load or unload modules, unless the configuration allows them.
 #[inline]
-fn protected_command(server: &mut Server, index: ClientIndex, id: CommandId) -> Option<CommandError> {
+fn protected_command(server: &Server, index: ClientIndex, id: CommandId) -> Option<CommandError> {
     let entry = server.commands.entry(id);
     if !entry.info().flags.has(Flags::ADMIN) {
         return None;
@@ -343,7 +350,7 @@ fn protected_command(server: &mut Server, index: ClientIndex, id: CommandId) -> 
     let allowed = match allowed {
         ProtectedFrom::Yes => true,
         ProtectedFrom::No => false,
-        ProtectedFrom::Local => server.clients.at(index).is_some_and(|client| client.is_local()),
+        ProtectedFrom::Local => server.clients.get_at(index).is_some_and(|client| client.is_local()),
     };
     (!allowed).then(|| {
         CommandError::err(format!(
@@ -361,7 +368,7 @@ fn not_in_transaction(info: &CommandInfo, in_multi: bool) -> Option<CommandError
 }
 
 /// Does the request have the flag `kind`? For EXEC: does any of the queued commands have it?
-fn is_of_kind(server: &mut Server, index: ClientIndex, id: CommandId, argv: &[&[u8]], kind: Flags) -> bool {
+fn is_of_kind(server: &Server, index: ClientIndex, id: CommandId, argv: &[&[u8]], kind: Flags) -> bool {
     let info = server.commands.entry(id).info();
     if info.name != "exec" {
         return script::admission_flags(server, info, argv).has(kind);
@@ -370,14 +377,14 @@ fn is_of_kind(server: &mut Server, index: ClientIndex, id: CommandId, argv: &[&[
 }
 
 /// Does the command lack `flag`? For EXEC: does any of the queued commands lack it?
-fn lacks_flag(server: &mut Server, index: ClientIndex, info: &CommandInfo, flag: Flags) -> bool {
+fn lacks_flag(server: &Server, index: ClientIndex, info: &CommandInfo, flag: Flags) -> bool {
     !info.flags.has(flag) || info.name == "exec" && any_queued(server, index, |_, queued, _| !queued.flags.has(flag))
 }
 
 /// After a failed save, or while the append-only file cannot be written, writes are refused, because they could be lost
 /// too. PING returns the error as well.
 #[cold]
-fn cannot_persist(server: &mut Server, index: ClientIndex, id: CommandId, argv: &[&[u8]]) -> Option<CommandError> {
+fn cannot_persist(server: &Server, index: ClientIndex, id: CommandId, argv: &[&[u8]]) -> Option<CommandError> {
     let refusal = disk_refusal(server)?;
     let is_ping = server.commands.entry(id).info().name == "ping";
     (is_ping || is_of_kind(server, index, id, argv, Flags::WRITE)).then_some(refusal)
@@ -441,12 +448,12 @@ fn only_subscriptions(client: &Client, name: &str) -> Option<CommandError> {
 }
 
 /// Does CLIENT PAUSE hold this request back?
-fn is_paused(server: &mut Server, index: ClientIndex, id: CommandId, argv: &[&[u8]]) -> bool {
+fn is_paused(server: &Server, index: ClientIndex, id: CommandId, argv: &[&[u8]]) -> bool {
     if server.pause.until.is_none_or(|until| server.now.mono >= until) {
         return false;
     }
     let info = server.commands.entry(id).info();
-    let Some(client) = server.clients.at(index) else { return false };
+    let Some(client) = server.clients.get_at(index) else { return false };
     let in_multi = client.flags.has(ClientFlags::MULTI);
     // Replicas only acknowledge, and clients in WAIT need to know of it.
     if client.flags.has(ClientFlags::REPLICA) || in_multi && info.name != "exec" {
@@ -476,17 +483,13 @@ pub(super) fn leaves_something(server: &Server, info: &CommandInfo, argv: &[&[u8
 
 /// Does `is_such` hold for any of the client's queued commands?
 pub(super) fn any_queued(
-    server: &mut Server,
+    server: &Server,
     index: ClientIndex,
     is_such: impl Fn(&Server, &CommandInfo, &[&[u8]]) -> bool,
 ) -> bool {
-    let Some(multi) = server.clients.at(index).and_then(|client| client.multi.take()) else { return false };
-    let any = multi.queue.iter().any(|queued| {
+    let Some(multi) = server.clients.get_at(index).and_then(|client| client.multi.as_ref()) else { return false };
+    multi.queue.iter().any(|queued| {
         let argv: Vec<&[u8]> = queued.argv.iter().map(Vec::as_slice).collect();
         is_such(server, server.commands.entry(queued.id).info(), &argv)
-    });
-    if let Some(client) = server.clients.at(index) {
-        client.multi = Some(multi);
-    }
-    any
+    })
 }

@@ -1,10 +1,12 @@
 //! Memory limits: evicting keys when `maxmemory` is exceeded, and clients when `maxmemory-clients` is. And memory that comes
 //! back: when entries move together (`activedefrag`).
 
+use crate::base::host::Host;
 use crate::base::time::MonoTime;
 use crate::config::{Config, DEFRAG_IGNORE_BYTES_DEFAULT, MaxmemoryPolicy};
+use crate::keyspace::Keyspace;
 use crate::keyspace::evict::{EvictionPolicy, VictimOrder};
-use crate::server::{ClientFlags, ClientId, ClientIndex, Server};
+use crate::server::{ClientFlags, ClientId, ClientIndex, Clients, Eviction, Server, Stats};
 use crate::storage::alloc;
 
 /// Microseconds of eviction for one command, however much it must make up for: what `maxmemory-eviction-tenacity` is; 10
@@ -84,7 +86,7 @@ fn evict(server: &mut Server) -> Room {
         server.persistence.loading.is_some() || (server.is_replica() && server.config.replica_ignore_maxmemory);
     let mut used = if limit == 0 || is_spared { Counted::default() } else { count(server) };
     if used.bytes <= limit {
-        note_left_over(server, 0);
+        note_left_over(&mut server.stats, &mut server.eviction, server.now.mono, 0);
         return Room::Enough;
     }
     let policy = eviction_policy(server);
@@ -103,7 +105,7 @@ fn evict(server: &mut Server) -> Room {
                 break Room::Coming;
             }
         }
-        if !evict_one(server, policy, limit) {
+        if !evict_one(&mut server.keyspace, policy, limit) {
             // Only the data cause OOM errors. The size of a value that another thread is freeing is an estimate.
             break match used.data > limit {
                 false => Room::Enough,
@@ -119,7 +121,12 @@ fn evict(server: &mut Server) -> Room {
         }
     };
     server.eviction.spent_us += server.host.mono_us() - start;
-    note_left_over(server, if room == Room::Coming { used.bytes } else { 0 });
+    note_left_over(
+        &mut server.stats,
+        &mut server.eviction,
+        server.now.mono,
+        if room == Room::Coming { used.bytes } else { 0 },
+    );
     room
 }
 
@@ -141,8 +148,7 @@ fn count(server: &mut Server) -> Counted {
 
 /// Evicts a key, or a record of the lease table if that table exceeds its share of `limit` or no key may be evicted.
 #[inline]
-fn evict_one(server: &mut Server, policy: Option<EvictionPolicy>, limit: usize) -> bool {
-    let keyspace = &mut server.keyspace;
+fn evict_one(keyspace: &mut Keyspace, policy: Option<EvictionPolicy>, limit: usize) -> bool {
     let exceeds_share = keyspace.leases.is_active() && keyspace.leases.evictable_bytes() > limit / LEASE_TABLE_DIVISOR;
     !exceeds_share && policy.is_some_and(|policy| keyspace.evict_one(policy)) || keyspace.evict_from_lease_table()
 }
@@ -151,9 +157,9 @@ fn evict_one(server: &mut Server, policy: Option<EvictionPolicy>, limit: usize) 
 const RENEW_SLICE_US: u64 = 200;
 
 /// Writes access bits anew whose meaning has changed, for a slice of time.
-pub fn renew_access(server: &mut Server) {
-    let start = server.host.mono_us();
-    while server.keyspace.renew_access() && server.host.mono_us() - start < RENEW_SLICE_US {}
+pub fn renew_access(keyspace: &mut Keyspace, host: &dyn Host) {
+    let start = host.mono_us();
+    while keyspace.renew_access() && host.mono_us() - start < RENEW_SLICE_US {}
 }
 
 /// Moves entries out of nearly empty pages for a slice of time, where `activedefrag` asks for it and it is worth it.
@@ -255,13 +261,12 @@ pub fn is_exhausted(server: &Server) -> bool {
 }
 
 /// Notes how much memory was in use when eviction stopped above `maxmemory`, and since when it does.
-fn note_left_over(server: &mut Server, bytes: usize) {
-    let now = server.now.mono;
-    server.eviction.left_over = bytes;
+fn note_left_over(stats: &mut Stats, eviction: &mut Eviction, now: MonoTime, bytes: usize) {
+    eviction.left_over = bytes;
     if bytes > 0 {
-        server.eviction.over_since.get_or_insert(now);
-    } else if let Some(since) = server.eviction.over_since.take() {
-        server.stats.eviction_exceeded_us += now.since(since);
+        eviction.over_since.get_or_insert(now);
+    } else if let Some(since) = eviction.over_since.take() {
+        stats.eviction_exceeded_us += now.since(since);
     }
 }
 
@@ -273,7 +278,7 @@ pub fn evict_clients(server: &mut Server) {
     }
     // Messages may have come to clients that asked for nothing in this turn.
     for index in 0..server.pending_writes.len() {
-        count_client(server, server.pending_writes[index]);
+        count_client(&mut server.clients, &mut server.client_memory, server.pending_writes[index]);
     }
     if server.client_memory <= limit {
         return;
@@ -291,18 +296,18 @@ pub fn evict_clients(server: &mut Server) {
             return;
         }
         crate::base::log::notice(&format!("Evicting client: id={} tot-mem={bytes}", id.0));
-        forget_memory(server, id);
+        forget_memory(&mut server.clients, &mut server.client_memory, id);
         server.close_client(id, false);
         server.stats.evicted_clients += 1;
     }
 }
 
 /// Brings the sum of client memory up to date with one client.
-pub fn count_client(server: &mut Server, index: ClientIndex) {
-    server.clients.recount(index);
-    if let Some(client) = server.clients.at(index) {
+pub fn count_client(clients: &mut Clients, client_memory: &mut usize, index: ClientIndex) {
+    clients.recount(index);
+    if let Some(client) = clients.at(index) {
         let bytes = if client.is_gone() { 0 } else { client.memory_bytes() };
-        server.client_memory = server.client_memory + bytes - client.counted_memory;
+        *client_memory = *client_memory + bytes - client.counted_memory;
         client.counted_memory = bytes;
     }
 }
@@ -311,7 +316,7 @@ pub fn count_client(server: &mut Server, index: ClientIndex) {
 /// asks next in the same turn finds them gone.
 pub fn count_sender(server: &mut Server, index: ClientIndex) {
     let before = server.client_memory;
-    count_client(server, index);
+    count_client(&mut server.clients, &mut server.client_memory, index);
     let limit = server.config.maxmemory_clients.bytes(server.config.maxmemory) as usize;
     if server.client_memory > before && limit > 0 && server.client_memory > limit {
         evict_clients(server);
@@ -319,9 +324,9 @@ pub fn count_sender(server: &mut Server, index: ClientIndex) {
 }
 
 /// Takes a client out of the sum.
-pub fn forget_memory(server: &mut Server, id: ClientId) {
-    if let Some(client) = server.clients.get_mut(id) {
-        server.client_memory -= client.counted_memory;
+pub fn forget_memory(clients: &mut Clients, client_memory: &mut usize, id: ClientId) {
+    if let Some(client) = clients.get_mut(id) {
+        *client_memory -= client.counted_memory;
         client.counted_memory = 0;
     }
 }

@@ -27,7 +27,7 @@ use crate::server::client::QueuedCommand;
 pub use crate::server::client::messages::write_error;
 use crate::server::context::BigArg;
 use crate::server::table::CommandEntry;
-use crate::server::{ClientFlags, ClientIndex, Clients, CommandId, Server, ShutdownRequest};
+use crate::server::{Action, ClientFlags, ClientIndex, Clients, CommandId, CommandTable, Server, ShutdownRequest};
 use crate::spec::Flags;
 use crate::storage::alloc::good_size;
 
@@ -64,9 +64,11 @@ fn execute(server: &mut Server, index: ClientIndex, argv: &[&[u8]], bigs: &[BigA
     let Some(client) = server.clients.at(index) else { return Dispatched::Done(Flow::Stop) };
     client.last_interaction = server.now.mono;
     let plain = server.commands.lookup(argv[0]).filter(|&id| server.commands.entry(id).subcommands.is_empty());
-    let id = match plain.map_or_else(|| lookup_command(server, argv), Ok) {
+    let id = match plain.map_or_else(|| lookup_command(&server.commands, argv), Ok) {
         Ok(id) => id,
-        Err(_) if is_other_protocol(argv[0]) => return Dispatched::Done(close_intruder(server, index)),
+        Err(_) if is_other_protocol(argv[0]) => {
+            return Dispatched::Done(close_intruder(&mut server.clients, &mut server.actions, index));
+        }
         Err(error) => {
             reject(server, index, None, &error);
             return Dispatched::Done(Flow::Next);
@@ -101,14 +103,14 @@ fn execute(server: &mut Server, index: ClientIndex, argv: &[&[u8]], bigs: &[BigA
     }
     Dispatched::Done(match called {
         call::Called::Shutdown(request) => return Dispatched::Shutdown(request),
-        call::Called::Done => flow_of(server, index),
+        call::Called::Done => flow_of(&server.clients, index),
         call::Called::RunQueued => {
             if !transaction::run_queued(server, index, argv) {
                 return Dispatched::Done(Flow::Stop);
             }
             server.propagation.end_unit();
             deliver::after_command(server);
-            flow_of(server, index)
+            flow_of(&server.clients, index)
         }
         call::Called::Parked => Flow::Stop,
         call::Called::Again => Flow::Postpone,
@@ -120,13 +122,13 @@ fn execute(server: &mut Server, index: ClientIndex, argv: &[&[u8]], bigs: &[BigA
 }
 
 /// Does the client take further requests?
-pub fn flow_of(server: &mut Server, index: ClientIndex) -> Flow {
+pub fn flow_of(clients: &Clients, index: ClientIndex) -> Flow {
     let stopped = ClientFlags::CLOSING
         .or(ClientFlags::CLOSE_AFTER_REPLY)
         .or(ClientFlags::BLOCKED)
         .or(ClientFlags::SCRIPT)
         .or(ClientFlags::OUTPUT_PAUSED);
-    match server.clients.at(index) {
+    match clients.get_at(index) {
         Some(client) if !client.flags.has(stopped) => Flow::Next,
         _ => Flow::Stop,
     }
@@ -137,7 +139,7 @@ pub fn flow_of(server: &mut Server, index: ClientIndex) -> Flow {
 /// # Errors
 /// If there is no such command or the number of arguments is wrong.
 pub fn find_command(server: &Server, argv: &[&[u8]]) -> Result<CommandId, CommandError> {
-    let id = lookup_command(server, argv)?;
+    let id = lookup_command(&server.commands, argv)?;
     check_arity(server, id, argv)?;
     Ok(id)
 }
@@ -161,8 +163,8 @@ fn wrong_arity(entry: &CommandEntry) -> CommandError {
 }
 
 #[inline(never)]
-pub(crate) fn lookup_command(server: &Server, argv: &[&[u8]]) -> Result<CommandId, CommandError> {
-    let table = &server.commands;
+pub(crate) fn lookup_command(commands: &CommandTable, argv: &[&[u8]]) -> Result<CommandId, CommandError> {
+    let table = commands;
     let Some(mut id) = table.lookup(argv[0]) else { return Err(unknown_command(argv)) };
     if !table.entry(id).subcommands.is_empty()
         && let Some(sub) = argv.get(1)
@@ -180,15 +182,15 @@ fn is_other_protocol(name: &[u8]) -> bool {
 
 /// Closes the connection of a client that speaks HTTP, before commands in the HTTP body are executed.
 #[cold]
-fn close_intruder(server: &mut Server, index: ClientIndex) -> Flow {
-    if let Some(client) = server.clients.at(index) {
+fn close_intruder(clients: &mut Clients, actions: &mut Vec<Action>, index: ClientIndex) -> Flow {
+    if let Some(client) = clients.get_at(index) {
         let id = client.id;
         log::warning(&format!(
             "Possible SECURITY ATTACK: {} sent an HTTP request (POST or Host:), which suggests cross-protocol \
              scripting. Closing the connection.",
             client.addr
         ));
-        server.close_client(id, false);
+        clients.close(actions, id, false);
     }
     Flow::Stop
 }
@@ -217,16 +219,22 @@ pub(crate) fn reject(server: &mut Server, index: ClientIndex, id: Option<Command
             transaction::discard(server, index);
             let text = error.to_string();
             let why = text.strip_prefix("ERR ").unwrap_or(&text);
-            return write_error(server, index, &format!("EXECABORT Transaction discarded because of: {why}"));
+            return write_error(
+                &mut server.clients,
+                &mut server.stats,
+                &mut server.actions,
+                index,
+                &format!("EXECABORT Transaction discarded because of: {why}"),
+            );
         }
     }
-    note_refusal(server, index);
-    write_error(server, index, &error.to_string());
+    note_refusal(&mut server.clients, index);
+    write_error(&mut server.clients, &mut server.stats, &mut server.actions, index, &error.to_string());
 }
 
 /// A request that does not run spoils its transaction, and needs nothing that was prepared for it.
-fn note_refusal(server: &mut Server, index: ClientIndex) {
-    let Some(client) = server.clients.at(index) else { return };
+fn note_refusal(clients: &mut Clients, index: ClientIndex) {
+    let Some(client) = clients.at(index) else { return };
     client.prepared = None;
     if client.flags.has(ClientFlags::MULTI) {
         client.flags = client.flags.or(ClientFlags::DIRTY_EXEC);

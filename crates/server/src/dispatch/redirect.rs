@@ -6,6 +6,7 @@ use smallvec::SmallVec;
 use crate::base::slot::Slot;
 use crate::cluster::Cluster;
 use crate::cluster::node::{MYSELF, Node};
+use crate::keyspace::Keyspace;
 use crate::resp::CommandError;
 use crate::server::client::QueuedCommand;
 use crate::server::client::wake::unblock_client;
@@ -128,7 +129,14 @@ pub(super) fn check(server: &mut Server, index: ClientIndex, id: CommandId, argv
     }
     let mut wish = Wish::default();
     wish.add(info, script::admission_flags(server, info, argv), argv);
-    decide(server, index, &wish, info.flags.has(Flags::ASKING))
+    decide(
+        &mut server.clients,
+        &mut server.keyspace,
+        server.cluster.as_deref(),
+        index,
+        &wish,
+        info.flags.has(Flags::ASKING),
+    )
 }
 
 fn check_queued(server: &mut Server, index: ClientIndex, queue: &[QueuedCommand]) -> Option<Refusal> {
@@ -138,17 +146,23 @@ fn check_queued(server: &mut Server, index: ClientIndex, queue: &[QueuedCommand]
         let info = server.commands.entry(queued.id).info();
         wish.add(info, script::admission_flags(server, info, &argv), &argv);
     }
-    decide(server, index, &wish, false)
+    decide(&mut server.clients, &mut server.keyspace, server.cluster.as_deref(), index, &wish, false)
 }
 
-fn decide(server: &mut Server, index: ClientIndex, wish: &Wish<'_>, is_asking: bool) -> Option<Refusal> {
+fn decide(
+    clients: &mut Clients,
+    keyspace: &mut Keyspace,
+    cluster: Option<&Cluster>,
+    index: ClientIndex,
+    wish: &Wish<'_>,
+    is_asking: bool,
+) -> Option<Refusal> {
     let slot = wish.slot?;
     if wish.is_cross_slot {
         return Some(Refusal::CrossSlot);
     }
-    let client = server.clients.at(index)?;
+    let client = clients.get_at(index)?;
     let (flags, db) = (client.flags, client.db);
-    let Server { cluster, keyspace, clients, .. } = server;
     let cluster = cluster.as_deref()?;
     let Some(owner_key) = cluster.nodes().owner(slot) else { return Some(Refusal::Unserved) };
     let owner = cluster.nodes().get(owner_key)?;
@@ -229,7 +243,7 @@ pub(super) fn check_call(
     let mut wish = Wish::default();
     wish.add(info, info.flags, argv);
     let refuse = |text: &'static str| Err(CommandError::err(text));
-    match decide(server, index, &wish, false) {
+    match decide(&mut server.clients, &mut server.keyspace, server.cluster.as_deref(), index, &wish, false) {
         None if only_slot.is_some_and(|only| wish.slot.is_some_and(|slot| slot != only)) => {}
         None => return Ok(wish.slot),
         Some(Refusal::CrossSlot) => {}
@@ -290,7 +304,7 @@ pub(super) fn answer(server: &mut Server, index: ClientIndex, id: CommandId, ref
     if is_exec {
         super::transaction::discard(server, index);
     } else {
-        super::note_refusal(server, index);
+        super::note_refusal(&mut server.clients, index);
     }
     if refusal.depends_on_keys()
         && server.has_in_sync_set()
@@ -300,5 +314,11 @@ pub(super) fn answer(server: &mut Server, index: ClientIndex, id: CommandId, ref
         // The deletion of a migrated key, or the opening of the slot, may be uncommitted.
         server.hold_output(index, position, server.propagation.epoch());
     }
-    super::write_error(server, index, &refusal.error().to_string());
+    super::write_error(
+        &mut server.clients,
+        &mut server.stats,
+        &mut server.actions,
+        index,
+        &refusal.error().to_string(),
+    );
 }

@@ -18,7 +18,7 @@ use crate::scripting::ffi::machine::Exchange;
 use crate::scripting::{Call, End, Kind, Repeated, ScriptFlags, Sha, Shebang, Step, Words};
 use crate::server::propagation::Listeners;
 use crate::server::scripting::{CallBefore, ClientBefore, Remaining, Running, ScriptRequest, Scripting};
-use crate::server::{ClientFlags, ClientIndex, CommandId, Server, permission};
+use crate::server::{ClientFlags, ClientIndex, CommandId, Server, Stats, permission};
 use crate::spec::{CommandInfo, Flags};
 
 use super::call::{self, Mode};
@@ -111,7 +111,7 @@ fn is_replaying(server: &Server) -> bool {
 }
 
 /// Checks whether a script may begin, by the flags that it declares.
-fn may_begin(server: &mut Server, request: &ScriptRequest, is_out_of_memory: bool) -> Result<(), CommandError> {
+fn may_begin(server: &Server, request: &ScriptRequest, is_out_of_memory: bool) -> Result<(), CommandError> {
     let may_be_stale = request.flags.is_some_and(|flags| flags.has(ScriptFlags::ALLOW_STALE));
     if !may_be_stale && gates::is_stale(server) && !is_replaying(server) {
         return Err(gates::stale());
@@ -223,7 +223,9 @@ fn finish(server: &mut Server, index: ClientIndex, running: Running, end: End) -
     let failed = matches!(end, End::Failed { .. });
     match end {
         End::Reply(bytes) if !is_muted => Reply::new(&mut client.out, client.proto).raw(&bytes),
-        End::Failed { line, is_counted: false } => write_error(server, index, &shown(&line)),
+        End::Failed { line, is_counted: false } => {
+            write_error(&mut server.clients, &mut server.stats, &mut server.actions, index, &shown(&line))
+        }
         End::Failed { line, .. } if !is_muted => Reply::new(&mut client.out, client.proto).error(&shown(&line)),
         _ => {}
     }
@@ -305,9 +307,9 @@ pub(super) fn leave_remaining(scripting: &mut Scripting, remaining: Remaining) {
 }
 
 /// An error as a reply to the script, counted among the error replies.
-fn refused(server: &mut Server, error: &CommandError) -> Vec<u8> {
+fn refused(stats: &mut Stats, error: &CommandError) -> Vec<u8> {
     let line = error.to_string();
-    server.stats.count_error(&line);
+    stats.count_error(&line);
     let mut out = Output::default();
     Reply::new(&mut out, crate::resp::Proto::Resp2).error(&line);
     out.into_vec()
@@ -323,7 +325,7 @@ fn call_command(server: &mut Server, index: ClientIndex, running: &mut Running, 
             if let Some(id) = id {
                 server.commands.entry_mut(id).stats.rejected_calls += 1;
             }
-            *reply = refused(server, &error);
+            *reply = refused(&mut server.stats, &error);
             return;
         }
     };
@@ -350,18 +352,18 @@ fn call_command(server: &mut Server, index: ClientIndex, running: &mut Running, 
     server.propagation.listeners = Listeners::All;
     if let Some(client) = server.clients.at(index) {
         let out = std::mem::take(&mut client.out);
-        *reply = if out.piece_count() == 0 { out.into_vec() } else { flatten(server, out) };
+        *reply = if out.piece_count() == 0 { out.into_vec() } else { flatten(&mut server.stats, out) };
     }
 }
 
 /// The bytes of a reply with shared values, or with a long reply, which may be practically endless.
 #[cold]
-fn flatten(server: &mut Server, mut out: Output) -> Vec<u8> {
+fn flatten(stats: &mut Stats, mut out: Output) -> Vec<u8> {
     const LONG_REPLY_BYTES_MAX: u64 = 1 << 30;
     let mut bytes = Vec::with_capacity(out.len());
     while !out.is_empty() {
         if out.awaits_writing() && out.unwritten_bytes_min().saturating_add(bytes.len() as u64) > LONG_REPLY_BYTES_MAX {
-            return refused(server, &CommandError::err("reply is too large for a script"));
+            return refused(stats, &CommandError::err("reply is too large for a script"));
         }
         out.write_on();
         let (before, (slices, count)) = (bytes.len(), out.slices::<8>(usize::MAX));
@@ -381,7 +383,7 @@ fn may_execute(
     argv: &[&[u8]],
     words: Words,
 ) -> Result<CommandId, Refusal> {
-    let Ok(id) = lookup_command(server, argv) else {
+    let Ok(id) = lookup_command(&server.commands, argv) else {
         return Err((None, CommandError::err(words.unknown_command())));
     };
     let info = server.commands.entry(id).info();
@@ -441,9 +443,9 @@ fn may_execute(
 }
 
 /// Do the ACL rules allow the client's user to call this command?
-fn may_call(server: &mut Server, index: ClientIndex, call: &Call) -> Result<bool, String> {
+fn may_call(server: &Server, index: ClientIndex, call: &Call) -> Result<bool, String> {
     let argv: Vec<&[u8]> = call.exchange.argv.iter().collect();
-    let Ok(id) = lookup_command(server, &argv) else {
+    let Ok(id) = lookup_command(&server.commands, &argv) else {
         return Err(format!("ERR Invalid command passed to {}.acl_check_cmd()", call.words.table()));
     };
     if !server.commands.entry(id).info().arity.allows(argv.len()) {

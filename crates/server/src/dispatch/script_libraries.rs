@@ -1,13 +1,13 @@
 //! Libraries of functions. Loading a library runs its code once, which registers its functions.
 
 use crate::base::shown::shown;
-use crate::keyspace::OnDue;
 use crate::keyspace::load::OnExisting;
+use crate::keyspace::{Keyspace, OnDue};
 use crate::scripting::engine::Registration;
 use crate::scripting::functions::{library_of, parse_metadata};
 use crate::scripting::{End, Engine, Kind, Libraries, Step};
 use crate::server::Server;
-use crate::server::scripting::Freeing;
+use crate::server::scripting::{Freeing, Scripting};
 
 /// Microseconds that the code of a library may run when it is loaded. Redis sets no limit for FUNCTION RESTORE, so code
 /// that never ends stops it for ever.
@@ -83,19 +83,24 @@ fn add_to(
 }
 
 /// Removes all libraries.
-pub fn flush_libraries(server: &mut Server, freeing: Freeing) {
-    replace_all(server, Libraries::default(), None, freeing);
+pub fn flush_libraries(scripting: &mut Scripting, keyspace: &mut Keyspace, freeing: Freeing) {
+    replace_all(scripting, keyspace, Libraries::default(), None, freeing);
 }
 
 /// Replaces all libraries, and the Lua state that holds their functions.
-fn replace_all(server: &mut Server, libraries: Libraries, engine: Option<Box<Engine>>, freeing: Freeing) {
-    server.keyspace.unsynced.change_libraries();
-    let scripting = &mut server.scripting;
+fn replace_all(
+    scripting: &mut Scripting,
+    keyspace: &mut Keyspace,
+    libraries: Libraries,
+    engine: Option<Box<Engine>>,
+    freeing: Freeing,
+) {
+    keyspace.unsynced.change_libraries();
     let old = std::mem::replace(&mut scripting.libraries, libraries);
     let count = freeing.count(old.function_count());
     let old_engine = std::mem::replace(&mut scripting.functions, engine);
     let bytes = old_engine.as_deref().map_or(0, Engine::allocated_bytes) + old.bytes();
-    server.keyspace.garbage.push_sized((old_engine, old), count, bytes);
+    keyspace.garbage.push_sized((old_engine, old), count, bytes);
 }
 
 /// Adds serialised libraries: all of them or none.
@@ -129,7 +134,7 @@ pub fn restore_libraries(server: &mut Server, codes: &[Vec<u8>], on_library: OnL
     for (name, code, lua) in &parsed {
         add_to(server, &mut engine, &mut libraries, (name, code, lua))?;
     }
-    replace_all(server, libraries, Some(engine), Freeing::Sync);
+    replace_all(&mut server.scripting, &mut server.keyspace, libraries, Some(engine), Freeing::Sync);
     Ok(())
 }
 

@@ -101,7 +101,15 @@ fn charge(server: &mut Server, call: &Call, reply_bytes: u64) {
     // A script is charged for its commands as a whole.
     let key = argv.get(1).filter(|_| !entry.info().keys.is_empty() && !server.keyspace.for_script);
     if let Some(key) = key {
-        hotkeys::note_sliced(server, call.db, key, [call.sliced_us, reply_bytes]);
+        hotkeys::note_sliced(
+            &server.keyspace,
+            &mut server.metrics,
+            &server.config,
+            server.now.mono,
+            call.db,
+            key,
+            [call.sliced_us, reply_bytes],
+        );
         if slot_stats::is_on(server) {
             let usage = Usage { cpu_us: call.sliced_us, bytes_in: 0, bytes_out: reply_bytes };
             server.metrics.slot_stats.add(Slot::of_key(key), usage);

@@ -6,6 +6,7 @@
 use crate::base::slot::Slot;
 use crate::resp::CommandError;
 use crate::server::slot_migration::MoveState;
+use crate::server::sync_replication::SyncReplication;
 use crate::server::{ClientFlags, ClientIndex, CommandId, Server};
 use crate::spec::{Categories, CommandInfo, Flags};
 
@@ -46,7 +47,11 @@ pub(super) fn check_redirect(
 ) -> Option<Verdict> {
     let needs_lease = !server.clients.at(index)?.flags.has(ClientFlags::ASYNC_REPLICATION);
     let may_be_outdated = server.is_fenced() || needs_lease && server.lacks_lease();
-    if may_be_outdated && !server.is_replica() { delay(server) } else { check(server, index, id, argv) }
+    if may_be_outdated && !server.is_replica() {
+        delay(server.sync_replication.as_deref_mut())
+    } else {
+        check(server, index, id, argv)
+    }
 }
 
 #[cold]
@@ -71,7 +76,7 @@ fn check_request(
         }
         _ => is_blocked && is_unflagged(server, id) || waits(server, info, argv),
     };
-    if must_wait { delay(server) } else { None }
+    if must_wait { delay(server.sync_replication.as_deref_mut()) } else { None }
 }
 
 /// Does this command depend on the data, although its flags do not say so?
@@ -79,8 +84,8 @@ pub(super) fn is_unflagged(server: &Server, id: CommandId) -> bool {
     UNFLAGGED.contains(&server.commands.entry(id).full_name.as_str())
 }
 
-fn delay(server: &mut Server) -> Option<Verdict> {
-    let admission = &mut server.sync_replication.as_mut()?.admission;
+fn delay(sync: Option<&mut SyncReplication>) -> Option<Verdict> {
+    let admission = &mut sync?.admission;
     admission.has_postponed = true;
     Some(admission.refusal.clone().map_or(Verdict::Postpone, |error| Verdict::Refuse(CommandError::coded(error))))
 }

@@ -54,15 +54,19 @@ fn run_commands(
     while let Some(queued) = queue.pop_front() {
         let argv: Vec<&[u8]> = queued.argv.iter().map(Vec::as_slice).collect();
         if let Some(why) = no_longer_permitted(server, index, queued.id, &argv) {
-            write_error(server, index, &why);
+            write_error(&mut server.clients, &mut server.stats, &mut server.actions, index, &why);
             continue;
         }
         match call::call(server, index, queued.id, &argv, &[], call::Mode::Transaction) {
             Called::Done | Called::Block(_) | Called::Again => {}
             Called::Parked => return false,
-            Called::RunQueued | Called::Shutdown(_) => {
-                write_error(server, index, "ERR Command not allowed inside a transaction")
-            }
+            Called::RunQueued | Called::Shutdown(_) => write_error(
+                &mut server.clients,
+                &mut server.stats,
+                &mut server.actions,
+                index,
+                "ERR Command not allowed inside a transaction",
+            ),
         }
     }
     true
@@ -98,7 +102,7 @@ fn end(
     }
     // Monitors see EXEC after the commands that it ran.
     if !server.monitors.is_empty() {
-        let epoch = messages::known_to(server, index);
+        let epoch = messages::known_to(&server.clients, &server.propagation, index);
         deliver::feed_monitors(server, index, argv, epoch);
     }
     // The whole reply is sent at once, when its last part may be sent.

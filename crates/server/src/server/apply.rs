@@ -16,7 +16,7 @@ pub fn apply_changes(server: &mut Server, changed: &[&str]) {
     if changed.contains(&"requirepass") {
         let password = server.config.requirepass.to_vec();
         server.acl.set_default_password(&password);
-        permission::follow_users(server, None);
+        permission::follow_users(&mut server.clients, &server.acl, &mut server.actions, None);
     }
     if let Some(cluster) = &mut server.cluster {
         cluster.set_settings(server.now, Settings::of(&server.config));

@@ -174,6 +174,14 @@ pub struct DebugSwitches {
     pub broken_rule: Option<Rule>,
 }
 
+impl DebugSwitches {
+    /// Is this rule of synchronous replication in force?
+    #[inline]
+    pub(crate) fn keeps(&self, rule: Rule) -> bool {
+        self.broken_rule != Some(rule)
+    }
+}
+
 impl Default for DebugSwitches {
     fn default() -> DebugSwitches {
         DebugSwitches {
@@ -329,29 +337,12 @@ impl Server {
     /// Orders the reactor to close this connection. The client gets no further turn. With `flush` its output is sent
     /// first; a later call without `flush` drops output that is still to be sent.
     pub fn close_client(&mut self, id: ClientId, flush: bool) {
-        if let Some(client) = self.clients.get_mut(id)
-            && !(flush && client.flags.has(ClientFlags::CLOSING))
-        {
-            client.flags = client.flags.or(ClientFlags::CLOSING);
-            if flush {
-                client.flags = client.flags.or(ClientFlags::FLUSHING);
-            } else {
-                client.flags = client.flags.without(ClientFlags::FLUSHING);
-                client.out = Output::default();
-                client.deferred = None;
-            }
-            self.actions.push(Action::Close { client: id, flush });
-            if let Some(index) = self.clients.index_of(id) {
-                self.clients.recount_output(index);
-            }
-        }
+        self.clients.close(&mut self.actions, id, flush);
     }
 
     /// Lists a client for the next write step.
     pub fn schedule_write(&mut self, index: ClientIndex) {
-        if self.clients.at(index).is_some_and(|client| !std::mem::replace(&mut client.pending_write, true)) {
-            self.pending_writes.push(index);
-        }
+        self.clients.schedule_write(&mut self.pending_writes, index);
     }
 
     /// Holds back a client's output from `position` on until `epoch` is released.
@@ -413,7 +404,7 @@ impl Server {
     /// Does this server follow a master?
     #[inline]
     pub fn is_replica(&self) -> bool {
-        self.replication.master.is_some()
+        self.replication.is_replica()
     }
 
     /// The database that the replication stream has selected.
@@ -436,5 +427,45 @@ impl Server {
     pub fn used_memory(&self) -> usize {
         let aside = self.pooled_bytes + self.keyspace.snapshot_bytes_in_flight() + self.slot_moves.waiting_bytes();
         crate::storage::alloc::used_memory().saturating_sub(aside)
+    }
+}
+
+impl Clients {
+    /// As `Server::close_client`.
+    pub(crate) fn close(&mut self, actions: &mut Vec<Action>, id: ClientId, flush: bool) {
+        if let Some(client) = self.get_mut(id)
+            && !(flush && client.flags.has(ClientFlags::CLOSING))
+        {
+            client.flags = client.flags.or(ClientFlags::CLOSING);
+            if flush {
+                client.flags = client.flags.or(ClientFlags::FLUSHING);
+            } else {
+                client.flags = client.flags.without(ClientFlags::FLUSHING);
+                client.out = Output::default();
+                client.deferred = None;
+            }
+            actions.push(Action::Close { client: id, flush });
+            if let Some(index) = self.index_of(id) {
+                self.recount_output(index);
+            }
+        }
+    }
+
+    /// As `Server::schedule_write`.
+    #[inline]
+    pub(crate) fn schedule_write(&mut self, pending_writes: &mut Vec<ClientIndex>, index: ClientIndex) {
+        if self.at(index).is_some_and(|client| !std::mem::replace(&mut client.pending_write, true)) {
+            pending_writes.push(index);
+        }
+    }
+
+    /// As `Server::replica_ip`.
+    pub(crate) fn replica_ip<'a>(&'a self, replication: &'a Replication, client: ClientId) -> &'a str {
+        let announced = replication.replicas.get(client.0).map_or("", |replica| replica.announced_ip.as_str());
+        if !announced.is_empty() {
+            return announced;
+        }
+        let addr = self.get(client).map_or("", |client| client.addr.as_str());
+        addr.rsplit_once(':').map_or(addr, |(ip, _)| ip.trim_matches(['[', ']']))
     }
 }

@@ -2,14 +2,14 @@
 
 use crate::acl::{Access, Acl, Context, DEFAULT_USER, Denied, NewChannels, Reason, Request, User, log::Refusal};
 use crate::base::shown::shown;
-use crate::config::AclPubsubDefault;
+use crate::config::{AclPubsubDefault, Config};
 use crate::resp::CommandError;
 use crate::spec::{Categories, Flags, KeyFlags};
 
 use super::absent::ABSENT;
 use super::client::describe::describe;
 use super::table::{CommandId, CommandTable};
-use super::{Client, ClientFlags, ClientId, ClientIndex, Server};
+use super::{Action, Client, ClientFlags, ClientId, ClientIndex, Clients, Server};
 
 /// The most bytes of a key, channel or user name that ACL LOG keeps.
 const LOGGED_MAX: usize = 64 * 1024;
@@ -23,8 +23,8 @@ pub fn catalog(table: &CommandTable) -> crate::acl::Catalog {
 }
 
 /// Which channels a new user may use.
-pub fn new_channels(server: &Server) -> NewChannels {
-    match server.config.acl_pubsub_default {
+pub fn new_channels(config: &Config) -> NewChannels {
+    match config.acl_pubsub_default {
         AclPubsubDefault::AllChannels => NewChannels::All,
         AclPubsubDefault::ResetChannels => NewChannels::None,
     }
@@ -83,8 +83,8 @@ pub fn request_of<'a>(
 
 /// May this client run this command? Called only for clients whose user is restricted.
 #[cold]
-pub fn check(server: &mut Server, index: ClientIndex, id: CommandId, argv: &[&[u8]]) -> Result<(), Denied> {
-    let Some(client) = server.clients.at(index) else { return Ok(()) };
+pub fn check(server: &Server, index: ClientIndex, id: CommandId, argv: &[&[u8]]) -> Result<(), Denied> {
+    let Some(client) = server.clients.get_at(index) else { return Ok(()) };
     let request = request_of(&server.commands, id, argv, i64::from(client.db.0), server.config.databases);
     // The clients of a deleted user may do nothing until they are closed.
     server.acl.user(&client.user).map_or(Err(Denied::Command), |user| user.check(&request))
@@ -163,20 +163,17 @@ fn note(server: &mut Server, index: ClientIndex, refusal: Refusal) {
     };
     *count += 1;
     let (max, now) = (server.config.acllog_max_len.max(0) as usize, server.now.unix());
-    let Some(client) = server.clients.at(index).map(std::mem::take) else { return };
-    let line = describe(server, &client);
-    if let Some(entry) = server.clients.at(index) {
-        *entry = client;
-    }
+    let Some(client) = server.clients.get_at(index) else { return };
+    let line = describe(server, client);
     server.acl.log.add(refusal, line, now, max);
 }
 
 /// Logs the client in as this user. The caller has checked the password or certificate.
-pub fn log_in(server: &mut Server, id: ClientId, user: &[u8]) {
-    let Some(client) = server.clients.get_mut(id) else { return };
+pub fn log_in(clients: &mut Clients, acl: &Acl, id: ClientId, user: &[u8]) {
+    let Some(client) = clients.get_mut(id) else { return };
     client.user = user.to_vec();
     client.flags = client.flags.or(ClientFlags::AUTHENTICATED);
-    restrict(&server.acl, client);
+    restrict(acl, client);
 }
 
 /// Logs the client in as the first user of `names`, taken from its certificate, that exists and is on. If there is
@@ -184,19 +181,19 @@ pub fn log_in(server: &mut Server, id: ClientId, user: &[u8]) {
 pub fn log_in_by_certificate(server: &mut Server, id: ClientId, names: &[Vec<u8>]) {
     let known = names.iter().find(|name| server.acl.user(name).is_some_and(|user| user.is_on));
     if let Some(user) = known {
-        return log_in(server, id, user);
+        return log_in(&mut server.clients, &server.acl, id, user);
     }
     let (Some(index), Some(user)) = (server.clients.index_of(id), names.first().cloned()) else { return };
     note(server, index, Refusal { reason: Reason::TlsCert, context: Context::Toplevel, object: Vec::new(), user });
 }
 
 /// Makes the client the default user, authenticated only where no password is needed.
-pub fn log_out(server: &mut Server, id: ClientId) {
-    let Some(client) = server.clients.get_mut(id) else { return };
+pub fn log_out(clients: &mut Clients, acl: &Acl, id: ClientId) {
+    let Some(client) = clients.get_mut(id) else { return };
     client.user = DEFAULT_USER.to_vec();
     client.was_authenticated |= client.is_authenticated();
-    client.flags = client.flags.without(ClientFlags::AUTHENTICATED).or(initial_flags(&server.acl));
-    restrict(&server.acl, client);
+    client.flags = client.flags.without(ClientFlags::AUTHENTICATED).or(initial_flags(acl));
+    restrict(acl, client);
 }
 
 /// The flags of a connection that has not authenticated.
@@ -222,15 +219,15 @@ fn restrict(acl: &Acl, client: &mut Client) {
 
 /// Applies changes of users to all clients: closes subscribers that lost a channel and clients whose user was deleted.
 /// True if `asking` is one of these clients: its connection closes after the reply.
-pub fn follow_users(server: &mut Server, asking: Option<ClientId>) -> bool {
-    let open = initial_flags(&server.acl).has(ClientFlags::AUTHENTICATED);
+pub fn follow_users(clients: &mut Clients, acl: &Acl, actions: &mut Vec<Action>, asking: Option<ClientId>) -> bool {
+    let open = initial_flags(acl).has(ClientFlags::AUTHENTICATED);
     let mut lost = Vec::new();
-    for id in server.clients.ids() {
-        let Some(client) = server.clients.get_mut(id).filter(|client| !client.flags.has(ClientFlags::MASTER)) else {
+    for id in clients.ids() {
+        let Some(client) = clients.get_mut(id).filter(|client| !client.flags.has(ClientFlags::MASTER)) else {
             // The master's stream is executed whatever users may do.
             continue;
         };
-        let Some(user) = server.acl.user(&client.user) else {
+        let Some(user) = acl.user(&client.user) else {
             lost.push(id);
             continue;
         };
@@ -246,10 +243,10 @@ pub fn follow_users(server: &mut Server, asking: Option<ClientId>) -> bool {
                 lost.push(id);
             }
         }
-        restrict(&server.acl, client);
+        restrict(acl, client);
     }
     for &id in lost.iter().filter(|&&id| asking != Some(id)) {
-        server.close_client(id, false);
+        clients.close(actions, id, false);
     }
     asking.is_some_and(|id| lost.contains(&id))
 }

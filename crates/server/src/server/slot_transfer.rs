@@ -1,38 +1,48 @@
 //! Queries about the slot transfers in the records of in-sync sets. `service::sync_replication::transfer` has the protocol.
 
-use super::Server;
+use super::{DebugSwitches, Server};
 use crate::base::slot::Slot;
+use crate::cluster::Cluster;
 use crate::cluster::node::NodeId;
 use crate::cluster::slots::SlotSet;
+use crate::config::Config;
 use crate::replication::sync_replication::Rule;
 use crate::replication::sync_replication::record::{Transfer, TransferStep};
+use crate::server::sync_replication::SyncReplication;
 
 /// Does a migration to this node change the slots' owner through the records?
-pub(crate) fn is_recorded(server: &Server, target: &NodeId) -> bool {
-    let Some((sync, shard)) = server.sync_replication.as_ref().zip(shard_of(server, target)) else { return false };
+pub(crate) fn is_recorded(
+    sync: Option<&SyncReplication>,
+    cluster: Option<&Cluster>,
+    config: &Config,
+    debug: &DebugSwitches,
+    target: &NodeId,
+) -> bool {
+    let Some((sync, shard)) = sync.zip(shard_of(cluster, target)) else { return false };
     let has_set = sync.stored.registers.get(&shard).is_some_and(|register| register.active().is_some());
-    has_set && sync.is_leading && server.config.sync_replication && server.keeps(Rule::RecordTransfers)
+    has_set && sync.is_leading && config.sync_replication && debug.keeps(Rule::RecordTransfers)
 }
 
-pub(crate) fn shard_of(server: &Server, node: &NodeId) -> Option<String> {
-    let nodes = server.cluster.as_ref()?.nodes();
+pub(crate) fn shard_of(cluster: Option<&Cluster>, node: &NodeId) -> Option<String> {
+    let nodes = cluster?.nodes();
     Some(nodes.get(nodes.find(node)?)?.shard_id.to_string())
 }
 
 /// Is this shard between two owners of some slots?
-pub fn is_pending(server: &Server) -> bool {
-    entries(server).next().is_some()
-        || server.sync_replication.as_ref().is_some_and(|sync| !sync.transfers.finishing.is_empty())
+pub fn is_pending(sync_replication: Option<&SyncReplication>) -> bool {
+    entries(sync_replication).next().is_some()
+        || sync_replication.is_some_and(|sync| !sync.transfers.finishing.is_empty())
 }
 
 /// The slots that this shard has offered, and must not serve.
 pub(crate) fn frozen_slots(server: &Server) -> Option<Box<SlotSet>> {
-    union(entries(server).filter(|transfer| transfer.step == TransferStep::Offered)).map(Box::new)
+    union(entries(server.sync_replication.as_deref()).filter(|transfer| transfer.step == TransferStep::Offered))
+        .map(Box::new)
 }
 
 /// The slots that this shard has taken, whatever the bus says about them.
-pub(crate) fn taken_slots(server: &Server) -> Option<SlotSet> {
-    union(entries(server).filter(|transfer| matches!(transfer.step, TransferStep::Taken(_))))
+pub(crate) fn taken_slots(sync: Option<&SyncReplication>) -> Option<SlotSet> {
+    union(entries(sync).filter(|transfer| matches!(transfer.step, TransferStep::Taken(_))))
 }
 
 /// The slots whose keys must stay although another node is their owner on the bus.
@@ -45,7 +55,7 @@ pub(crate) fn protected_slots(server: &Server) -> SlotSet {
     let announced = sync.transfers.announced.values().flat_map(|record| &record.transfers);
     let finishing =
         union(announced.filter(|transfer| sync.transfers.finishing.contains_key(&transfer.name))).unwrap_or_default();
-    let taken = taken_slots(server).unwrap_or_default();
+    let taken = taken_slots(server.sync_replication.as_deref()).unwrap_or_default();
     let is_protected = |slot: &Slot| finishing.has(*slot) || taken.has(*slot) || cluster.nodes().is_in_own_shard(*slot);
     server.slot_moves.leftovers.iter().filter(is_protected).collect()
 }
@@ -60,10 +70,8 @@ pub(crate) fn union<'a>(transfers: impl Iterator<Item = &'a Transfer>) -> Option
 }
 
 /// The entries of every record of this shard that may be the stored one.
-fn entries(server: &Server) -> impl Iterator<Item = &Transfer> {
-    let records = server
-        .sync_replication
-        .iter()
-        .flat_map(|sync| sync.proposer.committed().into_iter().chain(sync.stored.own().active()));
+fn entries(sync: Option<&SyncReplication>) -> impl Iterator<Item = &Transfer> {
+    let records =
+        sync.into_iter().flat_map(|sync| sync.proposer.committed().into_iter().chain(sync.stored.own().active()));
     records.flat_map(|record| &record.transfers)
 }

@@ -242,6 +242,16 @@ impl SyncReplication {
         self.proposer.committed().or(self.stored.own().active())
     }
 
+    /// As `Server::has_in_sync_set`.
+    pub(crate) fn has_in_sync_set(&self) -> bool {
+        self.record().is_some()
+    }
+
+    /// As `Server::is_fenced`.
+    pub(crate) fn is_fenced(&self) -> bool {
+        self.admission.is_limited && !self.admission.is_open
+    }
+
     /// Requests a step at the end of this turn.
     pub(crate) fn wake(&mut self) {
         self.timers.step_at = MonoTime(0);
@@ -258,7 +268,7 @@ impl Server {
 
     /// Does this node's shard have an in-sync set?
     pub fn has_in_sync_set(&self) -> bool {
-        self.sync_replication.as_ref().is_some_and(|sync| sync.record().is_some())
+        self.sync_replication.as_deref().is_some_and(SyncReplication::has_in_sync_set)
     }
 
     /// Is a message on this channel the hello of a sentinel that votes? Its votes follow on the same connection, so the
@@ -270,12 +280,12 @@ impl Server {
     /// Is this a master that replicates a member for the moment, to get its data back (`service::sync_replication::recovery`)?
     #[inline]
     pub fn is_recovering(&self) -> bool {
-        self.replication.master.as_ref().is_some_and(|source| source.recovers_until.is_some())
+        self.replication.is_recovering()
     }
 
     /// Is this a master that must not serve or delete keys, because another node may hold its shard's record?
     pub(crate) fn is_fenced(&self) -> bool {
-        self.sync_replication.as_ref().is_some_and(|sync| sync.admission.is_limited && !sync.admission.is_open)
+        self.sync_replication.as_deref().is_some_and(SyncReplication::is_fenced)
     }
 
     /// Do the in-sync replicas have the writes of this epoch, which has some?
@@ -308,6 +318,6 @@ impl Server {
     /// Is this rule of the protocol in force? Only the simulator disables one.
     #[inline]
     pub(crate) fn keeps(&self, rule: Rule) -> bool {
-        self.debug.broken_rule != Some(rule)
+        self.debug.keeps(rule)
     }
 }

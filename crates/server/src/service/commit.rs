@@ -10,6 +10,7 @@ use crate::base::time::MonoTime;
 use crate::persistence::state::Purpose;
 use crate::server::client::wake::wake_synced;
 use crate::server::{Client, Server};
+use crate::service::replication::ReplicationContext;
 
 use super::aof::{self, Postpone, backup, rewrite};
 use super::cluster::setslot;
@@ -60,11 +61,16 @@ pub fn route(server: &mut Server, event: Option<Event>) {
         Event::SnapshotEnded(running, end) => match running.purpose {
             Purpose::AofRewrite => rewrite::finish(server, &running, end),
             Purpose::Replicas => master::snapshot_ended(server, &end),
-            Purpose::SafetyCopy => safety_copy::finish(server, &end),
+            Purpose::SafetyCopy => safety_copy::finish(&mut ReplicationContext::of(server), &end),
             Purpose::Rdb => {}
         },
         Event::ReplicaOnline => {
-            setslot::tell_all(server);
+            setslot::tell_all(
+                server.sync_replication.as_deref(),
+                &server.replication,
+                server.cluster.as_deref(),
+                &mut server.propagation,
+            );
             setslot::wake(server);
         }
         Event::Replicated => setslot::wake(server),

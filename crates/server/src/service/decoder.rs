@@ -4,7 +4,7 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use crate::base::time::MonoTime;
-use crate::config::RdbVersionCheck;
+use crate::config::{Config, RdbVersionCheck};
 use crate::keyspace::DbIndex;
 use crate::keyspace::load::OnExisting;
 use crate::persistence::load::{LoadSource, Loading, RdbSource};
@@ -32,8 +32,8 @@ pub fn load_options(server: &Server) -> LoadOptions {
 }
 
 /// The path of the RDB file.
-pub fn rdb_path(server: &Server) -> PathBuf {
-    Path::new(server.config.dbfilename.display().as_ref()).to_owned()
+pub fn rdb_path(config: &Config) -> PathBuf {
+    Path::new(config.dbfilename.display().as_ref()).to_owned()
 }
 
 /// Begins to load the RDB file. False if there is none.

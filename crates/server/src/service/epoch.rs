@@ -69,7 +69,7 @@ pub(super) fn end(server: &mut Server) {
         sync.members.push(epoch, server.replication.offset(), MonoTime(server.host.mono_us()));
     }
     if !exported.is_empty() {
-        export::feed(server, &exported);
+        export::feed(&mut server.slot_moves, &server.keyspace, &server.commands, &exported);
     }
 }
 

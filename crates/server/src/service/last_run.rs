@@ -2,9 +2,13 @@
 
 use std::path::Path;
 
+use crate::base::host::Host;
 use crate::base::log;
 use crate::cluster::Cluster;
 use crate::cluster::wire::Durability;
+use crate::config::Config;
+use crate::persistence::Persistence;
+use crate::persistence::aof::Aof;
 use crate::persistence::last_run::{LastRun, RunFiles, RunState};
 use crate::persistence::state::Purpose;
 use crate::server::Server;
@@ -14,11 +18,11 @@ use super::decoder;
 use super::replication::master;
 
 /// Finds out how the previous process ended. Called before loading changes any file.
-pub(super) fn read(server: &mut Server) {
-    if server.cluster.is_some() {
-        server.persistence.last_run = files(server).read(&*server.host.disk());
+pub(super) fn read(persistence: &mut Persistence, cluster: Option<&Cluster>, host: &dyn Host, config: &Config) {
+    if cluster.is_some() {
+        persistence.last_run = files(&persistence.aof, host, config).read(&*host.disk());
     }
-    if server.persistence.last_run == LastRun::FilesReplaced {
+    if persistence.last_run == LastRun::FilesReplaced {
         log::notice("The data files are not the ones that this node last wrote");
     }
 }
@@ -33,7 +37,8 @@ pub fn cron(server: &mut Server) {
         return;
     }
     server.persistence.last_run = LastRun::Stopped;
-    let (files, replid) = (files(server), server.replication.replid.clone());
+    let (files, replid) =
+        (files(&server.persistence.aof, &*server.host, &server.config), server.replication.replid.clone());
     let state = run_state(server, cluster);
     let version = Some((
         files.clone(),
@@ -76,19 +81,20 @@ pub(super) fn note_shutdown(server: &Server) {
         LastRun::Crashed { state: state @ RunState::Replica(_), .. } if !server.is_replica() => state.clone(),
         LastRun::Crashed { .. } | LastRun::Stopped => RunState::Stopped,
     };
-    files(server).write(&*server.host.disk(), state, &server.replication.replid);
+    files(&server.persistence.aof, &*server.host, &server.config).write(
+        &*server.host.disk(),
+        state,
+        &server.replication.replid,
+    );
 }
 
-fn files(server: &Server) -> RunFiles {
-    let (disk, aof) = (server.host.disk(), &server.persistence.aof);
-    let nodes_conf = disk.absolute(Path::new(server.config.cluster_config_file.display().as_ref()));
+fn files(aof: &Aof, host: &dyn Host, config: &Config) -> RunFiles {
+    let disk = host.disk();
+    let nodes_conf = disk.absolute(Path::new(config.cluster_config_file.display().as_ref()));
     let record = nodes_conf.with_file_name(format!(".{}.run", nodes_conf.file_name().unwrap_or_default().display()));
-    let mut aof_files = aof
-        .manifest
-        .files()
-        .filter(|_| server.config.appendonly)
-        .map(|file| disk.absolute(&aof.names.path(&file.name)));
+    let mut aof_files =
+        aof.manifest.files().filter(|_| config.appendonly).map(|file| disk.absolute(&aof.names.path(&file.name)));
     let base = aof.manifest.base.as_ref().and_then(|_| aof_files.next());
-    let snapshot = base.unwrap_or_else(|| disk.absolute(&decoder::rdb_path(server)));
+    let snapshot = base.unwrap_or_else(|| disk.absolute(&decoder::rdb_path(config)));
     RunFiles { record, snapshot, incremental: aof_files.collect() }
 }

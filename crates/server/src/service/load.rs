@@ -11,10 +11,10 @@ use crate::base::time::MonoTime;
 use crate::keyspace::load::OnExisting;
 use crate::keyspace::{Keyspace, indexes};
 use crate::persistence::Persistence;
-use crate::persistence::aof::AofState;
 use crate::persistence::aof::loader::{AofSource, FileToLoad, TornEnd};
 use crate::persistence::aof::manifest::{Manifest, path_of};
 use crate::persistence::aof::reader::CommandBatch;
+use crate::persistence::aof::{Aof, AofState};
 use crate::persistence::claims::Claimant;
 use crate::persistence::load::Loaded;
 use crate::persistence::rdb::load::{LoadError, LoadOptions, LoadReport, REDIS_8_STREAM};
@@ -22,6 +22,8 @@ use crate::persistence::state::{LoadedAside, LoadedFrom};
 use crate::search::Budget;
 use crate::server::scripting::Freeing;
 use crate::server::{Client, ClientFlags, ClientIndex, Server};
+use crate::service::PersistenceContext;
+use crate::service::slot_migration::MigrationContext;
 
 use super::aof;
 use super::aof::{backup, rewrite};
@@ -64,11 +66,11 @@ fn begin_aof(server: &mut Server) -> Result<bool, LoadError> {
 }
 
 /// Reads the manifest, if there is one. Logs the reason and returns false if it is unreadable or invalid.
-fn read_manifest(server: &mut Server) -> bool {
-    let names = aof::names(server);
+fn read_manifest(cx: &mut PersistenceContext<'_>) -> bool {
+    let names = aof::names(cx.config);
     let path = names.path(&names.manifest());
-    server.persistence.aof.names = names;
-    let parsed = match disk::read_all(&*server.host.disk(), &path) {
+    cx.persistence.aof.names = names;
+    let parsed = match disk::read_all(&*cx.host.disk(), &path) {
         Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => Ok(Manifest::default()),
         Err(error) => {
             let (name, why) = (path.display(), reason(&error));
@@ -79,7 +81,7 @@ fn read_manifest(server: &mut Server) -> bool {
     };
     match parsed {
         Ok(manifest) => {
-            server.persistence.aof.manifest = manifest;
+            cx.persistence.aof.manifest = manifest;
             true
         }
         Err(bad) => {
@@ -90,9 +92,8 @@ fn read_manifest(server: &mut Server) -> bool {
 }
 
 /// Upgrades an old-style single-file AOF to the base file of a multi-part AOF.
-fn upgrade_old_file(server: &mut Server) -> std::io::Result<()> {
-    let disk = server.host.disk();
-    let aof = &mut server.persistence.aof;
+fn upgrade_old_file(aof: &mut Aof, host: &dyn Host) -> std::io::Result<()> {
+    let disk = host.disk();
     let old = path_of(aof.names.stem());
     if disk.size(&old).is_err() {
         return Ok(());
@@ -158,7 +159,7 @@ pub fn slice(server: &mut Server, budget_us: u64) -> Option<Result<LoadReport, L
                 inserted.err().map(|(db, key)| Err(LoadError::Duplicate { db, key }))
             }
             Loaded::Arrival(name, ranges) => {
-                import::begin_loaded(server, &name, &ranges);
+                import::begin_loaded(&mut MigrationContext::of(server), &name, &ranges);
                 None
             }
             Loaded::Function(code) if let Some(aside) = &mut state.aside => {
@@ -265,7 +266,7 @@ fn repeat(server: &mut Server, index: ClientIndex, argv: &[&[u8]], file: &str) -
         let name = argv.first().map(|name| String::from_utf8_lossy(name)).unwrap_or_default();
         LoadError::Aof(format!("Unknown command '{name}' reading the append only file {file}"))
     };
-    let id = crate::dispatch::lookup_command(server, argv).map_err(|_| unknown())?;
+    let id = crate::dispatch::lookup_command(&server.commands, argv).map_err(|_| unknown())?;
     let result = crate::dispatch::check_arity(server, id, argv).and_then(|()| import::replay(server, index, id, argv));
     if let Err(error) = result {
         let name = server.commands.entry(id).full_name.clone();
@@ -315,13 +316,13 @@ fn run_to_end(server: &mut Server) -> Result<LoadReport, LoadError> {
 /// If the AOF cannot be loaded completely.
 pub fn reload_aof(server: &mut Server) -> Result<(), LoadError> {
     aof::settle_files(server);
-    if !read_manifest(server) {
+    if !read_manifest(&mut PersistenceContext::of(server)) {
         return Err(LoadError::Aof("the manifest is invalid".to_owned()));
     }
-    rewrite::begin_anew(server);
+    rewrite::begin_anew(&mut PersistenceContext::of(server));
     server.keyspace.flush(None, false);
     server.keyspace.clear_catalog();
-    script_libraries::flush_libraries(server, Freeing::Sync);
+    script_libraries::flush_libraries(&mut server.scripting, &mut server.keyspace, Freeing::Sync);
     server.keyspace.events.forget();
     let result = begin_aof(server).and_then(|begun| if begun { run_to_end(server).map(drop) } else { Ok(()) });
     // Fail the backup only after loading, since the AOF may exist solely for the backup.
@@ -343,14 +344,14 @@ fn note_loaded(persistence: &mut Persistence, keyspace: &Keyspace, report: &Load
 
 /// Starts loading the persisted data at startup. The server replies LOADING until `work` has inserted the last key.
 pub fn begin_at_start(server: &mut Server) {
-    if let Err(why) = claim_files(server) {
+    if let Err(why) = claim_files(&mut PersistenceContext::of(server)) {
         log::warning(&format!("{why}. Give this server its own directory (dir), or disable both save and appendonly."));
         return server.exit(1);
     }
-    if !read_manifest(server) {
+    if !read_manifest(&mut PersistenceContext::of(server)) {
         return server.exit(1);
     }
-    super::last_run::read(server);
+    super::last_run::read(&mut server.persistence, server.cluster.as_deref(), &*server.host, &server.config);
     replica::follow_configured(server);
     open_quorum(server);
     if server.is_over {
@@ -377,29 +378,29 @@ pub fn open_quorum(server: &mut Server) {
 /// Starts loading the AOF or the RDB file. Returns false if neither exists.
 fn begin_own_files(server: &mut Server) -> Result<bool, LoadError> {
     if server.config.appendonly {
-        upgrade_old_file(server).map_err(LoadError::Io)?;
+        upgrade_old_file(&mut server.persistence.aof, &*server.host).map_err(LoadError::Io)?;
         // If there is a manifest, its files hold the whole dataset. The directory alone proves nothing: the first
         // startup may have been interrupted.
         if !server.persistence.aof.manifest.is_empty() {
             return begin_aof(server);
         }
     }
-    let path = rdb_path(server);
+    let path = rdb_path(&server.config);
     begin_rdb(server, &path, OnExisting::Refuse)
 }
 
 /// Claims the files that this server is configured to write. Retries briefly, in case another server is shutting down.
-fn claim_files(server: &mut Server) -> Result<(), String> {
-    let (disk, process_id) = (server.host.disk(), server.identity.process_id);
+fn claim_files(cx: &mut PersistenceContext<'_>) -> Result<(), String> {
+    let (disk, process_id) = (cx.host.disk(), cx.identity.process_id);
     let mut tries = CLAIM_TRIES;
     loop {
-        let claimant = Claimant { disk: &*disk, config: &server.config, process_id };
-        let result = server.persistence.claims.follow(claimant);
+        let claimant = Claimant { disk: &*disk, config: cx.config, process_id };
+        let result = cx.persistence.claims.follow(claimant);
         tries -= 1;
         if result.is_ok() || tries == 0 {
             return result;
         }
-        server.host.sleep_us(CLAIM_PAUSE_US);
+        cx.host.sleep_us(CLAIM_PAUSE_US);
     }
 }
 
@@ -450,7 +451,9 @@ fn finish_start(server: &mut Server, from: LoadedFrom) {
         let opened = match from {
             LoadedFrom::Aof => aof::open_at_start(server).map_err(|error| reason(&error)),
             // The append-only file is new, or was turned on while loading: the loaded keys are not in it yet.
-            LoadedFrom::Rdb if adopt_rdb_file(server) => aof::open_at_start(server).map_err(|error| reason(&error)),
+            LoadedFrom::Rdb if adopt_rdb_file(&mut PersistenceContext::of(server)) => {
+                aof::open_at_start(server).map_err(|error| reason(&error))
+            }
             LoadedFrom::Rdb | LoadedFrom::Master => rewrite::turn_on(server),
         };
         if let Err(why) = opened {
@@ -459,19 +462,24 @@ fn finish_start(server: &mut Server, from: LoadedFrom) {
         }
     }
     // Resolve the imports that were in progress when the server stopped.
-    import::settle_imports(server);
-    super::cluster::reconcile_loaded_keys(server);
+    import::settle_imports(&mut MigrationContext::of(server));
+    super::cluster::reconcile_loaded_keys(
+        &mut server.slot_moves,
+        &mut server.keyspace,
+        server.cluster.as_deref_mut(),
+        server.now,
+    );
     announce_ready(server);
 }
 
 /// Hard-links the loaded RDB file as the base of the first AOF, so that there is no window in which a crash loses
 /// acknowledged writes. Returns false if an AOF already exists or the link cannot be created.
-fn adopt_rdb_file(server: &mut Server) -> bool {
-    let (disk, path) = (server.host.disk(), rdb_path(server));
-    if !server.persistence.aof.manifest.is_empty() || aof::prepare(server).is_err() {
+fn adopt_rdb_file(cx: &mut PersistenceContext<'_>) -> bool {
+    let (disk, path) = (cx.host.disk(), rdb_path(cx.config));
+    if !cx.persistence.aof.manifest.is_empty() || aof::prepare(cx).is_err() {
         return false;
     }
-    let aof = &mut server.persistence.aof;
+    let aof = &mut cx.persistence.aof;
     let mut manifest = aof.manifest.clone();
     let base = aof.names.path(&manifest.new_base(&aof.names, true));
     // An earlier startup may have created the link and stopped before writing the manifest.

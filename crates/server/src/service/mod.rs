@@ -15,6 +15,7 @@ mod history;
 pub mod last_run;
 pub mod load;
 pub mod memory;
+mod persistence_context;
 mod propagation_error;
 pub mod replication;
 pub mod search;
@@ -24,3 +25,5 @@ pub mod slot_migration;
 pub mod snapshot;
 pub mod snapshot_queue;
 pub mod sync_replication;
+
+pub use persistence_context::PersistenceContext;

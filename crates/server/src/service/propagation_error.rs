@@ -5,6 +5,7 @@ use crate::base::log;
 use crate::config::PropagationErrorBehavior;
 use crate::resp::CommandError;
 use crate::server::Server;
+use crate::service::sync_replication::SyncContext;
 
 /// Where a propagated command came from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,7 +33,7 @@ pub(super) fn report(server: &mut Server, origin: Origin, name: &str, error: &Co
         log::user_data(&error)
     ));
     if origin == Origin::Master || server.has_in_sync_set() {
-        super::sync_replication::replica::note_failed_command(server);
+        super::sync_replication::replica::note_failed_command(&mut SyncContext::of(server));
     }
     let behavior = server.config.propagation_error_behavior;
     let is_fatal = match origin {

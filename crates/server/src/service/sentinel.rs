@@ -5,6 +5,7 @@ use std::path::Path;
 use crate::acl::file::config_lines;
 use crate::base::commit::CommitEpoch;
 use crate::base::disk::reason;
+use crate::base::host::Host;
 use crate::base::log::{self, Level};
 use crate::config::Config;
 use crate::config::rewrite::{Extent, Owned, rewrite_file};
@@ -12,6 +13,7 @@ use crate::pubsub::Kind;
 use crate::sentinel::{Output, ScriptEnd, is_script_option};
 use crate::server::client::messages;
 use crate::server::{Action, Server};
+use crate::service::sync_replication::SyncContext;
 
 /// The code of a script that could not be started: it is not tried again.
 const NOT_STARTED: i32 = 2;
@@ -46,7 +48,12 @@ pub fn apply_outputs(server: &mut Server) {
                 }
             }
             Output::QuorumRequest { instance, group, payload } => {
-                super::sync_replication::voting::handle_server_request(server, instance, &group, &payload);
+                super::sync_replication::voting::handle_server_request(
+                    &mut SyncContext::of(server),
+                    instance,
+                    &group,
+                    &payload,
+                );
             }
             Output::KillScript { script } => server.host.kill_program(script),
             Output::Crash => {
@@ -94,8 +101,8 @@ fn option_and_master(words: usize) -> usize {
 }
 
 /// What is wrong about the path of a script, if this option of a master is one.
-pub fn refuse_script(server: &mut Server, option: &str, path: &str) -> Option<&'static str> {
-    if !is_script_option(option) || path.is_empty() || server.host.is_program(path) {
+pub fn refuse_script(host: &mut dyn Host, option: &str, path: &str) -> Option<&'static str> {
+    if !is_script_option(option) || path.is_empty() || host.is_program(path) {
         return None;
     }
     Some(match option.eq_ignore_ascii_case("notification-script") {

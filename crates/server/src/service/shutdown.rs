@@ -13,6 +13,8 @@ use crate::server::client::wake::{unblock_client, wait_for_end};
 use crate::server::{
     Client, ClientFlags, ClientId, ClientIndex, HandOver, PauseCause, Server, ShutdownRequest, ShutdownWait,
 };
+use crate::service::PersistenceContext;
+use crate::service::sync_replication::SyncContext;
 
 use super::aof::rewrite;
 use super::cluster::durability;
@@ -52,14 +54,14 @@ pub fn begin(server: &mut Server, request: ShutdownRequest, index: Option<Client
             }
         }
         if let Some(index) = index {
-            wait_for_end(server, index);
+            wait_for_end(&mut server.clients, index);
         }
         return;
     }
     if !finish(server, request)
         && let Some(index) = index
     {
-        write_error(server, index, FAILED);
+        write_error(&mut server.clients, &mut server.stats, &mut server.actions, index, FAILED);
     }
 }
 
@@ -67,7 +69,11 @@ pub fn begin(server: &mut Server, request: ShutdownRequest, index: Option<Client
 fn hands_over(server: &mut Server, request: ShutdownRequest) -> bool {
     let now = server.now;
     let has_successor = match server.has_in_sync_set() {
-        true => sync_replication::master::has_successor(server),
+        true => sync_replication::master::has_successor(
+            server.sync_replication.as_deref(),
+            &server.replication,
+            server.now.mono,
+        ),
         false => online(server).any(|(_, replica)| replica.capa_russet),
     };
     let kept = if request.failover { Durability::None } else { durability(&server.config) };
@@ -75,7 +81,7 @@ fn hands_over(server: &mut Server, request: ShutdownRequest) -> bool {
         && has_successor
         && match &mut server.cluster {
             Some(cluster) => cluster.hand_over_keeping(now, kept),
-            None => sync_replication::voting::ask_for_failover(server),
+            None => sync_replication::voting::ask_for_failover(&mut SyncContext::of(server)),
         }
 }
 
@@ -157,7 +163,7 @@ pub fn resume(server: &mut Server) {
 /// Checks whether a replica has taken over. False if there is nothing left to wait for.
 fn is_leaving(server: &mut Server) -> bool {
     if server.cluster.as_ref().is_some_and(|cluster| cluster.is_handing_over())
-        || sync_replication::voting::awaits_failover(server)
+        || sync_replication::voting::awaits_failover(&SyncContext::of(server))
     {
         return true;
     }
@@ -254,7 +260,7 @@ fn tell_of_replicas(server: &Server) {
             in_sync += 1;
             continue;
         }
-        let name = master::name_of(server, client);
+        let name = master::name_of(&server.replication, &server.clients, client);
         let (lag, state) = (replica.lag(now), replica.state_name());
         log::warning(&format!(
             "Lagging replica {name} reported offset {behind} behind master, lag={lag}, state={state}."
@@ -278,7 +284,7 @@ fn prepare_append_only_file(server: &mut Server, request: ShutdownRequest) -> bo
             log::warning("Writing initial AOF. Exiting anyway.");
         }
         log::warning("There is a child rewriting the AOF. Killing it!");
-        rewrite::abandon(server);
+        rewrite::abandon(&mut PersistenceContext::of(server));
     }
     if server.persistence.aof.state != AofState::Off {
         log::notice("Calling fsync() on the AOF file.");
@@ -302,7 +308,7 @@ fn prepare(server: &mut Server, request: ShutdownRequest) -> bool {
     let is_ready = server.persistence.loading.is_some() || save_for_the_last_time(server, request);
     if is_ready {
         server.stop_serving();
-        full_sync::remove_file(server);
+        full_sync::remove_file(&mut server.replication, &mut *server.host);
         // A replacement server can claim the files at once, however long this process takes to exit.
         server.persistence.claims = Claims::default();
     }
@@ -314,7 +320,7 @@ fn save_for_the_last_time(server: &mut Server, request: ShutdownRequest) -> bool
         // The script will never finish, so its changes are discarded.
         server.propagation.discard_unit(running.unit);
     }
-    if snapshot::cancel_for_good(server) {
+    if snapshot::cancel_for_good(&mut server.persistence, &mut server.keyspace, &*server.host) {
         log::warning("Aborting the background save in progress.");
     }
     if !prepare_append_only_file(server, request) {
@@ -335,7 +341,7 @@ fn save_for_the_last_time(server: &mut Server, request: ShutdownRequest) -> bool
     }
     aof::note_end(server);
     super::last_run::note_shutdown(server);
-    super::sync_replication::state_file::note_shutdown(server, has_saved);
+    super::sync_replication::state_file::note_shutdown(&mut SyncContext::of(server), has_saved);
     true
 }
 

@@ -5,10 +5,12 @@ use std::path::{Path, PathBuf};
 
 use crate::base::account::Account;
 use crate::base::disk::reason;
+use crate::base::host::Host;
 use crate::base::job::Urgency;
 use crate::base::log;
-use crate::config::RdbDialect;
-use crate::keyspace::{AccessPolicy, SnapshotSize, SnapshotStep};
+use crate::base::time::Now;
+use crate::config::{Config, RdbDialect};
+use crate::keyspace::{AccessPolicy, Keyspace, SnapshotSize, SnapshotStep};
 use crate::persistence::Persistence;
 use crate::persistence::aof::AofState;
 use crate::persistence::claims::{Claimant, Written};
@@ -19,8 +21,10 @@ use crate::persistence::rdb::save::FileSink;
 use crate::persistence::rdb::writer::{AccessNote, RdbOptions, RdbWriter};
 use crate::persistence::snapshot::{PieceSink, Snapshot, SnapshotEnd, SnapshotOptions};
 use crate::persistence::state::{Purpose, Running};
-use crate::server::memory::SCAN_WINDOW_MAX;
+use crate::replication::spool::Sharing;
+use crate::server::memory::{Memory, SCAN_WINDOW_MAX};
 use crate::server::{REDIS_VERSION, Server, VALKEY_VERSION};
+use crate::service::PersistenceContext;
 use crate::storage::module::Fidelity;
 
 use super::epoch;
@@ -63,7 +67,7 @@ fn begin(server: &mut Server, how: Waiting) -> Result<(), SaveRefusal> {
     if server.persistence.refuses_saves() || server.persistence.rdb_waits {
         return Err(SaveRefusal::Busy);
     }
-    claim(server, Written::Rdb).map_err(SaveRefusal::Taken)?;
+    claim(&mut PersistenceContext::of(server), Written::Rdb).map_err(SaveRefusal::Taken)?;
     server.persistence.last_try_at = Some(server.now.mono);
     if !is_free(server) {
         server.persistence.rdb_waits = true;
@@ -76,7 +80,7 @@ fn begin(server: &mut Server, how: Waiting) -> Result<(), SaveRefusal> {
     let dirty = server.keyspace.dirty;
     let size = server.keyspace.begin_snapshot();
     let sink = rdb_sink(server, size.clone(), how);
-    start(server, sink, Purpose::Rdb, how, &size, dirty).map_err(|why| {
+    start(&mut PersistenceContext::of(server), sink, Purpose::Rdb, how, &size, dirty).map_err(|why| {
         log::warning(&format!("Can't save in background: {why}"));
         note_failure(&mut server.persistence);
         SaveRefusal::Failed(why)
@@ -84,21 +88,20 @@ fn begin(server: &mut Server, how: Waiting) -> Result<(), SaveRefusal> {
 }
 
 /// Claims a file that this server is about to write. Fails if another server writes to it.
-pub(super) fn claim(server: &mut Server, written: Written) -> Result<(), String> {
-    let (disk, process_id) = (server.host.disk(), server.identity.process_id);
-    let claimant = Claimant { disk: &*disk, config: &server.config, process_id };
-    server.persistence.claims.claim(written, claimant).inspect_err(|why| log::warning(why))
+pub(super) fn claim(cx: &mut PersistenceContext<'_>, written: Written) -> Result<(), String> {
+    let (disk, process_id) = (cx.host.disk(), cx.identity.process_id);
+    let claimant = Claimant { disk: &*disk, config: cx.config, process_id };
+    cx.persistence.claims.claim(written, claimant).inspect_err(|why| log::warning(why))
 }
 
 /// Releases the claims on files that this server writes only on request, once they are written.
-pub fn give_back_claims(server: &mut Server) {
-    let persistence = &mut server.persistence;
-    if server.config.save.0.is_empty() && !persistence.is_saving() {
+pub fn give_back_claims(persistence: &mut Persistence, config: &Config) {
+    if config.save.0.is_empty() && !persistence.is_saving() {
         persistence.claims.give_back(Written::Rdb);
     }
     let aof = &persistence.aof;
     let is_written = aof.state != AofState::Off || aof.is_rewriting() || aof.turning_off.is_some();
-    if !server.config.appendonly && !is_written {
+    if !config.appendonly && !is_written {
         persistence.claims.give_back(Written::Aof);
     }
 }
@@ -114,14 +117,14 @@ pub(super) fn is_free(server: &Server) -> bool {
 
 /// Starts the writer job for a snapshot that the keyspace has already begun.
 pub(super) fn start(
-    server: &mut Server,
+    cx: &mut PersistenceContext<'_>,
     sink: Box<dyn PieceSink>,
     purpose: Purpose,
     how: Waiting,
     size: &SnapshotSize,
     dirty: u64,
 ) -> Result<(), String> {
-    let config = &server.config;
+    let config = cx.config;
     let options = SnapshotOptions {
         key_delay_us: config.rdb_key_save_delay,
         urgency: match how {
@@ -135,17 +138,17 @@ pub(super) fn start(
             }
         },
     };
-    let buffers = server.keyspace.ledger().charge(Account::Snapshots, 0);
-    let (snapshot, job) = Snapshot::with_charge(sink, buffers, options, server.host.wake(), server.host.sleep());
-    if let Err(error) = server.host.spawn("snapshot", job) {
-        server.keyspace.discard_snapshot();
+    let buffers = cx.keyspace.ledger().charge(Account::Snapshots, 0);
+    let (snapshot, job) = Snapshot::with_charge(sink, buffers, options, cx.host.wake(), cx.host.sleep());
+    if let Err(error) = cx.host.spawn("snapshot", job) {
+        cx.keyspace.discard_snapshot();
         return Err(reason(&error));
     }
-    server.persistence.running = Some(Running {
+    cx.persistence.running = Some(Running {
         last_sign: (0, 0),
         snapshot,
         purpose,
-        started: server.now.mono,
+        started: cx.now.mono,
         keys: size.keys(),
         dirty,
         all_taken: false,
@@ -260,12 +263,12 @@ pub fn rdb_options(server: &Server, size: SnapshotSize, is_aof_base: bool) -> Rd
 
 /// Blocks until a running snapshot that is not an RDB save has ended.
 #[must_use]
-pub(super) fn wait_for_other(server: &mut Server) -> Option<Event> {
-    while server.persistence.running.as_ref().is_some_and(|running| running.purpose != Purpose::Rdb) {
-        if let Some(event) = take_all(server).or_else(|| end_if_written(server)) {
+pub(super) fn wait_for_other(cx: &mut PersistenceContext<'_>) -> Option<Event> {
+    while cx.persistence.running.as_ref().is_some_and(|running| running.purpose != Purpose::Rdb) {
+        if let Some(event) = take_all(cx).or_else(|| end_if_written(cx)) {
             return Some(event);
         }
-        server.host.wait_for_jobs();
+        cx.host.wait_for_jobs();
     }
     None
 }
@@ -281,15 +284,15 @@ pub(super) fn save_blocking(server: &mut Server) -> Result<(), SaveRefusal> {
     server.persistence.rdb_waits = false;
     begin(server, Waiting::Yes)?;
     loop {
-        let event = take_all(server);
+        let event = take_all(&mut PersistenceContext::of(server));
         debug_assert!(event.is_none(), "an RDB save concerns no other subsystem");
         let Some(running) = &server.persistence.running else { return Ok(()) };
         if let Some(end) = running.snapshot.end() {
             server.persistence.running = None;
-            give_back_claims(server);
+            give_back_claims(&mut server.persistence, &server.config);
             return match end {
                 SnapshotEnd::Written(_) => {
-                    note_success(server, server.keyspace.dirty);
+                    note_success(&mut server.persistence, server.now, server.keyspace.dirty);
                     log::notice("DB saved on disk");
                     Ok(())
                 }
@@ -305,29 +308,29 @@ pub(super) fn save_blocking(server: &mut Server) -> Result<(), SaveRefusal> {
 }
 
 /// Scans the rest of the snapshot while all clients are blocked.
-fn take_all(server: &mut Server) -> Option<Event> {
-    while !all_is_taken(server) {
-        if awaits_replicas(server) {
+fn take_all(cx: &mut PersistenceContext<'_>) -> Option<Event> {
+    while !all_is_taken(cx.persistence) {
+        if awaits_replicas(cx.persistence, cx.sharing) {
             // Nothing is sent while the event loop is blocked, so the rest of the snapshot would pile up in memory.
-            return finish(server, SnapshotEnd::Failed("a foreground save cannot wait for a slow replica".to_owned()));
+            return finish(cx, SnapshotEnd::Failed("a foreground save cannot wait for a slow replica".to_owned()));
         }
-        take_step(server);
-        if server.keyspace.snapshot_bytes_held() >= server.memory.scan_window() {
-            server.host.wait_for_jobs();
+        take_step(cx.persistence, cx.keyspace);
+        if cx.keyspace.snapshot_bytes_held() >= cx.memory.scan_window() {
+            cx.host.wait_for_jobs();
         }
     }
     None
 }
 
-fn all_is_taken(server: &Server) -> bool {
-    server.persistence.running.as_ref().is_none_or(|running| running.all_taken)
+fn all_is_taken(persistence: &Persistence) -> bool {
+    persistence.running.as_ref().is_none_or(|running| running.all_taken)
 }
 
 /// Advances the snapshot by one step and sends the full pieces to the writer.
-fn take_step(server: &mut Server) -> SnapshotStep {
-    let step = server.keyspace.snapshot_step();
-    send_pieces(server);
-    if let Some(running) = &mut server.persistence.running
+fn take_step(persistence: &mut Persistence, keyspace: &mut Keyspace) -> SnapshotStep {
+    let step = keyspace.snapshot_step();
+    send_pieces(persistence, keyspace);
+    if let Some(running) = &mut persistence.running
         && step == SnapshotStep::Done
         && !running.all_taken
     {
@@ -338,23 +341,22 @@ fn take_step(server: &mut Server) -> SnapshotStep {
 }
 
 /// Sends the full pieces to the writer: entries copied by the scan, and by commands before modifying them.
-fn send_pieces(server: &mut Server) {
-    let Some(running) = &mut server.persistence.running else { return };
-    running.copied_peak = running.copied_peak.max(server.keyspace.ledger().bytes(Account::Snapshots));
-    server.keyspace.take_snapshot_pieces().into_iter().for_each(|piece| running.snapshot.send(piece));
+fn send_pieces(persistence: &mut Persistence, keyspace: &mut Keyspace) {
+    let Some(running) = &mut persistence.running else { return };
+    running.copied_peak = running.copied_peak.max(keyspace.ledger().bytes(Account::Snapshots));
+    keyspace.take_snapshot_pieces().into_iter().for_each(|piece| running.snapshot.send(piece));
 }
 
 /// Is there a snapshot to advance, and memory for more copies?
-pub fn wants_slice(server: &Server) -> bool {
-    let has_snapshot = server.keyspace.is_discarding_snapshot()
-        || (server.persistence.running.is_some() && server.keyspace.is_snapshotting());
-    has_snapshot && server.keyspace.snapshot_bytes_held() < server.memory.scan_window() && !awaits_replicas(server)
+pub fn wants_slice(persistence: &Persistence, keyspace: &Keyspace, sharing: &Option<Sharing>, memory: &Memory) -> bool {
+    let has_snapshot =
+        keyspace.is_discarding_snapshot() || (persistence.running.is_some() && keyspace.is_snapshotting());
+    has_snapshot && keyspace.snapshot_bytes_held() < memory.scan_window() && !awaits_replicas(persistence, sharing)
 }
 
 /// Is the running snapshot paused until replicas have read more of it?
-fn awaits_replicas(server: &Server) -> bool {
-    server.persistence.is_running(Purpose::Replicas)
-        && server.sharing.as_ref().is_some_and(|sharing| sharing.spool.is_congested())
+fn awaits_replicas(persistence: &Persistence, sharing: &Option<Sharing>) -> bool {
+    persistence.is_running(Purpose::Replicas) && sharing.as_ref().is_some_and(|sharing| sharing.spool.is_congested())
 }
 
 /// Is the snapshot throttled because requests are being served?
@@ -363,113 +365,110 @@ pub fn is_held_back(server: &Server) -> bool {
 }
 
 /// Called after a turn of `turn_us` microseconds: advances the snapshot for as long as its pace allows.
-pub fn slice(server: &mut Server, turn_us: u64) {
-    if server.persistence.running.is_some() && server.keyspace.snapshot_bytes_held() >= server.memory.scan_window() / 2
-    {
+pub fn slice(cx: &mut PersistenceContext<'_>, turn_us: u64) {
+    if cx.persistence.running.is_some() && cx.keyspace.snapshot_bytes_held() >= cx.memory.scan_window() / 2 {
         // The writer has fallen behind, perhaps because it shares this CPU.
-        server.host.give_way();
+        cx.host.give_way();
     }
-    if !server.keyspace.is_snapshotting() {
-        server.persistence.pace = Pace::new();
+    if !cx.keyspace.is_snapshotting() {
+        cx.persistence.pace = Pace::new();
         return;
     }
     // Pieces are sent even while the scan waits for memory, because commands keep filling them.
-    send_pieces(server);
-    let mut before = server.host.mono_us();
-    server.persistence.pace.turn(before, turn_us);
-    while server.persistence.pace.may_continue() && wants_slice(server) {
-        if take_step(server) == SnapshotStep::Done {
+    send_pieces(cx.persistence, cx.keyspace);
+    let mut before = cx.host.mono_us();
+    cx.persistence.pace.turn(before, turn_us);
+    while cx.persistence.pace.may_continue() && wants_slice(cx.persistence, cx.keyspace, cx.sharing, cx.memory) {
+        if take_step(cx.persistence, cx.keyspace) == SnapshotStep::Done {
             return;
         }
-        let after = server.host.mono_us();
-        server.persistence.pace.spent(after - before, after);
+        let after = cx.host.mono_us();
+        cx.persistence.pace.spent(after - before, after);
         before = after;
     }
 }
 
 /// Fails a snapshot that has delayed writers for `us` microseconds without writing anything.
 #[must_use]
-pub(super) fn fail_as_stopped(server: &mut Server, us: u64) -> Option<Event> {
+pub(super) fn fail_as_stopped(cx: &mut PersistenceContext<'_>, us: u64) -> Option<Event> {
     let why = format!("nothing was written for {} seconds, and no memory is left for further changes", us / 1_000_000);
-    finish(server, SnapshotEnd::Failed(why))
+    finish(cx, SnapshotEnd::Failed(why))
 }
 
 /// Aborts the snapshot, because the process is near its memory limit. The disk is not at fault, so a save is retried
 /// later. Until then it counts as in progress.
 #[must_use]
-pub(super) fn abort_for_memory(server: &mut Server) -> Option<Event> {
+pub(super) fn abort_for_memory(cx: &mut PersistenceContext<'_>) -> Option<Event> {
     const WHY: &str = "the process is near its memory limit";
-    if !server.persistence.is_running(Purpose::Rdb) {
-        return finish(server, SnapshotEnd::Failed(WHY.to_owned()));
+    if !cx.persistence.is_running(Purpose::Rdb) {
+        return finish(cx, SnapshotEnd::Failed(WHY.to_owned()));
     }
     log::warning(&format!("Background saving postponed: {WHY}"));
-    cancel(server);
-    server.persistence.rdb_waits = true;
-    server.persistence.saves_resume_at = server.now.mono.plus_us(RESUME_US);
+    cancel(cx.persistence, cx.keyspace);
+    cx.persistence.rdb_waits = true;
+    cx.persistence.saves_resume_at = cx.now.mono.plus_us(RESUME_US);
     None
 }
 
 /// Completes the running snapshot if its writer has finished.
 #[must_use]
-pub(super) fn end_if_written(server: &mut Server) -> Option<Event> {
-    let end = server.persistence.running.as_ref()?.snapshot.end()?;
-    finish(server, end)
+pub(super) fn end_if_written(cx: &mut PersistenceContext<'_>) -> Option<Event> {
+    let end = cx.persistence.running.as_ref()?.snapshot.end()?;
+    finish(cx, end)
 }
 
 /// Records the result of an RDB save. Any other snapshot is reported to its consumer.
-fn finish(server: &mut Server, end: SnapshotEnd) -> Option<Event> {
-    let running = server.persistence.running.take()?;
+fn finish(cx: &mut PersistenceContext<'_>, end: SnapshotEnd) -> Option<Event> {
+    let running = cx.persistence.running.take()?;
     // Free the key names recorded for the snapshot's holds, which are not charged to any memory account.
-    server.keyspace.garbage.retention.prune();
+    cx.keyspace.garbage.retention.prune();
     if running.purpose != Purpose::Rdb {
         return Some(Event::SnapshotEnded(Box::new(running), end));
     }
-    let seconds = server.now.mono.since(running.started) / 1_000_000;
-    server.persistence.last_bgsave_seconds = seconds as i64;
-    server.persistence.last_copied = running.copied_peak;
-    give_back_claims(server);
+    let seconds = cx.now.mono.since(running.started) / 1_000_000;
+    cx.persistence.last_bgsave_seconds = seconds as i64;
+    cx.persistence.last_copied = running.copied_peak;
+    give_back_claims(cx.persistence, cx.config);
     match end {
         SnapshotEnd::Written(_) => {
-            note_success(server, running.dirty);
+            note_success(cx.persistence, cx.now, running.dirty);
             log::notice("DB saved on disk");
             log::notice("Background saving terminated with success");
         }
         SnapshotEnd::Failed(why) => {
-            server.keyspace.discard_snapshot();
+            cx.keyspace.discard_snapshot();
             log::warning(&format!("Write error saving DB on disk: {why}"));
             log::warning("Background saving error");
-            note_failure(&mut server.persistence);
+            note_failure(cx.persistence);
         }
     }
     None
 }
 
 /// Cancels a running save as if it had never begun. Returns whether there was one.
-pub fn cancel(server: &mut Server) -> bool {
-    server.persistence.rdb_scheduled = false;
-    let waited = std::mem::take(&mut server.persistence.rdb_waits);
-    if !server.persistence.is_running(Purpose::Rdb) {
+pub fn cancel(persistence: &mut Persistence, keyspace: &mut Keyspace) -> bool {
+    persistence.rdb_scheduled = false;
+    let waited = std::mem::take(&mut persistence.rdb_waits);
+    if !persistence.is_running(Purpose::Rdb) {
         return waited;
     }
-    server.persistence.running = None;
-    server.keyspace.discard_snapshot();
+    persistence.running = None;
+    keyspace.discard_snapshot();
     true
 }
 
 /// Like `cancel`, for when the existing RDB file must no longer change, or the dataset is about to be replaced.
-pub(super) fn cancel_for_good(server: &mut Server) -> bool {
-    let was_there = cancel(server);
-    if was_there && let Some(temp) = server.persistence.temp_file.take() {
+pub(super) fn cancel_for_good(persistence: &mut Persistence, keyspace: &mut Keyspace, host: &dyn Host) -> bool {
+    let was_there = cancel(persistence, keyspace);
+    if was_there && let Some(temp) = persistence.temp_file.take() {
         // The writer thread may still rename the temporary file, or the process may exit before the writer deletes it.
         // The file may also be gone already.
-        let _ = server.host.disk().remove(&temp);
+        let _ = host.disk().remove(&temp);
     }
     was_there
 }
 
-fn note_success(server: &mut Server, dirty: u64) {
-    let now = server.now;
-    let persistence = &mut server.persistence;
+fn note_success(persistence: &mut Persistence, now: Now, dirty: u64) {
     persistence.dirty_saved = dirty;
     persistence.last_save = now.unix().seconds();
     persistence.last_save_at = now.mono;
@@ -488,7 +487,7 @@ pub fn cron(server: &mut Server) {
     if server.persistence.loading.is_some() {
         return;
     }
-    give_back_claims(server);
+    give_back_claims(&mut server.persistence, &server.config);
     if server.persistence.running.is_some() {
         if let Some(running) = &server.persistence.running {
             running.snapshot.set_key_delay(server.config.rdb_key_save_delay);

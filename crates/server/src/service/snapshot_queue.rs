@@ -3,6 +3,7 @@
 
 use crate::base::log;
 use crate::server::Server;
+use crate::service::PersistenceContext;
 
 use super::aof::{backup, rewrite};
 use super::commit;
@@ -12,7 +13,7 @@ use super::snapshot::{self, SaveRefusal};
 /// Handles the end of the running snapshot, and starts the next one.
 pub fn settle(server: &mut Server) {
     master::share(server);
-    let event = snapshot::end_if_written(server);
+    let event = snapshot::end_if_written(&mut PersistenceContext::of(server));
     commit::route(server, event);
     master::begin_snapshot(server);
     if server.persistence.rdb_waits
@@ -41,7 +42,7 @@ pub fn save_now(server: &mut Server) -> Result<(), SaveRefusal> {
     if server.persistence.loading.is_some() {
         return Err(SaveRefusal::Failed("only a part of the data is loaded".to_owned()));
     }
-    while let Some(event) = snapshot::wait_for_other(server) {
+    while let Some(event) = snapshot::wait_for_other(&mut PersistenceContext::of(server)) {
         commit::route(server, Some(event));
     }
     snapshot::save_blocking(server)

@@ -6,8 +6,8 @@ mod get;
 mod throttle;
 mod write;
 
-use crate::keyspace::{DbIndex, KeepTtl, Notify};
-use crate::server::{Command, Server};
+use crate::keyspace::{DbIndex, KeepTtl, Keyspace, Notify};
+use crate::server::{Command, Propagation, Server};
 use crate::storage::{NewValue, Type};
 
 /// The family. CACHE.SET must follow CACHE.GET, which checks the permission for it by command number.
@@ -15,15 +15,23 @@ pub const COMMANDS: &[Command] =
     &[get::GET, write::SET, write::ABSENT, write::INVALIDATE, write::RELEASE, throttle::THROTTLE];
 
 /// Stores a string with the events of SET, and propagates it as SET. `text` is the value as GET returns it.
-fn store(server: &mut Server, index: DbIndex, key: &[u8], value: NewValue<'_>, text: &[u8], expire_at: Option<i64>) {
-    let mut db = server.keyspace.db(index);
+fn store(
+    keyspace: &mut Keyspace,
+    propagation: &mut Propagation,
+    index: DbIndex,
+    key: &[u8],
+    value: NewValue<'_>,
+    text: &[u8],
+    expire_at: Option<i64>,
+) {
+    let mut db = keyspace.db(index);
     db.set_value(key, Type::String, value, expire_at.map_or(KeepTtl::Clear, KeepTtl::At));
     db.modified(key);
     db.notify(Notify::STRING, "set", key);
-    let Some(at) = expire_at else { return server.propagation.instead(index, &[b"SET", key, text]) };
+    let Some(at) = expire_at else { return propagation.instead(index, &[b"SET", key, text]) };
     db.notify(Notify::GENERIC, "expire", key);
-    if server.propagation.enabled {
-        server.propagation.instead(index, &[b"SET", key, text, b"PXAT", itoa::Buffer::new().format(at).as_bytes()]);
+    if propagation.enabled {
+        propagation.instead(index, &[b"SET", key, text, b"PXAT", itoa::Buffer::new().format(at).as_bytes()]);
     }
 }
 

@@ -113,7 +113,15 @@ fn throttle(cx: &mut ServerContext<'_>) -> CommandResult {
         let (value, expire_at) = (arrival_ns as i64, arrival_ns.div_ceil(MILLISECOND_NS) as i64);
         let mut digits = itoa::Buffer::new();
         let text = if cx.server.propagation.enabled { digits.format(value) } else { "" };
-        store(cx.server, index, key, NewValue::Int(value), text.as_bytes(), Some(expire_at));
+        store(
+            &mut cx.server.keyspace,
+            &mut cx.server.propagation,
+            index,
+            key,
+            NewValue::Int(value),
+            text.as_bytes(),
+            Some(expire_at),
+        );
     }
     // Seconds are rounded up, so that a client that waits for them is not limited again.
     let seconds = |ns: u64| ns.div_ceil(SECOND_NS) as i64;

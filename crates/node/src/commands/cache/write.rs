@@ -5,7 +5,7 @@ use crate::commands::string::expiration::{Base, Expiration, Unit};
 use crate::keyspace::{DbIndex, Keyspace, Notify};
 use crate::resp::CommandError;
 use crate::server::context::Args;
-use crate::server::{Command, CommandResult, Handler, Outcome, Propagation, Server, ServerContext};
+use crate::server::{Command, CommandResult, Handler, Outcome, Propagation, ServerContext};
 use crate::spec::*;
 use crate::storage::Type;
 use crate::types;
@@ -118,11 +118,11 @@ impl<'a> Options<'a> {
     }
 
     /// Jitter only shortens the time to live, so EX and PX remain an upper bound on the age of a hit.
-    fn jittered_ttl_ms(&self, server: &mut Server) -> Option<u64> {
+    fn jittered_ttl_ms(&self, keyspace: &mut Keyspace) -> Option<u64> {
         let ttl_ms = self.ttl_ms?;
         let Some(percent) = self.jitter_percent else { return Some(ttl_ms) };
         let range_ms = (u128::from(ttl_ms) * u128::from(percent) / 100) as u64;
-        Some((ttl_ms - server.keyspace.rng.below(range_ms + 1)).max(1))
+        Some((ttl_ms - keyspace.rng.below(range_ms + 1)).max(1))
     }
 }
 
@@ -132,9 +132,17 @@ fn set(cx: &mut ServerContext<'_>) -> CommandResult {
     if reject_invalid_token(cx, index, options.token) {
         return Ok(Outcome::Done);
     }
-    let ttl_ms = options.jittered_ttl_ms(cx.server);
+    let ttl_ms = options.jittered_ttl_ms(&mut cx.server.keyspace);
     let expire_at = ttl_ms.map(|ms| cx.now.unix().0.saturating_add_unsigned(ms));
-    store(cx.server, index, key, types::string::new_value(value, None), value, expire_at);
+    store(
+        &mut cx.server.keyspace,
+        &mut cx.server.propagation,
+        index,
+        key,
+        types::string::new_value(value, None),
+        value,
+        expire_at,
+    );
     if let Some(stale_ms) = options.stale_ms
         && may_keep_record(cx.server, key)
     {
@@ -161,7 +169,7 @@ fn absent(cx: &mut ServerContext<'_>) -> CommandResult {
         db.invalidate_missing(key);
     }
     if may_keep_record(cx.server, key) {
-        let ttl_ms = options.jittered_ttl_ms(cx.server).unwrap_or(ABSENT_DEFAULT_MS);
+        let ttl_ms = options.jittered_ttl_ms(&mut cx.server.keyspace).unwrap_or(ABSENT_DEFAULT_MS);
         cx.server.keyspace.db(index).set_absent(key, after_ms(cx.now.mono, ttl_ms));
     }
     cx.reply.ok();

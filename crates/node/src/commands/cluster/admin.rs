@@ -10,6 +10,7 @@ use crate::resp::CommandError;
 use crate::server::context;
 use crate::server::{Command, CommandResult, Handler, Outcome, ServerContext};
 use crate::service::replication::replica;
+use crate::service::search::SearchContext;
 use crate::service::{search, sync_replication};
 use crate::spec::*;
 
@@ -93,7 +94,7 @@ fn failover(cx: &mut ServerContext<'_>) -> CommandResult {
         cluster_of(cx)?.failover(now, how)?;
     }
     if is_stuck || how == Failover::Takeover && cx.server.is_replica() {
-        sync_replication::force(cx.server);
+        sync_replication::force(cx.server.sync_replication.as_deref_mut());
     }
     done(cx)
 }
@@ -214,7 +215,7 @@ fn reset(cx: &mut ServerContext<'_>) -> CommandResult {
     if was_replica {
         replica::drop_copy(cx.server);
     }
-    search::definitions::forget(cx.server);
+    search::definitions::forget(&mut SearchContext::of(cx.server));
     done(cx)
 }
 

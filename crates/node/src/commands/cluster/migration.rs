@@ -8,7 +8,7 @@ use crate::resp::CommandError;
 use crate::server::slot_migration::SlotMove;
 use crate::server::{ClientFlags, Command, CommandResult, Handler, Outcome, ServerContext};
 use crate::service::slot_migration::import::Proposal;
-use crate::service::slot_migration::{export, export_redis, import, tasks};
+use crate::service::slot_migration::{MigrationContext, export, export_redis, import, tasks};
 use crate::spec::*;
 
 const FLAGS: Flags = Flags::ADMIN.or(Flags::NO_ASYNC_LOADING).or(Flags::STALE);
@@ -223,7 +223,8 @@ fn migration(cx: &mut ServerContext<'_>) -> CommandResult {
         b"STATUS" => status(cx, which(argv)?.as_deref()),
         b"CANCEL" => {
             let name = which(argv)?;
-            let count = tasks::cancel(cx.server, name.as_deref()) + export::cancel(cx.server, name.as_deref());
+            let count = tasks::cancel(&mut MigrationContext::of(cx.server), name.as_deref())
+                + export::cancel(cx.server, name.as_deref());
             cx.reply.int(count as i64);
         }
         _ => return Err(CommandError::err("unknown argument")),
@@ -350,7 +351,7 @@ fn syncslots(cx: &mut ServerContext<'_>) -> CommandResult {
     cluster_of(cx)?;
     let argv = cx.argv;
     if cx.client().flags.has(ClientFlags::MASTER) || cx.server.persistence.loading.is_some() {
-        import::replay_word(cx.server, argv)?;
+        import::replay_word(&mut MigrationContext::of(cx.server), argv)?;
         // This server's own file must have it, though it changes no key.
         let db = cx.db_index();
         cx.server.propagation.instead(db, argv);
@@ -390,7 +391,7 @@ fn pulled(cx: &mut ServerContext<'_>, word: &[u8]) -> CommandResult {
     let (argv, client) = (cx.argv, cx.client);
     match (word, &argv[3..]) {
         (b"CONF", options @ [_, _, ..]) => {
-            export_redis::introduce(cx.server, client, options)?;
+            export_redis::introduce(&mut MigrationContext::of(cx.server), client, options)?;
             cx.reply.ok();
         }
         (b"SYNC", [task, _, _, ..]) => {
@@ -399,11 +400,11 @@ fn pulled(cx: &mut ServerContext<'_>, word: &[u8]) -> CommandResult {
             cx.reply.simple("RDBCHANNELSYNCSLOTS");
         }
         (b"RDBCHANNEL", [task]) => {
-            export_redis::open_channel(cx.server, client, task)?;
+            export_redis::open_channel(&mut cx.server.slot_moves, &cx.server.scripting, cx.server.now, client, task)?;
             cx.reply.simple("SLOTSSNAPSHOT");
         }
         // A stream has no replies.
-        (b"ACK", [_, _]) => export_redis::acknowledged(cx.server, client),
+        (b"ACK", [_, _]) => export_redis::acknowledged(&mut cx.server.slot_moves, cx.server.now, client),
         (b"FAIL", [text]) => export_redis::failed(cx.server, client, text),
         _ => return Err(CommandError::Syntax),
     }

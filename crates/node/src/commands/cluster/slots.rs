@@ -11,6 +11,7 @@ use crate::server::{ClientFlags, Command, CommandResult, Handler, Outcome, Serve
 use crate::service::cluster::{repair, setslot};
 use crate::service::slot_migration::export;
 use crate::service::sync_replication;
+use crate::service::sync_replication::SyncContext;
 use crate::spec::*;
 
 /// Milliseconds that CLUSTER SETSLOT waits for the replicas of this master, if its request names no other time.
@@ -83,7 +84,7 @@ fn countkeysinslot(cx: &mut ServerContext<'_>) -> CommandResult {
     let db = cx.db_index();
     cx.server.keyspace.unsynced.see_all();
     let count = cx.server.keyspace.count_in_slot(db, slot);
-    repair::note_count(cx.server, cx.client, slot);
+    repair::note_count(&mut cx.server.migrations, cx.server.cluster.as_deref(), cx.client, slot);
     cx.reply.int(count as i64);
     Ok(Outcome::Done)
 }
@@ -344,15 +345,21 @@ fn setslot(cx: &mut ServerContext<'_>) -> CommandResult {
         return Ok(Outcome::Done);
     }
     let (server, client) = (&mut *cx.server, cx.client);
-    let has_keys = setslot::has_keys(server, slot);
+    let has_keys = setslot::has_keys(&mut server.keyspace, slot);
     cluster_of(cx)?.check_slot(slot, action, has_keys)?;
     if action == SlotAction::Stable {
         repair::note_stable(cx.server, client, slot);
     }
     if cx.deny_blocking {
-        setslot::replicate(cx.server, argv);
-    } else if let Some(block) = sync_replication::open_slots::begin(cx.server, client, slot, action, timeout_ms)
-        .or_else(|| setslot::begin(cx.server, client, slot, action, argv, timeout_ms))
+        setslot::replicate(
+            cx.server.sync_replication.as_deref(),
+            &cx.server.replication,
+            &mut cx.server.propagation,
+            argv,
+        );
+    } else if let Some(block) =
+        sync_replication::open_slots::begin(&mut SyncContext::of(cx.server), client, slot, action, timeout_ms)
+            .or_else(|| setslot::begin(cx.server, client, slot, action, argv, timeout_ms))
     {
         return Ok(Outcome::Block(block));
     }

@@ -10,7 +10,7 @@ use crate::resp::{CommandError, Proto};
 use crate::server::client::transaction;
 use crate::server::{self, context, permission};
 use crate::server::{Client, ClientFlags, Command, CommandResult, Handler, Outcome, ServerContext};
-use crate::service::slot_migration::export_redis;
+use crate::service::slot_migration::{MigrationContext, export_redis};
 use crate::spec::*;
 
 use super::pubsub;
@@ -57,7 +57,7 @@ fn auth(cx: &mut ServerContext<'_>) -> CommandResult {
             (DEFAULT_USER, password)
         }
         [_, INTERNAL_CONNECTION, secret] => {
-            export_redis::admit_node(cx.server, cx.client, secret)?;
+            export_redis::admit_node(&mut MigrationContext::of(cx.server), cx.client, secret)?;
             cx.reply.ok();
             return Ok(Outcome::Done);
         }
@@ -76,7 +76,7 @@ fn authenticate(cx: &mut ServerContext<'_>, user: &[u8], password: &[u8]) -> Res
         permission::note_failed_login(cx.server, cx.client, cx.argv[0], user, context);
         return Err(CommandError::coded(WRONG_PASSWORD));
     }
-    permission::log_in(cx.server, cx.client, user);
+    permission::log_in(&mut cx.server.clients, &cx.server.acl, cx.client, user);
     Ok(())
 }
 
@@ -286,9 +286,9 @@ fn reset(cx: &mut ServerContext<'_>) -> CommandResult {
         transaction::discard(cx.server, index);
     }
     cx.server.monitors.retain(|&monitor| monitor != id);
-    pubsub::unsubscribe_from_all(cx.server, id);
+    pubsub::unsubscribe_from_all(&mut cx.server.clients, &mut cx.server.pubsub, id);
     server::client::tracking::disable(cx.server, id);
-    permission::log_out(cx.server, id);
+    permission::log_out(&mut cx.server.clients, &cx.server.acl, id);
     let client = cx.client();
     let gone = [
         ClientFlags::MONITOR,

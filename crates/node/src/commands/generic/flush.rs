@@ -6,7 +6,7 @@ use crate::resp::CommandError;
 use crate::server::client::blocking::{Block, ReplicaWait, TimeoutReply, WaitPlace};
 use crate::server::context;
 use crate::server::{Command, CommandResult, DataContext, Handler, Outcome, ServerContext, WaitReason};
-use crate::service::replication::master;
+use crate::service::replication::{ReplicationContext, master};
 use crate::service::{aof, snapshot, snapshot_queue};
 use crate::spec::*;
 
@@ -166,8 +166,8 @@ fn flushall(cx: &mut ServerContext<'_>) -> CommandResult {
     let answer = flush(&mut server.keyspace, None, cx.argv, lazy, !cx.deny_blocking)?;
     // What is being saved is not wanted any more; the file is brought in line at once.
     if server.persistence.loading.is_none() {
-        snapshot::cancel(server);
-        master::drop_snapshot(server);
+        snapshot::cancel(&mut server.persistence, &mut server.keyspace);
+        master::drop_snapshot(&mut ReplicationContext::of(server));
         if !server.config.save.0.is_empty() {
             // The log tells of a failure, and writes are refused after it.
             server.persistence.is_ahead = true;

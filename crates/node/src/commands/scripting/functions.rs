@@ -159,7 +159,7 @@ fn flush(cx: &mut ServerContext<'_>) -> CommandResult {
     let Some(freeing) = Freeing::of(cx.server, cx.argv.get(2).copied()) else {
         return Err(CommandError::err("FUNCTION FLUSH only supports SYNC|ASYNC option"));
     };
-    libraries::flush_libraries(cx.server, freeing);
+    libraries::flush_libraries(&mut cx.server.scripting, &mut cx.server.keyspace, freeing);
     cx.server.keyspace.dirty += 1;
     cx.reply.ok();
     Ok(Outcome::Done)

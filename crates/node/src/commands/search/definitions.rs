@@ -11,7 +11,7 @@ use crate::service::search::access::Caller;
 use crate::service::search::catalog_sync::{CatalogTask, Purpose};
 use crate::service::search::definitions::{self, Edit, Framing, Listing};
 use crate::service::search::purge::DropTask;
-use crate::service::search::{is_alone, scheduler};
+use crate::service::search::{SearchContext, is_alone, scheduler};
 use crate::spec::*;
 
 use super::{READ, WRITE, is_replayed};
@@ -68,7 +68,7 @@ fn create(cx: &mut ServerContext<'_>) -> CommandResult {
     }
     if is_replayed(cx) && cx.server.keyspace.indexes.get(cx.argv[1]).is_some() {
         // The master's definition replaces one that a Redis master's FLUSHALL has left here.
-        edit_of(cx, Change::Drop, 2).run_locally(cx.server, Framing::Together)?;
+        edit_of(cx, Change::Drop, 2).run_locally(&mut SearchContext::of(cx.server), Framing::Together)?;
     }
     edit(cx, Change::Create)
 }
@@ -189,7 +189,7 @@ const FT_ALIASLIST: Command = Command {
 fn list(cx: &mut ServerContext<'_>) -> CommandResult {
     let listing = Listing { caller: Caller::of(cx), aliases_of: cx.argv.get(1).map(|index| index.to_vec()) };
     if !is_alone(cx.server) && scheduler::may_wait(cx) {
-        let task = CatalogTask::new(cx.server, Purpose::List(listing));
+        let task = CatalogTask::new(&cx.server.config, cx.server.now.mono, Purpose::List(listing));
         return scheduler::run_command(cx, task);
     }
     listing.write(cx.server, cx.server.keyspace.indexes.catalog(), &mut cx.reply)?;
@@ -222,7 +222,7 @@ fn restore_if_missing(cx: &mut ServerContext<'_>) -> CommandResult {
         new.aliases.retain(is_unused);
         // The version stays: of two catalogs with the same version, that with more indexes spreads.
         let catalog = Catalog::new(catalog.version, [catalog.definitions(), &[new]].concat());
-        definitions::install(cx.server, Arc::new(catalog), Origin::Copy, Framing::Together);
+        definitions::install(&mut SearchContext::of(cx.server), Arc::new(catalog), Origin::Copy, Framing::Together);
     }
     succeed(cx)
 }
@@ -279,13 +279,13 @@ fn run(cx: &mut ServerContext<'_>, edit: Edit) -> CommandResult {
             return scheduler::run_command(cx, task);
         }
         let framing = if cx.deny_blocking || edit.caller.is_none() { Framing::Together } else { Framing::Apart };
-        edit.run_locally(cx.server, framing)?;
+        edit.run_locally(&mut SearchContext::of(cx.server), framing)?;
         return succeed(cx);
     }
     if !scheduler::may_wait(cx) {
         return Err(scheduler::cannot_wait());
     }
-    let task = CatalogTask::new(cx.server, Purpose::Edit(edit));
+    let task = CatalogTask::new(&cx.server.config, cx.server.now.mono, Purpose::Edit(edit));
     scheduler::run_command(cx, task)
 }
 

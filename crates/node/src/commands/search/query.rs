@@ -7,7 +7,7 @@ use crate::server::{Command, CommandResult, Handler, Outcome, ServerContext};
 use crate::service::search::access::Caller;
 use crate::service::search::cursor::{self, Page};
 use crate::service::search::query::QueryTask;
-use crate::service::search::{is_alone, scheduler};
+use crate::service::search::{SearchContext, is_alone, scheduler};
 use crate::spec::*;
 
 use super::READ;
@@ -123,7 +123,7 @@ fn ft_cursor(cx: &mut ServerContext<'_>) -> CommandResult {
     let count = count.map(|count| usize::try_from(count).map_err(|_| CommandError::NotPositive)).transpose()?;
     match (&cx.argv[1].to_ascii_uppercase()[..], args.left()) {
         (b"READ", 0) => {
-            let page = Page::next(cx.server, &caller, id, count)?;
+            let page = Page::next(&mut SearchContext::of(cx.server), &caller, id, count)?;
             scheduler::run_command(cx, page)
         }
         (b"DEL", 0) => {

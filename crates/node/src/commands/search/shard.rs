@@ -8,7 +8,7 @@ use crate::search::catalog::Catalog;
 use crate::server::{Command, CommandResult, Handler, Outcome, ServerContext, context, permission};
 use crate::service::search::protocol::{self, Request};
 use crate::service::search::shard::Execution;
-use crate::service::search::{definitions, scheduler};
+use crate::service::search::{SearchContext, definitions, scheduler};
 use crate::spec::*;
 
 use super::{READ, is_replayed};
@@ -56,7 +56,7 @@ fn execute(cx: &mut ServerContext<'_>) -> CommandResult {
     if request.writes() != cx.server.commands.entry(cx.command).info().flags.has(Flags::WRITE) {
         return Err(CommandError::Syntax);
     }
-    let execution = Execution::new(cx.server, request);
+    let execution = Execution::new(cx.server.now.mono, request);
     scheduler::run_command(cx, execution)
 }
 
@@ -78,7 +78,12 @@ fn set_version(cx: &mut ServerContext<'_>) -> CommandResult {
     }
     let mut catalog = Catalog::clone(cx.server.keyspace.indexes.catalog());
     catalog.version = u64::try_from(context::integer(cx.argv[1])?).map_err(|_| CommandError::NotPositive)?;
-    definitions::install(cx.server, Arc::new(catalog), Origin::Copy, definitions::Framing::Together);
+    definitions::install(
+        &mut SearchContext::of(cx.server),
+        Arc::new(catalog),
+        Origin::Copy,
+        definitions::Framing::Together,
+    );
     cx.reply.ok();
     Ok(Outcome::Done)
 }

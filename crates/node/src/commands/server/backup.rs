@@ -5,6 +5,7 @@ use std::os::unix::ffi::OsStrExt;
 use crate::commands::help;
 use crate::persistence::aof::manifest::path_of;
 use crate::server::{Command, CommandResult, Handler, Outcome, ServerContext, WaitReason};
+use crate::service::PersistenceContext;
 use crate::service::aof::backup;
 use crate::spec::*;
 
@@ -63,7 +64,7 @@ const BACKUP_CLEANUP: Command = Command {
     handler: Handler::Server(backup_cleanup),
 };
 fn backup_cleanup(cx: &mut ServerContext<'_>) -> CommandResult {
-    if let Some(orders) = backup::clean_up(cx.server)? {
+    if let Some(orders) = backup::clean_up(&mut PersistenceContext::of(cx.server))? {
         return Ok(Outcome::Wait(WaitReason::AofOrders(orders)));
     }
     cx.reply.ok();

@@ -2,16 +2,18 @@
 
 use std::path::Path;
 
+use crate::acl::Acl;
 use crate::acl::file::config_lines;
 use crate::base::disk::reason;
+use crate::base::host::Host;
 use crate::config::rewrite::{self, Extent, Owned};
 use crate::config::set::{self, Permit};
 use crate::config::{Config, Directive, Flags as DirectiveFlags, ProtectedFrom};
 use crate::dispatch::memory;
 use crate::persistence::claims::Claimant;
 use crate::resp::CommandError;
-use crate::server::{Command, CommandResult, Handler, Outcome, Server, ServerContext, WaitReason, apply};
-use crate::service::{aof, snapshot};
+use crate::server::{Command, CommandResult, Handler, Identity, Outcome, Server, ServerContext, WaitReason, apply};
+use crate::service::{PersistenceContext, aof, snapshot};
 use crate::spec::*;
 
 use crate::commands::help;
@@ -124,19 +126,25 @@ const CONFIG_REWRITE: Command = Command {
     handler: Handler::Server(config_rewrite),
 };
 fn config_rewrite(cx: &mut ServerContext<'_>) -> CommandResult {
-    rewrite_file(cx.server, Extent::Needed)?;
+    rewrite_file(&cx.server.acl, &mut *cx.server.host, &cx.server.config, &cx.server.identity, Extent::Needed)?;
     cx.reply.ok();
     Ok(Outcome::Done)
 }
 
 /// Writes the configuration file anew.
-pub(super) fn rewrite_file(server: &mut Server, extent: Extent) -> Result<(), CommandError> {
-    let path = server.identity.config_file.clone();
+pub(super) fn rewrite_file(
+    acl: &Acl,
+    host: &mut dyn Host,
+    config: &Config,
+    identity: &Identity,
+    extent: Extent,
+) -> Result<(), CommandError> {
+    let path = identity.config_file.clone();
     if path.is_empty() {
         return Err(CommandError::err("The server is running without a config file"));
     }
     let path = Path::new(&path);
-    let old = match server.host.read_file(path) {
+    let old = match host.read_file(path) {
         Ok(old) => old,
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Vec::new(),
         Err(error) => return Err(not_rewritten(&reason(&error))),
@@ -144,11 +152,11 @@ pub(super) fn rewrite_file(server: &mut Server, extent: Extent) -> Result<(), Co
     let name = path.as_os_str().as_encoded_bytes();
     let mut owned = Vec::new();
     // With an ACL file the users are kept there.
-    if server.config.aclfile.is_empty() {
-        owned.push(Owned { name: "user", lines: config_lines(&server.acl), key: |_| 0 });
+    if config.aclfile.is_empty() {
+        owned.push(Owned { name: "user", lines: config_lines(acl), key: |_| 0 });
     }
-    let new = rewrite::rewrite_file(name, &old, &server.config, &owned, extent).map_err(|why| not_rewritten(&why))?;
-    server.host.replace_file(path, &new).map_err(|error| not_rewritten(&reason(&error)))?;
+    let new = rewrite::rewrite_file(name, &old, config, &owned, extent).map_err(|why| not_rewritten(&why))?;
+    host.replace_file(path, &new).map_err(|error| not_rewritten(&reason(&error)))?;
     crate::base::log::notice("CONFIG REWRITE executed with success.");
     Ok(())
 }
@@ -180,7 +188,7 @@ fn follow_append_only(server: &mut Server, changed: &[&str]) -> Result<Option<u6
         aof::follow(server);
     }
     if changed.contains(&"aof-disable-auto-gc") {
-        orders = aof::rewrite::remove_history(server);
+        orders = aof::rewrite::remove_history(&mut PersistenceContext::of(server));
     }
     if !changed.contains(&"appendonly") {
         return Ok(orders);
@@ -249,8 +257,8 @@ fn config_set(cx: &mut ServerContext<'_>) -> CommandResult {
     if !changed.is_empty() {
         apply::apply_changes(cx.server, &changed);
         // Where there are few keys, all have sensible access bits with the reply.
-        memory::renew_access(cx.server);
-        snapshot::give_back_claims(cx.server);
+        memory::renew_access(&mut cx.server.keyspace, &*cx.server.host);
+        snapshot::give_back_claims(&mut cx.server.persistence, &cx.server.config);
         crate::service::sync_replication::follow_config(cx.server, changed.contains(&"sync-replication"));
         if let Some(orders) = follow_append_only(cx.server, &changed)? {
             return Ok(Outcome::Wait(WaitReason::AofOrders(orders)));

@@ -73,7 +73,7 @@ fn debug(cx: &mut ServerContext<'_>) -> CommandResult {
             cx.reply.ok();
         }
         (b"config-rewrite-force-all", []) => {
-            rewrite_file(cx.server, Extent::All)?;
+            rewrite_file(&cx.server.acl, &mut *cx.server.host, &cx.server.config, &cx.server.identity, Extent::All)?;
             cx.reply.ok();
         }
         (b"quicklist-packed-threshold", [bytes]) => {
@@ -130,16 +130,16 @@ fn reload(cx: &mut ServerContext<'_>, options: &[&[u8]]) -> Result<(), CommandEr
         }
     }
     refuse_while_loading(cx)?;
-    snapshot::cancel(cx.server);
+    snapshot::cancel(&mut cx.server.persistence, &mut cx.server.keyspace);
     if save && snapshot_queue::save_now(cx.server).is_err() {
         return Err(CommandError::coded("ERR"));
     }
     if flush {
         cx.server.keyspace.flush(None, false);
         cx.server.keyspace.clear_catalog();
-        script_libraries::flush_libraries(cx.server, Freeing::Sync);
+        script_libraries::flush_libraries(&mut cx.server.scripting, &mut cx.server.keyspace, Freeing::Sync);
     }
-    let path = load::rdb_path(cx.server);
+    let path = load::rdb_path(&cx.server.config);
     load::load_now(cx.server, &path, on_existing)
         .map_err(|_| CommandError::err("Error trying to load the RDB dump, check server logs."))?;
     log::warning("DB reloaded by DEBUG RELOAD");

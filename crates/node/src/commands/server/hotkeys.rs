@@ -115,7 +115,7 @@ fn start(cx: &mut ServerContext<'_>) -> CommandResult {
         return Err(CommandError::err("hotkey tracking session already in progress"));
     }
     let options = parse(cx.server, cx.argv)?;
-    hotkeys::start(cx.server, options);
+    hotkeys::start(&mut cx.server.metrics, &mut *cx.server.host, &mut cx.server.rng, cx.server.now, options);
     cx.reply.ok();
     Ok(Outcome::Done)
 }
@@ -193,7 +193,7 @@ fn slots(server: &Server, args: &mut Args<'_>, is_repeated: bool) -> Result<Vec<
 }
 
 fn stop(cx: &mut ServerContext<'_>) -> CommandResult {
-    let (now, cpu) = (cx.now.mono, hotkeys::cpu_ms(cx.server));
+    let (now, cpu) = (cx.now.mono, hotkeys::cpu_ms(&mut *cx.server.host));
     match cx.server.metrics.hotkeys.session.as_mut().filter(|session| session.end(now).is_none()) {
         Some(session) => {
             session.stop(now);
@@ -235,7 +235,7 @@ fn runs(server: &Server, session: &Session) -> Vec<(usize, usize)> {
 
 fn get(cx: &mut ServerContext<'_>) -> CommandResult {
     let now = cx.now.mono;
-    let cpu = hotkeys::cpu_ms(cx.server);
+    let cpu = hotkeys::cpu_ms(&mut *cx.server.host);
     let Some(session) = cx.server.metrics.hotkeys.session.as_deref() else {
         cx.reply.null();
         return Ok(Outcome::Done);

@@ -87,7 +87,7 @@ fn bgsave(cx: &mut ServerContext<'_>) -> CommandResult {
 fn cancel(cx: &mut ServerContext<'_>) -> CommandResult {
     let persistence = &mut cx.server.persistence;
     if persistence.is_saving() {
-        snapshot::cancel(cx.server);
+        snapshot::cancel(&mut cx.server.persistence, &mut cx.server.keyspace);
         log::notice("Background saving will be aborted due to user request");
         cx.reply.simple("Background saving cancelled");
     } else if std::mem::take(&mut persistence.rdb_scheduled) {

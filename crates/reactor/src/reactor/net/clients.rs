@@ -11,7 +11,7 @@ use crate::dispatch::backpressure;
 use crate::node::{Read, ReadBatch};
 use crate::resp::Output;
 use crate::server::{ClientFlags, ClientId, ClientIndex};
-use crate::service::replication::{in_sync, master};
+use crate::service::replication::{ReplicationContext, in_sync, master};
 use crate::storage::alloc;
 
 /// How many output buffers are kept for the next turn, the largest capacity of a kept buffer, and the capacity of a new
@@ -245,7 +245,8 @@ impl MainLoop {
                 self.write(client_index);
             }
             if let Some(Some(connection)) = self.connections.get_mut(client_index.as_usize()) {
-                let has_all = in_sync::check(&mut self.node.server, id) && !connection.socket.wants_write();
+                let has_all = in_sync::check(&mut ReplicationContext::of(&mut self.node.server), id)
+                    && !connection.socket.wants_write();
                 connection.set_reset_on_close(!has_all);
             }
         }
@@ -293,7 +294,7 @@ impl MainLoop {
         let id = connection.client;
         let is_replica = client.flags.has(ClientFlags::REPLICA);
         if is_replica {
-            master::feed(&mut self.node.server, index);
+            master::feed(&mut ReplicationContext::of(&mut self.node.server), index);
         }
         let Some(client) = self.node.server.clients.at(index) else { return false };
         let (mut failed, mut is_blocked) = (false, false);
@@ -344,7 +345,12 @@ impl MainLoop {
         connection.has_backlog = waits;
         if is_replica {
             self.node.server.stats.total_net_repl_output_bytes += written as u64;
-            waits |= master::has_more(&mut self.node.server, index);
+            waits |= master::has_more(
+                &self.node.server.replication,
+                &self.node.server.clients,
+                &self.node.server.sharing,
+                index,
+            );
         }
         let Some(client) = self.node.server.clients.at(index) else { return false };
         // The next slice of a long reply, and output above the turn's limit, are written in the next turn without an

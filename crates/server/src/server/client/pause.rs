@@ -37,6 +37,13 @@ pub struct Pause {
 }
 
 impl Pause {
+    /// Ends the pause of a cause. Clients resume at the end of the turn, unless another cause holds them.
+    pub(crate) fn end(&mut self, now: MonoTime, cause: PauseCause) {
+        if self.causes[place_of(cause)].take().is_some() {
+            self.until = Some(now);
+        }
+    }
+
     /// The cause that counts, as INFO names it.
     pub fn reason(&self, now: MonoTime) -> &'static str {
         let active = |at: &usize| self.causes[*at].is_some_and(|(until, _)| until > now);
@@ -78,9 +85,7 @@ impl Server {
 
     /// Ends the pause of a cause. The turn's end lets clients go on that nothing else holds back.
     pub fn end_pause_of(&mut self, cause: PauseCause) {
-        if self.pause.causes[place_of(cause)].take().is_some() {
-            self.pause.until = Some(self.now.mono);
-        }
+        self.pause.end(self.now.mono, cause);
     }
 
     /// Looks at what holds requests back once a pause is over. False if none is.

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::base::commit::CommitEpoch;
+use crate::keyspace::Keyspace;
 use crate::spec::{Categories, Flags};
 use crate::tracking::Tracking;
 
@@ -84,7 +85,7 @@ pub fn leave(server: &mut Server, id: ClientId) {
     server.tracking.readers -= 1;
     if server.tracking.readers == 0 {
         // No client is left that could be told, so the table is emptied. Redis keeps the keys until they change.
-        forget_keys(server);
+        forget_keys(&mut server.keyspace, &mut server.tracking);
         follow(server);
     }
 }
@@ -149,16 +150,16 @@ pub fn invalidate(server: &mut Server, key: &[u8], by: Option<ClientId>) {
 }
 
 /// Empties the table of keys and their readers. It may have a million entries, so another thread frees it.
-fn forget_keys(server: &mut Server) {
-    let (bytes, keys) = (server.tracking.memory_bytes(), server.tracking.take_keys());
+fn forget_keys(keyspace: &mut Keyspace, tracking: &mut Tracking) {
+    let (bytes, keys) = (tracking.memory_bytes(), tracking.take_keys());
     if !keys.is_empty() {
-        server.keyspace.garbage.push_sized(keys, 0, bytes);
+        keyspace.garbage.push_sized(keys, 0, bytes);
     }
 }
 
 /// Handles a change of all keys (FLUSHALL).
 pub fn invalidate_all(server: &mut Server) {
-    forget_keys(server);
+    forget_keys(&mut server.keyspace, &mut server.tracking);
     for id in server.clients.ids() {
         if server.clients.get_mut(id).is_some_and(|client| client.tracking.is_some()) {
             tell(server, id, None);

@@ -1,18 +1,30 @@
 //! Unblocking clients: on timeout, by another client, or when the awaited event has happened.
 
 use crate::base::commit::PropagationOffset;
+use crate::base::host::Host;
+use crate::keyspace::Keyspace;
 use crate::persistence::aof::{Aof, AofState};
+use crate::replication::Replication;
 use crate::resp::Reply;
+use std::collections::VecDeque;
 
 use super::blocking::{Block, Blocked, ReplicaWait, TimeoutReply, WaitPlace};
 use super::messages::{note_output, write_error};
 use super::tracking;
-use crate::server::workers::LongWork;
-use crate::server::{Client, ClientFlags, ClientId, ClientIndex, Server, WaitReason};
+use crate::server::workers::{LongWork, LongWorks};
+use crate::server::{
+    Client, ClientFlags, ClientId, ClientIndex, Clients, CommandTable, Server, Stats, WaitReason, Waiters,
+};
 
 /// Writes the reply for a client whose wait ends without a key.
-pub fn write_timeout(server: &mut Server, index: ClientIndex, reply: TimeoutReply) {
-    let Some(client) = server.clients.at(index) else { return };
+pub fn write_timeout(
+    replication: &Replication,
+    aof: &Aof,
+    clients: &mut Clients,
+    index: ClientIndex,
+    reply: TimeoutReply,
+) {
+    let Some(client) = clients.at(index) else { return };
     let mut writer = Reply::new(&mut client.out, client.proto);
     match reply {
         // The reply itself is written by `wake_found`, or by the search task.
@@ -36,12 +48,12 @@ pub fn write_timeout(server: &mut Server, index: ClientIndex, reply: TimeoutRepl
         TimeoutReply::Int(number) => writer.int(number),
         TimeoutReply::Synced { offset } => {
             writer.array(2);
-            writer.int(i64::from(is_synced(&server.persistence.aof, offset)));
-            writer.int(server.replication.replicas.count_fsynced(server.replication.offset_of(offset)) as i64);
+            writer.int(i64::from(is_synced(aof, offset)));
+            writer.int(replication.replicas.count_fsynced(replication.offset_of(offset)) as i64);
         }
         TimeoutReply::Acknowledged { offset } => {
-            let offset = server.replication.offset_of(offset);
-            writer.int(server.replication.replicas.count_acknowledged(offset) as i64);
+            let offset = replication.offset_of(offset);
+            writer.int(replication.replicas.count_acknowledged(offset) as i64);
         }
     }
 }
@@ -91,11 +103,17 @@ pub fn unblock_client(server: &mut Server, id: ClientId, error: Option<&str>) ->
     // A command is counted when its client is served. FLUSHALL and the like have done their work before the wait and
     // are already counted.
     if !blocked.block.timeout_reply.is_afterwards() {
-        count_unserved(server, index, error.is_some());
+        count_unserved(&mut server.clients, &mut server.stats, &mut server.commands, index, error.is_some());
     }
     match error {
-        Some(line) => write_error(server, index, line),
-        None => write_timeout(server, index, blocked.block.timeout_reply),
+        Some(line) => write_error(&mut server.clients, &mut server.stats, &mut server.actions, index, line),
+        None => write_timeout(
+            &server.replication,
+            &server.persistence.aof,
+            &mut server.clients,
+            index,
+            blocked.block.timeout_reply,
+        ),
     }
     woken(server, id);
     true
@@ -107,7 +125,7 @@ pub fn change_wait(server: &mut Server, id: ClientId, reply: TimeoutReply) {
     let Some(index) = server.clients.index_of(id) else { return };
     let Some(mut blocked) = server.clients.at(index).and_then(|client| client.blocked.take()) else { return };
     server.blocking.remove(id, &blocked);
-    count_unserved(server, index, false);
+    count_unserved(&mut server.clients, &mut server.stats, &mut server.commands, index, false);
     (blocked.deadline, blocked.block.timeout_reply) = (None, reply);
     if let Some(client) = server.clients.at(index) {
         client.blocked = Some(blocked);
@@ -116,8 +134,8 @@ pub fn change_wait(server: &mut Server, id: ClientId, reply: TimeoutReply) {
 
 /// Makes a client wait without keys or timeout until `answer` is called with this reply. None if CLIENT REPLY mutes the
 /// client.
-fn wait_for(server: &mut Server, index: ClientIndex, reply: TimeoutReply) -> Option<ClientId> {
-    let client = server.clients.at(index)?;
+fn wait_for(clients: &mut Clients, index: ClientIndex, reply: TimeoutReply) -> Option<ClientId> {
+    let client = clients.at(index)?;
     if client.flags.has(ClientFlags::REPLY_OFF.or(ClientFlags::REPLY_SKIP)) {
         return None;
     }
@@ -153,25 +171,44 @@ pub(crate) fn end_wait(server: &mut Server, id: ClientId) {
 /// Delays the reply of a command that has executed.
 pub(crate) fn wait(server: &mut Server, index: ClientIndex, reason: WaitReason, deny_blocking: bool) {
     match reason {
-        WaitReason::LazyFree => wait_for_freeing(server, index),
-        WaitReason::AofOrders(_) if deny_blocking => write_timeout(server, index, TimeoutReply::CarriedOut),
-        WaitReason::AofOrders(orders) => wait_for_orders(server, index, orders),
-        WaitReason::NodesConf if deny_blocking => write_timeout(server, index, TimeoutReply::NodesSaved),
-        WaitReason::NodesConf => wait_for_nodes_conf(server, index),
-        WaitReason::Search(number) => _ = wait_for(server, index, TimeoutReply::Searched { number }),
+        WaitReason::LazyFree => {
+            wait_for_freeing(&mut server.clients, &server.keyspace, &mut server.awaiting_freed, index)
+        }
+        WaitReason::AofOrders(_) if deny_blocking => write_timeout(
+            &server.replication,
+            &server.persistence.aof,
+            &mut server.clients,
+            index,
+            TimeoutReply::CarriedOut,
+        ),
+        WaitReason::AofOrders(orders) => wait_for_orders(&mut server.clients, &mut server.waiters, index, orders),
+        WaitReason::NodesConf if deny_blocking => write_timeout(
+            &server.replication,
+            &server.persistence.aof,
+            &mut server.clients,
+            index,
+            TimeoutReply::NodesSaved,
+        ),
+        WaitReason::NodesConf => wait_for_nodes_conf(&mut server.clients, &mut server.awaiting_nodes_conf, index),
+        WaitReason::Search(number) => _ = wait_for(&mut server.clients, index, TimeoutReply::Searched { number }),
     }
 }
 
 /// Makes a client wait until all values discarded so far are freed.
-pub fn wait_for_freeing(server: &mut Server, index: ClientIndex) {
-    if let Some(id) = wait_for(server, index, TimeoutReply::Freed) {
-        server.awaiting_freed.push_back((server.keyspace.garbage.thrown(), id));
+pub fn wait_for_freeing(
+    clients: &mut Clients,
+    keyspace: &Keyspace,
+    awaiting_freed: &mut VecDeque<(u64, ClientId)>,
+    index: ClientIndex,
+) {
+    if let Some(id) = wait_for(clients, index, TimeoutReply::Freed) {
+        awaiting_freed.push_back((keyspace.garbage.thrown(), id));
     }
 }
 
 /// Makes a client wait until the server ends, or does not.
-pub fn wait_for_end(server: &mut Server, index: ClientIndex) {
-    wait_for(server, index, TimeoutReply::ShuttingDown);
+pub fn wait_for_end(clients: &mut Clients, index: ClientIndex) {
+    wait_for(clients, index, TimeoutReply::ShuttingDown);
 }
 
 /// Answers the clients whose discarded values are freed.
@@ -185,19 +222,26 @@ pub fn wake_freed(server: &mut Server) {
 }
 
 /// Lets another thread write a client's reply. Where it cannot, or the client may not wait, the reply is written at once.
-pub fn offload(server: &mut Server, index: ClientIndex, work: LongWork, deny_blocking: bool) {
-    let Some(client) = server.clients.at(index) else { return };
+pub fn offload(
+    clients: &mut Clients,
+    long_works: &mut LongWorks,
+    host: &mut dyn Host,
+    index: ClientIndex,
+    work: LongWork,
+    deny_blocking: bool,
+) {
+    let Some(client) = clients.at(index) else { return };
     let (id, proto) = (client.id, client.proto);
     let refused = match deny_blocking {
         true => Err(work),
-        false => server.long_works.begin(&mut *server.host, id, proto, work),
+        false => long_works.begin(host, id, proto, work),
     };
     match refused {
         Ok(number) => {
-            wait_for(server, index, TimeoutReply::Found { number });
+            wait_for(clients, index, TimeoutReply::Found { number });
         }
         Err(work) => {
-            if let Some(client) = server.clients.at(index) {
+            if let Some(client) = clients.at(index) {
                 (work.0)(&mut Reply::new(&mut client.out, proto));
             }
         }
@@ -205,10 +249,10 @@ pub fn offload(server: &mut Server, index: ClientIndex, work: LongWork, deny_blo
 }
 
 /// Lets another thread prepare the second run of a client's request. Without a thread that run comes at once.
-pub fn prepare(server: &mut Server, index: ClientIndex, work: LongWork) {
-    let Some(client) = server.clients.at(index) else { return };
-    if server.long_works.begin(&mut *server.host, client.id, client.proto, work).is_err() {
-        server.long_works.skip(client.id);
+pub fn prepare(clients: &Clients, long_works: &mut LongWorks, host: &mut dyn Host, index: ClientIndex, work: LongWork) {
+    let Some(client) = clients.get_at(index) else { return };
+    if long_works.begin(host, client.id, client.proto, work).is_err() {
+        long_works.skip(client.id);
     }
 }
 
@@ -229,9 +273,9 @@ pub fn wake_found(server: &mut Server) {
 }
 
 /// Makes a client wait until the append-only file's job has carried out this many orders.
-pub fn wait_for_orders(server: &mut Server, index: ClientIndex, orders: u64) {
-    if let Some(id) = wait_for(server, index, TimeoutReply::CarriedOut) {
-        server.waiters.aof_orders.push_back((orders, id));
+pub fn wait_for_orders(clients: &mut Clients, waiters: &mut Waiters, index: ClientIndex, orders: u64) {
+    if let Some(id) = wait_for(clients, index, TimeoutReply::CarriedOut) {
+        waiters.aof_orders.push_back((orders, id));
     }
 }
 
@@ -267,9 +311,13 @@ pub fn wake_synced(server: &mut Server, offset: PropagationOffset, id: ClientId,
 }
 
 /// Makes a client wait until nodes.conf holds what it changed.
-pub fn wait_for_nodes_conf(server: &mut Server, index: ClientIndex) {
-    if let Some(id) = wait_for(server, index, TimeoutReply::NodesSaved) {
-        server.awaiting_nodes_conf.push_back((None, id));
+pub fn wait_for_nodes_conf(
+    clients: &mut Clients,
+    awaiting_nodes_conf: &mut VecDeque<(Option<u64>, ClientId)>,
+    index: ClientIndex,
+) {
+    if let Some(id) = wait_for(clients, index, TimeoutReply::NodesSaved) {
+        awaiting_nodes_conf.push_back((None, id));
     }
 }
 
@@ -284,24 +332,30 @@ pub fn wake_migrated(server: &mut Server, id: ClientId, number: u64, error: Opti
 }
 
 /// Lets the clients go on that were held back by CLIENT PAUSE or by a key on its way. They are asked again whether they may.
-pub fn resume_paused(server: &mut Server) {
-    for id in server.clients.ids() {
-        if let Some(client) = server.clients.get_mut(id)
+pub fn resume_paused(clients: &mut Clients, unblocked: &mut Vec<ClientId>) {
+    for id in clients.ids() {
+        if let Some(client) = clients.get_mut(id)
             && client.flags.has(ClientFlags::PAUSED)
         {
             client.flags = client.flags.without(ClientFlags::PAUSED);
-            server.unblocked.push(id);
+            unblocked.push(id);
         }
     }
 }
 
 /// Counts a call that ends without being served.
-fn count_unserved(server: &mut Server, index: ClientIndex, failed: bool) {
-    let Some(client) = server.clients.at(index) else { return };
+fn count_unserved(
+    clients: &mut Clients,
+    stats: &mut Stats,
+    commands: &mut CommandTable,
+    index: ClientIndex,
+    failed: bool,
+) {
+    let Some(client) = clients.at(index) else { return };
     client.commands_processed += 1;
     let Some(command) = client.last_command else { return };
-    server.stats.total_commands_processed += 1;
-    let stats = &mut server.commands.entry_mut(command).stats;
+    stats.total_commands_processed += 1;
+    let stats = &mut commands.entry_mut(command).stats;
     stats.calls += 1;
     stats.failed_calls += u64::from(failed);
 }

@@ -83,7 +83,7 @@ impl Series {
         now.0 / self.step_us != self.previous.at.0 / self.step_us
     }
 
-    fn record(&mut self, server: &mut Server, totals: &Totals) {
+    fn record(&mut self, server: &Server, totals: &Totals) {
         let previous = std::mem::replace(&mut self.previous, totals.clone());
         // CONFIG RESETSTAT restarts the counters.
         let [requests, hits, misses, evicted, expired] = std::array::from_fn(|index| {

@@ -6,11 +6,14 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
+use crate::base::host::Host;
 use crate::base::quote::quoted;
 use crate::base::rng::Rng;
 use crate::base::slot::Slot;
 use crate::base::time::{MonoTime, Now};
-use crate::keyspace::DbIndex;
+use crate::config::Config;
+use crate::keyspace::{DbIndex, Keyspace};
+use crate::server::metrics::Metrics;
 
 use super::slot_stats;
 use crate::server::{CommandId, Server};
@@ -227,9 +230,9 @@ impl HotKeys {
 }
 
 /// Chooses the next request to look at. Is a session counting?
-pub fn pass(server: &mut Server) -> bool {
-    let (now, is_tracking) = (server.now.mono, server.config.hotkeys_tracking);
-    let hotkeys = &mut server.metrics.hotkeys;
+pub fn pass(metrics: &mut Metrics, config: &Config, now: MonoTime) -> bool {
+    let is_tracking = config.hotkeys_tracking;
+    let hotkeys = &mut metrics.hotkeys;
     let is_in_session = hotkeys.session.as_ref().is_some_and(|session| session.end(now).is_none());
     hotkeys.left = match (is_in_session, is_tracking) {
         (true, _) => 1,
@@ -246,7 +249,7 @@ pub fn pass(server: &mut Server) -> bool {
 pub fn note(server: &mut Server, id: CommandId, db: DbIndex, argv: &[&[u8]], us: u64, reply_bytes: u64) {
     let now = server.now.mono;
     let is_tracking = server.config.hotkeys_tracking;
-    let is_in_session = pass(server);
+    let is_in_session = pass(&mut server.metrics, &server.config, server.now.mono);
     let hotkeys = &mut server.metrics.hotkeys;
     // In a session each request is looked at, and each counts for itself.
     let weight = if is_in_session { 1 } else { SAMPLE_RATIO };
@@ -270,38 +273,46 @@ pub fn note(server: &mut Server, id: CommandId, db: DbIndex, argv: &[&[u8]], us:
 }
 
 /// Adds the cost of a reply that was serialized after its request. Such replies are rare, so INFO counts each of them.
-pub(crate) fn note_sliced(server: &mut Server, db: DbIndex, key: &[u8], cost @ [_, bytes]: Cost) {
-    let (now, hash) = (server.now.mono, server.keyspace.hash_seed().hash(key));
-    let hotkeys = &mut server.metrics.hotkeys;
+pub(crate) fn note_sliced(
+    keyspace: &Keyspace,
+    metrics: &mut Metrics,
+    config: &Config,
+    now: MonoTime,
+    db: DbIndex,
+    key: &[u8],
+    cost @ [_, bytes]: Cost,
+) {
+    let hash = keyspace.hash_seed().hash(key);
+    let hotkeys = &mut metrics.hotkeys;
     if let Some(session) = hotkeys.session.as_mut().filter(|session| session.end(now).is_none()) {
         session.note(&[(hash, db, key)], cost);
     }
-    if server.config.hotkeys_tracking && bytes > 0 {
+    if config.hotkeys_tracking && bytes > 0 {
         hotkeys.turn_periods(now);
         hotkeys.periods[0].add(hash, db, key, [0, bytes]);
     }
 }
 
 /// Begins a session.
-pub fn start(server: &mut Server, options: SessionOptions) {
-    let cpu = cpu_ms(server);
-    server.metrics.hotkeys.session = Some(Box::new(Session {
+pub fn start(metrics: &mut Metrics, host: &mut dyn Host, rng: &mut Rng, now: Now, options: SessionOptions) {
+    let cpu = cpu_ms(host);
+    metrics.hotkeys.session = Some(Box::new(Session {
         options,
-        started: server.now,
+        started: now,
         ended: None,
         cpu_ms: [cpu, cpu],
         keys: Sketch::default(),
         all: [0; 2],
         selected: [0; 2],
         sampled: [0; 2],
-        rng: Rng::new(server.rng.next_u64()),
+        rng: Rng::new(rng.next_u64()),
     }));
-    server.metrics.hotkeys.look_again();
+    metrics.hotkeys.look_again();
 }
 
 /// The processor time of this process so far: user and system, in milliseconds.
-pub fn cpu_ms(server: &mut Server) -> [u64; 2] {
-    let [sys, user, ..] = server.host.process_facts().cpu;
+pub fn cpu_ms(host: &mut dyn Host) -> [u64; 2] {
+    let [sys, user, ..] = host.process_facts().cpu;
     [user, sys].map(|seconds| (seconds * 1000.0) as u64)
 }
 

@@ -21,7 +21,14 @@ use crate::server::{ClientFlags, ClientId, Server};
 
 /// A section: the name by which clients ask for it, its heading, which other requests show it, and the function that
 /// writes its text.
-type Section = (&'static str, &'static str, Shown, fn(&mut Server, &mut String));
+type Section = (&'static str, &'static str, Shown, Writer);
+
+/// The function that writes a section.
+enum Writer {
+    Reads(fn(&Server, &mut String)),
+    /// It also takes a measurement, such as the peak of memory.
+    Measures(fn(&mut Server, &mut String)),
+}
 
 /// Which requests show a section besides those that name it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,28 +44,28 @@ enum Shown {
 }
 
 const SECTIONS: &[Section] = &[
-    ("server", "Server", Shown::Default, write_server),
-    ("tls", "TLS", Shown::All, write_tls),
-    ("clients", "Clients", Shown::Default, write_clients),
-    ("memory", "Memory", Shown::Default, write_memory),
-    ("persistence", "Persistence", Shown::Default, write_persistence),
-    ("threads", "Threads", Shown::All, write_threads),
-    ("stats", "Stats", Shown::Default, write_stats),
-    ("stalls", "Stalls", Shown::All, write_stalls),
-    ("hotkeys", "Hotkeys", Shown::WithSession, hotkeys::write),
-    ("replication", "Replication", Shown::Default, replication_info::write),
-    ("cpu", "CPU", Shown::Default, write_cpu),
-    ("modules", "Modules", Shown::Default, write_modules),
-    ("search", "Search", Shown::All, write_search),
-    ("commandstats", "Commandstats", Shown::All, write_commandstats),
-    ("errorstats", "Errorstats", Shown::Default, write_errorstats),
-    ("latencystats", "Latencystats", Shown::All, write_latencystats),
-    ("cluster", "Cluster", Shown::Default, write_cluster),
-    ("sentinel", "Sentinel", Shown::Default, write_sentinel),
-    ("keyspace", "Keyspace", Shown::Default, write_keyspace),
-    ("history_5m", "History_5m", Shown::Named, history::write_minutes),
-    ("history_1h", "History_1h", Shown::Named, history::write_hour),
-    ("debug", "Debug", Shown::Named, write_debug),
+    ("server", "Server", Shown::Default, Writer::Reads(write_server)),
+    ("tls", "TLS", Shown::All, Writer::Reads(write_tls)),
+    ("clients", "Clients", Shown::Default, Writer::Reads(write_clients)),
+    ("memory", "Memory", Shown::Default, Writer::Measures(write_memory)),
+    ("persistence", "Persistence", Shown::Default, Writer::Reads(write_persistence)),
+    ("threads", "Threads", Shown::All, Writer::Reads(write_threads)),
+    ("stats", "Stats", Shown::Default, Writer::Reads(write_stats)),
+    ("stalls", "Stalls", Shown::All, Writer::Reads(write_stalls)),
+    ("hotkeys", "Hotkeys", Shown::WithSession, Writer::Measures(hotkeys::write)),
+    ("replication", "Replication", Shown::Default, Writer::Reads(replication_info::write)),
+    ("cpu", "CPU", Shown::Default, Writer::Measures(write_cpu)),
+    ("modules", "Modules", Shown::Default, Writer::Reads(write_modules)),
+    ("search", "Search", Shown::All, Writer::Reads(write_search)),
+    ("commandstats", "Commandstats", Shown::All, Writer::Reads(write_commandstats)),
+    ("errorstats", "Errorstats", Shown::Default, Writer::Reads(write_errorstats)),
+    ("latencystats", "Latencystats", Shown::All, Writer::Reads(write_latencystats)),
+    ("cluster", "Cluster", Shown::Default, Writer::Reads(write_cluster)),
+    ("sentinel", "Sentinel", Shown::Default, Writer::Reads(write_sentinel)),
+    ("keyspace", "Keyspace", Shown::Default, Writer::Reads(write_keyspace)),
+    ("history_5m", "History_5m", Shown::Named, Writer::Measures(history::write_minutes)),
+    ("history_1h", "History_1h", Shown::Named, Writer::Measures(history::write_hour)),
+    ("debug", "Debug", Shown::Named, Writer::Reads(write_debug)),
 ];
 
 /// The sections of a sentinel, which has no data.
@@ -71,7 +78,7 @@ pub fn text(server: &mut Server, wanted: &[&[u8]]) -> String {
     let mut text = String::with_capacity(4096);
     let is_sentinel = server.sentinel.is_some();
     let is_there = |name: &str| if is_sentinel { OF_SENTINELS.contains(&name) } else { name != "sentinel" };
-    for (name, heading, shown, write) in SECTIONS.iter().filter(|(name, ..)| is_there(name)) {
+    for (name, heading, shown, writer) in SECTIONS.iter().filter(|(name, ..)| is_there(name)) {
         let is_shown = match shown {
             Shown::Default => default || all,
             Shown::WithSession => default && server.metrics.hotkeys.session.is_some() || all,
@@ -87,7 +94,10 @@ pub fn text(server: &mut Server, wanted: &[&[u8]]) -> String {
         text.push_str("# ");
         text.push_str(heading);
         text.push_str("\r\n");
-        write(server, &mut text);
+        match writer {
+            Writer::Reads(write) => write(server, &mut text),
+            Writer::Measures(write) => write(server, &mut text),
+        }
     }
     text
 }
@@ -121,7 +131,7 @@ pub fn human(bytes: u64) -> String {
     format!("{bytes}B")
 }
 
-fn write_server(server: &mut Server, out: &mut String) {
+fn write_server(server: &Server, out: &mut String) {
     let now_us = server.now.unix_us;
     let uptime = server.now.mono.since(server.identity.started) / 1_000_000;
     let (config, identity) = (&server.config, &server.identity);
@@ -175,7 +185,7 @@ fn write_server(server: &mut Server, out: &mut String) {
     }
 }
 
-fn write_tls(server: &mut Server, out: &mut String) {
+fn write_tls(server: &Server, out: &mut String) {
     let Certificates { server: own, client, ca } = &server.certificates;
     let now = server.now.unix().seconds();
     for (name, certificate) in [("server", own), ("client", client), ("ca", ca)] {
@@ -185,7 +195,7 @@ fn write_tls(server: &mut Server, out: &mut String) {
     }
 }
 
-fn write_clients(server: &mut Server, out: &mut String) {
+fn write_clients(server: &Server, out: &mut String) {
     let (mut connected, mut blocked, mut subscribed) = (0, 0, 0);
     for client in server.clients.iter() {
         let flags = client.flags;
@@ -390,7 +400,7 @@ fn write_memory(server: &mut Server, out: &mut String) {
     }
 }
 
-fn write_persistence(server: &mut Server, out: &mut String) {
+fn write_persistence(server: &Server, out: &mut String) {
     let persistence = &server.persistence;
     let running = persistence.running.as_ref();
     let keys = running.map_or(0, |running| running.snapshot.keys_written());
@@ -461,7 +471,7 @@ fn write_persistence(server: &mut Server, out: &mut String) {
     }
 }
 
-fn write_threads(server: &mut Server, out: &mut String) {
+fn write_threads(server: &Server, out: &mut String) {
     let stats = &server.stats;
     let others = |count: fn(&IoThreadStats) -> u64| stats.io_threads.iter().map(count).sum::<u64>();
     let main = IoThreadStats {
@@ -481,7 +491,7 @@ fn write_threads(server: &mut Server, out: &mut String) {
     }
 }
 
-fn write_stats(server: &mut Server, out: &mut String) {
+fn write_stats(server: &Server, out: &mut String) {
     let leases = &server.keyspace.leases;
     let (stats, keyspace) = (&server.stats, &server.keyspace.stats);
     let kbps = |bytes: u64| format!("{:.2}", bytes as f64 / 1024.0);
@@ -575,7 +585,7 @@ fn write_stats(server: &mut Server, out: &mut String) {
 }
 
 /// Turns of the reactor that took longer than a millisecond. Redis has no such section.
-fn write_stalls(server: &mut Server, out: &mut String) {
+fn write_stalls(server: &Server, out: &mut String) {
     let stalls = &server.stats.stalls;
     fields! { out;
         "stalls": stalls.count;
@@ -604,7 +614,7 @@ fn write_cpu(server: &mut Server, out: &mut String) {
     }
 }
 
-fn write_modules(_: &mut Server, out: &mut String) {
+fn write_modules(_: &Server, out: &mut String) {
     for BuiltInModule { name, version, .. } in BUILT_IN_MODULES {
         fields! { out;
             "module": format_args!("name={name},ver={version},api=1,filters=0,usedby=[],using=[],options=[handle-io-errors]");
@@ -612,7 +622,7 @@ fn write_modules(_: &mut Server, out: &mut String) {
     }
 }
 
-fn write_search(server: &mut Server, out: &mut String) {
+fn write_search(server: &Server, out: &mut String) {
     let indexes = server.keyspace.indexes.all();
     let stats: Vec<_> = indexes.iter().map(|live| live.index.stats()).collect();
     fields! { out;
@@ -625,7 +635,7 @@ fn write_search(server: &mut Server, out: &mut String) {
     }
 }
 
-fn write_commandstats(server: &mut Server, out: &mut String) {
+fn write_commandstats(server: &Server, out: &mut String) {
     for (_, entry) in server.commands.iter() {
         let stats = &entry.stats;
         if stats.calls + stats.rejected_calls + stats.failed_calls == 0 {
@@ -640,13 +650,13 @@ fn write_commandstats(server: &mut Server, out: &mut String) {
     }
 }
 
-fn write_errorstats(server: &mut Server, out: &mut String) {
+fn write_errorstats(server: &Server, out: &mut String) {
     for (code, count) in &server.stats.errors {
         let _ = write!(out, "errorstat_{code}:count={count}\r\n");
     }
 }
 
-fn write_latencystats(server: &mut Server, out: &mut String) {
+fn write_latencystats(server: &Server, out: &mut String) {
     if !server.config.latency_tracking {
         return;
     }
@@ -661,11 +671,11 @@ fn write_latencystats(server: &mut Server, out: &mut String) {
     }
 }
 
-fn write_sentinel(server: &mut Server, out: &mut String) {
+fn write_sentinel(server: &Server, out: &mut String) {
     out.extend(server.sentinel.iter().map(|sentinel| sentinel.info_text()));
 }
 
-fn write_cluster(server: &mut Server, out: &mut String) {
+fn write_cluster(server: &Server, out: &mut String) {
     fields! { out; "cluster_enabled": u8::from(server.cluster.is_some()); }
     if !server.config.cluster_bus_secret.is_empty() {
         fields! { out; "cluster_bus_unauthenticated_links": server.stats.cluster_bus_unauthenticated_links; }
@@ -673,7 +683,7 @@ fn write_cluster(server: &mut Server, out: &mut String) {
     }
 }
 
-fn write_keyspace(server: &mut Server, out: &mut String) {
+fn write_keyspace(server: &Server, out: &mut String) {
     for index in 0..server.keyspace.databases() {
         let db = DbIndex(index as u16);
         let (keys, expires, avg_ttl) = server.keyspace.db_size(db);
@@ -684,7 +694,7 @@ fn write_keyspace(server: &mut Server, out: &mut String) {
     }
 }
 
-fn write_debug(server: &mut Server, out: &mut String) {
+fn write_debug(server: &Server, out: &mut String) {
     let stats = &server.stats;
     fields! { out;
         "eventloop_duration_aof_sum": 0;

@@ -13,7 +13,7 @@ use super::info::fields;
 use crate::server::{ClientId, Server};
 
 /// Writes the section, for a master or a replica.
-pub(crate) fn write(server: &mut Server, out: &mut String) {
+pub(crate) fn write(server: &Server, out: &mut String) {
     let now = server.now.mono;
     match &server.replication.master {
         None => {
@@ -134,11 +134,6 @@ impl Server {
     /// The address at which clients find a replica: the address that the replica announced, or else that of its
     /// connection.
     pub fn replica_ip(&self, client: ClientId) -> &str {
-        let told = self.replication.replicas.get(client.0).map_or("", |replica| replica.announced_ip.as_str());
-        if !told.is_empty() {
-            return told;
-        }
-        let addr = self.clients.get(client).map_or("", |client| client.addr.as_str());
-        addr.rsplit_once(':').map_or(addr, |(ip, _)| ip.trim_matches(['[', ']']))
+        self.clients.replica_ip(&self.replication, client)
     }
 }

@@ -5,10 +5,12 @@
 //! counts for none.
 
 use crate::base::slot::{SLOTS, Slot};
+use crate::cluster::Cluster;
 use crate::config;
 use crate::keyspace::DbIndex;
+use crate::server::metrics::Metrics;
 
-use crate::server::{ClientIndex, CommandId, Server};
+use crate::server::{ClientIndex, Clients, CommandId, CommandTable, Server};
 
 /// The counters of one slot.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -95,13 +97,19 @@ pub fn is_on(server: &Server) -> bool {
 
 /// Notes the slots of a command that was called: as a request of its own, or by a script or transaction.
 #[cold]
-pub fn note_command(server: &mut Server, id: CommandId, argv: &[&[u8]]) {
-    if server.cluster.is_none() {
+pub fn note_command(
+    cluster: Option<&Cluster>,
+    metrics: &mut Metrics,
+    commands: &CommandTable,
+    id: CommandId,
+    argv: &[&[u8]],
+) {
+    if cluster.is_none() {
         return;
     }
-    for (at, _) in server.commands.entry(id).info().find_keys(argv).unwrap_or_default() {
+    for (at, _) in commands.entry(id).info().find_keys(argv).unwrap_or_default() {
         if let Some(key) = argv.get(at) {
-            server.metrics.slot_stats.touch(Slot::of_key(key));
+            metrics.slot_stats.touch(Slot::of_key(key));
         }
     }
 }
@@ -113,8 +121,8 @@ pub fn request_bytes<T: AsRef<[u8]>>(argv: &[T]) -> usize {
 }
 
 /// The length of MULTI, the queued commands of a client and EXEC.
-pub fn transaction_bytes(server: &mut Server, index: ClientIndex) -> usize {
-    let multi = server.clients.at(index).and_then(|client| client.multi.as_ref());
+pub fn transaction_bytes(clients: &Clients, index: ClientIndex) -> usize {
+    let multi = clients.get_at(index).and_then(|client| client.multi.as_ref());
     let queued = multi.map_or(0, |multi| multi.queue.iter().map(|queued| request_bytes(&queued.argv)).sum());
     request_bytes(&["MULTI"]) + queued + request_bytes(&["EXEC"])
 }

@@ -4,18 +4,19 @@
 use std::path::{Path, PathBuf};
 
 use crate::base::disk::reason;
+use crate::base::host::Host;
 use crate::base::log;
-use crate::persistence::Backup;
 use crate::persistence::aof::background::{NewManifest, Order, Pin, PinFailure};
 use crate::persistence::aof::manifest::{Manifest, Names, path_of};
 use crate::persistence::aof::{AofState, Trust};
 use crate::persistence::backup::BackupState;
+use crate::persistence::{Backup, Persistence};
 use crate::resp::CommandError;
 use crate::server::Server;
 use crate::server::client::wake::refuse_aof_waiter;
 
 use super::rewrite;
-use crate::service::{aof, snapshot};
+use crate::service::{PersistenceContext, aof, snapshot};
 
 const CANNOT_SYNC: &str = "Can't fsync the INCR file for the backup";
 
@@ -86,21 +87,21 @@ pub(crate) fn begin_pending(server: &mut Server) {
 }
 
 /// Handles a completed rewrite: its base becomes the first file of the backup.
-pub(crate) fn base_is_there(server: &mut Server) {
-    if server.persistence.backup.state != BackupState::Snapshotting {
+pub(crate) fn base_is_there(persistence: &mut Persistence, host: &dyn Host) {
+    if persistence.backup.state != BackupState::Snapshotting {
         return;
     }
-    if let Some(base) = &server.persistence.aof.manifest.base {
+    if let Some(base) = &persistence.aof.manifest.base {
         let name = base.name.clone();
-        pin(server, vec![name], None);
+        pin(persistence, host, vec![name], None);
     }
 }
 
 /// Hard-links AOF files into the backup directory, then writes `manifest` there, if given.
-fn pin(server: &mut Server, mut names: Vec<Vec<u8>>, manifest: Option<&Manifest>) {
-    let disk = server.host.disk();
-    let backup = &mut server.persistence.backup;
-    let aof = &mut server.persistence.aof;
+fn pin(persistence: &mut Persistence, host: &dyn Host, mut names: Vec<Vec<u8>>, manifest: Option<&Manifest>) {
+    let disk = host.disk();
+    let backup = &mut persistence.backup;
+    let aof = &mut persistence.aof;
     let links =
         names.iter().map(|name| (disk.absolute(&aof.names.path(name)), backup.dir.join(path_of(name)))).collect();
     let there = Names::new(&backup.dir, aof.names.stem());
@@ -196,13 +197,13 @@ fn seal_now(server: &mut Server) -> Result<u64, CommandError> {
     let names = manifest.incremental.iter().map(|file| file.name.clone()).collect();
     if is_temporary(server) {
         aof::write_and_sync(server);
-    } else if rewrite::open_incremental(server, false).is_err() {
+    } else if rewrite::open_incremental(&mut PersistenceContext::of(server), false).is_err() {
         server.persistence.aof.manifest.reopen_last_incremental(0);
         fail(server, "failed to rotate the live AOF");
         return Err(CommandError::err("Can't rotate the live AOF after sealing the backup"));
     }
     server.persistence.backup.state = BackupState::Sealing;
-    pin(server, names, Some(&manifest));
+    pin(&mut server.persistence, &*server.host, names, Some(&manifest));
     stop_temporary_file(server);
     Ok(server.persistence.backup.pin_orders)
 }
@@ -289,15 +290,15 @@ pub fn abort(server: &mut Server) -> Result<(), CommandError> {
 ///
 /// # Errors
 /// If a backup is in progress.
-pub fn clean_up(server: &mut Server) -> Result<Option<u64>, CommandError> {
-    if server.persistence.backup.state.is_in_progress() {
+pub fn clean_up(cx: &mut PersistenceContext<'_>) -> Result<Option<u64>, CommandError> {
+    if cx.persistence.backup.state.is_in_progress() {
         return Err(CommandError::err("Backup is in progress"));
     }
-    let disk = server.host.disk();
-    let backup = std::mem::take(&mut server.persistence.backup);
-    server.persistence.backup.pin = backup.pin;
+    let disk = cx.host.disk();
+    let backup = std::mem::take(&mut cx.persistence.backup);
+    cx.persistence.backup.pin = backup.pin;
     let dir = if backup.dir.as_os_str().is_empty() {
-        disk.absolute(Path::new(server.config.backupdirname.display().as_ref()))
+        disk.absolute(Path::new(cx.config.backupdirname.display().as_ref()))
     } else {
         backup.dir
     };
@@ -306,20 +307,19 @@ pub fn clean_up(server: &mut Server) -> Result<Option<u64>, CommandError> {
     if paths.is_empty() {
         return Ok(None);
     }
-    aof::start_background(&mut server.persistence, &mut *server.host)
-        .map_err(|error| CommandError::err(reason(&error)))?;
-    server.persistence.aof.send(Order::Remove(paths));
-    Ok(Some(server.persistence.aof.orders()))
+    aof::start_background(cx.persistence, cx.host).map_err(|error| CommandError::err(reason(&error)))?;
+    cx.persistence.aof.send(Order::Remove(paths));
+    Ok(Some(cx.persistence.aof.orders()))
 }
 
 /// Removes a sealed backup that is older than `backup-sealed-ttl`.
-pub fn cron(server: &mut Server) {
-    let (ttl, backup) = (server.config.backup_sealed_ttl, &server.persistence.backup);
-    let age = server.now.mono.since(backup.sealed) / 1_000_000;
+pub fn cron(cx: &mut PersistenceContext<'_>) {
+    let (ttl, backup) = (cx.config.backup_sealed_ttl, &cx.persistence.backup);
+    let age = cx.now.mono.since(backup.sealed) / 1_000_000;
     if backup.state != BackupState::Sealed || ttl <= 0 || age < ttl.unsigned_abs() {
         return;
     }
     log::notice(&format!("BACKUP: auto cleaning sealed backup after {ttl} seconds"));
     // The backup is sealed, so this is not refused. If no thread can be started, the files stay until the next attempt.
-    let _ = clean_up(server);
+    let _ = clean_up(cx);
 }

@@ -16,18 +16,20 @@ use crate::base::commit::PropagationOffset;
 use crate::base::disk::{parent, reason};
 use crate::base::host::Host;
 use crate::base::log;
-use crate::config::AppendFsync;
+use crate::config::{AppendFsync, Config};
 use crate::keyspace::SnapshotSize;
 use crate::persistence::Persistence;
 use crate::persistence::aof::background::{Background, Order};
 use crate::persistence::aof::manifest::Names;
 use crate::persistence::aof::writer::Writer;
-use crate::persistence::aof::{AofState, Trust};
+use crate::persistence::aof::{Aof, AofState, Trust};
 use crate::persistence::rdb::save::FileSink;
 use crate::persistence::rdb::writer::RdbWriter;
 use crate::persistence::snapshot::PieceSink;
-use crate::server::Server;
+use crate::replication::Replication;
 use crate::server::client::wake::{refuse_aof_waiters, wake_aof_waiters, wake_synced};
+use crate::server::{Propagation, Server};
+use crate::service::PersistenceContext;
 
 use super::{epoch, snapshot};
 use crate::dispatch::unsynced;
@@ -51,24 +53,23 @@ const SYNC_WAIT_PAUSES_US: RangeInclusive<u64> = 1000..=128_000;
 const POSTPONE_US: u64 = 2 * SECOND_US;
 
 /// The file names, from the configuration.
-pub fn names(server: &Server) -> Names {
-    let config = &server.config;
+pub fn names(config: &Config) -> Names {
     Names::new(Path::new(config.appenddirname.display().as_ref()), &config.appendfilename.0)
 }
 
 /// Creates the AOF directory and starts the job that syncs its files, if they do not exist.
-pub(super) fn prepare(server: &mut Server) -> io::Result<()> {
-    server.persistence.aof.names = names(server);
-    let disk = server.host.disk();
-    let dir = disk.absolute(server.persistence.aof.names.dir());
+pub(super) fn prepare(cx: &mut PersistenceContext<'_>) -> io::Result<()> {
+    cx.persistence.aof.names = names(cx.config);
+    let disk = cx.host.disk();
+    let dir = disk.absolute(cx.persistence.aof.names.dir());
     let is_new = disk.create_dir(&dir).inspect_err(|error| {
-        let dir = server.persistence.aof.names.dir().display();
+        let dir = cx.persistence.aof.names.dir().display();
         log::warning(&format!("Can't open or create append-only dir {dir}: {}", reason(error)));
     })?;
-    start_background(&mut server.persistence, &mut *server.host)?;
+    start_background(cx.persistence, cx.host)?;
     if is_new {
         // The directory is synced before any file in it: after a crash it could be missing, with all its files.
-        server.persistence.aof.send(Order::SyncDir(parent(&dir).to_owned()));
+        cx.persistence.aof.send(Order::SyncDir(parent(&dir).to_owned()));
     }
     Ok(())
 }
@@ -89,7 +90,7 @@ pub(super) fn start_background(persistence: &mut Persistence, host: &mut dyn Hos
 /// # Errors
 /// If the files cannot be written.
 pub fn open_at_start(server: &mut Server) -> io::Result<()> {
-    prepare(server)?;
+    prepare(&mut PersistenceContext::of(server))?;
     let disk = server.host.disk();
     let mut manifest = std::mem::take(&mut server.persistence.aof.manifest);
     let names = server.persistence.aof.names.clone();
@@ -145,7 +146,7 @@ pub fn open_at_start(server: &mut Server) -> io::Result<()> {
     aof.state = AofState::On;
     aof.synced_offset = server.propagation.offset();
     aof.last_sync = server.now.mono;
-    rewrite::remove_history(server);
+    rewrite::remove_history(&mut PersistenceContext::of(server));
     rewrite::remove_leftovers(&mut server.persistence, &*server.host);
     follow(server);
     Ok(())
@@ -186,12 +187,13 @@ pub(super) enum Postpone {
 
 pub(super) fn flush(server: &mut Server, postpone: Postpone) {
     let now = server.now.mono;
+    let waiting_clients = server.held.len();
     let policy = server.config.appendfsync;
     let aof = &mut server.persistence.aof;
     let takes_commands = aof.takes_commands();
     let Some(writer) = aof.writer.as_mut().filter(|_| takes_commands) else { return };
     if writer.pending() == 0 {
-        return sync_if_due(server);
+        return sync_if_due(&mut PersistenceContext::of(server), waiting_clients);
     }
     if policy == AppendFsync::EverySec
         && let (Postpone::Allowed, Some(since)) = (postpone, aof.syncing_since)
@@ -234,7 +236,7 @@ pub(super) fn flush(server: &mut Server, postpone: Postpone) {
             }
             aof.unsynced = true;
             aof.written_offset = server.propagation.offset();
-            sync_if_due(server);
+            sync_if_due(&mut PersistenceContext::of(server), waiting_clients);
         }
         Err(error) => {
             if !is_retry {
@@ -250,35 +252,32 @@ pub(super) fn flush(server: &mut Server, postpone: Postpone) {
 }
 
 /// Requests a sync if `appendfsync` calls for one and none is in flight.
-fn sync_if_due(server: &mut Server) {
-    let now = server.now.mono;
-    let spared = server.config.no_appendfsync_on_rewrite && server.persistence.running.is_some();
-    let aof = &mut server.persistence.aof;
+fn sync_if_due(cx: &mut PersistenceContext<'_>, waiting_clients: usize) {
+    let now = cx.now.mono;
+    let spared = cx.config.no_appendfsync_on_rewrite && cx.persistence.running.is_some();
+    let aof = &mut cx.persistence.aof;
     let may_sync = aof.state == AofState::On && aof.trust == Trust::Good && aof.unsynced && aof.syncing_since.is_none();
-    let is_due = match server.config.appendfsync {
+    let is_due = match cx.config.appendfsync {
         AppendFsync::No => false,
-        AppendFsync::Always => aof.gathers_until(server.held.len()).is_none_or(|until| now >= until),
+        AppendFsync::Always => aof.gathers_until(waiting_clients).is_none_or(|until| now >= until),
         AppendFsync::EverySec => now.since(aof.last_sync) >= SECOND_US,
     };
     if !may_sync || !is_due {
         return;
     }
     if spared {
-        aof.released = server.propagation.ended_epoch();
+        aof.released = cx.propagation.ended_epoch();
     } else {
-        order_sync(server);
+        order_sync(cx);
     }
 }
 
-fn order_sync(server: &mut Server) {
-    let now = server.now.mono;
-    let aof = &mut server.persistence.aof;
+fn order_sync(cx: &mut PersistenceContext<'_>) {
+    let now = cx.now.mono;
+    let aof = &mut cx.persistence.aof;
     let Some(writer) = &aof.writer else { return };
-    let order = Order::Sync {
-        file: writer.file().clone(),
-        epoch: server.propagation.ended_epoch(),
-        offset: aof.written_offset,
-    };
+    let order =
+        Order::Sync { file: writer.file().clone(), epoch: cx.propagation.ended_epoch(), offset: aof.written_offset };
     aof.unsynced = false;
     aof.last_sync = now;
     aof.syncing_since = Some(now);
@@ -362,7 +361,7 @@ fn lose(server: &mut Server, why: String) {
     aof.syncing_since = None;
     aof.last_retry = server.now.mono;
     aof.rewrite_scheduled = true;
-    rewrite::abandon(server);
+    rewrite::abandon(&mut PersistenceContext::of(server));
     if let Some(writer) = &mut server.persistence.aof.writer {
         writer.forget_pending();
     }
@@ -372,14 +371,13 @@ fn lose(server: &mut Server, why: String) {
 }
 
 /// Records the applied replication offset in the AOF. The offset can advance even when nothing is written.
-fn note_position(server: &mut Server) {
-    let aof = &mut server.persistence.aof;
+fn note_position(replication: &mut Replication, aof: &mut Aof, propagation: &Propagation) {
     if aof.state == AofState::On
         && aof.trust == Trust::Good
         && let Some(writer) = &mut aof.writer
     {
-        writer.note(epoch::position(&server.replication, server.propagation.selected()));
-        server.replication.has_diverged = false;
+        writer.note(epoch::position(replication, propagation.selected()));
+        replication.has_diverged = false;
     }
 }
 
@@ -390,7 +388,7 @@ pub fn cron(server: &mut Server) {
         && server.propagation.offset() == server.propagation.ended_at()
     {
         server.persistence.aof.last_note = now;
-        note_position(server);
+        note_position(&mut server.replication, &mut server.persistence.aof, &server.propagation);
     }
     if server.persistence.loading.is_none() {
         rewrite::cron(server);
@@ -400,11 +398,11 @@ pub fn cron(server: &mut Server) {
 /// Writes all buffered commands and requests a sync.
 pub(super) fn write_and_sync(server: &mut Server) {
     epoch::end(server);
-    note_position(server);
+    note_position(&mut server.replication, &mut server.persistence.aof, &server.propagation);
     flush(server, Postpone::Never);
     let aof = &server.persistence.aof;
     if aof.state == AofState::On && aof.trust == Trust::Good && aof.writer.is_some() {
-        order_sync(server);
+        order_sync(&mut PersistenceContext::of(server));
     }
 }
 
@@ -464,15 +462,15 @@ pub(super) fn follow_directive(server: &mut Server) {
 
 /// Records the AOF's end offset in the manifest, because no more commands will follow (SHUTDOWN).
 pub(super) fn note_end(server: &mut Server) {
-    order_end(server);
+    order_end(&mut PersistenceContext::of(server));
     wait_for_background(server);
 }
 
 /// Requests that the AOF's end offset be written to the manifest. Skipped while a rewrite is being committed: the
 /// current manifest names files that are about to be replaced.
-fn order_end(server: &mut Server) {
-    let (disk, offset) = (server.host.disk(), server.propagation.offset());
-    let aof = &mut server.persistence.aof;
+fn order_end(cx: &mut PersistenceContext<'_>) {
+    let (disk, offset) = (cx.host.disk(), cx.propagation.offset());
+    let aof = &mut cx.persistence.aof;
     let is_whole = aof.state == AofState::On && aof.trust == Trust::Good && aof.committing.is_none();
     if is_whole && aof.manifest.end_last_incremental(offset.0) {
         let manifest = aof.new_manifest(&aof.manifest, |path| disk.absolute(path));
@@ -483,8 +481,8 @@ fn order_end(server: &mut Server) {
 /// Stops writing commands to the AOF. Replies that depend on a sync keep waiting for the final sync.
 pub(super) fn turn_off(server: &mut Server) -> Option<u64> {
     write_and_sync(server);
-    rewrite::cancel(server);
-    order_end(server);
+    rewrite::cancel(&mut PersistenceContext::of(server));
+    order_end(&mut PersistenceContext::of(server));
     let aof = &mut server.persistence.aof;
     if aof.writer.take().is_some() {
         log::notice("The append only file is closed");

@@ -17,7 +17,7 @@ use crate::persistence::aof::background::{Commit, Order};
 use crate::persistence::aof::checksum::SharedChecksum;
 use crate::persistence::aof::rewrite::CommandSink;
 use crate::persistence::aof::writer::Writer;
-use crate::persistence::aof::{AofState, Committing, Rewrite, Trust};
+use crate::persistence::aof::{Aof, AofState, Committing, Rewrite, Trust};
 use crate::persistence::claims::Written;
 use crate::persistence::rdb::save::FileSink;
 use crate::persistence::rdb::writer::RdbWriter;
@@ -26,9 +26,9 @@ use crate::persistence::state::{Purpose, Running};
 use crate::server::Server;
 
 use super::backup;
-use crate::service::aof;
 use crate::service::slot_migration::import;
 use crate::service::snapshot::{self, Waiting};
+use crate::service::{PersistenceContext, aof};
 
 /// The delay between attempts to enable the AOF, or to replace untrusted files. Each attempt writes the whole dataset,
 /// so the delay doubles after each failure, up to `RETRY_DOUBLINGS_MAX` times.
@@ -79,8 +79,8 @@ fn begin(server: &mut Server) -> Result<(), RewriteRefusal> {
 }
 
 fn try_begin(server: &mut Server) -> Result<(), String> {
-    snapshot::claim(server, Written::Aof)?;
-    aof::prepare(server).map_err(|error| reason(&error))?;
+    snapshot::claim(&mut PersistenceContext::of(server), Written::Aof)?;
+    aof::prepare(&mut PersistenceContext::of(server)).map_err(|error| reason(&error))?;
     // Commands written so far are part of the base, so they must not go to the file that follows it.
     aof::write_now(server);
     let aof = &server.persistence.aof;
@@ -92,7 +92,7 @@ fn try_begin(server: &mut Server) -> Result<(), String> {
     }
     let incremental_is_temp = aof.state == AofState::WaitRewrite || matches!(aof.trust, Trust::Lost(_));
     if aof.state != AofState::Off {
-        open_incremental(server, incremental_is_temp).map_err(|error| reason(&error))?;
+        open_incremental(&mut PersistenceContext::of(server), incremental_is_temp).map_err(|error| reason(&error))?;
     }
     let offset = server.propagation.offset();
     let base_is_rdb = server.config.aof_use_rdb_preamble;
@@ -129,9 +129,11 @@ fn try_begin(server: &mut Server) -> Result<(), String> {
         checksum,
         is_automatic: false,
     });
-    if let Err(why) = snapshot::start(server, sink, Purpose::AofRewrite, Waiting::No, &size, dirty) {
+    if let Err(why) =
+        snapshot::start(&mut PersistenceContext::of(server), sink, Purpose::AofRewrite, Waiting::No, &size, dirty)
+    {
         server.persistence.aof.rewrite = None;
-        drop_temp_incremental(server, incremental_is_temp);
+        drop_temp_incremental(&mut server.persistence.aof, &*server.host, incremental_is_temp);
         return Err(why);
     }
     aof::follow(server);
@@ -140,16 +142,16 @@ fn try_begin(server: &mut Server) -> Result<(), String> {
 }
 
 /// Creates a new incremental file, which receives all subsequent commands.
-pub(crate) fn open_incremental(server: &mut Server, is_temp: bool) -> std::io::Result<()> {
-    let (disk, offset) = (server.host.disk(), server.propagation.offset());
-    let aof = &mut server.persistence.aof;
+pub(crate) fn open_incremental(cx: &mut PersistenceContext<'_>, is_temp: bool) -> std::io::Result<()> {
+    let (disk, offset) = (cx.host.disk(), cx.propagation.offset());
+    let aof = &mut cx.persistence.aof;
     let mut manifest = aof.manifest.clone();
     let name = if is_temp { aof.names.temp_incremental() } else { manifest.new_incremental(&aof.names, offset.0) };
     log::notice(&format!("Creating AOF incr file {} on background rewrite", text(&name)));
     let file = disk.create(&aof.names.path(&name))?;
     let checksum = aof.writer.as_ref().map(|old| old.checksum().next_file()).unwrap_or_default();
     let old = aof.writer.replace(Writer::with_checksum(file, 0, checksum));
-    server.propagation.forget_selected();
+    cx.propagation.forget_selected();
     if is_temp {
         return Ok(());
     }
@@ -158,14 +160,14 @@ pub(crate) fn open_incremental(server: &mut Server, is_temp: bool) -> std::io::R
         aof.other_bytes += old.len();
         aof.send(Order::Sync {
             file: old.file().clone(),
-            epoch: server.propagation.ended_epoch(),
+            epoch: cx.propagation.ended_epoch(),
             offset: aof.written_offset,
         });
     }
     let manifest = aof.new_manifest(&aof.manifest, |path| disk.absolute(path));
     aof.send(Order::Persist(manifest));
     // Under `always`, this sync releases any replies that are still held.
-    aof.syncing_since = Some(server.now.mono);
+    aof.syncing_since = Some(cx.now.mono);
     Ok(())
 }
 
@@ -178,7 +180,7 @@ pub(crate) fn finish(server: &mut Server, running: &Running, end: SnapshotEnd) {
     match end {
         SnapshotEnd::Written(base_bytes) => {
             log::notice("Background AOF rewrite terminated with success");
-            commit(server, rewrite, base_bytes);
+            commit(&mut PersistenceContext::of(server), rewrite, base_bytes);
         }
         SnapshotEnd::Failed(why) => {
             server.keyspace.discard_snapshot();
@@ -191,10 +193,10 @@ pub(crate) fn finish(server: &mut Server, running: &Running, end: SnapshotEnd) {
 }
 
 /// Asks the background job to replace the old files with the new ones.
-fn commit(server: &mut Server, rewrite: Rewrite, base_bytes: u64) {
-    let disk = server.host.disk();
-    let keeps_history = server.config.aof_disable_auto_gc;
-    let aof = &mut server.persistence.aof;
+fn commit(cx: &mut PersistenceContext<'_>, rewrite: Rewrite, base_bytes: u64) {
+    let disk = cx.host.disk();
+    let keeps_history = cx.config.aof_disable_auto_gc;
+    let aof = &mut cx.persistence.aof;
     let absolute = |name: &[u8]| disk.absolute(&aof.names.path(name));
     let mut manifest = aof.manifest.clone();
     let base = manifest.new_base(&aof.names, rewrite.base_is_rdb);
@@ -266,7 +268,7 @@ pub(crate) fn committed(server: &mut Server, result: Result<(), String>) {
     }
     log::notice("Background AOF rewrite finished successfully");
     aof::follow(server);
-    backup::base_is_there(server);
+    backup::base_is_there(&mut server.persistence, &*server.host);
 }
 
 fn note_failure(persistence: &mut Persistence, now: Now) {
@@ -279,7 +281,7 @@ fn note_failure(persistence: &mut Persistence, now: Now) {
 }
 
 fn failed(server: &mut Server, incremental_is_temp: bool, why: &str) {
-    drop_temp_incremental(server, incremental_is_temp);
+    drop_temp_incremental(&mut server.persistence.aof, &*server.host, incremental_is_temp);
     note_failure(&mut server.persistence, server.now);
     aof::follow(server);
     if server.persistence.backup.state.needs_files() {
@@ -288,12 +290,11 @@ fn failed(server: &mut Server, incremental_is_temp: bool, why: &str) {
 }
 
 /// Removes the temporary incremental file of a rewrite that failed.
-fn drop_temp_incremental(server: &mut Server, is_temp: bool) {
+fn drop_temp_incremental(aof: &mut Aof, host: &dyn Host, is_temp: bool) {
     if !is_temp {
         return;
     }
-    let disk = server.host.disk();
-    let aof = &mut server.persistence.aof;
+    let disk = host.disk();
     let name = aof.names.temp_incremental();
     log::notice(&format!("Removing the temp incr aof file {}", text(&name)));
     aof.writer = None;
@@ -309,30 +310,30 @@ fn drop_temp_incremental(server: &mut Server, is_temp: bool) {
 }
 
 /// Aborts the running rewrite, if any.
-pub(crate) fn abandon(server: &mut Server) {
-    let Some(rewrite) = server.persistence.aof.rewrite.take() else { return };
-    server.persistence.running = None;
-    server.keyspace.discard_snapshot();
-    drop_temp_incremental(server, rewrite.incremental_is_temp);
+pub(crate) fn abandon(cx: &mut PersistenceContext<'_>) {
+    let Some(rewrite) = cx.persistence.aof.rewrite.take() else { return };
+    cx.persistence.running = None;
+    cx.keyspace.discard_snapshot();
+    drop_temp_incremental(&mut cx.persistence.aof, cx.host, rewrite.incremental_is_temp);
     // The writer does not delete a base that it has already written completely.
-    server.persistence.aof.send(Order::Remove(vec![rewrite.temp_base]));
+    cx.persistence.aof.send(Order::Remove(vec![rewrite.temp_base]));
 }
 
 /// Called before the dataset that a rewrite is writing is replaced. If the rewrite's files are independent of the
 /// current files, the rewrite is aborted and rescheduled. Otherwise it continues, because the data to be loaded is the
 /// same as in its files.
-pub(crate) fn begin_anew(server: &mut Server) {
-    if server.persistence.aof.rewrite.as_ref().is_some_and(|rewrite| rewrite.incremental_is_temp) {
-        abandon(server);
-        server.persistence.aof.rewrite_scheduled = true;
+pub(crate) fn begin_anew(cx: &mut PersistenceContext<'_>) {
+    if cx.persistence.aof.rewrite.as_ref().is_some_and(|rewrite| rewrite.incremental_is_temp) {
+        abandon(cx);
+        cx.persistence.aof.rewrite_scheduled = true;
     }
 }
 
 /// Aborts the running rewrite because the AOF is being disabled.
-pub(crate) fn cancel(server: &mut Server) {
-    if server.persistence.aof.rewrite.is_some() {
-        log::notice(&format!("Killing running AOF rewrite child: {}", server.identity.process_id));
-        abandon(server);
+pub(crate) fn cancel(cx: &mut PersistenceContext<'_>) {
+    if cx.persistence.aof.rewrite.is_some() {
+        log::notice(&format!("Killing running AOF rewrite child: {}", cx.identity.process_id));
+        abandon(cx);
     }
 }
 
@@ -432,10 +433,10 @@ pub(crate) fn cron(server: &mut Server) {
 
 /// Removes obsolete history files, unless the configuration keeps them. They are deleted once the background job has
 /// executed the returned number of requests.
-pub fn remove_history(server: &mut Server) -> Option<u64> {
-    let disk = server.host.disk();
-    let keeps = server.config.aof_disable_auto_gc;
-    let aof = &mut server.persistence.aof;
+pub fn remove_history(cx: &mut PersistenceContext<'_>) -> Option<u64> {
+    let disk = cx.host.disk();
+    let keeps = cx.config.aof_disable_auto_gc;
+    let aof = &mut cx.persistence.aof;
     if keeps || aof.manifest.history.is_empty() || aof.is_rewriting() || aof.background.is_none() {
         return None;
     }

@@ -7,11 +7,15 @@ use crate::base::commit::CommitEpoch;
 use crate::base::link::{LinkEnd, LinkId, LinkOwner};
 use crate::base::log;
 use crate::base::slot::Slot;
+use crate::base::time::MonoTime;
+use crate::cluster::Cluster;
+use crate::config::Config;
 use crate::keyspace::Notify;
 use crate::persistence::rdb::encode;
 use crate::replication::master_link::write_request;
 use crate::server::client::wake;
-use crate::server::migrate::{Sent, Target, Transfer, Way};
+use crate::server::migrate::{Migrations, Sent, Target, Transfer, Way};
+use crate::server::sync_replication::SyncReplication;
 use crate::server::{Action, Server};
 
 use crate::dispatch::deliver;
@@ -46,7 +50,7 @@ pub fn begin(server: &mut Server, target: Target, transfer: Transfer) {
     } else {
         let number = server.migrations.next_number();
         server.migrations.ways.insert(number, new_way(server, target, transfer));
-        connect(server, number);
+        connect(&server.migrations, &mut server.actions, &server.config, number);
         number
     };
     resume(server, number);
@@ -67,10 +71,10 @@ fn new_way(server: &Server, target: Target, transfer: Transfer) -> Way {
     }
 }
 
-fn connect(server: &mut Server, number: u64) {
-    let Some(way) = server.migrations.ways.get(&number) else { return };
+fn connect(migrations: &Migrations, actions: &mut Vec<Action>, config: &Config, number: u64) {
+    let Some(way) = migrations.ways.get(&number) else { return };
     let (host, port) = (way.target.host.clone(), way.target.port);
-    server.actions.push(Action::Connect { link: link(number), host, port, is_tls: server.config.tls_cluster });
+    actions.push(Action::Connect { link: link(number), host, port, is_tls: config.tls_cluster });
 }
 
 /// The connection is there.
@@ -84,9 +88,8 @@ pub fn link_opened(server: &mut Server, number: u64) {
 }
 
 /// Bytes have left.
-pub fn link_sent(server: &mut Server, number: u64) {
-    let now = server.now.mono;
-    if let Some(way) = server.migrations.ways.get_mut(&number) {
+pub fn link_sent(migrations: &mut Migrations, now: MonoTime, number: u64) {
+    if let Some(way) = migrations.ways.get_mut(&number) {
         way.active_at = now;
     }
 }
@@ -154,7 +157,7 @@ fn follow_locks(server: &mut Server) {
     server.follow_role();
     let may_continue = !server.migrations.is_resting || !server.migrations.in_flight.has_any();
     if may_continue && std::mem::take(&mut server.migrations.holds_clients) {
-        wake::resume_paused(server);
+        wake::resume_paused(&mut server.clients, &mut server.unblocked);
     }
 }
 
@@ -259,7 +262,7 @@ fn take_reply(server: &mut Server, number: u64, sent: Sent, line: &[u8]) {
             transfer.epoch = if has_moved { epoch } else { transfer.epoch };
             server.migrations.in_flight.unlock(db, &key, number);
             if line.starts_with(b"-BUSYKEY") {
-                doubt(server, &key);
+                doubt(server.sync_replication.as_deref(), server.cluster.as_deref_mut(), &key);
             }
             if has_moved && server.keyspace.db(db).delete(&key) {
                 server.migrations.moved_keys += 1;
@@ -296,11 +299,11 @@ pub fn link_closed(server: &mut Server, number: u64, end: LinkEnd) {
         let Some(way) = server.migrations.ways.remove(&number) else { return };
         for (db, key, transfer) in &freed {
             server.migrations.in_flight.unlock(*db, key, *transfer);
-            doubt(server, key);
+            doubt(server.sync_replication.as_deref(), server.cluster.as_deref_mut(), key);
         }
         let number = server.migrations.next_number();
         server.migrations.ways.insert(number, way);
-        connect(server, number);
+        connect(&server.migrations, &mut server.actions, &server.config, number);
         return follow_locks(server);
     }
     let error = match end {
@@ -323,7 +326,7 @@ fn give_up(server: &mut Server, number: u64, error: &str) {
         for sent in &way.sent {
             if let Sent::Restore { key, .. } = sent {
                 server.migrations.in_flight.unlock(transfer.db, key, transfer.number);
-                doubt(server, key);
+                doubt(server.sync_replication.as_deref(), server.cluster.as_deref_mut(), key);
             }
         }
     }
@@ -335,9 +338,9 @@ fn give_up(server: &mut Server, number: u64, error: &str) {
 }
 
 /// Notes that this key may be on both servers. Under synchronous replication, the copy must not undo a later deletion.
-fn doubt(server: &mut Server, key: &[u8]) {
-    if server.has_in_sync_set() {
-        server.cluster.iter_mut().for_each(|cluster| cluster.doubt(Slot::of_key(key)));
+fn doubt(sync: Option<&SyncReplication>, mut cluster: Option<&mut Cluster>, key: &[u8]) {
+    if sync.is_some_and(SyncReplication::has_in_sync_set) {
+        cluster.iter_mut().for_each(|cluster| cluster.doubt(Slot::of_key(key)));
     }
 }
 

@@ -9,17 +9,20 @@ pub mod setslot;
 use crate::base::commit::CommitEpoch;
 use crate::base::log;
 use crate::base::slot::Slot;
+use crate::base::time::Now;
 use crate::cluster::node::NodeId;
 use crate::cluster::slots::SlotSet;
 use crate::cluster::wire::Durability;
-use crate::cluster::{Event, Readiness};
+use crate::cluster::{Cluster, Event, Readiness};
 use crate::config::{AppendFsync, Config};
-use crate::keyspace::DbIndex;
+use crate::keyspace::{DbIndex, Keyspace};
 use crate::persistence::aof::AofState;
 use crate::persistence::last_run::LastRun;
 use crate::pubsub::Kind;
 use crate::server::client::messages::{publish, send};
+use crate::server::slot_migration::SlotMoves;
 use crate::server::{ClientFlags, ClientId, PauseCause, Server};
+use crate::service::slot_migration::MigrationContext;
 
 use super::replication::replica;
 use super::slot_migration::{export, import};
@@ -68,7 +71,7 @@ pub fn handle_event(server: &mut Server, event: &Event) {
             export::slots_lost(server, slots, *delete_keys);
             slots.iter().for_each(|slot| server.metrics.slot_stats.forget(slot));
             slots.iter().for_each(|slot| server.keyspace.leases.invalidate_slot(slot));
-            import::follow_owners(server);
+            import::follow_owners(&mut MigrationContext::of(server));
             end_shard_subscriptions(server, slots);
             redirect_blocked(server);
         }
@@ -76,13 +79,13 @@ pub fn handle_event(server: &mut Server, event: &Event) {
             // This node's RDB file may be much older than the one that the former master has saved.
             let is_early = server.cluster.as_ref().is_some_and(|cluster| cluster.promoted_early_at().is_some());
             server.persistence.rdb_scheduled |= is_early && durability(&server.config) == Durability::Rdb;
-            import::settle_imports(server);
-            export::find_leftovers(server);
+            import::settle_imports(&mut MigrationContext::of(server));
+            export::find_leftovers(&mut server.slot_moves, &server.keyspace, server.cluster.as_deref());
             redirect_blocked(server);
         }
         Event::Replicate { .. } => {
             export::demoted(server);
-            import::give_all_up(server, import::FAILED_OVER);
+            import::give_all_up(&mut MigrationContext::of(server), import::FAILED_OVER);
             redirect_blocked(server);
         }
         Event::StateChanged { .. } => redirect_blocked(server),
@@ -106,8 +109,13 @@ pub fn handle_event(server: &mut Server, event: &Event) {
 
 /// Reconciles the keys that a master loaded at start-up with nodes.conf, as Redis does: it claims unassigned slots that have keys,
 /// and deletes the keys of other masters' slots. Slots that are being imported are left alone.
-pub(super) fn reconcile_loaded_keys(server: &mut Server) {
-    let Server { cluster: Some(cluster), keyspace, now, .. } = server else { return };
+pub(super) fn reconcile_loaded_keys(
+    slot_moves: &mut SlotMoves,
+    keyspace: &mut Keyspace,
+    mut cluster: Option<&mut Cluster>,
+    now: Now,
+) {
+    let Some(cluster) = cluster.as_deref_mut() else { return };
     if cluster.nodes().myself().is_replica() {
         return;
     }
@@ -118,12 +126,12 @@ pub(super) fn reconcile_loaded_keys(server: &mut Server) {
         .filter(|slot| !cluster.nodes().myself().slots.has(*slot))
         .filter(|slot| cluster.importing_from(*slot).is_none() && keyspace.arrival_of(*slot).is_none())
         .partition(|slot| cluster.nodes().owner(*slot).is_none());
-    if !unassigned.is_empty() && cluster.add_slots(*now, &unassigned).is_ok() {
+    if !unassigned.is_empty() && cluster.add_slots(now, &unassigned).is_ok() {
         log::notice(&format!("Claiming {} unassigned slots for which keys were loaded", unassigned.len()));
     }
     if !foreign.is_empty() {
         log::warning(&format!("Deleting the loaded keys of {} slots that belong to other masters", foreign.len()));
-        export::find_leftovers(server);
+        export::find_leftovers(slot_moves, keyspace, Some(cluster));
     }
 }
 

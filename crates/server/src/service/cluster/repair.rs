@@ -6,20 +6,18 @@
 //! have stopped arriving. SETSLOT STABLE alone delays nothing.
 
 use crate::base::slot::Slot;
+use crate::cluster::Cluster;
 use crate::server::client::wake;
+use crate::server::migrate::Migrations;
 use crate::server::{ClientId, Server};
 
 /// A repair is over when no key has arrived for this long.
 const QUIET_US: u64 = 1_000_000;
 
 /// Notes CLUSTER COUNTKEYSINSLOT.
-pub fn note_count(server: &mut Server, client: ClientId, slot: Slot) {
-    if server
-        .cluster
-        .as_ref()
-        .is_some_and(|cluster| cluster.migrating_to(slot).or(cluster.importing_from(slot)).is_some())
-    {
-        server.migrations.counted = Some((client, slot));
+pub fn note_count(migrations: &mut Migrations, cluster: Option<&Cluster>, client: ClientId, slot: Slot) {
+    if cluster.is_some_and(|cluster| cluster.migrating_to(slot).or(cluster.importing_from(slot)).is_some()) {
+        migrations.counted = Some((client, slot));
     }
 }
 
@@ -36,6 +34,6 @@ pub fn cron(server: &mut Server) {
     if !server.migrations.repairs.is_empty() {
         server.migrations.repairs.retain(|_, active_at| server.now.mono.since(*active_at) < QUIET_US);
         server.follow_role();
-        wake::resume_paused(server);
+        wake::resume_paused(&mut server.clients, &mut server.unblocked);
     }
 }

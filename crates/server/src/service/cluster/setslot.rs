@@ -3,13 +3,16 @@
 
 use crate::base::commit::ReplOffset;
 use crate::base::slot::Slot;
+use crate::cluster::Cluster;
 use crate::cluster::admin::SlotAction;
 use crate::cluster::node::MYSELF;
+use crate::replication::Replication;
 use crate::replication::replicas::Replica;
 use crate::resp::CommandError;
 use crate::server::client::blocking::{Block, SlotChange, TimeoutReply};
 use crate::server::client::wake::{change_wait, unblock_client};
-use crate::server::{ClientId, Server};
+use crate::server::sync_replication::SyncReplication;
+use crate::server::{ClientId, Propagation, Server};
 use crate::service::sync_replication;
 
 pub use crate::service::slot_migration::has_keys;
@@ -19,18 +22,13 @@ pub use crate::service::slot_migration::has_keys;
 const SINCE: [u32; 3] = [8, 0, 0];
 
 /// Do this master's replicas accept SETSLOT in the replication stream?
-fn has_readers(server: &Server) -> bool {
+fn has_readers(sync: Option<&SyncReplication>, replication: &Replication) -> bool {
     // A member of the in-sync set must get every change, even if it is disconnected at present.
-    let may_join = || server.replication.replicas.iter().any(|(_, replica)| replica.introduction.is_some());
-    if server
-        .sync_replication
-        .as_ref()
-        .and_then(|sync| sync.record())
-        .is_some_and(|record| record.members.len() > 1 || may_join())
-    {
+    let may_join = || replication.replicas.iter().any(|(_, replica)| replica.introduction.is_some());
+    if sync.and_then(|sync| sync.record()).is_some_and(|record| record.members.len() > 1 || may_join()) {
         return true;
     }
-    let mut online = server.replication.replicas.iter().filter(|(_, replica)| replica.is_online()).peekable();
+    let mut online = replication.replicas.iter().filter(|(_, replica)| replica.is_online()).peekable();
     online.peek().is_some() && online.all(|(_, replica)| replica.version.is_some_and(|version| version >= SINCE))
 }
 
@@ -44,7 +42,7 @@ pub fn begin(
     request: &[&[u8]],
     timeout_ms: u64,
 ) -> Option<Box<Block>> {
-    if !has_readers(server) {
+    if !has_readers(server.sync_replication.as_deref(), &server.replication) {
         return None;
     }
     server.propagation.tell_replicas(request);
@@ -55,9 +53,14 @@ pub fn begin(
 }
 
 /// Replicates a change that cannot wait for the replicas, because it is part of a transaction.
-pub fn replicate(server: &mut Server, request: &[&[u8]]) {
-    if has_readers(server) {
-        server.propagation.tell_replicas(request);
+pub fn replicate(
+    sync: Option<&SyncReplication>,
+    replication: &Replication,
+    propagation: &mut Propagation,
+    request: &[&[u8]],
+) {
+    if has_readers(sync, replication) {
+        propagation.tell_replicas(request);
     }
 }
 
@@ -71,7 +74,7 @@ pub fn apply(server: &mut Server, slot: Slot, action: SlotAction) -> Result<bool
         check_no_atomic_migration(server)?;
     }
     let now = server.now;
-    let has_keys = has_keys(server, slot);
+    let has_keys = has_keys(&server.keyspace, slot);
     let Some(cluster) = server.cluster.as_deref_mut() else { return Ok(false) };
     let is_involved = cluster.nodes().owner(slot) == Some(MYSELF) || cluster.importing_from(slot).is_some();
     cluster.set_slot(now, slot, action, has_keys)?;
@@ -143,24 +146,37 @@ fn revoke(server: &mut Server, slot: Slot) {
     let open = cluster.open_slots().into_iter().find(|open| open.0 == slot);
     let (slot, state) = (slot.to_string(), open.map(|(_, action, node)| (action, node.to_string())));
     match &state {
-        Some((action, node)) => {
-            replicate(server, &[b"CLUSTER", b"SETSLOT", slot.as_bytes(), action.as_bytes(), node.as_bytes()])
-        }
-        None => replicate(server, &[b"CLUSTER", b"SETSLOT", slot.as_bytes(), b"STABLE"]),
+        Some((action, node)) => replicate(
+            server.sync_replication.as_deref(),
+            &server.replication,
+            &mut server.propagation,
+            &[b"CLUSTER", b"SETSLOT", slot.as_bytes(), action.as_bytes(), node.as_bytes()],
+        ),
+        None => replicate(
+            server.sync_replication.as_deref(),
+            &server.replication,
+            &mut server.propagation,
+            &[b"CLUSTER", b"SETSLOT", slot.as_bytes(), b"STABLE"],
+        ),
     }
 }
 
 /// Sends all migrating and importing slots to the replicas, because a replica has come online.
-pub fn tell_all(server: &mut Server) {
-    let Some(cluster) = server.cluster.as_ref() else { return };
+pub fn tell_all(
+    sync: Option<&SyncReplication>,
+    replication: &Replication,
+    cluster: Option<&Cluster>,
+    propagation: &mut Propagation,
+) {
+    let Some(cluster) = cluster else { return };
     let open = cluster.open_slots();
-    if open.is_empty() || server.is_replica() || !has_readers(server) {
+    if open.is_empty() || replication.is_replica() || !has_readers(sync, replication) {
         return;
     }
     for (slot, action, node) in open {
         let (slot, node) = (slot.to_string(), node.to_string());
         let request = [b"CLUSTER".as_slice(), b"SETSLOT", slot.as_bytes(), action.as_bytes(), node.as_bytes()];
-        server.propagation.tell_replicas(&request);
+        propagation.tell_replicas(&request);
     }
 }
 

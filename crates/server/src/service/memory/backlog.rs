@@ -10,7 +10,7 @@ use crate::dispatch::backpressure;
 use crate::server::Server;
 use crate::server::memory::{BACKLOGGED, Backlog, Budget};
 use crate::service::slot_migration::export;
-use crate::service::{commit, snapshot};
+use crate::service::{PersistenceContext, commit, snapshot};
 
 /// Writers resume once a backlog is this far below its limit, or a quarter of the limit if that is less.
 const DRAIN_BYTES: usize = 2 << 20;
@@ -40,7 +40,7 @@ pub(super) fn regulate(server: &mut Server) {
     }
     server.memory.update_gate();
     if has_ended {
-        backpressure::resume_writers(server);
+        backpressure::resume_writers(&mut server.clients, &mut server.memory, &mut server.unblocked);
     }
 }
 
@@ -82,7 +82,7 @@ fn advance(server: &mut Server, budget: &Budget, account: Account, mut backlog: 
         match account {
             _ if backlog.progress != before => {}
             Account::Snapshots => {
-                let event = snapshot::fail_as_stopped(server, STOPPED_US);
+                let event = snapshot::fail_as_stopped(&mut PersistenceContext::of(server), STOPPED_US);
                 commit::route(server, event);
             }
             Account::SlotMigration => export::abort_for_memory(server),

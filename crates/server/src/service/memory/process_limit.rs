@@ -15,10 +15,11 @@ use crate::base::account::Account;
 use crate::base::log;
 use crate::server::client::messages::BACKLOG_MIN;
 use crate::server::memory::UNLIMITED;
+use crate::server::search::Search;
 use crate::server::{ClientFlags, Server};
-use crate::service::replication::master;
+use crate::service::replication::{ReplicationContext, master};
 use crate::service::slot_migration::export;
-use crate::service::{commit, snapshot};
+use crate::service::{PersistenceContext, commit, snapshot};
 use crate::storage::alloc;
 
 /// The margin between `high` and the limit is this fraction of the limit, within these bounds.
@@ -114,7 +115,7 @@ fn purge_beyond_budget(server: &mut Server, resident: usize) {
 
 /// Releases `excess` bytes of working memory, or else of data.
 fn relieve(server: &mut Server, excess: usize) {
-    let excess = close_cursors(server, excess);
+    let excess = close_cursors(&mut server.search, excess);
     let excess = close_clients(server, excess);
     if excess == 0 {
         return;
@@ -135,13 +136,13 @@ fn capped_bytes(server: &Server) -> usize {
 }
 
 /// Closes the largest search cursors. Returns the rest of `excess`.
-fn close_cursors(server: &mut Server, mut excess: usize) -> usize {
+fn close_cursors(search: &mut Search, mut excess: usize) -> usize {
     while excess > 0
-        && let Some((bytes, id)) = server.search.cursors.iter().map(|(id, cursor)| (cursor.charge.bytes(), *id)).max()
+        && let Some((bytes, id)) = search.cursors.iter().map(|(id, cursor)| (cursor.charge.bytes(), *id)).max()
         && bytes >= RELEASED_MIN
     {
         log::warning(&format!("Closing search cursor {id} of {bytes} bytes: the process is near its memory limit"));
-        server.search.cursors.remove(&id);
+        search.cursors.remove(&id);
         excess = excess.saturating_sub(bytes);
     }
     excess
@@ -179,13 +180,13 @@ fn close_clients(server: &mut Server, mut excess: usize) -> usize {
 fn abort_backlogs(server: &mut Server) {
     let usage = server.memory_usage();
     if server.replication.excess_bytes(&server.config) >= 2 * RELEASED_MIN {
-        master::release_log(server);
+        master::release_log(&mut ReplicationContext::of(server));
     } else if usage.of(Account::SlotMigration) >= 2 * RELEASED_MIN
         && server.slot_moves.exports.values().any(|export| export.paused_at.is_none())
     {
         export::abort_for_memory(server);
     } else if usage.of(Account::Snapshots) >= 2 * RELEASED_MIN {
-        let event = snapshot::abort_for_memory(server);
+        let event = snapshot::abort_for_memory(&mut PersistenceContext::of(server));
         commit::route(server, event);
     }
 }

@@ -13,7 +13,8 @@ use crate::base::time::MonoTime;
 use crate::replication::Replication;
 use crate::replication::replicas::{Channel, Replica, Stage};
 use crate::replication::retention::{Absent, Place};
-use crate::server::{ClientId, Server};
+use crate::server::ClientId;
+use crate::service::replication::ReplicationContext;
 
 use super::master;
 
@@ -21,9 +22,9 @@ const SECOND_US: u64 = 1_000_000;
 
 /// The reply to a replica that needs a snapshot and can receive it on a second connection. None if this connection
 /// carries both the snapshot and the stream.
-pub(crate) fn offer(server: &mut Server, client: u64) -> Option<String> {
-    let config = &server.config;
-    let replica = server.replication.replicas.get_mut(client)?;
+pub(crate) fn offer(cx: &mut ReplicationContext<'_>, client: u64) -> Option<String> {
+    let config = cx.config;
+    let replica = cx.replication.replicas.get_mut(client)?;
     // A Russet replica gains nothing from a second connection, since the log spills to disk. It gets one only if the
     // operator has enabled dual-channel replication.
     let (redis, valkey) = (
@@ -36,27 +37,27 @@ pub(crate) fn offer(server: &mut Server, client: u64) -> Option<String> {
     }
     replica.stage = if valkey { Stage::Greeting } else { Stage::Apart };
     replica.channel = if valkey { Channel::Both } else { Channel::Stream };
-    let name = master::name_of(server, client);
+    let name = master::name_of(cx.replication, cx.clients, client);
     log::notice(&format!("Replica {name} receives the snapshot over a separate RDB channel"));
     Some(if valkey { "DUALCHANNELSYNC".to_owned() } else { format!("RDBCHANNELSYNC {client}") })
 }
 
 /// REPLCONF main-ch-client-id: pairs the snapshot that `client` requests with the connection `stream`. False if
 /// `stream` is not waiting for a snapshot.
-pub fn join_stream(server: &mut Server, client: u64, stream: u64) -> bool {
-    let replicas = &mut server.replication.replicas;
+pub fn join_stream(replication: &mut Replication, now: MonoTime, client: u64, stream: u64) -> bool {
+    let replicas = &mut replication.replicas;
     let waits = replicas.get(stream).is_some_and(|replica| matches!(replica.stage, Stage::Apart));
     if waits {
-        replicas.of(client, server.now.mono).channel = Channel::Snapshot(Some(stream));
+        replicas.of(client, now).channel = Channel::Snapshot(Some(stream));
     }
     waits
 }
 
 /// REPLCONF set-rdb-client-id: `client` is about to request the stream that follows the snapshot sent to the connection
 /// `snapshot`. False if that connection is not receiving a snapshot and has not received one recently.
-pub fn join_snapshot(server: &mut Server, client: u64, snapshot: u64) -> bool {
-    let until = asks_until(server);
-    let replication = &mut server.replication;
+pub fn join_snapshot(cx: &mut ReplicationContext<'_>, client: u64, snapshot: u64) -> bool {
+    let until = asks_until(cx);
+    let replication = &mut *cx.replication;
     let is_known = match replication.replicas.get_mut(snapshot) {
         Some(replica) if matches!(replica.channel, Channel::Snapshot(_)) && replica.is_attached() => {
             replica.channel = Channel::Snapshot(Some(client));
@@ -68,15 +69,15 @@ pub fn join_snapshot(server: &mut Server, client: u64, snapshot: u64) -> bool {
         _ => replication.places.has(&Absent::Snapshot(snapshot)),
     };
     if is_known {
-        let replica = replication.replicas.of(client, server.now.mono);
+        let replica = replication.replicas.of(client, cx.now.mono);
         (replica.channel, replica.joins) = (Channel::Stream, Some(snapshot));
     }
     is_known
 }
 
 /// The deadline for a replica to request the stream that follows its snapshot.
-fn asks_until(server: &Server) -> MonoTime {
-    server.now.mono.plus_us(server.config.repl_timeout.max(1) as u64 * SECOND_US)
+fn asks_until(cx: &ReplicationContext<'_>) -> MonoTime {
+    cx.now.mono.plus_us(cx.config.repl_timeout.max(1) as u64 * SECOND_US)
 }
 
 /// The line, if any, that precedes the snapshot on this connection.
@@ -104,25 +105,25 @@ pub(crate) fn begin_streams(replication: &mut Replication, snapshots: &[u64], of
 
 /// Handles the loss of one of a replica's two connections. If the snapshot is incomplete, the other connection is
 /// closed too. After a complete snapshot, the log is retained for a replica that has not requested the stream yet.
-pub(crate) fn end(server: &mut Server, client: u64, gone: &Replica) {
+pub(crate) fn end(cx: &mut ReplicationContext<'_>, client: u64, gone: &Replica) {
     let takes_snapshot = |stage: &Stage| matches!(stage, Stage::Waiting | Stage::Snapshot(_));
     let partner = match gone.channel {
         Channel::Both => return,
         Channel::Snapshot(stream) if takes_snapshot(&gone.stage) => stream,
         Channel::Snapshot(None) if matches!(gone.stage, Stage::Loading) => {
-            let place = Place { absent: Absent::Snapshot(client), offset: gone.cursor, until: asks_until(server) };
-            server.replication.places.keep(place);
+            let place = Place { absent: Absent::Snapshot(client), offset: gone.cursor, until: asks_until(cx) };
+            cx.replication.places.keep(place);
             return;
         }
         Channel::Snapshot(_) => return,
         Channel::Stream => {
-            let mut replicas = server.replication.replicas.iter();
+            let mut replicas = cx.replication.replicas.iter();
             let belongs = |replica: &Replica| replica.channel == Channel::Snapshot(Some(client));
             replicas.find(|(_, replica)| belongs(replica) && takes_snapshot(&replica.stage)).map(|(other, _)| other)
         }
     };
     if let Some(other) = partner {
         log::warning("Background RDB transfer error: one of the replica's two connections was closed");
-        server.close_client(ClientId(other), false);
+        cx.clients.close(cx.actions, ClientId(other), false);
     }
 }

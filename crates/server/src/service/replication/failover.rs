@@ -4,10 +4,11 @@ use crate::base::commit::ReplOffset;
 use crate::base::log;
 use crate::base::time::MonoTime;
 use crate::config::ReplicaOf;
+use crate::replication::Replication;
 use crate::replication::failover::{Failover, Target};
 use crate::replication::master_link::Phase;
 use crate::replication::replicas::Replica;
-use crate::server::{ClientId, PauseCause, Server};
+use crate::server::{ClientId, Pause, PauseCause, Server};
 
 use super::{master, replica};
 
@@ -104,19 +105,19 @@ fn hand_over(server: &mut Server, target: Target, timeout_us: u64) {
 }
 
 /// Checks the target's reply to PSYNC.
-pub(crate) fn note_answer(server: &mut Server) {
-    let Failover::InProgress { was_asked, .. } = &mut server.replication.failover else { return };
-    let Some(master) = &server.replication.master else { return };
+pub(crate) fn note_answer(replication: &mut Replication, pause: &mut Pause, now: MonoTime) {
+    let Failover::InProgress { was_asked, .. } = &mut replication.failover else { return };
+    let Some(master) = &replication.master else { return };
     *was_asked |= master.phase == Phase::Psync;
     if matches!(master.phase, Phase::SnapshotHeader { .. } | Phase::Connected) || master.incoming.is_some() {
-        end(server);
+        end(replication, pause, now);
     }
 }
 
 /// Completes the failover after the target has taken over.
-pub(crate) fn end(server: &mut Server) {
-    server.replication.failover = Failover::None;
-    server.end_pause_of(PauseCause::Failover);
+pub(crate) fn end(replication: &mut Replication, pause: &mut Pause, now: MonoTime) {
+    replication.failover = Failover::None;
+    pause.end(now, PauseCause::Failover);
 }
 
 /// Aborts a failover. This server is the master afterwards, even if it had already become a replica.

@@ -6,10 +6,11 @@ use std::path::{Path, PathBuf};
 
 use crate::base::commit::ReplOffset;
 use crate::base::disk::{parent, reason};
+use crate::base::host::Host;
 use crate::base::log;
-use crate::config::ReplDisklessLoad;
-use crate::keyspace::DbIndex;
+use crate::config::{Config, ReplDisklessLoad};
 use crate::keyspace::load::OnExisting;
+use crate::keyspace::{DbIndex, Keyspace};
 use crate::persistence::aof::AofState;
 use crate::persistence::load::{Head, LoadSource, Loaded, RdbSource};
 use crate::persistence::rdb::BadFormat;
@@ -23,11 +24,13 @@ use crate::replication::incoming_file::IncomingFile;
 use crate::replication::log::Log;
 use crate::server::Server;
 use crate::server::scripting::Freeing;
+use crate::service::replication::ReplicationContext;
+use crate::service::sync_replication::SyncContext;
 
 use super::{master, replica};
 use crate::dispatch::{deliver, script_libraries};
 use crate::service::aof::rewrite;
-use crate::service::slot_migration::import;
+use crate::service::slot_migration::{MigrationContext, import};
 use crate::service::{aof, decoder, snapshot, sync_replication};
 
 /// The AUX field in which a master that started without data lists every replication ID it has had since. A replica
@@ -120,21 +123,21 @@ impl LoadSource for SnapshotSource {
 }
 
 /// Is a snapshot loaded while it is being received? Otherwise it is written to a file first.
-fn is_loaded_directly(server: &mut Server) -> bool {
-    match server.config.repl_diskless_load {
+fn is_loaded_directly(keyspace: &mut Keyspace, config: &Config) -> bool {
+    match config.repl_diskless_load {
         ReplDisklessLoad::Disabled => false,
-        ReplDisklessLoad::OnEmptyDb => !has_keys(server),
+        ReplDisklessLoad::OnEmptyDb => !has_keys(keyspace),
         ReplDisklessLoad::Swapdb | ReplDisklessLoad::Flushdb | ReplDisklessLoad::FlushBeforeLoad => true,
     }
 }
 
-pub(crate) fn has_keys(server: &mut Server) -> bool {
-    (0..server.keyspace.databases()).any(|db| !server.keyspace.db(DbIndex(db as u16)).is_empty())
+pub(crate) fn has_keys(keyspace: &mut Keyspace) -> bool {
+    (0..keyspace.databases()).any(|db| !keyspace.db(DbIndex(db as u16)).is_empty())
 }
 
 /// Prepares for a snapshot of the history `replid` at `offset`. `size` is its length in bytes, if the master sent it.
 pub(crate) fn begin(server: &mut Server, replid: String, offset: ReplOffset, size: Option<u64>) {
-    let is_direct = is_loaded_directly(server);
+    let is_direct = is_loaded_directly(&mut server.keyspace, &server.config);
     let what = match size {
         Some(size) => format!("receiving {size} bytes from master"),
         None => "receiving streamed RDB from master with EOF".to_owned(),
@@ -175,7 +178,7 @@ fn set_incoming(replication: &mut Replication, incoming: Incoming) {
 
 /// Passes bytes of the snapshot to the file or the loading thread. None marks the end of the snapshot.
 pub(crate) fn take_in(server: &mut Server, bytes: Option<Vec<u8>>) {
-    let is_kept = keeps_snapshot(server);
+    let is_kept = keeps_snapshot(&server.config);
     let queue = master::disk_queue(&mut server.replication, &mut *server.host);
     let incoming = server.replication.master.as_mut().and_then(|master| master.incoming.as_mut());
     match (incoming.map(|incoming| &mut incoming.destination), queue, bytes) {
@@ -196,8 +199,8 @@ pub(crate) fn take_in(server: &mut Server, bytes: Option<Vec<u8>>) {
 }
 
 /// Does the file of a loaded snapshot become this server's RDB file? Only if save points are configured.
-fn keeps_snapshot(server: &Server) -> bool {
-    !server.config.save.0.is_empty() && !server.config.rdb_del_sync_files
+fn keeps_snapshot(config: &Config) -> bool {
+    !config.save.0.is_empty() && !config.rdb_del_sync_files
 }
 
 /// Loads the snapshot once it is completely written to its file.
@@ -228,7 +231,7 @@ fn load_file(server: &mut Server, path: &Path) -> std::io::Result<()> {
     let size = disk.size(path)?;
     let open = || disk.open(path).map(|stream| RdbLoader::new(Reader::of_stream(stream, Some(size)), options));
     let mut source = SnapshotSource::new(open()?, None);
-    source.dry_run = has_keys(server).then(open).transpose()?;
+    source.dry_run = has_keys(&mut server.keyspace).then(open).transpose()?;
     begin_loading(server, source, size);
     Ok(())
 }
@@ -265,14 +268,14 @@ fn begin_loading(server: &mut Server, source: Box<dyn LoadSource>, size: u64) {
 /// # Errors
 /// If this snapshot must not replace the old data.
 pub(crate) fn replace_old_data(server: &mut Server, head: &Head) -> Result<(), LoadError> {
-    super::lost_data::check_snapshot(server, head)?;
+    super::lost_data::check_snapshot(&mut ReplicationContext::of(server), head)?;
     let Some(incoming) = server.replication.master.as_mut().and_then(|master| master.incoming.as_mut()) else {
         return Ok(());
     };
     let keeps_old = incoming.keeps_old;
     incoming.has_replaced |= !keeps_old;
     // The snapshot lists the slots that the master is currently importing.
-    import::forget_replicated(server);
+    import::forget_replicated(&mut MigrationContext::of(server));
     if !keeps_old {
         log::notice("MASTER <-> REPLICA sync: Flushing old data");
         leave_old_data(server);
@@ -301,19 +304,19 @@ fn fail(server: &mut Server, error: &LoadError) {
 
 /// Closes the append-only file and disconnects the replicas: neither can continue with data of another history.
 fn leave_old_data(server: &mut Server) {
-    sync_replication::replica::discard_copy(server);
+    sync_replication::replica::discard_copy(&mut SyncContext::of(server));
     server.replication.forget_applied();
     if server.persistence.aof.state != AofState::Off {
         // A new AOF is started once the new data are loaded.
         aof::turn_off(server);
     }
-    master::disconnect_all(server);
+    master::disconnect_all(&mut ReplicationContext::of(server));
 }
 
 fn empty(server: &mut Server) {
     server.keyspace.flush(None, true);
     server.keyspace.clear_catalog();
-    script_libraries::flush_libraries(server, Freeing::Async);
+    script_libraries::flush_libraries(&mut server.scripting, &mut server.keyspace, Freeing::Async);
     deliver::after_command(server);
 }
 
@@ -338,14 +341,14 @@ pub(crate) fn loaded(server: &mut Server, result: Result<LoadReport, LoadError>)
     server.replication.log = Log::at(incoming.offset);
     (server.replication.has_history, server.replication.is_incomplete) = (true, false);
     server.replication.began_empty = false;
-    let is_kept = keep_or_discard(server, incoming.destination);
-    replica::begin_stream(server, &report);
+    let is_kept = keep_or_discard(&mut ReplicationContext::of(server), incoming.destination);
+    replica::begin_stream(&mut ReplicationContext::of(server), &report);
     if server.config.appendonly
         && let Err(why) = rewrite::turn_on(server)
     {
         log::warning(&format!("Can't open the append-only file after a full sync: {why}"));
     }
-    replica::continue_after_loading(server);
+    replica::continue_after_loading(&mut ReplicationContext::of(server));
     server.persistence.dirty_saved = server.keyspace.dirty;
     if !is_kept {
         // Keys that are in no file count as changes for the save points.
@@ -369,7 +372,7 @@ pub(crate) fn abandon(server: &mut Server) {
     }
     let Some(incoming) = incoming else { return };
     if let Destination::File(file) = incoming.destination {
-        discard(server, file);
+        discard(&mut server.replication, &mut *server.host, file);
     }
     // A partially loaded data set must not overwrite the AOF of the old data.
     if !server.replication.is_incomplete {
@@ -378,18 +381,18 @@ pub(crate) fn abandon(server: &mut Server) {
 }
 
 /// Replaces the RDB file with the loaded snapshot's file, or deletes the latter. Returns whether it was replaced.
-fn keep_or_discard(server: &mut Server, destination: Destination) -> bool {
+fn keep_or_discard(cx: &mut ReplicationContext<'_>, destination: Destination) -> bool {
     let Destination::File(file) = destination else { return false };
-    let disk = server.host.disk();
-    let rdb_path = disk.absolute(&decoder::rdb_path(server));
+    let disk = cx.host.disk();
+    let rdb_path = disk.absolute(&decoder::rdb_path(cx.config));
     // Save points may have been configured since the transfer: a file that was not fsynced must not replace one that
     // was.
-    if !file.is_synced || !keeps_snapshot(server) {
-        discard(server, file);
+    if !file.is_synced || !keeps_snapshot(cx.config) {
+        discard(cx.replication, cx.host, file);
         return false;
     }
     // A running save would overwrite the file with the old data.
-    snapshot::cancel_for_good(server);
+    snapshot::cancel_for_good(cx.persistence, cx.keyspace, cx.host);
     let replaced = disk.open(&rdb_path);
     if let Err(error) = disk.rename(&file.path, &rdb_path) {
         log::warning(&format!(
@@ -397,10 +400,10 @@ fn keep_or_discard(server: &mut Server, destination: Destination) -> bool {
             rdb_path.display(),
             reason(&error)
         ));
-        discard(server, file);
+        discard(cx.replication, cx.host, file);
         return false;
     }
-    if let Ok(queue) = master::disk_queue(&mut server.replication, &mut *server.host) {
+    if let Ok(queue) = master::disk_queue(cx.replication, cx.host) {
         queue.push(move || {
             if let Err(error) = disk.sync_dir(parent(&rdb_path)) {
                 log::warning(&format!("Cannot fsync the directory of the RDB file: {}", reason(&error)));
@@ -412,37 +415,37 @@ fn keep_or_discard(server: &mut Server, destination: Destination) -> bool {
 }
 
 /// Removes the file of a snapshot that is not loaded yet. Called at shutdown.
-pub fn remove_file(server: &mut Server) {
-    let incoming = server.replication.master.as_mut().and_then(|master| master.incoming.take());
+pub fn remove_file(replication: &mut Replication, host: &mut dyn Host) {
+    let incoming = replication.master.as_mut().and_then(|master| master.incoming.take());
     if let Some(Incoming { destination: Destination::File(file), .. }) = incoming {
-        discard(server, file);
+        discard(replication, host, file);
     }
 }
 
 /// Removes the snapshot files left by killed processes. Files of other running servers in this directory are kept.
-pub(crate) fn remove_leftovers(server: &mut Server) {
-    let disk = server.host.disk();
+pub(crate) fn remove_leftovers(cx: &mut ReplicationContext<'_>) {
+    let disk = cx.host.disk();
     let found = disk.list(Path::new(".")).unwrap_or_default();
     let process = |name: &Path| -> Option<u32> {
         name.to_str()?.strip_prefix(TEMP_PREFIX)?.strip_suffix(TEMP_SUFFIX)?.parse().ok()
     };
     for (name, process) in found.iter().filter_map(|name| Some((name, process(name)?))) {
-        if server.host.process_exists(process).is_none_or(|exists| exists && process != server.identity.process_id) {
+        if cx.host.process_exists(process).is_none_or(|exists| exists && process != cx.identity.process_id) {
             continue;
         }
         log::notice(&format!("Removing stale temporary file {}", name.display()));
         let unlinked = disk.unlink(name);
-        if let Ok(queue) = master::disk_queue(&mut server.replication, &mut *server.host) {
+        if let Ok(queue) = master::disk_queue(cx.replication, cx.host) {
             queue.push(move || drop(unlinked));
         }
     }
 }
 
 /// Removes the file of a snapshot.
-fn discard(server: &mut Server, file: IncomingFile) {
+fn discard(replication: &mut Replication, host: &mut dyn Host, file: IncomingFile) {
     // A failed unlink is harmless: the next snapshot reuses the file name.
-    let unlinked = server.host.disk().unlink(&file.path);
-    if let Ok(queue) = master::disk_queue(&mut server.replication, &mut *server.host) {
+    let unlinked = host.disk().unlink(&file.path);
+    if let Ok(queue) = master::disk_queue(replication, host) {
         // Freeing the file's blocks may be slow.
         queue.push(move || drop((unlinked, file)));
     }

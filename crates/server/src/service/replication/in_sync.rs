@@ -9,6 +9,7 @@
 use crate::cluster::node::NodeId;
 use crate::resp::CommandError;
 use crate::server::{ClientId, Server};
+use crate::service::replication::ReplicationContext;
 
 /// A link that is behind for so many microseconds is reported on the bus.
 const BEHIND_US: u64 = 100_000;
@@ -30,11 +31,11 @@ pub fn tracked(server: &Server, index: usize) -> Option<ClientId> {
 }
 
 /// Called after a tracked replica's output was written and before any reply is: has it been given the whole stream?
-pub fn check(server: &mut Server, id: ClientId) -> bool {
-    let (now, end) = (server.now.mono, server.replication.offset());
-    let is_gathered = server.propagation.offset() == server.propagation.ended_at();
-    let is_written = server.clients.get(id).is_some_and(|client| client.out.is_empty());
-    let Some(replica) = server.replication.replicas.get_mut(id.0) else { return false };
+pub fn check(cx: &mut ReplicationContext<'_>, id: ClientId) -> bool {
+    let (now, end) = (cx.now.mono, cx.replication.offset());
+    let is_gathered = cx.propagation.offset() == cx.propagation.ended_at();
+    let is_written = cx.clients.get(id).is_some_and(|client| client.out.is_empty());
+    let Some(replica) = cx.replication.replicas.get_mut(id.0) else { return false };
     let has_all = is_gathered && is_written && replica.is_online() && replica.cursor == end;
     let was_reported = replica.keeps_up;
     if has_all {
@@ -44,21 +45,19 @@ pub fn check(server: &mut Server, id: ClientId) -> bool {
     }
     if replica.keeps_up != was_reported {
         let node_id = replica.node_id.clone();
-        if !report(server, &node_id) {
+        if !report(cx, &node_id) {
             // The replica has connected before gossip has introduced it. The next turn tries again.
-            server.replication.replicas.of(id.0, now).keeps_up = false;
+            cx.replication.replicas.of(id.0, now).keeps_up = false;
         }
     }
     has_all
 }
 
 /// Reports the state of a replica's link to the cluster. False if the node is unknown.
-pub(crate) fn report(server: &mut Server, node_id: &[u8]) -> bool {
-    let keeps_up =
-        server.replication.replicas.iter().any(|(_, replica)| replica.node_id == node_id && replica.keeps_up);
-    let now = server.now;
-    server
-        .cluster
+pub(crate) fn report(cx: &mut ReplicationContext<'_>, node_id: &[u8]) -> bool {
+    let keeps_up = cx.replication.replicas.iter().any(|(_, replica)| replica.node_id == node_id && replica.keeps_up);
+    let now = cx.now;
+    cx.cluster
         .as_mut()
         .zip(NodeId::parse(node_id))
         .is_some_and(|(cluster, id)| cluster.set_replica_in_sync(now, &id, keeps_up))

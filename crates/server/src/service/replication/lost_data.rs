@@ -6,13 +6,17 @@
 
 use crate::base::commit::ReplOffset;
 use crate::base::log;
+use crate::base::time::MonoTime;
 use crate::cluster::node::NodeId;
 use crate::persistence::last_run::LastRun;
 use crate::persistence::load::Head;
 use crate::persistence::rdb::load::LoadError;
+use crate::replication::Replication;
 use crate::replication::master_link::{Offers, Refusal};
 use crate::resp::CommandError;
+use crate::server::sync_replication::SyncReplication;
 use crate::server::{ClientId, Server};
+use crate::service::replication::ReplicationContext;
 
 use super::full_sync::{BEGAN_EMPTY, has_keys};
 use super::{master, replica};
@@ -25,22 +29,22 @@ const REFUSAL_US: u64 = 30_000_000;
 /// # Errors
 /// The reply, if a sync would destroy data that only the replica has.
 pub fn check_psync(
-    server: &mut Server,
+    cx: &mut ReplicationContext<'_>,
     client: ClientId,
     replid: &str,
     offset: Option<ReplOffset>,
 ) -> Result<(), CommandError> {
-    let replication = &server.replication;
+    let replication = &*cx.replication;
     // The in-sync set decides which node of a cluster has the data.
-    let is_decided = server.cluster.is_some() && server.has_in_sync_set();
+    let is_decided = cx.cluster.is_some() && cx.sync_replication.is_some_and(SyncReplication::has_in_sync_set);
     let Some(replica) = replication.replicas.get(client.0).filter(|_| !is_decided) else { return Ok(()) };
     let (offers, node_id) = (replica.offers, NodeId::parse(&replica.node_id));
     let is_own_history = replication.former_replids.iter().chain([&replication.replid]).any(|name| name == replid);
     let has_lost_all = replication.began_empty && !is_own_history;
     let should_yield =
-        has_lost_all && offers.replaces_empty || offers.replaces_stale && is_ahead(server, offers, replid, offset);
-    let (now, name) = (server.now, master::name_of(server, client.0));
-    if let Some(cluster) = &mut server.cluster {
+        has_lost_all && offers.replaces_empty || offers.replaces_stale && is_ahead(cx, offers, replid, offset);
+    let (now, name) = (cx.now, master::name_of(cx.replication, cx.clients, client.0));
+    if let Some(cluster) = &mut cx.cluster {
         if should_yield && cluster.yield_to(now, &name) {
             return Err(CommandError::coded("YIELDING This master has restarted with less data than the replica has"));
         }
@@ -50,47 +54,47 @@ pub fn check_psync(
         node_id.inspect(|id| cluster.note_compared(id));
     }
     if has_lost_all && offers.keeps_data {
-        let uptime_ms = now.mono.since(server.identity.started) / 1000;
-        return Err(CommandError::coded(format!("EMPTYMASTER {uptime_ms} {}", u8::from(has_keys(server)))));
+        let uptime_ms = now.mono.since(cx.identity.started) / 1000;
+        return Err(CommandError::coded(format!("EMPTYMASTER {uptime_ms} {}", u8::from(has_keys(cx.keyspace)))));
     }
     Ok(())
 }
 
 /// Does a replica at this position have everything that this master loaded after a crash, and more?
-fn is_ahead(server: &Server, offers: Offers, replid: &str, offset: Option<ReplOffset>) -> bool {
-    let (LastRun::Crashed { replid: last, .. }, Some(offset)) = (&server.persistence.last_run, offset) else {
+fn is_ahead(cx: &ReplicationContext<'_>, offers: Offers, replid: &str, offset: Option<ReplOffset>) -> bool {
+    let (LastRun::Crashed { replid: last, .. }, Some(offset)) = (&cx.persistence.last_run, offset) else {
         return false;
     };
-    if server.persistence.last_run.former_master().is_some() {
+    if cx.persistence.last_run.former_master().is_some() {
         // The history may have been renamed any number of times since that snapshot, but offsets continue.
-        return offset.0 as i64 >= server.replication.second_repl_offset;
+        return offset.0 as i64 >= cx.replication.second_repl_offset;
     }
     // The history gets a new name at a promotion or a restart.
-    let is_rdb_from_before_rename = *last != server.replication.replid2 && !server.config.appendonly;
+    let is_rdb_from_before_rename = *last != cx.replication.replid2 && !cx.config.appendonly;
     // A restored copy of the whole directory looks like a crash too, but its RDB file was normally saved for that copy.
     if offers.follows_planned_stop && !is_rdb_from_before_rename {
         return false;
     }
-    if replid == server.replication.replid2 {
-        return offset.0 as i64 >= server.replication.second_repl_offset;
+    if replid == cx.replication.replid2 {
+        return offset.0 as i64 >= cx.replication.second_repl_offset;
     }
     replid == last && is_rdb_from_before_rename
 }
 
 /// The capabilities that this replica announces in its handshake.
-pub(crate) fn offers(server: &mut Server) -> Offers {
-    let protects = server.config.replica_refuse_empty_master && has_keys(server);
-    let Some(master) = &server.replication.master else { return Offers::default() };
-    let cluster = server.cluster.as_deref();
+pub(crate) fn offers(cx: &mut ReplicationContext<'_>) -> Offers {
+    let protects = cx.config.replica_refuse_empty_master && has_keys(cx.keyspace);
+    let Some(master) = &cx.replication.master else { return Offers::default() };
+    let cluster = cx.cluster.as_deref();
     Offers {
         keeps_data: protects
             && master.is_trusted_with_data
-            && server.replication.has_history
+            && cx.replication.has_history
             && master.refusal != Refusal::Waived,
         replaces_empty: protects && cluster.is_some_and(|cluster| cluster.can_replace_empty_master()),
         replaces_stale: cluster.is_some_and(|cluster| cluster.can_replace_stale_master()),
         follows_planned_stop: cluster.is_some_and(|cluster| cluster.follows_planned_stop()),
-        is_recovering: server.is_recovering(),
+        is_recovering: cx.replication.is_recovering(),
     }
 }
 
@@ -100,10 +104,10 @@ pub(crate) fn handle_empty_master(server: &mut Server, uptime_us: u64, has_keys:
     let now = server.now.mono;
     let Some(master) = &mut server.replication.master else { return };
     if !has_keys {
-        refuse(server, REFUSAL_US);
+        refuse(&mut ReplicationContext::of(server), REFUSAL_US);
     } else if master.down_since.is_some_and(|since| uptime_us <= now.since(since).saturating_add(1_000_000)) {
         // A promotion discards what the master has accepted since its restart, so the time counts from the restart.
-        refuse(server, REFUSAL_US.saturating_sub(uptime_us));
+        refuse(&mut ReplicationContext::of(server), REFUSAL_US.saturating_sub(uptime_us));
     } else if master.refusal == Refusal::None {
         // Nothing shows that this master ever had this replica's data.
         (master.refusal, master.retry_at) = (Refusal::Waived, now);
@@ -114,10 +118,10 @@ pub(crate) fn handle_empty_master(server: &mut Server, uptime_us: u64, has_keys:
 ///
 /// # Errors
 /// If the snapshot must not replace the data yet.
-pub(crate) fn check_snapshot(server: &mut Server, head: &Head) -> Result<(), LoadError> {
-    let keeps_data = offers(server).keeps_data;
-    let Some(master) = server.replication.master.as_ref().filter(|_| keeps_data) else { return Ok(()) };
-    let replid = &server.replication.replid;
+pub(crate) fn check_snapshot(cx: &mut ReplicationContext<'_>, head: &Head) -> Result<(), LoadError> {
+    let keeps_data = offers(cx).keeps_data;
+    let Some(master) = cx.replication.master.as_ref().filter(|_| keeps_data) else { return Ok(()) };
+    let replid = &cx.replication.replid;
     let has_lost_all = match head.aux.iter().find(|(name, _)| name == BEGAN_EMPTY.as_bytes()) {
         None => !head.has_keys,
         Some((_, names)) => {
@@ -129,17 +133,17 @@ pub(crate) fn check_snapshot(server: &mut Server, head: &Head) -> Result<(), Loa
     if is_same_history || !has_lost_all && master.refusal == Refusal::None {
         return Ok(());
     }
-    refuse(server, REFUSAL_US);
+    refuse(cx, REFUSAL_US);
     Err(LoadError::Unwanted("Discarding the snapshot of a MASTER that has restarted without its data".to_owned()))
 }
 
-fn refuse(server: &mut Server, wait_us: u64) {
+fn refuse(cx: &mut ReplicationContext<'_>, wait_us: u64) {
     // A cluster master that has not yielded serves writes, which a promotion of this replica would lose.
-    let wait_us = if server.cluster.is_some() { 0 } else { wait_us };
-    let Some(master) = server.replication.master.as_mut().filter(|master| master.refusal == Refusal::None) else {
+    let wait_us = if cx.cluster.is_some() { 0 } else { wait_us };
+    let Some(master) = cx.replication.master.as_mut().filter(|master| master.refusal == Refusal::None) else {
         return;
     };
-    master.refusal = Refusal::Until(server.now.mono.plus_us(wait_us));
+    master.refusal = Refusal::Until(cx.now.mono.plus_us(wait_us));
     let (host, port) = (&master.host, master.port);
     let choice = match wait_us.div_ceil(1_000_000) {
         0 => String::new(),
@@ -154,9 +158,8 @@ fn refuse(server: &mut Server, wait_us: u64) {
 }
 
 /// Ends a refusal whose time is over.
-pub(crate) fn cron(server: &mut Server) {
-    let now = server.now.mono;
-    let Some(master) = &mut server.replication.master else { return };
+pub(crate) fn cron(replication: &mut Replication, now: MonoTime) {
+    let Some(master) = &mut replication.master else { return };
     if matches!(master.refusal, Refusal::Until(until) if now >= until) && master.link.is_none() && !master.is_syncing()
     {
         (master.refusal, master.needs_safety_copy, master.retry_at) = (Refusal::Waived, true, now);

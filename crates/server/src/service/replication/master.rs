@@ -22,15 +22,17 @@ use crate::replication::retention::Absent;
 use crate::replication::spool::{Delivery, Sharing, Spool, SpoolReader, SpoolSink};
 use crate::replication::temp_file::DiskQueue;
 use crate::server::client::wake::unblock_client;
-use crate::server::{ClientFlags, ClientId, ClientIndex, Server};
+use crate::server::sync_replication::SyncReplication;
+use crate::server::{Action, ClientFlags, ClientId, ClientIndex, Clients, Server};
+use crate::service::replication::ReplicationContext;
 use crate::storage::module::Fidelity;
 
 use super::{dual_channel, full_sync, retention, spill};
 use crate::service::epoch::{ASK_BYTES, GETACK};
 use crate::service::event::Event;
-use crate::service::slot_migration::import;
+use crate::service::slot_migration::{MigrationContext, import};
 use crate::service::snapshot::Waiting;
-use crate::service::{aof, history, snapshot, sync_replication};
+use crate::service::{PersistenceContext, aof, history, snapshot, sync_replication};
 
 pub use crate::service::history::activate;
 
@@ -78,10 +80,9 @@ impl PieceSink for WithoutKeys {
     }
 }
 
-pub(crate) fn name_of(server: &Server, client: u64) -> String {
-    let host =
-        server.clients.get(ClientId(client)).map_or("", |client| client.addr.rsplit_once(':').map_or("", |at| at.0));
-    let port = server.replication.replicas.get(client).map_or(0, |replica| replica.port);
+pub(crate) fn name_of(replication: &Replication, clients: &Clients, client: u64) -> String {
+    let host = clients.get(ClientId(client)).map_or("", |client| client.addr.rsplit_once(':').map_or("", |at| at.0));
+    let port = replication.replicas.get(client).map_or(0, |replica| replica.port);
     format!("{host}:{port}")
 }
 
@@ -103,7 +104,7 @@ pub fn begin_stream(
     let replication = &mut server.replication;
     replication.trim(backlog);
     let wanted = offset.map(|offset| (offset, replication.continue_from(replid, offset)));
-    let name = name_of(server, client);
+    let name = name_of(&server.replication, &server.clients, client);
     log::notice(&format!("Replica {name} asks for synchronization"));
     let replication = &mut server.replication;
     let replica = replication.replicas.of(client, now);
@@ -133,27 +134,27 @@ pub fn begin_stream(
                 log::notice(&why);
                 replication.syncs[2] += 1;
             }
-            replica_needs_all(server, client, &name)
+            replica_needs_all(&mut ReplicationContext::of(server), client, &name)
         }
     };
     let replication = &mut server.replication;
     replication.places.give_up(&Absent::Replica(name));
     joins.map(|snapshot| replication.places.give_up(&Absent::Snapshot(snapshot)));
     if replication.replicas.get(client).is_some_and(Replica::is_attached) {
-        attach(server, index);
+        attach(&mut ReplicationContext::of(server), index);
     }
     if answer.is_some() {
-        sync_replication::master::note_replica(server);
+        sync_replication::master::note_replica(server.sync_replication.as_deref_mut());
     }
     answer
 }
 
 /// Starts a full sync for a replica that cannot resume from the log. Returns the reply to send now.
-fn replica_needs_all(server: &mut Server, client: u64, name: &str) -> Option<String> {
-    let offered = dual_channel::offer(server, client);
+fn replica_needs_all(cx: &mut ReplicationContext<'_>, client: u64, name: &str) -> Option<String> {
+    let offered = dual_channel::offer(cx, client);
     if offered.is_none() {
         log::notice(&format!("Full resync requested by replica {name}"));
-        await_snapshot(server, client);
+        await_snapshot(cx, client);
     }
     offered
 }
@@ -162,95 +163,95 @@ fn replica_needs_all(server: &mut Server, client: u64, name: &str) -> Option<Str
 pub fn begin_old_sync(server: &mut Server, index: ClientIndex) {
     let Some(client) = server.clients.at(index).map(|client| client.id.0) else { return };
     activate(server);
-    await_snapshot(server, client);
+    await_snapshot(&mut ReplicationContext::of(server), client);
     server.replication.replicas.of(client, server.now.mono).uses_sync = true;
-    attach(server, index);
+    attach(&mut ReplicationContext::of(server), index);
 }
 
-fn await_snapshot(server: &mut Server, client: u64) {
-    server.replication.syncs[0] += 1;
-    if server.sharing.is_some() {
+fn await_snapshot(cx: &mut ReplicationContext<'_>, client: u64) {
+    cx.replication.syncs[0] += 1;
+    if cx.sharing.is_some() {
         log::notice("Current BGSAVE has socket target. Waiting for next BGSAVE for SYNC");
     }
-    let replica = server.replication.replicas.of(client, server.now.mono);
-    (replica.stage, replica.ack_at) = (Stage::Waiting, server.now.mono);
+    let replica = cx.replication.replicas.of(client, cx.now.mono);
+    (replica.stage, replica.ack_at) = (Stage::Waiting, cx.now.mono);
 }
 
-fn attach(server: &mut Server, index: ClientIndex) {
-    server.replication.alone_since = None;
-    server.replication.ask_at = server.replication.log.end() + ASK_BYTES;
-    if let Some(client) = server.clients.at(index) {
+fn attach(cx: &mut ReplicationContext<'_>, index: ClientIndex) {
+    cx.replication.alone_since = None;
+    cx.replication.ask_at = cx.replication.log.end() + ASK_BYTES;
+    if let Some(client) = cx.clients.at(index) {
         client.flags = client.flags.or(ClientFlags::REPLICA);
         client.name.clear();
     }
-    wake(server, index);
+    wake(cx.clients, cx.pending_writes, index);
 }
 
 /// Schedules a write to the client at `index` at the end of the turn.
-fn wake(server: &mut Server, index: ClientIndex) {
-    if let Some(client) = server.clients.at(index)
+fn wake(clients: &mut Clients, pending_writes: &mut Vec<ClientIndex>, index: ClientIndex) {
+    if let Some(client) = clients.at(index)
         && !client.pending_write
     {
         client.pending_write = true;
-        server.pending_writes.push(index);
+        pending_writes.push(index);
     }
 }
 
 /// Handles the disconnection of a client that may be a replica.
 #[must_use]
-pub fn forget(server: &mut Server, client: ClientId) -> Option<Event> {
-    if server.replication.replicas.is_empty() {
+pub fn forget(cx: &mut ReplicationContext<'_>, client: ClientId) -> Option<Event> {
+    if cx.replication.replicas.is_empty() {
         return None;
     }
-    let name = name_of(server, client.0);
-    let replica = server.replication.replicas.remove(client.0).filter(Replica::is_attached)?;
-    super::in_sync::report(server, &replica.node_id);
+    let name = name_of(cx.replication, cx.clients, client.0);
+    let replica = cx.replication.replicas.remove(client.0).filter(Replica::is_attached)?;
+    super::in_sync::report(cx, &replica.node_id);
     if let Some(ack_link) = replica.ack_link {
-        server.close_client(ClientId(ack_link), false);
+        cx.clients.close(cx.actions, ClientId(ack_link), false);
     }
-    dual_channel::end(server, client.0, &replica);
-    retention::keep_place(server, name.clone(), &replica);
+    dual_channel::end(cx, client.0, &replica);
+    retention::keep_place(cx, name.clone(), &replica);
     log::notice(&format!("Connection with replica {name} lost."));
-    if server.replication.replicas.attached().next().is_none() {
-        server.replication.alone_since = Some(server.now.mono);
+    if cx.replication.replicas.attached().next().is_none() {
+        cx.replication.alone_since = Some(cx.now.mono);
     }
     // Free the part of the log that only this replica needed.
-    let backlog = server.config.repl_backlog_size as u64;
-    server.replication.trim(backlog);
-    drop_unwanted(server);
+    let backlog = cx.config.repl_backlog_size as u64;
+    cx.replication.trim(backlog);
+    drop_unwanted(cx);
     Some(Event::Replicated)
 }
 
 /// Aborts the snapshot if no replica is receiving it any more.
-fn drop_unwanted(server: &mut Server) {
+fn drop_unwanted(cx: &mut ReplicationContext<'_>) {
     let takes = |replica: &Replica| matches!(replica.stage, Stage::Snapshot(_));
-    if server.sharing.is_some() && !server.replication.replicas.iter().any(|(_, replica)| takes(replica)) {
-        server.sharing = None;
-        if server.persistence.is_running(Purpose::Replicas) {
+    if cx.sharing.is_some() && !cx.replication.replicas.iter().any(|(_, replica)| takes(replica)) {
+        *cx.sharing = None;
+        if cx.persistence.is_running(Purpose::Replicas) {
             log::notice("Diskless rdb transfer, last replica dropped, killing fork child.");
-            server.persistence.running = None;
-            server.keyspace.discard_snapshot();
+            cx.persistence.running = None;
+            cx.keyspace.discard_snapshot();
         }
     }
 }
 
 /// Disconnects the replicas that are receiving a snapshot, after all data were flushed. They request a new snapshot.
-pub fn drop_snapshot(server: &mut Server) {
-    if !server.persistence.is_running(Purpose::Replicas) {
+pub fn drop_snapshot(cx: &mut ReplicationContext<'_>) {
+    if !cx.persistence.is_running(Purpose::Replicas) {
         return;
     }
     let takes = |(_, replica): &(u64, &Replica)| matches!(replica.stage, Stage::Snapshot(_));
-    let clients: Vec<u64> = server.replication.replicas.iter().filter(takes).map(|(client, _)| client).collect();
+    let clients: Vec<u64> = cx.replication.replicas.iter().filter(takes).map(|(client, _)| client).collect();
     for client in clients {
-        server.close_client(ClientId(client), false);
+        cx.clients.close(cx.actions, ClientId(client), false);
     }
 }
 
 /// Disconnects all replicas. They reconnect and request a resync.
-pub fn disconnect_all(server: &mut Server) {
-    let clients: Vec<u64> = server.replication.replicas.attached().map(|(client, _)| client).collect();
+pub fn disconnect_all(cx: &mut ReplicationContext<'_>) {
+    let clients: Vec<u64> = cx.replication.replicas.attached().map(|(client, _)| client).collect();
     for client in clients {
-        server.close_client(ClientId(client), false);
+        cx.clients.close(cx.actions, ClientId(client), false);
     }
 }
 
@@ -316,7 +317,8 @@ fn spill(server: &mut Server) {
             reason(&error)
         ));
         server.replication.spill_again_at = server.now.mono.plus_us(SECOND_US);
-        spill::forget_lost_replicas(server, server.replication.log.end().saturating_sub(memory_max as u64));
+        let kept_from = server.replication.log.end().saturating_sub(memory_max as u64);
+        spill::forget_lost_replicas(&mut server.replication, kept_from);
     }
 }
 
@@ -333,14 +335,14 @@ pub fn wake_replicas(server: &mut Server) {
     let found = server.replication.replicas.iter().filter(|(_, replica)| has_more(replica)).map(|(client, _)| client);
     for client in found.collect::<Vec<_>>() {
         if let Some(index) = server.clients.index_of(ClientId(client)) {
-            wake(server, index);
+            wake(&mut server.clients, &mut server.pending_writes, index);
         }
     }
 }
 
 /// Appends a replica's next data to the output buffer of the client at `index`, up to a limit.
-pub fn feed(server: &mut Server, index: ClientIndex) {
-    let Server { clients, replication, sharing, .. } = server;
+pub fn feed(cx: &mut ReplicationContext<'_>, index: ClientIndex) {
+    let (clients, replication, sharing) = (&mut *cx.clients, &mut *cx.replication, &*cx.sharing);
     let Some(client) = clients.at(index).filter(|client| !client.flags.has(ClientFlags::CLOSING)) else { return };
     let id = client.id;
     let asks = replication.master.is_none();
@@ -396,29 +398,29 @@ pub fn feed(server: &mut Server, index: ClientIndex) {
                 // ready.
                 replica.stage = if by_length { Stage::Online } else { Stage::Loading };
                 if replica.rdb_only {
-                    server.close_client(id, true);
+                    cx.clients.close(cx.actions, id, true);
                 } else if by_length {
-                    feed(server, index);
+                    feed(cx, index);
                 }
-                drop_unwanted(server);
+                drop_unwanted(cx);
             }
         }
         _ => {}
     }
     if let Some(error) = failure {
         log::warning(&format!("Cannot read the replication data buffered on disk: {error}"));
-        server.close_client(id, false);
+        cx.clients.close(cx.actions, id, false);
     }
 }
 
 /// Is more data available for the replica at `index` than its output buffer holds?
-pub fn has_more(server: &mut Server, index: ClientIndex) -> bool {
-    let Some(client) = server.clients.at(index).map(|client| client.id.0) else { return false };
-    let (end, asks) = (server.replication.log.end(), server.replication.master.is_none());
-    let Some(replica) = server.replication.replicas.get(client) else { return false };
+pub fn has_more(replication: &Replication, clients: &Clients, sharing: &Option<Sharing>, index: ClientIndex) -> bool {
+    let Some(client) = clients.get_at(index).map(|client| client.id.0) else { return false };
+    let (end, asks) = (replication.log.end(), replication.master.is_none());
+    let Some(replica) = replication.replicas.get(client) else { return false };
     let is_there = match &replica.stage {
         Stage::Online | Stage::Parallel => replica.cursor < end.min(replica.window_end(asks)),
-        Stage::Snapshot(transfer) => server.sharing.as_ref().is_some_and(|sharing| {
+        Stage::Snapshot(transfer) => sharing.as_ref().is_some_and(|sharing| {
             !sharing.spool.is_read(&transfer.reader) && (sharing.is_whole || !transfer.by_length)
         }),
         _ => false,
@@ -427,17 +429,24 @@ pub fn has_more(server: &mut Server, index: ClientIndex) -> bool {
 }
 
 /// Makes a client the acknowledgement link of the replica with this token. False if there is no such replica.
-pub fn add_ack_link(server: &mut Server, client: ClientId, token: &[u8]) -> bool {
+pub fn add_ack_link(
+    sync: Option<&mut SyncReplication>,
+    replication: &mut Replication,
+    clients: &mut Clients,
+    actions: &mut Vec<Action>,
+    client: ClientId,
+    token: &[u8],
+) -> bool {
     let is_named = |(stream, replica): &(u64, &mut Replica)| {
         *stream != client.0 && replica.is_attached() && !token.is_empty() && replica.stream_token == token
     };
-    let Some((_, replica)) = server.replication.replicas.iter_mut().find(is_named) else { return false };
+    let Some((_, replica)) = replication.replicas.iter_mut().find(is_named) else { return false };
     replica.told_record = None;
     if let Some(former) = replica.ack_link.replace(client.0) {
-        server.close_client(ClientId(former), false);
+        clients.close(actions, ClientId(former), false);
     }
-    sync_replication::master::note_replica(server);
-    if let Some(client) = server.clients.get_mut(client) {
+    sync_replication::master::note_replica(sync);
+    if let Some(client) = clients.get_mut(client) {
         client.flags = client.flags.or(ClientFlags::REPLICA);
     }
     true
@@ -466,11 +475,14 @@ pub fn acknowledge(
     if replica.cursor < server.replication.log.end()
         && let Some(index) = server.clients.index_of(client)
     {
-        wake(server, index);
+        wake(&mut server.clients, &mut server.pending_writes, index);
     }
     if is_ready {
-        log::notice(&format!("Synchronization with replica {} succeeded", name_of(server, client.0)));
-        sync_replication::master::note_replica(server);
+        log::notice(&format!(
+            "Synchronization with replica {} succeeded",
+            name_of(&server.replication, &server.clients, client.0)
+        ));
+        sync_replication::master::note_replica(server.sync_replication.as_deref_mut());
     }
     if asks && server.cluster.is_some() && server.replication.offset() == ReplOffset::ZERO {
         // Other nodes assume that a replica at offset 0 is loading, and do not direct clients to it.
@@ -510,7 +522,7 @@ pub fn cron(server: &mut Server) {
         history::expire(server);
     }
     spill::cron(server);
-    keep_limits(server, now);
+    keep_limits(&mut ReplicationContext::of(server), now);
     let backlog = server.config.repl_backlog_size as u64;
     server.replication.trim(backlog);
     if server.replication.replicas.is_empty() {
@@ -523,41 +535,41 @@ pub fn cron(server: &mut Server) {
             server.propagation.tell_replicas(&[b"ping"]);
         }
     }
-    sign_life(server, now);
-    end_silent(server, now);
+    sign_life(&mut ReplicationContext::of(server), now);
+    end_silent(&mut ReplicationContext::of(server), now);
 }
 
 /// Sends a newline once a second as a keepalive to replicas that are waiting for a snapshot.
-fn sign_life(server: &mut Server, now: MonoTime) {
-    if now.since(server.replication.last_sign) < SECOND_US {
+fn sign_life(cx: &mut ReplicationContext<'_>, now: MonoTime) {
+    if now.since(cx.replication.last_sign) < SECOND_US {
         return;
     }
-    server.replication.last_sign = now;
-    let is_whole = server.sharing.as_ref().is_some_and(|sharing| sharing.is_whole);
+    cx.replication.last_sign = now;
+    let is_whole = cx.sharing.as_ref().is_some_and(|sharing| sharing.is_whole);
     let waits = |replica: &Replica| match &replica.stage {
         Stage::Waiting => true,
         Stage::Snapshot(transfer) => transfer.by_length && !is_whole,
         _ => false,
     };
-    let waiting = server.replication.replicas.iter().filter(|(_, replica)| waits(replica)).map(|(client, _)| client);
+    let waiting = cx.replication.replicas.iter().filter(|(_, replica)| waits(replica)).map(|(client, _)| client);
     for client in waiting.collect::<Vec<_>>() {
-        if let Some(index) = server.clients.index_of(ClientId(client)) {
-            if let Some(client) = server.clients.at(index) {
+        if let Some(index) = cx.clients.index_of(ClientId(client)) {
+            if let Some(client) = cx.clients.at(index) {
                 client.out.tail().push(b'\n');
             }
-            wake(server, index);
+            wake(cx.clients, cx.pending_writes, index);
         }
     }
 }
 
 /// Disconnects replicas that have been silent for `repl-timeout`, or have read none of their snapshot for that long,
 /// since other replicas wait for that transfer to finish.
-fn end_silent(server: &mut Server, now: MonoTime) {
-    let timeout = server.config.repl_timeout.max(1) as u64;
+fn end_silent(cx: &mut ReplicationContext<'_>, now: MonoTime) {
+    let timeout = cx.config.repl_timeout.max(1) as u64;
     let mut stuck = Vec::new();
-    for (id, replica) in server.replication.replicas.iter_mut() {
+    for (id, replica) in cx.replication.replicas.iter_mut() {
         let Stage::Snapshot(SnapshotTransfer { taken, .. }) = &mut replica.stage else { continue };
-        let Some(client) = server.clients.get(ClientId(id)) else { continue };
+        let Some(client) = cx.clients.get(ClientId(id)) else { continue };
         if client.out.is_empty() || client.net_output_bytes != taken.0 {
             *taken = (client.net_output_bytes, now);
         } else if now.since(taken.1) / SECOND_US > timeout {
@@ -565,10 +577,13 @@ fn end_silent(server: &mut Server, now: MonoTime) {
         }
     }
     for client in stuck {
-        log::warning(&format!("Disconnecting timedout replica (full sync): {}", name_of(server, client)));
-        server.close_client(ClientId(client), false);
+        log::warning(&format!(
+            "Disconnecting timedout replica (full sync): {}",
+            name_of(cx.replication, cx.clients, client)
+        ));
+        cx.clients.close(cx.actions, ClientId(client), false);
     }
-    let all = &server.replication.replicas;
+    let all = &cx.replication.replicas;
     let has_partner = |client: u64| all.iter().any(|(_, replica)| replica.channel == Channel::Snapshot(Some(client)));
     let is_silent = |(client, replica): &(u64, &Replica)| {
         let waits_in_vain = matches!(replica.stage, Stage::Apart) && !has_partner(*client);
@@ -576,18 +591,21 @@ fn end_silent(server: &mut Server, now: MonoTime) {
     };
     let silent: Vec<u64> = all.iter().filter(is_silent).map(|(client, _)| client).collect();
     for client in silent {
-        log::warning(&format!("Disconnecting timedout replica (streaming sync): {}", name_of(server, client)));
-        server.close_client(ClientId(client), false);
+        log::warning(&format!(
+            "Disconnecting timedout replica (streaming sync): {}",
+            name_of(cx.replication, cx.clients, client)
+        ));
+        cx.clients.close(cx.actions, ClientId(client), false);
     }
 }
 
 /// Disconnects replicas whose pending data exceed `client-output-buffer-limit replica`.
-fn keep_limits(server: &mut Server, now: MonoTime) {
-    let limit = retention::limit(server);
-    let backlog = server.config.repl_backlog_size as u64;
-    let end = server.replication.log.end();
+fn keep_limits(cx: &mut ReplicationContext<'_>, now: MonoTime) {
+    let limit = retention::limit(cx.config);
+    let backlog = cx.config.repl_backlog_size as u64;
+    let end = cx.replication.log.end();
     let mut over = Vec::new();
-    for (client, replica) in server.replication.replicas.iter_mut() {
+    for (client, replica) in cx.replication.replicas.iter_mut() {
         // Bytes that the backlog keeps anyway do not count.
         let bytes = replica.lacks_from().map_or(0, |from| end.bytes_since(from).saturating_sub(backlog));
         let is_hard = limit.hard_bytes > 0 && bytes >= limit.hard_bytes;
@@ -601,38 +619,36 @@ fn keep_limits(server: &mut Server, now: MonoTime) {
             over.push((client, bytes));
         }
     }
-    let stuck = server.replication.excess_bytes(&server.config).saturating_sub(EXCESS_MAX);
+    let stuck = cx.replication.excess_bytes(cx.config).saturating_sub(EXCESS_MAX);
     // Connected replicas take priority over the log retained for disconnected replicas.
-    let had_places = !server.replication.places.is_empty();
-    retention::cron(server, now, stuck > STUCK_MAX / 2);
+    let had_places = !cx.replication.places.is_empty();
+    retention::cron(cx.replication, cx.config, now, stuck > STUCK_MAX / 2);
     if stuck > STUCK_MAX && !had_places {
-        let last =
-            server.replication.replicas.iter().filter_map(|(client, replica)| Some((replica.lacks_from()?, client)));
+        let last = cx.replication.replicas.iter().filter_map(|(client, replica)| Some((replica.lacks_from()?, client)));
         over.extend(last.min().map(|(from, client)| (client, end - from)).filter(|last| !over.contains(last)));
     }
     for (client, bytes) in over {
-        let name = name_of(server, client);
+        let name = name_of(cx.replication, cx.clients, client);
         log::warning(&format!(
             "Client id={client} addr={name} flags=S omem={bytes} scheduled to be closed ASAP for overcoming of output buffer \
              limits."
         ));
-        server.stats.client_output_buffer_limit_disconnections += 1;
-        server.close_client(ClientId(client), false);
+        cx.stats.client_output_buffer_limit_disconnections += 1;
+        cx.clients.close(cx.actions, ClientId(client), false);
     }
 }
 
 /// Frees the log that the most lagging replica needs, because the process is near its memory limit.
-pub fn release_log(server: &mut Server) {
-    if !server.replication.places.is_empty() {
-        spill::forget_lost_replicas(server, ReplOffset::MAX);
-        server.replication.trim(server.config.repl_backlog_size as u64);
+pub fn release_log(cx: &mut ReplicationContext<'_>) {
+    if !cx.replication.places.is_empty() {
+        spill::forget_lost_replicas(cx.replication, ReplOffset::MAX);
+        cx.replication.trim(cx.config.repl_backlog_size as u64);
     }
-    let offsets =
-        server.replication.replicas.iter().filter_map(|(client, replica)| Some((replica.lacks_from()?, client)));
-    if let Some((_, client)) = offsets.min().filter(|_| server.replication.excess_bytes(&server.config) > EXCESS_MIN) {
-        let name = name_of(server, client);
+    let offsets = cx.replication.replicas.iter().filter_map(|(client, replica)| Some((replica.lacks_from()?, client)));
+    if let Some((_, client)) = offsets.min().filter(|_| cx.replication.excess_bytes(cx.config) > EXCESS_MIN) {
+        let name = name_of(cx.replication, cx.clients, client);
         log::warning(&format!("Disconnecting lagging replica {name}: the process is near its memory limit"));
-        server.close_client(ClientId(client), false);
+        cx.clients.close(cx.actions, ClientId(client), false);
     }
 }
 
@@ -703,7 +719,10 @@ pub fn begin_snapshot(server: &mut Server) {
     server.propagation.forget_selected();
     let dirty = server.keyspace.dirty;
     if !knows_arrivals {
-        import::give_all_up(server, "A replica needs all data that cannot be told of slots on their way");
+        import::give_all_up(
+            &mut MigrationContext::of(server),
+            "A replica needs all data that cannot be told of slots on their way",
+        );
     }
     let size = server.keyspace.begin_snapshot_with_arrivals();
     let disk = server.host.disk();
@@ -727,7 +746,9 @@ pub fn begin_snapshot(server: &mut Server) {
     }
     let writer = RdbWriter::new(options, Box::new(ToReplicas(sink)));
     let writer: Box<dyn PieceSink> = if wants.1 { Box::new(writer) } else { Box::new(WithoutKeys(writer)) };
-    if let Err(why) = snapshot::start(server, writer, Purpose::Replicas, Waiting::No, &size, dirty) {
+    if let Err(why) =
+        snapshot::start(&mut PersistenceContext::of(server), writer, Purpose::Replicas, Waiting::No, &size, dirty)
+    {
         log::warning(&format!("Cannot start a snapshot for replicas: {why}"));
         return;
     }
@@ -758,7 +779,7 @@ pub fn begin_snapshot(server: &mut Server) {
         if let (Some(client), Some(line)) = (server.clients.at(index), line) {
             client.out.tail().extend_from_slice(line.as_bytes());
         }
-        wake(server, index);
+        wake(&mut server.clients, &mut server.pending_writes, index);
     }
 }
 

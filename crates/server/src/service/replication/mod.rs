@@ -1,6 +1,7 @@
 //! Replication applied to a `Server`, on the master's and the replica's side. Deliberately absent: the log and the
 //! handshake's state machine (`crate::replication`). Called by `commands`, `node` and the other services.
 
+mod context;
 pub mod dual_channel;
 pub mod failover;
 pub mod full_sync;
@@ -12,3 +13,5 @@ pub mod replica;
 pub(super) mod retention;
 pub(super) mod safety_copy;
 pub(super) mod spill;
+
+pub use context::ReplicationContext;

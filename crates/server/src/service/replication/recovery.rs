@@ -5,9 +5,10 @@ use crate::base::log;
 use crate::base::time::MonoTime;
 use crate::replication::master_link::Phase;
 use crate::server::Server;
+use crate::service::sync_replication::SyncContext;
 
 use super::replica;
-use crate::service::slot_migration::import;
+use crate::service::slot_migration::{MigrationContext, import};
 use crate::service::sync_replication;
 
 /// The pause after a copy, in which its source can become the sponsor and the operator's commands are accepted.
@@ -30,7 +31,9 @@ pub(crate) fn step(server: &mut Server, now: MonoTime) {
     let address = format!("{}:{}", source.host, source.port);
     if is_complete {
         log::notice(&format!("Copied the data of member {address}"));
-    } else if source.phase == Phase::Connect || source.is_silent(now, sync_replication::master::patience_us(server)) {
+    } else if source.phase == Phase::Connect
+        || source.is_silent(now, sync_replication::master::patience_us(&server.config))
+    {
         log::warning(&format!(
             "Cannot copy the data of member {address}: the link has closed or is silent; retrying later"
         ));
@@ -42,6 +45,6 @@ pub(crate) fn step(server: &mut Server, now: MonoTime) {
         (sync.timers.copy_at, sync.failed_source) = (now.plus_us(RETRY_US), (!is_complete).then_some(address));
     }
     // The state file's proof covers only the data from before the copy.
-    sync_replication::replica::leave_set(server);
-    import::settle_imports(server);
+    sync_replication::replica::leave_set(&mut SyncContext::of(server));
+    import::settle_imports(&mut MigrationContext::of(server));
 }

@@ -7,8 +7,8 @@ use smallvec::SmallVec;
 use crate::base::commit::ReplOffset;
 use crate::base::link::{LinkEnd, LinkId, LinkOwner};
 use crate::base::log;
-use crate::config::OutputBufferLimits;
-use crate::keyspace::{DbIndex, OnDue};
+use crate::config::{Config, OutputBufferLimits};
+use crate::keyspace::{DbIndex, Keyspace, OnDue};
 use crate::persistence::aof::AofState;
 use crate::persistence::rdb::load::LoadReport;
 use crate::replication::Replication;
@@ -24,13 +24,16 @@ use crate::replication::sync_replication::wire::{Ack, LINK_REQUEST};
 use crate::resp::CommandError;
 use crate::server::client::wake::unblock_client;
 use crate::server::metrics::slot_stats::{self, Usage};
+use crate::server::sync_replication::SyncReplication;
 use crate::server::{Action, Client, ClientFlags, ClientId, ClientIndex, Clients, Server, VALKEY_VERSION};
+use crate::service::replication::ReplicationContext;
+use crate::service::sync_replication::SyncContext;
 
 use super::{failover, full_sync, lost_data, master, safety_copy};
 use crate::dispatch::redirect::Refusal;
 use crate::dispatch::{deliver, gates};
 use crate::service::propagation_error::{self, Origin};
-use crate::service::slot_migration::import;
+use crate::service::slot_migration::{MigrationContext, import};
 use crate::service::{aof, history, snapshot, sync_replication};
 
 /// Microseconds spent applying the master's stream in one turn.
@@ -95,7 +98,7 @@ pub fn follow_moved(server: &mut Server, host: &str, port: u16) {
 
 /// Follows the configured master. Called at startup, before any data are loaded.
 pub(crate) fn follow_configured(server: &mut Server) {
-    full_sync::remove_leftovers(server);
+    full_sync::remove_leftovers(&mut ReplicationContext::of(server));
     let (host, port) = (server.config.replicaof.host.display().into_owned(), server.config.replicaof.port);
     if !host.is_empty() {
         follow(server, &host, port);
@@ -113,7 +116,7 @@ pub(crate) fn restore_history(server: &mut Server, report: &LoadReport) {
     if server.replication.is_active {
         return;
     }
-    let db = stream_db(server, report);
+    let db = stream_db(&server.keyspace, report);
     server.replication.replid = replid;
     server.replication.log = Log::at(offset);
     server.replication.is_active = true;
@@ -136,9 +139,9 @@ fn aux_field(report: &LoadReport, name: &[u8]) -> Option<String> {
 }
 
 /// The database that the stream had selected when the file was saved, or 0 if this server has no such database.
-fn stream_db(server: &Server, report: &LoadReport) -> u16 {
+fn stream_db(keyspace: &Keyspace, report: &LoadReport) -> u16 {
     let number = aux_field(report, b"repl-stream-db").and_then(|db| db.parse().ok());
-    number.and_then(|number| server.keyspace.index_of(number)).map_or(0, |db| db.0)
+    number.and_then(|number| keyspace.index_of(number)).map_or(0, |db| db.0)
 }
 
 /// Makes this server a master. Its history continues under a new replication ID.
@@ -151,7 +154,9 @@ pub fn promote(server: &mut Server) {
     server.replication.restored_db = None;
     leave_master(server);
     server.host.set_replica(false, &server.config);
-    if std::mem::replace(&mut server.replication.has_history, true) && !needs_repair(server) {
+    if std::mem::replace(&mut server.replication.has_history, true)
+        && !needs_repair(server.sync_replication.as_deref(), &server.replication)
+    {
         server.replication.shift_replid(&mut server.rng);
     } else {
         // The data may be only part of the master's, so no replica may resume from this history.
@@ -167,7 +172,7 @@ pub fn promote(server: &mut Server) {
         server.replication.replid2, server.replication.second_repl_offset, server.replication.replid
     ));
     // The replicas reconnect and learn the new replication ID.
-    master::disconnect_all(server);
+    master::disconnect_all(&mut ReplicationContext::of(server));
     server.propagation.forget_selected();
     aof::follow(server);
     history::align(&mut server.replication, &server.propagation);
@@ -182,10 +187,10 @@ pub fn promote(server: &mut Server) {
 /// allowed.
 pub fn drop_copy(server: &mut Server) {
     give_up(server);
-    import::forget_replicated(server);
+    import::forget_replicated(&mut MigrationContext::of(server));
     server.keyspace.dirty += server.keyspace.flush(None, true) as u64;
     server.replication.has_history = false;
-    sync_replication::replica::discard_copy(server);
+    sync_replication::replica::discard_copy(&mut SyncContext::of(server));
     promote(server);
     server.propagation.instead(DbIndex(0), &[b"FLUSHALL"]);
 }
@@ -195,17 +200,17 @@ fn leave_master(server: &mut Server) {
     server.replication.own_expiring.clear();
     forget_client(&mut server.replication, &mut server.clients);
     full_sync::abandon(server);
-    close_links(server);
+    close_links(&mut server.replication, &mut server.actions);
     server.replication.master = None;
 }
 
 /// Closes all links to the master.
-fn close_links(server: &mut Server) {
-    let Some(master) = &mut server.replication.master else { return };
+fn close_links(replication: &mut Replication, actions: &mut Vec<Action>) {
+    let Some(master) = &mut replication.master else { return };
     for link in
         [master.link.take(), master.early.link.take(), std::mem::take(&mut master.ack_link).link].into_iter().flatten()
     {
-        server.actions.push(Action::CloseLink { link, flush: false });
+        actions.push(Action::CloseLink { link, flush: false });
     }
 }
 
@@ -222,13 +227,13 @@ fn known_replid(replication: &Replication) -> &str {
     if is_unused && replication.restored_db.is_some() { &replication.replid2 } else { &replication.replid }
 }
 
-fn greeting(server: &mut Server) -> Greeting {
-    let offers = lost_data::offers(server);
-    let config = &server.config;
-    let is_failover = matches!(server.replication.failover, Failover::InProgress { .. });
+fn greeting(cx: &mut ReplicationContext<'_>) -> Greeting {
+    let offers = lost_data::offers(cx);
+    let config = cx.config;
+    let is_failover = matches!(cx.replication.failover, Failover::InProgress { .. });
     let can_have_two = !is_failover
         && !offers.is_recovering
-        && server.replication.master.as_ref().is_some_and(|master| master.may_try_second());
+        && cx.replication.master.as_ref().is_some_and(|master| master.may_try_second());
     let own_port = if config.tls_replication { config.tls_port } else { config.port };
     Greeting {
         user: config.masteruser.to_vec(),
@@ -237,13 +242,21 @@ fn greeting(server: &mut Server) -> Greeting {
         announced_ip: config.replica_announce_ip.to_vec(),
         version: VALKEY_VERSION,
         // The failover target compares the replication ID with its master's.
-        replid: if is_failover { &server.replication.replid } else { known_replid(&server.replication) }.to_owned(),
-        offset: (server.replication.has_history && !needs_repair(server)).then(|| server.replication.offset()),
+        replid: if is_failover { &cx.replication.replid } else { known_replid(cx.replication) }.to_owned(),
+        offset: (cx.replication.has_history && !needs_repair(cx.sync_replication, cx.replication))
+            .then(|| cx.replication.offset()),
         is_failover,
         offers,
-        cluster: cluster_greeting(server).filter(|_| !offers.is_recovering),
-        introduction: sync_replication::replica::introduction(server, stream_token(server)),
-        is_member: config.sync_replication && sync_replication::is_member(server) || offers.is_recovering,
+        cluster: cluster_greeting(cx).filter(|_| !offers.is_recovering),
+        introduction: sync_replication::replica::introduction(
+            cx.sync_replication,
+            cx.cluster.as_deref(),
+            cx.config,
+            cx.debug,
+            stream_token(cx),
+        ),
+        is_member: config.sync_replication && sync_replication::is_member(cx.sync_replication, cx.debug)
+            || offers.is_recovering,
         second_connection: (
             can_have_two && config.repl_rdb_channel,
             can_have_two && config.dual_channel_replication_enabled,
@@ -252,32 +265,34 @@ fn greeting(server: &mut Server) -> Greeting {
 }
 
 /// Must this replica replace its data before it can join the in-sync set?
-fn needs_repair(server: &Server) -> bool {
-    server.replication.has_failed_command && server.has_in_sync_set()
+fn needs_repair(sync: Option<&SyncReplication>, replication: &Replication) -> bool {
+    replication.has_failed_command && sync.is_some_and(SyncReplication::has_in_sync_set)
 }
 
 /// Closes the link of a replica that needs a full sync, which the next link requests.
 fn repair_if_needed(server: &mut Server) {
-    if needs_repair(server) && server.replication.master.as_ref().is_some_and(|master| master.is_up()) {
+    if needs_repair(server.sync_replication.as_deref(), &server.replication)
+        && server.replication.master.as_ref().is_some_and(|master| master.is_up())
+    {
         log::warning("Requesting a full sync, because a command from the MASTER has failed on this replica");
         give_up(server);
         server.replication.master.iter_mut().for_each(|master| master.schedule_repair(server.now.mono));
     }
 }
 
-fn cluster_greeting(server: &Server) -> Option<ClusterGreeting> {
-    let nodes = server.cluster.as_ref()?.nodes();
+fn cluster_greeting(cx: &ReplicationContext<'_>) -> Option<ClusterGreeting> {
+    let nodes = cx.cluster.as_ref()?.nodes();
     Some(ClusterGreeting {
         master_id: nodes.get(nodes.my_master()?)?.id.to_string(),
         node_id: nodes.myself().id.to_string(),
-        stream_token: stream_token(server),
+        stream_token: stream_token(cx),
     })
 }
 
 /// The token that identifies the link carrying the stream. During a dual-channel sync that is the first of two links.
-fn stream_token(server: &Server) -> String {
-    let link = server.replication.master.as_ref().and_then(|master| master.early.link.or(master.link));
-    format!("{}-{}", server.identity.run_id, link.map_or(0, |link| link.number))
+fn stream_token(cx: &ReplicationContext<'_>) -> String {
+    let link = cx.replication.master.as_ref().and_then(|master| master.early.link.or(master.link));
+    format!("{}-{}", cx.identity.run_id, link.map_or(0, |link| link.number))
 }
 
 /// Skips the pause between two attempts to connect.
@@ -288,18 +303,16 @@ pub fn reconnect_now(server: &mut Server) {
     }
 }
 
-fn connect_ack_link_if_due(server: &mut Server) {
+fn connect_ack_link_if_due(cx: &mut ReplicationContext<'_>) {
     let is_due = |master: &&mut Master| {
-        master.is_up()
-            && (master.proves_sync || master.ack_link.is_requested)
-            && master.ack_link.is_due(server.now.mono)
+        master.is_up() && (master.proves_sync || master.ack_link.is_requested) && master.ack_link.is_due(cx.now.mono)
     };
-    let Some(master) = server.replication.master.as_deref_mut().filter(is_due) else { return };
-    let link = LinkId { owner: LinkOwner::Master, number: server.replication.links_made };
-    server.replication.links_made += 1;
+    let Some(master) = cx.replication.master.as_deref_mut().filter(is_due) else { return };
+    let link = LinkId { owner: LinkOwner::Master, number: cx.replication.links_made };
+    cx.replication.links_made += 1;
     master.ack_link.link = Some(link);
-    let is_tls = server.config.tls_replication;
-    server.actions.push(Action::Connect { link, host: master.host.clone(), port: master.port, is_tls });
+    let is_tls = cx.config.tls_replication;
+    cx.actions.push(Action::Connect { link, host: master.host.clone(), port: master.port, is_tls });
 }
 
 fn ack_link_of(replication: &mut Replication, link: LinkId) -> Option<&mut AckLink> {
@@ -327,17 +340,17 @@ pub(crate) fn connect_if_due(server: &mut Server) {
 }
 
 /// The master, if `link` is the current link to it.
-fn master_of(server: &mut Server, link: LinkId) -> Option<&mut Master> {
-    server.replication.master.as_deref_mut().filter(|master| master.link == Some(link))
+fn master_of(replication: &mut Replication, link: LinkId) -> Option<&mut Master> {
+    replication.master.as_deref_mut().filter(|master| master.link == Some(link))
 }
 
 /// Handles a newly established link to the master.
 pub fn link_opened(server: &mut Server, link: LinkId) {
-    let (now, greeting) = (server.now.mono, greeting(server));
+    let (now, greeting) = (server.now.mono, greeting(&mut ReplicationContext::of(server)));
     if let Some(bytes) = ack_link_of(&mut server.replication, link).map(|acks| acks.handle_opened(&greeting)) {
         return server.actions.push(Action::Send { link, bytes });
     }
-    let Some(master) = master_of(server, link) else { return };
+    let Some(master) = master_of(&mut server.replication, link) else { return };
     let step = master.handle_opened(now, &greeting);
     apply_step(server, link, step);
 }
@@ -356,7 +369,7 @@ pub fn link_closed(server: &mut Server, link: LinkId, end: LinkEnd) {
         master.early.link = None;
         return give_up(server);
     }
-    let Some(master) = master_of(server, link) else { return };
+    let Some(master) = master_of(&mut server.replication, link) else { return };
     master.has_eof |= end == LinkEnd::Eof;
     if !master.has_ended && has_commands(master) {
         // A master that died may have sent its last writes only to this replica.
@@ -375,7 +388,7 @@ pub fn link_closed(server: &mut Server, link: LinkId, end: LinkEnd) {
         return;
     }
     master.link = None;
-    close_links(server);
+    close_links(&mut server.replication, &mut server.actions);
     let Some(master) = &mut server.replication.master else { return };
     master.handle_closed(now);
     full_sync::abandon(server);
@@ -384,7 +397,7 @@ pub fn link_closed(server: &mut Server, link: LinkId, end: LinkEnd) {
 
 /// Closes the link to the master, if it is still open. The replica reconnects later.
 pub(crate) fn give_up(server: &mut Server) {
-    close_links(server);
+    close_links(&mut server.replication, &mut server.actions);
     let Some(master) = &mut server.replication.master else { return };
     master.handle_closed(server.now.mono);
     full_sync::abandon(server);
@@ -392,10 +405,10 @@ pub(crate) fn give_up(server: &mut Server) {
 }
 
 /// Maximum bytes of the stream to buffer while the snapshot arrives on another connection.
-fn early_max(server: &Server) -> usize {
+fn early_max(config: &Config) -> usize {
     let limits = [
-        server.config.replica_full_sync_buffer_limit.max(0) as u64,
-        server.config.client_output_buffer_limit.replica.hard_bytes,
+        config.replica_full_sync_buffer_limit.max(0) as u64,
+        config.client_output_buffer_limit.replica.hard_bytes,
         OutputBufferLimits::DEFAULT.replica.hard_bytes,
     ];
     limits.into_iter().find(|limit| *limit > 0).unwrap_or(0) as usize
@@ -406,7 +419,7 @@ pub fn takes_from(server: &Server, link: LinkId) -> bool {
     let Some(master) = &server.replication.master else { return true };
     let loads_early = master.phase == Phase::Loading && master.early.way.is_some();
     if master.early.link == Some(link) || loads_early {
-        return master.early.bytes() < early_max(server);
+        return master.early.bytes() < early_max(&server.config);
     }
     takes_stream(server)
 }
@@ -427,30 +440,30 @@ pub fn link_received(server: &mut Server, link: LinkId, bytes: &[u8]) {
             acks.handle_closed(now);
             return server.actions.push(Action::CloseLink { link, flush: false });
         };
-        return heartbeats
-            .into_iter()
-            .for_each(|heartbeat| sync_replication::replica::handle_heartbeat(server, link, heartbeat));
+        return heartbeats.into_iter().for_each(|heartbeat| {
+            sync_replication::replica::handle_heartbeat(&mut SyncContext::of(server), link, heartbeat)
+        });
     }
     server.stats.total_net_repl_input_bytes += bytes.len() as u64;
-    let is_up = master_of(server, link).is_some_and(|master| master.is_up());
-    let greeting = if is_up { Greeting::default() } else { greeting(server) };
+    let is_up = master_of(&mut server.replication, link).is_some_and(|master| master.is_up());
+    let greeting = if is_up { Greeting::default() } else { greeting(&mut ReplicationContext::of(server)) };
     let mut steps = Vec::new();
     if let Some(master) = &mut server.replication.master
         && master.early.link == Some(link)
     {
         master.handle_stream(now, bytes, &mut steps);
         steps.into_iter().for_each(|step| apply_step(server, link, step));
-        return note_full(server);
+        return note_full(&mut server.replication, &server.config);
     }
-    let Some(master) = master_of(server, link) else { return };
+    let Some(master) = master_of(&mut server.replication, link) else { return };
     master.handle_received(now, bytes, &greeting, &mut steps);
     for step in steps {
-        if master_of(server, link).is_none() {
+        if master_of(&mut server.replication, link).is_none() {
             return;
         }
         apply_step(server, link, step);
     }
-    failover::note_answer(server);
+    failover::note_answer(&mut server.replication, &mut server.pause, server.now.mono);
 }
 
 fn apply_step(server: &mut Server, link: LinkId, step: Step) {
@@ -463,8 +476,8 @@ fn apply_step(server: &mut Server, link: LinkId, step: Step) {
             let first = server.replication.master.as_ref().and_then(|master| master.early.link.or(master.link));
             server.actions.extend(first.map(|link| Action::Send { link, bytes }));
         }
-        Step::ConnectAgain => connect_again(server),
-        Step::Continue(replid) => resume(server, replid),
+        Step::ConnectAgain => connect_again(&mut ReplicationContext::of(server)),
+        Step::Continue(replid) => resume(&mut ReplicationContext::of(server), replid),
         Step::FullSync { replid, offset, size } => full_sync::begin(server, replid, offset, size),
         Step::Snapshot(bytes) => full_sync::take_in(server, Some(bytes)),
         Step::SnapshotEnd => {
@@ -476,26 +489,26 @@ fn apply_step(server: &mut Server, link: LinkId, step: Step) {
         Step::EmptyMaster { uptime_us, has_keys } => lost_data::handle_empty_master(server, uptime_us, has_keys),
         Step::Rejected => failover::abort(server, "Failover target rejected psync request"),
         Step::TakenOver => {
-            failover::end(server);
+            failover::end(&mut server.replication, &mut server.pause, server.now.mono);
             give_up(server);
         }
     }
 }
 
 /// Opens the second connection of a full sync.
-fn connect_again(server: &mut Server) {
-    let number = server.replication.links_made;
-    let Some(master) = &mut server.replication.master else { return };
+fn connect_again(cx: &mut ReplicationContext<'_>) {
+    let number = cx.replication.links_made;
+    let Some(master) = &mut cx.replication.master else { return };
     let link = master.begin_second(number);
-    server.replication.links_made += 1;
-    let is_tls = server.config.tls_replication;
-    server.actions.push(Action::Connect { link, host: master.host.clone(), port: master.port, is_tls });
+    cx.replication.links_made += 1;
+    let is_tls = cx.config.tls_replication;
+    cx.actions.push(Action::Connect { link, host: master.host.clone(), port: master.port, is_tls });
 }
 
 /// Logs once that the stream buffer has filled up during a full sync, so the master must keep the rest.
-fn note_full(server: &mut Server) {
-    let max = early_max(server);
-    if let Some(master) = &mut server.replication.master
+fn note_full(replication: &mut Replication, config: &Config) {
+    let max = early_max(config);
+    if let Some(master) = &mut replication.master
         && master.early.bytes() >= max
         && !std::mem::replace(&mut master.early.is_full, true)
     {
@@ -504,23 +517,23 @@ fn note_full(server: &mut Server) {
 }
 
 /// Resumes the stream after a partial resync.
-fn resume(server: &mut Server, replid: Option<String>) {
-    server.replication.began_empty = false;
+fn resume(cx: &mut ReplicationContext<'_>, replid: Option<String>) {
+    cx.replication.began_empty = false;
     if let Some(replid) = replid
-        && replid != server.replication.replid
+        && replid != cx.replication.replid
     {
-        server.replication.take_name(replid);
-        log::notice(&format!("Master replication ID changed to {}", server.replication.replid));
-        master::disconnect_all(server);
+        cx.replication.take_name(replid);
+        log::notice(&format!("Master replication ID changed to {}", cx.replication.replid));
+        master::disconnect_all(cx);
     }
-    be_connected(server);
+    be_connected(cx);
 }
 
-fn be_connected(server: &mut Server) {
-    let now = server.now.mono;
-    server.replication.has_history = true;
-    server.replication.is_active = true;
-    let Some(master) = &mut server.replication.master else { return };
+fn be_connected(cx: &mut ReplicationContext<'_>) {
+    let now = cx.now.mono;
+    cx.replication.has_history = true;
+    cx.replication.is_active = true;
+    let Some(master) = &mut cx.replication.master else { return };
     master.phase = Phase::Connected;
     master.down_since = None;
     master.up_since = Some(now);
@@ -535,66 +548,67 @@ fn be_connected(server: &mut Server) {
             .or(ClientFlags::MASTER);
         let db = DbIndex(master.db);
         let client = Client { flags, addr, db, created: now, last_interaction: now, ..Client::default() };
-        master.client = Some(server.clients.add(client).0.0);
+        master.client = Some(cx.clients.add(client).0.0);
     }
-    if let Some(client) = master.client.and_then(|id| server.clients.get_mut(ClientId(id))) {
+    if let Some(client) = master.client.and_then(|id| cx.clients.get_mut(ClientId(id))) {
         (client.laddr, client.fd) = master.socket.clone();
     }
-    let is_member = sync_replication::is_member(server);
-    server.cluster.iter_mut().for_each(|cluster| cluster.note_master_link_up(is_member));
-    server.replication.note_applied(server.propagation.offset());
-    acknowledge(server);
-    connect_ack_link_if_due(server);
+    let is_member = sync_replication::is_member(cx.sync_replication, cx.debug);
+    cx.cluster.iter_mut().for_each(|cluster| cluster.note_master_link_up(is_member));
+    cx.replication.note_applied(cx.propagation.offset());
+    acknowledge(cx);
+    connect_ack_link_if_due(cx);
     log::notice("MASTER <-> REPLICA sync: Finished with success");
 }
 
 /// Prepares for the stream that follows the master's loaded snapshot.
-pub(crate) fn begin_stream(server: &mut Server, report: &LoadReport) {
-    let db = stream_db(server, report);
+pub(crate) fn begin_stream(cx: &mut ReplicationContext<'_>, report: &LoadReport) {
+    let db = stream_db(cx.keyspace, report);
     // If the master is itself a replica, its stream continues without another SELECT.
-    forget_client(&mut server.replication, &mut server.clients);
-    if let Some(master) = &mut server.replication.master {
+    forget_client(cx.replication, cx.clients);
+    if let Some(master) = &mut cx.replication.master {
         // The data came from this master, even if the link has closed since.
         (master.db, master.is_trusted_with_data) = (db, true);
     }
 }
 
 /// Reads the stream from the link that carried the snapshot, or requests it on a new link if that link has closed.
-pub(crate) fn continue_after_loading(server: &mut Server) {
-    let now = server.now.mono;
-    match &mut server.replication.master {
+pub(crate) fn continue_after_loading(cx: &mut ReplicationContext<'_>) {
+    let now = cx.now.mono;
+    match &mut cx.replication.master {
         Some(master) if master.link.is_none() => {
             master.handle_closed(now);
             // The data are as recent as if the stream had started and been interrupted immediately.
             master.down_since = Some(now);
-            server.replication.is_active = true;
+            cx.replication.is_active = true;
         }
-        _ => be_connected(server),
+        _ => be_connected(cx),
     }
 }
 
 /// Reports the applied offset to the master.
-fn acknowledge(server: &mut Server) {
-    let offset = server.replication.offset();
-    acknowledge_at(server, offset, None);
+fn acknowledge(cx: &mut ReplicationContext<'_>) {
+    let offset = cx.replication.offset();
+    acknowledge_at(cx, offset, None);
 }
 
 /// Acknowledges each batch and each heartbeat of a master that replicates synchronously. Called at the end of each
 /// turn.
 pub fn acknowledge_sync(server: &mut Server) {
-    if let Some(ack) = sync_replication::replica::poll_ack(server) {
-        acknowledge_at(server, server.replication.offset(), Some(ack));
+    if let Some(ack) = sync_replication::replica::poll_ack(&mut SyncContext::of(server)) {
+        let offset = server.replication.offset();
+        acknowledge_at(&mut ReplicationContext::of(server), offset, Some(ack));
     }
 }
 
-fn acknowledge_at(server: &mut Server, offset: ReplOffset, sync: Option<Ack>) {
-    let Some(master) = server.replication.master.as_mut().filter(|master| master.is_up()) else { return };
-    let Some(link) = master.ack_link.route(server.now.mono, master.link) else { return };
+fn acknowledge_at(cx: &mut ReplicationContext<'_>, offset: ReplOffset, sync: Option<Ack>) {
+    let Some(master) = cx.replication.master.as_mut().filter(|master| master.is_up()) else { return };
+    let Some(link) = master.ack_link.route(cx.now.mono, master.link) else { return };
     debug_assert!(sync.is_none_or(|ack| ack.offset <= offset), "a replica acknowledges only what it has applied");
     master.acked_offset = offset;
-    let client = master.client.and_then(|id| server.clients.get_mut(ClientId(id)));
-    let aof = &server.persistence.aof;
-    let fsynced = (aof.state == AofState::On).then(|| server.replication.fsynced_offset(aof.synced_offset).to_string());
+    let client = master.client.and_then(|id| cx.clients.get_mut(ClientId(id)));
+    let aof = &cx.persistence.aof;
+    let fsynced = (aof.state == AofState::On).then(|| cx.replication.fsynced_offset(aof.synced_offset).to_string());
     let fields = [("ACK", Some(offset.to_string())), ("FACK", fsynced), ("SYNC", sync.map(|ack| ack.emit()))];
     let pairs = fields.iter().filter_map(|(name, value)| Some([name.as_bytes(), value.as_ref()?.as_bytes()]));
     let mut bytes = Vec::with_capacity(256);
@@ -602,7 +616,7 @@ fn acknowledge_at(server: &mut Server, offset: ReplOffset, sync: Option<Ack>) {
     if let Some(client) = client {
         client.net_output_bytes += bytes.len() as u64;
     }
-    server.actions.push(Action::Send { link, bytes });
+    cx.actions.push(Action::Send { link, bytes });
 }
 
 /// Executes the received part of the stream for one time slice.
@@ -653,7 +667,7 @@ fn apply_stream(server: &mut Server) {
     let (mut has_refused_write, mut wants_ack_link) = (false, false);
     loop {
         if count % STEP_COMMANDS == 0 {
-            prefetch(server, index, &stream);
+            prefetch(&ReplicationContext::of(server), index, &stream);
         }
         let Some((argv, end)) = stream.next_command() else { break };
         if disk_error.is_some() && may_write(&argv) {
@@ -673,7 +687,7 @@ fn apply_stream(server: &mut Server) {
             }
             // The offset includes the GETACK itself, so a master waiting for the whole stream needs no second reply.
             Some(name) if name.eq_ignore_ascii_case(b"replconf") && is_getack(&argv) => {
-                acknowledge_at(server, begin + (end - first) as u64, None);
+                acknowledge_at(&mut ReplicationContext::of(server), begin + (end - first) as u64, None);
             }
             Some(name) if name.eq_ignore_ascii_case(b"ping") => wants_ack_link |= argv.get(1) == Some(&LINK_REQUEST),
             Some(name) if name.eq_ignore_ascii_case(b"replconf") => {}
@@ -721,7 +735,7 @@ fn apply_stream(server: &mut Server) {
         master.ack_link.is_requested |= wants_ack_link;
     }
     if wants_ack_link {
-        connect_ack_link_if_due(server);
+        connect_ack_link_if_due(&mut ReplicationContext::of(server));
     }
     server.replication.note_applied(server.propagation.offset());
     master::wake_replicas(server);
@@ -731,14 +745,14 @@ fn apply_stream(server: &mut Server) {
     // The master limits how much unacknowledged data it sends.
     let end = server.replication.offset();
     if server.replication.master.as_ref().is_some_and(|master| end >= master.acked_offset + ACK_BYTES) {
-        acknowledge(server);
+        acknowledge(&mut ReplicationContext::of(server));
     }
 }
 
 /// Prefetches the keys of the stream's next step, so that their cache misses overlap.
-fn prefetch(server: &mut Server, index: ClientIndex, stream: &Stream) {
-    let Some(db) = server.clients.at(index).map(|client| client.db) else { return };
-    let (keyspace, count) = (&server.keyspace, STEP_COMMANDS.min(server.config.prefetch_batch_max_size as usize));
+fn prefetch(cx: &ReplicationContext<'_>, index: ClientIndex, stream: &Stream) {
+    let Some(db) = cx.clients.get_at(index).map(|client| client.db) else { return };
+    let (keyspace, count) = (&*cx.keyspace, STEP_COMMANDS.min(cx.config.prefetch_batch_max_size as usize));
     let hashes: SmallVec<[_; STEP_COMMANDS]> =
         stream.next_keys(count).map(|key| keyspace.prefetch_bucket(db, key)).collect();
     hashes.into_iter().for_each(|hash| keyspace.prefetch_entry(db, hash));
@@ -807,7 +821,7 @@ fn execute(server: &mut Server, index: ClientIndex, argv: &[&[u8]]) -> Result<()
         deliver::propagate(server, db, argv, server.keyspace.dirty != dirty && result.is_ok());
     }
     if let Some(begun_us) = begun_us {
-        slot_stats::note_command(server, id, argv);
+        slot_stats::note_command(server.cluster.as_deref(), &mut server.metrics, &server.commands, id, argv);
         let cpu_us = (server.host.mono_us() - begun_us).max(1);
         let bytes_in = slot_stats::request_bytes(argv) as u64;
         server.metrics.slot_stats.charge(Usage { cpu_us, bytes_in, bytes_out: 0 });
@@ -895,7 +909,7 @@ pub fn cron(server: &mut Server) {
     if now.since(master.last_ack) >= SECOND_US || stands_still && master.phase == Phase::Connected {
         master.last_ack = now;
         match (&master.phase, master.link) {
-            (Phase::Connected, _) => acknowledge(server),
+            (Phase::Connected, _) => acknowledge(&mut ReplicationContext::of(server)),
             // A keepalive while the snapshot is loading.
             (_, Some(link)) if server.persistence.loading.is_some() => {
                 let link = master.early.link.unwrap_or(link);
@@ -904,7 +918,7 @@ pub fn cron(server: &mut Server) {
             _ => {}
         }
     }
-    lost_data::cron(server);
-    connect_ack_link_if_due(server);
+    lost_data::cron(&mut server.replication, server.now.mono);
+    connect_ack_link_if_due(&mut ReplicationContext::of(server));
     connect_if_due(server);
 }

@@ -3,19 +3,19 @@
 
 use crate::base::log;
 use crate::base::time::MonoTime;
-use crate::config::{OutputBufferLimit, OutputBufferLimits};
-use crate::replication::BACKLOG_MIN;
+use crate::config::{Config, OutputBufferLimit, OutputBufferLimits};
 use crate::replication::replicas::Replica;
 use crate::replication::retention::{Absent, Place};
-use crate::server::Server;
+use crate::replication::{BACKLOG_MIN, Replication};
+use crate::service::replication::ReplicationContext;
 
 /// Maximum bytes pending for a replica if `client-output-buffer-limit replica` has its default value.
 const WAITING_MAX: u64 = 16 << 30;
 const SECOND_US: u64 = 1_000_000;
 
 /// The limit on the stream data pending for one replica.
-pub(crate) fn limit(server: &Server) -> OutputBufferLimit {
-    let limit = server.config.client_output_buffer_limit.replica;
+pub(crate) fn limit(config: &Config) -> OutputBufferLimit {
+    let limit = config.client_output_buffer_limit.replica;
     if limit == OutputBufferLimits::DEFAULT.replica {
         // The default is meant for data buffered in memory, but these data are buffered on disk.
         return OutputBufferLimit { hard_bytes: WAITING_MAX, soft_bytes: 0, soft_seconds: 0 };
@@ -24,8 +24,8 @@ pub(crate) fn limit(server: &Server) -> OutputBufferLimit {
 }
 
 /// Retains the log from the offset at which a disconnected replica would resume.
-pub(crate) fn keep_place(server: &mut Server, name: String, replica: &Replica) {
-    let config = &server.config;
+pub(crate) fn keep_place(cx: &mut ReplicationContext<'_>, name: String, replica: &Replica) {
+    let config = cx.config;
     let (ttl, backlog) = (config.repl_lost_replica_ttl.max(0) as u64, config.repl_backlog_size as u64);
     // A client that announced no port, or used SYNC, is a tool that will not resume.
     let comes_back = replica.port != 0 && !replica.uses_sync;
@@ -33,21 +33,21 @@ pub(crate) fn keep_place(server: &mut Server, name: String, replica: &Replica) {
         return;
     }
     if let Some(offset) = replica.resumes_from() {
-        let until = server.now.mono.plus_us(ttl * SECOND_US);
-        server.replication.places.keep(Place { absent: Absent::Replica(name), offset, until });
+        let until = cx.now.mono.plus_us(ttl * SECOND_US);
+        cx.replication.places.keep(Place { absent: Absent::Replica(name), offset, until });
     }
 }
 
 /// Releases retained offsets that have expired, or that would make the log exceed the limit. `is_stuck` means that the
 /// log kept for lagging replicas cannot be written to disk.
-pub(crate) fn cron(server: &mut Server, now: MonoTime, is_stuck: bool) {
-    if server.replication.places.is_empty() {
+pub(crate) fn cron(replication: &mut Replication, config: &Config, now: MonoTime, is_stuck: bool) {
+    if replication.places.is_empty() {
         return;
     }
-    let (hard, end) = (limit(server).hard_bytes, server.replication.log.end());
-    let backlog = server.config.repl_backlog_size as u64;
+    let (hard, end) = (limit(config).hard_bytes, replication.log.end());
+    let backlog = config.repl_backlog_size as u64;
     let needs = |place: &Place| end.bytes_since(place.offset).saturating_sub(backlog);
-    server.replication.places.retain(|place| {
+    replication.places.retain(|place| {
         let bytes = needs(place);
         let why = match (now >= place.until, is_stuck, hard > 0 && bytes >= hard) {
             (true, ..) => "it did not reconnect within repl-lost-replica-ttl",

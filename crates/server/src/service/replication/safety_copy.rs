@@ -4,12 +4,15 @@
 use std::path::PathBuf;
 
 use crate::base::log;
+use crate::config::Config;
 use crate::persistence::last_run::LastRun;
 use crate::persistence::rdb::save::FileSink;
 use crate::persistence::rdb::writer::RdbWriter;
 use crate::persistence::snapshot::SnapshotEnd;
 use crate::persistence::state::Purpose;
 use crate::server::Server;
+use crate::service::PersistenceContext;
+use crate::service::replication::ReplicationContext;
 
 use crate::service::snapshot::{self, Waiting};
 
@@ -25,7 +28,7 @@ pub(crate) fn is_pending(server: &mut Server) -> bool {
     }
     server.persistence.last_run = LastRun::Stopped;
     server.replication.master.iter_mut().for_each(|master| master.needs_safety_copy = false);
-    if !super::full_sync::has_keys(server) {
+    if !super::full_sync::has_keys(&mut server.keyspace) {
         return false;
     }
     if is_restored {
@@ -41,12 +44,12 @@ pub(crate) fn is_pending(server: &mut Server) -> bool {
     true
 }
 
-fn path(server: &Server) -> PathBuf {
-    format!("{}.before-resync", server.config.dbfilename.display()).into()
+fn path(config: &Config) -> PathBuf {
+    format!("{}.before-resync", config.dbfilename.display()).into()
 }
 
 fn begin(server: &mut Server) {
-    let path = path(server);
+    let path = path(&server.config);
     let incremental = server.config.rdb_save_incremental_fsync;
     let file =
         FileSink::new(server.host.disk(), &path.with_added_extension("tmp"), &path, incremental, server.host.breathe());
@@ -55,20 +58,22 @@ fn begin(server: &mut Server) {
     // A server that is restored from the copy begins a new history.
     options.aux.retain(|(name, _)| !name.starts_with("repl-"));
     let writer = Box::new(RdbWriter::new(options, Box::new(file)));
-    if let Err(why) = snapshot::start(server, writer, Purpose::SafetyCopy, Waiting::No, &size, dirty) {
+    if let Err(why) =
+        snapshot::start(&mut PersistenceContext::of(server), writer, Purpose::SafetyCopy, Waiting::No, &size, dirty)
+    {
         log::warning(&format!("Cannot save a copy of the data before the resync: {why}"));
     }
 }
 
 /// The copy is written, or has failed. The resync proceeds in either case.
-pub(crate) fn finish(server: &mut Server, end: &SnapshotEnd) {
-    let path = server.host.disk().absolute(&path(server));
+pub(crate) fn finish(cx: &mut ReplicationContext<'_>, end: &SnapshotEnd) {
+    let path = cx.host.disk().absolute(&path(cx.config));
     match end {
         SnapshotEnd::Written(_) => {
             log::warning(&format!("Saved the data from before the resync as {}", path.display()))
         }
         SnapshotEnd::Failed(why) => {
-            server.keyspace.discard_snapshot();
+            cx.keyspace.discard_snapshot();
             log::warning(&format!("Cannot save {} before the resync: {why}", path.display()));
         }
     }

@@ -6,9 +6,11 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use crate::base::commit::ReplOffset;
 use crate::base::log;
+use crate::replication::Replication;
 use crate::replication::replicas::{Replica, Stage};
 use crate::replication::retention::Absent;
 use crate::server::{ClientId, Server};
+use crate::service::replication::ReplicationContext;
 
 use super::master;
 use crate::service::snapshot;
@@ -28,7 +30,7 @@ pub(crate) fn cron(server: &mut Server) {
     let has_files = budget.used.load(Relaxed) > 0;
     if has_files && (was_full || is_low) {
         server.replication.spill_suspended_until = now.plus_us(SUSPENSION_US);
-        delete_files(server);
+        delete_files(&mut ReplicationContext::of(server));
     }
     let is_suspended = now < server.replication.spill_suspended_until;
     budget.is_suspended.store(is_suspended, Relaxed);
@@ -43,8 +45,8 @@ pub(crate) fn cron(server: &mut Server) {
 }
 
 /// Stops keeping the log for disconnected replicas that would resume before `offset`.
-pub(crate) fn forget_lost_replicas(server: &mut Server, offset: ReplOffset) {
-    server.replication.places.retain(|place| match &place.absent {
+pub(crate) fn forget_lost_replicas(replication: &mut Replication, offset: ReplOffset) {
+    replication.places.retain(|place| match &place.absent {
         Absent::Replica(name) if place.offset < offset => {
             log::warning(&format!(
                 "Cannot keep the replication log for replica {name} on disk; it will need a full sync"
@@ -61,19 +63,19 @@ fn snapshot_bytes(server: &Server) -> u64 {
     if persists { server.used_memory().saturating_sub(server.replication.log.memory_bytes()) as u64 } else { 0 }
 }
 
-fn delete_files(server: &mut Server) {
-    let spilled_end = server.replication.log.spilled_end().unwrap_or(ReplOffset::ZERO);
-    let has_spool_file = server.sharing.as_ref().is_some_and(|sharing| sharing.spool.has_spilled());
+fn delete_files(cx: &mut ReplicationContext<'_>) {
+    let spilled_end = cx.replication.log.spilled_end().unwrap_or(ReplOffset::ZERO);
+    let has_spool_file = cx.sharing.as_ref().is_some_and(|sharing| sharing.spool.has_spilled());
     let needs_files = |replica: &Replica| {
         replica.lacks_from().is_some_and(|from| from < spilled_end)
             || has_spool_file && matches!(replica.stage, Stage::Snapshot(_))
     };
-    let replicas = server.replication.replicas.iter();
+    let replicas = cx.replication.replicas.iter();
     for client in replicas.filter(|(_, replica)| needs_files(replica)).map(|(client, _)| client).collect::<Vec<_>>() {
-        let name = master::name_of(server, client);
+        let name = master::name_of(cx.replication, cx.clients, client);
         log::warning(&format!("Disconnecting replica {name} to free the disk space of the data buffered for it"));
-        server.close_client(ClientId(client), false);
+        cx.clients.close(cx.actions, ClientId(client), false);
     }
-    forget_lost_replicas(server, spilled_end);
-    server.replication.log.forget_before(spilled_end);
+    forget_lost_replicas(cx.replication, spilled_end);
+    cx.replication.log.forget_before(spilled_end);
 }

@@ -5,10 +5,11 @@ use std::borrow::Cow;
 
 use serde::{Deserialize, Serialize};
 
+use crate::acl::Acl;
 use crate::acl::selector::{KeyAccess, Selector};
 use crate::resp::CommandError;
 use crate::search::schema::Schema;
-use crate::server::{Server, ServerContext};
+use crate::server::{CommandTable, ServerContext};
 
 pub(super) const READ: KeyAccess = KeyAccess { reads: true, writes: false };
 pub(super) const WRITE: KeyAccess = KeyAccess { reads: true, writes: true };
@@ -26,15 +27,21 @@ impl Caller {
     }
 
     /// Checks that one selector allows the command, and this access to every key that the index can contain.
-    pub(super) fn check(&self, server: &Server, schema: &Schema, access: KeyAccess) -> Result<(), CommandError> {
+    pub(super) fn check(
+        &self,
+        acl: &Acl,
+        commands: &CommandTable,
+        schema: &Schema,
+        access: KeyAccess,
+    ) -> Result<(), CommandError> {
         // A renamed command is not found by its original name.
-        let command = server.commands.lookup(self.command.as_bytes());
+        let command = commands.lookup(self.command.as_bytes());
         let is_enough = |selector: &Selector| {
             command.is_none_or(|id| selector.allows_command(id.0, Some(&schema.name)))
                 && selector.allows_db(0)
                 && schema.prefixes.iter().all(|prefix| selector.allows_prefix(prefix, access))
         };
-        match server.acl.user(&self.user).is_some_and(|user| user.all_selectors().any(is_enough)) {
+        match acl.user(&self.user).is_some_and(|user| user.all_selectors().any(is_enough)) {
             true => Ok(()),
             false => Err(CommandError::coded("NOPERM User does not have the required permissions to query the index")),
         }

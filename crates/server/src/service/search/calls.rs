@@ -6,9 +6,11 @@ use crate::base::slot::SLOTS;
 use crate::base::time::MonoTime;
 use crate::cluster::Cluster;
 use crate::cluster::node::{Node, NodeId};
+use crate::config::Config;
 use crate::resp::CommandError;
 use crate::server::Server;
 use crate::server::search::{Inbox, Step};
+use crate::service::search::SearchContext;
 
 use super::links;
 use super::protocol::{self, Failure, Request, Response};
@@ -36,21 +38,24 @@ pub(super) type Results = Vec<(NodeId, Result<Response, Failure>)>;
 
 impl Calls {
     /// Sends one request to each of these nodes.
-    pub(super) fn to(server: &mut Server, nodes: &[NodeId], request: &Request) -> Calls {
+    pub(super) fn to(cx: &mut SearchContext<'_>, nodes: &[NodeId], request: &Request) -> Calls {
         let mut calls = Calls::default();
-        calls.add(server, nodes, request);
+        calls.add(cx, nodes, request);
         calls
     }
 
-    pub(super) fn add(&mut self, server: &mut Server, nodes: &[NodeId], request: &Request) {
-        let myself = server.cluster.as_ref().map(|cluster| cluster.nodes().myself().id);
+    pub(super) fn add(&mut self, cx: &mut SearchContext<'_>, nodes: &[NodeId], request: &Request) {
+        let myself = cx.cluster.map(|cluster| cluster.nodes().myself().id);
         let (name, payload) = (if request.writes() { "_FT.WRITE" } else { "_FT.READ" }, protocol::encode(request));
         for &node in nodes {
             let call = if Some(node) == myself {
-                Call::Local(Box::new(Execution::new(server, request.clone())))
+                Call::Local(Box::new(Execution::new(cx.now.mono, request.clone())))
             } else {
-                let inbox = links::send(server, node, &[name.as_bytes(), protocol::VERSION, &payload]);
-                inbox.map_or_else(|| Call::Done(Err(unavailable(server, node, "its address is unknown"))), Call::Remote)
+                let inbox = links::send(cx, node, &[name.as_bytes(), protocol::VERSION, &payload]);
+                inbox.map_or_else(
+                    || Call::Done(Err(unavailable(cx.cluster, node, "its address is unknown"))),
+                    Call::Remote,
+                )
             };
             self.0.push((node, call));
         }
@@ -73,9 +78,9 @@ impl Calls {
                 Call::Remote(inbox) => inbox.take().map(|reply| match reply {
                     Ok(payload) => match protocol::decode(&payload).unwrap_or_else(|error| Err(error.into())) {
                         // This node has parsed the same definition or query.
-                        Err(Failure::Error(line)) if line.ends_with(" is not supported") => {
-                            Err(Failure::Error(format!("{line} by {}{OLDER_VERSION}", name_of(server, *node))))
-                        }
+                        Err(Failure::Error(line)) if line.ends_with(" is not supported") => Err(Failure::Error(
+                            format!("{line} by {}{OLDER_VERSION}", name_of(server.cluster.as_deref(), *node)),
+                        )),
                         result => result,
                     },
                     Err(line) => Err(refusal(server, *node, &line)),
@@ -83,10 +88,12 @@ impl Calls {
             };
             match result {
                 Some(result) => *call = Call::Done(result),
-                None if !is_healthy(server, *node) => {
-                    *call = Call::Done(Err(unavailable(server, *node, "it is failing")))
+                None if !is_healthy(server.cluster.as_deref(), *node) => {
+                    *call = Call::Done(Err(unavailable(server.cluster.as_deref(), *node, "it is failing")))
                 }
-                None if now >= deadline => *call = Call::Done(Err(unavailable(server, *node, "no reply in time"))),
+                None if now >= deadline => {
+                    *call = Call::Done(Err(unavailable(server.cluster.as_deref(), *node, "no reply in time")))
+                }
                 None if matches!(state, Step::Done(())) => state = Step::Wait(deadline.min(now.plus_us(CHECK_US))),
                 None => {}
             }
@@ -109,10 +116,10 @@ pub(super) struct Attempts {
 }
 
 impl Attempts {
-    pub(super) fn new(server: &Server) -> Attempts {
-        let started = server.now.mono;
+    pub(super) fn new(config: &Config, now: MonoTime) -> Attempts {
+        let started = now;
         let mut attempts = Attempts { started, deadline: started, failures: 0, next_at: started };
-        attempts.set_timeout(server.config.search_timeout as u64);
+        attempts.set_timeout(config.search_timeout as u64);
         attempts
     }
 
@@ -124,7 +131,7 @@ impl Attempts {
 
     /// Counts `search-timeout` from now on. Retries remain limited by the start of the command.
     pub(super) fn restart_timeout(&mut self, server: &Server) {
-        self.deadline = Attempts::new(server).deadline;
+        self.deadline = Attempts::new(&server.config, server.now.mono).deadline;
     }
 
     /// The time of the next attempt, if it has not come yet.
@@ -147,12 +154,12 @@ impl Attempts {
 }
 
 /// The masters that own slots.
-pub(super) fn owners(server: &Server) -> Result<Vec<NodeId>, Failure> {
-    let owners = cluster_of(server)?.nodes().iter().map(|(_, node)| node).filter(|node| node.slot_count > 0);
+pub(super) fn owners(cluster: Option<&Cluster>) -> Result<Vec<NodeId>, Failure> {
+    let owners = cluster_of(cluster)?.nodes().iter().map(|(_, node)| node).filter(|node| node.slot_count > 0);
     let (mut ids, mut slots) = (Vec::new(), 0);
     for owner in owners {
-        if !is_healthy(server, owner.id) {
-            return Err(unavailable(server, owner.id, "it is failing"));
+        if !is_healthy(cluster, owner.id) {
+            return Err(unavailable(cluster, owner.id, "it is failing"));
         }
         ids.push(owner.id);
         slots += owner.slot_count;
@@ -172,8 +179,8 @@ pub(super) fn check_partition(mut ranges: Vec<RangeInclusive<usize>>) -> Result<
     }
 }
 
-pub(super) fn cluster_of(server: &Server) -> Result<&Cluster, Failure> {
-    server.cluster.as_deref().ok_or_else(|| CommandError::err("This instance has cluster support disabled").into())
+pub(super) fn cluster_of(cluster: Option<&Cluster>) -> Result<&Cluster, Failure> {
+    cluster.ok_or_else(|| CommandError::err("This instance has cluster support disabled").into())
 }
 
 /// The failure for a response of the wrong kind.
@@ -181,27 +188,27 @@ pub(super) fn unexpected() -> Failure {
     CommandError::err("A shard has sent the response to another request").into()
 }
 
-fn node_of(server: &Server, id: NodeId) -> Option<&Node> {
-    let nodes = server.cluster.as_ref()?.nodes();
+fn node_of(cluster: Option<&Cluster>, id: NodeId) -> Option<&Node> {
+    let nodes = cluster?.nodes();
     nodes.get(nodes.find(&id)?)
 }
 
-fn is_healthy(server: &Server, id: NodeId) -> bool {
-    node_of(server, id).is_some_and(|node| !node.is_suspect())
+fn is_healthy(cluster: Option<&Cluster>, id: NodeId) -> bool {
+    node_of(cluster, id).is_some_and(|node| !node.is_suspect())
 }
 
-fn name_of(server: &Server, id: NodeId) -> String {
-    node_of(server, id)
+fn name_of(cluster: Option<&Cluster>, id: NodeId) -> String {
+    node_of(cluster, id)
         .map_or_else(|| id.as_str().to_owned(), |node| format!("{}:{}", node.address.ip, node.address.port))
 }
 
-fn unavailable(server: &Server, node: NodeId, why: &str) -> Failure {
-    Failure::Unavailable(format!("{}: {why}", name_of(server, node)))
+fn unavailable(cluster: Option<&Cluster>, node: NodeId, why: &str) -> Failure {
+    Failure::Unavailable(format!("{}: {why}", name_of(cluster, node)))
 }
 
 /// The failure for an error line of another node, or of the link to it.
 fn refusal(server: &Server, node: NodeId, line: &str) -> Failure {
-    let name = name_of(server, node);
+    let name = name_of(server.cluster.as_deref(), node);
     let error = match line.split(' ').next() {
         Some("NOAUTH" | "WRONGPASS" | "NOPERM") => {
             format!("ERR {name} refuses this node's search requests; check masteruser and masterauth ({line})")
@@ -213,7 +220,7 @@ fn refusal(server: &Server, node: NodeId, line: &str) -> Failure {
             format!("ERR This command is not supported by {name}{OLDER_VERSION}")
         }
         Some("ERR" | "MISCONF" | "NOREPLICAS") => format!("{line} (at {name})"),
-        _ => return unavailable(server, node, line),
+        _ => return unavailable(server.cluster.as_deref(), node, line),
     };
     Failure::Error(error)
 }

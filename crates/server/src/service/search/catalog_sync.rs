@@ -9,11 +9,13 @@ use std::sync::Arc;
 use crate::base::slot::Slot;
 use crate::base::time::MonoTime;
 use crate::cluster::node::{MYSELF, NodeId};
+use crate::config::Config;
 use crate::keyspace::indexes::Origin;
 use crate::resp::{CommandError, Reply};
 use crate::search::catalog::{Catalog, Change, Stamp};
 use crate::server::Server;
 use crate::server::search::{Step, Task};
+use crate::service::search::SearchContext;
 
 use super::calls::{self, Attempts, Calls, Results, cluster_of};
 use super::definitions::{Edit, Listing};
@@ -36,15 +38,15 @@ pub(super) struct Repair {
 }
 
 impl Repair {
-    pub(super) fn new(server: &mut Server, mut spares: Vec<NodeId>) -> Result<Repair, Failure> {
-        let owners = calls::owners(server)?;
+    pub(super) fn new(cx: &mut SearchContext<'_>, mut spares: Vec<NodeId>) -> Result<Repair, Failure> {
+        let owners = calls::owners(cx.cluster)?;
         spares.retain(|node| !owners.contains(node));
         // A node without slots may have the catalog of another cluster.
-        let (newest, stamp) = match owners.contains(&cluster_of(server)?.nodes().myself().id) {
-            true => (server.keyspace.indexes.catalog().clone(), server.keyspace.indexes.stamp()),
+        let (newest, stamp) = match owners.contains(&cluster_of(cx.cluster)?.nodes().myself().id) {
+            true => (cx.keyspace.indexes.catalog().clone(), cx.keyspace.indexes.stamp()),
             false => (Arc::default(), Catalog::default().stamp()),
         };
-        let calls = Calls::to(server, &[&owners[..], &spares].concat(), &Request::Pull(stamp));
+        let calls = Calls::to(cx, &[&owners[..], &spares].concat(), &Request::Pull(stamp));
         Ok(Repair { spares, newest, stamp, has_pushed: false, ignores_rejections: false, calls })
     }
 
@@ -71,7 +73,7 @@ impl Repair {
         }
         self.has_pushed = true;
         let request = Request::Install { catalog: self.newest.encode(), rule: Rule::Stamp, origin: Origin::Copy };
-        self.calls = Calls::to(server, &behind, &request);
+        self.calls = Calls::to(&mut SearchContext::of(server), &behind, &request);
         // The local part must not run within the command that began the task.
         Ok(Step::Wait(server.now.mono))
     }
@@ -106,8 +108,8 @@ enum Stage {
 }
 
 impl CatalogTask {
-    pub fn new(server: &Server, purpose: Purpose) -> CatalogTask {
-        CatalogTask { purpose, attempts: Attempts::new(server), stage: Stage::Start, has_purged: false }
+    pub fn new(config: &Config, now: MonoTime, purpose: Purpose) -> CatalogTask {
+        CatalogTask { purpose, attempts: Attempts::new(config, now), stage: Stage::Start, has_purged: false }
     }
 
     fn advance(&mut self, server: &mut Server, reply: &mut Reply<'_>) -> Result<Step<()>, Failure> {
@@ -118,12 +120,15 @@ impl CatalogTask {
                 // An index that an older master rejects can still be listed and dropped.
                 let ignores_rejections =
                     matches!(self.purpose, Purpose::List(_) | Purpose::Edit(Edit { change: Change::Drop, .. }));
-                Stage::Repair(Box::new(Repair { ignores_rejections, ..Repair::new(server, spares)? }))
+                Stage::Repair(Box::new(Repair {
+                    ignores_rejections,
+                    ..Repair::new(&mut SearchContext::of(server), spares)?
+                }))
             }
             Stage::Repair(repair) => {
                 let newest = ready!(repair.step(server, deadline)?);
                 match &self.purpose {
-                    Purpose::Edit(edit) => begin_edit(server, edit, &newest)?,
+                    Purpose::Edit(edit) => begin_edit(&mut SearchContext::of(server), edit, &newest)?,
                     Purpose::List(listing) => {
                         listing.write(server, &newest, reply)?;
                         return Ok(Step::Done(()));
@@ -133,7 +138,7 @@ impl CatalogTask {
             }
             Stage::Validate(calls, catalog) => {
                 ready!(calls.step(server, deadline)).into_iter().try_for_each(|(_, result)| result.map(drop))?;
-                commit(server, std::mem::take(catalog))?
+                commit(&mut SearchContext::of(server), std::mem::take(catalog))?
             }
             Stage::Purge(calls, catalog) => {
                 self.has_purged = true;
@@ -145,7 +150,7 @@ impl CatalogTask {
                 }
                 calls::check_partition(ranges)?;
                 self.attempts.restart_timeout(server);
-                commit(server, std::mem::take(catalog))?
+                commit(&mut SearchContext::of(server), std::mem::take(catalog))?
             }
             Stage::Commit(calls, catalog) => {
                 let stamp = catalog.stamp();
@@ -154,8 +159,9 @@ impl CatalogTask {
                 }
                 let request =
                     Request::Install { catalog: catalog.encode(), rule: Rule::Stamp, origin: Origin::Command };
-                let owners = calls::owners(server).map_err(|failure| uncertain(failure, NOT_PUSHED))?;
-                Stage::Push(Calls::to(server, &owners, &request), stamp)
+                let owners =
+                    calls::owners(server.cluster.as_deref()).map_err(|failure| uncertain(failure, NOT_PUSHED))?;
+                Stage::Push(Calls::to(&mut SearchContext::of(server), &owners, &request), stamp)
             }
             Stage::Push(calls, stamp) => {
                 let stamps = kept_stamps(ready!(calls.step(server, deadline)), NOT_PUSHED)?;
@@ -196,23 +202,23 @@ impl Task for CatalogTask {
 
 /// Starts the periodic repair if the cluster has ever had an index. The owners of the first and the last slot run it,
 /// in case one of them has lost its catalog.
-pub(super) fn cron(server: &mut Server) {
-    let (Some(cluster), catalog) = (&server.cluster, server.keyspace.indexes.catalog()) else { return };
-    let (nodes, (task, started)) = (cluster.nodes(), server.search.last_sync);
+pub(super) fn cron(cx: &mut SearchContext<'_>) {
+    let (Some(cluster), catalog) = (cx.cluster, cx.keyspace.indexes.catalog()) else { return };
+    let (nodes, (task, started)) = (cluster.nodes(), cx.search.last_sync);
     if nodes.len() == 1 && nodes.myself().slot_count == 0 && catalog.version > 0 {
         // The node may join another cluster, whose catalog must win.
         let mut catalog = Catalog::clone(catalog);
         catalog.version = 0;
-        return server.keyspace.set_catalog(Arc::new(catalog), Origin::Copy);
+        return cx.keyspace.set_catalog(Arc::new(catalog), Origin::Copy);
     }
     if [Slot::all().next(), Slot::all().next_back()].into_iter().flatten().any(|slot| nodes.owner(slot) == Some(MYSELF))
         && nodes.len() > 1
         && **catalog != Catalog::default()
-        && server.now.mono.since(started) >= REPAIR_US
-        && !server.search.tasks.contains_key(&task)
+        && cx.now.mono.since(started) >= REPAIR_US
+        && !cx.search.tasks.contains_key(&task)
     {
-        let task = CatalogTask::new(server, Purpose::Repair);
-        server.search.last_sync = (scheduler::spawn(&mut server.search, &server.keyspace, task), server.now.mono);
+        let task = CatalogTask::new(cx.config, cx.now.mono, Purpose::Repair);
+        cx.search.last_sync = (scheduler::spawn(cx.search, cx.keyspace, task), cx.now.mono);
     }
 }
 
@@ -221,34 +227,34 @@ fn spare_masters(server: &Server) -> Result<Vec<NodeId>, Failure> {
     if !server.config.masterauth.is_empty() && !server.config.is_bus_authenticated() {
         return Ok(Vec::new());
     }
-    let nodes = cluster_of(server)?.nodes().iter().map(|(_, node)| node);
+    let nodes = cluster_of(server.cluster.as_deref())?.nodes().iter().map(|(_, node)| node);
     Ok(nodes
         .filter(|node| node.is_master() && node.slot_count == 0 && !node.is_suspect())
         .map(|node| node.id)
         .collect())
 }
 
-fn begin_edit(server: &mut Server, edit: &Edit, newest: &Catalog) -> Result<Stage, Failure> {
-    let (catalog, index) = edit.apply(server, newest)?;
+fn begin_edit(cx: &mut SearchContext<'_>, edit: &Edit, newest: &Catalog) -> Result<Stage, Failure> {
+    let (catalog, index) = edit.apply(cx.cluster, cx.acl, cx.commands, newest)?;
     if matches!(edit.change, Change::Create | Change::Alter) {
         // A master decodes the catalog before it compares the versions, and never installs version 0 under this rule.
         let mut trial = catalog.clone();
         trial.version = 0;
         let request = Request::Install { catalog: trial.encode(), rule: Rule::Version, origin: Origin::Command };
-        let owners = calls::owners(server)?;
-        return Ok(Stage::Validate(Calls::to(server, &owners, &request), catalog));
+        let owners = calls::owners(cx.cluster)?;
+        return Ok(Stage::Validate(Calls::to(cx, &owners, &request), catalog));
     }
-    let Some(caller) = edit.caller.clone().filter(|_| edit.deletes_documents) else { return commit(server, catalog) };
-    let owners = calls::owners(server)?;
-    Ok(Stage::Purge(Calls::to(server, &owners, &Request::Purge { caller, index }), catalog))
+    let Some(caller) = edit.caller.clone().filter(|_| edit.deletes_documents) else { return commit(cx, catalog) };
+    let owners = calls::owners(cx.cluster)?;
+    Ok(Stage::Purge(Calls::to(cx, &owners, &Request::Purge { caller, index }), catalog))
 }
 
-fn commit(server: &mut Server, catalog: Catalog) -> Result<Stage, Failure> {
-    let nodes = cluster_of(server)?.nodes();
+fn commit(cx: &mut SearchContext<'_>, catalog: Catalog) -> Result<Stage, Failure> {
+    let nodes = cluster_of(cx.cluster)?.nodes();
     let leader = nodes.owner(Slot::default()).and_then(|key| nodes.get(key)).map(|node| node.id);
     let leader = leader.ok_or_else(|| Failure::Unavailable("slot 0 has no master".to_owned()))?;
     let request = Request::Install { catalog: catalog.encode(), rule: Rule::Version, origin: Origin::Command };
-    Ok(Stage::Commit(Calls::to(server, &[leader], &request), catalog))
+    Ok(Stage::Commit(Calls::to(cx, &[leader], &request), catalog))
 }
 
 /// The stamps of the nodes that have not taken a catalog. A failure is final, because the edit must not be applied twice.

@@ -7,6 +7,7 @@ use crate::search::aggregate::{CursorOptions, Merger};
 use crate::search::{Budget, Progress};
 use crate::server::Server;
 use crate::server::search::{Cursor, Search, Step, Task};
+use crate::service::search::SearchContext;
 
 use super::access::{self, Caller};
 use super::scheduler;
@@ -32,7 +33,7 @@ impl Page {
         user: &[u8],
         options: CursorOptions,
     ) -> Result<Page, CommandError> {
-        expire(server);
+        expire(&mut SearchContext::of(server));
         let cursors = || server.search.cursors.values();
         if cursors().filter(|cursor| cursor.index == index).count() >= CURSORS_PER_INDEX_MAX {
             return Err(CommandError::err(format!("An index can have at most {CURSORS_PER_INDEX_MAX} open cursors")));
@@ -53,12 +54,17 @@ impl Page {
     }
 
     /// FT.CURSOR READ.
-    pub fn next(server: &mut Server, caller: &Caller, id: u64, count: Option<usize>) -> Result<Page, CommandError> {
-        let mut cursor = take(&mut server.search, &server.keyspace, &caller.user, id)
+    pub fn next(
+        cx: &mut SearchContext<'_>,
+        caller: &Caller,
+        id: u64,
+        count: Option<usize>,
+    ) -> Result<Page, CommandError> {
+        let mut cursor = take(cx.search, cx.keyspace, &caller.user, id)
             .ok_or_else(|| CommandError::coded(format!("Cursor not found, id: {id}")))?;
         // A node without slots may lack the catalog.
-        if let Ok(definition) = server.keyspace.indexes.catalog().find(&cursor.index) {
-            caller.check(server, &definition.schema, access::READ)?;
+        if let Ok(definition) = cx.keyspace.indexes.catalog().find(&cursor.index) {
+            caller.check(cx.acl, cx.commands, &definition.schema, access::READ)?;
         }
         cursor.rows.next_page(count);
         Ok(Page { id, cursor: Some(cursor), has_begun: false })
@@ -95,10 +101,7 @@ pub fn take(search: &mut Search, keyspace: &Keyspace, user: &[u8], id: u64) -> O
 }
 
 /// Removes the cursors that have been idle for too long, or whose index has been dropped or flushed.
-pub(super) fn expire(server: &mut Server) {
-    let (now, indexes) = (server.now.mono, &server.keyspace.indexes);
-    server
-        .search
-        .cursors
-        .retain(|_, cursor| now.since(cursor.used_at) <= cursor.idle_us_max && !cursor.is_stale(indexes));
+pub(super) fn expire(cx: &mut SearchContext<'_>) {
+    let (now, indexes) = (cx.now.mono, &cx.keyspace.indexes);
+    cx.search.cursors.retain(|_, cursor| now.since(cursor.used_at) <= cursor.idle_us_max && !cursor.is_stale(indexes));
 }

@@ -2,12 +2,15 @@
 
 use std::sync::Arc;
 
+use crate::acl::Acl;
+use crate::cluster::Cluster;
 use crate::keyspace::indexes::{INDEXED_DB, Origin};
 use crate::keyspace::{Freeing, Keyspace, Notify};
 use crate::resp::{CommandError, Reply};
 use crate::search::Budget;
 use crate::search::catalog::{Catalog, Change, Words, not_found, rename_for_shard};
-use crate::server::Server;
+use crate::server::{CommandTable, Propagation, Server};
+use crate::service::search::SearchContext;
 
 use super::access::{self, Caller};
 
@@ -23,29 +26,34 @@ pub struct Edit {
 
 impl Edit {
     /// The catalog after this edit, and the name of the index that it concerns.
-    pub(super) fn apply(&self, server: &Server, catalog: &Catalog) -> Result<(Catalog, Vec<u8>), CommandError> {
+    pub(super) fn apply(
+        &self,
+        cluster: Option<&Cluster>,
+        acl: &Acl,
+        commands: &CommandTable,
+        catalog: &Catalog,
+    ) -> Result<(Catalog, Vec<u8>), CommandError> {
         let (mut edited, args) = (catalog.clone(), self.args.iter().map(Vec::as_slice).collect::<Vec<_>>());
         let schema = edited.apply(self.change, &args)?;
         if let Some(caller) = &self.caller {
-            caller.check(server, &schema, if self.deletes_documents { access::WRITE } else { access::READ })?;
+            caller.check(acl, commands, &schema, if self.deletes_documents { access::WRITE } else { access::READ })?;
             if let (Change::UpdateAlias, Ok(before)) = (self.change, catalog.find(args[0])) {
-                caller.check(server, &before.schema, access::READ)?;
+                caller.check(acl, commands, &before.schema, access::READ)?;
             }
-            edited.version = edited.version.saturating_add(u64::from(server.cluster.is_some()));
+            edited.version = edited.version.saturating_add(u64::from(cluster.is_some()));
         }
         Ok((edited, schema.name.clone()))
     }
 
     /// Applies this edit to this server alone, within a command.
-    pub fn run_locally(&self, server: &mut Server, framing: Framing) -> Result<(), CommandError> {
-        let (catalog, index) = self.apply(server, server.keyspace.indexes.catalog())?;
-        let keys = if self.deletes_documents { documents_of(server, &index) } else { Vec::new() };
-        let origin = if server.persistence.loading.is_some() { Origin::Log } else { Origin::Command };
+    pub fn run_locally(&self, cx: &mut SearchContext<'_>, framing: Framing) -> Result<(), CommandError> {
+        let (catalog, index) = self.apply(cx.cluster, cx.acl, cx.commands, cx.keyspace.indexes.catalog())?;
+        let keys = if self.deletes_documents { documents_of(cx.keyspace, &index) } else { Vec::new() };
+        let origin = if cx.persistence.loading.is_some() { Origin::Log } else { Origin::Command };
         // The index is dropped first, which saves removing each document from it.
-        let changes = replace_catalog(server, Arc::new(catalog), origin);
-        let commands: Vec<_> =
-            keys.into_iter().map(|key| delete_document(&mut server.keyspace, key)).chain(changes).collect();
-        propagate(server, &commands, framing);
+        let changes = replace_catalog(cx, Arc::new(catalog), origin);
+        let commands: Vec<_> = keys.into_iter().map(|key| delete_document(cx.keyspace, key)).chain(changes).collect();
+        propagate(cx.propagation, &commands, framing);
         Ok(())
     }
 }
@@ -60,38 +68,38 @@ pub enum Framing {
 }
 
 /// Replaces the catalog, and propagates the difference.
-pub fn install(server: &mut Server, catalog: Arc<Catalog>, origin: Origin, framing: Framing) {
-    let commands = replace_catalog(server, catalog, origin);
-    propagate(server, &commands, framing);
+pub fn install(cx: &mut SearchContext<'_>, catalog: Arc<Catalog>, origin: Origin, framing: Framing) {
+    let commands = replace_catalog(cx, catalog, origin);
+    propagate(cx.propagation, &commands, framing);
 }
 
 /// Drops the definitions of the cluster that this node has left.
-pub fn forget(server: &mut Server) {
-    install(server, Arc::default(), Origin::Copy, Framing::Together);
+pub fn forget(cx: &mut SearchContext<'_>) {
+    install(cx, Arc::default(), Origin::Copy, Framing::Together);
 }
 
 /// Returns the commands that do the same.
-fn replace_catalog(server: &mut Server, catalog: Arc<Catalog>, origin: Origin) -> Vec<Words> {
-    let old = server.keyspace.indexes.catalog();
+fn replace_catalog(cx: &mut SearchContext<'_>, catalog: Arc<Catalog>, origin: Origin) -> Vec<Words> {
+    let old = cx.keyspace.indexes.catalog();
     let mut commands = catalog.commands_since(old);
-    if server.cluster.is_some() {
+    if cx.cluster.is_some() {
         commands.iter_mut().for_each(rename_for_shard);
     }
     commands.extend((catalog.version != old.version).then(|| catalog.version_command()));
-    server.keyspace.dirty += commands.len() as u64;
-    server.keyspace.set_catalog(catalog, origin);
+    cx.keyspace.dirty += commands.len() as u64;
+    cx.keyspace.set_catalog(catalog, origin);
     // A small database is indexed before the reply.
-    server.keyspace.backfill(None, &mut Budget::step());
+    cx.keyspace.backfill(None, &mut Budget::step());
     commands
 }
 
 /// The keys of all documents, after completing a backfill that queries would wait for.
-fn documents_of(server: &mut Server, index: &[u8]) -> Vec<Vec<u8>> {
-    server.keyspace.index_changed_keys();
-    while server.keyspace.indexes.get(index).is_some_and(|live| live.is_backfilling() && !live.is_new()) {
-        server.keyspace.backfill(Some(index), &mut Budget::step());
+fn documents_of(keyspace: &mut Keyspace, index: &[u8]) -> Vec<Vec<u8>> {
+    keyspace.index_changed_keys();
+    while keyspace.indexes.get(index).is_some_and(|live| live.is_backfilling() && !live.is_new()) {
+        keyspace.backfill(Some(index), &mut Budget::step());
     }
-    server.keyspace.documents_of(index)
+    keyspace.documents_of(index)
 }
 
 /// Returns the command that does the same.
@@ -104,8 +112,7 @@ pub(super) fn delete_document(keyspace: &mut Keyspace, key: Vec<u8>) -> Words {
 }
 
 /// Propagates these commands instead of the running one.
-pub(super) fn propagate(server: &mut Server, commands: &[Words], framing: Framing) {
-    let propagation = &mut server.propagation;
+pub(super) fn propagate(propagation: &mut Propagation, commands: &[Words], framing: Framing) {
     for (position, words) in commands.iter().enumerate() {
         let argv: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
         if framing == Framing::Apart && propagation.enabled && position + 1 < commands.len() {
@@ -129,14 +136,15 @@ impl Listing {
     pub fn write(&self, server: &Server, catalog: &Catalog, reply: &mut Reply<'_>) -> Result<(), CommandError> {
         if let Some(name) = &self.aliases_of {
             let definition = &catalog.definitions()[catalog.position(name).ok_or_else(|| not_found(name))?];
-            self.caller.check(server, &definition.schema, access::READ)?;
+            self.caller.check(&server.acl, &server.commands, &definition.schema, access::READ)?;
             reply.set(definition.aliases.len());
             definition.aliases.iter().for_each(|alias| reply.bulk(alias));
             return Ok(());
         }
         let schemas = catalog.definitions().iter().map(|definition| &definition.schema);
-        let visible: Vec<_> =
-            schemas.filter(|schema| self.caller.check(server, schema, access::READ).is_ok()).collect();
+        let visible: Vec<_> = schemas
+            .filter(|schema| self.caller.check(&server.acl, &server.commands, schema, access::READ).is_ok())
+            .collect();
         reply.set(visible.len());
         for schema in visible {
             match std::str::from_utf8(&schema.name).ok().filter(|name| !name.contains(['\r', '\n'])) {

@@ -9,6 +9,7 @@ use crate::cluster::node::NodeId;
 use crate::search::plan::Partial;
 use crate::server::Server;
 use crate::server::search::Step;
+use crate::service::search::SearchContext;
 
 use super::calls::{self, Calls};
 use super::protocol::{Failure, Query, Request, Response};
@@ -26,11 +27,11 @@ pub(super) struct Gather {
 }
 
 impl Gather {
-    pub(super) fn new(server: &mut Server, query: Query) -> Result<Gather, Failure> {
-        let owners = calls::owners(server)?;
+    pub(super) fn new(cx: &mut SearchContext<'_>, query: Query) -> Result<Gather, Failure> {
+        let owners = calls::owners(cx.cluster)?;
         Ok(Gather {
-            calls: Calls::to(server, &owners, &Request::Query(query.clone())),
-            expires_at: MonoTime(server.now.mono.0.saturating_add(query.timeout_us)),
+            calls: Calls::to(cx, &owners, &Request::Query(query.clone())),
+            expires_at: MonoTime(cx.now.mono.0.saturating_add(query.timeout_us)),
             query,
             partials: Vec::new(),
             targets: Vec::new(),
@@ -56,7 +57,11 @@ impl Gather {
         for moved in all_moved {
             let target = NodeId::parse(&moved.target).ok_or_else(calls::unexpected)?;
             self.targets.push(target);
-            self.calls.add(server, &[target], &Request::Query(Query { moved: Some(moved), ..self.query.clone() }));
+            self.calls.add(
+                &mut SearchContext::of(server),
+                &[target],
+                &Request::Query(Query { moved: Some(moved), ..self.query.clone() }),
+            );
         }
         Ok(Step::More)
     }

@@ -7,8 +7,9 @@ use crate::base::account::Account;
 use crate::base::link::{LinkId, LinkOwner};
 use crate::cluster::node::NodeId;
 use crate::resp::client::{Reply, write_request};
+use crate::server::Action;
 use crate::server::search::{Inbox, Link, Search};
-use crate::server::{Action, Server};
+use crate::service::search::SearchContext;
 
 /// The most links to one node. A long query delays the requests behind it, so each has its own link up to this number.
 const LINKS_PER_NODE_MAX: usize = 16;
@@ -18,23 +19,23 @@ const IDLE_US: u64 = 30_000_000;
 const RESPONSE_BYTES_MAX: usize = 1 << 30;
 
 /// Sends a request for the current task. None if the node's address is unknown.
-pub(super) fn send(server: &mut Server, node: NodeId, request: &[&[u8]]) -> Option<Inbox> {
-    let config = &server.config;
+pub(super) fn send(cx: &mut SearchContext<'_>, node: NodeId, request: &[&[u8]]) -> Option<Inbox> {
+    let config = cx.config;
     let is_current = |link: &Link| *link.masteruser == *config.masteruser && *link.masterauth == *config.masterauth;
-    let links = || server.search.links.iter().filter(|(_, link)| link.node == node && is_current(link));
+    let links = || cx.search.links.iter().filter(|(_, link)| link.node == node && is_current(link));
     let number = match links().min_by_key(|(_, link)| link.awaited.len()) {
         Some((number, link)) if link.awaited.is_empty() || links().count() >= LINKS_PER_NODE_MAX => *number,
-        _ => connect(server, node)?,
+        _ => connect(cx, node)?,
     };
-    let (link, inbox) = (server.search.links.get_mut(&number)?, Inbox::default());
-    link.awaited.push_back(Some((server.search.current, inbox.clone())));
-    link.active_at = server.now.mono;
+    let (link, inbox) = (cx.search.links.get_mut(&number)?, Inbox::default());
+    link.awaited.push_back(Some((cx.search.current, inbox.clone())));
+    link.active_at = cx.now.mono;
     match &mut link.unsent {
         Some(unsent) => write_request(unsent, request),
         None => {
             let mut bytes = Vec::new();
             write_request(&mut bytes, request);
-            server.actions.push(Action::Send { link: id(number), bytes });
+            cx.actions.push(Action::Send { link: id(number), bytes });
         }
     }
     Some(inbox)
@@ -46,41 +47,41 @@ pub fn opened(search: &mut Search, actions: &mut Vec<Action>, number: u64) {
     }
 }
 
-pub fn received(server: &mut Server, number: u64, bytes: &[u8]) {
-    let Some(link) = server.search.links.get_mut(&number) else { return };
+pub fn received(cx: &mut SearchContext<'_>, number: u64, bytes: &[u8]) {
+    let Some(link) = cx.search.links.get_mut(&number) else { return };
     link.received.extend_from_slice(bytes);
     link.charge.set(link.received.capacity());
-    link.active_at = server.now.mono;
-    while let Some(link) = server.search.links.get_mut(&number) {
+    link.active_at = cx.now.mono;
+    while let Some(link) = cx.search.links.get_mut(&number) {
         let (reply, len) = match Reply::parse_up_to(&link.received, RESPONSE_BYTES_MAX) {
             Ok(Some(parsed)) => parsed,
             Ok(None) => return,
-            Err(_) => return close(&mut server.search, &mut server.actions, number, "protocol error"),
+            Err(_) => return close(cx.search, cx.actions, number, "protocol error"),
         };
         link.received = link.received.split_off(len);
         link.charge.set(link.received.capacity());
         let result = match reply {
             Reply::Error(line) if line.starts_with(b"NOAUTH") => {
-                return close(&mut server.search, &mut server.actions, number, &String::from_utf8_lossy(&line));
+                return close(cx.search, cx.actions, number, &String::from_utf8_lossy(&line));
             }
             Reply::Error(line) => Err(String::from_utf8_lossy(&line).into_owned()),
             Reply::Bulk(payload) | Reply::Simple(payload) => Ok(payload),
-            _ => return close(&mut server.search, &mut server.actions, number, "protocol error"),
+            _ => return close(cx.search, cx.actions, number, "protocol error"),
         };
         match (link.awaited.pop_front(), result) {
             (Some(Some((task, inbox))), result) => {
-                if let (Some(running), Ok(payload)) = (server.search.tasks.get(&task), &result) {
+                if let (Some(running), Ok(payload)) = (cx.search.tasks.get(&task), &result) {
                     running.charge.add(payload.capacity());
                 }
                 inbox.replace(Some(result));
-                server.search.wake(task);
+                cx.search.wake(task);
             }
             (Some(None), Ok(_)) => {}
             // A node without a password rejects AUTH, and serves the link all the same.
             (Some(None), Err(line)) if line.starts_with("ERR AUTH") => {}
-            (Some(None), Err(line)) => return close(&mut server.search, &mut server.actions, number, &line),
-            (None, Err(line)) => return close(&mut server.search, &mut server.actions, number, &line),
-            (None, Ok(_)) => return close(&mut server.search, &mut server.actions, number, "protocol error"),
+            (Some(None), Err(line)) => return close(cx.search, cx.actions, number, &line),
+            (None, Err(line)) => return close(cx.search, cx.actions, number, &line),
+            (None, Ok(_)) => return close(cx.search, cx.actions, number, "protocol error"),
         }
     }
 }
@@ -90,25 +91,23 @@ pub fn closed(search: &mut Search, number: u64) {
 }
 
 /// Closes idle links, and those whose requests have all been abandoned, as on a link to a node that hangs.
-pub(super) fn close_unused(server: &mut Server) {
+pub(super) fn close_unused(cx: &mut SearchContext<'_>) {
     let is_unused = |link: &Link| match link.awaited.is_empty() {
-        true => server.now.mono.since(link.active_at) > IDLE_US,
+        true => cx.now.mono.since(link.active_at) > IDLE_US,
         false => link.awaited.iter().flatten().all(|(_, inbox)| Rc::strong_count(inbox) == 1),
     };
     let unused: Vec<u64> =
-        server.search.links.iter().filter(|(_, link)| is_unused(link)).map(|(number, _)| *number).collect();
-    unused
-        .into_iter()
-        .for_each(|number| close(&mut server.search, &mut server.actions, number, "the connection was closed"));
+        cx.search.links.iter().filter(|(_, link)| is_unused(link)).map(|(number, _)| *number).collect();
+    unused.into_iter().for_each(|number| close(cx.search, cx.actions, number, "the connection was closed"));
 }
 
-fn connect(server: &mut Server, node: NodeId) -> Option<u64> {
-    let nodes = server.cluster.as_ref()?.nodes();
-    let (address, config) = (&nodes.get(nodes.find(&node)?)?.address, &server.config);
+fn connect(cx: &mut SearchContext<'_>, node: NodeId) -> Option<u64> {
+    let nodes = cx.cluster?.nodes();
+    let (address, config) = (&nodes.get(nodes.find(&node)?)?.address, cx.config);
     let host = Some(address.ip.clone()).filter(|ip| !ip.is_empty())?;
     let port = if config.tls_cluster { address.tls_port } else { address.port };
-    let number = server.search.next_number();
-    server.actions.push(Action::Connect { link: id(number), host, port, is_tls: config.tls_cluster });
+    let number = cx.search.next_number();
+    cx.actions.push(Action::Connect { link: id(number), host, port, is_tls: config.tls_cluster });
     let (mut unsent, mut awaited) = (Vec::new(), VecDeque::new());
     if !config.masterauth.is_empty() {
         let words = [b"AUTH", &config.masteruser[..], &config.masterauth[..]];
@@ -122,11 +121,11 @@ fn connect(server: &mut Server, node: NodeId) -> Option<u64> {
         masterauth,
         unsent: Some(unsent),
         received: Vec::new(),
-        charge: server.keyspace.ledger().charge(Account::Queries, 0),
+        charge: cx.keyspace.ledger().charge(Account::Queries, 0),
         awaited,
-        active_at: server.now.mono,
+        active_at: cx.now.mono,
     };
-    server.search.links.insert(number, link);
+    cx.search.links.insert(number, link);
     Some(number)
 }
 

@@ -3,6 +3,7 @@
 use crate::base::slot::Slot;
 use crate::base::time::MonoTime;
 use crate::cluster::slots::SlotSet;
+use crate::keyspace::Keyspace;
 use crate::keyspace::db::is_due;
 use crate::keyspace::indexes::{INDEXED_DB, LiveIndex};
 use crate::resp::CommandError;
@@ -35,9 +36,9 @@ pub(super) struct LocalQuery {
 }
 
 impl LocalQuery {
-    pub(super) fn new(server: &Server, index: &[u8], plan: Plan, shards: Shards) -> LocalQuery {
-        let generation = server.keyspace.indexes.get(index).map_or(0, |live| live.generation);
-        LocalQuery { index: index.to_vec(), plan, shards, started: server.now.mono, generation, collector: None }
+    pub(super) fn new(keyspace: &Keyspace, now: MonoTime, index: &[u8], plan: Plan, shards: Shards) -> LocalQuery {
+        let generation = keyspace.indexes.get(index).map_or(0, |live| live.generation);
+        LocalQuery { index: index.to_vec(), plan, shards, started: now, generation, collector: None }
     }
 
     /// Does the query still wait for a backfill? If so, this call has continued the backfill.

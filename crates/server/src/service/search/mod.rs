@@ -5,6 +5,7 @@
 pub mod access;
 mod calls;
 pub mod catalog_sync;
+mod context;
 pub mod cursor;
 pub mod definitions;
 mod gather;
@@ -16,6 +17,8 @@ pub mod query;
 pub mod scheduler;
 pub mod shard;
 mod writes;
+
+pub use context::SearchContext;
 
 use crate::base::slot::SLOTS;
 use crate::server::Server;
@@ -43,7 +46,7 @@ pub fn is_alone(server: &Server) -> bool {
 /// Periodic work.
 pub fn cron(server: &mut Server) {
     scheduler::check_memory(server);
-    cursor::expire(server);
-    links::close_unused(server);
-    catalog_sync::cron(server);
+    cursor::expire(&mut SearchContext::of(server));
+    links::close_unused(&mut SearchContext::of(server));
+    catalog_sync::cron(&mut SearchContext::of(server));
 }

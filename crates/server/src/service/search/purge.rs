@@ -10,6 +10,7 @@ use crate::search::index::{DocId, Index};
 use crate::search::{Budget, Progress};
 use crate::server::Server;
 use crate::server::search::{Step, Task};
+use crate::service::search::SearchContext;
 
 use super::definitions::{self, Edit, Framing};
 use super::{is_alone, writes};
@@ -56,7 +57,7 @@ impl Purge {
             server.keyspace.index_some_changed_keys(&mut budget);
             budget.spend(DELETE_NS);
         }
-        definitions::propagate(server, &commands, Framing::Apart);
+        definitions::propagate(&mut server.propagation, &commands, Framing::Apart);
         if !is_complete {
             // The backfill reuses the ids that have been freed, so the next step begins at the first again.
             server.keyspace.backfill(Some(&self.index), &mut budget);
@@ -84,7 +85,8 @@ impl DropTask {
         if !edit.deletes_documents {
             return Ok(None);
         }
-        let (_, name) = edit.apply(server, server.keyspace.indexes.catalog())?;
+        let (_, name) =
+            edit.apply(server.cluster.as_deref(), &server.acl, &server.commands, server.keyspace.indexes.catalog())?;
         let is_large = server.keyspace.indexes.get(&name).is_some_and(|live| {
             live.is_backfilling() || live.index.documents_from(0).nth(INLINE_DOCUMENTS_MAX).is_some()
         });
@@ -117,7 +119,7 @@ impl Task for DropTask {
             }
             // In a step of its own, the drop is not propagated in a transaction with the last deletion.
             self.purge.live(server)?;
-            self.edit.run_locally(server, Framing::Apart)?;
+            self.edit.run_locally(&mut SearchContext::of(server), Framing::Apart)?;
             reply.ok();
             Ok(Step::Done(()))
         })

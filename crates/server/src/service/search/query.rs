@@ -2,15 +2,18 @@
 
 use std::sync::Arc;
 
+use crate::acl::Acl;
 use crate::base::time::MonoTime;
 use crate::cluster::node::NodeId;
+use crate::keyspace::Keyspace;
 use crate::resp::{CommandError, Reply};
 use crate::search::catalog::{Catalog, Stamp};
 use crate::search::plan::{Kind, Merger, Partial, Plan};
 use crate::search::schema::Definition;
 use crate::search::{Budget, Progress, Shards};
-use crate::server::Server;
 use crate::server::search::{Step, Task};
+use crate::server::{CommandTable, Server};
+use crate::service::search::SearchContext;
 
 use super::access::{self, Caller};
 use super::calls::Attempts;
@@ -59,11 +62,23 @@ struct Parsed {
 impl QueryTask {
     /// `args` begin with the index name.
     pub fn new(server: &Server, kind: Kind, caller: Caller, args: &[&[u8]]) -> Result<QueryTask, CommandError> {
-        let mut task =
-            QueryTask { kind, caller, args: Vec::new(), attempts: Attempts::new(server), stage: Stage::Start };
+        let mut task = QueryTask {
+            kind,
+            caller,
+            args: Vec::new(),
+            attempts: Attempts::new(&server.config, server.now.mono),
+            stage: Stage::Start,
+        };
         if super::is_alone(server) {
-            let parsed = task.parse(server, server.keyspace.indexes.catalog(), args)?;
-            let local = LocalQuery::new(server, &parsed.definition.schema.name, parsed.plan.clone(), Shards::One);
+            let parsed =
+                task.parse(&server.keyspace, &server.acl, &server.commands, server.keyspace.indexes.catalog(), args)?;
+            let local = LocalQuery::new(
+                &server.keyspace,
+                server.now.mono,
+                &parsed.definition.schema.name,
+                parsed.plan.clone(),
+                Shards::One,
+            );
             task.stage = Stage::Local(parsed, local);
         } else {
             task.args = args.iter().map(|arg| arg.to_vec()).collect();
@@ -71,17 +86,30 @@ impl QueryTask {
         Ok(task)
     }
 
-    fn parse(&mut self, server: &Server, catalog: &Catalog, args: &[&[u8]]) -> Result<Parsed, CommandError> {
+    fn parse(
+        &mut self,
+        keyspace: &Keyspace,
+        acl: &Acl,
+        commands: &CommandTable,
+        catalog: &Catalog,
+        args: &[&[u8]],
+    ) -> Result<Parsed, CommandError> {
         let definition = catalog.find(args[0])?.clone();
-        self.caller.check(server, &definition.schema, access::READ)?;
+        self.caller.check(acl, commands, &definition.schema, access::READ)?;
         let plan = Plan::parse(self.kind, &definition.schema, &args[1..])?;
         plan.timeout_ms().into_iter().for_each(|ms| self.attempts.set_timeout(ms));
-        Ok(Parsed { index_id: server.keyspace.indexes.id_of(&definition.schema.name), definition, plan })
+        Ok(Parsed { index_id: keyspace.indexes.id_of(&definition.schema.name), definition, plan })
     }
 
-    fn gather(&mut self, server: &mut Server, catalog: &Arc<Catalog>, stamp: Stamp) -> Result<Stage, Failure> {
+    fn gather(&mut self, cx: &mut SearchContext<'_>, catalog: &Arc<Catalog>, stamp: Stamp) -> Result<Stage, Failure> {
         let owned = self.args.clone();
-        let parsed = self.parse(server, catalog, &owned.iter().map(Vec::as_slice).collect::<Vec<_>>())?;
+        let parsed = self.parse(
+            cx.keyspace,
+            cx.acl,
+            cx.commands,
+            catalog,
+            &owned.iter().map(Vec::as_slice).collect::<Vec<_>>(),
+        )?;
         let query = Query {
             kind: self.kind,
             stamp,
@@ -89,9 +117,9 @@ impl QueryTask {
             index: parsed.definition.schema.name.clone(),
             args: owned.into_iter().skip(1).collect(),
             moved: None,
-            timeout_us: self.attempts.deadline.since(server.now.mono),
+            timeout_us: self.attempts.deadline.since(cx.now.mono),
         };
-        Ok(Stage::Gather(parsed, Box::new(Gather::new(server, query)?)))
+        Ok(Stage::Gather(parsed, Box::new(Gather::new(cx, query)?)))
     }
 
     /// Runs stages until one takes a step of work or waits.
@@ -111,16 +139,18 @@ impl QueryTask {
                 }
                 Stage::Start => {
                     let (catalog, stamp) = (server.keyspace.indexes.catalog().clone(), server.keyspace.indexes.stamp());
-                    match self.gather(server, &catalog, stamp) {
+                    match self.gather(&mut SearchContext::of(server), &catalog, stamp) {
                         // The index, or a field that the query names, may be newer than this node's catalog.
                         Err(Failure::Error(_)) => Stage::StartRepair(Vec::new()),
                         result => result?,
                     }
                 }
-                Stage::StartRepair(targets) => Stage::Repair(Box::new(Repair::new(server, std::mem::take(targets))?)),
+                Stage::StartRepair(targets) => {
+                    Stage::Repair(Box::new(Repair::new(&mut SearchContext::of(server), std::mem::take(targets))?))
+                }
                 Stage::Repair(repair) => {
                     let catalog = ready!(repair.step(server, deadline)?);
-                    self.gather(server, &catalog, catalog.stamp())?
+                    self.gather(&mut SearchContext::of(server), &catalog, catalog.stamp())?
                 }
                 Stage::Gather(parsed, gather) => {
                     let partials = ready!(gather.step(server, MonoTime(deadline.0.saturating_add(GRACE_US)))?);

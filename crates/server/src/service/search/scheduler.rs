@@ -103,7 +103,7 @@ pub fn run(server: &mut Server) {
     }
     if !server.search.holds.is_empty() {
         if server.search.holds.remove_dropped() {
-            wake::resume_paused(server);
+            wake::resume_paused(&mut server.clients, &mut server.unblocked);
         }
         server.follow_role();
     }
@@ -209,7 +209,9 @@ fn deliver(server: &mut Server, id: ClientId, result: Result<Output, CommandErro
     let (position, mark) = (client.out.position(), client.out.mark());
     match result {
         Ok(mut out) => client.out.append(&mut out),
-        Err(error) => write_error(server, index, &error.to_string()),
+        Err(error) => {
+            write_error(&mut server.clients, &mut server.stats, &mut server.actions, index, &error.to_string())
+        }
     }
     if server.keyspace.unsynced.is_active() {
         server.keyspace.unsynced.see_all();

@@ -14,6 +14,7 @@ use crate::search::plan::{Kind, Plan};
 use crate::search::{Progress, Shards};
 use crate::server::Server;
 use crate::server::search::{MigrationHold, Step, Task};
+use crate::service::search::SearchContext;
 
 use super::calls::cluster_of;
 use super::local_query::{Coverage, LocalQuery, timed_out};
@@ -53,9 +54,9 @@ struct View {
 }
 
 impl Execution {
-    pub fn new(server: &Server, request: Request) -> Execution {
+    pub fn new(now: MonoTime, request: Request) -> Execution {
         let timeout_us = if let Request::Query(query) = &request { query.timeout_us } else { 0 };
-        let deadline = MonoTime(server.now.mono.0.saturating_add(timeout_us));
+        let deadline = MonoTime(now.0.saturating_add(timeout_us));
         Execution { request, deadline, query: None, purge: None, has_left_command: false }
     }
 
@@ -79,13 +80,13 @@ impl Execution {
 
     /// Runs one step.
     fn advance(&mut self, server: &mut Server) -> Result<Option<Response>, Failure> {
-        if !cluster_of(server)?.nodes().myself().is_master() {
+        if !cluster_of(server.cluster.as_deref())?.nodes().myself().is_master() {
             return Err(Failure::Unavailable("a master has become a replica".to_owned()));
         }
         Ok(Some(match &self.request {
             Request::Query(query) => {
                 if self.query.is_none() {
-                    self.query = Some(ShardQuery::new(server, query)?);
+                    self.query = Some(ShardQuery::new(&mut SearchContext::of(server), query)?);
                 }
                 return self.query.as_mut().map_or(Ok(None), |running| running.step(server, query, self.deadline));
             }
@@ -93,20 +94,27 @@ impl Execution {
                 let stamp = server.keyspace.indexes.stamp();
                 Response::Catalog(stamp, (stamp > *known).then(|| server.keyspace.indexes.catalog().encode()))
             }
-            Request::Install { catalog, rule, origin } => install(server, catalog, *rule, *origin)?,
+            Request::Install { catalog, rule, origin } => {
+                install(&mut SearchContext::of(server), catalog, *rule, *origin)?
+            }
             Request::Purge { caller, index } => {
-                let cluster = cluster_of(server)?;
+                let cluster = cluster_of(server.cluster.as_deref())?;
                 if !cluster.open_slots().is_empty()
                     || !server.slot_moves.exports.is_empty()
                     || server.keyspace.has_arrivals()
                 {
                     return Err(Failure::Unavailable("a slot migration is running".to_owned()));
                 }
-                caller.check(server, &server.keyspace.indexes.catalog().find(index)?.schema, access::WRITE)?;
+                caller.check(
+                    &server.acl,
+                    &server.commands,
+                    &server.keyspace.indexes.catalog().find(index)?.schema,
+                    access::WRITE,
+                )?;
                 if self.purge.get_or_insert_with(|| Purge::new(server, index)).step(server)? == Progress::More {
                     return Ok(None);
                 }
-                Response::Purged(cluster_of(server)?.nodes().myself().slots.ranges())
+                Response::Purged(cluster_of(server.cluster.as_deref())?.nodes().myself().slots.ranges())
             }
         }))
     }
@@ -133,20 +141,20 @@ impl Task for Execution {
 }
 
 impl ShardQuery {
-    fn new(server: &mut Server, query: &Query) -> Result<ShardQuery, Failure> {
-        if server.keyspace.indexes.stamp() != query.stamp {
+    fn new(cx: &mut SearchContext<'_>, query: &Query) -> Result<ShardQuery, Failure> {
+        if cx.keyspace.indexes.stamp() != query.stamp {
             return Err(Failure::Outdated);
         }
-        let schema = &server.keyspace.indexes.catalog().find(&query.index)?.schema;
-        query.caller.check(server, schema, access::READ)?;
+        let schema = &cx.keyspace.indexes.catalog().find(&query.index)?.schema;
+        query.caller.check(cx.acl, cx.commands, schema, access::READ)?;
         let plan = Plan::parse(query.kind, schema, &query.args.iter().map(Vec::as_slice).collect::<Vec<_>>())?;
-        let local = LocalQuery::new(server, &schema.name, plan, Shards::Several);
+        let local = LocalQuery::new(cx.keyspace, cx.now.mono, &schema.name, plan, Shards::Several);
         let mut slots = SlotSet::default();
         match &query.moved {
             Some(moved) => {
                 moved.slots.iter().filter_map(|slot| Slot::new(u64::from(*slot))).for_each(|slot| slots.insert(slot));
             }
-            None => slots.clone_from(&cluster_of(server)?.nodes().myself().slots),
+            None => slots.clone_from(&cluster_of(cx.cluster)?.nodes().myself().slots),
         }
         Ok(ShardQuery { local, slots, view: None, restarts: 0, hold: None })
     }
@@ -177,7 +185,7 @@ impl ShardQuery {
     }
 
     fn current_view(&self, server: &Server, query: &Query) -> Result<View, Failure> {
-        let cluster = cluster_of(server)?;
+        let cluster = cluster_of(server.cluster.as_deref())?;
         if !cluster.is_ok() && !cluster.settings().allow_reads_when_down {
             return Err(Failure::Unavailable("the cluster is down".to_owned()));
         }
@@ -202,7 +210,8 @@ impl ShardQuery {
 
     /// The keys for which the coordinator must ask other nodes: the targets of migrating slots, and the new owners of lost ones.
     fn moved(&self, server: &Server, view: &View, index: &[u8]) -> Result<Vec<Moved>, Failure> {
-        let (cluster, schema) = (cluster_of(server)?, &server.keyspace.indexes.catalog().find(index)?.schema);
+        let (cluster, schema) =
+            (cluster_of(server.cluster.as_deref())?, &server.keyspace.indexes.catalog().find(index)?.schema);
         let mut by_target = BTreeMap::new();
         let mut add = |target: NodeId, slot: Slot, except: Vec<Vec<u8>>| {
             let target = target.as_bytes().to_vec();
@@ -231,9 +240,9 @@ impl ShardQuery {
     }
 }
 
-fn install(server: &mut Server, encoded: &Encoded, rule: Rule, origin: Origin) -> Result<Response, Failure> {
-    let (catalog, own) = (Catalog::decode(encoded)?, server.keyspace.indexes.stamp());
-    let myself = cluster_of(server)?.nodes().myself();
+fn install(cx: &mut SearchContext<'_>, encoded: &Encoded, rule: Rule, origin: Origin) -> Result<Response, Failure> {
+    let (catalog, own) = (Catalog::decode(encoded)?, cx.keyspace.indexes.stamp());
+    let myself = cluster_of(cx.cluster)?.nodes().myself();
     let is_newer = match rule {
         Rule::Stamp => catalog.stamp() > own || myself.slot_count == 0,
         Rule::Version => catalog.version > own.version && myself.slots.has(Slot::default()),
@@ -241,6 +250,6 @@ fn install(server: &mut Server, encoded: &Encoded, rule: Rule, origin: Origin) -
     if !is_newer {
         return Ok(Response::Kept(own));
     }
-    definitions::install(server, Arc::new(catalog), origin, definitions::Framing::Apart);
+    definitions::install(cx, Arc::new(catalog), origin, definitions::Framing::Apart);
     Ok(Response::Installed)
 }

@@ -13,17 +13,21 @@
 
 use crate::base::link::{LinkEnd, LinkId, LinkOwner};
 use crate::base::log;
+use crate::base::rng::Rng;
 use crate::base::slot::Slot;
-use crate::base::time::MonoTime;
+use crate::base::time::{MonoTime, Now};
+use crate::cluster::Cluster;
 use crate::cluster::node::{MYSELF, NodeId, NodeKey};
 use crate::cluster::slots::SlotSet;
-use crate::keyspace::{DbIndex, SnapshotStep};
+use crate::config::Config;
+use crate::keyspace::{DbIndex, Keyspace, SnapshotStep};
 use crate::persistence::slot_stream::{Encoded, SlotStream};
 use crate::replication::master_link::write_request;
 use crate::replication::stream::Stream;
 use crate::server::client::wake;
 use crate::server::slot_migration::{Export, MoveState, Puller, SlotMove, SlotMoves};
-use crate::server::{Action, Client, ClientFlags, ClientId, KeyPlace, Server};
+use crate::server::{Action, Client, ClientFlags, ClientId, CommandTable, KeyPlace, Server};
+use crate::service::slot_migration::MigrationContext;
 use crate::spec::Flags;
 
 use super::{export_redis, import, import_redis, tasks};
@@ -52,20 +56,19 @@ pub(crate) fn link(number: u64) -> LinkId {
 }
 
 /// Opens a link to a node's client port. Returns `None` if its address is unknown.
-pub(crate) fn connect(server: &mut Server, to: NodeKey) -> Option<u64> {
-    let node = server.cluster.as_ref()?.nodes().get(to)?;
-    let is_tls = server.config.tls_cluster;
+pub(crate) fn connect(cx: &mut MigrationContext<'_>, to: NodeKey) -> Option<u64> {
+    let node = cx.cluster.as_ref()?.nodes().get(to)?;
+    let is_tls = cx.config.tls_cluster;
     let port = if is_tls { node.address.tls_port } else { node.address.port };
     let host = Some(node.address.ip.clone()).filter(|ip| !ip.is_empty())?;
-    let number = server.slot_moves.next_number();
-    server.actions.push(Action::Connect { link: link(number), host, port, is_tls });
+    let number = cx.slot_moves.next_number();
+    cx.actions.push(Action::Connect { link: link(number), host, port, is_tls });
     Some(number)
 }
 
 /// Sends the first request on a link, preceded by AUTH if `masterauth` is set. Returns the number of expected replies.
-pub(crate) fn greet(server: &mut Server, number: u64, request: &[&[u8]]) -> usize {
+pub(crate) fn greet(actions: &mut Vec<Action>, config: &Config, number: u64, request: &[&[u8]]) -> usize {
     let (mut bytes, mut replies) = (Vec::new(), 1);
-    let config = &server.config;
     if !config.masterauth.is_empty() {
         let words: [&[u8]; 3] = [b"AUTH", &config.masteruser, &config.masterauth];
         let words = if config.masteruser.is_empty() { vec![words[0], words[2]] } else { words.to_vec() };
@@ -73,7 +76,7 @@ pub(crate) fn greet(server: &mut Server, number: u64, request: &[&[u8]]) -> usiz
         replies += 1;
     }
     write_request(&mut bytes, request);
-    server.actions.push(Action::Send { link: link(number), bytes });
+    actions.push(Action::Send { link: link(number), bytes });
     replies
 }
 
@@ -83,15 +86,16 @@ pub(crate) fn close(actions: &mut Vec<Action>, number: u64) {
 
 /// Creates the record of a new migration.
 pub(crate) fn describe(
-    server: &mut Server,
+    rng: &mut Rng,
+    now: Now,
     is_import: bool,
     slots: SlotSet,
     source: NodeId,
     target: NodeId,
 ) -> SlotMove {
-    let now = server.now.unix().0;
+    let now = now.unix().0;
     SlotMove {
-        name: server.rng.hex_digits(40),
+        name: rng.hex_digits(40),
         task: String::new(),
         is_import,
         slots,
@@ -110,15 +114,15 @@ pub(crate) fn describe(
 }
 
 /// Logs and records the outcome of a migration.
-pub(crate) fn note_end(server: &mut Server, mut about: SlotMove, state: MoveState, message: &str) {
-    (about.updated, about.ended) = (server.now.unix().0, server.now.unix().0);
-    (about.state, about.message, about.ended_at) = (state, message.to_owned(), server.now.mono);
+pub(crate) fn note_end(cx: &mut MigrationContext<'_>, mut about: SlotMove, state: MoveState, message: &str) {
+    (about.updated, about.ended) = (cx.now.unix().0, cx.now.unix().0);
+    (about.state, about.message, about.ended_at) = (state, message.to_owned(), cx.now.mono);
     let (what, with) = if about.is_import { ("Import", about.source) } else { ("Export", about.target) };
     let (name, slots, state) = (&about.name, &about.slots, state.name());
     let why = if message.is_empty() { String::new() } else { format!(": {}", log::user_data(message.trim_end())) };
     log::notice(&format!("{what} {name} of slots {slots}, with node {with}: {state}{why}"));
-    let most = server.config.cluster_slot_migration_log_max_len.clamp(0, 1 << 20) as usize;
-    server.slot_moves.note_ended(about, most);
+    let most = cx.config.cluster_slot_migration_log_max_len.clamp(0, 1 << 20) as usize;
+    cx.slot_moves.note_ended(about, most);
 }
 
 /// Starts migrating slots to another master. `task` is the target's name for the migration, if the target requested it.
@@ -126,12 +130,17 @@ pub fn begin(server: &mut Server, slots: SlotSet, to: NodeKey, task: Option<Node
     let Some(cluster) = &server.cluster else { return };
     let Some(target) = cluster.nodes().get(to).map(|node| node.id) else { return };
     let source = cluster.nodes().myself().id;
-    let mut about = describe(server, false, slots, source, target);
+    let mut about = describe(&mut server.rng, server.now, false, slots, source, target);
     if let Some(task) = task {
         about.name = task.to_string();
     }
-    let Some(number) = connect(server, to) else {
-        return note_end(server, about, MoveState::Failed, "Unable to connect to target node: no address");
+    let Some(number) = connect(&mut MigrationContext::of(server), to) else {
+        return note_end(
+            &mut MigrationContext::of(server),
+            about,
+            MoveState::Failed,
+            "Unable to connect to target node: no address",
+        );
     };
     start(server, number, about, None);
 }
@@ -177,16 +186,16 @@ pub(crate) fn start(server: &mut Server, number: u64, about: SlotMove, puller: O
 }
 
 /// Handles an established link.
-pub fn link_opened(server: &mut Server, number: u64) {
-    let Some(export) = server.slot_moves.exports.get(&number) else { return tasks::pull_opened(server, number) };
+pub fn link_opened(cx: &mut MigrationContext<'_>, number: u64) {
+    let Some(export) = cx.slot_moves.exports.get(&number) else { return tasks::pull_opened(cx, number) };
     let about = &export.about;
     let (source, name) = (about.source.to_string(), about.name.clone());
     let mut words = vec![b"CLUSTER".to_vec(), b"SYNCSLOTS".to_vec(), b"ESTABLISH".to_vec(), b"SOURCE".to_vec()];
     words.extend([source.into_bytes(), b"NAME".to_vec(), name.into_bytes()]);
     words.extend(ranges_as_words(&about.slots));
     let words: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
-    let replies_due = greet(server, number, &words);
-    if let Some(export) = server.slot_moves.exports.get_mut(&number) {
+    let replies_due = greet(cx.actions, cx.config, number, &words);
+    if let Some(export) = cx.slot_moves.exports.get_mut(&number) {
         (export.replies_due, export.about.state) = (replies_due, MoveState::AwaitingAnswer);
     }
 }
@@ -208,7 +217,7 @@ pub fn link_sent(server: &mut Server, number: u64, bytes: usize) {
 /// Handles a link that closed or failed to connect.
 pub fn link_closed(server: &mut Server, number: u64, end: LinkEnd) {
     let Some(export) = server.slot_moves.exports.get(&number) else {
-        return tasks::pull_closed(server, number, end);
+        return tasks::pull_closed(&mut MigrationContext::of(server), number, end);
     };
     match (export.about.state, end) {
         // The target closes the link when it claims the slots. The cluster bus reports the claim.
@@ -242,7 +251,7 @@ pub(crate) fn take_replies(line: &mut Vec<u8>, due: &mut usize, forgiven: usize)
 pub fn link_received(server: &mut Server, number: u64, bytes: &[u8]) {
     let now = server.now;
     let Some(export) = server.slot_moves.exports.get_mut(&number) else {
-        return tasks::pull_received(server, number, bytes);
+        return tasks::pull_received(&mut MigrationContext::of(server), number, bytes);
     };
     export.heard_at = now.mono;
     export.about.acknowledged = now.unix().0;
@@ -289,11 +298,15 @@ pub fn link_received(server: &mut Server, number: u64, bytes: &[u8]) {
 /// Handles a request from the target. Returns false if the request is invalid in the current state.
 fn answer(server: &mut Server, number: u64, what: &[u8]) -> bool {
     let now = server.now.unix().0;
-    let is_recorded = server
-        .slot_moves
-        .exports
-        .get(&number)
-        .is_some_and(|export| slot_transfer::is_recorded(server, &export.about.target));
+    let is_recorded = server.slot_moves.exports.get(&number).is_some_and(|export| {
+        slot_transfer::is_recorded(
+            server.sync_replication.as_deref(),
+            server.cluster.as_deref(),
+            &server.config,
+            &server.debug,
+            &export.about.target,
+        )
+    });
     let is_fenced = server.is_fenced();
     let Some(export) = server.slot_moves.exports.get_mut(&number) else { return true };
     let next = match (what, export.about.state) {
@@ -346,7 +359,7 @@ fn flush(server: &mut Server, number: u64) {
 }
 
 /// Forwards this turn's writes to the exports of the slots that they modify.
-pub(crate) fn feed(server: &mut Server, run: &[u8]) {
+pub(crate) fn feed(slot_moves: &mut SlotMoves, keyspace: &Keyspace, commands: &CommandTable, run: &[u8]) {
     let mut stream = Stream::default();
     stream.push(run);
     if stream.parse().is_err() {
@@ -358,12 +371,12 @@ pub(crate) fn feed(server: &mut Server, run: &[u8]) {
         done = end;
         match argv.as_slice() {
             [name, db] if name.eq_ignore_ascii_case(b"select") => {
-                let db = crate::base::number::parse_i64(db).and_then(|db| server.keyspace.index_of(db));
-                server.slot_moves.selected = db.unwrap_or_default();
+                let db = crate::base::number::parse_i64(db).and_then(|db| keyspace.index_of(db));
+                slot_moves.selected = db.unwrap_or_default();
             }
             [_, ..] => {
-                if let Some(slot) = slot_of_write(server, &argv) {
-                    pass_on(&mut server.slot_moves, slot, bytes);
+                if let Some(slot) = slot_of_write(commands, &argv) {
+                    pass_on(slot_moves, slot, bytes);
                 }
             }
             [] => {}
@@ -372,8 +385,8 @@ pub(crate) fn feed(server: &mut Server, run: &[u8]) {
 }
 
 /// The slot that a command changes.
-pub(crate) fn slot_of_write(server: &Server, argv: &[&[u8]]) -> Option<Slot> {
-    let entry = server.commands.entry(lookup_command(server, argv).ok()?);
+pub(crate) fn slot_of_write(commands: &CommandTable, argv: &[&[u8]]) -> Option<Slot> {
+    let entry = commands.entry(lookup_command(commands, argv).ok()?);
     match entry.key_place {
         KeyPlace::Nowhere => None,
         _ if !entry.info().flags.has(Flags::WRITE) => None,
@@ -543,7 +556,7 @@ fn pause_if_ready(server: &mut Server, number: u64) {
     let prevent = server.slot_moves.prevent_pause
         || server.scripting.parked.is_some()
         || is_taking_over
-        || slot_transfer::is_pending(server)
+        || slot_transfer::is_pending(server.sync_replication.as_deref())
         || is_failing_over(server);
     let config = &server.config;
     let (most, later) =
@@ -582,17 +595,17 @@ fn end(server: &mut Server, number: u64, state: MoveState, message: &str) {
         export.about.pause_us = server.now.mono.since(at);
     }
     match &export.puller {
-        Some(puller) => export_redis::close(server, puller),
+        Some(puller) => export_redis::close(&mut MigrationContext::of(server), puller),
         None => close(&mut server.actions, number),
     }
     if let Some(client) = export.client {
         server.clients.remove(client);
     }
-    note_end(server, export.about, state, message);
+    note_end(&mut MigrationContext::of(server), export.about, state, message);
     server.follow_role();
     follow_consumers(server);
     if !server.slot_moves.is_handing_over() && std::mem::take(&mut server.slot_moves.holds_clients) {
-        wake::resume_paused(server);
+        wake::resume_paused(&mut server.clients, &mut server.unblocked);
     }
 }
 
@@ -639,7 +652,7 @@ pub(crate) fn slots_lost(server: &mut Server, slots: &SlotSet, delete_keys: bool
     server.sync_replication.iter_mut().for_each(|sync| sync.wake());
     if delete_keys {
         slots.iter().for_each(|slot| server.slot_moves.leftovers.insert(slot));
-        begin_trim(server);
+        begin_trim(&mut server.slot_moves, &server.keyspace);
         delete_leftovers(server, SLICE_US);
     }
 }
@@ -663,12 +676,12 @@ fn end_without_slots(server: &mut Server, number: u64) {
 }
 
 /// Schedules the deletion of keys in slots that other nodes own.
-fn begin_trim(server: &mut Server) {
-    let databases = (0..server.keyspace.databases()).map(|db| DbIndex(db as u16));
-    let slots: Vec<Slot> = server.slot_moves.leftovers.iter().collect();
-    let in_slot = |slot: &Slot| databases.clone().map(|db| server.keyspace.count_in_slot(db, *slot)).sum::<usize>();
+fn begin_trim(slot_moves: &mut SlotMoves, keyspace: &Keyspace) {
+    let databases = (0..keyspace.databases()).map(|db| DbIndex(db as u16));
+    let slots: Vec<Slot> = slot_moves.leftovers.iter().collect();
+    let in_slot = |slot: &Slot| databases.clone().map(|db| keyspace.count_in_slot(db, *slot)).sum::<usize>();
     let keys = slots.iter().map(in_slot).sum::<usize>() as u64;
-    let moves = &mut server.slot_moves;
+    let moves = &mut *slot_moves;
     (moves.trim.keys, moves.trim.trimmed) = (keys, 0);
     moves.trim.started += u64::from(!std::mem::replace(&mut moves.has_leftovers, true));
 }
@@ -713,19 +726,19 @@ fn is_role_uncertain(server: &Server) -> bool {
 }
 
 /// Finds keys that a former master of this shard had not yet deleted.
-pub(crate) fn find_leftovers(server: &mut Server) {
-    let Some(cluster) = &server.cluster else { return };
-    let databases = server.keyspace.databases();
+pub(crate) fn find_leftovers(slot_moves: &mut SlotMoves, keyspace: &Keyspace, cluster: Option<&Cluster>) {
+    let Some(cluster) = cluster else { return };
+    let databases = keyspace.databases();
     for slot in Slot::all() {
         let is_of_other = cluster.nodes().owner(slot).is_some_and(|owner| owner != MYSELF);
-        let has_keys = || (0..databases).any(|db| server.keyspace.count_in_slot(DbIndex(db as u16), slot) > 0);
-        let comes = || cluster.importing_from(slot).is_some() || server.keyspace.arrival_of(slot).is_some();
+        let has_keys = || (0..databases).any(|db| keyspace.count_in_slot(DbIndex(db as u16), slot) > 0);
+        let comes = || cluster.importing_from(slot).is_some() || keyspace.arrival_of(slot).is_some();
         if is_of_other && has_keys() && !comes() {
-            server.slot_moves.leftovers.insert(slot);
+            slot_moves.leftovers.insert(slot);
         }
     }
-    if !server.slot_moves.leftovers.is_empty() {
-        begin_trim(server);
+    if !slot_moves.leftovers.is_empty() {
+        begin_trim(slot_moves, keyspace);
     }
 }
 
@@ -741,7 +754,7 @@ pub(crate) fn follow_flushes(server: &mut Server) {
     let flushes = server.keyspace.flushes();
     if std::mem::replace(&mut server.slot_moves.flushes_seen, flushes) != flushes {
         give_all_up(server, FLUSHED);
-        import::give_all_up(server, FLUSHED);
+        import::give_all_up(&mut MigrationContext::of(server), FLUSHED);
     }
 }
 
@@ -802,7 +815,7 @@ pub(crate) fn is_killed(server: &Server, client: Option<ClientId>) -> bool {
 }
 
 /// Does this node own all of these slots?
-pub(crate) fn owns_all(server: &Server, slots: &SlotSet) -> bool {
-    let Some(cluster) = &server.cluster else { return false };
+pub(crate) fn owns_all(cluster: Option<&Cluster>, slots: &SlotSet) -> bool {
+    let Some(cluster) = cluster else { return false };
     slots.iter().all(|slot| cluster.nodes().owner(slot) == Some(MYSELF))
 }

@@ -9,14 +9,17 @@
 
 use crate::base::sha;
 use crate::base::slot::Slot;
+use crate::base::time::Now;
 use crate::cluster::node::{MYSELF, NodeId};
 use crate::cluster::slots::SlotSet;
 use crate::persistence::rdb::functions;
 use crate::replication::master_link::write_request;
 use crate::resp::CommandError;
 use crate::server::client::messages::note_output;
-use crate::server::slot_migration::{MoveState, Puller};
+use crate::server::scripting::Scripting;
+use crate::server::slot_migration::{MoveState, Puller, SlotMoves};
 use crate::server::{ClientFlags, ClientId, Server};
+use crate::service::slot_migration::MigrationContext;
 
 use super::export;
 
@@ -28,7 +31,7 @@ const BUSY: &str = "Another migration task is already in progress";
 ///
 /// # Errors
 /// If no such node is known.
-pub fn introduce(server: &mut Server, client: ClientId, options: &[&[u8]]) -> Result<(), CommandError> {
+pub fn introduce(cx: &mut MigrationContext<'_>, client: ClientId, options: &[&[u8]]) -> Result<(), CommandError> {
     for pair in options.chunks(2) {
         let &[name, value] = pair else { return Err(CommandError::Syntax) };
         let shown = String::from_utf8_lossy(value).into_owned();
@@ -37,10 +40,10 @@ pub fn introduce(server: &mut Server, client: ClientId, options: &[&[u8]]) -> Re
         }
         let id =
             NodeId::parse(value).ok_or_else(|| CommandError::err(format!("Invalid node id length {}", value.len())))?;
-        if server.cluster.as_ref().is_none_or(|cluster| cluster.nodes().find(&id).is_none()) {
+        if cx.cluster.as_ref().is_none_or(|cluster| cluster.nodes().find(&id).is_none()) {
             return Err(CommandError::err(format!("Node {shown} not found in cluster")));
         }
-        server.slot_moves.pullers.insert(client, id);
+        cx.slot_moves.pullers.insert(client, id);
     }
     Ok(())
 }
@@ -73,7 +76,7 @@ pub fn sync(server: &mut Server, client: ClientId, task: &[u8], slots: SlotSet) 
         .copied()
         .ok_or(CommandError::err("The node did not introduce itself"))?;
     let myself = nodes.myself().id;
-    let mut about = export::describe(server, false, slots, myself, target);
+    let mut about = export::describe(&mut server.rng, server.now, false, slots, myself, target);
     if let Some(task) = NodeId::parse(task) {
         about.name = task.to_string();
     }
@@ -86,22 +89,28 @@ pub fn sync(server: &mut Server, client: ClientId, task: &[u8], slots: SlotSet) 
 ///
 /// # Errors
 /// If no such migration is waiting for a snapshot connection.
-pub fn open_channel(server: &mut Server, client: ClientId, task: &[u8]) -> Result<(), CommandError> {
+pub fn open_channel(
+    slot_moves: &mut SlotMoves,
+    scripting: &Scripting,
+    now: Now,
+    client: ClientId,
+    task: &[u8],
+) -> Result<(), CommandError> {
     let waits = |number: &u64| {
-        let export = &server.slot_moves.exports[number];
+        let export = &slot_moves.exports[number];
         export.about.name.as_bytes() == task && export.about.state == MoveState::Connecting && export.puller.is_some()
     };
-    let Some(number) = server.slot_moves.exports.keys().copied().find(waits) else {
+    let Some(number) = slot_moves.exports.keys().copied().find(waits) else {
         return Err(CommandError::err(BUSY));
     };
     let mut first = Vec::new();
-    let codes: Vec<&[u8]> = server.scripting.libraries.iter().map(|library| library.code.as_slice()).collect();
+    let codes: Vec<&[u8]> = scripting.libraries.iter().map(|library| library.code.as_slice()).collect();
     if !codes.is_empty() {
         let payload = functions::dump(codes.into_iter());
         write_request(&mut first, &[b"FUNCTION", b"RESTORE", &payload, b"REPLACE"]);
     }
-    let now = server.now.unix().0;
-    if let Some(export) = server.slot_moves.exports.get_mut(&number) {
+    let now = now.unix().0;
+    if let Some(export) = slot_moves.exports.get_mut(&number) {
         if let Some(puller) = &mut export.puller {
             puller.keys = Some(client);
         }
@@ -112,16 +121,16 @@ pub fn open_channel(server: &mut Server, client: ClientId, task: &[u8]) -> Resul
     Ok(())
 }
 
-fn number_of(server: &Server, client: ClientId) -> Option<u64> {
+fn number_of(slot_moves: &SlotMoves, client: ClientId) -> Option<u64> {
     let is_it = |puller: &Puller| puller.stream == client || puller.keys == Some(client);
-    let mut exports = server.slot_moves.exports.iter();
+    let mut exports = slot_moves.exports.iter();
     exports.find(|(_, export)| export.puller.as_ref().is_some_and(is_it)).map(|(number, _)| *number)
 }
 
 /// `CLUSTER SYNCSLOTS ACK state offset`: the target has all keys.
-pub fn acknowledged(server: &mut Server, client: ClientId) {
-    let (now, Some(number)) = (server.now, number_of(server, client)) else { return };
-    let Some(export) = server.slot_moves.exports.get_mut(&number) else { return };
+pub fn acknowledged(slot_moves: &mut SlotMoves, now: Now, client: ClientId) {
+    let Some(number) = number_of(slot_moves, client) else { return };
+    let Some(export) = slot_moves.exports.get_mut(&number) else { return };
     export.heard_at = now.mono;
     export.about.acknowledged = now.unix().0;
     let has_sent_keys = export.puller.as_ref().is_some_and(|puller| puller.keys.is_none());
@@ -133,7 +142,7 @@ pub fn acknowledged(server: &mut Server, client: ClientId) {
 
 /// `CLUSTER SYNCSLOTS FAIL text`: the target has aborted the migration.
 pub fn failed(server: &mut Server, client: ClientId, text: &[u8]) {
-    if let Some(number) = number_of(server, client) {
+    if let Some(number) = number_of(&server.slot_moves, client) {
         export::give_up(server, number, &String::from_utf8_lossy(text));
     }
 }
@@ -142,7 +151,7 @@ pub fn failed(server: &mut Server, client: ClientId, text: &[u8]) {
 /// snapshot, and both connections once the target may have claimed the slots. Any other close aborts the export.
 pub(crate) fn client_gone(server: &mut Server, client: ClientId) {
     server.slot_moves.pullers.remove(&client);
-    let Some(number) = number_of(server, client) else { return };
+    let Some(number) = number_of(&server.slot_moves, client) else { return };
     if server.slot_moves.exports.get(&number).is_some_and(|export| export.about.state != MoveState::Granted) {
         export::give_up(server, number, export::LOST_TARGET);
     }
@@ -173,10 +182,10 @@ pub(crate) fn flush(server: &mut Server, number: u64, is_end_of_keys: bool) {
 }
 
 /// Closes the target's connections. A target that has received everything also closes them itself.
-pub(crate) fn close(server: &mut Server, puller: &Puller) {
+pub(crate) fn close(cx: &mut MigrationContext<'_>, puller: &Puller) {
     for id in [Some(puller.stream), puller.keys].into_iter().flatten() {
-        server.slot_moves.pullers.remove(&id);
-        server.close_client(id, false);
+        cx.slot_moves.pullers.remove(&id);
+        cx.clients.close(cx.actions, id, false);
     }
 }
 
@@ -184,8 +193,8 @@ pub(crate) fn close(server: &mut Server, puller: &Puller) {
 ///
 /// # Errors
 /// If `secret` is not a cluster bus secret.
-pub fn admit_node(server: &mut Server, id: ClientId, secret: &[u8]) -> Result<(), CommandError> {
-    let Some(cluster) = &server.cluster else {
+pub fn admit_node(cx: &mut MigrationContext<'_>, id: ClientId, secret: &[u8]) -> Result<(), CommandError> {
+    let Some(cluster) = &cx.cluster else {
         return Err(CommandError::err("Cannot authenticate as an internal connection on non-cluster instances"));
     };
     // Compare digests, so that timing reveals nothing about the secret.
@@ -193,7 +202,7 @@ pub fn admit_node(server: &mut Server, id: ClientId, secret: &[u8]) -> Result<()
     if cluster.secrets().all(|known| sha::sha256_hex(known.as_bytes()) != secret) {
         return Err(CommandError::coded("WRONGPASS invalid internal password"));
     }
-    if let Some(client) = server.clients.get_mut(id) {
+    if let Some(client) = cx.clients.get_mut(id) {
         client.flags = client.flags.or(ClientFlags::AUTHENTICATED).or(ClientFlags::SLOT_TARGET);
     }
     Ok(())

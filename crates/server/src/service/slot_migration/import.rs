@@ -15,8 +15,9 @@ use crate::replication::master_link::write_request;
 use crate::replication::replicas::Replica;
 use crate::resp::CommandError;
 use crate::server::client::messages::note_output;
-use crate::server::slot_migration::{Import, MoveState, Pull, SlotMove};
-use crate::server::{ClientFlags, ClientId, ClientIndex, CommandId, Server, permission};
+use crate::server::slot_migration::{Import, MoveState, Pull, SlotMove, SlotMoves};
+use crate::server::{ClientFlags, ClientId, ClientIndex, CommandId, Propagation, Server, permission};
+use crate::service::slot_migration::MigrationContext;
 use crate::spec::Flags;
 
 use super::{export, export_redis, import_redis};
@@ -156,36 +157,36 @@ pub fn establish(
     // Keys left over from an earlier export of these slots would be mistaken for imported keys.
     export::end_leftovers(server);
     export::follow_flushes(server);
-    begin(server, proposal, Some(client));
-    propagate_word(server, argv);
+    begin(&mut MigrationContext::of(server), proposal, Some(client));
+    propagate_word(&mut server.propagation, argv);
     if let Some(client) = server.clients.get_mut(client) {
         client.flags = client.flags.or(ClientFlags::SLOT_SOURCE);
     }
     Ok(())
 }
 
-fn begin(server: &mut Server, proposal: Proposal, client: Option<ClientId>) {
-    let number = server.slot_moves.next_number();
-    begin_as(server, number, proposal, client);
+fn begin(cx: &mut MigrationContext<'_>, proposal: Proposal, client: Option<ClientId>) {
+    let number = cx.slot_moves.next_number();
+    begin_as(cx, number, proposal, client);
 }
 
-pub(crate) fn begin_as(server: &mut Server, number: u64, proposal: Proposal, client: Option<ClientId>) {
-    let Some(cluster) = &server.cluster else { return };
+pub(crate) fn begin_as(cx: &mut MigrationContext<'_>, number: u64, proposal: Proposal, client: Option<ClientId>) {
+    let Some(cluster) = &cx.cluster else { return };
     let myself = cluster.nodes().myself().id;
     let Proposal { source, name, slots } = proposal;
-    let mut about = export::describe(server, true, slots, source, myself);
+    let mut about = export::describe(cx.rng, cx.now, true, slots, source, myself);
     about.name = name;
     about.state = if client.is_some() { MoveState::AwaitingAck } else { MoveState::OnMaster };
     // This node may have requested the migration.
     let is_it = |pull: &Pull| pull.about.source == source && pull.about.slots == about.slots;
-    if let Some(number) = server.slot_moves.pulls.iter().find(|(_, pull)| is_it(pull)).map(|(number, _)| *number) {
-        export::close(&mut server.actions, number);
-        if let Some(pull) = server.slot_moves.pulls.remove(&number) {
+    if let Some(number) = cx.slot_moves.pulls.iter().find(|(_, pull)| is_it(pull)).map(|(number, _)| *number) {
+        export::close(cx.actions, number);
+        if let Some(pull) = cx.slot_moves.pulls.remove(&number) {
             (about.task, about.retries) = (pull.about.name, pull.about.retries);
         }
     }
-    let now = server.now.mono;
-    server.keyspace.begin_arrival(number, about.slots.iter().collect());
+    let now = cx.now.mono;
+    cx.keyspace.begin_arrival(number, about.slots.iter().collect());
     let import = Import {
         about,
         client,
@@ -196,14 +197,14 @@ pub(crate) fn begin_as(server: &mut Server, number: u64, proposal: Proposal, cli
         asked_at: None,
         fetch: None,
     };
-    server.slot_moves.imports.insert(number, import);
+    cx.slot_moves.imports.insert(number, import);
 }
 
 /// Propagates a CLUSTER SYNCSLOTS message to the AOF and the replicas.
-fn propagate_word(server: &mut Server, argv: &[&[u8]]) {
-    if server.propagation.enabled {
-        let db = server.propagation.selected().unwrap_or_default();
-        server.propagation.command(db, argv);
+fn propagate_word(propagation: &mut Propagation, argv: &[&[u8]]) {
+    if propagation.enabled {
+        let db = propagation.selected().unwrap_or_default();
+        propagation.command(db, argv);
     }
 }
 
@@ -238,10 +239,10 @@ pub fn take(server: &mut Server, index: ClientIndex, id: CommandId, argv: &[&[u8
         if is_from_redis || permission::check(server, index, id, argv).is_ok() {
             return take_definitions(server, index, id, argv, "search indexes");
         }
-        return give_up(server, number, "The source may not create search indexes");
+        return give_up(&mut MigrationContext::of(server), number, "The source may not create search indexes");
     }
     match name {
-        "cluster|syncslots" => take_word(server, number, &argv[2].to_ascii_uppercase()),
+        "cluster|syncslots" => take_word(&mut MigrationContext::of(server), number, &argv[2].to_ascii_uppercase()),
         "multi" | "exec" | "ping" => {}
         "select" => drop(call::replay(server, index, id, argv)),
         "function|restore" if is_from_redis => take_definitions(server, index, id, argv, "functions"),
@@ -249,29 +250,29 @@ pub fn take(server: &mut Server, index: ClientIndex, id: CommandId, argv: &[&[u8
     }
 }
 
-fn take_word(server: &mut Server, number: u64, word: &[u8]) {
-    let (now, unix_ms) = (server.now.mono, server.now.unix().0);
-    let (epoch, offset) = (server.propagation.epoch(), server.propagation.offset());
-    let Some(import) = server.slot_moves.imports.get_mut(&number) else { return };
+fn take_word(cx: &mut MigrationContext<'_>, number: u64, word: &[u8]) {
+    let (now, unix_ms) = (cx.now.mono, cx.now.unix().0);
+    let (epoch, offset) = (cx.propagation.epoch(), cx.propagation.offset());
+    let Some(import) = cx.slot_moves.imports.get_mut(&number) else { return };
     import.about.updated = unix_ms;
     if import.fetch.is_some() {
-        return import_redis::take_word(server, number, word);
+        return import_redis::take_word(cx, number, word);
     }
     match (word, import.about.state) {
         (b"ACK", _) => {}
         (b"SNAPSHOT-EOF", MoveState::ReceivingSnapshot) if import.loaded.is_none() => {
             import.loaded = Some((now, offset));
-            server.replication.wants_ack = true;
+            cx.replication.wants_ack = true;
         }
         (b"PAUSED", MoveState::AwaitingPause) if import.complete.is_none() => {
             import.complete = Some((now, epoch, offset));
-            server.replication.wants_ack = true;
+            cx.replication.wants_ack = true;
         }
         (b"FAILOVER-GRANTED", MoveState::AskingForSlots) => {
             import.about.state = MoveState::Granted;
-            claim(server, number);
+            claim(cx, number);
         }
-        _ => give_up(server, number, "The source sent a word that does not fit the state of the migration"),
+        _ => give_up(cx, number, "The source sent a word that does not fit the state of the migration"),
     }
 }
 
@@ -305,7 +306,7 @@ pub(crate) fn ask_for_pause(server: &mut Server) {
         if !replicas.iter().any(|(_, replica)| replica.is_online()) && has_electable_replica(server) {
             // Wait for a full sync in progress; the source still serves writes.
             if replicas.attached().next().is_none() {
-                give_up(server, number, NO_REPLICA);
+                give_up(&mut MigrationContext::of(server), number, NO_REPLICA);
             }
             continue;
         }
@@ -330,7 +331,7 @@ pub(crate) fn ask_when_safe(server: &mut Server) {
             && !server.is_fenced();
         let is_backed = server.cluster.as_ref().is_some_and(|cluster| cluster.is_up_to_date(server.now));
         if export::is_failing_over(server) {
-            give_up(server, number, FAILED_OVER);
+            give_up(&mut MigrationContext::of(server), number, FAILED_OVER);
         } else if is_safe && is_synced && is_backed && !server.slot_moves.is_handing_over() {
             if let Some(import) = server.slot_moves.imports.get_mut(&number) {
                 import.about.state = MoveState::AskingForSlots;
@@ -341,12 +342,12 @@ pub(crate) fn ask_when_safe(server: &mut Server) {
             match server.slot_moves.imports.get_mut(&number).filter(|import| import.fetch.is_some()) {
                 Some(import) => {
                     import.about.state = MoveState::Granted;
-                    claim(server, number);
+                    claim(&mut MigrationContext::of(server), number);
                 }
                 None => tell(server, number, b"REQUEST-FAILOVER"),
             }
         } else if now.since(since) >= 2 * LAG_US_MAX {
-            give_up(server, number, if is_backed { TOO_SLOW } else { ALONE });
+            give_up(&mut MigrationContext::of(server), number, if is_backed { TOO_SLOW } else { ALONE });
         }
     }
 }
@@ -373,12 +374,16 @@ fn take_write(server: &mut Server, index: ClientIndex, number: u64, id: CommandI
     let Some(import) = server.slot_moves.imports.get(&number) else { return };
     let is_of_slots = |(at, _): &(usize, _)| argv.get(*at).is_some_and(|key| import.about.slots.has(Slot::of_key(key)));
     if keys.is_empty() || !keys.iter().all(is_of_slots) || info.flags.has(Flags::SCRIPT_RUNNER) {
-        return give_up(server, number, "The source sent a command that does not belong to the slots");
+        return give_up(
+            &mut MigrationContext::of(server),
+            number,
+            "The source sent a command that does not belong to the slots",
+        );
     }
     let is_from_redis = import.fetch.is_some();
     let is_full = |server: &mut Server| memory::make_room(server) == memory::Room::None;
     if info.flags.has(Flags::DENYOOM) && is_full(server) {
-        return give_up(server, number, "OOM: the target has no memory for further keys");
+        return give_up(&mut MigrationContext::of(server), number, "OOM: the target has no memory for further keys");
     }
     let (db, dirty) = (server.clients.at(index).map_or(DbIndex(0), |client| client.db), server.keyspace.dirty);
     server.keyspace.now = server.now.unix();
@@ -396,7 +401,7 @@ fn take_write(server: &mut Server, index: ClientIndex, number: u64, id: CommandI
     server.propagation.end_unit();
     if let Err(error) = result {
         let name = String::from_utf8_lossy(argv[0]).into_owned();
-        give_up(server, number, &format!("The target has refused '{name}': {error}"));
+        give_up(&mut MigrationContext::of(server), number, &format!("The target has refused '{name}': {error}"));
     }
 }
 
@@ -427,7 +432,7 @@ pub(crate) fn replay(
     argv: &[&[u8]],
 ) -> Result<(), CommandError> {
     if server.keyspace.has_arrivals()
-        && let Some(slot) = export::slot_of_write(server, argv)
+        && let Some(slot) = export::slot_of_write(&server.commands, argv)
         && let Some(number) = server.keyspace.arrival_of(slot)
     {
         return execute(server, index, number, id, argv);
@@ -439,29 +444,29 @@ pub(crate) fn replay(
 ///
 /// # Errors
 /// If the message is malformed.
-pub fn replay_word(server: &mut Server, argv: &[&[u8]]) -> Result<(), CommandError> {
+pub fn replay_word(cx: &mut MigrationContext<'_>, argv: &[&[u8]]) -> Result<(), CommandError> {
     match argv[2].to_ascii_uppercase().as_slice() {
         b"ESTABLISH" => {
             let proposal = Proposal::parse(argv)?;
-            begin_replicated(server, proposal);
+            begin_replicated(cx, proposal);
         }
         b"FINISH" => {
             let (state, name, message) = parse_finish(argv)?;
             let is_it = |(_, import): &(&u64, &Import)| import.about.name == name;
-            if let Some(number) = server.slot_moves.imports.iter().find(is_it).map(|(number, _)| *number) {
-                end(server, number, state, &message);
+            if let Some(number) = cx.slot_moves.imports.iter().find(is_it).map(|(number, _)| *number) {
+                end(cx, number, state, &message);
             }
         }
-        b"CONF" => import_redis::replay_task(server, argv),
+        b"CONF" => import_redis::replay_task(cx, argv),
         _ => {}
     }
     Ok(())
 }
 
-pub(crate) fn begin_replicated(server: &mut Server, proposal: Proposal) {
-    let taken: Vec<u64> = proposal.slots.iter().filter_map(|slot| server.keyspace.arrival_of(slot)).collect();
-    taken.into_iter().for_each(|number| end(server, number, MoveState::Failed, "Another one has begun"));
-    begin(server, proposal, None);
+pub(crate) fn begin_replicated(cx: &mut MigrationContext<'_>, proposal: Proposal) {
+    let taken: Vec<u64> = proposal.slots.iter().filter_map(|slot| cx.keyspace.arrival_of(slot)).collect();
+    taken.into_iter().for_each(|number| end(cx, number, MoveState::Failed, "Another one has begun"));
+    begin(cx, proposal, None);
 }
 
 /// Parses `CLUSTER SYNCSLOTS FINISH STATE state NAME name MESSAGE text`.
@@ -480,90 +485,93 @@ fn parse_finish(argv: &[&[u8]]) -> Result<(MoveState, String, String), CommandEr
 }
 
 /// Claims the slots that the source has granted, unless the grant is so old that the source may have resumed writes.
-fn claim(server: &mut Server, number: u64) {
-    if server.slot_moves.prevent_failover {
+fn claim(cx: &mut MigrationContext<'_>, number: u64) {
+    if cx.slot_moves.prevent_failover {
         return;
     }
-    let now = server.now;
-    let Some(import) = server.slot_moves.imports.get(&number) else { return };
-    let pause_ms = server.config.cluster_slot_migration_write_pause_timeout.clamp(1, PAUSE_MS) as u64;
-    if import.asked_at.is_none_or(|at| server.host.mono_us().saturating_sub(at.0) > pause_ms * 500) {
-        return give_up(server, number, "The source was held up for too long");
+    let now = cx.now;
+    let Some(import) = cx.slot_moves.imports.get(&number) else { return };
+    let pause_ms = cx.config.cluster_slot_migration_write_pause_timeout.clamp(1, PAUSE_MS) as u64;
+    if import.asked_at.is_none_or(|at| cx.host.mono_us().saturating_sub(at.0) > pause_ms * 500) {
+        return give_up(cx, number, "The source was held up for too long");
     }
     let slots = import.about.slots.clone();
-    let Some(cluster) = &mut server.cluster else { return };
+    let Some(cluster) = &mut cx.cluster else { return };
     if !cluster.is_up_to_date(now) {
-        return give_up(server, number, ALONE);
+        return give_up(cx, number, ALONE);
     }
     cluster.claim_slots(now, &slots);
-    finish(server, number, MoveState::Success, "");
+    finish(cx, number, MoveState::Success, "");
 }
 
 /// Finishes an import and propagates the outcome.
-pub(crate) fn finish(server: &mut Server, number: u64, state: MoveState, message: &str) {
-    let Some(import) = server.slot_moves.imports.get(&number) else { return };
+pub(crate) fn finish(cx: &mut MigrationContext<'_>, number: u64, state: MoveState, message: &str) {
+    let Some(import) = cx.slot_moves.imports.get(&number) else { return };
     let (name, client, is_fetched) = (import.about.name.clone(), import.client, import.fetch.is_some());
     let word = match state {
         MoveState::Success => "SUCCESS",
         MoveState::Cancelled => "CANCELLED",
         _ => "FAILED",
     };
-    if !server.is_replica() {
+    if !cx.replication.is_replica() {
         if state != MoveState::Success {
-            undo_at_replicas_of_redis(server, number);
+            undo_at_replicas_of_redis(cx, number);
         }
         let head: [&[u8]; 5] = [b"CLUSTER", b"SYNCSLOTS", b"FINISH", b"STATE", word.as_bytes()];
-        propagate_word(server, &[&head[..], &[b"NAME", name.as_bytes(), b"MESSAGE", message.as_bytes()]].concat());
+        propagate_word(
+            cx.propagation,
+            &[&head[..], &[b"NAME", name.as_bytes(), b"MESSAGE", message.as_bytes()]].concat(),
+        );
     }
-    end(server, number, state, message);
+    end(cx, number, state, message);
     if let Some(client) = client.filter(|_| !is_fetched) {
-        server.close_client(client, false);
+        cx.clients.close(cx.actions, client, false);
     }
 }
 
 /// Deletes the keys of a failed import on Redis replicas, which store them as ordinary keys and have no other way to
 /// learn of the failure.
-fn undo_at_replicas_of_redis(server: &mut Server, number: u64) {
+fn undo_at_replicas_of_redis(cx: &mut MigrationContext<'_>, number: u64) {
     let is_redis = |replica: &Replica| !replica.capa_russet && replica.version.is_none();
-    let has_some = server.replication.replicas.iter().any(|(_, replica)| is_redis(replica));
-    let Some(import) = server.slot_moves.imports.get(&number).filter(|_| has_some && server.propagation.enabled) else {
+    let has_some = cx.replication.replicas.iter().any(|(_, replica)| is_redis(replica));
+    let Some(import) = cx.slot_moves.imports.get(&number).filter(|_| has_some && cx.propagation.enabled) else {
         return;
     };
     for slot in import.about.slots.iter() {
-        for db in (0..server.keyspace.databases()).map(|db| DbIndex(db as u16)) {
-            let keys = server.keyspace.keys_in_slot(db, slot, usize::MAX);
+        for db in (0..cx.keyspace.databases()).map(|db| DbIndex(db as u16)) {
+            let keys = cx.keyspace.keys_in_slot(db, slot, usize::MAX);
             for keys in keys.chunks(UNDONE_KEYS) {
                 let words: Vec<&[u8]> =
                     [b"UNLINK".as_slice()].into_iter().chain(keys.iter().map(Vec::as_slice)).collect();
-                server.propagation.command(db, &words);
+                cx.propagation.command(db, &words);
             }
         }
     }
 }
 
 /// Finishes an import locally: its keys become visible on success, and are dropped otherwise.
-pub(crate) fn end(server: &mut Server, number: u64, state: MoveState, message: &str) {
-    let Some(import) = server.slot_moves.imports.remove(&number) else { return };
+pub(crate) fn end(cx: &mut MigrationContext<'_>, number: u64, state: MoveState, message: &str) {
+    let Some(import) = cx.slot_moves.imports.remove(&number) else { return };
     if state == MoveState::Success {
-        server.keyspace.take_arrival(number);
+        cx.keyspace.take_arrival(number);
     } else {
-        server.keyspace.drop_arrival(number);
+        cx.keyspace.drop_arrival(number);
     }
     if let Some((fetch, client)) = import.fetch.as_ref().zip(import.client) {
-        import_redis::end(server, fetch, client, Some(message).filter(|_| state != MoveState::Success));
+        import_redis::end(cx.clients, cx.actions, fetch, client, Some(message).filter(|_| state != MoveState::Success));
     }
-    export::note_end(server, import.about, state, message);
+    export::note_end(cx, import.about, state, message);
 }
 
-pub(crate) fn give_up(server: &mut Server, number: u64, message: &str) {
-    finish(server, number, MoveState::Failed, message);
+pub(crate) fn give_up(cx: &mut MigrationContext<'_>, number: u64, message: &str) {
+    finish(cx, number, MoveState::Failed, message);
 }
 
 /// Aborts all imports into this master.
-pub(crate) fn give_all_up(server: &mut Server, message: &str) {
-    let own = server.slot_moves.imports.iter().filter(|(_, import)| import.client.is_some());
+pub(crate) fn give_all_up(cx: &mut MigrationContext<'_>, message: &str) {
+    let own = cx.slot_moves.imports.iter().filter(|(_, import)| import.client.is_some());
     let numbers: Vec<u64> = own.map(|(number, _)| *number).collect();
-    numbers.into_iter().for_each(|number| give_up(server, number, message));
+    numbers.into_iter().for_each(|number| give_up(cx, number, message));
 }
 
 /// Handles the disconnection of a client, which may be a source or a pulling target.
@@ -574,7 +582,7 @@ pub fn client_gone(server: &mut Server, client: ClientId) {
         if let Some(import) = server.slot_moves.imports.get_mut(&number) {
             import.client = None;
         }
-        give_up(server, number, LOST_SOURCE);
+        give_up(&mut MigrationContext::of(server), number, LOST_SOURCE);
     }
 }
 
@@ -604,63 +612,63 @@ fn beginning(about: &SlotMove) -> Vec<Vec<u8>> {
 }
 
 /// Propagates ESTABLISH to the AOF and the replicas for an import that started without that command.
-pub(crate) fn propagate_beginning(server: &mut Server, number: u64) {
-    let Some(words) = server.slot_moves.imports.get(&number).map(|import| beginning(&import.about)) else { return };
-    propagate_word(server, &words.iter().map(Vec::as_slice).collect::<Vec<_>>());
+pub(crate) fn propagate_beginning(slot_moves: &SlotMoves, propagation: &mut Propagation, number: u64) {
+    let Some(words) = slot_moves.imports.get(&number).map(|import| beginning(&import.about)) else { return };
+    propagate_word(propagation, &words.iter().map(Vec::as_slice).collect::<Vec<_>>());
 }
 
 /// Restores an import that was in progress on the server that wrote the snapshot being loaded.
-pub(crate) fn begin_loaded(server: &mut Server, name: &[u8], ranges: &[(u64, u64)]) {
+pub(crate) fn begin_loaded(cx: &mut MigrationContext<'_>, name: &[u8], ranges: &[(u64, u64)]) {
     let slots = ranges.iter().flat_map(|(first, last)| (*first..=*last).map_while(Slot::new)).collect();
     let name = String::from_utf8_lossy(name).into_owned();
-    begin_replicated(server, Proposal { source: NodeId::ZERO, name, slots });
+    begin_replicated(cx, Proposal { source: NodeId::ZERO, name, slots });
 }
 
 /// Discards the imports replicated from a master whose dataset is being replaced.
-pub(crate) fn forget_replicated(server: &mut Server) {
-    let all = server.slot_moves.imports.iter().filter(|(_, import)| import.client.is_none());
+pub(crate) fn forget_replicated(cx: &mut MigrationContext<'_>) {
+    let all = cx.slot_moves.imports.iter().filter(|(_, import)| import.client.is_none());
     for number in all.map(|(number, _)| *number).collect::<Vec<_>>() {
-        end(server, number, MoveState::Failed, "Another snapshot of the master has come");
+        end(cx, number, MoveState::Failed, "Another snapshot of the master has come");
     }
 }
 
 /// Resolves inherited imports after this server becomes a master or loads its files. An import succeeds if the former
 /// master had claimed the slots, and is aborted otherwise.
-pub fn settle_imports(server: &mut Server) {
-    if server.is_replica() {
+pub fn settle_imports(cx: &mut MigrationContext<'_>) {
+    if cx.replication.is_replica() {
         return;
     }
-    let all = server.slot_moves.imports.iter().filter(|(_, import)| import.client.is_none());
+    let all = cx.slot_moves.imports.iter().filter(|(_, import)| import.client.is_none());
     for number in all.map(|(number, _)| *number).collect::<Vec<_>>() {
-        let Some(slots) = server.slot_moves.imports.get(&number).map(|import| import.about.slots.clone()) else {
+        let Some(slots) = cx.slot_moves.imports.get(&number).map(|import| import.about.slots.clone()) else {
             return;
         };
-        match export::owns_all(server, &slots) {
-            true => finish(server, number, MoveState::Success, ""),
-            false => give_up(server, number, FAILED_OVER),
+        match export::owns_all(cx.cluster.as_deref(), &slots) {
+            true => finish(cx, number, MoveState::Success, ""),
+            false => give_up(cx, number, FAILED_OVER),
         }
     }
 }
 
 /// After a change of slot ownership, aborts the imports whose source no longer owns the slots.
-pub(crate) fn follow_owners(server: &mut Server) {
-    if server.is_replica() {
+pub(crate) fn follow_owners(cx: &mut MigrationContext<'_>) {
+    if cx.replication.is_replica() {
         return;
     }
-    let Some(cluster) = &server.cluster else { return };
+    let Some(cluster) = &cx.cluster else { return };
     let nodes = cluster.nodes();
     let is_void = |import: &Import| {
         let source = nodes.find(&import.about.source);
         source.is_none() || import.about.slots.iter().any(|slot| nodes.owner(slot) != source)
     };
-    let void = server.slot_moves.imports.iter().filter(|(_, import)| import.client.is_some() && is_void(import));
+    let void = cx.slot_moves.imports.iter().filter(|(_, import)| import.client.is_some() && is_void(import));
     for number in void.map(|(number, _)| *number).collect::<Vec<_>>() {
-        give_up(server, number, "Slots are no longer owned by source node");
+        give_up(cx, number, "Slots are no longer owned by source node");
     }
 }
 
 pub(crate) fn cron(server: &mut Server) {
-    follow_owners(server);
+    follow_owners(&mut MigrationContext::of(server));
     let now = server.now.mono;
     let silence_max = server.config.repl_timeout.max(1) as u64 * SECOND_US;
     let numbers: Vec<u64> = server.slot_moves.imports.keys().copied().collect();
@@ -670,9 +678,9 @@ pub(crate) fn cron(server: &mut Server) {
             continue;
         }
         if import.fetch.is_some() && export::is_killed(server, import.client) {
-            give_up(server, number, LOST_SOURCE);
+            give_up(&mut MigrationContext::of(server), number, LOST_SOURCE);
         } else if now.since(import.heard_at) >= silence_max {
-            give_up(server, number, export::SILENT);
+            give_up(&mut MigrationContext::of(server), number, export::SILENT);
         } else if now.since(import.told_at) >= SECOND_US {
             tell(server, number, b"ACK");
         }

@@ -8,7 +8,8 @@ use crate::cluster::node::{NodeId, NodeKey};
 use crate::cluster::slots::SlotSet;
 use crate::replication::master_link::write_request;
 use crate::server::slot_migration::{Fetch, FetchLink, MoveState, SlotMoves};
-use crate::server::{Action, Client, ClientFlags, ClientId, Server};
+use crate::server::{Action, Client, ClientFlags, ClientId, Clients, Server};
+use crate::service::slot_migration::MigrationContext;
 
 use super::export::{close, connect, link, take_replies};
 use super::import::{self, Proposal, give_up};
@@ -29,20 +30,20 @@ const SKIPPED_COMMANDS: [&str; 6] =
 const LOST_SOURCE: &str = "Connection lost to source";
 
 /// Starts pulling slots from a node. Returns false if its address is unknown.
-pub(crate) fn begin(server: &mut Server, from: NodeKey, name: &str, slots: SlotSet) -> bool {
-    let Some(source) = server.cluster.as_ref().and_then(|cluster| cluster.nodes().get(from)).map(|node| node.id) else {
+pub(crate) fn begin(cx: &mut MigrationContext<'_>, from: NodeKey, name: &str, slots: SlotSet) -> bool {
+    let Some(source) = cx.cluster.as_ref().and_then(|cluster| cluster.nodes().get(from)).map(|node| node.id) else {
         return false;
     };
-    let Some(number) = connect(server, from) else { return false };
+    let Some(number) = connect(cx, from) else { return false };
     let flags = ClientFlags::AUTHENTICATED
         .or(ClientFlags::DENY_BLOCKING)
         .or(ClientFlags::REPLY_OFF)
         .or(ClientFlags::SLOT_SOURCE);
-    let now = server.now.mono;
+    let now = cx.now.mono;
     let client = Client { flags, created: now, last_interaction: now, ..Client::default() };
-    let client = server.clients.add(client).0;
-    import::begin_as(server, number, Proposal { source, name: name.to_owned(), slots }, Some(client));
-    if let Some(import) = server.slot_moves.imports.get_mut(&number) {
+    let client = cx.clients.add(client).0;
+    import::begin_as(cx, number, Proposal { source, name: name.to_owned(), slots }, Some(client));
+    if let Some(import) = cx.slot_moves.imports.get_mut(&number) {
         import.about.state = MoveState::Connecting;
         import.fetch = Some(Fetch {
             from,
@@ -53,24 +54,24 @@ pub(crate) fn begin(server: &mut Server, from: NodeKey, name: &str, slots: SlotS
             told_at: None,
         });
     }
-    import::propagate_beginning(server, number);
+    import::propagate_beginning(cx.slot_moves, cx.propagation, number);
     true
 }
 
 /// The number of the import that a link belongs to.
-fn number_of(server: &Server, number: u64) -> Option<u64> {
+fn number_of(slot_moves: &SlotMoves, number: u64) -> Option<u64> {
     let is_it =
         |fetch: &Fetch| fetch.writes.number == number || fetch.keys.as_ref().is_some_and(|keys| keys.number == number);
-    let mut imports = server.slot_moves.imports.iter();
+    let mut imports = slot_moves.imports.iter();
     imports.find(|(_, import)| import.fetch.as_ref().is_some_and(is_it)).map(|(number, _)| *number)
 }
 
 /// Handles an established link: authenticates, and requests the snapshot or the write stream.
-pub(crate) fn link_opened(server: &mut Server, opened: u64) {
-    let Some(number) = number_of(server, opened) else { return };
-    let Some(cluster) = &server.cluster else { return };
+pub(crate) fn link_opened(cx: &mut MigrationContext<'_>, opened: u64) {
+    let Some(number) = number_of(cx.slot_moves, opened) else { return };
+    let Some(cluster) = &cx.cluster else { return };
     let nodes = cluster.nodes();
-    let Some(import) = server.slot_moves.imports.get_mut(&number) else { return };
+    let Some(import) = cx.slot_moves.imports.get_mut(&number) else { return };
     let Some(fetch) = &mut import.fetch else { return };
     let (myself, source) = (nodes.myself().id, nodes.get(fetch.from));
     let secret = source.and_then(|node| node.secret).unwrap_or(*cluster.secret());
@@ -95,7 +96,7 @@ pub(crate) fn link_opened(server: &mut Server, opened: u64) {
     };
     link.replies_due = link.requests.len();
     let first = link.requests.pop_front().unwrap_or_default();
-    server.actions.push(send(opened, first));
+    cx.actions.push(send(opened, first));
 }
 
 fn request(words: &[&[u8]]) -> Vec<u8> {
@@ -109,11 +110,11 @@ fn send(number: u64, bytes: Vec<u8>) -> Action {
 }
 
 /// Handles replies and commands received on a link.
-pub(crate) fn link_received(server: &mut Server, from: u64, bytes: &[u8]) {
-    let Some(number) = number_of(server, from) else { return };
-    let (now, unix_ms) = (server.now.mono, server.now.unix().0);
-    let most = server.config.client_output_buffer_limit.replica.hard_bytes;
-    let Some(import) = server.slot_moves.imports.get_mut(&number) else { return };
+pub(crate) fn link_received(cx: &mut MigrationContext<'_>, from: u64, bytes: &[u8]) {
+    let Some(number) = number_of(cx.slot_moves, from) else { return };
+    let (now, unix_ms) = (cx.now.mono, cx.now.unix().0);
+    let most = cx.config.client_output_buffer_limit.replica.hard_bytes;
+    let Some(import) = cx.slot_moves.imports.get_mut(&number) else { return };
     (import.heard_at, import.about.acknowledged) = (now, unix_ms);
     let Some(fetch) = &mut import.fetch else { return };
     let on_keys = from != fetch.writes.number;
@@ -126,12 +127,12 @@ pub(crate) fn link_received(server: &mut Server, from: u64, bytes: &[u8]) {
     }
     if was_due {
         if let Err(text) = take_replies(&mut link.line, &mut link.replies_due, 0) {
-            return give_up(server, number, &format!("The source has refused: {}", text.trim_end()));
+            return give_up(cx, number, &format!("The source has refused: {}", text.trim_end()));
         }
         if link.replies_due > 0 {
             if link.replies_due == link.requests.len() {
                 let next = link.requests.pop_front().unwrap_or_default();
-                server.actions.push(send(from, next));
+                cx.actions.push(send(from, next));
             }
             return;
         }
@@ -141,7 +142,7 @@ pub(crate) fn link_received(server: &mut Server, from: u64, bytes: &[u8]) {
     if !on_keys {
         fetch.received += if was_due { fetch.writes.stream.len() as u64 } else { bytes.len() as u64 };
         if most > 0 && fetch.writes.stream.len() as u64 > most {
-            return give_up(server, number, "Too much was written to the slots before their keys were here");
+            return give_up(cx, number, "Too much was written to the slots before their keys were here");
         }
     }
     if !was_due {
@@ -153,32 +154,33 @@ pub(crate) fn link_received(server: &mut Server, from: u64, bytes: &[u8]) {
     }
     // The source waits for the second link.
     let from = fetch.from;
-    match connect(server, from) {
+    match connect(cx, from) {
         Some(second) => {
-            let fetch = server.slot_moves.imports.get_mut(&number).and_then(|import| import.fetch.as_mut());
+            let fetch = cx.slot_moves.imports.get_mut(&number).and_then(|import| import.fetch.as_mut());
             if let Some(fetch) = fetch {
                 fetch.keys = Some(FetchLink::new(second));
             }
         }
-        None => give_up(server, number, "The address of the source is not known"),
+        None => give_up(cx, number, "The address of the source is not known"),
     }
 }
 
 /// Handles a link that closed or failed to connect.
-pub(crate) fn link_closed(server: &mut Server, closed: u64, end: LinkEnd) {
-    let Some(number) = number_of(server, closed) else { return };
-    let fetch = server.slot_moves.imports.get_mut(&number).and_then(|import| import.fetch.as_mut());
+pub(crate) fn link_closed(cx: &mut MigrationContext<'_>, closed: u64, end: LinkEnd) {
+    let Some(number) = number_of(cx.slot_moves, closed) else { return };
+    let fetch = cx.slot_moves.imports.get_mut(&number).and_then(|import| import.fetch.as_mut());
     let keys = fetch.and_then(|fetch| fetch.keys.as_mut()).filter(|keys| keys.number == closed);
     if let Some(keys) = keys.filter(|keys| keys.stream.has_more()) {
         keys.is_closed = true;
     } else {
-        give_up(server, number, if end == LinkEnd::Refused { "Connection refused" } else { LOST_SOURCE });
+        give_up(cx, number, if end == LinkEnd::Refused { "Connection refused" } else { LOST_SOURCE });
     }
 }
 
 /// Should this link be read now?
 pub fn takes_from(server: &Server, number: u64) -> bool {
-    let fetch = number_of(server, number).and_then(|number| server.slot_moves.imports.get(&number)?.fetch.as_ref());
+    let fetch =
+        number_of(&server.slot_moves, number).and_then(|number| server.slot_moves.imports.get(&number)?.fetch.as_ref());
     fetch.is_none_or(|fetch| match &fetch.keys {
         Some(keys) if keys.number == number => keys.stream.len() < WAITING_MAX,
         // Writes made during the snapshot are buffered here, because the source would treat a full link as dead.
@@ -201,9 +203,9 @@ pub(crate) fn work(server: &mut Server) {
     for number in fetches.map(|(number, _)| *number).collect::<Vec<_>>() {
         apply(server, number);
         if link_of(&mut server.slot_moves, number).is_some_and(|link| link.is_closed && !link.stream.has_more()) {
-            give_up(server, number, LOST_SOURCE);
+            give_up(&mut MigrationContext::of(server), number, LOST_SOURCE);
         }
-        acknowledge(server, number);
+        acknowledge(&mut MigrationContext::of(server), number);
     }
 }
 
@@ -221,7 +223,7 @@ fn apply(server: &mut Server, number: u64) {
     let Some(link) = link_of(&mut server.slot_moves, number) else { return };
     let (from, mut stream) = (link.number, std::mem::take(&mut link.stream));
     if stream.parse().is_err() {
-        return give_up(server, number, "The source sent something that is no command");
+        return give_up(&mut MigrationContext::of(server), number, "The source sent something that is no command");
     }
     let until = server.host.mono_us() + SLICE_US;
     let (mut done, mut count) = (stream.position(), 0);
@@ -237,7 +239,11 @@ fn apply(server: &mut Server, number: u64) {
                     "Cannot import a search dictionary or synonym group of the source node: {error}"
                 ));
             }
-            Err(error) => give_up(server, number, &format!("The source sent an unknown command: {error}")),
+            Err(error) => give_up(
+                &mut MigrationContext::of(server),
+                number,
+                &format!("The source sent an unknown command: {error}"),
+            ),
         }
         if !server.slot_moves.imports.contains_key(&number) {
             return;
@@ -255,9 +261,9 @@ fn apply(server: &mut Server, number: u64) {
 }
 
 /// Acknowledges the applied offset to the source, once the remaining lag is small.
-fn acknowledge(server: &mut Server, number: u64) {
-    let (now, unix_ms) = (server.now.mono, server.now.unix().0);
-    let Some(import) = server.slot_moves.imports.get_mut(&number) else { return };
+fn acknowledge(cx: &mut MigrationContext<'_>, number: u64) {
+    let (now, unix_ms) = (cx.now.mono, cx.now.unix().0);
+    let Some(import) = cx.slot_moves.imports.get_mut(&number) else { return };
     let Some(fetch) = &mut import.fetch else { return };
     let is_due = match import.about.state {
         MoveState::ReceivingSnapshot => fetch.has_all_keys,
@@ -276,14 +282,14 @@ fn acknowledge(server: &mut Server, number: u64) {
     // The source pauses writes after reading this ACK or the previous one, and no earlier.
     import.asked_at = Some(fetch.told_at.replace(now).unwrap_or(now));
     (import.about.state, import.about.updated) = (MoveState::AwaitingPause, unix_ms);
-    server.actions.push(Action::Send { link: link(number), bytes });
+    cx.actions.push(Action::Send { link: link(number), bytes });
 }
 
 /// Handles a CLUSTER SYNCSLOTS message in the command stream.
-pub(crate) fn take_word(server: &mut Server, number: u64, word: &[u8]) {
-    let now = server.now.mono;
-    let (epoch, offset) = (server.propagation.epoch(), server.propagation.offset());
-    let Some(import) = server.slot_moves.imports.get_mut(&number) else { return };
+pub(crate) fn take_word(cx: &mut MigrationContext<'_>, number: u64, word: &[u8]) {
+    let now = cx.now.mono;
+    let (epoch, offset) = (cx.propagation.epoch(), cx.propagation.offset());
+    let Some(import) = cx.slot_moves.imports.get_mut(&number) else { return };
     let Some(fetch) = &mut import.fetch else { return };
     match (word, import.about.state) {
         // Reports the number of keys in a slot.
@@ -291,34 +297,40 @@ pub(crate) fn take_word(server: &mut Server, number: u64, word: &[u8]) {
         (b"SNAPSHOT-EOF", MoveState::ReceivingSnapshot) if fetch.keys.is_some() => {
             fetch.has_all_keys = true;
             if let Some(keys) = fetch.keys.take() {
-                close(&mut server.actions, keys.number);
+                close(cx.actions, keys.number);
             }
         }
         (b"STREAM-EOF", MoveState::AwaitingPause) if import.complete.is_none() => {
             import.complete = Some((now, epoch, offset));
-            server.replication.wants_ack = true;
+            cx.replication.wants_ack = true;
         }
-        _ => give_up(server, number, "The source sent a word that does not fit the state of the migration"),
+        _ => give_up(cx, number, "The source sent a word that does not fit the state of the migration"),
     }
 }
 
 /// Closes the links to the source. After a failure the source keeps its slots, and is sent the reason.
-pub(crate) fn end(server: &mut Server, fetch: &Fetch, client: ClientId, failure: Option<&str>) {
+pub(crate) fn end(
+    clients: &mut Clients,
+    actions: &mut Vec<Action>,
+    fetch: &Fetch,
+    client: ClientId,
+    failure: Option<&str>,
+) {
     if let Some(text) = failure {
         let mut bytes = Vec::new();
         write_request(&mut bytes, &[b"CLUSTER", b"SYNCSLOTS", b"FAIL", text.as_bytes()]);
-        server.actions.push(Action::Send { link: link(fetch.writes.number), bytes });
+        actions.push(Action::Send { link: link(fetch.writes.number), bytes });
     }
-    server.actions.push(Action::CloseLink { link: link(fetch.writes.number), flush: true });
+    actions.push(Action::CloseLink { link: link(fetch.writes.number), flush: true });
     if let Some(keys) = &fetch.keys {
-        close(&mut server.actions, keys.number);
+        close(actions, keys.number);
     }
-    server.clients.remove(client);
+    clients.remove(client);
 }
 
 /// `CLUSTER SYNCSLOTS CONF ASM-TASK task:source:target:operation:state:ranges`: a Redis 8 master notifies its replicas
 /// of an import. Exports need no handling, because the master propagates the deletion of their keys.
-pub(crate) fn replay_task(server: &mut Server, argv: &[&[u8]]) {
+pub(crate) fn replay_task(cx: &mut MigrationContext<'_>, argv: &[&[u8]]) {
     let [_, _, _, option, task] = *argv else { return };
     let text = String::from_utf8_lossy(task);
     let fields: Vec<&str> = text.split(':').collect();
@@ -326,13 +338,11 @@ pub(crate) fn replay_task(server: &mut Server, argv: &[&[u8]]) {
     if !option.eq_ignore_ascii_case(b"asm-task") {
         return;
     }
-    let running = server.slot_moves.imports.iter().find(|(_, import)| import.about.name == name);
+    let running = cx.slot_moves.imports.iter().find(|(_, import)| import.about.name == name);
     let running = running.map(|(number, _)| *number);
     match (state, running) {
-        ("completed", Some(number)) => import::end(server, number, MoveState::Success, ""),
-        ("failed" | "canceled", Some(number)) => {
-            import::end(server, number, MoveState::Failed, "The master gave it up")
-        }
+        ("completed", Some(number)) => import::end(cx, number, MoveState::Success, ""),
+        ("failed" | "canceled", Some(number)) => import::end(cx, number, MoveState::Failed, "The master gave it up"),
         ("connecting", None) => {
             let slots = ranges.split(' ').filter_map(|range| {
                 let (first, last) = range.split_once('-')?;
@@ -340,7 +350,7 @@ pub(crate) fn replay_task(server: &mut Server, argv: &[&[u8]]) {
             });
             let slots: SlotSet = slots.flat_map(|range| range.map_while(Slot::new)).collect();
             if let Some(source) = NodeId::parse(source.as_bytes()).filter(|_| !slots.is_empty()) {
-                import::begin_replicated(server, Proposal { source, name: name.to_owned(), slots });
+                import::begin_replicated(cx, Proposal { source, name: name.to_owned(), slots });
             }
         }
         _ => {}

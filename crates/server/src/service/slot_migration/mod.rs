@@ -1,18 +1,19 @@
 //! Atomic slot migration, in the protocols of Valkey and Redis 8. Deliberately absent: migration key by key
 //! (`service::cluster`). Called by `commands`, `node` and the other services.
 
+mod context;
 pub mod export;
 pub mod export_redis;
 pub mod import;
 pub mod import_redis;
 pub mod tasks;
 
+pub use context::MigrationContext;
+
 use crate::base::slot::Slot;
-use crate::keyspace::DbIndex;
-use crate::server::Server;
+use crate::keyspace::{DbIndex, Keyspace};
 
 /// Are there keys in this slot?
-pub fn has_keys(server: &Server, slot: Slot) -> bool {
-    let keyspace = &server.keyspace;
+pub fn has_keys(keyspace: &Keyspace, slot: Slot) -> bool {
     (0..keyspace.databases()).any(|db| keyspace.count_in_slot(DbIndex(db as u16), slot) > 0)
 }

@@ -9,6 +9,7 @@ use crate::replication::master_link::write_request;
 use crate::resp::CommandError;
 use crate::server::slot_migration::{MoveState, Pull, SlotMove};
 use crate::server::{Action, Server};
+use crate::service::slot_migration::MigrationContext;
 
 use super::{export, import, import_redis};
 
@@ -22,7 +23,8 @@ pub fn pull(server: &mut Server, slots: SlotSet, from: NodeKey) -> String {
     let Some(cluster) = &server.cluster else { return String::new() };
     let nodes = cluster.nodes();
     let (myself, source) = (nodes.myself().id, nodes.get(from).map_or(NodeId::ZERO, |node| node.id));
-    let about = SlotMove { retries: Some(0), ..export::describe(server, true, slots, source, myself) };
+    let about =
+        SlotMove { retries: Some(0), ..export::describe(&mut server.rng, server.now, true, slots, source, myself) };
     let name = about.name.clone();
     ask_source(server, about, from);
     name
@@ -32,8 +34,13 @@ fn ask_source(server: &mut Server, about: SlotMove, from: NodeKey) {
     if server.cluster.as_ref().and_then(|cluster| cluster.nodes().get(from)).is_some_and(Node::is_redis_8) {
         export::end_leftovers(server);
         export::follow_flushes(server);
-        if !import_redis::begin(server, from, &about.name, about.slots.clone()) {
-            export::note_end(server, about, MoveState::Failed, "The address of the source is not known");
+        if !import_redis::begin(&mut MigrationContext::of(server), from, &about.name, about.slots.clone()) {
+            export::note_end(
+                &mut MigrationContext::of(server),
+                about,
+                MoveState::Failed,
+                "The address of the source is not known",
+            );
         } else if let Some(import) =
             server.slot_moves.imports.values_mut().find(|import| import.about.is_named(&about.name))
         {
@@ -42,18 +49,23 @@ fn ask_source(server: &mut Server, about: SlotMove, from: NodeKey) {
         return;
     }
     let begun_at = server.now.mono;
-    match export::connect(server, from) {
+    match export::connect(&mut MigrationContext::of(server), from) {
         Some(number) => {
             let pull = Pull { about, replies_due: 0, line: Vec::new(), begun_at };
             server.slot_moves.pulls.insert(number, pull);
         }
-        None => export::note_end(server, about, MoveState::Failed, "The address of the source is not known"),
+        None => export::note_end(
+            &mut MigrationContext::of(server),
+            about,
+            MoveState::Failed,
+            "The address of the source is not known",
+        ),
     }
 }
 
-pub(crate) fn pull_opened(server: &mut Server, number: u64) {
-    let Some(pull) = server.slot_moves.pulls.get(&number) else {
-        return import_redis::link_opened(server, number);
+pub(crate) fn pull_opened(cx: &mut MigrationContext<'_>, number: u64) {
+    let Some(pull) = cx.slot_moves.pulls.get(&number) else {
+        return import_redis::link_opened(cx, number);
     };
     let mut words = vec![b"CLUSTER".to_vec(), b"MIGRATESLOTS".to_vec()];
     words.extend(export::ranges_as_words(&pull.about.slots));
@@ -62,52 +74,52 @@ pub(crate) fn pull_opened(server: &mut Server, number: u64) {
     // Valkey nodes reject the task name, and give the migration a name of their own.
     let task = pull.about.name.clone();
     let naming: [&[u8]; 5] = [b"CLUSTER", b"SYNCSLOTS", b"CONF", b"TASK-ID", task.as_bytes()];
-    let replies_due = export::greet(server, number, &naming) + 1;
+    let replies_due = export::greet(cx.actions, cx.config, number, &naming) + 1;
     let mut bytes = Vec::new();
     write_request(&mut bytes, &words);
-    server.actions.push(Action::Send { link: export::link(number), bytes });
-    if let Some(pull) = server.slot_moves.pulls.get_mut(&number) {
+    cx.actions.push(Action::Send { link: export::link(number), bytes });
+    if let Some(pull) = cx.slot_moves.pulls.get_mut(&number) {
         (pull.replies_due, pull.about.state) = (replies_due, MoveState::AwaitingAnswer);
     }
 }
 
-pub(crate) fn pull_received(server: &mut Server, number: u64, bytes: &[u8]) {
-    let Some(pull) = server.slot_moves.pulls.get_mut(&number) else {
-        return import_redis::link_received(server, number, bytes);
+pub(crate) fn pull_received(cx: &mut MigrationContext<'_>, number: u64, bytes: &[u8]) {
+    let Some(pull) = cx.slot_moves.pulls.get_mut(&number) else {
+        return import_redis::link_received(cx, number, bytes);
     };
     pull.line.extend_from_slice(bytes);
     if let Err(text) = export::take_replies(&mut pull.line, &mut pull.replies_due, 2) {
-        end_pull(server, number, MoveState::Failed, &text);
+        end_pull(cx, number, MoveState::Failed, &text);
     }
 }
 
-pub(crate) fn pull_closed(server: &mut Server, number: u64, end: LinkEnd) {
-    if !server.slot_moves.pulls.contains_key(&number) {
-        return import_redis::link_closed(server, number, end);
+pub(crate) fn pull_closed(cx: &mut MigrationContext<'_>, number: u64, end: LinkEnd) {
+    if !cx.slot_moves.pulls.contains_key(&number) {
+        return import_redis::link_closed(cx, number, end);
     }
     let text = if end == LinkEnd::Refused { "Connection refused" } else { "Connection lost to source" };
-    end_pull(server, number, MoveState::Failed, text);
+    end_pull(cx, number, MoveState::Failed, text);
 }
 
-fn end_pull(server: &mut Server, number: u64, state: MoveState, message: &str) {
-    if let Some(pull) = server.slot_moves.pulls.remove(&number) {
-        export::close(&mut server.actions, number);
-        export::note_end(server, pull.about, state, message);
+fn end_pull(cx: &mut MigrationContext<'_>, number: u64, state: MoveState, message: &str) {
+    if let Some(pull) = cx.slot_moves.pulls.remove(&number) {
+        export::close(cx.actions, number);
+        export::note_end(cx, pull.about, state, message);
     }
 }
 
 /// CLUSTER MIGRATION CANCEL: cancels all imports, or the one named, except those whose slots are already granted.
 /// Returns the number cancelled.
-pub fn cancel(server: &mut Server, name: Option<&str>) -> usize {
+pub fn cancel(cx: &mut MigrationContext<'_>, name: Option<&str>) -> usize {
     let is_meant = |about: &SlotMove| name.is_none_or(|name| about.is_named(name)) && about.state != MoveState::Granted;
-    let imports = server.slot_moves.imports.iter().filter(|(_, import)| is_meant(&import.about));
+    let imports = cx.slot_moves.imports.iter().filter(|(_, import)| is_meant(&import.about));
     let imports: Vec<u64> = imports.map(|(number, _)| *number).collect();
-    let pulls = server.slot_moves.pulls.iter().filter(|(_, pull)| is_meant(&pull.about));
+    let pulls = cx.slot_moves.pulls.iter().filter(|(_, pull)| is_meant(&pull.about));
     let pulls: Vec<u64> = pulls.map(|(number, _)| *number).collect();
-    imports.iter().for_each(|number| import::finish(server, *number, MoveState::Cancelled, ""));
-    pulls.iter().for_each(|number| end_pull(server, *number, MoveState::Cancelled, ""));
+    imports.iter().for_each(|number| import::finish(cx, *number, MoveState::Cancelled, ""));
+    pulls.iter().for_each(|number| end_pull(cx, *number, MoveState::Cancelled, ""));
     let mut count = imports.len() + pulls.len();
-    for about in server.slot_moves.ended.iter_mut().filter(|about| about.is_failed_task() && is_meant(about)) {
+    for about in cx.slot_moves.ended.iter_mut().filter(|about| about.is_failed_task() && is_meant(about)) {
         about.state = MoveState::Cancelled;
         count += 1;
     }
@@ -133,7 +145,7 @@ pub(crate) fn cron(server: &mut Server) {
     let silence_max = server.config.repl_timeout.max(1) as u64 * SECOND_US;
     let late = server.slot_moves.pulls.iter().filter(|(_, pull)| now.since(pull.begun_at) >= silence_max);
     for number in late.map(|(number, _)| *number).collect::<Vec<_>>() {
-        end_pull(server, number, MoveState::Failed, export::SILENT);
+        end_pull(&mut MigrationContext::of(server), number, MoveState::Failed, export::SILENT);
     }
     let is_due = |about: &SlotMove| {
         about.is_failed_task() && about.retries.is_some_and(|retries| now.since(about.ended_at) >= SECOND_US << retries)
@@ -161,7 +173,7 @@ fn retry(server: &mut Server, at: usize) {
         return;
     };
     let Some(failed) = server.slot_moves.ended.remove(at) else { return };
-    let mut about = export::describe(server, true, failed.slots, failed.source, failed.target);
+    let mut about = export::describe(&mut server.rng, server.now, true, failed.slots, failed.source, failed.target);
     about.name = if failed.task.is_empty() { failed.name } else { failed.task };
     about.retries = failed.retries.map(|retries| retries + 1);
     ask_source(server, about, source);

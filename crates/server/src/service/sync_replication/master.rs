@@ -3,6 +3,8 @@
 use crate::base::log;
 use crate::base::time::MonoTime;
 use crate::cluster::Cluster;
+use crate::config::Config;
+use crate::replication::Replication;
 use crate::replication::replicas::Replica;
 use crate::replication::sync_replication::proposer::{Candidacy, Elector};
 use crate::replication::sync_replication::record::{Member, Record, Register};
@@ -14,6 +16,7 @@ use crate::server::client::wake;
 use crate::server::slot_transfer;
 use crate::server::sync_replication::SyncReplication;
 use crate::server::{ClientId, Server};
+use crate::service::sync_replication::SyncContext;
 
 use super::{open_slots, proof, recovery, status, transfer, voting};
 use crate::dispatch::unsynced;
@@ -34,7 +37,7 @@ pub(super) fn step(server: &mut Server, now: MonoTime) {
     }
     let electors = voting::electors(server, now);
     let before = server.sync_replication.as_ref().and_then(|sync| sync.proposer.committed().cloned());
-    pursue_record(server, now, &electors);
+    pursue_record(&mut SyncContext::of(server), now, &electors);
     follow_record(server, now, before.as_ref());
     if server.sync_replication.as_ref().is_some_and(|sync| sync.is_leading) {
         propose_changes(server, now, &electors);
@@ -45,14 +48,14 @@ pub(super) fn step(server: &mut Server, now: MonoTime) {
     status::update_master(server, now, &electors);
 }
 
-fn pursue_record(server: &mut Server, now: MonoTime, electors: &[Elector]) {
-    let is_member = super::is_member(server);
-    let is_endorsed = voting::is_endorsed(server, now) && proof::may_acknowledge(server);
-    let has_nothing_to_lose =
-        !is_member && is_endorsed && (transfer::is_empty_shard(server) || is_abandoned(server, now));
-    let (address, is_enabled) = (own_address(server), server.config.sync_replication);
-    let sponsor = recovery::poll_sponsor(server, now);
-    let Some(SyncReplication { proposer, stored, wants_takeover, .. }) = server.sync_replication.as_deref_mut() else {
+fn pursue_record(cx: &mut SyncContext<'_>, now: MonoTime, electors: &[Elector]) {
+    let is_member = super::is_member(cx.sync_replication.as_deref(), cx.debug);
+    let is_endorsed = voting::is_endorsed(cx.sync_replication.as_deref(), cx.cluster.as_deref(), now)
+        && proof::may_acknowledge(cx.sync_replication.as_deref(), &cx.persistence.aof, cx.config);
+    let has_nothing_to_lose = !is_member && is_endorsed && (transfer::is_empty_shard(cx) || is_abandoned(cx, now));
+    let (address, is_enabled) = (own_address(cx), cx.config.sync_replication);
+    let sponsor = recovery::poll_sponsor(cx, now);
+    let Some(SyncReplication { proposer, stored, wants_takeover, .. }) = cx.sync_replication.as_deref_mut() else {
         return;
     };
     let has_surveyed = stored.own().active().is_some_and(|record| proposer.has_surveyed(record));
@@ -62,15 +65,15 @@ fn pursue_record(server: &mut Server, now: MonoTime, electors: &[Elector]) {
     let myself = &Member { copy: stored.copy, address };
     let facts = Candidacy { now, myself, is_member, sponsor, is_enabled, is_endorsed, electors };
     if let Some(register) = proposer.advance(stored.store, stored.own(), &facts) {
-        voting::merge_own(server, &register);
+        voting::merge_own(cx.sync_replication.as_deref_mut(), &register);
     }
 }
 
 /// Has the operator turned the guarantee off, while no member of the set turns up that could take over and retire it?
-fn is_abandoned(server: &Server, now: MonoTime) -> bool {
+fn is_abandoned(cx: &SyncContext<'_>, now: MonoTime) -> bool {
     let is_quiet =
-        |sync: &SyncReplication| now.since(sync.began_at.max(sync.timers.member_seen_at)) >= patience_us(server);
-    !server.config.sync_replication && server.sync_replication.as_deref().is_some_and(is_quiet)
+        |sync: &SyncReplication| now.since(sync.began_at.max(sync.timers.member_seen_at)) >= patience_us(cx.config);
+    !cx.config.sync_replication && cx.sync_replication.as_deref().is_some_and(is_quiet)
 }
 
 /// The writes of a parked script must not be propagated without the rest.
@@ -89,9 +92,9 @@ fn follow_record(server: &mut Server, now: MonoTime, before: Option<&Record>) {
     if !sync.is_leading && may_propagate {
         begin_term(server, now, &record);
     }
-    list_members(server, now);
+    list_members(&mut SyncContext::of(server), now);
     if let Some(before) = before {
-        transfer::announce_ends(server, before, &record);
+        transfer::announce_ends(&mut SyncContext::of(server), before, &record);
     }
     let Some(before) = before.filter(|before| before.members != record.members) else { return };
     let Some(sync) = server.sync_replication.as_deref_mut() else { return };
@@ -140,14 +143,13 @@ fn begin_term(server: &mut Server, now: MonoTime, record: &Record) {
     }
     // A former master may have sent keys whose deletion it did not commit.
     server.cluster.iter_mut().for_each(|cluster| cluster.doubt_migrating_slots());
-    export::find_leftovers(server);
+    export::find_leftovers(&mut server.slot_moves, &server.keyspace, server.cluster.as_deref());
 }
 
 /// Waits for the members of every record that may be the stored one.
-fn list_members(server: &mut Server, now: MonoTime) {
-    let stores_first = server.keeps(Rule::StoreBeforeDrop);
-    let Some(SyncReplication { proposer, members, follower, stored, .. }) = server.sync_replication.as_deref_mut()
-    else {
+fn list_members(cx: &mut SyncContext<'_>, now: MonoTime) {
+    let stores_first = cx.debug.keeps(Rule::StoreBeforeDrop);
+    let Some(SyncReplication { proposer, members, follower, stored, .. }) = cx.sync_replication.as_deref_mut() else {
         return;
     };
     let committed = proposer.committed().filter(|_| stores_first || proposer.proposed().is_none());
@@ -160,7 +162,7 @@ fn list_members(server: &mut Server, now: MonoTime) {
 
 fn propose_changes(server: &mut Server, now: MonoTime, electors: &[Elector]) {
     let transfers = may_propagate(server).then(|| transfer::review(server));
-    let (timeout_us, address) = (timeout_us(server), own_address(server));
+    let (timeout_us, address) = (timeout_us(&server.config), own_address(&SyncContext::of(server)));
     let (is_enabled, waits_first) = (server.config.sync_replication, server.keeps(Rule::WaitBeforeAdd));
     let Some(SyncReplication { proposer, members, stored, .. }) = server.sync_replication.as_deref_mut() else {
         return;
@@ -178,34 +180,34 @@ fn propose_changes(server: &mut Server, now: MonoTime, electors: &[Elector]) {
         wanted.members.clear();
     }
     if let Some(register) = proposer.propose(now, wanted) {
-        voting::merge_own(server, &register);
-        list_members(server, now);
+        voting::merge_own(server.sync_replication.as_deref_mut(), &register);
+        list_members(&mut SyncContext::of(server), now);
     }
 }
 
-fn timeout_us(server: &Server) -> u64 {
-    server.config.sync_replication_timeout as u64 * 1000
+fn timeout_us(config: &Config) -> u64 {
+    config.sync_replication_timeout as u64 * 1000
 }
 
 /// How long requests wait before they are refused.
-pub(crate) fn patience_us(server: &Server) -> u64 {
-    timeout_us(server) + PATIENCE_US
+pub(crate) fn patience_us(config: &Config) -> u64 {
+    timeout_us(config) + PATIENCE_US
 }
 
 /// The address under which the record lists this node: the one that its cluster or its sentinels know it by.
-fn own_address(server: &Server) -> String {
-    let listed = server
+fn own_address(cx: &SyncContext<'_>) -> String {
+    let listed = cx
         .sync_replication
         .as_ref()
         .and_then(|sync| Some(&sync.record()?.members.iter().find(|member| member.copy == sync.stored.copy)?.address));
-    let config = &server.config;
+    let config = cx.config;
     let at = |host: &str| shown_address(host, if config.port == 0 { config.tls_port } else { config.port });
-    let known: Vec<String> = match &server.cluster {
+    let known: Vec<String> = match &cx.cluster {
         Some(cluster) => vec![at(&cluster.nodes().myself().address.ip)],
         None if !config.replica_announce_ip.is_empty() => vec![at(&config.replica_announce_ip.display())],
         None => {
-            let voters = server.sync_replication.iter().flat_map(|sync| &sync.voter_clients);
-            let hosts = voters.filter_map(|id| server.clients.get(*id)?.laddr.rsplit_once(':'));
+            let voters = cx.sync_replication.iter().flat_map(|sync| &sync.voter_clients);
+            let hosts = voters.filter_map(|id| cx.clients.get(*id)?.laddr.rsplit_once(':'));
             hosts.map(|(host, _)| at(host.trim_matches(['[', ']']))).collect()
         }
     };
@@ -255,58 +257,55 @@ fn send_heartbeats(server: &mut Server, now: MonoTime) {
 }
 
 /// Does the committed record list a running replica that may be promoted?
-pub(crate) fn has_successor(server: &Server) -> bool {
-    let Some(sync) = server.sync_replication.as_deref().filter(|sync| sync.is_leading) else { return false };
+pub(crate) fn has_successor(sync: Option<&SyncReplication>, replication: &Replication, now: MonoTime) -> bool {
+    let Some(sync) = sync.filter(|sync| sync.is_leading) else { return false };
     let is_listed = |copy| sync.proposer.committed().is_some_and(|record| record.has_member(copy));
-    let mut copies = eligible_replicas(server).filter_map(|replica| replica.acknowledged_copy);
-    copies.any(|copy| is_listed(copy) && sync.members.is_present(server.now.mono, copy))
+    let mut copies = eligible_replicas(replication).filter_map(|replica| replica.acknowledged_copy);
+    copies.any(|copy| is_listed(copy) && sync.members.is_present(now, copy))
 }
 
 /// Is there no successor yet, but a replica that can become one?
 pub(crate) fn expects_successor(server: &Server) -> bool {
     let is_leading = server.sync_replication.as_ref().is_some_and(|sync| sync.is_leading);
-    is_leading && eligible_replicas(server).next().is_some() && !has_successor(server)
+    is_leading
+        && eligible_replicas(&server.replication).next().is_some()
+        && !has_successor(server.sync_replication.as_deref(), &server.replication, server.now.mono)
 }
 
-fn eligible_replicas(server: &Server) -> impl Iterator<Item = &Replica> {
+fn eligible_replicas(replication: &Replication) -> impl Iterator<Item = &Replica> {
     // A replica that knew of no set when it connected has not said whether it may be promoted.
     let is_eligible = |introduction: &Introduction| introduction.is_eligible || introduction.shard.is_empty();
-    let replicas = server.replication.replicas.attached().map(|(_, replica)| replica);
+    let replicas = replication.replicas.attached().map(|(_, replica)| replica);
     replicas.filter(move |replica| replica.introduction.as_ref().is_some_and(is_eligible))
 }
 
 /// A replica has come online or opened its acknowledgement link.
-pub(crate) fn note_replica(server: &mut Server) {
-    if let Some(sync) = server.sync_replication.as_deref_mut().filter(|sync| sync.is_leading) {
+pub(crate) fn note_replica(sync: Option<&mut SyncReplication>) {
+    if let Some(sync) = sync.filter(|sync| sync.is_leading) {
         sync.timers.link_request_at = MonoTime(0);
         sync.wake();
     }
 }
 
 /// Counts an acknowledgement that came on a replica's acknowledgement link.
-pub fn handle_ack(server: &mut Server, link: ClientId, text: &[u8]) {
-    let Some((client, mut ack)) = server.replication.replicas.of_ack_link(link.0).zip(Ack::parse(text)) else { return };
-    let Some((replica, mut sync)) = server.replication.replicas.get(client).zip(server.sync_replication.take()) else {
+pub fn handle_ack(cx: &mut SyncContext<'_>, link: ClientId, text: &[u8]) {
+    let Some((client, mut ack)) = cx.replication.replicas.of_ack_link(link.0).zip(Ack::parse(text)) else { return };
+    let Some((replica, mut sync)) = cx.replication.replicas.get(client).zip(cx.sync_replication.take()) else {
         return;
     };
     let is_superseded = sync.proposer.term().is_some_and(|term| ack.promised > term);
     if sync.is_leading && !is_superseded {
         ack.offset = ack.offset.min(replica.cursor);
-        let address = || shown_address(server.replica_ip(ClientId(client)), replica.port);
-        let now = MonoTime(server.host.mono_us());
-        if sync.members.handle_ack(now, &ack, server.replication.offset(), address) {
+        let address = || shown_address(cx.clients.replica_ip(cx.replication, ClientId(client)), replica.port);
+        let now = MonoTime(cx.host.mono_us());
+        if sync.members.handle_ack(now, &ack, cx.replication.offset(), address) {
             sync.wake();
         }
     }
-    server.sync_replication = Some(sync);
-    server
-        .replication
-        .replicas
-        .get_mut(client)
-        .into_iter()
-        .for_each(|replica| replica.acknowledged_copy = Some(ack.copy));
+    *cx.sync_replication = Some(sync);
+    cx.replication.replicas.get_mut(client).into_iter().for_each(|replica| replica.acknowledged_copy = Some(ack.copy));
     if is_superseded {
-        voting::merge_own(server, &Register { promised: ack.promised, record: None });
+        voting::merge_own(cx.sync_replication.as_deref_mut(), &Register { promised: ack.promised, record: None });
     }
 }
 
@@ -314,7 +313,10 @@ pub fn handle_ack(server: &mut Server, link: ClientId, text: &[u8]) {
 #[must_use]
 pub(crate) fn commit(server: &mut Server) -> Option<Event> {
     server.sync_replication.as_ref()?.committed_epoch?;
-    let (now, may_commit) = (MonoTime(server.host.mono_us()), proof::may_acknowledge(server));
+    let (now, may_commit) = (
+        MonoTime(server.host.mono_us()),
+        proof::may_acknowledge(server.sync_replication.as_deref(), &server.persistence.aof, &server.config),
+    );
     let sync = server.sync_replication.as_deref_mut().filter(|sync| sync.admission.is_open)?;
     let before = (sync.committed_epoch, sync.admission.lease_until);
     while may_commit && let Some((epoch, at)) = sync.members.poll_commit() {
@@ -332,7 +334,7 @@ pub(crate) fn commit(server: &mut Server) -> Option<Event> {
         sync.wake();
     }
     if std::mem::take(&mut sync.admission.has_postponed) {
-        wake::resume_paused(server);
+        wake::resume_paused(&mut server.clients, &mut server.unblocked);
     }
     Some(Event::Replicated)
 }
@@ -340,7 +342,9 @@ pub(crate) fn commit(server: &mut Server) -> Option<Event> {
 /// Until when requests may run. Just after its promotion, a master gives its replicas time to reach `min-sync-replicas`.
 fn lease_until(server: &Server, now: MonoTime) -> MonoTime {
     match server.sync_replication.as_deref() {
-        Some(sync) if sync.is_leading && lacks_replicas(server) && now.since(sync.began_at) < timeout_us(server) => {
+        Some(sync)
+            if sync.is_leading && lacks_replicas(server) && now.since(sync.began_at) < timeout_us(&server.config) =>
+        {
             MonoTime(0)
         }
         Some(sync) if sync.is_leading && server.keeps(Rule::Lease) => sync.members.lease_until(),
@@ -362,7 +366,7 @@ pub(super) fn update_admission(server: &mut Server, now: MonoTime) {
     let cannot_ask = !server.persistence.has_started || server.cluster.as_deref().is_some_and(is_isolated);
     let (lacks_replicas, frozen, epoch) =
         (lacks_replicas(server), slot_transfer::frozen_slots(server), server.propagation.epoch());
-    let (timeout_us, waits_out_leases) = (timeout_us(server), server.keeps(Rule::WaitOutLease));
+    let (timeout_us, waits_out_leases) = (timeout_us(&server.config), server.keeps(Rule::WaitOutLease));
     let is_unsupported =
         is_master && !holds && voting::electors(server, now).iter().any(|elector| elector.is_unsupported);
     let is_enabled = server.config.sync_replication;
@@ -401,7 +405,7 @@ pub(super) fn update_admission(server: &mut Server, now: MonoTime) {
         sync.admission.refusal = None;
     }
     if std::mem::take(&mut sync.admission.has_postponed) {
-        wake::resume_paused(server);
+        wake::resume_paused(&mut server.clients, &mut server.unblocked);
     }
     if held_before != holds {
         aof::follow(server);
@@ -423,7 +427,7 @@ pub fn yield_if_behind(server: &mut Server, client: ClientId, replid: &[u8], nex
     let is_ahead = replid == replication.replid2.as_bytes() && next_offset > replication.second_repl_offset;
     if sync.may_be_restored && is_member && is_ahead && replication.master.is_none() {
         log::warning("An in-sync replica has more data than this master has loaded; this node leaves the in-sync set");
-        super::replica::leave_set(server);
+        super::replica::leave_set(&mut SyncContext::of(server));
         super::follow_role(server);
     }
 }
@@ -444,7 +448,7 @@ pub fn check_shard(server: &mut Server, client: ClientId, shard: &[u8]) -> Resul
     };
     if let Some(promised) = promised.filter(|_| server.config.sync_replication && sync.stored.own().record.is_none()) {
         sync.is_starting = true;
-        voting::merge_own(server, &Register { promised, record: None });
+        voting::merge_own(server.sync_replication.as_deref_mut(), &Register { promised, record: None });
         update_admission(server, server.now.mono);
     }
     Err(other_shard())
@@ -458,31 +462,31 @@ fn other_shard() -> CommandError {
 ///
 /// # Errors
 /// If this node may lack acknowledged writes, so that the sync could destroy the last copy of them.
-pub fn check_sync(server: &mut Server, client: ClientId) -> Result<(), CommandError> {
-    let introduction = server.replication.replicas.get(client.0).and_then(|replica| replica.introduction.clone());
+pub fn check_sync(cx: &mut SyncContext<'_>, client: ClientId) -> Result<(), CommandError> {
+    let introduction = cx.replication.replicas.get(client.0).and_then(|replica| replica.introduction.clone());
     let member = introduction.filter(|introduction| !introduction.shard.is_empty());
-    let Some(sync) = server.sync_replication.as_deref_mut().filter(|sync| sync.admission.is_limited) else {
+    let Some(sync) = cx.sync_replication.as_deref_mut().filter(|sync| sync.admission.is_limited) else {
         return Ok(());
     };
     let mut is_superseded = false;
     if let Some(member) = member.as_ref().filter(|member| member.shard == sync.stored.shard) {
         sync.follower.release(member.copy, member.promised);
         if member.is_eligible && sync.record().is_some_and(|record| record.has_member(member.copy)) {
-            sync.timers.member_seen_at = server.now.mono;
+            sync.timers.member_seen_at = cx.now.mono;
         }
         is_superseded = sync.proposer.term().is_some_and(|term| member.promised > term);
         sync.wake();
-        voting::merge_own(server, &Register { promised: member.promised, record: None });
+        voting::merge_own(cx.sync_replication.as_deref_mut(), &Register { promised: member.promised, record: None });
     }
-    let Some(sync) = server.sync_replication.as_deref() else { return Ok(()) };
+    let Some(sync) = cx.sync_replication.as_deref() else { return Ok(()) };
     let may_sync = match sync.record() {
         Some(_) => sync.is_leading && !is_superseded,
         // The replica knows of a record that this node has not found yet, unless that has been retired.
         None => sync.admission.is_open && (member.is_none() || sync.stored.own().record.is_some()),
     };
-    let is_sponsored = sync.sponsor.is_some_and(|(sponsor, heard_at)| {
-        heard_at >= server.now.mono && Some(sponsor.promised) == sync.proposer.term()
-    });
+    let is_sponsored = sync
+        .sponsor
+        .is_some_and(|(sponsor, heard_at)| heard_at >= cx.now.mono && Some(sponsor.promised) == sync.proposer.term());
     if may_sync {
         Ok(())
     } else if is_sponsored || sync.admission.refusal.is_none() && !sync.admission.is_open {

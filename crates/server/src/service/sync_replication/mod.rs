@@ -4,6 +4,7 @@
 //! Deliberately absent: the protocol's state machines (`replication::sync_replication`), and the gate for requests
 //! (`dispatch::sync_replication_gate`). Called by `node`, `commands`, and the services above it.
 
+mod context;
 pub mod master;
 pub mod open_slots;
 pub(crate) mod proof;
@@ -14,12 +15,14 @@ mod status;
 pub mod transfer;
 pub mod voting;
 
+pub use context::SyncContext;
+
 use crate::base::log;
 use crate::base::time::MonoTime;
 use crate::replication::sync_replication::{HEARTBEAT_US, Rule};
 use crate::resp::CommandError;
-use crate::server::Server;
 use crate::server::sync_replication::{State, SyncReplication};
+use crate::server::{DebugSwitches, Server};
 
 use crate::dispatch::unsynced;
 
@@ -41,7 +44,7 @@ pub fn wakes_at(server: &Server) -> Option<MonoTime> {
 }
 
 pub(super) fn step(server: &mut Server, now: MonoTime) {
-    voting::follow_shard(server);
+    voting::follow_shard(&mut SyncContext::of(server));
     let takes_part = server.sentinel.is_none() && (server.config.sync_replication || server.has_in_sync_set());
     let Some(sync) = server.sync_replication.as_deref_mut() else { return };
     sync.timers.step_at = now.plus_us(if takes_part { HEARTBEAT_US } else { VOTER_STEP_US });
@@ -49,27 +52,27 @@ pub(super) fn step(server: &mut Server, now: MonoTime) {
         sync.members.excuse(now);
     }
     sync.stats.begin_period_if_due(now);
-    state_file::settle(server);
+    state_file::settle(&mut SyncContext::of(server));
     voting::send_saved(server, now);
     if server.sentinel.is_none() {
-        proof::update(server, now);
+        proof::update(&mut SyncContext::of(server), now);
         if server.is_replica() {
-            replica::step(server, now)
+            replica::step(&mut SyncContext::of(server), now)
         } else {
             master::step(server, now)
         }
-        voting::ask_if_due(server, now);
-        voting::tell_cluster(server, now);
+        voting::ask_if_due(&mut SyncContext::of(server), now);
+        voting::tell_cluster(&mut SyncContext::of(server), now);
     }
-    voting::forget_orphans(server, now);
-    state_file::save_if_needed(server);
+    voting::forget_orphans(&mut SyncContext::of(server), now);
+    state_file::save_if_needed(server.sync_replication.as_deref_mut());
     voting::send_saved(server, now);
 }
 
 /// Follows the directives after CONFIG SET.
 pub fn follow_config(server: &mut Server, is_switched: bool) {
     if server.config.sync_replication && server.sentinel.is_none() {
-        state_file::open(server);
+        state_file::open(&mut SyncContext::of(server));
     }
     let now = server.now.mono;
     let Some(sync) = server.sync_replication.as_deref_mut() else { return };
@@ -90,7 +93,7 @@ pub(crate) fn follow_role(server: &mut Server) {
     if server.sync_replication.is_none() {
         return;
     }
-    voting::follow_shard(server);
+    voting::follow_shard(&mut SyncContext::of(server));
     let is_replica = server.is_replica();
     if is_replica && server.keeps(Rule::CloseUnknown) {
         unsynced::drop_uncommitted(server, "this server is no longer the master");
@@ -108,8 +111,8 @@ pub(crate) fn follow_role(server: &mut Server) {
 }
 
 /// Makes this master, or this replica once it is promoted, the only member of its shard's in-sync set.
-pub fn force(server: &mut Server) {
-    let Some(sync) = server.sync_replication.as_deref_mut().filter(|sync| sync.record().is_some()) else { return };
+pub fn force(sync: Option<&mut SyncReplication>) {
+    let Some(sync) = sync.filter(|sync| sync.record().is_some()) else { return };
     log::warning("Forced takeover of the in-sync set: acknowledged writes that this node lacks are lost");
     sync.wants_takeover = true;
     sync.wake();
@@ -142,7 +145,11 @@ pub fn is_stuck(server: &Server) -> bool {
 /// If this replica is outside its shard's in-sync set, so that only a forced takeover can promote it.
 pub fn check_member(server: &Server, remedy: &str) -> Result<(), CommandError> {
     match server.sync_replication.as_deref() {
-        Some(sync) if sync.record().is_some() && server.is_replica() && !is_member(server) => {
+        Some(sync)
+            if sync.record().is_some()
+                && server.is_replica()
+                && !is_member(server.sync_replication.as_deref(), &server.debug) =>
+        {
             Err(CommandError::err(format!(
                 "This replica is not in the in-sync set, and may lack acknowledged writes. {remedy} promotes it anyway"
             )))
@@ -152,10 +159,10 @@ pub fn check_member(server: &Server, remedy: &str) -> Result<(), CommandError> {
 }
 
 /// Does the newest record that this node knows list its copy of the data?
-pub(crate) fn is_member(server: &Server) -> bool {
-    let Some(sync) = &server.sync_replication else { return false };
+pub(crate) fn is_member(sync: Option<&SyncReplication>, debug: &DebugSwitches) -> bool {
+    let Some(sync) = sync else { return false };
     sync.stored
         .own()
         .active()
-        .is_some_and(|record| record.has_member(sync.stored.copy) || !server.keeps(Rule::OnlyMembers))
+        .is_some_and(|record| record.has_member(sync.stored.copy) || !debug.keeps(Rule::OnlyMembers))
 }

@@ -5,15 +5,19 @@
 
 use crate::base::slot::Slot;
 use crate::base::time::MonoTime;
+use crate::cluster::Cluster;
 use crate::cluster::admin::SlotAction;
 use crate::cluster::node::{MYSELF, NodeId};
+use crate::keyspace::Keyspace;
 use crate::replication::sync_replication::HEARTBEAT_US;
 use crate::replication::sync_replication::record::{Record, Transfer, TransferStep};
 use crate::server::client::blocking::{Block, TimeoutReply};
 use crate::server::client::wake::{change_wait, unblock_client};
+use crate::server::slot_migration::SlotMoves;
 use crate::server::slot_transfer;
-use crate::server::sync_replication::SlotWait;
+use crate::server::sync_replication::{SlotWait, SyncReplication};
 use crate::server::{Client, ClientId, Server};
+use crate::service::sync_replication::SyncContext;
 
 use super::{master, voting};
 use crate::service::slot_migration;
@@ -23,13 +27,13 @@ const NAME_PREFIX: &str = "open-slot-";
 
 /// Begins the transfer if this SETSLOT completes such a migration. Returns how the client waits.
 pub fn begin(
-    server: &mut Server,
+    cx: &mut SyncContext<'_>,
     client: ClientId,
     slot: Slot,
     action: SlotAction,
     timeout_ms: u64,
 ) -> Option<Box<Block>> {
-    let (cluster, SlotAction::Node(to)) = (server.cluster.as_deref()?, action) else { return None };
+    let (cluster, SlotAction::Node(to)) = (cx.cluster.as_deref()?, action) else { return None };
     let (nodes, owner) = (cluster.nodes(), cluster.nodes().owner(slot)?);
     let peer = match (owner, to) {
         (MYSELF, _) => cluster.migrating_to(slot).filter(|target| nodes.find(&target.id) == Some(to)).map(|_| to)?,
@@ -37,14 +41,14 @@ pub fn begin(
         _ => return None,
     };
     let (peer, shard) = (nodes.get(peer)?.id, nodes.get(to)?.shard_id);
-    if !slot_transfer::is_recorded(server, &peer) {
+    if !slot_transfer::is_recorded(cx.sync_replication.as_deref(), cx.cluster.as_deref(), cx.config, cx.debug, &peer) {
         return None;
     }
     if owner == MYSELF {
-        handle_request(server, &peer, slot);
+        handle_request(cx, &peer, slot);
     }
-    let patience_ms = master::patience_us(server) / 1000;
-    let sync = server.sync_replication.as_deref_mut()?;
+    let patience_ms = master::patience_us(cx.config) / 1000;
+    let sync = cx.sync_replication.as_deref_mut()?;
     sync.transfers.waits.push(SlotWait { client, slot, shard, request_at: MonoTime(0) });
     sync.wake();
     let timeout_ms = if timeout_ms == 0 { 0 } else { timeout_ms.saturating_add(patience_ms) };
@@ -52,25 +56,32 @@ pub fn begin(
 }
 
 /// Notes, on the source, that a master is to get this slot.
-pub(super) fn handle_request(server: &mut Server, target: &NodeId, slot: Slot) {
-    let Some(shard) = slot_transfer::shard_of(server, target).filter(|_| slot_transfer::is_recorded(server, target))
-    else {
+pub(super) fn handle_request(cx: &mut SyncContext<'_>, target: &NodeId, slot: Slot) {
+    let Some(shard) = slot_transfer::shard_of(cx.cluster.as_deref(), target).filter(|_| {
+        slot_transfer::is_recorded(cx.sync_replication.as_deref(), cx.cluster.as_deref(), cx.config, cx.debug, target)
+    }) else {
         return;
     };
-    if let Some(sync) = server.sync_replication.as_deref_mut() {
+    if let Some(sync) = cx.sync_replication.as_deref_mut() {
         sync.transfers.requested.insert(slot, shard);
         sync.wake();
     }
 }
 
 /// The entries for requested slots that `record` lacks. A request is dropped once it is listed, or if its slot cannot leave.
-pub(super) fn new_offers(server: &mut Server, record: &Record) -> Vec<Transfer> {
-    let Some(sync) = server.sync_replication.as_deref_mut() else { return Vec::new() };
+pub(super) fn new_offers(
+    slot_moves: &SlotMoves,
+    mut sync_replication: Option<&mut SyncReplication>,
+    keyspace: &Keyspace,
+    cluster: Option<&Cluster>,
+    record: &Record,
+) -> Vec<Transfer> {
+    let Some(sync) = sync_replication.as_deref_mut() else { return Vec::new() };
     let (mut requested, own) = (std::mem::take(&mut sync.transfers.requested), sync.stored.shard.clone());
     requested.retain(|slot, peer| {
         *peer != own
             && !record.transfers.iter().any(|transfer| slot_transfer::slots_of(transfer).has(*slot))
-            && may_leave(server, *slot, peer)
+            && may_leave(slot_moves, keyspace, cluster, *slot, peer)
     });
     let offer = |(slot, peer): (&Slot, &String)| Transfer {
         name: format!("{NAME_PREFIX}{slot}-{own}-{}-{}", record.version.term.number, record.version.serial),
@@ -79,19 +90,19 @@ pub(super) fn new_offers(server: &mut Server, record: &Record) -> Vec<Transfer> 
         step: TransferStep::Offered,
     };
     let offers = requested.iter().map(offer).collect();
-    if let Some(sync) = server.sync_replication.as_deref_mut() {
+    if let Some(sync) = sync_replication.as_deref_mut() {
         sync.transfers.requested = requested;
     }
     offers
 }
 
 /// Is this an empty slot of this master, whose keys have not moved to any other shard?
-fn may_leave(server: &Server, slot: Slot, peer: &str) -> bool {
-    let Some(cluster) = &server.cluster else { return false };
+fn may_leave(slot_moves: &SlotMoves, keyspace: &Keyspace, cluster: Option<&Cluster>, slot: Slot, peer: &str) -> bool {
+    let Some(cluster) = cluster else { return false };
     cluster.nodes().owner(slot) == Some(MYSELF)
         && cluster.migrating_to(slot).is_none_or(|target| target.shard_id.as_str() == peer)
-        && server.slot_moves.exports.is_empty()
-        && !slot_migration::has_keys(server, slot)
+        && slot_moves.exports.is_empty()
+        && !slot_migration::has_keys(keyspace, slot)
 }
 
 /// Is this the offer of a slot that this master is importing key by key?
@@ -122,7 +133,7 @@ pub(crate) fn step(server: &mut Server, now: MonoTime) {
         if myself.shard_id == wait.shard && now >= wait.request_at {
             let source = owner.id;
             wait.request_at = now.plus_us(HEARTBEAT_US);
-            voting::request_slot(server, &source, wait.slot);
+            voting::request_slot(&mut SyncContext::of(server), &source, wait.slot);
         }
         true
     });

@@ -14,6 +14,7 @@ use crate::persistence::last_run::fingerprint;
 use crate::replication::sync_replication::stored::{AofMark, Proof};
 use crate::server::Server;
 use crate::server::sync_replication::{DataClaim, SyncReplication};
+use crate::service::sync_replication::SyncContext;
 
 use crate::service::decoder;
 
@@ -28,14 +29,14 @@ pub(super) fn is_always(config: &Config) -> bool {
 }
 
 /// Does this node acknowledge only what it has fsynced?
-pub(super) fn fsyncs(server: &Server) -> bool {
-    is_always(&server.config) && server.persistence.aof.state == AofState::On
+pub(super) fn fsyncs(aof: &Aof, config: &Config) -> bool {
+    is_always(config) && aof.state == AofState::On
 }
 
 /// Would a restart draw the right conclusion about a write that this node acknowledges now?
-pub(super) fn may_acknowledge(server: &Server) -> bool {
-    let Some(sync) = &server.sync_replication else { return false };
-    let expected = if fsyncs(server) { DataClaim::Fsynced(sync.stored.copy) } else { DataClaim::Nothing };
+pub(super) fn may_acknowledge(sync: Option<&SyncReplication>, aof: &Aof, config: &Config) -> bool {
+    let Some(sync) = sync else { return false };
+    let expected = if fsyncs(aof, config) { DataClaim::Fsynced(sync.stored.copy) } else { DataClaim::Nothing };
     !sync.awaits_nodes_conf && sync.saving.claims.iter().all(|(_, claim)| *claim == expected)
 }
 
@@ -43,14 +44,15 @@ pub(super) fn may_acknowledge(server: &Server) -> bool {
 pub(crate) fn claims_too_much(server: &Server) -> bool {
     let claims_fsync =
         |sync: &SyncReplication| sync.saving.claims.iter().any(|(_, claim)| matches!(claim, DataClaim::Fsynced(_)));
-    server.sync_replication.as_deref().is_some_and(claims_fsync) && !fsyncs(server)
+    server.sync_replication.as_deref().is_some_and(claims_fsync) && !fsyncs(&server.persistence.aof, &server.config)
 }
 
 /// Brings the proof in line with the persistence that is in force.
-pub(super) fn update(server: &mut Server, now: MonoTime) {
-    let is_wanted = fsyncs(server) && (server.config.sync_replication || server.has_in_sync_set());
-    let aof = &server.persistence.aof;
-    let Some(sync) = server.sync_replication.as_deref_mut().filter(|_| server.persistence.has_started) else { return };
+pub(super) fn update(cx: &mut SyncContext<'_>, now: MonoTime) {
+    let is_wanted = fsyncs(&cx.persistence.aof, cx.config)
+        && (cx.config.sync_replication || cx.sync_replication.as_deref().is_some_and(SyncReplication::has_in_sync_set));
+    let aof = &cx.persistence.aof;
+    let Some(sync) = cx.sync_replication.as_deref_mut().filter(|_| cx.persistence.has_started) else { return };
     let (saving, proof) = (&mut sync.saving, &mut sync.stored.proof);
     if !is_wanted {
         saving.next_mark = None;
@@ -59,11 +61,11 @@ pub(super) fn update(server: &mut Server, now: MonoTime) {
     }
     let has_proof = matches!(proof, Some(Proof::AofAlways(_)));
     if saving.next_mark.is_none() && (!has_proof || now.since(saving.marked_at) >= MARK_US) {
-        saving.next_mark = mark(aof).map(|mark| (server.propagation.epoch(), mark));
+        saving.next_mark = mark(aof).map(|mark| (cx.propagation.epoch(), mark));
     }
     let is_synced = |epoch: CommitEpoch| {
         aof.released >= epoch
-            || !aof.unsynced && aof.syncing_since.is_none() && aof.is_released(epoch, server.propagation.ended_epoch())
+            || !aof.unsynced && aof.syncing_since.is_none() && aof.is_released(epoch, cx.propagation.ended_epoch())
     };
     if let Some((_, mark)) = saving.next_mark.take_if(|(epoch, _)| aof.trust == Trust::Good && is_synced(*epoch)) {
         saving.marked_at = now;
@@ -84,11 +86,11 @@ fn base_seq(manifest: &Manifest) -> u64 {
 }
 
 /// The proof for the files that a shutdown leaves.
-pub(super) fn at_shutdown(server: &Server, has_saved: bool) -> Option<Proof> {
-    if server.config.appendonly {
-        return mark(&server.persistence.aof).map(Proof::AofClosed);
+pub(super) fn at_shutdown(cx: &SyncContext<'_>, has_saved: bool) -> Option<Proof> {
+    if cx.config.appendonly {
+        return mark(&cx.persistence.aof).map(Proof::AofClosed);
     }
-    has_saved.then(|| fingerprint(&*server.host.disk(), &decoder::rdb_path(server))).flatten().map(Proof::RdbSaved)
+    has_saved.then(|| fingerprint(&*cx.host.disk(), &decoder::rdb_path(cx.config))).flatten().map(Proof::RdbSaved)
 }
 
 /// Are the files that this process is about to load the ones of this proof?
@@ -101,6 +103,8 @@ pub(super) fn holds(server: &Server, proof: &Proof) -> bool {
     match proof {
         Proof::AofAlways(mark) => loads_aof && found >= *mark,
         Proof::AofClosed(mark) => loads_aof && found >= *mark && found.base_seq == mark.base_seq,
-        Proof::RdbSaved(saved) => !loads_aof && fingerprint(&*disk, &decoder::rdb_path(server)).as_ref() == Some(saved),
+        Proof::RdbSaved(saved) => {
+            !loads_aof && fingerprint(&*disk, &decoder::rdb_path(&server.config)).as_ref() == Some(saved)
+        }
     }
 }

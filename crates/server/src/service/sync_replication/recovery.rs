@@ -8,11 +8,14 @@
 use crate::base::commit::ReplOffset;
 use crate::base::crc::crc64;
 use crate::base::time::MonoTime;
+use crate::cluster::Cluster;
 use crate::cluster::node::NodeId;
 use crate::replication::replicas::Replica;
 use crate::replication::sync_replication::follower::Follower;
 use crate::replication::sync_replication::proposer::Sponsor;
-use crate::server::{ClientId, Server};
+use crate::server::sync_replication::SyncReplication;
+use crate::server::{ClientId, DebugSwitches, Server};
+use crate::service::sync_replication::SyncContext;
 
 use super::voting;
 use crate::service::event::Event;
@@ -29,10 +32,10 @@ pub fn handle_psync(server: &mut Server, client: ClientId, replid: &str, offset:
     let member = introduction.filter(|member| member.shard == sync.stored.shard && is_listed(member.copy))?;
     let now = MonoTime(server.host.mono_us());
     if member.is_eligible {
-        postpone(server, now.plus_us(MEMBER_SILENCE_US));
+        postpone(server.sync_replication.as_deref_mut(), now.plus_us(MEMBER_SILENCE_US));
         return None;
     }
-    if member.sponsored_slots != Some(slots_checksum(server))
+    if member.sponsored_slots != Some(slots_checksum(server.cluster.as_deref()))
         || now < sync.timers.recovery_at
         || !is_needed(server, now)
     {
@@ -59,21 +62,23 @@ pub fn handle_psync(server: &mut Server, client: ClientId, replid: &str, offset:
 fn is_needed(server: &Server, now: MonoTime) -> bool {
     server.config.sync_replication
         && server.shutdown_wait.is_none()
-        && voting::is_excluded(server)
-        && voting::is_endorsed(server, now)
+        && voting::is_excluded(server.sync_replication.as_deref(), &server.replication, &server.debug)
+        && voting::is_endorsed(server.sync_replication.as_deref(), server.cluster.as_deref(), now)
 }
 
-fn postpone(server: &mut Server, until: MonoTime) {
-    server.sync_replication.iter_mut().for_each(|sync| sync.timers.recovery_at = sync.timers.recovery_at.max(until));
+fn postpone(mut sync: Option<&mut SyncReplication>, until: MonoTime) {
+    sync.iter_mut().for_each(|sync| sync.timers.recovery_at = sync.timers.recovery_at.max(until));
 }
 
 /// The member that has recently shown that this master has its data. Called in each step of a master.
-pub(super) fn poll_sponsor(server: &mut Server, now: MonoTime) -> Option<Sponsor> {
+pub(super) fn poll_sponsor(cx: &mut SyncContext<'_>, now: MonoTime) -> Option<Sponsor> {
     // Besides this master's former copy and the sponsor, the set may have a member that can be promoted.
-    if server.sync_replication.as_ref()?.record()?.members.len() > 2 && !voting::is_excluded(server) {
-        postpone(server, now.plus_us(MEMBER_SILENCE_US));
+    if cx.sync_replication.as_ref()?.record()?.members.len() > 2
+        && !voting::is_excluded(cx.sync_replication.as_deref(), cx.replication, cx.debug)
+    {
+        postpone(cx.sync_replication.as_deref_mut(), now.plus_us(MEMBER_SILENCE_US));
     }
-    let (sponsor, heard_at) = server.sync_replication.as_ref()?.sponsor?;
+    let (sponsor, heard_at) = cx.sync_replication.as_ref()?.sponsor?;
     (now.since(heard_at) < MEMBER_SILENCE_US).then_some(sponsor)
 }
 
@@ -89,30 +94,34 @@ fn address_of(server: &Server, client: ClientId, replica: &Replica) -> (String, 
 
 /// The slots for which this replica can sponsor a master. Its promise must be on disk, and the master would not learn of
 /// open slots.
-pub(super) fn sponsored_slots(server: &Server) -> Option<u64> {
-    let saving = &server.sync_replication.as_ref()?.saving;
+pub(super) fn sponsored_slots(
+    sync_replication: Option<&SyncReplication>,
+    cluster: Option<&Cluster>,
+    debug: &DebugSwitches,
+) -> Option<u64> {
+    let saving = &sync_replication?.saving;
     let is_saved = !saving.is_needed && saving.file.written() >= saving.registers_number;
-    let has_open_slots = server.cluster.as_ref().is_some_and(|cluster| cluster.has_open_slots() != (false, false));
-    (is_saved && super::is_member(server) && !has_open_slots).then(|| slots_checksum(server))
+    let has_open_slots = cluster.is_some_and(|cluster| cluster.has_open_slots() != (false, false));
+    (is_saved && super::is_member(sync_replication, debug) && !has_open_slots).then(|| slots_checksum(cluster))
 }
 
 /// Identifies the slots of this node's shard. A master with an outdated nodes.conf would delete the keys of newer slots.
-fn slots_checksum(server: &Server) -> u64 {
-    let nodes = server.cluster.as_ref().map(|cluster| cluster.nodes());
+fn slots_checksum(cluster: Option<&Cluster>) -> u64 {
+    let nodes = cluster.map(|cluster| cluster.nodes());
     nodes.and_then(|nodes| nodes.get(nodes.my_master()?)).map_or(0, |master| crc64(0, master.slots.as_bytes()))
 }
 
 /// Is this client a master that recovers from this member? It then gets the data although this replica's link is down.
-pub fn admit_master(server: &mut Server, client: ClientId) -> bool {
-    let Some((sync, requester)) = server.sync_replication.as_deref().zip(server.replication.replicas.get(client.0))
-    else {
+pub fn admit_master(cx: &mut SyncContext<'_>, client: ClientId) -> bool {
+    let Some((sync, requester)) = cx.sync_replication.as_deref().zip(cx.replication.replicas.get(client.0)) else {
         return false;
     };
     let is_same_shard = requester.introduction.as_ref().is_some_and(|master| master.shard == sync.stored.shard);
-    let is_admitted = requester.offers.is_recovering && is_same_shard && super::is_member(server);
+    let is_admitted =
+        requester.offers.is_recovering && is_same_shard && super::is_member(cx.sync_replication.as_deref(), cx.debug);
     if is_admitted {
         // The next PSYNC must name the history under which the data are sent.
-        (server.replication.has_history, server.replication.restored_db) = (true, None);
+        (cx.replication.has_history, cx.replication.restored_db) = (true, None);
     }
     is_admitted
 }

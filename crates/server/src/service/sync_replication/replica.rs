@@ -2,10 +2,14 @@
 
 use crate::base::link::LinkId;
 use crate::base::time::MonoTime;
+use crate::cluster::Cluster;
+use crate::config::Config;
 use crate::replication::sync_replication::HEARTBEAT_US;
 use crate::replication::sync_replication::record::CopyId;
 use crate::replication::sync_replication::wire::{Ack, Heartbeat, Introduction};
-use crate::server::Server;
+use crate::server::DebugSwitches;
+use crate::server::sync_replication::SyncReplication;
+use crate::service::sync_replication::SyncContext;
 
 use super::{proof, recovery, state_file, status, voting};
 
@@ -16,61 +20,67 @@ const SURVEY_TRUST_US: u64 = 2_000_000;
 /// A restarted replica that has heard its master for so long no longer depends on the files that it loaded.
 const CAUGHT_UP_US: u64 = 10_000_000;
 
-pub(super) fn step(server: &mut Server, now: MonoTime) {
-    let must_ask = !hears_master(server, now) && server.has_in_sync_set();
-    let Some(sync) = server.sync_replication.as_deref_mut() else { return };
+pub(super) fn step(cx: &mut SyncContext<'_>, now: MonoTime) {
+    let must_ask =
+        !hears_master(cx, now) && cx.sync_replication.as_deref().is_some_and(SyncReplication::has_in_sync_set);
+    let Some(sync) = cx.sync_replication.as_deref_mut() else { return };
     sync.may_be_restored &= must_ask || now.since(sync.began_at) < CAUGHT_UP_US;
     if must_ask {
         sync.proposer.begin_asking(now);
     } else {
         sync.proposer.stop_asking();
     }
-    status::update_replica(server, now);
+    status::update_replica(cx, now);
 }
 
-fn hears_master(server: &Server, now: MonoTime) -> bool {
-    let link =
-        server.replication.master.as_ref().filter(|master| master.is_up()).and_then(|master| master.ack_link.link);
-    let heard_at = server.sync_replication.as_ref().and_then(|sync| sync.follower.heard_on(link));
+fn hears_master(cx: &SyncContext<'_>, now: MonoTime) -> bool {
+    let link = cx.replication.master.as_ref().filter(|master| master.is_up()).and_then(|master| master.ack_link.link);
+    let heard_at = cx.sync_replication.as_ref().and_then(|sync| sync.follower.heard_on(link));
     heard_at.is_some_and(|at| now.since(at) < HEARTBEAT_TRUST_US)
 }
 
 /// Does the master or a quorum confirm that this replica is in the in-sync set? None while neither has answered.
 ///
 /// This only keeps a useless candidate out of elections. A promoted replica checks again when it takes the record.
-pub(super) fn membership(server: &Server, now: MonoTime) -> Option<bool> {
-    let sync = server.sync_replication.as_deref().filter(|_| server.persistence.has_started)?;
+pub(super) fn membership(cx: &SyncContext<'_>, now: MonoTime) -> Option<bool> {
+    let sync = cx.sync_replication.as_deref().filter(|_| cx.persistence.has_started)?;
     let record = sync.record()?;
     let is_recent = sync.proposer.has_heard(record, MonoTime(now.0.saturating_sub(SURVEY_TRUST_US)));
-    (hears_master(server, now) || is_recent && sync.proposer.has_surveyed(record)).then(|| super::is_member(server))
+    (hears_master(cx, now) || is_recent && sync.proposer.has_surveyed(record))
+        .then(|| super::is_member(cx.sync_replication.as_deref(), cx.debug))
 }
 
 /// The capability by which this replica offers to take part, whatever its own `sync-replication` says.
-pub(crate) fn introduction(server: &Server, stream_token: String) -> Introduction {
-    let Some(sync) = server.sync_replication.as_ref().filter(|sync| sync.record().is_some()) else {
+pub(crate) fn introduction(
+    sync_replication: Option<&SyncReplication>,
+    cluster: Option<&Cluster>,
+    config: &Config,
+    debug: &DebugSwitches,
+    stream_token: String,
+) -> Introduction {
+    let Some(sync) = sync_replication.filter(|sync| sync.record().is_some()) else {
         return Introduction { stream_token, ..Introduction::default() };
     };
-    let (stored, config) = (&sync.stored, &server.config);
-    let is_eligible =
-        if server.cluster.is_some() { !config.cluster_replica_no_failover } else { config.replica_priority > 0 };
+    let stored = &sync.stored;
+    let is_eligible = if cluster.is_some() { !config.cluster_replica_no_failover } else { config.replica_priority > 0 };
     Introduction {
         stream_token,
         shard: stored.shard.clone(),
         copy: stored.copy,
         promised: stored.own().promised,
         is_eligible,
-        sponsored_slots: recovery::sponsored_slots(server),
+        sponsored_slots: recovery::sponsored_slots(sync_replication, cluster, debug),
     }
 }
 
 /// Handles a heartbeat that came on the acknowledgement link.
-pub(crate) fn handle_heartbeat(server: &mut Server, link: LinkId, heartbeat: Heartbeat) {
-    state_file::open(server);
-    let now = MonoTime(server.host.mono_us());
-    let Some(sync) = server.sync_replication.as_deref_mut() else { return };
+pub(crate) fn handle_heartbeat(cx: &mut SyncContext<'_>, link: LinkId, heartbeat: Heartbeat) {
+    state_file::open(cx);
+    let now = MonoTime(cx.host.mono_us());
+    let Some(sync) = cx.sync_replication.as_deref_mut() else { return };
     if heartbeat.shard != sync.stored.shard {
         // In a cluster the bus is about to announce the master's shard.
-        if server.cluster.is_some() {
+        if cx.cluster.is_some() {
             return;
         }
         voting::join_shard(sync, heartbeat.shard);
@@ -80,47 +90,50 @@ pub(crate) fn handle_heartbeat(server: &mut Server, link: LinkId, heartbeat: Hea
     if is_news {
         sync.wake();
     }
-    voting::merge_own(server, &heartbeat.register);
+    voting::merge_own(cx.sync_replication.as_deref_mut(), &heartbeat.register);
 }
 
 /// The acknowledgement to send, if one is due.
-pub fn poll_ack(server: &mut Server) -> Option<Ack> {
-    let saving = &server.sync_replication.as_ref().filter(|_| !server.replication.has_failed_command)?.saving;
-    let link = server.replication.master.as_ref().filter(|master| master.is_up())?.ack_link.link?;
+pub fn poll_ack(cx: &mut SyncContext<'_>) -> Option<Ack> {
+    let saving = &cx.sync_replication.as_ref().filter(|_| !cx.replication.has_failed_command)?.saving;
+    let link = cx.replication.master.as_ref().filter(|master| master.is_up())?.ack_link.link?;
     // A member must know after a restart that its shard has a record.
     let is_saved = saving.file.written() > 0;
-    if !is_saved || !proof::may_acknowledge(server) || proof::is_always(&server.config) && !proof::fsyncs(server) {
+    if !is_saved
+        || !proof::may_acknowledge(cx.sync_replication.as_deref(), &cx.persistence.aof, cx.config)
+        || proof::is_always(cx.config) && !proof::fsyncs(&cx.persistence.aof, cx.config)
+    {
         return None;
     }
-    let offset = match proof::fsyncs(server) {
-        true => server.replication.fsynced_offset(server.persistence.aof.synced_offset),
-        false => server.replication.offset(),
+    let offset = match proof::fsyncs(&cx.persistence.aof, cx.config) {
+        true => cx.replication.fsynced_offset(cx.persistence.aof.synced_offset),
+        false => cx.replication.offset(),
     };
-    let sync = server.sync_replication.as_deref_mut()?;
+    let sync = cx.sync_replication.as_deref_mut()?;
     sync.follower.poll_ack(link, sync.stored.copy, sync.stored.own().promised, offset)
 }
 
 /// Leaves the in-sync set, because this node's data are about to be replaced.
-pub(crate) fn discard_copy(server: &mut Server) {
-    server.replication.has_failed_command = false;
-    leave_set(server);
-    let may_change_shard = server.cluster.is_none() && !server.is_recovering();
-    if let Some(sync) = server.sync_replication.as_deref_mut().filter(|_| may_change_shard) {
+pub(crate) fn discard_copy(cx: &mut SyncContext<'_>) {
+    cx.replication.has_failed_command = false;
+    leave_set(cx);
+    let may_change_shard = cx.cluster.is_none() && !cx.replication.is_recovering();
+    if let Some(sync) = cx.sync_replication.as_deref_mut().filter(|_| may_change_shard) {
         // The new data may be of a master without an in-sync set. Any other master's heartbeats name its shard.
-        voting::join_shard(sync, server.rng.hex_digits(40));
+        voting::join_shard(sync, cx.rng.hex_digits(40));
     }
 }
 
 /// Leaves the in-sync set until the next full sync, because this node's data may differ from its master's.
-pub(crate) fn note_failed_command(server: &mut Server) {
-    if !std::mem::replace(&mut server.replication.has_failed_command, true) {
-        leave_set(server);
+pub(crate) fn note_failed_command(cx: &mut SyncContext<'_>) {
+    if !std::mem::replace(&mut cx.replication.has_failed_command, true) {
+        leave_set(cx);
     }
 }
 
-pub(crate) fn leave_set(server: &mut Server) {
-    if let Some(sync) = server.sync_replication.as_deref_mut() {
-        (sync.stored.copy, sync.stored.proof) = (CopyId(server.rng.next_u64()), None);
+pub(crate) fn leave_set(cx: &mut SyncContext<'_>) {
+    if let Some(sync) = cx.sync_replication.as_deref_mut() {
+        (sync.stored.copy, sync.stored.proof) = (CopyId(cx.rng.next_u64()), None);
         (sync.saving.is_needed, sync.saving.next_mark, sync.may_be_restored) = (true, None, false);
         sync.wake();
     }

@@ -12,6 +12,7 @@ use crate::replication::sync_replication::record::{CopyId, StoreId};
 use crate::replication::sync_replication::stored::{Proof, Stored};
 use crate::server::Server;
 use crate::server::sync_replication::{DataClaim, Saving, SyncReplication};
+use crate::service::sync_replication::SyncContext;
 
 use super::proof;
 
@@ -32,7 +33,7 @@ impl Saving {
 /// # Errors
 /// If the file cannot be read or understood.
 pub(crate) fn open_at_start(server: &mut Server) -> Result<(), String> {
-    let path = path(server);
+    let path = path(&SyncContext::of(server));
     let remedy = "Delete the file to start as a new voter that is outside the in-sync set";
     let mut stored = match disk::read_all(&*server.host.disk(), &path) {
         Ok(text) => Stored::parse(&text).map_err(|why| format!("{} is corrupt: {why}. {remedy}", path.display()))?,
@@ -50,26 +51,26 @@ pub(crate) fn open_at_start(server: &mut Server) -> Result<(), String> {
         }
         (stored.copy, stored.proof) = (CopyId(server.rng.next_u64()), None);
     }
-    install(server, stored, claim)?;
+    install(&mut SyncContext::of(server), stored, claim)?;
     super::follow_role(server);
     Ok(())
 }
 
 /// Creates the state, unless it exists.
-pub(super) fn open(server: &mut Server) {
-    if server.sync_replication.is_some() {
+pub(super) fn open(cx: &mut SyncContext<'_>) {
+    if cx.sync_replication.is_some() {
         return;
     }
-    let rng = &mut server.rng;
+    let rng = &mut *cx.rng;
     let stored = Stored::new(StoreId(rng.next_u64()), CopyId(rng.next_u64()), rng.hex_digits(40));
-    if let Err(why) = install(server, stored, DataClaim::Nothing) {
+    if let Err(why) = install(cx, stored, DataClaim::Nothing) {
         log::warning(&why);
     }
 }
 
-fn install(server: &mut Server, stored: Stored, on_disk: DataClaim) -> Result<(), String> {
-    let (path, now) = (path(server), server.now.mono);
-    let file = StateFile::open(&mut *server.host, "sync-state", path, "Changes of in-sync sets").map_err(|error| {
+fn install(cx: &mut SyncContext<'_>, stored: Stored, on_disk: DataClaim) -> Result<(), String> {
+    let (path, now) = (path(cx), cx.now.mono);
+    let file = StateFile::open(cx.host, "sync-state", path, "Changes of in-sync sets").map_err(|error| {
         format!("Cannot start the thread for the state of synchronous replication: {}", reason(&error))
     })?;
     let saving = Saving {
@@ -81,7 +82,7 @@ fn install(server: &mut Server, stored: Stored, on_disk: DataClaim) -> Result<()
         next_mark: None,
         marked_at: now,
     };
-    server.sync_replication = Some(Box::new(SyncReplication {
+    *cx.sync_replication = Some(Box::new(SyncReplication {
         follower: if stored.own().active().is_some() { Follower::after_restart(now) } else { Follower::default() },
         stored,
         saving,
@@ -98,7 +99,7 @@ fn install(server: &mut Server, stored: Stored, on_disk: DataClaim) -> Result<()
         wants_takeover: false,
         sponsor: None,
         failed_source: None,
-        is_starting: !server.persistence.has_started,
+        is_starting: !cx.persistence.has_started,
         may_be_restored: matches!(on_disk, DataClaim::Fsynced(_)),
         has_changed_slots: false,
         awaits_nodes_conf: false,
@@ -108,21 +109,21 @@ fn install(server: &mut Server, stored: Stored, on_disk: DataClaim) -> Result<()
         timers: Default::default(),
         stats: Default::default(),
     }));
-    super::voting::follow_shard(server);
+    super::voting::follow_shard(cx);
     Ok(())
 }
 
 /// The file lies beside nodes.conf or sentinel.conf. Other servers may share a directory, so their port is part of the name.
-fn path(server: &Server) -> PathBuf {
-    let config = &server.config;
-    let name = if server.sentinel.is_some() {
-        format!("{}.sync", server.identity.config_file)
+fn path(cx: &SyncContext<'_>) -> PathBuf {
+    let config = cx.config;
+    let name = if cx.sentinel.is_some() {
+        format!("{}.sync", cx.identity.config_file)
     } else if config.cluster_enabled {
         format!("{}.sync", config.cluster_config_file.display())
     } else {
         format!("replication-{}.sync", if config.port == 0 { config.tls_port } else { config.port })
     };
-    server.host.disk().absolute(Path::new(&name))
+    cx.host.disk().absolute(Path::new(&name))
 }
 
 fn claim_of(stored: &Stored) -> DataClaim {
@@ -134,17 +135,17 @@ fn claim_of(stored: &Stored) -> DataClaim {
 }
 
 /// Notes which texts have been written, and repeats a write that has failed.
-pub(super) fn settle(server: &mut Server) {
-    let Some(sync) = server.sync_replication.as_deref_mut() else { return };
+pub(super) fn settle(cx: &mut SyncContext<'_>) {
+    let Some(sync) = cx.sync_replication.as_deref_mut() else { return };
     let saving = &mut sync.saving;
     while saving.has_news() {
         saving.claims.pop_front();
     }
-    saving.is_needed |= saving.file.take_retry(server.now.mono);
+    saving.is_needed |= saving.file.take_retry(cx.now.mono);
 }
 
-pub(super) fn save_if_needed(server: &mut Server) {
-    let Some(SyncReplication { saving, stored, .. }) = server.sync_replication.as_deref_mut() else { return };
+pub(super) fn save_if_needed(sync: Option<&mut SyncReplication>) {
+    let Some(SyncReplication { saving, stored, .. }) = sync else { return };
     if !std::mem::take(&mut saving.is_needed) {
         return;
     }
@@ -158,16 +159,20 @@ pub(super) fn save_if_needed(server: &mut Server) {
 }
 
 /// Records which files hold this node's data, after their last write. `has_saved`: the shutdown has saved the RDB file.
-pub(crate) fn note_shutdown(server: &mut Server, has_saved: bool) {
-    let Some(proof) = proof::at_shutdown(server, has_saved).filter(|_| server.has_in_sync_set()) else { return };
-    let Some(sync) = server.sync_replication.as_deref_mut() else { return };
+pub(crate) fn note_shutdown(cx: &mut SyncContext<'_>, has_saved: bool) {
+    let Some(proof) = proof::at_shutdown(cx, has_saved)
+        .filter(|_| cx.sync_replication.as_deref().is_some_and(SyncReplication::has_in_sync_set))
+    else {
+        return;
+    };
+    let Some(sync) = cx.sync_replication.as_deref_mut() else { return };
     (sync.stored.proof, sync.saving.is_needed) = (Some(proof), true);
-    save_if_needed(server);
-    while server
+    save_if_needed(cx.sync_replication.as_deref_mut());
+    while cx
         .sync_replication
         .as_ref()
         .is_some_and(|sync| sync.saving.file.is_written(sync.saving.file.ordered()).is_none())
     {
-        server.host.wait_for_jobs();
+        cx.host.wait_for_jobs();
     }
 }

@@ -7,6 +7,7 @@ use crate::replication::sync_replication::record::Record;
 use crate::server::Server;
 use crate::server::slot_transfer;
 use crate::server::sync_replication::{State, Status, SyncReplication};
+use crate::service::sync_replication::SyncContext;
 
 use super::{master, proof, replica, voting};
 use crate::dispatch::unsynced;
@@ -15,7 +16,8 @@ use crate::dispatch::unsynced;
 const UNANSWERED_US: u64 = 1_000_000;
 
 pub(super) fn update_master(server: &mut Server, now: MonoTime, electors: &[Elector]) {
-    let (patience_us, is_transferring) = (master::patience_us(server), slot_transfer::is_pending(server));
+    let (patience_us, is_transferring) =
+        (master::patience_us(&server.config), slot_transfer::is_pending(server.sync_replication.as_deref()));
     let Some(sync) = server.sync_replication.as_deref_mut() else { return };
     let since = &mut sync.transfers.frozen_since;
     *since = is_transferring.then(|| since.unwrap_or(now));
@@ -61,7 +63,7 @@ pub(super) fn update_master(server: &mut Server, now: MonoTime, electors: &[Elec
         unsynced::drop_uncommitted(server, "the in-sync replicas have not acknowledged its writes");
     }
     server.sync_replication.iter_mut().for_each(|sync| sync.admission.refusal.clone_from(&refusal));
-    set(server, Status { state, reason });
+    set(server.sync_replication.as_deref_mut(), Status { state, reason });
 }
 
 fn hears_voters(server: &Server, sync: &SyncReplication, record: &Record, now: MonoTime) -> bool {
@@ -90,7 +92,7 @@ fn why_blocked(server: &Server, sync: &SyncReplication, record: &Record, now: Mo
         "the state file cannot be written".to_owned()
     } else if let Some(source) = &sync.failed_source {
         format!("this master cannot copy the data of member {source}. Check masterauth and that member's log")
-    } else if voting::is_excluded(server) {
+    } else if voting::is_excluded(server.sync_replication.as_deref(), &server.replication, &server.debug) {
         format!(
             "this master may lack acknowledged writes. Waiting for a node of the in-sync set ({members}) that has its data and may be promoted; \
              {command} accepts the loss"
@@ -99,9 +101,9 @@ fn why_blocked(server: &Server, sync: &SyncReplication, record: &Record, now: Mo
         no_quorum(server)
     } else if sync.is_leading {
         format!("waiting for the in-sync set ({members})")
-    } else if !voting::is_endorsed(server, now) {
+    } else if !voting::is_endorsed(server.sync_replication.as_deref(), server.cluster.as_deref(), now) {
         "the voters do not regard this server as the master".to_owned()
-    } else if !proof::may_acknowledge(server) {
+    } else if !proof::may_acknowledge(server.sync_replication.as_deref(), &server.persistence.aof, &server.config) {
         "waiting for the disk".to_owned()
     } else {
         "taking over the in-sync set".to_owned()
@@ -119,27 +121,27 @@ fn why_inactive(server: &Server, sync: &SyncReplication, electors: &[Elector]) -
     }
 }
 
-pub(super) fn update_replica(server: &mut Server, now: MonoTime) {
-    let Some(sync) = server.sync_replication.as_deref() else { return };
-    let (state, reason) = match (sync.record(), replica::membership(server, now)) {
-        (None, _) if server.config.sync_replication => (State::Inactive, "no in-sync set is known yet".to_owned()),
+pub(super) fn update_replica(cx: &mut SyncContext<'_>, now: MonoTime) {
+    let Some(sync) = cx.sync_replication.as_deref() else { return };
+    let (state, reason) = match (sync.record(), replica::membership(cx, now)) {
+        (None, _) if cx.config.sync_replication => (State::Inactive, "no in-sync set is known yet".to_owned()),
         (None, _) => (State::Off, String::new()),
-        (Some(_), _) if server.is_recovering() => (State::Waiting, "copying the data of a member".to_owned()),
-        (Some(_), _) if server.replication.has_failed_command => {
+        (Some(_), _) if cx.replication.is_recovering() => (State::Waiting, "copying the data of a member".to_owned()),
+        (Some(_), _) if cx.replication.has_failed_command => {
             (State::OutOfSync, "a command from the master has failed here; this replica needs a full sync".to_owned())
         }
         (Some(_), Some(true)) => (State::InSync, String::new()),
-        (Some(_), None) if super::is_member(server) => {
+        (Some(_), None) if super::is_member(cx.sync_replication.as_deref(), cx.debug) => {
             (State::Waiting, "neither the master nor a majority of the voters answers".to_owned())
         }
         (Some(record), _) => (State::OutOfSync, format!("the in-sync set is {}", record.shown_members())),
     };
-    set(server, Status { state, reason });
+    set(cx.sync_replication.as_deref_mut(), Status { state, reason });
 }
 
 /// Logs a change of the status. Short waits are part of normal operation.
-fn set(server: &mut Server, status: Status) {
-    let Some(sync) = server.sync_replication.as_deref_mut() else { return };
+fn set(sync: Option<&mut SyncReplication>, status: Status) {
+    let Some(sync) = sync else { return };
     if status.state != State::Waiting && status != sync.logged_status {
         let Status { state, reason } = &status;
         match reason.as_str() {

@@ -14,16 +14,17 @@ use crate::replication::sync_replication::record::{Record, Register, Transfer, T
 use crate::server::Server;
 use crate::server::slot_migration::MoveState;
 use crate::server::slot_transfer::{is_pending, shard_of, slots_of, union};
-use crate::server::sync_replication::Recipient;
+use crate::server::sync_replication::{Recipient, SyncReplication};
+use crate::service::sync_replication::SyncContext;
 
 use super::{open_slots, voting};
-use crate::service::slot_migration::{export, import};
+use crate::service::slot_migration::{MigrationContext, export, import};
 
 const REFUSED: &str = "The target shard has refused the slots";
 
 /// Notes another shard's committed record. True if that shard waits to hear that this one has finished a transfer.
-pub(super) fn note_committed(server: &mut Server, shard: String, record: Record) -> bool {
-    let Some(sync) = server.sync_replication.as_deref_mut().filter(|sync| sync.is_leading) else { return false };
+pub(super) fn note_committed(sync: Option<&mut SyncReplication>, shard: String, record: Record) -> bool {
+    let Some(sync) = sync.filter(|sync| sync.is_leading) else { return false };
     let names_this = record.transfers.iter().any(|transfer| transfer.peer == sync.stored.shard);
     let is_named = sync.record().is_some_and(|own| own.transfers.iter().any(|transfer| transfer.peer == shard));
     let known = sync.transfers.announced.get(&shard);
@@ -40,27 +41,41 @@ pub(super) fn review(server: &mut Server) -> Vec<Transfer> {
     let Some(record) = sync.proposer.proposed().or(sync.proposer.committed()) else { return Vec::new() };
     let (mut transfers, record) = (record.transfers.clone(), record.clone());
     let listed: Vec<String> = transfers.iter().map(|transfer| transfer.name.clone()).collect();
-    claim_slots(server);
-    forget_dissolved(server);
+    claim_slots(&mut SyncContext::of(server));
+    forget_dissolved(&mut SyncContext::of(server));
     transfers.retain(|transfer| is_unfinished(server, transfer));
-    let new =
-        [new_offers(server), open_slots::new_offers(server, &record), decisions(server, &listed)].concat().into_iter();
+    let new = [
+        new_offers(server),
+        open_slots::new_offers(
+            &server.slot_moves,
+            server.sync_replication.as_deref_mut(),
+            &server.keyspace,
+            server.cluster.as_deref(),
+            &record,
+        ),
+        decisions(server, &listed),
+    ]
+    .concat()
+    .into_iter();
     transfers.extend(new.filter(|transfer| !listed.contains(&transfer.name)));
     transfers
 }
 
 /// Drops the records of shards that will never end their offers.
-fn forget_dissolved(server: &mut Server) {
-    let announced = server.sync_replication.iter().flat_map(|sync| sync.transfers.announced.keys());
-    let dissolved: Vec<String> = announced.filter(|shard| !takes_part(server, shard)).cloned().collect();
-    if let Some(sync) = server.sync_replication.as_deref_mut() {
+fn forget_dissolved(cx: &mut SyncContext<'_>) {
+    let announced = cx.sync_replication.iter().flat_map(|sync| sync.transfers.announced.keys());
+    let dissolved: Vec<String> = announced
+        .filter(|shard| !takes_part(cx.sync_replication.as_deref(), cx.cluster.as_deref(), shard))
+        .cloned()
+        .collect();
+    if let Some(sync) = cx.sync_replication.as_deref_mut() {
         sync.transfers.announced.retain(|shard, _| !dissolved.contains(shard));
     }
 }
 
 /// False if the shard has been forgotten, serves asynchronously, or has joined another one after losing its last slot.
-fn takes_part(server: &Server, shard: &str) -> bool {
-    let Some((sync, cluster)) = server.sync_replication.as_ref().zip(server.cluster.as_deref()) else { return false };
+fn takes_part(sync: Option<&SyncReplication>, cluster: Option<&Cluster>, shard: &str) -> bool {
+    let Some((sync, cluster)) = sync.zip(cluster) else { return false };
     let nodes = cluster.nodes();
     // A replica that is down has not followed its master to the other shard yet.
     let is_in_shard = |node: &Node| {
@@ -73,7 +88,7 @@ fn takes_part(server: &Server, shard: &str) -> bool {
 
 fn is_unfinished(server: &mut Server, transfer: &Transfer) -> bool {
     let Some((sync, cluster)) = server.sync_replication.as_ref().zip(server.cluster.as_deref()) else { return true };
-    let exists = takes_part(server, &transfer.peer);
+    let exists = takes_part(server.sync_replication.as_deref(), server.cluster.as_deref(), &transfer.peer);
     let other = sync.transfers.announced.get(&transfer.peer);
     let other_step = other
         .and_then(|other| other.transfers.iter().find(|entry| entry.name == transfer.name))
@@ -103,7 +118,7 @@ fn new_offers(server: &Server) -> Vec<Transfer> {
             about.slots.ranges().into_iter().map(|range| (*range.start() as u16, *range.end() as u16)).collect();
         Some(Transfer {
             name: about.name.clone(),
-            peer: shard_of(server, &about.target)?,
+            peer: shard_of(server.cluster.as_deref(), &about.target)?,
             slots,
             step: TransferStep::Offered,
         })
@@ -159,7 +174,7 @@ fn finish_import(server: &mut Server, name: &str) {
     }
     let epoch = server.propagation.epoch();
     server.sync_replication.iter_mut().for_each(|sync| _ = sync.transfers.finishing.insert(name.to_owned(), epoch));
-    import::finish(server, number, MoveState::Success, "");
+    import::finish(&mut MigrationContext::of(server), number, MoveState::Success, "");
 }
 
 fn is_durable(server: &Server, epoch: CommitEpoch) -> bool {
@@ -171,9 +186,12 @@ fn is_durable(server: &Server, epoch: CommitEpoch) -> bool {
 }
 
 /// Claims the slots that the committed record gives to this master, but that the bus does not.
-fn claim_slots(server: &mut Server) {
-    let Server { sync_replication: Some(sync), cluster: Some(cluster), now, .. } = server else { return };
-    let is_current = sync.admission.is_open && now.mono < sync.admission.lease_until && cluster.is_up_to_date(*now);
+fn claim_slots(cx: &mut SyncContext<'_>) {
+    let (Some(sync), Some(cluster), now) = (cx.sync_replication.as_deref_mut(), cx.cluster.as_deref_mut(), cx.now)
+    else {
+        return;
+    };
+    let is_current = sync.admission.is_open && now.mono < sync.admission.lease_until && cluster.is_up_to_date(now);
     let Some(record) = sync.proposer.committed().filter(|_| is_current) else { return };
     let taken = union(record.transfers.iter().filter(|transfer| matches!(transfer.step, TransferStep::Taken(_))));
     let mut missing = taken.clone().unwrap_or_default().without(&cluster.nodes().myself().slots);
@@ -187,21 +205,21 @@ fn claim_slots(server: &mut Server) {
         former.flat_map(|(_, node)| node.slots.iter()).for_each(|slot| missing.insert(slot));
     }
     if !missing.is_empty() {
-        cluster.claim_slots(*now, &missing);
+        cluster.claim_slots(now, &missing);
     }
     // A replica of the source may have been elected meanwhile. The voters have reported its epoch by now.
     if std::mem::replace(&mut sync.transfers.had_taken, taken.is_some()) && taken.is_none() {
-        cluster.renew_claim(*now);
+        cluster.renew_claim(now);
     }
 }
 
 /// Notifies the targets of the offers that the newly committed record has ended, which would otherwise learn it by polling.
-pub(super) fn announce_ends(server: &mut Server, before: &Record, committed: &Record) {
+pub(super) fn announce_ends(cx: &mut SyncContext<'_>, before: &Record, committed: &Record) {
     for transfer in ended_offers(before, committed) {
-        let nodes = server.cluster.iter().flat_map(|cluster| cluster.nodes().iter()).map(|(_, node)| node);
+        let nodes = cx.cluster.iter().flat_map(|cluster| cluster.nodes().iter()).map(|(_, node)| node);
         let targets = nodes.filter(|node| node.is_master() && node.shard_id.as_str() == transfer.peer);
         for target in targets.map(|node| node.id.to_string()).collect::<Vec<_>>() {
-            voting::request(server, Recipient::Node(target));
+            voting::request(cx, Recipient::Node(target));
         }
     }
 }
@@ -215,17 +233,19 @@ fn ended_offers<'a>(before: &'a Record, after: &'a Record) -> impl Iterator<Item
 
 /// Sends the target's claim ahead of a register that ends an offer. A voter that stores that register then elects no replica
 /// that has missed the claim, and would serve the slots again.
-pub(super) fn spread_claims(server: &mut Server, voters: &[NodeId], register: &Register) {
-    let Server { sync_replication: Some(sync), cluster: Some(cluster), now, .. } = server else { return };
+pub(super) fn spread_claims(cx: &mut SyncContext<'_>, voters: &[NodeId], register: &Register) {
+    let (Some(sync), Some(cluster), now) = (cx.sync_replication.as_deref(), cx.cluster.as_deref_mut(), cx.now) else {
+        return;
+    };
     let Some((committed, sent)) = sync.proposer.committed().zip(register.record.as_ref()) else { return };
     for slot in ended_offers(committed, sent).filter_map(|transfer| slots_of(transfer).iter().next()) {
-        cluster.send_owner_of(*now, voters, slot);
+        cluster.send_owner_of(now, voters, slot);
     }
 }
 
 /// Is this a cluster master that is responsible for no key?
-pub(super) fn is_empty_shard(server: &Server) -> bool {
+pub(super) fn is_empty_shard(cx: &SyncContext<'_>) -> bool {
     let is_empty =
         |cluster: &Cluster| !cluster.nodes().myself().is_voter() && cluster.has_open_slots() == (false, false);
-    server.cluster.as_deref().is_some_and(is_empty) && !is_pending(server)
+    cx.cluster.as_deref().is_some_and(is_empty) && !is_pending(cx.sync_replication.as_deref())
 }

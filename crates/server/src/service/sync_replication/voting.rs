@@ -10,16 +10,18 @@ use crate::base::log;
 use crate::base::slot::Slot;
 use crate::base::time::MonoTime;
 use crate::cluster::node::{MYSELF, Node, NodeFlags, NodeId};
-use crate::cluster::{JOINT_STOP_US, QuorumFacts};
+use crate::cluster::{Cluster, JOINT_STOP_US, QuorumFacts};
 use crate::pubsub::Kind as ChannelKind;
+use crate::replication::Replication;
 use crate::replication::sync_replication::proposer::{Answer, Elector};
 use crate::replication::sync_replication::record::{Register, Voter};
 use crate::replication::sync_replication::wire::{Kind, Message, SentinelView};
 use crate::sentinel::{HELLO_CHANNEL, QUORUM_PREFIX, Sentinel};
 use crate::server::client::messages;
-use crate::server::slot_transfer;
 use crate::server::sync_replication::{Recipient, SyncReplication};
 use crate::server::{ClientId, Server};
+use crate::server::{DebugSwitches, slot_transfer};
+use crate::service::sync_replication::SyncContext;
 
 use super::{master, open_slots, replica, state_file, transfer};
 
@@ -39,8 +41,8 @@ const SHARDS_MAX: usize = 32_768;
 const OUTBOX_MAX: usize = 4096;
 
 /// Keeps the name of a cluster node's shard up to date.
-pub(super) fn follow_shard(server: &mut Server) {
-    if let Server { sync_replication: Some(sync), cluster: Some(cluster), .. } = server
+pub(super) fn follow_shard(cx: &mut SyncContext<'_>) {
+    if let (Some(sync), Some(cluster)) = (cx.sync_replication.as_deref_mut(), cx.cluster.as_deref())
         && sync.stored.shard != cluster.nodes().myself().shard_id.as_str()
     {
         sync.stored.shard = cluster.nodes().myself().shard_id.to_string();
@@ -56,8 +58,8 @@ pub(super) fn join_shard(sync: &mut SyncReplication, shard: String) {
 }
 
 /// Merges a register into that of this node's shard.
-pub(super) fn merge_own(server: &mut Server, register: &Register) {
-    if let Some(sync) = server.sync_replication.as_deref_mut() {
+pub(super) fn merge_own(sync: Option<&mut SyncReplication>, register: &Register) {
+    if let Some(sync) = sync {
         merge(sync, &sync.stored.shard.clone(), register);
     }
 }
@@ -73,13 +75,13 @@ fn merge(sync: &mut SyncReplication, shard: &str, register: &Register) {
 }
 
 /// Queues this node's register of a shard.
-fn send(server: &mut Server, to: Recipient, shard: &str, kind: Kind) {
-    let id = match (&server.cluster, &server.sentinel) {
+fn send(cx: &mut SyncContext<'_>, to: Recipient, shard: &str, kind: Kind) {
+    let id = match (&cx.cluster, &cx.sentinel) {
         (Some(cluster), _) => cluster.nodes().myself().id.as_str(),
         (None, Some(sentinel)) => sentinel.id(),
         (None, None) => "server",
     };
-    let Some(sync) = server.sync_replication.as_deref_mut().filter(|sync| sync.saving.outbox.len() < OUTBOX_MAX) else {
+    let Some(sync) = cx.sync_replication.as_deref_mut().filter(|sync| sync.saving.outbox.len() < OUTBOX_MAX) else {
         return;
     };
     let from = Voter { name: Voter::name_of(id).to_owned(), store: sync.stored.store };
@@ -90,37 +92,38 @@ fn send(server: &mut Server, to: Recipient, shard: &str, kind: Kind) {
 }
 
 /// Sends this node's register to the voters if the proposer wants that.
-pub(super) fn ask_if_due(server: &mut Server, now: MonoTime) {
-    let is_replica = server.is_replica();
-    let Some(sync) = server.sync_replication.as_deref_mut() else { return };
+pub(super) fn ask_if_due(cx: &mut SyncContext<'_>, now: MonoTime) {
+    let is_replica = cx.replication.is_replica();
+    let Some(sync) = cx.sync_replication.as_deref_mut() else { return };
     // A master spreads even a retired record, for voters that have missed it.
     if !sync.proposer.is_asking() && (is_replica || sync.stored.own().record.is_none()) {
         return;
     }
     let has_transfers = sync.record().is_some_and(|record| !record.transfers.is_empty());
     if sync.proposer.poll_ask(now, has_transfers || now < sync.timers.leaving_until) {
-        request(server, Recipient::Voters);
+        request(cx, Recipient::Voters);
     }
-    if let Some(sync) = server.sync_replication.as_deref_mut() {
+    if let Some(sync) = cx.sync_replication.as_deref_mut() {
         sync.timers.step_at = sync.timers.step_at.min(sync.proposer.ask_at());
     }
 }
 
-pub(super) fn request(server: &mut Server, to: Recipient) {
-    let is_excluded = is_excluded(server) || awaits_failover(server) && !may_stop_jointly(server);
-    let Some(sync) = &server.sync_replication else { return };
+pub(super) fn request(cx: &mut SyncContext<'_>, to: Recipient) {
+    let is_excluded = is_excluded(cx.sync_replication.as_deref(), cx.replication, cx.debug)
+        || awaits_failover(cx) && !may_stop_jointly(cx);
+    let Some(sync) = &*cx.sync_replication else { return };
     let version = sync.stored.own().version();
     let is_committed = sync.proposer.committed().is_some_and(|record| Some(record.version) == version);
-    send(server, to, &sync.stored.shard.clone(), Kind::Request { is_committed, is_excluded });
+    send(cx, to, &sync.stored.shard.clone(), Kind::Request { is_committed, is_excluded });
 }
 
 /// Asks the sentinels to replace this master, as they replace one that is outside the set. False if too few of them answer.
-pub(crate) fn ask_for_failover(server: &mut Server) -> bool {
-    let now = server.now.mono;
+pub(crate) fn ask_for_failover(cx: &mut SyncContext<'_>) -> bool {
+    let now = cx.now.mono;
     let since = MonoTime(now.0.saturating_sub(SENTINEL_TRUST_US));
     let is_heard =
         |sync: &&mut SyncReplication| sync.record().is_some_and(|record| sync.proposer.has_heard(record, since));
-    let Some(sync) = server.sync_replication.as_deref_mut().filter(is_heard) else { return false };
+    let Some(sync) = cx.sync_replication.as_deref_mut().filter(is_heard) else { return false };
     log::notice("Asking the sentinels for a failover before shutting down.");
     sync.timers.leaving_until = now.plus_us(JOINT_STOP_US + LEAVING_US);
     sync.proposer.ask_now(now);
@@ -129,27 +132,33 @@ pub(crate) fn ask_for_failover(server: &mut Server) -> bool {
 }
 
 /// Is this a master that waits for the failover that it has asked for?
-pub(crate) fn awaits_failover(server: &Server) -> bool {
-    let is_leaving = server.sync_replication.as_ref().is_some_and(|sync| server.now.mono < sync.timers.leaving_until);
-    is_leaving && !server.is_replica() && (!may_stop_jointly(server) || master::has_successor(server))
+pub(crate) fn awaits_failover(cx: &SyncContext<'_>) -> bool {
+    let is_leaving = cx.sync_replication.as_ref().is_some_and(|sync| cx.now.mono < sync.timers.leaving_until);
+    is_leaving
+        && !cx.replication.is_replica()
+        && (!may_stop_jointly(cx) || master::has_successor(cx.sync_replication.as_deref(), cx.replication, cx.now.mono))
 }
 
-fn may_stop_jointly(server: &Server) -> bool {
-    server.sync_replication.as_ref().is_some_and(|sync| server.now.mono.plus_us(LEAVING_US) < sync.timers.leaving_until)
+fn may_stop_jointly(cx: &SyncContext<'_>) -> bool {
+    cx.sync_replication.as_ref().is_some_and(|sync| cx.now.mono.plus_us(LEAVING_US) < sync.timers.leaving_until)
 }
 
 /// Asks the source of a key-by-key migration to offer the slot.
-pub(super) fn request_slot(server: &mut Server, source: &NodeId, slot: Slot) {
-    if let Some(shard) = server.sync_replication.as_ref().map(|sync| sync.stored.shard.clone()) {
-        send(server, Recipient::Node(source.to_string()), &shard, Kind::SlotRequest(slot.index() as u16));
+pub(super) fn request_slot(cx: &mut SyncContext<'_>, source: &NodeId, slot: Slot) {
+    if let Some(shard) = cx.sync_replication.as_ref().map(|sync| sync.stored.shard.clone()) {
+        send(cx, Recipient::Node(source.to_string()), &shard, Kind::SlotRequest(slot.index() as u16));
     }
 }
 
 /// Is this a master that a quorum has shown to be outside the in-sync set?
-pub(super) fn is_excluded(server: &Server) -> bool {
-    let Some(sync) = server.sync_replication.as_ref().filter(|_| !server.is_replica()) else { return false };
+pub(super) fn is_excluded(
+    sync_replication: Option<&SyncReplication>,
+    replication: &Replication,
+    debug: &DebugSwitches,
+) -> bool {
+    let Some(sync) = sync_replication.filter(|_| !replication.is_replica()) else { return false };
     let has_surveyed = sync.stored.own().active().is_some_and(|record| sync.proposer.has_surveyed(record));
-    has_surveyed && !super::is_member(server) && !sync.proposer.is_forced()
+    has_surveyed && !super::is_member(sync_replication, debug) && !sync.proposer.is_forced()
 }
 
 /// Sends the messages whose registers are on disk.
@@ -176,9 +185,9 @@ pub(super) fn send_saved(server: &mut Server, now: MonoTime) {
             Recipient::Node(id) => NodeId::parse(id.as_bytes()).into_iter().collect(),
             Recipient::Voters => {
                 // This node may be a voter itself.
-                count_answer(server, &message, now);
+                count_answer(server.sync_replication.as_deref_mut(), &message, now);
                 let nodes = recipients(server, &message);
-                transfer::spread_claims(server, &nodes, &message.register);
+                transfer::spread_claims(&mut SyncContext::of(server), &nodes, &message.register);
                 nodes
             }
         };
@@ -209,8 +218,8 @@ fn recipients(server: &Server, message: &Message) -> Vec<NodeId> {
     wanted.map(|node| node.id).collect()
 }
 
-fn count_answer(server: &mut Server, message: &Message, now: MonoTime) {
-    let Some(sync) = server.sync_replication.as_deref_mut().filter(|sync| sync.stored.shard == message.shard) else {
+fn count_answer(sync: Option<&mut SyncReplication>, message: &Message, now: MonoTime) {
+    let Some(sync) = sync.filter(|sync| sync.stored.shard == message.shard) else {
         return;
     };
     let Message { from, register, kind, .. } = message;
@@ -224,9 +233,9 @@ fn count_answer(server: &mut Server, message: &Message, now: MonoTime) {
 }
 
 /// Stores the register of a message. False if there is no room for another shard.
-fn store(server: &mut Server, message: &Message) -> bool {
-    state_file::open(server);
-    let Some(sync) = server.sync_replication.as_deref_mut() else { return false };
+fn store(cx: &mut SyncContext<'_>, message: &Message) -> bool {
+    state_file::open(cx);
+    let Some(sync) = cx.sync_replication.as_deref_mut() else { return false };
     let has_room = sync.stored.registers.len() < SHARDS_MAX || sync.stored.registers.contains_key(&message.shard);
     if has_room {
         merge(sync, &message.shard, &message.register);
@@ -235,56 +244,56 @@ fn store(server: &mut Server, message: &Message) -> bool {
 }
 
 /// Handles a message from another node of the cluster.
-pub fn handle_bus_message(server: &mut Server, sender: &NodeId, bytes: &[u8]) {
+pub fn handle_bus_message(cx: &mut SyncContext<'_>, sender: &NodeId, bytes: &[u8]) {
     let Some(message) = Message::parse(bytes).filter(|message| message.from.name == Voter::name_of(sender.as_str()))
     else {
         return;
     };
-    if !store(server, &message) {
+    if !store(cx, &message) {
         return;
     }
     let is_committed = match message.kind {
         Kind::Request { is_committed, .. } => is_committed,
-        Kind::Reply(_) => return count_answer(server, &message, MonoTime(server.host.mono_us())),
+        Kind::Reply(_) => {
+            return count_answer(cx.sync_replication.as_deref_mut(), &message, MonoTime(cx.host.mono_us()));
+        }
         Kind::SlotRequest(slot) => {
-            return Slot::new(slot.into())
-                .into_iter()
-                .for_each(|slot| open_slots::handle_request(server, sender, slot));
+            return Slot::new(slot.into()).into_iter().for_each(|slot| open_slots::handle_request(cx, sender, slot));
         }
     };
-    send(server, Recipient::Node(sender.to_string()), &message.shard, Kind::Reply(None));
+    send(cx, Recipient::Node(sender.to_string()), &message.shard, Kind::Reply(None));
     if let Some(record) = message.register.record.filter(|_| is_committed)
-        && transfer::note_committed(server, message.shard, record)
+        && transfer::note_committed(cx.sync_replication.as_deref_mut(), message.shard, record)
     {
-        request(server, Recipient::Node(sender.to_string()));
+        request(cx, Recipient::Node(sender.to_string()));
     }
 }
 
 /// A node has restarted, perhaps without its state file and without the directive. It is told of its shard's record.
-pub fn handle_restart(server: &mut Server, node: &NodeId) {
+pub fn handle_restart(cx: &mut SyncContext<'_>, node: &NodeId) {
     let has_set = |shard: &String| {
-        server.sync_replication.as_ref().and_then(|sync| sync.stored.registers.get(shard)?.active()).is_some()
+        cx.sync_replication.as_ref().and_then(|sync| sync.stored.registers.get(shard)?.active()).is_some()
     };
-    if let Some(shard) = slot_transfer::shard_of(server, node).filter(has_set) {
-        send(server, Recipient::Node(node.to_string()), &shard, Kind::Reply(None));
+    if let Some(shard) = slot_transfer::shard_of(cx.cluster.as_deref(), node).filter(has_set) {
+        send(cx, Recipient::Node(node.to_string()), &shard, Kind::Reply(None));
     }
-    if let Some(sync) = server.sync_replication.as_deref_mut() {
+    if let Some(sync) = cx.sync_replication.as_deref_mut() {
         sync.proposer.retain_answers(|name, _| name != Voter::name_of(node.as_str()));
-        sync.proposer.ask_now(server.now.mono);
+        sync.proposer.ask_now(cx.now.mono);
         sync.wake();
     }
 }
 
 /// Handles, on a sentinel, the request of a server that it monitors under the name `group`.
-pub(crate) fn handle_server_request(server: &mut Server, instance: u64, group: &str, bytes: &[u8]) {
+pub(crate) fn handle_server_request(cx: &mut SyncContext<'_>, instance: u64, group: &str, bytes: &[u8]) {
     let Some(message) = Message::parse(bytes) else { return };
     let Kind::Request { is_excluded, .. } = message.kind else { return };
     let is_foreign =
         |sentinel: &Sentinel| message.register.record.is_some() && sentinel.is_foreign(group, &message.shard);
-    if server.sentinel.as_deref().is_some_and(is_foreign) || !store(server, &message) {
+    if cx.sentinel.as_deref().is_some_and(is_foreign) || !store(cx, &message) {
         return;
     }
-    let Server { sentinel: Some(sentinel), sync_replication: Some(sync), .. } = server else { return };
+    let (Some(sentinel), Some(sync)) = (cx.sentinel.as_deref_mut(), cx.sync_replication.as_deref_mut()) else { return };
     let is_master = sentinel.is_master_instance(group, instance);
     if is_master && message.register.record.is_some() && sync.stored.shards.get(group) != Some(&message.shard) {
         sync.stored.shards.insert(group.to_owned(), message.shard.clone());
@@ -296,24 +305,24 @@ pub(crate) fn handle_server_request(server: &mut Server, instance: u64, group: &
     let members = message.register.record.as_ref().map_or(0, |record| record.members.len());
     sentinel.note_request(group, instance, members, is_excluded);
     let sentinels = sentinel.sentinels_of(group).map(|(id, is_up)| (Voter::name_of(id).to_owned(), is_up)).collect();
-    tell_sentinel(server);
-    send(server, Recipient::Instance(instance), &shard, Kind::Reply(Some(SentinelView { is_master, sentinels })));
+    tell_sentinel(cx);
+    send(cx, Recipient::Instance(instance), &shard, Kind::Reply(Some(SentinelView { is_master, sentinels })));
 }
 
 /// Handles `REPLCONF sync-vote`, a sentinel's reply. False if it is malformed.
-pub fn handle_sentinel_reply(server: &mut Server, client: ClientId, bytes: &[u8]) -> bool {
+pub fn handle_sentinel_reply(cx: &mut SyncContext<'_>, client: ClientId, bytes: &[u8]) -> bool {
     let Some(message) = Message::parse(bytes).filter(|message| matches!(message.kind, Kind::Reply(Some(_)))) else {
         return false;
     };
-    let now = MonoTime(server.host.mono_us());
-    let Some(sync) = server.sync_replication.as_deref_mut().filter(|_| server.cluster.is_none()) else { return true };
+    let now = MonoTime(cx.host.mono_us());
+    let Some(sync) = cx.sync_replication.as_deref_mut().filter(|_| cx.cluster.is_none()) else { return true };
     sync.voter_clients.insert(client);
     if message.shard != sync.stored.shard && message.register.record.is_some() && sync.stored.own().record.is_none() {
         join_shard(sync, message.shard.clone());
     }
     if message.shard == sync.stored.shard {
         merge(sync, &message.shard, &message.register);
-        count_answer(server, &message, now);
+        count_answer(cx.sync_replication.as_deref_mut(), &message, now);
     }
     true
 }
@@ -372,8 +381,8 @@ fn sentinel_views(sync: &SyncReplication, now: MonoTime) -> impl Iterator<Item =
 }
 
 /// Does the cluster, or do most of the sentinels that answer, regard this server as the master of its shard?
-pub(super) fn is_endorsed(server: &Server, now: MonoTime) -> bool {
-    if let Some(cluster) = &server.cluster {
+pub(super) fn is_endorsed(sync: Option<&SyncReplication>, cluster: Option<&Cluster>, now: MonoTime) -> bool {
+    if let Some(cluster) = cluster {
         let myself = cluster.nodes().myself();
         // A former master may still own slots that its successor has not claimed.
         let outranks = |node: &Node| {
@@ -382,27 +391,27 @@ pub(super) fn is_endorsed(server: &Server, now: MonoTime) -> bool {
         let is_rival = |node: &Node| node.is_voter() && node.shard_id == myself.shard_id && outranks(node);
         return !cluster.is_unconfirmed() && !cluster.nodes().iter().any(|(_, node)| is_rival(node));
     }
-    let Some(sync) = &server.sync_replication else { return false };
+    let Some(sync) = sync else { return false };
     let lead: i64 = sentinel_views(sync, now).map(|view| if view.is_master { 1 } else { -1 }).sum();
     sync.is_successor || lead > 0
 }
 
 /// Passes the facts that elections depend on to the cluster.
-pub(super) fn tell_cluster(server: &mut Server, now: MonoTime) {
-    let Some(sync) = server.sync_replication.as_ref().filter(|_| server.cluster.is_some()) else { return };
+pub(super) fn tell_cluster(cx: &mut SyncContext<'_>, now: MonoTime) {
+    let Some(sync) = cx.sync_replication.as_ref().filter(|_| cx.cluster.is_some()) else { return };
     let active = sync.stored.registers.iter().filter(|(_, register)| register.active().is_some());
     let facts = QuorumFacts {
         shards: active.filter_map(|(shard, _)| NodeId::parse(shard.as_bytes())).collect(),
-        is_member: replica::membership(server, now).filter(|_| server.is_replica()),
-        is_excluded: is_excluded(server),
-        has_taken_slots: slot_transfer::taken_slots(server).is_some(),
+        is_member: replica::membership(cx, now).filter(|_| cx.replication.is_replica()),
+        is_excluded: is_excluded(cx.sync_replication.as_deref(), cx.replication, cx.debug),
+        has_taken_slots: slot_transfer::taken_slots(cx.sync_replication.as_deref()).is_some(),
     };
-    server.cluster.iter_mut().for_each(|cluster| cluster.set_quorum_facts(server.now, facts.clone()));
+    cx.cluster.iter_mut().for_each(|cluster| cluster.set_quorum_facts(cx.now, facts.clone()));
 }
 
 /// Tells the sentinel which of its masters have an in-sync set, and forgets the shards of masters that have been removed.
-fn tell_sentinel(server: &mut Server) {
-    let Server { sentinel: Some(sentinel), sync_replication: Some(sync), .. } = server else { return };
+fn tell_sentinel(cx: &mut SyncContext<'_>) {
+    let (Some(sentinel), Some(sync)) = (cx.sentinel.as_deref_mut(), cx.sync_replication.as_deref_mut()) else { return };
     let stored = &mut sync.stored;
     let count = stored.shards.len();
     stored.shards.retain(|group, shard| {
@@ -413,18 +422,18 @@ fn tell_sentinel(server: &mut Server) {
 }
 
 /// Drops the registers of shards that have ceased to exist, and the answers of nodes that have.
-pub(super) fn forget_orphans(server: &mut Server, now: MonoTime) {
-    tell_sentinel(server);
-    let Some(sync) = server.sync_replication.as_deref_mut() else { return };
+pub(super) fn forget_orphans(cx: &mut SyncContext<'_>, now: MonoTime) {
+    tell_sentinel(cx);
+    let Some(sync) = cx.sync_replication.as_deref_mut() else { return };
     let mut shards: BTreeSet<&str> =
         sync.stored.shards.values().chain([&sync.stored.shard]).map(String::as_str).collect();
-    if let Some(cluster) = &server.cluster {
+    if let Some(cluster) = &cx.cluster {
         shards.extend(cluster.nodes().iter().map(|(_, node)| node.shard_id.as_str()));
         let names: BTreeSet<&str> = cluster.nodes().iter().map(|(_, node)| Voter::name_of(node.id.as_str())).collect();
         sync.proposer.retain_answers(|name, _| names.contains(name));
     } else {
         sync.proposer.retain_answers(|_, answer| now.since(answer.at) < ORPHAN_US);
-        sync.voter_clients.retain(|id| server.clients.get(*id).is_some());
+        sync.voter_clients.retain(|id| cx.clients.get(*id).is_some());
     }
     let orphans = sync.stored.registers.keys().filter(|shard| !shards.contains(shard.as_str()));
     sync.orphans = orphans.map(|shard| (shard.clone(), sync.orphans.get(shard).copied().unwrap_or(now))).collect();

@@ -1,0 +1,51 @@
+//! The part of the server that synchronous replication works on.
+
+use crate::base::host::Host;
+use crate::base::rng::Rng;
+use crate::base::time::Now;
+use crate::cluster::Cluster;
+use crate::config::Config;
+use crate::persistence::Persistence;
+use crate::replication::Replication;
+use crate::sentinel::Sentinel;
+use crate::server::sync_replication::SyncReplication;
+use crate::server::{Clients, DebugSwitches, Identity, Propagation, Server};
+
+/// The state for voting and for maintaining the in-sync set. Functions that take it cannot change keys, clients or the AOF.
+pub struct SyncContext<'a> {
+    pub(super) sync_replication: &'a mut Option<Box<SyncReplication>>,
+    pub(super) cluster: Option<&'a mut Cluster>,
+    pub(super) sentinel: Option<&'a mut Sentinel>,
+    pub(super) host: &'a mut dyn Host,
+    pub(super) rng: &'a mut Rng,
+    pub(super) replication: &'a mut Replication,
+    pub(super) persistence: &'a Persistence,
+    pub(super) propagation: &'a Propagation,
+    pub(super) clients: &'a Clients,
+    pub(super) config: &'a Config,
+    pub(super) identity: &'a Identity,
+    pub(super) debug: &'a DebugSwitches,
+    pub(super) now: Now,
+}
+
+impl SyncContext<'_> {
+    /// Borrows the context's fields.
+    #[inline]
+    pub fn of(server: &mut Server) -> SyncContext<'_> {
+        SyncContext {
+            sync_replication: &mut server.sync_replication,
+            cluster: server.cluster.as_deref_mut(),
+            sentinel: server.sentinel.as_deref_mut(),
+            host: &mut *server.host,
+            rng: &mut server.rng,
+            replication: &mut server.replication,
+            persistence: &server.persistence,
+            propagation: &server.propagation,
+            clients: &server.clients,
+            config: &server.config,
+            identity: &server.identity,
+            debug: &server.debug,
+            now: server.now,
+        }
+    }
+}
