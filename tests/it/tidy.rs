@@ -18,7 +18,7 @@ const LAYERS: &[&[&[&str]]] = &[
 ];
 /// The layers within `service`, lowest first.
 const SERVICE_LAYERS: &[&[&str]] = &[
-    &["event", "decoder", "slot_migration", "search"],
+    &["event", "persistence_context", "decoder", "slot_migration", "search"],
     &["epoch"],
     &["snapshot"],
     &["aof"],
@@ -185,6 +185,16 @@ fn services_import_only_lower_services() {
     }
     assert!(imports > 0, "no import was recognized");
     assert!(wrong.is_empty(), "return an event instead:\n{}", wrong.join("\n"));
+}
+
+/// Lower the limit when the count falls.
+#[test]
+fn few_functions_can_change_the_whole_server() {
+    const LINES_MAX: usize = 426;
+    let takes_server =
+        |line: &&str| line.split("&mut Server").skip(1).any(|rest| !rest.starts_with(char::is_alphanumeric));
+    let count: usize = sources().iter().map(|(_, text)| text.lines().filter(takes_server).count()).sum();
+    assert!(count <= LINES_MAX, "{count} lines mention `&mut Server`: take fields, `&Server` or a subsystem's context");
 }
 
 #[test]

@@ -665,13 +665,7 @@ impl Node {
         log_closing(client, &error.to_string());
         client.flags = client.flags.or(ClientFlags::PROTOCOL_ERROR);
         let id = client.id;
-        crate::dispatch::write_error(
-            &mut self.server.clients,
-            &mut self.server.stats,
-            &mut self.server.actions,
-            index,
-            &error.to_string(),
-        );
+        crate::dispatch::write_error(&mut self.server, index, &error.to_string());
         self.server.close_client(id, true);
     }
 

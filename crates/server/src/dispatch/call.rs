@@ -450,7 +450,7 @@ fn apply_outcome(
     let outcome = match result {
         Ok(outcome) => outcome,
         Err(error) => {
-            write_error(&mut server.clients, &mut server.stats, &mut server.actions, index, &error.to_string());
+            write_error(server, index, &error.to_string());
             return Called::Done;
         }
     };

@@ -98,7 +98,7 @@ fn touch_watched(server: &mut Server, db: DbIndex, key: &[u8]) {
     }
 }
 
-/// Tells the watchers of a key its state after a change. A watcher's transaction will fail unless `is_same` accepts the
+/// Notifies a key's watchers of its state after a change. A watcher's transaction will fail unless `is_same` accepts the
 /// state that the key had when it was watched.
 fn review_watch(
     clients: &mut Clients,

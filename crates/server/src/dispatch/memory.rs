@@ -156,7 +156,7 @@ fn evict_one(keyspace: &mut Keyspace, policy: Option<EvictionPolicy>, limit: usi
 /// Microseconds of writing access bits anew at a time: a turn that changes the policy has two such slices.
 const RENEW_SLICE_US: u64 = 200;
 
-/// Writes access bits anew whose meaning has changed, for a slice of time.
+/// Rewrites access bits whose meaning has changed, for a slice of time.
 pub fn renew_access(keyspace: &mut Keyspace, host: &dyn Host) {
     let start = host.mono_us();
     while keyspace.renew_access() && host.mono_us() - start < RENEW_SLICE_US {}

@@ -163,8 +163,7 @@ fn wrong_arity(entry: &CommandEntry) -> CommandError {
 }
 
 #[inline(never)]
-pub(crate) fn lookup_command(commands: &CommandTable, argv: &[&[u8]]) -> Result<CommandId, CommandError> {
-    let table = commands;
+pub(crate) fn lookup_command(table: &CommandTable, argv: &[&[u8]]) -> Result<CommandId, CommandError> {
     let Some(mut id) = table.lookup(argv[0]) else { return Err(unknown_command(argv)) };
     if !table.entry(id).subcommands.is_empty()
         && let Some(sub) = argv.get(1)
@@ -219,17 +218,11 @@ pub(crate) fn reject(server: &mut Server, index: ClientIndex, id: Option<Command
             transaction::discard(server, index);
             let text = error.to_string();
             let why = text.strip_prefix("ERR ").unwrap_or(&text);
-            return write_error(
-                &mut server.clients,
-                &mut server.stats,
-                &mut server.actions,
-                index,
-                &format!("EXECABORT Transaction discarded because of: {why}"),
-            );
+            return write_error(server, index, &format!("EXECABORT Transaction discarded because of: {why}"));
         }
     }
     note_refusal(&mut server.clients, index);
-    write_error(&mut server.clients, &mut server.stats, &mut server.actions, index, &error.to_string());
+    write_error(server, index, &error.to_string());
 }
 
 /// A request that does not run spoils its transaction, and needs nothing that was prepared for it.

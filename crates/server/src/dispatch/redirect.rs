@@ -163,7 +163,7 @@ fn decide(
     }
     let client = clients.get_at(index)?;
     let (flags, db) = (client.flags, client.db);
-    let cluster = cluster.as_deref()?;
+    let cluster = cluster?;
     let Some(owner_key) = cluster.nodes().owner(slot) else { return Some(Refusal::Unserved) };
     let owner = cluster.nodes().get(owner_key)?;
     if !cluster.is_ok() {
@@ -314,11 +314,5 @@ pub(super) fn answer(server: &mut Server, index: ClientIndex, id: CommandId, ref
         // The deletion of a migrated key, or the opening of the slot, may be uncommitted.
         server.hold_output(index, position, server.propagation.epoch());
     }
-    super::write_error(
-        &mut server.clients,
-        &mut server.stats,
-        &mut server.actions,
-        index,
-        &refusal.error().to_string(),
-    );
+    super::write_error(server, index, &refusal.error().to_string());
 }

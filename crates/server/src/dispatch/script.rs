@@ -223,9 +223,7 @@ fn finish(server: &mut Server, index: ClientIndex, running: Running, end: End) -
     let failed = matches!(end, End::Failed { .. });
     match end {
         End::Reply(bytes) if !is_muted => Reply::new(&mut client.out, client.proto).raw(&bytes),
-        End::Failed { line, is_counted: false } => {
-            write_error(&mut server.clients, &mut server.stats, &mut server.actions, index, &shown(&line))
-        }
+        End::Failed { line, is_counted: false } => write_error(server, index, &shown(&line)),
         End::Failed { line, .. } if !is_muted => Reply::new(&mut client.out, client.proto).error(&shown(&line)),
         _ => {}
     }

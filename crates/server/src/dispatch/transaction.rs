@@ -54,19 +54,15 @@ fn run_commands(
     while let Some(queued) = queue.pop_front() {
         let argv: Vec<&[u8]> = queued.argv.iter().map(Vec::as_slice).collect();
         if let Some(why) = no_longer_permitted(server, index, queued.id, &argv) {
-            write_error(&mut server.clients, &mut server.stats, &mut server.actions, index, &why);
+            write_error(server, index, &why);
             continue;
         }
         match call::call(server, index, queued.id, &argv, &[], call::Mode::Transaction) {
             Called::Done | Called::Block(_) | Called::Again => {}
             Called::Parked => return false,
-            Called::RunQueued | Called::Shutdown(_) => write_error(
-                &mut server.clients,
-                &mut server.stats,
-                &mut server.actions,
-                index,
-                "ERR Command not allowed inside a transaction",
-            ),
+            Called::RunQueued | Called::Shutdown(_) => {
+                write_error(server, index, "ERR Command not allowed inside a transaction")
+            }
         }
     }
     true

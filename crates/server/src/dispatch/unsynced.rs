@@ -81,7 +81,7 @@ fn refuse_unsynced(server: &mut Server, index: ClientIndex, mark: Mark, changed:
     if let Some(client) = server.clients.at(index) {
         client.out.truncate(mark);
     }
-    write_error(&mut server.clients, &mut server.stats, &mut server.actions, index, &error.to_string());
+    write_error(server, index, &error.to_string());
     true
 }
 

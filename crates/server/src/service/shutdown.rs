@@ -61,7 +61,7 @@ pub fn begin(server: &mut Server, request: ShutdownRequest, index: Option<Client
     if !finish(server, request)
         && let Some(index) = index
     {
-        write_error(&mut server.clients, &mut server.stats, &mut server.actions, index, FAILED);
+        write_error(server, index, FAILED);
     }
 }
 

@@ -13,8 +13,10 @@ use super::snapshot::{self, SaveRefusal};
 /// Handles the end of the running snapshot, and starts the next one.
 pub fn settle(server: &mut Server) {
     master::share(server);
-    let event = snapshot::end_if_written(&mut PersistenceContext::of(server));
-    commit::route(server, event);
+    if server.persistence.running.is_some() {
+        let event = snapshot::end_if_written(&mut PersistenceContext::of(server));
+        commit::route(server, event);
+    }
     master::begin_snapshot(server);
     if server.persistence.rdb_waits
         && server.now.mono >= server.persistence.saves_resume_at

@@ -345,7 +345,7 @@ fn setslot(cx: &mut ServerContext<'_>) -> CommandResult {
         return Ok(Outcome::Done);
     }
     let (server, client) = (&mut *cx.server, cx.client);
-    let has_keys = setslot::has_keys(&mut server.keyspace, slot);
+    let has_keys = setslot::has_keys(&server.keyspace, slot);
     cluster_of(cx)?.check_slot(slot, action, has_keys)?;
     if action == SlotAction::Stable {
         repair::note_stable(cx.server, client, slot);

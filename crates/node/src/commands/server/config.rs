@@ -131,7 +131,7 @@ fn config_rewrite(cx: &mut ServerContext<'_>) -> CommandResult {
     Ok(Outcome::Done)
 }
 
-/// Writes the configuration file anew.
+/// Rewrites the configuration file.
 pub(super) fn rewrite_file(
     acl: &Acl,
     host: &mut dyn Host,

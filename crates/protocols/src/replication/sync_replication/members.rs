@@ -209,7 +209,7 @@ mod tests {
         assert_eq!(members.lease_until(), MonoTime(u64::MAX), "it took too long to catch up");
         acknowledge(&mut members, 1310, 800, 900);
         acknowledge(&mut members, 1320, 900, 950);
-        members.push(CommitEpoch(1), 960, ms(1320));
+        members.push(CommitEpoch(1), ReplOffset(960), ms(1320));
         assert_eq!((members.poll_commit(), members.review(ms(1320), TIMEOUT_US, "master")), (None, vec![]));
         acknowledge(&mut members, 1330, 960, 960);
         assert_eq!(
@@ -223,7 +223,7 @@ mod tests {
     fn a_late_member_is_waited_for_until_it_is_unlisted() {
         let mut members = Members::default();
         members.list(ms(1000), &[&Member { copy: REPLICA, address: "replica".to_owned() }], |_| ms(1000));
-        members.push(CommitEpoch(1), 100, ms(1000));
+        members.push(CommitEpoch(1), ReplOffset(100), ms(1000));
         acknowledge(&mut members, 1900, 50, 100);
         assert_eq!(members.review(ms(1990), TIMEOUT_US, "master").len(), 1);
         assert_eq!((members.review(ms(2010), TIMEOUT_US, "master"), members.poll_commit()), (vec![], None));

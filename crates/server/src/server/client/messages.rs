@@ -9,7 +9,7 @@ use crate::resp::{Output, Proto, Reply};
 use crate::storage::Shared;
 
 use crate::server::metrics::slot_stats::{self, Usage};
-use crate::server::{Action, ClientFlags, ClientId, ClientIndex, Clients, Propagation, Server, Stats};
+use crate::server::{ClientFlags, ClientId, ClientIndex, Clients, Propagation, Server};
 
 /// A client with this many unsent bytes has a backlog.
 pub(crate) const BACKLOG_MIN: usize = 64 * 1024;
@@ -18,24 +18,18 @@ const PUSH_CHECK_BYTES: usize = 256 * 1024;
 
 /// Writes an error line to a client and counts it. A replica is disconnected instead: it would take the line for a part of
 /// the replication stream.
-pub fn write_error(
-    clients: &mut Clients,
-    stats: &mut Stats,
-    actions: &mut Vec<Action>,
-    index: ClientIndex,
-    line: &str,
-) {
-    if stats.count_error(line) {
+pub fn write_error(server: &mut Server, index: ClientIndex, line: &str) {
+    if server.stats.count_error(line) {
         crate::base::log::warning(
             "Errorstats stopped adding new errors because the number of errors reached the limit (128). \
              Current errors code list: see INFO errorstats",
         );
     }
-    if let Some(client) = clients.at(index) {
+    if let Some(client) = server.clients.at(index) {
         if client.flags.has(ClientFlags::REPLICA) {
             let (id, line) = (client.id, line.replace(char::is_control, " "));
             crate::base::log::warning(&format!("Disconnecting replica id={}, whose request has failed: {line}", id.0));
-            return clients.close(actions, id, false);
+            return server.close_client(id, false);
         }
         let muted = ClientFlags::REPLY_OFF.or(ClientFlags::REPLY_SKIP);
         if !client.flags.has(muted) {

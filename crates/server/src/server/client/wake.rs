@@ -106,7 +106,7 @@ pub fn unblock_client(server: &mut Server, id: ClientId, error: Option<&str>) ->
         count_unserved(&mut server.clients, &mut server.stats, &mut server.commands, index, error.is_some());
     }
     match error {
-        Some(line) => write_error(&mut server.clients, &mut server.stats, &mut server.actions, index, line),
+        Some(line) => write_error(server, index, line),
         None => write_timeout(
             &server.replication,
             &server.persistence.aof,
@@ -272,7 +272,7 @@ pub fn wake_found(server: &mut Server) {
     }
 }
 
-/// Makes a client wait until the append-only file's job has carried out this many orders.
+/// Makes a client wait until the append-only file's job has executed this many requests.
 pub fn wait_for_orders(clients: &mut Clients, waiters: &mut Waiters, index: ClientIndex, orders: u64) {
     if let Some(id) = wait_for(clients, index, TimeoutReply::CarriedOut) {
         waiters.aof_orders.push_back((orders, id));
@@ -331,7 +331,7 @@ pub fn wake_migrated(server: &mut Server, id: ClientId, number: u64, error: Opti
     answer(server, id, TimeoutReply::Migrated { number }, error);
 }
 
-/// Lets the clients go on that were held back by CLIENT PAUSE or by a key on its way. They are asked again whether they may.
+/// Resumes the clients that CLIENT PAUSE or a key in flight has held. Their requests pass the gates again.
 pub fn resume_paused(clients: &mut Clients, unblocked: &mut Vec<ClientId>) {
     for id in clients.ids() {
         if let Some(client) = clients.get_mut(id)

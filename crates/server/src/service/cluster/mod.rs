@@ -112,10 +112,10 @@ pub fn handle_event(server: &mut Server, event: &Event) {
 pub(super) fn reconcile_loaded_keys(
     slot_moves: &mut SlotMoves,
     keyspace: &mut Keyspace,
-    mut cluster: Option<&mut Cluster>,
+    cluster: Option<&mut Cluster>,
     now: Now,
 ) {
-    let Some(cluster) = cluster.as_deref_mut() else { return };
+    let Some(cluster) = cluster else { return };
     if cluster.nodes().myself().is_replica() {
         return;
     }

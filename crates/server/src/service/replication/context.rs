@@ -11,8 +11,8 @@ use crate::replication::spool::Sharing;
 use crate::server::sync_replication::SyncReplication;
 use crate::server::{Action, ClientIndex, Clients, DebugSwitches, Identity, Propagation, Server, Stats};
 
-/// The state for serving replicas and following a master. Functions that take it cannot execute commands, release replies
-/// or change the in-sync set.
+/// The state for serving replicas and following a master. Functions that take it cannot execute commands or
+/// change the in-sync set.
 pub struct ReplicationContext<'a> {
     pub(super) replication: &'a mut Replication,
     pub(super) sharing: &'a mut Option<Sharing>,

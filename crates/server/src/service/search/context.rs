@@ -9,7 +9,7 @@ use crate::persistence::Persistence;
 use crate::server::search::Search;
 use crate::server::{Action, CommandTable, Propagation, Server};
 
-/// The state for index definitions, cursors and calls to other shards. Functions that take it cannot reach clients.
+/// The state for index definitions, cursors and calls to other shards. Functions that take it cannot access `Clients`.
 pub struct SearchContext<'a> {
     pub(super) search: &'a mut Search,
     pub(super) keyspace: &'a mut Keyspace,

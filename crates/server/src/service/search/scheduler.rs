@@ -209,9 +209,7 @@ fn deliver(server: &mut Server, id: ClientId, result: Result<Output, CommandErro
     let (position, mark) = (client.out.position(), client.out.mark());
     match result {
         Ok(mut out) => client.out.append(&mut out),
-        Err(error) => {
-            write_error(&mut server.clients, &mut server.stats, &mut server.actions, index, &error.to_string())
-        }
+        Err(error) => write_error(server, index, &error.to_string()),
     }
     if server.keyspace.unsynced.is_active() {
         server.keyspace.unsynced.see_all();

@@ -10,7 +10,7 @@ use crate::replication::Replication;
 use crate::server::slot_migration::SlotMoves;
 use crate::server::{Action, Clients, Propagation, Server};
 
-/// The state for imports and exports of slots. Functions that take it cannot execute commands, release replies or change
+/// The state for imports and exports of slots. Functions that take it cannot execute commands or change
 /// the in-sync set.
 pub struct MigrationContext<'a> {
     pub(super) slot_moves: &'a mut SlotMoves,

@@ -90,7 +90,7 @@ pub(super) fn new_offers(
         step: TransferStep::Offered,
     };
     let offers = requested.iter().map(offer).collect();
-    if let Some(sync) = sync_replication.as_deref_mut() {
+    if let Some(sync) = sync_replication {
         sync.transfers.requested = requested;
     }
     offers

@@ -232,7 +232,7 @@ fn count_answer(sync: Option<&mut SyncReplication>, message: &Message, now: Mono
     }
 }
 
-/// Stores the register of a message. False if there is no room for another shard.
+/// Stores the register of a message. False if that would exceed `SHARDS_MAX`.
 fn store(cx: &mut SyncContext<'_>, message: &Message) -> bool {
     state_file::open(cx);
     let Some(sync) = cx.sync_replication.as_deref_mut() else { return false };
@@ -269,7 +269,7 @@ pub fn handle_bus_message(cx: &mut SyncContext<'_>, sender: &NodeId, bytes: &[u8
     }
 }
 
-/// A node has restarted, perhaps without its state file and without the directive. It is told of its shard's record.
+/// A node has restarted, perhaps without its state file and without the directive. It is sent its shard's record.
 pub fn handle_restart(cx: &mut SyncContext<'_>, node: &NodeId) {
     let has_set = |shard: &String| {
         cx.sync_replication.as_ref().and_then(|sync| sync.stored.registers.get(shard)?.active()).is_some()
@@ -409,7 +409,7 @@ pub(super) fn tell_cluster(cx: &mut SyncContext<'_>, now: MonoTime) {
     cx.cluster.iter_mut().for_each(|cluster| cluster.set_quorum_facts(cx.now, facts.clone()));
 }
 
-/// Tells the sentinel which of its masters have an in-sync set, and forgets the shards of masters that have been removed.
+/// Reports to the sentinel which of its masters have an in-sync set, and forgets the shards of masters that have been removed.
 fn tell_sentinel(cx: &mut SyncContext<'_>) {
     let (Some(sentinel), Some(sync)) = (cx.sentinel.as_deref_mut(), cx.sync_replication.as_deref_mut()) else { return };
     let stored = &mut sync.stored;
