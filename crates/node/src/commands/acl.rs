@@ -107,8 +107,7 @@ fn acl_deluser(cx: &mut ServerContext<'_>) -> CommandResult {
         return Err(CommandError::err("The 'default' user cannot be removed"));
     }
     let removed = cx.argv[2..].iter().filter(|name| cx.server.acl.remove(name)).count();
-    let is_lost =
-        permission::follow_users(&mut cx.server.clients, &cx.server.acl, &mut cx.server.actions, Some(cx.client));
+    let is_lost = permission::follow_users(cx.server, Some(cx.client));
     cx.reply.int(removed as i64);
     Ok(if is_lost { Outcome::Close } else { Outcome::Done })
 }
@@ -325,8 +324,7 @@ fn acl_load(cx: &mut ServerContext<'_>) -> CommandResult {
     let users =
         users_of_file(&cx.server.acl, &mut *cx.server.host, &cx.server.config, &path).map_err(CommandError::err)?;
     cx.server.acl.replace_all(users);
-    let is_lost =
-        permission::follow_users(&mut cx.server.clients, &cx.server.acl, &mut cx.server.actions, Some(cx.client));
+    let is_lost = permission::follow_users(cx.server, Some(cx.client));
     cx.reply.ok();
     Ok(if is_lost { Outcome::Close } else { Outcome::Done })
 }
@@ -459,8 +457,7 @@ fn acl_setuser(cx: &mut ServerContext<'_>) -> CommandResult {
     let new = permission::new_channels(&cx.server.config);
     let user = cx.server.acl.edited(name, &cx.argv[3..], new).map_err(|error| CommandError::err(error.text()))?;
     cx.server.acl.put(user);
-    let is_lost =
-        permission::follow_users(&mut cx.server.clients, &cx.server.acl, &mut cx.server.actions, Some(cx.client));
+    let is_lost = permission::follow_users(cx.server, Some(cx.client));
     cx.reply.ok();
     Ok(if is_lost { Outcome::Close } else { Outcome::Done })
 }

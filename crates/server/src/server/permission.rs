@@ -8,8 +8,9 @@ use crate::spec::{Categories, Flags, KeyFlags};
 
 use super::absent::ABSENT;
 use super::client::describe::describe;
+use super::client::messages::write_error;
 use super::table::{CommandId, CommandTable};
-use super::{Action, Client, ClientFlags, ClientId, ClientIndex, Clients, Server};
+use super::{Client, ClientFlags, ClientId, ClientIndex, Server};
 
 /// The most bytes of a key, channel or user name that ACL LOG keeps.
 const LOGGED_MAX: usize = 64 * 1024;
@@ -168,12 +169,33 @@ fn note(server: &mut Server, index: ClientIndex, refusal: Refusal) {
     server.acl.log.add(refusal, line, now, max);
 }
 
+/// Checks that `user-limit` allows this client as a connection of the user.
+///
+/// # Errors
+/// If the user has too many connections.
+pub fn check_connection_limit(server: &mut Server, id: ClientId, user: &[u8]) -> Result<(), CommandError> {
+    let is_admitted = |client: &Client| {
+        client.flags.has(ClientFlags::PRIORITY) || server.overload.users.admits(user, client.user_index)
+    };
+    if server.clients.get(id).is_none_or(is_admitted) {
+        return Ok(());
+    }
+    server.stats.rejected_connections += 1;
+    Err(too_many_connections(user))
+}
+
+/// The error for a connection above `user-limit`.
+pub fn too_many_connections(user: &[u8]) -> CommandError {
+    CommandError::err(format!("max number of clients reached for user '{}' (user-limit)", shown(user)))
+}
+
 /// Logs the client in as this user. The caller has checked the password or certificate.
-pub fn log_in(clients: &mut Clients, acl: &Acl, id: ClientId, user: &[u8]) {
-    let Some(client) = clients.get_mut(id) else { return };
+pub fn log_in(server: &mut Server, id: ClientId, user: &[u8]) {
+    let Some(client) = server.clients.get_mut(id) else { return };
     client.user = user.to_vec();
     client.flags = client.flags.or(ClientFlags::AUTHENTICATED);
-    restrict(acl, client);
+    server.overload.users.assign(client, server.now.mono);
+    restrict(&server.acl, client);
 }
 
 /// Logs the client in as the first user of `names`, taken from its certificate, that exists and is on. If there is
@@ -181,19 +203,27 @@ pub fn log_in(clients: &mut Clients, acl: &Acl, id: ClientId, user: &[u8]) {
 pub fn log_in_by_certificate(server: &mut Server, id: ClientId, names: &[Vec<u8>]) {
     let known = names.iter().find(|name| server.acl.user(name).is_some_and(|user| user.is_on));
     if let Some(user) = known {
-        return log_in(&mut server.clients, &server.acl, id, user);
+        match (check_connection_limit(server, id, user), server.clients.index_of(id)) {
+            (Err(error), Some(index)) => {
+                write_error(server, index, &error.to_string());
+                server.close_client(id, true);
+            }
+            _ => log_in(server, id, user),
+        }
+        return;
     }
     let (Some(index), Some(user)) = (server.clients.index_of(id), names.first().cloned()) else { return };
     note(server, index, Refusal { reason: Reason::TlsCert, context: Context::Toplevel, object: Vec::new(), user });
 }
 
 /// Makes the client the default user, authenticated only where no password is needed.
-pub fn log_out(clients: &mut Clients, acl: &Acl, id: ClientId) {
-    let Some(client) = clients.get_mut(id) else { return };
+pub fn log_out(server: &mut Server, id: ClientId) {
+    let Some(client) = server.clients.get_mut(id) else { return };
     client.user = DEFAULT_USER.to_vec();
     client.was_authenticated |= client.is_authenticated();
-    client.flags = client.flags.without(ClientFlags::AUTHENTICATED).or(initial_flags(acl));
-    restrict(acl, client);
+    client.flags = client.flags.without(ClientFlags::AUTHENTICATED).or(initial_flags(&server.acl));
+    server.overload.users.assign(client, server.now.mono);
+    restrict(&server.acl, client);
 }
 
 /// The flags of a connection that has not authenticated.
@@ -219,15 +249,15 @@ fn restrict(acl: &Acl, client: &mut Client) {
 
 /// Applies changes of users to all clients: closes subscribers that lost a channel and clients whose user was deleted.
 /// True if `asking` is one of these clients: its connection closes after the reply.
-pub fn follow_users(clients: &mut Clients, acl: &Acl, actions: &mut Vec<Action>, asking: Option<ClientId>) -> bool {
-    let open = initial_flags(acl).has(ClientFlags::AUTHENTICATED);
+pub fn follow_users(server: &mut Server, asking: Option<ClientId>) -> bool {
+    let open = initial_flags(&server.acl).has(ClientFlags::AUTHENTICATED);
     let mut lost = Vec::new();
-    for id in clients.ids() {
-        let Some(client) = clients.get_mut(id).filter(|client| !client.flags.has(ClientFlags::MASTER)) else {
+    for id in server.clients.ids() {
+        let Some(client) = server.clients.get_mut(id).filter(|client| !client.flags.has(ClientFlags::MASTER)) else {
             // The master's stream is executed whatever users may do.
             continue;
         };
-        let Some(user) = acl.user(&client.user) else {
+        let Some(user) = server.acl.user(&client.user) else {
             lost.push(id);
             continue;
         };
@@ -235,6 +265,7 @@ pub fn follow_users(clients: &mut Clients, acl: &Acl, actions: &mut Vec<Action>,
             // Without a password every client of the default user counts as authenticated.
             client.flags = client.flags.or(ClientFlags::AUTHENTICATED);
         }
+        server.overload.users.assign(client, server.now.mono);
         if let Some(all) = &client.subscriptions {
             let mut channels = all.channels.iter().chain(&all.shard_channels);
             let keeps = channels.all(|channel| user.allows_channel(channel, false))
@@ -243,10 +274,10 @@ pub fn follow_users(clients: &mut Clients, acl: &Acl, actions: &mut Vec<Action>,
                 lost.push(id);
             }
         }
-        restrict(acl, client);
+        restrict(&server.acl, client);
     }
     for &id in lost.iter().filter(|&&id| asking != Some(id)) {
-        clients.close(actions, id, false);
+        server.close_client(id, false);
     }
     asking.is_some_and(|id| lost.contains(&id))
 }

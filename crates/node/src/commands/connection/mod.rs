@@ -76,7 +76,8 @@ fn authenticate(cx: &mut ServerContext<'_>, user: &[u8], password: &[u8]) -> Res
         permission::note_failed_login(cx.server, cx.client, cx.argv[0], user, context);
         return Err(CommandError::coded(WRONG_PASSWORD));
     }
-    permission::log_in(&mut cx.server.clients, &cx.server.acl, cx.client, user);
+    permission::check_connection_limit(cx.server, cx.client, user)?;
+    permission::log_in(cx.server, cx.client, user);
     Ok(())
 }
 
@@ -288,7 +289,7 @@ fn reset(cx: &mut ServerContext<'_>) -> CommandResult {
     cx.server.monitors.retain(|&monitor| monitor != id);
     pubsub::unsubscribe_from_all(&mut cx.server.clients, &mut cx.server.pubsub, id);
     server::client::tracking::disable(cx.server, id);
-    permission::log_out(&mut cx.server.clients, &cx.server.acl, id);
+    permission::log_out(cx.server, id);
     let client = cx.client();
     let gone = [
         ClientFlags::MONITOR,

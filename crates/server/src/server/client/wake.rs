@@ -332,13 +332,13 @@ pub fn wake_migrated(server: &mut Server, id: ClientId, number: u64, error: Opti
 }
 
 /// Resumes the clients that CLIENT PAUSE or a key in flight has held. Their requests pass the gates again.
-pub fn resume_paused(clients: &mut Clients, unblocked: &mut Vec<ClientId>) {
-    for id in clients.ids() {
-        if let Some(client) = clients.get_mut(id)
+pub fn resume_paused(server: &mut Server) {
+    for id in std::mem::take(&mut server.waiters.postponed) {
+        if let Some(client) = server.clients.get_mut(id)
             && client.flags.has(ClientFlags::PAUSED)
         {
             client.flags = client.flags.without(ClientFlags::PAUSED);
-            unblocked.push(id);
+            server.unblocked.push(id);
         }
     }
 }

@@ -157,7 +157,7 @@ fn follow_locks(server: &mut Server) {
     server.follow_role();
     let may_continue = !server.migrations.is_resting || !server.migrations.in_flight.has_any();
     if may_continue && std::mem::take(&mut server.migrations.holds_clients) {
-        wake::resume_paused(&mut server.clients, &mut server.unblocked);
+        wake::resume_paused(server);
     }
 }
 

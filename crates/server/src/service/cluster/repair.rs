@@ -34,6 +34,6 @@ pub fn cron(server: &mut Server) {
     if !server.migrations.repairs.is_empty() {
         server.migrations.repairs.retain(|_, active_at| server.now.mono.since(*active_at) < QUIET_US);
         server.follow_role();
-        wake::resume_paused(&mut server.clients, &mut server.unblocked);
+        wake::resume_paused(server);
     }
 }

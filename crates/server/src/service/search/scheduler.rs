@@ -103,7 +103,7 @@ pub fn run(server: &mut Server) {
     }
     if !server.search.holds.is_empty() {
         if server.search.holds.remove_dropped() {
-            wake::resume_paused(&mut server.clients, &mut server.unblocked);
+            wake::resume_paused(server);
         }
         server.follow_role();
     }

@@ -605,7 +605,7 @@ fn end(server: &mut Server, number: u64, state: MoveState, message: &str) {
     server.follow_role();
     follow_consumers(server);
     if !server.slot_moves.is_handing_over() && std::mem::take(&mut server.slot_moves.holds_clients) {
-        wake::resume_paused(&mut server.clients, &mut server.unblocked);
+        wake::resume_paused(server);
     }
 }
 

@@ -334,7 +334,7 @@ pub(crate) fn commit(server: &mut Server) -> Option<Event> {
         sync.wake();
     }
     if std::mem::take(&mut sync.admission.has_postponed) {
-        wake::resume_paused(&mut server.clients, &mut server.unblocked);
+        wake::resume_paused(server);
     }
     Some(Event::Replicated)
 }
@@ -405,7 +405,7 @@ pub(super) fn update_admission(server: &mut Server, now: MonoTime) {
         sync.admission.refusal = None;
     }
     if std::mem::take(&mut sync.admission.has_postponed) {
-        wake::resume_paused(&mut server.clients, &mut server.unblocked);
+        wake::resume_paused(server);
     }
     if held_before != holds {
         aof::follow(server);
