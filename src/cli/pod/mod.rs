@@ -27,7 +27,7 @@ pub(super) async fn run(command: &Command, options: &Options) -> Result<Outcome>
     if options.dry_run {
         return Err("russet pod does not support --dry-run".to_owned().into());
     }
-    let session = &Session::new(options, &options.connection.server_config()?)?;
+    let session = &Session::new(options, &options.connection.server_config()?, &[])?;
     match command {
         Command::Join(arguments) => join::run(session, arguments).await,
         Command::FindMaster(arguments) => sentinel::find_master(session, arguments).await,

@@ -10,7 +10,7 @@ use crate::server::client::tracking;
 use crate::server::overload::Lane;
 use crate::server::{ClientFlags, ClientId, ClientIndex};
 use crate::service::commit;
-use crate::service::replication::master;
+use crate::service::replication::{ReplicationContext, master};
 use crate::service::slot_migration::import;
 
 /// A rate-limited user with this many waiting clients is treated as overloaded, or its departed clients would fill
@@ -62,8 +62,8 @@ impl Node {
         unblock::forget_blocked(server, id);
         transaction::discard(server, index);
         tracking::leave(server, id);
-        memory::forget_memory(server, id);
-        let event = master::forget(server, id);
+        memory::forget_memory(&mut server.clients, &mut server.client_memory, id);
+        let event = master::forget(&mut ReplicationContext::of(server), id);
         commit::route(server, event);
         import::client_gone(server, id);
         server.monitors.retain(|&monitor| monitor != id);

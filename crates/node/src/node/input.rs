@@ -752,5 +752,5 @@ fn execute_request(server: &mut Server, index: ClientIndex, argv: &[&[u8]], bigs
         Dispatched::Shutdown(request) => shutdown::begin(server, request, Some(index)),
     }
     server.keyspace.forget_key();
-    dispatch::flow_of(server, index)
+    dispatch::flow_of(&server.clients, index)
 }

@@ -46,8 +46,8 @@ use crate::server::{
 };
 use crate::service::cluster::migrate;
 use crate::service::replication::{failover, full_sync, replica};
-use crate::service::search;
 use crate::service::slot_migration::export;
+use crate::service::{PersistenceContext, search};
 use crate::service::{
     commit, load, sentinel as sentinel_service, shutdown, snapshot, snapshot_queue, sync_replication,
 };
@@ -448,11 +448,11 @@ impl Node {
             // A running snapshot can continue: it shows the instant at which it began, since old values are saved
             // before the script changes them. No new snapshot may begin, and none may be put in place, because it would
             // hold half of the script's changes.
-            return snapshot::slice(&mut self.server, turn_us);
+            return snapshot::slice(&mut PersistenceContext::of(&mut self.server), turn_us);
         }
         load::work(&mut self.server);
         snapshot_queue::settle(&mut self.server);
-        snapshot::slice(&mut self.server, turn_us);
+        snapshot::slice(&mut PersistenceContext::of(&mut self.server), turn_us);
     }
 
     /// Handles SIGINT or SIGTERM: the next cron shuts down as the configuration says.
@@ -471,7 +471,7 @@ impl Node {
         };
         if self.server.persistence.loading.as_ref().is_some_and(|loading| !loading.serves()) {
             log::warning("Received shutdown signal during loading, exiting now.");
-            full_sync::remove_file(&mut self.server);
+            full_sync::remove_file(&mut self.server.replication, &mut *self.server.host);
             return self.server.exit(0);
         }
         if shutdown::awaits_first_aof(&self.server, request) {

@@ -98,7 +98,7 @@ fn end(
     }
     // Monitors see EXEC after the commands that it ran.
     if !server.monitors.is_empty() {
-        let epoch = messages::known_to(server, index);
+        let epoch = messages::known_to(&server.clients, &server.propagation, index);
         deliver::feed_monitors(server, index, argv, epoch);
     }
     // The whole reply is sent at once, when its last part may be sent.

@@ -2,7 +2,7 @@
 
 use crate::acl::{Access, Acl, Context, DEFAULT_USER, Denied, NewChannels, Reason, Request, User, log::Refusal};
 use crate::base::shown::shown;
-use crate::config::AclPubsubDefault;
+use crate::config::{AclPubsubDefault, Config};
 use crate::resp::CommandError;
 use crate::spec::{Categories, Flags, KeyFlags};
 
@@ -24,8 +24,8 @@ pub fn catalog(table: &CommandTable) -> crate::acl::Catalog {
 }
 
 /// Which channels a new user may use.
-pub fn new_channels(server: &Server) -> NewChannels {
-    match server.config.acl_pubsub_default {
+pub fn new_channels(config: &Config) -> NewChannels {
+    match config.acl_pubsub_default {
         AclPubsubDefault::AllChannels => NewChannels::All,
         AclPubsubDefault::ResetChannels => NewChannels::None,
     }
@@ -84,8 +84,8 @@ pub fn request_of<'a>(
 
 /// May this client run this command? Called only for clients whose user is restricted.
 #[cold]
-pub fn check(server: &mut Server, index: ClientIndex, id: CommandId, argv: &[&[u8]]) -> Result<(), Denied> {
-    let Some(client) = server.clients.at(index) else { return Ok(()) };
+pub fn check(server: &Server, index: ClientIndex, id: CommandId, argv: &[&[u8]]) -> Result<(), Denied> {
+    let Some(client) = server.clients.get_at(index) else { return Ok(()) };
     let request = request_of(&server.commands, id, argv, i64::from(client.db.0), server.config.databases);
     // The clients of a deleted user may do nothing until they are closed.
     server.acl.user(&client.user).map_or(Err(Denied::Command), |user| user.check(&request))
@@ -164,11 +164,8 @@ fn note(server: &mut Server, index: ClientIndex, refusal: Refusal) {
     };
     *count += 1;
     let (max, now) = (server.config.acllog_max_len.max(0) as usize, server.now.unix());
-    let Some(client) = server.clients.at(index).map(std::mem::take) else { return };
-    let line = describe(server, &client);
-    if let Some(entry) = server.clients.at(index) {
-        *entry = client;
-    }
+    let Some(client) = server.clients.get_at(index) else { return };
+    let line = describe(server, client);
     server.acl.log.add(refusal, line, now, max);
 }
 

@@ -5,10 +5,12 @@
 //! fsynced under `appendfsync always`, and until the in-sync replicas have it under `sync-replication`. All other replies
 //! are sent at once.
 
+use crate::base::commit::PropagationOffset;
 use crate::base::time::MonoTime;
 use crate::persistence::state::Purpose;
 use crate::server::client::wake::wake_synced;
 use crate::server::{Client, Server};
+use crate::service::replication::ReplicationContext;
 
 use super::aof::{self, Postpone, backup, rewrite};
 use super::cluster::setslot;
@@ -59,11 +61,16 @@ pub fn route(server: &mut Server, event: Option<Event>) {
         Event::SnapshotEnded(running, end) => match running.purpose {
             Purpose::AofRewrite => rewrite::finish(server, &running, end),
             Purpose::Replicas => master::snapshot_ended(server, &end),
-            Purpose::SafetyCopy => safety_copy::finish(server, &end),
+            Purpose::SafetyCopy => safety_copy::finish(&mut ReplicationContext::of(server), &end),
             Purpose::Rdb => {}
         },
         Event::ReplicaOnline => {
-            setslot::tell_all(server);
+            setslot::tell_all(
+                server.sync_replication.as_deref(),
+                &server.replication,
+                server.cluster.as_deref(),
+                &mut server.propagation,
+            );
             setslot::wake(server);
         }
         Event::Replicated => setslot::wake(server),
@@ -78,7 +85,7 @@ pub(super) fn release(server: &mut Server) {
         release_replies(server);
     }
     let synced = server.persistence.aof.synced_offset;
-    let served = |offset: u64| offset <= synced;
+    let served = |offset: PropagationOffset| offset <= synced;
     if server.waiters.fsync.iter().any(|&(offset, _)| served(offset)) {
         let (done, rest): (Vec<_>, Vec<_>) =
             std::mem::take(&mut server.waiters.fsync).into_iter().partition(|&(offset, _)| served(offset));

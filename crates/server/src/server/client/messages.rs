@@ -9,7 +9,7 @@ use crate::resp::{Output, Proto, Reply};
 use crate::storage::Shared;
 
 use crate::server::metrics::slot_stats::{self, Usage};
-use crate::server::{ClientFlags, ClientId, ClientIndex, Server};
+use crate::server::{ClientFlags, ClientId, ClientIndex, Clients, Propagation, Server};
 
 /// A client with this many unsent bytes has a backlog.
 pub(crate) const BACKLOG_MIN: usize = 64 * 1024;
@@ -41,9 +41,9 @@ pub fn write_error(server: &mut Server, index: ClientIndex, line: &str) {
 
 /// The latest epoch whose writes this client may know of: its own writes, or writes that its
 /// pending replies reveal. A message that the client causes must wait for the same epoch.
-pub fn known_to(server: &mut Server, index: ClientIndex) -> CommitEpoch {
-    let epoch = server.propagation.epoch();
-    match server.clients.at(index) {
+pub fn known_to(clients: &Clients, propagation: &Propagation, index: ClientIndex) -> CommitEpoch {
+    let epoch = propagation.epoch();
+    match clients.get_at(index) {
         // A script may have read writes that no reply has revealed yet.
         Some(client) if client.flags.has(ClientFlags::SCRIPT) => epoch,
         Some(client) => client.holds.back().map_or(CommitEpoch::NONE, |&(_, last)| last),

@@ -1,12 +1,14 @@
 //! FAILOVER: pauses writes until a replica is in sync, then replicates it and promotes it by `PSYNC ... FAILOVER`.
 
+use crate::base::commit::ReplOffset;
 use crate::base::log;
 use crate::base::time::MonoTime;
 use crate::config::ReplicaOf;
+use crate::replication::Replication;
 use crate::replication::failover::{Failover, Target};
 use crate::replication::master_link::Phase;
 use crate::replication::replicas::Replica;
-use crate::server::{ClientId, PauseCause, Server};
+use crate::server::{ClientId, Pause, PauseCause, Server};
 
 use super::{master, replica};
 
@@ -28,7 +30,7 @@ fn end_of(server: &Server, timeout_us: u64) -> Option<MonoTime> {
 
 /// The addresses and acknowledged offsets of the replicas that could take over. Tools that read the stream have no
 /// port.
-fn candidates(server: &Server) -> impl Iterator<Item = (Target, u64)> {
+fn candidates(server: &Server) -> impl Iterator<Item = (Target, ReplOffset)> {
     let can_take_over = |(_, replica): &(u64, &Replica)| replica.is_online() && replica.port != 0;
     server.replication.replicas.iter().filter(can_take_over).map(|(client, replica)| {
         let host = server.replica_ip(ClientId(client)).to_owned();
@@ -60,7 +62,7 @@ pub fn resume(server: &mut Server) {
     let is_late = until.is_some_and(|until| now >= until);
     // The log must include this turn's writes, which preceded the pause.
     master::ask_for_all(server);
-    let is_ready = |(replica, acknowledged): &(Target, u64)| {
+    let is_ready = |(replica, acknowledged): &(Target, ReplOffset)| {
         server.replication.is_all(*acknowledged)
             && server.is_all_committed()
             && target.as_ref().is_none_or(|target| replica == target)
@@ -103,19 +105,19 @@ fn hand_over(server: &mut Server, target: Target, timeout_us: u64) {
 }
 
 /// Checks the target's reply to PSYNC.
-pub(crate) fn note_answer(server: &mut Server) {
-    let Failover::InProgress { was_asked, .. } = &mut server.replication.failover else { return };
-    let Some(master) = &server.replication.master else { return };
+pub(crate) fn note_answer(replication: &mut Replication, pause: &mut Pause, now: MonoTime) {
+    let Failover::InProgress { was_asked, .. } = &mut replication.failover else { return };
+    let Some(master) = &replication.master else { return };
     *was_asked |= master.phase == Phase::Psync;
     if matches!(master.phase, Phase::SnapshotHeader { .. } | Phase::Connected) || master.incoming.is_some() {
-        end(server);
+        end(replication, pause, now);
     }
 }
 
 /// Completes the failover after the target has taken over.
-pub(crate) fn end(server: &mut Server) {
-    server.replication.failover = Failover::None;
-    server.end_pause_of(PauseCause::Failover);
+pub(crate) fn end(replication: &mut Replication, pause: &mut Pause, now: MonoTime) {
+    replication.failover = Failover::None;
+    pause.end(now, PauseCause::Failover);
 }
 
 /// Aborts a failover. This server is the master afterwards, even if it had already become a replica.
