@@ -316,6 +316,7 @@ fn a_close_ends_a_wait_and_the_commands_behind_it() {
             half_close(&mut node, "c");
             node.turn();
             assert!(!node.is_connected("c"), "{wait}");
+            assert!(node.node.server.waiters.replicas.is_empty());
             node.advance_ms(200);
             assert_eq!(ask(&mut node, "a", "EXISTS k"), ":0");
         }

@@ -36,7 +36,7 @@ pub use slot_migration as slot_moves;
 pub use table::{CommandId, CommandTable, KeyPlace};
 
 use std::borrow::Cow;
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use crate::acl::Acl;
 use crate::base::commit::{CommitEpoch, PropagationOffset};
@@ -208,13 +208,23 @@ pub struct Waiters {
     pub(crate) aof_orders: VecDeque<(u64, ClientId)>,
     /// Clients that wait for their writes to be synced (WAITAOF), with the offset of propagation that must be on the
     /// disk.
-    pub fsync: Vec<(PropagationOffset, ClientId)>,
+    pub fsync: BTreeSet<(PropagationOffset, ClientId)>,
     /// Clients that wait for replicas to have their writes (WAIT, WAITAOF).
-    pub replicas: Vec<(ClientId, ReplicaWait)>,
+    pub replicas: BTreeMap<ClientId, ReplicaWait>,
     /// Changes of slots that replicas are to have first.
     pub(crate) slot_changes: Vec<SlotChange>,
     /// Clients whose request has been postponed. Some may have resumed since.
     pub postponed: BTreeSet<ClientId>,
+}
+
+impl Waiters {
+    /// Removes a client whose WAIT or WAITAOF has ended.
+    fn remove(&mut self, id: ClientId, reply: TimeoutReply) {
+        self.replicas.remove(&id);
+        if let TimeoutReply::Synced { offset } = reply {
+            self.fsync.remove(&(offset, id));
+        }
+    }
 }
 
 /// The whole state of one server.

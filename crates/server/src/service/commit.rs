@@ -85,12 +85,9 @@ pub(super) fn release(server: &mut Server) {
         release_replies(server);
     }
     let synced = server.persistence.aof.synced_offset;
-    let served = |offset: PropagationOffset| offset <= synced;
-    if server.waiters.fsync.iter().any(|&(offset, _)| served(offset)) {
-        let (done, rest): (Vec<_>, Vec<_>) =
-            std::mem::take(&mut server.waiters.fsync).into_iter().partition(|&(offset, _)| served(offset));
-        server.waiters.fsync = rest;
-        done.into_iter().for_each(|(offset, id)| wake_synced(server, offset, id, None));
+    while let Some(&(offset, id)) = server.waiters.fsync.first().filter(|(offset, _)| *offset <= synced) {
+        server.waiters.fsync.pop_first();
+        wake_synced(server, offset, id, None);
     }
 }
 

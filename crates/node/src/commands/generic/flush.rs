@@ -222,7 +222,7 @@ fn wait(cx: &mut ServerContext<'_>) -> CommandResult {
 
 /// Lets the client wait, and asks replicas how far they are.
 fn wait_for_replicas(cx: &mut ServerContext<'_>, wait: ReplicaWait, timeout_ms: u64) -> Outcome {
-    cx.server.waiters.replicas.push((cx.client, wait));
+    cx.server.waiters.replicas.insert(cx.client, wait);
     cx.server.replication.wants_ack = true;
     Outcome::Block(Block::without_keys(timeout_ms, wait.reply()))
 }
@@ -258,7 +258,7 @@ fn waitaof(cx: &mut ServerContext<'_>) -> CommandResult {
         return Ok(Outcome::Done);
     }
     if replicas == 0 {
-        cx.server.waiters.fsync.push((offset, id));
+        cx.server.waiters.fsync.insert((offset, id));
         return Ok(Outcome::Block(Block::without_keys(timeout_ms, TimeoutReply::Synced { offset })));
     }
     Ok(wait_for_replicas(cx, wait, timeout_ms))

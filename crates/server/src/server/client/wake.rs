@@ -100,6 +100,7 @@ pub fn unblock_client(server: &mut Server, id: ClientId, error: Option<&str>) ->
     let Some(blocked) = client.blocked.take() else { return false };
     client.flags = client.flags.without(ClientFlags::BLOCKED);
     server.blocking.remove(id, &blocked);
+    server.waiters.remove(id, blocked.block.timeout_reply);
     // A command is counted when its client is served. FLUSHALL and the like have done their work before the wait and
     // are already counted.
     if !blocked.block.timeout_reply.is_afterwards() {
@@ -364,6 +365,7 @@ fn count_unserved(
 pub fn forget_blocked(server: &mut Server, id: ClientId) {
     let blocked = server.clients.get_mut(id).and_then(|client| client.blocked.take());
     if let Some(blocked) = blocked {
+        server.waiters.remove(id, blocked.block.timeout_reply);
         server.blocking.remove(id, &blocked);
         note_listeners(server);
     }

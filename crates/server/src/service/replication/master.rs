@@ -495,7 +495,7 @@ pub fn acknowledge(
 /// Unblocks the clients in WAIT and WAITAOF whose writes have the requested acknowledgements.
 pub fn wake_waiting(server: &mut Server) {
     let mut waiting = std::mem::take(&mut server.waiters.replicas);
-    waiting.retain(|&(id, wait)| {
+    waiting.retain(|&id, wait| {
         let is_waiting = |client: &crate::server::Client| {
             client.blocked.as_ref().is_some_and(|blocked| blocked.block.timeout_reply == wait.reply())
         };
