@@ -70,6 +70,7 @@ pub(super) async fn replace_master(
         replicas.extend(replica.member.replicates(lost).then_some(replica));
     }
     let Some(best) = replicas.into_iter().max_by_key(|replica| replica.info.number("slave_repl_offset")) else {
+        require_no_absent_copy(pods, seed, lost)?;
         return claim_slots(client, pods, myself, lost).await;
     };
     let (lost_voters, voters): (Vec<&Member>, Vec<&Member>) =
@@ -92,6 +93,23 @@ pub(super) async fn replace_master(
     let deadline = Deadline::after(ELECTION_SECONDS);
     while client.fields(&best.address, &["INFO", "replication"]).await?.text("role") != "master" {
         deadline.pause(&format!("{} has not been elected", best.address)).await?;
+    }
+    Ok(())
+}
+
+/// A master that has been down since its failover is listed without slots, not as a replica, but still has its data.
+/// So may its other replicas.
+fn require_no_absent_copy(pods: &[Node], seed: &Node, lost: &Member) -> Result<()> {
+    for member in seed.view.iter().filter(|member| member.slots.is_empty() && !is_lost(pods, member)) {
+        let follows_owner = seed.view.iter().any(|owner| !owner.slots.is_empty() && member.replicates(owner));
+        let is_available = pods.iter().any(|pod| pod.id() == member.id && !pod.is_loading());
+        if !follows_owner && !is_available {
+            bail!(
+                "{}, which may have older data of the lost node {}, is unreachable or loading",
+                member.address,
+                lost.id
+            );
+        }
     }
     Ok(())
 }
