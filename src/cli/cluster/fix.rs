@@ -128,6 +128,7 @@ async fn inspect(session: &Session<'_>, arguments: &Arguments) -> Result<(Survey
     };
     let mut survey = session.survey_until(seed, &obstacle).await?;
     let lost = if may_forget { lost_shard::extract(&mut survey) } else { Vec::new() };
+    lost_shard::require_stopped(session, &lost).await?;
     Ok((survey, lost))
 }
 

@@ -1,5 +1,8 @@
 //! Shards of which no node is left: `russet cluster fix --forget-lost-shards`, and the refusals that name it.
 
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+
 use crate::admin::address::Address;
 use crate::admin::survey::{Node, Survey};
 use crate::admin::{ErrorKind, Result, bail};
@@ -44,6 +47,24 @@ pub(super) fn extract(survey: &mut Survey) -> Vec<Node> {
     let ids: Vec<String> =
         survey.nodes.iter().filter(|node| is_lost(survey, node)).map(|node| node.id().to_owned()).collect();
     survey.nodes.extract_if(.., |node| ids.contains(&node.member.id)).collect()
+}
+
+/// A blocked or suspended process looks failed to its peers, but its port still accepts connections. On resuming, it
+/// would find its slots taken and delete its keys.
+pub(super) async fn require_stopped(session: &Session<'_>, lost: &[Node]) -> Result<()> {
+    for Node { address, error, .. } in lost {
+        // After any other error, the port may belong to a proxy or to another server.
+        let is_silent = error
+            .as_ref()
+            .is_some_and(|error| ["no reply within", "timed out"].iter().any(|cause| error.message.contains(cause)));
+        let connecting = TcpStream::connect((address.host.as_str(), address.port));
+        if is_silent && matches!(timeout(session.dialer.timeout, connecting).await, Ok(Ok(_))) {
+            bail!(
+                "{address} does not reply but still accepts connections, so it may only be blocked; wait for it, or stop it"
+            );
+        }
+    }
+    Ok(())
 }
 
 pub(super) fn describe(lost: &[Node]) -> Vec<String> {

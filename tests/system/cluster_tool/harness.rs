@@ -68,10 +68,13 @@ impl Lab {
     }
 
     pub fn stop(&mut self, node: u16, signal: rustix::process::Signal) {
-        let mut process = self.nodes.remove(&node).expect("a running node");
-        let pid = rustix::process::Pid::from_raw(process.id() as i32).expect("a process ID");
+        self.signal(node, signal);
+        self.nodes.remove(&node).expect("a running node").wait_for_exit();
+    }
+
+    pub fn signal(&self, node: u16, signal: rustix::process::Signal) {
+        let pid = rustix::process::Pid::from_raw(self.nodes[&node].id() as i32).expect("a process ID");
         rustix::process::kill_process(pid, signal).expect("a signal");
-        process.wait_for_exit();
     }
 
     pub fn words(&self, line: &str) -> Vec<String> {

@@ -215,3 +215,14 @@ fn a_lost_shard_is_forgotten_only_on_request() {
     }
     assert_eq!(lab.key_count(), 1);
 }
+
+#[test]
+fn a_suspended_master_is_not_a_lost_shard() {
+    let lab = Lab::cluster(3, 0, "");
+    lab.call::<()>(2, "SET foo kept");
+    lab.signal(2, Signal::STOP);
+    (0..2).for_each(|node| lab.call(node, "CONFIG SET cluster-node-timeout 2000"));
+    lab.fails("cluster fix @0 --forget-lost-shards --yes", "still accepts connections");
+    lab.signal(2, Signal::CONT);
+    assert_eq!(lab.key_count(), 1);
+}
