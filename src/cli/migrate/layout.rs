@@ -40,14 +40,7 @@ impl Layout {
             source = query(session, &found.master(session).await?).await?;
         } else if arguments.master_name.is_some() {
             bail!("{} is not a sentinel, so --master-name does not apply", source.address);
-        } else if session
-            .client
-            .call(&source.address, &["PUBSUB", "CHANNELS", "__sentinel__:hello"])
-            .await?
-            .elements()
-            .len()
-            == 1
-        {
+        } else if is_monitored(session, &source).await? {
             bail!("sentinels monitor {}; give the address of one of them as the source", source.address);
         }
         let mut nodes = Vec::new();
@@ -64,6 +57,13 @@ impl Layout {
                 nodes.iter().chain(sentinel.is_none().then_some(&source)).find(|other| is_same(other, &node))
             {
                 bail!("{} and {address} are the same server", other.address);
+            }
+            // Its own sentinels would treat a master that becomes a replica as failed, and promote a second master.
+            let is_promoted = is_same(&source, &node) || follows(&source, &node);
+            if is_master(&node) && !is_promoted && is_monitored(session, &node).await? {
+                bail!(
+                    "sentinels monitor the target {address}, and would fail it over during the sync; remove its group with SENTINEL REMOVE"
+                );
             }
             nodes.push(node);
         }
@@ -154,6 +154,11 @@ fn require_unused(target: &Node) -> Result<()> {
     Ok(())
 }
 
+async fn is_monitored(session: &Session<'_>, node: &Node) -> Result<bool> {
+    let channels = session.client.call(&node.address, &["PUBSUB", "CHANNELS", "__sentinel__:hello"]).await?;
+    Ok(!channels.elements().is_empty())
+}
+
 /// Waits for a FAILOVER that an interrupted run has started.
 async fn query(session: &Session<'_>, address: &Address) -> Result<Node> {
     let deadline = session.options.deadline();
@@ -208,20 +213,23 @@ async fn standalone(
             Err(error) => findings.warnings.push(format!("a replica is not reconfigured: {error}")),
         }
     }
-    let is_local = |node: &Node| node.address.is_loopback() || node.address.host == "localhost";
     for target in &targets {
         require_unused(target)?;
         let mut known = targets.iter().filter(|other| is_master(other)).chain(&old_replicas).chain([&master]);
         if let Some(address) = upstream(target).filter(|_| !known.any(|known| follows(target, known))) {
             bail!("{} is a replica of another server, {address}; a target must be empty", target.address);
         }
-        if is_local(&master) && !is_local(target) {
-            bail!(
-                "{} could not reach {} at a loopback address; give its network address",
-                target.address,
-                master.address
-            );
-        }
+    }
+    // A target that syncs over loopback is listed at a loopback address, which the old replicas then get as their master.
+    let is_local = |address: &Address| address.is_loopback() || address.host == "localhost";
+    if is_local(&master.member.address)
+        && let Some(remote) = targets.iter().chain(&old_replicas).find(|node| !is_local(&node.address))
+    {
+        bail!(
+            "{} could not reach {} at a loopback address; give its network address",
+            remote.address,
+            master.member.address
+        );
     }
     Ok(Shard { master, is_switched: promoted.is_some(), targets, old_replicas })
 }

@@ -8,7 +8,7 @@ use super::settings::{Candidacy, persist, set_candidacy};
 use super::sync::{catch_up, follow};
 use crate::admin::address::Address;
 use crate::admin::survey::Node;
-use crate::admin::{Result, bail};
+use crate::admin::{ErrorKind, Result, bail};
 use crate::cli::cluster::failover;
 use crate::cli::output::note;
 use crate::cli::session::{Deadline, Session};
@@ -48,6 +48,27 @@ pub(super) async fn require_ready(migration: &Migration<'_>, shard: &Shard) -> R
 
 pub(super) async fn promote(migration: &Migration<'_>, shard: &Shard) -> Result<()> {
     let (session, Some(successor)) = (migration.session, shard.successor()) else { return Ok(()) };
+    let result = swap_roles(migration, shard, successor).await;
+    if result.is_err() && migration.layout.sentinel.is_some() && shard.current_master(session).await.is_ok() {
+        restore_priorities(session, shard).await;
+    }
+    result
+}
+
+/// After a failed switchover, the sentinels need other candidates than the successor, which may be down.
+async fn restore_priorities(session: &Session<'_>, shard: &Shard) {
+    for replica in shard.old_replicas.iter().chain(&shard.targets) {
+        let priority = if is_master(replica) { "0" } else { replica.info.text("slave_priority") };
+        if let Err(error) =
+            session.client.call(&replica.address, &["CONFIG", "SET", "replica-priority", priority]).await
+        {
+            note(&format!("warning: replica-priority is not reset to {priority}: {error}"));
+        }
+    }
+}
+
+async fn swap_roles(migration: &Migration<'_>, shard: &Shard, successor: &Node) -> Result<()> {
+    let session = migration.session;
     set_candidacy(migration, successor, Candidacy::Allowed).await?;
     if let Some(sentinel) = &migration.layout.sentinel {
         for replica in shard.new_replicas().iter().chain(&shard.old_replicas) {
@@ -62,8 +83,8 @@ pub(super) async fn promote(migration: &Migration<'_>, shard: &Shard) -> Result<
         return Ok(());
     }
     let address = listed_address(session, shard, successor).await?;
-    // From here on, Ctrl-C would leave the roles unsaved and the sentinels uninformed. All remaining waits are bounded.
-    for signal in [libc::SIGINT, libc::SIGTERM] {
+    // From here on, exiting would leave the roles unsaved and the sentinels uninformed. All remaining waits are bounded.
+    for signal in [libc::SIGINT, libc::SIGTERM, libc::SIGHUP] {
         let _ = signal_hook::flag::register(signal, std::sync::Arc::default());
     }
     fail_over(session, &shard.master, successor, &address).await?;
@@ -139,15 +160,29 @@ async fn fail_over(session: &Session<'_>, master: &Node, successor: &Node, addre
     while is_failing_over(&state(master).await?) {
         if deadline.pause("").await.is_err() {
             // An abort after the promotion would leave two masters.
-            if !state(successor).await.is_ok_and(|node| !is_master(&node)) {
+            let is_replica = state(successor).await.is_ok_and(|node| !is_master(&node));
+            let can_abort = is_replica
+                || client.connect(address).await.is_err_and(|error| error.message.ends_with("Connection refused"));
+            if !can_abort {
                 bail!(
                     "{old} has paused writes and waits for {address}; to resume them, stop {address} and send FAILOVER ABORT to {old}"
                 );
             }
-            client.call(old, &["FAILOVER", "ABORT"]).await?;
+            match client.call(old, &["FAILOVER", "ABORT"]).await {
+                // The failover has just ended by itself.
+                Err(error) if error.kind == ErrorKind::Reply => break,
+                result => drop(result?),
+            }
         }
     }
-    match (is_master(&state(master).await?), is_master(&state(successor).await?)) {
+    let is_aborted = is_master(&state(master).await?);
+    let current = state(successor).await.map_err(|error| {
+        error.with_hint(&match is_aborted {
+            true => format!("{old} is still the master."),
+            false => format!("{old} is now its replica, but the roles are not saved. If {address} has stopped, send REPLICAOF NO ONE to {old} before you restart it."),
+        })
+    })?;
+    match (is_aborted, is_master(&current)) {
         (false, true) => Ok(()),
         (true, false) => bail!(
             "{old} is still the master: {address} did not catch up, or {old} cannot connect or log in to it; see their logs"

@@ -1,7 +1,8 @@
 //! `russet migrate`.
 
 use std::fs;
-use std::io::{BufRead, BufReader};
+use std::io::{self, BufRead, BufReader};
+use std::net::{TcpListener, TcpStream};
 use std::ops::Range;
 use std::process::{Command, Stdio};
 use std::sync::mpsc::{self, RecvTimeoutError, Sender};
@@ -10,6 +11,7 @@ use std::time::Duration;
 
 use redis::cluster::ClusterClient;
 use redis::{ConnectionLike, RedisResult, cmd};
+use rustix::process::{Pid, Signal, kill_process};
 
 use super::harness::{Lab, RUSSET, expect, wait_until};
 use crate::environment::reference_server;
@@ -164,6 +166,69 @@ fn differing_data_or_a_lack_of_memory_prevent_the_switch() {
     lab.fails("migrate @0 @1 --yes", "--allow-eviction");
     await_roles(&lab, 0..2, 0..1);
     lab.ok("migrate @0 @1 --allow-eviction --yes");
+}
+
+#[test]
+fn writes_resume_if_the_target_dies_during_the_switch() {
+    let mut lab = Lab::new();
+    let proxy = TcpListener::bind(("127.0.0.1", lab.port(2))).expect("a port");
+    let announced = format!("replica-announce-port {}", lab.port(2));
+    start(&mut lab, 0..1, RUSSET, "");
+    start(&mut lab, 1..2, RUSSET, &announced);
+    let tool = lab.tool("migrate @0 @1 --yes").stderr(Stdio::piped()).spawn().expect("the tool starts");
+    // Only the tool's connection is forwarded, so that of the old master stalls.
+    let mut accepted = None;
+    proxy.set_nonblocking(true).expect("a socket option");
+    wait_until(|| {
+        accepted = proxy.accept().ok();
+        accepted.is_some()
+    });
+    let (client, _) = accepted.expect("a connection");
+    let server = TcpStream::connect(("127.0.0.1", lab.port(1))).expect("a connection");
+    for pair in [[&client, &server], [&server, &client]] {
+        let [mut from, mut to] = pair.map(|stream| stream.try_clone().expect("a socket"));
+        thread::spawn(move || from.set_nonblocking(false).and_then(|()| io::copy(&mut from, &mut to)));
+    }
+    wait_until(|| admin(&lab, 0, "INFO replication").contains("failover-in-progress"));
+    for signal in [Signal::INT, Signal::HUP] {
+        kill_process(Pid::from_child(&tool), signal).expect("a signal");
+    }
+    lab.stop(1, Signal::KILL);
+    drop(proxy);
+    let output = tool.wait_with_output().expect("the tool exits");
+    assert!(String::from_utf8_lossy(&output.stderr).contains("is still the master"), "{output:?}");
+    admin(&lab, 0, "SET a 1");
+}
+
+#[test]
+fn a_failed_switch_leaves_the_sentinels_their_candidates() {
+    let mut lab = Lab::new();
+    let replica = format!("replicaof 127.0.0.1 {}\nreplica-priority 7", lab.port(0));
+    let monitor = format!("sentinel monitor shop 127.0.0.1 {} 1", lab.port(0));
+    start(&mut lab, 0..1, RUSSET, "");
+    start(&mut lab, 1..2, RUSSET, &replica);
+    start(&mut lab, 2..3, RUSSET, "user default on nopass ~* &* +@all -psync");
+    await_roles(&lab, 0..2, 0..1);
+    lab.ok("migrate @0 @2 --skip default --no-switch --yes");
+    start(&mut lab, 3..4, RUSSET, &monitor);
+    lab.fails("migrate @3 @2 --skip default --yes", "is still the master");
+    assert_eq!(admin(&lab, 1, "CONFIG GET replica-priority"), "replica-priority\n7\n");
+    await_roles(&lab, 0..3, 0..1);
+
+    start(&mut lab, 4..5, RUSSET, "");
+    wait_until(|| admin(&lab, 0, "PUBSUB CHANNELS").contains("hello"));
+    lab.fails("migrate @4 @0 --yes", "sentinels monitor the target");
+}
+
+#[test]
+fn a_remote_replica_is_not_directed_to_a_loopback_address() {
+    let mut lab = Lab::new();
+    // To the tool, 127.1 is the name of another host.
+    let replica = format!("replicaof 127.0.0.1 {}\nreplica-announce-ip 127.1", lab.port(0));
+    start(&mut lab, 0..2, RUSSET, "");
+    start(&mut lab, 2..3, RUSSET, &replica);
+    wait_until(|| admin(&lab, 0, "INFO replication").contains("state=online"));
+    lab.fails("migrate @0 @1 --yes", "give its network address");
 }
 
 fn start(lab: &mut Lab, nodes: Range<u16>, program: &str, directives: &str) {
