@@ -1,7 +1,10 @@
-"""Many TLS clients that connect at once."""
+"""Many TLS clients that connect at once.
+
+They stop at the server's first reply, which has cost it the key exchange and the signature. Finishing a handshake would
+take this process several times as long as the server, and spread the storm out.
+"""
 
 import os
-import select
 import socket
 import ssl
 from contextlib import suppress
@@ -9,61 +12,29 @@ from multiprocessing.synchronize import Event
 
 from .client import HOST
 
+HANDSHAKE_RECORD = b"\x16"
+
 
 def client_context() -> ssl.SSLContext:
     """Accepts the benchmark's self-signed certificate."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+    # The system's configuration could select a much slower group.
+    context.set_ecdh_curve("prime256v1")
     return context
 
 
 def run(port: int, count: int, started: Event, finished: Event) -> None:
-    """Connects until every client has received a PONG. Meant for a process of its own, which yields to all others."""
+    """Meant for a process of its own, which yields to all others."""
     os.sched_setscheduler(0, os.SCHED_IDLE, os.sched_param(0))
-    context = client_context()
-    # The first messages are computed in advance, so that they arrive faster than a server can answer them.
-    clients = [_Client(context) for _ in range(count)]
-    pending = {client.socket.fileno(): client for client in clients}
+    outgoing = ssl.MemoryBIO()
+    with suppress(ssl.SSLWantReadError):
+        client_context().wrap_bio(ssl.MemoryBIO(), outgoing).do_handshake()
+    hello = outgoing.read()
+    clients = [socket.socket() for _ in range(count)]
     started.set()
-    with select.epoll() as poll:
-        for client in clients:
-            client.socket.connect((HOST, port))
-            client.flush()
-            poll.register(client.socket, select.EPOLLIN)
-        while pending:
-            for descriptor, _ in poll.poll():
-                if pending[descriptor].receive():
-                    poll.unregister(descriptor)
-                    del pending[descriptor]
-    finished.set()
-
-
-class _Client:
-    def __init__(self, context: ssl.SSLContext) -> None:
-        self.socket = socket.socket()
-        self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
-        self._session = context.wrap_bio(self._incoming, self._outgoing)
-        self._has_pinged = False
-        self._advance()
-
-    def flush(self) -> None:
-        self.socket.sendall(self._outgoing.read())
-
-    def receive(self) -> bool:
-        """Returns whether the reply has arrived."""
-        received = self.socket.recv(1 << 16)
-        if not received:
-            raise ConnectionError("the server closed a TLS connection")
-        self._incoming.write(received)
-        is_done = self._advance()
-        self.flush()
-        return is_done
-
-    def _advance(self) -> bool:
-        with suppress(ssl.SSLWantReadError):
-            if not self._has_pinged:
-                self._session.do_handshake()
-                self._session.write(b"PING\r\n")
-                self._has_pinged = True
-            return self._session.read() == b"+PONG\r\n"
-        return False
+    for client in clients:
+        client.connect((HOST, port))
+        client.sendall(hello)
+    if all(client.recv(1) == HANDSHAKE_RECORD for client in clients):
+        finished.set()

@@ -3,10 +3,10 @@
 The server has one core and the load another. A read is an LPOS on a list whose length makes it take `--read-us` on
 each server, so that one load generator can exceed the capacity; a write is a SET of 200 bytes. The capacity is the
 throughput of a pipeline. The open-loop load starts requests on a schedule, opens a connection when none is idle, and
-closes it after 250 ms without a reply. Its first half second is not counted. Recovery lasts from the fall of the load to
-half the capacity until the start of the last request that times out. The polite user and the established TLS client
+closes it after 250 ms without a reply. Its first half second is not counted. Recovery lasts from the fall of the load
+to half the capacity until the start of the last request that times out. The polite user and the established TLS client
 send a GET each millisecond. The operator's address is in Russet's `priority-subnets`.
-"n/a" means that a server was built without TLS.
+The new TLS clients stop at the server's signed reply. "n/a" means that a server was built without TLS.
 """
 
 import multiprocessing
@@ -106,7 +106,10 @@ def users(program: Program, args: Namespace, load: str) -> Sample:
         def is_connected() -> bool:
             return int(server.client.info("clients")["connected_clients"]) > GREEDY_CONNECTIONS
 
-        with server.background_load(f"--user greedy -a secret -c {GREEDY_CONNECTIONS} {load}") as greedy, on_load_core():
+        with (
+            server.background_load(f"--user greedy -a secret -c {GREEDY_CONNECTIONS} {load}") as greedy,
+            on_load_core(),
+        ):
             # The polite client must not wait for the core that it shares with the load.
             os.sched_setscheduler(greedy.pid, os.SCHED_IDLE, os.sched_param(0))
             wait_until("the connections of the load", is_connected)
@@ -118,7 +121,14 @@ def tls(program: Program, args: Namespace, key_type: str) -> Sample:
         directory, port = stack.enter_context(tempfile.TemporaryDirectory(prefix="russet-bench-")), free_port()
         command = f"openssl req -x509 -newkey {key_type} -nodes -subj /CN=localhost -keyout key -out cert"
         subprocess.run(command.split(), cwd=directory, check=True, capture_output=True)
-        further = ["--tls-cert-file", f"{directory}/cert", "--tls-key-file", f"{directory}/key", "--tcp-backlog", "4096"]
+        further = [
+            "--tls-cert-file",
+            f"{directory}/cert",
+            "--tls-key-file",
+            f"{directory}/key",
+            "--tcp-backlog",
+            "4096",
+        ]
         try:
             stack.enter_context(start(program, args, "--tls-port", str(port), "--tls-auth-clients", "no", *further))
         except BenchError:
@@ -141,7 +151,7 @@ def tls(program: Program, args: Namespace, key_type: str) -> Sample:
         return {
             Metric("p99 of an established client (ms)"): busy,
             Metric("the same over its idle p99", 1): busy / idle,
-            Metric("until all are connected (s)"): time.monotonic() - begin,
+            Metric("until all have a reply (s)"): time.monotonic() - begin,
         }
 
 
