@@ -5,7 +5,6 @@
 //! fsynced under `appendfsync always`, and until the in-sync replicas have it under `sync-replication`. All other replies
 //! are sent at once.
 
-use crate::base::commit::PropagationOffset;
 use crate::base::time::MonoTime;
 use crate::persistence::state::Purpose;
 use crate::server::client::wake::wake_synced;
