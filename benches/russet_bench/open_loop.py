@@ -1,7 +1,7 @@
 """An open-loop load: requests start on a schedule, whether or not earlier ones have been answered.
 
-It behaves like an application with an unbounded connection pool. A request takes an idle connection or opens one, and
-closes it at the timeout.
+Independent clients take turns. Each has one connection, closes it at a timeout, and reconnects for its next request.
+Alternatively, all requests share one unbounded pool, and open a connection only if none is idle.
 """
 
 import itertools
@@ -34,16 +34,18 @@ class Call:
 
 
 class OpenLoop:
-    def __init__(self, port: int, requests: Sequence[bytes]) -> None:
-        """The requests are sent in rotation. Each reply must arrive in one segment."""
+    def __init__(self, port: int, requests: Sequence[bytes], client_count: int) -> None:
+        """The requests are sent in rotation. Each reply must arrive in one segment. Zero clients means a pool."""
         self._port, self._requests = port, itertools.cycle(requests)
         self._poll = select.epoll()
-        self._idle: list[socket.socket] = []
+        self._is_pool = client_count == 0
+        # None stands for a client without a connection.
+        self._idle: deque[socket.socket | None] = deque([None] * client_count)
         self._by_descriptor: dict[int, Call] = {}
         self._by_deadline: deque[Call] = deque()
 
     def close(self) -> None:
-        for connection in [*self._idle, *(call.connection for call in self._by_descriptor.values())]:
+        for connection in [*filter(None, self._idle), *(call.connection for call in self._by_descriptor.values())]:
             connection.close()
         self._poll.close()
 
@@ -72,9 +74,10 @@ class OpenLoop:
         return calls, probes
 
     def _start(self, request: bytes, start: float, *, is_probe: bool) -> Call:
+        connection = None
         if self._idle and not is_probe:
-            connection = self._idle.pop()
-        else:
+            connection = self._idle.pop() if self._is_pool else self._idle.popleft()
+        if connection is None:
             connection = socket.socket(type=socket.SOCK_STREAM | socket.SOCK_NONBLOCK)
             if is_probe:
                 connection.bind((OPERATOR_HOST, 0))
@@ -103,5 +106,6 @@ class OpenLoop:
             self._idle.append(call.connection)
 
     def _abort(self, call: Call) -> None:
-        self._by_descriptor.pop(call.connection.fileno(), None)
+        if self._by_descriptor.pop(call.connection.fileno(), None) and not self._is_pool and not call.is_probe:
+            self._idle.append(None)
         call.connection.close()

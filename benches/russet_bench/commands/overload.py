@@ -2,8 +2,8 @@
 
 The server has one core and the load another. A read is an LPOS on a list whose length makes it take `--read-us` on
 each server, so that one load generator can exceed the capacity; a write is a SET of 200 bytes. The capacity is the
-throughput of a pipeline. The open-loop load starts requests on a schedule, opens a connection when none is idle, and
-closes it after 250 ms without a reply. Its first half second is not counted. Recovery lasts from the fall of the load
+throughput of a pipeline. The open-loop load starts requests on a schedule, from `--clients` in turn. Each closes its
+connection after 250 ms without a reply. Its first half second is not counted. Recovery lasts from the fall of the load
 to half the capacity until the start of the last request that times out. The polite user and the established TLS client
 send a GET each millisecond. The operator's address is in Russet's `priority-subnets`.
 The new TLS clients stop at the server's signed reply. "n/a" means that a server was built without TLS.
@@ -40,8 +40,9 @@ TLS_CONNECTIONS = 5000
 def add_arguments(parser: ArgumentParser) -> None:
     options.add_rounds(parser)
     parser.add_argument("--cases", type=options.subset_of(CASES), default=CASES, help=",".join(CASES))
-    parser.add_argument("--seconds", type=options.at_least(1), default=2, help="of each load (default: %(default)s)")
-    parser.add_argument("--read-us", type=options.at_least(10), default=500, help="default: %(default)s")
+    parser.add_argument("--seconds", type=options.at_least(1), default=6, help="of each load (default: %(default)s)")
+    parser.add_argument("--read-us", type=options.at_least(10), default=1500, help="default: %(default)s")
+    parser.add_argument("--clients", type=options.at_least(0), default=2000, help="default: 2000; 0 is one shared pool")
     parser.add_argument("--threads", type=options.at_least(1), default=1, help="io-threads (default: %(default)s)")
     parser.add_argument("--program", help="a Russet executable to use instead of building one")
     parser.add_argument("--also", action="append", default=[], metavar="PROGRAM", help="a further reference server")
@@ -58,7 +59,9 @@ def run(args: Namespace) -> None:
     if "open-loop" in args.cases:
         for name, mix in (("reads", [READ]), ("90 % reads", [*[READ] * 9, WRITE])):
             for factor in (2, 4):
-                report.measure(partial(open_loop, args=args, mix=mix, factor=factor), f"{name}, {factor} x capacity")
+                source = f"{args.clients} clients" if args.clients else "one pool"
+                case = f"{name} of {args.read_us} µs, {factor} x capacity, {source}"
+                report.measure(partial(open_loop, args=args, mix=mix, factor=factor), case)
     if "users" in args.cases:
         for name, load in (("LPOS of 50 µs", "LPOS list absent"), ("GET with pipeline 16", "-P 16 GET key")):
             report.measure(partial(users, args=args, load=load), f"1,000 connections send {name}")
@@ -73,7 +76,7 @@ def open_loop(program: Program, args: Namespace, mix: Sequence[Request], factor:
     with start(program, args, *reserve) as server, on_load_core():
         calibrate(server, args.read_us)
         capacity = throughput(server, [*mix] * (100_000 // args.read_us // len(mix) + 1))
-        with closing(OpenLoop(server.port, [encode(request) for request in mix])) as load:
+        with closing(OpenLoop(server.port, [encode(request) for request in mix], args.clients)) as load:
             load.run(factor * capacity, 0.5)
             calls, probes = load.run(factor * capacity, args.seconds)
             recovery = recovery_seconds(load, capacity / 2)
