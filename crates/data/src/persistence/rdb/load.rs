@@ -44,9 +44,9 @@ pub enum LoadError {
     Kind(u8),
     /// It holds a key of a module type, given by its 64-bit ID, that this server does not implement.
     Module { id: u64, key: Vec<u8> },
-    /// It holds a key of a type that Valkey added after 9.1.
+    /// The file holds a key of a type that Valkey added after 9.1.
     ValkeyType { kind: u8, key: Vec<u8> },
-    /// It is compressed as a whole with this unsupported codec.
+    /// The file is compressed as a whole with this unsupported codec.
     Codec(&'static str),
     /// Something in it cannot be understood.
     Format(BadFormat),

@@ -26,7 +26,7 @@ type Section = (&'static str, &'static str, Shown, Writer);
 /// The function that writes a section.
 enum Writer {
     Reads(fn(&Server, &mut String)),
-    /// It also takes a measurement, such as the peak of memory.
+    /// The function also takes a measurement, such as the peak of memory.
     Measures(fn(&mut Server, &mut String)),
 }
 
