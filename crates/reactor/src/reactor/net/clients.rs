@@ -203,6 +203,11 @@ impl MainLoop {
         }
         self.node.receive_parsed(batch, read);
         self.reclaim(read.index);
+        // The lent buffer may have been counted for a client that has no reply, and so gets no write to correct that.
+        let clients = &mut self.node.server.clients;
+        if clients.at(read.index).is_some_and(|client| client.usage.has_output() && client.out.is_empty()) {
+            clients.recount_output(read.index);
+        }
     }
 
     /// If the TLS session has bytes of its own to send, makes the poll report when the socket can take more.

@@ -151,7 +151,7 @@ pub struct Blocked {
 impl Blocked {
     /// An estimate of the memory of the request, and of its keys here and in `Blocking`.
     fn memory_bytes(&self) -> usize {
-        const KEY_ENTRY_BYTES: usize = 184;
+        const KEY_ENTRY_BYTES: usize = 176;
         // A wait without keys is small, and need not pass `Blocking::add`.
         if self.block.keys.is_empty() {
             return 0;
