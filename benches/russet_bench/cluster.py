@@ -40,8 +40,9 @@ def form(nodes: list[Server]) -> tuple[list[Server], list[Server]]:
     for index, node in enumerate(masters):
         first, end = SLOT_COUNT * index // len(masters), SLOT_COUNT * (index + 1) // len(masters)
         node.client.call("CLUSTER", "ADDSLOTSRANGE", first, end - 1)
+    bus_port = nodes[0].client.text("CLUSTER", "NODES").split()[1].partition("@")[2].partition(",")[0]
     for node in nodes[1:]:
-        node.client.call("CLUSTER", "MEET", HOST, nodes[0].port)
+        node.client.call("CLUSTER", "MEET", HOST, nodes[0].port, bus_port)
     wait_for_field(nodes, "CLUSTER INFO", "cluster_known_nodes", str(len(nodes)))
     for index, node in enumerate(replicas):
         master_id = masters[index % len(masters)].client.text("CLUSTER", "MYID")

@@ -22,6 +22,7 @@ DOCUMENTED = [
     "overload --cases users,tls --seconds 1 --read-us 50 --threads 2 --program p --also q --alone",
     "queues a=p --jobs 9 --workers 2 --concurrency 2 --preload l",
     "rebalance a=p b=q --megabytes 9 --cli c",
+    "reference --cases small,bgsave --scale 0.1 --program p",
     "saves --server a=p --keys 9 --elements 9 --shapes keys,list --pin --preload l",
     "scaling a=p b=q --elements 1000 --all",
     "search --binary p --module m --redis r --preload l --scale 0.5",
