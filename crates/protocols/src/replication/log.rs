@@ -4,6 +4,7 @@
 
 use std::collections::VecDeque;
 use std::io;
+use std::ops::Range;
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -166,6 +167,23 @@ impl Log {
         Ok(Some(block.get(at..).unwrap_or_default()))
     }
 
+    /// The bytes of a range, block by block, up to the first block that is only in a file.
+    pub fn in_memory(&self, range: Range<ReplOffset>) -> impl Iterator<Item = &[u8]> {
+        let (mut offset, end) = (range.start.0, range.end.0.min(self.end));
+        std::iter::from_fn(move || {
+            let distance = (self.start..end).contains(&offset).then(|| offset - self.blocks_start)?;
+            let block: &[u8] = match self.blocks.get((distance / BLOCK_BYTES as u64) as usize)? {
+                Block::Memory(block) => block,
+                Block::Handed(block) => block,
+                Block::File => return None,
+            };
+            let rest = &block[(distance % BLOCK_BYTES as u64) as usize..];
+            let part = &rest[..(end - offset).min(rest.len() as u64) as usize];
+            offset += part.len() as u64;
+            Some(part)
+        })
+    }
+
     /// Can a reader go on from this offset?
     pub fn has(&self, ReplOffset(offset): ReplOffset) -> bool {
         (self.start..=self.end).contains(&offset)
@@ -323,6 +341,8 @@ mod tests {
         assert_eq!((log.start().0, log.end().0), (1000, 401_000));
         for offset in [1000, 1001, 66_535, 66_536, 66_537, 400_999, 401_000] {
             assert_eq!(read_all(&log, &mut worker, offset), stream[offset as usize - 1000..], "from {offset}");
+            let parts: Vec<&[u8]> = log.in_memory(ReplOffset(offset)..ReplOffset(offset + 70_000)).collect();
+            assert!(parts.concat().iter().eq(stream[offset as usize - 1000..].iter().take(70_000)), "from {offset}");
         }
         log.forget_before(ReplOffset(200_000));
         assert!(

@@ -91,6 +91,8 @@ pub struct Replica {
     pub wants: (bool, bool),
     /// The offset of the stream that it gets next.
     pub cursor: ReplOffset,
+    /// The end of the log at the last write to its socket.
+    pub log_end_seen: ReplOffset,
     /// The offset from which on it gets the stream: it has what lies before, or loads it.
     pub joined_at: ReplOffset,
     /// What of the stream comes from the disk.
@@ -142,6 +144,7 @@ impl Replica {
             rdb_only: false,
             wants: (true, true),
             cursor: ReplOffset::ZERO,
+            log_end_seen: ReplOffset::MAX,
             joined_at: ReplOffset::ZERO,
             read_back: ReadBack::default(),
             window: UNAPPLIED_MAX,

@@ -307,17 +307,22 @@ impl MainLoop {
         let Some(client) = self.node.server.clients.at(index) else { return false };
         let id = connection.client;
         let is_replica = client.flags.has(ClientFlags::REPLICA);
-        if is_replica {
-            master::feed(&mut ReplicationContext::of(&mut self.node.server), index);
-        }
-        let Some(client) = self.node.server.clients.at(index) else { return false };
         let (mut failed, mut is_blocked) = (false, false);
         let mut written = 0;
-        client.out.write_on();
         if let Err(error) = connection.socket.flush() {
             is_blocked = true;
             failed = error.kind() != io::ErrorKind::WouldBlock;
         }
+        if is_replica && !is_blocked {
+            let write = |slices: &mut [io::IoSlice<'_>]| write_stream(&mut connection.socket, slices);
+            match master::send_stream(&mut self.node.server.replication, client, write) {
+                Some((offered, Ok(sent))) => (written, is_blocked) = (sent, sent < offered),
+                Some((_, Err(_))) => failed = true,
+                None => master::feed(&mut ReplicationContext::of(&mut self.node.server), index),
+            }
+        }
+        let Some(client) = self.node.server.clients.at(index) else { return false };
+        client.out.write_on();
         // The limit per turn keeps one fast reader of large replies from holding up the other clients.
         let limit = match client.sendable() {
             all if all <= WRITTEN_PER_TURN + REMAINDER_MAX => all,
@@ -402,6 +407,26 @@ impl MainLoop {
         let _ = self.poll.registry().deregister(connection.socket.source());
         self.node.detach(id);
     }
+}
+
+/// Writes until the socket blocks, and returns the bytes that it took. A TLS session takes only some at a time.
+fn write_stream(socket: &mut Socket, mut slices: &mut [io::IoSlice<'_>]) -> io::Result<usize> {
+    let mut total = 0;
+    while !slices.is_empty() {
+        match socket.write_vectored(slices) {
+            Ok(sent) => {
+                total += sent;
+                io::IoSlice::advance_slices(&mut slices, sent);
+                if sent == 0 || socket.is_blocked() {
+                    break;
+                }
+            }
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(total)
 }
 
 /// Offers up to `N` pieces and `bytes_max` bytes to a socket. Returns their length and the result, unless there are none.

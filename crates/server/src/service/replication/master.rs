@@ -1,8 +1,10 @@
 //! The master's side: partial resyncs, snapshots for full syncs, feeding the stream, pings and acknowledgements.
 
-use std::io;
+use std::io::{self, IoSlice};
 use std::path::Path;
 use std::sync::Arc;
+
+use smallvec::SmallVec;
 
 use crate::base::account::Account;
 use crate::base::commit::ReplOffset;
@@ -338,6 +340,30 @@ pub fn wake_replicas(server: &mut Server) {
             wake(&mut server.clients, &mut server.pending_writes, index);
         }
     }
+}
+
+/// Passes a replica's stream from the log to `write`, without a copy into its output buffer. Returns the bytes offered
+/// and the result, or None if the next data must come from `feed`.
+///
+/// It offers all that was logged since the last call, and `FED_MAX` more. With a fixed amount per turn, the replica would
+/// fall behind writers of large values.
+pub fn send_stream(
+    replication: &mut Replication,
+    client: &crate::server::Client,
+    write: impl FnOnce(&mut [IoSlice<'_>]) -> io::Result<usize>,
+) -> Option<(usize, io::Result<usize>)> {
+    const SLICES_MAX: usize = 64;
+    let (log, asks) = (&replication.log, replication.master.is_none());
+    let replica = replication.replicas.get_mut(client.id.0)?;
+    let logged = log.end().bytes_since(std::mem::replace(&mut replica.log_end_seen, log.end()));
+    let is_streaming = matches!(replica.stage, Stage::Online | Stage::Parallel);
+    if !is_streaming || !client.out.is_empty() || !client.holds.is_empty() || client.flags.has(ClientFlags::CLOSING) {
+        return None;
+    }
+    let end = replica.window_end(asks).min(replica.cursor + logged + FED_MAX as u64);
+    let mut slices: SmallVec<[_; 8]> = log.in_memory(replica.cursor..end).take(SLICES_MAX).map(IoSlice::new).collect();
+    let offered = slices.iter().map(|slice| slice.len()).sum();
+    (offered > 0).then(|| (offered, write(&mut slices).inspect(|&sent| replica.cursor += sent as u64)))
 }
 
 /// Appends a replica's next data to the output buffer of the client at `index`, up to a limit.
