@@ -1,14 +1,17 @@
 //! The expiry index: which keys are due, in order of time, at about eight bytes a key.
 //!
 //! A record is a key's expiry and 40 bits of its hash, by which the table finds the entry again. Records lie unsorted
-//! in leaves of up to 512; a leaf covers an interval of (expiry, hash bits) and packs a record into 64 bits, as the
+//! in leaves of up to 256; a leaf covers an interval of (expiry, hash bits) and packs a record into 64 bits, as the
 //! milliseconds since the leaf's base (24 bits) and the hash bits. Adding and removing cost a search among leaves and a
 //! look through one; due records are taken leaf by leaf, from the first.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
 
-const LEAF_MAX: usize = 512;
+use super::alloc::good_size;
+use super::prefetch::prefetch;
+
+const LEAF_MAX: usize = 256;
 const SPAN_BITS: u32 = 24;
 const SPAN: i64 = 1 << SPAN_BITS;
 const HASH_BITS: u32 = 40;
@@ -65,7 +68,11 @@ impl ExpiryIndex {
     }
 
     fn leaf_of(&mut self, at: i64, hash: u64) -> Option<((i64, u64), &mut Vec<u64>)> {
-        let (&key, leaf) = self.leaves.range_mut(..=(at, hash)).next_back()?;
+        // With one TTL for all keys, new records belong to the last leaf.
+        let (key, leaf) = match *self.leaves.last_key_value()?.0 {
+            last if last <= (at, hash) => (last, self.leaves.last_entry()?.into_mut()),
+            _ => self.leaves.range_mut(..=(at, hash)).next_back().map(|(&key, leaf)| (key, leaf))?,
+        };
         (at.abs_diff(key.0) >> SPAN_BITS == 0).then_some((key, leaf))
     }
 
@@ -84,11 +91,11 @@ impl ExpiryIndex {
             return;
         };
         if leaf.len() == leaf.capacity() {
-            leaf.reserve_exact((leaf.len() / 8).max(3));
+            leaf.reserve_exact(good_size((leaf.len() + 3) * 8) / 8 - leaf.len());
         }
         leaf.push(record(at, key.0, hash));
         if leaf.len() > LEAF_MAX {
-            leaf.sort_unstable();
+            leaf.select_nth_unstable(LEAF_MAX / 2);
             let right = leaf.split_off(LEAF_MAX / 2);
             leaf.shrink_to_fit();
             let (first_at, first_hash) = unpack(right[0], key.0);
@@ -112,7 +119,7 @@ impl ExpiryIndex {
     fn remove_own(&mut self, at: i64, hash: u64) -> bool {
         let Some((key, leaf)) = self.leaf_of(at, hash) else { return false };
         let wanted = record(at, key.0, hash);
-        let Some(index) = leaf.iter().position(|&r| r == wanted) else { return false };
+        let Some(index) = position(leaf, wanted) else { return false };
         leaf.swap_remove(index);
         if leaf.is_empty() {
             self.leaves.remove(&key);
@@ -229,6 +236,14 @@ impl ExpiryIndex {
         assert!(self.joined.iter().all(|other| other.len > 0 && other.joined.is_empty()));
         self.joined.iter().for_each(ExpiryIndex::check_invariants);
     }
+}
+
+/// Finds a record in a leaf, which is usually not in the CPU cache.
+fn position(leaf: &[u64], wanted: u64) -> Option<usize> {
+    leaf.chunks(8).for_each(|line| prefetch(line.as_ptr().cast()));
+    let lacks = |line: &&[u64; 8]| line.iter().fold(true, |lacks, &record| lacks & (record != wanted));
+    let start = 8 * leaf.as_chunks().0.iter().take_while(lacks).count();
+    leaf[start..].iter().position(|&record| record == wanted).map(|index| start + index)
 }
 
 fn record(at: i64, base: i64, hash: u64) -> u64 {

@@ -121,11 +121,16 @@ impl Table {
         prefetch(segment.bucket(home).cast());
     }
 
-    /// Asks the processor for the entry of this hash, whose bucket was asked for before.
+    /// After `prefetch_bucket`, prefetches the entry of this hash, or else the counters that adding it would change.
     #[inline]
     pub fn prefetch_entry(&self, hash: u64) {
         if let Some(entry) = self.likely_entry(hash) {
             prefetch(entry.as_ptr());
+            // The key or its value often continues in the next cache line.
+            prefetch(entry.as_ptr().wrapping_add(64));
+        } else {
+            prefetch(self.places.find(hash).0.header().as_ptr().cast());
+            self.places.prefetch_count(hash);
         }
     }
 

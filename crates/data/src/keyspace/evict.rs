@@ -3,12 +3,15 @@
 //! For the LRU and LFU policies a few keys are sampled and the best candidates kept in a pool between rounds, which comes
 //! close to the exact order at a fraction of its cost. The key that expires first is known exactly.
 
-use super::{DbIndex, DbState, Keyspace, KeyspacePolicy, lru};
+use super::{DbIndex, DbState, Keyspace, KeyspacePolicy, KnownKey, lru};
 use crate::base::rng::Rng;
 use crate::base::time::UnixMillis;
 use crate::storage::{EntryRef, Table};
 
-const POOL_SIZE: usize = 16;
+const POOL_SIZE: usize = 32;
+/// The samples for this many victims are taken at once. They are neighbours in the table and may share a hash tag, so the
+/// pool must outlast several batches.
+const VICTIMS_PER_BATCH: usize = 4;
 
 /// How the victim is chosen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,7 +39,7 @@ pub struct EvictionPolicy {
     pub samples: usize,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Copy, Debug)]
 pub(super) struct Candidate {
     /// The greater, the sooner it goes.
     pub score: u64,
@@ -49,6 +52,8 @@ pub(super) struct Candidate {
 #[derive(Debug, Default)]
 pub struct Pool {
     candidates: Vec<Candidate>,
+    /// Victims that may still be chosen before the next batch of samples.
+    victims_left: usize,
     /// Where each database is sampled next and after that: known ahead, so that the processor has what stands there by then.
     places: Vec<[u64; 2]>,
     /// The key that goes, in a buffer that is used again.
@@ -89,11 +94,13 @@ pub(super) fn offer(candidates: &mut Vec<Candidate>, score: u64, db: DbIndex, ha
     if candidates.iter().any(|candidate| candidate.hash == hash && candidate.db == db) {
         return;
     }
-    if full {
-        candidates.remove(0);
-    }
     let at = candidates.partition_point(|candidate| candidate.score < score);
-    candidates.insert(at, Candidate { score, db, hash });
+    if full {
+        candidates.copy_within(1..at, 0);
+        candidates[at - 1] = Candidate { score, db, hash };
+    } else {
+        candidates.insert(at, Candidate { score, db, hash });
+    }
 }
 
 impl EvictionPolicy {
@@ -120,17 +127,21 @@ impl Keyspace {
             VictimOrder::Queues => return self.evict_from_queues(policy.samples),
             VictimOrder::Lru | VictimOrder::Lfu => {}
         }
-        // A pool full of keys that are gone by now takes in no others: it is empty for the second round.
-        for _ in 0..2 {
-            if !self.fill_pool(policy) {
-                return false;
+        // A pool full of deleted keys admits no others, but is empty in the next round.
+        for _ in 0..3 {
+            if self.evict_pool.victims_left == 0 || self.evict_pool.candidates.is_empty() {
+                if !self.fill_pool(policy) {
+                    return false;
+                }
+                self.evict_pool.victims_left = VICTIMS_PER_BATCH;
             }
+            self.evict_pool.victims_left -= 1;
             if self.evict_best(policy) {
                 return true;
             }
         }
-        // Sampling missed the few volatile keys.
-        policy.volatile_only && self.evict_soonest()
+        // Sampling has missed the few eligible keys.
+        if policy.volatile_only { self.evict_soonest() } else { self.evict_random(false) }
     }
 
     /// Evicts the best candidate of the pool; false if all are gone.
@@ -145,7 +156,10 @@ impl Keyspace {
                 continue;
             }
             self.evict_pool.hold_key(entry.key());
-            return self.evict_chosen(best.db);
+            let request_key = std::mem::replace(&mut self.known, KnownKey::new(&self.evict_pool.key, best.hash));
+            let is_evicted = self.evict_chosen(best.db);
+            self.known = request_key;
+            return is_evicted;
         }
         false
     }
@@ -163,17 +177,17 @@ impl Keyspace {
             // Where few keys are volatile, more must be looked at to meet some.
             let rarity = (db.table().len() / eligible).clamp(1, 64);
             let pool = &mut self.evict_pool;
-            let mut seen = 0;
-            for _ in 0..rarity {
-                let place = pool.next_place(index, db.table(), &mut self.rng);
-                db.table().sample(place, policy.samples, |entry| {
+            let (wanted, mut seen) = (policy.samples * VICTIMS_PER_BATCH, 0);
+            for _ in 0..rarity * VICTIMS_PER_BATCH {
+                db.table().sample_batch(db.table().random_place(&mut self.rng), wanted, |near, entry| {
                     if policy.may_go(entry) {
                         seen += 1;
-                        let score = policy.score(entry, &keep, now);
-                        offer(&mut pool.candidates, score, DbIndex(index as u16), || db.table().hash(entry.key()));
+                        let hash = || self.hasher.hash_near(near, entry.key());
+                        offer(&mut pool.candidates, policy.score(entry, &keep, now), DbIndex(index as u16), hash);
                     }
                 });
-                if seen >= policy.samples {
+                // The size of a batch varies around `wanted`.
+                if seen >= (wanted * 2 / 3).min(eligible) {
                     break;
                 }
             }
@@ -258,6 +272,19 @@ mod tests {
         let mut keyspace = filled(policy);
         assert!(survivors(&mut keyspace, 0..500) < 60);
         assert!(survivors(&mut keyspace, 1500..2000) > 490);
+    }
+
+    #[test]
+    fn recent_keys_under_one_hash_tag_survive() {
+        let mut keyspace = Keyspace::new(1, 4, KeyOrder::BySlot);
+        for n in 0..20_000i64 {
+            keyspace.now = UnixMillis(n * 1000);
+            let key = if n < 12_000 { format!("{n}") } else { format!("{{recent}}{n}") };
+            keyspace.db(DbIndex(0)).set_value(key.as_bytes(), Type::String, NewValue::Int(n), KeepTtl::Clear);
+        }
+        let policy = EvictionPolicy { order: VictimOrder::Lru, volatile_only: false, samples: 5 };
+        assert!((0..4000).all(|_| keyspace.evict_one(policy)));
+        assert!(survivors(&mut keyspace, 0..12_000) < 8040);
     }
 
     #[test]

@@ -110,6 +110,13 @@ struct KnownKey {
     hash: u64,
 }
 
+impl KnownKey {
+    #[inline]
+    fn new(key: &[u8], hash: u64) -> KnownKey {
+        KnownKey { address: key.as_ptr().addr(), len: key.len(), hash }
+    }
+}
+
 /// All databases, and what they share.
 pub struct Keyspace {
     pub(crate) dbs: Vec<DbState>,
@@ -243,7 +250,7 @@ impl Keyspace {
     /// change before.
     #[inline]
     pub fn know_key(&mut self, key: &[u8], hash: u64) {
-        self.known = KnownKey { address: key.as_ptr().addr(), len: key.len(), hash };
+        self.known = KnownKey::new(key, hash);
     }
 
     /// Forgets the key that `know_key` or `slot_of` remembered.

@@ -5,6 +5,7 @@
 //! A slot with few keys has a single segment and no directory. All slots without keys share one segment that is never
 //! written to, so that nobody who looks something up need ask whether there is a segment.
 
+use super::super::prefetch::prefetch;
 use super::{SIZES, SegmentPtr};
 use crate::base::hash::SLOT_BITS;
 use crate::base::rng::Rng;
@@ -106,6 +107,14 @@ impl Places {
         if let Places::BySlot(slots) = self {
             slots.counts[slot_of(hash)] += 1;
             slots.block_counts[slot_of(hash) / BLOCK] += 1;
+        }
+    }
+
+    /// Prefetches the counter that `count_in` changes.
+    #[inline]
+    pub(super) fn prefetch_count(&self, hash: u64) {
+        if let Places::BySlot(slots) = self {
+            prefetch(slots.counts.as_ptr().wrapping_add(slot_of(hash)).cast());
         }
     }
 
@@ -340,12 +349,18 @@ impl Slots {
     fn random(&self, rng: &mut Rng) -> usize {
         let mut nth = rng.below(self.block_counts.iter().sum::<usize>() as u64) as usize;
         let mut choose = |counts: &[usize]| {
-            let chosen = counts.iter().position(|&count| {
-                let is_within = nth < count;
-                nth -= if is_within { 0 } else { count };
-                is_within
-            });
-            chosen.unwrap_or(0)
+            let mut chosen = 0;
+            // Skipping eight at a time shortens the chain of dependent subtractions.
+            for sum in counts.as_chunks::<8>().0.iter().map(|chunk| chunk.iter().sum::<usize>()) {
+                if nth < sum {
+                    break;
+                }
+                (nth, chosen) = (nth - sum, chosen + 8);
+            }
+            while let Some(count) = counts.get(chosen).filter(|&&count| count <= nth) {
+                (nth, chosen) = (nth - count, chosen + 1);
+            }
+            chosen % counts.len()
         };
         let first = choose(&self.block_counts) * BLOCK;
         first + choose(&self.counts[first..first + BLOCK])

@@ -3,6 +3,8 @@
 
 use std::ops::RangeInclusive;
 
+use smallvec::SmallVec;
+
 use super::super::entry::EntryRef;
 use super::super::owned::OwnedEntry;
 use super::super::prefetch::prefetch;
@@ -173,10 +175,43 @@ impl Table {
                     return;
                 }
             }
-            // Behind the last segment comes the first.
-            let next = hash_after(hash, depth).and_then(|next| self.places.skip_vacant(next));
-            hash = next.or_else(|| self.places.skip_vacant(0)).unwrap_or(0);
+            hash = self.next_segment_wrapping(hash, depth);
         }
+    }
+
+    /// Visits about `count` entries from any hash on, each with a hash of its slot (see `KeyHasher::hash_near`). All
+    /// buckets and then all entries are prefetched, so that their cache misses overlap.
+    pub fn sample_batch(&self, mut hash: u64, count: usize, mut visit: impl FnMut(u64, EntryRef<'_>)) {
+        const BUCKETS_MAX: usize = 64;
+        let wanted = (count * self.bucket_count).div_ceil(self.len.max(1)).min(self.bucket_count).min(BUCKETS_MAX);
+        let mut buckets = SmallVec::<[_; BUCKETS_MAX]>::new();
+        while buckets.len() < wanted {
+            let (segment, depth) = self.places.find(hash);
+            // Removing an entry changes the header.
+            prefetch(segment.header().as_ptr().cast());
+            for index in (segment.home(hash, depth)..usize::from(segment.buckets())).take(wanted - buckets.len()) {
+                prefetch(segment.bucket(index).cast());
+                // SAFETY: buckets of a directory's segment are live, and `&self` excludes writers.
+                buckets.push((hash, unsafe { &*segment.bucket(index) }));
+            }
+            hash = self.next_segment_wrapping(hash, depth);
+        }
+        let mut entries = SmallVec::<[_; 64]>::new();
+        for &(near, bucket) in &buckets {
+            for raw in bucket.slots.iter().flatten() {
+                prefetch(raw.as_ptr());
+                entries.push((near, *raw));
+            }
+        }
+        // SAFETY: entries in slots are live.
+        entries.iter().for_each(|&(near, raw)| visit(near, unsafe { EntryRef::from_raw(raw) }));
+    }
+
+    /// The first hash of the segment after the one of `hash`. The first segment follows the last.
+    #[inline]
+    fn next_segment_wrapping(&self, hash: u64, depth: u32) -> u64 {
+        let next = hash_after(hash, depth).and_then(|next| self.places.skip_vacant(next));
+        next.or_else(|| self.places.skip_vacant(0)).unwrap_or(0)
     }
 
     /// Takes all entries out of one segment, the one that holds the cursor, and returns the next cursor (0 at the
