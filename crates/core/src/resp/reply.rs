@@ -117,16 +117,7 @@ impl<'a> Reply<'a> {
     /// A bulk string.
     #[inline]
     pub fn bulk(&mut self, bytes: &[u8]) {
-        let tail = self.out.tail();
-        tail.reserve(bytes.len() + 26);
-        let len = bytes.len();
-        match len {
-            0..10 => tail.extend_from_slice(&[b'$', b'0' + len as u8, b'\r', b'\n']),
-            10..100 => tail.extend_from_slice(&[b'$', b'0' + (len / 10) as u8, b'0' + (len % 10) as u8, b'\r', b'\n']),
-            _ => write_header(tail, b'$', len as i64),
-        }
-        tail.extend_from_slice(bytes);
-        tail.extend_from_slice(b"\r\n");
+        write_bulk(self.out.tail(), bytes);
     }
 
     /// A bulk string that is a text with the bytes that it shows.
@@ -291,6 +282,29 @@ impl<'a> Reply<'a> {
     pub fn truncate(&mut self, mark: Mark) {
         self.out.truncate(mark);
     }
+}
+
+/// Appends a command as an array of bulk strings.
+pub fn write_command(bytes: &mut Vec<u8>, argv: &[&[u8]]) {
+    bytes.reserve(argv.iter().map(|arg| arg.len() + 16).sum::<usize>() + 32);
+    match argv.len() {
+        count @ 0..10 => bytes.extend_from_slice(&[b'*', b'0' + count as u8, b'\r', b'\n']),
+        count => write_header(bytes, b'*', count as i64),
+    }
+    argv.iter().for_each(|arg| write_bulk(bytes, arg));
+}
+
+#[inline(always)]
+fn write_bulk(tail: &mut Vec<u8>, bytes: &[u8]) {
+    tail.reserve(bytes.len() + 26);
+    let len = bytes.len();
+    match len {
+        0..10 => tail.extend_from_slice(&[b'$', b'0' + len as u8, b'\r', b'\n']),
+        10..100 => tail.extend_from_slice(&[b'$', b'0' + (len / 10) as u8, b'0' + (len % 10) as u8, b'\r', b'\n']),
+        _ => write_header(tail, b'$', len as i64),
+    }
+    tail.extend_from_slice(bytes);
+    tail.extend_from_slice(b"\r\n");
 }
 
 /// Writes `kind` and a number with the end of their line.

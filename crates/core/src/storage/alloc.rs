@@ -178,31 +178,28 @@ thread_local! {
 static OTHERS: AtomicI64 = AtomicI64::new(0);
 
 #[cfg(not(any(miri, fuzzing)))]
-fn counters() -> (*const u64, *const u64) {
-    COUNTERS.with(|cell| {
-        cell.get().unwrap_or_else(|| {
-            let read = |name: &[u8]| {
-                let mut pointer: *const u64 = std::ptr::null();
-                let mut len = size_of::<*const u64>();
-                // SAFETY: the name is NUL-terminated; the two controls write one pointer of that size.
-                let code = unsafe {
-                    ffi::mallctl(name.as_ptr().cast(), (&raw mut pointer).cast(), &mut len, std::ptr::null_mut(), 0)
-                };
-                assert!(code == 0 && !pointer.is_null(), "jemalloc is built with thread statistics");
-                pointer
-            };
-            let pair = (read(b"thread.allocatedp\0"), read(b"thread.deallocatedp\0"));
-            cell.set(Some(pair));
-            pair
-        })
-    })
+#[cold]
+fn find_counters() -> (*const u64, *const u64) {
+    let read = |name: &[u8]| {
+        let mut pointer: *const u64 = std::ptr::null();
+        let mut len = size_of::<*const u64>();
+        // SAFETY: the name is NUL-terminated; the two controls write one pointer of that size.
+        let code =
+            unsafe { ffi::mallctl(name.as_ptr().cast(), (&raw mut pointer).cast(), &mut len, std::ptr::null_mut(), 0) };
+        assert!(code == 0 && !pointer.is_null(), "jemalloc is built with thread statistics");
+        pointer
+    };
+    let pair = (read(b"thread.allocatedp\0"), read(b"thread.deallocatedp\0"));
+    COUNTERS.set(Some(pair));
+    pair
 }
 
 /// Bytes allocated minus bytes freed by this thread, in usable sizes. Negative on a thread that frees what others
 /// allocated.
 #[cfg(not(any(miri, fuzzing)))]
+#[inline]
 pub fn thread_balance() -> i64 {
-    let (allocated, freed) = counters();
+    let (allocated, freed) = COUNTERS.get().unwrap_or_else(find_counters);
     // SAFETY: jemalloc guarantees both pointers for the life of the thread, and only this thread writes there.
     unsafe { (*allocated).wrapping_sub(*freed) as i64 }
 }
@@ -273,6 +270,7 @@ pub fn set_aside(bytes: i64) {
 }
 
 /// Bytes in use by the program: this thread's balance plus what the others published.
+#[inline]
 pub fn used_memory() -> usize {
     (thread_balance() - ELSEWHERE.get() + OTHERS.load(Ordering::Relaxed)).max(0) as usize
 }

@@ -29,6 +29,9 @@ pub fn after_command(server: &mut Server) {
         }
         server.keyspace.events.touched_told = 0;
         server.keyspace.events.flushed_at.clear();
+        if server.keyspace.events.is_quiet() {
+            return;
+        }
         for Touched { db, key, .. } in std::mem::take(&mut server.keyspace.events.touched) {
             touch_watched(server, db, &key);
         }
@@ -66,12 +69,18 @@ pub(super) fn tell_trackers(server: &mut Server, acting: Option<ClientId>) {
 
 /// Propagates the deletion of keys that the server deleted by itself. The deletions precede the command that found the
 /// expired keys, because the command may have created a key again.
+#[inline]
 fn propagate_vanished(keyspace: &mut Keyspace, propagation: &mut Propagation) {
-    let vanished = std::mem::take(&mut keyspace.events.vanished);
-    if !propagation.enabled {
-        return;
+    if keyspace.events.has_vanished() {
+        drain_vanished(keyspace, propagation);
     }
-    for (db, key, why) in vanished {
+}
+
+fn drain_vanished(keyspace: &mut Keyspace, propagation: &mut Propagation) {
+    /// The queue keeps its memory for this many keys, so that steady eviction does not allocate it each time.
+    const KEPT: usize = 4;
+    let is_enabled = propagation.enabled;
+    for (db, key, why) in keyspace.events.vanished.drain(..).filter(|_| is_enabled) {
         let lazy = match why {
             Vanished::Expired => keyspace.policy.lazyfree_lazy_expire,
             Vanished::Evicted => keyspace.policy.lazyfree_lazy_eviction,
@@ -84,6 +93,7 @@ fn propagate_vanished(keyspace: &mut Keyspace, propagation: &mut Propagation) {
         let name: &[u8] = if lazy { b"UNLINK" } else { b"DEL" };
         propagation.command(db, &[name, &key]);
     }
+    keyspace.events.vanished.shrink_to(KEPT);
 }
 
 fn touch_watched(server: &mut Server, db: DbIndex, key: &[u8]) {

@@ -75,7 +75,7 @@ fn is_usual(server: &Server, index: ClientIndex, info: &CommandInfo) -> bool {
     client.flags.of(LOOKED_AT) == ClientFlags::AUTHENTICATED
         && client.subscriptions.is_none()
         && !info.flags.has(Flags::ADMIN)
-        && !server.memory.is_gated
+        && memory::admits_all(server)
         && server.tracking.clients == 0
         && server.scripting.parked.is_none()
         && server.persistence.loading.is_none()

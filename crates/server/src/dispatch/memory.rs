@@ -72,11 +72,24 @@ pub fn make_room(server: &mut Server) -> Room {
 /// As `make_room`, before a request of this client, whose earlier replies may not be counted yet.
 #[inline]
 pub(super) fn evict_before_request(server: &mut Server, client: Option<ClientIndex>) -> Room {
-    if alloc::used_memory() <= server.eviction.safe_below && server.eviction.left_over == 0 {
+    if is_within_limit(&server.eviction) {
         return Room::Enough;
     }
     client.into_iter().for_each(|index| server.clients.recount_output(index));
     evict(server)
+}
+
+/// Are the data certain to be within their limit, without summing the accounts?
+#[inline]
+fn is_within_limit(eviction: &Eviction) -> bool {
+    alloc::used_memory() <= eviction.safe_below && eviction.left_over == 0
+}
+
+/// Would the memory gates pass any request, and evict nothing?
+#[inline]
+pub(super) fn admits_all(server: &Server) -> bool {
+    !server.memory.is_gated
+        || is_within_limit(&server.eviction) && !server.eviction.is_exhausted && !server.memory.delays_writers()
 }
 
 fn evict(server: &mut Server) -> Room {
@@ -115,6 +128,9 @@ fn evict(server: &mut Server) -> Room {
         }
         super::deliver::after_command(server);
         evicted += 1;
+        if evicted == 1 && is_within_limit(&server.eviction) {
+            break Room::Enough;
+        }
         used = count(server);
         if used.bytes <= limit {
             break Room::Enough;

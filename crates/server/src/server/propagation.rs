@@ -4,6 +4,7 @@
 
 use crate::base::commit::{CommitEpoch, PropagationOffset};
 use crate::keyspace::DbIndex;
+use crate::resp::reply::write_command;
 
 /// The listeners that get a command.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -83,20 +84,6 @@ impl Run<'_> {
 
 const MULTI: &[u8] = b"*1\r\n$5\r\nMULTI\r\n";
 const EXEC: &[u8] = b"*1\r\n$4\r\nEXEC\r\n";
-
-fn write_command(bytes: &mut Vec<u8>, argv: &[&[u8]]) {
-    let mut digits = itoa::Buffer::new();
-    bytes.reserve(argv.iter().map(|arg| arg.len() + 16).sum::<usize>() + 16);
-    bytes.push(b'*');
-    bytes.extend_from_slice(digits.format(argv.len()).as_bytes());
-    for arg in argv {
-        bytes.extend_from_slice(b"\r\n$");
-        bytes.extend_from_slice(digits.format(arg.len()).as_bytes());
-        bytes.extend_from_slice(b"\r\n");
-        bytes.extend_from_slice(arg);
-    }
-    bytes.extend_from_slice(b"\r\n");
-}
 
 /// Inserts `len` bytes for all listeners at `start` into the marks.
 #[cold]
