@@ -6,6 +6,7 @@ mod bounds;
 mod clock;
 mod cluster;
 mod commands;
+mod compression;
 #[path = "../support/environment.rs"]
 mod environment;
 mod fuzz_smoke;

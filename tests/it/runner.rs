@@ -222,6 +222,10 @@ impl TestNode {
             self.node.begin_turn(self.now());
             self.end_turn();
         }
+        if self.node.server.keyspace.compression.bytes_in_flight() > 0 {
+            // The clock stands still, so the next poll of the job would never be due.
+            russet::dispatch::compression::run(&mut self.node.server);
+        }
         if self.node.server.long_works.is_busy() {
             self.node.begin_turn(self.now());
             self.end_turn();
@@ -330,13 +334,15 @@ pub fn check_with(config: &[(&str, &str)], transcript: &str) {
     check_everywhere(config, Proto::Resp2, transcript);
 }
 
-/// In-process, then over TCP, then, if there is one, on the reference server.
+/// In-process without and with compression, then over TCP, then, if there is one, on the reference server.
 fn check_everywhere(config: &[(&str, &str)], proto: Proto, transcript: &str) {
     let resp3 = [("client-default-resp", "3")];
     let local = if proto == Proto::Resp3 { [config, &resp3].concat() } else { config.to_vec() };
     let uses_sockets = has_replies(transcript, Where::Sockets);
     if !uses_sockets || environment::tier() != Some(environment::Tier::Extended) {
         run(&mut TestNode::new(&local), transcript);
+        let compressing = [("value-compression", "yes"), ("value-compression-eager", "yes")];
+        run(&mut TestNode::new(&[&local[..], &compressing].concat()), transcript);
     }
     if !uses_sockets {
         return;

@@ -303,7 +303,11 @@ impl World {
         let loaded =
             file::load(sources, machine.role, &mut Files(machine.disk.clone())).expect("a right configuration");
         let seed = self.seed.wrapping_mul(1000) + index as u64 * 100 + machine.starts;
-        let (mut node, host) = node::of_config(machine.disk.clone(), loaded.config, seed, machine.mono_us(now_us));
+        // Half of all processes compress every string, so that shards mix both kinds.
+        let mut config = loaded.config;
+        config.value_compression = seed.count_ones().is_multiple_of(2);
+        config.value_compression_eager = config.value_compression;
+        let (mut node, host) = node::of_config(machine.disk.clone(), config, seed, machine.mono_us(now_us));
         let identity = &mut node.server.identity;
         (identity.run_id, identity.config_file) = (format!("{seed:040x}"), FILE.to_owned());
         if machine.role == Role::Sentinel {

@@ -12,7 +12,7 @@ pub mod server;
 pub mod service;
 pub mod tracking;
 
-use russet_core::{base, config, resp, spec, storage};
+use russet_core::{base, config, resp, spec, storage, types};
 use russet_data::{keyspace, persistence};
 use russet_lua::scripting;
 use russet_protocols::{cluster, replication, sentinel};

@@ -35,6 +35,8 @@ pub enum Account {
     Http,
     /// Deleted values that wait for the lazy-free thread.
     LazyFree,
+    /// Values that are being compressed, samples for dictionaries, and the queues of keys.
+    Compression,
 }
 
 /// The charged bytes of each account. Clones share the counters.
@@ -51,7 +53,7 @@ pub struct Charge {
 
 impl Account {
     /// All accounts, in the order of their discriminants.
-    pub const ALL: [Account; 13] = [
+    pub const ALL: [Account; 14] = [
         Account::Snapshots,
         Account::Replication,
         Account::Aof,
@@ -65,6 +67,7 @@ impl Account {
         Account::CommandLog,
         Account::Http,
         Account::LazyFree,
+        Account::Compression,
     ];
 
     /// The name in INFO, MEMORY STATS and metrics.
@@ -83,6 +86,7 @@ impl Account {
             Account::CommandLog => "command_log",
             Account::Http => "http",
             Account::LazyFree => "lazy_free",
+            Account::Compression => "compression",
         }
     }
 }

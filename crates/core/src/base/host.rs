@@ -7,7 +7,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use super::disk::Disk;
-use super::job::{Breathe, Job, Sleep, Wake};
+use super::job::{Breathe, CpuClock, Job, Sleep, Wake};
 
 /// Facts about the process, for INFO.
 #[derive(Clone, Copy, Debug, Default)]
@@ -94,6 +94,11 @@ pub trait Host {
 
     /// Gives way to the node; for jobs.
     fn breathe(&self) -> Breathe;
+
+    /// For the statistics of jobs. A simulated host need not count.
+    fn cpu_clock(&self) -> CpuClock {
+        || 0
+    }
 
     /// Gives way for a moment to a job that shares the node's processor and is behind.
     fn give_way(&mut self);

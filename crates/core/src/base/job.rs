@@ -60,6 +60,9 @@ pub type Sleep = Arc<dyn Fn(u64) + Send + Sync>;
 /// least at each hundred microseconds of work, so that commands need not wait for it longer than that.
 pub type Breathe = Arc<dyn Fn() + Send + Sync>;
 
+/// The CPU time of the calling thread, in microseconds.
+pub type CpuClock = fn() -> u64;
+
 /// What a job was sent.
 #[derive(Debug)]
 pub enum Received<T> {

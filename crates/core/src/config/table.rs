@@ -234,6 +234,10 @@ directives! {
         "maxmemory" => maxmemory: u64 = 0, MODIFIABLE, Shape::MemoryOrShareOfProcess;
         /// Budget for buffers and snapshots beyond maxmemory (0 is 64 MB or 10 % of maxmemory, whichever is more).
         "working-memory" => working_memory: u64 = 0, MODIFIABLE, memory(0, LONG_MAX);
+        /// Compress rarely read strings of 100 bytes to 256 KiB in memory. Clients, files and replicas see no difference.
+        "value-compression" => value_compression: bool = false, MODIFIABLE;
+        /// Make value-compression take every string at once, even if that saves nothing; for tests.
+        "value-compression-eager" => value_compression_eager: bool = false, HIDDEN;
         /// Limit of the whole process, if it is lower than that of the machine and the cgroup (0 is no further limit).
         "process-memory-limit" => process_memory_limit: u64 = 0, MODIFIABLE, memory(0, LONG_MAX);
         /// Eviction policy at the memory limit.

@@ -2,6 +2,7 @@
 
 use crate::base::shown::write_shown;
 use crate::storage::Shared;
+use crate::storage::compressed::CompressedRef;
 
 use super::output::{LongReply, Mark, Output, SHARE_MIN, SLICE_BYTES};
 
@@ -140,6 +141,14 @@ impl<'a> Reply<'a> {
         }
         self.header(b'$', blob.len() as i64);
         self.out.push_blob(blob.clone());
+        self.raw(b"\r\n");
+    }
+
+    /// A bulk string that is stored compressed.
+    pub fn bulk_compressed(&mut self, value: CompressedRef<'_>) {
+        self.out.tail().reserve(value.plain_len() + 26);
+        self.header(b'$', value.plain_len() as i64);
+        value.decompress_to(self.out.tail());
         self.raw(b"\r\n");
     }
 

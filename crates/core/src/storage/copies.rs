@@ -130,7 +130,7 @@ mod tests {
                     Value::Int(number) => number.unsigned_abs() as usize,
                     Value::Bytes(bytes) => bytes.len(),
                     Value::Object(Object::Blob(blob)) => blob.len() + usize::from(blob[4999]),
-                    Value::Object(_) => 0,
+                    Value::Object(_) | Value::Compressed(_) => 0,
                 };
                 (entry.key().to_vec(), entry.expire_at(), size)
             })

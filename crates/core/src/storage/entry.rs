@@ -3,7 +3,8 @@
 //! ```text
 //! byte 0     type (low 4 bits), encoding (high 4 bits)
 //! bytes 1-3  LRU clock, or LFU minutes (16 bits) and counter (8 bits); little endian
-//! byte 4     flags: 1 expiry present, 2 long key length, 4 long value length, 8 raw string, 16 taken by a cut
+//! byte 4     flags: 1 expiry present, 2 long key length, 4 long value length, 8 raw string, 16 taken by a cut,
+//!            32 kept uncompressed, 64 read since that was last checked
 //! 8 bytes    expiry, milliseconds since the epoch (if flagged)
 //! 1 or 4     key length          key bytes
 //! value      an integer: 8 bytes | an object: a pointer | otherwise 1 or 4 bytes of length, then the bytes
@@ -16,6 +17,7 @@ use std::mem::ManuallyDrop;
 use std::ptr::NonNull;
 
 use super::alloc::{self, good_size};
+use super::compressed::CompressedRef;
 use super::mover::{Mover, NodePlace};
 use super::{ByteRegion, Object};
 
@@ -121,6 +123,8 @@ nibble_enum! {
         Template = 12,
         /// A value of any module type.
         Module = 13,
+        /// A string compressed with zstd, inline.
+        Compressed = 14,
     }
 }
 
@@ -140,7 +144,8 @@ impl Encoding {
             | Encoding::Intset
             | Encoding::Packed
             | Encoding::PackedEx
-            | Encoding::Template => false,
+            | Encoding::Template
+            | Encoding::Compressed => false,
         }
     }
 }
@@ -150,7 +155,9 @@ impl Encoding {
 pub enum Value<'a> {
     /// `Encoding::Int`.
     Int(i64),
-    /// Any inline encoding.
+    /// `Encoding::Compressed`.
+    Compressed(CompressedRef<'a>),
+    /// Any other inline encoding.
     Bytes(&'a [u8]),
     /// Any boxed encoding.
     Object(&'a Object),
@@ -163,6 +170,8 @@ pub enum NewValue<'a> {
     Int(i64),
     /// An inline value.
     Bytes(Encoding, &'a [u8]),
+    /// A compressed string.
+    Compressed(CompressedRef<'a>),
     /// A boxed value.
     Object(Encoding, Box<Object>),
 }
@@ -172,6 +181,8 @@ const LONG_KEY: u8 = 2;
 const LONG_VALUE: u8 = 4;
 const RAW: u8 = 8;
 const TAKEN: u8 = 16;
+const HOT: u8 = 32;
+const REFERENCED: u8 = 64;
 const HEADER: usize = 5;
 
 /// The raw pointer of an entry, as buckets hold it. Who holds it owns the entry: the table.
@@ -190,6 +201,7 @@ impl NewValue<'_> {
     fn encoding(&self) -> Encoding {
         match self {
             NewValue::Int(_) => Encoding::Int,
+            NewValue::Compressed(_) => Encoding::Compressed,
             NewValue::Bytes(encoding, _) | NewValue::Object(encoding, _) => *encoding,
         }
     }
@@ -198,6 +210,7 @@ impl NewValue<'_> {
         match self {
             NewValue::Int(_) | NewValue::Object(..) => 8,
             NewValue::Bytes(_, bytes) => inline_tail(bytes.len()),
+            NewValue::Compressed(value) => inline_tail(value.stored_len()),
         }
     }
 }
@@ -281,17 +294,24 @@ impl Writer {
                 // SAFETY: the caller allocated eight bytes for the pointer.
                 unsafe { self.at.cast::<*mut Object>().write_unaligned(Box::into_raw(object)) };
             }
-            NewValue::Bytes(_, bytes) => {
-                if bytes.len() < 256 {
-                    self.byte(bytes.len() as u8);
-                } else {
-                    self.bytes(&(bytes.len() as u32).to_le_bytes());
-                }
-                self.bytes(bytes);
-                return bytes.len() >= 256;
+            NewValue::Bytes(_, bytes) => return self.inline(bytes),
+            NewValue::Compressed(value) => {
+                value.acquire_for_entry();
+                return self.inline(value.stored());
             }
         }
         false
+    }
+
+    #[inline(always)]
+    fn inline(&mut self, bytes: &[u8]) -> bool {
+        if bytes.len() < 256 {
+            self.byte(bytes.len() as u8);
+        } else {
+            self.bytes(&(bytes.len() as u32).to_le_bytes());
+        }
+        self.bytes(bytes);
+        bytes.len() >= 256
     }
 }
 
@@ -303,6 +323,9 @@ pub(super) fn destroy(entry: RawEntry) {
     if reference.encoding().is_object() {
         // SAFETY: the object's box is owned by this entry, which dies here.
         drop(unsafe { Box::from_raw(reference.object_ptr()) });
+    } else if let Some(value) = reference.compressed() {
+        // SAFETY: as above, for its reference to the dictionary.
+        unsafe { value.release_for_entry() };
     }
     // SAFETY: entries are always allocated with the layout of their used size.
     unsafe { std::alloc::dealloc(entry.as_ptr(), layout(used)) };
@@ -378,6 +401,7 @@ impl<'a> EntryRef<'a> {
         match self.value() {
             Value::Int(_) | Value::Object(_) => parts.value_at + 8,
             Value::Bytes(bytes) => parts.value_at + inline_tail(bytes.len()),
+            Value::Compressed(value) => parts.value_at + inline_tail(value.stored_len()),
         }
     }
 
@@ -391,6 +415,8 @@ impl<'a> EntryRef<'a> {
             assert!(place + 8 <= out.len());
             // SAFETY: eight bytes from `place` on were just appended: the copied pointer, replaced before anyone reads it.
             unsafe { out.as_mut_ptr().add(place).cast::<*mut Object>().write_unaligned(clone) };
+        } else if let Some(value) = self.compressed() {
+            value.acquire();
         }
     }
 
@@ -402,6 +428,9 @@ impl<'a> EntryRef<'a> {
         if self.encoding().is_object() {
             // SAFETY: the copy owns the box, as the caller promises.
             drop(unsafe { Box::from_raw(self.object_ptr()) });
+        } else if let Some(value) = self.compressed() {
+            // SAFETY: as above, for its reference to the dictionary.
+            unsafe { value.release() };
         }
     }
 
@@ -448,6 +477,17 @@ impl<'a> EntryRef<'a> {
         self.flags() & RAW != 0
     }
 
+    /// Is this string kept uncompressed, because it is read frequently?
+    #[inline]
+    pub fn is_hot(self) -> bool {
+        self.flags() & HOT != 0
+    }
+
+    /// Has this hot string been read since the flag was cleared?
+    pub fn is_referenced(self) -> bool {
+        self.flags() & REFERENCED != 0
+    }
+
     /// Did a cut take this entry before the walk came to it, or was it born after the cut began? The table's to know.
     #[inline]
     pub(super) fn is_taken(self) -> bool {
@@ -470,28 +510,45 @@ impl<'a> EntryRef<'a> {
     #[inline]
     pub fn value(self) -> Value<'a> {
         let at = self.parts().value_at;
-        let encoding = self.encoding();
-        if encoding == Encoding::Int {
-            return Value::Int(self.long(at));
-        }
-        if encoding.is_object() {
+        match self.encoding() {
+            Encoding::Inline => Value::Bytes(self.inline_at(at)),
+            Encoding::Int => Value::Int(self.long(at)),
+            // SAFETY: the entry holds a reference to the dictionary, and is borrowed for 'a.
+            Encoding::Compressed => Value::Compressed(unsafe { CompressedRef::from_stored(self.inline_at(at)) }),
             // SAFETY: the entry owns the box, and is borrowed for 'a.
-            return Value::Object(unsafe { &*self.object_ptr() });
+            encoding if encoding.is_object() => Value::Object(unsafe { &*self.object_ptr() }),
+            _ => Value::Bytes(self.inline_at(at)),
         }
-        Value::Bytes(if self.flags() & LONG_VALUE == 0 {
+    }
+
+    #[inline(always)]
+    fn inline_at(self, at: usize) -> &'a [u8] {
+        if self.flags() & LONG_VALUE == 0 {
             self.slice(at + 1, usize::from(self.byte(at)))
         } else {
             self.slice(at + 4, self.word(at) as usize)
-        })
+        }
     }
 
-    /// Bytes of a long string, which a copy of the entry shares with it; 0 of any other value.
+    #[inline(always)]
+    fn compressed(self) -> Option<CompressedRef<'a>> {
+        if self.byte(0) >> 4 == Encoding::Compressed as u8
+            && let Value::Compressed(value) = self.value()
+        {
+            return Some(value);
+        }
+        None
+    }
+
+    /// The length of a string that a copy of the entry does not contain as such, because it is shared or compressed.
+    #[inline]
     pub fn shared_bytes(self) -> usize {
-        if self.encoding() != Encoding::Blob {
+        if !matches!(self.encoding(), Encoding::Blob | Encoding::Compressed) {
             return 0;
         }
         match self.value() {
             Value::Object(Object::Blob(blob)) => blob.len(),
+            Value::Compressed(value) => value.plain_len(),
             _ => 0,
         }
     }
@@ -569,6 +626,17 @@ impl<'a> EntryMut<'a> {
         self.set_flag(RAW, raw);
     }
 
+    /// See `EntryRef::is_hot`. The flag stays when the value is replaced.
+    pub fn set_hot(&mut self, is_hot: bool) {
+        self.set_flag(HOT, is_hot);
+    }
+
+    /// See `EntryRef::is_referenced`.
+    #[inline]
+    pub fn set_referenced(&mut self, is_referenced: bool) {
+        self.set_flag(REFERENCED, is_referenced);
+    }
+
     /// Sets or removes the expiry. The expiry index is the keyspace's to update.
     pub fn set_expire(&mut self, expire: Option<i64>) {
         let had = self.read().expire_at().is_some();
@@ -606,6 +674,10 @@ impl<'a> EntryMut<'a> {
         let used = old.used();
         // SAFETY: the object's box belongs to this entry, whose pointer to it is overwritten below.
         let object = old.encoding().is_object().then(|| unsafe { Box::from_raw(old.object_ptr()) });
+        if let Some(value) = old.compressed() {
+            // SAFETY: as above, for its reference to the dictionary.
+            unsafe { value.release_for_entry() };
+        }
         let kind = type_ as u8 | (value.encoding() as u8) << 4;
         let new_used = at + value.tail_len();
         if good_size(new_used) != good_size(used) {
@@ -657,7 +729,7 @@ impl<'a> EntryMut<'a> {
     /// The inline value as a region of bytes. The encoding must be an inline one.
     pub fn region(&mut self) -> InlineRegion<'_> {
         let encoding = self.encoding();
-        assert!(!encoding.is_object() && encoding != Encoding::Int);
+        assert!(!encoding.is_object() && !matches!(encoding, Encoding::Int | Encoding::Compressed));
         let reference = self.read();
         let at = reference.parts().value_at;
         let long = reference.flags() & LONG_VALUE != 0;

@@ -6,6 +6,7 @@
 pub mod alloc;
 pub mod array;
 pub mod block;
+pub mod compressed;
 pub mod copies;
 pub mod decimal;
 pub mod dict;

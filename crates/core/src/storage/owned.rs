@@ -18,6 +18,7 @@ impl OwnedEntry {
     pub fn copy_of(entry: EntryRef<'_>) -> OwnedEntry {
         let value = match entry.value() {
             Value::Int(number) => NewValue::Int(number),
+            Value::Compressed(value) => NewValue::Compressed(value),
             Value::Bytes(bytes) => NewValue::Bytes(entry.encoding(), bytes),
             Value::Object(object) => NewValue::Object(entry.encoding(), Box::new(object.clone())),
         };
@@ -68,6 +69,7 @@ impl OwnedEntry {
         store(match (taken, self.read().value()) {
             (Some(object), _) => NewValue::Object(encoding, object),
             (None, Value::Bytes(bytes)) => NewValue::Bytes(encoding, bytes),
+            (None, Value::Compressed(value)) => NewValue::Compressed(value),
             (None, Value::Int(number)) => NewValue::Int(number),
             (None, Value::Object(_)) => unreachable!("objects were taken out above"),
         })

@@ -223,6 +223,13 @@ impl Table {
         self.find(hash, is_it).map(|position| self.entry_at(position))
     }
 
+    /// As `get_by_hash`, to change.
+    pub fn get_mut_by_hash(&mut self, hash: u64) -> Option<EntryMut<'_>> {
+        let position = self.find(hash, |entry| self.hasher.hash_near(hash, entry.key()) == hash)?;
+        // SAFETY: the slot is occupied by a live entry, borrowed with self.
+        Some(unsafe { EntryMut::from_slot(self.slot_at(position)) })
+    }
+
     /// The entry of a key, to change.
     #[inline]
     pub fn get_mut(&mut self, hash: u64, key: &[u8]) -> Option<EntryMut<'_>> {

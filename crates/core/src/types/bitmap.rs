@@ -21,10 +21,7 @@ pub enum Unit {
 
 /// A string of bytes that is not to be looked at as a number.
 pub fn new_bytes(bytes: &[u8]) -> NewValue<'_> {
-    if bytes.len() <= INLINE_MAX {
-        return NewValue::Bytes(Encoding::Inline, bytes);
-    }
-    NewValue::Object(Encoding::Blob, Box::new(Object::Blob(Shared::new(bytes.to_vec()))))
+    super::string::new_bytes(bytes, None)
 }
 
 /// Changes the bytes of a string in place, grown with zeros to at least `len_min` first.
@@ -32,6 +29,10 @@ pub fn change_bytes<R>(entry: &mut EntryMut<'_>, len_min: usize, edit: impl FnOn
     if let Value::Int(number) = entry.value() {
         let mut digits = itoa::Buffer::new();
         entry.set_value(Type::String, NewValue::Bytes(Encoding::Inline, digits.format(number).as_bytes()));
+    }
+    if let Value::Compressed(value) = entry.value() {
+        let plain = value.decompress();
+        entry.set_value(Type::String, new_bytes(&plain));
     }
     if let Value::Bytes(bytes) = entry.value()
         && bytes.len().max(len_min) > INLINE_MAX

@@ -3,6 +3,7 @@
 
 pub mod array;
 pub mod bitmap;
+pub mod compression;
 pub mod digest;
 pub mod filter;
 pub mod geo;

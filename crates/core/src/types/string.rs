@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use crate::base::number::{decimal_len, parse_i64};
-use crate::storage::{Encoding, EntryRef, NewValue, Object, Shared, Value, prefetch_spare_capacity};
+use crate::storage::{Encoding, EntryRef, NewValue, Object, Shared, Type, Value, prefetch_spare_capacity};
 
 /// Strings up to this length lie in their entry. Replies share longer ones instead of copying them.
 pub const INLINE_MAX: usize = 4 * 1024 - 1;
@@ -19,6 +19,12 @@ pub fn new_value<'a>(value: &'a [u8], shared: Option<Shared<Vec<u8>>>) -> NewVal
     {
         return NewValue::Int(number);
     }
+    new_bytes(value, shared)
+}
+
+/// As `new_value`, but never as an integer.
+#[inline(always)]
+pub fn new_bytes<'a>(value: &'a [u8], shared: Option<Shared<Vec<u8>>>) -> NewValue<'a> {
     if value.len() <= INLINE_MAX {
         return NewValue::Bytes(Encoding::Inline, value);
     }
@@ -38,8 +44,18 @@ pub fn bytes<'a>(entry: EntryRef<'a>) -> Cow<'a, [u8]> {
     match entry.value() {
         Value::Int(number) => Cow::Owned(itoa::Buffer::new().format(number).as_bytes().to_vec()),
         Value::Bytes(bytes) => Cow::Borrowed(bytes),
+        Value::Compressed(value) => Cow::Owned(value.decompress()),
         Value::Object(Object::Blob(blob)) => Cow::Borrowed(blob),
         Value::Object(_) => Cow::Borrowed(&[]),
+    }
+}
+
+/// The bytes of a plain string. None if it was changed in place, as bitmaps are, since it is likely to change again.
+pub fn compressible(entry: EntryRef<'_>) -> Option<&[u8]> {
+    match (entry.type_() == Type::String && !entry.is_raw()).then(|| entry.value())? {
+        Value::Bytes(bytes) => Some(bytes),
+        Value::Object(Object::Blob(blob)) => Some(blob),
+        Value::Int(_) | Value::Compressed(_) | Value::Object(_) => None,
     }
 }
 
@@ -49,6 +65,7 @@ pub fn len(entry: EntryRef<'_>) -> usize {
     match entry.value() {
         Value::Int(number) => decimal_len(number),
         Value::Bytes(bytes) => bytes.len(),
+        Value::Compressed(value) => value.plain_len(),
         Value::Object(Object::Blob(blob)) => blob.len(),
         Value::Object(_) => 0,
     }
@@ -68,6 +85,7 @@ pub fn encoding_name(entry: EntryRef<'_>) -> &'static str {
     match entry.value() {
         Value::Int(_) => "int",
         Value::Bytes(bytes) if bytes.len() <= EMBSTR_MAX && !entry.is_raw() => "embstr",
+        Value::Compressed(value) if value.plain_len() <= EMBSTR_MAX => "embstr",
         _ => "raw",
     }
 }

@@ -191,6 +191,7 @@ impl Db<'_> {
             changes_announced,
             leases,
             indexes,
+            compression,
             ..
         } = &mut *self.keyspace;
         let count = matches!(purpose, Purpose::Read | Purpose::Look | Purpose::Inspect);
@@ -209,6 +210,9 @@ impl Db<'_> {
                 let new = lru::accessed(old, policy, *now, rng);
                 if new != old {
                     entry.set_lru(new);
+                }
+                if compression.is_enabled() {
+                    compression.note_read(index, hash, entry, rng);
                 }
             }
             true
@@ -298,6 +302,9 @@ impl Db<'_> {
         let index = self.index;
         let hash = self.keyspace.hash_of(key);
         self.keyspace.before_change(index, hash, key);
+        if self.keyspace.compression.is_enabled() {
+            self.keyspace.compression.note_write(index, hash, type_, &value);
+        }
         let Keyspace { dbs, now, policy, events, queues, .. } = &mut *self.keyspace;
         announce_new(events, index, key, type_);
         let bits = queues.bits_of_new(policy, *now, hash);
@@ -317,6 +324,9 @@ impl Db<'_> {
         let index = self.index;
         let hash = self.keyspace.hash_of(key);
         self.keyspace.before_change(index, hash, key);
+        if self.keyspace.compression.is_enabled() {
+            self.keyspace.compression.note_write(index, hash, type_, &value);
+        }
         let Keyspace { dbs, now, no_touch, policy, events, garbage, rng, queues, .. } = &mut *self.keyspace;
         let may_overwrite =
             |entry: &mut EntryMut<'_>| policy.on_due != OnDue::Delete || !is_due(entry.read().expire_at(), now.0);
@@ -407,7 +417,11 @@ impl Db<'_> {
         if self.keyspace.garbage.retention.has_holds() {
             self.keyspace.garbage.retention.rename(entry.read().key(), key);
         }
-        let entry = if entry.read().key() == key { entry } else { entry.with_key(key) };
+        let mut entry = if entry.read().key() == key { entry } else { entry.with_key(key) };
+        entry.edit().set_hot(false);
+        if let Some(plain) = crate::types::string::compressible(entry.read()) {
+            self.keyspace.compression.note_string(self.index, hash, plain);
+        }
         announce_new(&mut self.keyspace.events, self.index, key, entry.read().type_());
         self.state().keys().insert_owned(hash, Expiries::of(entry.read()), entry);
     }

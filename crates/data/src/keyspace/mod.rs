@@ -3,11 +3,13 @@
 //! **Every change of a key goes through one of the functions of `Db`**: `lookup_write`, `add`, `set_value`,
 //! `set_expire`, `delete`, `take`, `put_back`, and through `Keyspace::{flush, swap}`. Each of them first calls
 //! `Keyspace::before_change`, where a cut takes the entry that is about to change. Storage hands out no other write
-//! access (`EntryMut` comes from `lookup_write` and `add` only), and a test counts the calls.
+//! access (`EntryMut` comes from `lookup_write` and `add` only), and a test counts the calls. Defragmentation and
+//! compression bypass it, because they leave the value as it is.
 //!
 //! Deliberately absent: what values mean (`types`), commands, clients. Called by `commands` and `dispatch`.
 
 mod access;
+pub mod compression;
 pub mod db;
 pub mod defrag;
 pub mod event;
@@ -161,6 +163,8 @@ pub struct Keyspace {
     queues: s3fifo::Queues,
     /// The progress of moving entries out of nearly empty pages.
     pub defrag: defrag::Defrag,
+    /// The queues and dictionaries of `value-compression`.
+    pub compression: compression::Compression,
     /// The running cut, slot walk and key scans. Boxed, so that each change tests only one word.
     cut: Option<Box<snapshot::Cut>>,
     /// The memory of complete pieces that are not dropped yet.
@@ -185,7 +189,7 @@ impl Keyspace {
     /// keys in the order of their slots.
     pub fn new(databases: usize, seed: u64, order: KeyOrder) -> Keyspace {
         let hash_seed = HashSeed::new(seed);
-        let hasher = KeyHasher::new(hash_seed, order);
+        let (hasher, ledger) = (KeyHasher::new(hash_seed, order), Ledger::default());
         Keyspace {
             dbs: (0..databases).map(|_| DbState::new(hasher)).collect(),
             occupied: occupied::Occupied::new(),
@@ -196,7 +200,7 @@ impl Keyspace {
             stats: KeyspaceStats::default(),
             dirty: 0,
             events: Events::default(),
-            garbage: Garbage::new(Ledger::default(), hash_seed),
+            garbage: Garbage::new(ledger.clone(), hash_seed),
             has_stream_extras: false,
             has_arrays: false,
             legacy_json_warnings: 0,
@@ -210,6 +214,7 @@ impl Keyspace {
             evict_pool: evict::Pool::default(),
             queues: s3fifo::Queues::default(),
             defrag: defrag::Defrag::default(),
+            compression: compression::Compression::new(ledger),
             cut: None,
             snapshot_in_flight: Arc::default(),
             snapshot_pieces: Vec::new(),
@@ -400,6 +405,7 @@ impl Keyspace {
             self.rebuild_indexes();
         }
         self.restart_access_walk(a, b);
+        self.compression.note_swap(a, b);
         self.events.swapped(a, b);
     }
 

@@ -22,7 +22,7 @@ pub struct SnapshotPiece {
     /// Runs of consecutive entries of the same database: its number and the number of entries.
     runs: Vec<(DbIndex, usize)>,
     entries: EntryCopies,
-    /// Bytes of the values that the piece shares with their keys.
+    /// Bytes of the values that the piece shares with their keys, and the plain length of compressed ones.
     shared: usize,
     /// Declared after `entries`, so that the memory is freed before its charge ends.
     hold: Hold,
@@ -75,10 +75,10 @@ impl SnapshotPiece {
         self.entries.is_empty()
     }
 
-    /// The entries whose values are shared with their keys.
+    /// The entries whose values are shared with their keys, or compressed.
     pub(crate) fn shared_entries(&self) -> impl Iterator<Item = EntryRef<'_>> {
         let count = if self.shared == 0 { 0 } else { self.len() };
-        self.entries.iter().take(count).filter(|entry| matches!(entry.value(), Value::Object(_)))
+        self.entries.iter().take(count).filter(|entry| matches!(entry.value(), Value::Object(_) | Value::Compressed(_)))
     }
 }
 
@@ -116,7 +116,12 @@ impl Pieces {
             piece.shared += bytes.min(SHARED_MAX);
             retention.hold(entry.key(), bytes, &piece.hold);
         } else {
+            let capacity = piece.entries.capacity();
             piece.entries.push(entry);
+            if piece.entries.capacity() > capacity {
+                piece.hold.add(piece.entries.capacity() - capacity);
+            }
+            piece.shared += entry.shared_bytes();
         }
         if piece.entries.bytes() + piece.shared >= PIECE_BYTES {
             self.complete();

@@ -168,6 +168,11 @@ impl DbState {
         table.get_mut(hash, key).map(|entry| Found { entry, indexes, hash })
     }
 
+    /// The entry with this hash, to store the same string in another form.
+    pub(super) fn entry_to_reencode(&mut self, hash: u64) -> Option<EntryMut<'_>> {
+        self.table.get_mut_by_hash(hash)
+    }
+
     /// Up to `limit` keys that expire at this time or earlier.
     pub(super) fn due_keys(&mut self, at: i64, limit: usize) -> Vec<Vec<u8>> {
         let is_it = |entry: EntryRef<'_>, at| entry.expire_at() == Some(at);

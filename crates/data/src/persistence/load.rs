@@ -4,11 +4,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, TryRecvError, TrySendError, sync_channel};
 
-use crate::base::job::{Job, Progress, Sleep, Wait, Wake};
+use crate::base::job::{CpuClock, Job, Progress, Sleep, Wait, Wake};
 use crate::keyspace::DbIndex;
 use crate::keyspace::load::LoadedKey;
 use crate::search::catalog::Catalog;
 use crate::storage::{Table, alloc};
+use crate::types::compression::Codec;
 
 use super::aof::loader::FileToLoad;
 use super::aof::reader::CommandBatch;
@@ -16,6 +17,8 @@ use super::rdb::load::{Item, LoadError, LoadReport, RdbLoader};
 
 /// Keys that travel together.
 const BATCH_KEYS: usize = 512;
+/// A batch also ends after this many bytes of long strings.
+const BATCH_BYTES: usize = 1 << 20;
 /// Batches that wait to be inserted, at most: the decoding thread waits then.
 const BATCHES_MAX: usize = 16;
 
@@ -103,10 +106,11 @@ impl LoadSource for RdbSource {
         if let Some(next) = self.next.take() {
             return next;
         }
-        let mut keys = Vec::with_capacity(BATCH_KEYS);
-        while keys.len() < BATCH_KEYS {
+        let (mut keys, mut bytes) = (Vec::with_capacity(BATCH_KEYS), 0);
+        while keys.len() < BATCH_KEYS && bytes < BATCH_BYTES {
             let other = match self.loader.next_item() {
                 Ok(Some(Item::Key(key))) => {
+                    bytes += key.entry.read().shared_bytes();
                     keys.push(key);
                     continue;
                 }
@@ -138,6 +142,37 @@ impl LoadSource for RdbSource {
 
     fn used_mem(&self) -> Option<u64> {
         self.loader.used_mem()
+    }
+}
+
+/// Compresses the strings of another source, so that they never take their plain size all at once.
+pub struct CompressingSource {
+    pub source: Box<dyn LoadSource>,
+    pub codec: Arc<Codec>,
+    pub cpu_us: CpuClock,
+}
+
+impl LoadSource for CompressingSource {
+    fn next(&mut self) -> Loaded {
+        let mut loaded = self.source.next();
+        if let Loaded::Keys(keys) = &mut loaded {
+            let start_us = (self.cpu_us)();
+            keys.iter_mut().for_each(|key| self.codec.compress_entry(&mut key.entry));
+            self.codec.totals().background_us.fetch_add((self.cpu_us)().saturating_sub(start_us), Ordering::Relaxed);
+        }
+        loaded
+    }
+
+    fn bytes(&self) -> u64 {
+        self.source.bytes()
+    }
+
+    fn used_mem(&self) -> Option<u64> {
+        self.source.used_mem()
+    }
+
+    fn is_ready(&self) -> bool {
+        self.source.is_ready()
     }
 }
 

@@ -27,6 +27,9 @@ pub(super) fn write_charged(
     let (mut kept, mut temporary) = (charge.bytes().max(BASE_BYTES), 0);
     for entry in piece.shared_entries() {
         kept = kept.max(BASE_BYTES + 2 * entry.shared_bytes().min(BUFFERED_STRING_MAX));
+        if let Value::Compressed(value) = entry.value() {
+            temporary = temporary.max(value.plain_len());
+        }
         if let Value::Object(object) = entry.value()
             && sink.serializes_whole(entry.type_())
         {

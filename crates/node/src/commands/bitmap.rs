@@ -271,7 +271,7 @@ fn prepare(cx: &mut DataContext<'_>, key: &[u8]) -> Result<(usize, bool), Comman
     match cx.db.lookup_write(key) {
         None => Ok((0, false)),
         Some(entry) if entry.type_() != Type::String => Err(CommandError::WrongType),
-        Some(entry) => Ok((string::bytes(entry.read()).len(), true)),
+        Some(entry) => Ok((string::len(entry.read()), true)),
     }
 }
 

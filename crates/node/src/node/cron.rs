@@ -83,6 +83,9 @@ impl Node {
         if let Some((deadline, _)) = server.blocking.next_deadline() {
             wait = wait.min(deadline.0.saturating_sub(now.0));
         }
+        if let Some(at) = server.keyspace.compression.due_at {
+            wait = wait.min(at.since(now));
+        }
         if let Some(at) = server.keyspace.leases.next_due() {
             wait = wait.min(at.since(now));
         }
@@ -226,6 +229,7 @@ impl Node {
             settle(server);
         }
         server.keyspace.forget_empty_databases();
+        server.keyspace.compression.cron(now.mono);
         history::cron(server);
         self.clients_cron();
         tracking::forget_beyond_limit(&mut self.server);

@@ -31,7 +31,7 @@ use crate::base::sha;
 use crate::base::time::Now;
 use crate::commands;
 use crate::config::{Config, ShutdownFlags};
-use crate::dispatch::{deliver, memory, script, unblock};
+use crate::dispatch::{compression, deliver, memory, script, unblock};
 use crate::keyspace::Keyspace;
 use crate::keyspace::lazyfree::Waste;
 use crate::persistence::Persistence;
@@ -330,6 +330,10 @@ impl Node {
             self.renew_access();
             self.evict_left_over();
             ended("eviction-cycle");
+        }
+        if self.server.keyspace.compression.due_at.is_some_and(|at| at <= now) {
+            compression::run(&mut self.server);
+            ended("compression");
         }
         if search::scheduler::wakes_at(&self.server).is_some_and(|at| at <= now) {
             search::scheduler::run(&mut self.server);

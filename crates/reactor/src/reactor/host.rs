@@ -17,7 +17,7 @@ use ring::rand::{SecureRandom, SystemRandom};
 
 use crate::base::disk::{Disk, reason};
 use crate::base::host::{Host, ProcessFacts, ProgramEnd};
-use crate::base::job::{Breathe, Job, Sleep, Wake};
+use crate::base::job::{Breathe, CpuClock, Job, Sleep, Wake};
 use crate::base::log;
 use crate::base::time::{MonoTime, Now};
 use crate::config::{Config, OomScoreAdj};
@@ -324,6 +324,10 @@ impl Host for RealHost {
 
     fn breathe(&self) -> Breathe {
         self.jobs.breathe()
+    }
+
+    fn cpu_clock(&self) -> CpuClock {
+        || sys::thread_cpu_us().unwrap_or(0)
     }
 
     fn give_way(&mut self) {

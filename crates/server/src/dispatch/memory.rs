@@ -9,6 +9,8 @@ use crate::keyspace::evict::{EvictionPolicy, VictimOrder};
 use crate::server::{ClientFlags, ClientId, ClientIndex, Clients, Eviction, Server, Stats};
 use crate::storage::alloc;
 
+use super::compression;
+
 /// Microseconds of eviction for one command, however much it must make up for: what `maxmemory-eviction-tenacity` is; 10
 /// for 500, less in proportion, more by 15 % a step, 100 for no end. What earlier turns left over gets half as much of a turn.
 fn slice_us(tenacity: i32) -> u64 {
@@ -105,7 +107,7 @@ fn evict(server: &mut Server) -> Room {
     let policy = eviction_policy(server);
     let (start, slice_us) = (server.host.mono_us(), slice_us(server.config.maxmemory_eviction_tenacity));
     let before = server.eviction;
-    let mut evicted = 0u32;
+    let (mut evicted, mut has_compressed) = (0u32, false);
     let room = loop {
         let is_old_excess = used.bytes <= before.left_over;
         if is_old_excess && before.spent_us > slice_us / 2 {
@@ -116,6 +118,22 @@ fn evict(server: &mut Server) -> Room {
             let spent = server.host.mono_us() - start;
             if spent > slice_us || (is_old_excess && before.spent_us + spent > slice_us / 2) {
                 break Room::Coming;
+            }
+        }
+        if server.keyspace.compression.is_enabled() {
+            let now_us = server.host.mono_us();
+            if has_compressed && now_us - start > slice_us / 2 {
+                // Later turns continue. If requests add data faster than that, keys are evicted after all.
+                if is_old_excess || before.left_over == 0 {
+                    break Room::Coming;
+                }
+            } else if compression::free_memory(&mut server.keyspace, limit, policy, server.now.mono) {
+                server.keyspace.compression.main_thread_us += server.host.mono_us() - now_us;
+                (has_compressed, used) = (true, count(server));
+                if used.bytes <= limit {
+                    break Room::Enough;
+                }
+                continue;
             }
         }
         if !evict_one(&mut server.keyspace, policy, limit) {

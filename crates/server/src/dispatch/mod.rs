@@ -3,6 +3,7 @@
 
 pub mod backpressure;
 pub mod call;
+pub mod compression;
 pub mod deliver;
 pub mod gates;
 pub mod memory;

@@ -6,6 +6,7 @@ use crate::config::AppendFsync;
 use crate::config::{Config, MaxmemoryPolicy, ShutdownFlags};
 use crate::keyspace::AccessPolicy;
 use crate::persistence::aof::{AofState, Trust};
+use crate::types::compression::Thresholds;
 
 use super::{Server, permission};
 
@@ -51,6 +52,8 @@ pub fn apply_config(server: &mut Server) {
     server.keyspace.events.notify_flags = config.notify_keyspace_events;
     server.keyspace.leases.bytes_max = config.lease_table_max_memory as usize;
     server.overload.users.set_limits(&config.user_limit, server.now.mono);
+    let thresholds = if config.value_compression_eager { Thresholds::Lowered } else { Thresholds::Normal };
+    server.keyspace.compression.configure(config.value_compression.then_some(thresholds));
     server.keyspace.reset_eviction_pool();
     server.metrics.hotkeys.look_again();
     server.follow_memory_limits();

@@ -131,7 +131,7 @@ impl SlicedReply {
     fn snapshot_bytes(&self) -> usize {
         self.snapshot.as_ref().map_or(0, |entry| match entry.read().value() {
             Value::Object(object) => object.memory_bytes(),
-            Value::Int(_) | Value::Bytes(_) => entry.read().allocated_bytes(),
+            Value::Int(_) | Value::Bytes(_) | Value::Compressed(_) => entry.read().allocated_bytes(),
         })
     }
 }

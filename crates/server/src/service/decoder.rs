@@ -7,7 +7,7 @@ use crate::base::time::MonoTime;
 use crate::config::{Config, RdbVersionCheck};
 use crate::keyspace::DbIndex;
 use crate::keyspace::load::OnExisting;
-use crate::persistence::load::{LoadSource, Loading, RdbSource};
+use crate::persistence::load::{CompressingSource, LoadSource, Loading, RdbSource};
 use crate::persistence::rdb::build::BuildLimits;
 use crate::persistence::rdb::load::{LoadError, LoadOptions, RdbLoader};
 use crate::persistence::rdb::reader::Reader;
@@ -64,6 +64,12 @@ pub fn begin(
     total_bytes: u64,
     on_existing: OnExisting,
 ) -> Result<(), LoadError> {
+    // The keys of a file come in random order, so the first ones train dictionaries that suit all of them.
+    server.keyspace.compression.retire_dictionaries();
+    let source = match server.keyspace.compression.codec() {
+        Some(codec) => Box::new(CompressingSource { source, codec, cpu_us: server.host.cpu_clock() }),
+        None => source,
+    };
     let delay = server.config.key_load_delay.into();
     let (loading, job) = Loading::new(source, delay, server.host.wake(), server.host.sleep());
     server.host.spawn("load", job).map_err(LoadError::Io)?;

@@ -47,9 +47,7 @@ impl Table {
     /// Goes on moving the nodes of a large value. Returns what is left of it, if anything.
     pub fn move_nodes(&mut self, unfinished: Unfinished, mover: &mut Mover) -> Option<Unfinished> {
         let hash = unfinished.hash;
-        let position = self.find(hash, |entry| self.hasher.hash_near(hash, entry.key()) == hash)?;
-        // SAFETY: the slot is occupied by a live entry, borrowed with self.
-        let place = unsafe { EntryMut::from_slot(self.slot_at(position)) }.move_nodes(unfinished.place, mover)?;
+        let place = self.get_mut_by_hash(hash)?.move_nodes(unfinished.place, mover)?;
         Some(Unfinished { hash, place })
     }
 }

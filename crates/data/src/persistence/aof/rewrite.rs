@@ -172,6 +172,7 @@ impl CommandSink {
                 match entry.value() {
                     Value::Int(number) => self.number(number),
                     Value::Bytes(bytes) => self.arg(bytes),
+                    Value::Compressed(value) => self.long_arg(&value.decompress())?,
                     Value::Object(Object::Blob(blob)) => self.long_arg(blob)?,
                     Value::Object(_) => self.arg(b""),
                 }

@@ -278,6 +278,7 @@ impl<O: Out> Writer<'_, O> {
         match entry.value() {
             Value::Int(number) => self.element(Element::Int(number)),
             Value::Bytes(bytes) => self.string(bytes),
+            Value::Compressed(value) => self.string(&value.decompress()),
             Value::Object(Object::Blob(blob)) => self.string(blob),
             Value::Object(_) => self.string(b""),
         }

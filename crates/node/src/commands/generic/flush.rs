@@ -145,6 +145,10 @@ fn flush(
         return Err(CommandError::Syntax);
     }
     let removed = keyspace.flush(which, lazy || may_wait);
+    if keyspace.total_keys() == 0 {
+        // They hold fragments of the deleted values.
+        keyspace.compression.retire_dictionaries();
+    }
     // Replicas are told even if there was nothing here to remove.
     keyspace.dirty += removed as u64 + 1;
     Ok(if !lazy && may_wait { Answer::WhenFreed } else { Answer::Now })

@@ -344,6 +344,7 @@ fn move_(cx: &mut DataContext<'_>) -> CommandResult {
 enum Copied {
     Int(i64),
     Bytes(Encoding, Vec<u8>),
+    Compressed(crate::storage::compressed::Compressed),
     Object(Encoding, Box<crate::storage::Object>),
 }
 
@@ -371,6 +372,7 @@ fn copy(cx: &mut DataContext<'_>) -> CommandResult {
     let (type_, expire, is_raw): (Type, _, _) = (entry.type_(), entry.expire_at(), entry.is_raw());
     let copied = match entry.value() {
         Value::Int(number) => Copied::Int(number),
+        Value::Compressed(value) => Copied::Compressed(value.into()),
         Value::Bytes(bytes) => Copied::Bytes(entry.encoding(), bytes.to_vec()),
         // A string belongs to one key at most: when its key is deleted, any other owner is taken for a reply.
         Value::Object(Object::Blob(blob)) => {
@@ -392,6 +394,7 @@ fn copy(cx: &mut DataContext<'_>) -> CommandResult {
     match copied {
         Copied::Int(number) => other.set_value(to, type_, NewValue::Int(number), ttl),
         Copied::Bytes(encoding, bytes) => other.set_value(to, type_, NewValue::Bytes(encoding, &bytes), ttl),
+        Copied::Compressed(value) => other.set_value(to, type_, NewValue::Compressed(value.read()), ttl),
         Copied::Object(encoding, object) => other.set_value(to, type_, NewValue::Object(encoding, object), ttl),
     }
     if is_raw && let Some(mut entry) = other.lookup_write(to) {

@@ -340,7 +340,7 @@ fn object(cx: &mut ServerContext<'_>, key: &[u8]) -> Result<(), CommandError> {
 /// The name of an encoding, as OBJECT ENCODING has it.
 fn encoding_name(entry: EntryRef<'_>) -> &'static str {
     match entry.encoding() {
-        Encoding::Int | Encoding::Inline | Encoding::Blob => string::encoding_name(entry),
+        Encoding::Int | Encoding::Inline | Encoding::Blob | Encoding::Compressed => string::encoding_name(entry),
         Encoding::Listpack | Encoding::Packed => "listpack",
         Encoding::PackedEx => "listpackex",
         Encoding::Template => "template-listpack",
@@ -365,6 +365,7 @@ fn content_bytes(entry: EntryRef<'_>) -> usize {
     match entry.value() {
         Value::Int(_) => size_of::<i64>(),
         Value::Bytes(bytes) => bytes.len(),
+        Value::Compressed(value) => value.plain_len(),
         Value::Object(object) => object.memory_bytes(),
     }
 }

@@ -332,7 +332,7 @@ fn memory_usage(cx: &mut ServerContext<'_>) -> CommandResult {
 fn usage(entry: EntryRef<'_>) -> usize {
     let value = match entry.value() {
         Value::Object(object) => object.memory_bytes(),
-        Value::Int(_) | Value::Bytes(_) => 0,
+        Value::Int(_) | Value::Bytes(_) | Value::Compressed(_) => 0,
     };
     Db::entry_overhead(entry) + value
 }

@@ -3,6 +3,7 @@
 mod condition;
 pub(super) mod expiration;
 mod lcs;
+mod mget;
 mod number;
 mod set;
 
@@ -131,7 +132,7 @@ const MGET: Command = Command {
         tips: &["request_policy:multi_shard"],
         ..INFO
     },
-    handler: Handler::Data(mget),
+    handler: Handler::Data(mget::mget),
 };
 
 const SETRANGE: Command = Command {
@@ -192,6 +193,7 @@ pub(super) fn reply_string(reply: &mut Reply<'_>, entry: EntryRef<'_>) {
     match entry.value() {
         Value::Bytes(bytes) => reply.bulk(bytes),
         Value::Int(number) => reply.bulk_int(number),
+        Value::Compressed(value) => reply.bulk_compressed(value),
         Value::Object(Object::Blob(blob)) => reply.bulk_shared(blob),
         Value::Object(_) => reply.null(),
     }
@@ -219,17 +221,6 @@ fn get(cx: &mut DataContext<'_>) -> CommandResult {
     match string_of(cx.db.lookup_read(cx.argv[1]))? {
         None => cx.reply.null(),
         Some(entry) => reply_string(&mut cx.reply, entry),
-    }
-    Ok(Outcome::Done)
-}
-
-fn mget(cx: &mut DataContext<'_>) -> CommandResult {
-    cx.reply.array(cx.argv.len() - 1);
-    for key in &cx.argv[1..] {
-        match cx.db.lookup_read(key) {
-            Some(entry) if entry.type_() == Type::String => reply_string(&mut cx.reply, entry),
-            _ => cx.reply.null(),
-        }
     }
     Ok(Outcome::Done)
 }

@@ -138,6 +138,7 @@ fn integer_of(entry: EntryRef<'_>) -> Result<i64, CommandError> {
     match entry.value() {
         Value::Int(number) => Ok(number),
         Value::Bytes(bytes) => parse_i64(bytes).ok_or(CommandError::NotInteger),
+        Value::Compressed(value) => parse_i64(&value.decompress()).ok_or(CommandError::NotInteger),
         Value::Object(_) => Err(CommandError::NotInteger),
     }
 }

@@ -1,6 +1,7 @@
 //! INFO: the state of the server as text, section by section.
 
 use std::fmt::Write;
+use std::sync::atomic::Ordering::Relaxed;
 
 use crate::base::account::Account;
 use crate::base::host::ProcessFacts;
@@ -394,6 +395,20 @@ fn write_memory(server: &mut Server, out: &mut String) {
         "lazyfree_pending_objects": server.keyspace.garbage.pending();
         "lazyfreed_objects": server.keyspace.garbage.freed();
         "process_memory_limit": server.memory.process_limit;
+    }
+    let (compression, totals) = (&server.keyspace.compression, &server.keyspace.compression.totals);
+    fields! { out;
+        "value_compression": if compression.is_enabled() { "yes" } else { "no" };
+        "compressed_values": totals.values.load(Relaxed);
+        "compression_saved_bytes": compression.saved_bytes();
+        "used_memory_uncompressed": memory.used + compression.saved_bytes();
+        "compression_dictionaries": totals.dictionaries.load(Relaxed);
+        "compression_pending_bytes": compression.queued_bytes() + compression.bytes_in_flight();
+        "compression_scan_in_progress": u8::from(compression.is_scanning());
+        "compression_hot_bytes": compression.hot_bytes();
+        "compression_decompressions": totals.decompressions.load(Relaxed);
+        "compression_background_usec": totals.background_us.load(Relaxed);
+        "compression_main_thread_usec": compression.main_thread_us;
     }
     for (name, used, budget) in memory.accounts(server) {
         out.push_str(&format!("mem_account_{name}:used={used},budget={budget}\r\n"));

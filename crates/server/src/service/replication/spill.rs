@@ -60,7 +60,8 @@ pub(crate) fn forget_lost_replicas(replication: &mut Replication, offset: ReplOf
 /// An estimate of the disk space that the next save or AOF rewrite needs.
 fn snapshot_bytes(server: &Server) -> u64 {
     let persists = server.config.appendonly || !server.config.save.0.is_empty();
-    if persists { server.used_memory().saturating_sub(server.replication.log.memory_bytes()) as u64 } else { 0 }
+    let plain_bytes = server.used_memory() + server.keyspace.compression.saved_bytes();
+    if persists { plain_bytes.saturating_sub(server.replication.log.memory_bytes()) as u64 } else { 0 }
 }
 
 fn delete_files(cx: &mut ReplicationContext<'_>) {

@@ -21,7 +21,7 @@ use crate::service::slot_migration::MigrationContext;
 use crate::spec::Flags;
 
 use super::{export, export_redis, import_redis};
-use crate::dispatch::{call, deliver, memory};
+use crate::dispatch::{call, compression, deliver, memory};
 
 const SECOND_US: u64 = 1_000_000;
 /// The source pauses writes for at least this long after the slots are requested. The target claims them within half
@@ -413,10 +413,11 @@ fn execute(
     id: CommandId,
     argv: &[&[u8]],
 ) -> Result<(), CommandError> {
-    let was_quiet = server.keyspace.events.is_quiet();
+    let (was_quiet, queued) = (server.keyspace.events.is_quiet(), server.keyspace.compression.queued_bytes());
     server.keyspace.exchange_arrival(number);
     let result = call::replay(server, index, id, argv);
     server.keyspace.exchange_arrival(number);
+    compression::keep_up(&mut server.keyspace, &*server.host, queued);
     if was_quiet {
         server.keyspace.events.forget();
     }
@@ -437,7 +438,10 @@ pub(crate) fn replay(
     {
         return execute(server, index, number, id, argv);
     }
-    call::replay(server, index, id, argv)
+    let queued = server.keyspace.compression.queued_bytes();
+    let result = call::replay(server, index, id, argv);
+    compression::keep_up(&mut server.keyspace, &*server.host, queued);
+    result
 }
 
 /// Replays a CLUSTER SYNCSLOTS message from the replication stream or the AOF.

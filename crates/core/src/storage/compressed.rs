@@ -1,0 +1,305 @@
+//! Strings compressed with zstd, and their dictionaries. Deliberately absent: which values are compressed, and with which
+//! dictionary (`types::compression`).
+//!
+//! ```text
+//! 8 bytes   address of the dictionary
+//! 3 bytes   length of the plain string, little endian
+//! rest      a zstd frame without magic number, content size, dictionary ID or checksum
+//! ```
+//! **Every owner of these bytes holds one strong reference to the dictionary.** Any thread can therefore read any copy of
+//! an entry, and a dictionary is freed with its last value. The bytes never leave the process.
+
+use std::cell::RefCell;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
+
+use zstd_safe::{CCtx, CDict, CParameter, DCtx, DDict, DParameter, FrameFormat, zstd_sys};
+
+use super::alloc::good_size;
+
+/// The longest string that is compressed. Decompressing it takes about as long as a slice of background work.
+pub const PLAIN_BYTES_MAX: usize = 256 * 1024;
+const LEVEL: i32 = 3;
+const HEADER_BYTES: usize = 11;
+const _: () = assert!(PLAIN_BYTES_MAX < 1 << 24);
+
+/// The counters of one server, which all its threads update.
+#[derive(Debug, Default)]
+pub struct Totals {
+    /// Entries with a compressed value.
+    pub values: AtomicUsize,
+    /// An estimate of the additional memory that they would take uncompressed.
+    pub saved_bytes: AtomicUsize,
+    /// Trained dictionaries in use.
+    pub dictionaries: AtomicUsize,
+    pub decompressions: AtomicU64,
+    /// CPU time of compression and training outside the event loop.
+    pub background_us: AtomicU64,
+}
+
+/// Compresses with one dictionary, or without any. Its tables are several times the size of those for decompression, so
+/// values do not keep it alive.
+#[derive(Clone)]
+pub struct Encoder {
+    tables: Option<CDict<'static>>,
+    dictionary: Arc<Dictionary>,
+}
+
+struct Dictionary {
+    tables: Option<DDict<'static>>,
+    totals: Arc<Totals>,
+}
+
+/// A compressed string outside an entry.
+pub struct Compressed(Box<[u8]>);
+
+/// A borrowed compressed string.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub struct CompressedRef<'a>(&'a [u8]);
+
+thread_local! {
+    static COMPRESSOR: RefCell<Option<CCtx<'static>>> = const { RefCell::new(None) };
+    static DECOMPRESSOR: RefCell<DCtx<'static>> = RefCell::new({
+        let mut context = DCtx::create();
+        context.set_parameter(DParameter::Format(FrameFormat::Magicless)).expect("zstd supports this format");
+        context
+    });
+}
+
+impl Encoder {
+    /// An encoder without a dictionary.
+    pub fn untrained(totals: &Arc<Totals>) -> Encoder {
+        Encoder { tables: None, dictionary: Arc::new(Dictionary { tables: None, totals: totals.clone() }) }
+    }
+
+    /// Trains a dictionary of up to `bytes_max` on concatenated samples. None if zstd cannot use them.
+    pub fn train(totals: &Arc<Totals>, samples: &[u8], lengths: &[usize], bytes_max: usize) -> Option<Encoder> {
+        assert_eq!(lengths.iter().try_fold(0usize, |sum, &len| sum.checked_add(len)), Some(samples.len()));
+        // The safe interface searches for parameters, which takes several times the CPU time and memory.
+        let parameters = zstd_sys::ZDICT_fastCover_params_t {
+            k: 512,
+            d: 8,
+            f: 18,
+            steps: 0,
+            nbThreads: 0,
+            splitPoint: 1.0,
+            accel: 1,
+            shrinkDict: 0,
+            shrinkDictMaxRegression: 0,
+            zParams: zstd_sys::ZDICT_params_t { compressionLevel: LEVEL, notificationLevel: 0, dictID: 0 },
+        };
+        let (mut content, count) = (vec![0u8; bytes_max], u32::try_from(lengths.len()).ok()?);
+        // SAFETY: the buffers have the stated lengths, and those of the samples add up to `samples`.
+        let len = unsafe {
+            let (into, from) = (content.as_mut_ptr().cast(), samples.as_ptr().cast());
+            zstd_sys::ZDICT_trainFromBuffer_fastCover(into, bytes_max, from, lengths.as_ptr(), count, parameters)
+        };
+        // Error codes are small negative numbers.
+        let content = content.get(..len)?;
+        let (compressing, decompressing) = (CDict::try_create(content, LEVEL)?, DDict::try_create(content)?);
+        totals.dictionaries.fetch_add(1, Relaxed);
+        let dictionary = Arc::new(Dictionary { tables: Some(decompressing), totals: totals.clone() });
+        Some(Encoder { tables: Some(compressing), dictionary })
+    }
+
+    pub fn is_trained(&self) -> bool {
+        self.tables.is_some()
+    }
+
+    /// Does any value refer to its dictionary?
+    pub fn has_values(&self) -> bool {
+        Arc::strong_count(&self.dictionary) > 1
+    }
+
+    /// None if the string is too long, or zstd lacks memory. The result may be longer than the string.
+    pub fn compress(&self, plain: &[u8]) -> Option<Compressed> {
+        if plain.len() > PLAIN_BYTES_MAX {
+            return None;
+        }
+        // A context that has failed is not put back.
+        let mut context = COMPRESSOR.take().or_else(new_compressor)?;
+        if let Some(tables) = &self.tables {
+            context.ref_cdict(tables).ok()?;
+        }
+        let mut frame = Vec::with_capacity(zstd_safe::compress_bound(plain.len()));
+        context.compress2(&mut frame, plain).ok()?;
+        context.disable_dictionary().ok()?;
+        COMPRESSOR.set(Some(context));
+        let address = Arc::into_raw(self.dictionary.clone()).expose_provenance() as u64;
+        Some(Compressed([&address.to_le_bytes(), &plain.len().to_le_bytes()[..3], &frame].concat().into()))
+    }
+}
+
+fn new_compressor() -> Option<CCtx<'static>> {
+    use CParameter::{CompressionLevel, ContentSizeFlag, DictIdFlag, Format};
+    let mut context = CCtx::try_create()?;
+    for parameter in
+        [CompressionLevel(LEVEL), Format(FrameFormat::Magicless), ContentSizeFlag(false), DictIdFlag(false)]
+    {
+        context.set_parameter(parameter).ok()?;
+    }
+    Some(context)
+}
+
+impl Drop for Dictionary {
+    fn drop(&mut self) {
+        self.totals.dictionaries.fetch_sub(usize::from(self.tables.is_some()), Relaxed);
+    }
+}
+
+impl Compressed {
+    #[inline]
+    pub fn read(&self) -> CompressedRef<'_> {
+        CompressedRef(&self.0)
+    }
+}
+
+impl From<CompressedRef<'_>> for Compressed {
+    fn from(value: CompressedRef<'_>) -> Compressed {
+        value.acquire();
+        Compressed(value.0.into())
+    }
+}
+
+impl Drop for Compressed {
+    fn drop(&mut self) {
+        // SAFETY: this owner holds a reference, and is not read again.
+        unsafe { self.read().release() };
+    }
+}
+
+impl<'a> CompressedRef<'a> {
+    /// # Safety
+    /// The bytes must be a copy of `stored`, whose owner holds a reference to the dictionary for `'a`.
+    #[inline]
+    pub(super) unsafe fn from_stored(bytes: &'a [u8]) -> CompressedRef<'a> {
+        CompressedRef(bytes)
+    }
+
+    #[inline]
+    pub(super) fn stored(self) -> &'a [u8] {
+        self.0
+    }
+
+    /// The bytes that it takes in an entry.
+    #[inline]
+    pub fn stored_len(self) -> usize {
+        self.0.len()
+    }
+
+    /// The length of the string.
+    pub fn plain_len(self) -> usize {
+        u32::from_le_bytes([self.0[8], self.0[9], self.0[10], 0]) as usize
+    }
+
+    /// Was it compressed with a trained dictionary?
+    pub fn has_dictionary(self) -> bool {
+        self.dictionary().tables.is_some()
+    }
+
+    /// The string.
+    pub fn decompress(self) -> Vec<u8> {
+        let mut plain = Vec::with_capacity(self.plain_len());
+        self.decompress_to(&mut plain);
+        plain
+    }
+
+    /// Appends the string.
+    pub fn decompress_to(self, out: &mut Vec<u8>) {
+        let (dictionary, frame, start) = (self.dictionary(), &self.0[HEADER_BYTES..], out.len());
+        out.resize(start + self.plain_len(), 0);
+        let len = DECOMPRESSOR.with_borrow_mut(|context| match &dictionary.tables {
+            Some(tables) => context.decompress_using_ddict(&mut out[start..], frame, tables),
+            None => context.decompress(&mut out[start..], frame),
+        });
+        assert_eq!(len, Ok(self.plain_len()), "a frame that this process has made is valid");
+        dictionary.totals.decompressions.fetch_add(1, Relaxed);
+    }
+
+    /// Takes a reference to the dictionary for a new copy of the stored bytes.
+    pub(super) fn acquire(self) {
+        // SAFETY: the address came from `Arc::into_raw`, and the owner of these bytes keeps it alive.
+        unsafe { Arc::increment_strong_count(self.address()) };
+    }
+
+    /// # Safety
+    /// The caller must own the bytes, and must not read the value again.
+    pub(super) unsafe fn release(self) {
+        // SAFETY: the owner holds one reference.
+        unsafe { Arc::decrement_strong_count(self.address()) };
+    }
+
+    /// As `acquire`, for an entry, which counts toward the totals.
+    pub(super) fn acquire_for_entry(self) {
+        self.acquire();
+        self.dictionary().totals.values.fetch_add(1, Relaxed);
+        self.dictionary().totals.saved_bytes.fetch_add(self.saved_bytes(), Relaxed);
+    }
+
+    /// # Safety
+    /// As for `release`.
+    pub(super) unsafe fn release_for_entry(self) {
+        self.dictionary().totals.values.fetch_sub(1, Relaxed);
+        self.dictionary().totals.saved_bytes.fetch_sub(self.saved_bytes(), Relaxed);
+        // SAFETY: by the caller's contract.
+        unsafe { self.release() };
+    }
+
+    fn saved_bytes(self) -> usize {
+        /// A typical header, expiry and key. The real ones can change while the value stays.
+        const ENTRY_BYTES: usize = 32;
+        good_size(self.plain_len() + ENTRY_BYTES).saturating_sub(good_size(self.stored_len() + ENTRY_BYTES))
+    }
+
+    fn address(self) -> *const Dictionary {
+        let address = u64::from_le_bytes(*self.0.first_chunk().expect("a header"));
+        std::ptr::with_exposed_provenance(address as usize)
+    }
+
+    fn dictionary(self) -> &'a Dictionary {
+        // SAFETY: the owner of the bytes holds a reference for `'a`.
+        unsafe { &*self.address() }
+    }
+}
+
+impl std::fmt::Debug for CompressedRef<'_> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "Compressed({} of {} bytes)", self.stored_len(), self.plain_len())
+    }
+}
+
+#[cfg(all(test, not(miri)))]
+mod tests {
+    use super::*;
+    use crate::storage::{EntryCopies, NewValue, OwnedEntry, Type, Value};
+
+    #[test]
+    fn a_dictionary_lives_as_long_as_any_copy_of_a_value() {
+        let totals = Arc::default();
+        let record = |n: usize| format!("{{\"id\":{n:05},\"state\":\"delivered\",\"carrier\":\"parcel service\"}}");
+        let samples: String = (0..300).map(record).collect();
+        let encoder = Encoder::train(&totals, samples.as_bytes(), &[record(0).len(); 300], 2048).unwrap();
+        let plain: String = (1000..1200).map(record).collect();
+        let value = encoder.compress(plain.as_bytes()).unwrap();
+        let mut entry = OwnedEntry::new(b"key", NewValue::Compressed(value.read()), Type::String, None, 0);
+        drop((encoder, value));
+        entry.edit().set_expire(Some(7));
+        let renamed = OwnedEntry::copy_of(entry.read()).with_key(b"other");
+        assert_eq!(totals.values.load(Relaxed), 2);
+        entry.edit().set_value(Type::String, NewValue::Int(1));
+        let mut copies = EntryCopies::default();
+        copies.push(renamed.read());
+        drop(renamed);
+        assert_eq!([&totals.values, &totals.saved_bytes, &totals.dictionaries].map(|n| n.load(Relaxed)), [0, 0, 1]);
+        let Value::Compressed(copy) = copies.iter().next().unwrap().value() else { panic!("it stays compressed") };
+        assert_eq!(copy.decompress(), plain.as_bytes());
+        drop(copies);
+        assert_eq!(totals.dictionaries.load(Relaxed), 0);
+    }
+
+    #[test]
+    fn unusable_samples_train_nothing() {
+        assert!(Encoder::train(&Arc::default(), b"ab", &[1, 1], 2048).is_none());
+        assert!(Encoder::train(&Arc::default(), b"", &[], 2048).is_none());
+    }
+}

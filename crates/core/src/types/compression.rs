@@ -1,0 +1,296 @@
+//! Which strings are compressed, with which dictionary, and when dictionaries are trained. Deliberately absent: keys in a
+//! database and their reads (`keyspace::compression`). Called by the event loop, the compression job and loaders.
+//!
+//! A value belongs to one of a few classes, by the prefix of its key and its first byte. Each class has a dictionary, and
+//! watches its own compression ratio.
+
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use crate::base::account::{Account, Charge, Ledger};
+use crate::storage::compressed::{Compressed, Encoder, PLAIN_BYTES_MAX, Totals};
+use crate::storage::{NewValue, OwnedEntry, Type};
+
+use super::string;
+
+const CLASSES: usize = 16;
+/// With this many dictionaries in use, no class replaces its own.
+const DICTIONARIES_MAX: usize = 128;
+/// One in this many samples tests the new dictionary instead of training it.
+const HELD_OUT: usize = 8;
+/// A class also retrains at doubling intervals between these numbers of windows, in case its content has changed without
+/// lowering the ratio.
+const WINDOWS_MIN: u32 = 8;
+const WINDOWS_MAX: u32 = 512;
+
+/// The thresholds of compression.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Thresholds {
+    #[default]
+    Normal,
+    /// For tests: every string is compressed, even if it grows, and dictionaries are trained early.
+    Lowered,
+}
+
+/// The dictionaries for new values, shared by all threads that compress.
+pub struct Codec {
+    pub thresholds: Thresholds,
+    totals: Arc<Totals>,
+    ledger: Ledger,
+    /// None until a class gets a value.
+    classes: [Mutex<Option<Class>>; CLASSES],
+    has_samples: AtomicBool,
+    has_new_dictionary: AtomicBool,
+}
+
+struct Class {
+    encoder: Encoder,
+    /// Some while the next dictionary is being prepared.
+    samples: Option<Samples>,
+    /// Plain and stored bytes since the ratio was last checked.
+    window: (usize, usize),
+    /// The ratio of the first window after training.
+    trained_ratio: Option<f64>,
+    /// Windows since training, and the number at which it is repeated.
+    windows: u32,
+    windows_max: u32,
+    is_idle: bool,
+}
+
+struct Samples {
+    bytes: Vec<u8>,
+    lengths: Vec<usize>,
+    charge: Charge,
+}
+
+impl Thresholds {
+    /// Is a string worth an attempt? Reads at most four cache lines of it.
+    #[inline]
+    pub fn admit(self, plain: &[u8]) -> bool {
+        match self {
+            Thresholds::Normal => (100..=PLAIN_BYTES_MAX).contains(&plain.len()) && !looks_random(plain),
+            Thresholds::Lowered => (1..=PLAIN_BYTES_MAX).contains(&plain.len()),
+        }
+    }
+
+    /// The bytes of samples for one dictionary.
+    fn training_bytes(self) -> usize {
+        if self == Thresholds::Normal { 1 << 20 } else { 1 << 13 }
+    }
+}
+
+impl Default for Codec {
+    fn default() -> Codec {
+        Codec::new(Thresholds::Normal, Arc::default(), Ledger::default())
+    }
+}
+
+impl Codec {
+    pub fn new(thresholds: Thresholds, totals: Arc<Totals>, ledger: Ledger) -> Codec {
+        let (has_samples, has_new_dictionary) = Default::default();
+        Codec { thresholds, totals, ledger, classes: Default::default(), has_samples, has_new_dictionary }
+    }
+
+    pub fn totals(&self) -> &Totals {
+        &self.totals
+    }
+
+    /// Compresses a string whose key has this `prefix_hash`. None unless that saves an eighth.
+    pub fn compress(&self, prefix_hash: u8, plain: &[u8]) -> Option<Compressed> {
+        let slot = &self.classes[usize::from(prefix_hash.wrapping_add(format_of(plain))) % CLASSES];
+        let encoder = lock(slot).get_or_insert_with(|| self.new_class()).encoder.clone();
+        let compressed = encoder.compress(plain)?;
+        let stored_len = compressed.read().stored_len();
+        if let Some(class) = &mut *lock(slot) {
+            self.observe(class, plain, stored_len);
+        }
+        (stored_len <= plain.len() - plain.len() / 8 || self.thresholds == Thresholds::Lowered).then_some(compressed)
+    }
+
+    /// Compresses an entry if it is worth it. May train a dictionary, so the event loop must not call it.
+    pub fn compress_entry(&self, entry: &mut OwnedEntry) {
+        let plain = string::compressible(entry.read()).filter(|plain| self.thresholds.admit(plain));
+        if let Some(compressed) = plain.and_then(|plain| self.compress(prefix_hash(entry.read().key()), plain)) {
+            entry.edit().set_value(Type::String, NewValue::Compressed(compressed.read()));
+        }
+        self.train();
+    }
+
+    /// Trains the classes that have enough samples. Each takes tens of milliseconds, without holding a lock.
+    pub fn train(&self) {
+        if !self.has_samples.load(Relaxed) || !self.has_samples.swap(false, Relaxed) {
+            return;
+        }
+        for slot in &self.classes {
+            let ready = lock(slot).as_mut().and_then(|class| {
+                let samples = class.samples.take_if(|samples| samples.bytes.len() >= self.thresholds.training_bytes());
+                Some((samples?, class.encoder.clone()))
+            });
+            let Some((samples, current)) = ready else { continue };
+            let better = self.train_better(&samples, &current);
+            let Some(class) = &mut *lock(slot) else { continue };
+            (class.window, class.trained_ratio, class.windows) = ((0, 0), None, 0);
+            class.windows_max = (class.windows_max * 2).clamp(WINDOWS_MIN, WINDOWS_MAX);
+            if let Some(encoder) = better {
+                class.encoder = encoder;
+                self.has_new_dictionary.store(true, Relaxed);
+            }
+        }
+    }
+
+    /// Has a class got a new dictionary since the last call?
+    pub fn take_new_dictionary(&self) -> bool {
+        self.has_new_dictionary.swap(false, Relaxed)
+    }
+
+    /// Frees the dictionary and samples of each class that has no values, and has got none since the last call.
+    pub fn free_idle_classes(&self) {
+        for slot in &self.classes {
+            lock(slot).take_if(|class| std::mem::replace(&mut class.is_idle, true) && !class.encoder.has_values());
+        }
+    }
+
+    fn new_class(&self) -> Class {
+        let (encoder, samples) = (Encoder::untrained(&self.totals), Some(self.new_samples()));
+        Class { encoder, samples, window: (0, 0), trained_ratio: None, windows: 0, windows_max: 0, is_idle: false }
+    }
+
+    fn new_samples(&self) -> Samples {
+        Samples { bytes: Vec::new(), lengths: Vec::new(), charge: self.ledger.charge(Account::Compression, 0) }
+    }
+
+    /// Takes a value as a sample, or counts it toward the ratio.
+    fn observe(&self, class: &mut Class, plain: &[u8], stored_len: usize) {
+        let training_bytes = self.thresholds.training_bytes();
+        class.is_idle = false;
+        if let Some(samples) = &mut class.samples {
+            // A dictionary helps most at the start of a value.
+            match plain.len().min(training_bytes / 128).min(training_bytes - samples.bytes.len()) {
+                0 => self.has_samples.store(true, Relaxed),
+                len => samples.push(&plain[..len]),
+            }
+            return;
+        }
+        class.window = (class.window.0 + plain.len(), class.window.1 + stored_len);
+        if class.window.0 < 2 * training_bytes {
+            return;
+        }
+        let (plain_bytes, stored_bytes) = std::mem::take(&mut class.window);
+        let ratio = plain_bytes as f64 / stored_bytes as f64;
+        class.windows = class.windows.saturating_add(1);
+        let has_fallen = ratio < 0.85 * *class.trained_ratio.get_or_insert(ratio);
+        let is_due = has_fallen || class.windows >= class.windows_max.max(WINDOWS_MIN);
+        if is_due && self.totals.dictionaries.load(Relaxed) < DICTIONARIES_MAX {
+            class.samples = Some(self.new_samples());
+        }
+    }
+
+    /// A new encoder, if it beats the current one by 5 % on samples that it was not trained on.
+    fn train_better(&self, samples: &Samples, current: &Encoder) -> Option<Encoder> {
+        let dictionary_bytes = samples.bytes.len() / 10;
+        samples.charge.add(2 * dictionary_bytes);
+        let (tested, trained) = samples.lengths.split_at(samples.lengths.len() / HELD_OUT);
+        let (mut rest, training) = samples.bytes.split_at(tested.iter().sum());
+        let candidate = Encoder::train(&self.totals, training, trained, dictionary_bytes)?;
+        let (mut old_bytes, mut new_bytes) = (0, 0);
+        for &len in tested {
+            let sample = rest.split_off(..len)?;
+            old_bytes += current.compress(sample)?.read().stored_len();
+            new_bytes += candidate.compress(sample)?.read().stored_len();
+        }
+        (new_bytes <= old_bytes - old_bytes / 20).then_some(candidate)
+    }
+}
+
+impl Samples {
+    fn push(&mut self, sample: &[u8]) {
+        // Charged first: the event loop would take the new memory for data.
+        let capacity = (self.bytes.len() + sample.len()).next_power_of_two();
+        self.charge.set(capacity + (self.lengths.len() + 1).next_power_of_two() * size_of::<usize>());
+        self.bytes.reserve_exact(capacity - self.bytes.len());
+        self.bytes.extend_from_slice(sample);
+        self.lengths.push(sample.len());
+    }
+}
+
+fn lock(class: &Mutex<Option<Class>>) -> MutexGuard<'_, Option<Class>> {
+    class.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// A hash of the first word of a key that has only letters, such as `session` in `:1:session:7f3a`. The last word is
+/// usually an identifier, and does not count.
+pub fn prefix_hash(key: &[u8]) -> u8 {
+    let mut words = key[..key.len().min(32)].split(|byte| !byte.is_ascii_alphanumeric());
+    words.next_back();
+    let is_name = |word: &&[u8]| word.iter().all(u8::is_ascii_alphabetic) && !word.iter().all(u8::is_ascii_hexdigit);
+    words.find(is_name).map_or(0, |word| xxhash_rust::xxh3::xxh3_64(word) as u8)
+}
+
+/// Separates JSON, and the serializations of Python, Java and Ruby, from each other and from the rest.
+fn format_of(plain: &[u8]) -> u8 {
+    match plain {
+        [b'{', b'"', ..] | [b'[', b'{' | b'"', ..] => 1,
+        [0x80, 2..=5, ..] => 2,
+        [0xac, 0xed, ..] => 3,
+        [4, 8, ..] => 4,
+        _ => 0,
+    }
+}
+
+/// Is a string of at least 100 bytes probably compressed or encrypted already? Of 64 random bytes about 57 differ, and of
+/// Base64 about 41.
+fn looks_random(plain: &[u8]) -> bool {
+    let mut is_seen = [0u8; 256];
+    for part in 1..=4 {
+        plain[part * (plain.len() / 5)..][..16].iter().for_each(|&byte| is_seen[usize::from(byte)] = 1);
+    }
+    is_seen.iter().fold(0u8, |count, seen| count.wrapping_add(*seen)) >= 50
+}
+
+#[cfg(all(test, not(miri)))]
+mod tests {
+    use super::*;
+    use crate::base::rng::Rng;
+
+    /// Compresses records whose field names follow from `schema`, and returns the ratio.
+    fn ratio(codec: &Codec, schema: u64, count: usize) -> f64 {
+        let mut rng = Rng::new(schema);
+        let names: Vec<String> = (0..20).map(|_| rng.hex_digits(20)).collect();
+        let (mut plain, mut stored) = (0, 0);
+        for _ in 0..count {
+            let value: String = names.iter().map(|name| format!("{name}={};", rng.below(100))).collect();
+            plain += value.len();
+            stored += codec.compress(0, value.as_bytes()).map_or(value.len(), |value| value.read().stored_len());
+            codec.train();
+        }
+        plain as f64 / stored as f64
+    }
+
+    #[test]
+    fn dictionaries_follow_the_content_and_are_freed_when_unused() {
+        let codec = Codec::default();
+        for schema in [1, 2] {
+            assert!(ratio(&codec, schema, 100) < 2.0);
+            ratio(&codec, schema, 12_000);
+            assert!(ratio(&codec, schema, 100) > 4.0);
+            assert!(codec.take_new_dictionary());
+            assert_eq!(codec.totals.dictionaries.load(Relaxed), 1);
+        }
+        (0..2).for_each(|_| codec.free_idle_classes());
+        assert_eq!((codec.totals.dictionaries.load(Relaxed), codec.ledger.bytes(Account::Compression)), (0, 0));
+    }
+
+    #[test]
+    fn random_bytes_are_skipped_and_text_is_not() {
+        let mut rng = Rng::new(1);
+        let random: Vec<u8> = (0..100_000).map(|_| rng.next_u64() as u8).collect();
+        assert!(random.chunks(100).filter(|value| Thresholds::Normal.admit(value)).count() < 10);
+        assert!(include_bytes!("compression.rs").chunks_exact(100).all(|value| Thresholds::Normal.admit(value)));
+    }
+
+    #[test]
+    fn identifiers_do_not_change_the_class() {
+        assert_eq!(prefix_hash(b":1:session:7f3a"), prefix_hash(b"{beef}session.xyz"));
+        assert_eq!([&b""[..], b"token", b"cafe-12ab-face"].map(prefix_hash), [0; 3]);
+    }
+}

@@ -1,0 +1,94 @@
+//! Frequently read strings, which are kept plain.
+//!
+//! Each read of a compressed string expands it with a small probability, so a string is expanded the sooner the more often
+//! it is read. Expanded strings form a CLOCK queue: one that was not read between two visits is compressed again.
+
+use crate::base::rng::Rng;
+use crate::base::time::MonoTime;
+use crate::keyspace::{DbIndex, Keyspace};
+use crate::storage::alloc::good_size;
+use crate::storage::{EntryMut, Shared, Type, Value};
+use crate::types::string;
+
+use super::{Compression, RECORDS_MAX, Record, find};
+
+const READS_PER_EXPANSION: u64 = 32;
+/// The most strings that wait for free memory. Newer ones displace them.
+const WANTED_MAX: usize = 256;
+const VISIT_US: u64 = 20_000_000;
+
+impl Compression {
+    /// Called for each read while compression is enabled.
+    pub(in crate::keyspace) fn note_read(&mut self, db: DbIndex, hash: u64, entry: &mut EntryMut<'_>, rng: &mut Rng) {
+        if entry.read().is_hot() {
+            entry.set_referenced(true);
+        } else if let Value::Compressed(value) = entry.value()
+            && rng.next_u64().is_multiple_of(READS_PER_EXPANSION)
+        {
+            if self.wanted.len() >= WANTED_MAX {
+                self.wanted.pop_front();
+            }
+            self.wanted.push_back(Record { db, hash, len: value.plain_len() as u32 });
+            self.wake();
+        }
+    }
+
+    /// Does any string wait to be expanded?
+    pub fn wants_memory(&self) -> bool {
+        !self.wanted.is_empty()
+    }
+
+    /// The length of the strings that are kept plain.
+    pub fn hot_bytes(&self) -> usize {
+        self.hot_bytes
+    }
+
+    fn keep_hot(&mut self, record: Record, now: MonoTime) {
+        self.hot_bytes += record.len as usize;
+        self.hot.push_back((record, now.plus_us(VISIT_US)));
+    }
+}
+
+impl Keyspace {
+    /// Expands the string that was wanted last, if it fits in `free_bytes`. False if nothing can be done.
+    pub fn expand_one(&mut self, free_bytes: usize, now: MonoTime) -> bool {
+        let state = &mut self.compression;
+        let Some(record) = state.wanted.pop_back() else { return false };
+        let Some(mut entry) = find(&mut self.dbs, &mut self.arrivals, record) else { return true };
+        let Value::Compressed(value) = entry.value() else { return true };
+        if good_size(entry.read().used() + value.plain_len()) > free_bytes {
+            state.wanted.push_back(record);
+            return false;
+        }
+        let plain = Shared::new(value.decompress());
+        entry.set_value(Type::String, string::new_bytes(&plain, Some(plain.clone())));
+        if state.is_enabled() {
+            entry.set_hot(true);
+            entry.set_referenced(false);
+            state.keep_hot(Record { len: plain.len() as u32, ..record }, now);
+        }
+        true
+    }
+
+    /// Visits the oldest hot string, if that is due or all of them exceed `bytes_max`. False otherwise.
+    pub fn cool_one(&mut self, bytes_max: usize, now: MonoTime) -> bool {
+        let state = &mut self.compression;
+        let is_full = state.hot_bytes > bytes_max || state.hot.len() >= RECORDS_MAX || !state.is_enabled();
+        let Some((record, _)) = state.hot.pop_front_if(|(_, at)| is_full || *at <= now) else { return false };
+        state.hot_bytes -= record.len as usize;
+        let found = find(&mut self.dbs, &mut self.arrivals, record);
+        let Some(mut entry) = found.filter(|entry| entry.read().is_hot()) else { return true };
+        let is_referenced = entry.read().is_referenced();
+        entry.set_referenced(false);
+        // The key may have got another value since.
+        let len =
+            string::compressible(entry.read()).filter(|plain| state.admits(plain)).map(|plain| plain.len() as u32);
+        entry.set_hot(is_referenced && len.is_some());
+        match len {
+            Some(len) if is_referenced => state.keep_hot(Record { len, ..record }, now),
+            Some(len) => state.enqueue(Record { len, ..record }),
+            None => {}
+        }
+        true
+    }
+}

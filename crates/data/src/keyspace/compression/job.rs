@@ -1,0 +1,162 @@
+//! The job that compresses batches of values and trains dictionaries, and the event loop's end of it.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::mpsc::{Receiver, Sender, channel};
+
+use crate::base::account::Charge;
+use crate::base::host::Host;
+use crate::base::job::{Breathe, CpuClock, Job, Progress, Received, Urgency, Wait, receive};
+use crate::storage::compressed::Compressed;
+use crate::storage::{EntryRef, Object, Shared, Type, Value, alloc};
+use crate::types::compression::{Codec, prefix_hash};
+
+use super::Record;
+
+/// The job yields its CPU after this many plain bytes.
+const YIELD_BYTES: usize = 16 * 1024;
+
+/// The event loop's end. Dropping it ends the job.
+pub(super) struct Worker {
+    to_job: Sender<Batch>,
+    from_job: Receiver<Batch>,
+    /// The plain bytes of the batches that the job has.
+    pub(super) bytes_in_flight: usize,
+}
+
+pub(super) struct Batch {
+    pub(super) codec: Arc<Codec>,
+    pub(super) items: Vec<Item>,
+    pub(super) plain_bytes: usize,
+    pub(super) charge: Charge,
+}
+
+/// A value as it was when it was queued, and its compressed form.
+pub(super) struct Item {
+    pub(super) record: Record,
+    prefix_hash: u8,
+    source: Source,
+    result: Option<Compressed>,
+}
+
+enum Source {
+    Inline(Box<[u8]>),
+    /// While it is shared, any change of the key's string moves that to another address.
+    Blob(Shared<Vec<u8>>),
+    /// Compressed before its class had a dictionary.
+    Untrained(Compressed),
+}
+
+struct CompressionJob {
+    from_node: Receiver<Batch>,
+    to_node: Sender<Batch>,
+    breathe: Breathe,
+    cpu_us: CpuClock,
+    cpulist: String,
+}
+
+impl Worker {
+    pub(super) fn spawn(host: &mut dyn Host, cpulist: &str) -> std::io::Result<Worker> {
+        let ((to_job, from_node), (to_node, from_job)) = (channel(), channel());
+        let (breathe, cpu_us, cpulist) = (host.breathe(), host.cpu_clock(), cpulist.to_owned());
+        host.spawn("compression", Box::new(CompressionJob { from_node, to_node, breathe, cpu_us, cpulist }))?;
+        Ok(Worker { to_job, from_job, bytes_in_flight: 0 })
+    }
+
+    pub(super) fn send(&mut self, batch: Batch) {
+        let bytes = batch.plain_bytes;
+        if self.to_job.send(batch).is_ok() {
+            self.bytes_in_flight += bytes;
+        }
+    }
+
+    pub(super) fn poll(&mut self) -> Option<Batch> {
+        self.from_job.try_recv().ok().inspect(|batch| self.bytes_in_flight -= batch.plain_bytes)
+    }
+}
+
+impl Item {
+    /// None if the value is not to be compressed.
+    pub(super) fn new(record: Record, entry: EntryRef<'_>) -> Option<Item> {
+        let source = match may_replace(entry).then(|| entry.value())? {
+            Value::Bytes(bytes) => Source::Inline(bytes.into()),
+            Value::Object(Object::Blob(blob)) => Source::Blob(blob.clone()),
+            Value::Compressed(value) if !value.has_dictionary() => Source::Untrained(value.into()),
+            Value::Compressed(_) | Value::Int(_) | Value::Object(_) => return None,
+        };
+        Some(Item { record, prefix_hash: prefix_hash(entry.key()), source, result: None })
+    }
+
+    pub(super) fn compress(&mut self, codec: &Codec) {
+        self.result = match &self.source {
+            Source::Inline(plain) => codec.compress(self.prefix_hash, plain),
+            Source::Blob(plain) => codec.compress(self.prefix_hash, plain),
+            Source::Untrained(old) => {
+                codec.compress(self.prefix_hash, &old.read().decompress()).filter(|new| new.read().has_dictionary())
+            }
+        };
+    }
+
+    /// The compressed value, if the entry still has the string from which it was made.
+    pub(super) fn into_result_for(self, entry: EntryRef<'_>) -> Option<Compressed> {
+        let is_unchanged = match (&self.source, entry.value()) {
+            (Source::Inline(old), Value::Bytes(new)) => **old == *new,
+            (Source::Blob(old), Value::Object(Object::Blob(new))) => std::ptr::eq::<Vec<u8>>(&**old, &**new),
+            (Source::Untrained(old), Value::Compressed(new)) => old.read() == new,
+            _ => false,
+        };
+        self.result.filter(|_| is_unchanged && may_replace(entry))
+    }
+
+    /// The memory of its copy and its result.
+    pub(super) fn memory_bytes(&self) -> usize {
+        let copied = match &self.source {
+            Source::Inline(plain) => plain.len(),
+            Source::Blob(_) => 0,
+            Source::Untrained(old) => old.read().stored_len(),
+        };
+        alloc::good_size(copied) + alloc::good_size(self.result.as_ref().map_or(0, |new| new.read().stored_len()))
+    }
+}
+
+fn may_replace(entry: EntryRef<'_>) -> bool {
+    entry.type_() == Type::String && !entry.is_raw() && !entry.is_hot()
+}
+
+impl Job for CompressionJob {
+    fn run(&mut self, wait: Wait) -> Progress {
+        loop {
+            let mut batch = match receive(&self.from_node, wait) {
+                Received::Item(batch) => batch,
+                Received::Empty => return Progress::Idle,
+                Received::Closed => return Progress::Done,
+            };
+            let (codec, start_us, mut unyielded) = (batch.codec.clone(), (self.cpu_us)(), 0);
+            for item in &mut batch.items {
+                let before = item.memory_bytes();
+                item.compress(&codec);
+                batch.charge.add(item.memory_bytes() - before);
+                unyielded += item.record.len as usize;
+                if unyielded >= YIELD_BYTES {
+                    unyielded = 0;
+                    (self.breathe)();
+                }
+            }
+            codec.train();
+            codec.totals().background_us.fetch_add((self.cpu_us)().saturating_sub(start_us), Relaxed);
+            alloc::publish_thread();
+            // The event loop polls for results, which costs it less than being woken for each batch.
+            if self.to_node.send(batch).is_err() {
+                return Progress::Done;
+            }
+        }
+    }
+
+    fn urgency(&self) -> Urgency {
+        Urgency::Low
+    }
+
+    fn processors(&self) -> (&'static str, &str) {
+        ("bio-cpulist", &self.cpulist)
+    }
+}

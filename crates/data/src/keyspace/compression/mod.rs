@@ -1,0 +1,335 @@
+//! Compression of the strings in the keyspace (`value-compression`). Written keys are queued, a job compresses their values
+//! in batches, and each result replaces its value if that is unchanged. A scan finds the values that were not queued.
+//!
+//! Replacing a value by another form of itself is not a change: it bypasses `before_change`, and keeps the entry's flags,
+//! expiry and access bits. Deliberately absent: time budgets and free memory (`dispatch::compression`).
+
+mod hot;
+mod job;
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+use crate::base::account::{Account, Ledger};
+use crate::base::host::Host;
+use crate::base::time::MonoTime;
+use crate::storage::compressed::Totals;
+use crate::storage::{EntryMut, NewValue, Object, Type, Value};
+use crate::types::compression::{Codec, Thresholds};
+use crate::types::string;
+
+use super::slot_import::Arrivals;
+use super::{DbIndex, DbState, Keyspace};
+use job::{Batch, Item, Worker};
+
+/// A batch is complete with this many plain bytes, or keys. Cron sends smaller ones.
+const BATCH_BYTES: usize = 64 * 1024;
+const BATCH_KEYS: usize = 256;
+const IN_FLIGHT_BYTES_MAX: usize = 8 * BATCH_BYTES;
+/// The longest queue of keys. A scan finds the written keys beyond it.
+const RECORDS_MAX: usize = 1 << 18;
+/// The buckets of one step of a scan.
+const SCAN_BUCKETS: usize = 8;
+/// How long a class without values keeps its dictionary: at least this, and at most twice as long.
+const IDLE_US: u64 = 60_000_000;
+
+/// The state of compression in one keyspace.
+#[derive(Default)]
+pub struct Compression {
+    /// None while compression is disabled.
+    codec: Option<Arc<Codec>>,
+    pub totals: Arc<Totals>,
+    /// When there is work for the event loop.
+    pub due_at: Option<MonoTime>,
+    /// When the scan may continue.
+    pub scan_at: MonoTime,
+    /// The event loop's time for all of this, except for the decompression within commands.
+    pub main_thread_us: u64,
+    ledger: Ledger,
+    worker: Option<Worker>,
+    /// Keys whose values are to be compressed, and the sum of their lengths.
+    pending: VecDeque<Record>,
+    pending_bytes: usize,
+    sends_partial_batch: bool,
+    /// Results that are not installed yet.
+    finished: Option<Batch>,
+    /// The database and cursor of the running scan.
+    scan: Option<(usize, u64)>,
+    wants_scan: bool,
+    /// Keys whose values are to be expanded.
+    wanted: VecDeque<Record>,
+    /// Keys marked as hot, each with the time of its next visit.
+    hot: VecDeque<(Record, MonoTime)>,
+    hot_bytes: usize,
+    idle_check_at: MonoTime,
+}
+
+/// A key, which may have been deleted or changed since, and the length that its string had.
+#[derive(Clone, Copy)]
+struct Record {
+    db: DbIndex,
+    hash: u64,
+    len: u32,
+}
+
+impl Compression {
+    pub(super) fn new(ledger: Ledger) -> Compression {
+        Compression { ledger, ..Compression::default() }
+    }
+
+    #[inline]
+    pub fn is_enabled(&self) -> bool {
+        self.codec.is_some()
+    }
+
+    /// The current dictionaries, for a thread that loads keys.
+    pub fn codec(&self) -> Option<Arc<Codec>> {
+        self.codec.clone()
+    }
+
+    /// Enables compression with these thresholds, or disables it. Existing values follow in the background.
+    pub fn configure(&mut self, thresholds: Option<Thresholds>) {
+        if thresholds != self.thresholds() {
+            self.restart(thresholds);
+        }
+    }
+
+    /// Forgets the samples, and uses the present dictionaries for no further value.
+    pub fn retire_dictionaries(&mut self) {
+        if self.is_enabled() {
+            self.restart(self.thresholds());
+        }
+    }
+
+    /// Starts the job if it is needed and not running.
+    ///
+    /// # Errors
+    /// If the thread cannot be started.
+    pub fn start_job(&mut self, host: &mut dyn Host, cpulist: &str) -> std::io::Result<()> {
+        if self.is_enabled() && self.worker.is_none() {
+            self.worker = Some(Worker::spawn(host, cpulist)?);
+        }
+        Ok(())
+    }
+
+    /// The periodic work.
+    pub fn cron(&mut self, now: MonoTime) {
+        if let Some(codec) = &self.codec {
+            self.wants_scan |= codec.take_new_dictionary();
+            if now >= self.idle_check_at {
+                self.idle_check_at = now.plus_us(IDLE_US);
+                codec.free_idle_classes();
+            }
+        }
+        shrink(&mut self.pending);
+        shrink(&mut self.hot);
+        self.sends_partial_batch = !self.pending.is_empty();
+        if self.sends_partial_batch || self.is_scanning() || self.wants_memory() || !self.hot.is_empty() {
+            self.wake();
+        }
+    }
+
+    /// The length of the strings that wait in the queue.
+    #[inline]
+    pub fn queued_bytes(&self) -> usize {
+        self.pending_bytes
+    }
+
+    /// The length of the strings that the job has taken, and whose results are not installed yet.
+    pub fn bytes_in_flight(&self) -> usize {
+        let finished = self.finished.as_ref().map_or(0, |batch| batch.plain_bytes);
+        finished + self.worker.as_ref().map_or(0, |worker| worker.bytes_in_flight)
+    }
+
+    pub fn is_scanning(&self) -> bool {
+        self.scan.is_some() || self.wants_scan
+    }
+
+    /// Is a scan due, and is there space in the queue that it fills?
+    pub fn can_scan(&self) -> bool {
+        self.is_scanning()
+            && if self.is_enabled() { self.pending_bytes < 2 * BATCH_BYTES } else { self.wanted.is_empty() }
+    }
+
+    /// The additional memory that the values would take uncompressed.
+    pub fn saved_bytes(&self) -> usize {
+        self.totals.saved_bytes.load(Relaxed)
+    }
+
+    /// The memory of the queues.
+    #[inline]
+    pub fn memory_bytes(&self) -> usize {
+        (self.pending.capacity() + self.wanted.capacity()) * size_of::<Record>()
+            + self.hot.capacity() * size_of::<(Record, MonoTime)>()
+    }
+
+    /// Called for each value that is stored while compression is enabled.
+    pub(super) fn note_write(&mut self, db: DbIndex, hash: u64, type_: Type, value: &NewValue<'_>) {
+        match value {
+            NewValue::Bytes(_, plain) if type_ == Type::String => self.note_string(db, hash, plain),
+            NewValue::Object(_, object) if let Object::Blob(plain) = &**object => self.note_string(db, hash, plain),
+            _ => {}
+        }
+    }
+
+    pub(super) fn note_string(&mut self, db: DbIndex, hash: u64, plain: &[u8]) {
+        if self.admits(plain) {
+            self.enqueue(Record { db, hash, len: plain.len() as u32 });
+        }
+    }
+
+    /// Follows SWAPDB. A scan finds the keys of the other queues again.
+    pub(super) fn note_swap(&mut self, a: DbIndex, b: DbIndex) {
+        for (record, _) in self.hot.iter_mut().filter(|(record, _)| [a, b].contains(&record.db)) {
+            record.db = if record.db == a { b } else { a };
+        }
+        self.wants_scan |= self.is_scanning() || self.wants_memory() || self.pending_bytes + self.bytes_in_flight() > 0;
+    }
+
+    fn thresholds(&self) -> Option<Thresholds> {
+        self.codec.as_ref().map(|codec| codec.thresholds)
+    }
+
+    fn admits(&self, plain: &[u8]) -> bool {
+        self.thresholds().is_some_and(|thresholds| thresholds.admit(plain))
+    }
+
+    fn restart(&mut self, thresholds: Option<Thresholds>) {
+        self.codec =
+            thresholds.map(|thresholds| Arc::new(Codec::new(thresholds, self.totals.clone(), self.ledger.clone())));
+        self.worker.take_if(|_| thresholds.is_none());
+        (self.pending, self.pending_bytes, self.wanted, self.finished) = Default::default();
+        (self.scan, self.wants_scan) = (None, true);
+        self.wake();
+    }
+
+    fn enqueue(&mut self, record: Record) {
+        if self.pending.len() >= RECORDS_MAX {
+            self.wants_scan = true;
+            return;
+        }
+        self.pending.push_back(record);
+        self.pending_bytes += record.len as usize;
+        self.sends_partial_batch |= self.thresholds() == Some(Thresholds::Lowered);
+        if self.has_batch() {
+            self.wake();
+        }
+    }
+
+    fn has_batch(&self) -> bool {
+        self.pending_bytes >= BATCH_BYTES || self.sends_partial_batch
+    }
+
+    fn wake(&mut self) {
+        self.due_at = Some(MonoTime(0));
+    }
+}
+
+impl Keyspace {
+    /// Sends a batch to the job. False if there is none, or the job has enough.
+    pub fn send_compression_batch(&mut self) -> bool {
+        let state = &mut self.compression;
+        let has_space = state.worker.as_ref().is_some_and(|worker| worker.bytes_in_flight < IN_FLIGHT_BYTES_MAX);
+        let Some(codec) = state.codec.as_ref().filter(|_| has_space && state.has_batch()).cloned() else {
+            return false;
+        };
+        let (mut items, mut plain_bytes) = (Vec::new(), 0);
+        for _ in 0..state.pending.len().min(BATCH_KEYS) {
+            let Some(item) = self.take_pending() else { continue };
+            plain_bytes += item.record.len as usize;
+            items.push(item);
+            if plain_bytes >= BATCH_BYTES {
+                break;
+            }
+        }
+        let state = &mut self.compression;
+        state.sends_partial_batch &= !state.pending.is_empty();
+        if let Some(worker) = state.worker.as_mut().filter(|_| !items.is_empty()) {
+            let bytes = items.capacity() * size_of::<Item>() + items.iter().map(Item::memory_bytes).sum::<usize>();
+            worker.send(Batch { codec, items, plain_bytes, charge: state.ledger.charge(Account::Compression, bytes) });
+        }
+        true
+    }
+
+    /// Installs one result of the job. False if there is none.
+    pub fn install_compressed(&mut self) -> bool {
+        let state = &mut self.compression;
+        let Some(mut batch) = state.finished.take().or_else(|| state.worker.as_mut()?.poll()) else { return false };
+        if state.codec.as_ref().is_some_and(|codec| Arc::ptr_eq(codec, &batch.codec))
+            && let Some(item) = batch.items.pop()
+        {
+            batch.charge.subtract(item.memory_bytes());
+            state.finished = Some(batch);
+            self.install(item);
+        }
+        true
+    }
+
+    /// Compresses the next queued value on this thread. True if that has replaced it.
+    pub fn compress_inline(&mut self) -> bool {
+        let (Some(mut item), Some(codec)) = (self.take_pending(), &self.compression.codec) else { return false };
+        item.compress(codec);
+        self.install(item)
+    }
+
+    /// Continues the scan, which queues values for compression or, while that is disabled, for expansion.
+    pub fn scan_for_compression(&mut self) {
+        let state = &mut self.compression;
+        if state.scan.is_none() && std::mem::take(&mut state.wants_scan) {
+            state.scan = Some((0, 0));
+        }
+        for _ in 0..SCAN_BUCKETS {
+            let Some((index, cursor)) = state.scan else { return };
+            let (db, table) = (DbIndex(index as u16), self.dbs[index].table());
+            let next = table.scan(cursor, |entry| {
+                let record = |len: usize| Record { db, hash: table.hash(entry.key()), len: len as u32 };
+                match (entry.value(), string::compressible(entry)) {
+                    (Value::Compressed(value), _) if !state.is_enabled() => {
+                        state.wanted.push_back(record(value.plain_len()))
+                    }
+                    (Value::Compressed(value), _) if !value.has_dictionary() => {
+                        state.enqueue(record(value.plain_len()))
+                    }
+                    (_, Some(plain)) if !entry.is_hot() && state.admits(plain) => state.enqueue(record(plain.len())),
+                    _ => {}
+                }
+            });
+            state.scan = match next {
+                0 => self.occupied.0.iter().find(|other| **other > db).map(|other| (usize::from(other.0), 0)),
+                cursor => Some((index, cursor)),
+            };
+        }
+    }
+
+    /// Removes the next key from the queue. None if it needs no compression any more.
+    fn take_pending(&mut self) -> Option<Item> {
+        let record = self.compression.pending.pop_front()?;
+        self.compression.pending_bytes -= record.len as usize;
+        let entry = find(&mut self.dbs, &mut self.arrivals, record)?.into_ref();
+        // A value of another length has a later record, if it is admitted at all.
+        (string::len(entry) == record.len as usize).then(|| Item::new(record, entry))?
+    }
+
+    fn install(&mut self, item: Item) -> bool {
+        let Some(mut entry) = find(&mut self.dbs, &mut self.arrivals, item.record) else { return false };
+        let Some(compressed) = item.into_result_for(entry.read()) else { return false };
+        if let Some(blob) = entry.set_value(Type::String, NewValue::Compressed(compressed.read())) {
+            // A snapshot or a reply may still refer to it.
+            self.garbage.discard_object(entry.read().key(), blob, false);
+        }
+        true
+    }
+}
+
+/// The entry of a record, also in a slot that is being imported.
+fn find<'a>(dbs: &'a mut [DbState], arrivals: &'a mut Arrivals, record: Record) -> Option<EntryMut<'a>> {
+    let state = arrivals.db_for(record.hash, record.db).unwrap_or(&mut dbs[usize::from(record.db.0)]);
+    state.entry_to_reencode(record.hash)
+}
+
+fn shrink<T>(queue: &mut VecDeque<T>) {
+    if queue.len() < queue.capacity() / 4 {
+        queue.shrink_to(queue.capacity() / 2);
+    }
+}

@@ -1,0 +1,74 @@
+//! The reply of MGET. Plain values are shared or copied at once, but decompressing many would block other clients.
+
+use std::collections::VecDeque;
+
+use crate::base::account::Account;
+use crate::resp::{Output, Reply};
+use crate::server::sliced::{SlicedReply, Step};
+use crate::server::{CommandResult, DataContext, Outcome};
+use crate::storage::alloc::good_size;
+use crate::storage::compressed::Compressed;
+use crate::storage::{Encoding, Type, Value};
+use crate::types::string;
+
+use super::reply_string;
+
+/// The command itself decompresses this many bytes.
+const INLINE_BYTES_MAX: usize = 128 * 1024;
+
+pub(super) fn mget(cx: &mut DataContext<'_>) -> CommandResult {
+    cx.reply.array(cx.argv.len() - 1);
+    let mut decompressed = 0;
+    for (index, key) in cx.argv.iter().enumerate().skip(1) {
+        if decompressed >= INLINE_BYTES_MAX {
+            return Ok(slice_from(cx, index));
+        }
+        match cx.db.lookup_read(key) {
+            Some(entry) if entry.type_() == Type::String => {
+                decompressed += if entry.encoding() == Encoding::Compressed { string::len(entry) } else { 0 };
+                reply_string(&mut cx.reply, entry);
+            }
+            _ => cx.reply.null(),
+        }
+    }
+    Ok(Outcome::Done)
+}
+
+/// Reads the keys from argument `first` on, and leaves their decompression to later turns.
+#[cold]
+fn slice_from(cx: &mut DataContext<'_>, first: usize) -> Outcome {
+    // Each compressed value, after the other elements that precede it.
+    let (mut parts, mut others) = (VecDeque::new(), Output::default());
+    for key in &cx.argv[first..] {
+        let mut reply = Reply::new(&mut others, cx.reply.proto());
+        match cx.db.lookup_read(key).filter(|entry| entry.type_() == Type::String) {
+            Some(entry) if let Value::Compressed(value) = entry.value() => {
+                parts.push_back((std::mem::take(&mut others), Some(Compressed::from(value))));
+            }
+            Some(entry) => reply_string(&mut reply, entry),
+            None => reply.null(),
+        }
+    }
+    parts.push_back((others, None));
+    let bytes_of = |(others, value): &(Output, Option<Compressed>)| {
+        others.owned_bytes() + value.as_ref().map_or(0, |value| good_size(value.read().stored_len()))
+    };
+    let bytes = parts.iter().map(bytes_of).sum::<usize>() + parts.capacity() * size_of_val(&parts[0]);
+    let charge = cx.db.keyspace().ledger().charge(Account::ClientOutput, bytes);
+    // Progress counts bytes, so that the reply's length is known to the client's limits.
+    let plain_len = |value: &Option<Compressed>| value.as_ref().map_or(0, |value| value.read().plain_len());
+    let (mut done, total) = (0, parts.iter().map(|(others, value)| others.len() + plain_len(value)).sum());
+    SlicedReply::outcome(None, move |_, reply| {
+        while !reply.is_slice_full()
+            && let Some(mut part) = parts.pop_front()
+        {
+            charge.subtract(bytes_of(&part));
+            done += part.0.len() + plain_len(&part.1);
+            reply.append(&mut part.0);
+            if let Some(value) = part.1 {
+                reply.bulk_compressed(value.read());
+            }
+        }
+        Step::after(done, total)
+    })
+}

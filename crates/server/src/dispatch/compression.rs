@@ -1,0 +1,105 @@
+//! The event loop's part of `value-compression`: its time budgets, the memory into which values may expand, and compressing
+//! inline where the job is too slow. Deliberately absent: the queues themselves (`keyspace::compression`).
+
+use crate::base::host::Host;
+use crate::base::log;
+use crate::base::time::MonoTime;
+use crate::keyspace::Keyspace;
+use crate::keyspace::evict::EvictionPolicy;
+use crate::server::Server;
+use crate::server::memory::UNLIMITED;
+use crate::storage::alloc;
+
+const SLICE_US: u64 = 250;
+/// The interval between two slices of a scan, and between two polls of the job.
+const POLL_US: u64 = 1000;
+/// Frequently read strings stay plain in at most this fraction of the memory.
+const HOT_DIVISOR: usize = 10;
+/// With compression disabled, values expand until this fraction of the limit is left for writes.
+const RESERVE_DIVISOR: usize = 10;
+/// With more queued bytes, the event loop compresses before it admits further data.
+const BACKLOG_BYTES: usize = 512 * 1024;
+/// Values that are tried in place of one eviction.
+const ATTEMPTS_MAX: usize = 4;
+
+/// Does the work that is due, for a slice of time.
+pub fn run(server: &mut Server) {
+    let (now, start_us, limit) = (server.now.mono, server.host.mono_us(), server.memory.data_limit);
+    if let Err(error) = server.keyspace.compression.start_job(&mut *server.host, &server.config.bio_cpulist.display()) {
+        log::warning(&format!("Cannot start the compression thread; setting value-compression to no: {error}"));
+        server.config.value_compression = false;
+        server.keyspace.compression.configure(None);
+    }
+    let hot_bytes_max = if limit > 0 { limit } else { alloc::used_memory() } / HOT_DIVISOR;
+    let is_loading = server.persistence.loading.is_some();
+    let may_scan = !is_loading && now >= server.keyspace.compression.scan_at;
+    let (mut has_more, mut end_us) = (true, start_us);
+    while has_more && end_us - start_us < SLICE_US {
+        let keyspace = &mut server.keyspace;
+        has_more =
+            keyspace.install_compressed() | keyspace.cool_one(hot_bytes_max, now) | keyspace.send_compression_batch();
+        if !has_more && keyspace.compression.wants_memory() {
+            let free_bytes = free_bytes(server);
+            has_more = server.keyspace.expand_one(free_bytes, now);
+        }
+        if !has_more && may_scan && server.keyspace.compression.can_scan() {
+            server.keyspace.compression.scan_at = now.plus_us(POLL_US);
+            server.keyspace.scan_for_compression();
+            has_more = true;
+        }
+        end_us = server.host.mono_us();
+    }
+    let state = &mut server.keyspace.compression;
+    state.main_thread_us += end_us - start_us;
+    let must_poll = state.bytes_in_flight() > 0 || !is_loading && state.can_scan();
+    state.due_at = if has_more { Some(now) } else { must_poll.then(|| now.plus_us(POLL_US)) };
+    // The accounts have changed.
+    server.eviction.safe_below = limit;
+}
+
+/// Called after each command of a master, an AOF or a slot import. Those cannot be refused and may not evict, so they are
+/// slowed to the rate of compression.
+/// `queued_before` is the backlog before the command, which is not this command's to reduce.
+#[inline]
+pub(crate) fn keep_up(keyspace: &mut Keyspace, host: &dyn Host, queued_before: usize) {
+    while keyspace.compression.queued_bytes() > queued_before.max(BACKLOG_BYTES) {
+        let start_us = host.mono_us();
+        keyspace.compress_inline();
+        keyspace.compression.main_thread_us += host.mono_us() - start_us;
+    }
+}
+
+/// Tries to free memory in place of an eviction. False if it has made no progress.
+///
+/// While keys can be evicted, a short queue is left to the job: it displaces few keys, and the same number all the time.
+pub(super) fn free_memory(
+    keyspace: &mut Keyspace,
+    limit: usize,
+    policy: Option<EvictionPolicy>,
+    now: MonoTime,
+) -> bool {
+    let is_last_resort = policy.is_none_or(|policy| policy.volatile_only && keyspace.next_due().is_none());
+    if is_last_resort && (keyspace.install_compressed() || keyspace.cool_one(0, now)) {
+        return true;
+    }
+    if keyspace.compression.can_scan() {
+        keyspace.scan_for_compression();
+    }
+    let takes_all = is_last_resort || keyspace.compression.is_scanning();
+    let left_bytes = if takes_all { 0 } else { BACKLOG_BYTES.max(limit / 100) };
+    (0..ATTEMPTS_MAX).any(|_| keyspace.compression.queued_bytes() > left_bytes && keyspace.compress_inline())
+}
+
+/// The memory into which values may expand without evicting a key or endangering the process.
+fn free_bytes(server: &Server) -> usize {
+    let (usage, is_enabled) = (server.memory_usage(), server.keyspace.compression.is_enabled());
+    let below_limit = match server.memory.data_limit {
+        0 => UNLIMITED,
+        limit => {
+            let reserve = if is_enabled { 0 } else { limit / RESERVE_DIVISOR };
+            limit.saturating_sub(usage.data + server.displacing_bytes(&usage) + reserve)
+        }
+    };
+    let in_process = |bytes: usize| (bytes - bytes / RESERVE_DIVISOR).saturating_sub(alloc::used_memory());
+    below_limit.min(server.memory.allocatable.map_or(UNLIMITED, in_process))
+}
