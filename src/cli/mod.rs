@@ -8,6 +8,7 @@ mod cluster;
 mod config_file;
 mod dialer;
 mod endpoint;
+mod estimate;
 mod local;
 mod migrate;
 mod output;
@@ -38,6 +39,7 @@ Usage: russet [CONFIG] [--DIRECTIVE VALUE]...
        russet cluster COMMAND [OPTIONS]
        russet sentinel local start|status|stop|destroy
        russet ping [ADDR] [--live | --ready]
+       russet estimate FILE|ADDR
        russet check-config FILE
        russet check-rdb FILE
        russet check-aof [--fix | --truncate-to-timestamp SECONDS] FILE
@@ -54,6 +56,7 @@ Tools:
   cluster       Create, inspect, scale, back up and restore a cluster
   sentinel      Run a Sentinel deployment on this machine
   ping          Probe a server
+  estimate      Estimate the memory for a dataset, without and with compression
   check-config  Validate a configuration file
   check-rdb     Verify an RDB file
   check-aof     Verify, repair or truncate an AOF (a manifest or a single file)

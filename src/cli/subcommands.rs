@@ -12,7 +12,7 @@ use futures_util::future::LocalBoxFuture;
 
 use super::output::{self, Outcome, PathContext};
 use super::session::Options;
-use super::{check_config, client, cluster, local, migrate, ping, secrets};
+use super::{check_config, client, cluster, estimate, local, migrate, ping, secrets};
 use crate::admin::{Error, Result};
 
 const DESCRIPTION: &str = "\
@@ -56,6 +56,8 @@ enum Tool {
     },
     /// Probe a server; exit with 0 if it passes, otherwise with 1
     Ping(ping::Arguments),
+    /// Estimate the memory for a dataset, without and with compression
+    Estimate(estimate::Arguments),
     /// Validate a configuration file without starting a server
     CheckConfig(check_config::Arguments),
     /// Steps that the Helm chart runs inside its pods
@@ -129,6 +131,7 @@ pub(super) fn run(arguments: Vec<OsString>) -> ExitCode {
             (block_on(Box::pin(local::sentinel(arguments, options))), options.json)
         }
         Tool::Ping(arguments) => (block_on(Box::pin(ping::run(arguments))), arguments.json),
+        Tool::Estimate(arguments) => (block_on(Box::pin(estimate::run(arguments))), arguments.json),
         Tool::CheckConfig(arguments) => (check_config::run(arguments), arguments.json),
         Tool::Pod { command, options } => (block_on(Box::pin(super::pod::run(command, options))), options.json),
         Tool::Completions { shell } => {

@@ -129,7 +129,8 @@ pub(super) async fn plan<'a>(
         }
         let keys: u64 = slots.iter().map(|slot| keys[slot.index()]).sum();
         let expected = expected_memory.entry(target.id()).or_insert(target.info.number("used_memory"));
-        *expected += keys * (source.info.number("used_memory_dataset") / source.info.key_count().max(1));
+        let expansion = if target.compresses_values() { 0 } else { source.info.number("compression_saved_bytes") };
+        *expected += keys * ((source.info.number("used_memory_dataset") + expansion) / source.info.key_count().max(1));
         if !options.allow_eviction {
             require_memory(target, *expected)?;
         }

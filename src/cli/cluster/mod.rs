@@ -14,7 +14,7 @@ mod lost_shard;
 mod manifest;
 pub(super) mod migrate;
 mod placement;
-mod rdb_file;
+pub(super) mod rdb_file;
 mod rebalance;
 mod remove_node;
 mod restore;

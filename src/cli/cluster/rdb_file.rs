@@ -18,7 +18,7 @@ use crate::persistence::rdb::reader::Reader;
 use crate::reactor::start::random_seed;
 use crate::search::catalog::Catalog;
 
-pub(super) struct RdbFile {
+pub(in crate::cli) struct RdbFile {
     path: PathBuf,
     loader: RdbLoader<'static>,
     slots: SlotSet,
@@ -30,7 +30,7 @@ pub(super) struct RdbFile {
 
 impl RdbFile {
     /// Reading advances `bar` by the bytes read.
-    pub(super) fn open(path: &Path, slots: &SlotSet, bar: &ProgressBar) -> Result<RdbFile> {
+    pub(in crate::cli) fn open(path: &Path, slots: &SlotSet, bar: &ProgressBar) -> Result<RdbFile> {
         let file = File::open(path).at(path)?;
         let size = file.metadata().at(path)?.len();
         let seed = HashSeed::new(u128::from_le_bytes(random_seed()) as u64);
@@ -46,7 +46,7 @@ impl RdbFile {
     }
 
     /// The next key, expired or not. None once the file's checksum has been verified.
-    pub(super) fn next_key(&mut self) -> Result<Option<(Slot, LoadedKey)>> {
+    pub(in crate::cli) fn next_key(&mut self) -> Result<Option<(Slot, LoadedKey)>> {
         loop {
             match self.loader.next_item().map_err(|error| format!("{}: {error}", self.path.display()))? {
                 Some(Item::Key(key)) => {

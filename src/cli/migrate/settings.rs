@@ -23,7 +23,7 @@ const COPIED: &str = "acl-pubsub-default appendfsync appendonly auto-aof-rewrite
     repl-backlog-size repl-ping-replica-period repl-timeout replica-serve-stale-data save set-max-intset-entries \
     set-max-listpack-entries set-max-listpack-value slowlog-log-slower-than slowlog-max-len stop-writes-on-bgsave-error \
     stream-node-max-bytes stream-node-max-entries tcp-keepalive timeout tracking-table-max-keys \
-    zset-max-listpack-entries zset-max-listpack-value";
+    value-compression zset-max-listpack-entries zset-max-listpack-value";
 
 type Words = Vec<Vec<u8>>;
 

@@ -2,6 +2,7 @@
 
 mod backup;
 mod client;
+mod compression;
 mod harness;
 mod inspect;
 mod local;

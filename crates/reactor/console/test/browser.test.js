@@ -228,6 +228,10 @@ test("markup and binary data stay text in every view", async () => {
   await follow("Memory");
   await press("Analyze");
   await see(MARKUP, "section:has-text('Biggest keys')");
+  await see("Compression is off");
+  await cli("CONFIG SET value-compression yes");
+  await see(nodes[0].address, "section:has-text('Background CPU')");
+  await cli("CONFIG SET value-compression no");
   await follow("Accounts");
   await see(/^client_output$/);
   await follow("Slow log");

@@ -133,6 +133,15 @@ test("replicas behind one address have distinct series", async () => {
   });
 });
 
+test("metrics report the savings and the CPU time of compression", async () => {
+  const node = await startNode({ "value-compression": "yes" });
+  await node.cli("EVAL", "for i = 1, 3000 do redis.call('SET', i, string.rep('value ' .. i, 100)) end", "0");
+  const metrics = await eventually(() => expect(node.fetch("/metrics"), 200, /^russet_compression_saved_bytes [1-9]/m));
+  assert.match(metrics, /^russet_value_compression 1$/m);
+  assert.match(metrics, /^russet_compression_background_seconds_total \d/m);
+  assert.match(metrics, /^russet_compression_main_thread_seconds_total \d/m);
+});
+
 test("a foreign page cannot reach a passwordless server", async () => {
   const node = await startNode({ "http-allowed-hosts": "cache.example" });
   const json = { user: "default", password: "" };

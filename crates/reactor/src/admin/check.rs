@@ -15,7 +15,7 @@ use crate::base::slot::Slot;
 use Severity::{Critical, Notice, Warning};
 
 /// The stable names of all findings.
-pub const CODES: [&str; 22] = [
+pub const CODES: [&str; 23] = [
     "unreachable",
     "cluster-down",
     "uncovered-slots",
@@ -29,6 +29,7 @@ pub const CODES: [&str; 22] = [
     "no-replica",
     "replica-down",
     "replica-lag",
+    "replica-uncompressed",
     "sync-replication",
     "single-host",
     "persistence",
@@ -292,6 +293,7 @@ impl Checker<'_> {
                 "Check its CPU load, disk and network, and whether it is paused.",
             );
         }
+        self.compression(node);
         self.sync_replication(node, impact);
         let statuses = ["aof_last_write_status", "rdb_last_bgsave_status", "aof_last_bgrewrite_status"];
         if let Some(field) = statuses.into_iter().find(|field| info.text(field) == "err") {
@@ -304,6 +306,21 @@ impl Checker<'_> {
         {
             let message = format!("{address} uses {percent} % of maxmemory and cannot evict");
             self.add(Warning, "memory", message, "Raise maxmemory, set maxmemory-policy, or add a shard.");
+        }
+    }
+
+    fn compression(&mut self, node: &Node) {
+        if let Some(master) = self.survey.master_of(node)
+            && master.info.number("compression_saved_bytes") > 0
+            && !node.compresses_values()
+        {
+            let [plain, used] =
+                ["used_memory_uncompressed", "used_memory"].map(|name| master.info.number(name).div_ceil(1 << 20));
+            let address = &node.address;
+            let message =
+                format!("replica {address} does not compress values and needs {plain} MiB; its master uses {used} MiB");
+            let remedy = "Run a current Russet with value-compression on the replica, or give it that much memory.";
+            self.add(Warning, "replica-uncompressed", message, remedy);
         }
     }
 

@@ -132,6 +132,11 @@ impl Node {
         Ok(Node { address: address.clone(), member, error: None, info, view: Vec::new(), migrations: Vec::new() })
     }
 
+    /// False for Redis, Valkey and older releases, which lack the field.
+    pub fn compresses_values(&self) -> bool {
+        self.info.text("value_compression") == "yes"
+    }
+
     async fn of_member(client: &Client, seed: &Address, member: Member) -> Node {
         let mut result = Node::query_expecting(client, &member.address, &member.id).await;
         // The seed address is only the fallback, because it may belong to a load balancer.

@@ -51,7 +51,8 @@ pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<
     let seed = arguments.seed.address();
     let survey = destination(session, seed).await?;
     let now_us = survey.owners().map(|node| node.info.number("server_time_usec")).min().unwrap_or(0);
-    let source = Source::verify(&arguments.paths, (now_us / 1000) as i64)
+    let codec = survey.owners().all(Node::compresses_values).then(Default::default);
+    let source = Source::verify(&arguments.paths, (now_us / 1000) as i64, codec)
         .map_err(|error| error.with_hint("Nothing was written."))?;
     if let Some(dry_run) = session.options.confirm(&plan(session, &survey, &source, arguments).await?)? {
         return Ok(dry_run);

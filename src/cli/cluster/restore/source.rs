@@ -14,13 +14,13 @@ use crate::base::sha::sha256_hex;
 use crate::base::slot::SLOTS;
 use crate::cli::cluster::manifest::{self, Entry};
 use crate::cli::cluster::rdb_file::{self, RdbFile};
+use crate::cli::estimate::memory_usage;
 use crate::cli::output::{BYTES, PathContext, bar};
 use crate::cluster::slots::SlotSet;
 use crate::search::catalog::Catalog;
 use crate::storage::{EntryRef, Value};
+use crate::types::compression::Codec;
 
-/// Approximate bytes per key in the server's key table.
-const TABLE_BYTES_PER_KEY: usize = 16;
 /// Smaller values stay far below the lowest possible `proto-max-bulk-len`, so their payloads are not measured.
 const LARGE_VALUE_BYTES: usize = 64 << 10;
 
@@ -43,6 +43,8 @@ pub(super) struct Source {
     pub(super) keys: u64,
     pub(super) expired_keys: u64,
     pub(super) memory_by_slot: Vec<u64>,
+    /// Present if the destination compresses values; `memory_by_slot` then has their compressed size.
+    codec: Option<Codec>,
     pub(super) highest_db: u16,
     /// The largest payload's size and key.
     pub(super) largest: (u64, Vec<u8>),
@@ -57,8 +59,8 @@ pub(super) struct Source {
 }
 
 impl Source {
-    pub(super) fn verify(paths: &[PathBuf], now_ms: i64) -> Result<Source> {
-        let mut source = Source { now_ms, memory_by_slot: vec![0; SLOTS], ..Source::default() };
+    pub(super) fn verify(paths: &[PathBuf], now_ms: i64, codec: Option<Codec>) -> Result<Source> {
+        let mut source = Source { now_ms, codec, memory_by_slot: vec![0; SLOTS], ..Source::default() };
         let mut files = Vec::new();
         for path in paths {
             files.extend(find_files(path)?);
@@ -90,29 +92,30 @@ impl Source {
         self.fingerprint = sha256_hex(format!("{}{sha256}", self.fingerprint).as_bytes());
         let (mut rdb, earlier) = (RdbFile::open(&file.path, &file.slots, bar)?, self.occupied.clone());
         let (mut keys, mut payload) = (0, Vec::new());
-        while let Some((slot, key)) = rdb.next_key()? {
+        while let Some((slot, mut key)) = rdb.next_key()? {
             let entry = key.entry.read();
             keys += 1;
             if !self.includes(entry) {
                 self.expired_keys += u64::from(entry.expire_at().is_some());
                 continue;
             }
-            let memory = entry.allocated_bytes()
-                + if let Value::Object(object) = entry.value() { object.memory_bytes() } else { 0 };
-            self.memory_by_slot[slot.index()] += (memory + TABLE_BYTES_PER_KEY) as u64;
             (self.keys, self.highest_db) = (self.keys + 1, self.highest_db.max(key.db.0));
             self.occupied.insert(slot);
             if earlier.has(slot) {
                 self.overlapping.get_or_insert_with(|| file.path.clone());
             }
             // The memory of a large collection is only sampled, so every collection is measured.
-            if memory >= LARGE_VALUE_BYTES || matches!(entry.value(), Value::Object(_)) {
+            if entry.allocated_bytes() >= LARGE_VALUE_BYTES || matches!(entry.value(), Value::Object(_)) {
                 encode_payload(&mut payload, entry);
                 let size = (payload.len() + entry.key().len()) as u64;
                 if size > self.largest.0 {
                     self.largest = (size, entry.key().to_vec());
                 }
             }
+            if let Some(codec) = &self.codec {
+                codec.compress_entry(&mut key.entry);
+            }
+            self.memory_by_slot[slot.index()] += memory_usage(key.entry.read());
         }
         if let Some(entry) = file.entry.as_ref().filter(|entry| entry.keys != keys) {
             bail!("{} has {keys} keys in its slots, but the manifest lists {}", file.path.display(), entry.keys);

@@ -1,9 +1,9 @@
-// The biggest keys and memory by prefix, from a scan that the user starts.
+// The effect of value compression, and the biggest keys and memory by prefix from a scan that the user starts.
 
-import { batch, errorOf, text } from "../api.js";
+import { batch, callAll, errorOf, fields, nodes, session, text } from "../api.js";
 import { display } from "../bytes.js";
 import { fill, h, refresh } from "../dom.js";
-import { counted, integer, size } from "../format.js";
+import { counted, integer, micros, size } from "../format.js";
 import { typeName } from "../key-types.js";
 import { Scan } from "../scan.js";
 import {
@@ -15,12 +15,14 @@ import {
   form,
   incomplete,
   keyLink,
+  live,
   meter,
   select,
   table,
 } from "../widgets.js";
 
 const ROWS_MAX = 25;
+const REFRESH_MS = 3000;
 const RENDER_INTERVAL_MS = 500;
 /** Further prefixes are counted together with the keys that have none. */
 const PREFIXES_MAX = 10_000;
@@ -71,7 +73,33 @@ export function memory(signal) {
       }
     }
   };
-  return [form("controls", run, database, limit, depth, toggle, progress), results];
+  return [
+    form("controls", run, database, limit, depth, toggle, progress),
+    results,
+    session.may("info") && live(signal, REFRESH_MS, compression, "stack"),
+  ];
+}
+
+async function compression() {
+  const linked = nodes().filter((member) => member.is_linked);
+  const { replies, errors } = await callAll(linked, ["INFO", "memory"]);
+  const rows = replies
+    .map(({ node, reply }) => ({ node, info: fields(reply) }))
+    .filter(({ info }) => info.value_compression === "yes" || Number(info.compressed_values) > 0)
+    .map(({ node, info }) => [
+      node,
+      integer(Number(info.compressed_values)),
+      size(Number(info.used_memory)),
+      size(Number(info.compression_saved_bytes)),
+      micros(Number(info.compression_main_thread_usec)),
+      micros(Number(info.compression_background_usec)),
+    ]);
+  const columns = ["Node", ">Compressed values", ">Used memory", ">Saved", ">Main thread CPU", ">Background CPU"];
+  const content =
+    rows.length > 0
+      ? table(columns, rows)
+      : empty("Compression is off", "Run russet estimate to see what value-compression would save.");
+  return card("Value compression", "CPU times are cumulative", incomplete(errors), content);
 }
 
 class Usage {

@@ -212,8 +212,8 @@ pub(super) fn attribute<'a>(line: &'a str, name: &str) -> &'a str {
 
 fn number(text: &str) -> Option<f64> {
     match text {
-        "ok" | "up" => Some(1.0),
-        "err" | "fail" | "down" | "sdown" | "odown" => Some(0.0),
+        "ok" | "up" | "yes" => Some(1.0),
+        "err" | "fail" | "down" | "sdown" | "odown" | "no" => Some(0.0),
         _ => text.parse().ok(),
     }
 }

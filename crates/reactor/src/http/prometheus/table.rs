@@ -132,6 +132,18 @@ pub(super) const SCALARS: &[Metric] = metrics! {
         "Memory of the replication log.";
     Gauge "redis_mem_not_counted_for_eviction_bytes" = "mem_not_counted_for_evict", "Memory exempt from maxmemory.";
     Gauge "russet_process_memory_limit_bytes" = "process_memory_limit", "Memory limit of the container or machine.";
+    Gauge "russet_value_compression" = "value_compression", "1 if value-compression is on.";
+    Gauge "russet_compressed_values" = "compressed_values", "Values that are stored compressed.";
+    Gauge "russet_compression_saved_bytes" = "compression_saved_bytes", "Memory that compression saves.";
+    Gauge "russet_memory_used_uncompressed_bytes" = "used_memory_uncompressed", "Memory needed without compression.";
+    Gauge "russet_compression_dictionaries" = "compression_dictionaries", "Compression dictionaries.";
+    Gauge "russet_compression_pending_bytes" = "compression_pending_bytes", "Values that await compression.";
+    Gauge "russet_compression_hot_bytes" = "compression_hot_bytes", "Frequently read values that stay plain.";
+    Counter "russet_compression_decompressions_total" = "compression_decompressions", "Decompressions of values.";
+    Counter "russet_compression_background_seconds_total" = "compression_background_usec" / 1e6,
+        "CPU time of compression on background threads.";
+    Counter "russet_compression_main_thread_seconds_total" = "compression_main_thread_usec" / 1e6,
+        "CPU time of compression on the main thread.";
     Counter "russet_client_output_pauses_total" = "client_output_pauses", "Pauses of clients with unread replies.";
     Counter "russet_delayed_writes_total" = "delayed_writes", "Writes that waited for working memory.";
     Gauge "russet_overloaded" = "overloaded", "1 while requests wait longer than overload-target-delay.";
