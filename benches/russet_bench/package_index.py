@@ -5,6 +5,7 @@ import itertools
 import json
 import re
 import subprocess
+from collections.abc import Iterator
 
 from . import BenchError
 
@@ -17,7 +18,7 @@ class PackageIndex:
     """Any number of pages. Each lists the consecutive packages that fit in `PAGE_BYTES`, so pages overlap."""
 
     def __init__(self) -> None:
-        records = [_to_json(stanza) + b"," for stanza in _read_index().split("\n\n") if stanza.strip()]
+        records = [json.dumps(package, separators=(",", ":")).encode() + b"," for package in read_packages()]
         # The few large records would leave pages half empty.
         records = [record for record in records if len(record) <= PAGE_BYTES // 4]
         if len(records) < PACKAGES_MIN:
@@ -32,13 +33,14 @@ class PackageIndex:
         return b'{"page":%d,"packages":[%s]}' % (number, self._records[start : end - 1])
 
 
+def read_packages() -> Iterator[dict[str, str]]:
+    for stanza in _read_index().split("\n\n"):
+        if stanza.strip():
+            yield dict(re.findall(r"(?m)^([^\s:]+): ?(.*(?:\n .*)*)", stanza))
+
+
 def _read_index() -> str:
     try:
         return subprocess.check_output(["apt-cache", "dumpavail"], encoding="utf-8", errors="replace")
     except FileNotFoundError:
         return ""
-
-
-def _to_json(stanza: str) -> bytes:
-    fields = re.findall(r"(?m)^([^\s:]+): ?(.*(?:\n .*)*)", stanza)
-    return json.dumps(dict(fields), separators=(",", ":")).encode()

@@ -45,6 +45,10 @@ def resident_bytes(server: Server) -> int:
     return _proc_bytes(server.process.pid, "status", "VmRSS:")
 
 
+def peak_resident_bytes(server: Server) -> int:
+    return _proc_bytes(server.process.pid, "status", "VmHWM:")
+
+
 def resident_bytes_with_children(server: Server) -> int:
     """Cheap enough to poll: it reads the PSS only while the server has a child."""
     return proportional_bytes(server) if _children(server.process.pid) else resident_bytes(server)
