@@ -70,7 +70,7 @@ fn a_late_result_does_not_undo_a_write() {
     let writes = ["SETRANGE key:0 5 x", "APPEND key:0 x", "RENAME key:1 key:0", "DEL key:0", "SWAPDB 0 1", "FLUSHALL"];
     for (write, bytes) in writes.into_iter().flat_map(|write| [(write, 1000), (write, 10_000)]) {
         let mut node = TestNode::new(&[ON, DEBUG]);
-        node.host.holds_jobs.set(true);
+        node.host.held_job.set(Some("compression"));
         for (key, letter) in ["a", "b"].into_iter().enumerate() {
             node.ask(&format!("SET key:{key} {}", letter.repeat(bytes)));
         }
@@ -78,7 +78,7 @@ fn a_late_result_does_not_undo_a_write() {
         assert_eq!(node.node.server.keyspace.compression.bytes_in_flight(), 2 * bytes);
         node.ask(write);
         let digest = node.ask("DEBUG DIGEST");
-        node.host.holds_jobs.set(false);
+        node.host.held_job.set(None);
         catch_up(&mut node);
         assert_eq!(node.ask("DEBUG DIGEST"), digest, "{write}");
     }
@@ -125,6 +125,8 @@ fn a_full_cache_compresses_before_it_evicts_or_refuses() {
         catch_up(&mut node);
         limit_to(&mut node, 3 << 20);
         node.host.holds_jobs.set(true);
+        // Repeated writes leave records in the queue that have nothing to compress.
+        (0..3000).for_each(|_| fill(&mut node, 0..1, 1000));
         fill(&mut node, 2000..7000, 1000);
         assert_eq!(info(&mut node, "evicted_keys"), 0);
     }
@@ -169,4 +171,15 @@ fn a_large_mget_is_sliced_and_outlives_flushall() {
     catch_up(&mut node);
     assert!(node.read_raw("reader") == format!("*1200\r\n{expected}+OK\r\n").as_bytes());
     assert_eq!(info(&mut node, "compression_dictionaries"), 0);
+}
+
+#[test]
+fn the_copies_of_an_unread_mget_count_toward_the_clients_limit() {
+    let mut node = TestNode::new(&[ON, ("client-output-buffer-limit", "normal 2mb 0 0")]);
+    fill(&mut node, 0..1, 10_000);
+    catch_up(&mut node);
+    let (id, index) = node.stop_reading("reader");
+    node.node.receive(index, format!("MGET{}\r\n", " key:0".repeat(2000)).as_bytes());
+    node.advance_ms(300);
+    assert!(node.node.server.clients.get(id).is_none());
 }

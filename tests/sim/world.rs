@@ -738,7 +738,20 @@ fn write_output(node: &mut Node, index: usize, network: &mut Network, now_us: u6
         let end = End::Client(index, id);
         let mut bytes = Vec::new();
         loop {
-            master::feed(&mut ReplicationContext::of(&mut node.server), client_index);
+            let Some(client) = node.server.clients.at(client_index) else { break };
+            let streamed = master::send_stream(&mut node.server.replication, client, |slices| {
+                let before = bytes.len();
+                for slice in slices {
+                    let len = slice.len().min(network.room(end) - bytes.len());
+                    uncounted(|| bytes.extend_from_slice(&slice[..len]));
+                }
+                Ok(bytes.len() - before)
+            });
+            match streamed {
+                Some((_, Ok(1..))) => continue,
+                Some(_) => {}
+                None => master::feed(&mut ReplicationContext::of(&mut node.server), client_index),
+            }
             let Some(client) = node.server.clients.at(client_index) else { break };
             client.pending_write = false;
             client.out.write_on();

@@ -64,10 +64,12 @@ struct Samples {
 }
 
 impl Thresholds {
-    /// Is a string worth an attempt? Reads at most four cache lines of it.
+    /// Is a string worth an attempt? Reads only a few cache lines of it.
     #[inline]
     pub fn admit(self, plain: &[u8]) -> bool {
         match self {
+            // A loaded HyperLogLog does not show that it changes in place.
+            Thresholds::Normal if plain.starts_with(b"HYLL") => false,
             Thresholds::Normal => (100..=PLAIN_BYTES_MAX).contains(&plain.len()) && !looks_random(plain),
             Thresholds::Lowered => (1..=PLAIN_BYTES_MAX).contains(&plain.len()),
         }
@@ -97,7 +99,7 @@ impl Codec {
 
     /// Compresses a string whose key has this `prefix_hash`. None unless that saves an eighth.
     pub fn compress(&self, prefix_hash: u8, plain: &[u8]) -> Option<Compressed> {
-        let slot = &self.classes[usize::from(prefix_hash.wrapping_add(format_of(plain))) % CLASSES];
+        let slot = self.class_of(prefix_hash, plain);
         let encoder = lock(slot).get_or_insert_with(|| self.new_class()).encoder.clone();
         let compressed = encoder.compress(plain)?;
         let stored_len = compressed.read().stored_len();
@@ -105,6 +107,11 @@ impl Codec {
             self.observe(class, plain, stored_len);
         }
         (stored_len <= plain.len() - plain.len() / 8 || self.thresholds == Thresholds::Lowered).then_some(compressed)
+    }
+
+    /// Would `compress` use a dictionary?
+    pub fn is_trained_for(&self, prefix_hash: u8, plain: &[u8]) -> bool {
+        lock(self.class_of(prefix_hash, plain)).as_ref().is_some_and(|class| class.encoder.is_trained())
     }
 
     /// Compresses an entry if it is worth it. May train a dictionary, so the event loop must not call it.
@@ -143,11 +150,21 @@ impl Codec {
         self.has_new_dictionary.swap(false, Relaxed)
     }
 
-    /// Frees the dictionary and samples of each class that has no values, and has got none since the last call.
+    /// Frees the samples of each class that has got no value since the last call, and its dictionary if that is unused.
     pub fn free_idle_classes(&self) {
         for slot in &self.classes {
-            lock(slot).take_if(|class| std::mem::replace(&mut class.is_idle, true) && !class.encoder.has_values());
+            lock(slot).take_if(|class| {
+                let is_idle = std::mem::replace(&mut class.is_idle, true);
+                if is_idle && class.samples.is_some() {
+                    class.samples = Some(self.new_samples());
+                }
+                is_idle && !class.encoder.has_values()
+            });
         }
+    }
+
+    fn class_of(&self, prefix_hash: u8, plain: &[u8]) -> &Mutex<Option<Class>> {
+        &self.classes[usize::from(prefix_hash.wrapping_add(format_of(plain))) % CLASSES]
     }
 
     fn new_class(&self) -> Class {

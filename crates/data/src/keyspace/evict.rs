@@ -155,6 +155,9 @@ impl Keyspace {
                 offer(&mut self.evict_pool.candidates, score, best.db, || best.hash);
                 continue;
             }
+            if let Some(next) = self.evict_pool.candidates.last() {
+                self.prefetch_bucket_of_hash(next.db, next.hash);
+            }
             self.evict_pool.hold_key(entry.key());
             let request_key = std::mem::replace(&mut self.known, KnownKey::new(&self.evict_pool.key, best.hash));
             let is_evicted = self.evict_chosen(best.db);

@@ -105,6 +105,7 @@ impl Keyspace {
         }
         self.occupied.insert_all(&self.dbs);
         self.index_slots(&arrival.slots);
+        self.compression.note_import();
         self.changes_announced += 1;
         if self.unsynced.is_active() {
             self.unsynced.note_all();

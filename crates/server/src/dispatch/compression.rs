@@ -19,8 +19,6 @@ const HOT_DIVISOR: usize = 10;
 const RESERVE_DIVISOR: usize = 10;
 /// With more queued bytes, the event loop compresses before it admits further data.
 const BACKLOG_BYTES: usize = 512 * 1024;
-/// Values that are tried in place of one eviction.
-const ATTEMPTS_MAX: usize = 4;
 
 /// Does the work that is due, for a slice of time.
 pub fn run(server: &mut Server) {
@@ -69,25 +67,27 @@ pub(crate) fn keep_up(keyspace: &mut Keyspace, host: &dyn Host, queued_before: u
     }
 }
 
-/// Tries to free memory in place of an eviction. False if it has made no progress.
+/// Takes one step that may free memory in place of an eviction. False if there is none.
 ///
 /// While keys can be evicted, a short queue is left to the job: it displaces few keys, and the same number all the time.
+/// A scan may find nothing for a long time, so it continues only if `may_scan`.
 pub(super) fn free_memory(
     keyspace: &mut Keyspace,
     limit: usize,
     policy: Option<EvictionPolicy>,
-    now: MonoTime,
+    may_scan: bool,
 ) -> bool {
     let is_last_resort = policy.is_none_or(|policy| policy.volatile_only && keyspace.next_due().is_none());
-    if is_last_resort && (keyspace.install_compressed() || keyspace.cool_one(0, now)) {
-        return true;
-    }
-    if keyspace.compression.can_scan() {
+    let scans = may_scan && keyspace.compression.has_unqueued_values();
+    let left_bytes = if is_last_resort || scans { 0 } else { BACKLOG_BYTES.max(limit / 100) };
+    if keyspace.compression.queued_bytes() > left_bytes {
+        keyspace.compress_inline();
+    } else if scans {
         keyspace.scan_for_compression();
+    } else {
+        return is_last_resort && (keyspace.install_compressed() || keyspace.cool_one(0, MonoTime(0)));
     }
-    let takes_all = is_last_resort || keyspace.compression.is_scanning();
-    let left_bytes = if takes_all { 0 } else { BACKLOG_BYTES.max(limit / 100) };
-    (0..ATTEMPTS_MAX).any(|_| keyspace.compression.queued_bytes() > left_bytes && keyspace.compress_inline())
+    true
 }
 
 /// The memory into which values may expand without evicting a key or endangering the process.

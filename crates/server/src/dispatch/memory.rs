@@ -124,10 +124,10 @@ fn evict(server: &mut Server) -> Room {
             let now_us = server.host.mono_us();
             if has_compressed && now_us - start > slice_us / 2 {
                 // Later turns continue. If requests add data faster than that, keys are evicted after all.
-                if is_old_excess || before.left_over == 0 {
+                if is_old_excess || before.left_over == 0 && policy.is_some() {
                     break Room::Coming;
                 }
-            } else if compression::free_memory(&mut server.keyspace, limit, policy, server.now.mono) {
+            } else if compression::free_memory(&mut server.keyspace, limit, policy, before.spent_us <= slice_us / 2) {
                 server.keyspace.compression.main_thread_us += server.host.mono_us() - now_us;
                 (has_compressed, used) = (true, count(server));
                 if used.bytes <= limit {

@@ -29,6 +29,8 @@ pub(crate) const WINDOW_BYTES: usize = 128 * 1024;
 pub enum Step {
     /// The header is written, and so are `done` of `total` elements.
     Streaming { done: usize, total: usize },
+    /// As `Streaming`, from copies that take `memory_bytes` instead of a snapshot.
+    Draining { done: usize, total: usize, memory_bytes: usize },
     /// The header depends on the rest, so nothing can be sent yet. The producer holds `memory_bytes`.
     Counting { memory_bytes: usize },
     /// That was the last slice.
@@ -243,7 +245,7 @@ impl Task {
 
     /// The length of the whole reply, extrapolated from the slices so far, if the number of elements is known.
     pub(crate) fn estimated_bytes(&self) -> Option<usize> {
-        let Step::Streaming { done, total } = self.step else { return None };
+        let (Step::Streaming { done, total } | Step::Draining { done, total, .. }) = self.step else { return None };
         Some(self.total_bytes.saturating_mul(total) / done.max(1))
     }
 
@@ -291,14 +293,19 @@ impl LongReply for Placeholder {
     fn memory_bytes(&self) -> usize {
         let task = self.task.borrow();
         match task.step {
-            Step::Counting { memory_bytes } => task.buffered_bytes + memory_bytes,
+            Step::Counting { memory_bytes } | Step::Draining { memory_bytes, .. } => task.buffered_bytes + memory_bytes,
             _ => task.buffered_bytes + task.snapshot_bytes,
         }
     }
 
     fn owned_bytes(&self) -> usize {
         let task = self.task.borrow();
-        task.allocated_bytes + if let Step::Counting { memory_bytes } = task.step { memory_bytes } else { 0 }
+        match task.step {
+            Step::Counting { memory_bytes } | Step::Draining { memory_bytes, .. } => {
+                task.allocated_bytes + memory_bytes
+            }
+            _ => task.allocated_bytes,
+        }
     }
 }
 

@@ -92,7 +92,11 @@ impl Item {
             Source::Inline(plain) => codec.compress(self.prefix_hash, plain),
             Source::Blob(plain) => codec.compress(self.prefix_hash, plain),
             Source::Untrained(old) => {
-                codec.compress(self.prefix_hash, &old.read().decompress()).filter(|new| new.read().has_dictionary())
+                let plain = old.read().decompress();
+                codec
+                    .is_trained_for(self.prefix_hash, &plain)
+                    .then(|| codec.compress(self.prefix_hash, &plain))
+                    .flatten()
             }
         };
     }
@@ -133,9 +137,12 @@ impl Job for CompressionJob {
             };
             let (codec, start_us, mut unyielded) = (batch.codec.clone(), (self.cpu_us)(), 0);
             for item in &mut batch.items {
-                let before = item.memory_bytes();
+                // The temporary buffers and the result are charged before they are allocated.
+                let (before, reserved) = (item.memory_bytes(), 3 * item.record.len as usize);
+                batch.charge.add(reserved);
                 item.compress(&codec);
                 batch.charge.add(item.memory_bytes() - before);
+                batch.charge.subtract(reserved);
                 unyielded += item.record.len as usize;
                 if unyielded >= YIELD_BYTES {
                     unyielded = 0;

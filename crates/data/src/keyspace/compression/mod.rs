@@ -57,6 +57,10 @@ pub struct Compression {
     /// The database and cursor of the running scan.
     scan: Option<(usize, u64)>,
     wants_scan: bool,
+    /// Is the scan for values that were never queued, rather than for another attempt with a new dictionary?
+    has_unqueued_values: bool,
+    /// Has a scan run while slots were being imported?
+    has_skipped_import: bool,
     /// Keys whose values are to be expanded.
     wanted: VecDeque<Record>,
     /// Keys marked as hot, each with the time of its next visit.
@@ -91,6 +95,7 @@ impl Compression {
     /// Enables compression with these thresholds, or disables it. Existing values follow in the background.
     pub fn configure(&mut self, thresholds: Option<Thresholds>) {
         if thresholds != self.thresholds() {
+            self.has_unqueued_values = true;
             self.restart(thresholds);
         }
     }
@@ -146,6 +151,11 @@ impl Compression {
         self.scan.is_some() || self.wants_scan
     }
 
+    /// Is the scan likely to free much memory?
+    pub fn has_unqueued_values(&self) -> bool {
+        self.has_unqueued_values
+    }
+
     /// Is a scan due, and is there space in the queue that it fills?
     pub fn can_scan(&self) -> bool {
         self.is_scanning()
@@ -179,6 +189,11 @@ impl Compression {
         }
     }
 
+    /// Follows the end of a slot import, whose keys no scan has seen.
+    pub(super) fn note_import(&mut self) {
+        self.wants_scan |= std::mem::take(&mut self.has_skipped_import);
+    }
+
     /// Follows SWAPDB. A scan finds the keys of the other queues again.
     pub(super) fn note_swap(&mut self, a: DbIndex, b: DbIndex) {
         for (record, _) in self.hot.iter_mut().filter(|(record, _)| [a, b].contains(&record.db)) {
@@ -206,7 +221,7 @@ impl Compression {
 
     fn enqueue(&mut self, record: Record) {
         if self.pending.len() >= RECORDS_MAX {
-            self.wants_scan = true;
+            (self.wants_scan, self.has_unqueued_values) = (true, true);
             return;
         }
         self.pending.push_back(record);
@@ -266,15 +281,16 @@ impl Keyspace {
         true
     }
 
-    /// Compresses the next queued value on this thread. True if that has replaced it.
-    pub fn compress_inline(&mut self) -> bool {
-        let (Some(mut item), Some(codec)) = (self.take_pending(), &self.compression.codec) else { return false };
+    /// Compresses the next queued value on this thread.
+    pub fn compress_inline(&mut self) {
+        let (Some(mut item), Some(codec)) = (self.take_pending(), &self.compression.codec) else { return };
         item.compress(codec);
-        self.install(item)
+        self.install(item);
     }
 
     /// Continues the scan, which queues values for compression or, while that is disabled, for expansion.
     pub fn scan_for_compression(&mut self) {
+        self.compression.has_skipped_import |= self.has_arrivals();
         let state = &mut self.compression;
         if state.scan.is_none() && std::mem::take(&mut state.wants_scan) {
             state.scan = Some((0, 0));
@@ -299,6 +315,7 @@ impl Keyspace {
                 0 => self.occupied.0.iter().find(|other| **other > db).map(|other| (usize::from(other.0), 0)),
                 cursor => Some((index, cursor)),
             };
+            state.has_unqueued_values &= state.is_scanning();
         }
     }
 
@@ -311,14 +328,13 @@ impl Keyspace {
         (string::len(entry) == record.len as usize).then(|| Item::new(record, entry))?
     }
 
-    fn install(&mut self, item: Item) -> bool {
-        let Some(mut entry) = find(&mut self.dbs, &mut self.arrivals, item.record) else { return false };
-        let Some(compressed) = item.into_result_for(entry.read()) else { return false };
+    fn install(&mut self, item: Item) {
+        let Some(mut entry) = find(&mut self.dbs, &mut self.arrivals, item.record) else { return };
+        let Some(compressed) = item.into_result_for(entry.read()) else { return };
         if let Some(blob) = entry.set_value(Type::String, NewValue::Compressed(compressed.read())) {
             // A snapshot or a reply may still refer to it.
             self.garbage.discard_object(entry.read().key(), blob, false);
         }
-        true
     }
 }
 

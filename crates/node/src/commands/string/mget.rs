@@ -2,9 +2,8 @@
 
 use std::collections::VecDeque;
 
-use crate::base::account::Account;
 use crate::resp::{Output, Reply};
-use crate::server::sliced::{SlicedReply, Step};
+use crate::server::sliced::{Header, SlicedReply, Step};
 use crate::server::{CommandResult, DataContext, Outcome};
 use crate::storage::alloc::good_size;
 use crate::storage::compressed::Compressed;
@@ -53,22 +52,21 @@ fn slice_from(cx: &mut DataContext<'_>, first: usize) -> Outcome {
     let bytes_of = |(others, value): &(Output, Option<Compressed>)| {
         others.owned_bytes() + value.as_ref().map_or(0, |value| good_size(value.read().stored_len()))
     };
-    let bytes = parts.iter().map(bytes_of).sum::<usize>() + parts.capacity() * size_of_val(&parts[0]);
-    let charge = cx.db.keyspace().ledger().charge(Account::ClientOutput, bytes);
-    // Progress counts bytes, so that the reply's length is known to the client's limits.
+    let mut memory_bytes = parts.iter().map(bytes_of).sum::<usize>() + parts.capacity() * size_of_val(&parts[0]);
+    // Progress counts bytes, so that the estimate of the reply's length does not depend on the order of the values.
     let plain_len = |value: &Option<Compressed>| value.as_ref().map_or(0, |value| value.read().plain_len());
     let (mut done, total) = (0, parts.iter().map(|(others, value)| others.len() + plain_len(value)).sum());
     SlicedReply::outcome(None, move |_, reply| {
         while !reply.is_slice_full()
             && let Some(mut part) = parts.pop_front()
         {
-            charge.subtract(bytes_of(&part));
+            memory_bytes -= bytes_of(&part);
             done += part.0.len() + plain_len(&part.1);
             reply.append(&mut part.0);
             if let Some(value) = part.1 {
                 reply.bulk_compressed(value.read());
             }
         }
-        Step::after(done, total)
+        if parts.is_empty() { Step::Done(Header::Written) } else { Step::Draining { done, total, memory_bytes } }
     })
 }

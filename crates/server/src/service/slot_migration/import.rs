@@ -381,8 +381,7 @@ fn take_write(server: &mut Server, index: ClientIndex, number: u64, id: CommandI
         );
     }
     let is_from_redis = import.fetch.is_some();
-    let is_full = |server: &mut Server| memory::make_room(server) == memory::Room::None;
-    if info.flags.has(Flags::DENYOOM) && is_full(server) {
+    if info.flags.has(Flags::DENYOOM) && memory::make_room(server) == memory::Room::None {
         return give_up(&mut MigrationContext::of(server), number, "OOM: the target has no memory for further keys");
     }
     let (db, dirty) = (server.clients.at(index).map_or(DbIndex(0), |client| client.db), server.keyspace.dirty);
