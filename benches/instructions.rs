@@ -21,6 +21,7 @@ use russet::resp::output::Output;
 use russet::resp::parser::{Parser, RequestLimits, Status};
 use russet::resp::reply::Reply;
 use russet::server::ClientIndex;
+use russet::storage::alloc;
 
 #[path = "../tests/support/environment.rs"]
 mod environment;
@@ -49,6 +50,9 @@ const CASES: &[Case] = &[
         name: "get-cluster",
         run: |rounds| serve_by(node_of_cluster(), rounds, PIPELINE, |n| request(&["GET", &key(n)])),
     },
+    // A full cluster master that keeps a replication log.
+    Case { name: "get-full", run: |rounds| serve_by(full_master(), rounds, PIPELINE, |n| request(&["GET", &key(n)])) },
+    Case { name: "set-full", run: |rounds| serve_by(full_master(), rounds, PIPELINE, |n| set_expiring(WIDE_KEYS + n)) },
     Case { name: "get-alone", run: |rounds| serve(rounds, 1, |n| request(&["GET", &key(n)])) },
     Case { name: "set", run: |rounds| serve(rounds, PIPELINE, set) },
     Case {
@@ -239,6 +243,10 @@ fn insert(n: usize) -> Vec<u8> {
     request(&["SET", &format!("new:{n:012}"), &value(n)])
 }
 
+fn set_expiring(n: usize) -> Vec<u8> {
+    request(&["SET", &format!("new:{n:012}"), &"v".repeat(200), "EX", "3600"])
+}
+
 /// A part of a scan: cursors are the leading 48 bits of hashes.
 fn scan(n: usize) -> Vec<u8> {
     request(&["SCAN", &((1 << 48) / ROUND * (n % ROUND)).to_string(), "COUNT", "10"])
@@ -282,6 +290,20 @@ fn node_of_cluster() -> Node {
     node
 }
 
+fn full_master() -> Node {
+    let mut node = node_of_cluster();
+    let (id, index) = node.accept(NewConnection { is_loopback: true, ..NewConnection::default() }).expect("a client");
+    russet::service::replication::master::activate(&mut node.server);
+    for n in 0..WIDE_KEYS {
+        node.server.now = node.server.now.plus_us(10_000);
+        turn(&mut node, index, &set_expiring(n));
+    }
+    let limit = node.server.memory_usage().data.to_string();
+    turn(&mut node, index, &request(&["CONFIG", "SET", "maxmemory", &limit, "maxmemory-policy", "allkeys-lru"]));
+    node.disconnect(id);
+    node
+}
+
 /// Requests to a node with many keys, whose table was filled and emptied so many times before.
 fn serve_wide(rounds: usize, times: usize, request_of: fn(usize) -> Vec<u8>) {
     let (mut node, _) = node::new(&[("save", "")]);
@@ -315,10 +337,13 @@ fn serve_by(mut node: Node, rounds: usize, pipeline: usize, request_of: fn(usize
         let first = [set(n), request(&hset), zadd(n), request(&["SET", &counter(n), "1000"])];
         turn(&mut node, index, &first.concat());
     }
+    let node_bytes = alloc::counted();
     let turns: Vec<Vec<u8>> = (0..2 * ROUND / pipeline)
         .map(|turn| (0..pipeline).flat_map(|at| request_of(turn * pipeline + at)).collect())
         .collect();
     let (mut batch, hasher) = (ReadBatch::new(0), node.server.keyspace.key_hasher());
+    // The requests are not the node's data.
+    alloc::count_from(node_bytes);
     for bytes in &turns[..rounds * ROUND / pipeline] {
         node.begin_turn(node.server.now);
         batch.buffer()[..bytes.len()].copy_from_slice(bytes);
@@ -339,6 +364,9 @@ fn turn(node: &mut Node, index: ClientIndex, bytes: &[u8]) {
 
 fn end_turn(node: &mut Node, index: ClientIndex) {
     node.end_turn();
+    if node.server.replication.is_active {
+        node.write_append_only_file();
+    }
     node.server.pending_writes.clear();
     let client = node.server.clients.at(index).expect("the client is still there");
     client.pending_write = false;
