@@ -105,6 +105,8 @@ fn expansion_evicts_nothing() {
     let mut node = TestNode::new(&[ON, ("maxmemory-policy", "allkeys-lru")]);
     fill(&mut node, 0..1000, 10_000);
     catch_up(&mut node);
+    (0..1000).for_each(|number| drop(get(&mut node, number)));
+    assert_eq!(info(&mut node, "compression_hot_bytes"), 0, "one read does not make a value hot");
     limit_to(&mut node, 100_000);
     (0..2000).for_each(|number| drop(get(&mut node, number % 100)));
     limit_to(&mut node, 2 << 20);

@@ -737,8 +737,7 @@ fn write_output(node: &mut Node, index: usize, network: &mut Network, now_us: u6
         let Some(client_index) = node.server.clients.index_of(id) else { continue };
         let end = End::Client(index, id);
         let mut bytes = Vec::new();
-        loop {
-            let Some(client) = node.server.clients.at(client_index) else { break };
+        while let Some(client) = node.server.clients.at(client_index) {
             let streamed = master::send_stream(&mut node.server.replication, client, |slices| {
                 let before = bytes.len();
                 for slice in slices {

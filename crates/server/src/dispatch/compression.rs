@@ -15,7 +15,7 @@ const SLICE_US: u64 = 250;
 const POLL_US: u64 = 1000;
 /// Frequently read strings stay plain in at most this fraction of the memory.
 const HOT_DIVISOR: usize = 10;
-/// With compression disabled, values expand until this fraction of the limit is left for writes.
+/// Values expand until this fraction of the limit is left for writes.
 const RESERVE_DIVISOR: usize = 10;
 /// With more queued bytes, the event loop compresses before it admits further data.
 const BACKLOG_BYTES: usize = 512 * 1024;
@@ -38,7 +38,7 @@ pub fn run(server: &mut Server) {
             keyspace.install_compressed() | keyspace.cool_one(hot_bytes_max, now) | keyspace.send_compression_batch();
         if !has_more && keyspace.compression.wants_memory() {
             let free_bytes = free_bytes(server);
-            has_more = server.keyspace.expand_one(free_bytes, now);
+            has_more = server.keyspace.expand_one(free_bytes, limit / RESERVE_DIVISOR, now);
         }
         if !has_more && may_scan && server.keyspace.compression.can_scan() {
             server.keyspace.compression.scan_at = now.plus_us(POLL_US);
@@ -92,13 +92,10 @@ pub(super) fn free_memory(
 
 /// The memory into which values may expand without evicting a key or endangering the process.
 fn free_bytes(server: &Server) -> usize {
-    let (usage, is_enabled) = (server.memory_usage(), server.keyspace.compression.is_enabled());
+    let usage = server.memory_usage();
     let below_limit = match server.memory.data_limit {
         0 => UNLIMITED,
-        limit => {
-            let reserve = if is_enabled { 0 } else { limit / RESERVE_DIVISOR };
-            limit.saturating_sub(usage.data + server.displacing_bytes(&usage) + reserve)
-        }
+        limit => limit.saturating_sub(usage.data + server.displacing_bytes(&usage)),
     };
     let in_process = |bytes: usize| (bytes - bytes / RESERVE_DIVISOR).saturating_sub(alloc::used_memory());
     below_limit.min(server.memory.allocatable.map_or(UNLIMITED, in_process))

@@ -1,7 +1,7 @@
 //! Frequently read strings, which are kept plain.
 //!
-//! Each read of a compressed string expands it with a small probability, so a string is expanded the sooner the more often
-//! it is read. Expanded strings form a CLOCK queue: one that was not read between two visits is compressed again.
+//! A few reads of compressed strings are sampled. The first marks its string and the second expands it, so that reading all
+//! keys once expands none. Expanded strings form a CLOCK queue: one that was not read between two visits is compressed again.
 
 use crate::base::rng::Rng;
 use crate::base::time::MonoTime;
@@ -12,7 +12,7 @@ use crate::types::string;
 
 use super::{Compression, RECORDS_MAX, Record, find};
 
-const READS_PER_EXPANSION: u64 = 32;
+const READS_PER_SAMPLE: u64 = 16;
 /// The most strings that wait for free memory. Newer ones displace them.
 const WANTED_MAX: usize = 256;
 const VISIT_US: u64 = 20_000_000;
@@ -23,8 +23,11 @@ impl Compression {
         if entry.read().is_hot() {
             entry.set_referenced(true);
         } else if let Value::Compressed(value) = entry.value()
-            && rng.next_u64().is_multiple_of(READS_PER_EXPANSION)
+            && rng.next_u64().is_multiple_of(READS_PER_SAMPLE)
         {
+            if !entry.read().is_referenced() {
+                return entry.set_referenced(true);
+            }
             if self.wanted.len() >= WANTED_MAX {
                 self.wanted.pop_front();
             }
@@ -51,15 +54,21 @@ impl Compression {
 
 impl Keyspace {
     /// Expands the string that was wanted last, if it fits in `free_bytes`. False if nothing can be done.
-    pub fn expand_one(&mut self, free_bytes: usize, now: MonoTime) -> bool {
+    ///
+    /// It takes from `reserve_bytes` only what compression has just freed. Otherwise strings would expand into the memory
+    /// that a transient excess has evicted, and the next one would evict again.
+    pub fn expand_one(&mut self, free_bytes: usize, reserve_bytes: usize, now: MonoTime) -> bool {
         let state = &mut self.compression;
         let Some(record) = state.wanted.pop_back() else { return false };
         let Some(mut entry) = find(&mut self.dbs, &mut self.arrivals, record) else { return true };
         let Value::Compressed(value) = entry.value() else { return true };
-        if good_size(entry.read().used() + value.plain_len()) > free_bytes {
+        let growth = value.plain_len().saturating_sub(value.stored_len());
+        let reserve_bytes = if growth <= state.freed_bytes { 0 } else { reserve_bytes };
+        if good_size(entry.read().used() + value.plain_len()) + reserve_bytes > free_bytes {
             state.wanted.push_back(record);
             return false;
         }
+        state.freed_bytes = state.freed_bytes.saturating_sub(growth);
         let plain = Shared::new(value.decompress());
         entry.set_value(Type::String, string::new_bytes(&plain, Some(plain.clone())));
         if state.is_enabled() {
