@@ -62,7 +62,7 @@ def other_types() -> Iterator[Request]:
             ZADD zset {old} m{n}; ZRANGE zset {old} {old + 10} WITHSCORES; ZRANK zset m{old}; ZREM zset m{old}
             SADD set:{n % 9} m{old}; SISMEMBER set:0 m{old}; SINTER set:0 set:1; RPUSH list {n} {old}; LPOP list
             MULTI; SET key:{n} value PX 50; MGET key:{n} key:{old}; EXPIRE key:{old} 9; DEL key:{old}; EXEC
-            CACHE.GET key:{n}; CL.THROTTLE limit 9 9 9; SETBIT bits {n * 9} 1; BITCOUNT bits; PUBLISH news {n}; SCAN 0"""
+            CACHE.GET key:{n}; CL.THROTTLE limit 9 9 9; SETBIT bits {n * 9} 1; BITCOUNT bits; PUBLISH all {n}; SCAN 0"""
         yield from map(str.split, lines.strip().replace("\n", ";").split(";"))
 
 
