@@ -127,6 +127,7 @@ fn a_full_cache_compresses_before_it_evicts_or_refuses() {
         catch_up(&mut node);
         limit_to(&mut node, 3 << 20);
         node.host.holds_jobs.set(true);
+        node.host.tick_us.set(5);
         // Repeated writes leave records in the queue that have nothing to compress.
         (0..3000).for_each(|_| fill(&mut node, 0..1, 1000));
         fill(&mut node, 2000..7000, 1000);

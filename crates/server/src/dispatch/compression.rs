@@ -67,6 +67,11 @@ pub(crate) fn keep_up(keyspace: &mut Keyspace, host: &dyn Host, queued_before: u
     }
 }
 
+/// The queued bytes that a full cache with this limit leaves to the job.
+pub(super) fn backlog_bytes_max(limit: usize) -> usize {
+    BACKLOG_BYTES.max(limit / 100)
+}
+
 /// Takes one step that may free memory in place of an eviction. False if there is none.
 ///
 /// While keys can be evicted, a short queue is left to the job: it displaces few keys, and the same number all the time.
@@ -76,16 +81,17 @@ pub(super) fn free_memory(
     limit: usize,
     policy: Option<EvictionPolicy>,
     may_scan: bool,
+    now: MonoTime,
 ) -> bool {
     let is_last_resort = policy.is_none_or(|policy| policy.volatile_only && keyspace.next_due().is_none());
     let scans = may_scan && keyspace.compression.has_unqueued_values();
-    let left_bytes = if is_last_resort || scans { 0 } else { BACKLOG_BYTES.max(limit / 100) };
+    let left_bytes = if is_last_resort || scans { 0 } else { backlog_bytes_max(limit) };
     if keyspace.compression.queued_bytes() > left_bytes {
         keyspace.compress_inline();
     } else if scans {
         keyspace.scan_for_compression();
     } else {
-        return is_last_resort && (keyspace.install_compressed() || keyspace.cool_one(0, MonoTime(0)));
+        return is_last_resort && (keyspace.install_compressed() || keyspace.cool_one(0, now));
     }
     true
 }

@@ -121,13 +121,14 @@ fn evict(server: &mut Server) -> Room {
             }
         }
         if server.keyspace.compression.is_enabled() {
-            let now_us = server.host.mono_us();
+            let (now_us, may_scan) = (server.host.mono_us(), before.spent_us <= slice_us / 2);
             if has_compressed && now_us - start > slice_us / 2 {
-                // Later turns continue. If requests add data faster than that, keys are evicted after all.
-                if is_old_excess || before.left_over == 0 && policy.is_some() {
+                // Later turns continue. If requests add data faster than that, they evict or are refused after all.
+                let is_small_excess = used.bytes - limit <= compression::backlog_bytes_max(limit);
+                if is_small_excess || is_old_excess || before.left_over == 0 && policy.is_some() {
                     break Room::Coming;
                 }
-            } else if compression::free_memory(&mut server.keyspace, limit, policy, before.spent_us <= slice_us / 2) {
+            } else if compression::free_memory(&mut server.keyspace, limit, policy, may_scan, server.now.mono) {
                 server.keyspace.compression.main_thread_us += server.host.mono_us() - now_us;
                 (has_compressed, used) = (true, count(server));
                 if used.bytes <= limit {

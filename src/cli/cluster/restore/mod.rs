@@ -112,8 +112,11 @@ async fn plan(session: &Session<'_>, survey: &Survey, source: &Source, arguments
         let is_replaced = arguments.flush || (is_repeat && !arguments.merge);
         let freed = if is_replaced { master.info.number("used_memory_dataset") } else { 0 };
         let added: u64 = master.member.slots.iter().map(|slot| source.memory_by_slot[slot.index()]).sum();
+        // The newest values are still plain while further ones arrive.
+        let compresses = master.compresses_values();
+        let plain = if compresses { master.info.number("maxmemory") / 100 + (1 << 20) } else { 0 };
         if !arguments.allow_eviction {
-            require_memory(master, master.info.number("used_memory").saturating_sub(freed) + added)?;
+            require_memory(master, master.info.number("used_memory").saturating_sub(freed) + added + plain)?;
         }
     }
     let (keys, files) = (counted(source.keys, "key"), counted(source.files.len(), "verified file"));

@@ -31,8 +31,8 @@ const IN_FLIGHT_BYTES_MAX: usize = 8 * BATCH_BYTES;
 const RECORDS_MAX: usize = 1 << 18;
 /// The buckets of one step of a scan.
 const SCAN_BUCKETS: usize = 8;
-/// How long a class without values keeps its dictionary: at least this, and at most twice as long.
-const IDLE_US: u64 = 60_000_000;
+/// How long a class without writes keeps its samples and an unused dictionary: at least this, and at most twice as long.
+const IDLE_US: u64 = 3_600_000_000;
 
 /// The state of compression in one keyspace.
 #[derive(Default)]
@@ -193,7 +193,9 @@ impl Compression {
 
     /// Follows the end of a slot import, whose keys no scan has seen.
     pub(super) fn note_import(&mut self) {
-        self.wants_scan |= std::mem::take(&mut self.has_skipped_import);
+        if std::mem::take(&mut self.has_skipped_import) {
+            self.note_unqueued_values();
+        }
     }
 
     /// Follows SWAPDB. A scan finds the keys of the other queues again.
@@ -201,7 +203,13 @@ impl Compression {
         for (record, _) in self.hot.iter_mut().filter(|(record, _)| [a, b].contains(&record.db)) {
             record.db = if record.db == a { b } else { a };
         }
-        self.wants_scan |= self.is_scanning() || self.wants_memory() || self.pending_bytes + self.bytes_in_flight() > 0;
+        if self.is_scanning() || self.wants_memory() || self.pending_bytes + self.bytes_in_flight() > 0 {
+            self.note_unqueued_values();
+        }
+    }
+
+    fn note_unqueued_values(&mut self) {
+        (self.wants_scan, self.has_unqueued_values) = (true, true);
     }
 
     fn thresholds(&self) -> Option<Thresholds> {
@@ -223,8 +231,7 @@ impl Compression {
 
     fn enqueue(&mut self, record: Record) {
         if self.pending.len() >= RECORDS_MAX {
-            (self.wants_scan, self.has_unqueued_values) = (true, true);
-            return;
+            return self.note_unqueued_values();
         }
         self.pending.push_back(record);
         self.pending_bytes += record.len as usize;
