@@ -303,9 +303,10 @@ impl World {
         let loaded =
             file::load(sources, machine.role, &mut Files(machine.disk.clone())).expect("a right configuration");
         let seed = self.seed.wrapping_mul(1000) + index as u64 * 100 + machine.starts;
-        // Half of all processes compress every string, so that shards mix both kinds.
+        // Half of all processes compress every string, so that shards mix both kinds. Tests with `maxmemory` measure
+        // the data by their number of keys, which needs one size on all nodes.
         let mut config = loaded.config;
-        config.value_compression = seed.count_ones().is_multiple_of(2);
+        config.value_compression = config.maxmemory == 0 && seed.count_ones().is_multiple_of(2);
         config.value_compression_eager = config.value_compression;
         let (mut node, host) = node::of_config(machine.disk.clone(), config, seed, machine.mono_us(now_us));
         let identity = &mut node.server.identity;
