@@ -1,6 +1,7 @@
 # Two stages: build with Rust, serve from a small image as a user without rights.
 FROM rust:1.95-slim-bookworm AS build
-RUN apt-get update && apt-get install -y --no-install-recommends build-essential && rm -rf /var/lib/apt/lists/*
+RUN apt-get update && apt-get install -y --no-install-recommends build-essential python3 redis-tools \
+  && rm -rf /var/lib/apt/lists/* && rustup component add llvm-tools
 WORKDIR /src
 COPY Cargo.toml Cargo.lock ./
 COPY .cargo .cargo
@@ -8,11 +9,12 @@ COPY crates crates
 COPY src src
 COPY benches benches
 COPY tests/sim tests/sim
-RUN cargo build --profile tuned --locked --bin russet && strip --strip-debug target/tuned/russet
+COPY scripts/build-pgo scripts/
+RUN program=$(scripts/build-pgo) && strip --strip-debug -o /russet "$program"
 
 FROM debian:bookworm-slim
 RUN useradd --system --home-dir /data --create-home russet
-COPY --from=build /src/target/tuned/russet /usr/local/bin/russet
+COPY --from=build /russet /usr/local/bin/russet
 COPY scripts/cluster /usr/local/bin/russet-cluster
 COPY scripts/servers.sh /usr/local/bin/
 COPY deploy/packaging/container-start deploy/packaging/container-health /usr/local/bin/
