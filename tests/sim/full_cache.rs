@@ -13,8 +13,6 @@ const VALUE_BYTES: usize = 10_000;
 const MAXMEMORY: usize = 12 << 20;
 /// The least that `working-memory` can be, so that writers are delayed.
 const WORKING_MEMORY: usize = 4 << 20;
-/// A snapshot's writer rounds its charge up to this. The keys admitted meanwhile are evicted by the next request after it.
-const ROUNDED_UP_BYTES: usize = 256 << 10;
 const BATCH: usize = 40;
 const KEPT_PERCENT: usize = 98;
 
@@ -85,7 +83,7 @@ impl Shard {
             self.write(world);
             let (keys, usage) = (self.keys(world), world.memory_usage(self.master).expect("the master runs"));
             assert!(keys * 100 >= self.full_keys * share, "{keys} of {} keys are left: {usage:?}", self.full_keys);
-            assert!(usage.data <= MAXMEMORY + MAXMEMORY / 50 + ROUNDED_UP_BYTES, "{keys} keys: {usage:?}");
+            assert!(usage.data <= MAXMEMORY + MAXMEMORY / 50, "{usage:?}");
             if round >= 8 && is_done(world) {
                 return;
             }

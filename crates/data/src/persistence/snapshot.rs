@@ -14,6 +14,8 @@ use crate::storage::{Type, Value, alloc};
 
 /// A sink may buffer a string of up to this length. It passes longer ones on in chunks.
 pub(super) const BUFFERED_STRING_MAX: usize = 1 << 20;
+/// An upper bound of a sink's buffers while it writes only short values.
+const BASE_BYTES: usize = 256 * 1024;
 
 /// Writes a piece, and charges for the sink's buffers before they are allocated: the event loop would otherwise take
 /// them for data.
@@ -23,7 +25,6 @@ pub(super) fn write_charged(
     charge: &mut Charge,
     after_key: &mut dyn FnMut(),
 ) -> io::Result<()> {
-    const BASE_BYTES: usize = 256 * 1024;
     let (mut kept, mut temporary) = (charge.bytes().max(BASE_BYTES), 0);
     for entry in piece.shared_entries() {
         kept = kept.max(BASE_BYTES + 2 * entry.shared_bytes().min(BUFFERED_STRING_MAX));
@@ -160,11 +161,13 @@ impl Snapshot {
     /// As `new`. `buffers` is the charge for the sink's memory.
     pub fn with_charge(
         sink: Box<dyn PieceSink>,
-        buffers: Charge,
+        mut buffers: Charge,
         options: SnapshotOptions,
         wake: Wake,
         sleep: Sleep,
     ) -> (Snapshot, Box<dyn Job>) {
+        // The sink has allocated its buffers already, and its first piece may take long to come.
+        buffers.set(buffers.bytes().max(BASE_BYTES));
         let (sender, orders) = channel();
         let shared = Arc::new(Shared::default());
         shared.key_delay_us.store(i64::from(options.key_delay_us) as u64, Ordering::Relaxed);
