@@ -223,7 +223,7 @@ impl TestNode {
             self.end_turn();
         }
         if self.node.server.keyspace.compression.bytes_in_flight() > 0 {
-            // The clock stands still, so the next poll of the job would never be due.
+            // The virtual clock does not advance here, so the next poll of the job would never be due.
             russet::dispatch::compression::run(&mut self.node.server);
         }
         if self.node.server.long_works.is_busy() {

@@ -483,7 +483,7 @@ impl<'a> EntryRef<'a> {
         self.flags() & HOT != 0
     }
 
-    /// Has this hot string been read since the flag was cleared?
+    /// Has this string been read since the flag was cleared? Only sampled reads count for a compressed string.
     pub fn is_referenced(self) -> bool {
         self.flags() & REFERENCED != 0
     }

@@ -16,7 +16,7 @@ use super::string;
 const CLASSES: usize = 16;
 /// With this many dictionaries in use, no class replaces its own.
 const DICTIONARIES_MAX: usize = 128;
-/// One in this many samples tests the new dictionary instead of training it.
+/// This fraction of the samples tests a new dictionary instead of training it.
 const HELD_OUT: usize = 8;
 /// A class also retrains at doubling intervals between these numbers of windows, in case its content has changed without
 /// lowering the ratio.

@@ -55,9 +55,8 @@ pub fn run(server: &mut Server) {
     server.eviction.safe_below = limit;
 }
 
-/// Called after each command of a master, an AOF or a slot import. Those cannot be refused and may not evict, so they are
-/// slowed to the rate of compression.
-/// `queued_before` is the backlog before the command, which is not this command's to reduce.
+/// Slows a master's stream, an AOF or a slot import to the rate of compression, so that the data fit in the same memory
+/// as at their source. Called after each command, which need not reduce the backlog below `queued_before`.
 #[inline]
 pub(crate) fn keep_up(keyspace: &mut Keyspace, host: &dyn Host, queued_before: usize) {
     while keyspace.compression.queued_bytes() > queued_before.max(BACKLOG_BYTES) {

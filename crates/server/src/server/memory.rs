@@ -35,7 +35,7 @@ pub struct Memory {
     pub process_limit: usize,
     /// The same without the directive.
     pub host_limit: usize,
-    /// Must every request pass the memory gates? Caches `data_limit > 0 || delays_writers()`.
+    /// Can the memory gates affect a request? Caches `data_limit > 0 || delays_writers()`.
     pub is_gated: bool,
     /// The limit of the data while the process is near its own.
     pub(crate) data_cap: Option<usize>,

@@ -55,8 +55,8 @@ impl Compression {
 impl Keyspace {
     /// Expands the string that was wanted last, if it fits in `free_bytes`. False if nothing can be done.
     ///
-    /// It takes from `reserve_bytes` only what compression has just freed. Otherwise strings would expand into the memory
-    /// that a transient excess has evicted, and the next one would evict again.
+    /// Expansion takes from `reserve_bytes` only what compression has just freed. Otherwise strings would expand into
+    /// the memory that a transient excess has evicted, and the next one would evict again.
     pub fn expand_one(&mut self, free_bytes: usize, reserve_bytes: usize, now: MonoTime) -> bool {
         let state = &mut self.compression;
         let Some(record) = state.wanted.pop_back() else { return false };

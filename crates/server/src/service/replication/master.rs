@@ -345,8 +345,8 @@ pub fn wake_replicas(server: &mut Server) {
 /// Passes a replica's stream from the log to `write`, without a copy into its output buffer. Returns the bytes offered
 /// and the result, or None if the next data must come from `feed`.
 ///
-/// It offers all that was logged since the last call, and `FED_MAX` more. With a fixed amount per turn, the replica would
-/// fall behind writers of large values.
+/// Each call offers all bytes logged since the last one, and `FED_MAX` more. With a fixed amount per turn, the replica
+/// would fall behind writers of large values.
 pub fn send_stream(
     replication: &mut Replication,
     client: &crate::server::Client,
