@@ -68,6 +68,12 @@ impl KeyHasher {
         Slot::of_bits(hash >> (64 - SLOT_BITS))
     }
 
+    /// Replaces the slot of a hash, in the order of slots.
+    #[inline]
+    pub fn with_slot(hash: u64, slot: Slot) -> u64 {
+        (slot.index() as u64) << (64 - SLOT_BITS) | hash & u64::MAX >> SLOT_BITS
+    }
+
     /// The hash of a key in the same slot as one whose hash is `neighbour`.
     #[inline]
     pub fn hash_near(self, neighbour: u64, key: &[u8]) -> u64 {

@@ -20,6 +20,7 @@ pub mod murmur;
 pub mod notify;
 pub mod number;
 pub mod partial_sort;
+pub mod pinned;
 pub mod posix_regex;
 pub mod quote;
 pub mod rng;

@@ -170,6 +170,7 @@ pub fn load(sources: Sources<'_>, role: Role, files: &mut dyn ConfigFiles) -> Re
     loaded.config.settle();
     loaded.left_out = leave_out_absent(&mut loaded.config);
     loaded.config.check_bus().map_err(|reason| LoadError::Whole(reason.to_owned()))?;
+    loaded.config.check_databases().map_err(LoadError::Whole)?;
     if loaded.config.cluster_enabled && !loaded.config.replicaof.host.is_empty() {
         return Err(LoadError::Whole("replicaof directive not allowed in cluster mode".to_owned()));
     }

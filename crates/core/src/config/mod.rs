@@ -4,6 +4,7 @@
 //! `main` loads it, `commands/config` reads and changes it, everybody reads its fields.
 
 mod choice;
+mod databases;
 mod directive;
 pub mod file;
 pub mod modules;
@@ -18,6 +19,7 @@ pub mod toml;
 pub mod words;
 
 pub use choice::*;
+pub use databases::Databases;
 pub use directive::{Directive, Flags};
 pub use overload::{Subnets, UserLimit, UserLimits};
 pub use setting::check::{hostname as check_hostname, human_nodename as check_human_nodename};

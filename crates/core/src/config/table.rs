@@ -4,8 +4,10 @@
 //! both against the sources. Immutable ones among these are hidden: programs that set back all they got meet those of Redis only.
 
 use crate::base::notify::Notify;
+use crate::base::pinned::PinnedDatabases;
 
 use super::choice::*;
+use super::databases::Databases;
 use super::directive::{Directive, Flags, directives, shape_or};
 use super::overload::{Subnets, UserLimits};
 use super::setting::{Setting, Shape, Text, check};
@@ -242,6 +244,8 @@ directives! {
         "process-memory-limit" => process_memory_limit: u64 = 0, MODIFIABLE, memory(0, LONG_MAX);
         /// Eviction policy at the memory limit.
         "maxmemory-policy" => maxmemory_policy: MaxmemoryPolicy = MaxmemoryPolicy::NoEviction, MODIFIABLE;
+        /// Databases whose keys are never evicted. They still count toward maxmemory.
+        "maxmemory-exempt-databases" => maxmemory_exempt_databases: Databases = Databases::default(), MODIFIABLE;
         /// Number of keys sampled for each eviction.
         "maxmemory-samples" => maxmemory_samples: i32 = 5, MODIFIABLE, int(1, 64);
         /// Time budget for eviction: 0 minimizes latency, 100 is unlimited.
@@ -448,6 +452,16 @@ directives! {
     section "Cluster" {
         /// Run in cluster mode.
         "cluster-enabled" => cluster_enabled: bool = false, IMMUTABLE;
+        /// Databases that each keep all their keys in one slot. Must be the same on all nodes.
+        "cluster-pinned-databases" => cluster_pinned_databases: PinnedDatabases = PinnedDatabases::default(), IMMUTABLE;
+        /// TCP port on which the node presents the whole cluster as one standalone server (0 disables).
+        "proxy-port" => proxy_port: u16 = 0, IMMUTABLE, int(0, 65_535);
+        /// As proxy-port, for TLS clients (0 disables).
+        "tls-proxy-port" => tls_proxy_port: u16 = 0, IMMUTABLE, int(0, 65_535);
+        /// On the proxy port, split a transaction without WATCH or scripts by slot. It is then atomic only within a slot.
+        "proxy-split-transactions" => proxy_split_transactions: bool = false, MODIFIABLE;
+        /// Milliseconds that a request on the proxy port waits for an available master.
+        "proxy-timeout" => proxy_timeout: u32 = 30_000, MODIFIABLE, int(1, INT_MAX);
         /// File in which the node persists the cluster state.
         "cluster-config-file" => cluster_config_file: Text = Text::from("nodes.conf"), IMMUTABLE, Shape::Text(check::cluster_config_file);
         /// Behavior when cluster-config-file cannot be written.

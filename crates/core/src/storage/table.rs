@@ -32,6 +32,7 @@ use super::owned::OwnedEntry;
 use super::prefetch::prefetch;
 use super::{Object, Value};
 use crate::base::hash::{KeyHasher, KeyOrder};
+use crate::base::slot::Slot;
 
 use places::{Directory, Places, Slots};
 use segment::{AWAY, Bucket, CUT, OVERFLOW, Position, SIZES, SLOTS, SegmentPtr};
@@ -58,6 +59,8 @@ pub struct Table {
     segment_count: usize,
     bucket_count: usize,
     hasher: KeyHasher,
+    /// The slot of all keys, in the table of a pinned database.
+    pinned_slot: Option<Slot>,
     /// May segments shrink and merge? (DEBUG DICT-RESIZING)
     pub resizing: bool,
     /// The cut bit of buckets that have been walked: it changes with each cut. A segment that is rebuilt or split hands on its own.
@@ -85,6 +88,7 @@ impl Table {
             segment_count,
             bucket_count: segment_count * usize::from(SIZES[0]),
             hasher,
+            pinned_slot: None,
             resizing: true,
             parity: 0,
             cutting: false,
@@ -104,7 +108,8 @@ impl Table {
     /// The hash that this table places `key` by.
     #[inline]
     pub fn hash(&self, key: &[u8]) -> u64 {
-        self.hasher.hash(key)
+        let hash = self.hasher.hash(key);
+        self.pinned_slot.map_or(hash, |slot| KeyHasher::with_slot(hash, slot))
     }
 
     /// The segment of this hash, and the bucket in it where an entry of this hash belongs.

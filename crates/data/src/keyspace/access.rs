@@ -49,7 +49,7 @@ impl Keyspace {
         let next = state.table().scan(cursor, |entry| keys.push(entry.key().to_vec()));
         let bits = lru::initial(&self.policy, self.now);
         for key in keys {
-            let hash = self.hasher.hash(&key);
+            let hash = state.table().hash(&key);
             if let Some(mut found) = state.get_mut(hash, &key) {
                 found.entry.set_lru(bits);
             }

@@ -100,26 +100,26 @@ impl Db<'_> {
     /// The entry of a key, to read: deletes the key if it has expired, counts a hit or miss, and notes the access.
     #[inline]
     pub fn lookup_read(&mut self, key: &[u8]) -> Option<EntryRef<'_>> {
-        let hash = self.keyspace.hash_of(key);
+        let hash = self.keyspace.hash_of(self.index, key);
         self.find(hash, key, Purpose::Read).map(|found| found.entry.into_ref())
     }
 
     /// As `lookup_read` for a command that will remove or change the key: neither a hit nor a miss.
     #[inline]
     pub fn lookup_before_write(&mut self, key: &[u8]) -> Option<EntryRef<'_>> {
-        let hash = self.keyspace.hash_of(key);
+        let hash = self.keyspace.hash_of(self.index, key);
         self.find(hash, key, Purpose::Prepare).map(|found| found.entry.into_ref())
     }
 
     /// As `lookup_read` without noting the access: EXISTS, TYPE, TTL.
     pub fn lookup_untouched(&mut self, key: &[u8]) -> Option<EntryRef<'_>> {
-        let hash = self.keyspace.hash_of(key);
+        let hash = self.keyspace.hash_of(self.index, key);
         self.find(hash, key, Purpose::Look).map(|found| found.entry.into_ref())
     }
 
     /// As `lookup_untouched`, but a miss is not announced to subscribers: OBJECT.
     pub fn lookup_object(&mut self, key: &[u8]) -> Option<EntryRef<'_>> {
-        let hash = self.keyspace.hash_of(key);
+        let hash = self.keyspace.hash_of(self.index, key);
         self.find(hash, key, Purpose::Inspect).map(|found| found.entry.into_ref())
     }
 
@@ -128,7 +128,7 @@ impl Db<'_> {
     pub fn peek(&mut self, key: &[u8]) -> Option<EntryRef<'_>> {
         let touch = std::mem::replace(&mut self.keyspace.no_touch, true);
         let index = usize::from(self.index.0);
-        let hash = self.keyspace.hash_of(key);
+        let hash = self.keyspace.hash_of(self.index, key);
         if self.keyspace.unsynced.is_active() {
             self.keyspace.unsynced.note_read(hash);
         }
@@ -148,7 +148,7 @@ impl Db<'_> {
     /// a time.
     pub fn view(&self, key: &[u8]) -> Option<EntryRef<'_>> {
         let table = self.keyspace.dbs[usize::from(self.index.0)].table();
-        let entry = table.get(self.keyspace.hash_of(key), key)?;
+        let entry = table.get(self.keyspace.hash_of(self.index, key), key)?;
         (self.keyspace.policy.on_due == OnDue::Ignore || !self.is_due(entry)).then_some(entry)
     }
 
@@ -166,7 +166,7 @@ impl Db<'_> {
     /// As `lookup_write`, with the indexes of expiry times, which follow the change.
     #[inline]
     pub(super) fn find_to_change(&mut self, key: &[u8]) -> Option<Found<'_>> {
-        let hash = self.keyspace.hash_of(key);
+        let hash = self.keyspace.hash_of(self.index, key);
         self.keyspace.before_change(self.index, hash, key);
         if self.keyspace.garbage.retention.has_holds() {
             self.keyspace.garbage.retention.open(key);
@@ -262,7 +262,7 @@ impl Db<'_> {
 
     /// Deletes a key that has expired.
     pub fn expire(&mut self, key: &[u8]) {
-        let hash = self.keyspace.hash_of(key);
+        let hash = self.keyspace.hash_of(self.index, key);
         self.keyspace.before_expiry(self.index, hash, key);
         let Some(entry) = self.state().keys().remove(hash, key) else { return };
         let keyspace = &mut *self.keyspace;
@@ -300,7 +300,7 @@ impl Db<'_> {
     ) -> Found<'_> {
         self.drop_hidden(key);
         let index = self.index;
-        let hash = self.keyspace.hash_of(key);
+        let hash = self.keyspace.hash_of(self.index, key);
         self.keyspace.before_change(index, hash, key);
         if self.keyspace.compression.is_enabled() {
             self.keyspace.compression.note_write(index, hash, type_, &value);
@@ -322,7 +322,7 @@ impl Db<'_> {
     /// Gives a key this value, whether it exists or not (SET and all commands that store a result).
     pub fn set_value(&mut self, key: &[u8], type_: Type, value: NewValue<'_>, ttl: KeepTtl) {
         let index = self.index;
-        let hash = self.keyspace.hash_of(key);
+        let hash = self.keyspace.hash_of(self.index, key);
         self.keyspace.before_change(index, hash, key);
         if self.keyspace.compression.is_enabled() {
             self.keyspace.compression.note_write(index, hash, type_, &value);
@@ -373,7 +373,7 @@ impl Db<'_> {
 
     /// Sets or removes the expiry of a key. False if the key does not exist.
     pub fn set_expire(&mut self, key: &[u8], expire: Option<i64>) -> bool {
-        let hash = self.keyspace.hash_of(key);
+        let hash = self.keyspace.hash_of(self.index, key);
         self.keyspace.before_change(self.index, hash, key);
         let Some(mut found) = self.state().get_mut(hash, key) else { return false };
         found.set_expire(expire);
@@ -403,7 +403,7 @@ impl Db<'_> {
 
     /// Removes a key from the database and returns its entry.
     pub fn take(&mut self, key: &[u8]) -> Option<OwnedEntry> {
-        let hash = self.keyspace.hash_of(key);
+        let hash = self.keyspace.hash_of(self.index, key);
         self.keyspace.before_change(self.index, hash, key);
         self.state().keys().remove(hash, key)
     }
@@ -412,7 +412,7 @@ impl Db<'_> {
     pub fn put_back(&mut self, key: &[u8], entry: OwnedEntry) {
         self.drop_hidden(key);
         self.keyspace.note_type(&entry);
-        let hash = self.keyspace.hash_of(key);
+        let hash = self.keyspace.hash_of(self.index, key);
         self.keyspace.before_change(self.index, hash, key);
         if self.keyspace.garbage.retention.has_holds() {
             self.keyspace.garbage.retention.rename(entry.read().key(), key);
@@ -444,7 +444,7 @@ impl Db<'_> {
 
     #[cold]
     fn charge_holder(&mut self, key: &[u8]) {
-        let hash = self.keyspace.hash_of(key);
+        let hash = self.keyspace.hash_of(self.index, key);
         let Keyspace { dbs, garbage, .. } = &mut *self.keyspace;
         garbage.retention.close(key, || {
             match dbs[usize::from(self.index.0)].table().get(hash, key).map(EntryRef::value) {

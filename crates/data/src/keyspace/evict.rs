@@ -171,7 +171,7 @@ impl Keyspace {
     fn fill_pool(&mut self, policy: EvictionPolicy) -> bool {
         let mut any = false;
         let (now, keep) = (self.now, self.policy);
-        for (index, db) in self.occupied.of(&self.dbs) {
+        for (index, db) in self.occupied.evictable(&self.dbs, &self.exempt) {
             let eligible = if policy.volatile_only { db.expiring() } else { db.table().len() };
             if eligible == 0 {
                 continue;
@@ -201,7 +201,9 @@ impl Keyspace {
     /// Evicts the key that expires first: the index of what expires knows it.
     fn evict_soonest(&mut self) -> bool {
         let due = |(index, db): (usize, &DbState)| db.next_key_due().map(|at| (at, index));
-        let Some((_, index)) = self.occupied.of(&self.dbs).filter_map(due).min() else { return false };
+        let Some((_, index)) = self.occupied.evictable(&self.dbs, &self.exempt).filter_map(due).min() else {
+            return false;
+        };
         let Some(entry) = self.dbs[index].first_to_expire() else { return false };
         self.evict_pool.hold_key(entry.key());
         self.evict_chosen(DbIndex(index as u16))
@@ -214,7 +216,7 @@ impl Keyspace {
             let index = usize::from(self.occupied.0[(start + step) % count].0);
             let db = &self.dbs[index];
             let eligible = if volatile_only { db.expiring() } else { db.table().len() };
-            if eligible == 0 {
+            if eligible == 0 || self.exempt.contains(&DbIndex(index as u16)) {
                 continue;
             }
             for _ in 0..(db.table().len() / eligible).clamp(1, 64) * 4 {
@@ -235,6 +237,12 @@ impl Keyspace {
         let is_gone = self.db(db).evict(&key);
         self.evict_pool.key = key;
         is_gone
+    }
+
+    /// Sets the databases whose keys are never evicted, and forgets all candidates.
+    pub fn exempt_from_eviction(&mut self, dbs: impl Iterator<Item = DbIndex>) {
+        self.exempt = dbs.collect();
+        self.reset_eviction_pool();
     }
 
     /// Forgets all candidates: the policy changed, and scores of different policies do not compare.

@@ -394,7 +394,7 @@ impl Db<'_> {
     #[inline]
     pub fn invalidate_missing(&mut self, key: &[u8]) {
         if self.keyspace.leases.is_active() {
-            let hash = self.keyspace.hash_of(key);
+            let hash = self.keyspace.hash_of(self.index, key);
             self.keyspace.leases.invalidate(&mut self.keyspace.events, self.index, hash);
         }
     }
@@ -443,7 +443,7 @@ impl Db<'_> {
 
     /// Revokes the lease of a key and wakes its waiters. A stale copy remains.
     pub fn release_lease(&mut self, key: &[u8]) {
-        let hash = self.keyspace.hash_of(key);
+        let hash = self.keyspace.hash_of(self.index, key);
         self.keyspace.leases.end_lease(&mut self.keyspace.events, self.index, hash);
     }
 
@@ -469,7 +469,7 @@ impl Db<'_> {
     pub fn take_stale_copy(&mut self, key: &[u8]) -> Option<(OwnedEntry, MonoTime)> {
         let mut state = State::Missing;
         if self.record(key).is_some() {
-            let hash = self.keyspace.hash_of(key);
+            let hash = self.keyspace.hash_of(self.index, key);
             self.keyspace.leases.update(self.index, hash, |record| std::mem::swap(&mut record.state, &mut state));
         }
         self.invalidate_missing(key);
@@ -485,7 +485,7 @@ impl Db<'_> {
     }
 
     fn record(&self, key: &[u8]) -> Option<&Record> {
-        self.keyspace.leases.record(self.index, self.keyspace.hash_of(key), key)
+        self.keyspace.leases.record(self.index, self.keyspace.hash_of(self.index, key), key)
     }
 
     fn lease(&self, key: &[u8], now: MonoTime) -> Option<Lease> {
@@ -493,7 +493,7 @@ impl Db<'_> {
     }
 
     fn upsert(&mut self, key: &[u8], change: impl FnOnce(&mut Record)) {
-        let hash = self.keyspace.hash_of(key);
+        let hash = self.keyspace.hash_of(self.index, key);
         self.keyspace.leases.upsert(&mut self.keyspace.events, self.index, hash, key, change);
     }
 }

@@ -13,7 +13,7 @@ const AHEAD: usize = 8;
 pub struct LoadedKey {
     /// Its database.
     pub db: DbIndex,
-    /// Its hash, by the keyspace's seed.
+    /// The hash of its name, by the keyspace's seed.
     pub hash: u64,
     /// When it and its fields expire.
     pub expiries: Expiries,
@@ -43,7 +43,7 @@ pub enum OnExisting {
 impl Keyspace {
     /// As many databases as there are, without keys, that nobody sees yet.
     pub fn aside(&self) -> Aside {
-        Aside(self.dbs.iter().map(|_| DbState::new(self.hasher)).collect())
+        Aside(self.empty_databases())
     }
 
     /// Lets `fill` put keys into these databases instead of those that clients see. A cut goes on with the latter.
@@ -77,10 +77,11 @@ impl Keyspace {
         aside.0.into_iter().filter(|db| !db.table().is_empty()).for_each(|db| self.garbage.push_db(db));
     }
 
-    /// Gives a database an empty table with room, made on another thread, unless it has keys or is being saved.
+    /// Gives a database an empty table with room, made on another thread, unless it has keys, is being saved or is
+    /// pinned.
     pub fn adopt_table(&mut self, db: DbIndex, table: Table) {
         let state = &mut self.dbs[usize::from(db.0)];
-        if state.table().is_empty() && self.cut.is_none() {
+        if state.table().is_empty() && self.cut.is_none() && !self.pinned.contains(db.0) {
             state.adopt_table(table);
             self.occupied.insert(db);
         }
@@ -99,12 +100,12 @@ impl Keyspace {
     /// # Errors
     /// The first key that exists already, if that is refused; the keys after it are dropped.
     pub fn insert_loaded(&mut self, keys: Vec<LoadedKey>, on_existing: OnExisting) -> Result<(), (DbIndex, Vec<u8>)> {
-        let places: Vec<(DbIndex, u64)> = keys.iter().map(|key| (key.db, key.hash)).collect();
+        let places: Vec<(DbIndex, u64)> = keys.iter().map(|key| (key.db, self.hash_in(key.db, key.hash))).collect();
         for (index, key) in keys.into_iter().enumerate() {
             if let Some(&(db, hash)) = places.get(index + AHEAD) {
                 self.dbs[usize::from(db.0)].table().prefetch_bucket(hash);
             }
-            let LoadedKey { db, hash, expiries, entry } = key;
+            let (LoadedKey { expiries, entry, .. }, (db, hash)) = (key, places[index]);
             self.note_type(&entry);
             if let Some(state) = self.arrivals.db_for(hash, db) {
                 // Its slot is on its way to this server.

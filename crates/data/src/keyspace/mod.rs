@@ -24,6 +24,7 @@ pub mod load;
 pub mod lru;
 mod occupied;
 mod piece;
+mod pinned;
 mod released;
 pub mod retention;
 pub mod s3fifo;
@@ -52,6 +53,7 @@ use smallvec::SmallVec;
 
 use crate::base::account::Ledger;
 use crate::base::hash::{HashSeed, KeyHasher, KeyOrder};
+use crate::base::pinned::PinnedDatabases;
 use crate::base::rng::Rng;
 use crate::base::slot::Slot;
 use crate::base::time::UnixMillis;
@@ -160,6 +162,8 @@ pub struct Keyspace {
     /// The source of random choices.
     pub rng: Rng,
     pub(crate) evict_pool: evict::Pool,
+    /// `maxmemory-exempt-databases`.
+    exempt: Vec<DbIndex>,
     queues: s3fifo::Queues,
     /// The progress of moving entries out of nearly empty pages.
     pub defrag: defrag::Defrag,
@@ -177,6 +181,7 @@ pub struct Keyspace {
     arrivals: slot_import::Arrivals,
     seed: HashSeed,
     hasher: KeyHasher,
+    pinned: PinnedDatabases,
     known: KnownKey,
     /// The running walk that resets access bits, if any.
     access_walk: Option<access::Walk>,
@@ -191,7 +196,7 @@ impl Keyspace {
         let hash_seed = HashSeed::new(seed);
         let (hasher, ledger) = (KeyHasher::new(hash_seed, order), Ledger::default());
         Keyspace {
-            dbs: (0..databases).map(|_| DbState::new(hasher)).collect(),
+            dbs: (0..databases).map(|_| DbState::new(hasher, None)).collect(),
             occupied: occupied::Occupied::new(),
             now: UnixMillis(0),
             no_touch: false,
@@ -212,6 +217,7 @@ impl Keyspace {
             indexes: indexes::Indexes::default(),
             rng: Rng::new(seed ^ 0x5eed),
             evict_pool: evict::Pool::default(),
+            exempt: Vec::new(),
             queues: s3fifo::Queues::default(),
             defrag: defrag::Defrag::default(),
             compression: compression::Compression::new(ledger),
@@ -222,6 +228,7 @@ impl Keyspace {
             arrivals: slot_import::Arrivals::default(),
             seed: hash_seed,
             hasher,
+            pinned: PinnedDatabases::default(),
             known: KnownKey::default(),
             access_walk: None,
             changes_announced: 0,
@@ -246,7 +253,13 @@ impl Keyspace {
 
     /// The hash that decides the place of a key in its table.
     #[inline]
-    fn hash_of(&self, key: &[u8]) -> u64 {
+    fn hash_of(&self, db: DbIndex, key: &[u8]) -> u64 {
+        self.hash_in(db, self.hash_of_name(key))
+    }
+
+    /// The hash of a key in any database that is not pinned.
+    #[inline]
+    fn hash_of_name(&self, key: &[u8]) -> u64 {
         let KnownKey { address, len, hash } = self.known;
         if key.as_ptr().addr() == address && key.len() == len { hash } else { self.hasher.hash(key) }
     }
@@ -264,12 +277,12 @@ impl Keyspace {
         self.known = KnownKey::default();
     }
 
-    /// The slot of a key. Remembers the key's hash for the lookup that follows; see `know_key`. Only for a keyspace in
-    /// the order of slots.
+    /// The slot of a key in a database that is not pinned. Remembers the key's hash for the lookup that follows; see
+    /// `know_key`. Only for a keyspace in the order of slots.
     #[inline]
     pub fn slot_of(&mut self, key: &[u8]) -> Slot {
         debug_assert!(self.hasher.order() == KeyOrder::BySlot);
-        let hash = self.hash_of(key);
+        let hash = self.hash_of_name(key);
         self.know_key(key, hash);
         KeyHasher::slot_of(hash)
     }
@@ -297,7 +310,7 @@ impl Keyspace {
 
     /// The entry of a key even if it has expired. Deletes, counts and notes nothing.
     pub fn inspect(&self, index: DbIndex, key: &[u8]) -> Option<EntryRef<'_>> {
-        self.dbs.get(usize::from(index.0))?.table().get(self.hash_of(key), key)
+        self.dbs.get(usize::from(index.0))?.table().get(self.hash_of(index, key), key)
     }
 
     /// Number of hashes in one database that have expiring fields.
@@ -360,7 +373,7 @@ impl Keyspace {
             }
             let db = DbIndex(index as u16);
             // An empty database is replaced too: its table may still have the size for earlier keys.
-            let old = std::mem::replace(&mut self.dbs[index], DbState::new(self.hasher));
+            let old = std::mem::replace(&mut self.dbs[index], DbState::new(self.hasher, self.pinned.slot(db.0)));
             self.dbs[index].set_resizing(old.table().resizing);
             let keys = old.table().len();
             // Reported even if the database was empty, like `flushing` above: tracking clients are told of every flush.

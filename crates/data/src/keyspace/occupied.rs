@@ -34,6 +34,16 @@ impl Occupied {
     pub(super) fn of<'a>(&self, dbs: &'a [DbState]) -> impl Iterator<Item = (usize, &'a DbState)> {
         self.0.iter().map(move |db| (usize::from(db.0), &dbs[usize::from(db.0)]))
     }
+
+    /// As `of`, without the databases that are exempt from eviction.
+    #[inline]
+    pub(super) fn evictable<'a>(
+        &self,
+        dbs: &'a [DbState],
+        exempt: &[DbIndex],
+    ) -> impl Iterator<Item = (usize, &'a DbState)> {
+        self.of(dbs).filter(|(index, _)| !exempt.contains(&DbIndex(*index as u16)))
+    }
 }
 
 impl Keyspace {

@@ -143,7 +143,7 @@ impl Keyspace {
     pub(super) fn evict_from_queues(&mut self, samples: usize) -> bool {
         let mut grants = 0;
         for _ in 0..ROUNDS_MAX {
-            let keys = self.total_keys();
+            let keys: usize = self.occupied.evictable(&self.dbs, &self.exempt).map(|(_, db)| db.table().len()).sum();
             if keys == 0 {
                 return false;
             }
@@ -180,7 +180,7 @@ impl Keyspace {
     }
 
     fn sample_queues(&mut self, samples: usize) {
-        for (index, db) in self.occupied.of(&self.dbs).filter(|(_, db)| !db.table().is_empty()) {
+        for (index, db) in self.occupied.evictable(&self.dbs, &self.exempt).filter(|(_, db)| !db.table().is_empty()) {
             let place = self.evict_pool.next_place(index, db.table(), &mut self.rng);
             let queues = &mut self.queues;
             db.table().sample(place, samples, |entry| {

@@ -90,11 +90,11 @@ mod tests {
         assert_eq!(keyspace.slot_of(&key), Slot::of_key(&key));
         // A key is recognised by its address, not by its bytes.
         keyspace.know_key(&key, 5);
-        assert_eq!((keyspace.hash_of(&key), keyspace.hash_of(&key.clone())), (5, keyspace.hasher.hash(&key)));
-        assert_eq!((keyspace.hash_of(&other), keyspace.hash_of(&key[..3])), {
+        assert_eq!((keyspace.hash_of_name(&key), keyspace.hash_of_name(&key.clone())), (5, keyspace.hasher.hash(&key)));
+        assert_eq!((keyspace.hash_of_name(&other), keyspace.hash_of_name(&key[..3])), {
             (keyspace.hasher.hash(&other), keyspace.hasher.hash(b"{ta"))
         });
         keyspace.forget_key();
-        assert_eq!(keyspace.hash_of(&key), keyspace.hasher.hash(&key));
+        assert_eq!(keyspace.hash_of_name(&key), keyspace.hasher.hash(&key));
     }
 }

@@ -301,7 +301,7 @@ impl Keyspace {
     /// Does this key exist, and can it change without adding to the memory of the running snapshot?
     pub fn is_captured(&self, db: DbIndex, key: &[u8]) -> bool {
         let table = self.dbs[usize::from(db.0)].table();
-        table.is_taken(self.hash_of(key), key) && !self.garbage.retention.is_held(key)
+        table.is_taken(self.hash_of(db, key), key) && !self.garbage.retention.is_held(key)
     }
 
     /// Keeps the content of a database that is being emptied if the cut still needs it. Otherwise returns it.

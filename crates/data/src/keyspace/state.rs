@@ -80,8 +80,8 @@ impl DbState {
         entries.min(crate::storage::alloc::used_memory()) + self.table.capacity().1 + self.index_bytes()
     }
 
-    pub(super) fn new(hasher: KeyHasher) -> DbState {
-        DbState { table: Table::new(hasher), indexes: Indexes::default() }
+    pub(super) fn new(hasher: KeyHasher, pinned_slot: Option<Slot>) -> DbState {
+        DbState { table: Table::with_pinned_slot(hasher, pinned_slot), indexes: Indexes::default() }
     }
 
     /// The table, for reading.

@@ -4,7 +4,7 @@ use crate::base::log;
 use crate::cluster::Settings;
 use crate::config::AppendFsync;
 use crate::config::{Config, MaxmemoryPolicy, ShutdownFlags};
-use crate::keyspace::AccessPolicy;
+use crate::keyspace::{AccessPolicy, DbIndex};
 use crate::persistence::aof::{AofState, Trust};
 use crate::types::compression::Thresholds;
 
@@ -54,7 +54,8 @@ pub fn apply_config(server: &mut Server) {
     server.overload.users.set_limits(&config.user_limit, server.now.mono);
     let thresholds = if config.value_compression_eager { Thresholds::Lowered } else { Thresholds::Normal };
     server.keyspace.compression.configure(config.value_compression.then_some(thresholds));
-    server.keyspace.reset_eviction_pool();
+    server.keyspace.pin_databases(config.pinned_databases());
+    server.keyspace.exempt_from_eviction(config.maxmemory_exempt_databases.0.iter().copied().map(DbIndex));
     server.metrics.hotkeys.look_again();
     server.follow_memory_limits();
     server.follow_role();

@@ -3,7 +3,7 @@
 use super::segment::{CUT, SegmentPtr};
 use super::walk::hash_after;
 use super::{EntryRef, Table, prefetch, tag_of};
-use crate::base::hash::SLOT_BITS;
+use crate::base::hash::{KeyHasher, SLOT_BITS};
 use crate::base::slot::Slot;
 
 /// How many buckets ahead the processor is asked for entries.
@@ -15,9 +15,16 @@ pub fn first_hash_of(slot: Slot) -> u64 {
 }
 
 impl Table {
+    /// An empty table whose keys all belong to `pinned_slot`, if that is given.
+    pub fn with_pinned_slot(hasher: KeyHasher, pinned_slot: Option<Slot>) -> Table {
+        let mut table = Table::new(hasher);
+        table.pinned_slot = pinned_slot;
+        table
+    }
+
     /// A table like `other` as to cuts, so that keys can pass from one to the other without a look at each.
     pub fn like(other: &Table) -> Table {
-        let mut table = Table::new(other.hasher);
+        let mut table = Table::with_pinned_slot(other.hasher, other.pinned_slot);
         table.parity = other.parity;
         table
     }

@@ -1,0 +1,53 @@
+//! Pinned databases. A key's slot is the top of its hash, so pinning replaces those bits. Requests are hashed before
+//! their database is known, and the bits are therefore replaced at each lookup.
+
+use super::{DbIndex, DbState, Keyspace};
+use crate::base::hash::KeyHasher;
+use crate::base::pinned::PinnedDatabases;
+use crate::base::slot::Slot;
+
+impl Keyspace {
+    /// Applies `cluster-pinned-databases`. Only for a keyspace in the order of slots.
+    ///
+    /// # Panics
+    /// If the setting changes while there are keys.
+    pub fn pin_databases(&mut self, pinned: PinnedDatabases) {
+        if pinned != self.pinned {
+            assert_eq!(self.total_keys(), 0, "databases are pinned before keys are loaded");
+            self.pinned = pinned;
+            self.dbs = self.empty_databases();
+        }
+    }
+
+    /// The databases whose keys all belong to one slot.
+    #[inline]
+    pub fn pinned_databases(&self) -> PinnedDatabases {
+        self.pinned
+    }
+
+    /// The slot of all keys in `db`, if it is pinned.
+    #[inline]
+    pub fn pinned_slot(&self, db: DbIndex) -> Option<Slot> {
+        self.pinned.slot(db.0)
+    }
+
+    /// The slot of a key in `db`. Shard channels belong to no database, and use `Slot::of_key`.
+    #[inline]
+    pub fn slot_in(&self, db: DbIndex, key: &[u8]) -> Slot {
+        self.pinned.slot_in(db.0, key)
+    }
+
+    /// Converts the hash of a key's name to the key's hash in `db`.
+    #[inline]
+    pub(super) fn hash_in(&self, db: DbIndex, hash: u64) -> u64 {
+        if self.pinned.is_empty() {
+            return hash;
+        }
+        std::hint::cold_path();
+        self.pinned_slot(db).map_or(hash, |slot| KeyHasher::with_slot(hash, slot))
+    }
+
+    pub(super) fn empty_databases(&self) -> Vec<DbState> {
+        (0..self.dbs.len()).map(|db| DbState::new(self.hasher, self.pinned.slot(db as u16))).collect()
+    }
+}
