@@ -21,6 +21,7 @@ mod node;
 mod overload;
 mod pipelines;
 mod propagation;
+mod proxy;
 mod remote;
 mod resp;
 mod runner;

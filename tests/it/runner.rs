@@ -11,6 +11,7 @@
 //! > CLIENT KILL ID $b  `$b` is the number of that client's connection, in replies too
 //! !sockets ends: why        from here on in-process only (as from where the clock moves on)
 //! !sockets differs: why     the next reply is another over TCP
+//! !proxy ends: why          from here on not through the proxy port
 //! !reference ends: why      from here on not on the reference server
 //! !reference differs: why   the next reply is another there
 //! ```
@@ -143,9 +144,14 @@ impl TestNode {
         if let Some(&(_, index)) = self.clients.get(name) {
             return index;
         }
+        self.connect(name, 6379)
+    }
+
+    /// Connects a new client to this port.
+    pub fn connect(&mut self, name: &str, port: u16) -> ClientIndex {
         let connection = NewConnection {
             addr: format!("127.0.0.1:{}", 50_000 + self.clients.len()),
-            laddr: "127.0.0.1:6379".to_owned(),
+            laddr: format!("127.0.0.1:{port}"),
             is_loopback: true,
             ..NewConnection::default()
         };
@@ -334,7 +340,7 @@ pub fn check_with(config: &[(&str, &str)], transcript: &str) {
     check_everywhere(config, Proto::Resp2, transcript);
 }
 
-/// In-process without and with compression, then over TCP, then, if there is one, on the reference server.
+/// In-process without and with compression and through the proxy port, then over TCP, then, if there is one, on the reference server.
 fn check_everywhere(config: &[(&str, &str)], proto: Proto, transcript: &str) {
     let resp3 = [("client-default-resp", "3")];
     let local = if proto == Proto::Resp3 { [config, &resp3].concat() } else { config.to_vec() };
@@ -343,6 +349,7 @@ fn check_everywhere(config: &[(&str, &str)], proto: Proto, transcript: &str) {
         run(&mut TestNode::new(&local), transcript);
         let compressing = [("value-compression", "yes"), ("value-compression-eager", "yes")];
         run(&mut TestNode::new(&[&local[..], &compressing].concat()), transcript);
+        crate::proxy::check_standalone(&local, transcript);
     }
     if !uses_sockets {
         return;
@@ -377,6 +384,8 @@ fn check_everywhere(config: &[(&str, &str)], proto: Proto, transcript: &str) {
 pub enum Where {
     /// In a node without sockets.
     Process,
+    /// On the proxy port of a cluster of such nodes.
+    Proxy,
     /// On our program.
     Sockets,
     /// On a real server.
@@ -389,8 +398,9 @@ impl Where {
     fn is_meant(self, mark: &str) -> bool {
         match mark {
             "sockets" => self >= Where::Sockets,
+            "proxy" => self == Where::Proxy,
             "reference" => self == Where::Reference,
-            other => panic!("neither sockets nor reference: {other}"),
+            other => panic!("not proxy, sockets or reference: {other}"),
         }
     }
 }
@@ -486,7 +496,7 @@ fn has_replies(transcript: &str, place: Where) -> bool {
 fn lines_for(transcript: &str, place: Where) -> Vec<Line<'_>> {
     let is_end = |line: &Line<'_>| match line {
         Line::Mark { place: mark, word: "ends" } => place.is_meant(mark),
-        Line::Advance { .. } => place != Where::Process,
+        Line::Advance { .. } => place >= Where::Sockets,
         _ => false,
     };
     let mut found: Vec<_> = lines(transcript).collect();
@@ -524,7 +534,9 @@ pub fn run(target: &mut dyn Target, transcript: &str) {
             Line::Reply(expected) => {
                 let (client, request) = asked.take().unwrap_or_else(|| panic!("a reply without a request: {expected}"));
                 let got = target.reply(&client, expected);
-                if target.place() == Where::Reference && is_too_new(&request, got.as_deref()) {
+                if target.place() == Where::Reference && is_too_new(&request, got.as_deref())
+                    || target.place() == Where::Proxy && !crate::proxy::applies(&request, got.as_deref())
+                {
                     return;
                 }
                 compare(target, got, expected, &request, std::mem::take(&mut may_differ));

@@ -16,6 +16,7 @@ mod network;
 #[allow(dead_code)]
 mod node;
 mod open_slots;
+mod proxy;
 mod replicas;
 mod search;
 mod sentinels;

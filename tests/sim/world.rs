@@ -35,6 +35,7 @@ use crate::node::{self, EPOCH_US, TestHost};
 
 /// The port of clients; that of the bus is 10,000 more.
 pub const PORT: u16 = 6379;
+pub const PROXY_PORT: u16 = 7379;
 /// Microseconds after which an attempt to connect that nobody answers is given up.
 const CONNECT_US: u64 = 5_000_000;
 /// Microseconds between two SYNs of such an attempt.
@@ -418,16 +419,22 @@ impl World {
 
     /// Connects somebody outside to a node's port for clients. None if it is down.
     pub fn connect(&mut self, index: usize) -> Option<u64> {
+        self.connect_to(index, PORT)
+    }
+
+    pub fn connect_to(&mut self, index: usize, port: u16) -> Option<u64> {
         self.outside += 1;
         let outside = self.outside;
-        let client = self.accept_client(index, "192.168.0.1".parse().expect("an address"))?;
+        let client = self.accept_client(index, "192.168.0.1".parse().expect("an address"), port)?;
         self.network.establish(self.now_us, End::Outside(outside), client, PORT);
         Some(outside)
     }
 
     /// Adds a client that sends these bytes and whose socket never takes a reply.
     pub fn connect_without_reading(&mut self, index: usize, bytes: &[u8]) -> ClientId {
-        let Some(End::Client(_, client)) = self.accept_client(index, Ipv4Addr::LOCALHOST) else { panic!("a client") };
+        let Some(End::Client(_, client)) = self.accept_client(index, Ipv4Addr::LOCALHOST, PORT) else {
+            panic!("a client")
+        };
         self.with_node(index, |node| {
             let client_index = node.server.clients.index_of(client).expect("the client");
             node.receive(client_index, bytes);
@@ -585,7 +592,7 @@ impl World {
         let verdicts = (self.network.verdict(Some(from), target, port), self.network.verdict(target, Some(from), port));
         let accepted = match (target, verdicts) {
             (_, (Some(Verdict::Reject | Verdict::Refuse), _)) => None,
-            (Some(to), (None, None)) if port == PORT => self.accept_client(to, self.machines[from].ip),
+            (Some(to), (None, None)) if port == PORT => self.accept_client(to, self.machines[from].ip, PORT),
             (Some(to), (None, None)) => {
                 let addresses = self.addresses(to, from);
                 self.counted_for(to, |node| node.accept_link(addresses)).flatten().map(|link| End::Link(to, link))
@@ -601,10 +608,10 @@ impl World {
         self.network.establish(self.now_us, End::Link(from, link), end, port);
     }
 
-    fn accept_client(&mut self, index: usize, peer: Ipv4Addr) -> Option<End> {
+    fn accept_client(&mut self, index: usize, peer: Ipv4Addr, port: u16) -> Option<End> {
         let connection = NewConnection {
             addr: format!("{peer}:{}", 30_000 + self.sequence % 30_000),
-            laddr: format!("{}:{PORT}", self.machines[index].ip),
+            laddr: format!("{}:{port}", self.machines[index].ip),
             is_loopback: true,
             ..NewConnection::default()
         };

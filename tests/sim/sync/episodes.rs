@@ -275,6 +275,10 @@ impl Episode {
 
 /// Runs the episode of a seed, in a cluster or under Sentinel.
 pub fn run(seed: u64, is_cluster: bool) -> Result<(), String> {
+    run_with(seed, is_cluster, |_| {})
+}
+
+fn run_with(seed: u64, is_cluster: bool, prepare: fn(&mut Scene)) -> Result<(), String> {
     let files = [Files::Aof, Files::None, Files::Aof, Files::Rdb, Files::Aof][seed as usize % 5];
     let (replicas, focus) = (if seed.is_multiple_of(3) { 2 } else { 1 }, (seed / 15) as usize % 3);
     let scene =
@@ -289,6 +293,7 @@ pub fn run(seed: u64, is_cluster: bool) -> Result<(), String> {
         has_amnesia: false,
         reshard: None,
     };
+    prepare(&mut episode.scene);
     // In two of seven episodes, a replica may not be promoted, and its master soon loses its data.
     let has_fixed_replica = matches!(seed % 7, 0 | 2);
     if has_fixed_replica {
@@ -323,6 +328,13 @@ pub fn run(seed: u64, is_cluster: bool) -> Result<(), String> {
 #[test]
 fn a_cluster_stays_linearizable_under_overlapping_faults() {
     crate::each_of_seeds(120, |seed| run(seed, true).unwrap_or_else(|why| panic!("{why}")));
+}
+
+#[test]
+fn the_proxy_port_stays_linearizable_under_overlapping_faults() {
+    crate::each_of_seeds(60, |seed| {
+        run_with(seed, true, |scene| scene.load.use_proxy_port(&mut scene.world)).unwrap_or_else(|why| panic!("{why}"))
+    });
 }
 
 #[test]

@@ -3,12 +3,12 @@
 //! The final list gives the order of the writes, and every reply names a prefix of it, so the check takes no search: a history is
 //! linearizable exactly if every reply matches that list, and no operation is ordered before one that ended before it began.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 use russet::resp::client::Reply;
 
 use crate::request;
-use crate::world::World;
+use crate::world::{PORT, PROXY_PORT, World};
 
 /// Microseconds after which a client gives up on a reply.
 const TIMEOUT_US: u64 = 4_000_000;
@@ -43,12 +43,23 @@ struct Client {
     next_us: u64,
 }
 
+/// A client of the proxy port that writes to all lists without waiting for replies.
+#[derive(Default)]
+struct Pipeline {
+    connection: Option<u64>,
+    pending: VecDeque<usize>,
+    /// The length of each list after the last acknowledged write.
+    lengths: BTreeMap<usize, usize>,
+}
+
 /// A write appends its own index in `operations`.
 pub struct Load {
     keys: &'static [&'static str],
     /// Clients connect to the nodes below this index.
     servers: usize,
     clients: Vec<Client>,
+    port: u16,
+    pipelines: Vec<Pipeline>,
     pub operations: Vec<Operation>,
     /// The longest pause of a client between two operations.
     pub pause_us: u64,
@@ -67,7 +78,7 @@ impl Load {
             next_us: 0,
         };
         let clients = (0..keys.len()).map(|key| client(key, 2)).chain([client(focus, 1), client(focus, 0)]).collect();
-        Load { keys, servers, clients, operations: Vec::new(), pause_us: 150_000 }
+        Load { keys, servers, clients, port: PORT, pipelines: Vec::new(), operations: Vec::new(), pause_us: 150_000 }
     }
 
     pub fn run_for(&mut self, world: &mut World, ms: u64) {
@@ -79,6 +90,9 @@ impl Load {
             for index in 0..self.clients.len() {
                 self.take_replies(world, index);
                 self.send_next(world, index);
+            }
+            for index in 0..self.pipelines.len() {
+                self.advance_pipeline(world, index);
             }
             is_so(world)
         })
@@ -96,6 +110,13 @@ impl Load {
             pending: None,
             next_us: 0,
         });
+    }
+
+    /// Moves all clients to the proxy port of random nodes, and adds two that pipeline.
+    pub fn use_proxy_port(&mut self, world: &mut World) {
+        self.port = PROXY_PORT;
+        self.clients.iter_mut().for_each(|client| client.move_to(world, None, self.servers));
+        self.pipelines.resize_with(2, Pipeline::default);
     }
 
     /// Disconnects all clients. Their pending operations stay unknown.
@@ -178,9 +199,52 @@ impl Load {
         (client.pending, client.is_asking) = (None, false);
         if let Some(line) = redirect.filter(|_| !matches!(operation.outcome, Outcome::Saw(..))) {
             let is_redirect = line.starts_with("MOVED") || line.starts_with("ASK");
+            assert!(!is_redirect || self.port == PORT, "the proxy port has answered {line}");
             let node = line.split([' ', ':']).nth(2).filter(|_| is_redirect).and_then(|host| world.find(host));
             client.move_to(world, node, self.servers);
             client.is_asking = line.starts_with("ASK");
+        }
+    }
+
+    fn advance_pipeline(&mut self, world: &mut World, index: usize) {
+        let (pipeline, node) = (&mut self.pipelines[index], world.rng.below(self.servers as u64) as usize);
+        let Some(connection) = pipeline.connection else {
+            return pipeline.connection = world.connect_to(node, self.port);
+        };
+        while let Some(inbox) = world.inboxes.get_mut(&connection)
+            && let Some((reply, length)) = Reply::parse(inbox).expect("RESP")
+        {
+            inbox.drain(..length);
+            let number = pipeline.pending.pop_front().expect("a request for each reply");
+            let operation = &mut self.operations[number];
+            (operation.answered_us, operation.outcome) = (world.now_us, outcome_of(&reply, number, true));
+            if let Outcome::Saw(length, _) = operation.outcome {
+                assert!(
+                    pipeline.lengths.insert(operation.key, length) < Some(length),
+                    "{operation:?} has overtaken a write"
+                );
+            }
+        }
+        let waited_us = pipeline.pending.front().map_or(0, |&number| world.now_us - self.operations[number].sent_us);
+        if world.hung_up.contains(&connection) || waited_us > TIMEOUT_US {
+            world.leave(connection);
+            *pipeline = Pipeline::default();
+            return;
+        }
+        // Most requests follow others that are still unanswered.
+        let (key, rarity) =
+            (world.rng.below(self.keys.len() as u64) as usize, if pipeline.pending.is_empty() { 30 } else { 3 });
+        for _ in 0..if pipeline.pending.len() < 12 && world.rng.below(rarity) == 0 { 2 } else { 0 } {
+            let number = self.operations.len();
+            world.send(connection, &request(&["RPUSH", self.keys[key], &number.to_string()]));
+            pipeline.pending.push_back(number);
+            self.operations.push(Operation {
+                key,
+                is_write: true,
+                sent_us: world.now_us,
+                answered_us: 0,
+                outcome: Outcome::Unknown,
+            });
         }
     }
 
@@ -192,7 +256,7 @@ impl Load {
         // Outside a cluster a replica would serve a read, and replicas promise nothing.
         let is_replica =
             world.node(client.node).is_some_and(|node| node.server.cluster.is_none() && node.server.is_replica());
-        client.connection = client.connection.or_else(|| world.connect(client.node));
+        client.connection = client.connection.or_else(|| world.connect_to(client.node, self.port));
         let Some(connection) = client.connection.filter(|_| !is_replica) else {
             return client.move_to(world, None, self.servers);
         };

@@ -37,6 +37,8 @@ pub enum Account {
     LazyFree,
     /// Values that are being compressed, samples for dictionaries, and the queues of keys.
     Compression,
+    /// The links of the proxy port, and its requests and replies in flight.
+    Proxy,
 }
 
 /// The charged bytes of each account. Clones share the counters.
@@ -53,7 +55,7 @@ pub struct Charge {
 
 impl Account {
     /// All accounts, in the order of their discriminants.
-    pub const ALL: [Account; 14] = [
+    pub const ALL: [Account; 15] = [
         Account::Snapshots,
         Account::Replication,
         Account::Aof,
@@ -68,6 +70,7 @@ impl Account {
         Account::Http,
         Account::LazyFree,
         Account::Compression,
+        Account::Proxy,
     ];
 
     /// The name in INFO, MEMORY STATS and metrics.
@@ -87,6 +90,7 @@ impl Account {
             Account::Http => "http",
             Account::LazyFree => "lazy_free",
             Account::Compression => "compression",
+            Account::Proxy => "proxy",
         }
     }
 }

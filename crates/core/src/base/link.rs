@@ -15,6 +15,8 @@ pub enum LinkOwner {
     Slots,
     /// Search requests to the master at the other end.
     Search,
+    /// Requests that the proxy port forwards to the master at the other end.
+    Proxy,
 }
 
 /// A connection between servers. Its owner numbers its links, the ones that it asks for and the ones that it accepts.

@@ -7,7 +7,7 @@ use crate::storage::compressed::CompressedRef;
 use super::output::{LongReply, Mark, Output, SHARE_MIN, SLICE_BYTES};
 
 /// The protocol version of a connection.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Proto {
     #[default]
     Resp2,

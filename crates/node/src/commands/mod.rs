@@ -16,6 +16,7 @@ mod help;
 pub mod hyperloglog;
 pub mod json;
 pub mod list;
+pub mod proxy;
 pub mod pubsub;
 pub mod replication;
 pub mod scripting;
@@ -52,6 +53,7 @@ pub const FAMILIES: &[&[Command]] = &[
     json::scalar::COMMANDS,
     json::set::COMMANDS,
     list::COMMANDS,
+    proxy::COMMANDS,
     pubsub::COMMANDS,
     replication::COMMANDS,
     scripting::COMMANDS,

@@ -5,6 +5,7 @@ use crate::base::glob::{self, Case};
 use crate::pubsub::{Kind, Pubsub};
 use crate::sentinel::{HELLO_CHANNEL, QUORUM_PREFIX};
 use crate::server::client::messages;
+use crate::server::proxy::is_relayed;
 use crate::server::{ClientFlags, ClientId, Clients, Command, CommandResult, Handler, Outcome, ServerContext};
 use crate::spec::*;
 
@@ -336,7 +337,7 @@ fn subscribe_to(cx: &mut ServerContext<'_>, kind: Kind, label: &[u8]) -> Command
         let is_new = subscriptions.insert(kind, name);
         let total = subscriptions.count_like(kind);
         client.flags = client.flags.or(ClientFlags::PUBSUB);
-        if is_new {
+        if is_new && !(client.flags.has(ClientFlags::PROXY) && is_relayed(kind, name)) {
             cx.server.pubsub.subscribe(kind, name, id.0);
         }
         confirm(cx, label, Some(name), total);
@@ -351,6 +352,9 @@ fn unsubscribe_from(cx: &mut ServerContext<'_>, kind: Kind, label: &[u8]) -> Com
         cx.client().subscriptions.iter_mut().flat_map(|all| all.of(kind).iter().cloned()).collect()
     };
     for name in &named {
+        if let Some(index) = cx.server.clients.index_of(cx.client) {
+            cx.server.proxy.unsubscribe(index, kind, name);
+        }
         let total = forget(&mut cx.server.clients, &mut cx.server.pubsub, cx.client, kind, name);
         confirm(cx, label, Some(name), total);
     }

@@ -478,9 +478,10 @@ pub(super) const ROLE: Command = Command {
 };
 
 fn role(cx: &mut ServerContext<'_>) -> CommandResult {
+    let is_direct = !cx.client().flags.has(ClientFlags::PROXY);
     let (offset, replication) = (cx.server.repl_offset().0 as i64, &cx.server.replication);
     let reply = &mut cx.reply;
-    if let Some(master) = &replication.master {
+    if let Some(master) = replication.master.as_ref().filter(|_| is_direct) {
         reply.array(5);
         reply.bulk(b"slave");
         reply.bulk(master.host.as_bytes());
@@ -492,7 +493,7 @@ fn role(cx: &mut ServerContext<'_>) -> CommandResult {
     reply.array(3);
     reply.bulk(b"master");
     reply.int(offset);
-    let online = replication.replicas.iter().filter(|(_, replica)| replica.is_online());
+    let online = replication.replicas.iter().filter(|(_, replica)| is_direct && replica.is_online());
     let online: Vec<_> = online.collect();
     reply.array(online.len());
     for (client, replica) in online {

@@ -68,6 +68,11 @@ impl Node {
         if let Some(at) = server.overload.users.poll_timeout() {
             wait = wait.min(at.since(now));
         }
+        if server.proxy.is_active()
+            && let Some(at) = server.proxy.poll_timeout()
+        {
+            wait = wait.min(at.since(now));
+        }
         if let Some(at) = self.cluster_wakes_at() {
             wait = wait.min(at.since(now));
         }
@@ -243,6 +248,7 @@ impl Node {
         repair::cron(&mut self.server);
         export::cron(&mut self.server);
         search::cron(&mut self.server);
+        self.with_proxy(|proxy, view| proxy.cron(view));
         let server = &mut self.server;
         server.stats.eventloop_duration_cron_sum_us += server.host.mono_us().saturating_sub(start);
     }
@@ -264,7 +270,11 @@ impl Node {
             let Some(client) = server.clients.at(index) else { continue };
             // Pushed messages count too, although the client sends nothing.
             server.overload.users.charge(client, now);
-            let spared = ClientFlags::BLOCKED.or(ClientFlags::DELAYED).or(ClientFlags::MONITOR).or(ClientFlags::PEER);
+            let spared = ClientFlags::BLOCKED
+                .or(ClientFlags::DELAYED)
+                .or(ClientFlags::MONITOR)
+                .or(ClientFlags::PEER)
+                .or(ClientFlags::PROXY_LINK);
             let output = client.out.len() + client.detached_bytes();
             let reset_ms = server.debug.replybuffer_peak_reset_ms;
             if server.debug.replybuffer_resizing
@@ -277,6 +287,7 @@ impl Node {
             if timeout > 0
                 && !client.flags.has(spared)
                 && client.queued.is_none()
+                && server.proxy.busy_session(index).is_none()
                 && !client.is_gone()
                 && !client.is_subscriber()
                 && now.since(client.last_interaction) / 1_000_000 > timeout

@@ -66,6 +66,7 @@ impl Node {
         let event = master::forget(&mut ReplicationContext::of(server), id);
         commit::route(server, event);
         import::client_gone(server, id);
+        server.proxy.remove_client(index, id);
         server.monitors.retain(|&monitor| monitor != id);
         server.waiters.postponed.remove(&id);
         let Some(mut client) = server.clients.remove(id) else { return };
@@ -155,6 +156,8 @@ impl Node {
         let flags = client.flags;
         if flags.has(ClientFlags::CLOSING) {
             false
+        } else if let Some(session) = server.proxy.busy_session(index) {
+            !session.needs_client()
         } else if let Some(blocked) = &client.blocked {
             !blocked.block.timeout_reply.may_end_early()
         } else if flags.has(ClientFlags::PAUSED) {

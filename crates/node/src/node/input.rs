@@ -678,6 +678,10 @@ impl Node {
         let Some(client) = self.server.clients.at(index) else { return };
         log_closing(client, &error.to_string());
         client.flags = client.flags.or(ClientFlags::PROTOCOL_ERROR);
+        if let Some(session) = self.server.proxy.session(index).filter(|session| !session.is_idle()) {
+            session.protocol_error = Some(error.to_string());
+            return;
+        }
         let id = client.id;
         crate::dispatch::write_error(&mut self.server, index, &error.to_string());
         self.server.close_client(id, true);

@@ -6,6 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 use crate::base::link::{LinkEnd, LinkId, LinkOwner};
 use crate::base::time::Now;
 use crate::cluster::Cluster;
+use crate::server::proxy::{Proxy, View};
 use crate::service::cluster::migrate;
 use crate::service::replication::replica;
 use crate::service::search;
@@ -34,6 +35,7 @@ impl Node {
             LinkOwner::Sentinel => self.sentinel_link_opened(link, addresses),
             LinkOwner::Migration => migrate::link_opened(&mut self.server, link.number),
             LinkOwner::Slots => export::link_opened(&mut MigrationContext::of(&mut self.server), link.number),
+            LinkOwner::Proxy => self.server.proxy.handle_opened(link.number),
             LinkOwner::Search => search::links::opened(&mut self.server.search, &mut self.server.actions, link.number),
         }
     }
@@ -52,6 +54,7 @@ impl Node {
             (LinkOwner::Migration, _) => {
                 migrate::link_sent(&mut self.server.migrations, self.server.now.mono, link.number)
             }
+            (LinkOwner::Proxy, _) => self.server.proxy.handle_sent(link.number, bytes),
             (LinkOwner::Slots, _) => export::link_sent(&mut self.server, link.number, bytes),
             _ => {}
         }
@@ -65,6 +68,7 @@ impl Node {
             LinkOwner::Sentinel => self.with_sentinel(|sentinel, now| sentinel.handle_received(now, link, bytes)),
             LinkOwner::Migration => migrate::link_received(&mut self.server, link.number, bytes),
             LinkOwner::Slots => export::link_received(&mut self.server, link.number, bytes),
+            LinkOwner::Proxy => self.with_proxy(|proxy, view| proxy.handle_received(view, link.number, bytes)),
             LinkOwner::Search => search::links::received(&mut SearchContext::of(&mut self.server), link.number, bytes),
         }
     }
@@ -77,6 +81,7 @@ impl Node {
             LinkOwner::Sentinel => self.with_sentinel(|sentinel, now| sentinel.handle_closed(now, link, end)),
             LinkOwner::Migration => migrate::link_closed(&mut self.server, link.number, end),
             LinkOwner::Slots => export::link_closed(&mut self.server, link.number, end),
+            LinkOwner::Proxy => self.with_proxy(|proxy, view| proxy.handle_closed(view, link.number)),
             LinkOwner::Search => search::links::closed(&mut self.server.search, link.number),
         }
     }
@@ -87,6 +92,15 @@ impl Node {
         let link = self.cluster_of_now()?.accept_link(now, addresses.peer, addresses.local);
         self.apply_cluster_outputs();
         Some(link)
+    }
+
+    pub(super) fn with_proxy(&mut self, handle: impl FnOnce(&mut Proxy, View<'_>)) {
+        let server = &mut self.server;
+        if let Some(view) =
+            View::of(server.cluster.as_deref(), &server.config, server.now).filter(|_| server.proxy.is_active())
+        {
+            handle(&mut server.proxy, view);
+        }
     }
 
     fn with_cluster(&mut self, handle: impl FnOnce(&mut Cluster, Now)) {
@@ -102,7 +116,7 @@ impl Node {
         match link.owner {
             LinkOwner::Master => replica::takes_from(&self.server, link),
             LinkOwner::Slots => import_redis::takes_from(&self.server, link.number),
-            LinkOwner::Bus | LinkOwner::Sentinel | LinkOwner::Migration | LinkOwner::Search => true,
+            LinkOwner::Bus | LinkOwner::Sentinel | LinkOwner::Migration | LinkOwner::Search | LinkOwner::Proxy => true,
         }
     }
 }

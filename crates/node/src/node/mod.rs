@@ -40,6 +40,7 @@ use crate::server::apply::apply_config;
 use crate::server::client::tracking;
 use crate::server::client::wake::{self, wake_found, wake_freed};
 use crate::server::metrics::Metrics;
+use crate::server::proxy::Proxy;
 use crate::server::{
     Action, Blocking, Client, ClientFlags, ClientId, ClientIndex, Clients, CommandTable, DebugSwitches, Eviction,
     Identity, Pause, Propagation, Server, ShutdownRequest, Stats, permission,
@@ -121,6 +122,7 @@ impl Node {
         let keyspace = Keyspace::new(databases as usize, hash_seed, order);
         let commands = CommandTable::new(commands::FAMILIES);
         let mut server = Server {
+            proxy: Proxy::new(keyspace.ledger()),
             keyspace,
             tracking: Tracking::new(seed ^ 0x7ac4),
             acl: Acl::new(permission::catalog(&commands)),
@@ -228,6 +230,15 @@ impl Node {
         if connection.is_handshaking {
             flags = flags.or(ClientFlags::TLS);
         }
+        let proxy_ports = [server.config.proxy_port, server.config.tls_proxy_port];
+        let proxy_address = connection
+            .laddr
+            .parse::<SocketAddr>()
+            .ok()
+            .filter(|laddr| server.cluster.is_some() && laddr.port() != 0 && proxy_ports.contains(&laddr.port()));
+        if proxy_address.is_some() {
+            flags = flags.or(ClientFlags::PROXY);
+        }
         let proto =
             if server.config.client_default_resp == 3 { crate::resp::Proto::Resp3 } else { crate::resp::Proto::Resp2 };
         let mut client = Client {
@@ -242,7 +253,11 @@ impl Node {
             ..Client::default()
         };
         server.overload.users.assign(&mut client, server.now.mono);
-        Ok(server.clients.add(client))
+        let (id, index) = server.clients.add(client);
+        if let Some(address) = proxy_address {
+            server.proxy.add_client(index, id, address.ip().to_string());
+        }
+        Ok((id, index))
     }
 
     /// Reseeds the generators whose output clients see (ids, RANDOMKEY), so that it does not reveal the seed of the hash function.

@@ -2,6 +2,7 @@
 //! through the steps and does the work that needs sockets.
 
 use crate::dispatch::sliced;
+use crate::service::proxy;
 
 use super::Node;
 
@@ -56,6 +57,9 @@ impl Turn {
         (task, self.0) = match self.0 {
             Step::Execute => {
                 node.resume_input();
+                if node.server.proxy.is_active() {
+                    proxy::run(&mut node.server);
+                }
                 (TurnStep::Ended("command"), Step::Background)
             }
             Step::Background => {
@@ -73,6 +77,9 @@ impl Turn {
                 }
                 let name = if node.server.slot_moves.is_quiet() { OTHER } else { "slot-migration" };
                 node.propagate_timed(ended);
+                if node.server.proxy.is_active() {
+                    node.server.proxy.flush(&mut node.server.actions);
+                }
                 (TurnStep::Ended(name), Step::Write)
             }
             Step::Write => (TurnStep::Write, Step::Act),

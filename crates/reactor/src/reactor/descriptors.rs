@@ -25,6 +25,11 @@ pub(super) fn admits_link(server: &Server, links: usize) -> bool {
     links < reserved_links(server) || fits(server, links + 1)
 }
 
+/// Is there a descriptor for another link of the proxy port, without using those of the bus?
+pub(super) fn admits_proxy_link(server: &Server, links: usize) -> bool {
+    fits(server, links + reserved_links(server) + 1)
+}
+
 /// Two bus links per peer are reserved even while the peer is down.
 fn reserved_links(server: &Server) -> usize {
     server.cluster.as_ref().map_or(0, |cluster| 2 * (cluster.nodes().len() - 1) + SPARE_LINKS)

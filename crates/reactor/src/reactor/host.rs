@@ -166,13 +166,12 @@ impl RealHost {
     fn listen(&mut self, kind: Kind, config: &Config) -> io::Result<()> {
         let mut changes = self.changes.borrow_mut();
         changes.has_new_listeners = true;
-        let port = |kind: Kind| if kind == Kind::Tls { config.tls_port } else { config.port };
         // Listeners on the wanted port are closed first: those of this kind, because a wide address overlaps a narrow
         // one, and those of the other kind if they are about to leave the port.
         let leaves = |listener: &Listener| {
             matches!(listener.kind(), Kind::Tcp | Kind::Tls)
-                && listener.port() == port(kind)
-                && (listener.kind() == kind || port(listener.kind()) != port(kind))
+                && kind.ports(config).contains(&listener.port())
+                && (listener.kind() == kind || !listener.kind().ports(config).contains(&listener.port()))
         };
         changes.listeners.retain(|listener| !leaves(listener));
         let made = listener::listen(kind, config)?;

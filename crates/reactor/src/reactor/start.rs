@@ -377,7 +377,11 @@ fn open_sockets(
     for (port, kind, name) in
         [(config.port, Kind::Tcp, "tcp"), (config.tls_port, Kind::Tls, "tls"), (bus_port, Kind::Bus, "cluster bus")]
     {
-        let failed = || StartError::logged(&format!("Failed listening on port {port} ({name}), aborting."));
+        let ports = match kind.ports(config) {
+            [_, proxy] if proxy != 0 && kind != Kind::Bus => format!("{port} or {proxy}"),
+            _ => port.to_string(),
+        };
+        let failed = || StartError::logged(&format!("Failed listening on port {ports} ({name}), aborting."));
         let found = listener::listen(kind, config).map_err(|_| failed())?;
         // With an empty `bind` the server may still listen on a Unix socket.
         if port != 0 && found.is_empty() && !config.bind.0.is_empty() {

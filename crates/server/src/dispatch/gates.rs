@@ -11,7 +11,9 @@ use crate::server::client::tracking;
 use crate::server::{Action, Client, ClientFlags, ClientIndex, Clients, CommandId, CommandTable, Server, permission};
 use crate::spec::{CommandInfo, Flags};
 
-use super::{backpressure, deliver, memory, migration_gates, redirect, script, sync_replication_gate};
+use super::{
+    backpressure, deliver, memory, migration_gates, proxy, proxy_link, redirect, script, sync_replication_gate,
+};
 
 /// The result of the gates.
 pub(super) enum Verdict {
@@ -25,6 +27,8 @@ pub(super) enum Verdict {
     Stop,
     /// The client is another master whose slots come here.
     Import,
+    /// The proxy port forwards the request.
+    Forward,
     /// Send this error to the client.
     Refuse(CommandError),
     /// This node of the cluster does not serve the request.
@@ -32,7 +36,7 @@ pub(super) enum Verdict {
 }
 
 /// Commands that run at once in MULTI.
-const NEVER_QUEUED: [&str; 6] = ["exec", "discard", "multi", "watch", "quit", "reset"];
+pub(super) const NEVER_QUEUED: [&str; 6] = ["exec", "discard", "multi", "watch", "quit", "reset"];
 
 /// Passes a request through all gates.
 #[inline]
@@ -70,7 +74,9 @@ fn is_usual(server: &Server, index: ClientIndex, info: &CommandInfo) -> bool {
         .or(ClientFlags::REPLICA)
         .or(ClientFlags::SLOT_SOURCE)
         .or(ClientFlags::SLOT_TARGET)
-        .or(ClientFlags::ASKING);
+        .or(ClientFlags::ASKING)
+        .or(ClientFlags::PROXY)
+        .or(ClientFlags::PROXY_GUARDED);
     let Some(client) = server.clients.get_at(index) else { return false };
     client.flags.of(LOOKED_AT) == ClientFlags::AUTHENTICATED
         && client.subscriptions.is_none()
@@ -89,7 +95,7 @@ fn check_each(server: &mut Server, index: ClientIndex, id: CommandId, argv: &[&[
     let info = server.commands.entry(id).info();
     let Some(client) = server.clients.at(index) else { return Verdict::Stop };
     let in_multi = client.flags.has(ClientFlags::MULTI);
-    let is_restricted = client.flags.has(ClientFlags::RESTRICTED);
+    let flags = client.flags;
     let needs_authentication = needs_authentication(client, info);
     if client.flags.has(ClientFlags::REPLICA) && !matches!(info.name, "replconf" | "psync" | "sync") {
         return reject_replica(&mut server.clients, &mut server.actions, &server.commands, index, id);
@@ -108,12 +114,37 @@ fn check_each(server: &mut Server, index: ClientIndex, id: CommandId, argv: &[&[
     {
         return Verdict::Refuse(error);
     }
-    if is_restricted {
+    if flags.has(ClientFlags::RESTRICTED)
+        && !(flags.has(ClientFlags::PROXY_LINK) && proxy_link::is_exempt_from_acl(server.commands.entry(id)))
+    {
+        // A refusal that is postponed would be logged twice.
+        if server.proxy.busy_session(index).is_some()
+            && permission::check(server, index, id, argv).is_err()
+            && server.proxy.postpones(index)
+        {
+            return Verdict::Postpone;
+        }
         let context = if in_multi { Context::Multi } else { Context::Toplevel };
         if let Some(error) = not_permitted(server, index, id, argv, context) {
             return Verdict::Refuse(error);
         }
     }
+    if flags.has(ClientFlags::PROXY) {
+        return proxy::check(server, index, id, argv);
+    }
+    match check_state(server, index, id, argv) {
+        Verdict::Pass if flags.has(ClientFlags::PROXY_GUARDED) => {
+            proxy_link::check(server, index, id, argv).map_or(Verdict::Pass, Verdict::Refuse)
+        }
+        verdict => verdict,
+    }
+}
+
+/// The gates that depend on the state of this server.
+#[inline(always)]
+pub(super) fn check_state(server: &mut Server, index: ClientIndex, id: CommandId, argv: &[&[u8]]) -> Verdict {
+    let info = server.commands.entry(id).info();
+    let in_multi = server.clients.get_at(index).is_some_and(|client| client.flags.has(ClientFlags::MULTI));
     if server.is_recovering()
         && (lacks_flag(server, index, info, Flags::LOADING) || sync_replication_gate::is_unflagged(server, id))
     {
@@ -424,7 +455,7 @@ pub fn is_busy(kind: Kind) -> CommandError {
 
 /// The error for a command that a RESP2 subscriber may not send, because it reads messages and not replies.
 #[inline]
-fn only_subscriptions(client: &Client, name: &str) -> Option<CommandError> {
+pub(super) fn only_subscriptions(client: &Client, name: &str) -> Option<CommandError> {
     const ALLOWED: [&str; 9] = [
         "subscribe",
         "unsubscribe",

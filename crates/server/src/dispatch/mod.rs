@@ -8,6 +8,8 @@ pub mod deliver;
 pub mod gates;
 pub mod memory;
 mod migration_gates;
+mod proxy;
+mod proxy_link;
 pub mod redirect;
 pub mod script;
 pub mod script_libraries;
@@ -31,6 +33,7 @@ use crate::server::table::CommandEntry;
 use crate::server::{Action, ClientFlags, ClientIndex, Clients, CommandId, CommandTable, Server, ShutdownRequest};
 use crate::spec::Flags;
 use crate::storage::alloc::good_size;
+use gates::Verdict;
 
 /// What the connection does after a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -70,29 +73,19 @@ fn execute(server: &mut Server, index: ClientIndex, argv: &[&[u8]], bigs: &[BigA
         Err(_) if is_other_protocol(argv[0]) => {
             return Dispatched::Done(close_intruder(&mut server.clients, &mut server.actions, index));
         }
-        Err(error) => {
-            reject(server, index, None, &error);
-            return Dispatched::Done(Flow::Next);
-        }
+        Err(error) => return refuse(server, index, None, argv, Verdict::Refuse(error)),
     };
     if let Err(error) = check_arity(server, id, argv) {
-        reject(server, index, Some(id), &error);
-        return Dispatched::Done(Flow::Next);
+        return refuse(server, index, Some(id), argv, Verdict::Refuse(error));
     }
     match gates::check(server, index, id, server.commands.entry(id).info(), argv) {
-        gates::Verdict::Pass => {}
-        gates::Verdict::Queue => return Dispatched::Done(queue(&mut server.clients, index, id, argv)),
-        gates::Verdict::Postpone => return Dispatched::Done(Flow::Postpone),
-        gates::Verdict::Stop => return Dispatched::Done(Flow::Stop),
-        gates::Verdict::Import => return Dispatched::Import(id),
-        gates::Verdict::Refuse(error) => {
-            reject(server, index, Some(id), &error);
-            return Dispatched::Done(Flow::Next);
-        }
-        gates::Verdict::Redirect(refusal) => {
-            redirect::answer(server, index, id, &refusal);
-            return Dispatched::Done(Flow::Next);
-        }
+        Verdict::Pass => {}
+        Verdict::Queue => return Dispatched::Done(queue(&mut server.clients, index, id, argv)),
+        Verdict::Postpone => return Dispatched::Done(Flow::Postpone),
+        Verdict::Stop => return Dispatched::Done(Flow::Stop),
+        Verdict::Import => return Dispatched::Import(id),
+        Verdict::Forward => return Dispatched::Done(proxy::forward(server, index, id, argv)),
+        verdict @ (Verdict::Refuse(_) | Verdict::Redirect(_)) => return refuse(server, index, Some(id), argv, verdict),
     }
     server.propagation.begin_unit();
     let called = call::call(server, index, id, argv, bigs, call::Mode::Client);
@@ -120,6 +113,24 @@ fn execute(server: &mut Server, index: ClientIndex, argv: &[&[u8]], bigs: &[BigA
             Flow::Stop
         }
     })
+}
+
+/// Answers a request that is not executed, after the replies that the proxy port still owes the client.
+#[cold]
+#[inline(never)]
+fn refuse(server: &mut Server, index: ClientIndex, id: Option<CommandId>, argv: &[&[u8]], why: Verdict) -> Dispatched {
+    if server.proxy.postpones(index) {
+        return Dispatched::Done(Flow::Postpone);
+    }
+    if let Some(id) = id {
+        proxy_link::mark_refusal(server, index, id, argv, &why);
+    }
+    match (why, id) {
+        (Verdict::Redirect(refusal), Some(id)) => redirect::answer(server, index, id, &refusal),
+        (Verdict::Refuse(error), _) => reject(server, index, id, &error),
+        _ => unreachable!("the verdict is a refusal"),
+    }
+    Dispatched::Done(Flow::Next)
 }
 
 /// Does the client take further requests?
@@ -218,6 +229,7 @@ pub(crate) fn reject(server: &mut Server, index: ClientIndex, id: Option<Command
         entry.stats.rejected_calls += 1;
         if entry.info().name == "exec" {
             transaction::discard(server, index);
+            server.proxy.unwatch(server.now.mono, index);
             let text = error.to_string();
             let why = text.strip_prefix("ERR ").unwrap_or(&text);
             return write_error(server, index, &format!("EXECABORT Transaction discarded because of: {why}"));

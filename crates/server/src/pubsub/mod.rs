@@ -63,7 +63,7 @@ impl Subscriptions {
 }
 
 /// What is listened to.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
     /// A channel by its name.
     Channel,

@@ -14,6 +14,7 @@ pub mod migrate;
 pub mod overload;
 pub mod permission;
 pub mod propagation;
+pub mod proxy;
 pub mod scripting;
 pub mod search;
 pub mod sliced;
@@ -288,6 +289,7 @@ pub struct Server {
     pub long_works: workers::LongWorks,
     /// Search commands in progress, and their cursors and links.
     pub search: search::Search,
+    pub proxy: proxy::Proxy,
     /// Large replies that are being serialized.
     pub sliced_replies: sliced::SlicedReplies,
     /// Clients whose changes of the cluster are on their way to nodes.conf, in order. The number says which text of the file

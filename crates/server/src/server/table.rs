@@ -6,6 +6,7 @@ use crate::spec::{Begin, CommandInfo, Find, KeySpec};
 
 use super::command::Command;
 use super::metrics::latency::Histogram;
+use super::proxy::Route;
 
 /// The number of a command or subcommand in this table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -53,6 +54,8 @@ pub struct CommandEntry {
     pub command: &'static Command,
     /// Where the command's keys are.
     pub key_place: KeyPlace,
+    /// Where the proxy port sends it.
+    pub(crate) route: Route,
     /// The container of a subcommand.
     pub parent: Option<CommandId>,
     /// Its subcommands by name.
@@ -114,6 +117,7 @@ impl CommandTable {
     fn add(&mut self, full_name: String, command: &'static Command, parent: Option<CommandId>) -> CommandId {
         let id = CommandId(self.entries.len() as u16);
         self.entries.push(CommandEntry {
+            route: Route::of(&full_name, &command.info),
             full_name,
             command,
             key_place: KeyPlace::of(&command.info),

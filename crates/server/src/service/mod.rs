@@ -17,6 +17,7 @@ pub mod load;
 pub mod memory;
 mod persistence_context;
 mod propagation_error;
+pub mod proxy;
 pub mod replication;
 pub mod search;
 pub mod sentinel;

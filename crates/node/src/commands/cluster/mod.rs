@@ -5,7 +5,7 @@ mod admin;
 mod connection;
 mod info;
 mod migration;
-mod scan;
+pub(super) mod scan;
 mod slot_stats;
 mod slots;
 

@@ -8,12 +8,10 @@ use crate::cluster::slots::SlotSet;
 use crate::commands::generic::scan::{Walk, expire_separately};
 use crate::resp::CommandError;
 use crate::server::context::Args;
+use crate::server::proxy::cursor::{self, TABLE_OFFSET_BITS};
 use crate::server::{Command, CommandResult, Handler, Outcome, ServerContext};
 use crate::spec::*;
 use crate::storage::Type;
-
-/// Bits of a place within its slot: a cursor of the table without the slot.
-const PLACE_BITS: u32 = 48 - SLOTS.ilog2();
 
 pub(super) const CLUSTERSCAN: Command = Command {
     info: CommandInfo {
@@ -105,20 +103,50 @@ fn clusterscan(cx: &mut ServerContext<'_>) -> CommandResult {
         return answer(cx, Some(of_pattern).filter(|of_pattern| only.is_none() && *of_pattern > slot));
     }
     let own = format!("{:08x}", cx.server.keyspace.hash_seed().hash(b"fingerprint") >> 32);
-    let place = if fingerprint == own.as_bytes() { place.min((1 << PLACE_BITS) - 1) } else { 0 };
+    let place = if fingerprint == own.as_bytes() { place.min((1 << TABLE_OFFSET_BITS) - 1) } else { 0 };
     let owned = cluster_of(cx)?.shard_slots();
     let end = if only.or(of_pattern).is_some() { slot.index() + 1 } else { end_of_range(&owned, slot) };
-    let db = cx.db_index();
-    let mut cursor = (slot.index() as u64) << PLACE_BITS | place;
-    let now = cx.now.unix();
-    while walk.goes_on() && cursor >> PLACE_BITS < end as u64 {
-        let next = walk.step(&mut cx.server.keyspace.db(db), cursor, now);
-        cursor = if next == 0 { u64::MAX } else { next };
-    }
-    let next = match Slot::new(cursor >> PLACE_BITS).filter(|slot| slot.index() < end) {
-        Some(slot) => format!("{own}-{{{}}}-{}", slot.tag(), cursor & ((1 << PLACE_BITS) - 1)),
+    let cursor = advance(cx, &mut walk, slot, place, end);
+    let next = match Slot::new(cursor >> TABLE_OFFSET_BITS).filter(|slot| slot.index() < end) {
+        Some(slot) => format!("{own}-{{{}}}-{}", slot.tag(), cursor & ((1 << TABLE_OFFSET_BITS) - 1)),
         None => beginning_of(Slot::new(end as u64).filter(|_| only.or(of_pattern).is_none())),
     };
+    finish(cx, walk, &next)
+}
+
+/// `_PROXY SCAN`: scans from the cursor's slot up to the next slot that this node does not hold completely.
+pub(in crate::commands) fn scan_for_proxy(cx: &mut ServerContext<'_>) -> CommandResult {
+    let from = parse_u64(cx.argv[2]).ok_or_else(|| CommandError::err("invalid cursor"))?;
+    let (mut walk, db) = (Walk::parse(Args::new(cx.argv, 3))?, cx.db_index());
+    let pinned = cx.server.keyspace.pinned_slot(db);
+    let Some(slot) = cursor::slot_of(from).map(|slot| pinned.unwrap_or(slot)) else { return answer(cx, None) };
+    let fingerprint = cx.server.keyspace.hash_seed().hash(b"fingerprint") >> 32;
+    let reached = advance(cx, &mut walk, slot, cursor::table_offset(from, fingerprint), SLOTS);
+    let cluster = cluster_of(cx)?;
+    let mut passed = (slot.index() as u64 + 1..=(reached >> TABLE_OFFSET_BITS)).map_while(Slot::new);
+    let next = match passed.find(|&slot| pinned.is_some() || !cluster.serves(slot)) {
+        Some(_) if pinned.is_some() => u64::MAX,
+        Some(foreign) => {
+            walk.retain(|key| (slot..foreign).contains(&Slot::of_key(key)));
+            (foreign.index() as u64) << TABLE_OFFSET_BITS
+        }
+        None => reached,
+    };
+    finish(cx, walk, &if next == u64::MAX { 0 } else { cursor::encode(next, fingerprint) }.to_string())
+}
+
+/// Scans from an offset within a slot, at most up to the slot `end`. Returns the table's cursor, or `u64::MAX` at its end.
+fn advance(cx: &mut ServerContext<'_>, walk: &mut Walk<'_>, slot: Slot, offset: u64, end: usize) -> u64 {
+    let (db, mut cursor) = (cx.db_index(), (slot.index() as u64) << TABLE_OFFSET_BITS | offset);
+    while walk.goes_on() && cursor >> TABLE_OFFSET_BITS < end as u64 {
+        let next = walk.step(&mut cx.server.keyspace.db(db), cursor, cx.now.unix());
+        cursor = if next == 0 { u64::MAX } else { next };
+    }
+    cursor
+}
+
+fn finish(cx: &mut ServerContext<'_>, walk: Walk<'_>, next: &str) -> CommandResult {
+    let db = cx.db_index();
     cx.reply.array(2);
     cx.reply.bulk(next.as_bytes());
     expire_separately(&mut cx.server.propagation, cx.deny_blocking);

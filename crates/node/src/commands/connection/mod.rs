@@ -175,6 +175,7 @@ fn hello(cx: &mut ServerContext<'_>) -> CommandResult {
     let version = cx.server.redis_version();
     let zone = &cx.server.config.availability_zone;
     let reply = &mut cx.reply;
+    let is_proxied = cx.server.clients.get(cx.client).is_some_and(|client| client.flags.has(ClientFlags::PROXY));
     let is_sentinel = cx.server.sentinel.is_some();
     reply.map(7 + usize::from(!zone.is_empty()) - usize::from(is_sentinel));
     reply.bulk(b"server");
@@ -186,10 +187,10 @@ fn hello(cx: &mut ServerContext<'_>) -> CommandResult {
     reply.bulk(b"id");
     reply.int(id as i64);
     reply.bulk(b"mode");
-    reply.bulk(cx.server.mode().as_bytes());
+    reply.bulk(if is_proxied { b"standalone" } else { cx.server.mode().as_bytes() });
     if !is_sentinel {
         reply.bulk(b"role");
-        reply.bulk(if is_replica { &b"replica"[..] } else { b"master" });
+        reply.bulk(if is_replica && !is_proxied { &b"replica"[..] } else { b"master" });
     }
     reply.bulk(b"modules");
     write_modules(reply);

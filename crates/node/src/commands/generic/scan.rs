@@ -110,16 +110,7 @@ fn randomkey(cx: &mut DataContext<'_>) -> CommandResult {
 
 fn scan(cx: &mut DataContext<'_>) -> CommandResult {
     let cursor = parse_u64(cx.argv[1]).ok_or_else(|| CommandError::err("invalid cursor"))?;
-    let mut walk = Walk::default();
-    let mut args = Args::new(cx.argv, 2);
-    while args.left() >= 2 {
-        if !walk.take_option(&mut args)? {
-            return Err(CommandError::Syntax);
-        }
-    }
-    if args.left() > 0 {
-        return Err(CommandError::Syntax);
-    }
+    let mut walk = Walk::parse(Args::new(cx.argv, 2))?;
     // A cursor beyond the last position ends the scan, as an unknown one does in Redis.
     let mut cursor = if cursor >> 48 == 0 { Some(cursor) } else { None };
     while let Some(at) = cursor.filter(|_| walk.goes_on()) {
@@ -164,6 +155,17 @@ impl Default for Walk<'_> {
 }
 
 impl<'a> Walk<'a> {
+    /// Parses the options of SCAN.
+    pub fn parse(mut args: Args<'a>) -> Result<Walk<'a>, CommandError> {
+        let mut walk = Walk::default();
+        while args.left() > 0 {
+            if args.left() == 1 || !walk.take_option(&mut args)? {
+                return Err(CommandError::Syntax);
+            }
+        }
+        Ok(walk)
+    }
+
     /// Takes the option that comes next, with its value. False if it is none of these.
     pub fn take_option(&mut self, args: &mut Args<'a>) -> Result<bool, CommandError> {
         if args.take_word("COUNT") {
@@ -204,6 +206,15 @@ impl<'a> Walk<'a> {
                 self.found_lens.push(key.len());
             }
         })
+    }
+
+    /// Drops the found keys that are not wanted after all.
+    pub fn retain(&mut self, is_wanted: impl Fn(&[u8]) -> bool) {
+        let found = std::mem::take(&mut self.found);
+        let mut rest = &found[..];
+        self.found_lens.retain(|&len| {
+            rest.split_off(..len).filter(|key| is_wanted(key)).map(|key| self.found.extend(key)).is_some()
+        });
     }
 
     /// Replies with the keys.

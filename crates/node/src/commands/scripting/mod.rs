@@ -131,7 +131,7 @@ fn split_keys(argv: &[&[u8]], count: i64) -> Result<KeysAndArgs, CommandError> {
 }
 
 /// The digest of a script that is compiled, by now or before.
-fn compile(server: &mut Server, script: &[u8], stay: Stay) -> Result<Sha, CommandError> {
+pub(super) fn compile(server: &mut Server, script: &[u8], stay: Stay) -> Result<Sha, CommandError> {
     let sha = Sha::of(script);
     if server.scripting.scripts.get(&sha).is_some() {
         if stay == Stay::ForGood {

@@ -60,9 +60,13 @@ const INFO_COMMAND: Command = Command {
     handler: Handler::Server(info),
 };
 fn info(cx: &mut ServerContext<'_>) -> CommandResult {
+    let mut text = text::text(cx.server, &cx.argv[1..]);
+    if cx.client().flags.has(crate::server::ClientFlags::PROXY) {
+        text = text::as_standalone(&text);
+    }
     // The codes of errors are bytes that scripts chose.
     let mut bytes = Vec::new();
-    crate::base::shown::write_shown(&text::text(cx.server, &cx.argv[1..]), &mut bytes);
+    crate::base::shown::write_shown(&text, &mut bytes);
     cx.reply.verbatim(b"txt", &bytes);
     Ok(Outcome::Done)
 }

@@ -16,7 +16,7 @@ use table::{Kind, LISTS, SCALARS};
 
 pub(super) const MEDIA_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
-const SECTIONS: [&str; 15] = [
+const SECTIONS: [&str; 16] = [
     "server",
     "tls",
     "clients",
@@ -32,6 +32,7 @@ const SECTIONS: [&str; 15] = [
     "cluster",
     "sentinel",
     "keyspace",
+    "proxy",
 ];
 /// Histograms have a bucket for each power of two from 1 us to about 1 s. Equal buckets can be summed across series.
 const BUCKETS: u32 = 21;

@@ -146,6 +146,13 @@ pub(super) const SCALARS: &[Metric] = metrics! {
         "CPU time of compression on the main thread.";
     Counter "russet_client_output_pauses_total" = "client_output_pauses", "Pauses of clients with unread replies.";
     Counter "russet_delayed_writes_total" = "delayed_writes", "Writes that waited for working memory.";
+    Gauge "russet_proxy_clients" = "proxy_clients", "Clients of the proxy port.";
+    Gauge "russet_proxy_links" = "proxy_links", "Connections from the proxy port to masters.";
+    Counter "russet_proxy_forwarded_requests_total" = "proxy_forwarded_requests", "Requests forwarded to masters.";
+    Counter "russet_proxy_retries_total" = "proxy_retries", "Further attempts to forward a request.";
+    Counter "russet_proxy_timeouts_total" = "proxy_timeouts", "Requests that found no master within proxy-timeout.";
+    Counter "russet_proxy_unknown_outcomes_total" = "proxy_unknown_outcomes",
+        "Clients disconnected because the outcome of a forwarded write is unknown.";
     Gauge "russet_overloaded" = "overloaded", "1 while requests wait longer than overload-target-delay.";
     Gauge "russet_queue_delay_seconds" = "queue_delay_usec" / 1e6, "Longest wait for execution in the last second.";
     Counter "russet_overload_episodes_total" = "overload_episodes", "Episodes of overload.";

@@ -110,6 +110,10 @@ impl Links {
 impl MainLoop {
     /// Begins to connect to another server. The node hears how it ends.
     pub(super) fn connect_link(&mut self, id: LinkId, host: &str, port: u16, is_tls: bool) {
+        if id.owner == LinkOwner::Proxy && !descriptors::admits_proxy_link(&self.node.server, self.links.count()) {
+            log::verbose("Cannot open a link for the proxy port: too many open files");
+            return self.node.link_closed(id, LinkEnd::Lost);
+        }
         if let Ok(address) = host.parse::<IpAddr>() {
             return self.connect_to(id, SocketAddr::new(address, port), host, is_tls);
         }
@@ -388,7 +392,7 @@ impl MainLoop {
         let Some(&place) = self.links.by_id.get(&id) else { return };
         let limit = match id.owner {
             LinkOwner::Bus => self.node.server.config.cluster_link_sendbuf_limit as usize,
-            LinkOwner::Master | LinkOwner::Sentinel | LinkOwner::Migration | LinkOwner::Slots | LinkOwner::Search => 0,
+            _ => 0,
         };
         let Some(link) = self.links.at(place) else { return };
         let mut line = link.line.lock();

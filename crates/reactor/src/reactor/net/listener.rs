@@ -43,6 +43,13 @@ pub enum Stream {
     Bus(TcpStream, SocketAddr),
 }
 
+impl Kind {
+    /// The ordinary port and the proxy port of `Tcp` or `Tls`.
+    pub fn ports(self, config: &Config) -> [u16; 2] {
+        if self == Kind::Tls { [config.tls_port, config.tls_proxy_port] } else { [config.port, config.proxy_port] }
+    }
+}
+
 impl Listener {
     /// Accepts the next waiting connection.
     pub fn accept(&self) -> io::Result<Stream> {
@@ -85,16 +92,20 @@ impl Listener {
 /// Listens on the port of this kind at every address of `bind`, or on the Unix socket.
 pub fn listen(kind: Kind, config: &Config) -> io::Result<Vec<Listener>> {
     match kind {
-        Kind::Tcp => listen_everywhere(config, config.port, Listener::Tcp),
-        Kind::Tls => listen_everywhere(config, config.tls_port, Listener::Tls),
+        Kind::Tcp => listen_everywhere(config, &kind.ports(config), Listener::Tcp),
+        Kind::Tls => listen_everywhere(config, &kind.ports(config), Listener::Tls),
         Kind::Bus if !config.cluster_enabled => Ok(Vec::new()),
-        Kind::Bus => listen_everywhere(config, config.bus_port(), Listener::Bus),
+        Kind::Bus => listen_everywhere(config, &[config.bus_port()], Listener::Bus),
         Kind::Unix => Ok(listen_unix(config)?.into_iter().collect()),
     }
 }
 
-fn listen_everywhere(config: &Config, port: u16, wrap: fn(TcpListener) -> Listener) -> io::Result<Vec<Listener>> {
-    listen_at(&config.bind.0, config, port, wrap)
+fn listen_everywhere(config: &Config, ports: &[u16], wrap: fn(TcpListener) -> Listener) -> io::Result<Vec<Listener>> {
+    let mut listeners = Vec::new();
+    for &port in ports {
+        listeners.extend(listen_at(&config.bind.0, config, port, wrap)?);
+    }
+    Ok(listeners)
 }
 
 /// Listens at every address. An address that begins with `-` may be missing on this machine. An address of a

@@ -230,7 +230,11 @@ impl<'a> TlsSettings<'a> {
 
 /// Does any directive ask for TLS?
 pub(super) fn is_wanted(config: &Config) -> bool {
-    config.tls_port != 0 || config.tls_replication || config.tls_cluster || config.http_tls
+    config.tls_port != 0
+        || config.tls_proxy_port != 0
+        || config.tls_replication
+        || config.tls_cluster
+        || config.http_tls
 }
 
 /// The configurations for both directions, the certificates for INFO, and the modification times of the files.

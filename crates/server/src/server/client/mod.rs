@@ -103,6 +103,9 @@ bits! {
         PRIORITY = 41, "";
         YIELDING = 42, "";
         EOF_IN_PAUSE = 43, "";
+        PROXY = 44, "";
+        PROXY_LINK = 45, "";
+        PROXY_GUARDED = 46, "";
     }
 }
 

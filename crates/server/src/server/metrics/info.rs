@@ -58,6 +58,7 @@ const SECTIONS: &[Section] = &[
     ("cpu", "CPU", Shown::Default, Writer::Measures(write_cpu)),
     ("modules", "Modules", Shown::Default, Writer::Reads(write_modules)),
     ("search", "Search", Shown::All, Writer::Reads(write_search)),
+    ("proxy", "Proxy", Shown::All, Writer::Reads(write_proxy)),
     ("commandstats", "Commandstats", Shown::All, Writer::Reads(write_commandstats)),
     ("errorstats", "Errorstats", Shown::Default, Writer::Reads(write_errorstats)),
     ("latencystats", "Latencystats", Shown::All, Writer::Reads(write_latencystats)),
@@ -101,6 +102,22 @@ pub fn text(server: &mut Server, wanted: &[&[u8]]) -> String {
         }
     }
     text
+}
+
+/// The text for a client of the proxy port. Libraries read these fields to choose a protocol, or to find other nodes.
+pub fn as_standalone(text: &str) -> String {
+    let lines = text.split_inclusive('\n').map(|line| match line.split_once(':').map_or("", |(name, _)| name) {
+        "redis_mode" => "redis_mode:standalone\r\n",
+        "server_mode" => "server_mode:standalone\r\n",
+        "cluster_enabled" => "cluster_enabled:0\r\n",
+        "role" => "role:master\r\n",
+        "loading" => "loading:0\r\n",
+        "connected_slaves" => "connected_slaves:0\r\n",
+        "master_host" | "master_port" | "master_link_status" | "master_sync_in_progress" => "",
+        name if name.starts_with("slave") => "",
+        _ => line,
+    });
+    lines.collect()
 }
 
 /// Appends `name:value` lines.
@@ -639,6 +656,18 @@ fn write_modules(_: &Server, out: &mut String) {
         fields! { out;
             "module": format_args!("name={name},ver={version},api=1,filters=0,usedby=[],using=[],options=[handle-io-errors]");
         }
+    }
+}
+
+fn write_proxy(server: &Server, out: &mut String) {
+    let stats = server.proxy.stats();
+    fields! { out;
+        "proxy_clients": server.proxy.client_count();
+        "proxy_links": server.proxy.link_count();
+        "proxy_forwarded_requests": stats.forwarded;
+        "proxy_retries": stats.retries;
+        "proxy_timeouts": stats.timeouts;
+        "proxy_unknown_outcomes": stats.unknown_outcomes;
     }
 }
 

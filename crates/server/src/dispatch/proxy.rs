@@ -1,0 +1,94 @@
+//! The gates for clients of the proxy port: a request executes here, is forwarded, or waits for earlier replies.
+
+use super::gates::{self, Verdict};
+use super::{Flow, proxy_link, reject, transaction};
+use crate::resp::CommandError;
+use crate::server::proxy::{self, Call, Route, Submission, View};
+use crate::server::{ClientFlags, ClientIndex, CommandId, Server};
+use crate::spec::Flags;
+
+/// Replaces the gates after authentication and ACL. The state of this node does not matter to a forwarded request.
+pub(super) fn check(server: &mut Server, index: ClientIndex, id: CommandId, argv: &[&[u8]]) -> Verdict {
+    let (Some(client), Some(session)) = (server.clients.get_at(index), server.proxy.session(index)) else {
+        return Verdict::Stop;
+    };
+    let (entry, in_multi) = (server.commands.entry(id), client.flags.has(ClientFlags::MULTI));
+    let name = entry.full_name.as_str();
+    if let Some(error) = gates::only_subscriptions(client, name) {
+        return Verdict::Refuse(error);
+    }
+    let is_local = |id| matches!(server.commands.entry(id).route, Route::Local | Route::Anywhere);
+    match entry.route {
+        Route::Cluster => return Verdict::Refuse(CommandError::err("This instance has cluster support disabled")),
+        Route::Unsupported => {
+            return Verdict::Refuse(CommandError::err(format!(
+                "'{name}' is not supported on the proxy port. Use the ordinary port of each node"
+            )));
+        }
+        _ if in_multi && !gates::NEVER_QUEUED.contains(&name) => return Verdict::Queue,
+        Route::Keys | Route::Split { .. } if session.is_idle() => {
+            let slot = proxy::slot_of(server.keyspace.pinned_slot(client.db), entry, argv).ok().flatten();
+            if !slot.zip(server.cluster.as_ref()).is_some_and(|(slot, cluster)| cluster.serves(slot)) {
+                return Verdict::Forward;
+            }
+            let writes = entry.info().flags.has(Flags::WRITE);
+            let verdict = gates::check_state(server, index, id, argv);
+            if let (Verdict::Pass, true) = (&verdict, writes)
+                && let Some(view) = View::of(server.cluster.as_deref(), &server.config, server.now)
+            {
+                server.proxy.note_local_write(view, index);
+            }
+            return if proxy_link::is_retryable(&verdict) { Verdict::Forward } else { verdict };
+        }
+        Route::Exec if !in_multi || client.flags.has(ClientFlags::DIRTY_EXEC) => {}
+        Route::Exec
+            if !session.is_watching()
+                && client.multi.iter().flat_map(|multi| &multi.queue).all(|queued| is_local(queued.id)) => {}
+        Route::Watch if in_multi => {}
+        Route::Subscribe(kind) if session.is_idle() => {
+            let view = View::of(server.cluster.as_deref(), &server.config, server.now);
+            let (Some(view), Some(client)) = (view, server.clients.at(index)) else { return Verdict::Stop };
+            return match server.proxy.subscribe(view, index, client, kind, &argv[1..]) {
+                Submission::Accepted => Verdict::Pass,
+                Submission::Postponed => Verdict::Postpone,
+                Submission::Rejected(error) => Verdict::Refuse(error),
+            };
+        }
+        Route::Local | Route::Anywhere | Route::Subscribe(_) => {}
+        _ => return Verdict::Forward,
+    }
+    let is_aborted = name == "exec" && client.flags.has(ClientFlags::DIRTY_EXEC);
+    if server.proxy.postpones(index) {
+        return Verdict::Postpone;
+    }
+    if matches!(name, "unwatch" | "reset") || in_multi && matches!(name, "exec" | "discard") {
+        server.proxy.unwatch(server.now.mono, index);
+    }
+    if name == "reset" {
+        server.proxy.end_relay(index);
+    }
+    // These touch no data, and must not get a redirection or this node's LOADING.
+    if is_aborted || matches!(name, "ping" | "echo" | "watch" | "multi" | "select") {
+        return Verdict::Pass;
+    }
+    gates::check_state(server, index, id, argv)
+}
+
+#[inline(never)]
+pub(super) fn forward(server: &mut Server, index: ClientIndex, id: CommandId, argv: &[&[u8]]) -> Flow {
+    let view = View::of(server.cluster.as_deref(), &server.config, server.now);
+    let (Some(view), Some(client)) = (view, server.clients.at(index)) else { return Flow::Stop };
+    let (pinned, commands) = (server.keyspace.pinned_slot(client.db), &server.commands);
+    match server.proxy.submit(view, &Call { index, client, pinned, commands, id, argv }) {
+        Submission::Postponed => return Flow::Postpone,
+        Submission::Rejected(error) => reject(server, index, Some(id), &error),
+        Submission::Accepted => {
+            (client.last_command, client.prepared) = (Some(id), None);
+            client.flags = client.flags.without(ClientFlags::REPLY_SKIP);
+            if client.flags.has(ClientFlags::MULTI) {
+                transaction::discard(server, index);
+            }
+        }
+    }
+    Flow::Next
+}

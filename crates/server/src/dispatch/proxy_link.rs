@@ -1,0 +1,62 @@
+//! A master's side of a link from a proxy port: conditions, and the fence that keeps requests in order across retries.
+
+use super::gates::Verdict;
+use super::redirect::Refusal;
+use crate::base::slot::Slot;
+use crate::resp::CommandError;
+use crate::server::proxy::{self, Condition, REFUSAL_MARKER};
+use crate::server::table::CommandEntry;
+use crate::server::{Client, ClientFlags, ClientIndex, CommandId, Server};
+
+/// Does the proxy send this command on its own account? If MULTI were denied, the commands after it would
+/// execute one by one. `_PROXY SCAN` checks the permission for SCAN itself.
+pub(super) fn is_exempt_from_acl(entry: &CommandEntry) -> bool {
+    matches!(entry.full_name.as_str(), "multi" | "asking" | "unwatch") || entry.full_name.starts_with("_proxy|")
+}
+
+/// Could the request succeed later, or on another node?
+pub(super) fn is_retryable(verdict: &Verdict) -> bool {
+    const CODES: [&str; 5] = ["LOADING ", "MASTERDOWN ", "TRYAGAIN ", "CLUSTERDOWN ", "READONLY "];
+    match verdict {
+        Verdict::Redirect(refusal) => *refusal != Refusal::CrossSlot,
+        Verdict::Refuse(error) => CODES.iter().any(|code| error.to_string().starts_with(code)),
+        _ => false,
+    }
+}
+
+/// The last gate: the error if the request's slot is fenced, or if its condition does not hold.
+pub(super) fn check(server: &Server, index: ClientIndex, id: CommandId, argv: &[&[u8]]) -> Option<CommandError> {
+    let (client, cluster) = (server.clients.get_at(index)?, server.cluster.as_ref()?);
+    let (guard, slot) = (server.proxy.guards.get(&client.id)?, slot_of(server, client, id, argv)?);
+    let myself = cluster.nodes().myself();
+    let holds = guard.scope.as_ref().is_none_or(|(_, condition)| match condition {
+        Condition::Any => true,
+        Condition::Owner => cluster.serves(slot),
+        shard => cluster.is_ok() && *shard == Condition::of_shard(myself),
+    });
+    (!holds || guard.fenced.contains(&slot)).then(|| CommandError::coded("TRYAGAIN The slot is changing its master"))
+}
+
+/// If a link's request is refused and may be retried, fences its slot and writes the marker that precedes the error.
+pub(super) fn mark_refusal(server: &mut Server, index: ClientIndex, id: CommandId, argv: &[&[u8]], verdict: &Verdict) {
+    let link = server.clients.get_at(index).filter(|client| client.flags.has(ClientFlags::PROXY_LINK));
+    let slot = link.filter(|_| is_retryable(verdict)).and_then(|client| slot_of(server, client, id, argv));
+    let (Some(slot), Some(client)) = (slot, server.clients.at(index)) else { return };
+    let is_new = server.proxy.guards.entry(client.id).or_default().fenced.insert(slot);
+    client.flags = client.flags.or(ClientFlags::PROXY_GUARDED);
+    let is_ask = matches!(verdict, Verdict::Redirect(Refusal::Ask(..)));
+    let importer = server.cluster.as_ref().filter(|_| is_ask).and_then(|cluster| cluster.migrating_to(slot));
+    let importer = importer.map_or("", |node| node.id.as_str());
+    let line = format!("{}{slot} {} {importer}\r\n", char::from(REFUSAL_MARKER), u8::from(is_new));
+    client.out.tail().extend_from_slice(line.as_bytes());
+}
+
+/// The slot by which the proxy has routed a request. None for the commands that only frame a request.
+fn slot_of(server: &Server, client: &Client, id: CommandId, argv: &[&[u8]]) -> Option<Slot> {
+    let entry = Some(server.commands.entry(id))
+        .filter(|entry| !is_exempt_from_acl(entry) || entry.full_name == "_proxy|scan")?;
+    match server.proxy.guards.get(&client.id).and_then(|guard| guard.scope.as_ref()) {
+        Some(&(slot, _)) => Some(slot),
+        None => proxy::slot_of(server.keyspace.pinned_slot(client.db), entry, argv).ok()?,
+    }
+}

@@ -1,0 +1,358 @@
+//! One connection to the ordinary port of a master: its handshake, its batch of requests, and the replies that it owes.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::rc::Rc;
+
+use super::frame::{self, REFUSAL_MARKER, Scanner};
+use super::part::Part;
+use super::scripts::Scripts;
+use super::{PROTOCOL_VERSION, View};
+use crate::base::account::Charge;
+use crate::base::number::parse_u64;
+use crate::base::slot::Slot;
+use crate::base::time::MonoTime;
+use crate::cluster::node::{NodeId, NodeKey};
+use crate::keyspace::DbIndex;
+use crate::resp::Proto;
+use crate::resp::reply::write_command;
+use crate::scripting::Sha;
+use crate::server::{ClientId, ClientIndex};
+
+/// With this many unwritten bytes or unanswered parts, further parts wait in their sessions.
+const BACKLOG_BYTES_MAX: usize = 4 << 20;
+const AWAITED_MAX: usize = 64 * 1024;
+/// A larger buffer is freed as soon as it is no longer needed.
+const BUFFER_BYTES_KEPT: usize = 256 * 1024;
+/// A master keeps only 500 scripts of EVAL.
+const LOADED_SCRIPTS_MAX: usize = 256;
+/// An estimate of the memory of a link's socket and table entries, and of a TLS session.
+const SOCKET_BYTES: usize = 1024;
+const TLS_SESSION_BYTES: usize = 16 * 1024;
+
+/// The state of a client that a master must reproduce. Clients with equal identities share links.
+#[derive(Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Identity {
+    pub db: DbIndex,
+    pub pinned: Option<Slot>,
+    pub proto: Proto,
+    pub no_touch: bool,
+    pub is_async: bool,
+    pub user: Vec<u8>,
+}
+
+/// Names a part of a session.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Ticket {
+    pub index: ClientIndex,
+    pub client: ClientId,
+    pub part: u64,
+}
+
+pub(super) enum Event<'a> {
+    Answer(Ticket, Answer<'a>),
+    Push(ClientIndex, &'a [u8]),
+}
+
+/// The result of sending a part.
+#[derive(Clone, Copy)]
+pub(super) enum Answer<'a> {
+    Reply(&'a [u8]),
+    /// The part was not executed, and may succeed later, or on the node that imports its slot.
+    Refused(Option<NodeId>),
+    /// The part may or may not have been executed.
+    Unknown,
+}
+
+/// Why a link cannot be used any more.
+pub(super) enum Failure {
+    Lost,
+    /// The master has rejected the handshake, for a reason that only an operator can remove.
+    Rejected(String),
+}
+
+pub(super) struct Link {
+    pub node: NodeKey,
+    pub identity: Rc<Identity>,
+    /// When a byte last arrived, or the link stopped being idle.
+    pub active_at: MonoTime,
+    /// Since when the link has been silent while its node seems to have failed.
+    pub doubted_since: Option<MonoTime>,
+    /// Is it listed for the next flush?
+    pub is_dirty: bool,
+    /// Parts are held back until the handshake has succeeded, or they would execute as `masteruser`.
+    pub is_ready: bool,
+    /// The slots that the master refuses until it has answered `_PROXY RESUME`.
+    pub fenced: BTreeSet<Slot>,
+    /// The client whose subscriptions the link carries.
+    pub subscriber: Option<ClientIndex>,
+    handshake: Vec<u8>,
+    output: Vec<u8>,
+    awaited: VecDeque<Awaited>,
+    /// How many entries at the end of `awaited` are still in `output`.
+    unflushed: usize,
+    /// The sizes of the batches that the socket has not taken completely, their sum, and the part that it has taken.
+    batches: VecDeque<usize>,
+    batch_bytes: usize,
+    written_bytes: usize,
+    input: Vec<u8>,
+    scanner: Scanner,
+    /// The first refusal and the first error among the replies to the oldest part.
+    refusal: Option<Answer<'static>>,
+    first_error: Option<Vec<u8>>,
+    loaded_scripts: BTreeSet<Sha>,
+    socket_bytes: usize,
+    charge: Charge,
+}
+
+enum Awaited {
+    Auth,
+    Hello,
+    Ignored,
+    Resume(Slot),
+    Part { ticket: Ticket, replies: usize },
+}
+
+impl Link {
+    pub fn new(view: View<'_>, node: NodeKey, id: NodeId, identity: Rc<Identity>, charge: Charge) -> Link {
+        let (config, mut handshake, mut awaited) = (view.config, Vec::new(), VecDeque::new());
+        if !config.masterauth.is_empty() {
+            let words = [b"AUTH", &config.masteruser[..], &config.masterauth[..]];
+            write_command(&mut handshake, &words.into_iter().filter(|word| !word.is_empty()).collect::<Vec<_>>());
+            awaited.push_back(Awaited::Auth);
+        }
+        let db = identity.db.0.to_string();
+        let mut hello: Vec<&[u8]> =
+            vec![b"_PROXY", b"HELLO", PROTOCOL_VERSION, id.as_bytes(), &identity.user, db.as_bytes()];
+        let options = [
+            ("PINNED", identity.pinned.is_some()),
+            ("RESP3", identity.proto == Proto::Resp3),
+            ("NO-TOUCH", identity.no_touch),
+            ("ASYNC", identity.is_async),
+        ];
+        hello.extend(options.iter().filter(|(_, is_set)| *is_set).map(|(name, _)| name.as_bytes()));
+        write_command(&mut handshake, &hello);
+        awaited.push_back(Awaited::Hello);
+        Link {
+            node,
+            identity,
+            active_at: view.now,
+            doubted_since: None,
+            is_dirty: false,
+            is_ready: false,
+            fenced: BTreeSet::new(),
+            subscriber: None,
+            handshake,
+            output: Vec::new(),
+            awaited,
+            unflushed: 0,
+            batches: VecDeque::new(),
+            batch_bytes: 0,
+            written_bytes: 0,
+            input: Vec::new(),
+            scanner: Scanner::default(),
+            refusal: None,
+            first_error: None,
+            loaded_scripts: BTreeSet::new(),
+            socket_bytes: SOCKET_BYTES + if config.tls_cluster { TLS_SESSION_BYTES } else { 0 },
+            charge,
+        }
+    }
+
+    pub fn is_idle(&self) -> bool {
+        self.awaited.is_empty()
+    }
+
+    pub fn is_full(&self) -> bool {
+        self.output.len() + self.batch_bytes >= BACKLOG_BYTES_MAX || self.awaited.len() >= AWAITED_MAX
+    }
+
+    /// Adds a part to the next batch.
+    pub fn push_part(&mut self, now: MonoTime, scripts: &Scripts, ticket: Ticket, part: &Part) {
+        if self.is_idle() {
+            self.active_at = now;
+        }
+        for sha in part.options.iter().flat_map(|options| &options.scripts) {
+            if self.loaded_scripts.len() >= LOADED_SCRIPTS_MAX {
+                self.loaded_scripts.clear();
+            }
+            if let Some(source) = scripts.get(sha).filter(|_| self.loaded_scripts.insert(*sha)) {
+                self.push_command(&[b"_PROXY", b"LOAD", source]);
+            }
+        }
+        if let Some(condition) = part.condition() {
+            self.push_command(&[b"_PROXY", b"BEGIN", part.slot.to_string().as_bytes(), condition.word()]);
+        }
+        if part.importer.is_some() {
+            self.push_command(&[b"ASKING"]);
+        }
+        self.output.extend_from_slice(&part.bytes);
+        self.expect(Awaited::Part { ticket, replies: part.command_count });
+        if part.condition().is_some() {
+            self.push_command(&[b"_PROXY", b"END"]);
+        }
+    }
+
+    /// Adds a command whose reply does not matter.
+    pub fn push_command(&mut self, argv: &[&[u8]]) {
+        write_command(&mut self.output, argv);
+        self.expect(Awaited::Ignored);
+    }
+
+    /// Adds a command that is answered by a push. The reply to the second command shows that it was executed.
+    pub fn push_subscription(&mut self, argv: &[&[u8]]) {
+        write_command(&mut self.output, argv);
+        self.push_command(&[b"_PROXY", b"END"]);
+    }
+
+    /// The first bytes to send.
+    pub fn handle_opened(&mut self) -> Vec<u8> {
+        let handshake = std::mem::take(&mut self.handshake);
+        self.note_batch(handshake)
+    }
+
+    pub fn poll_transmit(&mut self) -> Option<Vec<u8>> {
+        if !self.is_ready || self.output.is_empty() {
+            return None;
+        }
+        let is_large = self.output.capacity() > BUFFER_BYTES_KEPT;
+        let batch = if is_large { std::mem::take(&mut self.output) } else { self.output.clone() };
+        self.output.clear();
+        self.unflushed = 0;
+        Some(self.note_batch(batch))
+    }
+
+    pub fn handle_sent(&mut self, bytes: usize) {
+        self.written_bytes += bytes;
+        while let Some(size) = self.batches.pop_front_if(|size| *size <= self.written_bytes) {
+            self.written_bytes -= size;
+            self.batch_bytes -= size;
+        }
+        self.recount();
+    }
+
+    /// Reports each part and push that these bytes complete.
+    pub fn handle_received(
+        &mut self,
+        now: MonoTime,
+        bytes: &[u8],
+        mut report: impl FnMut(Event<'_>),
+    ) -> Result<(), Failure> {
+        (self.active_at, self.doubted_since) = (now, None);
+        let mut input = std::mem::take(&mut self.input);
+        let is_buffered = !input.is_empty();
+        if is_buffered {
+            input.extend_from_slice(bytes);
+        }
+        let mut rest = if is_buffered { &input[..] } else { bytes };
+        while let Some(len) = self.scanner.scan(rest).map_err(|_| Failure::Lost)? {
+            self.handle_reply(&rest[..len], &mut report)?;
+            rest = &rest[len..];
+        }
+        self.input = if is_buffered && rest.len() == input.len() { input } else { rest.to_vec() };
+        self.recount();
+        Ok(())
+    }
+
+    /// Frees the buffers of a burst.
+    pub fn shrink(&mut self) {
+        self.output.shrink_to_fit();
+        self.awaited.shrink_to_fit();
+        self.recount();
+    }
+
+    /// The answers for the parts that a failed link leaves unanswered.
+    pub fn into_unanswered(self) -> impl Iterator<Item = (Ticket, Answer<'static>)> {
+        let flushed = self.awaited.len() - self.unflushed;
+        self.awaited.into_iter().enumerate().filter_map(move |(index, awaited)| match awaited {
+            Awaited::Part { ticket, .. } if index < flushed => Some((ticket, Answer::Unknown)),
+            Awaited::Part { ticket, .. } => Some((ticket, Answer::Refused(None))),
+            _ => None,
+        })
+    }
+
+    fn handle_reply(&mut self, reply: &[u8], report: &mut impl FnMut(Event<'_>)) -> Result<(), Failure> {
+        match (self.subscriber.filter(|_| self.is_ready), reply[0]) {
+            (Some(index), b'>') => {
+                report(Event::Push(index, reply));
+                return Ok(());
+            }
+            (Some(_), b'-' | REFUSAL_MARKER) => return Err(Failure::Lost),
+            _ => {}
+        }
+        let is_expected = self.awaited.len() > self.unflushed;
+        match self.awaited.front_mut().filter(|_| is_expected).ok_or(Failure::Lost)? {
+            Awaited::Part { .. } if reply[0] == REFUSAL_MARKER => return self.handle_refusal(frame::text(reply)),
+            Awaited::Part { replies: replies @ 2.., .. } => {
+                *replies -= 1;
+                if frame::is_error(reply) {
+                    self.first_error.get_or_insert_with(|| reply[1..].to_vec());
+                }
+                return Ok(());
+            }
+            Awaited::Part { ticket, .. } => {
+                if reply.starts_with(b"-NOSCRIPT") {
+                    self.loaded_scripts.clear();
+                }
+                // The client has seen QUEUED for all commands, so EXEC must report why the master rejected one.
+                let cause = self.first_error.take().filter(|_| frame::is_error(reply));
+                let abort = cause.map(|cause| [b"-EXECABORT Transaction discarded because of: ", &cause[..]].concat());
+                let answer = self.refusal.take().unwrap_or(Answer::Reply(abort.as_deref().unwrap_or(reply)));
+                report(Event::Answer(*ticket, answer));
+            }
+            // A node without a password rejects AUTH, and accepts the handshake all the same.
+            Awaited::Auth if !frame::is_error(reply) || reply.starts_with(b"-ERR AUTH") => {}
+            Awaited::Hello if reply == b"+OK\r\n" => self.is_ready = true,
+            Awaited::Auth | Awaited::Hello => return Err(handshake_failure(frame::text(reply))),
+            Awaited::Resume(slot) => _ = self.fenced.remove(slot),
+            Awaited::Ignored => {}
+        }
+        self.awaited.pop_front();
+        Ok(())
+    }
+
+    /// Handles the line `@SLOT FENCE [IMPORTER]`. FENCE is 1 if this refusal has fenced the slot.
+    fn handle_refusal(&mut self, line: &[u8]) -> Result<(), Failure> {
+        let mut words = line.split(|&byte| byte == b' ');
+        let slot = words.next().and_then(parse_u64).and_then(Slot::new).ok_or(Failure::Lost)?;
+        if words.next() == Some(b"1") {
+            self.fenced.insert(slot);
+            write_command(&mut self.output, &[b"_PROXY", b"RESUME", slot.to_string().as_bytes()]);
+            self.expect(Awaited::Resume(slot));
+        }
+        self.refusal.get_or_insert(Answer::Refused(words.next().and_then(NodeId::parse)));
+        Ok(())
+    }
+
+    fn expect(&mut self, awaited: Awaited) {
+        self.awaited.push_back(awaited);
+        self.unflushed += 1;
+        self.recount();
+    }
+
+    fn note_batch(&mut self, mut batch: Vec<u8>) -> Vec<u8> {
+        batch.shrink_to_fit();
+        self.batches.push_back(batch.len());
+        self.batch_bytes += batch.len();
+        self.recount();
+        batch
+    }
+
+    fn recount(&mut self) {
+        let tables = self.awaited.capacity() * size_of::<Awaited>() + self.loaded_scripts.len() * 2 * size_of::<Sha>();
+        let buffers = self.output.capacity() + self.input.capacity() + self.batch_bytes;
+        let bytes = (size_of::<Link>() + self.socket_bytes + tables + buffers) * 5 / 4;
+        if bytes != self.charge.bytes() {
+            self.charge.set(bytes);
+        }
+    }
+}
+
+fn handshake_failure(error: &[u8]) -> Failure {
+    let error = String::from_utf8_lossy(&error[..error.len().min(200)]).replace(char::is_control, " ");
+    Failure::Rejected(match error.split(' ').next() {
+        Some("TRYAGAIN") => return Failure::Lost,
+        Some("NOAUTH" | "WRONGPASS" | "NOPERM") => format!("check masteruser and masterauth ({error})"),
+        _ if error.starts_with("ERR unknown command") => "it runs Redis, Valkey or an older Russet".to_owned(),
+        _ => error,
+    })
+}

@@ -1,0 +1,103 @@
+//! Combines the replies of a request's parts into the reply of a standalone server.
+
+use super::frame::{elements, is_error, is_null, text};
+use crate::base::number::parse_i64;
+use crate::base::rng::Rng;
+use crate::resp::Reply;
+
+const UNEXPECTED: &[u8] = b"-ERR A shard sent an unexpected reply\r\n";
+
+/// A way to combine replies whose order does not matter.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Aggregate {
+    First,
+    Sum,
+    /// The lowest integer, or the lowest at each index of the arrays.
+    Minimum,
+    Concatenation,
+    /// Any reply that is not null.
+    Random,
+    /// The only kind that an error of one part does not fail.
+    AnySuccess,
+}
+
+/// How a reply is built. Parts are named by their index within the request.
+#[derive(Debug)]
+pub(super) enum Merge {
+    Aggregate(Aggregate),
+    /// An array of the next element of each listed part.
+    Interleave(Vec<usize>),
+    /// An array with a reply for each command, merged from the next element of each of its parts.
+    Transaction(Vec<(Merge, Vec<usize>)>),
+}
+
+impl Merge {
+    pub(super) const FIRST: Merge = Merge::Aggregate(Aggregate::First);
+
+    pub(super) fn memory_bytes(&self) -> usize {
+        match self {
+            Merge::Aggregate(_) => 0,
+            Merge::Interleave(parts) => parts.capacity() * size_of::<usize>(),
+            Merge::Transaction(commands) => {
+                let nested =
+                    commands.iter().map(|(merge, parts)| merge.memory_bytes() + parts.capacity() * size_of::<usize>());
+                commands.capacity() * size_of::<(Merge, Vec<usize>)>() + nested.sum::<usize>()
+            }
+        }
+    }
+
+    pub(super) fn write(&self, out: &mut Reply<'_>, rng: &mut Rng, replies: &[&[u8]]) {
+        let tolerates_errors = matches!(self, Merge::Transaction(_) | Merge::Aggregate(Aggregate::AnySuccess))
+            && !replies.iter().all(|reply| is_error(reply));
+        // SCRIPT KILL reports the shard that runs a script.
+        let errors = replies.iter().filter(|reply| !tolerates_errors && is_error(reply));
+        if let Some(error) = errors.min_by_key(|error| error.starts_with(b"-NOTBUSY")) {
+            return out.raw(error);
+        }
+        let mut arrays: Vec<_> = replies.iter().map(|reply| elements(reply)).collect();
+        let mut next = |part: usize| match replies[part] {
+            error if is_error(error) => error,
+            _ => arrays[part].next().unwrap_or(UNEXPECTED),
+        };
+        match self {
+            Merge::Aggregate(aggregate) => aggregate.write(out, rng, replies),
+            Merge::Interleave(parts) => {
+                out.array(parts.len());
+                parts.iter().for_each(|&part| out.raw(next(part)));
+            }
+            Merge::Transaction(commands) => {
+                out.array(commands.len());
+                for (merge, parts) in commands {
+                    merge.write(out, rng, &parts.iter().map(|&part| next(part)).collect::<Vec<_>>());
+                }
+            }
+        }
+    }
+}
+
+impl Aggregate {
+    fn write(self, out: &mut Reply<'_>, rng: &mut Rng, replies: &[&[u8]]) {
+        let integer = |reply: &[u8]| parse_i64(text(reply)).unwrap_or(0);
+        let all = || replies.iter().copied();
+        let first = all().find(|reply| !is_error(reply)).unwrap_or(UNEXPECTED);
+        match self {
+            Aggregate::First | Aggregate::AnySuccess => out.raw(first),
+            Aggregate::Sum => out.int(all().map(integer).fold(0, i64::saturating_add)),
+            Aggregate::Minimum if first.starts_with(b":") => out.int(all().map(integer).min().unwrap_or(0)),
+            Aggregate::Minimum => {
+                let (count, mut arrays) = (elements(first).count(), all().map(elements).collect::<Vec<_>>());
+                out.array(count);
+                for _ in 0..count {
+                    out.int(arrays.iter_mut().map(|array| array.next().map_or(0, integer)).min().unwrap_or(0));
+                }
+            }
+            Aggregate::Concatenation => {
+                out.array(all().flat_map(elements).count());
+                all().flat_map(elements).for_each(|element| out.raw(element));
+            }
+            Aggregate::Random => {
+                out.raw(all().filter(|reply| !is_null(reply)).max_by_key(|_| rng.next_u64()).unwrap_or(first))
+            }
+        }
+    }
+}

@@ -1,0 +1,481 @@
+//! The proxy port: forwards the requests of standalone clients to the masters of a cluster, and merges their replies.
+//! docs/design/proxy.md has the protocol and the argument for the order of requests.
+//!
+//! A sans-I/O state machine. Deliberately absent: admission and the master's side of a link (`dispatch::proxy`), and
+//! waking clients (`service::proxy`). Called by these two and by `node`.
+
+pub mod cursor;
+mod frame;
+mod link;
+mod merge;
+mod part;
+mod plan;
+mod pool;
+mod relay;
+mod route;
+mod scripts;
+mod session;
+mod writes;
+
+pub use frame::REFUSAL_MARKER;
+pub use merge::Aggregate;
+pub use part::Condition;
+pub use plan::slot_of;
+pub use relay::is_relayed;
+pub use route::Route;
+pub use session::{Session, Until};
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+
+use super::{Action, Client, ClientFlags, ClientId, ClientIndex, CommandId, CommandTable};
+use crate::base::account::{Account, Ledger};
+use crate::base::slot::{SLOTS, Slot};
+use crate::base::time::{MonoTime, Now};
+use crate::cluster::Cluster;
+use crate::cluster::node::{MYSELF, Node, NodeKey, Nodes};
+use crate::config::Config;
+use crate::pubsub::Kind;
+use crate::resp::CommandError;
+use link::{Answer, Event, Failure, Identity, Ticket};
+use part::Lane;
+use plan::Planner;
+use pool::Pool;
+use relay::Relay;
+use scripts::Scripts;
+use session::Disposal;
+
+/// The version of `_PROXY`.
+pub const PROTOCOL_VERSION: &[u8] = b"1";
+
+pub struct Proxy {
+    /// The links of other nodes to this one that have a fence or a condition, as `ClientFlags::PROXY_GUARDED` caches.
+    pub guards: BTreeMap<ClientId, Guard>,
+    /// Is the account near its budget? Then each client has one request in flight.
+    pub is_short_of_memory: bool,
+    sessions: Sessions,
+    timers: BTreeSet<(MonoTime, ClientIndex)>,
+    /// The clients that have a `Relay`, and the masters with their numbers of slots when these were last repaired.
+    subscribers: BTreeSet<ClientIndex>,
+    masters: Vec<(NodeKey, usize)>,
+    backend: Backend,
+}
+
+/// A master's state of a link.
+#[derive(Debug, Default)]
+pub struct Guard {
+    /// A request for each of these slots was refused, and later ones must not overtake its retry.
+    pub fenced: BTreeSet<Slot>,
+    /// The arguments of `_PROXY BEGIN`.
+    pub scope: Option<(Slot, Condition)>,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+pub struct ProxyStats {
+    pub forwarded: u64,
+    pub retries: u64,
+    pub timeouts: u64,
+    /// Clients that were disconnected because the outcome of a write is unknown.
+    pub unknown_outcomes: u64,
+}
+
+/// The state of the server that the proxy reads.
+#[derive(Clone, Copy)]
+pub struct View<'a> {
+    nodes: &'a Nodes,
+    config: &'a Config,
+    now: MonoTime,
+}
+
+/// A request that has passed authentication and ACL.
+pub struct Call<'a> {
+    pub index: ClientIndex,
+    pub client: &'a Client,
+    /// The slot of the client's database, if that is pinned.
+    pub pinned: Option<Slot>,
+    pub commands: &'a CommandTable,
+    pub id: CommandId,
+    pub argv: &'a [&'a [u8]],
+}
+
+pub enum Submission {
+    Accepted,
+    Postponed,
+    /// No reply is outstanding, so the caller can write this error.
+    Rejected(CommandError),
+}
+
+#[derive(Default)]
+struct Sessions {
+    by_index: Vec<Option<Box<Session>>>,
+    /// The sessions that may have replies to deliver or parts to send.
+    ready: Vec<ClientIndex>,
+}
+
+/// The state that all sessions share.
+struct Backend {
+    pool: Pool,
+    scripts: Scripts,
+    /// The owner of each slot when it was last used, and the number of changes.
+    owners: Vec<Option<NodeKey>>,
+    generation: u64,
+    failed_at: writes::Failures,
+    stats: ProxyStats,
+}
+
+impl<'a> View<'a> {
+    /// None outside a cluster.
+    #[inline]
+    pub fn of(cluster: Option<&'a Cluster>, config: &'a Config, now: Now) -> Option<View<'a>> {
+        Some(View { nodes: cluster?.nodes(), config, now: now.mono })
+    }
+
+    fn masters(self) -> impl Iterator<Item = (NodeKey, &'a Node)> {
+        self.nodes.iter().filter(|(_, node)| node.slot_count > 0)
+    }
+
+    fn timeout_us(self) -> u64 {
+        (self.config.proxy_timeout as u64).saturating_mul(1000)
+    }
+}
+
+impl Proxy {
+    pub fn new(ledger: &Ledger) -> Proxy {
+        let mut pool = Pool::default();
+        pool.ledger = ledger.clone();
+        let (scripts, stats) = (Scripts::new(ledger), ProxyStats::default());
+        Proxy {
+            guards: BTreeMap::new(),
+            is_short_of_memory: false,
+            sessions: Sessions::default(),
+            timers: BTreeSet::new(),
+            subscribers: BTreeSet::new(),
+            masters: Vec::new(),
+            backend: Backend { pool, scripts, owners: Vec::new(), generation: 0, failed_at: BTreeMap::new(), stats },
+        }
+    }
+
+    /// Has any client ever connected to the proxy port?
+    #[inline]
+    pub fn is_active(&self) -> bool {
+        !self.sessions.by_index.is_empty()
+    }
+
+    pub fn add_client(&mut self, index: ClientIndex, id: ClientId, local_ip: String) {
+        let (by_index, backend) = (&mut self.sessions.by_index, &mut self.backend);
+        by_index.resize_with(by_index.len().max(index.as_usize() + 1), || None);
+        let charge = backend.pool.ledger.charge(Account::Proxy, 0);
+        by_index[index.as_usize()] = Some(Box::new(Session::new(index, id, charge)));
+        backend.owners.resize(SLOTS, None);
+        backend.pool.local_ip = local_ip;
+    }
+
+    /// Drops the client's unsent requests, and ends its waits.
+    pub fn remove_client(&mut self, index: ClientIndex, id: ClientId) {
+        self.guards.remove(&id);
+        if let Some(session) = self.sessions.by_index.get_mut(index.as_usize()).and_then(Option::take) {
+            session.own_links().for_each(|link| drop(self.backend.pool.close(link)));
+            self.backend.stats.unknown_outcomes += u64::from(session.is_broken);
+        }
+    }
+
+    #[inline]
+    pub fn session(&mut self, index: ClientIndex) -> Option<&mut Session> {
+        self.sessions.at(index)
+    }
+
+    /// The client's session, if replies are outstanding.
+    pub fn busy_session(&self, index: ClientIndex) -> Option<&Session> {
+        self.sessions.by_index.get(index.as_usize())?.as_deref().filter(|session| !session.is_idle())
+    }
+
+    /// Must a reply of this node wait for outstanding replies? If so, the caller postpones the request.
+    pub fn postpones(&mut self, index: ClientIndex) -> bool {
+        let session = self.session(index).filter(|session| !session.is_idle());
+        session.map(|session| session.postponed = Some(Until::Idle)).is_some()
+    }
+
+    pub fn submit(&mut self, view: View<'_>, call: &Call<'_>) -> Submission {
+        let (Some(session), backend) = (self.sessions.at(call.index), &mut self.backend) else {
+            return Submission::Postponed;
+        };
+        if session.is_idle() {
+            update_identity(&mut session.identity, call);
+        } else if self.is_short_of_memory || !session.has_window() {
+            session.postponed = Some(Until::Window);
+            return Submission::Postponed;
+        }
+        let entry = call.commands.entry(call.id);
+        let is_lost = entry.route == Route::Wait && session.writes.may_be_lost(view.nodes, &backend.failed_at);
+        let mut planner = Planner { view, session, scripts: &mut backend.scripts };
+        let plan = match entry.route {
+            Route::Exec => {
+                planner.transaction(call.commands, call.client.multi.as_ref().map_or(&[], |multi| &multi.queue))
+            }
+            _ if is_lost => Err(CommandError::coded(plan::UNCONFIRMED[1..].trim_end())),
+            _ => planner.command(entry, call.argv),
+        };
+        let is_pipelined = plan.as_ref().is_ok_and(|plan| plan.parts.iter().any(|part| part.lane == Lane::Shared));
+        if !is_pipelined && !session.is_idle() {
+            session.postponed = Some(Until::Idle);
+            return Submission::Postponed;
+        }
+        session.writes.is_reported |= entry.route == Route::Wait;
+        let plan = match plan {
+            Ok(plan) => plan,
+            Err(error) => return Submission::Rejected(error),
+        };
+        if entry.route == Route::Exec {
+            session.watch = None;
+        }
+        backend.stats.forwarded += 1;
+        let is_muted = call.client.flags.has(ClientFlags::REPLY_OFF.or(ClientFlags::REPLY_SKIP));
+        if !session.submit(backend, view, plan, is_muted) {
+            self.sessions.wake(call.index);
+        }
+        Submission::Accepted
+    }
+
+    /// Notes for WAIT that the client has executed a write on this node.
+    pub fn note_local_write(&mut self, view: View<'_>, index: ClientIndex) {
+        if let Some(session) = self.sessions.at(index) {
+            session.writes.add(view.nodes, &self.backend.failed_at, view.now, MYSELF);
+        }
+    }
+
+    pub fn unwatch(&mut self, now: MonoTime, index: ClientIndex) {
+        if let Some(watch) = self.sessions.at(index).and_then(|session| session.watch.take())
+            && let Some(link) = self.backend.pool.writable(watch.link)
+        {
+            link.push_command(&[b"UNWATCH"]);
+            link.active_at = now;
+            self.backend.pool.release(watch.link);
+        }
+    }
+
+    /// Repeats the relayed subscriptions of an idle client's request on the masters. Accepted once these have confirmed them.
+    pub fn subscribe(
+        &mut self,
+        view: View<'_>,
+        index: ClientIndex,
+        client: &mut Client,
+        kind: Kind,
+        names: &[&[u8]],
+    ) -> Submission {
+        let relayed = || names.iter().filter(|name| is_relayed(kind, name));
+        let Some(session) = self.sessions.at(index).filter(|_| relayed().next().is_some()) else {
+            return Submission::Accepted;
+        };
+        let relay = session.relay.get_or_insert_with(|| Box::new(Relay::new(index, &client.user)));
+        self.subscribers.insert(index);
+        let since = relay.pending_since.take().unwrap_or(view.now);
+        if relayed().filter(|name| !relay.subscribe(&mut self.backend.pool, view, (kind, name.to_vec()))).count() == 0 {
+            return Submission::Accepted;
+        }
+        if view.now.since(since) < view.timeout_us() {
+            (relay.pending_since, session.postponed) = (Some(since), Some(Until::Idle));
+            session.recount();
+            return Submission::Postponed;
+        }
+        for name in
+            relayed().filter(|&&name| client.subscriptions.as_mut().is_none_or(|all| !all.of(kind).contains(name)))
+        {
+            self.unsubscribe(index, kind, name);
+        }
+        Submission::Rejected(CommandError::coded(
+            "CLUSTERDOWN A master did not accept the subscription within proxy-timeout",
+        ))
+    }
+
+    pub fn unsubscribe(&mut self, index: ClientIndex, kind: Kind, name: &[u8]) {
+        let Some(relay) = self.sessions.relay(index) else { return };
+        relay.unsubscribe(&mut self.backend.pool, &(kind, name.to_vec()));
+        if relay.is_empty() {
+            self.end_relay(index);
+        }
+    }
+
+    /// Ends all relayed subscriptions of a client.
+    pub fn end_relay(&mut self, index: ClientIndex) {
+        if let Some(relay) = self.sessions.at(index).and_then(|session| session.relay.take()) {
+            relay.links().for_each(|link| drop(self.backend.pool.close(link)));
+        }
+    }
+
+    pub fn handle_opened(&mut self, number: u64) {
+        self.backend.pool.handle_opened(number);
+    }
+
+    pub fn handle_sent(&mut self, number: u64, bytes: usize) {
+        self.backend.pool.get(number).into_iter().for_each(|link| link.handle_sent(bytes));
+    }
+
+    pub fn handle_received(&mut self, view: View<'_>, number: u64, bytes: &[u8]) {
+        let Backend { pool, failed_at, .. } = &mut self.backend;
+        let Some(link) = pool.writable(number) else { return };
+        let (node, mut freed) = (link.node, None);
+        let result = link.handle_received(view.now, bytes, |event| {
+            let (ticket, answer) = match event {
+                Event::Answer(ticket, answer) => (ticket, answer),
+                Event::Push(index, push) => {
+                    return self.sessions.relay(index).into_iter().for_each(|relay| relay.handle_push(node, push));
+                }
+            };
+            let Some(session) = self.sessions.wake_holder(ticket) else { return };
+            if matches!(answer, Answer::Reply(_)) && session.is_write(ticket.part) {
+                session.writes.add(view.nodes, failed_at, view.now, node);
+            }
+            freed = session.handle_answer(view, ticket.part, answer);
+        });
+        link.subscriber.into_iter().for_each(|index| _ = self.sessions.wake(index));
+        match (result, freed) {
+            (Err(failure), _) => self.fail_link(view, number, failure),
+            (_, Some(Disposal::Reuse)) => pool.release(number),
+            (_, Some(Disposal::Close)) => drop(pool.close(number)),
+            (_, None) => {}
+        }
+    }
+
+    pub fn handle_closed(&mut self, view: View<'_>, number: u64) {
+        self.fail_link(view, number, Failure::Lost);
+    }
+
+    pub fn cron(&mut self, view: View<'_>) {
+        for number in self.backend.pool.check(view) {
+            self.fail_link(view, number, Failure::Lost);
+        }
+        let failed = view.nodes.iter().filter(|(_, node)| !node.is_master() || node.is_suspect());
+        self.backend.failed_at.extend(failed.map(|(key, _)| (key, view.now)));
+        let masters = view.masters().map(|(key, node)| (key, node.slot_count)).collect();
+        let has_changed = std::mem::replace(&mut self.masters, masters) != self.masters;
+        self.subscribers.retain(|&index| {
+            let Some(relay) = self.sessions.relay(index) else { return false };
+            if has_changed || relay.is_incomplete {
+                relay.repair(&mut self.backend.pool, view);
+            }
+            if relay.pending_since.is_some() {
+                self.sessions.wake(index);
+            }
+            true
+        });
+    }
+
+    /// When `poll_ready` or `flush` next has work.
+    pub fn poll_timeout(&self) -> Option<MonoTime> {
+        let is_due = !self.sessions.ready.is_empty() || self.backend.pool.must_flush();
+        if is_due { Some(MonoTime(0)) } else { self.timers.first().map(|&(at, _)| at) }
+    }
+
+    /// The next client whose session needs attention.
+    pub fn poll_ready(&mut self, now: MonoTime) -> Option<ClientIndex> {
+        while let Some(&(_, index)) = self.timers.first().filter(|&&(at, _)| at <= now) {
+            self.timers.pop_first();
+            self.sessions.wake(index);
+        }
+        let index = self.sessions.ready.pop()?;
+        self.sessions.at(index).into_iter().for_each(|session| session.is_ready = false);
+        Some(index)
+    }
+
+    /// Sends the client's parts that are due for a retry.
+    pub fn retry(&mut self, view: View<'_>, index: ClientIndex) {
+        if let Some(at) = self.sessions.at(index).and_then(|session| session.retry(&mut self.backend, view)) {
+            self.wake_at(index, at);
+        }
+    }
+
+    /// Replaces the session's timer.
+    pub fn wake_at(&mut self, index: ClientIndex, at: MonoTime) {
+        if let Some(previous) = self.sessions.at(index).and_then(|session| session.wakes_at.replace(at)) {
+            self.timers.remove(&(previous, index));
+        }
+        self.timers.insert((at, index));
+    }
+
+    /// Sends the turn's requests, in one batch per link.
+    pub fn flush(&mut self, actions: &mut Vec<Action>) {
+        self.backend.pool.flush(actions);
+    }
+
+    /// The client whose undelivered replies exceed its window the most, and their size.
+    pub fn largest_backlog(&self) -> Option<(usize, ClientIndex, ClientId)> {
+        let sessions = self.sessions.by_index.iter().flatten();
+        let largest = sessions.map(|session| (session.backlog_bytes(), session.index, session.client)).max();
+        largest.filter(|&(bytes, ..)| bytes > 2 * session::WINDOW_BYTES_MAX)
+    }
+
+    pub fn client_count(&self) -> usize {
+        self.sessions.by_index.iter().flatten().count()
+    }
+
+    pub fn link_count(&self) -> usize {
+        self.backend.pool.len()
+    }
+
+    pub fn stats(&self) -> ProxyStats {
+        self.backend.stats
+    }
+
+    fn fail_link(&mut self, view: View<'_>, number: u64, failure: Failure) {
+        let Some(link) = self.backend.pool.close(number) else { return };
+        if let Some(index) = link.subscriber {
+            self.sessions.relay(index).into_iter().for_each(|relay| relay.is_incomplete = true);
+        } else if link.is_ready {
+            self.backend.failed_at.insert(link.node, view.now);
+        }
+        let error = match (failure, view.nodes.get(link.node)) {
+            (Failure::Rejected(why), Some(node)) => {
+                Some(format!("-ERR The proxy port cannot use node {}: {why}\r\n", node.id))
+            }
+            _ => None,
+        };
+        for (ticket, answer) in link.into_unanswered() {
+            if let Some(session) = self.sessions.wake_holder(ticket) {
+                let answer = error.as_ref().map_or(answer, |error| Answer::Reply(error.as_bytes()));
+                session.handle_answer(view, ticket.part, answer);
+            }
+        }
+    }
+}
+
+impl Sessions {
+    #[inline]
+    fn at(&mut self, index: ClientIndex) -> Option<&mut Session> {
+        self.by_index.get_mut(index.as_usize())?.as_deref_mut()
+    }
+
+    fn relay(&mut self, index: ClientIndex) -> Option<&mut Relay> {
+        self.at(index)?.relay.as_deref_mut()
+    }
+
+    fn wake(&mut self, index: ClientIndex) -> Option<&mut Session> {
+        let session = self.by_index.get_mut(index.as_usize())?.as_deref_mut()?;
+        if !std::mem::replace(&mut session.is_ready, true) {
+            self.ready.push(index);
+        }
+        Some(session)
+    }
+
+    /// Wakes the session of a ticket, unless its client has disconnected.
+    fn wake_holder(&mut self, ticket: Ticket) -> Option<&mut Session> {
+        self.wake(ticket.index).filter(|session| session.client == ticket.client)
+    }
+}
+
+impl Backend {
+    fn observe(&mut self, view: View<'_>, slot: Slot) {
+        let owner = view.nodes.owner(slot);
+        let previous = std::mem::replace(&mut self.owners[slot.index()], owner);
+        self.generation += u64::from(previous.is_some() && previous != owner);
+    }
+}
+
+/// The commands that change an identity wait until the session is idle, so it is constant while parts are in flight.
+fn update_identity(identity: &mut Rc<Identity>, call: &Call<'_>) {
+    let Client { db, proto, flags, ref user, .. } = *call.client;
+    let (no_touch, is_async) = (flags.has(ClientFlags::NO_TOUCH), flags.has(ClientFlags::ASYNC_REPLICATION));
+    let current = (identity.db, identity.proto, identity.no_touch, identity.is_async, &identity.user);
+    if current != (db, proto, no_touch, is_async, user) {
+        *identity = Rc::new(Identity { db, pinned: call.pinned, proto, no_touch, is_async, user: user.clone() });
+    }
+}

@@ -1,0 +1,133 @@
+//! A part: the commands of one request that go to one master, and that succeed or are retried together.
+
+use crate::base::sha::sha1_hex;
+use crate::base::slot::Slot;
+use crate::cluster::node::{Node, NodeKey};
+use crate::resp::reply::write_command;
+use crate::scripting::Sha;
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Part {
+    pub slot: Slot,
+    pub state: State,
+    pub lane: Lane,
+    /// The commands, and in the state `Done` the reply to the last one.
+    pub bytes: Vec<u8>,
+    pub command_count: usize,
+    /// Is it unsafe to execute twice?
+    pub writes: bool,
+    /// The node that imports the slot, if the owner has answered ASK.
+    pub importer: Option<NodeKey>,
+    pub options: Option<Box<Options>>,
+}
+
+/// The properties that few parts have.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Options {
+    pub condition: Option<Condition>,
+    /// The only possible destination, and the reply if it is unavailable.
+    pub fixed: Option<(Destination, &'static str)>,
+    /// The scripts that the commands call by digest.
+    pub scripts: Vec<Sha>,
+    /// The CACHE.GET that waits, if this one finds the lease taken.
+    pub lease_wait: Option<Vec<u8>>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum State {
+    #[default]
+    Unsent,
+    /// In flight on this link.
+    Sent(u64),
+    Done,
+}
+
+/// The kind of link that a part needs.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Lane {
+    #[default]
+    Shared,
+    /// A link of its own, because the part may take long.
+    Exclusive,
+    /// The same, for a wait that ends when the client disconnects.
+    Blocking,
+    /// The same, and the client keeps the link for its EXEC.
+    Watch,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Destination {
+    Node(NodeKey),
+    Link(u64),
+}
+
+/// What a master verifies before it executes commands whose slot it cannot derive from their keys.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Condition {
+    Any,
+    /// The master serves the slot, and has all its keys.
+    Owner,
+    /// The master's slots have this digest.
+    Shard(String),
+}
+
+impl Part {
+    pub fn new(slot: Slot, argv: &[&[u8]], writes: bool) -> Part {
+        let mut part = Part { slot, writes, ..Part::default() };
+        part.push(argv);
+        part
+    }
+
+    pub fn push(&mut self, argv: &[&[u8]]) {
+        write_command(&mut self.bytes, argv);
+        self.command_count += 1;
+    }
+
+    pub fn options(&mut self) -> &mut Options {
+        self.options.get_or_insert_default()
+    }
+
+    pub fn with_condition(mut self, condition: Condition) -> Part {
+        self.options().condition = Some(condition);
+        self
+    }
+
+    pub fn condition(&self) -> Option<&Condition> {
+        self.options.as_ref()?.condition.as_ref()
+    }
+
+    pub fn fixed(&self) -> Option<(Destination, &'static str)> {
+        self.options.as_ref()?.fixed
+    }
+
+    /// An upper bound: size classes add up to a quarter.
+    pub fn memory_bytes(&self) -> usize {
+        let options = self.options.as_ref().map_or(0, |options| {
+            let lease_wait = options.lease_wait.as_ref().map_or(0, Vec::capacity);
+            size_of::<Options>() + options.scripts.capacity() * size_of::<Sha>() + lease_wait
+        });
+        (self.bytes.capacity() + options) * 5 / 4
+    }
+}
+
+impl Condition {
+    pub fn of_shard(master: &Node) -> Condition {
+        Condition::Shard(sha1_hex(master.slots.as_bytes()))
+    }
+
+    pub fn parse(word: &[u8]) -> Option<Condition> {
+        match word {
+            b"ANY" => Some(Condition::Any),
+            b"OWNER" => Some(Condition::Owner),
+            digest => (digest.len() == 40).then(|| Condition::Shard(String::from_utf8_lossy(digest).into_owned())),
+        }
+    }
+
+    pub(super) fn word(&self) -> &[u8] {
+        match self {
+            Condition::Any => b"ANY",
+            Condition::Owner => b"OWNER",
+            Condition::Shard(digest) => digest.as_bytes(),
+        }
+    }
+}

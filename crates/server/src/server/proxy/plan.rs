@@ -1,0 +1,279 @@
+//! Turns a request into parts, and chooses how their replies are merged.
+
+use std::collections::BTreeMap;
+
+use smallvec::{SmallVec, smallvec};
+
+use super::merge::{Aggregate, Merge};
+use super::part::{Condition, Destination, Lane, Part};
+use super::scripts::Scripts;
+use super::session::Session;
+use super::{Route, View, cursor};
+use crate::base::number::{parse_i64, parse_u64};
+use crate::base::slot::Slot;
+use crate::cluster::node::Nodes;
+use crate::resp::{CommandError, Proto};
+use crate::scripting::Sha;
+use crate::server::client::QueuedCommand;
+use crate::server::table::CommandEntry;
+use crate::server::{CommandTable, KeyPlace};
+use crate::spec::{Flags, KeyFlags};
+
+pub(super) const UNCONFIRMED: &str =
+    "-ERR Earlier writes of this connection cannot be confirmed: their master has failed or was replaced\r\n";
+
+pub(super) struct Plan {
+    pub parts: SmallVec<[Part; 1]>,
+    pub merge: Merge,
+    /// The model of the parts, if there is one for each master.
+    pub broadcast: Option<Box<Part>>,
+}
+
+pub(super) struct Planner<'a> {
+    pub view: View<'a>,
+    pub session: &'a Session,
+    pub scripts: &'a mut Scripts,
+}
+
+/// A command, or its share for one slot.
+type Share<'a> = (Slot, Vec<&'a [u8]>);
+
+impl Planner<'_> {
+    pub fn command(&mut self, entry: &CommandEntry, argv: &[&[u8]]) -> Result<Plan, CommandError> {
+        let pinned = self.session.identity.pinned;
+        let keyless = |slot, argv: &[&[u8]]| Part {
+            lane: Lane::Exclusive,
+            ..Part::new(slot, argv, writes(entry)).with_condition(Condition::Owner)
+        };
+        let part = match (entry.route, pinned) {
+            (Route::Split { step, aggregate }, None) if argv.len() > 1 + usize::from(step) => {
+                let (shares, merge) = split(argv, step, aggregate);
+                let parts = shares.iter().map(|(slot, argv)| Part::new(*slot, argv, writes(entry))).collect();
+                return Ok(Plan { parts, merge, broadcast: None });
+            }
+            (Route::Database(aggregate), None) | (Route::AllMasters(aggregate), _) => {
+                let mut model = keyless(Slot::default(), argv);
+                self.note_script(&mut model, entry, argv);
+                let parts = for_each_master(self.view, &model).into();
+                return Ok(Plan { parts, merge: Merge::Aggregate(aggregate), broadcast: Some(Box::new(model)) });
+            }
+            (Route::Wait, _) => return Ok(self.wait(argv)),
+            (Route::Database(_) | Route::AnyMaster, _) => keyless(self.default_slot(), argv),
+            (Route::FirstMaster, _) => keyless(first_slot(self.view.nodes), argv),
+            (Route::Scan, _) => {
+                let slot = pinned.or_else(|| cursor::slot_of(parse_u64(argv[1])?));
+                keyless(slot.unwrap_or_default(), &[&[&b"_PROXY"[..], b"SCAN"], &argv[1..]].concat())
+            }
+            _ => self.keyed(entry, argv)?,
+        };
+        Ok(Plan { parts: smallvec![part], merge: Merge::FIRST, broadcast: None })
+    }
+
+    pub fn transaction(&mut self, commands: &CommandTable, queue: &[QueuedCommand]) -> Result<Plan, CommandError> {
+        let mut planned = Vec::with_capacity(queue.len());
+        for queued in queue {
+            let (entry, argv) = (commands.entry(queued.id), queued.argv.iter().map(Vec::as_slice).collect::<Vec<_>>());
+            planned.push((entry, self.queued(entry, &argv)?, argv));
+        }
+        let watched = self.session.watch.as_ref().map(|watch| watch.slot);
+        let first = planned.iter().find_map(|(_, (shares, _), _)| Some(shares.first()?.0)).or(watched);
+        let condition = if first.is_some() { Condition::Any } else { Condition::Owner };
+        let begin = |slot| Part::new(slot, &[b"MULTI"], false).with_condition(condition.clone());
+        let mut slot = first.unwrap_or_else(|| self.default_slot());
+        let mut parts: SmallVec<[Part; 1]> = smallvec![begin(slot)];
+        let (mut indexes, mut merges) = (BTreeMap::from([(slot, 0)]), Vec::new());
+        let mut may_split = self.view.config.proxy_split_transactions && watched.is_none();
+        for (entry, (mut shares, merge), argv) in planned {
+            may_split &= entry.route != Route::Script;
+            if shares.is_empty() {
+                // A command without keys, such as PUBLISH, follows the previous command.
+                shares.push((slot, argv));
+            }
+            let mut sources = Vec::new();
+            for (share_slot, argv) in shares {
+                slot = share_slot;
+                let index = *indexes.entry(slot).or_insert(parts.len());
+                if index == parts.len() {
+                    parts.push(begin(slot));
+                }
+                parts[index].push(&argv);
+                parts[index].writes |= writes(entry);
+                self.note_script(&mut parts[index], entry, &argv);
+                sources.push(index);
+            }
+            merges.push((merge, sources));
+        }
+        if parts.len() > 1 && !may_split {
+            return Err(CommandError::err(
+                "The keys of a transaction must share a slot on the proxy port. Use a hash tag, a pinned database or, \
+                 without WATCH and scripts, proxy-split-transactions",
+            ));
+        }
+        parts.iter_mut().for_each(|part| part.push(&[b"EXEC"]));
+        if watched.is_some() {
+            parts[0].lane = Lane::Exclusive;
+            let aborted = if self.session.identity.proto == Proto::Resp3 { "_\r\n" } else { "*-1\r\n" };
+            self.follow_watch(&mut parts[0], aborted)?;
+        }
+        let merge = if parts.len() > 1 { Merge::Transaction(merges) } else { Merge::FIRST };
+        Ok(Plan { parts, merge, broadcast: None })
+    }
+
+    /// The shares of a queued command. A command without keys has none.
+    fn queued<'a>(&self, entry: &CommandEntry, argv: &[&'a [u8]]) -> Result<(Vec<Share<'a>>, Merge), CommandError> {
+        let pinned = self.session.identity.pinned;
+        match (entry.route, pinned) {
+            (Route::Split { step, aggregate }, None) => Ok(split(argv, step, aggregate)),
+            (Route::Keys | Route::Split { .. } | Route::Blocking | Route::CacheGet | Route::Script, _)
+            | (Route::Anywhere, _)
+            | (Route::Database(_), Some(_)) => {
+                let share = slot_of(pinned, entry, argv)?.map(|slot| (slot, argv.to_vec()));
+                Ok((share.into_iter().collect(), Merge::FIRST))
+            }
+            _ => Err(CommandError::err(format!(
+                "'{}' is not supported in a transaction on the proxy port",
+                entry.full_name
+            ))),
+        }
+    }
+
+    fn keyed(&mut self, entry: &CommandEntry, argv: &[&[u8]]) -> Result<Part, CommandError> {
+        let mut part = match slot_of(self.session.identity.pinned, entry, argv)? {
+            Some(slot) => Part::new(slot, argv, writes(entry)),
+            None => Part::new(self.default_slot(), argv, writes(entry)).with_condition(Condition::Owner),
+        };
+        let find = |word: &[u8], start: usize| (start..argv.len()).rfind(|&at| argv[at].eq_ignore_ascii_case(word));
+        match entry.route {
+            Route::Script => self.note_script(&mut part, entry, argv),
+            Route::Blocking if !entry.full_name.starts_with("xread") || find(b"BLOCK", 1).is_some() => {
+                part.lane = Lane::Blocking
+            }
+            Route::Watch => {
+                part.lane = Lane::Watch;
+                self.follow_watch(&mut part, "+OK\r\n")?;
+            }
+            // Most calls are hits, so the first attempt shares a link and does not wait.
+            Route::CacheGet => {
+                let is_positive = |at: &usize| argv.get(at + 1).and_then(|ms| parse_i64(ms)).is_some_and(|ms| ms > 0);
+                if let Some(at) = find(b"WAIT", 2).filter(is_positive) {
+                    let mut immediate = argv.to_vec();
+                    immediate[at + 1] = b"0";
+                    let waiting = part.bytes;
+                    part = Part::new(part.slot, &immediate, part.writes);
+                    part.options().lease_wait = Some(waiting);
+                }
+            }
+            _ => {}
+        }
+        Ok(part)
+    }
+
+    fn wait(&self, argv: &[&[u8]]) -> Plan {
+        let mut masters: Vec<_> = self.session.writes.masters().collect();
+        if masters.is_empty() {
+            masters.extend(self.view.masters().map(|(key, _)| key));
+        }
+        let part = |node| {
+            let mut part = Part::new(Slot::default(), argv, false).with_condition(Condition::Any);
+            part.options().fixed = Some((Destination::Node(node), UNCONFIRMED));
+            Part { lane: Lane::Blocking, ..part }
+        };
+        let merge = Merge::Aggregate(Aggregate::Minimum);
+        Plan { parts: masters.into_iter().map(part).collect(), merge, broadcast: None }
+    }
+
+    /// Binds a part to the link on which the client watches keys, if there is one.
+    fn follow_watch(&self, part: &mut Part, reply_if_lost: &'static str) -> Result<(), CommandError> {
+        let Some(watch) = &self.session.watch else { return Ok(()) };
+        if watch.identity != self.session.identity {
+            return Err(CommandError::err("The proxy port does not support SELECT, AUTH or HELLO after WATCH"));
+        }
+        if watch.slot != part.slot {
+            return Err(spans_slots("WATCH and its transaction"));
+        }
+        part.importer = watch.importer;
+        part.options().fixed = Some((Destination::Link(watch.link), reply_if_lost));
+        Ok(())
+    }
+
+    fn note_script(&mut self, part: &mut Part, entry: &CommandEntry, argv: &[&[u8]]) {
+        match entry.full_name.as_str() {
+            "eval" | "eval_ro" => self.scripts.insert(argv[1]),
+            "evalsha" | "evalsha_ro" => part.options().scripts.extend(Sha::parse(argv[1])),
+            "script|load" => self.scripts.insert(argv[2]),
+            "script|flush" => self.scripts.clear(),
+            _ => {}
+        }
+    }
+
+    /// The slot for a command without keys: one of this node's shard, which spreads such commands over the cluster.
+    fn default_slot(&self) -> Slot {
+        let nodes = self.view.nodes;
+        let own = || nodes.get(nodes.my_master()?)?.slots.iter().next();
+        self.session.identity.pinned.or_else(own).unwrap_or_else(|| first_slot(nodes))
+    }
+}
+
+/// The slot of a command's keys, if it has any.
+///
+/// # Errors
+/// If the keys are in several slots.
+#[inline]
+pub fn slot_of(pinned: Option<Slot>, entry: &CommandEntry, argv: &[&[u8]]) -> Result<Option<Slot>, CommandError> {
+    if let (KeyPlace::First, None, Some(key)) = (entry.key_place, pinned, argv.get(1)) {
+        return Ok(Some(Slot::of_key(key)));
+    }
+    let mut slots = entry.info().find_keys(argv).unwrap_or_default().into_iter().filter_map(|(at, flags)| {
+        pinned.filter(|_| !flags.has(KeyFlags::NOT_KEY)).or_else(|| Some(Slot::of_key(argv.get(at)?)))
+    });
+    let first = slots.next();
+    if slots.all(|slot| Some(slot) == first) { Ok(first) } else { Err(spans_slots(&format!("'{}'", entry.full_name))) }
+}
+
+/// A copy of `model` for each master with slots. Without any, `model` itself waits for one.
+pub(super) fn for_each_master(view: View<'_>, model: &Part) -> Vec<Part> {
+    let parts = view.masters().filter_map(|(_, node)| {
+        Some(Part { slot: node.slots.iter().next()?, ..model.clone() }.with_condition(Condition::of_shard(node)))
+    });
+    Some(parts.collect::<Vec<_>>()).filter(|parts| !parts.is_empty()).unwrap_or_else(|| vec![model.clone()])
+}
+
+/// Splits by slot and not by shard, because a slot may move at any time.
+fn split<'a>(argv: &[&'a [u8]], step: u8, aggregate: Aggregate) -> (Vec<Share<'a>>, Merge) {
+    let groups = argv[1..].chunks_exact(step.into());
+    if !groups.remainder().is_empty() {
+        // The master reports the wrong number of arguments. A repeated key keeps the request in one slot.
+        return (vec![(Slot::of_key(argv[1]), vec![argv[0], argv[1], argv[1], argv[1]])], Merge::FIRST);
+    }
+    let (mut shares, mut indexes, mut order) = (Vec::<Share<'a>>::new(), BTreeMap::new(), Vec::new());
+    for group in groups {
+        let slot = Slot::of_key(group[0]);
+        let index = *indexes.entry(slot).or_insert(shares.len());
+        if index == shares.len() {
+            shares.push((slot, vec![argv[0]]));
+        }
+        shares[index].1.extend(group);
+        order.push(index);
+    }
+    (shares, if aggregate == Aggregate::Concatenation { Merge::Interleave(order) } else { Merge::Aggregate(aggregate) })
+}
+
+/// Could a second execution of the command have another effect?
+#[inline]
+fn writes(entry: &CommandEntry) -> bool {
+    let flags = entry.info().flags;
+    flags.has(Flags::WRITE.or(Flags::PUBSUB))
+        || flags.has(Flags::SCRIPT_RUNNER) && !flags.has(Flags::READONLY)
+        || entry.route == Route::FirstMaster && entry.full_name == "ft.cursor"
+}
+
+fn first_slot(nodes: &Nodes) -> Slot {
+    Slot::all().find(|&slot| nodes.owner(slot).is_some()).unwrap_or_default()
+}
+
+#[cold]
+fn spans_slots(subject: &str) -> CommandError {
+    CommandError::err(format!(
+        "The keys of {subject} must share a slot on the proxy port. Use a hash tag or a pinned database"
+    ))
+}

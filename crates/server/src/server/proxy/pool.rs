@@ -1,0 +1,151 @@
+//! All links of the proxy port. For each master and identity there is one shared link, and a stack of idle links for
+//! parts that need their own.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use super::View;
+use super::link::{Identity, Link};
+use super::part::Lane;
+use crate::base::account::{Account, Ledger};
+use crate::base::link::{LinkId, LinkOwner};
+use crate::cluster::node::{MYSELF, NodeKey};
+use crate::server::Action;
+
+/// An unused link frees its buffers, and is closed, after so many microseconds.
+const SHRINK_US: u64 = 1_000_000;
+const IDLE_US: u64 = 60_000_000;
+/// The time in which a replaced or failing master may still answer, and so save its writers from a disconnection.
+const GRACE_US: u64 = 1_000_000;
+const HANDSHAKE_US: u64 = 5_000_000;
+
+#[derive(Default)]
+pub(super) struct Pool {
+    pub ledger: Ledger,
+    /// An address of this machine on which the node listens. Its announced address may be unreachable from here.
+    pub local_ip: String,
+    links: BTreeMap<u64, Box<Link>>,
+    groups: BTreeMap<(NodeKey, Rc<Identity>), Group>,
+    last_number: u64,
+    dirty: Vec<u64>,
+    actions: Vec<Action>,
+}
+
+#[derive(Default)]
+struct Group {
+    shared: Option<u64>,
+    idle: Vec<u64>,
+}
+
+impl Pool {
+    pub fn len(&self) -> usize {
+        self.links.len()
+    }
+
+    pub fn get(&mut self, number: u64) -> Option<&mut Link> {
+        self.links.get_mut(&number).map(|link| &mut **link)
+    }
+
+    /// As `get`, and lists the link for the next flush.
+    pub fn writable(&mut self, number: u64) -> Option<&mut Link> {
+        let link = self.links.get_mut(&number)?;
+        if !std::mem::replace(&mut link.is_dirty, true) {
+            self.dirty.push(number);
+        }
+        Some(link)
+    }
+
+    /// A link to a node. Unless it is shared, the caller must release or close it. None if the node seems to have
+    /// failed, since the outcome of a write would then be unknown.
+    pub fn acquire(&mut self, view: View<'_>, key: NodeKey, identity: &Rc<Identity>, lane: Lane) -> Option<u64> {
+        let node = view.nodes.get(key).filter(|node| !node.is_suspect())?;
+        let group = self.groups.entry((key, identity.clone())).or_default();
+        if let Some(number) = if lane == Lane::Shared { group.shared } else { group.idle.pop() } {
+            return Some(number);
+        }
+        let (host, port, tls_port) = match key {
+            MYSELF => (&self.local_ip, view.config.port, view.config.tls_port),
+            _ => (&node.address.ip, node.address.port, node.address.tls_port),
+        };
+        if host.is_empty() || lane != Lane::Shared && self.links.len() >= view.config.maxclients as usize {
+            return None;
+        }
+        self.last_number += 1;
+        let (number, is_tls) = (self.last_number, view.config.tls_cluster || port == 0);
+        let port = if is_tls { tls_port } else { port };
+        self.actions.push(Action::Connect { link: id(number), host: host.clone(), port, is_tls });
+        let charge = self.ledger.charge(Account::Proxy, 0);
+        self.links.insert(number, Box::new(Link::new(view, key, node.id, identity.clone(), charge)));
+        if lane == Lane::Shared {
+            group.shared = Some(number);
+        }
+        Some(number)
+    }
+
+    pub fn release(&mut self, number: u64) {
+        if let Some(link) = self.links.get(&number) {
+            self.groups.entry((link.node, link.identity.clone())).or_default().idle.push(number);
+        }
+    }
+
+    pub fn close(&mut self, number: u64) -> Option<Box<Link>> {
+        let link = self.links.remove(&number)?;
+        if let Some(group) = self.groups.get_mut(&(link.node, link.identity.clone())) {
+            group.shared.take_if(|shared| *shared == number);
+            group.idle.retain(|&idle| idle != number);
+        }
+        self.actions.push(Action::CloseLink { link: id(number), flush: false });
+        Some(link)
+    }
+
+    pub fn handle_opened(&mut self, number: u64) {
+        if let Some(bytes) = self.get(number).map(Link::handle_opened) {
+            self.actions.push(Action::Send { link: id(number), bytes });
+        }
+    }
+
+    #[inline]
+    pub fn must_flush(&self) -> bool {
+        !self.dirty.is_empty() || !self.actions.is_empty()
+    }
+
+    /// Sends one batch on each link.
+    pub fn flush(&mut self, actions: &mut Vec<Action>) {
+        actions.append(&mut self.actions);
+        for number in self.dirty.drain(..) {
+            let Some(link) = self.links.get_mut(&number) else { continue };
+            link.is_dirty = false;
+            actions.extend(link.poll_transmit().map(|bytes| Action::Send { link: id(number), bytes }));
+        }
+    }
+
+    /// Closes unused links, and returns those on which no reply can be expected any more.
+    pub fn check(&mut self, view: View<'_>) -> Vec<u64> {
+        let (mut unused, mut dead) = (Vec::new(), Vec::new());
+        self.groups.retain(|_, group| group.shared.is_some() || !group.idle.is_empty());
+        for &number in self.groups.values().flat_map(|group| group.shared.iter().chain(&group.idle)) {
+            let Some(link) = self.links.get_mut(&number) else { continue };
+            match (link.is_idle(), view.now.since(link.active_at)) {
+                (true, IDLE_US..) => unused.push(number),
+                (true, SHRINK_US..) => link.shrink(),
+                (false, silent_us) if silent_us >= view.timeout_us().max(HANDSHAKE_US) => dead.push(number),
+                _ => {}
+            }
+        }
+        for (&number, link) in &mut self.links {
+            let is_doubted = view.nodes.get(link.node).is_none_or(|node| node.is_suspect() || node.slot_count == 0);
+            link.doubted_since = is_doubted.then(|| link.doubted_since.unwrap_or(view.now));
+            if link.doubted_since.is_some_and(|since| view.now.since(since.max(link.active_at)) >= GRACE_US)
+                || !link.is_ready && view.now.since(link.active_at) >= HANDSHAKE_US
+            {
+                dead.push(number);
+            }
+        }
+        unused.into_iter().for_each(|number| drop(self.close(number)));
+        dead
+    }
+}
+
+fn id(number: u64) -> LinkId {
+    LinkId { owner: LinkOwner::Proxy, number }
+}

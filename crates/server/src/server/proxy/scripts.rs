@@ -1,0 +1,44 @@
+//! The sources of the scripts that have passed through this node. A client that has sent a script once relies on EVALSHA
+//! for the rest of its connection, whichever shard or new master executes it.
+
+use std::collections::BTreeMap;
+
+use crate::base::account::{Account, Charge, Ledger};
+use crate::scripting::Sha;
+
+/// Above this, arbitrary scripts are forgotten. Their EVALSHA may then fail with NOSCRIPT.
+const BYTES_MAX: usize = 2 << 20;
+
+pub(super) struct Scripts {
+    sources: BTreeMap<Sha, Box<[u8]>>,
+    charge: Charge,
+}
+
+impl Scripts {
+    pub fn new(ledger: &Ledger) -> Scripts {
+        Scripts { sources: BTreeMap::new(), charge: ledger.charge(Account::Scripts, 0) }
+    }
+
+    pub fn get(&self, sha: &Sha) -> Option<&[u8]> {
+        self.sources.get(sha).map(|source| &**source)
+    }
+
+    pub fn insert(&mut self, source: &[u8]) {
+        let (sha, cost) = (Sha::of(source), |source: &[u8]| source.len() * 5 / 4 + 128);
+        if self.sources.contains_key(&sha) || cost(source) > BYTES_MAX {
+            return;
+        }
+        self.charge.add(cost(source));
+        while self.charge.bytes() > BYTES_MAX
+            && let Some((&victim, _)) = self.sources.range(sha..).next().or(self.sources.first_key_value())
+        {
+            self.charge.subtract(self.sources.remove(&victim).map_or(0, |old| cost(&old)));
+        }
+        self.sources.insert(sha, source.into());
+    }
+
+    pub fn clear(&mut self) {
+        self.sources.clear();
+        self.charge.set(0);
+    }
+}

@@ -1,0 +1,85 @@
+//! Delivers the replies of the proxy port to its clients, resumes those that waited, and enforces its memory budget.
+
+use crate::base::account::Account;
+use crate::base::commit::CommitEpoch;
+use crate::base::log;
+use crate::dispatch::{backpressure, write_error};
+use crate::server::client::messages::{BACKLOG_MIN, note_output_at, send};
+use crate::server::proxy::{Until, View};
+use crate::server::{ClientFlags, ClientIndex, Server};
+
+/// Below this, the account is within any budget's reserve.
+const UNCHECKED_BYTES_MAX: usize = 256 * 1024;
+/// Microseconds until the next delivery to a client that is not reading.
+const PAUSED_US: u64 = 5000;
+
+/// Called once a turn, after the links were read.
+pub fn run(server: &mut Server) {
+    while let Some(index) = server.proxy.poll_ready(server.now.mono) {
+        serve(server, index);
+    }
+    let is_large = server.keyspace.ledger().bytes(Account::Proxy) > UNCHECKED_BYTES_MAX;
+    server.proxy.is_short_of_memory = is_large && server.memory_budget().is_near(Account::Proxy);
+    // A shared link must be read whatever one client does, and the size of a reply is unknown until it arrives.
+    while server.proxy.is_short_of_memory
+        && server.memory_budget().is_exhausted(Account::Proxy)
+        && let Some((bytes, index, id)) = server.proxy.largest_backlog()
+    {
+        log::warning(&format!(
+            "Closing client id={}: its {bytes} bytes of proxied replies exceed working-memory",
+            id.0
+        ));
+        server.stats.client_output_buffer_limit_disconnections += 1;
+        server.proxy.remove_client(index, id);
+        server.close_client(id, false);
+    }
+}
+
+fn serve(server: &mut Server, index: ClientIndex) {
+    let view = View::of(server.cluster.as_deref(), &server.config, server.now);
+    let (Some(view), Some(client)) = (view, server.clients.get_at(index)) else { return };
+    let id = client.id;
+    if client.flags.has(ClientFlags::CLOSING) {
+        return server.proxy.remove_client(index, id);
+    }
+    server.proxy.retry(view, index);
+    let pushes = server.proxy.session(index).map(|session| session.take_messages(client.subscriptions.as_deref()));
+    for push in pushes.unwrap_or_default() {
+        send(server, id, CommitEpoch::NONE, |reply| {
+            reply.raw(if reply.is_resp3() { b">" } else { b"*" });
+            reply.raw(&push[1..]);
+        });
+    }
+    while let (Some(client), Some(session)) = (server.clients.at(index), server.proxy.session(index)) {
+        if client.flags.has(ClientFlags::OUTPUT_PAUSED) && !session.is_idle() {
+            server.proxy.wake_at(index, server.now.mono.plus_us(PAUSED_US));
+            break;
+        }
+        if !session.poll_reply(&mut client.out, &mut server.rng) {
+            break;
+        }
+        client.last_interaction = server.now.mono;
+        if client.out.len() >= BACKLOG_MIN {
+            client.out.limit_tail();
+            backpressure::pause_if_backlogged(server, index);
+        }
+    }
+    let (Some(client), Some(session)) = (server.clients.at(index), server.proxy.session(index)) else { return };
+    session.recount();
+    let (is_idle, has_window) = (session.is_idle(), session.has_window());
+    if session.is_broken {
+        log::verbose(&format!("Closing client id={}: the outcome of its forwarded write is unknown", id.0));
+        server.proxy.remove_client(index, id);
+        server.close_client(id, true);
+    } else if let Some(error) = session.protocol_error.take_if(|_| is_idle) {
+        write_error(server, index, &error);
+        server.close_client(id, true);
+    } else if session.postponed.take_if(|until| is_idle || has_window && *until == Until::Window).is_some() {
+        client.flags = client.flags.without(ClientFlags::PAUSED);
+        server.unblocked.push(id);
+    } else if client.flags.has(ClientFlags::EOF) {
+        // Resuming closes a departed client that has nothing left to execute.
+        server.unblocked.push(id);
+    }
+    note_output_at(server, index);
+}

@@ -1,0 +1,351 @@
+//! The proxy port on three masters in one process. Transcripts also run here, as far as they apply.
+
+use russet::base::disk::MemoryDisk;
+use russet::base::link::{LinkEnd, LinkId, LinkOwner};
+use russet::node::LinkAddresses;
+use russet::resp::parser::split_args;
+use russet::server::Action;
+
+use crate::runner::{Target, TestNode, Where, encode, run};
+
+const PROXY_PORT: u16 = 7379;
+
+/// Clients connect to node 0, which owns only slot 15495, that of the key `a`. Node 1 has `b` and `c`, and node 2 has `d`.
+pub struct Proxied {
+    nodes: Vec<TestNode>,
+    links: Vec<Link>,
+    /// The database that new clients select.
+    db: &'static str,
+}
+
+/// From a node to a client connection, or to an inbound bus link, of another node.
+struct Link {
+    from: (usize, LinkId),
+    to: usize,
+    bus: Option<LinkId>,
+}
+
+impl Link {
+    fn client(&self) -> String {
+        format!("{:?}", self.from)
+    }
+}
+
+impl Proxied {
+    /// Database 1 is pinned.
+    pub fn new(config: &[(&str, &str)], db: &'static str) -> Proxied {
+        let cluster = [
+            ("cluster-enabled", "yes"),
+            ("cluster-node-timeout", "1000000000000"),
+            ("cluster-databases", "16"),
+            ("cluster-pinned-databases", "1"),
+            ("proxy-port", "7379"),
+        ];
+        let start = |me: usize| {
+            let line = |(index, slots): (usize, &str)| {
+                let (myself, n) = (if index == me { "myself," } else { "" }, index + 1);
+                format!("{n:040} 127.0.0.{n}:6379@16379 {myself}master - 0 0 {n} connected {slots}\n")
+            };
+            let text: String =
+                ["15495", "0-8191", "8192-15494 15496-16383"].into_iter().enumerate().map(line).collect();
+            let disk = MemoryDisk::default();
+            disk.put("nodes.conf".as_ref(), format!("{text}vars currentEpoch 3 lastVoteEpoch 0\n").as_bytes());
+            let mut node = TestNode::start_on(disk, &[&cluster, config].concat());
+            node.links = Some(Vec::new());
+            node
+        };
+        let mut this = Proxied { nodes: (0..3).map(start).collect(), links: Vec::new(), db };
+        for step in 1..=4 {
+            this.pass_time(1_000_000);
+            // Transcripts expect the date of a new node.
+            this.nodes.iter_mut().for_each(|node| node.wall_us = -step * 1_000_000);
+        }
+        assert!(this.nodes.iter().all(|node| node.node.server.cluster.as_ref().is_some_and(|cluster| cluster.is_ok())));
+        this
+    }
+
+    fn pass_time(&mut self, us: u64) {
+        for node in &mut self.nodes {
+            *node.host.clock_us.borrow_mut() += us;
+            node.turn();
+        }
+        self.settle();
+    }
+
+    fn send(&mut self, client: &str, bytes: &[u8]) {
+        if !self.nodes[0].is_connected(client) {
+            self.nodes[0].connect(client, PROXY_PORT);
+            self.nodes[0].send(client, format!("SELECT {}\r\n", self.db).as_bytes());
+            self.nodes[0].read_raw(client);
+        }
+        self.nodes[0].send(client, bytes);
+        self.settle();
+    }
+
+    /// Sends requests, separated by semicolons, in one write. Returns their replies in the same form.
+    fn pipeline(&mut self, requests: &str) -> String {
+        let encoded = requests.split("; ").flat_map(|request| encode(&split_args(request.as_bytes()).unwrap()));
+        self.send("a", &encoded.collect::<Vec<_>>());
+        std::iter::from_fn(|| self.nodes[0].read("a")).collect::<Vec<_>>().join("; ")
+    }
+
+    /// Sends a request to the ordinary port of all nodes, and returns the last reply.
+    fn on_all(&mut self, argv: &[Vec<u8>]) -> Vec<u8> {
+        self.nodes.iter_mut().fold(Vec::new(), |_, node| {
+            node.send("operator", &encode(argv));
+            node.read_raw("operator")
+        })
+    }
+
+    /// Carries bytes between the nodes until none is left.
+    fn settle(&mut self) {
+        let mut quiet_rounds = 0;
+        while quiet_rounds < 2 {
+            quiet_rounds += 1;
+            for index in 0..self.nodes.len() {
+                self.nodes[index].turn();
+                for action in self.nodes[index].links.replace(Vec::new()).unwrap() {
+                    quiet_rounds = 0;
+                    self.apply(index, action);
+                }
+            }
+            self.links.retain(|link| {
+                let bytes = self.nodes[link.to].read_raw(&link.client());
+                let is_open = link.bus.is_some() || self.nodes[link.to].is_connected(&link.client());
+                if !bytes.is_empty() {
+                    quiet_rounds = 0;
+                    self.nodes[link.from.0].node.link_received(link.from.1, &bytes);
+                }
+                if !is_open {
+                    self.nodes[link.from.0].node.link_closed(link.from.1, LinkEnd::Lost);
+                }
+                is_open
+            });
+        }
+    }
+
+    fn apply(&mut self, index: usize, action: Action) {
+        let ip = |index: usize| [127, 0, 0, index as u8 + 1].into();
+        match action {
+            Action::Connect { link, host, .. } => {
+                let to = host.rsplit('.').next().unwrap().parse::<usize>().unwrap() - 1;
+                let mut new = Link { from: (index, link), to, bus: None };
+                match link.owner {
+                    LinkOwner::Bus => {
+                        new.bus = self.nodes[to].node.accept_link(LinkAddresses { peer: ip(index), local: ip(to) })
+                    }
+                    _ => _ = self.nodes[to].client(&new.client()),
+                }
+                self.links.push(new);
+                self.nodes[index].node.link_opened(link, LinkAddresses { peer: ip(to), local: ip(index) });
+            }
+            Action::Send { link: id, bytes } => {
+                self.nodes[index].node.link_sent(id, bytes.len());
+                for link in &self.links {
+                    match link.bus {
+                        None if link.from == (index, id) => self.nodes[link.to].send(&link.client(), &bytes),
+                        Some(bus) if link.from == (index, id) => self.nodes[link.to].node.link_received(bus, &bytes),
+                        Some(bus) if (link.to, bus) == (index, id) => {
+                            self.nodes[link.from.0].node.link_received(link.from.1, &bytes)
+                        }
+                        _ => {}
+                    }
+                }
+            }
+            Action::CloseLink { link: id, .. } => {
+                for link in self.links.extract_if(.., |link| link.from == (index, id)) {
+                    let (client, _) = self.nodes[link.to].stop_reading(&link.client());
+                    self.nodes[link.to].node.disconnect(client);
+                }
+            }
+            _ => unreachable!("not an action of a link"),
+        }
+    }
+}
+
+impl Target for Proxied {
+    fn place(&self) -> Where {
+        Where::Proxy
+    }
+
+    fn request(&mut self, client: &str, argv: &[Vec<u8>]) {
+        self.send(client, &encode(argv));
+    }
+
+    fn reply(&mut self, client: &str, _expected: &str) -> Option<String> {
+        self.nodes[0].read(client)
+    }
+
+    fn client_id(&mut self, client: &str) -> String {
+        self.send(client, b"");
+        self.nodes[0].client_id(client)
+    }
+
+    fn advance(&mut self, ms: u64) {
+        self.nodes.iter_mut().for_each(|node| node.advance_ms(ms));
+        self.settle();
+    }
+}
+
+/// Runs a transcript of a standalone server in an ordinary and in a pinned database.
+pub fn check_standalone(config: &[(&str, &str)], transcript: &str) {
+    let is_of_topology = |name: &str| {
+        ["cluster", "repl", "requirepass", "maxmemory", "databases"].iter().any(|start| name.starts_with(start))
+    };
+    if config.iter().any(|(name, _)| is_of_topology(name)) {
+        return;
+    }
+    run(&mut Proxied::new(config, "0"), transcript);
+    // These name the selected database, or need database 0.
+    if !["__key", "FT."].iter().any(|text| transcript.contains(text)) {
+        run(&mut Proxied::new(config, "1"), transcript);
+    }
+}
+
+/// Does a transcript apply to the proxy port at this request? Not if it inspects one node, or meets a documented limit.
+pub fn applies(request: &str, reply: Option<&str>) -> bool {
+    const OF_ONE_NODE: [&str; 12] = [
+        "INFO",
+        "SLOWLOG",
+        "COMMANDLOG",
+        "LATENCY",
+        "CLIENT LIST",
+        "CLIENT INFO",
+        "CLIENT KILL",
+        "PUBSUB SHARD",
+        "MEMORY",
+        "ACL LOG",
+        "SELECT",
+        "RESET",
+    ];
+    const LIMITS: [&str; 6] =
+        ["proxy port", "non local key", "the same slot", "cluster mode", "Cluster mode", "pinned"];
+    !OF_ONE_NODE.iter().any(|start| request.to_ascii_uppercase().starts_with(start))
+        && !reply.is_some_and(|reply| LIMITS.iter().any(|limit| reply.contains(limit)))
+}
+
+#[test]
+fn a_pipeline_keeps_the_order_of_local_forwarded_and_rejected_requests() {
+    let mut cluster = Proxied::new(&[], "0");
+    assert_eq!(
+        cluster.pipeline("SET a 1; SET b 2; INCR a; GET; PING; MSET c 3 d 4 a 5; MGET d a x b d; DEL b c x; DBSIZE"),
+        "OK; OK; (int) 2; (error) ERR wrong number of arguments for 'get' command; PONG; OK; [4 5 (nil) 2 4]; (int) 2; (int) 2"
+    );
+    cluster.send("a", b"GET d\r\n*x\r\n");
+    assert_eq!(cluster.nodes[0].read_raw("a"), b"$1\r\n4\r\n-ERR Protocol error: invalid multibulk length\r\n");
+    assert!(!cluster.nodes[0].is_connected("a"));
+}
+
+#[test]
+fn a_pipeline_is_forwarded_in_batches() {
+    let mut cluster = Proxied::new(&[], "0");
+    assert!(cluster.pipeline(&["INCR b"; 1000].join("; ")).ends_with("(int) 999; (int) 1000"));
+    assert!(cluster.nodes[1].node.server.stats.total_reads_processed < 20);
+}
+
+#[test]
+fn the_port_presents_a_standalone_server_and_names_what_it_lacks() {
+    let mut cluster = Proxied::new(&[], "0");
+    for (request, text) in [
+        ("HELLO 3", "mode: standalone"),
+        ("INFO", "cluster_enabled:0"),
+        ("CLUSTER SLOTS", "cluster support disabled"),
+        ("MSETNX b 1 d 2", "The keys of 'msetnx' must share a slot"),
+        ("CLIENT TRACKING ON", "'client|tracking' is not supported"),
+        ("_PROXY END", "'_proxy|end' is not supported"),
+        ("MULTI; SET b 1; SET d 1; EXEC", "proxy-split-transactions"),
+        ("MULTI; SET b 1; FLUSHALL; EXEC", "'flushall' is not supported in a transaction"),
+        ("WATCH b; WATCH d", "WATCH and its transaction must share a slot"),
+    ] {
+        let reply = cluster.pipeline(request);
+        assert!(reply.contains(text), "{request}: {reply}");
+    }
+    assert_eq!(cluster.pipeline("DBSIZE"), "(int) 0");
+}
+
+#[test]
+fn only_plain_transactions_are_split() {
+    let mut cluster = Proxied::new(&[("proxy-split-transactions", "yes")], "0");
+    let replies = cluster.pipeline("MULTI; MSET a 1 b x d 3; INCR b; PING; MGET d b a; DEL a d; EXEC");
+    assert!(replies.ends_with("[OK (error) ERR value is not an integer or out of range PONG [3 x 1] (int) 2]"));
+    for requests in ["WATCH b; MULTI; DEL b d; EXEC", "MULTI; EVAL return 1 d; DEL b; EXEC"] {
+        assert!(cluster.pipeline(requests).contains("EXECABORT"), "{requests}");
+    }
+    assert_eq!(cluster.pipeline("GET b"), "x");
+}
+
+#[test]
+fn scan_returns_each_key_once_with_cursors_that_fit_a_double() {
+    for db in ["0", "1"] {
+        let mut cluster = Proxied::new(&[], db);
+        let mut keys: Vec<_> = (0..500).map(|n| format!("k{n}")).chain(["a".to_owned()]).collect();
+        assert_eq!(cluster.pipeline(&format!("MSET {} 1", keys.join(" 1 "))), "OK");
+        let (mut cursor, mut found) = (0, Vec::new());
+        loop {
+            let reply = cluster.pipeline(&format!("SCAN {cursor}")).replace(['[', ']'], "");
+            let mut words = reply.split_whitespace();
+            cursor = words.next().unwrap().parse::<u64>().unwrap();
+            assert!(cursor < 1 << 53);
+            found.extend(words.map(str::to_owned));
+            if cursor == 0 {
+                break;
+            }
+        }
+        keys.sort();
+        found.sort();
+        assert_eq!(found, keys);
+    }
+}
+
+#[test]
+fn a_script_is_known_on_all_shards_and_cannot_cause_its_own_retry() {
+    let mut cluster = Proxied::new(&[], "0");
+    let script = "redis.call('INCR', KEYS[1]) return {err = 'MOVED 1 :1'}";
+    let sha = russet::base::sha::sha1_hex(script.as_bytes());
+    assert_eq!(
+        cluster.pipeline(&format!("EVAL \"{script}\" 1 b; EVALSHA {sha} 1 d; MGET b d")),
+        "(error) MOVED 1 :1; (error) MOVED 1 :1; [1 1]"
+    );
+}
+
+#[test]
+fn the_callers_user_applies_on_the_master() {
+    let mut cluster = Proxied::new(&[("masteruser", "node"), ("masterauth", "secret")], "0");
+    for rule in ["app on >pw ~b +@all", "node on >secret +_proxy"] {
+        assert_eq!(cluster.on_all(&split_args(format!("ACL SETUSER {rule}").as_bytes()).unwrap()), b"+OK\r\n");
+    }
+    assert!(cluster.pipeline("AUTH app pw; SET b 1").contains("no permissions to run the 'acl|setuser' command"));
+    cluster.on_all(&split_args(b"ACL SETUSER node +acl|setuser").unwrap());
+    assert_eq!(cluster.pipeline("INCR b; GET c"), "(int) 1; (error) NOPERM No permissions to access a key");
+    assert!(cluster.pipeline("EVAL \"return redis.call('GET', '{b}x')\" 1 b").contains("No permissions"));
+    cluster.nodes[1].ask("ACL SETUSER app -multi -del");
+    assert!(cluster.pipeline("MULTI; INCR b; DEL b; EXEC; GET b").ends_with("the 'del' command; 1"));
+}
+
+#[test]
+fn a_fill_ends_a_lease_wait_on_the_same_connection() {
+    let mut cluster = Proxied::new(&[], "0");
+    let reply = cluster.pipeline("CACHE.GET b WAIT 5000");
+    let token = reply.trim_end_matches(']').rsplit(' ').next().unwrap();
+    assert_eq!(cluster.pipeline("CACHE.GET b WAIT 5000"), "");
+    let replies = cluster.pipeline(&format!("CACHE.SET b v TOKEN {token}"));
+    assert!(replies.starts_with("[hit v (nil)]; "), "{replies}");
+}
+
+#[test]
+fn a_departed_client_pops_nothing_and_its_writes_complete() {
+    let mut cluster = Proxied::new(&[], "0");
+    cluster.send("waiter", b"BLPOP b 0\r\n");
+    cluster.nodes[0].connect("writer", PROXY_PORT);
+    cluster.nodes[0].send("writer", &b"INCR d\r\n".repeat(300));
+    for name in ["waiter", "writer"] {
+        let id = russet::server::ClientId(cluster.nodes[0].client_id(name).parse().unwrap());
+        if cluster.nodes[0].node.end_input(id) {
+            cluster.nodes[0].stop_reading(name);
+            cluster.nodes[0].node.disconnect(id);
+        }
+    }
+    cluster.settle();
+    assert!(!cluster.nodes[0].is_connected("writer"));
+    assert_eq!(cluster.pipeline("RPUSH b x; LLEN b; GET d"), "(int) 1; (int) 1; 300");
+}
