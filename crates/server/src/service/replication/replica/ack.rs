@@ -1,0 +1,62 @@
+//! A replica's acknowledgements, and the separate link that can carry them.
+
+use crate::base::commit::ReplOffset;
+use crate::base::link::{LinkId, LinkOwner};
+use crate::persistence::aof::AofState;
+use crate::replication::Replication;
+use crate::replication::ack_link::AckLink;
+use crate::replication::master_link::{Master, write_request};
+use crate::replication::sync_replication::wire::Ack;
+use crate::server::{Action, ClientId, Server};
+use crate::service::replication::ReplicationContext;
+use crate::service::sync_replication;
+use crate::service::sync_replication::SyncContext;
+
+pub(super) fn connect_ack_link_if_due(cx: &mut ReplicationContext<'_>) {
+    let is_due = |master: &&mut Master| {
+        master.is_up() && (master.proves_sync || master.ack_link.is_requested) && master.ack_link.is_due(cx.now.mono)
+    };
+    let Some(master) = cx.replication.master.as_deref_mut().filter(is_due) else { return };
+    let link = LinkId { owner: LinkOwner::Master, number: cx.replication.links_made };
+    cx.replication.links_made += 1;
+    master.ack_link.link = Some(link);
+    let is_tls = cx.config.tls_replication;
+    cx.actions.push(Action::Connect { link, host: master.host.clone(), port: master.port, is_tls });
+}
+
+pub(super) fn ack_link_of(replication: &mut Replication, link: LinkId) -> Option<&mut AckLink> {
+    replication.master.as_mut().map(|master| &mut master.ack_link).filter(|acks| acks.link == Some(link))
+}
+
+/// Reports the applied offset to the master.
+pub(super) fn acknowledge(cx: &mut ReplicationContext<'_>) {
+    let offset = cx.replication.offset();
+    acknowledge_at(cx, offset, None);
+}
+
+/// Acknowledges each batch and each heartbeat of a master that replicates synchronously. Called at the end of each
+/// turn.
+pub fn acknowledge_sync(server: &mut Server) {
+    if let Some(ack) = sync_replication::replica::poll_ack(&mut SyncContext::of(server)) {
+        let offset = server.replication.offset();
+        acknowledge_at(&mut ReplicationContext::of(server), offset, Some(ack));
+    }
+}
+
+pub(super) fn acknowledge_at(cx: &mut ReplicationContext<'_>, offset: ReplOffset, sync: Option<Ack>) {
+    let Some(master) = cx.replication.master.as_mut().filter(|master| master.is_up()) else { return };
+    let Some(link) = master.ack_link.route(cx.now.mono, master.link) else { return };
+    debug_assert!(sync.is_none_or(|ack| ack.offset <= offset), "a replica acknowledges only what it has applied");
+    master.acked_offset = offset;
+    let client = master.client.and_then(|id| cx.clients.get_mut(ClientId(id)));
+    let aof = &cx.persistence.aof;
+    let fsynced = (aof.state == AofState::On).then(|| cx.replication.fsynced_offset(aof.synced_offset).to_string());
+    let fields = [("ACK", Some(offset.to_string())), ("FACK", fsynced), ("SYNC", sync.map(|ack| ack.emit()))];
+    let pairs = fields.iter().filter_map(|(name, value)| Some([name.as_bytes(), value.as_ref()?.as_bytes()]));
+    let mut bytes = Vec::with_capacity(256);
+    write_request(&mut bytes, &[b"REPLCONF".as_slice()].into_iter().chain(pairs.flatten()).collect::<Vec<_>>());
+    if let Some(client) = client {
+        client.net_output_bytes += bytes.len() as u64;
+    }
+    cx.actions.push(Action::Send { link, bytes });
+}

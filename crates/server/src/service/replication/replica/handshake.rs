@@ -1,0 +1,73 @@
+//! The greeting that a replica sends to its master in the handshake.
+
+use crate::replication::Replication;
+use crate::replication::failover::Failover;
+use crate::replication::master_link::{ClusterGreeting, Greeting};
+use crate::server::VALKEY_VERSION;
+use crate::server::sync_replication::SyncReplication;
+use crate::service::replication::{ReplicationContext, lost_data};
+use crate::service::sync_replication;
+
+pub(super) fn greeting(cx: &mut ReplicationContext<'_>) -> Greeting {
+    let offers = lost_data::offers(cx);
+    let config = cx.config;
+    let is_failover = matches!(cx.replication.failover, Failover::InProgress { .. });
+    let can_have_two = !is_failover
+        && !offers.is_recovering
+        && cx.replication.master.as_ref().is_some_and(|master| master.may_try_second());
+    let own_port = if config.tls_replication { config.tls_port } else { config.port };
+    Greeting {
+        user: config.masteruser.to_vec(),
+        password: config.masterauth.to_vec(),
+        port: if config.replica_announce_port != 0 { config.replica_announce_port } else { own_port },
+        announced_ip: config.replica_announce_ip.to_vec(),
+        version: VALKEY_VERSION,
+        // The failover target compares the replication ID with its master's.
+        replid: if is_failover { &cx.replication.replid } else { known_replid(cx.replication) }.to_owned(),
+        offset: (cx.replication.has_history && !needs_repair(cx.sync_replication, cx.replication))
+            .then(|| cx.replication.offset()),
+        is_failover,
+        offers,
+        cluster: cluster_greeting(cx).filter(|_| !offers.is_recovering),
+        introduction: sync_replication::replica::introduction(
+            cx.sync_replication,
+            cx.cluster.as_deref(),
+            cx.config,
+            cx.debug,
+            stream_token(cx),
+        ),
+        is_member: config.sync_replication && sync_replication::is_member(cx.sync_replication, cx.debug)
+            || offers.is_recovering,
+        second_connection: (
+            can_have_two && config.repl_rdb_channel,
+            can_have_two && config.dual_channel_replication_enabled,
+        ),
+    }
+}
+
+/// Must this replica replace its data before it can join the in-sync set?
+pub(super) fn needs_repair(sync: Option<&SyncReplication>, replication: &Replication) -> bool {
+    replication.has_failed_command && sync.is_some_and(SyncReplication::has_in_sync_set)
+}
+
+fn cluster_greeting(cx: &ReplicationContext<'_>) -> Option<ClusterGreeting> {
+    let nodes = cx.cluster.as_ref()?.nodes();
+    Some(ClusterGreeting {
+        master_id: nodes.get(nodes.my_master()?)?.id.to_string(),
+        node_id: nodes.myself().id.to_string(),
+        stream_token: stream_token(cx),
+    })
+}
+
+/// The token that identifies the link carrying the stream. During a dual-channel sync that is the first of two links.
+fn stream_token(cx: &ReplicationContext<'_>) -> String {
+    let link = cx.replication.master.as_ref().and_then(|master| master.early.link.or(master.link));
+    format!("{}-{}", cx.identity.run_id, link.map_or(0, |link| link.number))
+}
+
+/// The replication ID to send in PSYNC. After a restart this is the ID in the files, as long as nothing was written
+/// under the current ID. That does not apply after REPLICAOF NO ONE, which operators use to force a full sync.
+fn known_replid(replication: &Replication) -> &str {
+    let is_unused = replication.log.end().0 as i64 + 1 == replication.second_repl_offset;
+    if is_unused && replication.restored_db.is_some() { &replication.replid2 } else { &replication.replid }
+}

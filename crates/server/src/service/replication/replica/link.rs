@@ -1,0 +1,341 @@
+//! The link to the master: connecting, reading, closing, and the steps that its state machine requests.
+
+use crate::base::link::{LinkEnd, LinkId};
+use crate::base::log;
+use crate::config::{Config, OutputBufferLimits};
+use crate::keyspace::DbIndex;
+use crate::persistence::rdb::load::LoadReport;
+use crate::replication::Replication;
+use crate::replication::incoming::Incoming;
+use crate::replication::master_link::{self, Greeting, Master, Phase, Step};
+use crate::server::{Action, Client, ClientFlags, ClientId, Clients, Server};
+use crate::service::replication::{ReplicationContext, failover, full_sync, lost_data, master, safety_copy};
+use crate::service::sync_replication;
+use crate::service::sync_replication::SyncContext;
+
+use super::ack::{ack_link_of, acknowledge, connect_ack_link_if_due};
+use super::handshake::{greeting, needs_repair};
+use super::role::stream_db;
+use super::stream::{awaits_disk, has_commands};
+
+/// Maximum bytes of the stream buffered for execution. Beyond this, the link is not read.
+const WAITING_MAX: usize = 4 << 20;
+
+/// Skips the pause between two attempts to connect.
+pub fn reconnect_now(server: &mut Server) {
+    if let Some(master) = &mut server.replication.master {
+        master.retry_at = server.now.mono;
+        connect_if_due(server);
+    }
+}
+
+pub(crate) fn connect_if_due(server: &mut Server) {
+    // A master that the sentinels have replaced at its shutdown is ahead of its successor, and would begin a full sync.
+    if server.shutdown_wait.is_some() && server.cluster.is_none() && server.has_in_sync_set() {
+        return;
+    }
+    // The data from the previous run must first be loaded and, if a safety copy is due, saved.
+    if server.persistence.loading.is_some() || awaits_disk(server) || safety_copy::is_pending(server) {
+        return;
+    }
+    let now = server.now.mono;
+    let number = server.replication.links_made;
+    let Some(master) = &mut server.replication.master else { return };
+    let Some(link) = master.begin_connecting(now, number) else { return };
+    server.replication.links_made += 1;
+    log::notice(&format!("Connecting to MASTER {}:{}", master.host, master.port));
+    log::notice("MASTER <-> REPLICA sync started");
+    let is_tls = server.config.tls_replication;
+    server.actions.push(Action::Connect { link, host: master.host.clone(), port: master.port, is_tls });
+}
+
+/// The master, if `link` is the current link to it.
+fn master_of(replication: &mut Replication, link: LinkId) -> Option<&mut Master> {
+    replication.master.as_deref_mut().filter(|master| master.link == Some(link))
+}
+
+/// Handles a newly established link to the master.
+pub fn link_opened(server: &mut Server, link: LinkId) {
+    let (now, greeting) = (server.now.mono, greeting(&mut ReplicationContext::of(server)));
+    if let Some(bytes) = ack_link_of(&mut server.replication, link).map(|acks| acks.handle_opened(&greeting)) {
+        return server.actions.push(Action::Send { link, bytes });
+    }
+    let Some(master) = master_of(&mut server.replication, link) else { return };
+    let step = master.handle_opened(now, &greeting);
+    apply_step(server, link, step);
+}
+
+/// Handles a link to the master that was closed or could not be established.
+pub fn link_closed(server: &mut Server, link: LinkId, end: LinkEnd) {
+    let now = server.now.mono;
+    server.sync_replication.iter_mut().for_each(|sync| sync.wake());
+    if let Some(acks) = ack_link_of(&mut server.replication, link) {
+        return acks.handle_closed(now);
+    }
+    if let Some(master) = &mut server.replication.master
+        && master.early.link == Some(link)
+    {
+        log::warning("Lost the main replication connection before the snapshot was received");
+        master.early.link = None;
+        return give_up(server);
+    }
+    let Some(master) = master_of(&mut server.replication, link) else { return };
+    master.has_eof |= end == LinkEnd::Eof;
+    if !master.has_ended && has_commands(master) {
+        // A master that died may have sent its last writes only to this replica.
+        master.has_ended = true;
+        return;
+    }
+    match (&master.phase, end) {
+        (Phase::Connecting, LinkEnd::Refused) => log::warning("Error condition on socket for SYNC: Connection refused"),
+        (Phase::Connecting, LinkEnd::Lost) => log::warning("Error condition on socket for SYNC: no connection"),
+        (Phase::Connected, _) => log::notice("Connection with master lost."),
+        _ => log::warning("I/O error trying to sync with MASTER: connection lost"),
+    }
+    if master.phase == Phase::Loading {
+        // The snapshot was fully received. The stream is requested again once it is loaded.
+        master.link = None;
+        return;
+    }
+    master.link = None;
+    close_links(&mut server.replication, &mut server.actions);
+    let Some(master) = &mut server.replication.master else { return };
+    master.handle_closed(now);
+    full_sync::abandon(server);
+    connect_if_due(server);
+}
+
+/// Closes the link to the master, if it is still open. The replica reconnects later.
+pub(crate) fn give_up(server: &mut Server) {
+    close_links(&mut server.replication, &mut server.actions);
+    let Some(master) = &mut server.replication.master else { return };
+    master.handle_closed(server.now.mono);
+    full_sync::abandon(server);
+    forget_client(&mut server.replication, &mut server.clients);
+}
+
+/// Maximum bytes of the stream to buffer while the snapshot arrives on another connection.
+fn early_max(config: &Config) -> usize {
+    let limits = [
+        config.replica_full_sync_buffer_limit.max(0) as u64,
+        config.client_output_buffer_limit.replica.hard_bytes,
+        OutputBufferLimits::DEFAULT.replica.hard_bytes,
+    ];
+    limits.into_iter().find(|limit| *limit > 0).unwrap_or(0) as usize
+}
+
+/// Should this link to the master be read? Not while a snapshot is loading, or while too many commands await execution.
+pub fn takes_from(server: &Server, link: LinkId) -> bool {
+    let Some(master) = &server.replication.master else { return true };
+    let loads_early = master.phase == Phase::Loading && master.early.way.is_some();
+    if master.early.link == Some(link) || loads_early {
+        return master.early.bytes() < early_max(&server.config);
+    }
+    takes_stream(server)
+}
+
+pub(super) fn takes_stream(server: &Server) -> bool {
+    let Some(master) = &server.replication.master else { return true };
+    // A command or transaction longer than the limit must be received in full before anything can be executed.
+    let is_behind = master.is_up() && master.early.bytes() >= WAITING_MAX;
+    let has_room = !is_behind && (master.stream.len() < WAITING_MAX || !master.stream.has_more());
+    master.phase != Phase::Loading && has_room && master.incoming.as_ref().is_none_or(Incoming::has_room)
+}
+
+/// Handles bytes received from the master.
+pub fn link_received(server: &mut Server, link: LinkId, bytes: &[u8]) {
+    let now = server.now.mono;
+    if let Some(acks) = ack_link_of(&mut server.replication, link) {
+        let Some(heartbeats) = acks.handle_received(bytes) else {
+            acks.handle_closed(now);
+            return server.actions.push(Action::CloseLink { link, flush: false });
+        };
+        return heartbeats.into_iter().for_each(|heartbeat| {
+            sync_replication::replica::handle_heartbeat(&mut SyncContext::of(server), link, heartbeat)
+        });
+    }
+    server.stats.total_net_repl_input_bytes += bytes.len() as u64;
+    let is_up = master_of(&mut server.replication, link).is_some_and(|master| master.is_up());
+    let greeting = if is_up { Greeting::default() } else { greeting(&mut ReplicationContext::of(server)) };
+    let mut steps = Vec::new();
+    if let Some(master) = &mut server.replication.master
+        && master.early.link == Some(link)
+    {
+        master.handle_stream(now, bytes, &mut steps);
+        steps.into_iter().for_each(|step| apply_step(server, link, step));
+        return note_full(&mut server.replication, &server.config);
+    }
+    let Some(master) = master_of(&mut server.replication, link) else { return };
+    master.handle_received(now, bytes, &greeting, &mut steps);
+    for step in steps {
+        if master_of(&mut server.replication, link).is_none() {
+            return;
+        }
+        apply_step(server, link, step);
+    }
+    failover::note_answer(&mut server.replication, &mut server.pause, server.now.mono);
+}
+
+fn apply_step(server: &mut Server, link: LinkId, step: Step) {
+    match step {
+        Step::Send(bytes) => server.actions.push(Action::Send { link, bytes }),
+        Step::SendForStream(bytes) => {
+            if std::mem::take(&mut server.debug.pause_before_stream) {
+                server.host.stop_process();
+            }
+            let first = server.replication.master.as_ref().and_then(|master| master.early.link.or(master.link));
+            server.actions.extend(first.map(|link| Action::Send { link, bytes }));
+        }
+        Step::ConnectAgain => connect_again(&mut ReplicationContext::of(server)),
+        Step::Continue(replid) => resume(&mut ReplicationContext::of(server), replid),
+        Step::FullSync { replid, offset, size } => full_sync::begin(server, replid, offset, size),
+        Step::Snapshot(bytes) => full_sync::take_in(server, Some(bytes)),
+        Step::SnapshotEnd => {
+            full_sync::take_in(server, None);
+            let second = server.replication.master.as_mut().and_then(|master| master.end_second());
+            server.actions.extend(second.map(|link| Action::CloseLink { link, flush: false }));
+        }
+        Step::GiveUp => give_up(server),
+        Step::EmptyMaster { uptime_us, has_keys } => lost_data::handle_empty_master(server, uptime_us, has_keys),
+        Step::Rejected => failover::abort(server, "Failover target rejected psync request"),
+        Step::TakenOver => {
+            failover::end(&mut server.replication, &mut server.pause, server.now.mono);
+            give_up(server);
+        }
+    }
+}
+
+/// Opens the second connection of a full sync.
+fn connect_again(cx: &mut ReplicationContext<'_>) {
+    let number = cx.replication.links_made;
+    let Some(master) = &mut cx.replication.master else { return };
+    let link = master.begin_second(number);
+    cx.replication.links_made += 1;
+    let is_tls = cx.config.tls_replication;
+    cx.actions.push(Action::Connect { link, host: master.host.clone(), port: master.port, is_tls });
+}
+
+/// Logs once that the stream buffer has filled up during a full sync, so the master must keep the rest.
+fn note_full(replication: &mut Replication, config: &Config) {
+    let max = early_max(config);
+    if let Some(master) = &mut replication.master
+        && master.early.bytes() >= max
+        && !std::mem::replace(&mut master.early.is_full, true)
+    {
+        log::notice("Replication buffer limit reached, stopping buffering: the MASTER keeps the rest of the stream");
+    }
+}
+
+/// Resumes the stream after a partial resync.
+fn resume(cx: &mut ReplicationContext<'_>, replid: Option<String>) {
+    cx.replication.began_empty = false;
+    if let Some(replid) = replid
+        && replid != cx.replication.replid
+    {
+        cx.replication.take_name(replid);
+        log::notice(&format!("Master replication ID changed to {}", cx.replication.replid));
+        master::disconnect_all(cx);
+    }
+    be_connected(cx);
+}
+
+fn be_connected(cx: &mut ReplicationContext<'_>) {
+    let now = cx.now.mono;
+    cx.replication.has_history = true;
+    cx.replication.is_active = true;
+    let Some(master) = &mut cx.replication.master else { return };
+    master.phase = Phase::Connected;
+    master.down_since = None;
+    master.up_since = Some(now);
+    (master.awaits_disk, master.unsupported_snapshots) = (false, 0);
+    (master.is_trusted_with_data, master.refusal) = (true, master_link::Refusal::None);
+    master.is_operators_choice = false;
+    let addr = format!("{}:{}", master.host, master.port);
+    if master.client.is_none() {
+        let flags = ClientFlags::AUTHENTICATED
+            .or(ClientFlags::DENY_BLOCKING)
+            .or(ClientFlags::REPLY_OFF)
+            .or(ClientFlags::MASTER);
+        let db = DbIndex(master.db);
+        let client = Client { flags, addr, db, created: now, last_interaction: now, ..Client::default() };
+        master.client = Some(cx.clients.add(client).0.0);
+    }
+    if let Some(client) = master.client.and_then(|id| cx.clients.get_mut(ClientId(id))) {
+        (client.laddr, client.fd) = master.socket.clone();
+    }
+    let is_member = sync_replication::is_member(cx.sync_replication, cx.debug);
+    cx.cluster.iter_mut().for_each(|cluster| cluster.note_master_link_up(is_member));
+    cx.replication.note_applied(cx.propagation.offset());
+    acknowledge(cx);
+    connect_ack_link_if_due(cx);
+    log::notice("MASTER <-> REPLICA sync: Finished with success");
+}
+
+/// Prepares for the stream that follows the master's loaded snapshot.
+pub(crate) fn begin_stream(cx: &mut ReplicationContext<'_>, report: &LoadReport) {
+    let db = stream_db(cx.keyspace, report);
+    // If the master is itself a replica, its stream continues without another SELECT.
+    forget_client(cx.replication, cx.clients);
+    if let Some(master) = &mut cx.replication.master {
+        // The data came from this master, even if the link has closed since.
+        (master.db, master.is_trusted_with_data) = (db, true);
+    }
+}
+
+/// Reads the stream from the link that carried the snapshot, or requests it on a new link if that link has closed.
+pub(crate) fn continue_after_loading(cx: &mut ReplicationContext<'_>) {
+    let now = cx.now.mono;
+    match &mut cx.replication.master {
+        Some(master) if master.link.is_none() => {
+            master.handle_closed(now);
+            // The data are as recent as if the stream had started and been interrupted immediately.
+            master.down_since = Some(now);
+            cx.replication.is_active = true;
+        }
+        _ => be_connected(cx),
+    }
+}
+
+/// Closes the link if CLIENT KILL has killed the master's client.
+pub(super) fn end_if_killed(server: &mut Server) {
+    let Some(master) = &server.replication.master else { return };
+    let client = master.client.and_then(|client| server.clients.get(ClientId(client)));
+    if master.link.is_none() || !client.is_some_and(|client| client.flags.has(ClientFlags::CLOSING)) {
+        return;
+    }
+    log::notice("Connection with master lost.");
+    if master.phase != Phase::Loading {
+        return give_up(server);
+    }
+    // The snapshot was fully received. The stream is requested again once it is loaded.
+    let link = server.replication.master.as_mut().and_then(|master| master.link.take());
+    server.actions.extend(link.map(|link| Action::CloseLink { link, flush: false }));
+    forget_client(&mut server.replication, &mut server.clients);
+}
+
+/// Closes all links to the master.
+pub(super) fn close_links(replication: &mut Replication, actions: &mut Vec<Action>) {
+    let Some(master) = &mut replication.master else { return };
+    for link in
+        [master.link.take(), master.early.link.take(), std::mem::take(&mut master.ack_link).link].into_iter().flatten()
+    {
+        actions.push(Action::CloseLink { link, flush: false });
+    }
+}
+
+pub(super) fn forget_client(replication: &mut Replication, clients: &mut Clients) {
+    if let Some(client) = replication.master.as_mut().and_then(|master| master.client.take()) {
+        clients.remove(ClientId(client));
+    }
+}
+
+/// Closes the link of a replica that needs a full sync, which the next link requests.
+pub(super) fn repair_if_needed(server: &mut Server) {
+    if needs_repair(server.sync_replication.as_deref(), &server.replication)
+        && server.replication.master.as_ref().is_some_and(|master| master.is_up())
+    {
+        log::warning("Requesting a full sync, because a command from the MASTER has failed on this replica");
+        give_up(server);
+        server.replication.master.iter_mut().for_each(|master| master.schedule_repair(server.now.mono));
+    }
+}

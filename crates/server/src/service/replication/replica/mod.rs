@@ -1,0 +1,79 @@
+//! The replica's side: drives the link to the master and applies its stream. Deliberately absent: the link's state
+//! machine (`replication::master_link`). Called by `commands`, `node` and the other services.
+
+mod ack;
+mod expire;
+mod handshake;
+mod link;
+mod role;
+mod stream;
+
+use crate::base::log;
+use crate::replication::master_link::Phase;
+use crate::server::{Action, Server};
+use crate::service::replication::{ReplicationContext, lost_data};
+use crate::service::snapshot;
+
+use self::ack::{acknowledge, connect_ack_link_if_due};
+use self::expire::expire_own_keys;
+use self::link::takes_stream;
+
+pub use ack::acknowledge_sync;
+pub(crate) use link::{begin_stream, connect_if_due, continue_after_loading, give_up};
+pub use link::{link_closed, link_opened, link_received, reconnect_now, takes_from};
+pub use role::{drop_copy, follow, follow_moved, promote};
+pub(crate) use role::{follow_configured, restore_history};
+pub(crate) use stream::awaits_disk;
+pub use stream::{apply, has_more};
+
+const SECOND_US: u64 = 1_000_000;
+
+/// Periodic work: connections, acknowledgements and timeouts.
+pub fn cron(server: &mut Server) {
+    let now = server.now.mono;
+    let timeout = server.config.repl_timeout.max(1) as u64 * SECOND_US;
+    if !server.replication.own_expiring.is_empty() {
+        expire_own_keys(server);
+    }
+    if awaits_disk(server) {
+        // No writes arrive, so no save point would become due.
+        snapshot::retry_failed(server);
+    }
+    let takes = takes_stream(server);
+    let Some(master) = &mut server.replication.master else { return };
+    if !takes {
+        // This server is not reading the link, so the silence does not count against the master.
+        master.last_io = now;
+    }
+    if master.is_silent(now, timeout) {
+        log::warning(match master.phase {
+            Phase::Connected => "MASTER timeout: no data nor PING received...",
+            Phase::SnapshotByLength { .. } | Phase::SnapshotByMark { .. } => {
+                "Timeout receiving bulk data from MASTER... If the problem persists try to set the 'repl-timeout' parameter in \
+                 redis.conf to a larger value."
+            }
+            _ => "Timeout connecting to the MASTER...",
+        });
+        give_up(server);
+    }
+    let offset = server.replication.offset();
+    let Some(master) = &mut server.replication.master else { return };
+    // A master that pauses writes for a FAILOVER sends nothing more, and a Redis master requests no acknowledgement.
+    let stands_still =
+        std::mem::replace(&mut master.looked_at_offset, offset) == offset && offset != master.acked_offset;
+    if now.since(master.last_ack) >= SECOND_US || stands_still && master.phase == Phase::Connected {
+        master.last_ack = now;
+        match (&master.phase, master.link) {
+            (Phase::Connected, _) => acknowledge(&mut ReplicationContext::of(server)),
+            // A keepalive while the snapshot is loading.
+            (_, Some(link)) if server.persistence.loading.is_some() => {
+                let link = master.early.link.unwrap_or(link);
+                server.actions.push(Action::Send { link, bytes: b"\n".to_vec() })
+            }
+            _ => {}
+        }
+    }
+    lost_data::cron(&mut server.replication, server.now.mono);
+    connect_ack_link_if_due(&mut ReplicationContext::of(server));
+    connect_if_due(server);
+}

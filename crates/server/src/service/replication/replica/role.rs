@@ -1,0 +1,174 @@
+//! Changes of role: following a master, promotion, and the replication history restored at startup.
+
+use crate::base::log;
+use crate::dispatch::redirect::Refusal;
+use crate::keyspace::{DbIndex, Keyspace};
+use crate::persistence::rdb::load::LoadReport;
+use crate::replication::log::Log;
+use crate::replication::master_link::{Master, parse_offset};
+use crate::server::Server;
+use crate::server::client::wake::unblock_client;
+use crate::service::replication::{ReplicationContext, full_sync, master};
+use crate::service::slot_migration::{MigrationContext, import};
+use crate::service::sync_replication::SyncContext;
+use crate::service::{aof, history, sync_replication};
+
+use super::handshake::needs_repair;
+use super::link::{close_links, forget_client, give_up};
+
+/// The error for clients that are blocked on keys when the server becomes a replica.
+const UNBLOCKED: &str = "UNBLOCKED force unblock from blocking operation, instance state changed (master -> replica?)";
+
+/// Makes this server a replica of another. The next cron connects to it.
+pub fn follow(server: &mut Server, host: &str, port: u16) {
+    // Earlier writes belong to the history that PSYNC asks the master to resume.
+    aof::write_now(server);
+    if server.replication.master.is_none() {
+        end_waits(server, host, port);
+        log::notice("Before turning into a replica, using my own master parameters to synthesize a cached master.");
+    }
+    // After a partial resync, the master does not select the database again.
+    let db = server.stream_db().map(|db| db.0).or(server.replication.restored_db).unwrap_or(0);
+    leave_master(server);
+    let mut master = Master::new(host.to_owned(), port, server.now.mono);
+    master.db = db;
+    server.replication.master = Some(Box::new(master));
+    server.host.set_replica(true, &server.config);
+    sync_replication::follow_role(server);
+    server.follow_role();
+    aof::follow(server);
+}
+
+/// Unblocks the clients of a master that becomes a replica. In a cluster, `redirect` replies to those blocked on keys.
+fn end_waits(server: &mut Server, host: &str, port: u16) {
+    // The transfer of this master's last slot may be the cause.
+    sync_replication::open_slots::step(server, server.now.mono);
+    let redirect = Refusal::to_master(host, port).error().to_string();
+    for id in server.clients.ids() {
+        let Some(client) = server.clients.get(id) else { continue };
+        let Some(block) = client.blocked.as_ref().map(|blocked| &blocked.block) else { continue };
+        let awaits_keys = !block.keys.is_empty();
+        if block.timeout_reply.is_afterwards() || awaits_keys && server.cluster.is_some() {
+            continue;
+        }
+        let error = if awaits_keys && client.capa_redirect { &redirect } else { UNBLOCKED };
+        unblock_client(server, id, Some(error));
+    }
+}
+
+/// Follows the same master at a new address. If the master has lost its data, the replica refuses to sync there too.
+pub fn follow_moved(server: &mut Server, host: &str, port: u16) {
+    let is_trusted = server.replication.master.as_ref().is_some_and(|master| master.is_trusted_with_data);
+    follow(server, host, port);
+    if let Some(master) = &mut server.replication.master {
+        master.is_trusted_with_data = is_trusted;
+    }
+}
+
+/// Follows the configured master. Called at startup, before any data are loaded.
+pub(crate) fn follow_configured(server: &mut Server) {
+    full_sync::remove_leftovers(&mut ReplicationContext::of(server));
+    let (host, port) = (server.config.replicaof.host.display().into_owned(), server.config.replicaof.port);
+    if !host.is_empty() {
+        follow(server, &host, port);
+    }
+    // The loaded data belong to no history that a master knows, unless the file records a replication ID.
+    server.replication.has_history = !server.is_replica();
+}
+
+/// Restores the replication history recorded in an RDB file. A replica resumes at its offset; a master continues under
+/// a new replication ID, so that its replicas need no full sync.
+pub(crate) fn restore_history(server: &mut Server, report: &LoadReport) {
+    let offset = aux_field(report, b"repl-offset").and_then(|offset| parse_offset(&offset));
+    let replid = aux_field(report, b"repl-id").filter(|replid| replid.len() == 40);
+    let (Some(replid), Some(offset)) = (replid, offset) else { return };
+    if server.replication.is_active {
+        return;
+    }
+    let db = stream_db(&server.keyspace, report);
+    server.replication.replid = replid;
+    server.replication.log = Log::at(offset);
+    server.replication.is_active = true;
+    server.replication.has_history = true;
+    match &mut server.replication.master {
+        Some(master) => (master.db, master.is_trusted_with_data) = (db, true),
+        None => {
+            server.replication.restored_db = Some(db);
+            server.replication.shift_replid(&mut server.rng);
+            server.replication.alone_since = Some(server.now.mono);
+            aof::follow(server);
+            history::align(&mut server.replication, &server.propagation);
+        }
+    }
+}
+
+fn aux_field(report: &LoadReport, name: &[u8]) -> Option<String> {
+    let found = report.aux.iter().find(|(field, _)| field == name);
+    found.map(|(_, value)| String::from_utf8_lossy(value).into_owned())
+}
+
+/// The database that the stream had selected when the file was saved, or 0 if this server has no such database.
+pub(super) fn stream_db(keyspace: &Keyspace, report: &LoadReport) -> u16 {
+    let number = aux_field(report, b"repl-stream-db").and_then(|db| db.parse().ok());
+    number.and_then(|number| keyspace.index_of(number)).map_or(0, |db| db.0)
+}
+
+/// Makes this server a master. Its history continues under a new replication ID.
+pub fn promote(server: &mut Server) {
+    if !server.is_replica() {
+        return;
+    }
+    // The commands that this turn has applied are in the log already.
+    aof::write_now(server);
+    server.replication.restored_db = None;
+    leave_master(server);
+    server.host.set_replica(false, &server.config);
+    if std::mem::replace(&mut server.replication.has_history, true)
+        && !needs_repair(server.sync_replication.as_deref(), &server.replication)
+    {
+        server.replication.shift_replid(&mut server.rng);
+    } else {
+        // The data may be only part of the master's, so no replica may resume from this history.
+        server.replication.log = Log::at(server.replication.log.end());
+        server.replication.new_replid(&mut server.rng);
+    }
+    // The data set is complete by definition: this server is the master of its history.
+    server.replication.is_incomplete = false;
+    server.replication.is_active = true;
+    server.replication.alone_since = Some(server.now.mono);
+    log::notice(&format!(
+        "Setting secondary replication ID to {}, valid up to offset: {}. New replication ID is {}",
+        server.replication.replid2, server.replication.second_repl_offset, server.replication.replid
+    ));
+    // The replicas reconnect and learn the new replication ID.
+    master::disconnect_all(&mut ReplicationContext::of(server));
+    server.propagation.forget_selected();
+    aof::follow(server);
+    history::align(&mut server.replication, &server.propagation);
+    server.replication.has_failed_command = false;
+    sync_replication::follow_role(server);
+    server.follow_role();
+    // An unfinished full sync has turned the AOF off.
+    aof::follow_directive(server);
+}
+
+/// Deletes the keys of a replica that leaves its shard, also from the AOF. No partial resync from its offset is
+/// allowed.
+pub fn drop_copy(server: &mut Server) {
+    give_up(server);
+    import::forget_replicated(&mut MigrationContext::of(server));
+    server.keyspace.dirty += server.keyspace.flush(None, true) as u64;
+    server.replication.has_history = false;
+    sync_replication::replica::discard_copy(&mut SyncContext::of(server));
+    promote(server);
+    server.propagation.instead(DbIndex(0), &[b"FLUSHALL"]);
+}
+
+fn leave_master(server: &mut Server) {
+    // A master expires these keys like any other, and data loaded from another master contain none of them.
+    server.replication.own_expiring.clear();
+    forget_client(&mut server.replication, &mut server.clients);
+    full_sync::abandon(server);
+    close_links(&mut server.replication, &mut server.actions);
+    server.replication.master = None;
+}

@@ -1,0 +1,237 @@
+//! Execution of the master's stream, which is suspended while the replica cannot write to disk.
+
+use smallvec::SmallVec;
+
+use crate::base::link::LinkEnd;
+use crate::base::log;
+use crate::dispatch::{deliver, gates};
+use crate::keyspace::OnDue;
+use crate::replication::master_link::Master;
+use crate::replication::stream::Stream;
+use crate::replication::sync_replication::wire::LINK_REQUEST;
+use crate::resp::CommandError;
+use crate::server::metrics::slot_stats::{self, Usage};
+use crate::server::{ClientId, ClientIndex, Server};
+use crate::service::propagation_error::{self, Origin};
+use crate::service::replication::{ReplicationContext, full_sync, master};
+use crate::service::slot_migration::import;
+
+use super::ack::{acknowledge, acknowledge_at, connect_ack_link_if_due};
+use super::link::{end_if_killed, give_up, link_closed, repair_if_needed};
+
+/// Microseconds spent applying the master's stream in one turn.
+const SLICE_US: u64 = 500;
+/// Commands of the stream executed between two clock reads.
+const STEP_COMMANDS: usize = 16;
+/// Maximum bytes of the stream applied before an acknowledgement is sent to the master.
+const ACK_BYTES: u64 = 4 << 20;
+
+/// Executes the received part of the stream for one time slice.
+pub fn apply(server: &mut Server) {
+    apply_stream(server);
+    repair_if_needed(server);
+    if let Some(master) = &server.replication.master
+        && master.has_ended
+        && !has_commands(master)
+        && let Some(link) = master.link
+    {
+        link_closed(server, link, LinkEnd::Lost);
+    }
+}
+
+fn apply_stream(server: &mut Server) {
+    full_sync::load_if_written(server);
+    end_if_killed(server);
+    let now = server.now.mono;
+    if let Some(master) = server.replication.master.as_mut().filter(|master| master.is_up()) {
+        master.early.refill(&mut master.stream);
+    }
+    let has_stream = |master: &Master| master.is_up() && !master.stream.is_empty();
+    if !server.replication.master.as_deref().is_some_and(has_stream) || is_paused(server) {
+        return;
+    }
+    let disk_error = disk_error(server);
+    let Some(master) = &mut server.replication.master else { return };
+    let Some((index, link)) =
+        master.client.and_then(|client| server.clients.index_of(ClientId(client))).zip(master.link)
+    else {
+        return;
+    };
+    let mut stream = std::mem::take(&mut master.stream);
+    if stream.parse().is_err() {
+        log::warning("Protocol error in the replication stream from MASTER; reconnecting");
+        return give_up(server);
+    }
+    let until = server.host.mono_us() + SLICE_US;
+    // Positions in the stream's buffer, from which offsets are computed.
+    let first = stream.position();
+    let (begin, mut done, mut in_multi, mut count) = (server.replication.offset(), first, false, 0);
+    let is_getack = |argv: &[&[u8]]| argv.get(1).is_some_and(|option| option.eq_ignore_ascii_case(b"getack"));
+    let propagated = server.propagation.offset();
+    server.replication.is_applying = true;
+    server.keyspace.now = server.now.unix();
+    server.keyspace.no_touch = false;
+    let (mut has_refused_write, mut wants_ack_link) = (false, false);
+    loop {
+        if count % STEP_COMMANDS == 0 {
+            prefetch(&ReplicationContext::of(server), index, &stream);
+        }
+        let Some((argv, end)) = stream.next_command() else { break };
+        if disk_error.is_some() && may_write(&argv) {
+            has_refused_write = true;
+            break;
+        }
+        match argv.first() {
+            None => {}
+            Some(name) if name.eq_ignore_ascii_case(b"multi") => {
+                in_multi = true;
+                server.propagation.begin_unit();
+            }
+            Some(name) if name.eq_ignore_ascii_case(b"exec") => {
+                in_multi = false;
+                server.propagation.end_unit();
+                deliver::after_command(server);
+            }
+            // The offset includes the GETACK itself, so a master waiting for the whole stream needs no second reply.
+            Some(name) if name.eq_ignore_ascii_case(b"replconf") && is_getack(&argv) => {
+                acknowledge_at(&mut ReplicationContext::of(server), begin + (end - first) as u64, None);
+            }
+            Some(name) if name.eq_ignore_ascii_case(b"ping") => wants_ack_link |= argv.get(1) == Some(&LINK_REQUEST),
+            Some(name) if name.eq_ignore_ascii_case(b"replconf") => {}
+            Some(name) => {
+                if !in_multi {
+                    server.propagation.begin_unit();
+                }
+                if let Err(error) = execute(server, index, &argv)
+                    && let Err(why) =
+                        propagation_error::report(server, Origin::Master, &String::from_utf8_lossy(name), &error)
+                {
+                    // This slice is neither acknowledged nor written to the AOF.
+                    log::warning(&why);
+                    return server.exit(1);
+                }
+                if !in_multi {
+                    server.propagation.end_unit();
+                    if !server.keyspace.events.is_quiet() || !server.keyspace.garbage.is_empty() {
+                        deliver::after_command(server);
+                    }
+                }
+            }
+        }
+        done = end;
+        count += 1;
+        if !in_multi && count % STEP_COMMANDS == 0 && server.host.mono_us() >= until {
+            break;
+        }
+    }
+    let db = server.clients.at(index).map_or(0, |client| {
+        client.last_interaction = now;
+        client.net_input_bytes += (done - first) as u64;
+        client.commands_processed += count as u64;
+        client.db.0
+    });
+    // Replicas of this server receive the bytes unchanged.
+    stream.forget(done, |bytes| {
+        server.replication.has_diverged |= server.propagation.since(propagated) != Some(bytes);
+        server.replication.log.append(bytes);
+    });
+    server.replication.is_applying = false;
+    if let Some(master) = server.replication.master.as_mut().filter(|master| master.link == Some(link)) {
+        master.stream = stream;
+        master.db = db;
+        master.ack_link.is_requested |= wants_ack_link;
+    }
+    if wants_ack_link {
+        connect_ack_link_if_due(&mut ReplicationContext::of(server));
+    }
+    server.replication.note_applied(server.propagation.offset());
+    master::wake_replicas(server);
+    if let Some(error) = disk_error.filter(|_| has_refused_write) {
+        return suspend_for_disk(server, &error);
+    }
+    // The master limits how much unacknowledged data it sends.
+    let end = server.replication.offset();
+    if server.replication.master.as_ref().is_some_and(|master| end >= master.acked_offset + ACK_BYTES) {
+        acknowledge(&mut ReplicationContext::of(server));
+    }
+}
+
+/// Prefetches the keys of the stream's next step, so that their cache misses overlap.
+fn prefetch(cx: &ReplicationContext<'_>, index: ClientIndex, stream: &Stream) {
+    let Some(db) = cx.clients.get_at(index).map(|client| client.db) else { return };
+    let (keyspace, count) = (&*cx.keyspace, STEP_COMMANDS.min(cx.config.prefetch_batch_max_size as usize));
+    let hashes: SmallVec<[_; STEP_COMMANDS]> =
+        stream.next_keys(count).map(|key| keyspace.prefetch_bucket(db, key)).collect();
+    hashes.into_iter().for_each(|hash| keyspace.prefetch_entry(db, hash));
+}
+
+/// The persistence failure that forbids applying the master's writes, if there is one.
+fn disk_error(server: &Server) -> Option<CommandError> {
+    let counts = server.persistence.is_failing() && !server.config.replica_ignore_disk_write_errors;
+    if counts { gates::disk_refusal(server) } else { None }
+}
+
+/// Can this command of the stream change data, or begin a transaction or script that does?
+#[cold]
+fn may_write(argv: &[&[u8]]) -> bool {
+    const READ_ONLY: [&[u8]; 5] = [b"ping", b"replconf", b"select", b"publish", b"spublish"];
+    argv.first().is_some_and(|name| !READ_ONLY.iter().any(|other| name.eq_ignore_ascii_case(other)))
+}
+
+/// Closes the link until this replica can persist writes again. Redis aborts here. Either way the master stops counting
+/// the replica for WAIT and `min-replicas-to-write`.
+#[cold]
+fn suspend_for_disk(server: &mut Server, error: &CommandError) {
+    log::warning(&format!(
+        "Disconnecting from MASTER until this replica can write to disk again (see replica-ignore-disk-write-errors): {error}"
+    ));
+    give_up(server);
+    if let Some(master) = &mut server.replication.master {
+        master.awaits_disk = true;
+    }
+}
+
+/// Is replication still suspended by a persistence failure?
+pub(crate) fn awaits_disk(server: &Server) -> bool {
+    server.replication.master.as_ref().is_some_and(|master| master.awaits_disk) && disk_error(server).is_some()
+}
+
+/// Is there more of the stream to execute?
+pub fn has_more(server: &Server) -> bool {
+    server.replication.master.as_deref().is_some_and(has_commands) && !is_paused(server)
+}
+
+/// Does CLIENT PAUSE hold the stream back? Not once the link has closed: the master may be dead, and this replica may
+/// hold the only copy of its last writes.
+fn is_paused(server: &Server) -> bool {
+    server.pause.is_by_client() && server.replication.master.as_ref().is_some_and(|master| !master.has_ended)
+}
+
+pub(super) fn has_commands(master: &Master) -> bool {
+    master.is_up() && (master.stream.has_more() || master.early.bytes() > 0)
+}
+
+/// Executes one command of the master.
+fn execute(server: &mut Server, index: ClientIndex, argv: &[&[u8]]) -> Result<(), CommandError> {
+    let id = crate::dispatch::find_command(server, argv)?;
+    let Some(client) = server.clients.at(index) else { return Ok(()) };
+    client.last_command = Some(id);
+    let (db, dirty) = (client.db, server.keyspace.dirty);
+    let begun_us = slot_stats::is_on(server).then(|| server.host.mono_us());
+    // The master decides when a key expires, and propagates the deletion.
+    server.keyspace.policy.on_due = OnDue::Ignore;
+    let result = import::replay(server, index, id, argv);
+    server.follow_role();
+    server.stats.total_commands_processed += 1;
+    server.commands.entry_mut(id).stats.calls += 1;
+    if server.propagation.enabled {
+        deliver::propagate(server, db, argv, server.keyspace.dirty != dirty && result.is_ok());
+    }
+    if let Some(begun_us) = begun_us {
+        slot_stats::note_command(server.cluster.as_deref(), &mut server.metrics, &server.commands, id, argv);
+        let cpu_us = (server.host.mono_us() - begun_us).max(1);
+        let bytes_in = slot_stats::request_bytes(argv) as u64;
+        server.metrics.slot_stats.charge(Usage { cpu_us, bytes_in, bytes_out: 0 });
+    }
+    result
+}
