@@ -231,6 +231,8 @@ const OF_THE_KEY: &[&str] = &[
 
 /// Requests that change data and name no keys: none is let in while nothing can be written.
 const CHANGES: &[&str] = &[
+    "CACHE.PURGE old",
+    "CACHE.PURGE missing",
     "FLUSHALL",
     "FLUSHDB",
     "FT.ALIASADD a idx",

@@ -17,6 +17,7 @@ mod network;
 mod node;
 mod open_slots;
 mod proxy;
+mod purge;
 mod replicas;
 mod search;
 mod sentinels;

@@ -61,6 +61,15 @@ impl Keyspace {
         KeyScan(state)
     }
 
+    /// Visits the keys in the bucket of `hash`, including expired keys, for a scan that needs only the guarantee of
+    /// `Table::scan`. Returns the first hash of the next bucket, if any.
+    pub fn visit_bucket(&self, db: DbIndex, hash: u64, mut visit: impl FnMut(&[u8])) -> Option<u64> {
+        /// A cursor lacks the low bits of a hash.
+        const SHIFT: u32 = 16;
+        let cursor = self.dbs[usize::from(db.0)].table().scan(hash >> SHIFT, |entry| visit(entry.key()));
+        (cursor != 0).then_some(cursor << SHIFT)
+    }
+
     /// Stops reporting changes to scans that were dropped.
     pub fn remove_dropped_key_scans(&mut self) {
         let Some(cut) = &mut self.cut else { return };

@@ -62,6 +62,15 @@ pub enum Fallback<'a> {
     Absent,
 }
 
+/// Selects records for `Db::drop_records`.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum RecordKind {
+    /// All records.
+    Any,
+    /// The records that hold a stale copy.
+    StaleCopy,
+}
+
 /// The records of one database, by the hash of their key. Two keys with one hash displace each other's record.
 #[derive(Default)]
 struct Records {
@@ -397,6 +406,20 @@ impl Db<'_> {
             let hash = self.keyspace.hash_of(self.index, key);
             self.keyspace.leases.invalidate(&mut self.keyspace.events, self.index, hash);
         }
+    }
+
+    /// Examines up to `limit` records from the hash `from` on, and drops those of this kind whose key has the prefix.
+    /// Returns the hash of the next record, if any.
+    pub fn drop_records(&mut self, prefix: &[u8], kind: RecordKind, from: u64, limit: usize) -> Option<u64> {
+        let Keyspace { leases, events, .. } = &mut *self.keyspace;
+        let mut records = leases.dbs.get(&self.index)?.by_hash.range(from..);
+        let matching = records.by_ref().take(limit).filter(|(_, record)| {
+            (kind == RecordKind::Any || matches!(record.state, State::Stale { .. })) && record.key.starts_with(prefix)
+        });
+        let hashes: Vec<u64> = matching.map(|(&hash, _)| hash).collect();
+        let next = records.next().map(|(&hash, _)| hash);
+        hashes.into_iter().for_each(|hash| leases.invalidate(events, self.index, hash));
+        next
     }
 
     /// The stale value or absent marker of a key whose lookup has just missed.

@@ -4,6 +4,7 @@ mod invalidation;
 mod lease_table;
 mod leases;
 mod memory;
+mod purge;
 mod races;
 mod throttle;
 mod waiters;

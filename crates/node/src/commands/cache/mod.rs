@@ -1,8 +1,9 @@
 //! Commands that protect the database behind the cache: leases (`CACHE.*`) and rate limits (`CL.THROTTLE`). They store
-//! ordinary strings and are propagated as SET and DEL, so Redis can read the files and the replication stream.
+//! ordinary strings and are propagated as SET, DEL and UNLINK, so Redis can read the files and the replication stream.
 //! Deliberately absent: the lease table (`keyspace/leases.rs`). Called by `dispatch` through the table.
 
 mod get;
+mod purge;
 mod throttle;
 mod write;
 
@@ -12,7 +13,7 @@ use crate::storage::{NewValue, Type};
 
 /// The family. CACHE.SET must follow CACHE.GET, which checks the permission for it by command number.
 pub const COMMANDS: &[Command] =
-    &[get::GET, write::SET, write::ABSENT, write::INVALIDATE, write::RELEASE, throttle::THROTTLE];
+    &[get::GET, write::SET, write::ABSENT, write::INVALIDATE, write::RELEASE, purge::PURGE, throttle::THROTTLE];
 
 /// Stores a string with the events of SET, and propagates it as SET. `text` is the value as GET returns it.
 fn store(

@@ -7,14 +7,16 @@ use serde::{Deserialize, Serialize};
 
 use crate::acl::Acl;
 use crate::acl::selector::{KeyAccess, Selector};
+use crate::keyspace::DbIndex;
 use crate::resp::CommandError;
 use crate::search::schema::Schema;
 use crate::server::{CommandTable, ServerContext};
 
 pub(super) const READ: KeyAccess = KeyAccess { reads: true, writes: false };
 pub(super) const WRITE: KeyAccess = KeyAccess { reads: true, writes: true };
+const DELETE: KeyAccess = KeyAccess { reads: false, writes: true };
 
-/// The user and the command that an index is accessed for, by names that every node knows.
+/// The user and the command that an index or a prefix is accessed for, by names that every node knows.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Caller {
     pub user: Vec<u8>,
@@ -34,16 +36,42 @@ impl Caller {
         schema: &Schema,
         access: KeyAccess,
     ) -> Result<(), CommandError> {
-        // A renamed command is not found by its original name.
-        let command = commands.lookup(self.command.as_bytes());
         let is_enough = |selector: &Selector| {
-            command.is_none_or(|id| selector.allows_command(id.0, Some(&schema.name)))
-                && selector.allows_db(0)
-                && schema.prefixes.iter().all(|prefix| selector.allows_prefix(prefix, access))
+            selector.allows_db(0) && schema.prefixes.iter().all(|prefix| selector.allows_prefix(prefix, access))
         };
-        match acl.user(&self.user).is_some_and(|user| user.all_selectors().any(is_enough)) {
+        match self.has_selector(acl, commands, &schema.name, is_enough) {
             true => Ok(()),
             false => Err(CommandError::coded("NOPERM User does not have the required permissions to query the index")),
         }
+    }
+
+    /// Checks that one selector allows the command, and the deletion of every key that has this prefix.
+    pub fn check_prefix(
+        &self,
+        acl: &Acl,
+        commands: &CommandTable,
+        db: DbIndex,
+        prefix: &[u8],
+    ) -> Result<(), CommandError> {
+        let is_enough = |selector: &Selector| selector.allows_db(db.0.into()) && selector.allows_prefix(prefix, DELETE);
+        match self.has_selector(acl, commands, prefix, is_enough) {
+            true => Ok(()),
+            false => Err(CommandError::coded("NOPERM No permissions to delete every key with this prefix")),
+        }
+    }
+
+    fn has_selector(
+        &self,
+        acl: &Acl,
+        commands: &CommandTable,
+        first_arg: &[u8],
+        is_enough: impl Fn(&Selector) -> bool,
+    ) -> bool {
+        // A renamed command is not found by its original name.
+        let command = commands.lookup(self.command.as_bytes());
+        let allows = |selector: &Selector| {
+            command.is_none_or(|id| selector.allows_command(id.0, Some(first_arg))) && is_enough(selector)
+        };
+        acl.user(&self.user).is_some_and(|user| user.all_selectors().any(allows))
     }
 }

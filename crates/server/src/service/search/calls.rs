@@ -12,9 +12,9 @@ use crate::server::Server;
 use crate::server::search::{Inbox, Step};
 use crate::service::search::SearchContext;
 
-use super::links;
 use super::protocol::{self, Failure, Request, Response};
 use super::shard::Execution;
+use super::{links, writes};
 
 /// How often a waiting task checks its deadline and the health of the nodes, in microseconds.
 const CHECK_US: u64 = 100_000;
@@ -64,6 +64,9 @@ impl Calls {
     /// Is done when every request has a result. After `deadline`, the missing ones fail.
     pub(super) fn step(&mut self, server: &mut Server, deadline: MonoTime) -> Step<Results> {
         let (now, mut state) = (server.now.mono, Step::Done(()));
+        // No reply wakes the task when a postponed local write can continue.
+        let has_local = self.0.iter().any(|(_, call)| matches!(call, Call::Local(_)));
+        let check_at = deadline.min(now.plus_us(if has_local { writes::RETRY_US } else { CHECK_US }));
         for (node, call) in &mut self.0 {
             let result = match call {
                 Call::Done(_) => continue,
@@ -94,7 +97,7 @@ impl Calls {
                 None if now >= deadline => {
                     *call = Call::Done(Err(unavailable(server.cluster.as_deref(), *node, "no reply in time")))
                 }
-                None if matches!(state, Step::Done(())) => state = Step::Wait(deadline.min(now.plus_us(CHECK_US))),
+                None if matches!(state, Step::Done(())) => state = Step::Wait(check_at),
                 None => {}
             }
         }

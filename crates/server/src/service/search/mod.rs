@@ -1,8 +1,10 @@
 //! Search commands as tasks that run in steps, on this node and on the other shards (docs/design/search.md).
+//! CACHE.PURGE uses the same scheduler and links (docs/design/leases.md).
 //! Deliberately absent: the indexes and the query language (`search`), and keeping indexes current (`keyspace::indexes`).
-//! Called by `commands::search` and, for scheduling and links, by `node`.
+//! Called by `commands::search`, `commands::cache` and, for scheduling and links, by `node`.
 
 pub mod access;
+pub mod cache_purge;
 mod calls;
 pub mod catalog_sync;
 mod context;
@@ -16,6 +18,7 @@ pub mod purge;
 pub mod query;
 pub mod scheduler;
 pub mod shard;
+mod sweep;
 mod writes;
 
 pub use context::SearchContext;

@@ -3,6 +3,7 @@
 
 use std::ops::Range;
 
+use crate::keyspace::Keyspace;
 use crate::keyspace::indexes::LiveIndex;
 use crate::resp::{CommandError, Reply};
 use crate::search::catalog::not_found;
@@ -17,8 +18,6 @@ use super::{is_alone, writes};
 
 /// An index with at most this many documents is dropped within its command.
 const INLINE_DOCUMENTS_MAX: usize = 256;
-/// Estimated nanoseconds to delete a key and propagate that, without the upkeep of indexes.
-const DELETE_NS: usize = 1000;
 
 /// Deletes this server's documents of an index. A document that is added meanwhile may remain.
 pub(super) struct Purge {
@@ -43,32 +42,32 @@ impl Purge {
     }
 
     /// Runs within `writes::run`.
-    pub(super) fn step(&mut self, server: &mut Server) -> Result<Progress, CommandError> {
-        server.keyspace.index_changed_keys();
-        let live = self.live(server)?;
+    pub(super) fn step(&mut self, cx: &mut SearchContext<'_>) -> Result<Progress, CommandError> {
+        cx.keyspace.index_changed_keys();
+        let live = self.live(cx.keyspace)?;
         let all = 0..live.index.documents_end();
         let mut left = self.left.take().unwrap_or(all);
         let is_complete = !live.is_backfilling();
         let (mut budget, mut commands) = (Budget::step(), Vec::new());
         while !budget.is_spent()
-            && let Some(key) = take_key(&self.live(server)?.index, &mut left)
+            && let Some(key) = take_key(&self.live(cx.keyspace)?.index, &mut left)
         {
-            commands.push(definitions::delete_document(&mut server.keyspace, key));
-            server.keyspace.index_some_changed_keys(&mut budget);
-            budget.spend(DELETE_NS);
+            commands.push(definitions::delete_document(cx.keyspace, key));
+            cx.keyspace.index_some_changed_keys(&mut budget);
+            budget.spend(writes::DELETE_NS);
         }
-        definitions::propagate(&mut server.propagation, &commands, Framing::Apart);
+        definitions::propagate(cx.propagation, &commands, Framing::Apart);
         if !is_complete {
             // The backfill reuses the ids that have been freed, so the next step begins at the first again.
-            server.keyspace.backfill(Some(&self.index), &mut budget);
+            cx.keyspace.backfill(Some(&self.index), &mut budget);
             return Ok(Progress::More);
         }
         self.left = Some(left);
         Ok(if budget.is_spent() { Progress::More } else { Progress::Done })
     }
 
-    fn live<'a>(&self, server: &'a Server) -> Result<&'a LiveIndex, CommandError> {
-        let live = server.keyspace.indexes.get(&self.index).ok_or_else(|| not_found(&self.index))?;
+    fn live<'a>(&self, keyspace: &'a Keyspace) -> Result<&'a LiveIndex, CommandError> {
+        let live = keyspace.indexes.get(&self.index).ok_or_else(|| not_found(&self.index))?;
         if Some(live.id) != self.index_id {
             return Err(CommandError::coded("TRYAGAIN The index was replaced or flushed during the command"));
         }
@@ -114,11 +113,11 @@ impl Task for DropTask {
         }
         writes::run(server, |server| {
             if self.progress == Progress::More {
-                self.progress = self.purge.step(server)?;
+                self.progress = self.purge.step(&mut SearchContext::of(server))?;
                 return Ok(Step::More);
             }
             // In a step of its own, the drop is not propagated in a transaction with the last deletion.
-            self.purge.live(server)?;
+            self.purge.live(&server.keyspace)?;
             self.edit.run_locally(&mut SearchContext::of(server), Framing::Apart)?;
             reply.ok();
             Ok(Step::Done(()))

@@ -92,7 +92,7 @@ pub fn run(server: &mut Server) {
     let end_us = now_us + TURN_US;
     while now_us < end_us
         && steps < TURN_STEPS_MAX
-        && let Some(number) = next_task(server)
+        && let Some(number) = next_task(server).and_then(|index| server.search.runnable.remove(index))
     {
         let command = step(server, number);
         let start_us = std::mem::replace(&mut now_us, server.host.mono_us());
@@ -129,12 +129,12 @@ fn may_backfill(server: &Server) -> bool {
 }
 
 /// Tasks take turns. Near the budget of queries the oldest runs alone, so that it finishes and frees its memory.
-fn next_task(server: &mut Server) -> Option<u64> {
+/// Returns an index of `Search::runnable`.
+fn next_task(server: &Server) -> Option<usize> {
     let is_near = server.keyspace.ledger().bytes(Account::Queries) >= SMALL_QUERY_BYTES
         && server.memory_budget().is_near(Account::Queries);
-    let runnable = &mut server.search.runnable;
-    let index = if is_near { (0..runnable.len()).min_by_key(|&index| runnable[index])? } else { 0 };
-    runnable.remove(index)
+    let runnable = &server.search.runnable;
+    if is_near { (0..runnable.len()).min_by_key(|&index| runnable[index]) } else { Some(0) }
 }
 
 /// Runs one step, and charges a query for what the step has allocated.

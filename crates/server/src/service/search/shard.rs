@@ -20,6 +20,7 @@ use super::calls::cluster_of;
 use super::local_query::{Coverage, LocalQuery, timed_out};
 use super::protocol::{self, Failure, Moved, Query, Request, Response, Rule};
 use super::purge::Purge;
+use super::sweep::Sweep;
 use super::{access, definitions, writes};
 
 /// After so many restarts, a query postpones further migration commands.
@@ -31,6 +32,7 @@ pub struct Execution {
     deadline: MonoTime,
     query: Option<ShardQuery>,
     purge: Option<Purge>,
+    sweep: Option<Box<Sweep>>,
     /// Has the command that carried the request ended?
     has_left_command: bool,
 }
@@ -57,7 +59,7 @@ impl Execution {
     pub fn new(now: MonoTime, request: Request) -> Execution {
         let timeout_us = if let Request::Query(query) = &request { query.timeout_us } else { 0 };
         let deadline = MonoTime(now.0.saturating_add(timeout_us));
-        Execution { request, deadline, query: None, purge: None, has_left_command: false }
+        Execution { request, deadline, query: None, purge: None, sweep: None, has_left_command: false }
     }
 
     /// Would the gates postpone the next step?
@@ -67,12 +69,14 @@ impl Execution {
                 Request::Query(_) | Request::Pull(_) => false,
                 Request::Install { .. } => writes::must_postpone(server),
                 Request::Purge { .. } => writes::must_postpone_deletions(server),
+                Request::Sweep(_) => self.sweep.as_ref().is_some_and(|sweep| sweep.must_wait(server)),
             }
     }
 
     /// As `advance`, for a step that has passed no gates and belongs to no running command.
     pub(super) fn step_locally(&mut self, server: &mut Server) -> Result<Option<Response>, Failure> {
-        if !self.request.writes() || server.is_replica() {
+        // A sweep applies the gates itself.
+        if !self.request.writes() || server.is_replica() || matches!(self.request, Request::Sweep(_)) {
             return self.advance(server);
         }
         writes::run(server, |server| self.advance(server))
@@ -80,7 +84,8 @@ impl Execution {
 
     /// Runs one step.
     fn advance(&mut self, server: &mut Server) -> Result<Option<Response>, Failure> {
-        if !cluster_of(server.cluster.as_deref())?.nodes().myself().is_master() {
+        // After a demotion, a sweep still reports how many keys it has deleted.
+        if !cluster_of(server.cluster.as_deref())?.nodes().myself().is_master() && self.sweep.is_none() {
             return Err(Failure::Unavailable("a master has become a replica".to_owned()));
         }
         Ok(Some(match &self.request {
@@ -111,10 +116,18 @@ impl Execution {
                     &server.keyspace.indexes.catalog().find(index)?.schema,
                     access::WRITE,
                 )?;
-                if self.purge.get_or_insert_with(|| Purge::new(server, index)).step(server)? == Progress::More {
+                let purge = self.purge.get_or_insert_with(|| Purge::new(server, index));
+                if purge.step(&mut SearchContext::of(server))? == Progress::More {
                     return Ok(None);
                 }
                 Response::Purged(cluster_of(server.cluster.as_deref())?.nodes().myself().slots.ranges())
+            }
+            Request::Sweep(request) => {
+                let sweep = match &mut self.sweep {
+                    Some(sweep) => sweep,
+                    None => self.sweep.insert(Box::new(Sweep::of_shard(&server.keyspace, request)?)),
+                };
+                return Ok(sweep.step(server)?.map(Response::Swept));
             }
         }))
     }
@@ -127,10 +140,10 @@ impl Task for Execution {
 
     fn step(&mut self, server: &mut Server, reply: &mut Reply<'_>) -> Result<Step<()>, CommandError> {
         let result = match self.request {
-            Request::Purge { .. } if !std::mem::replace(&mut self.has_left_command, true) => {
+            Request::Purge { .. } | Request::Sweep(_) if !std::mem::replace(&mut self.has_left_command, true) => {
                 return Ok(Step::Wait(server.now.mono));
             }
-            Request::Purge { .. } if self.must_wait(server) => return Ok(writes::wait(server)),
+            Request::Purge { .. } | Request::Sweep(_) if self.must_wait(server) => return Ok(writes::wait(server)),
             Request::Purge { .. } => self.step_locally(server),
             _ => self.advance(server),
         };
@@ -149,13 +162,10 @@ impl ShardQuery {
         query.caller.check(cx.acl, cx.commands, schema, access::READ)?;
         let plan = Plan::parse(query.kind, schema, &query.args.iter().map(Vec::as_slice).collect::<Vec<_>>())?;
         let local = LocalQuery::new(cx.keyspace, cx.now.mono, &schema.name, plan, Shards::Several);
-        let mut slots = SlotSet::default();
-        match &query.moved {
-            Some(moved) => {
-                moved.slots.iter().filter_map(|slot| Slot::new(u64::from(*slot))).for_each(|slot| slots.insert(slot));
-            }
-            None => slots.clone_from(&cluster_of(cx.cluster)?.nodes().myself().slots),
-        }
+        let slots = match &query.moved {
+            Some(moved) => protocol::slot_set(&moved.slots),
+            None => cluster_of(cx.cluster)?.nodes().myself().slots.clone(),
+        };
         Ok(ShardQuery { local, slots, view: None, restarts: 0, hold: None })
     }
 

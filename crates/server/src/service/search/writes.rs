@@ -8,7 +8,9 @@ use crate::server::Server;
 use crate::server::search::Step;
 
 /// Microseconds after which a postponed write is tried again.
-const RETRY_US: u64 = 10_000;
+pub(super) const RETRY_US: u64 = 10_000;
+/// Estimated nanoseconds to delete a key and propagate that, without the upkeep of indexes.
+pub(super) const DELETE_NS: usize = 1000;
 
 /// Would the gates of a master postpone a write?
 pub(super) fn must_postpone(server: &Server) -> bool {
@@ -25,14 +27,17 @@ pub(super) fn wait(server: &Server) -> Step<()> {
     Step::Wait(server.now.mono.plus_us(RETRY_US))
 }
 
+/// Fails if the server refuses writes.
+pub(super) fn check(server: &Server) -> Result<(), CommandError> {
+    gates::disk_refusal(server).or_else(|| gates::not_writable(server)).map_or(Ok(()), Err)
+}
+
 /// Runs `write` on a master, unless the server refuses writes.
 pub(super) fn run<T, E: From<CommandError>>(
     server: &mut Server,
     write: impl FnOnce(&mut Server) -> Result<T, E>,
 ) -> Result<T, E> {
-    if let Some(error) = gates::disk_refusal(server).or_else(|| gates::not_writable(server)) {
-        return Err(error.into());
-    }
+    check(server)?;
     let dirty = server.keyspace.dirty;
     server.propagation.begin_unit();
     let result = write(server);

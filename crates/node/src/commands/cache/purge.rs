@@ -1,0 +1,45 @@
+//! CACHE.PURGE. It names no key, so any master of a cluster accepts it. `service::search::cache_purge` runs it.
+
+use crate::acl::{Context, Denied};
+use crate::resp::CommandError;
+use crate::server::{Command, CommandResult, Handler, ServerContext, permission};
+use crate::service::search::access::Caller;
+use crate::service::search::cache_purge;
+use crate::service::search::protocol::Prefix;
+use crate::spec::*;
+
+/// The prefix is copied for every shard.
+const PREFIX_BYTES_MAX: usize = 4096;
+
+pub(super) const PURGE: Command = Command {
+    info: CommandInfo {
+        name: "cache.purge",
+        arity: Arity::Exactly(2),
+        since: "0.2.0",
+        group: Group::Cache,
+        complexity: "O(N) where N is the number of keys and lease records in the database",
+        summary: "Deletes the keys, leases, stale copies and absent markers that have a prefix, on all shards.",
+        flags: Flags::WRITE.or(Flags::NOSCRIPT).or(Flags::NO_MULTI),
+        categories: Categories::KEYSPACE,
+        arguments: &[string("prefix")],
+        ..INFO
+    },
+    handler: Handler::Server(purge),
+};
+
+fn purge(cx: &mut ServerContext<'_>) -> CommandResult {
+    let (prefix, db, caller) = (cx.argv[1], cx.db_index(), Caller::of(cx));
+    if !(1..=PREFIX_BYTES_MAX).contains(&prefix.len()) {
+        return Err(CommandError::err(format!("The prefix must have 1 to {PREFIX_BYTES_MAX} bytes")));
+    }
+    if cx.deny_blocking {
+        return Err(CommandError::err("CACHE.PURGE needs a client that can block"));
+    }
+    if let Err(error) = caller.check_prefix(&cx.server.acl, &cx.server.commands, db, prefix) {
+        if let Some(index) = cx.server.clients.index_of(cx.client) {
+            permission::note_denied(cx.server, index, cx.command, cx.argv, Denied::Key(1), Context::Toplevel);
+        }
+        return Err(error);
+    }
+    cache_purge::run_command(cx, Prefix { caller, db: db.0, bytes: prefix.to_vec() })
+}
