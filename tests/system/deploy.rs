@@ -153,8 +153,14 @@ fn the_helm_chart_is_valid_and_its_job_forms_a_cluster() {
     if !has_tool("RUSSET_TEST_HELM") {
         return;
     }
-    assert_eq!(stdout_of(&mut helm("template", "enabled=false")).trim(), "");
-    for invalid in ["shards=2", "mode=ring", "auth.users.app.rules=+get"] {
+    assert_eq!(stdout_of(&mut helm("template", "enabled=false,proxy.enabled=true")).trim(), "");
+    for invalid in [
+        "shards=2",
+        "mode=ring",
+        "auth.users.app.rules=+get",
+        "mode=sentinel,proxy.enabled=true",
+        "proxy.service.type=Open",
+    ] {
         assert!(!helm("template", invalid).output().expect("helm runs").status.success(), "{invalid}");
     }
     let dir = private_dir("helm");
@@ -164,7 +170,7 @@ fn the_helm_chart_is_valid_and_its_job_forms_a_cluster() {
         "mode=standalone,persistence.enabled=false,extraEnv[0].name=A,readinessProbe.periodSeconds=1",
         // The nulls are absent after `helm upgrade --reuse-values`.
         "autoJoin=false,auth.password=a \"quoted\" password,config=timeout 100,commonLabels.a=b,podLabels.c=d,\
-         enabled=null,mode=null,persistence.enabled=null,sentinel=null,service=null,serviceMonitor=null",
+         enabled=null,mode=null,persistence.enabled=null,sentinel=null,service=null,serviceMonitor=null,proxy=null",
     ];
     let files = [0, 1, 2, 3].map(|index| dir.join(format!("{index}.yaml")));
     for (values, file) in variants.into_iter().zip(&files) {
@@ -180,6 +186,40 @@ fn the_helm_chart_is_valid_and_its_job_forms_a_cluster() {
     assert_eq!(immutable["volumeClaimTemplates"][0]["metadata"], json!({ "name": "data" }));
     let [config, secret] = [&all["ConfigMap"]["data"]["russet.conf"], &all["Secret"]["stringData"]["password.conf"]];
     run_job_and_probe(&all, dir, config.as_str().expect("a file"), secret.as_str().expect("a file"));
+}
+
+#[test]
+fn the_charts_proxy_service_reaches_the_configured_port() {
+    if !has_tool("RUSSET_TEST_HELM") {
+        return;
+    }
+    assert!(!stdout_of(&mut helm("template", "shards=3")).contains("proxy"));
+    let dir = private_dir("proxy");
+    let files = [dir.join("chart.yaml")];
+    for (values, lines, type_) in [
+        (
+            "proxy.service=null,proxy.splitTransactions=true",
+            "\nproxy-port 6380\nproxy-split-transactions yes\n",
+            "ClusterIP",
+        ),
+        ("proxy.service.type=LoadBalancer,tls.existingSecret=tls", "\ntls-proxy-port 6380\n", "LoadBalancer"),
+    ] {
+        let text = stdout_of(&mut helm("template", &format!("proxy.enabled=true,{values}")));
+        let service =
+            text.split("\n---").find(|part| part.contains("name: release-name-russet-proxy\n")).expect("a Service");
+        assert!(service.contains(&format!("type: {type_}\n")) && service.contains("targetPort: proxy"), "{service}");
+        std::fs::write(&files[0], &text).expect("the rendered chart");
+        check_schemas(&files, 9);
+        let all = resources(&files);
+        assert!(
+            all["ConfigMap"]["data"]["russet.conf"].as_str().is_some_and(|config| config.contains(lines)),
+            "{text}"
+        );
+        let ports = &all["StatefulSet"]["spec"]["template"]["spec"]["containers"][0]["ports"];
+        assert_eq!(ports[2], json!({ "name": "proxy", "containerPort": 6380 }));
+        assert_eq!(all["NetworkPolicy"]["spec"]["ingress"][1]["ports"][1]["port"], 6380);
+    }
+    std::fs::remove_dir_all(&dir).expect("the directory is removed");
 }
 
 fn check_schemas(files: &[PathBuf], resource_count: usize) {

@@ -22,6 +22,16 @@ autoJoin: true
 # Replaces that container's 100m of CPU and 64Mi of memory.
 joinResources: {}
 
+proxy:
+  # Adds the Service NAME-proxy, which presents a cluster as one standalone server to clients without cluster support.
+  # A change of this value or the next causes a rolling restart.
+  enabled: false
+  # Split a transaction without WATCH or scripts by slot. It is then atomic only within a slot.
+  splitTransactions: false
+  service:
+    type: ClusterIP
+    annotations: {}
+
 sentinel:
   # The quorum is a majority of them.
   replicas: 3
@@ -51,7 +61,7 @@ auth:
 tls:
   # A Secret with tls.crt, tls.key and ca.crt. Enables TLS for clients, replication and the cluster bus. The certificate
   # must be valid for both server and client authentication, and name NAME.NAMESPACE.svc, *.NAME-nodes.NAMESPACE.svc and,
-  # with sentinels, *.NAME-sentinel.NAMESPACE.svc.
+  # with sentinels, *.NAME-sentinel.NAMESPACE.svc. With the proxy, it must also name NAME-proxy.NAMESPACE.svc.
   existingSecret: ""
   # Require certificates from clients.
   authClients: false
@@ -76,7 +86,7 @@ networkPolicy:
   enabled: true
 
 service:
-  # Only a standalone server is usable from outside Kubernetes.
+  # Only a standalone server is usable from outside Kubernetes. For a cluster, see `proxy`.
   type: ClusterIP
   annotations: {}
 

@@ -62,7 +62,7 @@ def sentinel() -> None:
 
 
 def cluster() -> None:
-    release = Release(tls=TLS, persistence={"enabled": False})
+    release = Release(tls=TLS, persistence={"enabled": False}, proxy={"enabled": True})
 
     def application() -> redis.RedisCluster:
         return redis.RedisCluster(release.pods["cache-0"].host, 6379, **release.options, **APPLICATION)

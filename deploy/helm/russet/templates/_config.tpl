@@ -13,6 +13,12 @@ tls-cluster yes
 cluster-preferred-endpoint-type hostname
 {{- end }}
 {{- end }}
+{{- with include "russet.proxyPort" . }}
+{{ if $.Values.tls.existingSecret }}tls-{{ end }}proxy-port {{ . }}
+{{- if $.Values.proxy.splitTransactions }}
+proxy-split-transactions yes
+{{- end }}
+{{- end }}
 {{ ternary "appendonly yes" `save ""` (ne .Values.persistence.enabled false) }}
 maxmemory {{ .Values.maxmemory }}
 shutdown-timeout 30

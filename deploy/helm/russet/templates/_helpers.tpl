@@ -14,6 +14,15 @@ chart, so all templates tolerate their absence.
 {{ if ne .Values.enabled false }}{{ .Values.mode | default "cluster" }}{{ end }}
 {{- end }}
 
+{{/* The pods' proxy port. Empty if they have none. */}}
+{{- define "russet.proxyPort" -}}
+{{- $mode := include "russet.mode" . -}}
+{{- if and $mode (.Values.proxy).enabled -}}
+{{- if ne $mode "cluster" }}{{ fail "proxy.enabled requires mode=cluster" }}{{ end -}}
+6380
+{{- end -}}
+{{- end }}
+
 {{- define "russet.podCount" -}}
 {{- $shard := add1 .Values.replicasPerShard -}}
 {{ get (dict "standalone" 1 "sentinel" $shard "cluster" (mul .Values.shards $shard)) (include "russet.mode" .) }}

@@ -14,6 +14,9 @@ spec:
         - { port: 16379, protocol: TCP }
     - ports:
         - { port: 6379, protocol: TCP }
+        {{- with include "russet.proxyPort" . }}
+        - { port: {{ . }}, protocol: TCP }
+        {{- end }}
     # Metrics, which contain no key names.
     - ports:
         - { port: 9121, protocol: TCP }

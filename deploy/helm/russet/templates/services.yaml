@@ -43,3 +43,16 @@ spec:
     - { name: sentinel, port: 26379 }
     - { name: http, port: 9121 }
 {{- end }}
+{{- if include "russet.proxyPort" . }}
+{{- $service := .Values.proxy.service | default dict }}
+---
+apiVersion: v1
+kind: Service
+metadata: {{- include "russet.metadata" (dict "root" . "suffix" "-proxy" "annotations" $service.annotations) | nindent 2 }}
+spec:
+  type: {{ $service.type | default "ClusterIP" }}
+  selector: {{- include "russet.selector" . | nindent 4 }}
+  ports:
+    # A named target excludes the pods that a rolling restart has not given the port yet.
+    - { name: proxy, port: 6379, targetPort: proxy }
+{{- end }}

@@ -44,6 +44,9 @@ spec:
             {{- if eq $mode "cluster" }}
             - { name: bus, containerPort: 16379 }
             {{- end }}
+            {{- with include "russet.proxyPort" . }}
+            - { name: proxy, containerPort: {{ . }} }
+            {{- end }}
             - { name: http, containerPort: 9121 }
           resources: {{ toJson .Values.resources }}
           {{- include "russet.probes" . | nindent 10 }}
