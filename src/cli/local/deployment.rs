@@ -32,13 +32,22 @@ pub(super) struct Layout {
     pub(super) sentinel_port: Option<u16>,
     /// Has a start succeeded? From then on, roles and membership are the operator's.
     pub(super) is_formed: bool,
+    /// Has `--proxy-port 0` disabled the proxy ports? In the stored configuration, 0 stands for automatic ports.
+    #[serde(default)]
+    pub(super) is_proxy_disabled: bool,
 }
 
 impl Layout {
-    pub(super) const CLUSTER: Layout =
-        Layout { server_port: 7000, masters: 3, replicas: 1, sentinel_port: None, is_formed: false };
+    pub(super) const CLUSTER: Layout = Layout {
+        server_port: 7000,
+        masters: 3,
+        replicas: 1,
+        sentinel_port: None,
+        is_formed: false,
+        is_proxy_disabled: false,
+    };
     pub(super) const SENTINEL: Layout =
-        Layout { server_port: 6380, masters: 1, replicas: 2, sentinel_port: Some(26379), is_formed: false };
+        Layout { server_port: 6380, masters: 1, replicas: 2, sentinel_port: Some(26379), ..Layout::CLUSTER };
 
     pub(super) fn is_cluster(&self) -> bool {
         self.sentinel_port.is_none()

@@ -7,7 +7,7 @@ use std::path::Path;
 
 use super::deployment::Deployment;
 use super::process::{BASELINE, CONFIG};
-use super::settings::{lines_by_name, port_lines};
+use super::settings::{is_chosen_port, lines_by_name, port_lines};
 use crate::admin::Result;
 use crate::cli::config_file;
 use crate::cli::output::PathContext;
@@ -22,7 +22,7 @@ pub(super) fn merge(dir: &Path, generated: &[u8], role: Role, is_given: &dyn Fn(
     }
     let (edited, generated) = (load(dir, CONFIG, role)?, config_file::load(None, generated, role)?);
     let [baseline, mut merged, new] = [&load(dir, BASELINE, role)?, &edited, &generated].map(|loaded| {
-        let mut lines = lines_by_name(loaded, &|name| name != "http-port");
+        let mut lines = lines_by_name(loaded, &|name| !is_chosen_port(name));
         lines.insert("port".to_owned(), port_lines(loaded.config.port, loaded.config.tls_port));
         lines
     });

@@ -5,6 +5,7 @@ mod deployment;
 mod edits;
 mod http;
 mod process;
+mod proxy;
 mod settings;
 mod start;
 
@@ -158,19 +159,20 @@ async fn status(deployment: &Deployment, options: &Options) -> Result<Outcome> {
             },
         };
         let url = pid.and(http::url(deployment, &config, port));
-        nodes.push(json!({ "port": port, "pid": pid, "role": role, "detail": detail, "url": url }));
+        let proxy = pid.and(proxy::url(deployment, &config, port));
+        nodes.push(json!({ "port": port, "pid": pid, "role": role, "detail": detail, "url": url, "proxy_url": proxy }));
         rows.push(vec![
             port.to_string(),
             role.to_owned(),
             detail,
             pid.map(|pid| pid.to_string()).unwrap_or_default(),
             url.unwrap_or_default(),
+            proxy.unwrap_or_default(),
         ]);
     }
-    Ok(Outcome::new(
-        table("PORT ROLE STATE PID HTTP", rows),
-        json!({ "dir": deployment.dir.to_string_lossy(), "nodes": nodes }),
-    ))
+    let header =
+        if deployment.layout.is_cluster() { "PORT ROLE STATE PID HTTP PROXY" } else { "PORT ROLE STATE PID HTTP" };
+    Ok(Outcome::new(table(header, rows), json!({ "dir": deployment.dir.to_string_lossy(), "nodes": nodes })))
 }
 
 async fn is_outside(session: &Session<'_>, address: &Address) -> bool {

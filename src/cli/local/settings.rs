@@ -7,7 +7,7 @@ use std::os::unix::ffi::OsStrExt;
 use ring::rand::{SecureRandom, SystemRandom};
 
 use super::deployment::Deployment;
-use super::{edits, process};
+use super::{edits, process, proxy};
 use crate::admin::{Result, bail};
 use crate::base::sha::hex;
 use crate::cli::dialer::ConnectionOptions;
@@ -48,6 +48,11 @@ pub(super) fn is_given(directives: &[OsString], name: &str) -> bool {
     directives.iter().any(|word| word.eq_ignore_ascii_case(format!("--{name}")))
 }
 
+/// Does `start` choose this directive's value for each node?
+pub(super) fn is_chosen_port(name: &str) -> bool {
+    name == "http-port" || proxy::DIRECTIVES.contains(&name)
+}
+
 /// Applies the command line to `--config`, or else to the stored configuration, and validates the result.
 pub(super) fn resolve(deployment: &Deployment, directives: &[OsString], options: &ConnectionOptions) -> Result<Loaded> {
     let words: Vec<&[u8]> = directives.iter().map(|word| word.as_bytes()).collect();
@@ -84,6 +89,15 @@ pub(super) fn resolve(deployment: &Deployment, directives: &[OsString], options:
     let uses_tls = options.uses_tls(config) || config.tls_port != 0;
     (config.tls_cluster, config.tls_replication) = (uses_tls, uses_tls);
     (config.port, config.tls_port) = if uses_tls { (0, layout.server_port) } else { (layout.server_port, 0) };
+    let proxy_port = match proxy::DIRECTIVES.map(is_given) {
+        [true, false] => config.proxy_port,
+        [false, true] => config.tls_proxy_port,
+        _ => proxy::first_port(config),
+    };
+    if proxy_port != 0 && !layout.is_cluster() {
+        bail!("only a cluster has proxy ports");
+    }
+    (config.proxy_port, config.tls_proxy_port) = if uses_tls { (0, proxy_port) } else { (proxy_port, 0) };
     config.http_tls |= uses_tls && !is_given("http-tls");
     // In the stored file, `http-port 0` stands for automatic ports, and an empty `http-bind` for none.
     if is_given("http-port") && config.http_port == 0 {
@@ -143,6 +157,7 @@ pub(super) fn for_node(
     loaded: &Loaded,
     port: u16,
     http_port: u16,
+    proxy_port: u16,
     role: Role,
     is_given: &dyn Fn(&str) -> bool,
 ) -> Result<(Vec<u8>, Vec<u8>)> {
@@ -152,10 +167,12 @@ pub(super) fn for_node(
             || name.starts_with("http-")
             || ["bind", "logfile", "requirepass", "user", "aclfile"].contains(&name)
     };
-    let mut baseline = render(loaded, &|name| name != "http-port" && (role == Role::Server || is_for_sentinels(name)));
+    let mut baseline =
+        render(loaded, &|name| !is_chosen_port(name) && (role == Role::Server || is_for_sentinels(name)));
     baseline.extend(if config.tls_cluster { port_lines(0, port) } else { port_lines(port, 0) });
     let mut text = edits::merge(&deployment.node_dir(port), &baseline, role, is_given)?;
     text.extend(format!("http-port {http_port}\n").bytes());
+    text.extend(proxy::port_line(config, proxy_port).bytes());
     let path = deployment.node_dir(port).join(process::CONFIG);
     let master = format!("{} {}", own_address(config, port).host, layout.server_port);
     if path.exists() {

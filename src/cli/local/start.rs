@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use rustix::process::Signal;
 
 use super::deployment::{Deployment, Layout, write_private};
-use super::{http, process, settings};
+use super::{http, process, proxy, settings};
 use crate::admin::address::Address;
 use crate::admin::{Result, bail};
 use crate::base::disk::reason;
@@ -21,7 +21,7 @@ use crate::config::file::{Loaded, Role};
 use crate::config::{Config, ProtectedFrom};
 
 pub(super) async fn run(deployment: &Deployment, directives: &[OsString], options: &Options) -> Result<Outcome> {
-    let (dir, layout) = (&deployment.dir, deployment.layout);
+    let (dir, mut layout) = (&deployment.dir, deployment.layout);
     if deployment.config_path().exists() && !deployment.layout_path().exists() {
         bail!("{} was not created by this command; choose another --dir", deployment.config_path().display());
     }
@@ -51,11 +51,17 @@ pub(super) async fn run(deployment: &Deployment, directives: &[OsString], option
         note("Nodes that are running keep their configuration until they are restarted.");
     }
     let http_ports = http::choose_ports(deployment, config, &stopped)?;
+    layout.is_proxy_disabled = proxy::first_port(config) == 0
+        && (layout.is_proxy_disabled || proxy::DIRECTIVES.iter().any(|name| settings::is_given(directives, name)));
+    let proxy_ports = match layout.is_cluster() && !layout.is_proxy_disabled {
+        true => proxy::choose_ports(deployment, config, &stopped, &http_ports)?,
+        false => vec![0; stopped.len()],
+    };
     deployment.save(layout)?;
     write_private(&deployment.config_path(), &settings::shared(&loaded))?;
     let has_password = options.connection.password()?.is_some_and(|password| password == config.requirepass.0);
     let is_given = &|name: &str| settings::is_given(directives, name) || (has_password && name == "requirepass");
-    let launcher = Launcher { session, is_given, deployment, loaded: &loaded, stopped, http_ports };
+    let launcher = Launcher { session, is_given, deployment, loaded: &loaded, stopped, http_ports, proxy_ports };
     if let Err(error) = launcher.start().await {
         let started: Vec<PathBuf> = launcher.stopped.iter().map(|port| deployment.node_dir(*port)).collect();
         let stopped = process::stop(&started, Signal::TERM, &options.deadline()).await;
@@ -113,6 +119,8 @@ struct Launcher<'a> {
     stopped: Vec<u16>,
     /// The HTTP ports of the same nodes.
     http_ports: Vec<u16>,
+    /// Their proxy ports; 0 for none.
+    proxy_ports: Vec<u16>,
 }
 
 impl Launcher<'_> {
@@ -158,6 +166,7 @@ impl Launcher<'_> {
                 self.loaded,
                 address.port,
                 self.http_ports[index],
+                self.proxy_ports[index],
                 role,
                 self.is_given,
             )?;
@@ -207,13 +216,17 @@ fn next_steps(deployment: &Deployment, config: &Config, port: u16) -> String {
     let (address, tool) = (own_address(config, port), if layout.is_cluster() { "cluster" } else { "sentinel" });
     let url = http::url(deployment, config, port).filter(|_| config.http_console != ProtectedFrom::No);
     let console = url.map(|url| format!("Console:  {url}\n")).unwrap_or_default();
+    let url = proxy::url(deployment, config, port);
+    let proxy = url.map(|url| format!("Proxy:    any other client, at {url}\n")).unwrap_or_default();
     let needs_config = config.tls_cluster || !config.masterauth.is_empty();
     let config = if needs_config { format!(" --config {}", deployment.config_path().display()) } else { String::new() };
     let dir = deployment.dir.display().to_string();
     let dir = if dir == format!(".{tool}") { String::new() } else { format!(" --dir {dir}") };
     let usage = match layout.is_cluster() {
         true => {
-            format!("Connect:  any cluster client, at {address}\nInspect:  russet cluster status {address}{config}")
+            format!(
+                "Connect:  any cluster client, at {address}\n{proxy}Inspect:  russet cluster status {address}{config}"
+            )
         }
         false => format!("Connect:  any Sentinel client, at {address}, with the master name {}", settings::MASTER_NAME),
     };

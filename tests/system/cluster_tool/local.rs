@@ -47,6 +47,43 @@ fn a_cluster_with_a_password_and_tls_keeps_its_settings_and_data() {
     assert!(!lab.dir.join(".cluster").exists());
 }
 
+fn proxy_port(lab: &Lab, node: usize, scheme: &str) -> u16 {
+    let status = lab.json("cluster local status");
+    let url = status["nodes"][node]["proxy_url"].as_str().expect("a URL");
+    url.strip_prefix(&format!("{scheme}://127.0.0.1:")).and_then(|port| port.parse().ok()).expect(url)
+}
+
+#[test]
+fn proxy_ports_are_kept_unless_they_are_occupied_given_or_disabled() {
+    let lab = Lab::new();
+    let restart = |options: &str| {
+        lab.ok("cluster local stop");
+        lab.ok(&format!("cluster local start {options}"))
+    };
+    let ports = || [0, 1].map(|node| proxy_port(&lab, node, "redis"));
+    let text = lab.ok("cluster local start --port @0 --masters 1 --replicas 1");
+    let first = ports();
+    assert!(text.contains(&format!("any other client, at redis://127.0.0.1:{}\n", first[0])), "{text}");
+    lab.ok("cluster call @0 CONFIG REWRITE");
+    lab.ok("cluster local stop");
+
+    // The layout of an earlier release has no field for the proxy ports.
+    let layout = r#"{"server_port":@0,"masters":1,"replicas":1,"sentinel_port":null,"is_formed":true}"#;
+    let port = lab.port(0).to_string();
+    fs::write(lab.dir.join(format!(".cluster/{port}.json")), layout.replace("@0", &port)).expect("a file");
+    let _occupied = TcpListener::bind(("127.0.0.1", first[0])).expect("a listener");
+    lab.ok("cluster local start");
+    let second = ports();
+    assert!(second[0] != first[0] && second[1] == first[1], "{first:?}, then {second:?}");
+
+    assert!(!restart("--proxy-port 0").contains("redis://"));
+    assert!(!restart("").contains("redis://"));
+    lab.ok("cluster local stop");
+    lab.fails("cluster local start --proxy-port @1", "overlaps");
+    lab.ok("cluster local start --proxy-port @4");
+    assert_eq!(ports(), [lab.port(4), lab.port(5)]);
+}
+
 #[test]
 fn only_the_deployments_own_processes_and_files_are_touched() {
     let lab = Lab::new();

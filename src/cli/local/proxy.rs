@@ -1,0 +1,84 @@
+//! The proxy ports of a local cluster.
+
+use std::io::ErrorKind;
+use std::net::{Ipv4Addr, TcpListener};
+
+use super::deployment::Deployment;
+use super::process;
+use crate::admin::Result;
+use crate::cli::ping::own_address;
+use crate::cluster::BUS_PORT_DISTANCE;
+use crate::config::Config;
+
+/// Either directive selects the ports. They use TLS if the cluster does.
+pub(super) const DIRECTIVES: [&str; 2] = ["proxy-port", "tls-proxy-port"];
+
+/// Between the client ports and the HTTP ports, and not a round number at which another cluster would start.
+const PORT_DISTANCE: u16 = 500;
+/// How often the system is asked for a free port. After that, the node has no proxy port.
+const ATTEMPTS_MAX: usize = 16;
+
+/// The proxy port for each of these client ports: consecutive from the configured one, or else chosen here.
+pub(super) fn choose_ports(
+    deployment: &Deployment,
+    config: &Config,
+    ports: &[u16],
+    http_ports: &[u16],
+) -> Result<Vec<u16>> {
+    let (layout, first) = (&deployment.layout, first_port(config));
+    let mut taken: Vec<u16> = layout.servers().flat_map(|port| [port, port + BUS_PORT_DISTANCE]).collect();
+    taken.extend(http_ports);
+    let choose = |&port: &u16| {
+        if first != 0 {
+            let chosen = first.checked_add(port - layout.server_port).filter(|chosen| !taken.contains(chosen));
+            return chosen
+                .ok_or_else(|| "proxy-port is too high, or overlaps the nodes' other ports".to_owned().into());
+        }
+        // Higher ports may be the bus ports of a cluster that starts later.
+        let preferred = Some(port + PORT_DISTANCE).filter(|preferred| *preferred < BUS_PORT_DISTANCE);
+        let any = |_| Some(TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).ok()?.local_addr().ok()?.port());
+        let mut candidates =
+            preferred.into_iter().chain(last_port(deployment, port)).chain((0..ATTEMPTS_MAX).filter_map(any));
+        let chosen = candidates.find(|candidate| !taken.contains(candidate) && is_free(config, *candidate));
+        taken.extend(chosen);
+        Ok(chosen.unwrap_or(0))
+    };
+    ports.iter().map(choose).collect()
+}
+
+/// The configured proxy port of the first node, or 0.
+pub(super) fn first_port(config: &Config) -> u16 {
+    if config.tls_proxy_port != 0 { config.tls_proxy_port } else { config.proxy_port }
+}
+
+/// The line for a node's file.
+pub(super) fn port_line(config: &Config, port: u16) -> String {
+    if port == 0 { String::new() } else { format!("{} {port}\n", DIRECTIVES[usize::from(config.tls_cluster)]) }
+}
+
+/// The URL with which a node was last started.
+pub(super) fn url(deployment: &Deployment, config: &Config, port: u16) -> Option<String> {
+    let address = own_address(config, last_port(deployment, port)?);
+    Some(format!("{}://{address}", if config.tls_cluster { "rediss" } else { "redis" }))
+}
+
+fn last_port(deployment: &Deployment, port: u16) -> Option<u16> {
+    let text = std::fs::read_to_string(deployment.node_dir(port).join(process::CONFIG)).ok()?;
+    let lines = text.lines().rev().filter_map(|line| line.split_once(' '));
+    lines
+        .filter(|(name, _)| DIRECTIVES.contains(name))
+        .find_map(|(_, port)| port.parse().ok().filter(|port| *port != 0))
+}
+
+/// Is the port free on every address of `bind`? Any other failure also concerns the client port, and the node reports it.
+fn is_free(config: &Config, port: u16) -> bool {
+    config.bind.0.iter().all(|bind| {
+        let bind = bind.display();
+        let host = match bind.trim_start_matches('-') {
+            "*" => "0.0.0.0",
+            "::*" => "::",
+            host => host,
+        };
+        !TcpListener::bind((host, port)).is_err_and(|error| error.kind() == ErrorKind::AddrInUse)
+    })
+}
