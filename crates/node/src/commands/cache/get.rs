@@ -127,8 +127,8 @@ fn wait_for_fill(key: &[u8], timeout_ms: u64) -> Outcome {
 /// Would this caller's CACHE.SET be accepted now? A lease that cannot be used would only make other clients wait.
 fn may_fill(cx: &mut ServerContext<'_>, key: &[u8]) -> bool {
     let is_restricted = cx.client().flags.has(ClientFlags::RESTRICTED);
-    let server = &mut *cx.server;
-    let is_refused = !may_keep_record(server, key)
+    let (db, server) = (cx.db_index(), &mut *cx.server);
+    let is_refused = !may_keep_record(server, db, key)
         || server.keyspace.for_script && server.scripting.is_caller_read_only
         || memory::is_exhausted(server)
         || server.limits_writes && gates::not_writable(server).is_some()

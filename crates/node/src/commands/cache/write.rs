@@ -144,7 +144,7 @@ fn set(cx: &mut ServerContext<'_>) -> CommandResult {
         expire_at,
     );
     if let Some(stale_ms) = options.stale_ms
-        && may_keep_record(cx.server, key)
+        && may_keep_record(cx.server, index, key)
     {
         let until = after_ms(cx.now.mono, ttl_ms.unwrap_or(0).saturating_add(stale_ms));
         cx.server.keyspace.db(index).set_stale_period(key, stale_ms, until);
@@ -168,7 +168,7 @@ fn absent(cx: &mut ServerContext<'_>) -> CommandResult {
     } else {
         db.invalidate_missing(key);
     }
-    if may_keep_record(cx.server, key) {
+    if may_keep_record(cx.server, index, key) {
         let ttl_ms = options.jittered_ttl_ms(&mut cx.server.keyspace).unwrap_or(ABSENT_DEFAULT_MS);
         cx.server.keyspace.db(index).set_absent(key, after_ms(cx.now.mono, ttl_ms));
     }
@@ -200,7 +200,7 @@ fn invalidate(cx: &mut ServerContext<'_>) -> CommandResult {
     };
     if let Some((entry, until)) = copy
         && until > now
-        && may_keep_record(cx.server, key)
+        && may_keep_record(cx.server, index, key)
     {
         cx.server.keyspace.db(index).set_stale_copy(key, entry, until);
     }

@@ -1,6 +1,5 @@
 //! Runs a query on this server's index.
 
-use crate::base::slot::Slot;
 use crate::base::time::MonoTime;
 use crate::cluster::slots::SlotSet;
 use crate::keyspace::Keyspace;
@@ -91,7 +90,8 @@ impl LocalQuery {
         let read = |key: &[u8]| keyspace.inspect(INDEXED_DB, key).filter(|entry| !is_due(entry.expire_at(), now_ms));
         let allows = coverage.map(|Coverage { slots, except }| {
             move |key: &[u8]| {
-                slots.has(Slot::of_key(key)) && except.binary_search_by(|known| known[..].cmp(key)).is_err()
+                slots.has(keyspace.slot_in(INDEXED_DB, key))
+                    && except.binary_search_by(|known| known[..].cmp(key)).is_err()
             }
         });
         let allows = allows.as_ref().map(|allows| allows as KeyFilter<'_>);

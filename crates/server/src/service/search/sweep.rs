@@ -183,7 +183,7 @@ impl Sweep {
         budget: &mut Budget,
         in_flight: &InFlight,
     ) -> Option<(Vec<Vec<u8>>, Option<u64>)> {
-        let is_covered = |key: &[u8]| self.slots.as_ref().is_none_or(|slots| slots.has(Slot::of_key(key)));
+        let is_covered = |key: &[u8]| self.slots.as_ref().is_none_or(|slots| slots.has(keyspace.slot_in(self.db, key)));
         let mut keys = Vec::new();
         budget.spend(EXAMINE_NS);
         let next = keyspace.visit_bucket(self.db, self.next, |key| {
