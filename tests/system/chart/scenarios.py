@@ -99,6 +99,10 @@ def cluster() -> None:
     release.upgrade(shards=4)
     assert key_count() == len(KEYS)
 
+    print("The proxy port of every pod serves all keys.")
+    for pod in release.pods.values():
+        assert redis.Redis(pod.host, 6380, **release.options, **APPLICATION).mget(KEYS) == ["kept"] * len(KEYS)
+
     print("A shard that loses every copy restarts empty.")
     lost = shards()[0]
     lost_keys = release.admin(lost[0]).keys()

@@ -35,6 +35,9 @@ fn a_cluster_with_a_password_and_tls_keeps_its_settings_and_data() {
     assert!(!lab.ok(&format!("cluster check @0 {config}")).contains("open-bus"));
     lab.ok(&format!("cluster restore @0 {}/tests/data/cluster-backup-v1 {config} --yes", env!("CARGO_MANIFEST_DIR")));
     lab.ok(&format!("cluster rebalance @0 --weight @0=1.1 {config} --yes"));
+    let proxy = proxy_port(&lab, 5, "rediss");
+    lab.fails(&format!("ping {proxy} {tls}"), "NOAUTH");
+    lab.ok(&format!("ping {proxy} {config}"));
     lab.fails("cluster local start -a other", "stop the running nodes");
     lab.fails("cluster local start --masters 4", "already contains");
     assert_eq!(lab.json("cluster local stop")["stopped"], 6);
@@ -75,6 +78,7 @@ fn proxy_ports_are_kept_unless_they_are_occupied_given_or_disabled() {
     lab.ok("cluster local start");
     let second = ports();
     assert!(second[0] != first[0] && second[1] == first[1], "{first:?}, then {second:?}");
+    lab.ok(&format!("ping {}", second[0]));
 
     assert!(!restart("--proxy-port 0").contains("redis://"));
     assert!(!restart("").contains("redis://"));
