@@ -204,7 +204,7 @@ pub fn check_standalone(config: &[(&str, &str)], transcript: &str) {
 
 /// Does a transcript apply to the proxy port at this request? Not if it inspects one node, or meets a documented limit.
 pub fn applies(request: &str, reply: Option<&str>) -> bool {
-    const OF_ONE_NODE: [&str; 12] = [
+    const OF_ONE_NODE: [&str; 13] = [
         "INFO",
         "SLOWLOG",
         "COMMANDLOG",
@@ -215,6 +215,7 @@ pub fn applies(request: &str, reply: Option<&str>) -> bool {
         "PUBSUB SHARD",
         "MEMORY",
         "ACL LOG",
+        "SCAN",
         "SELECT",
         "RESET",
     ];

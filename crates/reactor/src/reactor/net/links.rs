@@ -40,6 +40,8 @@ struct Link {
     /// Close once everything is written.
     closing: bool,
     may_hold_more: bool,
+    /// Has the poll reported the end of the connection?
+    has_ended: bool,
 }
 
 /// A host whose address was looked for.
@@ -183,7 +185,15 @@ impl MainLoop {
         let auth =
             self.auth_layer(id.owner, if deadline.is_some() { Session::initiator } else { Session::responder })?;
         let line = SharedLine::new(socket, auth, is_heard);
-        let link = Link { id, line: line.clone(), deadline, wants_write, closing: false, may_hold_more: false };
+        let link = Link {
+            id,
+            line: line.clone(),
+            deadline,
+            wants_write,
+            closing: false,
+            may_hold_more: false,
+            has_ended: false,
+        };
         let place = self.links.add(link);
         let interest = if wants_write { Interest::READABLE.add(Interest::WRITABLE) } else { Interest::READABLE };
         let registered =
@@ -236,6 +246,7 @@ impl MainLoop {
             && let Some(link) = self.links.at(place)
         {
             link.may_hold_more = true;
+            link.has_ended |= event.is_read_closed() || event.is_error();
         }
     }
 
@@ -363,6 +374,7 @@ impl MainLoop {
             return false;
         }
         let result = line.read(&mut self.read_buffer);
+        let is_unbuffered = id.owner == LinkOwner::Proxy && matches!(line.socket, Socket::Tcp(_));
         drop(line);
         match result {
             Ok(0) => {
@@ -371,6 +383,8 @@ impl MainLoop {
                 false
             }
             Ok(count) => {
+                // A short read has drained the socket, which saves the proxy port a system call for each batch.
+                link.may_hold_more = !is_unbuffered || link.has_ended || count == READ_BYTES_MAX;
                 self.node.link_received(id, &self.read_buffer[..count]);
                 true
             }
