@@ -390,7 +390,7 @@ fn try_psync(cx: &mut ServerContext<'_>) -> CommandResult {
         .and_then(|next| u64::try_from(next).ok()?.checked_sub(1))
         .map(ReplOffset)
         .filter(|_| replid != "?");
-    let event = sync_replication::recovery::handle_psync(cx.server, cx.client, &replid, offset);
+    let event = sync_replication::recovery::handle_psync(&mut SyncContext::of(cx.server), cx.client, &replid, offset);
     commit::route(cx.server, event);
     if !may_sync(cx)? {
         return Ok(Outcome::Done);

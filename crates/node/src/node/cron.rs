@@ -241,7 +241,14 @@ impl Node {
         snapshot::cron(&mut self.server);
         aof::cron(&mut self.server);
         backup::cron(&mut PersistenceContext::of(&mut self.server));
-        last_run::cron(&mut self.server);
+        let server = &mut self.server;
+        last_run::cron(
+            &mut server.persistence,
+            &mut server.replication,
+            server.cluster.as_deref(),
+            &mut *server.host,
+            &server.config,
+        );
         replica::cron(&mut self.server);
         master::cron(&mut self.server);
         migrate::cron(&mut self.server);

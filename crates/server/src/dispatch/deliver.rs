@@ -5,6 +5,7 @@ use crate::base::commit::CommitEpoch;
 use crate::keyspace::event::{Notification, Touched, Vanished};
 use crate::keyspace::{DbIndex, Keyspace, Notify};
 use crate::pubsub::Kind;
+use crate::server::client::blocking::Blocking;
 pub use crate::server::client::messages::{check_output_limit, note_output, note_output_at};
 use crate::server::client::messages::{publish, quoted, send};
 use crate::server::client::tracking;
@@ -32,17 +33,22 @@ pub fn after_command(server: &mut Server) {
         if server.keyspace.events.is_quiet() {
             return;
         }
-        for Touched { db, key, .. } in std::mem::take(&mut server.keyspace.events.touched) {
-            touch_watched(server, db, &key);
+        let Server { keyspace, clients, watches, blocking, .. } = server;
+        for Touched { db, key, .. } in std::mem::take(&mut keyspace.events.touched) {
+            touch_watched(keyspace, clients, watches, blocking, db, &key);
         }
-        for db in std::mem::take(&mut server.keyspace.events.flushed) {
-            flush_watched(server, db);
+        for db in std::mem::take(&mut keyspace.events.flushed) {
+            flush_watched(keyspace, clients, watches, blocking, db);
         }
-        for (a, b) in std::mem::take(&mut server.keyspace.events.swapped) {
-            swap_watched(server, a, b);
+        for (a, b) in std::mem::take(&mut keyspace.events.swapped) {
+            swap_watched(keyspace, clients, watches, blocking, a, b);
         }
         for notification in std::mem::take(&mut server.keyspace.events.notifications) {
-            publish_notification(server, &notification);
+            // The notification reveals a change of the current epoch.
+            let epoch = server.propagation.epoch();
+            for_each_message(server.keyspace.events.notify_flags, &notification, |channel, payload| {
+                publish(server, Kind::Channel, channel, payload, epoch);
+            });
         }
         unblock::serve_ready_keys(server);
     }
@@ -96,15 +102,22 @@ fn drain_vanished(keyspace: &mut Keyspace, propagation: &mut Propagation) {
     keyspace.events.vanished.shrink_to(KEPT);
 }
 
-fn touch_watched(server: &mut Server, db: DbIndex, key: &[u8]) {
-    if server.watches.has(db, key) {
-        let after = Watched::of(&mut server.keyspace.db(db), key);
+fn touch_watched(
+    keyspace: &mut Keyspace,
+    clients: &mut Clients,
+    watches: &mut Watches,
+    blocking: &Blocking,
+    db: DbIndex,
+    key: &[u8],
+) {
+    if watches.has(db, key) {
+        let after = Watched::of(&mut keyspace.db(db), key);
         let is_same = |before| before == Watched::Due && after == Watched::Absent;
-        review_watch(&mut server.clients, &mut server.watches, &(db, key.to_vec()), after, is_same);
+        review_watch(clients, watches, &(db, key.to_vec()), after, is_same);
     }
     let is_stream = |entry: EntryRef<'_>| entry.type_() == Type::Stream;
-    if server.blocking.nokey_count() > 0 && !server.keyspace.db(db).peek(key).is_some_and(is_stream) {
-        server.keyspace.events.ready(db, key);
+    if blocking.nokey_count() > 0 && !keyspace.db(db).peek(key).is_some_and(is_stream) {
+        keyspace.events.ready(db, key);
     }
 }
 
@@ -126,44 +139,53 @@ fn review_watch(
 
 /// Reviews the watched keys of an emptied database. A key that was absent or expired when it was watched has not
 /// changed.
-fn flush_watched(server: &mut Server, db: DbIndex) {
-    for watched in server.watches.in_db(db) {
-        review_watch(&mut server.clients, &mut server.watches, &watched, Watched::Absent, |before| {
-            before != Watched::Present
-        });
+fn flush_watched(
+    keyspace: &mut Keyspace,
+    clients: &mut Clients,
+    watches: &mut Watches,
+    blocking: &Blocking,
+    db: DbIndex,
+) {
+    for watched in watches.in_db(db) {
+        review_watch(clients, watches, &watched, Watched::Absent, |before| before != Watched::Present);
     }
-    for key in server.blocking.keys_in(db) {
-        server.keyspace.events.ready(db, &key);
+    for key in blocking.keys_in(db) {
+        keyspace.events.ready(db, &key);
     }
 }
 
-fn swap_watched(server: &mut Server, a: DbIndex, b: DbIndex) {
+fn swap_watched(
+    keyspace: &mut Keyspace,
+    clients: &mut Clients,
+    watches: &mut Watches,
+    blocking: &Blocking,
+    a: DbIndex,
+    b: DbIndex,
+) {
     for db in [a, b] {
-        for watched in server.watches.in_db(db) {
-            let after = Watched::of(&mut server.keyspace.db(db), &watched.1);
+        for watched in watches.in_db(db) {
+            let after = Watched::of(&mut keyspace.db(db), &watched.1);
             let is_same = |before| before != Watched::Present && after != Watched::Present;
-            review_watch(&mut server.clients, &mut server.watches, &watched, after, is_same);
+            review_watch(clients, watches, &watched, after, is_same);
         }
-        for key in server.blocking.keys_in(db) {
-            server.keyspace.events.ready(db, &key);
+        for key in blocking.keys_in(db) {
+            keyspace.events.ready(db, &key);
         }
     }
 }
 
-fn publish_notification(server: &mut Server, notification: &Notification) {
+/// Calls `publish` with the channel and payload of each message that `flags` enable for a notification.
+fn for_each_message(flags: Notify, notification: &Notification, mut publish: impl FnMut(&[u8], &[u8])) {
     let Notification { class: _, event, key, db, subkeys } = notification;
-    let flags = server.keyspace.events.notify_flags;
-    // The notification reveals a change of the current epoch.
-    let epoch = server.propagation.epoch();
     let db = db.0;
     if flags.has(Notify::KEYSPACE) {
         let mut channel = format!("__keyspace@{db}__:").into_bytes();
         channel.extend_from_slice(key);
-        publish(server, Kind::Channel, &channel, event.as_bytes(), epoch);
+        publish(&channel, event.as_bytes());
     }
     if flags.has(Notify::KEYEVENT) {
         let channel = format!("__keyevent@{db}__:{event}").into_bytes();
-        publish(server, Kind::Channel, &channel, key, epoch);
+        publish(&channel, key);
     }
     if subkeys.is_empty() {
         return;
@@ -182,7 +204,7 @@ fn publish_notification(server: &mut Server, notification: &Notification) {
         channel.extend_from_slice(key);
         let mut payload = format!("{event}|").into_bytes();
         list(&mut payload);
-        publish(server, Kind::Channel, &channel, &payload, epoch);
+        publish(&channel, &payload);
     }
     if flags.has(Notify::SUBKEYEVENT) {
         let channel = format!("__subkeyevent@{db}__:{event}").into_bytes();
@@ -190,7 +212,7 @@ fn publish_notification(server: &mut Server, notification: &Notification) {
         payload.extend_from_slice(key);
         payload.push(b'|');
         list(&mut payload);
-        publish(server, Kind::Channel, &channel, &payload, epoch);
+        publish(&channel, &payload);
     }
     if flags.has(Notify::SUBKEYSPACEITEM) {
         for subkey in subkeys {
@@ -198,7 +220,7 @@ fn publish_notification(server: &mut Server, notification: &Notification) {
             channel.extend_from_slice(key);
             channel.push(b'\n');
             channel.extend_from_slice(subkey);
-            publish(server, Kind::Channel, &channel, event.as_bytes(), epoch);
+            publish(&channel, event.as_bytes());
         }
     }
     if flags.has(Notify::SUBKEYSPACEEVENT) {
@@ -206,7 +228,7 @@ fn publish_notification(server: &mut Server, notification: &Notification) {
         channel.extend_from_slice(key);
         let mut payload = Vec::new();
         list(&mut payload);
-        publish(server, Kind::Channel, &channel, &payload, epoch);
+        publish(&channel, &payload);
     }
 }
 

@@ -34,18 +34,6 @@ const NO_MEMORY: &str = "There is no memory for a Lua state";
 /// # Errors
 /// The error of FUNCTION LOAD.
 pub fn add_library(server: &mut Server, code: &[u8], replace: bool) -> Result<Vec<u8>, String> {
-    add(server, code, replace)
-}
-
-/// Adds a library from a data file.
-///
-/// # Errors
-/// If the library cannot be added.
-pub fn add_library_of_file(server: &mut Server, code: &[u8], on_existing: OnExisting) -> Result<(), String> {
-    add(server, code, on_existing == OnExisting::Replace).map(drop)
-}
-
-fn add(server: &mut Server, code: &[u8], replace: bool) -> Result<Vec<u8>, String> {
     let (name, lua) = parse_metadata(code)?;
     server.keyspace.unsynced.change_libraries();
     if !replace && server.scripting.libraries.get(&name).is_some() {
@@ -60,6 +48,14 @@ fn add(server: &mut Server, code: &[u8], replace: bool) -> Result<Vec<u8>, Strin
     server.scripting.libraries = libraries;
     server.scripting.functions = Some(engine);
     result.map(|()| name)
+}
+
+/// Adds a library from a data file.
+///
+/// # Errors
+/// If the library cannot be added.
+pub fn add_library_of_file(server: &mut Server, code: &[u8], on_existing: OnExisting) -> Result<(), String> {
+    add_library(server, code, on_existing == OnExisting::Replace).map(drop)
 }
 
 /// Adds a library to `libraries`. The last argument holds its name, its whole code, and the part of the code that is

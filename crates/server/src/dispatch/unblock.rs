@@ -7,12 +7,12 @@
 use std::collections::BTreeSet;
 
 use crate::base::time::MonoTime;
-use crate::keyspace::DbIndex;
 use crate::keyspace::db::is_due;
-use crate::server::client::blocking::{Block, Blocked, TimeoutReply};
+use crate::keyspace::{DbIndex, Keyspace};
+use crate::server::client::blocking::{Block, Blocked, Blocking, TimeoutReply};
 pub use crate::server::client::wake::forget_blocked;
 use crate::server::client::wake::{note_listeners, unblock_client, woken};
-use crate::server::{ClientFlags, ClientId, ClientIndex, Server};
+use crate::server::{ClientFlags, ClientId, ClientIndex, Clients, Server};
 
 use super::call::{self, Called};
 use super::deliver::after_command;
@@ -46,7 +46,7 @@ pub(super) fn block_client(server: &mut Server, index: ClientIndex, block: Block
 pub fn break_lease_deadlock(server: &mut Server, id: ClientId) {
     let mut waiter = id;
     for _ in 0..LEASE_CHAIN_MAX {
-        match awaited_lease_holder(server, waiter) {
+        match awaited_lease_holder(&server.clients, &mut server.keyspace, server.now.mono, waiter) {
             None => return,
             Some(holder) if holder == id => break,
             Some(holder) => waiter = holder,
@@ -56,10 +56,10 @@ pub fn break_lease_deadlock(server: &mut Server, id: ClientId) {
 }
 
 /// The holder of the lease that a client waits for, if the client has queued requests.
-fn awaited_lease_holder(server: &mut Server, id: ClientId) -> Option<ClientId> {
-    let blocked = server.clients.get(id).filter(|client| client.partial.is_some())?.blocked.as_deref()?;
+fn awaited_lease_holder(clients: &Clients, keyspace: &mut Keyspace, now: MonoTime, id: ClientId) -> Option<ClientId> {
+    let blocked = clients.get(id).filter(|client| client.partial.is_some())?.blocked.as_deref()?;
     let key = blocked.block.keys.first().filter(|_| blocked.block.timeout_reply == TimeoutReply::CacheMiss)?;
-    server.keyspace.db(blocked.db).lease_holder(key, server.now.mono).map(ClientId)
+    keyspace.db(blocked.db).lease_holder(key, now).map(ClientId)
 }
 
 /// Serves waiting clients from keys that became ready, until no ready key is left.
@@ -125,7 +125,7 @@ fn run_again(server: &mut Server, id: ClientId) -> Supply {
     {
         // Its other key is on the way to another server.
         let retry_at = Some(server.now.mono.plus_us(MOVING_KEY_RETRY_US));
-        wait_on(server, id, blocked, retry_at);
+        wait_on(&mut server.clients, &mut server.blocking, id, blocked, retry_at);
         return Supply::Remains;
     }
     server.propagation.begin_unit();
@@ -144,7 +144,7 @@ fn run_again(server: &mut Server, id: ClientId) -> Supply {
     let now = server.now.mono;
     if let Called::Block(block) = called {
         let retry_at = block.retry_ms.map(|ms| now.plus_us(ms.saturating_mul(1000)));
-        wait_on(server, id, blocked, retry_at);
+        wait_on(&mut server.clients, &mut server.blocking, id, blocked, retry_at);
         return if block.group.is_some() { Supply::Exhausted } else { Supply::Remains };
     }
     server.blocking.remove(id, &blocked);
@@ -153,9 +153,15 @@ fn run_again(server: &mut Server, id: ClientId) -> Supply {
 }
 
 /// Lets a client wait on, in its place of the queue.
-fn wait_on(server: &mut Server, id: ClientId, mut blocked: Box<Blocked>, retry_at: Option<MonoTime>) {
-    server.blocking.set_retry(id, &mut blocked, retry_at);
-    if let Some(client) = server.clients.get_mut(id) {
+fn wait_on(
+    clients: &mut Clients,
+    blocking: &mut Blocking,
+    id: ClientId,
+    mut blocked: Box<Blocked>,
+    retry_at: Option<MonoTime>,
+) {
+    blocking.set_retry(id, &mut blocked, retry_at);
+    if let Some(client) = clients.get_mut(id) {
         client.flags = client.flags.or(ClientFlags::BLOCKED);
         client.blocked = Some(blocked);
     }

@@ -6,7 +6,7 @@ use crate::base::commit::CommitEpoch;
 use crate::base::log;
 use crate::replication::sync_replication::Rule;
 use crate::resp::output::Mark;
-use crate::server::{Client, ClientId, ClientIndex, Server};
+use crate::server::{Action, Client, ClientId, ClientIndex, Clients, Server};
 
 use super::{gates, write_error};
 
@@ -87,13 +87,15 @@ fn refuse_unsynced(server: &mut Server, index: ClientIndex, mark: Mark, changed:
 
 /// Closes the connections of clients with held replies that depend on writes which may not reach the disk.
 pub(crate) fn drop_unacknowledged(server: &mut Server) {
-    let is_lost = |server: &Server, client: &Client| {
+    let is_lost = |client: &Client| {
         client
             .holds
             .iter()
             .any(|&(_, epoch)| !server.persistence.aof.is_released(epoch, server.propagation.ended_epoch()))
     };
-    for id in close_held(server, is_lost) {
+    let doomed = doomed_clients(server, is_lost);
+    close_held(&mut server.clients, &mut server.held, &mut server.actions, &doomed);
+    for id in doomed {
         log::warning(&format!("Closing client id={}: its writes did not reach the disk", id.0));
     }
 }
@@ -101,7 +103,9 @@ pub(crate) fn drop_unacknowledged(server: &mut Server) {
 /// Closes the connections of clients whose replies wait for the in-sync replicas. Their writes may or may not survive, and an
 /// error would make a client repeat them.
 pub(crate) fn drop_uncommitted(server: &mut Server, why: &str) {
-    let mut count = close_held(server, Server::awaits_commit).len();
+    let doomed = doomed_clients(server, |client| server.awaits_commit(client));
+    close_held(&mut server.clients, &mut server.held, &mut server.actions, &doomed);
+    let mut count = doomed.len();
     // A running search may have read writes that are now lost.
     let searching = server.search.tasks.values().filter_map(|running| running.caller).map(|(client, _)| client);
     for client in searching.filter(|_| !server.is_all_committed()).collect::<Vec<_>>() {
@@ -114,17 +118,20 @@ pub(crate) fn drop_uncommitted(server: &mut Server, why: &str) {
     }
 }
 
-/// Closes the clients among those with held replies, and that of a parked script, that must never get their reply.
-fn close_held(server: &mut Server, is_doomed: impl Fn(&Server, &Client) -> bool) -> Vec<ClientId> {
-    let mut ids: Vec<ClientId> = server.scripting.parked.iter().map(|running| running.client).collect();
-    ids.extend(server.held.iter().filter_map(|&index| server.clients.at(index).map(|client| client.id)));
-    ids.retain(|&id| server.clients.get(id).is_some_and(|client| !client.is_gone() && is_doomed(server, client)));
-    for &id in &ids {
-        server.close_client(id, false);
+/// The clients among those with held replies, and that of a parked script, that must never get their reply.
+fn doomed_clients(server: &Server, is_doomed: impl Fn(&Client) -> bool) -> Vec<ClientId> {
+    let parked = server.scripting.parked.iter().filter_map(|running| server.clients.get(running.client));
+    let held = server.held.iter().filter_map(|&index| server.clients.get_at(index));
+    parked.chain(held).filter(|client| !client.is_gone() && is_doomed(client)).map(|client| client.id).collect()
+}
+
+/// Closes clients without sending their held replies.
+fn close_held(clients: &mut Clients, held: &mut Vec<ClientIndex>, actions: &mut Vec<Action>, ids: &[ClientId]) {
+    for &id in ids {
+        clients.close(actions, id, false);
         // The client of a running command gets its output back afterwards.
-        server.clients.get_mut(id).into_iter().for_each(|client| client.holds.push_front((0, CommitEpoch::MAX)));
+        clients.get_mut(id).into_iter().for_each(|client| client.holds.push_front((0, CommitEpoch::MAX)));
     }
-    let closed: BTreeSet<ClientIndex> = ids.iter().filter_map(|&id| server.clients.index_of(id)).collect();
-    server.held.retain(|held| !closed.contains(held));
-    ids
+    let closed: BTreeSet<ClientIndex> = ids.iter().filter_map(|&id| clients.index_of(id)).collect();
+    held.retain(|index| !closed.contains(index));
 }

@@ -6,10 +6,13 @@
 //! are sent at once.
 
 use crate::base::time::MonoTime;
+use crate::persistence::snapshot::SnapshotEnd;
 use crate::persistence::state::Purpose;
 use crate::server::client::wake::wake_synced;
 use crate::server::{Client, Server};
+use crate::service::PersistenceContext;
 use crate::service::replication::ReplicationContext;
+use crate::service::sync_replication::SyncContext;
 
 use super::aof::{self, Postpone, backup, rewrite};
 use super::cluster::setslot;
@@ -32,8 +35,10 @@ pub fn write_turn(server: &mut Server) {
     if !server.replication.replicas.is_empty() || !server.replication.places.is_empty() {
         master::wake_replicas(server);
     }
-    if server.sync_replication.is_some() {
-        replica::acknowledge_sync(server);
+    if server.sync_replication.is_some()
+        && let Some(ack) = sync_replication::replica::poll_ack(&mut SyncContext::of(server))
+    {
+        replica::acknowledge_sync(&mut ReplicationContext::of(server), ack);
     }
     backup::seal_after_turn(server);
 }
@@ -58,8 +63,17 @@ pub fn route(server: &mut Server, event: Option<Event>) {
     let Some(event) = event else { return };
     match event {
         Event::SnapshotEnded(running, end) => match running.purpose {
-            Purpose::AofRewrite => rewrite::finish(server, &running, end),
-            Purpose::Replicas => master::snapshot_ended(server, &end),
+            Purpose::AofRewrite => {
+                if let Err(failure) = rewrite::finish(&mut PersistenceContext::of(server), &running, end) {
+                    rewrite::failed(server, failure);
+                }
+            }
+            Purpose::Replicas => {
+                master::snapshot_ended(&mut ReplicationContext::of(server), &end);
+                if matches!(end, SnapshotEnd::Written(_)) {
+                    master::share(server);
+                }
+            }
             Purpose::SafetyCopy => safety_copy::finish(&mut ReplicationContext::of(server), &end),
             Purpose::Rdb => {}
         },

@@ -11,6 +11,7 @@ use crate::persistence::Persistence;
 use crate::persistence::aof::Aof;
 use crate::persistence::last_run::{LastRun, RunFiles, RunState};
 use crate::persistence::state::Purpose;
+use crate::replication::Replication;
 use crate::server::Server;
 
 use super::cluster::durability;
@@ -29,41 +30,45 @@ pub(super) fn read(persistence: &mut Persistence, cluster: Option<&Cluster>, hos
 
 /// Rewrites the record after a save, a rewrite, a sync or a change of history. Until this process has served or synced, the
 /// previous record stays, so that another restart comes to the same conclusion.
-pub fn cron(server: &mut Server) {
-    let Some(cluster) = &server.cluster else { return };
-    let master = server.replication.master.as_ref();
+pub fn cron(
+    persistence: &mut Persistence,
+    replication: &mut Replication,
+    cluster: Option<&Cluster>,
+    host: &mut dyn Host,
+    config: &Config,
+) {
+    let Some(cluster) = cluster else { return };
+    let master = replication.master.as_ref();
     let is_active = master.map_or(!cluster.is_unconfirmed(), |master| master.is_up());
-    if server.persistence.loading.is_some() || !is_active && server.persistence.recorded_run.is_none() {
+    if persistence.loading.is_some() || !is_active && persistence.recorded_run.is_none() {
         return;
     }
-    server.persistence.last_run = LastRun::Stopped;
-    let (files, replid) =
-        (files(&server.persistence.aof, &*server.host, &server.config), server.replication.replid.clone());
-    let state = run_state(server, cluster);
+    persistence.last_run = LastRun::Stopped;
+    let (files, replid) = (files(&persistence.aof, host, config), replication.replid.clone());
+    let state = run_state(persistence, config, cluster);
     let version = Some((
         files.clone(),
         state.clone(),
         replid.clone(),
-        server.persistence.last_save_at,
+        persistence.last_save_at,
         master.and_then(|master| master.up_since),
     ));
-    if version != server.persistence.recorded_run
-        && let Ok(queue) = master::disk_queue(&mut server.replication, &mut *server.host)
+    if version != persistence.recorded_run
+        && let Ok(queue) = master::disk_queue(replication, host)
     {
-        server.persistence.recorded_run = version;
-        let disk = server.host.disk();
+        persistence.recorded_run = version;
+        let disk = host.disk();
         queue.push(move || files.write(&*disk, state, &replid));
     }
 }
 
-fn run_state(server: &Server, cluster: &Cluster) -> RunState {
-    if durability(&server.config) != Durability::Rdb {
+fn run_state(persistence: &Persistence, config: &Config, cluster: &Cluster) -> RunState {
+    if durability(config) != Durability::Rdb {
         return RunState::Running;
     }
     if let Some(master) = cluster.master_node() {
         return RunState::Replica(master.id.to_string());
     }
-    let persistence = &server.persistence;
     let is_unsaved =
         |at| persistence.rdb_scheduled || persistence.is_running(Purpose::Rdb) || persistence.last_save_at < at;
     match &persistence.recorded_run {

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use crate::acl::Acl;
 use crate::acl::file::config_lines;
 use crate::base::commit::CommitEpoch;
 use crate::base::disk::reason;
@@ -10,6 +11,7 @@ use crate::base::log::{self, Level};
 use crate::config::Config;
 use crate::config::rewrite::{Extent, Owned, rewrite_file};
 use crate::pubsub::Kind;
+use crate::sentinel::Sentinel;
 use crate::sentinel::{Output, ScriptEnd, is_script_option};
 use crate::server::client::messages;
 use crate::server::{Action, Server};
@@ -61,7 +63,13 @@ pub fn apply_outputs(server: &mut Server) {
                 server.actions.push(Action::Exit { code: CRASHED });
             }
             Output::Save => {
-                let written = write_config(server);
+                let written = write_config(
+                    server.sentinel.as_deref(),
+                    &mut *server.host,
+                    &server.config,
+                    &server.acl,
+                    Path::new(&server.identity.config_file),
+                );
                 let Some(sentinel) = &mut server.sentinel else { return };
                 match (&written, sentinel.is_save_failing()) {
                     (Err(why), false) => log::warning(&format!(
@@ -78,21 +86,25 @@ pub fn apply_outputs(server: &mut Server) {
 }
 
 /// Writes the configuration file with what the sentinel must remember. The lines of users stay as they are.
-fn write_config(server: &mut Server) -> Result<(), String> {
-    let Some(sentinel) = &server.sentinel else { return Ok(()) };
+fn write_config(
+    sentinel: Option<&Sentinel>,
+    host: &mut dyn Host,
+    config: &Config,
+    acl: &Acl,
+    path: &Path,
+) -> Result<(), String> {
+    let Some(sentinel) = sentinel else { return Ok(()) };
     let lines = sentinel.config_lines();
-    let path = server.identity.config_file.clone();
-    let path = Path::new(&path);
-    let old = server.host.read_file(path).map_err(|error| reason(&error))?;
+    let old = host.read_file(path).map_err(|error| reason(&error))?;
     // A sentinel has no data: that it saves none is no choice of the operator.
-    let config = Config { save: Config::default().save, ..server.config.clone() };
+    let config = Config { save: Config::default().save, ..config.clone() };
     let mut owned = vec![Owned { name: "sentinel", lines, key: option_and_master }];
     // With an ACL file the users are kept there.
-    if server.config.aclfile.is_empty() {
-        owned.push(Owned { name: "user", lines: config_lines(&server.acl), key: |_| 0 });
+    if config.aclfile.is_empty() {
+        owned.push(Owned { name: "user", lines: config_lines(acl), key: |_| 0 });
     }
     let new = rewrite_file(path.as_os_str().as_encoded_bytes(), &old, &config, &owned, Extent::Needed)?;
-    server.host.replace_file(path, &new).map_err(|error| reason(&error))
+    host.replace_file(path, &new).map_err(|error| reason(&error))
 }
 
 /// How many words of a `sentinel` line say what it is about: the option, and the master if there is one.

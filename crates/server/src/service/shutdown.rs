@@ -36,7 +36,10 @@ pub fn begin(server: &mut Server, request: ShutdownRequest, index: Option<Client
     }
     let is_leaving = !request.now && server.shutdown_wait.is_none() && hands_over(server, request);
     if !request.now
-        && (server.shutdown_wait.is_some() || is_leaving || awaits_sync(server, request) || awaits_replicas(server))
+        && (server.shutdown_wait.is_some()
+            || is_leaving
+            || awaits_sync(server, request)
+            || can_wait(server) && has_lagging(server))
     {
         if server.shutdown_wait.is_none() {
             let until = server.now.mono.plus_us(server.config.shutdown_timeout as u64 * 1_000_000);
@@ -119,10 +122,6 @@ fn can_wait(server: &Server) -> bool {
         && !server.is_replica()
         && server.persistence.loading.is_none()
         && server.scripting.parked.is_none()
-}
-
-fn awaits_replicas(server: &mut Server) -> bool {
-    can_wait(server) && has_lagging(server)
 }
 
 fn has_lagging(server: &mut Server) -> bool {
@@ -271,25 +270,19 @@ fn tell_of_replicas(server: &Server) {
     }
 }
 
-/// Aborts a running rewrite and fsyncs the append-only file. False if the rewrite must not be aborted because it
-/// creates the file for the first time.
-fn prepare_append_only_file(server: &mut Server, request: ShutdownRequest) -> bool {
-    if server.persistence.aof.is_rewriting() {
-        if server.persistence.aof.state == AofState::WaitRewrite {
-            // While a script is parked the rewrite makes no progress, so waiting would not help.
-            if !request.force && server.scripting.parked.is_none() {
+/// Aborts a running AOF rewrite. False if the rewrite must not be aborted because it creates the file for the first
+/// time.
+fn abort_rewrite(cx: &mut PersistenceContext<'_>, is_forced: bool) -> bool {
+    if cx.persistence.aof.is_rewriting() {
+        if cx.persistence.aof.state == AofState::WaitRewrite {
+            if !is_forced {
                 log::warning("Writing initial AOF, can't exit.");
                 return false;
             }
             log::warning("Writing initial AOF. Exiting anyway.");
         }
         log::warning("There is a child rewriting the AOF. Killing it!");
-        rewrite::abandon(&mut PersistenceContext::of(server));
-    }
-    if server.persistence.aof.state != AofState::Off {
-        log::notice("Calling fsync() on the AOF file.");
-        aof::sync_now(server);
-        commit::release(server);
+        rewrite::abandon(cx);
     }
     true
 }
@@ -323,8 +316,16 @@ fn save_for_the_last_time(server: &mut Server, request: ShutdownRequest) -> bool
     if snapshot::cancel_for_good(&mut server.persistence, &mut server.keyspace, &*server.host) {
         log::warning("Aborting the background save in progress.");
     }
-    if !prepare_append_only_file(server, request) {
+    // While a script is parked a rewrite makes no progress, so waiting would not help.
+    let is_forced = request.force || server.scripting.parked.is_some();
+    if !abort_rewrite(&mut PersistenceContext::of(server), is_forced) {
         return false;
+    }
+    if server.persistence.aof.state != AofState::Off {
+        log::notice("Calling fsync() on the AOF file.");
+        aof::write_and_sync(server);
+        aof::wait_for_background(server);
+        commit::release(server);
     }
     let wants_save = request.save || (!request.nosave && !server.config.save.0.is_empty());
     let mut has_saved = false;
@@ -339,7 +340,8 @@ fn save_for_the_last_time(server: &mut Server, request: ShutdownRequest) -> bool
             log::warning("Exiting despite errors, because FORCE was specified.");
         }
     }
-    aof::note_end(server);
+    aof::order_end(&mut PersistenceContext::of(server));
+    aof::wait_for_background(server);
     super::last_run::note_shutdown(server);
     super::sync_replication::state_file::note_shutdown(&mut SyncContext::of(server), has_saved);
     true

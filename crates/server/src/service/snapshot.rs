@@ -63,7 +63,7 @@ pub(super) enum Waiting {
     No,
 }
 
-fn begin(server: &mut Server, how: Waiting) -> Result<(), SaveRefusal> {
+pub(super) fn begin(server: &mut Server, how: Waiting) -> Result<(), SaveRefusal> {
     if server.persistence.refuses_saves() || server.persistence.rdb_waits {
         return Err(SaveRefusal::Busy);
     }
@@ -79,10 +79,12 @@ fn begin(server: &mut Server, how: Waiting) -> Result<(), SaveRefusal> {
     }
     let dirty = server.keyspace.dirty;
     let size = server.keyspace.begin_snapshot();
-    let sink = rdb_sink(server, size.clone(), how);
-    start(&mut PersistenceContext::of(server), sink, Purpose::Rdb, how, &size, dirty).map_err(|why| {
+    let options = rdb_options(server, size.clone(), false);
+    let cx = &mut PersistenceContext::of(server);
+    let sink = rdb_sink(cx, options, how);
+    start(cx, sink, Purpose::Rdb, how, &size, dirty).map_err(|why| {
         log::warning(&format!("Can't save in background: {why}"));
-        note_failure(&mut server.persistence);
+        note_failure(cx.persistence);
         SaveRefusal::Failed(why)
     })
 }
@@ -158,21 +160,20 @@ pub(super) fn start(
 }
 
 /// Creates the sink that writes the RDB file.
-fn rdb_sink(server: &mut Server, size: SnapshotSize, how: Waiting) -> Box<dyn PieceSink> {
-    let path = path_of(&server.config.dbfilename.display());
+fn rdb_sink(cx: &mut PersistenceContext<'_>, mut options: RdbOptions, how: Waiting) -> Box<dyn PieceSink> {
+    let path = path_of(&cx.config.dbfilename.display());
     // Each save has its own temporary file: the writer of a cancelled save may still be about to remove its file.
-    server.persistence.saves_begun += 1;
-    let (process, number) = (server.identity.process_id, server.persistence.saves_begun);
+    cx.persistence.saves_begun += 1;
+    let (process, number) = (cx.identity.process_id, cx.persistence.saves_begun);
     let temp = match how {
         Waiting::Yes => PathBuf::from(format!("temp-{process}.rdb")),
         Waiting::No => PathBuf::from(format!("temp-{process}.{number}.rdb")),
     };
-    server.persistence.temp_file = Some(server.host.disk().absolute(&temp));
-    let incremental = server.config.rdb_save_incremental_fsync;
-    let file = FileSink::new(server.host.disk(), &temp, &path, incremental, server.host.breathe());
-    let mut options = rdb_options(server, size, false);
-    let propagation = &server.propagation;
-    if server.persistence.is_ahead || propagation.offset() != propagation.ended_at() {
+    cx.persistence.temp_file = Some(cx.host.disk().absolute(&temp));
+    let incremental = cx.config.rdb_save_incremental_fsync;
+    let file = FileSink::new(cx.host.disk(), &temp, &path, incremental, cx.host.breathe());
+    let propagation = &cx.propagation;
+    if cx.persistence.is_ahead || propagation.offset() != propagation.ended_at() {
         // The data does not match the offset: after a restart, a replica could resume and miss the remaining writes.
         options.aux.retain(|(name, _)| !name.starts_with("repl-"));
     }
@@ -273,26 +274,18 @@ pub(super) fn wait_for_other(cx: &mut PersistenceContext<'_>) -> Option<Event> {
     None
 }
 
-/// Saves the RDB file while all clients wait. No snapshot for another purpose may be running.
-pub(super) fn save_blocking(server: &mut Server) -> Result<(), SaveRefusal> {
-    while server.persistence.running.is_none() && !is_free(server) {
-        if server.keyspace.snapshot_step() == SnapshotStep::Done {
-            server.host.wait_for_jobs();
-        }
-    }
-    // A background save that waits for its turn is not needed after this one.
-    server.persistence.rdb_waits = false;
-    begin(server, Waiting::Yes)?;
+/// Completes the RDB save that has just begun, while all clients wait.
+pub(super) fn complete_save(cx: &mut PersistenceContext<'_>) -> Result<(), SaveRefusal> {
     loop {
-        let event = take_all(&mut PersistenceContext::of(server));
+        let event = take_all(cx);
         debug_assert!(event.is_none(), "an RDB save concerns no other subsystem");
-        let Some(running) = &server.persistence.running else { return Ok(()) };
+        let Some(running) = &cx.persistence.running else { return Ok(()) };
         if let Some(end) = running.snapshot.end() {
-            server.persistence.running = None;
-            give_back_claims(&mut server.persistence, &server.config);
+            cx.persistence.running = None;
+            give_back_claims(cx.persistence, cx.config);
             return match end {
                 SnapshotEnd::Written(_) => {
-                    note_success(&mut server.persistence, server.now, server.keyspace.dirty);
+                    note_success(cx.persistence, cx.now, cx.keyspace.dirty);
                     log::notice("DB saved on disk");
                     Ok(())
                 }
@@ -303,7 +296,7 @@ pub(super) fn save_blocking(server: &mut Server) -> Result<(), SaveRefusal> {
                 }
             };
         }
-        server.host.wait_for_jobs();
+        cx.host.wait_for_jobs();
     }
 }
 

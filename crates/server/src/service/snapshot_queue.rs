@@ -2,13 +2,14 @@
 //! AOF rewrite, and then a scheduled save.
 
 use crate::base::log;
+use crate::keyspace::SnapshotStep;
 use crate::server::Server;
 use crate::service::PersistenceContext;
 
 use super::aof::{backup, rewrite};
 use super::commit;
 use super::replication::master;
-use super::snapshot::{self, SaveRefusal};
+use super::snapshot::{self, SaveRefusal, Waiting};
 
 /// Handles the end of the running snapshot, and starts the next one.
 pub fn settle(server: &mut Server) {
@@ -27,7 +28,10 @@ pub fn settle(server: &mut Server) {
         let _ = snapshot::begin_rdb(server);
     }
     backup::begin_pending(server);
-    rewrite::begin_scheduled(server);
+    if rewrite::is_scheduled_due(server) {
+        // `begin` logs any failure.
+        let _ = rewrite::begin(server);
+    }
     if server.persistence.rdb_scheduled && snapshot::is_free(server) {
         server.persistence.rdb_scheduled = false;
         if snapshot::begin_rdb(server).is_ok() {
@@ -47,5 +51,13 @@ pub fn save_now(server: &mut Server) -> Result<(), SaveRefusal> {
     while let Some(event) = snapshot::wait_for_other(&mut PersistenceContext::of(server)) {
         commit::route(server, Some(event));
     }
-    snapshot::save_blocking(server)
+    while server.persistence.running.is_none() && !snapshot::is_free(server) {
+        if server.keyspace.snapshot_step() == SnapshotStep::Done {
+            server.host.wait_for_jobs();
+        }
+    }
+    // A background save that waits for its turn is not needed after this one.
+    server.persistence.rdb_waits = false;
+    snapshot::begin(server, Waiting::Yes)?;
+    snapshot::complete_save(&mut PersistenceContext::of(server))
 }

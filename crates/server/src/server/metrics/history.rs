@@ -50,7 +50,8 @@ pub fn cron(server: &mut Server) {
     if !server.metrics.history.as_deref().map_or(server.config.http_port != 0, is_due) {
         return;
     }
-    let (totals, mut history) = (Totals::of(server), take(server));
+    let totals = Totals::of(server);
+    let mut history = server.metrics.history.take().unwrap_or_else(|| History::new(server));
     for series in [&mut history.minutes, &mut history.hour] {
         if series.is_due(totals.at) {
             series.record(server, &totals);
@@ -60,17 +61,17 @@ pub fn cron(server: &mut Server) {
 }
 
 pub(super) fn write_minutes(server: &mut Server, out: &mut String) {
-    let history = take(server);
+    let history = server.metrics.history.take().unwrap_or_else(|| History::new(server));
     server.metrics.history.insert(history).minutes.write(out);
 }
 
 pub(super) fn write_hour(server: &mut Server, out: &mut String) {
-    let history = take(server);
+    let history = server.metrics.history.take().unwrap_or_else(|| History::new(server));
     server.metrics.history.insert(history).hour.write(out);
 }
 
-fn take(server: &mut Server) -> Box<History> {
-    server.metrics.history.take().unwrap_or_else(|| {
+impl History {
+    fn new(server: &Server) -> Box<History> {
         let series = |step_us, samples_max| Series {
             step_us,
             samples_max,
@@ -78,7 +79,7 @@ fn take(server: &mut Server) -> Box<History> {
             previous: Totals::of(server),
         };
         Box::new(History { minutes: series(1_000_000, 300), hour: series(10_000_000, 360) })
-    })
+    }
 }
 
 impl Series {

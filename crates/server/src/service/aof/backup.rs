@@ -20,6 +20,24 @@ use crate::service::{PersistenceContext, aof, snapshot};
 
 const CANNOT_SYNC: &str = "Can't fsync the INCR file for the backup";
 
+/// Why a backup in progress ends early.
+#[derive(Clone, Copy)]
+pub(super) struct Failure {
+    /// The error for the client that waits for BACKUP SEAL.
+    reply: &'static str,
+    /// The error in BACKUP STATUS.
+    why: &'static str,
+}
+
+impl Failure {
+    /// Writes to the AOF may be lost.
+    pub(super) const UNSYNCED: Failure = Failure { reply: CANNOT_SYNC, why: "failed to fsync INCR AOF" };
+
+    fn new(why: &'static str) -> Failure {
+        Failure { reply: why, why }
+    }
+}
+
 /// BACKUP START.
 ///
 /// # Errors
@@ -120,11 +138,15 @@ fn pin(persistence: &mut Persistence, host: &dyn Host, mut names: Vec<Vec<u8>>, 
 }
 
 /// Handles the result of `pin`: the hard links were created, or the attempt failed.
-pub(crate) fn pinned(server: &mut Server, number: u64, result: Result<(), PinFailure>) {
-    let now = server.now;
-    let backup = &mut server.persistence.backup;
+pub(super) fn pinned(
+    cx: &mut PersistenceContext<'_>,
+    number: u64,
+    result: Result<(), PinFailure>,
+) -> Result<(), Failure> {
+    let now = cx.now;
+    let backup = &mut cx.persistence.backup;
     if number != backup.pin {
-        return;
+        return Ok(());
     }
     match (backup.state, result) {
         (BackupState::Snapshotting, Ok(())) => {
@@ -133,25 +155,25 @@ pub(crate) fn pinned(server: &mut Server, number: u64, result: Result<(), PinFai
             let name = backup.files.first().map(|name| String::from_utf8_lossy(name)).unwrap_or_default();
             log::notice(&format!("BACKUP: snapshot pinned ({name}), now accumulating writes"));
         }
-        (BackupState::Snapshotting, Err(_)) => fail(server, "failed to pin snapshot file"),
+        (BackupState::Snapshotting, Err(_)) => return Err(Failure::new("failed to pin snapshot file")),
         (BackupState::Sealing, Ok(())) => {
             backup.files.append(&mut backup.pinning);
             backup.state = BackupState::Sealed;
             (backup.end_time, backup.sealed) = (now.unix().seconds(), now.mono);
-            log::notice(&format!("BACKUP: sealed backup in {}", server.config.backupdirname.display()));
+            log::notice(&format!("BACKUP: sealed backup in {}", cx.config.backupdirname.display()));
         }
         (BackupState::Sealing, Err(failure)) => {
             let (reply, why) = match failure {
-                PinFailure::Distrust => (CANNOT_SYNC, "failed to fsync INCR AOF"),
+                PinFailure::Distrust => return Err(Failure::UNSYNCED),
                 PinFailure::Link => ("Can't pin the INCR AOF for the backup", "failed to pin INCR AOF"),
                 PinFailure::Manifest => ("Can't write the backup manifest", "failed to write backup manifest"),
             };
-            refuse_seal(server, reply);
-            fail(server, why);
+            return Err(Failure { reply, why });
         }
         // The backup was aborted in the meantime, and its files are removed.
         _ => {}
     }
+    Ok(())
 }
 
 /// BACKUP SEAL. The backup is sealed once the AOF background job has executed the returned number of requests. Returns
@@ -237,18 +259,12 @@ fn stop_temporary_file(server: &mut Server) {
     aof.send(Order::Remove(paths));
 }
 
-/// Sends an error to the client that waits for BACKUP SEAL.
-fn refuse_seal(server: &mut Server, why: &str) {
-    let orders = server.persistence.backup.pin_orders;
-    refuse_aof_waiter(server, orders, &format!("ERR {why}"));
-}
-
-/// Aborts the backup because writes to the AOF may be lost.
-pub(crate) fn lost(server: &mut Server) {
+/// As `fail`, and sends an error to the client that waits for BACKUP SEAL.
+pub(super) fn interrupt(server: &mut Server, failure: Failure) {
     if server.persistence.backup.state == BackupState::Sealing {
-        refuse_seal(server, CANNOT_SYNC);
+        refuse_aof_waiter(server, server.persistence.backup.pin_orders, &format!("ERR {}", failure.reply));
     }
-    fail(server, "failed to fsync INCR AOF");
+    fail(server, failure.why);
 }
 
 /// Aborts the backup in progress, if any, and removes its files.
@@ -278,10 +294,7 @@ pub fn abort(server: &mut Server) -> Result<(), CommandError> {
     if !state.is_in_progress() {
         return Err(CommandError::err("No backup in progress"));
     }
-    if state == BackupState::Sealing {
-        refuse_seal(server, "aborted by user");
-    }
-    fail(server, "aborted by user");
+    interrupt(server, Failure::new("aborted by user"));
     Ok(())
 }
 

@@ -302,8 +302,10 @@ pub fn settle(server: &mut Server) {
     if let Some(result) = commit {
         rewrite::committed(server, result);
     }
-    if let Some((number, result)) = pin {
-        backup::pinned(server, number, result);
+    if let Some((number, result)) = pin
+        && let Err(failure) = backup::pinned(&mut PersistenceContext::of(server), number, result)
+    {
+        backup::interrupt(server, failure);
     }
     let always = server.config.appendfsync == AppendFsync::Always;
     let aof = &mut server.persistence.aof;
@@ -367,7 +369,7 @@ fn lose(server: &mut Server, why: String) {
     }
     server.propagation.forget_selected();
     unsynced::drop_unacknowledged(server);
-    backup::lost(server);
+    backup::interrupt(server, backup::Failure::UNSYNCED);
 }
 
 /// Records the applied replication offset in the AOF. The offset can advance even when nothing is written.
@@ -390,8 +392,11 @@ pub fn cron(server: &mut Server) {
         server.persistence.aof.last_note = now;
         note_position(&mut server.replication, &mut server.persistence.aof, &server.propagation);
     }
-    if server.persistence.loading.is_none() {
-        rewrite::cron(server);
+    let is_free = snapshot::is_free(server) && !server.persistence.backup.state.needs_files();
+    if is_free && rewrite::poll_automatic(&mut server.persistence.aof, &server.config, server.now) {
+        // `begin` logs any failure.
+        let _ = rewrite::begin(server);
+        server.persistence.aof.rewrite.iter_mut().for_each(|rewrite| rewrite.is_automatic = true);
     }
 }
 
@@ -404,12 +409,6 @@ pub(super) fn write_and_sync(server: &mut Server) {
     if aof.state == AofState::On && aof.trust == Trust::Good && aof.writer.is_some() {
         order_sync(&mut PersistenceContext::of(server));
     }
-}
-
-/// Writes and syncs everything, and returns when the sync is done (SHUTDOWN).
-pub(super) fn sync_now(server: &mut Server) {
-    write_and_sync(server);
-    wait_for_background(server);
 }
 
 /// Blocks until the background job has executed all requests.
@@ -460,15 +459,9 @@ pub(super) fn follow_directive(server: &mut Server) {
     }
 }
 
-/// Records the AOF's end offset in the manifest, because no more commands will follow (SHUTDOWN).
-pub(super) fn note_end(server: &mut Server) {
-    order_end(&mut PersistenceContext::of(server));
-    wait_for_background(server);
-}
-
 /// Requests that the AOF's end offset be written to the manifest. Skipped while a rewrite is being committed: the
 /// current manifest names files that are about to be replaced.
-fn order_end(cx: &mut PersistenceContext<'_>) {
+pub(super) fn order_end(cx: &mut PersistenceContext<'_>) {
     let (disk, offset) = (cx.host.disk(), cx.propagation.offset());
     let aof = &mut cx.persistence.aof;
     let is_whole = aof.state == AofState::On && aof.trust == Trust::Good && aof.committing.is_none();

@@ -12,6 +12,7 @@ use crate::base::disk::reason;
 use crate::base::host::Host;
 use crate::base::log;
 use crate::base::time::Now;
+use crate::config::Config;
 use crate::persistence::Persistence;
 use crate::persistence::aof::background::{Commit, Order};
 use crate::persistence::aof::checksum::SharedChecksum;
@@ -46,6 +47,12 @@ pub enum RewriteRefusal {
     Failed(String),
 }
 
+/// A rewrite that failed after it had begun. `failed` cleans up after it.
+pub(crate) struct Failure {
+    incremental_is_temp: bool,
+    why: String,
+}
+
 fn text(name: &[u8]) -> String {
     String::from_utf8_lossy(name).into_owned()
 }
@@ -68,7 +75,8 @@ pub fn request(server: &mut Server) -> Result<(), RewriteRefusal> {
     begin(server)
 }
 
-fn begin(server: &mut Server) -> Result<(), RewriteRefusal> {
+/// Begins a rewrite, and logs any failure. No snapshot may be running.
+pub(crate) fn begin(server: &mut Server) -> Result<(), RewriteRefusal> {
     server.persistence.aof.rewrite_scheduled = false;
     let result = try_begin(server);
     if let Err(why) = &result {
@@ -172,22 +180,23 @@ pub(crate) fn open_incremental(cx: &mut PersistenceContext<'_>, is_temp: bool) -
 }
 
 /// Handles the end of a rewrite's snapshot.
-pub(crate) fn finish(server: &mut Server, running: &Running, end: SnapshotEnd) {
-    let Some(rewrite) = server.persistence.aof.rewrite.take() else { return };
-    let aof = &mut server.persistence.aof;
-    aof.last_rewrite_seconds = (server.now.mono.since(rewrite.started) / 1_000_000) as i64;
+pub(crate) fn finish(cx: &mut PersistenceContext<'_>, running: &Running, end: SnapshotEnd) -> Result<(), Failure> {
+    let Some(rewrite) = cx.persistence.aof.rewrite.take() else { return Ok(()) };
+    let aof = &mut cx.persistence.aof;
+    aof.last_rewrite_seconds = (cx.now.mono.since(rewrite.started) / 1_000_000) as i64;
     aof.last_copied = running.copied_peak;
     match end {
         SnapshotEnd::Written(base_bytes) => {
             log::notice("Background AOF rewrite terminated with success");
-            commit(&mut PersistenceContext::of(server), rewrite, base_bytes);
+            commit(cx, rewrite, base_bytes);
+            Ok(())
         }
         SnapshotEnd::Failed(why) => {
-            server.keyspace.discard_snapshot();
+            cx.keyspace.discard_snapshot();
             log::warning(&format!("Background AOF rewrite terminated with error: {why}"));
             // The writer removes its file when it fails, unless it stopped unexpectedly, or failed after the last byte.
-            server.persistence.aof.send(Order::Remove(vec![rewrite.temp_base]));
-            failed(server, rewrite.incremental_is_temp, &why);
+            cx.persistence.aof.send(Order::Remove(vec![rewrite.temp_base]));
+            Err(Failure { incremental_is_temp: rewrite.incremental_is_temp, why })
         }
     }
 }
@@ -234,7 +243,7 @@ pub(crate) fn committed(server: &mut Server, result: Result<(), String>) {
     }
     if let Err(why) = result {
         log::warning(&format!("Cannot install the rewritten AOF: {why}"));
-        return failed(server, rewrite.incremental_is_temp, &why);
+        return failed(server, Failure { incremental_is_temp: rewrite.incremental_is_temp, why });
     }
     let aof = &mut server.persistence.aof;
     aof.manifest = manifest;
@@ -280,7 +289,7 @@ fn note_failure(persistence: &mut Persistence, now: Now) {
     aof.rewrite_scheduled = aof.state == AofState::WaitRewrite || matches!(aof.trust, Trust::Lost(_));
 }
 
-fn failed(server: &mut Server, incremental_is_temp: bool, why: &str) {
+pub(crate) fn failed(server: &mut Server, Failure { incremental_is_temp, why }: Failure) {
     drop_temp_incremental(&mut server.persistence.aof, &*server.host, incremental_is_temp);
     note_failure(&mut server.persistence, server.now);
     aof::follow(server);
@@ -384,49 +393,42 @@ fn retry_pause_us(failures: u64) -> u64 {
     RETRY_US << failures.saturating_sub(1).min(RETRY_DOUBLINGS_MAX)
 }
 
-/// Begins the scheduled rewrite, once nothing else is running.
-pub(crate) fn begin_scheduled(server: &mut Server) {
+/// Is a rewrite scheduled, and nothing else running?
+pub(crate) fn is_scheduled_due(server: &Server) -> bool {
     let is_free = snapshot::is_free(server);
     let aof = &server.persistence.aof;
     let waits = aof.limit.consecutive_failures > 0 || matches!(aof.trust, Trust::Lost(_));
     let may_try = !waits || server.now.mono.since(aof.last_retry) >= retry_pause_us(aof.limit.consecutive_failures);
     let is_needed = server.persistence.backup.state.needs_files();
-    if aof.rewrite_scheduled && is_free && aof.committing.is_none() && may_try && !is_needed {
-        // `begin` logs any failure.
-        let _ = begin(server);
-    }
+    aof.rewrite_scheduled && is_free && aof.committing.is_none() && may_try && !is_needed
 }
 
-/// Begins a rewrite if the files have grown enough since the last one.
-pub(crate) fn cron(server: &mut Server) {
-    let percentage = i64::from(server.config.auto_aof_rewrite_percentage);
-    let min_bytes = server.config.auto_aof_rewrite_min_size.max(0) as u64;
-    let is_needed = server.persistence.backup.state.needs_files();
-    let is_free = snapshot::is_free(server) && !is_needed;
-    let aof = &mut server.persistence.aof;
+/// Returns true if a rewrite must begin because the files have grown enough since the last one.
+pub(super) fn poll_automatic(aof: &mut Aof, config: &Config, now: Now) -> bool {
+    let percentage = i64::from(config.auto_aof_rewrite_percentage);
+    let min_bytes = config.auto_aof_rewrite_min_size.max(0) as u64;
     let bytes = aof.current_bytes();
-    if aof.state != AofState::On || percentage == 0 || !is_free || aof.is_rewriting() || bytes <= min_bytes {
-        return;
+    if aof.state != AofState::On || percentage == 0 || aof.is_rewriting() || bytes <= min_bytes {
+        return false;
     }
     let base = aof.rewrite_base_bytes.max(1);
     let growth = (bytes as i64).saturating_mul(100) / base as i64 - 100;
     if growth < percentage {
-        return;
+        return false;
     }
-    match aof.limit.holds_back(server.now.mono) {
+    match aof.limit.holds_back(now.mono) {
         (true, Some(minutes)) => {
             let count = aof.limit.consecutive_failures;
             log::warning(&format!(
                 "Background AOF rewrite has repeatedly failed {count} times and triggered the limit, will retry in {minutes} \
                  minutes"
             ));
+            false
         }
-        (true, None) => {}
+        (true, None) => false,
         (false, _) => {
             log::notice(&format!("Starting automatic rewriting of AOF on {growth}% growth"));
-            // `begin` logs any failure.
-            let _ = begin(server);
-            server.persistence.aof.rewrite.iter_mut().for_each(|rewrite| rewrite.is_automatic = true);
+            true
         }
     }
 }

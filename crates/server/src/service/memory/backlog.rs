@@ -28,10 +28,20 @@ pub(super) fn regulate(server: &mut Server) {
     let mut has_ended = false;
     for (index, account) in BACKLOGGED.into_iter().enumerate() {
         let before = server.memory.backlogs[index];
-        let after = match &budget {
+        let (after, has_stopped) = match &budget {
             Some(budget) if is_active(server, account) => advance(server, budget, account, before),
-            _ => Backlog::default(),
+            _ => (Backlog::default(), false),
         };
+        match account {
+            _ if !has_stopped => {}
+            Account::Snapshots => {
+                let event = snapshot::fail_as_stopped(&mut PersistenceContext::of(server), STOPPED_US);
+                commit::route(server, event);
+            }
+            Account::SlotMigration => export::abort_for_memory(server),
+            // The AOF stops waiting for its fsync after two seconds.
+            _ => {}
+        }
         has_ended |= before.delayed_since.is_some() && after.delayed_since.is_none();
         server.memory.backlogs[index] = after;
     }
@@ -56,13 +66,14 @@ fn is_active(server: &Server, account: Account) -> bool {
     }
 }
 
-fn advance(server: &mut Server, budget: &Budget, account: Account, mut backlog: Backlog) -> Backlog {
+/// Returns the next state of an account's backlog, and whether its consumer has stopped.
+fn advance(server: &Server, budget: &Budget, account: Account, mut backlog: Backlog) -> (Backlog, bool) {
     let (bytes, now) = (budget.usage.of(account), server.now.mono);
     let free_limit = budget.free_limit_of(account);
     let limit = |backlog: &Backlog| budget.limit_of(account).saturating_add(backlog.overdraft).min(free_limit);
     let Some(since) = backlog.delayed_since else {
         let delayed_since = (bytes >= limit(&backlog)).then_some(now);
-        return Backlog { delayed_since, progress: progress(server, account), ..backlog };
+        return (Backlog { delayed_since, progress: progress(server, account), ..backlog }, false);
     };
     if now.since(since) >= PATIENCE_US && limit(&backlog) < free_limit {
         if backlog.overdraft == 0 && account != Account::Aof {
@@ -79,18 +90,9 @@ fn advance(server: &mut Server, budget: &Budget, account: Account, mut backlog: 
     } else if now.since(since) >= STOPPED_US {
         let before = std::mem::replace(&mut backlog.progress, progress(server, account));
         backlog.delayed_since = Some(now);
-        match account {
-            _ if backlog.progress != before => {}
-            Account::Snapshots => {
-                let event = snapshot::fail_as_stopped(&mut PersistenceContext::of(server), STOPPED_US);
-                commit::route(server, event);
-            }
-            Account::SlotMigration => export::abort_for_memory(server),
-            // The AOF stops waiting for its fsync after two seconds.
-            _ => {}
-        }
+        return (backlog, backlog.progress == before);
     }
-    backlog
+    (backlog, false)
 }
 
 /// A counter that changes while the account's consumer works.

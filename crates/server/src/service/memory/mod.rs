@@ -41,7 +41,9 @@ pub fn cron(server: &mut Server) {
     }
     server.memory.bus_bytes = server.cluster.as_ref().map_or(0, |cluster| cluster.links_memory());
     server.keyspace.working_memory = server.memory_usage().working;
-    process_limit::read_limit(server);
+    if process_limit::read_limit(&mut server.memory, &mut *server.host, server.now.mono) {
+        server.follow_memory_limits();
+    }
     process_limit::probe(server);
     backlog::regulate(server);
     messages::limit_pushes(server);

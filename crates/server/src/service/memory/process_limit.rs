@@ -12,11 +12,14 @@
 //! relieved once, and nothing waits for the resident size to fall.
 
 use crate::base::account::Account;
+use crate::base::host::Host;
 use crate::base::log;
+use crate::base::time::MonoTime;
+use crate::keyspace::Keyspace;
 use crate::server::client::messages::BACKLOG_MIN;
-use crate::server::memory::UNLIMITED;
+use crate::server::memory::{Memory, UNLIMITED};
 use crate::server::search::Search;
-use crate::server::{ClientFlags, Server};
+use crate::server::{Action, ClientFlags, Clients, Server, Stats};
 use crate::service::replication::{ReplicationContext, master};
 use crate::service::slot_migration::export;
 use crate::service::{PersistenceContext, commit, snapshot};
@@ -33,19 +36,20 @@ const PURGE_US: u64 = 100_000;
 /// Cursors, backlogs and background work that hold less than this are spared.
 const RELEASED_MIN: usize = 2 << 20;
 
-/// Reads the host's limit again, if that is due.
-pub(super) fn read_limit(server: &mut Server) {
-    if server.now.mono.since(server.memory.probe.limit_read_at) < LIMIT_READ_US {
-        return;
+/// Reads the host's limit again, if that is due. Returns whether it has changed.
+pub(super) fn read_limit(memory: &mut Memory, host: &mut dyn Host, now: MonoTime) -> bool {
+    if now.since(memory.probe.limit_read_at) < LIMIT_READ_US {
+        return false;
     }
-    server.memory.probe.limit_read_at = server.now.mono;
+    memory.probe.limit_read_at = now;
     // A failed read, for example without a free descriptor, changes nothing.
-    let limit = server.host.memory_limit();
-    if limit > 0 && limit != server.memory.host_limit {
+    let limit = host.memory_limit();
+    let has_changed = limit > 0 && limit != memory.host_limit;
+    if has_changed {
         log::notice(&format!("The memory limit of the container or machine has changed to {limit} bytes"));
-        server.memory.host_limit = limit;
-        server.follow_memory_limits();
+        memory.host_limit = limit;
     }
+    has_changed
 }
 
 /// Compares the resident memory with the limit, and reacts.
@@ -72,9 +76,10 @@ pub(super) fn probe(server: &mut Server) {
         server.memory.probe.purged_at = server.now.mono;
         resident = server.host.anonymous_memory();
     }
-    purge_beyond_budget(server, resident);
+    let allowance = server.working_allowance();
+    purge_beyond_budget(&mut server.memory, &mut server.keyspace, server.now.mono, allowance, resident);
     let used = alloc::used_memory();
-    server.memory.probe.above = used + margin.min(server.working_allowance()) / 8;
+    server.memory.probe.above = used + margin.min(allowance) / 8;
     server.memory.allocatable = Some((used + high).saturating_sub(resident));
     if resident <= high {
         server.memory.probe.relieved_bytes = 0;
@@ -88,45 +93,45 @@ pub(super) fn probe(server: &mut Server) {
     }
     if resident > relieved {
         server.memory.probe.relieved_bytes = resident;
-        relieve(server, resident - if relieved == high { target } else { relieved });
+        let excess = resident - if relieved == high { target } else { relieved };
+        let excess = close_cursors(&mut server.search, excess);
+        let excess = close_clients(&mut server.clients, &mut server.actions, &mut server.stats, allowance, excess);
+        if excess > 0 {
+            set_cap(server, Some(lowered_cap(server, excess)));
+        }
     }
 }
 
 /// The allocator keeps unused pages for ten seconds. Has the lazy-free thread return them now if they are many, and take
 /// the process beyond `maxmemory` and `working-memory`.
-fn purge_beyond_budget(server: &mut Server, resident: usize) {
+fn purge_beyond_budget(memory: &mut Memory, keyspace: &mut Keyspace, now: MonoTime, allowance: usize, resident: usize) {
     struct Purge;
     impl Drop for Purge {
         fn drop(&mut self) {
             alloc::purge();
         }
     }
-    let (data_limit, allowance) = (server.memory.data_limit, server.working_allowance());
-    let is_due = server.now.mono.since(server.memory.probe.purged_at) >= PURGE_US;
+    let data_limit = memory.data_limit;
+    let is_due = now.since(memory.probe.purged_at) >= PURGE_US;
     if data_limit > 0
         && resident > data_limit.saturating_add(allowance)
         && is_due
         && alloc::dirty_bytes() >= allowance / 4
     {
-        server.memory.probe.purged_at = server.now.mono;
-        server.keyspace.garbage.push_other(Purge, 0);
+        memory.probe.purged_at = now;
+        keyspace.garbage.push_other(Purge, 0);
     }
 }
 
-/// Releases `excess` bytes of working memory, or else of data.
-fn relieve(server: &mut Server, excess: usize) {
-    let excess = close_cursors(&mut server.search, excess);
-    let excess = close_clients(server, excess);
-    if excess == 0 {
-        return;
-    }
+/// The cap on the data that releases `excess` bytes.
+fn lowered_cap(server: &Server, excess: usize) -> usize {
     // These drain by themselves, since their budget has shrunk.
     let usage = server.memory_usage();
     let draining = [Account::Snapshots, Account::Aof, Account::SlotMigration, Account::LazyFree];
     let draining: usize = draining.into_iter().map(|account| usage.of(account)).sum();
     let excess = excess.saturating_sub(draining + server.replication.excess_bytes(&server.config));
     let cap = server.memory.data_cap.unwrap_or(UNLIMITED).min(capped_bytes(server));
-    set_cap(server, Some(cap.saturating_sub(excess)));
+    cap.saturating_sub(excess)
 }
 
 /// The bytes that eviction compares with the cap.
@@ -149,12 +154,18 @@ fn close_cursors(search: &mut Search, mut excess: usize) -> usize {
 }
 
 /// Closes the clients with the largest backlogs of input and output. Returns the rest of `excess`.
-fn close_clients(server: &mut Server, mut excess: usize) -> usize {
+fn close_clients(
+    clients: &mut Clients,
+    actions: &mut Vec<Action>,
+    stats: &mut Stats,
+    allowance: usize,
+    mut excess: usize,
+) -> usize {
     let spared = ClientFlags::PEER.or(ClientFlags::NO_EVICT);
     // A full cache makes room for an ordinary large write, so unfinished requests count only beyond `working-memory`.
-    let spares_unfinished = server.clients.usage().unfinished <= server.working_allowance();
-    let clients = server.clients.iter().filter(|client| !client.is_gone() && !client.flags.has(spared));
-    let backlogs = clients.map(|client| {
+    let spares_unfinished = clients.usage().unfinished <= allowance;
+    let candidates = clients.iter().filter(|client| !client.is_gone() && !client.flags.has(spared));
+    let backlogs = candidates.map(|client| {
         let waiting = client.usage.input - if spares_unfinished { client.usage.unfinished } else { 0 };
         (waiting + client.out.len().max(client.out.owned_bytes()) + client.detached_bytes(), client.id)
     });
@@ -169,8 +180,8 @@ fn close_clients(server: &mut Server, mut excess: usize) -> usize {
             "Closing client id={} with a backlog of {bytes} bytes: the process is near its memory limit",
             id.0
         ));
-        server.close_client(id, false);
-        server.stats.evicted_clients += 1;
+        clients.close(actions, id, false);
+        stats.evicted_clients += 1;
         excess = excess.saturating_sub(bytes);
     }
     excess

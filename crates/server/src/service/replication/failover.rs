@@ -50,8 +50,11 @@ pub fn resume(server: &mut Server) {
         Failover::None => return,
         Failover::InProgress { until, was_asked, .. } => {
             let (is_late, was_asked) = (until.take_if(|until| now >= *until).is_some(), *was_asked);
-            if is_late {
-                give_up_waiting(server, was_asked);
+            if is_late && was_asked {
+                // A split brain would be worse than blocked writes.
+                warn_of_silent_target(&server.replication.failover);
+            } else if is_late {
+                abort(server, "Failover target can't be reached");
             }
             return;
         }
@@ -82,16 +85,12 @@ pub fn resume(server: &mut Server) {
     }
 }
 
-/// Handles a target that has not replied in time.
-fn give_up_waiting(server: &mut Server, was_asked: bool) {
-    if !was_asked {
-        return abort(server, "Failover target can't be reached");
-    }
-    // A split brain would be worse than blocked writes.
+/// Reports a target that was asked to take over and has not replied in time.
+fn warn_of_silent_target(failover: &Failover) {
     log::warning(&format!(
         "FAILOVER to {}: the target was asked to take over and does not answer, so it may be the master. Writes wait until it \
          answers, or for FAILOVER ABORT, which makes this server the master again.",
-        server.replication.failover.target_name()
+        failover.target_name()
     ));
 }
 

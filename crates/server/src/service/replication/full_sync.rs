@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
 
 use crate::base::commit::ReplOffset;
-use crate::base::disk::{parent, reason};
+use crate::base::disk::{Disk, parent, reason};
 use crate::base::host::Host;
 use crate::base::log;
 use crate::config::{Config, ReplDisklessLoad};
@@ -135,6 +135,9 @@ pub(crate) fn has_keys(keyspace: &mut Keyspace) -> bool {
     (0..keyspace.databases()).any(|db| !keyspace.db(DbIndex(db as u16)).is_empty())
 }
 
+/// The snapshot cannot be received, so the link to the master must be closed.
+pub(crate) struct TransferFailed;
+
 /// Prepares for a snapshot of the history `replid` at `offset`. `size` is its length in bytes, if the master sent it.
 pub(crate) fn begin(server: &mut Server, replid: String, offset: ReplOffset, size: Option<u64>) {
     let is_direct = is_loaded_directly(&mut server.keyspace, &server.config);
@@ -177,10 +180,10 @@ fn set_incoming(replication: &mut Replication, incoming: Incoming) {
 }
 
 /// Passes bytes of the snapshot to the file or the loading thread. None marks the end of the snapshot.
-pub(crate) fn take_in(server: &mut Server, bytes: Option<Vec<u8>>) {
-    let is_kept = keeps_snapshot(&server.config);
-    let queue = master::disk_queue(&mut server.replication, &mut *server.host);
-    let incoming = server.replication.master.as_mut().and_then(|master| master.incoming.as_mut());
+pub(crate) fn take_in(cx: &mut ReplicationContext<'_>, bytes: Option<Vec<u8>>) -> Result<(), TransferFailed> {
+    let is_kept = keeps_snapshot(cx.config);
+    let queue = master::disk_queue(cx.replication, cx.host);
+    let incoming = cx.replication.master.as_mut().and_then(|master| master.incoming.as_mut());
     match (incoming.map(|incoming| &mut incoming.destination), queue, bytes) {
         (Some(Destination::Loader(Some(feed))), _, Some(bytes)) => feed.push(bytes),
         (Some(Destination::Loader(feed)), _, None) => {
@@ -192,10 +195,11 @@ pub(crate) fn take_in(server: &mut Server, bytes: Option<Vec<u8>>) {
         (Some(Destination::File(file)), Ok(queue), None) => file.finish(is_kept, &queue),
         (Some(Destination::File(_)), Err(error), _) => {
             log::warning(&format!("Can't write the snapshot of the MASTER: {}", reason(&error)));
-            replica::give_up(server);
+            return Err(TransferFailed);
         }
-        (None | Some(Destination::Loader(None)), ..) => replica::give_up(server),
+        (None | Some(Destination::Loader(None)), ..) => return Err(TransferFailed),
     }
+    Ok(())
 }
 
 /// Does the file of a loaded snapshot become this server's RDB file? Only if save points are configured.
@@ -211,8 +215,10 @@ pub(crate) fn load_if_written(server: &mut Server) {
         Ok(is_written) => {
             if is_written && std::mem::take(&mut file.is_to_load) {
                 let path = file.path.clone();
-                if let Err(error) = load_file(server, &path) {
-                    fail(server, &LoadError::Io(error));
+                let options = load_options(server);
+                match open_file(&mut server.keyspace, &*server.host.disk(), options, &path) {
+                    Ok((source, size)) => begin_loading(server, source, size),
+                    Err(error) => fail(server, &LoadError::Io(error)),
                 }
             }
         }
@@ -226,14 +232,18 @@ pub(crate) fn load_if_written(server: &mut Server) {
     }
 }
 
-fn load_file(server: &mut Server, path: &Path) -> std::io::Result<()> {
-    let (disk, options) = (server.host.disk(), load_options(server));
+/// Opens a received snapshot for loading, and returns its size too.
+fn open_file(
+    keyspace: &mut Keyspace,
+    disk: &dyn Disk,
+    options: LoadOptions,
+    path: &Path,
+) -> std::io::Result<(Box<SnapshotSource>, u64)> {
     let size = disk.size(path)?;
     let open = || disk.open(path).map(|stream| RdbLoader::new(Reader::of_stream(stream, Some(size)), options));
     let mut source = SnapshotSource::new(open()?, None);
-    source.dry_run = has_keys(&mut server.keyspace).then(open).transpose()?;
-    begin_loading(server, source, size);
-    Ok(())
+    source.dry_run = has_keys(keyspace).then(open).transpose()?;
+    Ok((source, size))
 }
 
 fn load_options(server: &Server) -> LoadOptions {

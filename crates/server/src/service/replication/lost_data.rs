@@ -14,12 +14,12 @@ use crate::persistence::rdb::load::LoadError;
 use crate::replication::Replication;
 use crate::replication::master_link::{Offers, Refusal};
 use crate::resp::CommandError;
+use crate::server::ClientId;
 use crate::server::sync_replication::SyncReplication;
-use crate::server::{ClientId, Server};
 use crate::service::replication::ReplicationContext;
 
 use super::full_sync::{BEGAN_EMPTY, has_keys};
-use super::{master, replica};
+use super::master;
 
 /// How long a replica outside a cluster refuses an empty master.
 const REFUSAL_US: u64 = 30_000_000;
@@ -98,16 +98,15 @@ pub(crate) fn offers(cx: &mut ReplicationContext<'_>) -> Offers {
     }
 }
 
-/// The master replied that it started without data so long ago.
-pub(crate) fn handle_empty_master(server: &mut Server, uptime_us: u64, has_keys: bool) {
-    replica::give_up(server);
-    let now = server.now.mono;
-    let Some(master) = &mut server.replication.master else { return };
+/// The master replied that it started without data so long ago. The link is closed already.
+pub(crate) fn handle_empty_master(cx: &mut ReplicationContext<'_>, uptime_us: u64, has_keys: bool) {
+    let now = cx.now.mono;
+    let Some(master) = &mut cx.replication.master else { return };
     if !has_keys {
-        refuse(&mut ReplicationContext::of(server), REFUSAL_US);
+        refuse(cx, REFUSAL_US);
     } else if master.down_since.is_some_and(|since| uptime_us <= now.since(since).saturating_add(1_000_000)) {
         // A promotion discards what the master has accepted since its restart, so the time counts from the restart.
-        refuse(&mut ReplicationContext::of(server), REFUSAL_US.saturating_sub(uptime_us));
+        refuse(cx, REFUSAL_US.saturating_sub(uptime_us));
     } else if master.refusal == Refusal::None {
         // Nothing shows that this master ever had this replica's data.
         (master.refusal, master.retry_at) = (Refusal::Waived, now);

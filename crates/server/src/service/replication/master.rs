@@ -293,41 +293,45 @@ pub(crate) fn disk_queue(replication: &mut Replication, host: &mut dyn Host) -> 
     Ok(replication.disk_queue.insert(queue).clone())
 }
 
-/// Spills the part of the log that is kept for slow replicas to disk.
-fn spill(server: &mut Server) {
+/// The most memory that the log may use, if it uses more and spilling is due.
+fn exceeded_memory_max(server: &Server) -> Option<usize> {
     let (backlog, bytes) = (server.config.repl_backlog_size as usize, server.replication.log.memory_bytes());
     if bytes <= backlog + EXCESS_MIN || server.now.mono < server.replication.spill_again_at {
-        return;
+        return None;
     }
     let budget = server.memory_budget();
     let others = budget.usage.of(Account::Replication).saturating_sub(bytes - backlog);
     let memory_max =
         backlog + budget.limit_of(Account::Replication).saturating_sub(others).clamp(EXCESS_MIN, EXCESS_MAX);
-    if bytes <= memory_max {
-        return;
-    }
-    let disk = server.host.disk();
-    let path = disk.absolute(Path::new(&format!("temp-{}.replication.log", server.identity.process_id)));
-    let result = disk_queue(&mut server.replication, &mut *server.host)
-        .and_then(|queue| server.replication.log.spill(memory_max, &queue, &disk, &path));
-    if result.is_ok() && server.replication.log.memory_bytes() > memory_max + BEHIND_MAX {
-        server.host.wait_for_jobs_at_most(DISK_WAIT_US);
+    (bytes > memory_max).then_some(memory_max)
+}
+
+/// Spills the part of the log that is kept for slow replicas to disk.
+fn spill(cx: &mut ReplicationContext<'_>, memory_max: usize) {
+    let disk = cx.host.disk();
+    let path = disk.absolute(Path::new(&format!("temp-{}.replication.log", cx.identity.process_id)));
+    let result = disk_queue(cx.replication, cx.host)
+        .and_then(|queue| cx.replication.log.spill(memory_max, &queue, &disk, &path));
+    if result.is_ok() && cx.replication.log.memory_bytes() > memory_max + BEHIND_MAX {
+        cx.host.wait_for_jobs_at_most(DISK_WAIT_US);
     }
     if let Err(error) = result {
         log::warning(&format!(
             "Cannot buffer the replication stream on disk for lagging replicas; keeping it in memory: {}",
             reason(&error)
         ));
-        server.replication.spill_again_at = server.now.mono.plus_us(SECOND_US);
-        let kept_from = server.replication.log.end().saturating_sub(memory_max as u64);
-        spill::forget_lost_replicas(&mut server.replication, kept_from);
+        cx.replication.spill_again_at = cx.now.mono.plus_us(SECOND_US);
+        let kept_from = cx.replication.log.end().saturating_sub(memory_max as u64);
+        spill::forget_lost_replicas(cx.replication, kept_from);
     }
 }
 
 /// Schedules a write to every replica that has data pending.
 pub fn wake_replicas(server: &mut Server) {
     server.replication.trim(server.config.repl_backlog_size as u64);
-    spill(server);
+    if let Some(memory_max) = exceeded_memory_max(server) {
+        spill(&mut ReplicationContext::of(server), memory_max);
+    }
     let (end, asks) = (server.replication.log.end(), server.replication.master.is_none());
     let has_more = |replica: &Replica| match replica.stage {
         Stage::Online | Stage::Parallel => replica.cursor < end.min(replica.window_end(asks)),
@@ -547,7 +551,11 @@ pub fn cron(server: &mut Server) {
     {
         history::expire(server);
     }
-    spill::cron(server);
+    let reserved_bytes = spill::snapshot_bytes(server);
+    if spill::cron(&mut ReplicationContext::of(server), reserved_bytes) {
+        // The deleted files may be why a save failed, and writes are refused until one succeeds.
+        snapshot::retry_failed(server);
+    }
     keep_limits(&mut ReplicationContext::of(server), now);
     let backlog = server.config.repl_backlog_size as u64;
     server.replication.trim(backlog);
@@ -832,27 +840,26 @@ pub fn share(server: &mut Server) {
 }
 
 /// Handles the completion or failure of the snapshot job.
-pub(crate) fn snapshot_ended(server: &mut Server, end: &SnapshotEnd) {
+pub(crate) fn snapshot_ended(cx: &mut ReplicationContext<'_>, end: &SnapshotEnd) {
     match end {
         SnapshotEnd::Written(_) => {
-            if let Some(sharing) = &mut server.sharing {
+            if let Some(sharing) = cx.sharing {
                 sharing.is_whole = true;
                 let takes = |(_, replica): &(u64, &Replica)| matches!(replica.stage, Stage::Snapshot(_));
-                let left = server.replication.replicas.iter().filter(takes).count();
+                let left = cx.replication.replicas.iter().filter(takes).count();
                 log::notice(&format!("Diskless rdb transfer, done reading from pipe, {left} replicas still up."));
             }
-            share(server);
         }
         SnapshotEnd::Failed(why) => {
-            server.keyspace.discard_snapshot();
+            cx.keyspace.discard_snapshot();
             log::warning(&format!("The snapshot for replicas failed: {why}"));
             let takes = |replica: &Replica| matches!(replica.stage, Stage::Snapshot(_));
             let clients =
-                server.replication.replicas.iter().filter(|(_, replica)| takes(replica)).map(|(client, _)| client);
+                cx.replication.replicas.iter().filter(|(_, replica)| takes(replica)).map(|(client, _)| client);
             for client in clients.collect::<Vec<_>>() {
-                server.close_client(ClientId(client), false);
+                cx.clients.close(cx.actions, ClientId(client), false);
             }
-            server.sharing = None;
+            *cx.sharing = None;
         }
     }
 }

@@ -7,7 +7,7 @@ use crate::base::log;
 use crate::config::Config;
 use crate::persistence::last_run::LastRun;
 use crate::persistence::rdb::save::FileSink;
-use crate::persistence::rdb::writer::RdbWriter;
+use crate::persistence::rdb::writer::{RdbOptions, RdbWriter};
 use crate::persistence::snapshot::SnapshotEnd;
 use crate::persistence::state::Purpose;
 use crate::server::Server;
@@ -40,7 +40,9 @@ pub(crate) fn is_pending(server: &mut Server) -> bool {
         log::warning("Saving no copy of the old data, since rdb-del-sync-files forbids data on disk");
         return false;
     }
-    begin(server);
+    let size = server.keyspace.begin_snapshot();
+    let options = snapshot::rdb_options(server, size, false);
+    begin(&mut PersistenceContext::of(server), options);
     true
 }
 
@@ -48,19 +50,16 @@ fn path(config: &Config) -> PathBuf {
     format!("{}.before-resync", config.dbfilename.display()).into()
 }
 
-fn begin(server: &mut Server) {
-    let path = path(&server.config);
-    let incremental = server.config.rdb_save_incremental_fsync;
-    let file =
-        FileSink::new(server.host.disk(), &path.with_added_extension("tmp"), &path, incremental, server.host.breathe());
-    let (dirty, size) = (server.keyspace.dirty, server.keyspace.begin_snapshot());
-    let mut options = snapshot::rdb_options(server, size.clone(), false);
+/// Starts writing the snapshot that the keyspace has begun.
+fn begin(cx: &mut PersistenceContext<'_>, mut options: RdbOptions) {
+    let path = path(cx.config);
+    let incremental = cx.config.rdb_save_incremental_fsync;
+    let file = FileSink::new(cx.host.disk(), &path.with_added_extension("tmp"), &path, incremental, cx.host.breathe());
+    let (dirty, size) = (cx.keyspace.dirty, options.size.clone());
     // A server that is restored from the copy begins a new history.
     options.aux.retain(|(name, _)| !name.starts_with("repl-"));
     let writer = Box::new(RdbWriter::new(options, Box::new(file)));
-    if let Err(why) =
-        snapshot::start(&mut PersistenceContext::of(server), writer, Purpose::SafetyCopy, Waiting::No, &size, dirty)
-    {
+    if let Err(why) = snapshot::start(cx, writer, Purpose::SafetyCopy, Waiting::No, &size, dirty) {
         log::warning(&format!("Cannot save a copy of the data before the resync: {why}"));
     }
 }

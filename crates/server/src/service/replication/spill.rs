@@ -13,35 +13,31 @@ use crate::server::{ClientId, Server};
 use crate::service::replication::ReplicationContext;
 
 use super::master;
-use crate::service::snapshot;
 
 /// How long no spill file is written after they were deleted. A quota may not show in the free space.
 const SUSPENSION_US: u64 = 60_000_000;
 
-/// Updates the budget and checks the disk.
-pub(crate) fn cron(server: &mut Server) {
-    let (disk, now) = (server.host.disk(), server.now.mono);
+/// Updates the budget and checks the disk. Returns true while spilling is suspended because its files were deleted.
+pub(crate) fn cron(cx: &mut ReplicationContext<'_>, reserved_bytes: u64) -> bool {
+    let (disk, now) = (cx.host.disk(), cx.now.mono);
     let full_errors = disk.full_errors();
-    let was_full = std::mem::replace(&mut server.replication.disk_full_errors, full_errors) != full_errors;
-    let Some(queue) = server.replication.disk_queue.clone() else { return };
+    let was_full = std::mem::replace(&mut cx.replication.disk_full_errors, full_errors) != full_errors;
+    let Some(queue) = cx.replication.disk_queue.clone() else { return false };
     let budget = queue.budget.clone();
-    budget.reserve.store(snapshot_bytes(server), Relaxed);
+    budget.reserve.store(reserved_bytes, Relaxed);
     let is_low = budget.is_low.swap(false, Relaxed);
     let has_files = budget.used.load(Relaxed) > 0;
     if has_files && (was_full || is_low) {
-        server.replication.spill_suspended_until = now.plus_us(SUSPENSION_US);
-        delete_files(&mut ReplicationContext::of(server));
+        cx.replication.spill_suspended_until = now.plus_us(SUSPENSION_US);
+        delete_files(cx);
     }
-    let is_suspended = now < server.replication.spill_suspended_until;
+    let is_suspended = now < cx.replication.spill_suspended_until;
     budget.is_suspended.store(is_suspended, Relaxed);
-    if is_suspended {
-        // The deleted files may be why a save failed, and writes are refused until one succeeds.
-        snapshot::retry_failed(server);
-    }
     if has_files && !budget.is_probing.swap(true, Relaxed) {
         let dir = disk.absolute(Path::new("."));
         queue.push(move || budget.probe(&*disk, &dir));
     }
+    is_suspended
 }
 
 /// Stops keeping the log for disconnected replicas that would resume before `offset`.
@@ -58,7 +54,7 @@ pub(crate) fn forget_lost_replicas(replication: &mut Replication, offset: ReplOf
 }
 
 /// An estimate of the disk space that the next save or AOF rewrite needs.
-fn snapshot_bytes(server: &Server) -> u64 {
+pub(super) fn snapshot_bytes(server: &Server) -> u64 {
     let persists = server.config.appendonly || !server.config.save.0.is_empty();
     let plain_bytes = server.used_memory() + server.keyspace.compression.saved_bytes();
     if persists { plain_bytes.saturating_sub(server.replication.log.memory_bytes()) as u64 } else { 0 }

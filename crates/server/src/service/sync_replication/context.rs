@@ -9,7 +9,7 @@ use crate::persistence::Persistence;
 use crate::replication::Replication;
 use crate::sentinel::Sentinel;
 use crate::server::sync_replication::SyncReplication;
-use crate::server::{Clients, DebugSwitches, Identity, Propagation, Server};
+use crate::server::{Clients, DebugSwitches, Identity, Propagation, Server, ShutdownWait};
 
 /// The state for voting and for maintaining the in-sync set. Functions that take it cannot change keys, clients or the AOF.
 pub struct SyncContext<'a> {
@@ -25,6 +25,7 @@ pub struct SyncContext<'a> {
     pub(super) config: &'a Config,
     pub(super) identity: &'a Identity,
     pub(super) debug: &'a DebugSwitches,
+    pub(super) shutdown_wait: &'a Option<ShutdownWait>,
     pub(super) now: Now,
 }
 
@@ -45,6 +46,7 @@ impl SyncContext<'_> {
             config: &server.config,
             identity: &server.identity,
             debug: &server.debug,
+            shutdown_wait: &server.shutdown_wait,
             now: server.now,
         }
     }

@@ -7,7 +7,7 @@ use crate::config::Config;
 use crate::replication::Replication;
 use crate::replication::replicas::Replica;
 use crate::replication::sync_replication::proposer::{Candidacy, Elector};
-use crate::replication::sync_replication::record::{Member, Record, Register};
+use crate::replication::sync_replication::record::{Member, Record, Register, Transfer};
 use crate::replication::sync_replication::wire::{self, Ack, Heartbeat, Introduction};
 use crate::replication::sync_replication::{HEARTBEAT_US, Rule};
 use crate::resp::CommandError;
@@ -15,7 +15,7 @@ use crate::server::client::messages::note_output;
 use crate::server::client::wake;
 use crate::server::slot_transfer;
 use crate::server::sync_replication::SyncReplication;
-use crate::server::{ClientId, Server};
+use crate::server::{ClientId, Clients, Propagation, Server};
 use crate::service::sync_replication::SyncContext;
 
 use super::{open_slots, proof, recovery, status, transfer, voting};
@@ -40,9 +40,16 @@ pub(super) fn step(server: &mut Server, now: MonoTime) {
     pursue_record(&mut SyncContext::of(server), now, &electors);
     follow_record(server, now, before.as_ref());
     if server.sync_replication.as_ref().is_some_and(|sync| sync.is_leading) {
-        propose_changes(server, now, &electors);
+        let transfers = may_propagate(server).then(|| transfer::review(server));
+        propose_changes(&mut SyncContext::of(server), now, &electors, transfers);
         open_slots::step(server, now);
-        send_heartbeats(server, now);
+        // A replica in a cluster opens its link unasked. One that has stopped together with this master would miss the
+        // request, and need a full sync after the restart.
+        let propagation = (may_propagate(server) && server.cluster.is_none()).then_some(&mut server.propagation);
+        let sync = server.sync_replication.as_deref_mut();
+        for link in write_heartbeats(sync, &mut server.replication, &mut server.clients, propagation, now) {
+            note_output(server, link);
+        }
     }
     update_admission(server, now);
     status::update_master(server, now, &electors);
@@ -160,11 +167,11 @@ fn list_members(cx: &mut SyncContext<'_>, now: MonoTime) {
     members.list(now, &listed, |copy| follower.heard_from(copy).unwrap_or(now));
 }
 
-fn propose_changes(server: &mut Server, now: MonoTime, electors: &[Elector]) {
-    let transfers = may_propagate(server).then(|| transfer::review(server));
-    let (timeout_us, address) = (timeout_us(&server.config), own_address(&SyncContext::of(server)));
-    let (is_enabled, waits_first) = (server.config.sync_replication, server.keeps(Rule::WaitBeforeAdd));
-    let Some(SyncReplication { proposer, members, stored, .. }) = server.sync_replication.as_deref_mut() else {
+/// Proposes the record that this master wants. Without `transfers`, those of the committed record stay.
+fn propose_changes(cx: &mut SyncContext<'_>, now: MonoTime, electors: &[Elector], transfers: Option<Vec<Transfer>>) {
+    let (timeout_us, address) = (timeout_us(cx.config), own_address(cx));
+    let (is_enabled, waits_first) = (cx.config.sync_replication, cx.debug.keeps(Rule::WaitBeforeAdd));
+    let Some(SyncReplication { proposer, members, stored, .. }) = cx.sync_replication.as_deref_mut() else {
         return;
     };
     let Some(mut wanted) = proposer.committed().cloned() else { return };
@@ -180,8 +187,8 @@ fn propose_changes(server: &mut Server, now: MonoTime, electors: &[Elector]) {
         wanted.members.clear();
     }
     if let Some(register) = proposer.propose(now, wanted) {
-        voting::merge_own(server.sync_replication.as_deref_mut(), &register);
-        list_members(&mut SyncContext::of(server), now);
+        voting::merge_own(cx.sync_replication.as_deref_mut(), &register);
+        list_members(cx, now);
     }
 }
 
@@ -220,15 +227,22 @@ fn shown_address(host: &str, port: u16) -> String {
     format!("{}:{port}", if wire::is_word(host) { host } else { "" })
 }
 
-fn send_heartbeats(server: &mut Server, now: MonoTime) {
-    let may_propagate = may_propagate(server);
-    let Server { sync_replication: Some(sync), replication, clients, .. } = server else { return };
+/// Writes the heartbeats that are due, and returns the links that got one. Missing links are requested through
+/// `propagation`, if it is given.
+fn write_heartbeats(
+    sync: Option<&mut SyncReplication>,
+    replication: &mut Replication,
+    clients: &mut Clients,
+    propagation: Option<&mut Propagation>,
+    now: MonoTime,
+) -> Vec<ClientId> {
+    let Some(sync) = sync else { return Vec::new() };
     let is_due = now >= sync.timers.heartbeat_at;
     if is_due {
         sync.timers.heartbeat_at = now.plus_us(HEARTBEAT_US);
     }
     sync.timers.step_at = sync.timers.step_at.min(sync.timers.heartbeat_at);
-    let Some(record) = sync.proposer.committed() else { return };
+    let Some(record) = sync.proposer.committed() else { return Vec::new() };
     let (mut written, mut lacks_link) = (Vec::new(), false);
     for (_, replica) in
         replication.replicas.iter_mut().filter(|(_, replica)| replica.introduction.is_some() && replica.is_online())
@@ -246,14 +260,15 @@ fn send_heartbeats(server: &mut Server, now: MonoTime) {
             written.push(link.id);
         }
     }
-    // A replica in a cluster opens its link unasked. One that has stopped together with this master would miss the request,
-    // and need a full sync after the restart.
     let request_at = sync.timers.link_request_at.max(sync.timers.leaving_until);
-    if lacks_link && may_propagate && server.cluster.is_none() && now >= request_at {
+    if lacks_link
+        && now >= request_at
+        && let Some(propagation) = propagation
+    {
         sync.timers.link_request_at = now.plus_us(LINK_REQUEST_US);
-        server.propagation.tell_replicas(&[b"PING", wire::LINK_REQUEST]);
+        propagation.tell_replicas(&[b"PING", wire::LINK_REQUEST]);
     }
-    written.into_iter().for_each(|link| note_output(server, link));
+    written
 }
 
 /// Does the committed record list a running replica that may be promoted?

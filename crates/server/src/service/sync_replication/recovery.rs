@@ -14,7 +14,7 @@ use crate::replication::replicas::Replica;
 use crate::replication::sync_replication::follower::Follower;
 use crate::replication::sync_replication::proposer::Sponsor;
 use crate::server::sync_replication::SyncReplication;
-use crate::server::{ClientId, DebugSwitches, Server};
+use crate::server::{ClientId, DebugSwitches};
 use crate::service::sync_replication::SyncContext;
 
 use super::voting;
@@ -25,25 +25,30 @@ const MEMBER_SILENCE_US: u64 = 2_000_000;
 
 /// Handles the PSYNC of a replica whose data end at `offset` of the history `replid`.
 #[must_use]
-pub fn handle_psync(server: &mut Server, client: ClientId, replid: &str, offset: Option<ReplOffset>) -> Option<Event> {
-    let (sync, requester) = server.sync_replication.as_deref().zip(server.replication.replicas.get(client.0))?;
+pub fn handle_psync(
+    cx: &mut SyncContext<'_>,
+    client: ClientId,
+    replid: &str,
+    offset: Option<ReplOffset>,
+) -> Option<Event> {
+    let (sync, requester) = cx.sync_replication.as_deref().zip(cx.replication.replicas.get(client.0))?;
     let is_listed = |copy| sync.record().is_some_and(|record| record.has_member(copy));
     let introduction = requester.introduction.as_ref();
     let member = introduction.filter(|member| member.shard == sync.stored.shard && is_listed(member.copy))?;
-    let now = MonoTime(server.host.mono_us());
+    let now = MonoTime(cx.host.mono_us());
     if member.is_eligible {
-        postpone(server.sync_replication.as_deref_mut(), now.plus_us(MEMBER_SILENCE_US));
+        postpone(cx.sync_replication.as_deref_mut(), now.plus_us(MEMBER_SILENCE_US));
         return None;
     }
-    if member.sponsored_slots != Some(slots_checksum(server.cluster.as_deref()))
+    if member.sponsored_slots != Some(slots_checksum(cx.cluster.as_deref()))
         || now < sync.timers.recovery_at
-        || !is_needed(server, now)
+        || !is_needed(cx, now)
     {
         return None;
     }
-    let replication = &server.replication;
+    let replication = &cx.replication;
     if replication.has_failed_command || offset.is_none_or(|offset| !replication.includes(replid, offset)) {
-        let (host, port) = address_of(server, client, requester);
+        let (host, port) = address_of(cx, client, requester);
         return (now >= sync.timers.copy_at).then_some(Event::BehindMember {
             host,
             port,
@@ -51,7 +56,7 @@ pub fn handle_psync(server: &mut Server, client: ClientId, replid: &str, offset:
         });
     }
     let sponsor = Sponsor { copy: member.copy, promised: member.promised };
-    let sync = server.sync_replication.as_deref_mut()?;
+    let sync = cx.sync_replication.as_deref_mut()?;
     // The sponsor may have granted a lease until just now.
     (sync.sponsor, sync.follower) = (Some((sponsor, now)), Follower::after_restart(now));
     // One sponsor is enough, and another member's history may have another name.
@@ -59,11 +64,11 @@ pub fn handle_psync(server: &mut Server, client: ClientId, replid: &str, offset:
     None
 }
 
-fn is_needed(server: &Server, now: MonoTime) -> bool {
-    server.config.sync_replication
-        && server.shutdown_wait.is_none()
-        && voting::is_excluded(server.sync_replication.as_deref(), &server.replication, &server.debug)
-        && voting::is_endorsed(server.sync_replication.as_deref(), server.cluster.as_deref(), now)
+fn is_needed(cx: &SyncContext<'_>, now: MonoTime) -> bool {
+    cx.config.sync_replication
+        && cx.shutdown_wait.is_none()
+        && voting::is_excluded(cx.sync_replication.as_deref(), cx.replication, cx.debug)
+        && voting::is_endorsed(cx.sync_replication.as_deref(), cx.cluster.as_deref(), now)
 }
 
 fn postpone(mut sync: Option<&mut SyncReplication>, until: MonoTime) {
@@ -82,13 +87,13 @@ pub(super) fn poll_sponsor(cx: &mut SyncContext<'_>, now: MonoTime) -> Option<Sp
     (now.since(heard_at) < MEMBER_SILENCE_US).then_some(sponsor)
 }
 
-fn address_of(server: &Server, client: ClientId, replica: &Replica) -> (String, u16) {
-    let nodes = server.cluster.as_ref().map(|cluster| cluster.nodes());
+fn address_of(cx: &SyncContext<'_>, client: ClientId, replica: &Replica) -> (String, u16) {
+    let nodes = cx.cluster.as_ref().map(|cluster| cluster.nodes());
     let node = nodes.and_then(|nodes| nodes.get(nodes.find(&NodeId::parse(&replica.node_id)?)?));
     match node.map(|node| &node.address) {
-        Some(address) if server.config.tls_replication => (address.ip.clone(), address.tls_port),
+        Some(address) if cx.config.tls_replication => (address.ip.clone(), address.tls_port),
         Some(address) => (address.ip.clone(), address.port),
-        None => (server.replica_ip(client).to_owned(), replica.port),
+        None => (cx.clients.replica_ip(cx.replication, client).to_owned(), replica.port),
     }
 }
 

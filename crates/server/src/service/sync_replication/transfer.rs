@@ -12,7 +12,7 @@ use crate::cluster::Cluster;
 use crate::cluster::node::{MYSELF, Node, NodeId};
 use crate::replication::sync_replication::record::{Record, Register, Transfer, TransferStep};
 use crate::server::Server;
-use crate::server::slot_migration::MoveState;
+use crate::server::slot_migration::{MoveState, SlotMove, SlotMoves};
 use crate::server::slot_transfer::{is_pending, shard_of, slots_of, union};
 use crate::server::sync_replication::{Recipient, SyncReplication};
 use crate::service::sync_replication::SyncContext;
@@ -43,7 +43,16 @@ pub(super) fn review(server: &mut Server) -> Vec<Transfer> {
     let listed: Vec<String> = transfers.iter().map(|transfer| transfer.name.clone()).collect();
     claim_slots(&mut SyncContext::of(server));
     forget_dissolved(&mut SyncContext::of(server));
-    transfers.retain(|transfer| is_unfinished(server, transfer));
+    transfers.retain(|transfer| {
+        let progress = progress(server, transfer);
+        if progress == Progress::Refused {
+            let found = server.slot_moves.exports.iter().find(|(_, export)| export.about.name == transfer.name);
+            if let Some(number) = found.map(|(number, _)| *number) {
+                export::give_up(server, number, REFUSED);
+            }
+        }
+        progress == Progress::Unfinished
+    });
     let new = [
         new_offers(server),
         open_slots::new_offers(
@@ -86,29 +95,35 @@ fn takes_part(sync: Option<&SyncReplication>, cluster: Option<&Cluster>, shard: 
         && sync.stored.registers.get(shard).is_none_or(|register| register.active().is_some())
 }
 
-fn is_unfinished(server: &mut Server, transfer: &Transfer) -> bool {
-    let Some((sync, cluster)) = server.sync_replication.as_ref().zip(server.cluster.as_deref()) else { return true };
+/// The state of a transfer in this shard's record.
+#[derive(PartialEq, Eq)]
+enum Progress {
+    Unfinished,
+    Finished,
+    /// The other shard has refused this shard's offer, or no longer takes part.
+    Refused,
+}
+
+fn progress(server: &Server, transfer: &Transfer) -> Progress {
+    let Some((sync, cluster)) = server.sync_replication.as_ref().zip(server.cluster.as_deref()) else {
+        return Progress::Unfinished;
+    };
     let exists = takes_part(server.sync_replication.as_deref(), server.cluster.as_deref(), &transfer.peer);
     let other = sync.transfers.announced.get(&transfer.peer);
     let other_step = other
         .and_then(|other| other.transfers.iter().find(|entry| entry.name == transfer.name))
         .map(|entry| entry.step);
-    match (transfer.step, other_step) {
+    let is_unfinished = match (transfer.step, other_step) {
         (TransferStep::Offered, Some(TransferStep::Taken(_))) if exists => {
             slots_of(transfer).iter().any(|slot| cluster.nodes().is_in_own_shard(slot))
         }
         (TransferStep::Offered, None | Some(TransferStep::Offered)) if exists => true,
-        (TransferStep::Offered, _) => {
-            let found = server.slot_moves.exports.iter().find(|(_, export)| export.about.name == transfer.name);
-            if let Some(number) = found.map(|(number, _)| *number) {
-                export::give_up(server, number, REFUSED);
-            }
-            false
-        }
+        (TransferStep::Offered, _) => return Progress::Refused,
         (TransferStep::Taken(offer) | TransferStep::Refused(offer), _) => {
             exists && (other_step.is_some() || other.is_none_or(|other| other.version <= offer))
         }
-    }
+    };
+    if is_unfinished { Progress::Unfinished } else { Progress::Finished }
 }
 
 fn new_offers(server: &Server) -> Vec<Transfer> {
@@ -149,7 +164,13 @@ fn decisions(server: &mut Server, listed: &[String]) -> Vec<Transfer> {
     sync.transfers.finishing.retain(|name, _| offers.iter().any(|(offer, _)| offer.name == *name));
     let mut decided = Vec::new();
     for (offer, version) in offers {
-        finish_import(server, &offer.name);
+        if let Some(number) = ready_import(&server.slot_moves, &offer.name)
+            && let Some(sync) = &mut server.sync_replication
+        {
+            sync.transfers.finishing.insert(offer.name.clone(), server.propagation.epoch());
+            // The keys become ordinary keys. They are in slots of another shard, so no client is served from them yet.
+            import::finish(&mut MigrationContext::of(server), number, MoveState::Success, "");
+        }
         let step = match server.sync_replication.as_ref().and_then(|sync| sync.transfers.finishing.get(&offer.name)) {
             None if open_slots::accepts(server, &offer) => TransferStep::Taken(version),
             None => TransferStep::Refused(version),
@@ -161,20 +182,11 @@ fn decisions(server: &mut Server, listed: &[String]) -> Vec<Transfer> {
     decided
 }
 
-/// Makes the keys of a complete import ordinary keys. They are in slots of another shard, so nobody is served from them yet.
-fn finish_import(server: &mut Server, name: &str) {
-    let is_ready = |about: &crate::server::slot_migration::SlotMove| {
-        about.name == name && about.state == MoveState::AskingForSlots
-    };
-    let Some((&number, _)) = server.slot_moves.imports.iter().find(|(_, import)| is_ready(&import.about)) else {
-        return;
-    };
-    if server.slot_moves.prevent_failover {
-        return;
-    }
-    let epoch = server.propagation.epoch();
-    server.sync_replication.iter_mut().for_each(|sync| _ = sync.transfers.finishing.insert(name.to_owned(), epoch));
-    import::finish(&mut MigrationContext::of(server), number, MoveState::Success, "");
+/// The number of the import with this name, if it is complete and may be finished.
+fn ready_import(slot_moves: &SlotMoves, name: &str) -> Option<u64> {
+    let is_ready = |about: &SlotMove| about.name == name && about.state == MoveState::AskingForSlots;
+    let (&number, _) = slot_moves.imports.iter().find(|(_, import)| is_ready(&import.about))?;
+    (!slot_moves.prevent_failover).then_some(number)
 }
 
 fn is_durable(server: &Server, epoch: CommitEpoch) -> bool {

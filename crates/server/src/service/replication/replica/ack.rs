@@ -7,10 +7,8 @@ use crate::replication::Replication;
 use crate::replication::ack_link::AckLink;
 use crate::replication::master_link::{Master, write_request};
 use crate::replication::sync_replication::wire::Ack;
-use crate::server::{Action, ClientId, Server};
+use crate::server::{Action, ClientId};
 use crate::service::replication::ReplicationContext;
-use crate::service::sync_replication;
-use crate::service::sync_replication::SyncContext;
 
 pub(super) fn connect_ack_link_if_due(cx: &mut ReplicationContext<'_>) {
     let is_due = |master: &&mut Master| {
@@ -34,13 +32,10 @@ pub(super) fn acknowledge(cx: &mut ReplicationContext<'_>) {
     acknowledge_at(cx, offset, None);
 }
 
-/// Acknowledges each batch and each heartbeat of a master that replicates synchronously. Called at the end of each
-/// turn.
-pub fn acknowledge_sync(server: &mut Server) {
-    if let Some(ack) = sync_replication::replica::poll_ack(&mut SyncContext::of(server)) {
-        let offset = server.replication.offset();
-        acknowledge_at(&mut ReplicationContext::of(server), offset, Some(ack));
-    }
+/// Acknowledges a batch or a heartbeat of a master that replicates synchronously.
+pub fn acknowledge_sync(cx: &mut ReplicationContext<'_>, ack: Ack) {
+    let offset = cx.replication.offset();
+    acknowledge_at(cx, offset, Some(ack));
 }
 
 pub(super) fn acknowledge_at(cx: &mut ReplicationContext<'_>, offset: ReplOffset, sync: Option<Ack>) {

@@ -2,36 +2,34 @@
 
 use std::ops::Bound;
 
-use crate::dispatch::deliver;
-use crate::keyspace::DbIndex;
-use crate::server::Server;
+use crate::base::time::UnixMillis;
+use crate::keyspace::{DbIndex, Keyspace};
+use crate::replication::Replication;
 
 /// Maximum number of locally written keys that one cron run checks for expiry.
 const OWN_KEYS_MAX: usize = 200;
 
 /// Deletes expired keys that clients wrote to this replica, one batch per call.
-pub(super) fn expire_own_keys(server: &mut Server) {
-    let now = server.now.unix();
-    server.keyspace.now = now;
+pub(super) fn expire_own_keys(replication: &mut Replication, keyspace: &mut Keyspace, now: UnixMillis) {
+    keyspace.now = now;
     // Each batch starts after the last key of the previous batch.
-    let all = server.replication.own_expiring.len();
-    let after = server.replication.own_expired_to.take();
+    let all = replication.own_expiring.len();
+    let after = replication.own_expired_to.take();
     let found = match &after {
-        Some(last) => server.replication.own_expiring.range((Bound::Excluded(last), Bound::Unbounded)),
-        None => server.replication.own_expiring.range::<(u16, Vec<u8>), _>(..),
+        Some(last) => replication.own_expiring.range((Bound::Excluded(last), Bound::Unbounded)),
+        None => replication.own_expiring.range::<(u16, Vec<u8>), _>(..),
     };
     let looked_at: Vec<(u16, Vec<u8>)> = found.take(OWN_KEYS_MAX).cloned().collect();
     for (db, key) in &looked_at {
-        let expire_at = server.keyspace.inspect(DbIndex(*db), key).and_then(|entry| entry.expire_at());
+        let expire_at = keyspace.inspect(DbIndex(*db), key).and_then(|entry| entry.expire_at());
         if expire_at.is_none_or(|at| at < now.0) {
             if expire_at.is_some() {
-                server.keyspace.db(DbIndex(*db)).expire(key);
+                keyspace.db(DbIndex(*db)).expire(key);
             }
-            server.replication.own_expiring.remove(&(*db, key.clone()));
+            replication.own_expiring.remove(&(*db, key.clone()));
         }
     }
     if looked_at.len() == OWN_KEYS_MAX && all > OWN_KEYS_MAX {
-        server.replication.own_expired_to = looked_at.into_iter().next_back();
+        replication.own_expired_to = looked_at.into_iter().next_back();
     }
-    deliver::after_command(server);
 }

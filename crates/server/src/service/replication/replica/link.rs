@@ -189,14 +189,23 @@ fn apply_step(server: &mut Server, link: LinkId, step: Step) {
         Step::ConnectAgain => connect_again(&mut ReplicationContext::of(server)),
         Step::Continue(replid) => resume(&mut ReplicationContext::of(server), replid),
         Step::FullSync { replid, offset, size } => full_sync::begin(server, replid, offset, size),
-        Step::Snapshot(bytes) => full_sync::take_in(server, Some(bytes)),
+        Step::Snapshot(bytes) => {
+            if full_sync::take_in(&mut ReplicationContext::of(server), Some(bytes)).is_err() {
+                give_up(server);
+            }
+        }
         Step::SnapshotEnd => {
-            full_sync::take_in(server, None);
+            if full_sync::take_in(&mut ReplicationContext::of(server), None).is_err() {
+                give_up(server);
+            }
             let second = server.replication.master.as_mut().and_then(|master| master.end_second());
             server.actions.extend(second.map(|link| Action::CloseLink { link, flush: false }));
         }
         Step::GiveUp => give_up(server),
-        Step::EmptyMaster { uptime_us, has_keys } => lost_data::handle_empty_master(server, uptime_us, has_keys),
+        Step::EmptyMaster { uptime_us, has_keys } => {
+            give_up(server);
+            lost_data::handle_empty_master(&mut ReplicationContext::of(server), uptime_us, has_keys);
+        }
         Step::Rejected => failover::abort(server, "Failover target rejected psync request"),
         Step::TakenOver => {
             failover::end(&mut server.replication, &mut server.pause, server.now.mono);

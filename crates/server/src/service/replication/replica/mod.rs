@@ -9,6 +9,7 @@ mod role;
 mod stream;
 
 use crate::base::log;
+use crate::dispatch::deliver;
 use crate::replication::master_link::Phase;
 use crate::server::{Action, Server};
 use crate::service::replication::{ReplicationContext, lost_data};
@@ -33,7 +34,8 @@ pub fn cron(server: &mut Server) {
     let now = server.now.mono;
     let timeout = server.config.repl_timeout.max(1) as u64 * SECOND_US;
     if !server.replication.own_expiring.is_empty() {
-        expire_own_keys(server);
+        expire_own_keys(&mut server.replication, &mut server.keyspace, server.now.unix());
+        deliver::after_command(server);
     }
     if awaits_disk(server) {
         // No writes arrive, so no save point would become due.
