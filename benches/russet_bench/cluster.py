@@ -34,9 +34,10 @@ def launch_nodes(program: Program, count: int, options: Sequence[str] = ()) -> I
         yield nodes
 
 
-def form(nodes: list[Server]) -> tuple[list[Server], list[Server]]:
-    """Makes the first half of the nodes masters and the rest their replicas. Returns both."""
-    masters, replicas = nodes[: len(nodes) // 2], nodes[len(nodes) // 2 :]
+def form(nodes: list[Server], master_count: int | None = None) -> tuple[list[Server], list[Server]]:
+    """Makes the first nodes masters, by default half of them, and the rest their replicas. Returns both."""
+    master_count = master_count or len(nodes) // 2
+    masters, replicas = nodes[:master_count], nodes[master_count:]
     for index, node in enumerate(masters):
         first, end = SLOT_COUNT * index // len(masters), SLOT_COUNT * (index + 1) // len(masters)
         node.client.call("CLUSTER", "ADDSLOTSRANGE", first, end - 1)

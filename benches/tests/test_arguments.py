@@ -21,6 +21,7 @@ DOCUMENTED = [
     "many-nodes --nodes 6 --kill 1 --timeout 900 --idle 0 --writers 2 p q",
     "move --other q --binary p --megabytes 9 --writers 2 --preload l",
     "overload --cases users,tls --seconds 1 --read-us 50 --threads 2 --program p --also q --alone",
+    "proxy --scale 0.5 --program p --redis r --twemproxy t",
     "purge --program p --keys 9",
     "queues a=p --jobs 9 --workers 2 --concurrency 2 --preload l",
     "rebalance a=p b=q --megabytes 9 --cli c",
