@@ -15,6 +15,7 @@ use crate::node::Node;
 use crate::persistence::aof::loader::{AofSource, FileToLoad, TornEnd};
 use crate::persistence::aof::rewrite::CommandSink;
 use crate::persistence::convert;
+use crate::persistence::pinned;
 use crate::persistence::rdb::check;
 use crate::persistence::rdb::encode::Form;
 use crate::persistence::rdb::load::{LoadError, LoadOptions, LoadReport, RdbLoader};
@@ -154,7 +155,8 @@ fn convert_files(input: &Path, output: &Path, form: Option<Form>, seed: u64) -> 
     let (functions, catalog) =
         (node.server.scripting.libraries.codes(), node.server.keyspace.indexes.catalog().clone());
     let (keyspace, now) = (&mut node.server.keyspace, node.server.now.unix());
-    let size = keyspace.begin_snapshot();
+    let mut size = keyspace.begin_snapshot();
+    size.pinned = report.pinned;
     if form == Some(Form::Redis70) && size.has_field_expiry {
         eprintln!("Redis 7.0 does not support hash field expiration: the fields are written without their TTLs.");
     }
@@ -192,7 +194,13 @@ fn convert_files(input: &Path, output: &Path, form: Option<Form>, seed: u64) -> 
             options.catalog = catalog;
             Box::new(RdbWriter::new(options, Box::new(sink)))
         }
-        None => Box::new(CommandSink::new(Box::new(sink), None, functions).with_catalog(&catalog)),
+        None => {
+            let mut commands = CommandSink::new(Box::new(sink), None, functions).with_catalog(&catalog);
+            if !report.pinned.is_empty() {
+                commands.pass(&pinned::annotation(report.pinned));
+            }
+            Box::new(commands)
+        }
     };
     let written = convert::write(keyspace, &mut *writer, &mut |keys| bar.set_position(keys));
     bar.finish_and_clear();

@@ -18,7 +18,7 @@ const LAYERS: &[&[&[&str]]] = &[
 ];
 /// The layers within `service`, lowest first.
 const SERVICE_LAYERS: &[&[&str]] = &[
-    &["event", "persistence_context", "decoder", "slot_migration", "search", "proxy"],
+    &["event", "persistence_context", "decoder", "pinned", "slot_migration", "search", "proxy"],
     &["epoch"],
     &["snapshot"],
     &["aof"],

@@ -16,6 +16,7 @@ mod network;
 #[allow(dead_code)]
 mod node;
 mod open_slots;
+mod pinned;
 mod proxy;
 mod purge;
 mod replicas;

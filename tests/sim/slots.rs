@@ -11,12 +11,12 @@ use super::{
 };
 
 /// The id of a node.
-fn id_of(world: &mut World, index: usize) -> String {
+pub(super) fn id_of(world: &mut World, index: usize) -> String {
     ask(world, index, &["CLUSTER", "MYID"]).unwrap_or_default()
 }
 
 /// The masters, by the number of their slots: most first.
-fn masters(world: &mut World) -> Vec<usize> {
+pub(super) fn masters(world: &mut World) -> Vec<usize> {
     let slots_of = |world: &mut World, index: usize| {
         let cluster = world.node(index)?.server.cluster.as_ref()?;
         cluster.nodes().myself().is_master().then(|| cluster.nodes().myself().slot_count)
@@ -28,7 +28,7 @@ fn masters(world: &mut World) -> Vec<usize> {
 }
 
 /// Begins to move a range of slots from one master to another. True if the source has begun.
-fn begin_move(world: &mut World, from: usize, to: usize, first: usize, last: usize) -> bool {
+pub(super) fn begin_move(world: &mut World, from: usize, to: usize, first: usize, last: usize) -> bool {
     let target = id_of(world, to);
     let (first, last) = (first.to_string(), last.to_string());
     let words = ["CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", &first, &last, "NODE", &target];
@@ -36,7 +36,7 @@ fn begin_move(world: &mut World, from: usize, to: usize, first: usize, last: usi
 }
 
 /// How the last move that this node knows of ended, if it has.
-fn last_end(world: &mut World, index: usize) -> Option<MoveState> {
+pub(super) fn last_end(world: &mut World, index: usize) -> Option<MoveState> {
     let about = world.node(index)?.server.slot_moves.all().next()?.clone();
     about.state.is_over().then_some(about.state)
 }

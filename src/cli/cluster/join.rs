@@ -4,7 +4,7 @@ use tokio::net::TcpStream;
 
 use super::placement::{Location, place};
 use crate::admin::address::Address;
-use crate::admin::check::differences;
+use crate::admin::check::{differences, pinning_conflict};
 use crate::admin::client::Fields;
 use crate::admin::survey::{Node, Survey};
 use crate::admin::{ErrorKind, Result, bail};
@@ -84,6 +84,9 @@ pub(in crate::cli) async fn check_settings(
     replicas: &[(&Node, &Node)],
 ) -> Result<()> {
     const SECRETS: [&str; 2] = ["cluster-bus-secret", "cluster-bus-previous-secret"];
+    if let Some(conflict) = pinning_conflict(nodes.iter().copied()) {
+        bail!("{conflict}");
+    }
     let mut configs: Vec<(&Node, Fields)> = Vec::new();
     for node in nodes {
         if node.member.address.is_loopback()

@@ -12,6 +12,7 @@ pub(super) use super::balance::Scope;
 use super::balance::balance;
 use super::lost_shard;
 use crate::admin::address::Address;
+use crate::admin::check::pinning_conflict;
 use crate::admin::connection::FrameExt;
 use crate::admin::migration::{Dialect, Migration};
 use crate::admin::survey::{Node, Survey};
@@ -126,6 +127,9 @@ pub(super) async fn plan<'a>(
                 "{} runs {product} {version}, which lacks atomic slot migration; use `redis-cli --cluster`",
                 node.address
             );
+        }
+        if let Some(conflict) = pinning_conflict([source, target]) {
+            bail!("{conflict}");
         }
         let keys: u64 = slots.iter().map(|slot| keys[slot.index()]).sum();
         let expected = expected_memory.entry(target.id()).or_insert(target.info.number("used_memory"));

@@ -45,12 +45,13 @@ impl RdbFile {
         })
     }
 
-    /// The next key, expired or not. None once the file's checksum has been verified.
+    /// The next key, expired or not, and its slot on the node that wrote the file.
+    /// None once the file's checksum has been verified.
     pub(in crate::cli) fn next_key(&mut self) -> Result<Option<(Slot, LoadedKey)>> {
         loop {
             match self.loader.next_item().map_err(|error| format!("{}: {error}", self.path.display()))? {
                 Some(Item::Key(key)) => {
-                    let slot = Slot::of_key(key.entry.read().key());
+                    let slot = self.loader.pinned_databases().slot_in(key.db.0, key.entry.read().key());
                     if self.slots.has(slot) {
                         return Ok(Some((slot, key)));
                     }

@@ -7,4 +7,5 @@ mod harness;
 mod inspect;
 mod local;
 mod migrate;
+mod pinned;
 mod scale;

@@ -35,7 +35,13 @@ impl PinnedDatabases {
 
     /// The databases, in ascending order.
     pub fn iter(self) -> impl Iterator<Item = u16> {
-        (1..u64::BITS as u16).filter(move |&db| self.contains(db))
+        (1..(u64::BITS - self.0.leading_zeros()) as u16).filter(move |&db| self.contains(db))
+    }
+
+    /// The databases that only one of the two settings pins.
+    #[must_use]
+    pub fn symmetric_difference(self, other: PinnedDatabases) -> PinnedDatabases {
+        PinnedDatabases(self.0 ^ other.0)
     }
 
     /// The slot of all keys in `db`, if it is pinned.

@@ -2,7 +2,7 @@
 //! their database is known, and the bits are therefore replaced at each lookup.
 
 use super::{DbIndex, DbState, Keyspace};
-use crate::base::hash::KeyHasher;
+use crate::base::hash::{KeyHasher, KeyOrder};
 use crate::base::pinned::PinnedDatabases;
 use crate::base::slot::Slot;
 
@@ -35,6 +35,16 @@ impl Keyspace {
     #[inline]
     pub fn slot_in(&self, db: DbIndex, key: &[u8]) -> Slot {
         self.pinned.slot_in(db.0, key)
+    }
+
+    /// A database with keys that would belong to other slots under the setting `other`. Keys that are being imported
+    /// count too.
+    pub fn conflicting_database(&self, other: PinnedDatabases) -> Option<DbIndex> {
+        if self.hasher.order() == KeyOrder::ByHash {
+            return None;
+        }
+        let mut disputed = self.pinned.symmetric_difference(other).iter().filter_map(|db| self.index_of(db.into()));
+        disputed.find(|&db| !self.dbs[usize::from(db.0)].table().is_empty() || self.arrivals.has_keys_in(db))
     }
 
     /// Converts the hash of a key's name to the key's hash in `db`.

@@ -38,6 +38,10 @@ impl Arrivals {
         &mut arrival.expect("a cut lets go of an arrival before it ends").dbs[usize::from(db.0)]
     }
 
+    pub(super) fn has_keys_in(&self, db: DbIndex) -> bool {
+        self.all.values().any(|arrival| !arrival.dbs[usize::from(db.0)].table().is_empty())
+    }
+
     pub(super) fn db_of_slot(&self, slot: Slot, db: DbIndex) -> Option<&DbState> {
         let number = self.by_slot.get(&slot)?;
         self.all.get(number)?.dbs.get(usize::from(db.0))

@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use crate::base::account::{Account, Charge};
+use crate::base::pinned::PinnedDatabases;
 
 use super::key_scan::KeyScans;
 pub use super::piece::SnapshotPiece;
@@ -38,6 +39,8 @@ pub struct SnapshotSize {
     pub has_stream_extras: bool,
     /// May there be an array?
     pub has_arrays: bool,
+    /// The pinned databases, on which the slots of the keys depend.
+    pub pinned: PinnedDatabases,
 }
 
 impl SnapshotSize {
@@ -170,6 +173,7 @@ impl Keyspace {
             has_field_expiry: false,
             has_stream_extras: self.has_stream_extras,
             has_arrays: self.has_arrays,
+            pinned: self.pinned,
         };
         for (index, state) in self.dbs.iter_mut().enumerate() {
             if state.table().is_empty() {

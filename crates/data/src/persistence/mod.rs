@@ -8,6 +8,7 @@ pub mod convert;
 pub mod last_run;
 pub mod load;
 pub mod pace;
+pub mod pinned;
 pub mod rdb;
 pub mod slot_stream;
 pub mod snapshot;

@@ -3,6 +3,7 @@
 use crate::base::commit::ReplOffset;
 use crate::base::log;
 use crate::base::number::parse_i64;
+use crate::base::pinned::PinnedDatabases;
 use crate::replication::failover::{Failover, Target};
 use crate::replication::master_link::Master;
 use crate::replication::replicas::Channel;
@@ -10,6 +11,7 @@ use crate::replication::sync_replication::wire::Introduction;
 use crate::resp::CommandError;
 use crate::server::{ClientFlags, Command, CommandResult, Handler, Outcome, ServerContext, context};
 use crate::service::event::Event;
+use crate::service::pinned;
 use crate::service::replication::{ReplicationContext, dual_channel, failover, in_sync, lost_data, master, replica};
 use crate::service::sync_replication::SyncContext;
 use crate::service::{commit, sync_replication};
@@ -285,6 +287,7 @@ fn note_option(cx: &mut ServerContext<'_>, name: &[u8], value: &[u8]) -> Result<
         b"ip-address" => replica.announced_ip = String::from_utf8_lossy(value).into_owned(),
         b"cluster-replica" | b"stream-token" if value.len() > ADDRESS_MAX => return Err(CommandError::Syntax),
         b"stream-token" => replica.stream_token = value.to_vec(),
+        b"pinned-databases" => replica.pinned = PinnedDatabases::parse(value).ok_or(CommandError::Syntax)?,
         b"cluster-replica" => {
             replica.node_id = value.to_vec();
             let tracked = &mut cx.server.replication.replicas.tracked;
@@ -401,6 +404,7 @@ fn try_psync(cx: &mut ServerContext<'_>) -> CommandResult {
     })?;
     lost_data::check_psync(&mut ReplicationContext::of(cx.server), cx.client, &replid, offset)?;
     let Some(index) = cx.server.clients.index_of(cx.client) else { return Ok(Outcome::Done) };
+    let offset = offset.filter(|&offset| pinned::may_resume(cx.server, cx.client, offset));
     if let Some(line) = master::begin_stream(cx.server, index, &replid, offset) {
         commit::route(cx.server, Some(Event::ReplicaOnline));
         cx.reply.simple(&line);
@@ -454,6 +458,9 @@ fn may_sync(cx: &mut ServerContext<'_>) -> Result<bool, CommandError> {
     if cx.client().flags.has(ClientFlags::REPLICA) {
         return Ok(false);
     }
+    // With this code, Redis and Valkey log the reason and repeat PSYNC.
+    pinned::check_replica(&cx.server.keyspace, cx.server.replication.replicas.get(cx.client.0))
+        .map_err(|reason| CommandError::coded(format!("NOMASTERLINK Can't SYNC: {reason}")))?;
     let is_unlinked = cx.server.replication.master.as_ref().is_some_and(|master| !master.is_up());
     if is_unlinked && !sync_replication::recovery::admit_master(&mut SyncContext::of(cx.server), cx.client) {
         return Err(CommandError::coded("NOMASTERLINK Can't SYNC while not connected with my master"));

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::base::commit::ReplOffset;
+use crate::base::pinned::PinnedDatabases;
 use crate::base::time::MonoTime;
 
 use super::master_link::Offers;
@@ -110,6 +111,8 @@ pub struct Replica {
     pub offers: Offers,
     /// Its id in the cluster; empty if it has not sent one.
     pub node_id: Vec<u8>,
+    /// Its `cluster-pinned-databases`.
+    pub pinned: PinnedDatabases,
     /// The name by which its acknowledgement link refers to this connection.
     pub stream_token: Vec<u8>,
     /// The client of that link.
@@ -154,6 +157,7 @@ impl Replica {
             soft_limit_since: None,
             offers: Offers::default(),
             node_id: Vec::new(),
+            pinned: PinnedDatabases::default(),
             stream_token: Vec::new(),
             ack_link: None,
             behind_since: None,

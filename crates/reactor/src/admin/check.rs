@@ -15,7 +15,7 @@ use crate::base::slot::Slot;
 use Severity::{Critical, Notice, Warning};
 
 /// The stable names of all findings.
-pub const CODES: [&str; 23] = [
+pub const CODES: [&str; 24] = [
     "unreachable",
     "cluster-down",
     "uncovered-slots",
@@ -36,6 +36,7 @@ pub const CODES: [&str; 23] = [
     "memory",
     "mixed-versions",
     "config-differs",
+    "pinned-databases",
     "acl-differs",
     "open-bus",
     "not-checked",
@@ -51,6 +52,7 @@ const SHARED_DIRECTIVES: &[&str] = &[
     "cluster-node-timeout",
     "cluster-require-full-coverage",
     "maxmemory",
+    "maxmemory-exempt-databases",
     "maxmemory-policy",
     "min-replicas-max-lag",
     "min-replicas-to-write",
@@ -96,6 +98,10 @@ pub async fn check(client: &Client, survey: &Survey) -> Vec<Finding> {
     let results = join_all(queries).await;
     let mut checker = Checker { survey, findings: Vec::new() };
     checker.cluster();
+    if let Some(message) = pinning_conflict(survey.reachable()) {
+        let remedy = "Restart the nodes with a current Russet and the same value before you use these databases.";
+        checker.add(Warning, "pinned-databases", message, remedy);
+    }
     checker.restore(is_restore_incomplete(client, survey).await);
     survey.nodes.iter().for_each(|node| checker.node(node));
     survey.masters().for_each(|master| checker.shard(master));
@@ -134,6 +140,18 @@ pub async fn differences(client: &Client, reference: &Node, node: &Node) -> Resu
     Ok(found)
 }
 
+/// Describes how `cluster-pinned-databases` differs between these nodes, if it does.
+pub fn pinning_conflict<'a>(nodes: impl IntoIterator<Item = &'a Node>) -> Option<String> {
+    let mut groups: BTreeMap<&str, Vec<&Node>> = BTreeMap::new();
+    nodes.into_iter().for_each(|node| groups.entry(node.pinned_databases()).or_default().push(node));
+    let describe = |(value, nodes): (&&str, &Vec<&Node>)| match value.is_empty() {
+        true => format!("unset or unsupported on {}", list(nodes)),
+        false => format!("{value:?} on {}", list(nodes)),
+    };
+    let values: Vec<String> = groups.iter().map(describe).collect();
+    (values.len() > 1).then(|| format!("cluster-pinned-databases differs: {}", values.join("; ")))
+}
+
 pub(crate) async fn is_restore_incomplete(client: &Client, survey: &Survey) -> Result<bool> {
     let owner = survey.owner_of(Slot::of_key(RESTORE_MARKER.as_bytes())).filter(|node| node.is_cluster_up());
     let Some(owner) = owner else { return Ok(false) };
@@ -151,7 +169,9 @@ struct Settings<'a> {
 impl<'a> Settings<'a> {
     async fn fetch(client: &Client, node: &'a Node) -> Result<Settings<'a>> {
         let command = [&["CONFIG", "GET", "bind"], SHARED_DIRECTIVES, SHARED_SECRETS].concat();
-        let config = client.fields(&node.address, &command).await?;
+        let mut config = client.fields(&node.address, &command).await?;
+        // A server without this directive evicts from every database.
+        config.0.entry("maxmemory-exempt-databases".to_owned()).or_default();
         let mut users = Fields::default();
         for line in client.call(&node.address, &["ACL", "LIST"]).await?.elements().iter().map(FrameExt::text) {
             // Servers differ in which defaults they list, and the order of passwords has no meaning.

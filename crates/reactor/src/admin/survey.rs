@@ -137,6 +137,11 @@ impl Node {
         self.info.text("value_compression") == "yes"
     }
 
+    /// The value of `cluster-pinned-databases`. Empty also for servers that lack the directive.
+    pub fn pinned_databases(&self) -> &str {
+        self.info.text("cluster_pinned_databases")
+    }
+
     async fn of_member(client: &Client, seed: &Address, member: Member) -> Node {
         let mut result = Node::query_expecting(client, &member.address, &member.id).await;
         // The seed address is only the fallback, because it may belong to a load balancer.

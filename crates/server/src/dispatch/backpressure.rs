@@ -2,7 +2,6 @@
 //! backlog is at its budget. Deliberately absent: when a backlog delays writers (`service::memory`).
 
 use crate::base::account::Account;
-use crate::base::slot::Slot;
 use crate::keyspace::DbIndex;
 use crate::server::client::messages::BACKLOG_MIN;
 use crate::server::memory::Memory;
@@ -80,7 +79,8 @@ fn adds_to_backlog(server: &Server, db: DbIndex, info: &CommandInfo, argv: &[&[u
         return true;
     }
     let is_migrating = |slot| server.slot_moves.exports.values().any(|export| export.about.slots.has(slot));
-    if memory.is_delayed_by(Account::SlotMigration) && keys().any(|key| is_migrating(Slot::of_key(key))) {
+    if memory.is_delayed_by(Account::SlotMigration) && keys().any(|key| is_migrating(server.keyspace.slot_in(db, key)))
+    {
         return true;
     }
     // A captured key costs the snapshot nothing, but its growth may evict keys that are not captured yet.

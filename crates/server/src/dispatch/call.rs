@@ -287,7 +287,8 @@ fn note_hotkeys(
 /// Counts a call for the slot of its keys.
 #[cold]
 fn note_slots(server: &mut Server, index: ClientIndex, id: CommandId, argv: &[&[u8]], mode: Mode, before: &Effects) {
-    slot_stats::note_command(server.cluster.as_deref(), &mut server.metrics, &server.commands, id, argv);
+    let pinned = super::redirect::pinned_slot(server, index);
+    slot_stats::note_command(server.cluster.as_deref(), pinned, &mut server.metrics, &server.commands, id, argv);
     let cpu_us = before.cpu_us;
     if matches!(mode, Mode::Script | Mode::Transaction) {
         return;

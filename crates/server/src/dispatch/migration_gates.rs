@@ -1,6 +1,5 @@
 //! The gates that postpone or refuse a request while keys or slots migrate.
 
-use crate::base::slot::Slot;
 use crate::server::search::Search;
 use crate::server::{ClientFlags, ClientIndex, CommandId, CommandTable, Server};
 use crate::spec::{CommandInfo, Flags};
@@ -42,6 +41,7 @@ pub(super) fn wants_moving_key(server: &mut Server, index: ClientIndex, id: Comm
 pub(super) fn must_wait(server: &mut Server, index: ClientIndex, id: CommandId, argv: &[&[u8]]) -> bool {
     let info = server.commands.entry(id).info();
     let in_multi = server.clients.at(index).is_some_and(|client| client.flags.has(ClientFlags::MULTI));
+    let db = server.clients.at(index).map(|client| client.db).unwrap_or_default();
     let writes_there = |server: &Server, info: &CommandInfo, argv: &[&[u8]]| {
         if !gates::leaves_something(server, info, argv) || matches!(info.name, "publish" | "spublish") {
             return false;
@@ -49,7 +49,8 @@ pub(super) fn must_wait(server: &mut Server, index: ClientIndex, id: CommandId, 
         let keys = info.find_keys(argv).unwrap_or_default();
         let exports = &server.slot_moves.exports;
         let is_held = |slot| exports.values().any(|export| export.paused_at.is_some() && export.about.slots.has(slot));
-        keys.is_empty() || keys.iter().filter_map(|(at, _)| argv.get(*at)).map(|key| Slot::of_key(key)).any(is_held)
+        keys.is_empty()
+            || keys.iter().filter_map(|(at, _)| argv.get(*at)).map(|key| server.keyspace.slot_in(db, key)).any(is_held)
     };
     let must_wait = match (info.name, in_multi) {
         ("exec", _) => gates::any_queued(server, index, writes_there),
@@ -68,14 +69,19 @@ pub(super) fn awaits_repair(server: &mut Server, index: ClientIndex, id: Command
     let lacks_key = |server: &Server, info: &CommandInfo, argv: &[&[u8]]| {
         let keys = info.find_keys(argv).unwrap_or_default();
         keys.iter().filter_map(|(at, _)| argv.get(*at)).any(|key| {
-            server.migrations.repairs.contains_key(&Slot::of_key(key)) && server.keyspace.inspect(db, key).is_none()
+            server.migrations.repairs.contains_key(&server.keyspace.slot_in(db, key))
+                && server.keyspace.inspect(db, key).is_none()
         })
     };
     match (info.name, argv) {
         _ if server.is_replica() => false,
         ("migrate", _) => false,
         ("restore-asking", [_, key, ..]) => {
-            server.migrations.repairs.entry(Slot::of_key(key)).and_modify(|active_at| *active_at = server.now.mono);
+            server
+                .migrations
+                .repairs
+                .entry(server.keyspace.slot_in(db, key))
+                .and_modify(|active_at| *active_at = server.now.mono);
             false
         }
         ("exec", _) => gates::any_queued(server, index, lacks_key),

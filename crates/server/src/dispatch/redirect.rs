@@ -3,6 +3,7 @@
 
 use smallvec::SmallVec;
 
+use crate::base::number::parse_i64;
 use crate::base::slot::Slot;
 use crate::cluster::Cluster;
 use crate::cluster::node::{MYSELF, Node};
@@ -20,6 +21,8 @@ use super::{find_command, script};
 pub(crate) enum Refusal {
     /// The keys lie in several slots.
     CrossSlot,
+    /// SELECT would change the slot of a transaction or script, which the gates have admitted for its first database.
+    PinnedSelect,
     /// No node owns the slot.
     Unserved,
     /// The cluster is down, and serves no keys or only reads.
@@ -50,6 +53,7 @@ impl Refusal {
     pub(crate) fn error(&self) -> CommandError {
         let line = match self {
             Refusal::CrossSlot => "CROSSSLOT Keys in request don't hash to the same slot",
+            Refusal::PinnedSelect => "ERR SELECT cannot enter or leave a pinned database in a transaction or script",
             Refusal::Unserved => "CLUSTERDOWN Hash slot not served",
             Refusal::Down { serves_reads: false } => "CLUSTERDOWN The cluster is down",
             Refusal::Down { serves_reads: true } => "CLUSTERDOWN The cluster is down and only accepts read commands",
@@ -69,6 +73,8 @@ impl Refusal {
 #[derive(Clone, Debug, Default)]
 struct Wish<'a> {
     slot: Option<Slot>,
+    /// The slot of the client's database, if that is pinned.
+    pinned_slot: Option<Slot>,
     /// The keys, without shard channels.
     keys: SmallVec<[&'a [u8]; 16]>,
     is_cross_slot: bool,
@@ -80,6 +86,14 @@ struct Wish<'a> {
 }
 
 impl<'a> Wish<'a> {
+    fn new(server: &Server, index: ClientIndex) -> Wish<'a> {
+        Wish { pinned_slot: pinned_slot(server, index), ..Wish::default() }
+    }
+
+    fn add_slot(&mut self, slot: Slot) {
+        self.is_cross_slot |= *self.slot.get_or_insert(slot) != slot;
+    }
+
     fn add(&mut self, info: &CommandInfo, flags: Flags, argv: &[&'a [u8]]) {
         // SUNSUBSCRIBE works on any node, so its channels need no check.
         if info.name == "sunsubscribe" {
@@ -87,17 +101,38 @@ impl<'a> Wish<'a> {
         }
         for (at, key_flags) in info.find_keys(argv).unwrap_or_default() {
             let Some(key) = argv.get(at) else { continue };
-            let slot = Slot::of_key(key);
-            self.is_cross_slot |= *self.slot.get_or_insert(slot) != slot;
             if key_flags.has(KeyFlags::NOT_KEY) {
+                self.add_slot(Slot::of_key(key));
                 self.is_of_channels = true;
             } else {
+                self.add_slot(self.pinned_slot.unwrap_or_else(|| Slot::of_key(key)));
                 self.keys.push(key);
             }
+        }
+        // A script need not declare the keys of a pinned database.
+        if let Some(slot) = self.pinned_slot.filter(|_| info.flags.has(Flags::SCRIPT_RUNNER)) {
+            self.add_slot(slot);
         }
         self.writes |= flags.has(Flags::WRITE);
         self.is_migrate |= info.name == "migrate";
     }
+}
+
+/// The slot of the client's database, if that is pinned.
+#[inline]
+pub(crate) fn pinned_slot(server: &Server, index: ClientIndex) -> Option<Slot> {
+    if server.keyspace.pinned_databases().is_empty() {
+        return None;
+    }
+    std::hint::cold_path();
+    server.keyspace.pinned_slot(server.clients.get_at(index)?.db)
+}
+
+/// Is this a SELECT that enters or leaves a pinned database?
+fn selects_other_slot(server: &Server, index: ClientIndex, info: &CommandInfo, argv: &[&[u8]]) -> bool {
+    let ("select", [_, number]) = (info.name, argv) else { return false };
+    let target = parse_i64(number).and_then(|number| server.keyspace.index_of(number));
+    target.is_some_and(|db| server.keyspace.pinned_slot(db) != pinned_slot(server, index))
 }
 
 /// A fast check for the usual cases. True if the request has no keys, or a single key whose slot this node serves.
@@ -105,7 +140,7 @@ impl<'a> Wish<'a> {
 pub(super) fn is_served_at_sight(server: &mut Server, index: ClientIndex, id: CommandId, argv: &[&[u8]]) -> bool {
     let entry = server.commands.entry(id);
     match (entry.key_place, &server.cluster, argv) {
-        (KeyPlace::First, Some(cluster), [_, key, ..]) => {
+        (KeyPlace::First, Some(cluster), [_, key, ..]) if pinned_slot(server, index).is_none() => {
             let slot = server.keyspace.slot_of(key);
             let reads = |client: &mut Client| client.flags.has(ClientFlags::READONLY);
             cluster.serves(slot)
@@ -127,7 +162,10 @@ pub(super) fn check(server: &mut Server, index: ClientIndex, id: CommandId, argv
         server.clients.at(index)?.multi = Some(multi);
         return refusal;
     }
-    let mut wish = Wish::default();
+    if selects_other_slot(server, index, info, argv) && server.clients.at(index)?.flags.has(ClientFlags::MULTI) {
+        return Some(Refusal::PinnedSelect);
+    }
+    let mut wish = Wish::new(server, index);
     wish.add(info, script::admission_flags(server, info, argv), argv);
     decide(
         &mut server.clients,
@@ -140,7 +178,7 @@ pub(super) fn check(server: &mut Server, index: ClientIndex, id: CommandId, argv
 }
 
 fn check_queued(server: &mut Server, index: ClientIndex, queue: &[QueuedCommand]) -> Option<Refusal> {
-    let mut wish = Wish::default();
+    let mut wish = Wish::new(server, index);
     for queued in queue {
         let argv: Vec<&[u8]> = queued.argv.iter().map(Vec::as_slice).collect();
         let info = server.commands.entry(queued.id).info();
@@ -175,7 +213,12 @@ fn decide(
             return Some(Refusal::Down { serves_reads: serves_reads && !wish.is_of_channels });
         }
     }
-    let (leaves_to, comes_from) = (cluster.migrating_to(slot), cluster.importing_from(slot));
+    // The slot of a pinned database is open only if its migration predates the pinning. The database stays empty then.
+    let is_pinned = wish.pinned_slot == Some(slot);
+    let (leaves_to, comes_from) = (cluster.migrating_to(slot), cluster.importing_from(slot).filter(|_| !is_pinned));
+    if is_pinned && leaves_to.is_some() {
+        return Some(Refusal::TryAgain);
+    }
     if wish.is_migrate && (leaves_to.is_some() || comes_from.is_some()) {
         return None;
     }
@@ -240,7 +283,10 @@ pub(super) fn check_call(
     only_slot: Option<Slot>,
 ) -> Result<Option<Slot>, CommandError> {
     let info = server.commands.entry(id).info();
-    let mut wish = Wish::default();
+    if selects_other_slot(server, index, info, argv) {
+        return Err(Refusal::PinnedSelect.error());
+    }
+    let mut wish = Wish::new(server, index);
     wish.add(info, info.flags, argv);
     let refuse = |text: &'static str| Err(CommandError::err(text));
     match decide(&mut server.clients, &mut server.keyspace, server.cluster.as_deref(), index, &wish, false) {

@@ -11,7 +11,6 @@ use crate::base::commit::CommitEpoch;
 use crate::base::host::Host;
 use crate::base::log;
 use crate::base::shown::shown;
-use crate::base::slot::Slot;
 use crate::config::Config;
 use crate::resp::{CommandError, Output, Reply};
 use crate::scripting::ffi::machine::Exchange;
@@ -65,7 +64,13 @@ pub(super) fn run(
         ClientFlags::REPLY_OFF.or(ClientFlags::REPLY_SKIP).or(ClientFlags::REPLY_SKIP_NEXT),
     );
     let client = client.id;
-    let slot = request.run.keys.iter().next().filter(|_| server.cluster.is_some()).map(Slot::of_key);
+    let slot = request
+        .run
+        .keys
+        .iter()
+        .next()
+        .filter(|_| server.cluster.is_some())
+        .map(|key| server.keyspace.slot_in(before.db, key));
     let step = engine.start(request.run.clone());
     let is_read_only = request.by_read_only || request.flags.is_some_and(|flags| flags.has(ScriptFlags::NO_WRITES));
     let may_park = call.is_some();

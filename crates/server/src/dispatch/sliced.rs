@@ -1,6 +1,5 @@
 //! Schedules the serialization of large replies (`server::sliced`), and charges its cost to their commands.
 
-use crate::base::slot::Slot;
 use crate::base::texts::Texts;
 use crate::server::metrics::hotkeys;
 use crate::server::metrics::slot_stats::{self, Usage};
@@ -112,7 +111,7 @@ fn charge(server: &mut Server, call: &Call, reply_bytes: u64) {
         );
         if slot_stats::is_on(server) {
             let usage = Usage { cpu_us: call.sliced_us, bytes_in: 0, bytes_out: reply_bytes };
-            server.metrics.slot_stats.add(Slot::of_key(key), usage);
+            server.metrics.slot_stats.add(server.keyspace.slot_in(call.db, key), usage);
         }
     }
     let Some(index) = server.clients.index_of(call.client) else { return };

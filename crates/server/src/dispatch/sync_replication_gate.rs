@@ -3,7 +3,6 @@
 //! A request that cannot run is postponed, so that a short interruption causes no errors. It is refused once the interruption has
 //! lasted for long. In both cases it has not been executed.
 
-use crate::base::slot::Slot;
 use crate::resp::CommandError;
 use crate::server::slot_migration::MoveState;
 use crate::server::sync_replication::SyncReplication;
@@ -66,7 +65,7 @@ fn check_request(
     let waits = |server: &Server, info: &CommandInfo, argv: &[&[u8]]| {
         (info.flags.has(Flags::READONLY.or(Flags::WRITE).or(Flags::SCRIPT_RUNNER))
             || info.categories.has(Categories::READ))
-            && (is_blocked || touches_frozen_slot(server, info, argv))
+            && (is_blocked || touches_frozen_slot(server, index, info, argv))
     };
     let must_wait = match info.name {
         "exec" => gates::any_queued(server, index, waits),
@@ -91,15 +90,16 @@ fn delay(sync: Option<&mut SyncReplication>) -> Option<Verdict> {
 }
 
 /// May this request use a slot that another shard serves by now? A write without keys may use any.
-pub(super) fn touches_frozen_slot(server: &Server, info: &CommandInfo, argv: &[&[u8]]) -> bool {
+pub(super) fn touches_frozen_slot(server: &Server, index: ClientIndex, info: &CommandInfo, argv: &[&[u8]]) -> bool {
     let Some(sync) = server.sync_replication.as_ref().filter(|sync| sync.committed_epoch.is_some()) else {
         return false;
     };
     let granted = server.slot_moves.exports.values().filter(|export| export.about.state == MoveState::Granted);
     let mut frozen = granted.map(|export| &export.about.slots).chain(sync.admission.frozen.as_deref());
     let keys = info.find_keys(argv).unwrap_or_default();
+    let db = server.clients.get_at(index).map(|client| client.db).unwrap_or_default();
     frozen.any(|slots| match keys.is_empty() {
         true => gates::leaves_something(server, info, argv),
-        false => keys.iter().filter_map(|(at, _)| argv.get(*at)).any(|key| slots.has(Slot::of_key(key))),
+        false => keys.iter().filter_map(|(at, _)| argv.get(*at)).any(|key| slots.has(server.keyspace.slot_in(db, key))),
     })
 }

@@ -121,7 +121,7 @@ fn run_again(server: &mut Server, id: ClientId) -> Supply {
     if let Ok(command) = command
         && (server.migrations.in_flight.has_any() && migration_gates::wants_moving_key(server, index, command, &argv)
             || server.slot_moves.is_handing_over() && migration_gates::must_wait(server, index, command, &argv)
-            || sync_replication_gate::touches_frozen_slot(server, server.commands.entry(command).info(), &argv))
+            || sync_replication_gate::touches_frozen_slot(server, index, server.commands.entry(command).info(), &argv))
     {
         // Its other key is on the way to another server.
         let retry_at = Some(server.now.mono.plus_us(MOVING_KEY_RETRY_US));

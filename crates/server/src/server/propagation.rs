@@ -2,6 +2,8 @@
 //! its place. All commands of a turn are gathered as one run of RESP with the SELECTs between them; every byte of the
 //! run counts in the offset. Commands for only one kind of listener are marked.
 
+use std::collections::BTreeMap;
+
 use crate::base::commit::{CommitEpoch, PropagationOffset};
 use crate::keyspace::DbIndex;
 use crate::resp::reply::write_command;
@@ -48,6 +50,8 @@ pub struct Propagation {
     marks: Vec<(usize, Listeners)>,
     /// The database that was selected last. With None the next command begins with a SELECT.
     selected: Option<DbIndex>,
+    /// The offset of the last SELECT of each database.
+    selected_at: BTreeMap<DbIndex, PropagationOffset>,
     /// The unit that is open, if any.
     unit: Option<Unit>,
     /// Bytes of all earlier turns.
@@ -191,6 +195,7 @@ impl Propagation {
     #[cold]
     fn select(&mut self, db: DbIndex) {
         self.selected = Some(db);
+        self.selected_at.insert(db, self.offset());
         self.mark(Listeners::All);
         write_command(&mut self.bytes, &[b"SELECT", db.0.to_string().as_bytes()]);
     }
@@ -207,6 +212,11 @@ impl Propagation {
     /// The database that was selected last.
     pub fn selected(&self) -> Option<DbIndex> {
         self.selected
+    }
+
+    /// The offset of the last SELECT of this database.
+    pub(crate) fn selected_at(&self, db: DbIndex) -> Option<PropagationOffset> {
+        self.selected_at.get(&db).copied()
     }
 
     /// Makes the next command begin with a SELECT, because a new listener starts reading there.

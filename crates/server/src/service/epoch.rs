@@ -18,7 +18,7 @@ pub(super) const GETACK: [&[u8]; 3] = [b"REPLCONF", b"GETACK", b"*"];
 pub(super) fn end(server: &mut Server) {
     request_acks(&mut server.replication, &mut server.propagation);
     let aof = &mut server.persistence.aof;
-    let selected = server.propagation.selected();
+    let (selected, start) = (server.propagation.selected(), server.propagation.ended_at());
     let run = server.propagation.gathered();
     if run.bytes.is_empty() {
         if server.keyspace.unsynced.is_active() {
@@ -41,10 +41,14 @@ pub(super) fn end(server: &mut Server) {
         true => Vec::new(),
         false => run.parts_for(Listeners::Replicas).collect::<Vec<_>>().concat(),
     };
+    let may_pin = server.cluster.is_some() && server.keyspace.databases() > 1;
     let takes_commands = aof.takes_commands();
     if let Some(writer) = aof.writer.as_mut().filter(|_| takes_commands) {
         let now = server.config.aof_timestamp_enabled.then_some(server.now.unix().seconds());
         let (position, is_stream) = (position(&server.replication, selected), !server.replication.has_diverged);
+        if may_pin {
+            writer.note_pinned(server.keyspace.pinned_databases());
+        }
         if run.is_for_all() {
             writer.gather_at(run.bytes, now, position, is_stream);
         } else {
@@ -67,6 +71,9 @@ pub(super) fn end(server: &mut Server) {
     server.keyspace.unsynced.end_epoch(epoch.next());
     if let Some(sync) = server.sync_replication.as_deref_mut().filter(|sync| sync.committed_epoch.is_some()) {
         sync.members.push(epoch, server.replication.offset(), MonoTime(server.host.mono_us()));
+    }
+    if may_pin {
+        super::pinned::disconnect_conflicting_replicas(server, start);
     }
     if !exported.is_empty() {
         export::feed(&mut server.slot_moves, &server.keyspace, &server.commands, &exported);

@@ -191,7 +191,12 @@ pub fn slice(server: &mut Server, budget_us: u64) -> Option<Result<LoadReport, L
                     && !report.has_aux(full_sync::BEGAN_EMPTY)
                     && !report.predates_redis_8();
                 keyspace.policy.replays_redis_8_json = is_redis_8 || report.has_aux(REDIS_8_STREAM);
-                Some(Ok(report))
+                let check = |keyspace: &mut Keyspace| super::pinned::check_loaded(keyspace, report.pinned);
+                let checked = match &mut state.aside {
+                    Some(aside) => keyspace.fill_aside(&mut aside.dbs, check),
+                    None => check(keyspace),
+                };
+                Some(checked.map(|()| report).map_err(LoadError::Unwanted))
             }
             Loaded::Failed(error) => Some(Err(error)),
         };
@@ -496,7 +501,7 @@ fn adopt_rdb_file(cx: &mut PersistenceContext<'_>) -> bool {
 
 fn give_up(server: &mut Server, error: &LoadError) {
     log::warning(&error.to_string());
-    if !matches!(error, LoadError::Aof(_)) {
+    if !matches!(error, LoadError::Aof(_) | LoadError::Unwanted(_)) {
         log::warning("Terminating server after rdb file reading failure.");
         log::warning("Fatal error loading the DB, check server logs. Exiting.");
     }

@@ -16,6 +16,7 @@ pub mod last_run;
 pub mod load;
 pub mod memory;
 mod persistence_context;
+pub mod pinned;
 mod propagation_error;
 pub mod proxy;
 pub mod replication;

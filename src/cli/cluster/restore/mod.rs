@@ -18,6 +18,7 @@ use crate::admin::check::RESTORE_MARKER as MARKER;
 use crate::admin::connection::FrameExt;
 use crate::admin::survey::{Node, Survey};
 use crate::admin::{ErrorKind, Result, bail};
+use crate::base::pinned::PinnedDatabases;
 use crate::base::slot::{SLOTS, Slot};
 use crate::cli::output::{BYTES, Outcome, bar, counted};
 use crate::cli::session::Session;
@@ -52,7 +53,8 @@ pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<
     let survey = destination(session, seed).await?;
     let now_us = survey.owners().map(|node| node.info.number("server_time_usec")).min().unwrap_or(0);
     let codec = survey.owners().all(Node::compresses_values).then(Default::default);
-    let source = Source::verify(&arguments.paths, (now_us / 1000) as i64, codec)
+    let pinned = pinned_databases(marker_owner(&survey)?)?;
+    let source = Source::verify(&arguments.paths, (now_us / 1000) as i64, codec, pinned)
         .map_err(|error| error.with_hint("Nothing was written."))?;
     if let Some(dry_run) = session.options.confirm(&plan(session, &survey, &source, arguments).await?)? {
         return Ok(dry_run);
@@ -148,6 +150,9 @@ async fn check_master(session: &Session<'_>, master: &Node, source: &Source) -> 
     if product != "Russet" {
         bail!("{address} runs {product}; restoring requires Russet on every master");
     }
+    if pinned_databases(master)? != source.pinned {
+        bail!("cluster-pinned-databases differs between the masters; see `russet cluster check {address}`");
+    }
     let config = session
         .client
         .fields(address, &["CONFIG", "GET", "proto-max-bulk-len", "client-query-buffer-limit"])
@@ -176,6 +181,11 @@ async fn check_master(session: &Session<'_>, master: &Node, source: &Source) -> 
         }
         result => result.map(drop),
     }
+}
+
+fn pinned_databases(master: &Node) -> Result<PinnedDatabases> {
+    PinnedDatabases::parse(master.pinned_databases().as_bytes())
+        .ok_or_else(|| format!("{} reports an invalid list of pinned databases", master.address).into())
 }
 
 fn marker_owner(survey: &Survey) -> Result<&Node> {
@@ -274,10 +284,11 @@ async fn write_keys(session: &Session<'_>, survey: &Survey, source: &Source, arg
         (bar("restoring", source.bytes, BYTES), Vec::new(), Instant::now(), 0);
     for file in &source.files {
         let mut rdb = RdbFile::open(&file.path, &file.slots, &bar)?;
-        while let Some((slot, key)) = rdb.next_key()? {
+        while let Some((_, key)) = rdb.next_key()? {
             let entry = key.entry.read();
             if source.includes(entry) {
                 encode_payload(&mut payload, entry);
+                let slot = source.pinned.slot_in(key.db.0, entry.key());
                 writers[writer_by_slot[slot.index()]].restore(key.db.0, entry, &payload).await?;
                 keys += 1;
             }

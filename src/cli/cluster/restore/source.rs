@@ -10,6 +10,7 @@ use super::MARKER;
 use super::writer::encode_payload;
 use crate::admin::topology::all_slots;
 use crate::admin::{Result, bail};
+use crate::base::pinned::PinnedDatabases;
 use crate::base::sha::sha256_hex;
 use crate::base::slot::SLOTS;
 use crate::cli::cluster::manifest::{self, Entry};
@@ -42,6 +43,9 @@ pub(super) struct Source {
     now_ms: i64,
     pub(super) keys: u64,
     pub(super) expired_keys: u64,
+    /// The pinned databases of the destination, which may differ from those of the files.
+    pub(super) pinned: PinnedDatabases,
+    /// By the slots of the destination.
     pub(super) memory_by_slot: Vec<u64>,
     /// Present if the destination compresses values; `memory_by_slot` then has their compressed size.
     codec: Option<Codec>,
@@ -59,8 +63,13 @@ pub(super) struct Source {
 }
 
 impl Source {
-    pub(super) fn verify(paths: &[PathBuf], now_ms: i64, codec: Option<Codec>) -> Result<Source> {
-        let mut source = Source { now_ms, codec, memory_by_slot: vec![0; SLOTS], ..Source::default() };
+    pub(super) fn verify(
+        paths: &[PathBuf],
+        now_ms: i64,
+        codec: Option<Codec>,
+        pinned: PinnedDatabases,
+    ) -> Result<Source> {
+        let mut source = Source { now_ms, codec, pinned, memory_by_slot: vec![0; SLOTS], ..Source::default() };
         let mut files = Vec::new();
         for path in paths {
             files.extend(find_files(path)?);
@@ -115,7 +124,8 @@ impl Source {
             if let Some(codec) = &self.codec {
                 codec.compress_entry(&mut key.entry);
             }
-            self.memory_by_slot[slot.index()] += memory_usage(key.entry.read());
+            let destination = self.pinned.slot_in(key.db.0, key.entry.read().key());
+            self.memory_by_slot[destination.index()] += memory_usage(key.entry.read());
         }
         if let Some(entry) = file.entry.as_ref().filter(|entry| entry.keys != keys) {
             bail!("{} has {keys} keys in its slots, but the manifest lists {}", file.path.display(), entry.keys);

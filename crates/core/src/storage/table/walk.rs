@@ -261,7 +261,7 @@ impl Table {
         }
         while keys.len() < wanted {
             cursor = self.scan(cursor, |entry| {
-                if keys.len() < wanted && Slot::of_key(entry.key()) == slot {
+                if keys.len() < wanted && self.pinned_slot.unwrap_or_else(|| Slot::of_key(entry.key())) == slot {
                     keys.push(entry.key().to_vec());
                 }
             });

@@ -209,6 +209,7 @@ impl AofSource {
         match current {
             Current::Rdb { mut source, size } => match source.next() {
                 Loaded::End(report) => {
+                    self.report.pinned = report.pinned;
                     self.report.keys_loaded += report.keys_loaded;
                     self.report.keys_expired += report.keys_expired;
                     self.report.empty_keys_skipped += report.empty_keys_skipped;
@@ -239,6 +240,7 @@ impl AofSource {
                 }
                 Err(stop) => {
                     self.bytes_done += reader.offset();
+                    self.report.pinned = reader.pinned.unwrap_or(self.report.pinned);
                     if let Some(error) = self.end_of(file, stop) {
                         return Some(Loaded::Failed(error));
                     }

@@ -6,6 +6,8 @@ use std::io::{self, Read};
 use std::sync::Arc;
 
 use crate::base::number::parse_u64;
+use crate::base::pinned::PinnedDatabases;
+use crate::persistence::pinned;
 
 use super::position::{Position, Tracker};
 
@@ -146,6 +148,8 @@ pub struct CommandReader {
     multi: Option<Multi>,
     /// Where in a history of replication the data are.
     tracker: Tracker,
+    /// The last `#PINNED` annotation.
+    pub(super) pinned: Option<PinnedDatabases>,
     /// Why there is nothing after the batch that was handed out.
     stop: Option<Stop>,
 }
@@ -171,6 +175,7 @@ impl CommandReader {
             commands: Vec::new(),
             multi: None,
             tracker: Tracker::default(),
+            pinned: None,
             stop: None,
         }
     }
@@ -397,6 +402,7 @@ impl CommandReader {
                 let (from, end) = self.line(NOTE_MAX)?;
                 let (start, after) = (self.start + from as u64, self.start + self.at as u64);
                 self.tracker.note(&self.window[from..end], start, after);
+                self.pinned = pinned::parse_annotation(&self.window[from..end]).or(self.pinned);
                 return Ok(());
             }
             Some(_) => {}

@@ -5,6 +5,8 @@ use std::sync::Arc;
 
 use crate::base::disk::{DiskFile, reason};
 use crate::base::log;
+use crate::base::pinned::PinnedDatabases;
+use crate::persistence::pinned;
 
 use super::checksum::Checksum;
 use super::position::{Position, UNKNOWN_LINE};
@@ -27,6 +29,8 @@ pub struct Writer {
     has_unknown_position: bool,
     /// Covers the file, `pending` included.
     checksum: Checksum,
+    /// Has this writer added a `#PINNED` annotation?
+    has_noted_pinned: bool,
 }
 
 impl Writer {
@@ -37,7 +41,16 @@ impl Writer {
 
     /// As `new`, given the checksum of the AOF up to the end of this file.
     pub fn with_checksum(file: Arc<dyn DiskFile>, len: u64, checksum: Checksum) -> Writer {
-        Writer { file, len, pending: Vec::new(), timestamp: 0, position: None, has_unknown_position: false, checksum }
+        Writer {
+            file,
+            len,
+            pending: Vec::new(),
+            timestamp: 0,
+            position: None,
+            has_unknown_position: false,
+            checksum,
+            has_noted_pinned: false,
+        }
     }
 
     pub fn checksum(&self) -> &Checksum {
@@ -83,6 +96,7 @@ impl Writer {
     /// Forgets what waits to be written.
     pub fn forget_pending(&mut self) {
         self.pending = Vec::new();
+        self.has_noted_pinned = false;
         (self.position, self.has_unknown_position) = (None, true);
     }
 
@@ -128,6 +142,13 @@ impl Writer {
             let line = self.position.insert(Position { replid: replid.to_owned(), offset, db }).line();
             self.annotate(line.as_bytes());
             self.annotate_checksum();
+        }
+    }
+
+    /// Records `cluster-pinned-databases` once. Must precede the first commands.
+    pub fn note_pinned(&mut self, pinned: PinnedDatabases) {
+        if !std::mem::replace(&mut self.has_noted_pinned, true) {
+            self.annotate(&pinned::annotation(pinned));
         }
     }
 

@@ -5,10 +5,12 @@ use std::io;
 use crate::base::disk::reason;
 use crate::base::hash::KeyHasher;
 use crate::base::log;
+use crate::base::pinned::PinnedDatabases;
 use crate::base::time::UnixMillis;
 use crate::keyspace::load::LoadedKey;
 use crate::keyspace::lru::AccessNotes;
 use crate::keyspace::{AccessPolicy, DbIndex, KeyspacePolicy};
+use crate::persistence::pinned;
 use crate::search::catalog::Catalog;
 use crate::types::module;
 
@@ -157,6 +159,8 @@ pub struct LoadReport {
     pub has_checksum: Option<bool>,
     /// AUX fields as they came.
     pub aux: Vec<(Vec<u8>, Vec<u8>)>,
+    /// The `cluster-pinned-databases` with which the keys were written.
+    pub pinned: PinnedDatabases,
     /// The version in the header.
     pub version: u32,
     /// Bytes read.
@@ -283,6 +287,11 @@ impl<'a> RdbLoader<'a> {
     /// What places keys in the tables that they are made for.
     pub fn hasher(&self) -> KeyHasher {
         self.options.hasher
+    }
+
+    /// The databases that the file's writer had pinned. Known before the first key.
+    pub fn pinned_databases(&self) -> PinnedDatabases {
+        self.report.pinned
     }
 
     /// How far the file is read.
@@ -431,6 +440,10 @@ impl<'a> RdbLoader<'a> {
                     let (name, value) = (self.reader.string()?, self.reader.string()?);
                     if self.tells_all {
                         return Ok(Some(Item::Aux(name, value)));
+                    }
+                    if name == pinned::AUX_FIELD.as_bytes() {
+                        self.report.pinned = PinnedDatabases::parse(&value)
+                            .ok_or_else(|| self.reader.bad("an invalid list of pinned databases"))?;
                     }
                     if name == indexes::VERSION_FIELD {
                         self.catalog_version = String::from_utf8_lossy(&value).parse().unwrap_or(0);

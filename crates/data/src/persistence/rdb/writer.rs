@@ -19,6 +19,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use crate::base::time::UnixMillis;
 use crate::base::{crc, log, lzf};
 use crate::keyspace::{DbIndex, KeyspacePolicy, SnapshotPiece, SnapshotSize, lru};
+use crate::persistence::pinned;
 use crate::persistence::snapshot::{BUFFERED_STRING_MAX, PieceSink};
 use crate::search::catalog::Catalog;
 use crate::storage::module::Fidelity;
@@ -160,7 +161,10 @@ impl Out for RdbWriter {
 
 impl RdbWriter {
     /// A writer of a file that goes to `sink`.
-    pub fn new(options: RdbOptions, sink: Box<dyn ByteSink>) -> RdbWriter {
+    pub fn new(mut options: RdbOptions, sink: Box<dyn ByteSink>) -> RdbWriter {
+        if !options.size.pinned.is_empty() {
+            options.aux.push((pinned::AUX_FIELD, options.size.pinned.to_string().into_bytes()));
+        }
         let buffer = Vec::with_capacity(SPILL_BYTES + SPILL_BYTES / 8);
         RdbWriter {
             options,

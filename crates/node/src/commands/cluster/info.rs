@@ -95,7 +95,11 @@ pub(super) const CLUSTER_INFO: Command = Command {
     handler: Handler::Server(info),
 };
 fn info(cx: &mut ServerContext<'_>) -> CommandResult {
-    let text = cluster_of(cx)?.info_text() + &cx.server.slot_moves.info_text();
+    let mut text = cluster_of(cx)?.info_text() + &cx.server.slot_moves.info_text();
+    let pinned = cx.server.keyspace.pinned_databases();
+    if !pinned.is_empty() {
+        text += &format!("cluster_pinned_databases:{pinned}\r\n");
+    }
     cx.reply.verbatim(b"txt", text.as_bytes());
     Ok(Outcome::Done)
 }

@@ -363,6 +363,7 @@ fn syncslots(cx: &mut ServerContext<'_>) -> CommandResult {
     }
     match word.as_slice() {
         b"ESTABLISH" => {
+            let argv = import::check_pinned(cx.server.keyspace.pinned_databases(), argv)?;
             let proposal = Proposal::parse(argv)?;
             import::establish(cx.server, cx.client, proposal, argv)?;
             cx.reply.ok();

@@ -277,7 +277,8 @@ pub(super) const CLUSTER_KEYSLOT: Command = Command {
 };
 fn keyslot(cx: &mut ServerContext<'_>) -> CommandResult {
     cluster_of(cx)?;
-    cx.reply.int(Slot::of_key(cx.argv[2]).index() as i64);
+    let db = cx.db_index();
+    cx.reply.int(cx.server.keyspace.slot_in(db, cx.argv[2]).index() as i64);
     Ok(Outcome::Done)
 }
 
@@ -317,6 +318,7 @@ fn setslot(cx: &mut ServerContext<'_>) -> CommandResult {
     let opens = argv[3].eq_ignore_ascii_case(b"migrating") || argv[3].eq_ignore_ascii_case(b"importing");
     if opens && !is_from_master {
         setslot::check_no_atomic_migration(cx.server)?;
+        setslot::check_not_pinned(cx.server, slot)?;
     }
     // Keys that lay here when the slot last left would be taken for those that come.
     export::end_leftovers(cx.server);

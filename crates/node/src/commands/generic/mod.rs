@@ -311,12 +311,22 @@ fn same_objects() -> CommandError {
     CommandError::err("source and destination objects are the same")
 }
 
+/// Refuses a destination in which the key would have another slot. A replayed command may predate the pinning.
+fn check_same_slot(cx: &mut DataContext<'_>, target: DbIndex) -> Result<(), CommandError> {
+    let (source, keyspace) = (cx.db.index(), cx.db.keyspace());
+    if keyspace.pinned_slot(source) != keyspace.pinned_slot(target) && !cx.is_repeated() {
+        return Err(CommandError::err("Keys cannot be moved or copied into or out of a pinned database"));
+    }
+    Ok(())
+}
+
 fn move_(cx: &mut DataContext<'_>) -> CommandResult {
     if cx.config.cluster_enabled && cx.db.keyspace().databases() == 1 {
         return Err(CommandError::err("MOVE is not allowed in cluster mode"));
     }
     let key = cx.argv[1];
     let target = database(cx, cx.argv[2])?;
+    check_same_slot(cx, target)?;
     if target == cx.db.index() {
         return Err(same_objects());
     }
@@ -362,6 +372,7 @@ fn copy(cx: &mut DataContext<'_>) -> CommandResult {
             return Err(CommandError::Syntax);
         }
     }
+    check_same_slot(cx, target)?;
     if target == cx.db.index() && from == to {
         return Err(same_objects());
     }

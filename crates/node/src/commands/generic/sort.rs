@@ -222,7 +222,7 @@ fn compare(a: &(Weight, Vec<u8>), b: &(Weight, Vec<u8>), is_by: bool) -> Orderin
 fn sort_command(cx: &mut DataContext<'_>, may_store: bool) -> CommandResult {
     let argv = cx.argv;
     let mut options = Options::parse(argv, may_store, cx.reads_every_key)?;
-    if cx.config.cluster_enabled {
+    if cx.config.cluster_enabled && !cx.config.cluster_pinned_databases.contains(cx.db.index().0) {
         options.check_slots(argv[1])?;
     }
     let mut is_sorted = options.by.is_none_or(|pattern| pattern.contains(&b'*'));

@@ -2,6 +2,7 @@
 
 use crate::base::commit::ReplOffset;
 use crate::base::log;
+use crate::base::pinned::PinnedDatabases;
 use crate::base::time::MonoTime;
 use crate::replication::early::Way;
 use crate::replication::sync_replication::wire::Introduction;
@@ -63,6 +64,8 @@ pub struct ClusterGreeting {
     pub node_id: String,
     /// Names this replication link.
     pub stream_token: String,
+    /// This node's `cluster-pinned-databases`.
+    pub pinned: PinnedDatabases,
 }
 
 impl Master {
@@ -169,17 +172,32 @@ impl Master {
             return Step::Send(out);
         };
         self.phase = Phase::Identifying;
-        let ClusterGreeting { master_id, node_id, stream_token } = cluster;
-        let words = ["REPLCONF", "cluster-master", master_id, "cluster-replica", node_id, "stream-token", stream_token];
+        let ClusterGreeting { master_id, node_id, stream_token, pinned } = cluster;
+        let pinned = pinned.to_string();
+        let mut words =
+            vec!["REPLCONF", "cluster-master", master_id, "cluster-replica", node_id, "stream-token", stream_token];
+        if !pinned.is_empty() {
+            words.extend(["pinned-databases", &pinned]);
+        }
         let mut out = Vec::new();
-        write_request(&mut out, &words.map(str::as_bytes));
+        write_request(&mut out, &words.into_iter().map(str::as_bytes).collect::<Vec<_>>());
         Step::Send(out)
     }
 
     fn handle_identity(&mut self, line: &str, greeting: &Greeting) -> Option<Step> {
         let expected = greeting.cluster.as_ref().map_or("", |cluster| &cluster.master_id);
+        let has_pinned = greeting.cluster.as_ref().is_some_and(|cluster| !cluster.pinned.is_empty());
         let is_master = match self.phase {
             Phase::Identifying if line.starts_with("-WRONGNODE") => false,
+            // Such a master would not withhold the keys of a database that only this node pins.
+            Phase::Identifying if line != "+OK" && has_pinned => {
+                log::warning(&format!(
+                    "The master {}:{} does not support cluster-pinned-databases ({line}); not syncing from it. Upgrade \
+                     the master, or remove the directive from this node",
+                    self.host, self.port
+                ));
+                return Some(Step::GiveUp);
+            }
             Phase::Identifying if line != "+OK" => {
                 self.phase = Phase::AskingId;
                 let mut out = Vec::new();

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 
 use crate::base::host::Host;
+use crate::base::pinned::PinnedDatabases;
 use crate::base::quote::quoted;
 use crate::base::rng::Rng;
 use crate::base::slot::Slot;
@@ -157,12 +158,13 @@ impl Session {
         is_running
     }
 
-    fn note(&mut self, keys: &[(u64, DbIndex, &[u8])], cost: Cost) {
+    fn note(&mut self, pinned: PinnedDatabases, keys: &[(u64, DbIndex, &[u8])], cost: Cost) {
         let add = |sum: &mut Cost| sum.iter_mut().zip(cost).for_each(|(sum, more)| *sum += more);
         add(&mut self.all);
         let slots = &self.options.slots;
-        let is_selected = |key: &[u8]| slots.is_empty() || slots.binary_search(&Slot::of_key(key)).is_ok();
-        if !keys.iter().any(|(.., key)| is_selected(key)) {
+        let is_selected =
+            |db: DbIndex, key| slots.is_empty() || slots.binary_search(&pinned.slot_in(db.0, key)).is_ok();
+        if !keys.iter().any(|&(_, db, key)| is_selected(db, key)) {
             return;
         }
         add(&mut self.selected);
@@ -171,7 +173,7 @@ impl Session {
         }
         add(&mut self.sampled);
         let share = cost.map(|cost| cost / keys.len() as u64);
-        for (hash, db, key) in keys.iter().filter(|(.., key)| is_selected(key)) {
+        for (hash, db, key) in keys.iter().filter(|&&(_, db, key)| is_selected(db, key)) {
             self.keys.add(*hash, *db, key, share);
         }
     }
@@ -260,7 +262,7 @@ pub fn note(server: &mut Server, id: CommandId, db: DbIndex, argv: &[&[u8]], us:
     if is_in_session {
         let keys: Vec<_> = keys.clone().collect();
         if let Some(session) = hotkeys.session.as_mut().filter(|_| !keys.is_empty()) {
-            session.note(&keys, [us, bytes]);
+            session.note(server.keyspace.pinned_databases(), &keys, [us, bytes]);
         }
     }
     if is_tracking {
@@ -285,7 +287,7 @@ pub(crate) fn note_sliced(
     let hash = keyspace.hash_seed().hash(key);
     let hotkeys = &mut metrics.hotkeys;
     if let Some(session) = hotkeys.session.as_mut().filter(|session| session.end(now).is_none()) {
-        session.note(&[(hash, db, key)], cost);
+        session.note(keyspace.pinned_databases(), &[(hash, db, key)], cost);
     }
     if config.hotkeys_tracking && bytes > 0 {
         hotkeys.turn_periods(now);

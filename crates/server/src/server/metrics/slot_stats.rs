@@ -9,6 +9,7 @@ use crate::cluster::Cluster;
 use crate::config;
 use crate::keyspace::DbIndex;
 use crate::server::metrics::Metrics;
+use crate::spec::KeyFlags;
 
 use crate::server::{ClientIndex, Clients, CommandId, CommandTable, Server};
 
@@ -99,6 +100,7 @@ pub fn is_on(server: &Server) -> bool {
 #[cold]
 pub fn note_command(
     cluster: Option<&Cluster>,
+    pinned_slot: Option<Slot>,
     metrics: &mut Metrics,
     commands: &CommandTable,
     id: CommandId,
@@ -107,9 +109,10 @@ pub fn note_command(
     if cluster.is_none() {
         return;
     }
-    for (at, _) in commands.entry(id).info().find_keys(argv).unwrap_or_default() {
+    for (at, flags) in commands.entry(id).info().find_keys(argv).unwrap_or_default() {
         if let Some(key) = argv.get(at) {
-            metrics.slot_stats.touch(Slot::of_key(key));
+            let pinned_slot = pinned_slot.filter(|_| !flags.has(KeyFlags::NOT_KEY));
+            metrics.slot_stats.touch(pinned_slot.unwrap_or_else(|| Slot::of_key(key)));
         }
     }
 }

@@ -102,8 +102,13 @@ pub fn open_at_start(server: &mut Server) -> io::Result<()> {
         log::notice(&format!("Creating AOF base file {} on server start", String::from_utf8_lossy(&name)));
         let path = names.path(&name);
         if is_rdb {
-            let size =
-                SnapshotSize { dbs: Vec::new(), has_field_expiry: false, has_stream_extras: false, has_arrays: false };
+            let size = SnapshotSize {
+                dbs: Vec::new(),
+                has_field_expiry: false,
+                has_stream_extras: false,
+                has_arrays: false,
+                pinned: Default::default(),
+            };
             let temp = names.path(&names.temp_manifest());
             let file = FileSink::new(disk.clone(), &temp, &path, false, server.host.breathe());
             RdbWriter::new(snapshot::rdb_options(server, size, true), loaded.sink(file)).finish()?;

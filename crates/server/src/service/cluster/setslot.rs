@@ -95,6 +95,20 @@ pub fn check_no_atomic_migration(server: &Server) -> Result<(), CommandError> {
     }
 }
 
+/// # Errors
+/// If the slot holds a pinned database, whose scripts must never see only a part of its keys. A migration that began
+/// before the database was pinned may continue.
+pub fn check_not_pinned(server: &Server, slot: Slot) -> Result<(), CommandError> {
+    let pinned = server.keyspace.pinned_databases();
+    let is_open = |cluster: &Cluster| cluster.migrating_to(slot).or(cluster.importing_from(slot)).is_some();
+    match pinned.iter().find(|&db| pinned.slot(db) == Some(slot)) {
+        Some(db) if !server.cluster.as_deref().is_some_and(is_open) => Err(CommandError::err(format!(
+            "Slot {slot} holds the pinned database {db} and cannot migrate key by key; use CLUSTER MIGRATESLOTS"
+        ))),
+        _ => Ok(()),
+    }
+}
+
 /// Applies the changes that all replicas have acknowledged, in arrival order.
 pub fn wake(server: &mut Server) {
     if server.waiters.slot_changes.is_empty() {

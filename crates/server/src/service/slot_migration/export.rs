@@ -193,6 +193,10 @@ pub fn link_opened(cx: &mut MigrationContext<'_>, number: u64) {
     let mut words = vec![b"CLUSTER".to_vec(), b"SYNCSLOTS".to_vec(), b"ESTABLISH".to_vec(), b"SOURCE".to_vec()];
     words.extend([source.into_bytes(), b"NAME".to_vec(), name.into_bytes()]);
     words.extend(ranges_as_words(&about.slots));
+    let pinned = cx.keyspace.pinned_databases();
+    if !pinned.is_empty() {
+        words.extend([import::PINNED_OPTION.to_vec(), pinned.to_string().into_bytes()]);
+    }
     let words: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
     let replies_due = greet(cx.actions, cx.config, number, &words);
     if let Some(export) = cx.slot_moves.exports.get_mut(&number) {
@@ -260,6 +264,9 @@ pub fn link_received(server: &mut Server, number: u64, bytes: &[u8]) {
         // The first of two replies is the reply to AUTH.
         let message = match export.replies_due > 1 {
             true => format!("Failed to AUTH to target node: {text}"),
+            false if text.starts_with("-ERR syntax") && !server.keyspace.pinned_databases().is_empty() => {
+                format!("The target does not support cluster-pinned-databases: {text}")
+            }
             false => format!("Received error during handshake to target: {text}"),
         };
         return give_up(server, number, &message);
@@ -375,7 +382,7 @@ pub(crate) fn feed(slot_moves: &mut SlotMoves, keyspace: &Keyspace, commands: &C
                 slot_moves.selected = db.unwrap_or_default();
             }
             [_, ..] => {
-                if let Some(slot) = slot_of_write(commands, &argv) {
+                if let Some(slot) = slot_of_write(commands, keyspace, slot_moves.selected, &argv) {
                     pass_on(slot_moves, slot, bytes);
                 }
             }
@@ -385,15 +392,15 @@ pub(crate) fn feed(slot_moves: &mut SlotMoves, keyspace: &Keyspace, commands: &C
 }
 
 /// The slot that a command changes.
-pub(crate) fn slot_of_write(commands: &CommandTable, argv: &[&[u8]]) -> Option<Slot> {
+pub(crate) fn slot_of_write(commands: &CommandTable, keyspace: &Keyspace, db: DbIndex, argv: &[&[u8]]) -> Option<Slot> {
     let entry = commands.entry(lookup_command(commands, argv).ok()?);
     match entry.key_place {
         KeyPlace::Nowhere => None,
         _ if !entry.info().flags.has(Flags::WRITE) => None,
-        KeyPlace::First => argv.get(1).map(|key| Slot::of_key(key)),
+        KeyPlace::First => argv.get(1).map(|key| keyspace.slot_in(db, key)),
         _ => {
             let keys = entry.info().find_keys(argv).unwrap_or_default();
-            keys.first().and_then(|(at, _)| argv.get(*at)).map(|key| Slot::of_key(key))
+            keys.first().and_then(|(at, _)| argv.get(*at)).map(|key| keyspace.slot_in(db, key))
         }
     }
 }

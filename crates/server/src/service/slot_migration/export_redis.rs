@@ -62,6 +62,9 @@ pub fn sync(server: &mut Server, client: ClientId, task: &[u8], slots: SlotSet) 
     if owner != Some(MYSELF) || !nodes.myself().is_master() {
         return Err(CommandError::err("This node is not the owner of the slots"));
     }
+    if !server.keyspace.pinned_databases().is_empty() {
+        return Err(CommandError::err("The source has cluster-pinned-databases, which the target does not support"));
+    }
     if cluster.has_open_slots() != (false, false) {
         return Err(CommandError::err("all slot states must be STABLE to start a slot migration task."));
     }

@@ -6,6 +6,7 @@
 
 use crate::base::commit::PropagationOffset;
 use crate::base::log;
+use crate::base::pinned::PinnedDatabases;
 use crate::base::slot::Slot;
 use crate::base::time::MonoTime;
 use crate::cluster::node::{MYSELF, NodeFlags, NodeId};
@@ -45,6 +46,9 @@ const NO_REPLICA: &str = "The replicas of the target are disconnected; a failove
 const ALONE: &str = "The target has lost touch with the majority of masters";
 const LOST_SOURCE: &str =
     "Connection lost to source. Check CLUSTER GETSLOTMIGRATIONS on the source node for more information.";
+
+/// The last option of ESTABLISH, if the source has pinned databases. A target that lacks the feature rejects it.
+pub(super) const PINNED_OPTION: &[u8] = b"PINNED-DATABASES";
 
 /// The arguments of an ESTABLISH request.
 pub struct Proposal {
@@ -125,6 +129,24 @@ pub fn check_can_begin(server: &Server) -> Result<(), CommandError> {
         (_, true) => Err(CommandError::err("Slots are being manually imported")),
         _ => Ok(()),
     }
+}
+
+/// Compares the pinned databases of an ESTABLISH request with this node's. Returns the request without that option.
+///
+/// # Errors
+/// If they differ: the two nodes would disagree about the keys in the slots.
+pub fn check_pinned<'a, 'b>(own: PinnedDatabases, argv: &'a [&'b [u8]]) -> Result<&'a [&'b [u8]], CommandError> {
+    let (request, declared) = match argv {
+        [request @ .., name, value] if name.eq_ignore_ascii_case(PINNED_OPTION) => {
+            (request, PinnedDatabases::parse(value).ok_or(CommandError::Syntax)?)
+        }
+        _ => (argv, PinnedDatabases::default()),
+    };
+    if declared != own {
+        let text = format!("cluster-pinned-databases is \"{declared}\" on the source but \"{own}\" on the target");
+        return Err(CommandError::err(text));
+    }
+    Ok(request)
 }
 
 /// Handles a source's request to start an import.
@@ -372,7 +394,10 @@ fn take_write(server: &mut Server, index: ClientIndex, number: u64, id: CommandI
     let info = server.commands.entry(id).info();
     let keys = info.find_keys(argv).unwrap_or_default();
     let Some(import) = server.slot_moves.imports.get(&number) else { return };
-    let is_of_slots = |(at, _): &(usize, _)| argv.get(*at).is_some_and(|key| import.about.slots.has(Slot::of_key(key)));
+    let db = server.clients.get_at(index).map_or(DbIndex(0), |client| client.db);
+    let is_of_slots = |(at, _): &(usize, _)| {
+        argv.get(*at).is_some_and(|key| import.about.slots.has(server.keyspace.slot_in(db, key)))
+    };
     if keys.is_empty() || !keys.iter().all(is_of_slots) || info.flags.has(Flags::SCRIPT_RUNNER) {
         return give_up(
             &mut MigrationContext::of(server),
@@ -384,7 +409,7 @@ fn take_write(server: &mut Server, index: ClientIndex, number: u64, id: CommandI
     if info.flags.has(Flags::DENYOOM) && memory::make_room(server) == memory::Room::None {
         return give_up(&mut MigrationContext::of(server), number, "OOM: the target has no memory for further keys");
     }
-    let (db, dirty) = (server.clients.at(index).map_or(DbIndex(0), |client| client.db), server.keyspace.dirty);
+    let dirty = server.keyspace.dirty;
     server.keyspace.now = server.now.unix();
     server.keyspace.no_touch = false;
     // The source decides when a key expires, and sends the result.
@@ -432,7 +457,8 @@ pub(crate) fn replay(
     argv: &[&[u8]],
 ) -> Result<(), CommandError> {
     if server.keyspace.has_arrivals()
-        && let Some(slot) = export::slot_of_write(&server.commands, argv)
+        && let Some(client) = server.clients.get_at(index)
+        && let Some(slot) = export::slot_of_write(&server.commands, &server.keyspace, client.db, argv)
         && let Some(number) = server.keyspace.arrival_of(slot)
     {
         return execute(server, index, number, id, argv);
@@ -595,9 +621,11 @@ pub(crate) fn arrivals(server: &Server) -> Vec<(String, Vec<std::ops::RangeInclu
     all.map(|about| (about.name.clone(), about.slots.ranges())).collect()
 }
 
-/// Like `arrivals`, but as ESTABLISH commands, for a file in command format.
+/// Like `arrivals`, but as ESTABLISH commands, for a file in command format. They follow the annotation of the pinned
+/// databases, on which the slots of the file's keys depend.
 pub(crate) fn arrivals_as_commands(server: &Server) -> Vec<u8> {
-    let mut bytes = Vec::new();
+    let pinned = server.keyspace.pinned_databases();
+    let mut bytes = if pinned.is_empty() { Vec::new() } else { crate::persistence::pinned::annotation(pinned) };
     for about in server.slot_moves.imports.values().map(|import| &import.about) {
         let words = beginning(about);
         write_request(&mut bytes, &words.iter().map(Vec::as_slice).collect::<Vec<_>>());

@@ -55,6 +55,7 @@ fn cluster_greeting(cx: &ReplicationContext<'_>) -> Option<ClusterGreeting> {
     Some(ClusterGreeting {
         master_id: nodes.get(nodes.my_master()?)?.id.to_string(),
         node_id: nodes.myself().id.to_string(),
+        pinned: cx.config.pinned_databases(),
         stream_token: stream_token(cx),
     })
 }

@@ -228,7 +228,8 @@ fn execute(server: &mut Server, index: ClientIndex, argv: &[&[u8]]) -> Result<()
         deliver::propagate(server, db, argv, server.keyspace.dirty != dirty && result.is_ok());
     }
     if let Some(begun_us) = begun_us {
-        slot_stats::note_command(server.cluster.as_deref(), &mut server.metrics, &server.commands, id, argv);
+        let pinned = crate::dispatch::redirect::pinned_slot(server, index);
+        slot_stats::note_command(server.cluster.as_deref(), pinned, &mut server.metrics, &server.commands, id, argv);
         let cpu_us = (server.host.mono_us() - begun_us).max(1);
         let bytes_in = slot_stats::request_bytes(argv) as u64;
         server.metrics.slot_stats.charge(Usage { cpu_us, bytes_in, bytes_out: 0 });

@@ -1,0 +1,18 @@
+//! How files record `cluster-pinned-databases`. Other servers and older versions ignore both forms.
+//!
+//! An RDB file has an AUX field, unless no database is pinned. An AOF has annotations such as `#PINNED:1 2`. The last
+//! record holds for all keys, because every process has checked the earlier keys before it appended to the AOF.
+
+use crate::base::pinned::PinnedDatabases;
+
+pub(super) const AUX_FIELD: &str = "pinned-databases";
+const PREFIX: &str = "#PINNED:";
+
+/// The line for an AOF.
+pub fn annotation(pinned: PinnedDatabases) -> Vec<u8> {
+    format!("{PREFIX}{pinned}\r\n").into_bytes()
+}
+
+pub(super) fn parse_annotation(line: &[u8]) -> Option<PinnedDatabases> {
+    PinnedDatabases::parse(line.strip_prefix(PREFIX.as_bytes())?)
+}
