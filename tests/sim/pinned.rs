@@ -1,5 +1,5 @@
-//! Pinned databases, and databases that are exempt from eviction. Database 1 has slot 10125, which belongs to node 1 and
-//! its replica, node 4. The names `a` and `b` hash to the other two shards.
+//! Pinned databases, and databases that are exempt from eviction. Database 1 has slot 10125, which belongs to node 1
+//! and its replica, node 4. The names `a` and `b` hash to the other two shards.
 
 use russet::server::slot_migration::MoveState;
 
@@ -16,7 +16,7 @@ fn cluster(seed: u64, nodes: usize, config: &[(&str, &str)]) -> World {
     world
 }
 
-/// Pipelines SELECT and the commands, which are separated by "; ". Returns the lines of their replies, joined by spaces.
+/// Pipelines SELECT and the commands, which are separated by "; ". Returns their reply lines, joined by spaces.
 fn run(world: &mut World, node: usize, db: u16, commands: &str) -> String {
     let text = format!("SELECT {db}; {commands}");
     let requests: Vec<Vec<&str>> = text.split("; ").map(|command| command.split(' ').collect()).collect();

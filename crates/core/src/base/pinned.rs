@@ -4,12 +4,12 @@ use std::fmt;
 
 use super::slot::Slot;
 
-/// The slot of a pinned database is its number times this factor, modulo 16384. The factor is odd and near 16384 divided
-/// by the golden ratio, so consecutive databases get distant slots. **Stored data depend on this value.**
+/// The slot of a pinned database is its number times this factor, modulo 16384. The factor is odd and near 16384
+/// divided by the golden ratio, so consecutive databases get distant slots. **Stored data depend on this value.**
 const SLOT_FACTOR: u64 = 10_125;
 
-/// The value of `cluster-pinned-databases`: a set of the databases 1 to 63. Database 0 cannot be pinned, because cluster
-/// clients and search indexes compute its slots from key names.
+/// The value of `cluster-pinned-databases`: a set of the databases 1 to 63. Database 0 cannot be pinned, because
+/// cluster clients and search indexes compute its slots from key names.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PinnedDatabases(u64);
 

@@ -15,8 +15,8 @@ use crate::server::{ClientId, Server};
 pub(super) fn check_loaded(keyspace: &Keyspace, recorded: PinnedDatabases) -> Result<(), String> {
     let Some(db) = keyspace.conflicting_database(recorded) else { return Ok(()) };
     Err(format!(
-        "Database {} has keys that were written with cluster-pinned-databases \"{recorded}\", but this node has \"{}\". \
-         Restore the previous setting; it can change only for an empty database",
+        "Database {} has keys that were written with cluster-pinned-databases \"{recorded}\", but this node has \
+         \"{}\". Restore the previous setting; it can change only for an empty database",
         db.0,
         keyspace.pinned_databases()
     ))
@@ -30,7 +30,8 @@ pub fn check_replica(keyspace: &Keyspace, replica: Option<&Replica>) -> Result<(
     let declared = replica.map(|replica| replica.pinned).unwrap_or_default();
     match keyspace.conflicting_database(declared) {
         Some(db) if !replica.is_some_and(|replica| replica.rdb_only) => Err(format!(
-            "database {} has keys, and cluster-pinned-databases is \"{}\" on the master but \"{declared}\" on the replica",
+            "database {} has keys, and cluster-pinned-databases is \"{}\" on the master but \"{declared}\" on \
+             the replica",
             db.0,
             keyspace.pinned_databases()
         )),
