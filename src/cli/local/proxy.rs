@@ -70,7 +70,7 @@ fn last_port(deployment: &Deployment, port: u16) -> Option<u16> {
         .find_map(|(_, port)| port.parse().ok().filter(|port| *port != 0))
 }
 
-/// Is the port free on every address of `bind`? Any other failure also concerns the client port, and the node reports it.
+/// Is the port free on every address of `bind`? The node reports other failures, which affect its client port too.
 fn is_free(config: &Config, port: u16) -> bool {
     config.bind.0.iter().all(|bind| {
         let bind = bind.display();
