@@ -190,8 +190,8 @@ fn the_reply_waits_for_the_disk_and_the_in_sync_replica_of_every_shard() {
 }
 
 #[test]
-fn only_the_selected_database_is_purged_in_all_its_slots() {
-    let mut scene = Scene::new(4, &[("cluster-databases", "3")], 5);
+fn only_the_selected_database_is_purged_whether_pinned_or_not() {
+    let mut scene = Scene::new(4, &[("cluster-databases", "3"), ("cluster-pinned-databases", "2")], 5);
     for db in [1, 2] {
         let select = format!("SELECT {db}");
         let writes: Vec<String> = (0..1000).map(|n| format!("SET old:{n} v")).collect();
