@@ -197,7 +197,7 @@ pub fn check_standalone(config: &[(&str, &str)], transcript: &str) {
     }
     run(&mut Proxied::new(config, "0"), transcript);
     // These name the selected database, or need database 0.
-    if !["__key", "FT."].iter().any(|text| transcript.contains(text)) {
+    if !["__key", "FT.", "> MOVE "].iter().any(|text| transcript.contains(text)) {
         run(&mut Proxied::new(config, "1"), transcript);
     }
 }
@@ -287,6 +287,7 @@ fn scan_returns_each_key_once_with_cursors_that_fit_a_double() {
             let mut words = reply.split_whitespace();
             cursor = words.next().unwrap().parse::<u64>().unwrap();
             assert!(cursor < 1 << 53);
+            assert!(found.len() <= keys.len(), "the scan repeats keys");
             found.extend(words.map(str::to_owned));
             if cursor == 0 {
                 break;

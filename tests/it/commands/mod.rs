@@ -12,6 +12,7 @@ mod hyperloglog;
 mod json;
 mod list;
 mod persistence;
+mod proxy;
 mod pubsub;
 mod replication;
 mod rewriting;

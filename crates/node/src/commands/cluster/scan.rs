@@ -91,7 +91,8 @@ fn clusterscan(cx: &mut ServerContext<'_>) -> CommandResult {
     if args.left() > 0 {
         return Err(CommandError::Syntax);
     }
-    let of_pattern = walk.pattern.and_then(slot_of_pattern);
+    let db = cx.db_index();
+    let of_pattern = cx.server.keyspace.pinned_slot(db).or_else(|| walk.pattern.and_then(slot_of_pattern));
     let Some(Cursor { slot, place, fingerprint }) = from else {
         let first = only.or(of_pattern).unwrap_or_default();
         return answer(cx, Some(first).filter(|_| only.is_none() || of_pattern.is_none_or(|slot| Some(slot) == only)));

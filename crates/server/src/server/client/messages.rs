@@ -225,8 +225,9 @@ pub fn check_output_limit(server: &mut Server, index: ClientIndex) {
 fn check_limit(server: &mut Server, index: ClientIndex, deferred_bytes: usize) {
     let now = server.now.mono;
     let Some(client) = server.clients.at(index) else { return };
-    if client.flags.has(ClientFlags::PEER) {
-        // Replicas have their own limit, on the part of the stream that is kept for them.
+    if client.flags.has(ClientFlags::PEER.or(ClientFlags::PROXY_LINK)) {
+        // Replicas have their own limit, on the part of the stream that is kept for them. A proxy link serves many
+        // clients, whose node applies the limit to each.
         return;
     }
     // A long reply counts with its full length, though parts of it are written later: Redis would hold all of it at

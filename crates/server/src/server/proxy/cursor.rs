@@ -1,15 +1,15 @@
 //! The cursor of SCAN on the proxy port. It has 53 bits, because JavaScript clients keep it in a double:
 //!
 //! ```text
-//! | slot: 14 | offset within the slot: 26 | fingerprint of the node's key order: 13 |
+//! | slot: 14 | offset within the slot: 27 | fingerprint of the node's key order: 12 |
 //! ```
 
 use crate::base::slot::Slot;
 
-/// The table's own cursor has this many bits below the slot. The lowest 8 are zero for slots of up to 2^26 buckets.
+/// The table's own cursor has this many bits below the slot.
 pub const TABLE_OFFSET_BITS: u32 = 34;
-const OFFSET_BITS: u32 = 26;
-const FINGERPRINT_BITS: u32 = 13;
+const OFFSET_BITS: u32 = 27;
+const FINGERPRINT_BITS: u32 = 12;
 const FINGERPRINT_MASK: u64 = (1 << FINGERPRINT_BITS) - 1;
 
 /// None for a cursor beyond the last slot.
@@ -17,8 +17,9 @@ pub fn slot_of(cursor: u64) -> Option<Slot> {
     Slot::new(cursor >> (OFFSET_BITS + FINGERPRINT_BITS))
 }
 
+/// The table's cursor is the start of a bucket. Rounded up, it stays in that bucket for slots of up to 2^27 buckets.
 pub fn encode(table_cursor: u64, fingerprint: u64) -> u64 {
-    table_cursor >> (TABLE_OFFSET_BITS - OFFSET_BITS) << FINGERPRINT_BITS | fingerprint & FINGERPRINT_MASK
+    table_cursor.div_ceil(1 << (TABLE_OFFSET_BITS - OFFSET_BITS)) << FINGERPRINT_BITS | fingerprint & FINGERPRINT_MASK
 }
 
 /// The table's offset within the slot. A node with another key order restarts the slot.
