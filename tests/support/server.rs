@@ -22,7 +22,7 @@ pub struct Server {
 
 impl Server {
     /// Starts a program that takes Redis's options, without persistence, and waits until it listens. A configuration
-    /// file may be the first option; `{port}` in an option stands for the port.
+    /// file may be the first option; `{port}` in an option stands for the port, and `{free_port}` for another one.
     pub fn start(program: &str, options: &[&str]) -> Server {
         let is_file = options.first().is_some_and(|first| !first.starts_with("--"));
         let (file, options) = options.split_at(usize::from(is_file));
@@ -37,7 +37,10 @@ impl Server {
                 .args(["--port", &port.to_string(), "--save", "", "--appendonly", "no"])
                 .args(["--dir", &dir.display().to_string()])
                 .args(io_threads_option(program))
-                .args(options.iter().map(|word| word.replace("{port}", &port.to_string())))
+                .args(options.iter().map(|word| match *word {
+                    "{free_port}" => free_port().to_string(),
+                    _ => word.replace("{port}", &port.to_string()),
+                }))
                 .stdout(Stdio::null());
             let mut server = Server { process: ServerProcess::spawn(command), port, dir };
             wait_until(&format!("{program} listens on port {port}"), || {

@@ -1,6 +1,7 @@
 //! What applications build on a server, unmodified: queues, locks, rate limiters and sessions, each with a suite, a server and
 //! processes of its own. `scripts/test --extended` installs the versions in requirements.txt and package.json.
 
+mod proxy;
 mod search;
 
 use crate::{scripts, suite};
