@@ -351,3 +351,35 @@ fn a_departed_client_pops_nothing_and_its_writes_complete() {
     assert!(!cluster.nodes[0].is_connected("writer"));
     assert_eq!(cluster.pipeline("RPUSH b x; LLEN b; GET d"), "(int) 1; (int) 1; 300");
 }
+
+#[test]
+fn a_master_with_a_renamed_multi_is_refused() {
+    let mut cluster = Proxied::new(&[], "0");
+    cluster.nodes[1].node.server.commands.rename(b"multi", b"other");
+    assert!(cluster.pipeline("MULTI; INCR b; EXEC").contains("'multi' must not be changed by rename-command"));
+    assert_eq!(cluster.nodes[1].ask("GET b"), "(nil)");
+}
+
+#[test]
+fn a_paused_write_delays_no_read_of_another_client() {
+    let mut cluster = Proxied::new(&[], "0");
+    cluster.nodes[1].ask("CLIENT PAUSE 1000 WRITE");
+    cluster.send("writer", b"MULTI\r\nINCR b\r\nEXEC\r\nINCR b\r\n");
+    assert_eq!(cluster.pipeline("GET b"), "(nil)");
+    (0..12).for_each(|_| cluster.pass_time(100_000));
+    assert_eq!(cluster.nodes[0].read_raw("writer"), b"+OK\r\n+QUEUED\r\n*1\r\n:1\r\n:2\r\n");
+}
+
+#[test]
+fn an_open_slot_delays_a_flush_but_not_a_script_without_keys() {
+    let mut cluster = Proxied::new(&[], "0");
+    assert_eq!(cluster.pipeline("SET a 1"), "OK");
+    let set_slot = |cluster: &mut Proxied, state: &str| {
+        cluster.nodes[0].send("operator", format!("CLUSTER SETSLOT 15495 {state}\r\n").as_bytes());
+        cluster.pass_time(100_000);
+    };
+    set_slot(&mut cluster, &format!("MIGRATING {:040}", 2));
+    assert_eq!(cluster.pipeline("EVAL return 0; DBSIZE; FLUSHALL"), "(nil); (int) 1");
+    set_slot(&mut cluster, "STABLE");
+    assert_eq!(cluster.pipeline("DBSIZE"), "OK; (int) 0");
+}

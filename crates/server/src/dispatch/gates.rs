@@ -144,7 +144,8 @@ fn check_each(server: &mut Server, index: ClientIndex, id: CommandId, argv: &[&[
 #[inline(always)]
 pub(super) fn check_state(server: &mut Server, index: ClientIndex, id: CommandId, argv: &[&[u8]]) -> Verdict {
     let info = server.commands.entry(id).info();
-    let in_multi = server.clients.get_at(index).is_some_and(|client| client.flags.has(ClientFlags::MULTI));
+    let Some(flags) = server.clients.get_at(index).map(|client| client.flags) else { return Verdict::Stop };
+    let in_multi = flags.has(ClientFlags::MULTI);
     if server.is_recovering()
         && (lacks_flag(server, index, info, Flags::LOADING) || sync_replication_gate::is_unflagged(server, id))
     {
@@ -221,6 +222,10 @@ pub(super) fn check_state(server: &mut Server, index: ClientIndex, id: CommandId
         return Verdict::Refuse(is_busy(running.request.kind));
     }
     if server.pause.until.is_some() && is_paused(server, index, id, argv) {
+        // A write waits in its proxy instead, where it does not hold back the reads of other clients.
+        if server.pause.writes_only && flags.has(ClientFlags::PROXY_LINK) {
+            return Verdict::Refuse(CommandError::coded("TRYAGAIN Writes are paused"));
+        }
         return Verdict::Postpone;
     }
     if let Some(verdict) = sync_replication_gate::check(server, index, id, argv) {

@@ -7,6 +7,7 @@ use crate::resp::CommandError;
 use crate::server::proxy::{self, Condition, REFUSAL_MARKER};
 use crate::server::table::CommandEntry;
 use crate::server::{Client, ClientFlags, ClientIndex, CommandId, Server};
+use crate::spec::{Flags, Group};
 
 /// Does the proxy send this command on its own account? If MULTI were denied, the commands after it would
 /// execute one by one. `_PROXY SCAN` checks the permission for SCAN itself.
@@ -18,7 +19,7 @@ pub(super) fn is_exempt_from_acl(entry: &CommandEntry) -> bool {
 pub(super) fn is_retryable(verdict: &Verdict) -> bool {
     const CODES: [&str; 5] = ["LOADING ", "MASTERDOWN ", "TRYAGAIN ", "CLUSTERDOWN ", "READONLY "];
     match verdict {
-        Verdict::Redirect(refusal) => *refusal != Refusal::CrossSlot,
+        Verdict::Redirect(refusal) => !matches!(refusal, Refusal::CrossSlot | Refusal::PinnedSelect),
         Verdict::Refuse(error) => CODES.iter().any(|code| error.to_string().starts_with(code)),
         _ => false,
     }
@@ -28,11 +29,18 @@ pub(super) fn is_retryable(verdict: &Verdict) -> bool {
 pub(super) fn check(server: &Server, index: ClientIndex, id: CommandId, argv: &[&[u8]]) -> Option<CommandError> {
     let (client, cluster) = (server.clients.get_at(index)?, server.cluster.as_ref()?);
     let (guard, slot) = (server.proxy.guards.get(&client.id)?, slot_of(server, client, id, argv)?);
-    let myself = cluster.nodes().myself();
+    let (myself, entry) = (cluster.nodes().myself(), server.commands.entry(id));
+    // During a key-by-key migration, a key could escape a flush, or be on a master that no part is sent to.
+    let may_miss_keys = || {
+        let mut importers = cluster.open_slots().into_iter().filter_map(|(slot, ..)| cluster.migrating_to(slot));
+        entry.info().group != Group::Scripting
+            && importers.any(|node| node.slot_count == 0 || entry.info().flags.has(Flags::WRITE))
+    };
     let holds = guard.scope.as_ref().is_none_or(|(_, condition)| match condition {
         Condition::Any => true,
-        Condition::Owner => cluster.serves(slot),
-        shard => cluster.is_ok() && *shard == Condition::of_shard(myself),
+        Condition::Owner if entry.full_name == "_proxy|scan" => cluster.serves(slot),
+        Condition::Owner => cluster.is_ok() && myself.slots.has(slot),
+        shard => cluster.is_ok() && *shard == Condition::of_shard(myself) && !may_miss_keys(),
     });
     (!holds || guard.fenced.contains(&slot)).then(|| CommandError::coded("TRYAGAIN The slot is changing its master"))
 }

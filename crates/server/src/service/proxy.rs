@@ -19,14 +19,22 @@ pub fn run(server: &mut Server) {
         serve(server, index);
     }
     let is_large = server.keyspace.ledger().bytes(Account::Proxy) > UNCHECKED_BYTES_MAX;
-    server.proxy.is_short_of_memory = is_large && server.memory_budget().is_near(Account::Proxy);
+    server.proxy.is_short_of_memory = false;
     // A shared link must be read whatever one client does, and the size of a reply is unknown until it arrives.
-    while server.proxy.is_short_of_memory
-        && server.memory_budget().is_exhausted(Account::Proxy)
-        && let Some((bytes, index, id)) = server.proxy.largest_backlog()
-    {
+    while is_large && let Some(view) = View::of(server.cluster.as_deref(), &server.config, server.now) {
+        let (budget, proxy) = (server.memory_budget(), &mut server.proxy);
+        proxy.is_short_of_memory = budget.is_near(Account::Proxy);
+        // A single request cannot wait, so it may use the process's free memory. Merging its reply takes as much again.
+        let victim = if budget.usage.of(Account::Proxy) > budget.free_limit_of(Account::Proxy) / 2 {
+            proxy.abort_largest_request(view)
+        } else if budget.is_exhausted(Account::Proxy) {
+            proxy.largest_backlog()
+        } else {
+            None
+        };
+        let Some((bytes, index, id)) = victim else { break };
         log::warning(&format!(
-            "Closing client id={}: its {bytes} bytes of proxied replies exceed working-memory",
+            "Closing client id={}: its {bytes} bytes in the proxy exceed the available memory",
             id.0
         ));
         server.stats.client_output_buffer_limit_disconnections += 1;

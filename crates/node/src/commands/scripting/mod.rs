@@ -251,6 +251,7 @@ fn script_flush(cx: &mut ServerContext<'_>) -> CommandResult {
     let Some(freeing) = freeing else {
         return Err(CommandError::err("SCRIPT FLUSH only support SYNC|ASYNC option"));
     };
+    cx.server.proxy.forget_scripts();
     let Server { scripting, keyspace, .. } = cx.server;
     let count = freeing.count(scripting.scripts.len());
     let bytes = scripting.eval.as_ref().map_or(0, |engine| engine.allocated_bytes()) + scripting.scripts.bytes();

@@ -1,5 +1,6 @@
 //! One connection to the ordinary port of a master: its handshake, its batch of requests, and the replies that it owes.
 
+use std::borrow::Cow;
 use std::collections::{BTreeSet, VecDeque};
 use std::rc::Rc;
 
@@ -54,9 +55,8 @@ pub(super) enum Event<'a> {
 }
 
 /// The result of sending a part.
-#[derive(Clone, Copy)]
 pub(super) enum Answer<'a> {
-    Reply(&'a [u8]),
+    Reply(Cow<'a, [u8]>),
     /// The part was not executed, and may succeed later, or on the node that imports its slot.
     Refused(Option<NodeId>),
     /// The part may or may not have been executed.
@@ -77,6 +77,8 @@ pub(super) struct Link {
     pub active_at: MonoTime,
     /// Since when the link has been silent while its node seems to have failed.
     pub doubted_since: Option<MonoTime>,
+    /// Has the node had slots during the life of the link? Otherwise it may be importing its first.
+    pub had_slots: bool,
     /// Is it listed for the next flush?
     pub is_dirty: bool,
     /// Parts are held back until the handshake has succeeded, or they would execute as `masteruser`.
@@ -137,6 +139,7 @@ impl Link {
             identity,
             active_at: view.now,
             doubted_since: None,
+            had_slots: false,
             is_dirty: false,
             is_ready: false,
             fenced: BTreeSet::new(),
@@ -238,19 +241,36 @@ impl Link {
         mut report: impl FnMut(Event<'_>),
     ) -> Result<(), Failure> {
         (self.active_at, self.doubted_since) = (now, None);
-        let mut input = std::mem::take(&mut self.input);
-        let is_buffered = !input.is_empty();
-        if is_buffered {
-            input.extend_from_slice(bytes);
+        let mut rest = bytes;
+        if !self.input.is_empty() {
+            let buffered = self.input.len();
+            self.input.extend_from_slice(bytes);
+            let Some(len) = self.scanner.scan(&self.input).map_err(|_| Failure::Lost)? else {
+                self.recount();
+                return Ok(());
+            };
+            // A long reply keeps its buffer up to the client's socket.
+            let mut reply = std::mem::take(&mut self.input);
+            reply.truncate(len);
+            reply.shrink_to_fit();
+            self.handle_reply(reply.into(), &mut report)?;
+            rest = &bytes[len - buffered..];
         }
-        let mut rest = if is_buffered { &input[..] } else { bytes };
         while let Some(len) = self.scanner.scan(rest).map_err(|_| Failure::Lost)? {
-            self.handle_reply(&rest[..len], &mut report)?;
+            self.handle_reply(rest[..len].into(), &mut report)?;
             rest = &rest[len..];
         }
-        self.input = if is_buffered && rest.len() == input.len() { input } else { rest.to_vec() };
+        self.input = rest.to_vec();
         self.recount();
         Ok(())
+    }
+
+    /// The length so far of the reply that is arriving, and its part.
+    pub fn incomplete_reply(&self) -> Option<(usize, Ticket)> {
+        match self.awaited.front()? {
+            Awaited::Part { ticket, .. } => Some((self.input.len(), *ticket)),
+            _ => None,
+        }
     }
 
     /// Frees the buffers of a burst.
@@ -270,7 +290,8 @@ impl Link {
         })
     }
 
-    fn handle_reply(&mut self, reply: &[u8], report: &mut impl FnMut(Event<'_>)) -> Result<(), Failure> {
+    fn handle_reply(&mut self, whole: Cow<'_, [u8]>, report: &mut impl FnMut(Event<'_>)) -> Result<(), Failure> {
+        let reply = &*whole;
         match (self.subscriber.filter(|_| self.is_ready), reply[0]) {
             (Some(index), b'>') => {
                 report(Event::Push(index, reply));
@@ -296,7 +317,7 @@ impl Link {
                 // The client has seen QUEUED for all commands, so EXEC must report why the master rejected one.
                 let cause = self.first_error.take().filter(|_| frame::is_error(reply));
                 let abort = cause.map(|cause| [b"-EXECABORT Transaction discarded because of: ", &cause[..]].concat());
-                let answer = self.refusal.take().unwrap_or(Answer::Reply(abort.as_deref().unwrap_or(reply)));
+                let answer = self.refusal.take().unwrap_or(Answer::Reply(abort.map_or(whole, Cow::Owned)));
                 report(Event::Answer(*ticket, answer));
             }
             // A node without a password rejects AUTH, and accepts the handshake all the same.

@@ -173,7 +173,12 @@ impl Proxy {
     /// Drops the client's unsent requests, and ends its waits.
     pub fn remove_client(&mut self, index: ClientIndex, id: ClientId) {
         self.guards.remove(&id);
-        if let Some(session) = self.sessions.by_index.get_mut(index.as_usize()).and_then(Option::take) {
+        if let Some(session) = self
+            .sessions
+            .by_index
+            .get_mut(index.as_usize())
+            .and_then(|session| session.take_if(|session| session.client == id))
+        {
             session.own_links().for_each(|link| drop(self.backend.pool.close(link)));
             self.backend.stats.unknown_outcomes += u64::from(session.is_broken);
         }
@@ -266,7 +271,8 @@ impl Proxy {
         let Some(session) = self.sessions.at(index).filter(|_| relayed().next().is_some()) else {
             return Submission::Accepted;
         };
-        let relay = session.relay.get_or_insert_with(|| Box::new(Relay::new(index, &client.user)));
+        let relay = session.relay.get_or_insert_with(|| Box::new(Relay::new(index)));
+        relay.set_user(&mut self.backend.pool, view, &client.user);
         self.subscribers.insert(index);
         let since = relay.pending_since.take().unwrap_or(view.now);
         if relayed().filter(|name| !relay.subscribe(&mut self.backend.pool, view, (kind, name.to_vec()))).count() == 0 {
@@ -404,6 +410,27 @@ impl Proxy {
         largest.filter(|&(bytes, ..)| bytes > 2 * session::WINDOW_BYTES_MAX)
     }
 
+    /// As `largest_backlog`, but a single request counts too. If its reply is still arriving, this closes its link.
+    pub fn abort_largest_request(&mut self, view: View<'_>) -> Option<(usize, ClientIndex, ClientId)> {
+        let sessions = self
+            .sessions
+            .by_index
+            .iter()
+            .flatten()
+            .map(|session| (session.memory_bytes(), session.index, session.client, None));
+        let links = self.backend.pool.iter().filter_map(|(number, link)| {
+            link.incomplete_reply().map(|(bytes, ticket)| (bytes, ticket.index, ticket.client, Some(number)))
+        });
+        let (bytes, index, id, link) =
+            sessions.chain(links).max().filter(|&(bytes, ..)| bytes > 2 * session::WINDOW_BYTES_MAX)?;
+        link.into_iter().for_each(|number| self.fail_link(view, number, Failure::Lost));
+        Some((bytes, index, id))
+    }
+
+    pub fn forget_scripts(&mut self) {
+        self.backend.scripts.clear();
+    }
+
     pub fn client_count(&self) -> usize {
         self.sessions.by_index.iter().flatten().count()
     }
@@ -431,7 +458,7 @@ impl Proxy {
         };
         for (ticket, answer) in link.into_unanswered() {
             if let Some(session) = self.sessions.wake_holder(ticket) {
-                let answer = error.as_ref().map_or(answer, |error| Answer::Reply(error.as_bytes()));
+                let answer = error.as_ref().map_or(answer, |error| Answer::Reply(error.as_bytes().into()));
                 session.handle_answer(view, ticket.part, answer);
             }
         }

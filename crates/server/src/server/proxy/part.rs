@@ -27,6 +27,8 @@ pub(super) struct Options {
     pub condition: Option<Condition>,
     /// The only possible destination, and the reply if it is unavailable.
     pub fixed: Option<(Destination, &'static str)>,
+    /// The master, if the command is needed once per node rather than once per slot.
+    pub node: Option<NodeKey>,
     /// The scripts that the commands call by digest.
     pub scripts: Vec<Sha>,
     /// The CACHE.GET that waits, if this one finds the lease taken.
@@ -65,7 +67,7 @@ pub(super) enum Destination {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Condition {
     Any,
-    /// The master serves the slot, and has all its keys.
+    /// The master owns the slot.
     Owner,
     /// The master's slots have this digest.
     Shard(String),
@@ -98,6 +100,12 @@ impl Part {
 
     pub fn fixed(&self) -> Option<(Destination, &'static str)> {
         self.options.as_ref()?.fixed
+    }
+
+    /// Does this part of a broadcast make the other one unnecessary?
+    pub fn covers(&self, other: &Part) -> bool {
+        let node = |part: &Part| part.options.as_ref()?.node;
+        self.condition() == other.condition() || node(self).is_some() && node(self) == node(other)
     }
 
     /// An upper bound: size classes add up to a quarter.

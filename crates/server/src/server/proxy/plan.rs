@@ -11,13 +11,13 @@ use super::session::Session;
 use super::{Route, View, cursor};
 use crate::base::number::{parse_i64, parse_u64};
 use crate::base::slot::Slot;
-use crate::cluster::node::Nodes;
+use crate::cluster::node::{MYSELF, Nodes};
 use crate::resp::{CommandError, Proto};
 use crate::scripting::Sha;
 use crate::server::client::QueuedCommand;
 use crate::server::table::CommandEntry;
 use crate::server::{CommandTable, KeyPlace};
-use crate::spec::{Flags, KeyFlags};
+use crate::spec::{Flags, Group, KeyFlags};
 
 pub(super) const UNCONFIRMED: &str =
     "-ERR Earlier writes of this connection cannot be confirmed: their master has failed or was replaced\r\n";
@@ -54,6 +54,7 @@ impl Planner<'_> {
             (Route::Database(aggregate), None) | (Route::AllMasters(aggregate), _) => {
                 let mut model = keyless(Slot::default(), argv);
                 self.note_script(&mut model, entry, argv);
+                model.options().node = (entry.info().group == Group::Scripting).then_some(MYSELF);
                 let parts = for_each_master(self.view, &model).into();
                 return Ok(Plan { parts, merge: Merge::Aggregate(aggregate), broadcast: Some(Box::new(model)) });
             }
@@ -232,8 +233,10 @@ pub fn slot_of(pinned: Option<Slot>, entry: &CommandEntry, argv: &[&[u8]]) -> Re
 
 /// A copy of `model` for each master with slots. Without any, `model` itself waits for one.
 pub(super) fn for_each_master(view: View<'_>, model: &Part) -> Vec<Part> {
-    let parts = view.masters().filter_map(|(_, node)| {
-        Some(Part { slot: node.slots.iter().next()?, ..model.clone() }.with_condition(Condition::of_shard(node)))
+    let parts = view.masters().filter_map(|(key, node)| {
+        let mut part = Part { slot: node.slots.iter().next()?, ..model.clone() };
+        part.options().node.iter_mut().for_each(|master| *master = key);
+        Some(part.with_condition(Condition::of_shard(node)))
     });
     Some(parts.collect::<Vec<_>>()).filter(|parts| !parts.is_empty()).unwrap_or_else(|| vec![model.clone()])
 }

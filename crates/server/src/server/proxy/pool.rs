@@ -46,6 +46,10 @@ impl Pool {
         self.links.get_mut(&number).map(|link| &mut **link)
     }
 
+    pub fn iter(&self) -> impl Iterator<Item = (u64, &Link)> {
+        self.links.iter().map(|(&number, link)| (number, &**link))
+    }
+
     /// As `get`, and lists the link for the next flush.
     pub fn writable(&mut self, number: u64) -> Option<&mut Link> {
         let link = self.links.get_mut(&number)?;
@@ -133,7 +137,9 @@ impl Pool {
             }
         }
         for (&number, link) in &mut self.links {
-            let is_doubted = view.nodes.get(link.node).is_none_or(|node| node.is_suspect() || node.slot_count == 0);
+            let node = view.nodes.get(link.node).filter(|node| node.is_master() && !node.is_suspect());
+            link.had_slots |= node.is_some_and(|node| node.slot_count > 0);
+            let is_doubted = node.is_none_or(|node| link.had_slots && node.slot_count == 0);
             link.doubted_since = is_doubted.then(|| link.doubted_since.unwrap_or(view.now));
             if link.doubted_since.is_some_and(|since| view.now.since(since.max(link.active_at)) >= GRACE_US)
                 || !link.is_ready && view.now.since(link.active_at) >= HANDSHAKE_US

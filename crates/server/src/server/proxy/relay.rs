@@ -47,17 +47,26 @@ pub fn is_relayed(kind: Kind, name: &[u8]) -> bool {
 }
 
 impl Relay {
-    pub fn new(index: ClientIndex, user: &[u8]) -> Relay {
+    pub fn new(index: ClientIndex) -> Relay {
         Relay {
             pending_since: None,
             is_incomplete: false,
             index,
-            identity: Rc::new(Identity { proto: Proto::Resp3, user: user.to_vec(), ..Identity::default() }),
+            identity: Rc::new(Identity { proto: Proto::Resp3, ..Identity::default() }),
             topics: BTreeSet::new(),
             topic_bytes: 0,
             feeds: BTreeMap::new(),
             messages: Vec::new(),
             message_bytes: 0,
+        }
+    }
+
+    /// Repeats the subscriptions as this user, if the client has authenticated again.
+    pub fn set_user(&mut self, pool: &mut Pool, view: View<'_>, user: &[u8]) {
+        if self.identity.user != user {
+            self.identity = Rc::new(Identity { proto: Proto::Resp3, user: user.to_vec(), ..Identity::default() });
+            self.links().for_each(|link| drop(pool.close(link)));
+            self.repair(pool, view);
         }
     }
 

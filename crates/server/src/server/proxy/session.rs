@@ -226,6 +226,10 @@ impl Session {
         self.parts.range(oldest..).filter(|part| part.state == State::Done).map(Part::memory_bytes).sum()
     }
 
+    pub(super) fn memory_bytes(&self) -> usize {
+        self.charge.bytes()
+    }
+
     /// Adds a request and sends its parts. Returns whether all are in flight.
     pub(super) fn submit(&mut self, backend: &mut Backend, view: View<'_>, plan: Plan, is_muted: bool) -> bool {
         let part_count = plan.parts.len();
@@ -260,11 +264,11 @@ impl Session {
         (part.state, self.in_flight, self.unsent) = (State::Unsent, self.in_flight - 1, self.unsent + 1);
         let ends_wait = |reply: &[u8]| lane == Lane::Blocking && WAIT_ENDINGS.iter().any(|end| reply.starts_with(end));
         match (answer, fixed) {
-            (Answer::Reply(reply), _) if !ends_wait(reply) => {
-                if lane == Lane::Watch && !frame::is_error(reply) {
+            (Answer::Reply(reply), _) if !ends_wait(&reply) => {
+                if lane == Lane::Watch && !frame::is_error(&reply) {
                     self.watch = Some(Watch { slot: part.slot, link, importer, identity: self.identity.clone() });
                 }
-                if part.options.as_ref().is_some_and(|options| options.lease_wait.is_some()) && is_lease_taken(reply) {
+                if part.options.as_ref().is_some_and(|options| options.lease_wait.is_some()) && is_lease_taken(&reply) {
                     self.lease_waits.push(number);
                 } else {
                     self.complete(at, reply);
@@ -273,10 +277,10 @@ impl Session {
             }
             (Answer::Unknown, _) if part.writes => self.is_broken = true,
             (_, Some((_, reply))) => {
-                self.complete(at, reply.as_bytes());
+                self.complete(at, reply);
                 return Some(Disposal::Close);
             }
-            _ => {
+            (answer, _) => {
                 if let Answer::Refused(Some(id)) = answer {
                     part.importer = view.nodes.find(&id);
                 }
@@ -308,7 +312,7 @@ impl Session {
             if has_timed_out {
                 backend.stats.timeouts += 1;
                 let error = format!("-CLUSTERDOWN No master served slot {slot} within proxy-timeout\r\n");
-                self.complete(at, error.as_bytes());
+                self.complete(at, error);
             } else if slots.insert(slot) {
                 backend.stats.retries += 1;
                 self.send(backend, view, at);
@@ -345,7 +349,7 @@ impl Session {
         });
         let Some((number, link)) = number.zip(link) else {
             part.importer = None;
-            return part.fixed().into_iter().for_each(|(_, reply)| self.complete(at, reply.as_bytes()));
+            return part.fixed().into_iter().for_each(|(_, reply)| self.complete(at, reply));
         };
         let ticket = Ticket { index: self.index, client: self.client, part: self.first_part + at as u64 };
         link.push_part(view.now, &backend.scripts, ticket, part);
@@ -358,11 +362,11 @@ impl Session {
         self.parts.push_back(part);
     }
 
-    fn complete(&mut self, at: usize, reply: &[u8]) {
+    fn complete(&mut self, at: usize, reply: impl Into<Vec<u8>>) {
         let part = &mut self.parts[at];
         debug_assert_eq!(part.state, State::Unsent, "a part completes once");
         self.part_bytes -= part.memory_bytes();
-        (part.state, part.bytes) = (State::Done, reply.to_vec());
+        (part.state, part.bytes) = (State::Done, reply.into());
         self.part_bytes += part.memory_bytes();
         self.unsent -= 1;
         self.recount();
@@ -387,7 +391,7 @@ impl Session {
         self.requests[0].part_count = planned.len();
         (self.done_prefix, self.unsent, self.part_bytes) = (0, 0, 0);
         for part in planned {
-            let same = previous.iter().position(|old| old.condition() == part.condition());
+            let same = previous.iter().position(|old| old.state == State::Done && old.covers(&part));
             self.push_part(same.and_then(|at| previous.remove(at)).unwrap_or(part));
         }
     }
