@@ -358,6 +358,7 @@ fn a_master_with_a_renamed_multi_is_refused() {
     cluster.nodes[1].node.server.commands.rename(b"multi", b"other");
     assert!(cluster.pipeline("MULTI; INCR b; EXEC").contains("'multi' must not be changed by rename-command"));
     assert_eq!(cluster.nodes[1].ask("GET b"), "(nil)");
+    assert!(cluster.pipeline("SSUBSCRIBE b").contains("cannot use node 127.0.0.2:6379"));
 }
 
 #[test]

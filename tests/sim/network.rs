@@ -172,7 +172,7 @@ impl Network {
 
     /// Bytes that a write would take.
     pub fn room(&self, end: End) -> usize {
-        let buffered = self.open.get(&end).map_or(0, |id| self.sockets[&id.peer()].input_bytes);
+        let buffered = self.open.get(&end).map_or(usize::MAX, |id| self.sockets[&id.peer()].input_bytes);
         self.buffer_bytes.saturating_sub(buffered)
     }
 

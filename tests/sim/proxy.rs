@@ -122,3 +122,18 @@ fn replies_behind_a_slow_shard_are_bounded_working_memory() {
     world.run_for(61_000);
     assert_eq!(world.memory_usage(5).unwrap().of(Account::Proxy), 0);
 }
+
+#[test]
+fn clients_that_read_no_large_replies_evict_nothing() {
+    let world = &mut cluster(&[("maxmemory", "10mb"), ("maxmemory-policy", "allkeys-lru"), ("working-memory", "8mb")]);
+    let client = connect(world);
+    assert_eq!(call(world, client, "SETRANGE c 999999 x; SET b 1"), ":1000000 +OK");
+    let readers = [(); 24].map(|()| world.connect_to_without_reading(0, PROXY_PORT, &b"GET c\r\n".repeat(50)));
+    world.run_for(3000);
+    assert_eq!(call(world, client, "GET b; STRLEN c"), "1 :1000000");
+    let usage = world.memory_usage(0).unwrap();
+    assert!((24_000_000..40_000_000).contains(&usage.working), "{usage:?}");
+    assert!(
+        readers.iter().all(|&id| world.node(0).unwrap().server.clients.get(id).is_some_and(|client| !client.is_gone()))
+    );
+}

@@ -432,7 +432,11 @@ impl World {
 
     /// Adds a client that sends these bytes and whose socket never takes a reply.
     pub fn connect_without_reading(&mut self, index: usize, bytes: &[u8]) -> ClientId {
-        let Some(End::Client(_, client)) = self.accept_client(index, Ipv4Addr::LOCALHOST, PORT) else {
+        self.connect_to_without_reading(index, PORT, bytes)
+    }
+
+    pub fn connect_to_without_reading(&mut self, index: usize, port: u16, bytes: &[u8]) -> ClientId {
+        let Some(End::Client(_, client)) = self.accept_client(index, Ipv4Addr::LOCALHOST, port) else {
             panic!("a client")
         };
         self.with_node(index, |node| {

@@ -27,7 +27,7 @@ pub fn run(server: &mut Server) {
         // A single request cannot wait, so it may use the process's free memory. Merging its reply takes as much again.
         let victim = if budget.usage.of(Account::Proxy) > budget.free_limit_of(Account::Proxy) / 2 {
             proxy.abort_largest_request(view)
-        } else if budget.is_exhausted(Account::Proxy) {
+        } else if budget.usage.of(Account::Proxy) > budget.bytes {
             proxy.largest_backlog()
         } else {
             None
@@ -46,7 +46,7 @@ pub fn run(server: &mut Server) {
 fn serve(server: &mut Server, index: ClientIndex) {
     let view = View::of(server.cluster.as_deref(), &server.config, server.now);
     let (Some(view), Some(client)) = (view, server.clients.get_at(index)) else { return };
-    let id = client.id;
+    let (id, is_short_of_memory) = (client.id, server.proxy.is_short_of_memory);
     if client.flags.has(ClientFlags::CLOSING) {
         return server.proxy.remove_client(index, id);
     }
@@ -63,7 +63,7 @@ fn serve(server: &mut Server, index: ClientIndex) {
             server.proxy.wake_at(index, server.now.mono.plus_us(PAUSED_US));
             break;
         }
-        if !session.poll_reply(&mut client.out, &mut server.rng) {
+        if !session.poll_reply(&mut client.out, &mut server.rng, &mut server.keyspace.garbage.retention) {
             break;
         }
         client.last_interaction = server.now.mono;
@@ -74,7 +74,7 @@ fn serve(server: &mut Server, index: ClientIndex) {
     }
     let (Some(client), Some(session)) = (server.clients.at(index), server.proxy.session(index)) else { return };
     session.recount();
-    let (is_idle, has_window) = (session.is_idle(), session.has_window());
+    let (is_idle, has_window) = (session.is_idle(), session.has_window(is_short_of_memory));
     if session.is_broken {
         log::verbose(&format!("Closing client id={}: the outcome of its forwarded write is unknown", id.0));
         server.proxy.remove_client(index, id);

@@ -5,7 +5,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::rc::Rc;
 
 use super::frame::{self, REFUSAL_MARKER, Scanner};
-use super::part::Part;
+use super::part::{Part, allocated};
 use super::scripts::Scripts;
 use super::{PROTOCOL_VERSION, View};
 use crate::base::account::Charge;
@@ -92,7 +92,7 @@ pub(super) struct Link {
     awaited: VecDeque<Awaited>,
     /// How many entries at the end of `awaited` are still in `output`.
     unflushed: usize,
-    /// The sizes of the batches that the socket has not taken completely, their sum, and the part that it has taken.
+    /// The sizes of the batches that the socket has not taken completely, their memory, and the bytes that it has taken.
     batches: VecDeque<usize>,
     batch_bytes: usize,
     written_bytes: usize,
@@ -103,6 +103,7 @@ pub(super) struct Link {
     first_error: Option<Vec<u8>>,
     loaded_scripts: BTreeSet<Sha>,
     socket_bytes: usize,
+    counted_capacity: usize,
     charge: Charge,
 }
 
@@ -156,6 +157,7 @@ impl Link {
             refusal: None,
             first_error: None,
             loaded_scripts: BTreeSet::new(),
+            counted_capacity: 0,
             socket_bytes: SOCKET_BYTES + if config.tls_cluster { TLS_SESSION_BYTES } else { 0 },
             charge,
         }
@@ -228,7 +230,7 @@ impl Link {
         self.written_bytes += bytes;
         while let Some(size) = self.batches.pop_front_if(|size| *size <= self.written_bytes) {
             self.written_bytes -= size;
-            self.batch_bytes -= size;
+            self.batch_bytes -= allocated(size);
         }
         self.recount();
     }
@@ -347,21 +349,26 @@ impl Link {
     fn expect(&mut self, awaited: Awaited) {
         self.awaited.push_back(awaited);
         self.unflushed += 1;
-        self.recount();
+        // Between two batches, memory changes only if a buffer has grown.
+        let capacity = self.output.capacity() + self.awaited.capacity();
+        if capacity != self.counted_capacity {
+            self.recount();
+        }
     }
 
     fn note_batch(&mut self, mut batch: Vec<u8>) -> Vec<u8> {
         batch.shrink_to_fit();
         self.batches.push_back(batch.len());
-        self.batch_bytes += batch.len();
+        self.batch_bytes += allocated(batch.len());
         self.recount();
         batch
     }
 
     fn recount(&mut self) {
+        self.counted_capacity = self.output.capacity() + self.awaited.capacity();
         let tables = self.awaited.capacity() * size_of::<Awaited>() + self.loaded_scripts.len() * 2 * size_of::<Sha>();
-        let buffers = self.output.capacity() + self.input.capacity() + self.batch_bytes;
-        let bytes = (size_of::<Link>() + self.socket_bytes + tables + buffers) * 5 / 4;
+        let buffers = allocated(self.output.capacity()) + allocated(self.input.capacity()) + self.batch_bytes;
+        let bytes = (size_of::<Link>() + self.socket_bytes + tables) * 5 / 4 + buffers;
         if bytes != self.charge.bytes() {
             self.charge.set(bytes);
         }
@@ -374,6 +381,6 @@ fn handshake_failure(error: &[u8]) -> Failure {
         Some("TRYAGAIN") => return Failure::Lost,
         Some("NOAUTH" | "WRONGPASS" | "NOPERM") => format!("check masteruser and masterauth ({error})"),
         _ if error.starts_with("ERR unknown command") => "it runs Redis, Valkey or an older Russet".to_owned(),
-        _ => error,
+        _ => error.trim_start_matches("ERR ").to_owned(),
     })
 }

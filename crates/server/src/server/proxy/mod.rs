@@ -51,7 +51,7 @@ pub const PROTOCOL_VERSION: &[u8] = b"1";
 pub struct Proxy {
     /// The links of other nodes to this one that have a fence or a condition, as `ClientFlags::PROXY_GUARDED` caches.
     pub guards: BTreeMap<ClientId, Guard>,
-    /// Is the account near its budget? Then each client has one request in flight.
+    /// Is the account near its budget? Then all windows are narrow.
     pub is_short_of_memory: bool,
     sessions: Sessions,
     timers: BTreeSet<(MonoTime, ClientIndex)>,
@@ -206,7 +206,7 @@ impl Proxy {
         };
         if session.is_idle() {
             update_identity(&mut session.identity, call);
-        } else if self.is_short_of_memory || !session.has_window() {
+        } else if !session.has_window(self.is_short_of_memory) {
             session.postponed = Some(Until::Window);
             return Submission::Postponed;
         }
@@ -274,11 +274,12 @@ impl Proxy {
         let relay = session.relay.get_or_insert_with(|| Box::new(Relay::new(index)));
         relay.set_user(&mut self.backend.pool, view, &client.user);
         self.subscribers.insert(index);
+        let rejection = relay.rejection.take().filter(|_| relay.pending_since.is_some());
         let since = relay.pending_since.take().unwrap_or(view.now);
         if relayed().filter(|name| !relay.subscribe(&mut self.backend.pool, view, (kind, name.to_vec()))).count() == 0 {
             return Submission::Accepted;
         }
-        if view.now.since(since) < view.timeout_us() {
+        if rejection.is_none() && view.now.since(since) < view.timeout_us() {
             (relay.pending_since, session.postponed) = (Some(since), Some(Until::Idle));
             session.recount();
             return Submission::Postponed;
@@ -288,9 +289,8 @@ impl Proxy {
         {
             self.unsubscribe(index, kind, name);
         }
-        Submission::Rejected(CommandError::coded(
-            "CLUSTERDOWN A master did not accept the subscription within proxy-timeout",
-        ))
+        let timeout = || "CLUSTERDOWN A master did not accept the subscription within proxy-timeout".to_owned();
+        Submission::Rejected(CommandError::coded(rejection.unwrap_or_else(timeout)))
     }
 
     pub fn unsubscribe(&mut self, index: ClientIndex, kind: Kind, name: &[u8]) {
@@ -445,17 +445,19 @@ impl Proxy {
 
     fn fail_link(&mut self, view: View<'_>, number: u64, failure: Failure) {
         let Some(link) = self.backend.pool.close(number) else { return };
-        if let Some(index) = link.subscriber {
-            self.sessions.relay(index).into_iter().for_each(|relay| relay.is_incomplete = true);
-        } else if link.is_ready {
-            self.backend.failed_at.insert(link.node, view.now);
-        }
         let error = match (failure, view.nodes.get(link.node)) {
-            (Failure::Rejected(why), Some(node)) => {
-                Some(format!("-ERR The proxy port cannot use node {}: {why}\r\n", node.id))
+            (Failure::Rejected(why), Some(Node { address, .. })) => {
+                let port = if address.port == 0 { address.tls_port } else { address.port };
+                Some(format!("ERR The proxy port cannot use node {}:{port}: {why}", address.ip))
             }
             _ => None,
         };
+        if let Some(relay) = link.subscriber.and_then(|index| self.sessions.relay(index)) {
+            (relay.is_incomplete, relay.rejection) = (true, error.clone());
+        } else if link.is_ready {
+            self.backend.failed_at.insert(link.node, view.now);
+        }
+        let error = error.map(|error| format!("-{error}\r\n"));
         for (ticket, answer) in link.into_unanswered() {
             if let Some(session) = self.sessions.wake_holder(ticket) {
                 let answer = error.as_ref().map_or(answer, |error| Answer::Reply(error.as_bytes().into()));

@@ -5,6 +5,7 @@ use crate::base::slot::Slot;
 use crate::cluster::node::{Node, NodeKey};
 use crate::resp::reply::write_command;
 use crate::scripting::Sha;
+use crate::storage::alloc::good_size;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Part {
@@ -108,13 +109,12 @@ impl Part {
         self.condition() == other.condition() || node(self).is_some() && node(self) == node(other)
     }
 
-    /// An upper bound: size classes add up to a quarter.
     pub fn memory_bytes(&self) -> usize {
         let options = self.options.as_ref().map_or(0, |options| {
             let lease_wait = options.lease_wait.as_ref().map_or(0, Vec::capacity);
             size_of::<Options>() + options.scripts.capacity() * size_of::<Sha>() + lease_wait
         });
-        (self.bytes.capacity() + options) * 5 / 4
+        allocated(self.bytes.capacity()) + allocated(options)
     }
 }
 
@@ -138,4 +138,10 @@ impl Condition {
             Condition::Shard(digest) => digest.as_bytes(),
         }
     }
+}
+
+/// The memory of an allocation. For a small one, an upper bound is cheaper: size classes add up to a quarter.
+#[inline]
+pub(super) fn allocated(bytes: usize) -> usize {
+    if bytes <= 4096 { (bytes + bytes / 4).next_multiple_of(16) } else { good_size(bytes) }
 }

@@ -23,6 +23,8 @@ type Topic = (Kind, Vec<u8>);
 pub(super) struct Relay {
     /// Since when a subscription has waited for its masters.
     pub pending_since: Option<MonoTime>,
+    /// The error of a master that has rejected a link since then.
+    pub rejection: Option<String>,
     /// Could a master lack a subscription?
     pub is_incomplete: bool,
     index: ClientIndex,
@@ -50,6 +52,7 @@ impl Relay {
     pub fn new(index: ClientIndex) -> Relay {
         Relay {
             pending_since: None,
+            rejection: None,
             is_incomplete: false,
             index,
             identity: Rc::new(Identity { proto: Proto::Resp3, ..Identity::default() }),

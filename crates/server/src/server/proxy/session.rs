@@ -13,21 +13,26 @@ use super::plan::{Plan, for_each_master};
 use super::relay::Relay;
 use super::writes::Writes;
 use super::{Backend, View, frame};
-use crate::base::account::Charge;
+use crate::base::account::{Account, Charge};
 use crate::base::rng::Rng;
 use crate::base::slot::Slot;
 use crate::base::time::MonoTime;
 use crate::cluster::node::NodeKey;
+use crate::keyspace::retention::Retention;
 use crate::pubsub::Subscriptions;
 use crate::resp::{Output, Reply};
 use crate::server::{ClientId, ClientIndex};
+use crate::storage::Shared;
 
 /// The window of a pipeline: its requests, and the bytes of these and of their expected replies.
 const WINDOW_REQUESTS_MAX: usize = 128;
 pub(super) const WINDOW_BYTES_MAX: usize = 1 << 20;
-const FIRST_REPLY_ESTIMATE: usize = WINDOW_BYTES_MAX / 16;
-/// A longer reply is moved into the client's output instead of being copied.
-const COPIED_BYTES_MAX: usize = 16 * 1024;
+/// The window while the account is near its budget.
+const NARROW_WINDOW_BYTES: usize = WINDOW_BYTES_MAX / 8;
+/// The replies of a new pipeline may be longer than earlier ones, so it starts with at most 32 requests.
+const START_ESTIMATE_MIN: usize = WINDOW_BYTES_MAX / 32;
+/// A longer reply is shared with the client's output, as a value of this node would be, so that it displaces no data.
+const COPIED_BYTES_MAX: usize = 64 * 1024;
 /// Retries back off from a millisecond to this.
 const RETRY_US_MAX: u64 = 50_000;
 /// A blocking command that a master has kept for this long was served, so a later refusal restarts `proxy-timeout`.
@@ -67,8 +72,8 @@ pub struct Session {
     stall: Option<Stall>,
     /// `Backend::generation` when the parts in flight were sent.
     generation: u64,
-    /// A decaying maximum of the replies' lengths.
-    reply_estimate: usize,
+    /// A decaying maximum of the replies' lengths. The first request of a connection is sent alone.
+    reply_estimate: Option<usize>,
     part_bytes: usize,
     charge: Charge,
 }
@@ -139,7 +144,7 @@ impl Session {
             lease_waits: Vec::new(),
             stall: None,
             generation: 0,
-            reply_estimate: FIRST_REPLY_ESTIMATE,
+            reply_estimate: None,
             part_bytes: 0,
             charge,
         };
@@ -161,37 +166,50 @@ impl Session {
         self.alone == Some(Lane::Blocking) || self.stall.is_some_and(|stall| stall.attempts > 4)
     }
 
-    pub fn has_window(&self) -> bool {
+    pub fn has_window(&self, is_short_of_memory: bool) -> bool {
+        let bytes_max = if is_short_of_memory { NARROW_WINDOW_BYTES } else { WINDOW_BYTES_MAX };
         self.alone.is_none()
             && self.stall.is_none()
             && self.requests.len() < WINDOW_REQUESTS_MAX
-            && self.part_bytes + self.requests.len() * self.reply_estimate < WINDOW_BYTES_MAX
+            && self.part_bytes + self.requests.len() * self.reply_estimate.unwrap_or(bytes_max) < bytes_max
     }
 
     /// Writes the oldest request's reply. False if it is incomplete.
-    pub fn poll_reply(&mut self, out: &mut Output, rng: &mut Rng) -> bool {
+    pub fn poll_reply(&mut self, out: &mut Output, rng: &mut Rng, retention: &mut Retention) -> bool {
         while self.parts.get(self.done_prefix).is_some_and(|part| part.state == State::Done) {
             self.done_prefix += 1;
         }
         let Some(request) = self.requests.pop_front_if(|request| request.part_count <= self.done_prefix) else {
             return false;
         };
-        let (count, before) = (request.part_count, out.len());
-        if count != 1 && !request.is_muted {
+        let count = request.part_count;
+        let mut reply = (count != 1).then(|| {
             let replies: Vec<_> = self.parts.range(..count).map(|part| &part.bytes[..]).collect();
-            request.merge.write(&mut Reply::new(out, self.identity.proto), rng, &replies);
-        }
+            let mut merged = Output::default();
+            merged.lend(Vec::with_capacity(32 + replies.iter().map(|reply| reply.len()).sum::<usize>()));
+            request.merge.write(&mut Reply::new(&mut merged, self.identity.proto), rng, &replies);
+            merged.into_vec()
+        });
         for _ in 0..count {
             let Some(part) = self.parts.pop_front() else { break };
             self.part_bytes -= part.memory_bytes();
-            match part.bytes.len() {
-                _ if count != 1 || request.is_muted => {}
-                ..=COPIED_BYTES_MAX => out.tail().extend_from_slice(&part.bytes),
-                _ => out.push_buffer(part.bytes),
-            }
+            reply.get_or_insert(part.bytes);
         }
         self.part_bytes -= request.merge.memory_bytes();
-        self.reply_estimate = (out.len() - before).max(self.reply_estimate - self.reply_estimate / 16);
+        let reply = reply.unwrap_or_default();
+        let decayed = self.reply_estimate.map_or(0, |estimate| estimate - estimate / 16);
+        let has_ended = self.is_idle() && self.postponed.is_none();
+        self.reply_estimate = Some(reply.len().max(decayed).max(if has_ended { START_ESTIMATE_MIN } else { 0 }));
+        match reply.len() {
+            _ if request.is_muted => {}
+            ..=COPIED_BYTES_MAX => out.tail().extend_from_slice(&reply),
+            _ => {
+                let shared = Shared::new(reply);
+                out.push_blob(shared.clone());
+                retention.keep_string(shared, Account::ClientOutput);
+                self.recount();
+            }
+        }
         self.first_part += count as u64;
         self.done_prefix -= count;
         if self.is_idle() {
