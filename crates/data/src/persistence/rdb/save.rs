@@ -10,8 +10,8 @@ use crate::base::log;
 
 use super::writer::ByteSink;
 
-/// How much is written before the system is asked to begin bringing it to the disk.
-const SYNC_STEP_BYTES: u64 = 4 << 20;
+/// Writeback is started after this many bytes. That takes about 200 us of CPU time, in which the writer cannot yield.
+const SYNC_STEP_BYTES: u64 = 1 << 20;
 
 /// A file that takes its name when it is whole.
 pub struct FileSink {
@@ -33,7 +33,9 @@ impl FileSink {
 
     fn file(&mut self) -> io::Result<&Arc<dyn DiskFile>> {
         if self.file.is_none() {
+            (self.breathe)();
             let created = self.disk.create(&self.temp);
+            (self.breathe)();
             if let Err(error) = &created {
                 let (temp, dir, why) = (self.temp.display(), parent(&self.path).display(), reason(error));
                 log::warning(&format!(
@@ -53,6 +55,7 @@ impl ByteSink for FileSink {
         self.unsynced += bytes.len() as u64;
         if self.incremental_sync && self.unsynced >= SYNC_STEP_BYTES {
             self.unsynced = 0;
+            (self.breathe)();
             self.file()?.start_sync();
         }
         (self.breathe)();
