@@ -267,6 +267,12 @@ const OTHERS: &[&str] = &[
     "SLAVEOF no one",
     "SYNC",
     "TRIMSLOTS RANGES 1 0 0",
+    "_PROXY BEGIN",
+    "_PROXY END",
+    "_PROXY HELLO",
+    "_PROXY LOAD",
+    "_PROXY RESUME",
+    "_PROXY SCAN",
 ];
 
 fn ask(node: &mut TestNode, client: &str, request: &str) -> Option<String> {

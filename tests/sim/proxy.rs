@@ -137,3 +137,18 @@ fn clients_that_read_no_large_replies_evict_nothing() {
         readers.iter().all(|&id| world.node(0).unwrap().server.clients.get(id).is_some_and(|client| !client.is_gone()))
     );
 }
+
+#[test]
+fn no_reply_reveals_a_write_before_it_is_durable() {
+    let world = &mut cluster(&[]);
+    let requests = ["SET b 1", "GET b", "SCAN 0", "DBSIZE"];
+    world.slow_disk(0, 1_000_000);
+    let clients = requests.map(|request| {
+        let client = connect(world);
+        assert_eq!(call(world, client, request), "", "{request}");
+        client
+    });
+    let [set, get, scan, size] = clients.map(|client| read(world, client, 2000));
+    assert_eq!([set, get, size], ["+OK", "1", ":1"]);
+    assert!(scan.ends_with("*1 b"), "{scan}");
+}
