@@ -80,7 +80,15 @@ impl Shard {
     /// Writes until `is_done`, and checks that the cache keeps `share` percent of its keys.
     fn write_until(&mut self, world: &mut World, share: usize, mut is_done: impl FnMut(&mut World) -> bool) {
         for round in 0.. {
+            let master = self.master;
+            let has_snapshot =
+                |world: &mut World| world.memory_usage(master).expect("the master runs").of(Account::Snapshots) > 0;
+            let had_snapshot = has_snapshot(world);
             self.write(world);
+            // A snapshot overstates its memory, which admits more keys. The first request after its end evicts them.
+            if had_snapshot && !has_snapshot(world) {
+                ask(world, master, &["PING"]);
+            }
             let (keys, usage) = (self.keys(world), world.memory_usage(self.master).expect("the master runs"));
             assert!(keys * 100 >= self.full_keys * share, "{keys} of {} keys are left: {usage:?}", self.full_keys);
             assert!(usage.data <= MAXMEMORY + MAXMEMORY / 50, "{usage:?}");
