@@ -366,8 +366,9 @@ fn a_paused_write_delays_no_read_of_another_client() {
     let mut cluster = Proxied::new(&[], "0");
     cluster.nodes[1].ask("CLIENT PAUSE 1000 WRITE");
     cluster.send("writer", b"MULTI\r\nINCR b\r\nEXEC\r\nINCR b\r\n");
-    assert_eq!(cluster.pipeline("GET b"), "(nil)");
+    assert_eq!(cluster.pipeline("GET b; WATCH c; MULTI; INCR c; EXEC"), "(nil); OK; OK; QUEUED");
     (0..12).for_each(|_| cluster.pass_time(100_000));
+    assert_eq!(cluster.nodes[0].read_raw("a"), b"*1\r\n:1\r\n");
     assert_eq!(cluster.nodes[0].read_raw("writer"), b"+OK\r\n+QUEUED\r\n*1\r\n:1\r\n:2\r\n");
 }
 

@@ -223,7 +223,9 @@ pub(super) fn check_state(server: &mut Server, index: ClientIndex, id: CommandId
     }
     if server.pause.until.is_some() && is_paused(server, index, id, argv) {
         // A write waits in its proxy instead, where it does not hold back the reads of other clients.
-        if server.pause.writes_only && flags.has(ClientFlags::PROXY_LINK) {
+        // A refusal would abort a watched transaction, whose link is not shared.
+        let is_watching = server.clients.get_at(index).is_some_and(|client| !client.watched.is_empty());
+        if server.pause.writes_only && flags.has(ClientFlags::PROXY_LINK) && !is_watching {
             return Verdict::Refuse(CommandError::coded("TRYAGAIN Writes are paused"));
         }
         return Verdict::Postpone;

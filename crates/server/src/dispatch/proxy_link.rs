@@ -32,9 +32,9 @@ pub(super) fn check(server: &Server, index: ClientIndex, id: CommandId, argv: &[
     let (myself, entry) = (cluster.nodes().myself(), server.commands.entry(id));
     // During a key-by-key migration, a key could escape a flush, or be on a master that no part is sent to.
     let may_miss_keys = || {
-        let mut importers = cluster.open_slots().into_iter().filter_map(|(slot, ..)| cluster.migrating_to(slot));
-        entry.info().group != Group::Scripting
-            && importers.any(|node| node.slot_count == 0 || entry.info().flags.has(Flags::WRITE))
+        let is_flush = entry.info().flags.has(Flags::WRITE);
+        let is_unsafe = |slot| is_flush || cluster.migrating_to(slot).is_some_and(|node| node.slot_count == 0);
+        entry.info().group != Group::Scripting && cluster.open_slots().into_iter().any(|(slot, ..)| is_unsafe(slot))
     };
     let holds = guard.scope.as_ref().is_none_or(|(_, condition)| match condition {
         Condition::Any => true,

@@ -23,11 +23,12 @@ pub fn run(server: &mut Server) {
     // A shared link must be read whatever one client does, and the size of a reply is unknown until it arrives.
     while is_large && let Some(view) = View::of(server.cluster.as_deref(), &server.config, server.now) {
         let (budget, proxy) = (server.memory_budget(), &mut server.proxy);
-        proxy.is_short_of_memory = budget.is_near(Account::Proxy);
+        let (used, free_limit) = (budget.usage.of(Account::Proxy), budget.free_limit_of(Account::Proxy));
+        proxy.is_short_of_memory = budget.is_near(Account::Proxy) || used > free_limit / 4;
         // A single request cannot wait, so it may use the process's free memory. Merging its reply takes as much again.
-        let victim = if budget.usage.of(Account::Proxy) > budget.free_limit_of(Account::Proxy) / 2 {
+        let victim = if used > free_limit / 2 {
             proxy.abort_largest_request(view)
-        } else if budget.usage.of(Account::Proxy) > budget.bytes {
+        } else if used > budget.bytes {
             proxy.largest_backlog()
         } else {
             None
@@ -50,7 +51,7 @@ fn serve(server: &mut Server, index: ClientIndex) {
     if client.flags.has(ClientFlags::CLOSING) {
         return server.proxy.remove_client(index, id);
     }
-    server.proxy.retry(view, index);
+    server.proxy.retry(view, &mut server.rng, index);
     let pushes = server.proxy.session(index).map(|session| session.take_messages(client.subscriptions.as_deref()));
     for push in pushes.unwrap_or_default() {
         send(server, id, CommitEpoch::NONE, |reply| {

@@ -327,6 +327,7 @@ impl Link {
             Awaited::Hello if reply == b"+OK\r\n" => self.is_ready = true,
             Awaited::Auth | Awaited::Hello => return Err(handshake_failure(frame::text(reply))),
             Awaited::Resume(slot) => _ = self.fenced.remove(slot),
+            Awaited::Ignored if frame::is_error(reply) => self.loaded_scripts.clear(),
             Awaited::Ignored => {}
         }
         self.awaited.pop_front();

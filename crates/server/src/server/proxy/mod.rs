@@ -30,6 +30,7 @@ use std::rc::Rc;
 
 use super::{Action, Client, ClientFlags, ClientId, ClientIndex, CommandId, CommandTable};
 use crate::base::account::{Account, Ledger};
+use crate::base::rng::Rng;
 use crate::base::slot::{SLOTS, Slot};
 use crate::base::time::{MonoTime, Now};
 use crate::cluster::Cluster;
@@ -384,8 +385,8 @@ impl Proxy {
     }
 
     /// Sends the client's parts that are due for a retry.
-    pub fn retry(&mut self, view: View<'_>, index: ClientIndex) {
-        if let Some(at) = self.sessions.at(index).and_then(|session| session.retry(&mut self.backend, view)) {
+    pub fn retry(&mut self, view: View<'_>, rng: &mut Rng, index: ClientIndex) {
+        if let Some(at) = self.sessions.at(index).and_then(|session| session.retry(&mut self.backend, view, rng)) {
             self.wake_at(index, at);
         }
     }

@@ -70,6 +70,8 @@ pub struct Session {
     /// The tickets of CACHE.GET parts that are to wait for a lease.
     lease_waits: Vec<u64>,
     stall: Option<Stall>,
+    /// Did the last attempt fail only because its link was full? Such an attempt is not counted.
+    is_congested: bool,
     /// `Backend::generation` when the parts in flight were sent.
     generation: u64,
     /// A decaying maximum of the replies' lengths. The first request of a connection is sent alone.
@@ -105,7 +107,7 @@ struct Request {
     is_muted: bool,
 }
 
-/// Restarts whenever a part completes.
+/// Restarts whenever a part completes, unless that part may be repeated.
 #[derive(Clone, Copy)]
 struct Stall {
     since: MonoTime,
@@ -143,6 +145,7 @@ impl Session {
             broadcast: None,
             lease_waits: Vec::new(),
             stall: None,
+            is_congested: false,
             generation: 0,
             reply_estimate: None,
             part_bytes: 0,
@@ -291,7 +294,9 @@ impl Session {
                 } else {
                     self.complete(at, reply);
                 }
-                self.stall = self.stall.map(|_| Stall::new(view.now));
+                if self.broadcast.is_none() {
+                    self.stall = self.stall.map(|_| Stall::new(view.now));
+                }
             }
             (Answer::Unknown, _) if part.writes => self.is_broken = true,
             (_, Some((_, reply))) => {
@@ -312,7 +317,7 @@ impl Session {
     }
 
     /// Sends the parts that are due. Returns the time of the next attempt, unless an answer will cause it.
-    pub(super) fn retry(&mut self, backend: &mut Backend, view: View<'_>) -> Option<MonoTime> {
+    pub(super) fn retry(&mut self, backend: &mut Backend, view: View<'_>, rng: &mut Rng) -> Option<MonoTime> {
         for number in std::mem::take(&mut self.lease_waits) {
             self.begin_lease_wait(backend, view, (number - self.first_part) as usize);
         }
@@ -320,8 +325,10 @@ impl Session {
         if view.now < stall.retry_at {
             return Some(stall.retry_at);
         }
-        stall.retry_at = view.now.plus_us(RETRY_US_MAX.min(1000 << stall.attempts.min(16)));
-        stall.attempts = stall.attempts.saturating_add(1);
+        // Without jitter, a read could be fenced by the same refused write at every attempt.
+        let backoff_us = RETRY_US_MAX.min(1000 << stall.attempts.min(16));
+        stall.retry_at = view.now.plus_us(backoff_us - rng.below(backoff_us / 2));
+        stall.attempts = stall.attempts.saturating_add(u32::from(!self.is_congested));
         let (retry_at, has_timed_out) = (stall.retry_at, view.now.since(stall.since) >= view.timeout_us());
         self.replan_broadcast(view);
         let mut slots = BTreeSet::new();
@@ -362,8 +369,10 @@ impl Session {
         };
         // Parts in flight for a fenced slot will be refused, and this one would overtake them.
         let may_overtake = self.in_flight > 0 && self.stall.is_none();
-        let link = number.and_then(|number| backend.pool.writable(number)).filter(|link| {
-            part.lane != Lane::Shared || !(link.is_full() || may_overtake && link.fenced.contains(&part.slot))
+        let link = number.and_then(|number| backend.pool.writable(number));
+        self.is_congested = link.as_ref().is_some_and(|link| link.is_full());
+        let link = link.filter(|link| {
+            part.lane != Lane::Shared || !(self.is_congested || may_overtake && link.fenced.contains(&part.slot))
         });
         let Some((number, link)) = number.zip(link) else {
             part.importer = None;
