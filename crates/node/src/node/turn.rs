@@ -78,7 +78,7 @@ impl Turn {
                 let name = if node.server.slot_moves.is_quiet() { OTHER } else { "slot-migration" };
                 node.propagate_timed(ended);
                 if node.server.proxy.is_active() {
-                    node.server.proxy.flush(&mut node.server.actions);
+                    node.server.proxy.flush(node.server.now.mono, &mut node.server.actions);
                 }
                 (TurnStep::Ended(name), Step::Write)
             }

@@ -48,12 +48,16 @@ use session::Disposal;
 
 /// The version of `_PROXY`.
 pub const PROTOCOL_VERSION: &[u8] = b"1";
+/// Each batch costs both nodes several system calls, so a busy node gathers requests for up to so many microseconds.
+const GATHER_US_MAX: u64 = 250;
 
 pub struct Proxy {
     /// The links of other nodes to this one that have a fence or a condition, as `ClientFlags::PROXY_GUARDED` caches.
     pub guards: BTreeMap<ClientId, Guard>,
     /// Is the account near its budget? Then all windows are narrow.
     pub is_short_of_memory: bool,
+    forwarded_before_turn: u64,
+    gathering_since: Option<MonoTime>,
     sessions: Sessions,
     timers: BTreeSet<(MonoTime, ClientIndex)>,
     /// The clients that have a `Relay`, and the masters with their numbers of slots when these were last repaired.
@@ -148,6 +152,8 @@ impl Proxy {
         Proxy {
             guards: BTreeMap::new(),
             is_short_of_memory: false,
+            forwarded_before_turn: 0,
+            gathering_since: None,
             sessions: Sessions::default(),
             timers: BTreeSet::new(),
             subscribers: BTreeSet::new(),
@@ -399,9 +405,15 @@ impl Proxy {
         self.timers.insert((at, index));
     }
 
-    /// Sends the turn's requests, in one batch per link.
-    pub fn flush(&mut self, actions: &mut Vec<Action>) {
-        self.backend.pool.flush(actions);
+    /// Sends one batch per link, unless this turn has added requests and the batches are young. The next turn then follows
+    /// without a sleep, so only a node that keeps receiving requests gathers them.
+    pub fn flush(&mut self, now: MonoTime, actions: &mut Vec<Action>) {
+        let forwarded = self.backend.stats.forwarded;
+        let has_grown = std::mem::replace(&mut self.forwarded_before_turn, forwarded) != forwarded;
+        if !has_grown || now.since(*self.gathering_since.get_or_insert(now)) >= GATHER_US_MAX {
+            self.gathering_since = None;
+            self.backend.pool.flush(actions);
+        }
     }
 
     /// The client whose undelivered replies exceed its window the most, and their size.
