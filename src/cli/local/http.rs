@@ -3,6 +3,7 @@
 use std::net::{Ipv4Addr, TcpListener};
 
 use super::deployment::Deployment;
+use super::ports::reserve_any;
 use super::process;
 use crate::admin::Result;
 use crate::base::disk::reason;
@@ -14,8 +15,7 @@ const PORT_DISTANCE: u16 = 1000;
 
 /// The HTTP port for each of these client ports: consecutive from `http-port`, or else chosen here.
 pub(super) fn choose_ports(deployment: &Deployment, config: &Config, ports: &[u16]) -> Result<Vec<u16>> {
-    // The listeners stay open until all ports are chosen, so that none is chosen twice.
-    let (layout, mut reserved) = (&deployment.layout, Vec::new());
+    let layout = &deployment.layout;
     let choose = |&port: &u16| {
         if config.http_bind.0.is_empty() {
             return Ok(0);
@@ -24,16 +24,13 @@ pub(super) fn choose_ports(deployment: &Deployment, config: &Config, ports: &[u1
             let index = layout.ports().take_while(|other| *other != port).count() as u16;
             return config.http_port.checked_add(index).ok_or_else(|| "http-port is too high".to_owned().into());
         }
-        // Higher ports may be the bus ports of a cluster that starts later. Port 0 lets the system choose.
+        // Higher ports may be the bus ports of a cluster that starts later.
         let preferred = port.saturating_add(PORT_DISTANCE);
         let is_usable = preferred < BUS_PORT_DISTANCE && layout.ports().all(|other| other != preferred);
-        let bind = |port| TcpListener::bind((Ipv4Addr::LOCALHOST, port));
-        let chosen = bind(if is_usable { preferred } else { 0 })
-            .or_else(|_| bind(0))
-            .and_then(|listener| Ok((listener.local_addr()?.port(), listener)));
-        let (chosen, listener) = chosen.map_err(|error| format!("cannot find a free HTTP port: {}", reason(&error)))?;
-        reserved.push(listener);
-        Ok(chosen)
+        if is_usable && TcpListener::bind((Ipv4Addr::LOCALHOST, preferred)).is_ok() {
+            return Ok(preferred);
+        }
+        reserve_any().map_err(|error| format!("cannot find a free HTTP port: {}", reason(&error)).into())
     };
     ports.iter().map(choose).collect()
 }

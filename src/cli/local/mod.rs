@@ -4,6 +4,7 @@
 mod deployment;
 mod edits;
 mod http;
+mod ports;
 mod process;
 mod proxy;
 mod settings;

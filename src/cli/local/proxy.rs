@@ -1,9 +1,10 @@
 //! The proxy ports of a local cluster.
 
 use std::io::ErrorKind;
-use std::net::{Ipv4Addr, TcpListener};
+use std::net::TcpListener;
 
 use super::deployment::Deployment;
+use super::ports::reserve_any;
 use super::process;
 use crate::admin::Result;
 use crate::cli::ping::own_address;
@@ -36,7 +37,7 @@ pub(super) fn choose_ports(
         }
         // Higher ports may be the bus ports of a cluster that starts later.
         let preferred = Some(port + PORT_DISTANCE).filter(|preferred| *preferred < BUS_PORT_DISTANCE);
-        let any = |_| Some(TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).ok()?.local_addr().ok()?.port());
+        let any = |_| reserve_any().ok();
         let mut candidates =
             preferred.into_iter().chain(last_port(deployment, port)).chain((0..ATTEMPTS_MAX).filter_map(any));
         let chosen = candidates.find(|candidate| !taken.contains(candidate) && is_free(config, *candidate));
