@@ -3,9 +3,12 @@
 use std::path::Path;
 
 use russet::base::disk::read_all;
+use russet::base::slot::Slot;
 
 use super::Scene;
-use crate::episodes::Files;
+use crate::episodes::{Files, isolate};
+use crate::network::Verdict;
+use crate::world::PORT;
 
 fn run_all(scene: &mut Scene, steps: &[(usize, &str)]) {
     let [source, target] = [0, 1].map(|node| scene.ask(node, "CLUSTER MYID"));
@@ -38,7 +41,7 @@ fn a_restarted_replica_that_is_promoted_still_redirects_to_migrated_keys() {
 #[test]
 fn a_replica_that_never_reaches_the_new_master_keeps_the_slot_open() {
     let mut scene = with_migrated_list(2);
-    let rule = crate::network::Rule { from: 6, to: 3, port: Some(6379), verdict: crate::network::Verdict::Drop };
+    let rule = crate::network::Rule { from: 6, to: 3, port: Some(6379), verdict: Verdict::Drop };
     scene.world.network.add_rule(rule);
     scene.send(3, "CLUSTER FAILOVER");
     scene.run(500);
@@ -74,6 +77,27 @@ fn a_failover_of_the_source_during_the_last_step_loses_nothing() {
         scene.run(3000);
         assert_eq!(scene.finish(), Ok(()), "after {delay_ms} ms");
     }
+}
+
+#[test]
+fn an_assignment_that_waited_for_a_replica_does_not_undo_a_later_migration() {
+    let mut scene = Scene::cluster(1, Files::Aof, 1, 0);
+    scene.run(300);
+    let rules = isolate(&mut scene.world, 3, Verdict::Drop, Some(PORT));
+    let source = scene.ask(0, "CLUSTER MYID");
+    scene.send(0, &format!("CLUSTER SETSLOT 3300 NODE {source} TIMEOUT 0"));
+    scene.run(1500);
+    run_all(&mut scene, &[(0, "CLUSTER MIGRATESLOTS SLOTSRANGE 3300 3300 NODE TARGET")]);
+    scene.run(200);
+    scene.world.network.remove_rules(scene.world.now_us, Some(&rules));
+    scene.load.run_until(&mut scene.world, 2000, |world| {
+        for node in [0, 3] {
+            let nodes = world.cluster(node).expect("a node").nodes();
+            assert!(!nodes.is_in_own_shard(Slot::of_key(b"b")), "node {node} has taken the slot back");
+        }
+        false
+    });
+    assert_eq!(scene.finish(), Ok(()));
 }
 
 #[test]

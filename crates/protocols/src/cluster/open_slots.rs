@@ -35,7 +35,8 @@ impl Cluster {
             return;
         }
         self.note(slot, action);
-        if action == SlotAction::Node(master) {
+        // The stream may lag behind the bus, so only the master's claim takes a slot from another owner.
+        if action == SlotAction::Node(master) && self.nodes.owner(slot).is_none() {
             self.nodes.assign(slot, Some(master));
         }
         self.touch(SaveNeed::Lazy);

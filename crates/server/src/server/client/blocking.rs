@@ -7,6 +7,7 @@ use crate::base::commit::{CommitEpoch, PropagationOffset};
 use crate::base::slot::Slot;
 use crate::base::time::MonoTime;
 use crate::cluster::admin::SlotAction;
+use crate::cluster::node::NodeId;
 use crate::keyspace::DbIndex;
 use crate::storage::Type;
 use crate::storage::alloc::good_size;
@@ -97,18 +98,17 @@ pub enum WaitPlace {
     File { local: bool },
 }
 
-/// A change of a slot that replicas are to have first.
+/// A CLUSTER SETSLOT that waits for the replicas.
 #[derive(Clone, Copy, Debug)]
 pub struct SlotChange {
-    /// The client that waits for it.
     pub client: ClientId,
-    /// The slot.
     pub slot: Slot,
-    /// What becomes of it.
     pub action: SlotAction,
-    /// The offset of propagation behind the change.
+    /// The shard that owned the slot when the command arrived.
+    pub owning_shard: Option<NodeId>,
+    /// The propagation offset after the command.
     pub offset: PropagationOffset,
-    /// The epoch in which it was propagated.
+    /// The commit epoch in which the command was propagated.
     pub epoch: CommitEpoch,
 }
 

@@ -5,7 +5,7 @@ use crate::base::commit::ReplOffset;
 use crate::base::slot::Slot;
 use crate::cluster::Cluster;
 use crate::cluster::admin::SlotAction;
-use crate::cluster::node::MYSELF;
+use crate::cluster::node::{MYSELF, NodeId};
 use crate::replication::Replication;
 use crate::replication::replicas::Replica;
 use crate::resp::CommandError;
@@ -46,8 +46,9 @@ pub fn begin(
         return None;
     }
     server.propagation.tell_replicas(request);
-    let offset = server.propagation.offset();
-    server.waiters.slot_changes.push(SlotChange { client, slot, action, offset, epoch: server.propagation.epoch() });
+    let (offset, epoch) = (server.propagation.offset(), server.propagation.epoch());
+    let owning_shard = server.cluster.as_deref().and_then(|cluster| owning_shard(cluster, slot));
+    server.waiters.slot_changes.push(SlotChange { client, slot, action, owning_shard, offset, epoch });
     server.replication.wants_ack = true;
     Some(Block::without_keys(timeout_ms, TimeoutReply::SlotUntold))
 }
@@ -132,7 +133,7 @@ pub fn wake(server: &mut Server) {
             server.waiters.slot_changes.push(change);
             continue;
         }
-        match apply(server, change.slot, change.action) {
+        match check_owner(server.cluster.as_deref(), &change).and_then(|()| apply(server, change.slot, change.action)) {
             Err(error) => {
                 abandoned.push(change.slot);
                 unblock_client(server, change.client, Some(&error.to_string()));
@@ -148,6 +149,20 @@ pub fn wake(server: &mut Server) {
         }
     }
     abandoned.into_iter().for_each(|slot| revoke(server, slot));
+}
+
+/// Refuses an assignment that would undo a migration which completed while the command waited.
+fn check_owner(cluster: Option<&Cluster>, change: &SlotChange) -> Result<(), CommandError> {
+    let (Some(cluster), SlotAction::Node(to), slot) = (cluster, change.action, change.slot) else { return Ok(()) };
+    let has_moved = owning_shard(cluster, slot).is_some_and(|shard| Some(shard) != change.owning_shard);
+    if has_moved && cluster.nodes().owner(slot) != Some(to) {
+        return Err(CommandError::err(format!("Slot {slot} moved to another shard while SETSLOT waited for replicas")));
+    }
+    Ok(())
+}
+
+fn owning_shard(cluster: &Cluster, slot: Slot) -> Option<NodeId> {
+    Some(cluster.nodes().get(cluster.nodes().owner(slot)?)?.shard_id)
 }
 
 /// Sends replicas the actual state of a slot, after a change that they have applied and this master has not.
