@@ -1,6 +1,6 @@
 //! The replica's side of the replication handshake, and the stream after it, on arbitrary bytes from a master.
 
-use russet::base::commit::ReplOffset;
+use russet_core::base::commit::ReplOffset;
 
 use russet_core::base::time::MonoTime;
 use russet_protocols::replication::master_link::{Greeting, Master, Phase, Step};

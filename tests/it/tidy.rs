@@ -208,6 +208,26 @@ fn each_crate_describes_itself_and_forbids_unsafe_code_if_it_has_none() {
     }
 }
 
+/// `fuzz_smoke` compiles the drivers with more dependencies than the fuzz package has.
+#[test]
+fn fuzz_drivers_name_only_crates_of_the_fuzz_package() {
+    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fuzz");
+    let manifest = fs::read_to_string(directory.join(".cargo-fuzz/Cargo.toml")).expect("a manifest");
+    let (own_crate, mut paths) = (regex::Regex::new(r"\b(russet\w*)::").expect("a pattern"), Vec::new());
+    files(&directory, "rs", &mut paths);
+    assert!(!paths.is_empty());
+    for path in paths {
+        for found in own_crate.captures_iter(&fs::read_to_string(&path).expect("a source")) {
+            let name = found[1].replace('_', "-");
+            assert!(
+                name == "russet-fuzz" || manifest.contains(&format!("\n{name} =")),
+                "{} uses {name}",
+                path.display()
+            );
+        }
+    }
+}
+
 /// Cargo would silently ignore them.
 #[test]
 fn a_crate_without_a_test_harness_has_no_unit_tests() {
