@@ -190,7 +190,7 @@ fn services_import_only_lower_services() {
 /// Lower the limit when the count falls.
 #[test]
 fn few_functions_can_change_the_whole_server() {
-    const LINES_MAX: usize = 398;
+    const LINES_MAX: usize = 350;
     let takes_server =
         |line: &&str| line.split("&mut Server").skip(1).any(|rest| !rest.starts_with(char::is_alphanumeric));
     let count: usize = sources().iter().map(|(_, text)| text.lines().filter(takes_server).count()).sum();

@@ -140,7 +140,7 @@ const LOAD: Command = Command {
         ..PART
     },
     handler: Handler::Server(|cx| {
-        let sha = compile(cx.server, cx.argv[2], Stay::ForNow)?;
+        let sha = compile(&mut cx.server.scripting, cx.server.memory.process_limit, cx.argv[2], Stay::ForNow)?;
         cx.reply.bulk(&sha.0);
         Ok(Outcome::Done)
     }),

@@ -117,7 +117,7 @@ impl Node {
         };
         let (id, Some(input)) = (client.id, client.unexecuted_input()) else { return };
         if let Some((Class::BlockingPop, _)) =
-            request_class::parse_first(&mut self.server, &mut self.scheduler.parser, index, &input)
+            request_class::parse_first(&self.server, &mut self.scheduler.parser, index, &input)
         {
             self.server.close_client(id, true);
         }

@@ -8,6 +8,7 @@ use crate::dispatch::{self, Dispatched, Flow, backpressure, deliver, memory, unb
 use crate::resp::parser::{ArgAt, RequestLimits, Status};
 use crate::resp::{Parser, ProtocolError};
 use crate::server::client::Partial;
+use crate::server::client::wake;
 use crate::server::context::BigArg;
 use crate::server::{ClientFlags, ClientIndex, Server};
 use crate::service::shutdown;
@@ -697,7 +698,9 @@ impl Node {
         let has_state = client.multi.is_some() || !client.watched.is_empty();
         if query > 0 && client.flags.has(ClientFlags::BLOCKED) {
             let id = client.id;
-            unblock::break_lease_deadlock(server, id);
+            if unblock::is_in_lease_deadlock(&server.clients, &mut server.keyspace, server.now.mono, id) {
+                wake::unblock_client(server, id, None);
+            }
         }
         self.keep_query_limit(index);
         let server = &mut self.server;

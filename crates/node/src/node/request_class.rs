@@ -33,7 +33,7 @@ impl Class {
 /// The class and the length of the request at the start of `bytes`. None if it is incomplete or malformed, or has a
 /// long argument.
 pub(super) fn parse_first(
-    server: &mut Server,
+    server: &Server,
     parser: &mut Parser,
     index: ClientIndex,
     bytes: &[u8],
@@ -61,8 +61,8 @@ pub(super) fn parse_first(
 }
 
 /// Is the client a sentinel? Any client can take such a name, so its user must also be allowed to fail the server over.
-pub(super) fn is_sentinel(server: &mut Server, index: ClientIndex) -> bool {
-    let Some(client) = server.clients.at(index).filter(|client| client.is_sentinel()) else { return false };
+pub(super) fn is_sentinel(server: &Server, index: ClientIndex) -> bool {
+    let Some(client) = server.clients.get_at(index).filter(|client| client.is_sentinel()) else { return false };
     !client.flags.has(ClientFlags::RESTRICTED)
         || [&b"slaveof"[..], b"replicaof"].into_iter().any(|name| {
             server.commands.lookup(name).is_some_and(|id| is_permitted(server, index, id, &[name, b"no", b"one"]))
@@ -92,7 +92,7 @@ fn classify(server: &Server, id: CommandId) -> Class {
     }
 }
 
-fn is_permitted(server: &mut Server, index: ClientIndex, id: CommandId, argv: &[&[u8]]) -> bool {
-    server.clients.at(index).is_some_and(|client| client.is_authenticated())
+fn is_permitted(server: &Server, index: ClientIndex, id: CommandId, argv: &[&[u8]]) -> bool {
+    server.clients.get_at(index).is_some_and(|client| client.is_authenticated())
         && permission::check(server, index, id, argv).is_ok()
 }

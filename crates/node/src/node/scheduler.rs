@@ -119,7 +119,7 @@ impl Node {
             && (users.is_throttled(user, now.mono) || users.waiting_count(user) > 0);
         (overload.is_scheduling || is_limited)
             && !client.flags.has(stopped().or(ClientFlags::PEER))
-            && !request_class::is_sentinel(&mut self.server, index)
+            && !request_class::is_sentinel(&self.server, index)
     }
 
     /// Executes the urgent requests at the start of a read, and queues the rest.
@@ -167,7 +167,7 @@ impl Node {
         let is_occasional = client.net_input_bytes <= HANDSHAKE_BYTES_MAX
             || self.server.now.mono.since(client.last_interaction) >= PROBE_IDLE_US;
         let is_limited = client.flags.has(ClientFlags::RATE_LIMITED);
-        let (class, length) = request_class::parse_first(&mut self.server, &mut self.scheduler.parser, index, bytes)?;
+        let (class, length) = request_class::parse_first(&self.server, &mut self.scheduler.parser, index, bytes)?;
         let is_urgent = match class {
             Class::Write | Class::BlockingPop => false,
             Class::Admin | Class::Monitoring if !is_limited => true,
@@ -181,8 +181,7 @@ impl Node {
     pub(super) fn lane_of(&mut self, index: ClientIndex, mut bytes: &[u8]) -> Option<Lane> {
         let mut lane = Lane::Reads;
         while !bytes.is_empty() {
-            let (class, length) =
-                request_class::parse_first(&mut self.server, &mut self.scheduler.parser, index, bytes)?;
+            let (class, length) = request_class::parse_first(&self.server, &mut self.scheduler.parser, index, bytes)?;
             if !class.is_discardable() {
                 lane = Lane::Ordered;
             }

@@ -85,7 +85,7 @@ fn adds_to_backlog(server: &Server, db: DbIndex, info: &CommandInfo, argv: &[&[u
     }
     // A captured key costs the snapshot nothing, but its growth may evict keys that are not captured yet.
     let may_evict = || {
-        script::admission_flags(server, info, argv).has(Flags::DENYOOM)
+        script::admission_flags(&server.scripting, info, argv).has(Flags::DENYOOM)
             && server.memory_budget().is_exhausted(Account::Snapshots)
     };
     memory.is_delayed_by(Account::Snapshots)

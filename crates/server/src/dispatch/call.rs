@@ -1,6 +1,5 @@
 //! Calling a command: freeze the time, run the handler, measure and count the call, gather its effects.
 
-use crate::base::commit::PropagationOffset;
 use crate::keyspace::{DbIndex, Keyspace};
 use crate::replication::Replication;
 use crate::resp::output::Mark;
@@ -9,9 +8,8 @@ use crate::server::client::blocking::Block;
 use crate::server::client::wake::{end_wait, offload, prepare, wait, write_timeout};
 use crate::server::client::{messages, tracking};
 use crate::server::context::BigArg;
-use crate::server::metrics::commandlog::{self, LogEntry, LogKind};
 use crate::server::metrics::hotkeys;
-use crate::server::metrics::slot_stats::{self, Usage};
+use crate::server::metrics::slot_stats;
 use crate::server::scripting::CallBefore;
 use crate::server::{
     ClientFlags, ClientId, ClientIndex, Clients, CommandId, DataContext, Handler, Outcome, Server, ServerContext,
@@ -19,6 +17,7 @@ use crate::server::{
 };
 use crate::spec::{CommandInfo, Flags};
 
+use super::statistics::{self, SlotCost, StatsContext};
 use super::unsynced::{Draft, Reveals, complete_reply};
 use super::{deliver, script, sliced, write_error};
 
@@ -205,7 +204,7 @@ fn record(server: &mut Server, index: ClientIndex, call: &Call<'_>, called: &mut
     if matches!(called, Called::Block(_) | Called::Again) {
         // A command that has to wait may have changed data already: XREADGROUP creates its consumer.
         if server.keyspace.dirty != dirty_before {
-            deliver::propagate(server, db, request, false);
+            deliver::propagate(&mut server.keyspace, &mut server.propagation, db, request, false);
         }
         // A timeout reveals that the keys were empty.
         return if matches!(called, Called::Block(_)) { Reveals::Reads } else { Reveals::Nothing };
@@ -214,11 +213,12 @@ fn record(server: &mut Server, index: ClientIndex, call: &Call<'_>, called: &mut
         deliver::tell_trackers(server, Some(client_id));
         tracking::note_command(server, index, id, request);
     }
-    count(server, index, id, argv, us, failed || refused, out_before);
+    statistics::count(&mut StatsContext::of(server), index, id, argv, us, failed || refused, out_before);
     if server.metrics.hotkeys.is_next() {
         note_hotkeys(server, index, id, request, mode, us, out_before);
     }
-    let counted = slot_stats::is_on(server).then(|| Effects {
+    let counted = slot_stats::is_on(server).then(|| SlotCost {
+        is_nested: matches!(mode, Mode::Script | Mode::Transaction),
         cpu_us: us,
         out_before,
         offset: server.propagation.offset(),
@@ -228,13 +228,14 @@ fn record(server: &mut Server, index: ClientIndex, call: &Call<'_>, called: &mut
         note_own_keys(&mut server.replication, &server.keyspace, db, &command.info, request);
     }
     if server.keyspace.dirty != dirty_before || server.propagation.enabled {
-        wrote |= deliver::propagate(server, db, request, server.keyspace.dirty != dirty_before && !failed);
+        let has_changed = server.keyspace.dirty != dirty_before && !failed;
+        wrote |= deliver::propagate(&mut server.keyspace, &mut server.propagation, db, request, has_changed);
         if wrote && let Some(client) = server.clients.at(index) {
             client.write_offset = server.propagation.offset();
         }
     }
     if let Some(before) = counted {
-        note_slots(server, index, id, request, mode, &before);
+        statistics::note_slots(&mut StatsContext::of(server), index, id, request, &before);
     }
     // EXEC is left out, because each of its commands holds back its own reply. A muted command that only reads has no
     // reply to hold back.
@@ -257,14 +258,6 @@ fn note_own_keys(replication: &mut Replication, keyspace: &Keyspace, db: DbIndex
     }
 }
 
-/// The state before the effects of a call were gathered.
-struct Effects {
-    cpu_us: u64,
-    out_before: usize,
-    offset: PropagationOffset,
-    selected: Option<DbIndex>,
-}
-
 /// Looks at what a call cost its keys. A script costs as much as its commands do.
 #[cold]
 fn note_hotkeys(
@@ -282,29 +275,6 @@ fn note_hotkeys(
     };
     let (db, reply_bytes) = (client.db, client.out.len().saturating_sub(out_before) as u64);
     hotkeys::note(server, id, db, argv, us, reply_bytes);
-}
-
-/// Counts a call for the slot of its keys.
-#[cold]
-fn note_slots(server: &mut Server, index: ClientIndex, id: CommandId, argv: &[&[u8]], mode: Mode, before: &Effects) {
-    let pinned = super::redirect::pinned_slot(server, index);
-    slot_stats::note_command(server.cluster.as_deref(), pinned, &mut server.metrics, &server.commands, id, argv);
-    let cpu_us = before.cpu_us;
-    if matches!(mode, Mode::Script | Mode::Transaction) {
-        return;
-    }
-    if server.commands.entry(id).info().name == "exec" {
-        let bytes_in = slot_stats::transaction_bytes(&server.clients, index) as u64;
-        server.metrics.slot_stats.transaction = Usage { cpu_us, bytes_in, bytes_out: 0 };
-        return;
-    }
-    let Some(client) = server.clients.at(index) else { return };
-    let (db, reply) = (client.db, client.out.len().saturating_sub(before.out_before) as u64);
-    let grown = server.propagation.offset() - before.offset;
-    let written = grown.saturating_sub(slot_stats::select_bytes(before.selected, db));
-    let replicas = server.replication.replicas.attached().count() as u64;
-    let bytes_in = server.metrics.slot_stats.inline_bytes.unwrap_or_else(|| slot_stats::request_bytes(argv)) as u64;
-    server.metrics.slot_stats.charge(Usage { cpu_us, bytes_in, bytes_out: reply + written * replicas });
 }
 
 /// Runs the script that a handler asked for. If the script cannot begin, `result` becomes the error.
@@ -358,8 +328,16 @@ pub(super) fn end_script(server: &mut Server, index: ClientIndex, before: &CallB
     let has_changed = server.propagation.offset() != before.offset || server.keyspace.events.has_vanished();
     let draft = Draft { position: before.position, mark: (!muted).then_some(mark), has_changed };
     complete_reply(server, index, draft, |server, refused| {
-        count(server, index, before.id, &argv, us, failed || refused, before.out_bytes);
-        deliver::propagate(server, before.db, &argv, false);
+        statistics::count(
+            &mut StatsContext::of(server),
+            index,
+            before.id,
+            &argv,
+            us,
+            failed || refused,
+            before.out_bytes,
+        );
+        deliver::propagate(&mut server.keyspace, &mut server.propagation, before.db, &argv, false);
         if server.propagation.offset() == before.offset {
             return if muted { Reveals::Nothing } else { Reveals::Reads };
         }
@@ -509,81 +487,4 @@ fn continue_with_server(
         client.out.append(&mut messages);
     }
     result
-}
-
-#[inline(always)]
-fn count(
-    server: &mut Server,
-    index: ClientIndex,
-    id: CommandId,
-    argv: &[&[u8]],
-    us: u64,
-    failed: bool,
-    out_before: usize,
-) {
-    server.stats.total_commands_processed += 1;
-    if let Some(client) = server.clients.at(index) {
-        client.commands_processed += 1;
-    }
-    server.stats.eventloop_duration_cmd_sum_us += us;
-    let tracking = server.config.latency_tracking;
-    let entry = server.commands.entry_mut(id);
-    let info = entry.info();
-    entry.stats.calls += 1;
-    entry.stats.usec += us;
-    if failed {
-        entry.stats.failed_calls += 1;
-    }
-    if tracking {
-        entry.stats.histogram.get_or_insert_default().record(us * 1000);
-    }
-    let config = &server.config;
-    if config.latency_monitor_threshold > 0 {
-        let event = if info.flags.has(Flags::FAST) { "fast-command" } else { "command" };
-        let threshold = config.latency_monitor_threshold as u64;
-        server.metrics.latency.add_if_slow(event, us / 1000, threshold, server.now.unix().seconds());
-    }
-    if info.flags.has(Flags::SKIP_SLOWLOG) {
-        return;
-    }
-    let config = &server.config;
-    let is_slow = config.slowlog_log_slower_than >= 0 && us >= config.slowlog_log_slower_than as u64;
-    let Some(client) = server.clients.at(index) else { return };
-    let reply_bytes = client.out.len().saturating_sub(out_before);
-    let is_large =
-        config.commandlog_reply_larger_than >= 0 && reply_bytes as u64 >= config.commandlog_reply_larger_than as u64;
-    let request_bytes: usize =
-        if config.commandlog_request_larger_than >= 0 { argv.iter().map(|arg| arg.len()).sum() } else { 0 };
-    let is_long = config.commandlog_request_larger_than >= 0
-        && request_bytes as u64 >= config.commandlog_request_larger_than as u64;
-    if is_slow || is_large || is_long {
-        log_command(server, index, argv, [us, request_bytes as u64, reply_bytes as u64].map(Some));
-    }
-}
-
-/// Adds a command to each log whose threshold it reaches: by its duration, request bytes and reply bytes.
-#[cold]
-pub(super) fn log_command(server: &mut Server, index: ClientIndex, argv: &[&[u8]], values: [Option<u64>; 3]) {
-    let Some(client) = server.clients.at(index) else { return };
-    let (addr, name) = (client.addr.clone(), client.name.clone());
-    let time = server.now.unix().seconds();
-    let config = &server.config;
-    let kinds = [
-        (LogKind::Slow, config.slowlog_log_slower_than, config.slowlog_max_len),
-        (LogKind::LargeRequest, config.commandlog_request_larger_than, config.commandlog_large_request_max_len),
-        (LogKind::LargeReply, config.commandlog_reply_larger_than, config.commandlog_large_reply_max_len),
-    ];
-    let args_max = config.slowlog_entry_max_argc.max(1) as usize;
-    let arg_bytes_max = usize::try_from(config.slowlog_entry_max_string_len).unwrap_or(0);
-    for ((kind, threshold, len_max), value) in kinds.into_iter().zip(values) {
-        let Some(value) = value else { continue };
-        server.metrics.commandlog.of(kind).add_if_over(threshold, len_max.max(0) as usize, value, || LogEntry {
-            id: 0,
-            time,
-            value,
-            argv: commandlog::abridged(argv, args_max, arg_bytes_max),
-            client_addr: addr.clone(),
-            client_name: name.clone(),
-        });
-    }
 }

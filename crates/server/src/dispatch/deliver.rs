@@ -261,10 +261,16 @@ pub(super) fn feed_monitors(server: &mut Server, index: ClientIndex, argv: &[&[u
 
 /// Gathers the effect of a command for propagation: the commands that its handler chose, or the request itself if it
 /// changed data. Returns whether anything was gathered.
-pub(crate) fn propagate(server: &mut Server, db: DbIndex, argv: &[&[u8]], changed: bool) -> bool {
-    let before = server.propagation.offset();
+pub(crate) fn propagate(
+    keyspace: &mut Keyspace,
+    propagation: &mut Propagation,
+    db: DbIndex,
+    argv: &[&[u8]],
+    changed: bool,
+) -> bool {
+    let before = propagation.offset();
     // An expired key that the command found was deleted before the command did anything.
-    propagate_vanished(&mut server.keyspace, &mut server.propagation);
-    server.propagation.settle(db, argv, changed);
-    server.propagation.offset() != before
+    propagate_vanished(keyspace, propagation);
+    propagation.settle(db, argv, changed);
+    propagation.offset() != before
 }

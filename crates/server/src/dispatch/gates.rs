@@ -11,6 +11,7 @@ use crate::server::client::tracking;
 use crate::server::{Action, Client, ClientFlags, ClientIndex, Clients, CommandId, CommandTable, Server, permission};
 use crate::spec::{CommandInfo, Flags};
 
+use super::redirect::RedirectContext;
 use super::{
     backpressure, deliver, memory, migration_gates, proxy, proxy_link, redirect, script, sync_replication_gate,
 };
@@ -51,16 +52,20 @@ pub(super) fn check(
         return check_each(server, index, id, argv);
     }
     debug_assert!(!server.must_limit_writes(), "the fast path skips no gate that applies");
-    if server.cluster.is_some() { check_slots(server, index, id, argv) } else { Verdict::Pass }
+    if server.cluster.is_some() {
+        check_slots(&mut RedirectContext::of(server), index, id, argv)
+    } else {
+        Verdict::Pass
+    }
 }
 
 /// Does this node serve the slots of the request's keys?
-#[inline]
-fn check_slots(server: &mut Server, index: ClientIndex, id: CommandId, argv: &[&[u8]]) -> Verdict {
-    if redirect::is_served_at_sight(server, index, id, argv) {
+#[inline(always)]
+fn check_slots(cx: &mut RedirectContext<'_>, index: ClientIndex, id: CommandId, argv: &[&[u8]]) -> Verdict {
+    if redirect::is_served_at_sight(cx, index, id, argv) {
         return Verdict::Pass;
     }
-    redirect::check(server, index, id, argv).map_or(Verdict::Pass, Verdict::Redirect)
+    redirect::check(cx, index, id, argv).map_or(Verdict::Pass, Verdict::Redirect)
 }
 
 /// A fast check for the usual case, in which no gate can refuse the request. It covers all gates except the slots of a
@@ -154,14 +159,17 @@ pub(super) fn check_state(server: &mut Server, index: ClientIndex, id: CommandId
     if server.cluster.is_some() {
         redirect::end_asking(&mut server.clients, index);
         let verdict = match in_multi {
-            true => redirect::check(server, index, id, argv).map_or(Verdict::Pass, Verdict::Redirect),
-            false => check_slots(server, index, id, argv),
+            true => redirect::check(&mut RedirectContext::of(server), index, id, argv)
+                .map_or(Verdict::Pass, Verdict::Redirect),
+            false => check_slots(&mut RedirectContext::of(server), index, id, argv),
         };
         redirect::follow_asking(&mut server.clients, index, info);
         match &verdict {
             // These redirections reveal that a key is missing.
-            Verdict::Redirect(refusal) if refusal.depends_on_keys() => {
-                return sync_replication_gate::check_redirect(server, index, id, argv).unwrap_or(verdict);
+            Verdict::Redirect(refusal)
+                if refusal.depends_on_keys() && sync_replication_gate::redirect_must_wait(server, index, id, argv) =>
+            {
+                return server.sync_replication.as_deref_mut().map_or(verdict, sync_replication_gate::delay);
             }
             Verdict::Redirect(_) => return verdict,
             _ => {}
@@ -230,14 +238,25 @@ pub(super) fn check_state(server: &mut Server, index: ClientIndex, id: CommandId
         }
         return Verdict::Postpone;
     }
-    if let Some(verdict) = sync_replication_gate::check(server, index, id, argv) {
-        return verdict;
+    if sync_replication_gate::must_wait(server, index, id, argv)
+        && let Some(sync) = &mut server.sync_replication
+    {
+        return sync_replication_gate::delay(sync);
     }
-    if server.migrations.in_flight.has_any() && migration_gates::wants_moving_key(server, index, id, argv) {
+    if server.migrations.in_flight.has_any()
+        && let Some(keys) = migration_gates::awaited_keys(server, index, id, argv)
+    {
+        server.migrations.is_resting |= keys == migration_gates::MovingKeys::All;
+        server.migrations.holds_clients = true;
         return Verdict::Postpone;
     }
-    if !server.migrations.repairs.is_empty() && migration_gates::awaits_repair(server, index, id, argv) {
-        return Verdict::Postpone;
+    if !server.migrations.repairs.is_empty() {
+        if let Some(slot) = migration_gates::restored_slot(server, index, info, argv) {
+            server.migrations.repairs.entry(slot).and_modify(|active_at| *active_at = server.now.mono);
+        }
+        if migration_gates::awaits_repair(server, index, id, argv) {
+            return Verdict::Postpone;
+        }
     }
     if !server.search.holds.is_empty()
         && !in_multi
@@ -246,6 +265,7 @@ pub(super) fn check_state(server: &mut Server, index: ClientIndex, id: CommandId
         return Verdict::Postpone;
     }
     if server.slot_moves.is_handing_over() && migration_gates::must_wait(server, index, id, argv) {
+        server.slot_moves.holds_clients = true;
         return Verdict::Postpone;
     }
     if server.memory.delays_writers() && backpressure::delays_write(server, index, id, argv) {
@@ -409,9 +429,9 @@ fn not_in_transaction(info: &CommandInfo, in_multi: bool) -> Option<CommandError
 fn is_of_kind(server: &Server, index: ClientIndex, id: CommandId, argv: &[&[u8]], kind: Flags) -> bool {
     let info = server.commands.entry(id).info();
     if info.name != "exec" {
-        return script::admission_flags(server, info, argv).has(kind);
+        return script::admission_flags(&server.scripting, info, argv).has(kind);
     }
-    any_queued(server, index, |server, info, argv| script::admission_flags(server, info, argv).has(kind))
+    any_queued(server, index, |server, info, argv| script::admission_flags(&server.scripting, info, argv).has(kind))
 }
 
 /// Does the command lack `flag`? For EXEC: does any of the queued commands lack it?

@@ -1,18 +1,25 @@
 //! The gates that postpone or refuse a request while keys or slots migrate.
 
+use crate::base::slot::Slot;
 use crate::server::search::Search;
 use crate::server::{ClientFlags, ClientIndex, CommandId, CommandTable, Server};
 use crate::spec::{CommandInfo, Flags};
 
 use super::gates;
 
-/// Must this request wait, because it may change a key that is in flight? Scripts may change any key, and so may writes without
-/// keys, like FLUSHALL.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum MovingKeys {
+    /// The keys that the request names.
+    Named,
+    /// Scripts may change any key, and so may writes without keys, like FLUSHALL.
+    All,
+}
+
+/// The keys in flight for which this request must wait, because it may change them.
 #[cold]
-pub(super) fn wants_moving_key(server: &mut Server, index: ClientIndex, id: CommandId, argv: &[&[u8]]) -> bool {
+pub(super) fn awaited_keys(server: &Server, index: ClientIndex, id: CommandId, argv: &[&[u8]]) -> Option<MovingKeys> {
     let info = server.commands.entry(id).info();
-    let in_multi = server.clients.at(index).is_some_and(|client| client.flags.has(ClientFlags::MULTI));
-    // Scripts and writes without keys wait until no key is in flight, other writes only for their own keys.
+    let in_multi = server.clients.get_at(index).is_some_and(|client| client.flags.has(ClientFlags::MULTI));
     let wants_all = |server: &Server, info: &CommandInfo, argv: &[&[u8]]| {
         if info.flags.has(Flags::SCRIPT_RUNNER) {
             return gates::leaves_something(server, info, argv);
@@ -24,24 +31,21 @@ pub(super) fn wants_moving_key(server: &mut Server, index: ClientIndex, id: Comm
         let is_moving = |&(at, _): &(usize, _)| argv.get(at).is_some_and(|key| server.migrations.in_flight.has(key));
         info.flags.has(Flags::WRITE) && keys.iter().any(is_moving)
     };
-    let (needs_rest, must_wait) = match (info.name, in_multi) {
+    let (needs_all, needs_one) = match (info.name, in_multi) {
         ("exec", _) => (gates::any_queued(server, index, wants_all), gates::any_queued(server, index, wants_one)),
         (_, true) => (false, false),
         _ => (wants_all(server, info, argv), wants_one(server, info, argv)),
     };
-    server.migrations.is_resting |= needs_rest;
-    let must_wait = needs_rest || must_wait;
-    server.migrations.holds_clients |= must_wait;
-    must_wait
+    if needs_all { Some(MovingKeys::All) } else { needs_one.then_some(MovingKeys::Named) }
 }
 
 /// Must this request wait, because it may write to a slot that is being handed over? Scripts without keys may write anywhere, and so
 /// may writes without keys, like FLUSHALL.
 #[cold]
-pub(super) fn must_wait(server: &mut Server, index: ClientIndex, id: CommandId, argv: &[&[u8]]) -> bool {
+pub(super) fn must_wait(server: &Server, index: ClientIndex, id: CommandId, argv: &[&[u8]]) -> bool {
     let info = server.commands.entry(id).info();
-    let in_multi = server.clients.at(index).is_some_and(|client| client.flags.has(ClientFlags::MULTI));
-    let db = server.clients.at(index).map(|client| client.db).unwrap_or_default();
+    let in_multi = server.clients.get_at(index).is_some_and(|client| client.flags.has(ClientFlags::MULTI));
+    let db = server.clients.get_at(index).map(|client| client.db).unwrap_or_default();
     let writes_there = |server: &Server, info: &CommandInfo, argv: &[&[u8]]| {
         if !gates::leaves_something(server, info, argv) || matches!(info.name, "publish" | "spublish") {
             return false;
@@ -52,20 +56,18 @@ pub(super) fn must_wait(server: &mut Server, index: ClientIndex, id: CommandId, 
         keys.is_empty()
             || keys.iter().filter_map(|(at, _)| argv.get(*at)).map(|key| server.keyspace.slot_in(db, key)).any(is_held)
     };
-    let must_wait = match (info.name, in_multi) {
+    match (info.name, in_multi) {
         ("exec", _) => gates::any_queued(server, index, writes_there),
         (_, true) => false,
         _ => writes_there(server, info, argv),
-    };
-    server.slot_moves.holds_clients |= must_wait;
-    must_wait
+    }
 }
 
-/// Must this request wait, because one of its keys is missing in a slot that is being repaired? Notes the keys that arrive.
+/// Must this request wait, because one of its keys is missing in a slot that is being repaired?
 #[cold]
-pub(super) fn awaits_repair(server: &mut Server, index: ClientIndex, id: CommandId, argv: &[&[u8]]) -> bool {
+pub(super) fn awaits_repair(server: &Server, index: ClientIndex, id: CommandId, argv: &[&[u8]]) -> bool {
     let info = server.commands.entry(id).info();
-    let Some((db, flags)) = server.clients.at(index).map(|client| (client.db, client.flags)) else { return false };
+    let Some((db, flags)) = server.clients.get_at(index).map(|client| (client.db, client.flags)) else { return false };
     let lacks_key = |server: &Server, info: &CommandInfo, argv: &[&[u8]]| {
         let keys = info.find_keys(argv).unwrap_or_default();
         keys.iter().filter_map(|(at, _)| argv.get(*at)).any(|key| {
@@ -73,20 +75,18 @@ pub(super) fn awaits_repair(server: &mut Server, index: ClientIndex, id: Command
                 && server.keyspace.inspect(db, key).is_none()
         })
     };
-    match (info.name, argv) {
+    match info.name {
         _ if server.is_replica() => false,
-        ("migrate", _) => false,
-        ("restore-asking", [_, key, ..]) => {
-            server
-                .migrations
-                .repairs
-                .entry(server.keyspace.slot_in(db, key))
-                .and_modify(|active_at| *active_at = server.now.mono);
-            false
-        }
-        ("exec", _) => gates::any_queued(server, index, lacks_key),
+        "migrate" | "restore-asking" => false,
+        "exec" => gates::any_queued(server, index, lacks_key),
         _ => !flags.has(ClientFlags::MULTI) && lacks_key(server, info, argv),
     }
+}
+
+/// The slot of the key that another master migrates here with this request.
+pub(super) fn restored_slot(server: &Server, index: ClientIndex, info: &CommandInfo, argv: &[&[u8]]) -> Option<Slot> {
+    let key = argv.get(1).filter(|_| info.name == "restore-asking" && !server.is_replica())?;
+    Some(server.keyspace.slot_in(server.clients.get_at(index)?.db, key))
 }
 
 /// Must this request wait, because it would move keys or a slot away from a query that has already restarted for that reason?

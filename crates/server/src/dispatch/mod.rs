@@ -14,6 +14,7 @@ pub mod redirect;
 pub mod script;
 pub mod script_libraries;
 pub mod sliced;
+mod statistics;
 mod sync_replication_gate;
 pub mod transaction;
 pub mod unblock;
@@ -123,7 +124,11 @@ fn refuse(server: &mut Server, index: ClientIndex, id: Option<CommandId>, argv: 
         return Dispatched::Done(Flow::Postpone);
     }
     if let Some(id) = id {
-        proxy_link::mark_refusal(server, index, id, argv, &why);
+        if let Some((slot, link)) =
+            proxy_link::retried_slot(server, index, id, argv, &why).zip(server.clients.at(index))
+        {
+            proxy_link::mark_refusal(&mut server.proxy, server.cluster.as_deref(), link, slot, &why);
+        }
     }
     match (why, id) {
         (Verdict::Redirect(refusal), Some(id)) => redirect::answer(server, index, id, &refusal),

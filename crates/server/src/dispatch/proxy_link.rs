@@ -3,8 +3,9 @@
 use super::gates::Verdict;
 use super::redirect::Refusal;
 use crate::base::slot::Slot;
+use crate::cluster::Cluster;
 use crate::resp::CommandError;
-use crate::server::proxy::{self, Condition, REFUSAL_MARKER};
+use crate::server::proxy::{self, Condition, Proxy, REFUSAL_MARKER};
 use crate::server::table::CommandEntry;
 use crate::server::{Client, ClientFlags, ClientIndex, CommandId, Server};
 use crate::spec::{Flags, Group};
@@ -45,15 +46,30 @@ pub(super) fn check(server: &Server, index: ClientIndex, id: CommandId, argv: &[
     (!holds || guard.fenced.contains(&slot)).then(|| CommandError::coded("TRYAGAIN The slot is changing its master"))
 }
 
-/// If a link's request is refused and may be retried, fences its slot and writes the marker that precedes the error.
-pub(super) fn mark_refusal(server: &mut Server, index: ClientIndex, id: CommandId, argv: &[&[u8]], verdict: &Verdict) {
+/// The slot of a refused request that a proxy link may retry.
+pub(super) fn retried_slot(
+    server: &Server,
+    index: ClientIndex,
+    id: CommandId,
+    argv: &[&[u8]],
+    verdict: &Verdict,
+) -> Option<Slot> {
     let link = server.clients.get_at(index).filter(|client| client.flags.has(ClientFlags::PROXY_LINK));
-    let slot = link.filter(|_| is_retryable(verdict)).and_then(|client| slot_of(server, client, id, argv));
-    let (Some(slot), Some(client)) = (slot, server.clients.at(index)) else { return };
-    let is_new = server.proxy.guards.entry(client.id).or_default().fenced.insert(slot);
+    slot_of(server, link.filter(|_| is_retryable(verdict))?, id, argv)
+}
+
+/// If a link's request is refused and may be retried, fences its slot and writes the marker that precedes the error.
+pub(super) fn mark_refusal(
+    proxy: &mut Proxy,
+    cluster: Option<&Cluster>,
+    client: &mut Client,
+    slot: Slot,
+    verdict: &Verdict,
+) {
+    let is_new = proxy.guards.entry(client.id).or_default().fenced.insert(slot);
     client.flags = client.flags.or(ClientFlags::PROXY_GUARDED);
     let is_ask = matches!(verdict, Verdict::Redirect(Refusal::Ask(..)));
-    let importer = server.cluster.as_ref().filter(|_| is_ask).and_then(|cluster| cluster.migrating_to(slot));
+    let importer = cluster.filter(|_| is_ask).and_then(|cluster| cluster.migrating_to(slot));
     let importer = importer.map_or("", |node| node.id.as_str());
     let line = format!("{}{slot} {} {importer}\r\n", char::from(REFUSAL_MARKER), u8::from(is_new));
     client.out.tail().extend_from_slice(line.as_bytes());

@@ -11,10 +11,28 @@ use crate::keyspace::Keyspace;
 use crate::resp::CommandError;
 use crate::server::client::QueuedCommand;
 use crate::server::client::wake::unblock_client;
-use crate::server::{Client, ClientFlags, ClientId, ClientIndex, Clients, CommandId, KeyPlace, Server};
+use crate::server::scripting::Scripting;
+use crate::server::{Client, ClientFlags, ClientId, ClientIndex, Clients, CommandId, CommandTable, KeyPlace, Server};
 use crate::spec::{CommandInfo, Flags, KeyFlags};
 
 use super::{find_command, script};
+
+/// The state that decides which node serves a request. A lookup may delete an expired key; nothing else changes.
+pub(super) struct RedirectContext<'a> {
+    keyspace: &'a mut Keyspace,
+    clients: &'a Clients,
+    cluster: Option<&'a Cluster>,
+    commands: &'a CommandTable,
+    scripting: &'a Scripting,
+}
+
+impl RedirectContext<'_> {
+    #[inline(always)]
+    pub(super) fn of(server: &mut Server) -> RedirectContext<'_> {
+        let Server { keyspace, clients, cluster, commands, scripting, .. } = server;
+        RedirectContext { keyspace, clients, cluster: cluster.as_deref(), commands, scripting }
+    }
+}
 
 /// Why this node does not serve a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -86,8 +104,8 @@ struct Wish<'a> {
 }
 
 impl<'a> Wish<'a> {
-    fn new(server: &Server, index: ClientIndex) -> Wish<'a> {
-        Wish { pinned_slot: pinned_slot(server, index), ..Wish::default() }
+    fn new(cx: &RedirectContext<'_>, index: ClientIndex) -> Wish<'a> {
+        Wish { pinned_slot: pinned_slot(cx.keyspace, cx.clients, index), ..Wish::default() }
     }
 
     fn add_slot(&mut self, slot: Slot) {
@@ -120,88 +138,81 @@ impl<'a> Wish<'a> {
 
 /// The slot of the client's database, if that is pinned.
 #[inline]
-pub(crate) fn pinned_slot(server: &Server, index: ClientIndex) -> Option<Slot> {
-    if server.keyspace.pinned_databases().is_empty() {
+pub(crate) fn pinned_slot(keyspace: &Keyspace, clients: &Clients, index: ClientIndex) -> Option<Slot> {
+    if keyspace.pinned_databases().is_empty() {
         return None;
     }
     std::hint::cold_path();
-    server.keyspace.pinned_slot(server.clients.get_at(index)?.db)
+    keyspace.pinned_slot(clients.get_at(index)?.db)
 }
 
 /// Is this a SELECT that enters or leaves a pinned database?
-fn selects_other_slot(server: &Server, index: ClientIndex, info: &CommandInfo, argv: &[&[u8]]) -> bool {
+fn selects_other_slot(cx: &RedirectContext<'_>, index: ClientIndex, info: &CommandInfo, argv: &[&[u8]]) -> bool {
     let ("select", [_, number]) = (info.name, argv) else { return false };
-    let target = parse_i64(number).and_then(|number| server.keyspace.index_of(number));
-    target.is_some_and(|db| server.keyspace.pinned_slot(db) != pinned_slot(server, index))
+    let target = parse_i64(number).and_then(|number| cx.keyspace.index_of(number));
+    target.is_some_and(|db| cx.keyspace.pinned_slot(db) != pinned_slot(cx.keyspace, cx.clients, index))
 }
 
 /// A fast check for the usual cases. True if the request has no keys, or a single key whose slot this node serves.
-#[inline]
-pub(super) fn is_served_at_sight(server: &mut Server, index: ClientIndex, id: CommandId, argv: &[&[u8]]) -> bool {
-    let entry = server.commands.entry(id);
-    match (entry.key_place, &server.cluster, argv) {
-        (KeyPlace::First, Some(cluster), [_, key, ..]) if pinned_slot(server, index).is_none() => {
-            let slot = server.keyspace.slot_of(key);
-            let reads = |client: &mut Client| client.flags.has(ClientFlags::READONLY);
+#[inline(always)]
+pub(super) fn is_served_at_sight(
+    cx: &mut RedirectContext<'_>,
+    index: ClientIndex,
+    id: CommandId,
+    argv: &[&[u8]],
+) -> bool {
+    let entry = cx.commands.entry(id);
+    match (entry.key_place, cx.cluster, argv) {
+        (KeyPlace::First, Some(cluster), [_, key, ..]) if pinned_slot(cx.keyspace, cx.clients, index).is_none() => {
+            let slot = cx.keyspace.slot_of(key);
+            let reads = |client: &Client| client.flags.has(ClientFlags::READONLY);
             cluster.serves(slot)
                 || cluster.serves_reads(slot)
                     && entry.info().flags.has(Flags::READONLY)
-                    && server.clients.at(index).is_some_and(reads)
+                    && cx.clients.get_at(index).is_some_and(reads)
         }
         (key_place, ..) => key_place == KeyPlace::Nowhere,
     }
 }
 
 /// Checks a request of the client at `index`. None if this node serves it.
-pub(super) fn check(server: &mut Server, index: ClientIndex, id: CommandId, argv: &[&[u8]]) -> Option<Refusal> {
-    server.cluster.as_ref()?;
-    let info = server.commands.entry(id).info();
+pub(super) fn check(
+    cx: &mut RedirectContext<'_>,
+    index: ClientIndex,
+    id: CommandId,
+    argv: &[&[u8]],
+) -> Option<Refusal> {
+    cx.cluster?;
+    let info = cx.commands.entry(id).info();
     if info.name == "exec" {
-        let multi = server.clients.at(index)?.multi.take()?;
-        let refusal = check_queued(server, index, &multi.queue);
-        server.clients.at(index)?.multi = Some(multi);
-        return refusal;
+        return check_queued(cx, index, &cx.clients.get_at(index)?.multi.as_ref()?.queue);
     }
-    if selects_other_slot(server, index, info, argv) && server.clients.at(index)?.flags.has(ClientFlags::MULTI) {
+    if selects_other_slot(cx, index, info, argv) && cx.clients.get_at(index)?.flags.has(ClientFlags::MULTI) {
         return Some(Refusal::PinnedSelect);
     }
-    let mut wish = Wish::new(server, index);
-    wish.add(info, script::admission_flags(server, info, argv), argv);
-    decide(
-        &mut server.clients,
-        &mut server.keyspace,
-        server.cluster.as_deref(),
-        index,
-        &wish,
-        info.flags.has(Flags::ASKING),
-    )
+    let mut wish = Wish::new(cx, index);
+    wish.add(info, script::admission_flags(cx.scripting, info, argv), argv);
+    decide(cx, index, &wish, info.flags.has(Flags::ASKING))
 }
 
-fn check_queued(server: &mut Server, index: ClientIndex, queue: &[QueuedCommand]) -> Option<Refusal> {
-    let mut wish = Wish::new(server, index);
+fn check_queued(cx: &mut RedirectContext<'_>, index: ClientIndex, queue: &[QueuedCommand]) -> Option<Refusal> {
+    let mut wish = Wish::new(cx, index);
     for queued in queue {
         let argv: Vec<&[u8]> = queued.argv.iter().map(Vec::as_slice).collect();
-        let info = server.commands.entry(queued.id).info();
-        wish.add(info, script::admission_flags(server, info, &argv), &argv);
+        let info = cx.commands.entry(queued.id).info();
+        wish.add(info, script::admission_flags(cx.scripting, info, &argv), &argv);
     }
-    decide(&mut server.clients, &mut server.keyspace, server.cluster.as_deref(), index, &wish, false)
+    decide(cx, index, &wish, false)
 }
 
-fn decide(
-    clients: &mut Clients,
-    keyspace: &mut Keyspace,
-    cluster: Option<&Cluster>,
-    index: ClientIndex,
-    wish: &Wish<'_>,
-    is_asking: bool,
-) -> Option<Refusal> {
+fn decide(cx: &mut RedirectContext<'_>, index: ClientIndex, wish: &Wish<'_>, is_asking: bool) -> Option<Refusal> {
     let slot = wish.slot?;
     if wish.is_cross_slot {
         return Some(Refusal::CrossSlot);
     }
-    let client = clients.get_at(index)?;
+    let client = cx.clients.get_at(index)?;
     let (flags, db) = (client.flags, client.db);
-    let cluster = cluster?;
+    let cluster = cx.cluster?;
     let Some(owner_key) = cluster.nodes().owner(slot) else { return Some(Refusal::Unserved) };
     let owner = cluster.nodes().get(owner_key)?;
     if !cluster.is_ok() {
@@ -222,14 +233,14 @@ fn decide(
     if wish.is_migrate && (leaves_to.is_some() || comes_from.is_some()) {
         return None;
     }
-    let mut count_missing = || wish.keys.iter().filter(|key| !keyspace.db(db).exists(key)).count();
+    let mut count_missing = || wish.keys.iter().filter(|key| !cx.keyspace.db(db).exists(key)).count();
     let reads_here = wish.is_of_channels || flags.has(ClientFlags::READONLY) && !wish.writes;
     let is_here = owner_key == MYSELF || reads_here && cluster.nodes().myself().master == Some(owner_key);
     if let Some(target) = leaves_to.filter(|_| is_here) {
         return match count_missing() {
             0 => (wish.writes && cluster.is_in_doubt(slot)).then_some(Refusal::InDoubt),
             missing if missing < wish.keys.len() => Some(Refusal::TryAgain),
-            _ => Some(Refusal::Ask(slot, shown_endpoint(cluster, target, clients.at(index)?))),
+            _ => Some(Refusal::Ask(slot, shown_endpoint(cluster, target, client))),
         };
     }
     // A client that was sent to the target may arrive after its demotion.
@@ -241,7 +252,7 @@ fn decide(
     if is_here {
         return None;
     }
-    Some(Refusal::Moved(slot, shown_endpoint(cluster, owner, clients.at(index)?)))
+    Some(Refusal::Moved(slot, shown_endpoint(cluster, owner, client)))
 }
 
 /// A node's address as redirections show it. If the host is empty, the client uses the host that it has asked.
@@ -276,20 +287,20 @@ pub(super) fn end_asking(clients: &mut Clients, index: ClientIndex) {
 /// # Errors
 /// The error for the script.
 pub(super) fn check_call(
-    server: &mut Server,
+    cx: &mut RedirectContext<'_>,
     index: ClientIndex,
     id: CommandId,
     argv: &[&[u8]],
     only_slot: Option<Slot>,
 ) -> Result<Option<Slot>, CommandError> {
-    let info = server.commands.entry(id).info();
-    if selects_other_slot(server, index, info, argv) {
+    let info = cx.commands.entry(id).info();
+    if selects_other_slot(cx, index, info, argv) {
         return Err(Refusal::PinnedSelect.error());
     }
-    let mut wish = Wish::new(server, index);
+    let mut wish = Wish::new(cx, index);
     wish.add(info, info.flags, argv);
     let refuse = |text: &'static str| Err(CommandError::err(text));
-    match decide(&mut server.clients, &mut server.keyspace, server.cluster.as_deref(), index, &wish, false) {
+    match decide(cx, index, &wish, false) {
         None if only_slot.is_some_and(|only| wish.slot.is_some_and(|slot| slot != only)) => {}
         None => return Ok(wish.slot),
         Some(Refusal::CrossSlot) => {}
@@ -319,7 +330,7 @@ pub fn redirect_blocked(server: &mut Server) {
             continue;
         };
         // While a slot is moving, its clients go on waiting: their key may still be created here.
-        let refusal = match check(server, index, command, &argv) {
+        let refusal = match check(&mut RedirectContext::of(server), index, command, &argv) {
             None | Some(Refusal::Ask(..) | Refusal::TryAgain | Refusal::InDoubt) => continue,
             Some(Refusal::Unserved) if server.cluster.as_ref().is_some_and(|cluster| !cluster.is_ok()) => {
                 Refusal::Down { serves_reads: false }
@@ -337,7 +348,7 @@ pub(super) fn redirect_lease_waiter(server: &mut Server, id: ClientId) -> bool {
     let Some(request) = client.blocked.as_ref().map(|blocked| blocked.argv.clone()) else { return false };
     let Some((index, command)) = server.clients.index_of(id).zip(client.last_command) else { return false };
     let argv: Vec<&[u8]> = request.iter().map(Vec::as_slice).collect();
-    let refusal = check(server, index, command, &argv);
+    let refusal = check(&mut RedirectContext::of(server), index, command, &argv);
     refusal.is_some_and(|refusal| unblock_client(server, id, Some(&refusal.error().to_string())))
 }
 

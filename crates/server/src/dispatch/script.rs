@@ -243,25 +243,25 @@ fn finish(server: &mut Server, index: ClientIndex, running: Running, end: End) -
 
 /// Does the script of this request declare that it only reads?
 pub(super) fn only_reads(server: &Server, command: &str, argv: &[&[u8]]) -> bool {
-    declared_flags(server, command, argv).is_some_and(|flags| flags.has(ScriptFlags::NO_WRITES))
+    declared_flags(&server.scripting, command, argv).is_some_and(|flags| flags.has(ScriptFlags::NO_WRITES))
 }
 
 /// The flags that the script of this request declares.
-fn declared_flags(server: &Server, command: &str, argv: &[&[u8]]) -> Option<ScriptFlags> {
+fn declared_flags(scripting: &Scripting, command: &str, argv: &[&[u8]]) -> Option<ScriptFlags> {
     let named = argv.get(1)?;
     match command {
         "eval" | "eval_ro" => Shebang::of_script(named).ok()?.flags,
-        "evalsha" | "evalsha_ro" => server.scripting.scripts.get(&Sha::parse(named)?)?.shebang.flags,
-        _ => Some(server.scripting.libraries.function(named)?.flags),
+        "evalsha" | "evalsha_ro" => scripting.scripts.get(&Sha::parse(named)?)?.shebang.flags,
+        _ => Some(scripting.libraries.function(named)?.flags),
     }
 }
 
 /// The flags by which a request is checked: those of its command, changed by the flags that its script declares.
-pub(super) fn admission_flags(server: &Server, info: &CommandInfo, argv: &[&[u8]]) -> Flags {
+pub(super) fn admission_flags(scripting: &Scripting, info: &CommandInfo, argv: &[&[u8]]) -> Flags {
     if !info.flags.has(Flags::SCRIPT_RUNNER) {
         return info.flags;
     }
-    let Some(declared) = declared_flags(server, info.name, argv) else { return info.flags };
+    let Some(declared) = declared_flags(scripting, info.name, argv) else { return info.flags };
     if declared.has(ScriptFlags::NO_WRITES) {
         info.flags
     } else if declared.has(ScriptFlags::ALLOW_OOM) {
@@ -433,8 +433,14 @@ fn may_execute(
     if server.cluster.is_some() {
         // A script without a `#!` line may use several slots of this node.
         let is_bound = running.request.flags.is_some_and(|flags| !flags.has(ScriptFlags::ALLOW_CROSS_SLOT_KEYS));
-        let slot = redirect::check_call(server, index, id, argv, running.slot.filter(|_| is_bound))
-            .map_err(|error| (Some(id), error))?;
+        let slot = redirect::check_call(
+            &mut redirect::RedirectContext::of(server),
+            index,
+            id,
+            argv,
+            running.slot.filter(|_| is_bound),
+        )
+        .map_err(|error| (Some(id), error))?;
         running.slot = running.slot.or(slot);
     }
     let may_grow = running.request.flags.is_some_and(|flags| flags.has(ScriptFlags::ALLOW_OOM)) || running.has_written;

@@ -1,12 +1,14 @@
 //! Schedules the serialization of large replies (`server::sliced`), and charges its cost to their commands.
 
 use crate::base::texts::Texts;
+use crate::config::SlotStats;
 use crate::server::metrics::hotkeys;
-use crate::server::metrics::slot_stats::{self, Usage};
+use crate::server::metrics::slot_stats::Usage;
 use crate::server::sliced::{Call, SlicedReply, Task, WINDOW_BYTES};
 use crate::server::{ClientFlags, ClientIndex, Server};
 
-use super::{backpressure, call, deliver, memory};
+use super::statistics::{self, StatsContext};
+use super::{backpressure, deliver, memory};
 
 /// Microseconds of serialization in one turn, for all clients together.
 const TURN_US: u64 = 250;
@@ -43,7 +45,7 @@ pub(super) fn begin(server: &mut Server, index: ClientIndex, reply: SlicedReply,
         // The key still shares every node, so dropping the snapshot frees nothing large.
         task.release(&mut server.keyspace);
         task.append_to(&mut client.out);
-        charge(server, &task.call, 0);
+        charge(&mut StatsContext::of(server), &task.call, 0);
     } else {
         // Near a limit the reply is buffered instead, so that only its real length can disconnect the client.
         let (config, own_bytes) = (&server.config, client.memory_bytes());
@@ -77,7 +79,7 @@ pub fn run(server: &mut Server) {
             if let Some(snapshot) = task.release(&mut server.keyspace) {
                 server.keyspace.garbage.push_other(snapshot, 0);
             }
-            charge(server, &task.call, task.total_bytes as u64);
+            charge(&mut StatsContext::of(server), &task.call, task.total_bytes as u64);
         }
         let (client, must_pause) = (task.call.client, task.is_ahead_by(window_bytes));
         drop(task);
@@ -92,32 +94,32 @@ pub fn run(server: &mut Server) {
 }
 
 /// Adds the time of a call's slices, and the reply bytes that `call` has not counted, to statistics and logs.
-fn charge(server: &mut Server, call: &Call, reply_bytes: u64) {
+fn charge(cx: &mut StatsContext<'_>, call: &Call, reply_bytes: u64) {
     let argv: Vec<&[u8]> = call.argv.iter().collect();
-    let entry = server.commands.entry_mut(call.command);
+    let entry = cx.commands.entry_mut(call.command);
     entry.stats.usec += call.sliced_us;
-    server.stats.eventloop_duration_cmd_sum_us += call.sliced_us;
+    cx.stats.eventloop_duration_cmd_sum_us += call.sliced_us;
     // A script is charged for its commands as a whole.
-    let key = argv.get(1).filter(|_| !entry.info().keys.is_empty() && !server.keyspace.for_script);
+    let key = argv.get(1).filter(|_| !entry.info().keys.is_empty() && !cx.keyspace.for_script);
     if let Some(key) = key {
         hotkeys::note_sliced(
-            &server.keyspace,
-            &mut server.metrics,
-            &server.config,
-            server.now.mono,
+            cx.keyspace,
+            cx.metrics,
+            cx.config,
+            cx.now.mono,
             call.db,
             key,
             [call.sliced_us, reply_bytes],
         );
-        if slot_stats::is_on(server) {
+        if cx.config.cluster_slot_stats_enabled != SlotStats::No {
             let usage = Usage { cpu_us: call.sliced_us, bytes_in: 0, bytes_out: reply_bytes };
-            server.metrics.slot_stats.add(server.keyspace.slot_in(call.db, key), usage);
+            cx.metrics.slot_stats.add(cx.keyspace.slot_in(call.db, key), usage);
         }
     }
-    let Some(index) = server.clients.index_of(call.client) else { return };
+    let Some(client) = cx.clients.get(call.client) else { return };
     // `call` logs a command that reaches a threshold without its slices.
-    let config = &server.config;
+    let config = cx.config;
     let us = (config.slowlog_log_slower_than > call.handler_us as i64).then_some(call.handler_us + call.sliced_us);
     let reply_bytes = (config.commandlog_reply_larger_than > 0).then_some(reply_bytes);
-    call::log_command(server, index, &argv, [us, None, reply_bytes]);
+    statistics::log_command(cx.metrics, config, *cx.now, client, &argv, [us, None, reply_bytes]);
 }

@@ -20,11 +20,11 @@ const HELD_BYTES_MAX: usize = 1 << 20;
 const UNFLAGGED: [&str; 5] =
     ["function|list", "function|dump", "cluster|setslot", "cluster|getkeysinslot", "cluster|countkeysinslot"];
 
-/// None if the request may run.
+/// Must this request wait?
 #[inline]
-pub(super) fn check(server: &mut Server, index: ClientIndex, id: CommandId, argv: &[&[u8]]) -> Option<Verdict> {
-    let sync = server.sync_replication.as_deref().filter(|sync| sync.admission.is_limited)?;
-    let (admission, client) = (&sync.admission, server.clients.at(index)?);
+pub(super) fn must_wait(server: &Server, index: ClientIndex, id: CommandId, argv: &[&[u8]]) -> bool {
+    let Some(sync) = server.sync_replication.as_deref().filter(|sync| sync.admission.is_limited) else { return false };
+    let (admission, Some(client)) = (&sync.admission, server.clients.get_at(index)) else { return false };
     // The clock is read after the request has arrived: the process may have been suspended since the turn began.
     let may_run = (client.flags.has(ClientFlags::ASYNC_REPLICATION) || server.host.mono_us() < admission.lease_until.0)
         && sync.members.uncommitted_bytes() < UNCOMMITTED_BYTES_MAX
@@ -33,49 +33,33 @@ pub(super) fn check(server: &mut Server, index: ClientIndex, id: CommandId, argv
     let is_moving = sync.record().is_some_and(|record| !record.transfers.is_empty())
         || admission.frozen.is_some()
         || !server.slot_moves.exports.is_empty();
-    if is_blocked || is_moving { check_request(server, index, id, argv, is_blocked) } else { None }
+    (is_blocked || is_moving) && is_affected(server, index, id, argv, is_blocked)
 }
 
-/// As `check`, for a request whose redirection reveals that a key is missing. Unlike its execution, that is not deferred to EXEC.
+/// As `must_wait`, for a request whose redirection reveals that a key is missing. Unlike its execution, that is not deferred to EXEC.
 #[cold]
-pub(super) fn check_redirect(
-    server: &mut Server,
-    index: ClientIndex,
-    id: CommandId,
-    argv: &[&[u8]],
-) -> Option<Verdict> {
-    let needs_lease = !server.clients.at(index)?.flags.has(ClientFlags::ASYNC_REPLICATION);
+pub(super) fn redirect_must_wait(server: &Server, index: ClientIndex, id: CommandId, argv: &[&[u8]]) -> bool {
+    let needs_lease =
+        server.clients.get_at(index).is_some_and(|client| !client.flags.has(ClientFlags::ASYNC_REPLICATION));
     let may_be_outdated = server.is_fenced() || needs_lease && server.lacks_lease();
-    if may_be_outdated && !server.is_replica() {
-        delay(server.sync_replication.as_deref_mut())
-    } else {
-        check(server, index, id, argv)
-    }
+    may_be_outdated && !server.is_replica() || must_wait(server, index, id, argv)
 }
 
 #[cold]
-fn check_request(
-    server: &mut Server,
-    index: ClientIndex,
-    id: CommandId,
-    argv: &[&[u8]],
-    is_blocked: bool,
-) -> Option<Verdict> {
+fn is_affected(server: &Server, index: ClientIndex, id: CommandId, argv: &[&[u8]], is_blocked: bool) -> bool {
     let info = server.commands.entry(id).info();
     let waits = |server: &Server, info: &CommandInfo, argv: &[&[u8]]| {
         (info.flags.has(Flags::READONLY.or(Flags::WRITE).or(Flags::SCRIPT_RUNNER))
             || info.categories.has(Categories::READ))
             && (is_blocked || touches_frozen_slot(server, index, info, argv))
     };
-    let must_wait = match info.name {
+    let record = server.sync_replication.as_ref().and_then(|sync| sync.record());
+    match info.name {
         "exec" => gates::any_queued(server, index, waits),
-        _ if server.clients.at(index)?.flags.has(ClientFlags::MULTI) => false,
-        "setslot" if server.sync_replication.as_ref()?.record().is_some_and(|record| !record.transfers.is_empty()) => {
-            true
-        }
+        _ if server.clients.get_at(index).is_none_or(|client| client.flags.has(ClientFlags::MULTI)) => false,
+        "setslot" if record.is_some_and(|record| !record.transfers.is_empty()) => true,
         _ => is_blocked && is_unflagged(server, id) || waits(server, info, argv),
-    };
-    if must_wait { delay(server.sync_replication.as_deref_mut()) } else { None }
+    }
 }
 
 /// Does this command depend on the data, although its flags do not say so?
@@ -83,10 +67,11 @@ pub(super) fn is_unflagged(server: &Server, id: CommandId) -> bool {
     UNFLAGGED.contains(&server.commands.entry(id).full_name.as_str())
 }
 
-fn delay(sync: Option<&mut SyncReplication>) -> Option<Verdict> {
-    let admission = &mut sync?.admission;
+/// The verdict on a request that must wait.
+pub(super) fn delay(sync: &mut SyncReplication) -> Verdict {
+    let admission = &mut sync.admission;
     admission.has_postponed = true;
-    Some(admission.refusal.clone().map_or(Verdict::Postpone, |error| Verdict::Refuse(CommandError::coded(error))))
+    admission.refusal.clone().map_or(Verdict::Postpone, |error| Verdict::Refuse(CommandError::coded(error)))
 }
 
 /// May this request use a slot that another shard serves by now? A write without keys may use any.

@@ -40,19 +40,19 @@ pub(super) fn block_client(server: &mut Server, index: ClientIndex, block: Block
     note_listeners(server);
 }
 
-/// Ends a client's CACHE.GET WAIT with a miss if the fill may be among the requests queued behind it: if the client
+/// May the fill that a client's CACHE.GET WAIT awaits be among the requests queued behind it? It may if the client
 /// holds the key's lease, or one that the key's holder waits for, directly or through other clients with queued requests.
 #[inline(never)]
-pub fn break_lease_deadlock(server: &mut Server, id: ClientId) {
+pub fn is_in_lease_deadlock(clients: &Clients, keyspace: &mut Keyspace, now: MonoTime, id: ClientId) -> bool {
     let mut waiter = id;
     for _ in 0..LEASE_CHAIN_MAX {
-        match awaited_lease_holder(&server.clients, &mut server.keyspace, server.now.mono, waiter) {
-            None => return,
+        match awaited_lease_holder(clients, keyspace, now, waiter) {
+            None => return false,
             Some(holder) if holder == id => break,
             Some(holder) => waiter = holder,
         }
     }
-    unblock_client(server, id, None);
+    true
 }
 
 /// The holder of the lease that a client waits for, if the client has queued requests.
@@ -119,7 +119,8 @@ fn run_again(server: &mut Server, id: ClientId) -> Supply {
     let argv: Vec<&[u8]> = blocked.argv.iter().map(Vec::as_slice).collect();
     let command = find_command(server, &argv);
     if let Ok(command) = command
-        && (server.migrations.in_flight.has_any() && migration_gates::wants_moving_key(server, index, command, &argv)
+        && (server.migrations.in_flight.has_any()
+            && migration_gates::awaited_keys(server, index, command, &argv).is_some()
             || server.slot_moves.is_handing_over() && migration_gates::must_wait(server, index, command, &argv)
             || sync_replication_gate::touches_frozen_slot(server, index, server.commands.entry(command).info(), &argv))
     {

@@ -46,26 +46,24 @@ pub(crate) fn complete_reply(
         && draft.mark.is_some_and(|mark| refuse_unsynced(server, index, mark, draft.has_changed));
     let reveals = record(server, is_refused);
     if server.keyspace.unsynced.is_active() && !is_refused && reveals != Reveals::Nothing {
-        hold_reply(server, index, draft.position, reveals == Reveals::Write);
+        let seen = server.keyspace.unsynced.take_seen();
+        if let Some(epoch) = awaited_epoch(server, reveals, seen) {
+            server.hold_output(index, draft.position, epoch);
+        }
     }
 }
 
-/// Called after a command of the client at `index`: holds back its reply, which begins at `position`, if the command
-/// wrote, or saw a write that could still be lost. The keyspace has noted what the command saw: the keys that it looked
-/// up, or all keys (`Unsynced::see_all`) if it reads without naming keys. Commands about the server instead of its data
-/// (INFO, CONFIG, CLIENT, BGSAVE) see nothing and are answered at once; the numbers of keys in INFO and MEMORY STATS
-/// are gauges.
+/// The epoch that must be durable before a reply is sent. `seen` is the newest unreleased epoch among the keys that the
+/// command looked up, or among all keys if it reads without naming any (`Unsynced::see_all`). Commands about the server,
+/// such as INFO and CONFIG, see none: their key counts are gauges.
 #[inline(never)]
-fn hold_reply(server: &mut Server, index: ClientIndex, position: u64, wrote: bool) {
-    let seen = server.keyspace.unsynced.take_seen();
-    let until = match wrote {
-        true if server.keeps(Rule::HoldWrites) => server.propagation.epoch(),
-        false if server.keeps(Rule::HoldReads) => seen,
+fn awaited_epoch(server: &Server, reveals: Reveals, seen: CommitEpoch) -> Option<CommitEpoch> {
+    let epoch = match reveals {
+        Reveals::Write if server.keeps(Rule::HoldWrites) => server.propagation.epoch(),
+        Reveals::Reads if server.keeps(Rule::HoldReads) => seen,
         _ => CommitEpoch::NONE,
     };
-    if until > CommitEpoch::NONE {
-        server.hold_output(index, position, until);
-    }
+    (epoch > CommitEpoch::NONE).then_some(epoch)
 }
 
 /// While the file cannot be written or synced, nobody knows when a write will be safe. A reply that would have to wait

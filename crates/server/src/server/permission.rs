@@ -9,8 +9,9 @@ use crate::spec::{Categories, Flags, KeyFlags};
 use super::absent::ABSENT;
 use super::client::describe::describe;
 use super::client::messages::write_error;
+use super::overload::Overload;
 use super::table::{CommandId, CommandTable};
-use super::{Client, ClientFlags, ClientId, ClientIndex, Server};
+use super::{Client, ClientFlags, ClientId, ClientIndex, Clients, Server, Stats};
 
 /// The most bytes of a key, channel or user name that ACL LOG keeps.
 const LOGGED_MAX: usize = 64 * 1024;
@@ -173,14 +174,19 @@ fn note(server: &mut Server, index: ClientIndex, refusal: Refusal) {
 ///
 /// # Errors
 /// If the user has too many connections.
-pub fn check_connection_limit(server: &mut Server, id: ClientId, user: &[u8]) -> Result<(), CommandError> {
-    let is_admitted = |client: &Client| {
-        client.flags.has(ClientFlags::PRIORITY) || server.overload.users.admits(user, client.user_index)
-    };
-    if server.clients.get(id).is_none_or(is_admitted) {
+pub fn check_connection_limit(
+    clients: &Clients,
+    overload: &Overload,
+    stats: &mut Stats,
+    id: ClientId,
+    user: &[u8],
+) -> Result<(), CommandError> {
+    let is_admitted =
+        |client: &Client| client.flags.has(ClientFlags::PRIORITY) || overload.users.admits(user, client.user_index);
+    if clients.get(id).is_none_or(is_admitted) {
         return Ok(());
     }
-    server.stats.rejected_connections += 1;
+    stats.rejected_connections += 1;
     Err(too_many_connections(user))
 }
 
@@ -203,7 +209,10 @@ pub fn log_in(server: &mut Server, id: ClientId, user: &[u8]) {
 pub fn log_in_by_certificate(server: &mut Server, id: ClientId, names: &[Vec<u8>]) {
     let known = names.iter().find(|name| server.acl.user(name).is_some_and(|user| user.is_on));
     if let Some(user) = known {
-        match (check_connection_limit(server, id, user), server.clients.index_of(id)) {
+        match (
+            check_connection_limit(&server.clients, &server.overload, &mut server.stats, id, user),
+            server.clients.index_of(id),
+        ) {
             (Err(error), Some(index)) => {
                 write_error(server, index, &error.to_string());
                 server.close_client(id, true);

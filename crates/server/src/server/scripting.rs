@@ -211,17 +211,27 @@ impl Freeing {
 impl Server {
     /// A fresh Lua state. None if there is no memory for it.
     pub fn new_engine(&mut self, kind: Kind) -> Option<Box<Engine>> {
-        let total = self.memory.process_limit;
-        let memory_max = if total == 0 { MEMORY_MAX } else { MEMORY_MAX.min(total / 2) };
+        self.scripting.new_engine(kind, self.memory.process_limit)
+    }
+
+    /// As `Scripting::lua_engine`.
+    pub fn lua_engine(&mut self, kind: Kind) -> Option<&mut Engine> {
+        self.scripting.lua_engine(kind, self.memory.process_limit)
+    }
+}
+
+impl Scripting {
+    fn new_engine(&self, kind: Kind, process_limit: usize) -> Option<Box<Engine>> {
+        let memory_max = if process_limit == 0 { MEMORY_MAX } else { MEMORY_MAX.min(process_limit / 2) };
         let versions = Versions { redis: REDIS_VERSION, server: env!("CARGO_PKG_VERSION"), server_name: "russet" };
-        Engine::new(kind, memory_max, versions, self.scripting.random.clone()).map(Box::new)
+        Engine::new(kind, memory_max, versions, self.random.clone()).map(Box::new)
     }
 
     /// The Lua state of this kind, made at the first call. None if there is no memory for it.
-    pub fn lua_engine(&mut self, kind: Kind) -> Option<&mut Engine> {
-        if self.scripting.engine(kind).is_none() {
-            *self.scripting.engine(kind) = self.new_engine(kind);
+    pub fn lua_engine(&mut self, kind: Kind, process_limit: usize) -> Option<&mut Engine> {
+        if self.engine(kind).is_none() {
+            *self.engine(kind) = self.new_engine(kind, process_limit);
         }
-        self.scripting.engine(kind).as_deref_mut()
+        self.engine(kind).as_deref_mut()
     }
 }

@@ -73,7 +73,9 @@ pub(super) fn end(server: &mut Server) {
         sync.members.push(epoch, server.replication.offset(), MonoTime(server.host.mono_us()));
     }
     if may_pin {
-        super::pinned::disconnect_conflicting_replicas(server, start);
+        for client in super::pinned::conflicting_replicas(server, start) {
+            server.close_client(client, false);
+        }
     }
     if !exported.is_empty() {
         export::feed(&mut server.slot_moves, &server.keyspace, &server.commands, &exported);

@@ -368,7 +368,10 @@ pub fn begin_at_start(server: &mut Server) {
             server.replication.began_empty = true;
             finish_start(server, LoadedFrom::Aof);
         }
-        Err(error) => give_up(server, &error),
+        Err(error) => {
+            log_fatal(&error);
+            server.exit(1);
+        }
     }
 }
 
@@ -444,7 +447,10 @@ pub fn work(server: &mut Server) {
                 replica::restore_history(server, &report);
             }
         }
-        Some(Err(error)) => give_up(server, &error),
+        Some(Err(error)) => {
+            log_fatal(&error);
+            server.exit(1);
+        }
     }
 }
 
@@ -499,13 +505,12 @@ fn adopt_rdb_file(cx: &mut PersistenceContext<'_>) -> bool {
     is_linked
 }
 
-fn give_up(server: &mut Server, error: &LoadError) {
+fn log_fatal(error: &LoadError) {
     log::warning(&error.to_string());
     if !matches!(error, LoadError::Aof(_) | LoadError::Unwanted(_)) {
         log::warning("Terminating server after rdb file reading failure.");
         log::warning("Fatal error loading the DB, check server logs. Exiting.");
     }
-    server.exit(1);
 }
 
 /// Logs that the server is ready to accept connections.

@@ -46,22 +46,24 @@ pub fn may_resume(server: &Server, client: ClientId, offset: ReplOffset) -> bool
     last_conflicting_select(server, declared).is_none_or(|at| server.replication.offset_of(at) < offset)
 }
 
-/// Disconnects the replicas that must not receive the writes since `start`.
-pub(super) fn disconnect_conflicting_replicas(server: &mut Server, start: PropagationOffset) {
+/// Logs and returns the replicas to disconnect, because they must not receive the writes since `start`.
+pub(super) fn conflicting_replicas(server: &Server, start: PropagationOffset) -> Vec<ClientId> {
     let conflicts = |replica: &Replica| {
         last_conflicting_select(server, replica.pinned) >= Some(start)
             || server.keyspace.conflicting_database(replica.pinned).is_some()
     };
     let refused = server.replication.replicas.attached().filter(|(_, replica)| !replica.rdb_only && conflicts(replica));
-    for (client, declared) in refused.map(|(client, replica)| (ClientId(client), replica.pinned)).collect::<Vec<_>>() {
+    let mut clients = Vec::new();
+    for (client, declared) in refused.map(|(client, replica)| (ClientId(client), replica.pinned)) {
         log::warning(&format!(
             "Disconnecting replica {}: its cluster-pinned-databases is \"{declared}\" instead of \"{}\", and such a \
              database is in use",
             server.replica_ip(client),
             server.keyspace.pinned_databases()
         ));
-        server.close_client(client, false);
+        clients.push(client);
     }
+    clients
 }
 
 fn last_conflicting_select(server: &Server, declared: PinnedDatabases) -> Option<PropagationOffset> {

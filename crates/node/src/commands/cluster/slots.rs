@@ -7,7 +7,7 @@ use crate::cluster::SlotAction;
 use crate::cluster::node::MYSELF;
 use crate::resp::CommandError;
 use crate::server::context;
-use crate::server::{ClientFlags, Command, CommandResult, Handler, Outcome, ServerContext};
+use crate::server::{ClientFlags, Command, CommandResult, Handler, Outcome, Server, ServerContext};
 use crate::service::cluster::{repair, setslot};
 use crate::service::slot_migration::export;
 use crate::service::sync_replication;
@@ -343,7 +343,14 @@ fn setslot(cx: &mut ServerContext<'_>) -> CommandResult {
     };
     if is_from_master {
         cluster.note_slot(now, slot, action);
-        sync_replication::note_slot_change(cx.server);
+        let Server { sync_replication, cluster, propagation, keyspace, .. } = cx.server;
+        sync_replication::note_slot_change(
+            sync_replication.as_deref_mut(),
+            cluster.as_deref_mut(),
+            propagation,
+            keyspace,
+            now,
+        );
         return Ok(Outcome::Done);
     }
     let (server, client) = (&mut *cx.server, cx.client);

@@ -76,7 +76,7 @@ fn authenticate(cx: &mut ServerContext<'_>, user: &[u8], password: &[u8]) -> Res
         permission::note_failed_login(cx.server, cx.client, cx.argv[0], user, context);
         return Err(CommandError::coded(WRONG_PASSWORD));
     }
-    permission::check_connection_limit(cx.server, cx.client, user)?;
+    permission::check_connection_limit(&cx.server.clients, &cx.server.overload, &mut cx.server.stats, cx.client, user)?;
     permission::log_in(cx.server, cx.client, user);
     Ok(())
 }

@@ -9,7 +9,7 @@ use crate::base::texts::Texts;
 use crate::dispatch::gates;
 use crate::resp::CommandError;
 use crate::scripting::{Kind, Run, Sha, Shebang, Stay, Words};
-use crate::server::scripting::{Freeing, ScriptRequest};
+use crate::server::scripting::{Freeing, ScriptRequest, Scripting};
 use crate::server::{Command, CommandResult, Handler, Outcome, Server, ServerContext, context};
 use crate::spec::*;
 
@@ -62,7 +62,7 @@ const EVAL_RO: Command = Command {
 };
 fn eval(cx: &mut ServerContext<'_>, by_read_only: bool) -> CommandResult {
     let (keys, args) = keys_and_args(cx.argv)?;
-    let sha = compile(cx.server, cx.argv[1], Stay::ForNow)?;
+    let sha = compile(&mut cx.server.scripting, cx.server.memory.process_limit, cx.argv[1], Stay::ForNow)?;
     request(cx, sha, keys, args, by_read_only)
 }
 
@@ -131,25 +131,30 @@ fn split_keys(argv: &[&[u8]], count: i64) -> Result<KeysAndArgs, CommandError> {
 }
 
 /// The digest of a script that is compiled, by now or before.
-pub(super) fn compile(server: &mut Server, script: &[u8], stay: Stay) -> Result<Sha, CommandError> {
+pub(super) fn compile(
+    scripting: &mut Scripting,
+    process_limit: usize,
+    script: &[u8],
+    stay: Stay,
+) -> Result<Sha, CommandError> {
     let sha = Sha::of(script);
-    if server.scripting.scripts.get(&sha).is_some() {
+    if scripting.scripts.get(&sha).is_some() {
         if stay == Stay::ForGood {
-            server.scripting.scripts.keep(&sha);
+            scripting.scripts.keep(&sha);
         }
         return Ok(sha);
     }
     let shebang = Shebang::of_script(script).map_err(CommandError::err)?;
     let code = script.get(shebang.code_at..).unwrap_or_default();
-    let Some(engine) = server.lua_engine(Kind::Eval) else {
+    let Some(engine) = scripting.lua_engine(Kind::Eval, process_limit) else {
         return Err(CommandError::err("There is no memory for a Lua state"));
     };
     let slot = engine
         .compile(code)
         .map_err(|why| CommandError::err(format!("Error compiling script (new function): {}", shown(&why))))?;
-    if let Some(old) = server.scripting.scripts.add(sha, script, shebang, slot, stay) {
-        server.scripting.evicted_scripts += 1;
-        if let Some(engine) = server.lua_engine(Kind::Eval) {
+    if let Some(old) = scripting.scripts.add(sha, script, shebang, slot, stay) {
+        scripting.evicted_scripts += 1;
+        if let Some(engine) = scripting.lua_engine(Kind::Eval, process_limit) {
             engine.forget(old);
         }
     }
@@ -342,7 +347,7 @@ const SCRIPT_LOAD: Command = Command {
     handler: Handler::Server(script_load),
 };
 fn script_load(cx: &mut ServerContext<'_>) -> CommandResult {
-    let sha = compile(cx.server, cx.argv[2], Stay::ForGood)?;
+    let sha = compile(&mut cx.server.scripting, cx.server.memory.process_limit, cx.argv[2], Stay::ForGood)?;
     cx.reply.bulk(&sha.0);
     Ok(Outcome::Done)
 }

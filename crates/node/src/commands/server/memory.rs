@@ -46,7 +46,8 @@ const MEMORY_DOCTOR: Command = Command {
     handler: Handler::Server(memory_doctor),
 };
 fn memory_doctor(cx: &mut ServerContext<'_>) -> CommandResult {
-    let text = diagnosis(cx.server);
+    let memory = MemoryUse::of(cx.server, 0);
+    let text = diagnosis(cx.server, &memory);
     cx.reply.verbatim(b"txt", text.as_bytes());
     Ok(Outcome::Done)
 }
@@ -60,8 +61,7 @@ const REPLICA_BYTES_MAX: usize = 10 << 20;
 const SCRIPTS_MAX: usize = 1000;
 
 /// The findings of Redis, by its names and from its thresholds on.
-fn diagnosis(server: &mut Server) -> String {
-    let memory = MemoryUse::of(server, 0);
+fn diagnosis(server: &Server, memory: &MemoryUse) -> String {
     if memory.used < DOCTOR_BYTES_MIN {
         return "This instance is empty or holds next to nothing: there is nothing to find fault with yet.\n"
             .to_owned();

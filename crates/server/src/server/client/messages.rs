@@ -6,6 +6,7 @@ pub use crate::base::quote::quoted;
 use crate::base::slot::Slot;
 use crate::pubsub::{Kind, Listener};
 use crate::resp::{Output, Proto, Reply};
+use crate::server::client::output::{self, OutputContext};
 use crate::storage::Shared;
 
 use crate::server::metrics::slot_stats::{self, Usage};
@@ -111,7 +112,7 @@ pub fn send(server: &mut Server, id: ClientId, epoch: CommitEpoch, write: impl F
             let deferred = client.deferred.get_or_insert_default();
             write(&mut Reply::new(deferred, proto));
             let deferred_bytes = deferred.limited_bytes();
-            check_limit(server, index, deferred_bytes);
+            output::check_limit(&mut OutputContext::of(server), index, deferred_bytes);
             true
         }
         Some(_) => send_now_at(server, index, epoch, write),
@@ -199,59 +200,11 @@ pub fn note_output(server: &mut Server, id: ClientId) {
 /// As `note_output`, for the client at `index`.
 #[inline]
 pub fn note_output_at(server: &mut Server, index: ClientIndex) {
-    let Some(client) = server.clients.at(index) else { return };
-    if client.out.is_empty() {
-        return;
-    }
-    client.buf_peak = client.buf_peak.max(client.out.len());
-    if !client.pending_write {
-        client.pending_write = true;
-        server.pending_writes.push(index);
-    }
-    if server.memory.is_gated {
-        server.clients.recount_output(index);
-    }
-    check_output_limit(server, index);
+    output::schedule(&mut OutputContext::of(server), index);
 }
 
 /// Closes a client whose output exceeds client-output-buffer-limit.
 #[inline]
 pub fn check_output_limit(server: &mut Server, index: ClientIndex) {
-    check_limit(server, index, 0);
-}
-
-/// As `check_output_limit`, counting `deferred_bytes` of messages that will follow the client's output.
-#[inline]
-fn check_limit(server: &mut Server, index: ClientIndex, deferred_bytes: usize) {
-    let now = server.now.mono;
-    let Some(client) = server.clients.at(index) else { return };
-    if client.flags.has(ClientFlags::PEER.or(ClientFlags::PROXY_LINK)) {
-        // Replicas have their own limit, on the part of the stream that is kept for them. A proxy link serves many
-        // clients, whose node applies the limit to each.
-        return;
-    }
-    // A long reply counts with its full length, though parts of it are written later: Redis would hold all of it at
-    // once.
-    let bytes = (client.out.limited_bytes() + client.detached_bytes() + deferred_bytes) as u64;
-    let bytes = bytes.saturating_add(client.out.unwritten_bytes_min());
-    let limits = &server.config.client_output_buffer_limit;
-    let limit = if client.is_subscriber() { &limits.pubsub } else { &limits.normal };
-    let is_hard = limit.hard_bytes > 0 && bytes >= limit.hard_bytes;
-    let is_soft = limit.soft_bytes > 0 && bytes >= limit.soft_bytes;
-    if !is_hard && !is_soft {
-        client.soft_limit_since = None;
-        return;
-    }
-    let since = *client.soft_limit_since.get_or_insert(now);
-    let is_over = is_hard || now.since(since) / 1_000_000 >= limit.soft_seconds.max(0) as u64 && since != now;
-    if !is_over || client.is_gone() {
-        return;
-    }
-    let id = client.id;
-    crate::base::log::warning(&format!(
-        "Client id={} addr={} omem={bytes} scheduled to be closed ASAP for overcoming of output buffer limits.",
-        id.0, client.addr
-    ));
-    server.stats.client_output_buffer_limit_disconnections += 1;
-    server.close_client(id, false);
+    output::check_limit(&mut OutputContext::of(server), index, 0);
 }

@@ -6,6 +6,7 @@ pub mod describe;
 pub mod fieldset;
 mod input;
 pub mod messages;
+pub(crate) mod output;
 pub(super) mod pause;
 mod queued;
 pub mod tracking;

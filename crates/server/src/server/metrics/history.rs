@@ -60,18 +60,16 @@ pub fn cron(server: &mut Server) {
     server.metrics.history = Some(history);
 }
 
-pub(super) fn write_minutes(server: &mut Server, out: &mut String) {
-    let history = server.metrics.history.take().unwrap_or_else(|| History::new(server));
-    server.metrics.history.insert(history).minutes.write(out);
+pub(super) fn write_minutes(history: &History, out: &mut String) {
+    history.minutes.write(out);
 }
 
-pub(super) fn write_hour(server: &mut Server, out: &mut String) {
-    let history = server.metrics.history.take().unwrap_or_else(|| History::new(server));
-    server.metrics.history.insert(history).hour.write(out);
+pub(super) fn write_hour(history: &History, out: &mut String) {
+    history.hour.write(out);
 }
 
 impl History {
-    fn new(server: &Server) -> Box<History> {
+    pub(super) fn new(server: &Server) -> Box<History> {
         let series = |step_us, samples_max| Series {
             step_us,
             samples_max,

@@ -319,10 +319,9 @@ pub fn cpu_ms(host: &mut dyn Host) -> [u64; 2] {
 }
 
 /// The section of INFO.
-pub(crate) fn write(server: &mut Server, out: &mut String) {
-    let now = server.now.mono;
-    let is_tracking = server.config.hotkeys_tracking;
-    let hotkeys = &mut server.metrics.hotkeys;
+pub(crate) fn write(metrics: &mut Metrics, config: &Config, now: MonoTime, out: &mut String) {
+    let is_tracking = config.hotkeys_tracking;
+    let hotkeys = &mut metrics.hotkeys;
     hotkeys.turn_periods(now);
     let mut all = Sketch::default();
     if is_tracking {

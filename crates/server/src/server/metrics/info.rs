@@ -11,6 +11,7 @@ use crate::persistence::aof::AofState;
 use crate::persistence::state::{LoadingState, Purpose};
 use crate::pubsub::Kind;
 use crate::server::memory::{Budget, UNLIMITED};
+use crate::server::metrics::history::History;
 use crate::storage::alloc::{self, AllocatorStats};
 
 use super::stats::IoThreadStats;
@@ -27,8 +28,12 @@ type Section = (&'static str, &'static str, Shown, Writer);
 /// The function that writes a section.
 enum Writer {
     Reads(fn(&Server, &mut String)),
-    /// The function also takes a measurement, such as the peak of memory.
-    Measures(fn(&mut Server, &mut String)),
+    /// Measuring the memory also updates its peak.
+    Memory(fn(&Server, &MemoryUse, &mut String)),
+    Process(fn(&ProcessFacts, &mut String)),
+    /// The first request starts the recording of the history.
+    History(fn(&History, &mut String)),
+    Hotkeys,
 }
 
 /// Which requests show a section besides those that name it.
@@ -48,14 +53,14 @@ const SECTIONS: &[Section] = &[
     ("server", "Server", Shown::Default, Writer::Reads(write_server)),
     ("tls", "TLS", Shown::All, Writer::Reads(write_tls)),
     ("clients", "Clients", Shown::Default, Writer::Reads(write_clients)),
-    ("memory", "Memory", Shown::Default, Writer::Measures(write_memory)),
+    ("memory", "Memory", Shown::Default, Writer::Memory(write_memory)),
     ("persistence", "Persistence", Shown::Default, Writer::Reads(write_persistence)),
     ("threads", "Threads", Shown::All, Writer::Reads(write_threads)),
     ("stats", "Stats", Shown::Default, Writer::Reads(write_stats)),
     ("stalls", "Stalls", Shown::All, Writer::Reads(write_stalls)),
-    ("hotkeys", "Hotkeys", Shown::WithSession, Writer::Measures(hotkeys::write)),
+    ("hotkeys", "Hotkeys", Shown::WithSession, Writer::Hotkeys),
     ("replication", "Replication", Shown::Default, Writer::Reads(replication_info::write)),
-    ("cpu", "CPU", Shown::Default, Writer::Measures(write_cpu)),
+    ("cpu", "CPU", Shown::Default, Writer::Process(write_cpu)),
     ("modules", "Modules", Shown::Default, Writer::Reads(write_modules)),
     ("search", "Search", Shown::All, Writer::Reads(write_search)),
     ("proxy", "Proxy", Shown::All, Writer::Reads(write_proxy)),
@@ -65,8 +70,8 @@ const SECTIONS: &[Section] = &[
     ("cluster", "Cluster", Shown::Default, Writer::Reads(write_cluster)),
     ("sentinel", "Sentinel", Shown::Default, Writer::Reads(write_sentinel)),
     ("keyspace", "Keyspace", Shown::Default, Writer::Reads(write_keyspace)),
-    ("history_5m", "History_5m", Shown::Named, Writer::Measures(history::write_minutes)),
-    ("history_1h", "History_1h", Shown::Named, Writer::Measures(history::write_hour)),
+    ("history_5m", "History_5m", Shown::Named, Writer::History(history::write_minutes)),
+    ("history_1h", "History_1h", Shown::Named, Writer::History(history::write_hour)),
     ("debug", "Debug", Shown::Named, Writer::Reads(write_debug)),
 ];
 
@@ -98,7 +103,16 @@ pub fn text(server: &mut Server, wanted: &[&[u8]]) -> String {
         text.push_str("\r\n");
         match writer {
             Writer::Reads(write) => write(server, &mut text),
-            Writer::Measures(write) => write(server, &mut text),
+            Writer::Memory(write) => {
+                let memory = MemoryUse::of(server, text.capacity());
+                write(server, &memory, &mut text);
+            }
+            Writer::Process(write) => write(&server.host.process_facts(), &mut text),
+            Writer::History(write) => {
+                let history = server.metrics.history.take().unwrap_or_else(|| History::new(server));
+                write(server.metrics.history.insert(history), &mut text);
+            }
+            Writer::Hotkeys => hotkeys::write(&mut server.metrics, &server.config, server.now.mono, &mut text),
         }
     }
     text
@@ -348,8 +362,7 @@ pub fn excess(one: usize, other: usize) -> i64 {
     one as i64 - other as i64
 }
 
-fn write_memory(server: &mut Server, out: &mut String) {
-    let memory = MemoryUse::of(server, out.capacity());
+fn write_memory(server: &Server, memory: &MemoryUse, out: &mut String) {
     let scripts = server.scripting.memory();
     let (allocator, rss) = (memory.allocator, memory.process.rss);
     let (maxmemory, policy) = (server.config.maxmemory, crate::config::Directive::find(b"maxmemory-policy"));
@@ -638,8 +651,8 @@ fn write_stalls(server: &Server, out: &mut String) {
     }
 }
 
-fn write_cpu(server: &mut Server, out: &mut String) {
-    let [sys, user, sys_main, user_main, sys_children, user_children] = server.host.process_facts().cpu;
+fn write_cpu(process: &ProcessFacts, out: &mut String) {
+    let [sys, user, sys_main, user_main, sys_children, user_children] = process.cpu;
     let seconds = |value: f64| format!("{value:.6}");
     fields! { out;
         "used_cpu_sys": seconds(sys);

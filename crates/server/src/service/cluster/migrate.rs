@@ -7,10 +7,10 @@ use crate::base::commit::CommitEpoch;
 use crate::base::link::{LinkEnd, LinkId, LinkOwner};
 use crate::base::log;
 use crate::base::slot::Slot;
-use crate::base::time::MonoTime;
+use crate::base::time::{MonoTime, UnixMillis};
 use crate::cluster::Cluster;
 use crate::config::Config;
-use crate::keyspace::Notify;
+use crate::keyspace::{Keyspace, Notify};
 use crate::persistence::rdb::encode;
 use crate::replication::master_link::write_request;
 use crate::server::client::wake;
@@ -116,7 +116,16 @@ fn resume(server: &mut Server, number: u64) {
         // Keys follow when the database is known to be the right one.
         let is_greeted = way.sent.iter().all(|sent| matches!(sent, Sent::Restore { .. }));
         if is_greeted && transfer.error.is_none() && !server.migrations.is_resting {
-            send_keys(server, number, &mut bytes);
+            let (now, is_deposed) = (server.now.unix(), server.lacks_lease());
+            send_keys(
+                &mut server.migrations,
+                &mut server.keyspace,
+                &server.config,
+                now,
+                is_deposed,
+                number,
+                &mut bytes,
+            );
         }
         if !bytes.is_empty() {
             server.actions.push(Action::Send { link: link(number), bytes });
@@ -171,10 +180,15 @@ pub fn end_rest(server: &mut Server) {
 }
 
 /// Writes the first transfer's next keys, as many as the window allows.
-fn send_keys(server: &mut Server, number: u64, bytes: &mut Vec<u8>) {
-    let now = server.now.unix();
-    let is_deposed = server.lacks_lease();
-    let Server { migrations, keyspace, config, .. } = server;
+fn send_keys(
+    migrations: &mut Migrations,
+    keyspace: &mut Keyspace,
+    config: &Config,
+    now: UnixMillis,
+    is_deposed: bool,
+    number: u64,
+    bytes: &mut Vec<u8>,
+) {
     let Some(way) = migrations.ways.get_mut(&number) else { return };
     let Some(transfer) = way.transfers.front_mut() else { return };
     if is_deposed && !transfer.keys.is_empty() {

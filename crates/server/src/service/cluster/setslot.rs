@@ -81,7 +81,14 @@ pub fn apply(server: &mut Server, slot: Slot, action: SlotAction) -> Result<bool
     cluster.set_slot(now, slot, action, has_keys)?;
     server.keyspace.leases.invalidate_slot(slot);
     if is_involved || !matches!(action, SlotAction::Node(_)) {
-        sync_replication::note_slot_change(server);
+        let Server { sync_replication, cluster, propagation, keyspace, .. } = server;
+        sync_replication::note_slot_change(
+            sync_replication.as_deref_mut(),
+            cluster.as_deref_mut(),
+            propagation,
+            keyspace,
+            now,
+        );
     }
     Ok(matches!(action, SlotAction::Node(MYSELF)))
 }
@@ -148,7 +155,11 @@ pub fn wake(server: &mut Server) {
             }
         }
     }
-    abandoned.into_iter().for_each(|slot| revoke(server, slot));
+    for slot in abandoned {
+        let Some(command) = correction(server, slot) else { continue };
+        let argv: Vec<&[u8]> = command.iter().map(String::as_bytes).collect();
+        replicate(server.sync_replication.as_deref(), &server.replication, &mut server.propagation, &argv);
+    }
 }
 
 /// Refuses an assignment that would undo a migration which completed while the command waited.
@@ -165,29 +176,20 @@ fn owning_shard(cluster: &Cluster, slot: Slot) -> Option<NodeId> {
     Some(cluster.nodes().get(cluster.nodes().owner(slot)?)?.shard_id)
 }
 
-/// Sends replicas the actual state of a slot, after a change that they have applied and this master has not.
-fn revoke(server: &mut Server, slot: Slot) {
-    let Some(cluster) = server.cluster.as_ref().filter(|_| !server.is_replica()) else { return };
+/// The command that restores a slot's state on replicas, after a change that they have applied and this master has not.
+fn correction(server: &Server, slot: Slot) -> Option<Vec<String>> {
+    let cluster = server.cluster.as_ref().filter(|_| !server.is_replica())?;
     // A later change to the slot has superseded this one on the replicas.
     if server.waiters.slot_changes.iter().any(|change| change.slot == slot) {
-        return;
+        return None;
     }
     let open = cluster.open_slots().into_iter().find(|open| open.0 == slot);
-    let (slot, state) = (slot.to_string(), open.map(|(_, action, node)| (action, node.to_string())));
-    match &state {
-        Some((action, node)) => replicate(
-            server.sync_replication.as_deref(),
-            &server.replication,
-            &mut server.propagation,
-            &[b"CLUSTER", b"SETSLOT", slot.as_bytes(), action.as_bytes(), node.as_bytes()],
-        ),
-        None => replicate(
-            server.sync_replication.as_deref(),
-            &server.replication,
-            &mut server.propagation,
-            &[b"CLUSTER", b"SETSLOT", slot.as_bytes(), b"STABLE"],
-        ),
+    let mut command = vec!["CLUSTER".to_owned(), "SETSLOT".to_owned(), slot.to_string()];
+    match open {
+        Some((_, action, node)) => command.extend([action.to_owned(), node.to_string()]),
+        None => command.push("STABLE".to_owned()),
     }
+    Some(command)
 }
 
 /// Sends all migrating and importing slots to the replicas, because a replica has come online.

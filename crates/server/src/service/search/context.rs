@@ -1,11 +1,13 @@
 //! The part of the server that search tasks work on.
 
 use crate::acl::Acl;
+use crate::base::host::Host;
 use crate::base::time::Now;
 use crate::cluster::Cluster;
 use crate::config::Config;
 use crate::keyspace::Keyspace;
 use crate::persistence::Persistence;
+use crate::server::migrate::Migrations;
 use crate::server::search::Search;
 use crate::server::{Action, CommandTable, Propagation, Server};
 
@@ -19,6 +21,8 @@ pub struct SearchContext<'a> {
     pub(super) persistence: &'a Persistence,
     pub(super) acl: &'a Acl,
     pub(super) commands: &'a CommandTable,
+    pub(super) migrations: &'a Migrations,
+    pub(super) host: &'a dyn Host,
     pub(super) config: &'a Config,
     pub(super) now: Now,
 }
@@ -36,6 +40,8 @@ impl SearchContext<'_> {
             persistence: &server.persistence,
             acl: &server.acl,
             commands: &server.commands,
+            migrations: &server.migrations,
+            host: &*server.host,
             config: &server.config,
             now: server.now,
         }

@@ -10,7 +10,7 @@ use crate::search::catalog::not_found;
 use crate::search::plan::{Collector, Partial, Plan};
 use crate::search::schema::info::Summary;
 use crate::search::{Budget, KeyFilter, Scope, Shards};
-use crate::server::Server;
+use crate::service::search::SearchContext;
 use crate::storage::alloc;
 
 /// For how many microseconds a query helps to build a new index, before it is answered from the part that exists.
@@ -41,14 +41,14 @@ impl LocalQuery {
     }
 
     /// Does the query still wait for a backfill? If so, this call has continued the backfill.
-    pub(super) fn prepare(&mut self, server: &mut Server, deadline: MonoTime) -> Result<bool, CommandError> {
-        server.search.indexed_bytes += alloc::measure(|| server.keyspace.index_changed_keys()).1;
-        let live = self.live(server)?;
+    pub(super) fn prepare(&mut self, cx: &mut SearchContext<'_>, deadline: MonoTime) -> Result<bool, CommandError> {
+        cx.search.indexed_bytes += alloc::measure(|| cx.keyspace.index_changed_keys()).1;
+        let live = self.live(cx.keyspace)?;
         if !live.is_backfilling() || self.collector.is_some() || matches!(self.plan, Plan::Info) {
             return Ok(false);
         }
-        let (now, percent) = (MonoTime(server.host.mono_us()), (live.scanned_share() * 100.0) as u32);
-        if server.search.lacks_memory {
+        let (now, percent) = (MonoTime(cx.host.mono_us()), (live.scanned_share() * 100.0) as u32);
+        if cx.search.lacks_memory {
             return Err(CommandError::coded(format!(
                 "OOM The index is {percent}% built, and the rest exceeds 'maxmemory'"
             )));
@@ -59,8 +59,8 @@ impl LocalQuery {
         if now >= deadline {
             return Err(CommandError::coded(format!("TRYAGAIN The index is being rebuilt ({percent}% done)")));
         }
-        let backfill = || server.keyspace.backfill(Some(&self.index), &mut Budget::step());
-        server.search.indexed_bytes += alloc::measure(backfill).1;
+        let backfill = || cx.keyspace.backfill(Some(&self.index), &mut Budget::step());
+        cx.search.indexed_bytes += alloc::measure(backfill).1;
         Ok(true)
     }
 
@@ -72,21 +72,21 @@ impl LocalQuery {
     /// Runs one step, after `prepare`. Returns the result once it is complete.
     pub(super) fn step(
         &mut self,
-        server: &mut Server,
+        cx: &mut SearchContext<'_>,
         coverage: Option<Coverage<'_>>,
         deadline: MonoTime,
     ) -> Result<Option<Partial>, CommandError> {
         let coverage = coverage.filter(|coverage| {
-            !coverage.except.is_empty() || server.keyspace.has_documents_outside(coverage.slots.as_bytes())
+            !coverage.except.is_empty() || cx.keyspace.has_documents_outside(coverage.slots.as_bytes())
         });
-        let live = self.live(server)?;
+        let live = self.live(cx.keyspace)?;
         if self.collector.is_none() {
             self.collector = self.plan.collector(&live.index, self.shards)?;
-        } else if server.host.mono_us() >= deadline.0 {
+        } else if cx.host.mono_us() >= deadline.0 {
             return Err(timed_out());
         }
-        let Some(collector) = &mut self.collector else { return Ok(Some(Partial::Info(summary(server, live)))) };
-        let (keyspace, now_ms) = (&server.keyspace, server.now.unix().0);
+        let Some(collector) = &mut self.collector else { return Ok(Some(Partial::Info(summary(cx, live)))) };
+        let (keyspace, now_ms) = (&*cx.keyspace, cx.now.unix().0);
         let read = |key: &[u8]| keyspace.inspect(INDEXED_DB, key).filter(|entry| !is_due(entry.expire_at(), now_ms));
         let allows = coverage.map(|Coverage { slots, except }| {
             move |key: &[u8]| {
@@ -98,8 +98,8 @@ impl LocalQuery {
         collector.step(&live.index, Scope { now_ms, read: &read, allows }, &mut Budget::step())
     }
 
-    fn live<'a>(&self, server: &'a Server) -> Result<&'a LiveIndex, CommandError> {
-        let live = server.keyspace.indexes.get(&self.index).ok_or_else(|| not_found(&self.index))?;
+    fn live<'a>(&self, keyspace: &'a Keyspace) -> Result<&'a LiveIndex, CommandError> {
+        let live = keyspace.indexes.get(&self.index).ok_or_else(|| not_found(&self.index))?;
         if live.generation != self.generation {
             return Err(CommandError::coded("TRYAGAIN The index was altered or flushed during the query"));
         }
@@ -111,8 +111,8 @@ pub(super) fn timed_out() -> CommandError {
     CommandError::coded("SEARCH_TIMEOUT Timeout limit was reached")
 }
 
-fn summary(server: &Server, live: &LiveIndex) -> Summary {
-    let cursors = server.search.cursors.values().filter(|cursor| cursor.index_id == Some(live.id)).count();
+fn summary(cx: &SearchContext<'_>, live: &LiveIndex) -> Summary {
+    let cursors = cx.search.cursors.values().filter(|cursor| cursor.index_id == Some(live.id)).count();
     let stats = live.index.stats();
     Summary {
         documents: stats.documents as u64,

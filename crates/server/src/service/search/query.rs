@@ -131,10 +131,12 @@ impl QueryTask {
                     if !super::is_alone(server) {
                         return Err(Failure::Error("TRYAGAIN Slots have moved during the query".to_owned()));
                     }
-                    if local.prepare(server, deadline)? {
+                    if local.prepare(&mut SearchContext::of(server), deadline)? {
                         return Ok(Step::More);
                     }
-                    let Some(partial) = local.step(server, None, deadline)? else { return Ok(Step::More) };
+                    let Some(partial) = local.step(&mut SearchContext::of(server), None, deadline)? else {
+                        return Ok(Step::More);
+                    };
                     merge(parsed, vec![partial])?
                 }
                 Stage::Start => {

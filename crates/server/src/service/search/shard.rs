@@ -93,7 +93,10 @@ impl Execution {
                 if self.query.is_none() {
                     self.query = Some(ShardQuery::new(&mut SearchContext::of(server), query)?);
                 }
-                return self.query.as_mut().map_or(Ok(None), |running| running.step(server, query, self.deadline));
+                return self
+                    .query
+                    .as_mut()
+                    .map_or(Ok(None), |running| running.step(&mut SearchContext::of(server), query, self.deadline));
             }
             Request::Pull(known) => {
                 let stamp = server.keyspace.indexes.stamp();
@@ -169,38 +172,43 @@ impl ShardQuery {
         Ok(ShardQuery { local, slots, view: None, restarts: 0, hold: None })
     }
 
-    fn step(&mut self, server: &mut Server, query: &Query, deadline: MonoTime) -> Result<Option<Response>, Failure> {
-        let view = self.current_view(server, query)?;
+    fn step(
+        &mut self,
+        cx: &mut SearchContext<'_>,
+        query: &Query,
+        deadline: MonoTime,
+    ) -> Result<Option<Response>, Failure> {
+        let view = self.current_view(cx, query)?;
         if self.view.take().is_some_and(|before| before != view) {
-            if server.now.mono >= deadline {
+            if cx.now.mono >= deadline {
                 return Err(timed_out().into());
             }
             self.local.restart();
             self.restarts += 1;
             if self.restarts >= RESTARTS_BEFORE_HOLD && self.hold.is_none() {
-                self.hold = Some(server.search.holds.acquire());
+                self.hold = Some(cx.search.holds.acquire());
             }
         }
-        if self.local.prepare(server, deadline)? {
+        if self.local.prepare(cx, deadline)? {
             return Ok(None);
         }
         let except = query.moved.as_ref().map_or(&[][..], |moved| &moved.except);
-        let Some(partial) = self.local.step(server, Some(Coverage { slots: &view.slots, except }), deadline)? else {
+        let Some(partial) = self.local.step(cx, Some(Coverage { slots: &view.slots, except }), deadline)? else {
             self.view = Some(view);
             return Ok(None);
         };
         let is_complete = query.kind == Kind::Info || query.moved.is_some();
-        let moved = if is_complete { Vec::new() } else { self.moved(server, &view, &query.index)? };
+        let moved = if is_complete { Vec::new() } else { self.moved(cx, &view, &query.index)? };
         Ok(Some(Response::Rows { partial, slots: self.slots.ranges(), moved }))
     }
 
-    fn current_view(&self, server: &Server, query: &Query) -> Result<View, Failure> {
-        let cluster = cluster_of(server.cluster.as_deref())?;
+    fn current_view(&self, cx: &SearchContext<'_>, query: &Query) -> Result<View, Failure> {
+        let cluster = cluster_of(cx.cluster)?;
         if !cluster.is_ok() && !cluster.settings().allow_reads_when_down {
             return Err(Failure::Unavailable("the cluster is down".to_owned()));
         }
         let owned = &cluster.nodes().myself().slots;
-        let (foreign, moved_keys) = (self.slots.without(owned), server.migrations.moved_keys);
+        let (foreign, moved_keys) = (self.slots.without(owned), cx.migrations.moved_keys);
         if query.moved.is_none() {
             return Ok(View { slots: self.slots.without(&foreign), moved_keys });
         }
@@ -219,9 +227,8 @@ impl ShardQuery {
     }
 
     /// The keys for which the coordinator must ask other nodes: the targets of migrating slots, and the new owners of lost ones.
-    fn moved(&self, server: &Server, view: &View, index: &[u8]) -> Result<Vec<Moved>, Failure> {
-        let (cluster, schema) =
-            (cluster_of(server.cluster.as_deref())?, &server.keyspace.indexes.catalog().find(index)?.schema);
+    fn moved(&self, cx: &SearchContext<'_>, view: &View, index: &[u8]) -> Result<Vec<Moved>, Failure> {
+        let (cluster, schema) = (cluster_of(cx.cluster)?, &cx.keyspace.indexes.catalog().find(index)?.schema);
         let mut by_target = BTreeMap::new();
         let mut add = |target: NodeId, slot: Slot, except: Vec<Vec<u8>>| {
             let target = target.as_bytes().to_vec();
@@ -232,7 +239,7 @@ impl ShardQuery {
         };
         for (slot, _, target) in cluster.open_slots() {
             if view.slots.has(slot) && cluster.migrating_to(slot).is_some() {
-                add(target, slot, server.keyspace.keys_in_slot(INDEXED_DB, slot, usize::MAX));
+                add(target, slot, cx.keyspace.keys_in_slot(INDEXED_DB, slot, usize::MAX));
             }
         }
         if view.slots != self.slots {

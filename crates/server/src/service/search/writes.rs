@@ -41,7 +41,8 @@ pub(super) fn run<T, E: From<CommandError>>(
     let dirty = server.keyspace.dirty;
     server.propagation.begin_unit();
     let result = write(server);
-    deliver::propagate(server, INDEXED_DB, &[], server.keyspace.dirty != dirty);
+    let has_changed = server.keyspace.dirty != dirty;
+    deliver::propagate(&mut server.keyspace, &mut server.propagation, INDEXED_DB, &[], has_changed);
     server.propagation.end_unit();
     deliver::after_command(server);
     result

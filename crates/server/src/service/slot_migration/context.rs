@@ -7,8 +7,10 @@ use crate::cluster::Cluster;
 use crate::config::Config;
 use crate::keyspace::Keyspace;
 use crate::replication::Replication;
+use crate::server::client::output::{self, OutputContext};
+use crate::server::memory::Memory;
 use crate::server::slot_migration::SlotMoves;
-use crate::server::{Action, Clients, Propagation, Server};
+use crate::server::{Action, ClientId, ClientIndex, Clients, Propagation, Server, Stats};
 
 /// The state for imports and exports of slots. Functions that take it cannot execute commands or change
 /// the in-sync set.
@@ -21,7 +23,10 @@ pub struct MigrationContext<'a> {
     pub(super) actions: &'a mut Vec<Action>,
     pub(super) rng: &'a mut Rng,
     pub(super) replication: &'a mut Replication,
-    pub(super) host: &'a dyn Host,
+    pub(super) host: &'a mut dyn Host,
+    pending_writes: &'a mut Vec<ClientIndex>,
+    stats: &'a mut Stats,
+    memory: &'a Memory,
     pub(super) config: &'a Config,
     pub(super) now: Now,
 }
@@ -39,9 +44,23 @@ impl MigrationContext<'_> {
             actions: &mut server.actions,
             rng: &mut server.rng,
             replication: &mut server.replication,
-            host: &*server.host,
+            host: &mut *server.host,
+            pending_writes: &mut server.pending_writes,
+            stats: &mut server.stats,
+            memory: &server.memory,
             config: &server.config,
             now: server.now,
+        }
+    }
+
+    /// Sends the output that a migration has queued on a client's connection.
+    pub(super) fn note_output(&mut self, id: ClientId) {
+        let MigrationContext { clients, pending_writes, actions, stats, memory, config, now, .. } = self;
+        if let Some(index) = clients.index_of(id) {
+            output::schedule(
+                &mut OutputContext { clients, pending_writes, actions, stats, memory, config, now },
+                index,
+            );
         }
     }
 }

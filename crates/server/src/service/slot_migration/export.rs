@@ -214,7 +214,7 @@ pub(crate) fn ranges_as_words(slots: &SlotSet) -> Vec<Vec<u8>> {
 pub fn link_sent(server: &mut Server, number: u64, bytes: usize) {
     if let Some(export) = server.slot_moves.exports.get_mut(&number) {
         export.unsent = export.unsent.saturating_sub(bytes);
-        flush(server, number);
+        flush(&mut MigrationContext::of(server), number);
     }
 }
 
@@ -277,7 +277,7 @@ pub fn link_received(server: &mut Server, number: u64, bytes: &[u8]) {
     if export.about.state == MoveState::AwaitingAnswer {
         export.about.state = MoveState::WaitingToSnapshot;
         export.about.updated = now.unix().0;
-        tell(server, number, &[b"ACK"]);
+        send(&mut MigrationContext::of(server), number, &[b"ACK"]);
     }
     let Some(export) = server.slot_moves.exports.get_mut(&number) else { return };
     let line = std::mem::take(&mut export.line);
@@ -331,37 +331,37 @@ fn answer(server: &mut Server, number: u64, what: &[u8]) -> bool {
         server.sync_replication.iter_mut().for_each(|sync| sync.wake());
     } else if next == MoveState::Granted {
         export.granted_at = Some(server.now.mono);
-        tell(server, number, &[b"FAILOVER-GRANTED"]);
+        send(&mut MigrationContext::of(server), number, &[b"FAILOVER-GRANTED"]);
     }
     true
 }
 
 /// Queues a CLUSTER SYNCSLOTS message after all pending output.
-fn tell(server: &mut Server, number: u64, words: &[&[u8]]) {
+fn send(cx: &mut MigrationContext<'_>, number: u64, words: &[&[u8]]) {
     let mut bytes = Vec::new();
     write_request(&mut bytes, &[&[b"CLUSTER".as_slice(), b"SYNCSLOTS"], words].concat());
-    let now = server.now.mono;
-    if let Some(export) = server.slot_moves.exports.get_mut(&number) {
+    let now = cx.now.mono;
+    if let Some(export) = cx.slot_moves.exports.get_mut(&number) {
         export.told_at = now;
         export.outbox_bytes += bytes.len();
         export.outbox.push_back(bytes);
-        flush(server, number);
+        flush(cx, number);
     }
 }
 
 /// Moves queued output to the link, up to `UNSENT_MAX`.
-fn flush(server: &mut Server, number: u64) {
-    let Some(export) = server.slot_moves.exports.get_mut(&number) else { return };
+fn flush(cx: &mut MigrationContext<'_>, number: u64) {
+    let Some(export) = cx.slot_moves.exports.get_mut(&number) else { return };
     if export.puller.is_some() {
-        return export_redis::flush(server, number, false);
+        return export_redis::flush(cx, number, false);
     }
     while export.unsent < UNSENT_MAX
         && let Some(bytes) = export.outbox.pop_front()
     {
         export.outbox_bytes -= bytes.len();
         export.unsent += bytes.len();
-        server.slot_moves.sent_bytes += bytes.len() as u64;
-        server.actions.push(Action::Send { link: link(number), bytes });
+        cx.slot_moves.sent_bytes += bytes.len() as u64;
+        cx.actions.push(Action::Send { link: link(number), bytes });
     }
 }
 
@@ -434,10 +434,14 @@ pub fn work(server: &mut Server) {
     import::ask_when_safe(server);
     let numbers: Vec<u64> = server.slot_moves.exports.keys().copied().collect();
     for &number in &numbers {
-        walk(server, number);
-        collect(server, number);
+        let is_due = server.slot_moves.exports.get(&number).is_some_and(|export| may_walk(server, export));
+        let cx = &mut MigrationContext::of(server);
+        let walked = if is_due { walk(cx, number) } else { Ok(()) };
+        if let Err(why) = walked.and_then(|()| collect(cx, number)) {
+            give_up(server, number, &why);
+        }
         pause_if_ready(server, number);
-        flush(server, number);
+        flush(&mut MigrationContext::of(server), number);
     }
 }
 
@@ -468,44 +472,39 @@ fn is_walking(server: &Server) -> bool {
     server.slot_moves.exports.values().any(is_it)
 }
 
-/// Scans keys for one time slice.
-fn walk(server: &mut Server, number: u64) {
-    if !server.slot_moves.exports.get(&number).is_some_and(|export| may_walk(server, export)) {
-        return;
-    }
-    let delay = server.config.rdb_key_save_delay.max(0) as u64;
-    let Some(export) = server.slot_moves.exports.get_mut(&number) else { return };
+/// Scans keys for one time slice. An error aborts the export.
+fn walk(cx: &mut MigrationContext<'_>, number: u64) -> Result<(), String> {
+    let delay = cx.config.rdb_key_save_delay.max(0) as u64;
+    let Some(export) = cx.slot_moves.exports.get_mut(&number) else { return Ok(()) };
     if export.about.state == MoveState::WaitingToSnapshot {
-        let (encoder, job) =
-            SlotStream::with_ledger(server.keyspace.ledger(), delay, server.host.wake(), server.host.sleep());
-        if let Err(error) = server.host.spawn("slots", job) {
-            return give_up(server, number, &format!("No thread for the keys: {error}"));
-        }
+        let (encoder, job) = SlotStream::with_ledger(cx.keyspace.ledger(), delay, cx.host.wake(), cx.host.sleep());
+        cx.host.spawn("slots", job).map_err(|error| format!("No thread for the keys: {error}"))?;
         (export.encoder, export.about.state) = (Some(encoder), MoveState::Snapshotting);
-        export.about.updated = server.now.unix().0;
+        export.about.updated = cx.now.unix().0;
     }
-    let until = server.host.mono_us() + SLICE_US;
-    let databases = server.keyspace.databases();
-    while server.host.mono_us() < until {
-        let Some(export) = server.slot_moves.exports.get_mut(&number) else { return };
-        let Some(encoder) = &mut export.encoder else { return };
+    let until = cx.host.mono_us() + SLICE_US;
+    let databases = cx.keyspace.databases();
+    while cx.host.mono_us() < until {
+        let Some(export) = cx.slot_moves.exports.get_mut(&number) else { return Ok(()) };
+        let Some(encoder) = &mut export.encoder else { return Ok(()) };
         let Some(slot) = export.walking else {
             // Writes to slots that were already scanned are sent before the keys of the next slot.
             if !export.tail.is_empty() {
                 encoder.send_commands(export.tail.take());
             }
             let Some(slot) = export.to_walk.pop() else {
-                return encoder.finish();
+                encoder.finish();
+                break;
             };
-            if (0..databases).all(|db| server.keyspace.count_in_slot(DbIndex(db as u16), slot) == 0) {
+            if (0..databases).all(|db| cx.keyspace.count_in_slot(DbIndex(db as u16), slot) == 0) {
                 export.walked.insert(slot);
                 continue;
             }
             export.walking = Some(slot);
-            server.keyspace.begin_slot_walk(slot);
+            cx.keyspace.begin_slot_walk(slot);
             continue;
         };
-        let (step, pieces) = server.keyspace.slot_walk_step();
+        let (step, pieces) = cx.keyspace.slot_walk_step();
         pieces.into_iter().for_each(|piece| encoder.send_piece(piece));
         if step == SnapshotStep::Done {
             export.walking = None;
@@ -513,11 +512,12 @@ fn walk(server: &mut Server, number: u64) {
             encoder.send_commands(export.held.take());
         }
     }
+    Ok(())
 }
 
-/// Moves the encoder's output to the outbox.
-fn collect(server: &mut Server, number: u64) {
-    let Some(export) = server.slot_moves.exports.get_mut(&number) else { return };
+/// Moves the encoder's output to the outbox. An error aborts the export.
+fn collect(cx: &mut MigrationContext<'_>, number: u64) -> Result<(), String> {
+    let Some(export) = cx.slot_moves.exports.get_mut(&number) else { return Ok(()) };
     while let Some(encoder) = &export.encoder {
         let bytes = match encoder.poll() {
             Encoded::Bytes(bytes) => bytes,
@@ -534,25 +534,26 @@ fn collect(server: &mut Server, number: u64) {
                 write_request(&mut end, &[b"CLUSTER", b"SYNCSLOTS", b"SNAPSHOT-EOF"]);
                 export.outbox_bytes += end.len();
                 export.outbox.push_back(end);
-                export_redis::flush(server, number, true);
+                export_redis::flush(cx, number, true);
                 break;
             }
-            Encoded::Broken => return give_up(server, number, "The thread that encoded the keys is gone"),
+            Encoded::Broken => return Err("The thread that encoded the keys is gone".to_owned()),
         };
         export.is_within_command = true;
         export.outbox_bytes += bytes.len();
         export.outbox.push_back(bytes);
     }
-    let Some(export) = server.slot_moves.exports.get_mut(&number) else { return };
+    let Some(export) = cx.slot_moves.exports.get_mut(&number) else { return Ok(()) };
     if export.encoder.is_none() && !export.tail.is_empty() {
         let tail = export.tail.take();
         export.outbox_bytes += tail.len();
         export.outbox.push_back(tail);
     }
-    let limit = server.config.client_output_buffer_limit.replica.hard_bytes;
+    let limit = cx.config.client_output_buffer_limit.replica.hard_bytes;
     if limit > 0 && (export.outbox_bytes + export.unsent) as u64 > limit {
-        give_up(server, number, LOST_TARGET);
+        return Err(LOST_TARGET.to_owned());
     }
+    Ok(())
 }
 
 /// Pauses writes to the slots once the target has requested it and has nearly caught up.
@@ -584,7 +585,7 @@ fn pause_if_ready(server: &mut Server, number: u64) {
         (export.granted_at, export.about.state) = (Some(now), MoveState::Granted);
     }
     server.follow_role();
-    tell(server, number, &[if is_pulled { b"STREAM-EOF" } else { b"PAUSED" }]);
+    send(&mut MigrationContext::of(server), number, &[if is_pulled { b"STREAM-EOF" } else { b"PAUSED" }]);
 }
 
 /// Is this master about to fail over to a replica? No ownership transfer starts during a failover.
@@ -642,19 +643,15 @@ pub fn abort_for_memory(server: &mut Server) {
     }
 }
 
-/// Aborts all exports.
-fn give_all_up(server: &mut Server, message: &str) {
-    let numbers: Vec<u64> = server.slot_moves.exports.keys().copied().collect();
-    numbers.into_iter().for_each(|number| give_up(server, number, message));
-}
-
 /// Handles the loss of slots to other nodes: finishes their exports and, if `delete_keys`, deletes their keys
 /// incrementally.
 pub(crate) fn slots_lost(server: &mut Server, slots: &SlotSet, delete_keys: bool) {
     let is_touched = |export: &Export| export.about.slots.iter().any(|slot| slots.has(slot));
     let touched = server.slot_moves.exports.iter().filter(|(_, export)| is_touched(export));
     for number in touched.map(|(number, _)| *number).collect::<Vec<_>>() {
-        end_without_slots(server, number);
+        if let Some((state, message)) = outcome_without_slots(server, number) {
+            end(server, number, state, message);
+        }
     }
     server.sync_replication.iter_mut().for_each(|sync| sync.wake());
     if delete_keys {
@@ -666,19 +663,22 @@ pub(crate) fn slots_lost(server: &mut Server, slots: &SlotSet, delete_keys: bool
 
 /// Handles this master becoming a replica, either of its successor or of the target that received its last slots.
 pub(crate) fn demoted(server: &mut Server) {
-    let numbers: Vec<u64> = server.slot_moves.exports.keys().copied().collect();
-    numbers.into_iter().for_each(|number| end_without_slots(server, number));
+    for number in server.slot_moves.exports.keys().copied().collect::<Vec<_>>() {
+        if let Some((state, message)) = outcome_without_slots(server, number) {
+            end(server, number, state, message);
+        }
+    }
 }
 
-/// Finishes an export whose slots this node no longer owns. It has succeeded if the target owns them.
-fn end_without_slots(server: &mut Server, number: u64) {
-    let Some((cluster, export)) = server.cluster.as_ref().zip(server.slot_moves.exports.get(&number)) else { return };
+/// The outcome of an export whose slots this node no longer owns. It has succeeded if the target owns them.
+fn outcome_without_slots(server: &Server, number: u64) -> Option<(MoveState, &'static str)> {
+    let (cluster, export) = server.cluster.as_ref().zip(server.slot_moves.exports.get(&number))?;
     let nodes = cluster.nodes();
     let target = nodes.find(&export.about.target);
     let has_all = target.is_some() && export.about.slots.iter().all(|slot| nodes.owner(slot) == target);
     match has_all && export.about.state == MoveState::Granted {
-        true => end(server, number, MoveState::Success, ""),
-        false => give_up(server, number, "Slots are no longer owned by myself"),
+        true => Some((MoveState::Success, "")),
+        false => Some((MoveState::Failed, "Slots are no longer owned by myself")),
     }
 }
 
@@ -760,7 +760,8 @@ pub fn end_leftovers(server: &mut Server) {
 pub(crate) fn follow_flushes(server: &mut Server) {
     let flushes = server.keyspace.flushes();
     if std::mem::replace(&mut server.slot_moves.flushes_seen, flushes) != flushes {
-        give_all_up(server, FLUSHED);
+        let numbers: Vec<u64> = server.slot_moves.exports.keys().copied().collect();
+        numbers.into_iter().for_each(|number| give_up(server, number, FLUSHED));
         import::give_all_up(&mut MigrationContext::of(server), FLUSHED);
     }
 }
@@ -809,7 +810,7 @@ pub fn cron(server: &mut Server) {
         } else if !is_pulled && export.paused_at.is_none() && now.since(export.heard_at) >= silence_max {
             give_up(server, number, SILENT);
         } else if is_open && !export.is_within_command && is_due(export.told_at) {
-            tell(server, number, &[b"ACK"]);
+            send(&mut MigrationContext::of(server), number, &[b"ACK"]);
         }
     }
     let most = server.config.cluster_slot_migration_log_max_len.clamp(0, 1 << 20) as usize;

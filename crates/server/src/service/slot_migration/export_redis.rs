@@ -15,7 +15,6 @@ use crate::cluster::slots::SlotSet;
 use crate::persistence::rdb::functions;
 use crate::replication::master_link::write_request;
 use crate::resp::CommandError;
-use crate::server::client::messages::note_output;
 use crate::server::scripting::Scripting;
 use crate::server::slot_migration::{MoveState, Puller, SlotMoves};
 use crate::server::{ClientFlags, ClientId, Server};
@@ -151,37 +150,35 @@ pub fn failed(server: &mut Server, client: ClientId, text: &[u8]) {
 }
 
 /// Handles the disconnection of a client, which may be a target. The snapshot connection may close after the whole
-/// snapshot, and both connections once the target may have claimed the slots. Any other close aborts the export.
-pub(crate) fn client_gone(server: &mut Server, client: ClientId) {
-    server.slot_moves.pullers.remove(&client);
-    let Some(number) = number_of(&server.slot_moves, client) else { return };
-    if server.slot_moves.exports.get(&number).is_some_and(|export| export.about.state != MoveState::Granted) {
-        export::give_up(server, number, export::LOST_TARGET);
-    }
+/// snapshot, and both connections once the target may have claimed the slots. Otherwise returns the export to abort.
+pub(crate) fn client_gone(slot_moves: &mut SlotMoves, client: ClientId) -> Option<u64> {
+    slot_moves.pullers.remove(&client);
+    let number = number_of(slot_moves, client)?;
+    (slot_moves.exports.get(&number)?.about.state != MoveState::Granted).then_some(number)
 }
 
 /// Moves queued output to the connection, up to `UNSENT_MAX`. With `is_end_of_keys`, moves the whole rest of the
 /// snapshot and switches to the other connection.
-pub(crate) fn flush(server: &mut Server, number: u64, is_end_of_keys: bool) {
-    let Some(export) = server.slot_moves.exports.get_mut(&number) else { return };
+pub(crate) fn flush(cx: &mut MigrationContext<'_>, number: u64, is_end_of_keys: bool) {
+    let Some(export) = cx.slot_moves.exports.get_mut(&number) else { return };
     let Some(puller) = &mut export.puller else { return };
     let id = puller.keys.unwrap_or(puller.stream);
     if export.about.state == MoveState::Connecting {
         return;
     }
-    let Some(client) = server.clients.get_mut(id) else { return };
+    let Some(client) = cx.clients.get_mut(id) else { return };
     while (is_end_of_keys || client.out.len() < UNSENT_MAX)
         && let Some(bytes) = export.outbox.pop_front()
     {
         export.outbox_bytes -= bytes.len();
-        server.slot_moves.sent_bytes += bytes.len() as u64;
+        cx.slot_moves.sent_bytes += bytes.len() as u64;
         client.out.tail().extend_from_slice(&bytes);
     }
     export.unsent = client.out.len();
     if is_end_of_keys {
         puller.keys = None;
     }
-    note_output(server, id);
+    cx.note_output(id);
 }
 
 /// Closes the target's connections. A target that has received everything also closes them itself.

@@ -15,7 +15,6 @@ use crate::keyspace::{DbIndex, OnDue};
 use crate::replication::master_link::write_request;
 use crate::replication::replicas::Replica;
 use crate::resp::CommandError;
-use crate::server::client::messages::note_output;
 use crate::server::slot_migration::{Import, MoveState, Pull, SlotMove, SlotMoves};
 use crate::server::{ClientFlags, ClientId, ClientIndex, CommandId, Propagation, Server, permission};
 use crate::service::slot_migration::MigrationContext;
@@ -230,15 +229,15 @@ fn propagate_word(propagation: &mut Propagation, argv: &[&[u8]]) {
     }
 }
 
-fn tell(server: &mut Server, number: u64, word: &[u8]) {
-    let now = server.now.mono;
-    let Some(import) = server.slot_moves.imports.get_mut(&number) else { return };
+fn send(cx: &mut MigrationContext<'_>, number: u64, word: &[u8]) {
+    let now = cx.now.mono;
+    let Some(import) = cx.slot_moves.imports.get_mut(&number) else { return };
     import.told_at = now;
     let Some(id) = import.client.filter(|_| import.fetch.is_none()) else { return };
-    if let Some(client) = server.clients.get_mut(id) {
+    if let Some(client) = cx.clients.get_mut(id) {
         write_request(client.out.tail(), &[b"CLUSTER", b"SYNCSLOTS", word]);
     }
-    note_output(server, id);
+    cx.note_output(id);
 }
 
 /// Executes a command from a source: a write to the imported keys, or a protocol message.
@@ -335,7 +334,7 @@ pub(crate) fn ask_for_pause(server: &mut Server) {
         if let Some(import) = server.slot_moves.imports.get_mut(&number) {
             (import.loaded, import.about.state) = (None, MoveState::AwaitingPause);
         }
-        tell(server, number, b"REQUEST-PAUSE");
+        send(&mut MigrationContext::of(server), number, b"REQUEST-PAUSE");
     }
 }
 
@@ -366,7 +365,7 @@ pub(crate) fn ask_when_safe(server: &mut Server) {
                     import.about.state = MoveState::Granted;
                     claim(&mut MigrationContext::of(server), number);
                 }
-                None => tell(server, number, b"REQUEST-FAILOVER"),
+                None => send(&mut MigrationContext::of(server), number, b"REQUEST-FAILOVER"),
             }
         } else if now.since(since) >= 2 * LAG_US_MAX {
             give_up(&mut MigrationContext::of(server), number, if is_backed { TOO_SLOW } else { ALONE });
@@ -385,7 +384,8 @@ fn take_definitions(server: &mut Server, index: ClientIndex, id: CommandId, argv
     if let Err(error) = result {
         log::warning(&format!("Cannot import the {kind} of the source node: {error}"));
     } else if server.propagation.enabled {
-        deliver::propagate(server, DbIndex(0), argv, server.keyspace.dirty != dirty);
+        let has_changed = server.keyspace.dirty != dirty;
+        deliver::propagate(&mut server.keyspace, &mut server.propagation, DbIndex(0), argv, has_changed);
     }
     server.propagation.end_unit();
 }
@@ -420,7 +420,8 @@ fn take_write(server: &mut Server, index: ClientIndex, number: u64, id: CommandI
     server.keyspace.policy.replays_redis_8_json = before;
     server.follow_role();
     if server.propagation.enabled {
-        deliver::propagate(server, db, argv, server.keyspace.dirty != dirty && result.is_ok());
+        let has_changed = server.keyspace.dirty != dirty && result.is_ok();
+        deliver::propagate(&mut server.keyspace, &mut server.propagation, db, argv, has_changed);
     }
     server.propagation.end_unit();
     if let Err(error) = result {
@@ -605,7 +606,9 @@ pub(crate) fn give_all_up(cx: &mut MigrationContext<'_>, message: &str) {
 
 /// Handles the disconnection of a client, which may be a source or a pulling target.
 pub fn client_gone(server: &mut Server, client: ClientId) {
-    export_redis::client_gone(server, client);
+    if let Some(number) = export_redis::client_gone(&mut server.slot_moves, client) {
+        export::give_up(server, number, export::LOST_TARGET);
+    }
     let is_it = |(_, import): &(&u64, &Import)| import.client == Some(client);
     if let Some(number) = server.slot_moves.imports.iter().find(is_it).map(|(number, _)| *number) {
         if let Some(import) = server.slot_moves.imports.get_mut(&number) {
@@ -713,7 +716,7 @@ pub(crate) fn cron(server: &mut Server) {
         } else if now.since(import.heard_at) >= silence_max {
             give_up(&mut MigrationContext::of(server), number, export::SILENT);
         } else if now.since(import.told_at) >= SECOND_US {
-            tell(server, number, b"ACK");
+            send(&mut MigrationContext::of(server), number, b"ACK");
         }
     }
     let until = server.host.mono_us() + MERGE_US;

@@ -151,14 +151,17 @@ pub(crate) fn cron(server: &mut Server) {
         about.is_failed_task() && about.retries.is_some_and(|retries| now.since(about.ended_at) >= SECOND_US << retries)
     };
     if let Some(at) = server.slot_moves.ended.iter().position(is_due) {
-        retry(server, at);
+        let may_begin = import::check_can_begin(server).is_ok();
+        if let Some((about, source)) = next_attempt(&mut MigrationContext::of(server), at, may_begin) {
+            ask_source(server, about, source);
+        }
     }
 }
 
-/// Retries the failed task at index `at` of `ended`, or cancels it if it should not be retried.
-fn retry(server: &mut Server, at: usize) {
-    let Some(nodes) = server.cluster.as_ref().map(|cluster| cluster.nodes()) else { return };
-    let (moves, may_begin) = (&server.slot_moves, import::check_can_begin(server).is_ok());
+/// The retry of the failed task at index `at` of `ended`, and its source. Cancels a task that should not be retried.
+fn next_attempt(cx: &mut MigrationContext<'_>, at: usize, may_begin: bool) -> Option<(SlotMove, NodeKey)> {
+    let nodes = cx.cluster.as_ref()?.nodes();
+    let moves = &*cx.slot_moves;
     let failed = &moves.ended[at];
     let running =
         moves.imports.values().map(|import| &import.about).chain(moves.pulls.values().map(|pull| &pull.about));
@@ -169,12 +172,12 @@ fn retry(server: &mut Server, at: usize) {
     let is_wanted = may_begin && !is_replaced && !is_called_off && failed.retries < Some(RETRIES_MAX);
     let has_all = |source: &NodeKey| failed.slots.iter().all(|slot| nodes.owner(slot) == Some(*source));
     let Some(source) = nodes.find(&failed.source).filter(|source| is_wanted && has_all(source)) else {
-        server.slot_moves.ended[at].state = MoveState::Cancelled;
-        return;
+        cx.slot_moves.ended[at].state = MoveState::Cancelled;
+        return None;
     };
-    let Some(failed) = server.slot_moves.ended.remove(at) else { return };
-    let mut about = export::describe(&mut server.rng, server.now, true, failed.slots, failed.source, failed.target);
+    let failed = cx.slot_moves.ended.remove(at)?;
+    let mut about = export::describe(cx.rng, cx.now, true, failed.slots, failed.source, failed.target);
     about.name = if failed.task.is_empty() { failed.name } else { failed.task };
     about.retries = failed.retries.map(|retries| retries + 1);
-    ask_source(server, about, source);
+    Some((about, source))
 }

@@ -18,11 +18,13 @@ pub mod voting;
 pub use context::SyncContext;
 
 use crate::base::log;
-use crate::base::time::MonoTime;
+use crate::base::time::{MonoTime, Now};
+use crate::cluster::Cluster;
+use crate::keyspace::Keyspace;
 use crate::replication::sync_replication::{HEARTBEAT_US, Rule};
 use crate::resp::CommandError;
 use crate::server::sync_replication::{State, SyncReplication};
-use crate::server::{DebugSwitches, Server};
+use crate::server::{DebugSwitches, Propagation, Server};
 
 use crate::dispatch::unsynced;
 
@@ -120,14 +122,19 @@ pub fn force(sync: Option<&mut SyncReplication>) {
 
 /// Holds acknowledgements back until nodes.conf shows the slot that has just been opened or closed. A master also holds all
 /// replies until its replicas have acknowledged what it has propagated so far.
-pub fn note_slot_change(server: &mut Server) {
-    let Server { sync_replication: Some(sync), cluster: Some(cluster), .. } = server else { return };
-    if sync.record().is_some() {
-        cluster.save_config(server.now);
+pub fn note_slot_change(
+    sync: Option<&mut SyncReplication>,
+    cluster: Option<&mut Cluster>,
+    propagation: &mut Propagation,
+    keyspace: &mut Keyspace,
+    now: Now,
+) {
+    if let Some((sync, cluster)) = sync.filter(|sync| sync.record().is_some()).zip(cluster) {
+        cluster.save_config(now);
         (sync.has_changed_slots, sync.awaits_nodes_conf) = (true, true);
         if sync.committed_epoch.is_some() {
-            server.propagation.tell_replicas(&[b"PING"]);
-            server.keyspace.unsynced.note_all();
+            propagation.tell_replicas(&[b"PING"]);
+            keyspace.unsynced.note_all();
         }
     }
 }

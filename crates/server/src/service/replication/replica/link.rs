@@ -306,20 +306,22 @@ pub(crate) fn continue_after_loading(cx: &mut ReplicationContext<'_>) {
 }
 
 /// Closes the link if CLIENT KILL has killed the master's client.
-pub(super) fn end_if_killed(server: &mut Server) {
-    let Some(master) = &server.replication.master else { return };
-    let client = master.client.and_then(|client| server.clients.get(ClientId(client)));
+/// Returns true if the caller must abort the replication.
+pub(super) fn handle_kill(cx: &mut ReplicationContext<'_>) -> bool {
+    let Some(master) = &cx.replication.master else { return false };
+    let client = master.client.and_then(|client| cx.clients.get(ClientId(client)));
     if master.link.is_none() || !client.is_some_and(|client| client.flags.has(ClientFlags::CLOSING)) {
-        return;
+        return false;
     }
     log::notice("Connection with master lost.");
     if master.phase != Phase::Loading {
-        return give_up(server);
+        return true;
     }
     // The snapshot was fully received. The stream is requested again once it is loaded.
-    let link = server.replication.master.as_mut().and_then(|master| master.link.take());
-    server.actions.extend(link.map(|link| Action::CloseLink { link, flush: false }));
-    forget_client(&mut server.replication, &mut server.clients);
+    let link = cx.replication.master.as_mut().and_then(|master| master.link.take());
+    cx.actions.extend(link.map(|link| Action::CloseLink { link, flush: false }));
+    forget_client(cx.replication, cx.clients);
+    false
 }
 
 /// Closes all links to the master.

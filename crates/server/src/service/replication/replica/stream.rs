@@ -17,7 +17,7 @@ use crate::service::replication::{ReplicationContext, full_sync, master};
 use crate::service::slot_migration::import;
 
 use super::ack::{acknowledge, acknowledge_at, connect_ack_link_if_due};
-use super::link::{end_if_killed, give_up, link_closed, repair_if_needed};
+use super::link::{give_up, handle_kill, link_closed, repair_if_needed};
 
 /// Microseconds spent applying the master's stream in one turn.
 const SLICE_US: u64 = 500;
@@ -41,7 +41,9 @@ pub fn apply(server: &mut Server) {
 
 fn apply_stream(server: &mut Server) {
     full_sync::load_if_written(server);
-    end_if_killed(server);
+    if handle_kill(&mut ReplicationContext::of(server)) {
+        give_up(server);
+    }
     let now = server.now.mono;
     if let Some(master) = server.replication.master.as_mut().filter(|master| master.is_up()) {
         master.early.refill(&mut master.stream);
@@ -225,10 +227,11 @@ fn execute(server: &mut Server, index: ClientIndex, argv: &[&[u8]]) -> Result<()
     server.stats.total_commands_processed += 1;
     server.commands.entry_mut(id).stats.calls += 1;
     if server.propagation.enabled {
-        deliver::propagate(server, db, argv, server.keyspace.dirty != dirty && result.is_ok());
+        let has_changed = server.keyspace.dirty != dirty && result.is_ok();
+        deliver::propagate(&mut server.keyspace, &mut server.propagation, db, argv, has_changed);
     }
     if let Some(begun_us) = begun_us {
-        let pinned = crate::dispatch::redirect::pinned_slot(server, index);
+        let pinned = crate::dispatch::redirect::pinned_slot(&server.keyspace, &server.clients, index);
         slot_stats::note_command(server.cluster.as_deref(), pinned, &mut server.metrics, &server.commands, id, argv);
         let cpu_us = (server.host.mono_us() - begun_us).max(1);
         let bytes_in = slot_stats::request_bytes(argv) as u64;

@@ -1,0 +1,164 @@
+//! Counts a call in the command statistics, the latency monitor, the command logs and the slot statistics.
+
+use crate::base::commit::PropagationOffset;
+use crate::base::time::Now;
+use crate::cluster::Cluster;
+use crate::config::Config;
+use crate::keyspace::{DbIndex, Keyspace};
+use crate::replication::Replication;
+use crate::server::metrics::Metrics;
+use crate::server::metrics::commandlog::{self, LogEntry, LogKind};
+use crate::server::metrics::slot_stats::{self, Usage};
+use crate::server::{Client, ClientIndex, Clients, CommandId, CommandTable, Propagation, Server, Stats};
+use crate::spec::Flags;
+
+/// The counters of calls. Functions that take it cannot change or propagate data.
+pub(super) struct StatsContext<'a> {
+    pub(super) stats: &'a mut Stats,
+    pub(super) metrics: &'a mut Metrics,
+    pub(super) commands: &'a mut CommandTable,
+    pub(super) clients: &'a mut Clients,
+    pub(super) keyspace: &'a Keyspace,
+    pub(super) config: &'a Config,
+    pub(super) now: &'a Now,
+    cluster: Option<&'a Cluster>,
+    propagation: &'a Propagation,
+    replication: &'a Replication,
+}
+
+impl StatsContext<'_> {
+    #[inline(always)]
+    pub(super) fn of(server: &mut Server) -> StatsContext<'_> {
+        let Server { stats, metrics, commands, clients, keyspace, config, now, propagation, replication, .. } = server;
+        let cluster = server.cluster.as_deref();
+        StatsContext { stats, metrics, commands, clients, keyspace, config, now, cluster, propagation, replication }
+    }
+}
+
+/// A call's duration, and the positions from which its reply and its propagated writes are measured.
+pub(super) struct SlotCost {
+    /// Is the call part of a script or transaction, which is charged as a whole?
+    pub(super) is_nested: bool,
+    pub(super) cpu_us: u64,
+    pub(super) out_before: usize,
+    pub(super) offset: PropagationOffset,
+    pub(super) selected: Option<DbIndex>,
+}
+
+#[inline(always)]
+pub(super) fn count(
+    cx: &mut StatsContext<'_>,
+    index: ClientIndex,
+    id: CommandId,
+    argv: &[&[u8]],
+    us: u64,
+    failed: bool,
+    out_before: usize,
+) {
+    cx.stats.total_commands_processed += 1;
+    if let Some(client) = cx.clients.at(index) {
+        client.commands_processed += 1;
+    }
+    cx.stats.eventloop_duration_cmd_sum_us += us;
+    let tracking = cx.config.latency_tracking;
+    let entry = cx.commands.entry_mut(id);
+    let info = entry.info();
+    entry.stats.calls += 1;
+    entry.stats.usec += us;
+    if failed {
+        entry.stats.failed_calls += 1;
+    }
+    if tracking {
+        entry.stats.histogram.get_or_insert_default().record(us * 1000);
+    }
+    let config = cx.config;
+    if config.latency_monitor_threshold > 0 {
+        let event = if info.flags.has(Flags::FAST) { "fast-command" } else { "command" };
+        let threshold = config.latency_monitor_threshold as u64;
+        cx.metrics.latency.add_if_slow(event, us / 1000, threshold, cx.now.unix().seconds());
+    }
+    if info.flags.has(Flags::SKIP_SLOWLOG) {
+        return;
+    }
+    let is_slow = config.slowlog_log_slower_than >= 0 && us >= config.slowlog_log_slower_than as u64;
+    let Some(client) = cx.clients.at(index) else { return };
+    let reply_bytes = client.out.len().saturating_sub(out_before);
+    let is_large =
+        config.commandlog_reply_larger_than >= 0 && reply_bytes as u64 >= config.commandlog_reply_larger_than as u64;
+    let request_bytes: usize =
+        if config.commandlog_request_larger_than >= 0 { argv.iter().map(|arg| arg.len()).sum() } else { 0 };
+    let is_long = config.commandlog_request_larger_than >= 0
+        && request_bytes as u64 >= config.commandlog_request_larger_than as u64;
+    if is_slow || is_large || is_long {
+        log_command(
+            cx.metrics,
+            config,
+            *cx.now,
+            client,
+            argv,
+            [us, request_bytes as u64, reply_bytes as u64].map(Some),
+        );
+    }
+}
+
+/// Adds a command to each log whose threshold it reaches: by its duration, request bytes and reply bytes.
+#[cold]
+pub(super) fn log_command(
+    metrics: &mut Metrics,
+    config: &Config,
+    now: Now,
+    client: &Client,
+    argv: &[&[u8]],
+    values: [Option<u64>; 3],
+) {
+    let (addr, name) = (client.addr.clone(), client.name.clone());
+    let time = now.unix().seconds();
+
+    let kinds = [
+        (LogKind::Slow, config.slowlog_log_slower_than, config.slowlog_max_len),
+        (LogKind::LargeRequest, config.commandlog_request_larger_than, config.commandlog_large_request_max_len),
+        (LogKind::LargeReply, config.commandlog_reply_larger_than, config.commandlog_large_reply_max_len),
+    ];
+    let args_max = config.slowlog_entry_max_argc.max(1) as usize;
+    let arg_bytes_max = usize::try_from(config.slowlog_entry_max_string_len).unwrap_or(0);
+    for ((kind, threshold, len_max), value) in kinds.into_iter().zip(values) {
+        let Some(value) = value else { continue };
+        metrics.commandlog.of(kind).add_if_over(threshold, len_max.max(0) as usize, value, || LogEntry {
+            id: 0,
+            time,
+            value,
+            argv: commandlog::abridged(argv, args_max, arg_bytes_max),
+            client_addr: addr.clone(),
+            client_name: name.clone(),
+        });
+    }
+}
+
+/// Counts a call for the slot of its keys.
+#[cold]
+pub(super) fn note_slots(
+    cx: &mut StatsContext<'_>,
+    index: ClientIndex,
+    id: CommandId,
+    argv: &[&[u8]],
+    before: &SlotCost,
+) {
+    let pinned = super::redirect::pinned_slot(cx.keyspace, cx.clients, index);
+    slot_stats::note_command(cx.cluster, pinned, cx.metrics, cx.commands, id, argv);
+    let cpu_us = before.cpu_us;
+    if before.is_nested {
+        return;
+    }
+    if cx.commands.entry(id).info().name == "exec" {
+        let bytes_in = slot_stats::transaction_bytes(cx.clients, index) as u64;
+        cx.metrics.slot_stats.transaction = Usage { cpu_us, bytes_in, bytes_out: 0 };
+        return;
+    }
+    let Some(client) = cx.clients.at(index) else { return };
+    let (db, reply) = (client.db, client.out.len().saturating_sub(before.out_before) as u64);
+    let grown = cx.propagation.offset() - before.offset;
+    let written = grown.saturating_sub(slot_stats::select_bytes(before.selected, db));
+    let replicas = cx.replication.replicas.attached().count() as u64;
+    let bytes_in = cx.metrics.slot_stats.inline_bytes.unwrap_or_else(|| slot_stats::request_bytes(argv)) as u64;
+    cx.metrics.slot_stats.charge(Usage { cpu_us, bytes_in, bytes_out: reply + written * replicas });
+}
