@@ -1,8 +1,12 @@
 //! The fuzz targets' drivers on seeded bytes: a short run of each in every test run. With `RUSSET_FUZZ_TIMES=100` it is so many
-//! times as long; `cargo fuzz run NAME` (scripts/fuzz) goes on where this ends.
+//! times as long; scripts/fuzz continues from the same samples.
 
 #[path = "../fuzz/drivers.rs"]
 mod drivers;
+
+use std::fs;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+use std::path::Path;
 
 use russet::base::rng::Rng;
 use russet::types::sketch::{self, Layered};
@@ -23,8 +27,17 @@ fn smoke(driver: fn(&[u8]), rounds: u64) {
     }
 }
 
-/// Random changes to bytes that mean something reach deeper than random bytes.
-fn smoke_changed(driver: fn(&[u8]), samples: &[&[u8]], rounds: u64) {
+/// Runs mutations of valid samples, which reach more code than random bytes. The samples also seed the target's corpus.
+fn smoke_changed(target: &str, driver: fn(&[u8]), samples: &[&[u8]], rounds: u64) {
+    let source = format!("{}/tests/fuzz/fuzz_targets/{target}.rs", env!("CARGO_MANIFEST_DIR"));
+    assert!(Path::new(&source).exists(), "{target} is no fuzz target");
+    if let Some(corpus) = std::env::var_os("RUSSET_FUZZ_CORPUS").map(|corpora| Path::new(&corpora).join(target)) {
+        fs::create_dir_all(&corpus).expect("a directory");
+        for sample in samples {
+            let hash = BuildHasherDefault::<DefaultHasher>::new().hash_one(sample);
+            fs::write(corpus.join(format!("seed-{hash:016x}")), sample).expect("a file");
+        }
+    }
     for round in 0..rounds * times() {
         let mut rng = Rng::new(round);
         let mut data = samples[rng.below(samples.len() as u64) as usize].to_vec();
@@ -95,14 +108,14 @@ fn rdb_sample(dialect: &str, compression: &str) -> Vec<u8> {
         node.receive(index, request.as_bytes());
         node.end_turn();
     }
-    russet::base::disk::read_all(&host.disk, std::path::Path::new("dump.rdb")).expect("a file was saved")
+    russet::base::disk::read_all(&host.disk, Path::new("dump.rdb")).expect("a file was saved")
 }
 
 #[test]
 fn rdb_files_are_loaded_or_refused_in_bounded_memory() {
     let files = [rdb_sample("redis", "yes"), rdb_sample("redis", "no"), rdb_sample("valkey", "no")];
     let samples: Vec<&[u8]> = files.iter().map(Vec::as_slice).collect();
-    smoke_changed(drivers::rdb_file, &samples, 1500);
+    smoke_changed("rdb_file", drivers::rdb_file, &samples, 1500);
     // Lengths that promise more than there is.
     for head in [&b"REDIS0011\xfb\x81"[..], b"REDIS0011\x00\x81", b"REDIS0011\x02\x01k\x81", b"REDIS0011\x05\x01k\x80"]
     {
@@ -130,11 +143,16 @@ fn filters_and_sketches_are_usable_or_refused() {
     for selector in 0..5 {
         let dump = russet::persistence::rdb::encode::dump(entry(selector));
         assert_eq!(dump[2..10], drivers::sketch::IDS[usize::from(selector)].to_be_bytes());
-        smoke_changed(drivers::sketch::payload, &[&[&[selector], &dump[10..dump.len() - 10]].concat()], 3000);
+        smoke_changed(
+            "sketch_payload",
+            drivers::sketch::payload,
+            &[&[&[selector], &dump[10..dump.len() - 10]].concat()],
+            3000,
+        );
     }
     let bloom = sketch::read::<sketch::bloom::Bloom>(entry(0)).expect("a Bloom filter").header();
     let cuckoo = sketch::read::<sketch::cuckoo::Cuckoo>(entry(1)).expect("a cuckoo filter").header();
-    smoke_changed(drivers::sketch::header, &[&bloom, &cuckoo], 6000);
+    smoke_changed("sketch_header", drivers::sketch::header, &[&bloom, &cuckoo], 6000);
 }
 
 #[test]
@@ -144,29 +162,34 @@ fn search_definitions_records_and_requests_are_usable_or_refused() {
         "i SCORE 0.5 SCHEMA v VECTOR HNSW 8 TYPE FLOAT16 DIM 4 DISTANCE_METRIC IP M 4 n NUMERIC INDEXMISSING g GEO",
     ];
     let definitions = definitions.map(|words| words.replace(' ', "\n"));
-    smoke_changed(drivers::search::definition, &definitions.each_ref().map(String::as_bytes), 3000);
-    smoke_changed(drivers::search::record, &[include_bytes!("../data/search_record.bin")], 4000);
+    smoke_changed(
+        "search_definition",
+        drivers::search::definition,
+        &definitions.each_ref().map(String::as_bytes),
+        3000,
+    );
+    smoke_changed("search_record", drivers::search::record, &[include_bytes!("../data/search_record.bin")], 4000);
     let requests = [
         "(a|b*) -@c:{x\\ y|*z} ~\"p q\"=>{$weight:2} ismissing(@c)\nSORTBY\nt\nDESC\nRETURN\n3\nn\nAS\nm\nDIALECT\n2",
         "(@n:[(1 +inf] @g:[1 2 3 km])=>[KNN $k @v $v AS d]\nPARAMS\n4\nk\n3\nv\nabcd\nLIMIT\n1\n5\nDIALECT\n2",
         "*\nLOAD\n1\n@n\nAPPLY\nsubstr(upper(@t),1,-2)\nAS\nu\nFILTER\n@n^2%3>=1&&!exists(@t)\nSORTBY\n2\n@u\nASC",
         "*\nGROUPBY\n1\n@c\nREDUCE\nQUANTILE\n2\n@n\n0.5\nREDUCE\nCOUNT\n0\nAS\nk\0\x01\x01\x01\x01\x01\x01\x01\x01",
     ];
-    smoke_changed(drivers::search::request, &requests.map(str::as_bytes), 6000);
+    smoke_changed("search_request", drivers::search::request, &requests.map(str::as_bytes), 6000);
 }
 
 #[test]
 fn json_texts_payloads_and_paths_are_usable_or_refused() {
     let long = format!(r#"{{"a":[{}1],"b":"{}","a":{{}}}}"#, "1,".repeat(300), "x".repeat(4090));
     let texts = [br#"{"a":[1,-2.5e3,"\u00e9\n",null,true],"b":{"a":18446744073709551615}}"#, long.as_bytes()];
-    smoke_changed(drivers::json::text, &texts, 2000);
+    smoke_changed("json_text", drivers::json::text, &texts, 2000);
     let payloads: [&[u8]; 4] = [
         b"\x00\x02\x20\x02\x01\x02\x40\x80\x05\x01a\x02\x40\x40\x02\x02\x02\x08\x02\x07\x02\x10\x05\x011",
         b"\x02\x05\x03[1]\x02\x01\x05\x01i\x05\x01f",
         b"\x04\xa2\x61b\x9f\xf4\x38\x63\xf9\xc4\x00\xff\x61a\xfa\x47\xc3\x50\x00",
         b"\x04\x83\xd8\x54\x44\x00\x3e\x00\xc0\xd8\x4e\x44\xfe\xff\xff\xff\xd8\x55\x44\xcd\xcc\x8c\x3f",
     ];
-    smoke_changed(drivers::json::payload, &payloads, 4000);
+    smoke_changed("json_payload", drivers::json::payload, &payloads, 4000);
     let paths: [&[u8]; 7] = [
         b"$..*",
         b".b['a','c'][-1:9:2][0,0]",
@@ -176,7 +199,7 @@ fn json_texts_payloads_and_paths_are_usable_or_refused() {
         b"$.b.keys().append(concat($.b.a, 'y'), $..b).index(-1).last()",
         b"($.b.c[1].stddev() + length($.a)) / $..b.count()",
     ];
-    smoke_changed(drivers::json::path, &paths, 3000);
+    smoke_changed("json_path", drivers::json::path, &paths, 3000);
 }
 
 /// Five entries, a group of four consumers, two entries that were given back.
@@ -214,7 +237,7 @@ fn parsers_refuse_or_understand() {
         b"*2\r\n$3\r\nGET\r\n$40000\r\nabc",
         b"*-1\r\n*0\r\n\r\nPING\r\n",
     ];
-    smoke_changed(drivers::request_parser, &requests, 30_000);
+    smoke_changed("request_parser", drivers::request_parser, &requests, 30_000);
     let payloads: [&[u8]; 13] = [
         b"\x00\x05hello",
         b"\x05\x02\x01a\x00\x00\x00\x00\x00\x00\xf0?\x01b\x00\x00\x00\x00\x00\x00\x00@",
@@ -230,19 +253,19 @@ fn parsers_refuse_or_understand() {
         b"\x1d\x00\x0c\x0c\x00\x00\x00\x02\x00\x81a\x02\x01\x01\xff\x0d\x0d\x00\x00\x00\x03\x00\x00\x01\x01\x01\x02\x01\xff",
         b"\x1f\x00\x0c\x0c\x00\x00\x00\x02\x00\x81a\x02\x01\x01\xff\x01x\x01y",
     ];
-    smoke_changed(drivers::dump_payload, &payloads, 60_000);
+    smoke_changed("dump_payload", drivers::dump_payload, &payloads, 60_000);
     let packed: [&[u8]; 2] =
         [b"\x0b\x00\x00\x00\x02\x00\x01\x01\x02\x01\xff", b"\x02\x00\x00\x00\x02\x00\x00\x00\x01\x00\x02\x00"];
-    smoke_changed(drivers::packed_bytes, &packed, 30_000);
+    smoke_changed("packed_bytes", drivers::packed_bytes, &packed, 30_000);
     smoke(drivers::glob_pattern, 300);
     let expressions: [&[u8]; 3] =
         [br"^(foo|bar)[0-9]{3,5}\w+$ foo123x", br"(?i:a[[:alpha:]b-d]*?)\x41|\Q.\E", br"\<a{2}.(b?c){1,20}\>"];
-    smoke_changed(drivers::posix_regex, &expressions, 5000);
+    smoke_changed("posix_regex", drivers::posix_regex, &expressions, 5000);
     let manifests: [&[u8]; 2] = [
         b"file a.1.base.rdb seq 1 type b\nfile a.1.incr.aof seq 1 type h\nfile a.2.incr.aof seq 2 type i startoffset 5\n",
         b"# x\nfile \" a\\n\" seq 3 type i k v\n",
     ];
-    smoke_changed(drivers::aof_manifest, &manifests, 20_000);
+    smoke_changed("aof_manifest", drivers::aof_manifest, &manifests, 20_000);
     // Longer than a batch.
     let long =
         [b"*1\r\n$5\r\nMULTI\r\n".as_slice(), &b"*1\r\n$1\r\na\r\n".repeat(600), b"*1\r\n$4\r\nEXEC\r\n"].concat();
@@ -251,10 +274,10 @@ fn parsers_refuse_or_understand() {
         b"#TS:5\r\n*2\r\n$6\r\nSELECT\r\n$1\r\n0\r\n*1\r\n$5\r\nMULTI\r\n*1\r\n$1\r\na\r\n*1\r\n$4\r\nEXEC\r\n*1\r\n$1\r\nb\r\n",
         b"*1\r\n$5\r\nmulti\r\n*2\r\n$0\r\n\r\n$2\r\n\r\n\r\n",
     ];
-    smoke_changed(drivers::aof_commands, &files, 5000);
+    smoke_changed("aof_commands", drivers::aof_commands, &files, 5000);
     let configs: [&[u8]; 3] =
         [b"port 7000\nsave 60 1\n", b"bind 127.0.0.1 -::1\nmaxmemory 1gb\n", b"user x on\nrename-command GET \"\"\n"];
-    smoke_changed(drivers::config_file, &configs, 3000);
+    smoke_changed("config_file", drivers::config_file, &configs, 3000);
 }
 
 #[test]
@@ -265,12 +288,12 @@ fn expressions_of_filters_are_read_or_refused() {
         b"((1 - -2) % .c) <= 'x'\0 {\"x\":{\"c\":[{}]},\"c\":null}",
         b"not .a != null and [1, \"2\"]\0{\"a\":true",
     ];
-    smoke_changed(drivers::vector_filter, &samples, 30_000);
+    smoke_changed("vector_filter", drivers::vector_filter, &samples, 30_000);
 }
 
 #[test]
 fn streams_are_taken_whole_or_refused() {
-    smoke_changed(drivers::stream_payload, &[STREAM, STREAM_IDS], 20_000);
+    smoke_changed("stream_payload", drivers::stream_payload, &[STREAM, STREAM_IDS], 20_000);
 }
 
 #[test]
@@ -283,7 +306,7 @@ fn rules_of_users_are_taken_or_refused() {
         b"off\nsanitize-payload\nskip-sanitize-payload\n!abc\n-@all\n+@read\n+client|kill",
         b"user a on nopass ~* +@all\nuser default on #0123 ~x\n\nuser b (+get ~c) (+set ~d)",
     ];
-    smoke_changed(drivers::acl_rules, &rules, 3000);
+    smoke_changed("acl_rules", drivers::acl_rules, &rules, 3000);
 }
 
 #[test]
@@ -294,23 +317,23 @@ fn what_scripts_read_is_theirs_to_survive() {
         b"|1\r\n+ttl\r\n:5\r\n=7\r\ntxt:abc\r\n",
         b"*2\r\n(123456789012345678901234567890\r\n-ERR no\r\n",
     ];
-    smoke_changed(drivers::lua_reply, &replies, 5000);
+    smoke_changed("lua_reply", drivers::lua_reply, &replies, 5000);
     smoke(drivers::lua_result, 100);
     let packed: [&[u8]; 3] = [
         b"\x93\x01\xa3abc\x82\xa1k\xcb\x3f\xf8\x00\x00\x00\x00\x00\x00\xc3\xc0",
         b"\xdc\x00\x02\xd9\x01a\xcd\x01\x00",
         b"\xde\x00\x01\xda\x00\x01k\xd3\xff\xff\xff\xff\xff\xff\xff\xfe",
     ];
-    smoke_changed(drivers::lua_cmsgpack, &packed, 5000);
+    smoke_changed("lua_cmsgpack", drivers::lua_cmsgpack, &packed, 5000);
     let documents: [&[u8]; 2] =
         [b"{\"a\":[1,2.5e3,-0,\"\\u00e9\\n\",null,true],\"b\":{}}", b" [ [ ] , 1e999 , \"\\ud83d\\ude00\" ] "];
-    smoke_changed(drivers::lua_cjson, &documents, 5000);
+    smoke_changed("lua_cjson", drivers::lua_cjson, &documents, 5000);
     // The first byte tells how long the format is.
     let formats: [&[u8]; 2] = [b"\x0b>bBhHlLsc0c2data\0and more of it", b"\x09!4i3xdfTwenty bytes of data"];
-    smoke_changed(drivers::lua_struct, &formats, 5000);
+    smoke_changed("lua_struct", drivers::lua_struct, &formats, 5000);
     smoke(drivers::lua_struct, 500);
     let patterns: [&[u8]; 2] = [b"\x0f(%a+)%s*=%1.-[^x]the text = the text", b"\x06%b()%f[%w]%d*(nested (text) 12)"];
-    smoke_changed(drivers::lua_pattern, &patterns, 3000);
+    smoke_changed("lua_pattern", drivers::lua_pattern, &patterns, 3000);
     smoke(drivers::lua_pattern, 100);
 }
 
@@ -327,13 +350,13 @@ fn the_replication_handshake_survives_any_master() {
     ];
     let samples = samples.each_ref().map(String::as_bytes);
     samples.iter().for_each(|sample| assert_eq!(drivers::handshake::run(sample).commands.len(), 4));
-    smoke_changed(|data| drop(drivers::handshake::run(data)), &samples, 5000);
+    smoke_changed("replication_handshake", |data| drop(drivers::handshake::run(data)), &samples, 5000);
 }
 
 #[test]
 fn the_cluster_bus_survives_any_peer() {
     let mut rng = Rng::new(1);
     let samples = [(); 50].map(|()| drivers::bus::sample(&[(); 200].map(|()| rng.next_u64() as u8)));
-    smoke_changed(drivers::bus::packet, &samples.each_ref().map(Vec::as_slice), 5000);
+    smoke_changed("bus_packet", drivers::bus::packet, &samples.each_ref().map(Vec::as_slice), 5000);
     smoke(drivers::bus::state_machine, 100);
 }
