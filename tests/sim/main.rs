@@ -22,6 +22,7 @@ mod purge;
 mod replicas;
 mod search;
 mod sentinels;
+mod slot_assignment;
 mod slots;
 mod sync;
 mod world;

@@ -22,6 +22,13 @@ pub enum SlotAction {
     Node(NodeKey),
 }
 
+impl SlotAction {
+    /// The node to which the slot is assigned.
+    pub fn owner(self) -> Option<NodeKey> {
+        if let SlotAction::Node(owner) = self { Some(owner) } else { None }
+    }
+}
+
 impl Cluster {
     /// The node with this id.
     ///

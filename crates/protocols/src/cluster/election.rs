@@ -241,8 +241,12 @@ impl Cluster {
         let slots_of =
             |master: &Node| if self.has_in_sync_set() { master.claimed_slots() } else { master.slots.clone() };
         let mut slots = self.nodes.get(master).map(slots_of).unwrap_or_default();
-        let accepted = std::mem::take(&mut self.accepted);
-        accepted.iter().filter(|slot| self.importing.contains_key(slot)).for_each(|slot| slots.insert(slot));
+        for (slot, source) in std::mem::take(&mut self.accepted) {
+            // A third shard's claim is newer than the assignment, which a lagging replica may have replayed.
+            if self.owning_shard(slot).is_none_or(|shard| shard == source) {
+                slots.insert(slot);
+            }
+        }
         self.become_master();
         self.nodes.myself_mut().config_epoch = config_epoch;
         slots.iter().for_each(|slot| self.nodes.assign(slot, Some(MYSELF)));
@@ -256,6 +260,7 @@ impl Cluster {
         myself.flags = myself.flags.without(NodeFlags::REPLICA).or(NodeFlags::MASTER).or(NodeFlags::MIGRATE_TO);
         myself.master = None;
         self.election = Election::default();
+        self.accepted.clear();
         self.quorum.is_member = None;
         self.end_manual_failover();
         self.touch(SaveNeed::Synced);
@@ -284,8 +289,7 @@ impl Cluster {
         // This node may be promoted before it hears from its new master.
         self.has_inherited_slots = former == shard_id;
         if !self.has_inherited_slots {
-            self.migrating.clear();
-            self.importing.clear();
+            self.close_slots();
         }
         self.end_manual_failover();
         self.has_news = true;

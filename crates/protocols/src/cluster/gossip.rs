@@ -651,8 +651,7 @@ impl Cluster {
         self.touch(SaveNeed::Synced);
     }
 
-    /// Gives a master the slots that it claims, except those whose owner has a claim that is not older. SETSLOT decides about a
-    /// slot that this node is importing: only another master of its owner's shard can take it.
+    /// Gives a master the slots that it claims, except those whose owner has a claim that is not older.
     fn take_claim(&mut self, claimer: NodeKey, epoch: u64, slots: &SlotSet) {
         let my_master = self.nodes.my_master();
         let is_older = |slot: Slot, owner: Option<NodeKey>| {
@@ -660,19 +659,12 @@ impl Cluster {
                 .and_then(|owner| self.nodes.get(owner))
                 .is_none_or(|owner| owner.config_epoch < epoch || !owner.claims(slot))
         };
-        let shard_id = |key: Option<NodeKey>| key.and_then(|key| self.nodes.get(key)).map(|node| node.shard_id);
-        let claiming_shard = shard_id(Some(claimer));
-        let may_take = |slot: &Slot, owner: Option<NodeKey>| {
-            owner.is_none()
-                || my_master == Some(claimer)
-                || !self.importing.contains_key(slot)
-                || shard_id(owner) == claiming_shard
-        };
+        let claiming_shard = self.nodes.get(claimer).map(|node| node.shard_id);
         let taken: Vec<Slot> = slots
             .iter()
             .filter(|slot| {
                 let owner = self.nodes.owner(*slot);
-                owner != Some(claimer) && is_older(*slot, owner) && may_take(slot, owner)
+                owner != Some(claimer) && is_older(*slot, owner)
             })
             .collect();
         if taken.is_empty() {

@@ -211,8 +211,9 @@ pub struct Cluster {
     importing: BTreeMap<Slot, NodeKey>,
     /// Are this replica's open slots from before its restart or its change of master?
     has_inherited_slots: bool,
-    /// On a replica: importing slots that its master has accepted by SETSLOT NODE, but not yet claimed on the bus.
-    accepted: SlotSet,
+    /// On a replica: slots that its master has accepted by SETSLOT NODE, but not yet claimed on the bus, each with the
+    /// shard that it comes from.
+    accepted: BTreeMap<Slot, NodeId>,
     /// Migrating slots whose target may have copies of keys that are still here.
     in_doubt: SlotSet,
     /// Forgotten nodes, and until when gossip does not bring them back.
@@ -302,7 +303,7 @@ impl Cluster {
             confirmation: None,
             candidacy: candidacy::Candidacy::default(),
             quorum: QuorumFacts::default(),
-            accepted: SlotSet::default(),
+            accepted: BTreeMap::new(),
             in_doubt: SlotSet::default(),
             settings,
             now,

@@ -22,21 +22,29 @@ impl Cluster {
         [notes(&self.migrating, "MIGRATING"), notes(&self.importing, "IMPORTING")].concat()
     }
 
+    pub fn owning_shard(&self, slot: Slot) -> Option<NodeId> {
+        Some(self.nodes.get(self.nodes.owner(slot)?)?.shard_id)
+    }
+
     /// Takes over a change of a slot from the stream of this replica's master, which has checked it.
     pub fn note_slot(&mut self, now: Now, slot: Slot, action: SlotAction) {
         let Some(master) = self.nodes.myself().master else { return };
         self.now = now;
-        if action == SlotAction::Node(master) && self.importing.contains_key(&slot) {
-            // The slot stays open until the master's claim arrives. If the master dies first, this replica claims the slot.
-            return self.accepted.insert(slot);
+        if action == SlotAction::Node(master)
+            && self.nodes.owner(slot) != Some(master)
+            && let Some(source) = self.importing_from(slot).map(|node| node.shard_id).or(self.owning_shard(slot))
+        {
+            // The stream may lag behind the bus, so the owner changes only with the master's claim. If the master dies
+            // first, this replica claims the slot.
+            self.accepted.insert(slot, source);
+            return;
         }
         if matches!(action, SlotAction::Node(target) if self.migrating.get(&slot) == Some(&target)) {
             // The slot stays open until the target's claim arrives. If promoted before, this replica must redirect to the keys.
             return;
         }
         self.note(slot, action);
-        // The stream may lag behind the bus, so only the master's claim takes a slot from another owner.
-        if action == SlotAction::Node(master) && self.nodes.owner(slot).is_none() {
+        if action == SlotAction::Node(master) {
             self.nodes.assign(slot, Some(master));
         }
         self.touch(SaveNeed::Lazy);
@@ -46,9 +54,11 @@ impl Cluster {
     /// This replica has connected to its master, which now sends all open slots. Inherited ones may have been closed meanwhile,
     /// unless the replica is a member of the in-sync set, which gets every change.
     pub fn note_master_link_up(&mut self, is_member: bool) {
-        if std::mem::take(&mut self.has_inherited_slots) && !is_member && self.has_open_slots() != (false, false) {
-            self.migrating.clear();
-            self.importing.clear();
+        if std::mem::take(&mut self.has_inherited_slots)
+            && !is_member
+            && (self.has_open_slots() != (false, false) || !self.accepted.is_empty())
+        {
+            self.close_slots();
             self.touch(SaveNeed::Lazy);
             self.settle();
         }
@@ -73,10 +83,15 @@ impl Cluster {
         self.in_doubt.has(slot)
     }
 
+    pub(super) fn close_slots(&mut self) {
+        self.migrating.clear();
+        self.importing.clear();
+        self.accepted.clear();
+    }
+
     /// Opens a slot, or closes it.
     pub(super) fn note(&mut self, slot: Slot, action: SlotAction) {
-        if self.accepted.has(slot) {
-            self.accepted.remove(slot);
+        if self.accepted.remove(&slot).is_some() {
             self.importing.remove(&slot);
         }
         match action {
@@ -97,10 +112,11 @@ impl Cluster {
 
     /// Lets the notes follow what has become of the nodes: after a failover the new master of the shard takes part in the move.
     pub(super) fn follow_open_slots(&mut self) {
+        let own = self.nodes.my_master();
+        self.accepted.retain(|slot, _| own.is_none() || self.nodes.owner(*slot) != own);
         if self.migrating.is_empty() && self.importing.is_empty() {
             return;
         }
-        let own = self.nodes.my_master();
         let heir = |key: &NodeKey| self.heir_of(*key).unwrap_or(*key);
         let mut migrating = self.migrating.clone();
         migrating.values_mut().for_each(|to| *to = heir(to));

@@ -219,12 +219,13 @@ pub struct Waiters {
 }
 
 impl Waiters {
-    /// Removes a client whose WAIT or WAITAOF has ended.
+    /// Removes a client whose wait has ended.
     fn remove(&mut self, id: ClientId, reply: TimeoutReply) {
         self.replicas.remove(&id);
         if let TimeoutReply::Synced { offset } = reply {
             self.fsync.remove(&(offset, id));
         }
+        self.slot_changes.iter_mut().for_each(|change| change.is_abandoned |= change.client == id);
     }
 }
 

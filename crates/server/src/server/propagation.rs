@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 
 use crate::base::commit::{CommitEpoch, PropagationOffset};
+use crate::base::slot::Slot;
 use crate::keyspace::DbIndex;
 use crate::resp::reply::write_command;
 
@@ -52,6 +53,8 @@ pub struct Propagation {
     selected: Option<DbIndex>,
     /// The offset of the last SELECT of each database.
     selected_at: BTreeMap<DbIndex, PropagationOffset>,
+    /// The slots that a CLUSTER SETSLOT in the stream names. True if the last one assigns the slot to this node.
+    pub(crate) slot_changes: BTreeMap<Slot, bool>,
     /// The unit that is open, if any.
     unit: Option<Unit>,
     /// Bytes of all earlier turns.

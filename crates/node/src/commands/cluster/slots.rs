@@ -364,6 +364,8 @@ fn setslot(cx: &mut ServerContext<'_>) -> CommandResult {
             cx.server.sync_replication.as_deref(),
             &cx.server.replication,
             &mut cx.server.propagation,
+            slot,
+            action.owner(),
             argv,
         );
     } else if let Some(block) =

@@ -104,6 +104,8 @@ pub struct SlotChange {
     pub client: ClientId,
     pub slot: Slot,
     pub action: SlotAction,
+    /// Has the client stopped waiting, because of a timeout or an error?
+    pub is_abandoned: bool,
     /// The shard that owned the slot when the command arrived.
     pub owning_shard: Option<NodeId>,
     /// The propagation offset after the command.

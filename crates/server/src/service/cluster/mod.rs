@@ -68,6 +68,9 @@ pub(super) fn durability(config: &Config) -> Durability {
 pub fn handle_event(server: &mut Server, event: &Event) {
     match event {
         Event::SlotsLost { slots, delete_keys } => {
+            if let Server { sync_replication, replication, cluster: Some(cluster), propagation, .. } = server {
+                setslot::revoke_lost(sync_replication.as_deref(), replication, cluster, propagation, slots);
+            }
             export::slots_lost(server, slots, *delete_keys);
             slots.iter().for_each(|slot| server.metrics.slot_stats.forget(slot));
             slots.iter().for_each(|slot| server.keyspace.leases.invalidate_slot(slot));
@@ -84,6 +87,7 @@ pub fn handle_event(server: &mut Server, event: &Event) {
             redirect_blocked(server);
         }
         Event::Replicate { .. } => {
+            server.propagation.slot_changes.clear();
             export::demoted(server);
             import::give_all_up(&mut MigrationContext::of(server), import::FAILED_OVER);
             redirect_blocked(server);

@@ -5,12 +5,13 @@ use crate::base::commit::ReplOffset;
 use crate::base::slot::Slot;
 use crate::cluster::Cluster;
 use crate::cluster::admin::SlotAction;
-use crate::cluster::node::{MYSELF, NodeId};
+use crate::cluster::node::{MYSELF, NodeKey};
+use crate::cluster::slots::SlotSet;
 use crate::replication::Replication;
 use crate::replication::replicas::Replica;
 use crate::resp::CommandError;
 use crate::server::client::blocking::{Block, SlotChange, TimeoutReply};
-use crate::server::client::wake::{change_wait, unblock_client};
+use crate::server::client::wake::{change_wait, unblock_client, waits_for};
 use crate::server::sync_replication::SyncReplication;
 use crate::server::{ClientId, Propagation, Server};
 use crate::service::sync_replication;
@@ -28,8 +29,11 @@ fn has_readers(sync: Option<&SyncReplication>, replication: &Replication) -> boo
     if sync.and_then(|sync| sync.record()).is_some_and(|record| record.members.len() > 1 || may_join()) {
         return true;
     }
-    let mut online = replication.replicas.iter().filter(|(_, replica)| replica.is_online()).peekable();
-    online.peek().is_some() && online.all(|(_, replica)| replica.version.is_some_and(|version| version >= SINCE))
+    replication.replicas.iter().any(|(_, replica)| replica.is_online()) && !has_unsupported_replica(replication)
+}
+
+fn has_unsupported_replica(replication: &Replication) -> bool {
+    replication.replicas.iter().any(|(_, replica)| replica.is_online() && replica.version < Some(SINCE))
 }
 
 /// Replicates a validated change. Returns the `Block` on which the client waits for the replicas, or `None` if there
@@ -42,26 +46,41 @@ pub fn begin(
     request: &[&[u8]],
     timeout_ms: u64,
 ) -> Option<Box<Block>> {
-    if !has_readers(server.sync_replication.as_deref(), &server.replication) {
+    let sync = server.sync_replication.as_deref();
+    replicate(sync, &server.replication, &mut server.propagation, slot, action.owner(), request);
+    if !has_readers(sync, &server.replication) {
         return None;
     }
-    server.propagation.tell_replicas(request);
     let (offset, epoch) = (server.propagation.offset(), server.propagation.epoch());
-    let owning_shard = server.cluster.as_deref().and_then(|cluster| owning_shard(cluster, slot));
-    server.waiters.slot_changes.push(SlotChange { client, slot, action, owning_shard, offset, epoch });
+    let owning_shard = server.cluster.as_deref().and_then(|cluster| cluster.owning_shard(slot));
+    server.waiters.slot_changes.push(SlotChange {
+        client,
+        slot,
+        action,
+        is_abandoned: false,
+        owning_shard,
+        offset,
+        epoch,
+    });
     server.replication.wants_ack = true;
     Some(Block::without_keys(timeout_ms, TimeoutReply::SlotUntold))
 }
 
-/// Replicates a change that cannot wait for the replicas, because it is part of a transaction.
+/// Replicates a change without waiting. Once the stream has a change of a slot, it gets the later ones even while no
+/// replica is online, because a returning replica replays it. `owner` is the node that it assigns the slot to.
 pub fn replicate(
     sync: Option<&SyncReplication>,
     replication: &Replication,
     propagation: &mut Propagation,
+    slot: Slot,
+    owner: Option<NodeKey>,
     request: &[&[u8]],
 ) {
-    if has_readers(sync, replication) {
+    if has_readers(sync, replication)
+        || propagation.slot_changes.contains_key(&slot) && !has_unsupported_replica(replication)
+    {
         propagation.tell_replicas(request);
+        propagation.slot_changes.insert(slot, owner == Some(MYSELF));
     }
 }
 
@@ -129,10 +148,7 @@ pub fn wake(server: &mut Server) {
     };
     let mut abandoned = Vec::new();
     for change in std::mem::take(&mut server.waiters.slot_changes) {
-        let waits = |client: &crate::server::Client| {
-            client.blocked.as_ref().is_some_and(|blocked| blocked.block.timeout_reply == TimeoutReply::SlotUntold)
-        };
-        if !server.clients.get(change.client).is_some_and(waits) {
+        if change.is_abandoned || !waits_for(server, change.client, TimeoutReply::SlotUntold) {
             abandoned.push(change.slot);
             continue;
         }
@@ -155,41 +171,56 @@ pub fn wake(server: &mut Server) {
             }
         }
     }
+    // A later change to a slot has superseded the abandoned one on the replicas.
+    abandoned.retain(|slot| server.waiters.slot_changes.iter().all(|change| change.slot != *slot));
+    let Server { sync_replication, replication, cluster: Some(cluster), propagation, .. } = server else { return };
     for slot in abandoned {
-        let Some(command) = correction(server, slot) else { continue };
-        let argv: Vec<&[u8]> = command.iter().map(String::as_bytes).collect();
-        replicate(server.sync_replication.as_deref(), &server.replication, &mut server.propagation, &argv);
+        revoke(sync_replication.as_deref(), replication, cluster, propagation, slot);
     }
 }
 
 /// Refuses an assignment that would undo a migration which completed while the command waited.
 fn check_owner(cluster: Option<&Cluster>, change: &SlotChange) -> Result<(), CommandError> {
     let (Some(cluster), SlotAction::Node(to), slot) = (cluster, change.action, change.slot) else { return Ok(()) };
-    let has_moved = owning_shard(cluster, slot).is_some_and(|shard| Some(shard) != change.owning_shard);
+    let has_moved = cluster.owning_shard(slot).is_some_and(|shard| Some(shard) != change.owning_shard);
     if has_moved && cluster.nodes().owner(slot) != Some(to) {
         return Err(CommandError::err(format!("Slot {slot} moved to another shard while SETSLOT waited for replicas")));
     }
     Ok(())
 }
 
-fn owning_shard(cluster: &Cluster, slot: Slot) -> Option<NodeId> {
-    Some(cluster.nodes().get(cluster.nodes().owner(slot)?)?.shard_id)
+/// Revokes the assignments of slots that this master has lost, so that a replica that replays them claims none.
+pub(super) fn revoke_lost(
+    sync: Option<&SyncReplication>,
+    replication: &Replication,
+    cluster: &Cluster,
+    propagation: &mut Propagation,
+    lost: &SlotSet,
+) {
+    for slot in lost.iter() {
+        if propagation.slot_changes.get(&slot) == Some(&true) {
+            revoke(sync, replication, cluster, propagation, slot);
+        }
+    }
 }
 
-/// The command that restores a slot's state on replicas, after a change that they have applied and this master has not.
-fn correction(server: &Server, slot: Slot) -> Option<Vec<String>> {
-    let cluster = server.cluster.as_ref().filter(|_| !server.is_replica())?;
-    // A later change to the slot has superseded this one on the replicas.
-    if server.waiters.slot_changes.iter().any(|change| change.slot == slot) {
-        return None;
+/// Sends replicas the actual state of a slot, after a change that does not hold on this master.
+fn revoke(
+    sync: Option<&SyncReplication>,
+    replication: &Replication,
+    cluster: &Cluster,
+    propagation: &mut Propagation,
+    slot: Slot,
+) {
+    if replication.is_replica() || cluster.nodes().myself().is_replica() {
+        return;
     }
-    let open = cluster.open_slots().into_iter().find(|open| open.0 == slot);
-    let mut command = vec!["CLUSTER".to_owned(), "SETSLOT".to_owned(), slot.to_string()];
-    match open {
-        Some((_, action, node)) => command.extend([action.to_owned(), node.to_string()]),
-        None => command.push("STABLE".to_owned()),
-    }
-    Some(command)
+    let (number, open) = (slot.to_string(), cluster.open_slots().into_iter().find(|open| open.0 == slot));
+    let request: &[&[u8]] = match &open {
+        Some((_, action, node)) => &[b"CLUSTER", b"SETSLOT", number.as_bytes(), action.as_bytes(), node.as_bytes()],
+        None => &[b"CLUSTER", b"SETSLOT", number.as_bytes(), b"STABLE"],
+    };
+    replicate(sync, replication, propagation, slot, None, request);
 }
 
 /// Sends all migrating and importing slots to the replicas, because a replica has come online.

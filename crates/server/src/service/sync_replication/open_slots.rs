@@ -49,6 +49,8 @@ pub fn begin(
     }
     let patience_ms = master::patience_us(cx.config) / 1000;
     let sync = cx.sync_replication.as_deref_mut()?;
+    // An earlier wait of this client has timed out.
+    sync.transfers.waits.retain(|wait| wait.client != client);
     sync.transfers.waits.push(SlotWait { client, slot, shard, request_at: MonoTime(0) });
     sync.wake();
     let timeout_ms = if timeout_ms == 0 { 0 } else { timeout_ms.saturating_add(patience_ms) };

@@ -1,0 +1,101 @@
+//! CLUSTER SETSLOT NODE that is delayed by a replica, or replayed by one. It must never take a slot from its keys.
+
+use crate::episodes::isolate;
+use crate::network::Verdict;
+use crate::world::{PORT, World};
+use crate::{CONFIG, ask, is_whole, make_cluster, request};
+
+/// Nodes. The source owns slot 3300, that of the key `b`; the replica follows the target.
+const SOURCE: usize = 0;
+const TARGET: usize = 1;
+const THIRD: usize = 2;
+const REPLICA: usize = 4;
+
+fn cluster(nodes: usize) -> (World, [String; 3]) {
+    let mut world = World::new(1, nodes, CONFIG);
+    make_cluster(&mut world);
+    let ids = [SOURCE, TARGET, THIRD].map(|node| run(&mut world, node, "CLUSTER MYID"));
+    (world, ids)
+}
+
+fn run(world: &mut World, node: usize, command: &str) -> String {
+    ask(world, node, &command.split(' ').collect::<Vec<_>>()).expect("a reply")
+}
+
+fn set_slot(world: &mut World, node: usize, action: &str, id: &str) {
+    assert_eq!(run(world, node, &format!("CLUSTER SETSLOT 3300 {action} {id}")), "+OK");
+}
+
+fn write_and_migrate(world: &mut World, from: usize, to: &str) {
+    assert_eq!(run(world, from, "SET b kept"), "+OK");
+    assert_eq!(run(world, from, &format!("CLUSTER MIGRATESLOTS SLOTSRANGE 3300 3300 NODE {to}")), "+OK");
+    assert!(world.run_until(5000, |world| run(world, from, "GET b").starts_with("-MOVED")));
+}
+
+/// Does the key stay on its owner when the replica has caught up and replaces the target?
+fn assert_kept_through_failover(world: &mut World, owner: usize) {
+    world.heal();
+    world.run_for(3000);
+    assert!(world.run_until(20_000, is_whole));
+    assert_eq!(run(world, REPLICA, "CLUSTER FAILOVER"), "+OK");
+    world.run_for(5000);
+    assert!(!world.node(REPLICA).expect("a node").server.is_replica());
+    assert_eq!(run(world, owner, "GET b"), "kept");
+}
+
+#[test]
+fn an_assignment_without_an_import_survives_a_failover() {
+    let (mut world, ids) = cluster(6);
+    // The replica does not hear its master's claim.
+    isolate(&mut world, TARGET, Verdict::Drop, Some(crate::episodes::BUS_PORT));
+    [SOURCE, THIRD, TARGET].into_iter().for_each(|node| set_slot(&mut world, node, "NODE", &ids[TARGET]));
+    assert_eq!(run(&mut world, TARGET, "SET b kept"), "+OK");
+    world.run_for(20);
+    world.crash(TARGET);
+    assert!(world.run_until(20_000, |world| run(world, REPLICA, "GET b") == "kept"));
+}
+
+#[test]
+fn a_replica_that_replays_an_assignment_does_not_take_the_slot_back() {
+    for (owner, imports) in [(THIRD, true), (SOURCE, true), (THIRD, false), (SOURCE, false)] {
+        let (mut world, ids) = cluster(9);
+        assert_eq!(run(&mut world, REPLICA, "CONFIG SET masteruser unknown masterauth wrong"), "+OK");
+        assert_eq!(run(&mut world, REPLICA, "CLIENT KILL TYPE master"), ":1");
+        world.run_for(200);
+        if imports {
+            set_slot(&mut world, TARGET, "IMPORTING", &ids[SOURCE]);
+        }
+        [SOURCE, THIRD, TARGET].into_iter().for_each(|node| set_slot(&mut world, node, "NODE", &ids[TARGET]));
+        world.run_for(2000);
+        write_and_migrate(&mut world, TARGET, &ids[owner]);
+        ask(&mut world, REPLICA, &["CONFIG", "SET", "masteruser", "", "masterauth", ""]);
+        assert_kept_through_failover(&mut world, owner);
+        assert_eq!(world.cluster(REPLICA).expect("a node").open_slots(), []);
+    }
+}
+
+#[test]
+fn a_waiting_import_yields_to_a_migration_to_a_third_shard() {
+    let (mut world, ids) = cluster(6);
+    set_slot(&mut world, TARGET, "IMPORTING", &ids[SOURCE]);
+    isolate(&mut world, REPLICA, Verdict::Drop, Some(PORT));
+    let connection = world.connect(TARGET).expect("a connection");
+    world.send(connection, &request(&["CLUSTER", "SETSLOT", "3300", "NODE", &ids[TARGET], "TIMEOUT", "0"]));
+    write_and_migrate(&mut world, SOURCE, &ids[THIRD]);
+    assert_kept_through_failover(&mut world, THIRD);
+    assert!(world.inboxes[&connection].starts_with(b"-ERR Slot 3300 moved to another shard"));
+}
+
+#[test]
+fn an_assignment_that_timed_out_is_not_applied_with_the_next_command() {
+    let (mut world, ids) = cluster(6);
+    assert_eq!(run(&mut world, SOURCE, "SET b kept"), "+OK");
+    set_slot(&mut world, TARGET, "IMPORTING", &ids[SOURCE]);
+    isolate(&mut world, REPLICA, Verdict::Drop, Some(PORT));
+    let connection = world.connect(TARGET).expect("a connection");
+    world.send(connection, &request(&["CLUSTER", "SETSLOT", "3300", "NODE", &ids[TARGET], "TIMEOUT", "100"]));
+    world.send(connection, &request(&["CLUSTER", "SETSLOT", "3300", "STABLE"]));
+    world.run_for(300);
+    assert_kept_through_failover(&mut world, SOURCE);
+    assert_eq!(world.inboxes[&connection], b"-NOREPLICAS Not enough good replicas to write.\r\n+OK\r\n");
+}
