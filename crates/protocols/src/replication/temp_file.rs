@@ -2,7 +2,7 @@
 
 use std::io;
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::mpsc::{Receiver, Sender, TryRecvError, channel};
 use std::sync::{Arc, OnceLock};
 
@@ -141,6 +141,8 @@ pub struct ReadBack {
     from: u64,
     bytes: Vec<u8>,
     asked: Option<Receiver<io::Result<Vec<u8>>>>,
+    /// The memory of the requested read: none while it is queued, and `usize::MAX` (unknown) while it runs.
+    allocated: Arc<AtomicUsize>,
 }
 
 impl ReadBack {
@@ -151,17 +153,21 @@ impl ReadBack {
 
     /// The memory of the bytes that are there or being read. No read is longer than `read_bytes_max`.
     pub fn memory_bytes(&self, read_bytes_max: usize) -> usize {
-        if self.is_asked() { read_bytes_max } else { self.bytes.capacity() }
+        if self.is_asked() { self.allocated.load(Ordering::Relaxed).min(read_bytes_max) } else { self.bytes.capacity() }
     }
 
     /// Asks for bytes, which lie from `from` on.
     pub fn ask(&mut self, from: u64, queue: &DiskQueue, read: impl FnOnce() -> io::Result<Vec<u8>> + Send + 'static) {
         let (sender, receiver) = channel();
         (self.from, self.bytes, self.asked) = (from, Vec::new(), Some(receiver));
-        let wake = queue.wake();
+        self.allocated = Arc::default();
+        let (wake, allocated) = (queue.wake(), self.allocated.clone());
         queue.push(move || {
+            allocated.store(usize::MAX, Ordering::Relaxed);
+            let result = read();
+            allocated.store(result.as_ref().map_or(0, Vec::capacity), Ordering::Relaxed);
             // The reader may be gone.
-            let _ = sender.send(read());
+            let _ = sender.send(result);
             wake();
         });
     }
@@ -214,7 +220,9 @@ mod tests {
         queue.push(move || written.append(b"0123456789").unwrap());
         back.ask(1003, &queue, move || read.read(3, 5));
         assert!(back.is_asked() && !back.has(1003).unwrap());
+        assert_eq!(back.memory_bytes(100), 0);
         assert_eq!(worker.run(Wait::Never), Progress::Idle);
+        assert_eq!(back.memory_bytes(100), 5);
         assert!(back.has(1003).unwrap() && back.has(1007).unwrap() && !back.is_asked());
         assert!(!back.has(1002).unwrap() && !back.has(1008).unwrap());
         assert_eq!(back.bytes(1005), b"567");
