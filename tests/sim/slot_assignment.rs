@@ -5,11 +5,12 @@ use crate::network::Verdict;
 use crate::world::{PORT, World};
 use crate::{CONFIG, ask, is_whole, make_cluster, request};
 
-/// Nodes. The source owns slot 3300, that of the key `b`; the replica follows the target.
+/// Nodes. The source owns slot 3300, that of the key `b`; the replicas follow the target.
 const SOURCE: usize = 0;
 const TARGET: usize = 1;
 const THIRD: usize = 2;
 const REPLICA: usize = 4;
+const SECOND_REPLICA: usize = 7;
 
 fn cluster(nodes: usize) -> (World, [String; 3]) {
     let mut world = World::new(1, nodes, CONFIG);
@@ -26,6 +27,12 @@ fn set_slot(world: &mut World, node: usize, action: &str, id: &str) {
     assert_eq!(run(world, node, &format!("CLUSTER SETSLOT 3300 {action} {id}")), "+OK");
 }
 
+fn disconnect_replica(world: &mut World) {
+    assert_eq!(run(world, REPLICA, "CONFIG SET masteruser unknown masterauth wrong"), "+OK");
+    assert_eq!(run(world, REPLICA, "CLIENT KILL TYPE master"), ":1");
+    world.run_for(200);
+}
+
 fn write_and_migrate(world: &mut World, from: usize, to: &str) {
     assert_eq!(run(world, from, "SET b kept"), "+OK");
     assert_eq!(run(world, from, &format!("CLUSTER MIGRATESLOTS SLOTSRANGE 3300 3300 NODE {to}")), "+OK");
@@ -35,6 +42,7 @@ fn write_and_migrate(world: &mut World, from: usize, to: &str) {
 /// Does the key stay on its owner when the replica has caught up and replaces the target?
 fn assert_kept_through_failover(world: &mut World, owner: usize) {
     world.heal();
+    ask(world, REPLICA, &["CONFIG", "SET", "masteruser", "", "masterauth", ""]);
     world.run_for(3000);
     assert!(world.run_until(20_000, is_whole));
     assert_eq!(run(world, REPLICA, "CLUSTER FAILOVER"), "+OK");
@@ -59,16 +67,13 @@ fn an_assignment_without_an_import_survives_a_failover() {
 fn a_replica_that_replays_an_assignment_does_not_take_the_slot_back() {
     for (owner, imports) in [(THIRD, true), (SOURCE, true), (THIRD, false), (SOURCE, false)] {
         let (mut world, ids) = cluster(9);
-        assert_eq!(run(&mut world, REPLICA, "CONFIG SET masteruser unknown masterauth wrong"), "+OK");
-        assert_eq!(run(&mut world, REPLICA, "CLIENT KILL TYPE master"), ":1");
-        world.run_for(200);
+        disconnect_replica(&mut world);
         if imports {
             set_slot(&mut world, TARGET, "IMPORTING", &ids[SOURCE]);
         }
         [SOURCE, THIRD, TARGET].into_iter().for_each(|node| set_slot(&mut world, node, "NODE", &ids[TARGET]));
         world.run_for(2000);
         write_and_migrate(&mut world, TARGET, &ids[owner]);
-        ask(&mut world, REPLICA, &["CONFIG", "SET", "masteruser", "", "masterauth", ""]);
         assert_kept_through_failover(&mut world, owner);
         assert_eq!(world.cluster(REPLICA).expect("a node").open_slots(), []);
     }
@@ -98,4 +103,40 @@ fn an_assignment_that_timed_out_is_not_applied_with_the_next_command() {
     world.run_for(300);
     assert_kept_through_failover(&mut world, SOURCE);
     assert_eq!(world.inboxes[&connection], b"-NOREPLICAS Not enough good replicas to write.\r\n+OK\r\n");
+}
+
+#[test]
+fn an_assignment_is_revoked_after_a_failover_and_a_failback() {
+    let (mut world, ids) = cluster(9);
+    disconnect_replica(&mut world);
+    set_slot(&mut world, TARGET, "IMPORTING", &ids[SOURCE]);
+    set_slot(&mut world, TARGET, "NODE", &ids[TARGET]);
+    for node in [SECOND_REPLICA, TARGET] {
+        world.run_for(2000);
+        assert_eq!(run(&mut world, node, "CLUSTER FAILOVER"), "+OK");
+        world.run_for(2000);
+    }
+    write_and_migrate(&mut world, TARGET, &ids[SOURCE]);
+    assert_kept_through_failover(&mut world, SOURCE);
+}
+
+#[test]
+fn a_full_sync_drops_an_assignment_whose_revocation_it_skips() {
+    for imports in [true, false] {
+        let (mut world, ids) = cluster(9);
+        assert_eq!(run(&mut world, SOURCE, "SET b kept"), "+OK");
+        if imports {
+            set_slot(&mut world, TARGET, "IMPORTING", &ids[SOURCE]);
+        }
+        isolate(&mut world, SECOND_REPLICA, Verdict::Drop, Some(PORT));
+        let connection = world.connect(TARGET).expect("a connection");
+        world.send(connection, &request(&["CLUSTER", "SETSLOT", "3300", "NODE", &ids[TARGET], "TIMEOUT", "500"]));
+        world.run_for(100);
+        disconnect_replica(&mut world);
+        world.run_for(500);
+        world.heal();
+        world.run_for(2000);
+        assert_eq!(run(&mut world, TARGET, "DEBUG CHANGE-REPL-ID"), "+OK");
+        assert_kept_through_failover(&mut world, SOURCE);
+    }
 }

@@ -64,6 +64,23 @@ impl Cluster {
         }
     }
 
+    /// This replica has loaded a snapshot, and so skipped a part of the stream that may revoke assignments.
+    pub fn note_full_sync(&mut self) {
+        self.accepted.clear();
+    }
+
+    /// Drops the assignments that lose to this claim of another master. Only an import gives the assignee a new epoch.
+    pub(super) fn drop_outbid_assignments(&mut self, epoch: u64, slots: &SlotSet) {
+        if self
+            .nodes
+            .my_master()
+            .and_then(|master| self.nodes.get(master))
+            .is_some_and(|master| master.config_epoch < epoch)
+        {
+            self.accepted.retain(|slot, _| !slots.has(*slot) || self.importing.contains_key(slot));
+        }
+    }
+
     /// Notes that the target of this slot's migration may have copies of keys that are still here.
     pub fn doubt(&mut self, slot: Slot) {
         if self.migrating.contains_key(&slot) && !self.in_doubt.has(slot) {

@@ -53,8 +53,9 @@ pub struct Propagation {
     selected: Option<DbIndex>,
     /// The offset of the last SELECT of each database.
     selected_at: BTreeMap<DbIndex, PropagationOffset>,
-    /// The slots that a CLUSTER SETSLOT in the stream names. True if the last one assigns the slot to this node.
-    pub(crate) slot_changes: BTreeMap<Slot, bool>,
+    /// The slots that a CLUSTER SETSLOT in the stream names, also on a replica. True if the last one assigns the slot to
+    /// the shard's master.
+    pub slot_changes: BTreeMap<Slot, bool>,
     /// The unit that is open, if any.
     unit: Option<Unit>,
     /// Bytes of all earlier turns.

@@ -343,6 +343,9 @@ fn setslot(cx: &mut ServerContext<'_>) -> CommandResult {
     };
     if is_from_master {
         cluster.note_slot(now, slot, action);
+        let shard_of = |node| cluster.nodes().get(node).map(|node| node.shard_id);
+        let is_assigned = action.owner().and_then(shard_of) == Some(cluster.nodes().myself().shard_id);
+        cx.server.propagation.slot_changes.insert(slot, is_assigned);
         let Server { sync_replication, cluster, propagation, keyspace, .. } = cx.server;
         sync_replication::note_slot_change(
             sync_replication.as_deref_mut(),

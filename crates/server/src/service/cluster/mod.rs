@@ -87,7 +87,6 @@ pub fn handle_event(server: &mut Server, event: &Event) {
             redirect_blocked(server);
         }
         Event::Replicate { .. } => {
-            server.propagation.slot_changes.clear();
             export::demoted(server);
             import::give_all_up(&mut MigrationContext::of(server), import::FAILED_OVER);
             redirect_blocked(server);

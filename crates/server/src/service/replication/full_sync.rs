@@ -349,6 +349,8 @@ pub(crate) fn loaded(server: &mut Server, result: Result<LoadReport, LoadError>)
     server.replication.replid.clone_from(&incoming.replid);
     server.replication.forget_second();
     server.replication.log = Log::at(incoming.offset);
+    server.propagation.slot_changes.clear();
+    server.cluster.iter_mut().for_each(|cluster| cluster.note_full_sync());
     (server.replication.has_history, server.replication.is_incomplete) = (true, false);
     server.replication.began_empty = false;
     let is_kept = keep_or_discard(&mut ReplicationContext::of(server), incoming.destination);
