@@ -5,13 +5,14 @@
 #![forbid(unsafe_code)]
 
 pub mod cli;
+mod released;
 
-pub use russet_core::{base, config, resp, spec, storage, types};
-pub use russet_data::{keyspace, persistence};
+pub use released::{dispatch, keyspace, reactor, replication, server, storage};
+pub use russet_core::{base, config, resp, spec, types};
+pub use russet_data::persistence;
 pub use russet_lua::scripting;
 pub use russet_node::{commands, node};
-pub use russet_protocols::{cluster, replication, sentinel};
+pub use russet_protocols::{cluster, sentinel};
 use russet_reactor::admin;
-pub use russet_reactor::reactor;
 pub use russet_search::search;
-pub use russet_server::{acl, dispatch, pubsub, server, service, tracking};
+pub use russet_server::{acl, pubsub, service, tracking};

@@ -22,6 +22,7 @@ mod overload;
 mod pipelines;
 mod propagation;
 mod proxy;
+mod released;
 mod remote;
 mod resp;
 mod runner;
