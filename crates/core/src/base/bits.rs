@@ -7,7 +7,6 @@ macro_rules! bits {
         #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
         pub struct $name(pub $int);
 
-        #[allow(missing_docs)]
         impl $name {
             $(pub const $flag: $name = $name(1 << $bit);)*
             /// Every flag with its name on the wire.

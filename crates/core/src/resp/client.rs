@@ -2,7 +2,6 @@
 
 /// A reply.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[allow(missing_docs)]
 pub enum Reply {
     Simple(Vec<u8>),
     Error(Vec<u8>),

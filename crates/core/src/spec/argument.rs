@@ -2,7 +2,6 @@
 
 /// What an argument is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[allow(missing_docs)]
 pub enum ArgKind {
     String,
     Integer,
@@ -36,7 +35,6 @@ impl ArgKind {
 
 /// One argument.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[allow(missing_docs)]
 pub struct Argument {
     pub name: &'static str,
     pub kind: ArgKind,
@@ -114,7 +112,6 @@ pub const fn block(name: &'static str, arguments: &'static [Argument]) -> Argume
     argument(name, ArgKind::Block(arguments))
 }
 
-#[allow(missing_docs)]
 impl Argument {
     pub const fn optional(self) -> Argument {
         Argument { is_optional: true, ..self }

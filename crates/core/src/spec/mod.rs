@@ -78,7 +78,6 @@ bits! {
 
 /// The chapter of the documentation that a command belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[allow(missing_docs)]
 pub enum Group {
     Generic,
     String,

@@ -198,7 +198,6 @@ pub enum Overflow {
 
 /// An integer type of BITFIELD: up to 64 bits signed, 63 unsigned.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[allow(missing_docs)]
 pub struct Field {
     pub is_signed: bool,
     pub bits: u32,

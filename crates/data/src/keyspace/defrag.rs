@@ -12,7 +12,6 @@ const CALL_BYTES: u64 = 32 * 1024;
 
 /// How far the moving is, and what `dispatch::memory` notes of it.
 #[derive(Debug, Default)]
-#[allow(missing_docs)]
 pub struct Defrag {
     pub mover: Mover,
     db: usize,

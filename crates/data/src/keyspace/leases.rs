@@ -42,7 +42,6 @@ pub struct LeaseTable {
 
 /// Counters that INFO stats shows.
 #[derive(Clone, Copy, Debug, Default)]
-#[allow(missing_docs)]
 pub struct LeaseStats {
     pub granted: u64,
     pub expired: u64,

@@ -61,7 +61,6 @@ use crate::storage::{EntryRef, Object};
 
 /// Counters that INFO stats shows.
 #[derive(Clone, Copy, Debug, Default)]
-#[allow(missing_docs)]
 pub struct KeyspaceStats {
     pub keyspace_hits: u64,
     pub keyspace_misses: u64,
@@ -74,7 +73,6 @@ pub struct KeyspaceStats {
 
 /// Settings of the server that decide how keys are kept. Set by `CONFIG`, read on every access.
 #[derive(Clone, Copy, Debug)]
-#[allow(missing_docs)]
 pub struct KeyspacePolicy {
     pub access: AccessPolicy,
     pub lfu_log_factor: u32,

@@ -36,7 +36,6 @@ pub enum Kind {
 
 /// How the server calls itself.
 #[derive(Clone, Copy, Debug)]
-#[allow(missing_docs)]
 pub struct Versions {
     pub redis: &'static str,
     pub server: &'static str,
@@ -64,7 +63,6 @@ pub struct Run {
 
 /// Where the changes of a script's commands are repeated, as `set_repl` says.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[allow(missing_docs)]
 pub enum Repeated {
     #[default]
     Everywhere,
@@ -88,7 +86,6 @@ pub struct Call {
 
 /// A function that a library registers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[allow(missing_docs)]
 pub struct Registration {
     pub name: Vec<u8>,
     pub description: Option<Vec<u8>>,

@@ -20,7 +20,6 @@ pub fn is_valid_name(name: &[u8]) -> bool {
 
 /// A function.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[allow(missing_docs)]
 pub struct Function {
     pub name: Vec<u8>,
     pub description: Option<Vec<u8>>,
@@ -31,7 +30,6 @@ pub struct Function {
 
 /// A library.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[allow(missing_docs)]
 pub struct Library {
     pub name: Vec<u8>,
     /// With its first line.

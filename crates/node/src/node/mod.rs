@@ -56,7 +56,6 @@ use crate::tracking::Tracking;
 
 /// A new connection, as the reactor accepted it.
 #[derive(Clone, Debug, Default)]
-#[allow(missing_docs)]
 pub struct NewConnection {
     pub addr: String,
     pub laddr: String,

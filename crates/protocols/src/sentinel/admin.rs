@@ -11,7 +11,6 @@ const RESET_PAUSE_US: u64 = 500_000;
 
 /// Why SENTINEL MONITOR is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[allow(missing_docs)]
 pub enum MonitorRefusal {
     Duplicate,
     BadName,

@@ -92,7 +92,6 @@ pub(super) struct Failover {
 
 /// Why SENTINEL FAILOVER is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[allow(missing_docs)]
 pub enum FailoverRefusal {
     NoSuchMaster,
     InProgress,

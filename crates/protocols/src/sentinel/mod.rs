@@ -57,7 +57,6 @@ const EPOCHS_AHEAD_MAX: u64 = 1 << 32;
 
 /// Where a server or a sentinel listens.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-#[allow(missing_docs)]
 pub struct Address {
     pub host: String,
     pub port: u16,
@@ -129,7 +128,6 @@ const PERIODS: [(&str, u64); 13] = [
 
 /// Something for the node to do, in the order in which it is polled.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[allow(missing_docs)]
 pub enum Output {
     /// Open a link to this address.
     Connect { link: LinkId, host: String, port: u16 },
@@ -380,7 +378,6 @@ impl Sentinel {
 
 /// A step of a failover after which SENTINEL SIMULATE-FAILURE lets this sentinel crash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[allow(missing_docs)]
 pub enum Crash {
     AfterElection,
     AfterPromotion,

@@ -22,7 +22,6 @@ pub enum ScriptEnd {
 
 /// A script that runs or waits, as SENTINEL PENDING-SCRIPTS shows it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[allow(missing_docs)]
 pub struct PendingScript {
     /// The path and the arguments.
     pub argv: Vec<String>,

@@ -6,7 +6,6 @@ use crate::config::Config;
 
 /// What holds for all masters, beside names.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[allow(missing_docs)]
 pub struct Settings {
     /// The port that others reach this sentinel at.
     pub port: u16,

@@ -9,7 +9,6 @@ const SAME_MS: i64 = 60_000;
 
 /// Why somebody was turned away.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[allow(missing_docs)]
 pub enum Reason {
     Auth,
     Command,
@@ -35,7 +34,6 @@ impl Reason {
 
 /// Where the request came from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[allow(missing_docs)]
 pub enum Context {
     Toplevel,
     Multi,
@@ -55,7 +53,6 @@ impl Context {
 
 /// What happened.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[allow(missing_docs)]
 pub struct Refusal {
     pub reason: Reason,
     pub context: Context,

@@ -13,7 +13,6 @@ use super::user::User;
 
 /// Why a rule cannot be.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[allow(missing_docs)]
 pub enum Why {
     Syntax,
     Unknown,

@@ -12,7 +12,6 @@ use super::catalog::Catalog;
 
 /// What is done with a key.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[allow(missing_docs)]
 pub struct KeyAccess {
     pub reads: bool,
     pub writes: bool,
@@ -29,7 +28,6 @@ pub struct KeyPattern {
 
 /// Does a rule give or take away?
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[allow(missing_docs)]
 pub enum Grant {
     Allow,
     Deny,
@@ -37,7 +35,6 @@ pub enum Grant {
 
 /// Which channels a new user may use (acl-pubsub-default).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[allow(missing_docs)]
 pub enum NewChannels {
     All,
     None,

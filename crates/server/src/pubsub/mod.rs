@@ -11,7 +11,6 @@ pub type Listener = u64;
 
 /// What one client listens to.
 #[derive(Clone, Debug, Default)]
-#[allow(missing_docs)]
 pub struct Subscriptions {
     pub channels: BTreeSet<Vec<u8>>,
     pub patterns: BTreeSet<Vec<u8>>,

@@ -49,7 +49,6 @@ pub struct Remaining {
 
 /// The client's state before its script began, to be restored at the end.
 #[derive(Debug)]
-#[allow(missing_docs)]
 pub struct ClientBefore {
     pub db: DbIndex,
     pub proto: Proto,
@@ -59,7 +58,6 @@ pub struct ClientBefore {
 
 /// What is known at the beginning of a command and needed at its end.
 #[derive(Clone, Debug)]
-#[allow(missing_docs)]
 pub struct CallBefore {
     pub id: CommandId,
     pub argv: Vec<Vec<u8>>,
@@ -136,7 +134,6 @@ pub struct Scripting {
 
 /// Bytes of memory: of the Lua states, and of what the server itself keeps for scripts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[allow(missing_docs)]
 pub struct ScriptMemory {
     pub eval_vm: usize,
     pub functions_vm: usize,

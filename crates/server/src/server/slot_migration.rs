@@ -17,7 +17,6 @@ use super::client::ClientId;
 
 /// Where a move is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[allow(missing_docs)]
 pub enum MoveState {
     // Of the source.
     Connecting,
@@ -87,7 +86,6 @@ impl MoveState {
 
 /// What others are told of a move. Times are Unix times in milliseconds, and -1 where there is none.
 #[derive(Clone, Debug)]
-#[allow(missing_docs)]
 pub struct SlotMove {
     /// 40 hexadecimal digits.
     pub name: String,
@@ -158,7 +156,6 @@ impl Commands {
 }
 
 /// The connections on which a node of Redis 8 pulls slots from here.
-#[allow(missing_docs)]
 pub struct Puller {
     /// Carries what is written to the slots since the keys were sent.
     pub stream: ClientId,
@@ -167,7 +164,6 @@ pub struct Puller {
 }
 
 /// A move to another master.
-#[allow(missing_docs)]
 pub struct Export {
     pub about: SlotMove,
     /// None: this server has made a link, and pushes.
@@ -221,7 +217,6 @@ impl Export {
 }
 
 /// A move from another master.
-#[allow(missing_docs)]
 pub struct Import {
     pub about: SlotMove,
     /// The connection from the source; none on a replica of the target.
@@ -239,7 +234,6 @@ pub struct Import {
 }
 
 /// The links to a node of Redis 8 from which slots are pulled.
-#[allow(missing_docs)]
 pub struct Fetch {
     pub from: NodeKey,
     /// Carries what is written to the slots. It is executed behind the last key.
@@ -254,7 +248,6 @@ pub struct Fetch {
 }
 
 /// One of these links.
-#[allow(missing_docs)]
 pub struct FetchLink {
     pub number: u64,
     /// Requests that are still to be sent, each behind the reply to the one before: the source writes some replies past others.
@@ -282,7 +275,6 @@ impl FetchLink {
 }
 
 /// A request to another master to begin a move to this one (CLUSTER MIGRATION IMPORT).
-#[allow(missing_docs)]
 pub struct Pull {
     pub about: SlotMove,
     pub replies_due: usize,
@@ -292,7 +284,6 @@ pub struct Pull {
 
 /// How the keys of slots are deleted that others have.
 #[derive(Clone, Copy, Debug, Default)]
-#[allow(missing_docs)]
 pub struct Trim {
     /// Keys that there were when the deletion began, and those that are gone since.
     pub keys: u64,
@@ -305,7 +296,6 @@ pub struct Trim {
 
 /// All moves. Numbers are never used twice, also not those of links.
 #[derive(Default)]
-#[allow(missing_docs)]
 pub struct SlotMoves {
     /// Bytes that all exports have passed to their connections.
     pub(crate) sent_bytes: u64,

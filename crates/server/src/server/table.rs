@@ -14,7 +14,6 @@ pub struct CommandId(pub u16);
 
 /// Counters of one command.
 #[derive(Clone, Debug, Default)]
-#[allow(missing_docs)]
 pub struct CommandStats {
     pub calls: u64,
     pub usec: u64,

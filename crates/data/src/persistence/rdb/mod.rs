@@ -48,7 +48,6 @@ pub fn version_of(kind: u8) -> u16 {
 }
 
 /// Type bytes.
-#[allow(missing_docs)]
 pub mod code {
     pub const STRING: u8 = 0;
     pub const LIST: u8 = 1;
@@ -83,7 +82,6 @@ pub mod code {
 }
 
 /// How an element of an array is written.
-#[allow(missing_docs)]
 pub mod element {
     pub const LONG: u8 = 0;
     pub const INT: u8 = 1;
@@ -92,7 +90,6 @@ pub mod element {
 }
 
 /// What stands between values in a file, where a type byte could stand.
-#[allow(missing_docs)]
 pub mod opcode {
     pub const HASH_TEMPLATE: u8 = 0xf2;
     pub const ARRIVAL: u8 = 0xf3;

@@ -148,7 +148,6 @@ pub struct MultiState {
 
 /// A connection.
 #[derive(Debug, Default)]
-#[allow(missing_docs)]
 pub struct Client {
     pub id: ClientId,
     pub db: DbIndex,

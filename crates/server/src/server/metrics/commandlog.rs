@@ -14,7 +14,6 @@ pub enum LogKind {
 
 /// One logged command.
 #[derive(Clone, Debug)]
-#[allow(missing_docs)]
 pub struct LogEntry {
     pub id: u64,
     /// Seconds since the epoch.
@@ -37,7 +36,6 @@ pub struct Log {
 
 /// The three logs.
 #[derive(Clone, Debug, Default)]
-#[allow(missing_docs)]
 pub struct CommandLog {
     pub slow: Log,
     pub large_request: Log,

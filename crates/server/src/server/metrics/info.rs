@@ -273,7 +273,6 @@ fn write_clients(server: &Server, out: &mut String) {
 
 /// What memory is used for, as far as INFO memory and MEMORY STATS tell.
 #[derive(Clone, Copy, Debug)]
-#[allow(missing_docs)]
 pub struct MemoryUse {
     pub used: usize,
     pub peak: usize,

@@ -92,7 +92,6 @@ impl Histogram {
 
 /// One spike: when (seconds since the epoch) and how long (ms).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[allow(missing_docs)]
 pub struct Spike {
     pub at: i64,
     pub ms: u64,
@@ -100,7 +99,6 @@ pub struct Spike {
 
 /// One kind of event.
 #[derive(Clone, Debug, Default)]
-#[allow(missing_docs)]
 pub struct EventSeries {
     /// The latest spikes, the oldest first. Of the spikes within a second only the worst is kept.
     pub spikes: Vec<Spike>,

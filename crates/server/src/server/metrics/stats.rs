@@ -36,7 +36,6 @@ impl Rate {
 
 /// Turns of the reactor that took longer than a millisecond, by what they did.
 #[derive(Clone, Debug, Default)]
-#[allow(missing_docs)]
 pub struct Stalls {
     pub count: u64,
     pub worst_us: u64,
@@ -77,7 +76,6 @@ impl Stalls {
 
 /// Numbers of refused requests and logins, by reason.
 #[derive(Clone, Copy, Debug, Default)]
-#[allow(missing_docs)]
 pub struct Denials {
     pub auth: u64,
     pub command: u64,
@@ -100,7 +98,6 @@ pub struct IoThreadStats {
 
 /// The counters.
 #[derive(Clone, Debug, Default)]
-#[allow(missing_docs)]
 pub struct Stats {
     pub total_connections_received: u64,
     pub total_commands_processed: u64,
