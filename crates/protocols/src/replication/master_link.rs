@@ -12,6 +12,7 @@ use super::early::Early;
 use super::incoming::Incoming;
 use super::stream::Stream;
 
+pub use crate::resp::client::write_request;
 pub(super) use handshake::login;
 pub use handshake::{ClusterGreeting, Greeting, Offers};
 
@@ -179,16 +180,6 @@ pub struct Master {
     pub unsupported_snapshots: u32,
     /// Bytes that are neither a whole line nor surely of the snapshot.
     rest: Vec<u8>,
-}
-
-/// Writes a request.
-pub fn write_request(out: &mut Vec<u8>, argv: &[&[u8]]) {
-    out.extend_from_slice(format!("*{}\r\n", argv.len()).as_bytes());
-    for arg in argv {
-        out.extend_from_slice(format!("${}\r\n", arg.len()).as_bytes());
-        out.extend_from_slice(arg);
-        out.extend_from_slice(b"\r\n");
-    }
 }
 
 /// The delay after a full sync that was in vain, given the number of such syncs before it.
