@@ -4,6 +4,7 @@
 //! It has no keyspace, clients or commands, and performs no I/O. Every other crate calls it. Linking it makes jemalloc
 //! the global allocator.
 #![deny(unsafe_code)]
+#![warn(clippy::undocumented_unsafe_blocks)]
 
 pub mod base;
 pub mod config;

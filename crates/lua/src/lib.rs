@@ -2,6 +2,7 @@
 //!
 //! It executes no commands: a script's call is passed to the caller. `russet-server` and `russet-node` call it.
 #![deny(unsafe_code)]
+#![warn(clippy::undocumented_unsafe_blocks)]
 
 pub mod scripting;
 

@@ -4,6 +4,7 @@
 //! It implements no commands or replication protocols, and does not parse the command line. The `russet` program calls
 //! it.
 #![deny(unsafe_code)]
+#![warn(clippy::undocumented_unsafe_blocks)]
 
 pub mod admin;
 mod http;

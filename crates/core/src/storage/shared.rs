@@ -156,8 +156,8 @@ impl<T> Drop for Shared<T> {
         }
         fence(Ordering::Acquire);
         if old & FROZEN != 0 {
-            // SAFETY: this was the last owner of the box from `new`, and only a `Shared<Vec<u8>>` can be frozen.
             return super::frozen::release(
+                // SAFETY: this was the last owner of the box from `new`, and only a `Shared<Vec<u8>>` can be frozen.
                 unsafe { Box::from_raw(self.inner.cast::<Inner<Vec<u8>>>().as_ptr()) }.value,
             );
         }

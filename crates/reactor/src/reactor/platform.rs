@@ -132,9 +132,9 @@ mod linux {
 
     /// Replaces whole pages of the heap with zeroed ones. Socket buffers keep the old pages. False if it fails.
     pub fn replace_pages(pages: &mut [u8]) -> bool {
-        // SAFETY: the slice is borrowed exclusively and zeros are valid bytes. The call refuses an unaligned start, and the
-        // length is not rounded up.
         pages.len().is_multiple_of(sys::page_bytes())
+            // SAFETY: the slice is borrowed exclusively and zeros are valid bytes. The call refuses an unaligned start, and the
+            // length is not rounded up.
             && unsafe { libc::madvise(pages.as_mut_ptr().cast(), pages.len(), libc::MADV_DONTNEED) } == 0
     }
 
