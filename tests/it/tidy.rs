@@ -319,7 +319,7 @@ fn nothing_is_left_unfinished_or_muted() {
 }
 
 #[test]
-fn each_room_opens_with_what_it_is() {
+fn each_module_starts_with_its_documentation() {
     for (name, text) in sources().iter().filter(|(name, _)| name.ends_with("mod.rs")) {
         assert!(text.starts_with("//! "), "{name} says nothing of itself");
     }

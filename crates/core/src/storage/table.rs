@@ -1,7 +1,7 @@
 //! The table of keys: extendible hashing over segments of 64-byte buckets.
 //!
 //! A bucket is one cache line: seven entry pointers, seven one-byte tags (seven bits of the hash, and whether the entry
-//! is away from the bucket where it belongs; 0 is empty) and a byte with the cut bit and a count of the entries that
+//! is away from the bucket where it belongs; 0 is empty) and a byte with the parity bit and a count of the entries that
 //! found this bucket full and stand in a later one. A segment is a line of
 //! header and up to 63 buckets: one page. A directory, indexed by the top bits of the hash, points to the segments;
 //! the pointer's low six bits hold the segment's number of buckets, so that a lookup touches the directory, one bucket
@@ -17,9 +17,9 @@
 //! entries passed over fetches one of them back, and closes the gap that this leaves. So a table after any history is as one
 //! that was just filled.
 //!
-//! Deliberately absent: expiry (the keyspace looks at it) and the bookkeeping of a cut beyond the bits of buckets (`cut`).
+//! Deliberately absent: expiry (the keyspace looks at it) and the bookkeeping of a snapshot beyond the bits of buckets (`snapshot`).
 
-mod cut;
+mod snapshot;
 pub mod defrag;
 mod growth;
 mod places;
@@ -35,7 +35,7 @@ use crate::base::hash::{KeyHasher, KeyOrder};
 use crate::base::slot::Slot;
 
 use places::{Directory, Places, Slots};
-use segment::{AWAY, Bucket, CUT, OVERFLOW, Position, SIZES, SLOTS, SegmentPtr};
+use segment::{AWAY, Bucket, PARITY, OVERFLOW, Position, SIZES, SLOTS, SegmentPtr};
 use segment::{lower_overflow, match_away, match_tags, put, tag_of};
 use walk::hash_after;
 
@@ -63,10 +63,10 @@ pub struct Table {
     pinned_slot: Option<Slot>,
     /// May segments shrink and merge? (DEBUG DICT-RESIZING)
     pub resizing: bool,
-    /// The cut bit of buckets that have been walked: it changes with each cut. A segment that is rebuilt or split hands on its own.
+    /// The parity bit of buckets that have been walked: it changes with each snapshot. A segment that is rebuilt or split hands on its own.
     parity: u8,
-    /// Is a cut going on?
-    cutting: bool,
+    /// Is a snapshot going on?
+    snapshotting: bool,
 }
 
 // SAFETY: the table owns its segments and entries, whose content (bytes and Objects) is Send and Sync.
@@ -91,7 +91,7 @@ impl Table {
             pinned_slot: None,
             resizing: true,
             parity: 0,
-            cutting: false,
+            snapshotting: false,
         }
     }
 
@@ -308,7 +308,7 @@ impl Table {
                 self.len += 1;
                 self.places.count_in(hash);
                 let position = put(segment, header.depth, hash, entry);
-                if self.cutting {
+                if self.snapshotting {
                     self.mark_born(position);
                 }
                 return position;
@@ -331,7 +331,7 @@ impl Table {
             self.close_gap(hash, position);
         }
         self.len -= 1;
-        if self.cutting {
+        if self.snapshotting {
             // SAFETY: the live entry was just detached, so nobody else holds it.
             unsafe { EntryMut::from_slot(&mut raw) }.set_taken(false);
         }
@@ -350,7 +350,7 @@ impl Table {
             }
             let Some((from, home)) = self.find_passed(near, gap) else {
                 // The count was too high to be lowered, and nobody is left that it counted.
-                bucket.meta &= CUT;
+                bucket.meta &= PARITY;
                 return;
             };
             // SAFETY: as above; it is another bucket than the gap's.
@@ -447,7 +447,7 @@ impl Table {
                 // SAFETY: live.
                 let bucket = unsafe { &*segment.bucket(index) };
                 // SAFETY: as above.
-                assert_eq!(bucket.meta & CUT, unsafe { (*segment.bucket(0)).meta } & CUT);
+                assert_eq!(bucket.meta & PARITY, unsafe { (*segment.bucket(0)).meta } & PARITY);
                 for slot in 0..SLOTS {
                     assert_eq!(bucket.slots[slot].is_some(), bucket.tags[slot] != 0);
                     let Some(raw) = bucket.slots[slot] else { continue };
@@ -455,7 +455,7 @@ impl Table {
                     let entry = unsafe { EntryRef::from_raw(raw) };
                     let hash = self.hash(entry.key());
                     assert!(self.places.find(hash).0 == segment && bucket.tags[slot] & !AWAY == tag_of(hash));
-                    assert!(!entry.is_taken() || (self.cutting && bucket.meta & CUT != self.parity));
+                    assert!(!entry.is_taken() || (self.snapshotting && bucket.meta & PARITY != self.parity));
                     assert!(self.get(hash, entry.key()).is_some());
                     let mut home = segment.home(hash, header.depth);
                     assert_eq!(home != index, bucket.tags[slot] & AWAY != 0);

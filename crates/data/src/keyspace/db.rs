@@ -186,7 +186,7 @@ impl Db<'_> {
             events,
             rng,
             garbage,
-            cut,
+            snapshot,
             unsynced,
             changes_announced,
             leases,
@@ -233,8 +233,8 @@ impl Db<'_> {
             Lookup::Refused(mut keys) => {
                 if policy.on_due == OnDue::Delete {
                     indexes.note_change(events, index, key);
-                    if let Some(cut) = announce_change(changes_announced, unsynced, cut, hash) {
-                        cut.take_before_change(&mut garbage.retention, &mut keys, index, hash);
+                    if let Some(snapshot) = announce_change(changes_announced, unsynced, snapshot, hash) {
+                        snapshot.take_before_change(&mut garbage.retention, &mut keys, index, hash);
                     }
                     if let Some(entry) = keys.remove(hash, key) {
                         announce_expired(stats, events, index, key);
@@ -615,7 +615,7 @@ mod tests {
         assert_eq!((events, keyspace.stats.expired_keys), (vec!["new", "expired", "new"], 1));
     }
 
-    /// All keys with their values and expiries, as a cut would hold them.
+    /// All keys with their values and expiries, as a snapshot would hold them.
     type Content = Vec<(DbIndex, Vec<u8>, i64, Option<i64>)>;
 
     fn note(content: &mut Content, db: DbIndex, entry: EntryRef<'_>) {
@@ -688,14 +688,14 @@ mod tests {
             keyspace.begin_snapshot();
             let announced = keyspace.changes_announced();
             step(&mut keyspace);
-            assert!(keyspace.changes_announced() > announced, "{name} changes keys behind the cut's back");
+            assert!(keyspace.changes_announced() > announced, "{name} changes keys behind the snapshot's back");
             assert!(content(&mut keyspace) != before, "{name} changes nothing");
             while keyspace.snapshot_step() == crate::keyspace::SnapshotStep::More {}
-            let mut cut = Content::new();
+            let mut snapshot = Content::new();
             for piece in keyspace.take_snapshot_pieces() {
-                piece.iter().for_each(|(db, entry)| note(&mut cut, db, entry));
+                piece.iter().for_each(|(db, entry)| note(&mut snapshot, db, entry));
             }
-            assert_eq!(cut, before, "{name} is announced after it has happened");
+            assert_eq!(snapshot, before, "{name} is announced after it has happened");
         }
     }
 

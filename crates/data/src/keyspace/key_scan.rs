@@ -13,7 +13,7 @@ use crate::base::texts::Texts;
 use crate::storage::{EntryRef, Table};
 
 use super::db::is_due;
-use super::snapshot::Cut;
+use super::snapshot::SnapshotState;
 use super::state::Keys;
 use super::{DbIndex, Keyspace};
 
@@ -52,7 +52,7 @@ impl Keyspace {
     pub fn begin_key_scan(&mut self, db: DbIndex, pattern: Vec<u8>) -> KeyScan {
         let matches = Matches { pattern, now: self.now.0, batches: VecDeque::new(), bytes: 0 };
         let state = Rc::new(RefCell::new(State { db, next: Some(0), examined: BTreeSet::new(), matches }));
-        let scans = &mut self.cut.get_or_insert_with(|| Box::new(Cut::idle(&self.snapshot_in_flight))).key_scans;
+        let scans = &mut self.snapshot.get_or_insert_with(|| Box::new(SnapshotState::idle(&self.snapshot_in_flight))).key_scans;
         if scans.0.len() < SCANS_MAX {
             scans.0.push(Rc::downgrade(&state));
         } else {
@@ -72,17 +72,17 @@ impl Keyspace {
 
     /// Stops reporting changes to scans that were dropped.
     pub fn remove_dropped_key_scans(&mut self) {
-        let Some(cut) = &mut self.cut else { return };
-        cut.key_scans.0.retain(|scan| scan.strong_count() > 0);
-        if cut.is_idle() {
-            self.cut = None;
+        let Some(snapshot) = &mut self.snapshot else { return };
+        snapshot.key_scans.0.retain(|scan| scan.strong_count() > 0);
+        if snapshot.is_idle() {
+            self.snapshot = None;
         }
     }
 
     /// Completes the scans of one database, or of all.
     pub(super) fn complete_key_scans(&mut self, which: Option<DbIndex>) {
-        let Some(cut) = self.cut.as_ref().filter(|cut| cut.within.is_none()) else { return };
-        cut.key_scans.for_each(|scan| {
+        let Some(snapshot) = self.snapshot.as_ref().filter(|snapshot| snapshot.within.is_none()) else { return };
+        snapshot.key_scans.for_each(|scan| {
             if which.is_none_or(|db| db == scan.db) {
                 scan.advance(self.dbs[usize::from(scan.db.0)].table(), usize::MAX);
             }

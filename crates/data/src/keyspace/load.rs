@@ -46,15 +46,15 @@ impl Keyspace {
         Aside(self.empty_databases())
     }
 
-    /// Lets `fill` put keys into these databases instead of those that clients see. A cut goes on with the latter.
+    /// Lets `fill` put keys into these databases instead of those that clients see. A snapshot goes on with the latter.
     pub fn fill_aside<R>(&mut self, aside: &mut Aside, fill: impl FnOnce(&mut Keyspace) -> R) -> R {
-        let cut = self.cut.take();
+        let snapshot = self.snapshot.take();
         std::mem::swap(&mut self.dbs, &mut aside.0);
         self.indexes.is_exchanged = true;
         let result = fill(self);
         self.indexes.is_exchanged = false;
         std::mem::swap(&mut self.dbs, &mut aside.0);
-        self.cut = cut;
+        self.snapshot = snapshot;
         result
     }
 
@@ -81,7 +81,7 @@ impl Keyspace {
     /// pinned.
     pub fn adopt_table(&mut self, db: DbIndex, table: Table) {
         let state = &mut self.dbs[usize::from(db.0)];
-        if state.table().is_empty() && self.cut.is_none() && !self.pinned.contains(db.0) {
+        if state.table().is_empty() && self.snapshot.is_none() && !self.pinned.contains(db.0) {
             state.adopt_table(table);
             self.occupied.insert(db);
         }

@@ -2,7 +2,7 @@
 //!
 //! **Every change of a key goes through one of the functions of `Db`**: `lookup_write`, `add`, `set_value`,
 //! `set_expire`, `delete`, `take`, `put_back`, and through `Keyspace::{flush, swap}`. Each of them first calls
-//! `Keyspace::before_change`, where a cut takes the entry that is about to change. Storage hands out no other write
+//! `Keyspace::before_change`, where a snapshot takes the entry that is about to change. Storage hands out no other write
 //! access (`EntryMut` comes from `lookup_write` and `add` only), and a test counts the calls. Defragmentation and
 //! compression bypass it, because they leave the value as it is.
 //!
@@ -167,11 +167,11 @@ pub struct Keyspace {
     pub defrag: defrag::Defrag,
     /// The queues and dictionaries of `value-compression`.
     pub compression: compression::Compression,
-    /// The running cut, slot walk and key scans. Boxed, so that each change tests only one word.
-    cut: Option<Box<snapshot::Cut>>,
+    /// The running snapshot, slot walk and key scans. Boxed, so that each change tests only one word.
+    snapshot: Option<Box<snapshot::SnapshotState>>,
     /// The memory of complete pieces that are not dropped yet.
     snapshot_in_flight: Arc<piece::InFlight>,
-    /// The last pieces of a cut that has ended.
+    /// The last pieces of a snapshot that has ended.
     snapshot_pieces: Vec<SnapshotPiece>,
     /// Number of calls of `flush`.
     flushes: u64,
@@ -219,7 +219,7 @@ impl Keyspace {
             queues: s3fifo::Queues::default(),
             defrag: defrag::Defrag::default(),
             compression: compression::Compression::new(ledger),
-            cut: None,
+            snapshot: None,
             snapshot_in_flight: Arc::default(),
             snapshot_pieces: Vec::new(),
             flushes: 0,
@@ -328,7 +328,7 @@ impl Keyspace {
         self.occupied.of(&self.dbs).map(|(_, db)| db.table().len()).sum()
     }
 
-    /// Every change calls this before it happens. If a cut is running and has not taken the entry of `hash` in database
+    /// Every change calls this before it happens. If a snapshot is running and has not taken the entry of `hash` in database
     /// `db`, it takes the entry here. The key's record in the lease table is dropped, and the key is queued for indexing.
     #[inline]
     pub(crate) fn before_change(&mut self, db: DbIndex, hash: u64, key: &[u8]) {
@@ -343,8 +343,8 @@ impl Keyspace {
     #[inline]
     fn before_expiry(&mut self, db: DbIndex, hash: u64, key: &[u8]) {
         self.indexes.note_change(&mut self.events, db, key);
-        if let Some(cut) = announce_change(&mut self.changes_announced, &mut self.unsynced, &mut self.cut, hash) {
-            cut.take_before_change(&mut self.garbage.retention, &mut self.dbs[usize::from(db.0)].keys(), db, hash);
+        if let Some(snapshot) = announce_change(&mut self.changes_announced, &mut self.unsynced, &mut self.snapshot, hash) {
+            snapshot.take_before_change(&mut self.garbage.retention, &mut self.dbs[usize::from(db.0)].keys(), db, hash);
         }
     }
 
@@ -469,18 +469,18 @@ impl Keyspace {
     }
 }
 
-/// Counts and notes a change of a key with this hash. Returns the cut, if one is running, which must take the entry
+/// Counts and notes a change of a key with this hash. Returns the snapshot, if one is running, which must take the entry
 /// first. A free function, for callers that have already borrowed the table.
 #[inline]
 fn announce_change<'c>(
     announced: &mut u64,
     unsynced: &mut unsynced::Unsynced,
-    cut: &'c mut Option<Box<snapshot::Cut>>,
+    snapshot: &'c mut Option<Box<snapshot::SnapshotState>>,
     hash: u64,
-) -> Option<&'c mut snapshot::Cut> {
+) -> Option<&'c mut snapshot::SnapshotState> {
     *announced += 1;
     if unsynced.is_active() {
         unsynced.note_change(hash);
     }
-    cut.as_deref_mut()
+    snapshot.as_deref_mut()
 }

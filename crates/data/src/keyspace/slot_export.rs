@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use super::piece::{Pieces, SnapshotPiece};
 use super::retention::Retention;
-use super::snapshot::{Cut, SnapshotStep};
+use super::snapshot::{SnapshotState, SnapshotStep};
 use super::state::Keys;
 use super::{DbIndex, Keyspace};
 use crate::base::account::Account;
@@ -60,9 +60,9 @@ impl SlotWalk {
 impl Keyspace {
     /// Begins the walk through a slot. One goes on at a time. Only for a keyspace in the order of slots.
     pub fn begin_slot_walk(&mut self, slot: Slot) {
-        let cut = self.cut.get_or_insert_with(|| Box::new(Cut::idle(&self.snapshot_in_flight)));
-        assert!(cut.slot.is_none(), "a walk ends before the next begins");
-        cut.slot = Some(SlotWalk {
+        let snapshot = self.snapshot.get_or_insert_with(|| Box::new(SnapshotState::idle(&self.snapshot_in_flight)));
+        assert!(snapshot.slot.is_none(), "a walk ends before the next begins");
+        snapshot.slot = Some(SlotWalk {
             slot,
             next: (0, first_hash_of(slot)),
             taken: BTreeSet::new(),
@@ -73,7 +73,7 @@ impl Keyspace {
 
     /// Takes some hundred entries at most. Returns the pieces that are full, and all that are left when the walk has ended.
     pub fn slot_walk_step(&mut self) -> (SnapshotStep, Vec<SnapshotPiece>) {
-        let Some(walk) = self.cut.as_mut().and_then(|cut| cut.slot.as_mut()) else {
+        let Some(walk) = self.snapshot.as_mut().and_then(|snapshot| snapshot.slot.as_mut()) else {
             return (SnapshotStep::Done, Vec::new());
         };
         let (db, hash) = walk.next;
@@ -113,10 +113,10 @@ impl Keyspace {
 
     /// Ends the walk wherever it is.
     pub fn end_slot_walk(&mut self) {
-        if let Some(cut) = &mut self.cut {
-            cut.slot = None;
-            if cut.is_idle() {
-                self.cut = None;
+        if let Some(snapshot) = &mut self.snapshot {
+            snapshot.slot = None;
+            if snapshot.is_idle() {
+                self.snapshot = None;
             }
         }
     }
@@ -159,7 +159,7 @@ mod tests {
             }
             let (expected, mut seen) = (model.clone(), Vec::new());
             keyspace.begin_slot_walk(slot);
-            // A cut of everything begins and ends at any time.
+            // A snapshot of everything begins and ends at any time.
             let cut_at = rng.below(20);
             for step in 0.. {
                 for _ in 0..rng.below(40) {
@@ -184,7 +184,7 @@ mod tests {
             assert_eq!(seen.into_iter().collect::<BTreeMap<_, _>>(), expected, "round {round}");
             assert_eq!(count, expected.len(), "round {round}: shown twice");
             while keyspace.snapshot_step() == SnapshotStep::More {}
-            assert!(keyspace.cut.is_none());
+            assert!(keyspace.snapshot.is_none());
         }
     }
 }

@@ -35,7 +35,7 @@ impl Arrivals {
     /// A database of an arrival that goes on.
     pub(super) fn db(&mut self, number: u64, db: DbIndex) -> &mut DbState {
         let arrival = self.all.get_mut(&number);
-        &mut arrival.expect("a cut lets go of an arrival before it ends").dbs[usize::from(db.0)]
+        &mut arrival.expect("a snapshot lets go of an arrival before it ends").dbs[usize::from(db.0)]
     }
 
     pub(super) fn has_keys_in(&self, db: DbIndex) -> bool {
@@ -83,8 +83,8 @@ impl Keyspace {
         let Some(arrival) = self.arrivals.all.get_mut(&number) else { return };
         std::mem::swap(&mut self.dbs, &mut arrival.dbs);
         self.indexes.is_exchanged ^= true;
-        if let Some(cut) = &mut self.cut {
-            cut.within = if cut.within.is_some() { None } else { Some(number) };
+        if let Some(snapshot) = &mut self.snapshot {
+            snapshot.within = if snapshot.within.is_some() { None } else { Some(number) };
         }
     }
 
@@ -151,7 +151,7 @@ mod tests {
         }
     }
 
-    /// Takes the rest of a cut, and counts its entries.
+    /// Takes the rest of a snapshot, and counts its entries.
     fn take_all(keyspace: &mut Keyspace) -> usize {
         while keyspace.snapshot_step() == SnapshotStep::More {}
         keyspace.take_snapshot_pieces().iter().map(|piece| piece.len()).sum()
@@ -160,11 +160,11 @@ mod tests {
     #[test]
     fn arriving_keys_are_seen_by_nobody_until_their_slots_are_taken() {
         let slot = Slot::of_key(b"{tag}");
-        for cut in ["none", "before", "during"] {
+        for snapshot in ["none", "before", "during"] {
             let mut keyspace = Keyspace::new(2, 3, KeyOrder::BySlot);
             keyspace.now = UnixMillis(5);
             fill(&mut keyspace, "key", 1000);
-            if cut == "before" {
+            if snapshot == "before" {
                 keyspace.begin_snapshot();
             }
             keyspace.begin_arrival(7, vec![slot]);
@@ -175,7 +175,7 @@ mod tests {
             assert_eq!(keyspace.count_in_slot(DB, slot), 3000);
             assert!(keyspace.inspect(DB, b"{tag}:1").is_none());
             let mut expected = 1000;
-            if cut == "during" {
+            if snapshot == "during" {
                 assert_eq!(keyspace.begin_snapshot_with_arrivals().keys(), 4000);
                 expected = 4000;
                 keyspace.exchange_arrival(7);
@@ -183,10 +183,10 @@ mod tests {
                 keyspace.exchange_arrival(7);
             }
             keyspace.take_arrival(7);
-            if cut != "none" {
-                assert_eq!(take_all(&mut keyspace), expected, "{cut}");
+            if snapshot != "none" {
+                assert_eq!(take_all(&mut keyspace), expected, "{snapshot}");
             }
-            let all = 4000 + usize::from(cut == "during");
+            let all = 4000 + usize::from(snapshot == "during");
             assert_eq!(keyspace.total_keys(), all);
             assert!(keyspace.inspect(DB, b"{tag}:1").is_some() && !keyspace.has_arrivals());
             // Expiry goes on, whether the times are in order or not.
@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn an_arrival_that_is_given_up_leaves_nothing_but_its_part_of_a_cut() {
+    fn an_arrival_that_is_given_up_leaves_nothing_but_its_part_of_a_snapshot() {
         let mut keyspace = Keyspace::new(1, 3, KeyOrder::BySlot);
         fill(&mut keyspace, "key", 10);
         keyspace.begin_arrival(1, vec![Slot::of_key(b"{tag}")]);

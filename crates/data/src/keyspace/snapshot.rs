@@ -1,4 +1,4 @@
-//! A snapshot without fork, called a `cut`: a consistent view of all databases for saves, AOF rewrites and full syncs.
+//! A snapshot without fork: a consistent view of all databases for saves, AOF rewrites and full syncs.
 //!
 //! Starting one flips the parity of every table and copies nothing. `snapshot_step` then copies one segment at a time, and
 //! **an entry that is about to change is copied first** (`before_change`). Entries go into the current piece; of a
@@ -28,7 +28,7 @@ use super::{DbIndex, DbState, Keyspace};
 #[doc(hidden)]
 pub use self::{SnapshotPiece as CutPiece, SnapshotSize as CutSize, SnapshotStep as CutStep};
 
-/// What a cut contains, as known when it begins.
+/// What a snapshot contains, as known when it begins.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SnapshotSize {
     /// Every database that has keys: its number, its number of keys, and the number of keys that expire.
@@ -50,7 +50,7 @@ impl SnapshotSize {
     }
 }
 
-/// The result of one step of a cut.
+/// The result of one step of a snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SnapshotStep {
     /// There are more entries to take.
@@ -59,9 +59,9 @@ pub enum SnapshotStep {
     Done,
 }
 
-/// One database in the cut.
+/// One database in the snapshot.
 struct Part {
-    /// The number that the database had when the cut began.
+    /// The number that the database had when the snapshot began.
     db: DbIndex,
     /// Where the keys are: the present number of the database, or the database itself if it was flushed since.
     place: Place,
@@ -83,15 +83,15 @@ impl Place {
     }
 }
 
-/// A running cut.
-pub(crate) struct Cut {
+/// A running snapshot.
+pub(crate) struct SnapshotState {
     /// Databases that are not completely taken; the walk is in the last of them.
     parts: Vec<Part>,
     pieces: Pieces,
-    /// The rest of the cut is not wanted: the walk goes on, but copies nothing.
+    /// The rest of the snapshot is not wanted: the walk goes on, but copies nothing.
     discarding: bool,
-    /// Does a cut go on? Otherwise this is here only for a slot walk or key scans.
-    is_cut: bool,
+    /// Does a snapshot go on? Otherwise this is here only for a slot walk or key scans.
+    is_running: bool,
     /// The walk through a single slot.
     pub(super) slot: Option<SlotWalk>,
     pub(super) key_scans: KeyScans,
@@ -99,14 +99,14 @@ pub(crate) struct Cut {
     pub(super) within: Option<u64>,
 }
 
-impl Cut {
-    /// No cut, and no walk.
-    pub(super) fn idle(in_flight: &Arc<InFlight>) -> Cut {
-        Cut {
+impl SnapshotState {
+    /// No snapshot, and no walk.
+    pub(super) fn idle(in_flight: &Arc<InFlight>) -> SnapshotState {
+        SnapshotState {
             parts: Vec::new(),
             pieces: Pieces::new(Account::Snapshots, in_flight),
             discarding: false,
-            is_cut: false,
+            is_running: false,
             slot: None,
             key_scans: KeyScans::default(),
             within: None,
@@ -115,7 +115,7 @@ impl Cut {
 
     /// Is it of no use any more?
     pub(super) fn is_idle(&self) -> bool {
-        !self.is_cut && self.slot.is_none() && self.key_scans.is_empty()
+        !self.is_running && self.slot.is_none() && self.key_scans.is_empty()
     }
 
     fn part_at(&mut self, db: DbIndex) -> Option<&mut Part> {
@@ -144,7 +144,7 @@ impl Cut {
         }
         let Some(Part { db: number, .. }) = self.part_at(db) else { return };
         let number = *number;
-        let Cut { pieces, discarding, .. } = self;
+        let SnapshotState { pieces, discarding, .. } = self;
         keys.take_before_change(hash, |entry| {
             if !*discarding {
                 pieces.push(retention, number, entry);
@@ -154,20 +154,20 @@ impl Cut {
 }
 
 impl Keyspace {
-    /// Begins a cut of all databases in their present state. Only one cut can run at a time.
+    /// Begins a snapshot of all databases in their present state. Only one snapshot can run at a time.
     pub fn begin_snapshot(&mut self) -> SnapshotSize {
         self.begin_snapshot_of(false)
     }
 
-    /// As `begin_cut`, with the keys that are on their way to this server: for who goes on with the stream behind it.
+    /// As `begin_snapshot`, with the keys that are on their way to this server: for who goes on with the stream behind it.
     pub fn begin_snapshot_with_arrivals(&mut self) -> SnapshotSize {
         self.begin_snapshot_of(true)
     }
 
     fn begin_snapshot_of(&mut self, with_arrivals: bool) -> SnapshotSize {
-        assert!(!self.is_snapshotting(), "a cut ends before the next begins");
-        let mut cut = self.cut.take().unwrap_or_else(|| Box::new(Cut::idle(&self.snapshot_in_flight)));
-        (cut.is_cut, cut.discarding) = (true, false);
+        assert!(!self.is_snapshotting(), "a snapshot ends before the next begins");
+        let mut snapshot = self.snapshot.take().unwrap_or_else(|| Box::new(SnapshotState::idle(&self.snapshot_in_flight)));
+        (snapshot.is_running, snapshot.discarding) = (true, false);
         let mut size = SnapshotSize {
             dbs: Vec::new(),
             has_field_expiry: false,
@@ -183,10 +183,10 @@ impl Keyspace {
             state.begin_cut();
             size.dbs.push((db, state.table().len(), state.expiring()));
             size.has_field_expiry |= state.with_expiring_fields() > 0;
-            cut.parts.push(Part { db, place: Place::At(db), cursor: 0 });
+            snapshot.parts.push(Part { db, place: Place::At(db), cursor: 0 });
         }
         // The walk begins with the last part, so reversed parts are walked in the order of the databases.
-        cut.parts.reverse();
+        snapshot.parts.reverse();
         if with_arrivals {
             // These go first: they may soon pass to the others.
             for (number, db, state) in self.arrivals.with_keys() {
@@ -197,44 +197,44 @@ impl Keyspace {
                     Some(known) => (known.1, known.2) = (known.1 + keys, known.2 + expiring),
                     None => size.dbs.push((db, keys, expiring)),
                 }
-                cut.parts.push(Part { db, place: Place::Arriving(number, db), cursor: 0 });
+                snapshot.parts.push(Part { db, place: Place::Arriving(number, db), cursor: 0 });
             }
             size.dbs.sort_by_key(|(db, ..)| db.0);
         }
-        self.cut = Some(cut);
+        self.snapshot = Some(snapshot);
         size
     }
 
-    /// Is a cut running?
+    /// Is a snapshot running?
     pub fn is_snapshotting(&self) -> bool {
-        self.cut.as_ref().is_some_and(|cut| cut.is_cut)
+        self.snapshot.as_ref().is_some_and(|snapshot| snapshot.is_running)
     }
 
-    /// Takes what the cut still needs of an arrival, at once.
+    /// Takes what the snapshot still needs of an arrival, at once.
     pub(super) fn end_snapshot_of_arrival(&mut self, number: u64) {
         let is_of = |part: &Part| matches!(part.place, Place::Arriving(of, _) if of == number);
-        while let Some(cut) = &mut self.cut
-            && let Some(at) = cut.parts.iter().position(is_of)
+        while let Some(snapshot) = &mut self.snapshot
+            && let Some(at) = snapshot.parts.iter().position(is_of)
         {
-            let part = cut.parts.remove(at);
-            cut.parts.push(part);
+            let part = snapshot.parts.remove(at);
+            snapshot.parts.push(part);
             self.snapshot_step();
         }
     }
 
-    /// Keeps a database of an arrival that is given up, if the cut still needs it. Otherwise returns it.
+    /// Keeps a database of an arrival that is given up, if the snapshot still needs it. Otherwise returns it.
     pub(super) fn keep_arrived_for_snapshot(&mut self, number: u64, db: DbIndex, state: DbState) -> Option<DbState> {
         let is_it = |part: &&mut Part| matches!(part.place, Place::Arriving(of, at) if (of, at) == (number, db));
-        let Some(part) = self.cut.as_mut().and_then(|cut| cut.parts.iter_mut().find(is_it)) else { return Some(state) };
+        let Some(part) = self.snapshot.as_mut().and_then(|snapshot| snapshot.parts.iter_mut().find(is_it)) else { return Some(state) };
         part.place = Place::flushed(&self.garbage.retention, state);
         None
     }
 
     /// Takes one segment or a few small ones, at most some hundred entries, or a part of a segment with large entries.
-    /// After `Done` the cut has ended.
+    /// After `Done` the snapshot has ended.
     pub fn snapshot_step(&mut self) -> SnapshotStep {
-        let Some(cut) = self.cut.as_mut().filter(|cut| cut.is_cut) else { return SnapshotStep::Done };
-        let Cut { parts, pieces, discarding, .. } = &mut **cut;
+        let Some(snapshot) = self.snapshot.as_mut().filter(|snapshot| snapshot.is_running) else { return SnapshotStep::Done };
+        let SnapshotState { parts, pieces, discarding, .. } = &mut **snapshot;
         if let Some(Part { db, place, cursor }) = parts.last_mut() {
             let state = match place {
                 Place::At(at) => &mut self.dbs[usize::from(at.0)],
@@ -254,14 +254,14 @@ impl Keyspace {
                 self.garbage.push_sized(state, keys, charge.bytes());
             }
         }
-        if !cut.parts.is_empty() {
+        if !snapshot.parts.is_empty() {
             return SnapshotStep::More;
         }
-        cut.pieces.complete();
-        self.snapshot_pieces.extend(cut.pieces.take_full());
-        (cut.is_cut, cut.discarding) = (false, false);
-        if cut.is_idle() {
-            self.cut = None;
+        snapshot.pieces.complete();
+        self.snapshot_pieces.extend(snapshot.pieces.take_full());
+        (snapshot.is_running, snapshot.discarding) = (false, false);
+        if snapshot.is_idle() {
+            self.snapshot = None;
         }
         SnapshotStep::Done
     }
@@ -269,36 +269,36 @@ impl Keyspace {
     /// Takes the full pieces; after `Done`, all pieces that are left.
     pub fn take_snapshot_pieces(&mut self) -> Vec<SnapshotPiece> {
         let mut pieces = std::mem::take(&mut self.snapshot_pieces);
-        if let Some(cut) = &mut self.cut {
-            pieces.extend(cut.pieces.take_full());
+        if let Some(snapshot) = &mut self.snapshot {
+            pieces.extend(snapshot.pieces.take_full());
         }
         pieces
     }
 
-    /// Discards the rest of this cut. The walk still goes through every segment, but copies nothing; the next cut can
+    /// Discards the rest of this snapshot. The walk still goes through every segment, but copies nothing; the next snapshot can
     /// begin after that.
     pub fn discard_snapshot(&mut self) {
         self.snapshot_pieces.clear();
-        if let Some(cut) = self.cut.as_mut().filter(|cut| cut.is_cut) {
-            cut.discarding = true;
-            cut.pieces.clear();
+        if let Some(snapshot) = self.snapshot.as_mut().filter(|snapshot| snapshot.is_running) {
+            snapshot.discarding = true;
+            snapshot.pieces.clear();
         }
     }
 
-    /// Is the running cut being discarded?
+    /// Is the running snapshot being discarded?
     pub fn is_discarding_snapshot(&self) -> bool {
-        self.cut.as_ref().is_some_and(|cut| cut.discarding)
+        self.snapshot.as_ref().is_some_and(|snapshot| snapshot.discarding)
     }
 
     /// Bytes of copied entries in all pieces that are not dropped yet.
     pub fn snapshot_bytes_in_flight(&self) -> usize {
-        let filling = self.cut.as_ref().map_or(0, |cut| cut.pieces.filling_bytes().0);
+        let filling = self.snapshot.as_ref().map_or(0, |snapshot| snapshot.pieces.filling_bytes().0);
         self.snapshot_in_flight.copies.load(Ordering::Relaxed) + filling
     }
 
     /// As `snapshot_bytes_in_flight`, with the values that the pieces share with their keys.
     pub fn snapshot_bytes_held(&self) -> usize {
-        let filling = self.cut.as_ref().map_or(0, |cut| cut.pieces.filling_bytes().1);
+        let filling = self.snapshot.as_ref().map_or(0, |snapshot| snapshot.pieces.filling_bytes().1);
         self.snapshot_bytes_in_flight() + self.snapshot_in_flight.shared.load(Ordering::Relaxed) + filling
     }
 
@@ -308,29 +308,29 @@ impl Keyspace {
         table.is_taken(self.hash_of(db, key), key) && !self.garbage.retention.is_held(key)
     }
 
-    /// Keeps the content of a database that is being emptied if the cut still needs it. Otherwise returns it.
+    /// Keeps the content of a database that is being emptied if the snapshot still needs it. Otherwise returns it.
     pub(super) fn keep_for_snapshot(&mut self, db: DbIndex, state: DbState) -> Option<DbState> {
-        match self.cut.as_mut().filter(|cut| !cut.discarding).and_then(|cut| cut.part_at(db)) {
+        match self.snapshot.as_mut().filter(|snapshot| !snapshot.discarding).and_then(|snapshot| snapshot.part_at(db)) {
             Some(part) => {
                 part.place = Place::flushed(&self.garbage.retention, state);
                 None
             }
             None => {
-                // A cut that is being discarded needs no more of this database.
-                if let Some(cut) = &mut self.cut {
-                    cut.parts.retain(|part| !matches!(part.place, Place::At(at) if at == db));
+                // A snapshot that is being discarded needs no more of this database.
+                if let Some(snapshot) = &mut self.snapshot {
+                    snapshot.parts.retain(|part| !matches!(part.place, Place::At(at) if at == db));
                 }
                 Some(state)
             }
         }
     }
 
-    /// Exchanges two databases in the cut (SWAPDB).
+    /// Exchanges two databases in the snapshot (SWAPDB).
     pub(super) fn swap_in_snapshot(&mut self, a: DbIndex, b: DbIndex) {
-        if let Some(cut) = self.cut.as_ref().filter(|cut| cut.within.is_none()) {
-            cut.key_scans.swap(a, b);
+        if let Some(snapshot) = self.snapshot.as_ref().filter(|snapshot| snapshot.within.is_none()) {
+            snapshot.key_scans.swap(a, b);
         }
-        for part in self.cut.iter_mut().flat_map(|cut| &mut cut.parts) {
+        for part in self.snapshot.iter_mut().flat_map(|snapshot| &mut snapshot.parts) {
             if let Place::At(at) = &mut part.place {
                 *at = if *at == a {
                     b

@@ -2,7 +2,7 @@
 //! here**: the rest of the keyspace reads the table, and gets write access to entries as `Found`, which updates the
 //! indexes.
 //!
-//! Deliberately absent: events, the cut (`Db` and `Keyspace` announce a change before they make it), freeing removed
+//! Deliberately absent: events, the snapshot (`Db` and `Keyspace` announce a change before they make it), freeing removed
 //! entries.
 
 use crate::base::hash::KeyHasher;
@@ -228,12 +228,12 @@ impl DbState {
         has_any
     }
 
-    /// Begins a cut of all keys (see `storage::table::cut`).
+    /// Begins a snapshot of all keys (see `storage::table::snapshot`).
     pub(super) fn begin_cut(&mut self) {
         self.table.begin_cut();
     }
 
-    /// Passes the next entries to a cut. Returns the next cursor; 0 after the last entry, when the cut of this database
+    /// Passes the next entries to a snapshot. Returns the next cursor; 0 after the last entry, when the snapshot of this database
     /// has ended.
     pub(super) fn take_segments(&mut self, cursor: u64, visit: impl FnMut(EntryRef<'_>)) -> u64 {
         let next = self.table.take_segments(cursor, visit);
@@ -276,7 +276,7 @@ impl<'s> Keys<'s> {
         Some(entry)
     }
 
-    /// Passes to a cut the entries that it has not taken yet and that a change of an entry with this hash may touch.
+    /// Passes to a snapshot the entries that it has not taken yet and that a change of an entry with this hash may touch.
     pub(super) fn take_before_change(&mut self, hash: u64, visit: impl FnMut(EntryRef<'_>)) {
         self.table.take_before_change(hash, visit);
     }

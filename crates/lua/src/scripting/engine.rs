@@ -134,7 +134,7 @@ enum Order {
     Adopt(Vec<Slot>),
     Answer(Box<Exchange>),
     Permit(Result<bool, String>),
-    GoOn,
+    Continue,
     Kill(&'static str),
     Stop,
 }
@@ -198,7 +198,7 @@ impl Engine {
             slots: 0,
             free: Vec::new(),
         };
-        engine.resume(Order::GoOn);
+        engine.resume(Order::Continue);
         (!engine.machine.is_done()).then_some(engine)
     }
 
@@ -221,7 +221,7 @@ impl Engine {
         let slot = self.free_slot();
         // The state frees this copy of the code.
         self.allocated += alloc::good_size(code.len()) as i64;
-        match self.carry_out(Order::Compile { slot, code: code.to_vec() }) {
+        match self.execute(Order::Compile { slot, code: code.to_vec() }) {
             End::Compiled(Some(why)) => {
                 self.free.push(slot);
                 Err(why)
@@ -232,7 +232,7 @@ impl Engine {
 
     /// Forgets a script or function.
     pub fn forget(&mut self, slot: Slot) {
-        self.carry_out(Order::Forget(slot));
+        self.execute(Order::Forget(slot));
         self.free.push(slot);
     }
 
@@ -257,7 +257,7 @@ impl Engine {
     /// Takes over the functions of the library that was loaded last, which are so many. Returns where, in their order.
     pub fn adopt(&mut self, count: usize) -> Vec<Slot> {
         let slots: Vec<Slot> = (0..count).map(|_| self.free_slot()).collect();
-        self.carry_out(Order::Adopt(slots.clone()));
+        self.execute(Order::Adopt(slots.clone()));
         slots
     }
 
@@ -273,7 +273,7 @@ impl Engine {
 
     /// Goes on.
     pub fn go_on(&mut self) -> Step {
-        self.resume(Order::GoOn)
+        self.resume(Order::Continue)
     }
 
     /// Goes on to the script's end, which is this error, whatever it tries.
@@ -282,7 +282,7 @@ impl Engine {
     }
 
     /// Carries out an order that runs nothing of a script's, but may meet the end of ten thousand instructions.
-    fn carry_out(&mut self, order: Order) -> End {
+    fn execute(&mut self, order: Order) -> End {
         let mut step = self.resume(order);
         loop {
             step = match step {
@@ -479,32 +479,32 @@ fn live(
                     Order::Stop => return Ok(()),
                     Order::Compile { slot, code } => {
                         end = End::Compiled(compile(&lua, &engine, slot, &code, kind));
-                        Order::GoOn
+                        Order::Continue
                     }
                     Order::Forget(slot) => {
                         end = engine.forget.call(slot.0).map_or_else(|error| failed(&lua, error), |()| End::Done);
-                        Order::GoOn
+                        Order::Continue
                     }
                     Order::Adopt(slots) => {
                         let slots: Vec<u32> = slots.into_iter().map(|slot| slot.0).collect();
                         end = engine.adopt.call(slots).map_or_else(|error| failed(&lua, error), |()| End::Done);
-                        Order::GoOn
+                        Order::Continue
                     }
                     Order::Run(run) => {
                         begin(&lua, &mode, &watcher);
                         end = run_script(&lua, &mode, &engine, &run).unwrap_or_else(|error| failed(&lua, error));
                         end = killed_end(&mode, Some(&run.id)).unwrap_or(end);
                         finish(&lua, &mode, &engine, &watcher, memory_max);
-                        Order::GoOn
+                        Order::Continue
                     }
                     Order::Load(code) => {
                         begin(&lua, &mode, &watcher);
                         end = load_library(&lua, &mode, &engine, &code).unwrap_or_else(|error| failed(&lua, error));
                         end = killed_end(&mode, None).unwrap_or(end);
                         finish(&lua, &mode, &engine, &watcher, memory_max);
-                        Order::GoOn
+                        Order::Continue
                     }
-                    Order::Answer(..) | Order::Permit(_) | Order::GoOn | Order::Kill(_) => {
+                    Order::Answer(..) | Order::Permit(_) | Order::Continue | Order::Kill(_) => {
                         let end = std::mem::replace(&mut end, End::Done);
                         yielder.suspend(Pause::Idle(end, lua.used_memory()))
                     }

@@ -8,7 +8,7 @@ use crate::sentinel::{
     ConfigRefusal, Crash, FailoverRefusal, Fields, HELLO_CHANNEL, Hello, MonitorRefusal, Reason, Sentinel, SetRefusal,
 };
 use crate::server::{Command, CommandResult, Handler, Outcome, ServerContext};
-use crate::service::sentinel::{carry_out, refuse_script};
+use crate::service::sentinel::{apply_outputs, refuse_script};
 use crate::service::sync_replication;
 use crate::spec::*;
 
@@ -26,7 +26,7 @@ fn publish(cx: &mut ServerContext<'_>) -> CommandResult {
     }
     if let Some(hello) = Hello::parse(cx.argv[2]) {
         sentinel(cx)?.handle_hello(&hello);
-        carry_out(cx.server);
+        apply_outputs(cx.server);
     }
     cx.reply.int(1);
     Ok(Outcome::Done)
@@ -341,7 +341,7 @@ fn config_set(cx: &mut ServerContext<'_>, words: &[&[u8]]) -> CommandResult {
         let _ = sentinel.configure(name, value);
     }
     sentinel.flush_config();
-    carry_out(cx.server);
+    apply_outputs(cx.server);
     check_saved(cx)?;
     cx.reply.ok();
     Ok(Outcome::Done)
@@ -394,7 +394,7 @@ fn failover(cx: &mut ServerContext<'_>) -> CommandResult {
         _ => return Err(CommandError::err("Unknown failover option specified")),
     };
     let begun = sentinel(cx)?.force_failover(name, reason);
-    carry_out(cx.server);
+    apply_outputs(cx.server);
     begun.map_err(|refusal| match refusal {
         FailoverRefusal::NoSuchMaster => no_such_master(),
         FailoverRefusal::InProgress => CommandError::coded("INPROG Failover already in progress"),
@@ -409,7 +409,7 @@ fn failover(cx: &mut ServerContext<'_>) -> CommandResult {
 
 fn flushconfig(cx: &mut ServerContext<'_>) -> CommandResult {
     sentinel(cx)?.flush_config();
-    carry_out(cx.server);
+    apply_outputs(cx.server);
     check_saved(cx)?;
     cx.reply.ok();
     Ok(Outcome::Done)
@@ -488,7 +488,7 @@ fn is_down(cx: &mut ServerContext<'_>) -> CommandResult {
     parse_i64(port).ok_or(CommandError::NotInteger)?;
     let epoch = parse_u64(epoch).ok_or(CommandError::NotInteger)?;
     let opinion = sentinel(cx)?.is_master_down_by_addr(ip, port, epoch, candidate);
-    carry_out(cx.server);
+    apply_outputs(cx.server);
     // The vote is on disk now, if the file is writable. As in Redis, it is granted either way.
     let (leader, epoch) = opinion.vote.unwrap_or_else(|| ("*".to_owned(), 0));
     cx.reply.array(3);
@@ -522,7 +522,7 @@ fn monitor(cx: &mut ServerContext<'_>) -> CommandResult {
     let sentinel = sentinel(cx)?;
     sentinel.monitor(name, ip, port, quorum).map_err(|refusal| CommandError::err(refusal.to_string()))?;
     sentinel.commit();
-    carry_out(cx.server);
+    apply_outputs(cx.server);
     check_saved(cx)?;
     cx.reply.ok();
     Ok(Outcome::Done)
@@ -562,7 +562,7 @@ fn remove(cx: &mut ServerContext<'_>) -> CommandResult {
     if !sentinel(cx)?.remove(name) {
         return Err(no_such_master());
     }
-    carry_out(cx.server);
+    apply_outputs(cx.server);
     check_saved(cx)?;
     cx.reply.ok();
     Ok(Outcome::Done)
@@ -577,7 +577,7 @@ fn replicas(cx: &mut ServerContext<'_>) -> CommandResult {
 fn reset(cx: &mut ServerContext<'_>) -> CommandResult {
     let pattern = cx.argv[2];
     let count = sentinel(cx)?.reset(pattern);
-    carry_out(cx.server);
+    apply_outputs(cx.server);
     cx.reply.int(count as i64);
     Ok(Outcome::Done)
 }
@@ -604,7 +604,7 @@ fn set(cx: &mut ServerContext<'_>) -> CommandResult {
     }
     // Options before a faulty one stay in force.
     sentinel(cx)?.commit();
-    carry_out(cx.server);
+    apply_outputs(cx.server);
     result?;
     check_saved(cx)?;
     cx.reply.ok();

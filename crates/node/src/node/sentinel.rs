@@ -7,7 +7,7 @@ use crate::base::time::{MonoTime, Now};
 use crate::commands;
 use crate::sentinel::{ScriptEnd, Sentinel, Settings};
 use crate::server::{CommandTable, permission};
-use crate::service::sentinel::{carry_out, refuse_script};
+use crate::service::sentinel::{apply_outputs, refuse_script};
 
 use super::{LinkAddresses, Node};
 
@@ -62,7 +62,7 @@ impl Node {
         let now = self.server.now;
         if let Some(sentinel) = &mut self.server.sentinel {
             handle(sentinel, now);
-            carry_out(&mut self.server);
+            apply_outputs(&mut self.server);
         }
     }
 

@@ -104,11 +104,11 @@ impl World {
             for at in 0..self.sentinels.len() {
                 self.sentinels[at].handle_timeout(self.now);
             }
-            while (0..self.sentinels.len()).any(|at| self.carry_out(at)) {}
+            while (0..self.sentinels.len()).any(|at| self.apply_outputs(at)) {}
         }
     }
 
-    fn carry_out(&mut self, at: usize) -> bool {
+    fn apply_outputs(&mut self, at: usize) -> bool {
         let mut has_moved = false;
         while let Some(output) = self.sentinels[at].poll_output() {
             has_moved = true;

@@ -1,5 +1,5 @@
 //! The way through a table on which entries, and the nodes of large values, move out of nearly empty pages (see `mover`).
-//! Where an entry stands in the table stays the same, and so does what it holds: for a cut, nothing changes.
+//! Where an entry stands in the table stays the same, and so does what it holds: for a snapshot, nothing changes.
 
 use super::super::alloc::runs_of;
 use super::super::entry;

@@ -2,8 +2,8 @@
 
 use super::super::entry::EntryRef;
 use super::super::prefetch::prefetch;
-use super::segment::{SIZES, SLOTS, SegmentPtr, mark_cut, put, size_for};
-use super::{CUT, Directory, Places, Table};
+use super::segment::{SIZES, SLOTS, SegmentPtr, mark_parity, put, size_for};
+use super::{PARITY, Directory, Places, Table};
 use crate::base::hash::{KeyOrder, SLOT_BITS};
 use crate::base::slot::SLOTS as HASH_SLOTS;
 
@@ -15,7 +15,7 @@ const RESERVE_DEPTH_MAX: u32 = 20;
 impl Table {
     /// Makes room for so many entries, if there are none yet.
     pub fn reserve(&mut self, count: usize) {
-        if self.len > 0 || self.cutting || count <= RESERVE_PER_SEGMENT {
+        if self.len > 0 || self.snapshotting || count <= RESERVE_PER_SEGMENT {
             return;
         }
         // Most segments get no more than the mean and its root; the others grow by one size.
@@ -33,7 +33,7 @@ impl Table {
         let parity = self.parity;
         self.places = Places::Whole(Directory::new(depth, depth, || {
             let segment = SegmentPtr::allocate(size, depth);
-            mark_cut(segment, parity);
+            mark_parity(segment, parity);
             segment
         }));
         self.segment_count = 1 << depth;
@@ -56,8 +56,8 @@ impl Table {
     /// Gives a slot without keys its first segment.
     fn begin_slot(&mut self, hash: u64, buckets: u8) {
         let new = SegmentPtr::allocate(buckets, SLOT_BITS);
-        // A cut that is going on has nothing to take here: the slot had no keys when it began, or all were taken as they went.
-        mark_cut(new, self.parity);
+        // A snapshot that is going on has nothing to take here: the slot had no keys when it began, or all were taken as they went.
+        mark_parity(new, self.parity);
         self.places.replace(hash, SLOT_BITS, new);
         self.segment_count += 1;
         self.bucket_count += usize::from(buckets);
@@ -77,17 +77,17 @@ impl Table {
     fn resize(&mut self, hash: u64, buckets: u8) {
         let (old, depth) = self.places.find(hash);
         let new = SegmentPtr::allocate(buckets, depth);
-        let cut = self.rehash_into(hash, old, |_| new);
-        mark_cut(new, cut);
+        let parity = self.rehash_into(hash, old, |_| new);
+        mark_parity(new, parity);
         self.places.replace(hash, depth, new);
         self.bucket_count = self.bucket_count + usize::from(buckets) - usize::from(old.buckets());
         old.free();
     }
 
-    /// Moves every entry of `old`, the segment of `near`, to the one that `target` names for its hash. Returns the cut bit of the segment, which
-    /// is the same in all its buckets: a cut walks segments whole.
+    /// Moves every entry of `old`, the segment of `near`, to the one that `target` names for its hash. Returns the parity bit of the segment, which
+    /// is the same in all its buckets: a snapshot walks segments whole.
     fn rehash_into(&self, near: u64, old: SegmentPtr, mut target: impl FnMut(u64) -> SegmentPtr) -> u8 {
-        let mut cut = 0;
+        let mut parity = 0;
         let buckets = usize::from(old.buckets());
         for index in 0..buckets {
             // SAFETY: live, and the caller holds the table exclusively.
@@ -97,7 +97,7 @@ impl Table {
         for index in 0..buckets {
             // SAFETY: as above.
             let bucket = unsafe { &*old.bucket(index) };
-            cut = bucket.meta & CUT;
+            parity = bucket.meta & PARITY;
             for raw in bucket.slots.iter().flatten() {
                 // SAFETY: entries in slots are live.
                 let hash = self.hasher.hash_near(near, unsafe { EntryRef::from_raw(*raw) }.key());
@@ -108,7 +108,7 @@ impl Table {
                 put(new, header.depth, hash, *raw);
             }
         }
-        cut
+        parity
     }
 
     fn split(&mut self, hash: u64) {
@@ -127,8 +127,8 @@ impl Table {
             }
         }
         let halves = counts.map(|count| SegmentPtr::allocate(size_for(count), depth + 1));
-        let cut = self.rehash_into(hash, old, |hash| halves[(hash >> bit) as usize & 1]);
-        halves.into_iter().for_each(|half| mark_cut(half, cut));
+        let parity = self.rehash_into(hash, old, |hash| halves[(hash >> bit) as usize & 1]);
+        halves.into_iter().for_each(|half| mark_parity(half, parity));
         for (half, value) in [(0, 0), (1, 1u64 << bit)] {
             self.places.replace(hash & !(1 << bit) | value, depth + 1, halves[half]);
         }
@@ -143,8 +143,8 @@ impl Table {
         let (segment, depth) = self.places.find(hash);
         // SAFETY: live.
         let count = unsafe { segment.header().as_ref() }.count as usize;
-        // During a cut nothing shrinks: one of two neighbours may have been walked.
-        if !self.resizing || self.cutting || count * 4 > segment.capacity() || segment.buckets() == SIZES[0] {
+        // During a snapshot nothing shrinks: one of two neighbours may have been walked.
+        if !self.resizing || self.snapshotting || count * 4 > segment.capacity() || segment.buckets() == SIZES[0] {
             return;
         }
         let least_depth = if self.hasher.order() == KeyOrder::BySlot { SLOT_BITS } else { 0 };
@@ -174,10 +174,10 @@ impl Table {
 
     fn merge(&mut self, hash: u64, a: SegmentPtr, b: SegmentPtr, depth: u32) {
         let new = SegmentPtr::allocate(a.buckets().max(b.buckets()), depth - 1);
-        let cut = self.rehash_into(hash, a, |_| new);
-        let other_cut = self.rehash_into(hash, b, |_| new);
-        debug_assert_eq!(cut, other_cut, "no segments merge during a cut, and after it all bits are alike");
-        mark_cut(new, cut);
+        let parity = self.rehash_into(hash, a, |_| new);
+        let other_parity = self.rehash_into(hash, b, |_| new);
+        debug_assert_eq!(parity, other_parity, "no segments merge during a snapshot, and after it all bits are alike");
+        mark_parity(new, parity);
         self.places.replace(hash, depth - 1, new);
         self.segment_count -= 1;
         self.bucket_count = self.bucket_count + usize::from(new.buckets()) - usize::from(a.buckets() + b.buckets());

@@ -11,7 +11,7 @@ use crate::base::hash::SLOT_BITS;
 pub(super) const SLOTS: usize = 7;
 /// Bucket counts of a segment, as it grows; beyond the last it splits. With its header each is a size class of the allocator.
 pub(super) const SIZES: [u8; 11] = [1, 2, 4, 6, 9, 13, 19, 27, 39, 47, 63];
-pub(super) const CUT: u8 = 0x80;
+pub(super) const PARITY: u8 = 0x80;
 pub(super) const OVERFLOW: u8 = 0x7f;
 /// The bit of a tag whose entry belongs into an earlier bucket.
 pub(super) const AWAY: u8 = 0x80;
@@ -147,11 +147,11 @@ pub(super) fn size_for(count: usize) -> u8 {
     SIZES.iter().copied().find(roomy).unwrap_or(SIZES[SIZES.len() - 1])
 }
 
-/// Sets or keeps clear the cut bit of every bucket of a new segment.
-pub(super) fn mark_cut(segment: SegmentPtr, cut: u8) {
+/// Sets or keeps clear the parity bit of every bucket of a new segment.
+pub(super) fn mark_parity(segment: SegmentPtr, parity: u8) {
     for index in 0..usize::from(segment.buckets()) {
         // SAFETY: the segment is new: live, and reachable only by the caller.
-        unsafe { (*segment.bucket(index)).meta |= cut };
+        unsafe { (*segment.bucket(index)).meta |= parity };
     }
 }
 

@@ -1,6 +1,6 @@
 //! Single slots of a cluster's table: their keys are walked apart from all others, and pass to another table as a whole.
 
-use super::segment::{CUT, SegmentPtr};
+use super::segment::{PARITY, SegmentPtr};
 use super::walk::hash_after;
 use super::{EntryRef, Table, prefetch, tag_of};
 use crate::base::hash::{KeyHasher, SLOT_BITS};
@@ -22,7 +22,7 @@ impl Table {
         table
     }
 
-    /// A table like `other` as to cuts, so that keys can pass from one to the other without a look at each.
+    /// A table like `other` as to snapshots, so that keys can pass from one to the other without a look at each.
     pub fn like(other: &Table) -> Table {
         let mut table = Table::with_pinned_slot(other.hasher, other.pinned_slot);
         table.parity = other.parity;
@@ -30,10 +30,10 @@ impl Table {
     }
 
     /// Takes over all keys of a slot in which this table has none. The time that takes depends on the slot's segments at most,
-    /// never on its keys. `other` must not be in a cut. For one that goes on here the keys count as born after its
+    /// never on its keys. `other` must not be in a snapshot. For one that goes on here the keys count as born after its
     /// beginning.
     pub fn adopt_slot(&mut self, other: &mut Table, slot: Slot) {
-        assert!(!other.cutting, "a cut shows all keys of its table");
+        assert!(!other.snapshotting, "a snapshot shows all keys of its table");
         let (keys, segments) = other.places.hand_over(slot, &mut self.places);
         let buckets: usize = segments.iter().map(|segment| usize::from(segment.buckets())).sum();
         self.len += keys;
@@ -43,7 +43,7 @@ impl Table {
         other.segment_count -= segments.len();
         other.bucket_count -= buckets;
         if self.parity != other.parity {
-            segments.into_iter().for_each(flip_cut);
+            segments.into_iter().for_each(flip_parity);
         }
     }
 
@@ -84,10 +84,10 @@ impl Table {
     }
 }
 
-fn flip_cut(segment: SegmentPtr) {
+fn flip_parity(segment: SegmentPtr) {
     for index in 0..usize::from(segment.buckets()) {
         // SAFETY: the segment is live, and its table exclusively held by the caller.
-        unsafe { (*segment.bucket(index)).meta ^= CUT };
+        unsafe { (*segment.bucket(index)).meta ^= PARITY };
     }
 }
 
@@ -108,7 +108,7 @@ mod tests {
     fn a_slot_passes_from_one_table_to_another_whatever_cuts_there_were() {
         let hasher = KeyHasher::new(HashSeed::new(5), KeyOrder::BySlot);
         let (tagged, other) = (Slot::of_key(b"{tag}"), Slot::of_key(b"{other}"));
-        for (count, cuts) in [(3, 0), (3000, 0), (3000, 1), (3000, 2)] {
+        for (count, snapshots) in [(3, 0), (3000, 0), (3000, 1), (3000, 2)] {
             let mut from = Table::new(hasher);
             let mut to = Table::like(&from);
             for number in 0..count {
@@ -116,7 +116,7 @@ mod tests {
                 add(&mut from, &format!("{{other}}:{number}"));
                 add(&mut to, &format!("key:{number}"));
             }
-            for _ in 0..cuts {
+            for _ in 0..snapshots {
                 to.begin_cut();
                 let mut cursor = 0;
                 while {
@@ -133,7 +133,7 @@ mod tests {
             assert_eq!(to.count_in_slot(tagged), count);
             add(&mut from, "{tag}:new");
             assert!(to.get(to.hash(b"{tag}:1"), b"{tag}:1").is_some());
-            // The next cut of either shows everything once.
+            // The next snapshot of either shows everything once.
             for table in [&mut from, &mut to] {
                 table.begin_cut();
                 let (mut cursor, mut shown) = (0, 0);
@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cut_that_goes_on_does_not_show_keys_that_came_from_another_table() {
+    fn a_snapshot_that_goes_on_does_not_show_keys_that_came_from_another_table() {
         let hasher = KeyHasher::new(HashSeed::new(5), KeyOrder::BySlot);
         let (mut from, mut to) = (Table::new(hasher), Table::new(hasher));
         (0..500).for_each(|number| add(&mut to, &format!("key:{number}")));

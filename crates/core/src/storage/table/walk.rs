@@ -9,7 +9,7 @@ use super::super::entry::EntryRef;
 use super::super::owned::OwnedEntry;
 use super::super::prefetch::prefetch;
 use super::Table;
-use super::segment::{AWAY, CUT, OVERFLOW, SLOTS, SegmentPtr};
+use super::segment::{AWAY, PARITY, OVERFLOW, SLOTS, SegmentPtr};
 use crate::base::hash::{KeyOrder, SLOT_BITS};
 use crate::base::rng::Rng;
 use crate::base::slot::Slot;
@@ -224,7 +224,7 @@ impl Table {
             // SAFETY: live and exclusively held.
             let bucket = unsafe { &mut *segment.bucket(index) };
             bucket.tags = [0; SLOTS];
-            bucket.meta &= CUT;
+            bucket.meta &= PARITY;
             for slot in &mut bucket.slots {
                 if let Some(raw) = slot.take() {
                     self.len -= 1;

@@ -57,7 +57,7 @@ pub fn bounded(lua: &Lua, kind: Kind, own: Function, at_length: Function) -> Res
 ///
 /// # Safety
 /// A closure made by `bounded` must be running. No frame up to it may hold anything to be dropped.
-unsafe fn go_on(state: *mut ffi::lua_State, work: Option<usize>) -> c_int {
+unsafe fn delegate(state: *mut ffi::lua_State, work: Option<usize>) -> c_int {
     // A script that is to end meets its end at its next instruction.
     let is_little = work.is_some();
     machine::note_work(work.unwrap_or(0));
@@ -93,7 +93,7 @@ unsafe extern "C-unwind" fn rep(state: *mut ffi::lua_State) -> c_int {
     // SAFETY: Lua calls this with its arguments, which stay where they are.
     unsafe {
         let (Some(text), true) = (text(state, 1), ffi::lua_isnumber(state, 2) != 0) else {
-            return go_on(state, Some(0));
+            return delegate(state, Some(0));
         };
         let count = ffi::lua_tonumber(state, 2);
         if count < 1.0 || text.is_empty() {
@@ -101,30 +101,30 @@ unsafe extern "C-unwind" fn rep(state: *mut ffi::lua_State) -> c_int {
             return 1;
         }
         let bytes = text.len() as f64 * count;
-        go_on(state, (bytes <= BYTES_MAX as f64).then_some(bytes as usize))
+        delegate(state, (bytes <= BYTES_MAX as f64).then_some(bytes as usize))
     }
 }
 
 unsafe extern "C-unwind" fn search(state: *mut ffi::lua_State) -> c_int {
     // SAFETY: as in `rep`.
-    unsafe { go_on(state, search_work(state, Caret::Anchors)) }
+    unsafe { delegate(state, search_work(state, Caret::Anchors)) }
 }
 
 unsafe extern "C-unwind" fn iterate(state: *mut ffi::lua_State) -> c_int {
     // SAFETY: as in `rep`.
-    unsafe { go_on(state, search_work(state, Caret::IsText)) }
+    unsafe { delegate(state, search_work(state, Caret::IsText)) }
 }
 
 unsafe extern "C-unwind" fn replace(state: *mut ffi::lua_State) -> c_int {
     // SAFETY: as in `rep`.
     unsafe {
-        let Some(work) = search_work(state, Caret::Anchors) else { return go_on(state, None) };
+        let Some(work) = search_work(state, Caret::Anchors) else { return delegate(state, None) };
         // Each match may be replaced by all of this, in which each part of the match may stand again.
         let made = match (text(state, 1), text(state, 3)) {
             (Some(searched), Some(with)) => (searched.len() + 1).saturating_mul(with.len()),
             _ => 0,
         };
-        go_on(state, (made <= REPLACED_MAX).then_some(work + made))
+        delegate(state, (made <= REPLACED_MAX).then_some(work + made))
     }
 }
 
@@ -204,11 +204,11 @@ unsafe extern "C-unwind" fn concat(state: *mut ffi::lua_State) -> c_int {
             || is_wrong(3)
             || is_wrong(4)
         {
-            return go_on(state, Some(0));
+            return delegate(state, Some(0));
         }
         let count = ffi::lua_objlen(state, 1);
         if ffi::lua_gettop(state) > 2 || count > ELEMENTS_MAX {
-            return go_on(state, None);
+            return delegate(state, None);
         }
         let mut bytes = text(state, 2).map_or(0, <[u8]>::len).saturating_mul(count);
         for index in 1..=count {
@@ -216,7 +216,7 @@ unsafe extern "C-unwind" fn concat(state: *mut ffi::lua_State) -> c_int {
             bytes = bytes.saturating_add(text(state, -1).map_or(0, <[u8]>::len));
             ffi::lua_settop(state, -2);
         }
-        go_on(state, (bytes <= BYTES_MAX).then_some(bytes + count * ELEMENT_WORK))
+        delegate(state, (bytes <= BYTES_MAX).then_some(bytes + count * ELEMENT_WORK))
     }
 }
 

@@ -74,21 +74,21 @@ unsafe extern "C-unwind" fn insert(state: *mut ffi::lua_State) -> c_int {
             ffi::lua_rawseti(state, 1, (ffi::lua_objlen(state, 1) + 1) as _);
             return 0;
         }
-        go_on_after_moving(state, 3)
+        count_moves_and_delegate(state, 3)
     }
 }
 
 /// Nothing here is to be dropped, so that errors may pass as Lua raises them.
 unsafe extern "C-unwind" fn remove(state: *mut ffi::lua_State) -> c_int {
     // SAFETY: Lua calls this with its arguments.
-    unsafe { go_on_after_moving(state, 2) }
+    unsafe { count_moves_and_delegate(state, 2) }
 }
 
 /// Counts the work of moving elements, which is done if there are so many arguments, and lets Lua's own function do it.
 ///
 /// # Safety
 /// A closure must be running whose first upvalue is Lua's function. That has no upvalues of its own and may run in this frame.
-unsafe fn go_on_after_moving(state: *mut ffi::lua_State, given: c_int) -> c_int {
+unsafe fn count_moves_and_delegate(state: *mut ffi::lua_State, given: c_int) -> c_int {
     // SAFETY: by the contract. Standing still touches nothing of Lua.
     unsafe {
         if ffi::lua_gettop(state) >= given && ffi::lua_type(state, 1) == ffi::LUA_TTABLE {

@@ -1,12 +1,12 @@
-//! The table's part in a cut: what has been taken. A cut flips the table's parity; a segment whose buckets' cut bits differ
+//! The table's part in a snapshot: what has been taken. A snapshot flips the table's parity; a segment whose buckets' parity bits differ
 //! from it has not been walked yet. In such a segment an entry that is about to change is taken alone, and marked; what is
 //! born there is born marked. The walk takes a segment whole, passes over what is marked and takes the marks away, so an
-//! entry is shown exactly once, as it was when the cut began, and no mark outlives the cut.
+//! entry is shown exactly once, as it was when the snapshot began, and no mark outlives the snapshot.
 //!
-//! Marks travel with their entries, so a segment may be rebuilt or split before it is walked; its cut bit is handed on.
+//! Marks travel with their entries, so a segment may be rebuilt or split before it is walked; its parity bit is handed on.
 
 use super::{
-    AWAY, CUT, EntryMut, EntryRef, OVERFLOW, Position, SegmentPtr, Table, hash_after, match_tags, prefetch, tag_of,
+    AWAY, PARITY, EntryMut, EntryRef, OVERFLOW, Position, SegmentPtr, Table, hash_after, match_tags, prefetch, tag_of,
 };
 
 /// How many buckets ahead of the one that is taken the processor is asked for entries.
@@ -17,16 +17,16 @@ const STEP_BYTES: usize = 256 * 1024;
 const STEP_BUCKETS: usize = 32;
 
 impl Table {
-    /// Begins a cut: nothing has been taken.
+    /// Begins a snapshot: nothing has been taken.
     pub fn begin_cut(&mut self) {
-        assert!(!self.cutting, "a cut ends before the next begins");
-        self.parity ^= CUT;
-        self.cutting = true;
+        assert!(!self.snapshotting, "a snapshot ends before the next begins");
+        self.parity ^= PARITY;
+        self.snapshotting = true;
     }
 
-    /// Ends a cut in which everything was taken.
+    /// Ends a snapshot in which everything was taken.
     pub fn end_cut(&mut self) {
-        self.cutting = false;
+        self.snapshotting = false;
     }
 
     /// Returns the bytes of what was shown, with those of long strings that a copy shares.
@@ -34,7 +34,7 @@ impl Table {
         let mut shown = 0;
         // SAFETY: the segment is live and exclusively held by `&mut self`.
         let bucket = unsafe { &mut *segment.bucket(index) };
-        bucket.meta ^= CUT;
+        bucket.meta ^= PARITY;
         for raw in bucket.slots.iter_mut().flatten() {
             // SAFETY: entries in slots are live, and exclusively held as the bucket is.
             let mut entry = unsafe { EntryMut::from_slot(raw) };
@@ -54,7 +54,7 @@ impl Table {
         for index in 0..buckets {
             // SAFETY: as in walk_bucket.
             let bucket = unsafe { &mut *segment.bucket(index) };
-            bucket.meta ^= CUT;
+            bucket.meta ^= PARITY;
             for raw in bucket.slots.iter_mut().flatten() {
                 // SAFETY: as in walk_bucket.
                 unsafe { EntryMut::from_slot(raw) }.set_taken(true);
@@ -72,7 +72,7 @@ impl Table {
         for _ in 0..buckets {
             // SAFETY: as in walk_bucket.
             let bucket = unsafe { &mut *segment.bucket(index) };
-            if bucket.meta & CUT == self.parity {
+            if bucket.meta & PARITY == self.parity {
                 return;
             }
             let mut matches = match_tags(bucket, tag);
@@ -95,19 +95,19 @@ impl Table {
         }
     }
 
-    /// Does this key exist, and has the running cut already taken it or no need for it?
+    /// Does this key exist, and has the running snapshot already taken it or no need for it?
     pub fn is_taken(&self, hash: u64, key: &[u8]) -> bool {
         let (segment, index) = self.home_of(hash);
         // SAFETY: the segment is live, and `index` is one of its buckets.
-        let is_walked = unsafe { (*segment.bucket(index)).meta } & CUT == self.parity;
+        let is_walked = unsafe { (*segment.bucket(index)).meta } & PARITY == self.parity;
         self.get(hash, key).is_some_and(|entry| is_walked || entry.is_taken())
     }
 
-    /// Marks the entry that was placed here while a cut goes on.
+    /// Marks the entry that was placed here while a snapshot goes on.
     #[cold]
     pub(super) fn mark_born(&mut self, position: Position) {
         // SAFETY: as in walk_bucket.
-        let walked = unsafe { (*position.segment.bucket(position.bucket)).meta } & CUT == self.parity;
+        let walked = unsafe { (*position.segment.bucket(position.bucket)).meta } & PARITY == self.parity;
         // SAFETY: the slot holds the live entry that was just placed, and is held exclusively.
         unsafe { EntryMut::from_slot(self.slot_at(position)) }.set_taken(!walked);
     }
@@ -121,8 +121,8 @@ impl Table {
             let hash = cursor << 16;
             let (segment, depth) = self.places.find(hash);
             let buckets = usize::from(segment.buckets());
-            // SAFETY: as in walk_bucket. A segment has a bucket at least, and all have the same cut bit.
-            if unsafe { (*segment.bucket(0)).meta } & CUT != self.parity {
+            // SAFETY: as in walk_bucket. A segment has a bucket at least, and all have the same parity bit.
+            if unsafe { (*segment.bucket(0)).meta } & PARITY != self.parity {
                 for index in 0..buckets + AHEAD {
                     if index < buckets {
                         // SAFETY: as in walk_bucket.
@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cut_shows_every_entry_once_as_it_was() {
+    fn a_snapshot_shows_every_entry_once_as_it_was() {
         let mut rng = Rng::new(23);
         for round in 0..if cfg!(miri) { 2 } else { 30 } {
             let order = if round % 2 == 0 { KeyOrder::ByHash } else { KeyOrder::BySlot };
@@ -191,11 +191,11 @@ mod tests {
                 }
                 taken
             };
-            // Several cuts one after the other, the table growing and shrinking in between.
-            for cut in 0..4 {
+            // Several snapshots one after the other, the table growing and shrinking in between.
+            for snapshot in 0..4 {
                 for _ in 0..keys * 2 {
-                    let taken = change(&mut table, &mut model, &mut rng, if cut % 2 == 0 { 9 } else { 3 });
-                    assert!(taken.is_empty(), "no cut is going on");
+                    let taken = change(&mut table, &mut model, &mut rng, if snapshot % 2 == 0 { 9 } else { 3 });
+                    assert!(taken.is_empty(), "no snapshot is going on");
                 }
                 table.begin_cut();
                 let expected = model.clone();
