@@ -343,7 +343,7 @@ pub(super) struct Mode {
     killed: Option<&'static str>,
     /// Where it was then.
     killed_at: Option<(String, usize)>,
-    /// Is it looked at more often than others?
+    /// Whether the interrupt hook has a changed interval, which is reset when the script ends.
     is_watched_closely: bool,
 }
 

@@ -22,7 +22,7 @@ pub(super) enum Verdict {
     Pass,
     /// Queue the request for EXEC.
     Queue,
-    /// The server is paused, or a key of the request is on its way to another server: offer the request again later.
+    /// The server is paused, or a key of the request is being migrated: retry the request later.
     Postpone,
     /// The client was closed at one of the gates.
     Stop,

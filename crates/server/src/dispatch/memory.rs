@@ -188,7 +188,7 @@ fn evict_one(keyspace: &mut Keyspace, policy: Option<EvictionPolicy>, limit: usi
     !exceeds_share && policy.is_some_and(|policy| keyspace.evict_one(policy)) || keyspace.evict_from_lease_table()
 }
 
-/// Microseconds of writing access bits anew at a time: a turn that changes the policy has two such slices.
+/// The time slice for rewriting access bits. A turn that changes the eviction policy runs two slices.
 const RENEW_SLICE_US: u64 = 200;
 
 /// Rewrites access bits whose meaning has changed, for a slice of time.
@@ -258,7 +258,7 @@ pub fn defragment(server: &mut Server) {
     }
 }
 
-/// When the next slice of moving entries begins, if it goes on.
+/// When the next defragmentation slice starts, if defragmentation is running.
 pub fn defragments_at(server: &Server) -> Option<MonoTime> {
     let is_running = server.keyspace.defrag.running_percent > 0 && server.persistence.loading.is_none();
     is_running.then_some(MonoTime(server.keyspace.defrag.next_at_us))

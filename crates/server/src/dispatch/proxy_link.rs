@@ -58,7 +58,7 @@ pub(super) fn retried_slot(
     slot_of(server, link.filter(|_| is_retryable(verdict))?, id, argv)
 }
 
-/// If a link's request is refused and may be retried, fences its slot and writes the marker that precedes the error.
+/// Fences `slot`, which `retried_slot` returned for a refused request, and writes the marker that precedes the error.
 pub(super) fn mark_refusal(
     proxy: &mut Proxy,
     cluster: Option<&Cluster>,

@@ -329,7 +329,7 @@ pub fn redirect_blocked(server: &mut Server) {
         let Some((index, command)) = server.clients.index_of(id).zip(find_command(server, &argv).ok()) else {
             continue;
         };
-        // While a slot is moving, its clients go on waiting: their key may still be created here.
+        // Clients stay blocked during a slot migration: their key may still be created here.
         let refusal = match check(&mut RedirectContext::of(server), index, command, &argv) {
             None | Some(Refusal::Ask(..) | Refusal::TryAgain | Refusal::InDoubt) => continue,
             Some(Refusal::Unserved) if server.cluster.as_ref().is_some_and(|cluster| !cluster.is_ok()) => {

@@ -20,7 +20,7 @@ use super::{find_command, gates, migration_gates, redirect, reject, sync_replica
 
 /// The most rounds that one command can cause. Serving a client may make another key ready; the limit ends circles.
 const ROUNDS_MAX: usize = 1_000_000;
-/// Microseconds until a waiting client tries again whose other key was on its way to another server.
+/// The retry delay for a blocked client if another key of its command is being migrated.
 const MOVING_KEY_RETRY_US: u64 = 1000;
 /// A longer chain of clients that wait for each other's leases counts as a deadlock.
 const LEASE_CHAIN_MAX: usize = 64;
@@ -124,7 +124,7 @@ fn run_again(server: &mut Server, id: ClientId) -> Supply {
             || server.slot_moves.is_handing_over() && migration_gates::must_wait(server, index, command, &argv)
             || sync_replication_gate::touches_frozen_slot(server, index, server.commands.entry(command).info(), &argv))
     {
-        // Its other key is on the way to another server.
+        // Another key of the command is being migrated.
         let retry_at = Some(server.now.mono.plus_us(MOVING_KEY_RETRY_US));
         wait_on(&mut server.clients, &mut server.blocking, id, blocked, retry_at);
         return Supply::Remains;

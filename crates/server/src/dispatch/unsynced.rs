@@ -31,7 +31,8 @@ pub(crate) enum Reveals {
     Write,
 }
 
-/// Completes a reply. Every reply that can reveal data must pass through here, immediate or deferred.
+/// Completes a command's reply, immediate or deferred. Redirections, MIGRATE's reply and pushed messages call
+/// `Server::hold_output` directly; every other reply that can reveal data must pass through here.
 ///
 /// If the reply would wait for a failing disk, an error replaces it. Then `record` counts and propagates the call; its
 /// argument says whether the reply was replaced. Last, the reply is held until what it reveals is durable.

@@ -305,8 +305,8 @@ pub(crate) fn continue_after_loading(cx: &mut ReplicationContext<'_>) {
     }
 }
 
-/// Closes the link if CLIENT KILL has killed the master's client.
-/// Returns true if the caller must abort the replication.
+/// Handles CLIENT KILL of the master's client. Returns true if the caller must close the link with `give_up`.
+/// While a snapshot is loading, closes the link itself and returns false, so that the load continues.
 pub(super) fn handle_kill(cx: &mut ReplicationContext<'_>) -> bool {
     let Some(master) = &cx.replication.master else { return false };
     let client = master.client.and_then(|client| cx.clients.get(ClientId(client)));
