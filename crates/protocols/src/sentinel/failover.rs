@@ -134,6 +134,7 @@ impl Sentinel {
 
     fn start_failover(&mut self, name: &str, reason: Reason) {
         let now = self.now.mono;
+        debug_assert!(self.current_epoch <= EPOCH_MAX, "epochs are bounded on input");
         self.current_epoch = (self.current_epoch + 1).min(EPOCH_MAX);
         self.needs_save = true;
         let has_master_lost_data = self.has_lost_data(name);
@@ -190,6 +191,7 @@ impl Sentinel {
         let (now, delay) = (self.now.mono, self.rng.below(DESYNC_US));
         let master = self.masters.get_mut(name)?;
         let last_epoch = master.vote.as_ref().map_or(0, |(_, epoch)| *epoch);
+        debug_assert!(last_epoch <= self.current_epoch, "the current epoch covers every vote cast");
         if last_epoch < epoch && self.current_epoch <= epoch {
             master.vote = Some((candidate.to_owned(), epoch));
             if candidate != self.id {
@@ -624,6 +626,7 @@ impl Sentinel {
         let Some(failover) = &master.failover else { return };
         let (is_coordinated, old) = (failover.reason == Reason::Coordinated, (master.instance, master.address.clone()));
         let has_master_lost_data = failover.has_master_lost_data;
+        debug_assert!(failover.epoch <= self.current_epoch, "the current epoch never decreases");
         master.config_epoch = failover.epoch;
         self.needs_save = true;
         let (master_text, text) = (master.text(&self.names), master.replica_text(address, &self.names));

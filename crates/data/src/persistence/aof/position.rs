@@ -62,6 +62,7 @@ impl Tracker {
         if end <= self.noted_to {
             return;
         }
+        debug_assert!(start <= end, "the offsets of an annotation are ordered");
         self.noted_to = end;
         if let Some((position, _)) = self.last.as_ref().filter(|_| line.starts_with(checksum::PREFIX)) {
             self.checksum = (end, position.db);

@@ -213,6 +213,7 @@ impl Writer {
 
     /// Cuts off the beginning of what could not be written whole.
     fn undo(&mut self, written: usize) {
+        debug_assert!(written < self.pending.len(), "only an incomplete write is undone");
         if written == 0 {
             return;
         }

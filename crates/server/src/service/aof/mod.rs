@@ -327,6 +327,7 @@ pub fn settle(server: &mut Server) {
         aof.synced_offset = aof.synced_offset.max(offset);
     }
     if aof.state == AofState::On || aof.turning_off.is_some() {
+        debug_assert!(epoch <= server.propagation.ended_epoch(), "only ended epochs are synced");
         aof.released = aof.released.max(epoch);
     }
     if aof.turning_off.is_some_and(|orders| done >= orders) {
