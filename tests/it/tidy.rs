@@ -203,7 +203,11 @@ fn each_crate_describes_itself_and_forbids_unsafe_code_if_it_has_none() {
         let root = fs::read_to_string(directory.join("src/lib.rs")).expect("a crate root");
         assert!(root.starts_with("//! "), "{} has no crate documentation", directory.display());
         let has_unsafe = sources_of(&directory).iter().any(|(_, text)| text.contains("allow(unsafe_code)"));
-        let attribute = if has_unsafe { "#![deny(unsafe_code)]\n#![warn(clippy::undocumented_unsafe_blocks)]" } else { "#![forbid(unsafe_code)]" };
+        let attribute = if has_unsafe {
+            "#![deny(unsafe_code)]\n#![warn(clippy::undocumented_unsafe_blocks)]"
+        } else {
+            "#![forbid(unsafe_code)]"
+        };
         assert!(root.contains(attribute), "{} lacks {attribute}", directory.display());
     }
 }

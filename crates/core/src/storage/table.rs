@@ -19,12 +19,12 @@
 //!
 //! Deliberately absent: expiry (the keyspace looks at it) and the bookkeeping of a snapshot beyond the bits of buckets (`snapshot`).
 
-mod snapshot;
 pub mod defrag;
 mod growth;
 mod places;
 mod segment;
 pub mod slots;
+mod snapshot;
 mod walk;
 
 use super::entry::{self, EntryMut, EntryRef, NewValue, RawEntry, Type};
@@ -35,7 +35,7 @@ use crate::base::hash::{KeyHasher, KeyOrder};
 use crate::base::slot::Slot;
 
 use places::{Directory, Places, Slots};
-use segment::{AWAY, Bucket, PARITY, OVERFLOW, Position, SIZES, SLOTS, SegmentPtr};
+use segment::{AWAY, Bucket, OVERFLOW, PARITY, Position, SIZES, SLOTS, SegmentPtr};
 use segment::{lower_overflow, match_away, match_tags, put, tag_of};
 use walk::hash_after;
 

@@ -52,7 +52,8 @@ impl Keyspace {
     pub fn begin_key_scan(&mut self, db: DbIndex, pattern: Vec<u8>) -> KeyScan {
         let matches = Matches { pattern, now: self.now.0, batches: VecDeque::new(), bytes: 0 };
         let state = Rc::new(RefCell::new(State { db, next: Some(0), examined: BTreeSet::new(), matches }));
-        let scans = &mut self.snapshot.get_or_insert_with(|| Box::new(SnapshotState::idle(&self.snapshot_in_flight))).key_scans;
+        let scans =
+            &mut self.snapshot.get_or_insert_with(|| Box::new(SnapshotState::idle(&self.snapshot_in_flight))).key_scans;
         if scans.0.len() < SCANS_MAX {
             scans.0.push(Rc::downgrade(&state));
         } else {

@@ -343,7 +343,9 @@ impl Keyspace {
     #[inline]
     fn before_expiry(&mut self, db: DbIndex, hash: u64, key: &[u8]) {
         self.indexes.note_change(&mut self.events, db, key);
-        if let Some(snapshot) = announce_change(&mut self.changes_announced, &mut self.unsynced, &mut self.snapshot, hash) {
+        if let Some(snapshot) =
+            announce_change(&mut self.changes_announced, &mut self.unsynced, &mut self.snapshot, hash)
+        {
             snapshot.take_before_change(&mut self.garbage.retention, &mut self.dbs[usize::from(db.0)].keys(), db, hash);
         }
     }

@@ -166,7 +166,8 @@ impl Keyspace {
 
     fn begin_snapshot_of(&mut self, with_arrivals: bool) -> SnapshotSize {
         assert!(!self.is_snapshotting(), "a snapshot ends before the next begins");
-        let mut snapshot = self.snapshot.take().unwrap_or_else(|| Box::new(SnapshotState::idle(&self.snapshot_in_flight)));
+        let mut snapshot =
+            self.snapshot.take().unwrap_or_else(|| Box::new(SnapshotState::idle(&self.snapshot_in_flight)));
         (snapshot.is_running, snapshot.discarding) = (true, false);
         let mut size = SnapshotSize {
             dbs: Vec::new(),
@@ -225,7 +226,9 @@ impl Keyspace {
     /// Keeps a database of an arrival that is given up, if the snapshot still needs it. Otherwise returns it.
     pub(super) fn keep_arrived_for_snapshot(&mut self, number: u64, db: DbIndex, state: DbState) -> Option<DbState> {
         let is_it = |part: &&mut Part| matches!(part.place, Place::Arriving(of, at) if (of, at) == (number, db));
-        let Some(part) = self.snapshot.as_mut().and_then(|snapshot| snapshot.parts.iter_mut().find(is_it)) else { return Some(state) };
+        let Some(part) = self.snapshot.as_mut().and_then(|snapshot| snapshot.parts.iter_mut().find(is_it)) else {
+            return Some(state);
+        };
         part.place = Place::flushed(&self.garbage.retention, state);
         None
     }
@@ -233,7 +236,9 @@ impl Keyspace {
     /// Takes one segment or a few small ones, at most some hundred entries, or a part of a segment with large entries.
     /// After `Done` the snapshot has ended.
     pub fn snapshot_step(&mut self) -> SnapshotStep {
-        let Some(snapshot) = self.snapshot.as_mut().filter(|snapshot| snapshot.is_running) else { return SnapshotStep::Done };
+        let Some(snapshot) = self.snapshot.as_mut().filter(|snapshot| snapshot.is_running) else {
+            return SnapshotStep::Done;
+        };
         let SnapshotState { parts, pieces, discarding, .. } = &mut **snapshot;
         if let Some(Part { db, place, cursor }) = parts.last_mut() {
             let state = match place {

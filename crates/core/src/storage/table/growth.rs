@@ -3,7 +3,7 @@
 use super::super::entry::EntryRef;
 use super::super::prefetch::prefetch;
 use super::segment::{SIZES, SLOTS, SegmentPtr, mark_parity, put, size_for};
-use super::{PARITY, Directory, Places, Table};
+use super::{Directory, PARITY, Places, Table};
 use crate::base::hash::{KeyOrder, SLOT_BITS};
 use crate::base::slot::SLOTS as HASH_SLOTS;
 

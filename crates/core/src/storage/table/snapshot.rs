@@ -6,7 +6,7 @@
 //! Marks travel with their entries, so a segment may be rebuilt or split before it is walked; its parity bit is handed on.
 
 use super::{
-    AWAY, PARITY, EntryMut, EntryRef, OVERFLOW, Position, SegmentPtr, Table, hash_after, match_tags, prefetch, tag_of,
+    AWAY, EntryMut, EntryRef, OVERFLOW, PARITY, Position, SegmentPtr, Table, hash_after, match_tags, prefetch, tag_of,
 };
 
 /// How many buckets ahead of the one that is taken the processor is asked for entries.

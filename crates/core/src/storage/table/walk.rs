@@ -9,7 +9,7 @@ use super::super::entry::EntryRef;
 use super::super::owned::OwnedEntry;
 use super::super::prefetch::prefetch;
 use super::Table;
-use super::segment::{AWAY, PARITY, OVERFLOW, SLOTS, SegmentPtr};
+use super::segment::{AWAY, OVERFLOW, PARITY, SLOTS, SegmentPtr};
 use crate::base::hash::{KeyOrder, SLOT_BITS};
 use crate::base::rng::Rng;
 use crate::base::slot::Slot;

@@ -184,10 +184,10 @@ mod avx2 {
         };
         for (a, b) in a_runs.zip(b_runs) {
             for (part, [front, back]) in sums.as_chunks_mut().0.iter_mut().enumerate() {
-let load = |run: &[[u8; 2]; STEP]| {
-                // SAFETY: `part` is 0 or 1, and a run has twice 32 bytes.
-unsafe { _mm256_loadu_si256(run.as_ptr().cast::<__m256i>().add(part)) }
-};
+                let load = |run: &[[u8; 2]; STEP]| {
+                    // SAFETY: `part` is 0 or 1, and a run has twice 32 bytes.
+                    unsafe { _mm256_loadu_si256(run.as_ptr().cast::<__m256i>().add(part)) }
+                };
                 let (a_upper, a_lower, b_upper) = (load(a.0), load(a.1), load(b.0));
                 let b_lower = if IS_EXACT { load(b.1) } else { _mm256_set1_epi16(assumed_lower(IS_SQUARES) as i16) };
                 *front = add(_mm256_unpacklo_epi16(a_lower, a_upper), _mm256_unpacklo_epi16(b_lower, b_upper), *front);
