@@ -94,7 +94,6 @@ pub struct Readiness {
 
 /// Something for the node to do, in the order in which it is polled.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[allow(missing_docs)]
 pub enum Output {
     /// Open a link to this address.
     Connect {
@@ -122,7 +121,6 @@ pub enum Output {
 
 /// Something that concerns the rest of the server.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[allow(missing_docs)]
 pub enum Event {
     /// This node replicates the master at this address from here on. `has_moved`: it did so before, at another address.
     Replicate { host: String, port: u16, has_moved: bool },

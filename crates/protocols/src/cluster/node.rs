@@ -145,7 +145,6 @@ pub const FLAG_NAMES: [(NodeFlags, &str); 8] = [
 
 /// Where a node is reached. An unknown address is empty.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[allow(missing_docs)]
 pub struct Address {
     pub ip: String,
     /// The plain port for clients, or 0.
@@ -157,7 +156,6 @@ pub struct Address {
 
 /// What a node wants its clients to be told, where that differs from `Address`. Empty and 0: nothing.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[allow(missing_docs)]
 pub struct ClientAddress {
     pub ipv4: String,
     pub ipv6: String,
@@ -175,7 +173,6 @@ pub const MYSELF: NodeKey = NodeKey(0);
 
 /// What is known of one node.
 #[derive(Clone, Debug)]
-#[allow(missing_docs)]
 pub struct Node {
     /// Random while the flag `HANDSHAKE` is set.
     pub id: NodeId,

@@ -18,7 +18,6 @@ pub struct Endpoint {
 
 /// How a client is connected. It is given the addresses and ports of other nodes that match.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[allow(missing_docs)]
 pub struct ClientTransport {
     pub is_tls: bool,
     pub is_ipv6: bool,
@@ -26,7 +25,6 @@ pub struct ClientTransport {
 
 /// A link, as CLUSTER LINKS shows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[allow(missing_docs)]
 pub struct LinkInfo {
     pub number: u64,
     pub is_inbound: bool,

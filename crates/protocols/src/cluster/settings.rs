@@ -7,7 +7,6 @@ pub const BUS_PORT_DISTANCE: u16 = 10_000;
 
 /// The directives that the cluster follows, with the names that they have in the configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[allow(missing_docs)]
 pub struct Settings {
     pub node_timeout_ms: u64,
     /// Between pings; 0 is half of the node timeout.

@@ -64,7 +64,6 @@ pub const VALKEY_VERSION: &str = "9.0.0";
 
 /// Facts about this process that are known from its start.
 #[derive(Clone, Debug, Default)]
-#[allow(missing_docs)]
 pub struct Identity {
     /// 40 hexadecimal digits, new at each start.
     pub run_id: String,
@@ -98,7 +97,6 @@ pub enum Action {
 
 /// The options of a shutdown.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[allow(missing_docs)]
 pub struct ShutdownRequest {
     pub nosave: bool,
     pub save: bool,
@@ -158,7 +156,6 @@ pub struct Eviction {
 
 /// Switches that DEBUG sets, for tests.
 #[derive(Clone, Copy, Debug)]
-#[allow(missing_docs)]
 pub struct DebugSwitches {
     pub active_expire: bool,
     pub pause_cron: bool,
@@ -230,7 +227,6 @@ impl Waiters {
 }
 
 /// The whole state of one server.
-#[allow(missing_docs)]
 pub struct Server {
     pub config: Config,
     pub keyspace: Keyspace,

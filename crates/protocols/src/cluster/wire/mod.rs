@@ -40,7 +40,6 @@ const PACKET_BYTES_MAX: usize = (1 << 30) + HEADER_BYTES + 8;
 
 /// The kinds of messages, as the header numbers them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[allow(missing_docs)]
 pub enum Kind {
     Ping,
     Pong,
@@ -87,7 +86,6 @@ pub struct Packet {
 
 /// What a message says beside its header.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[allow(missing_docs)]
 pub enum Body {
     /// A ping, pong or meet.
     Heartbeat {
