@@ -80,7 +80,7 @@ export function combine(histories, timesMs, shards = 1) {
 /** Drops the sums that cover fewer shards than a later one. A lost history would otherwise look like growth. @param {(Sample | null)[]} samples */
 export function comparableSums(samples) {
   let fewestMissing = Infinity;
-  const reversed = samples.toReversed().map((sample) => {
+  const reversed = [...samples].reverse().map((sample) => {
     fewestMissing = Math.min(fewestMissing, sample?.missing_shards ?? Infinity);
     return sample?.missing_shards === fewestMissing ? sample : null;
   });
