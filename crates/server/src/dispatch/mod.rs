@@ -123,12 +123,11 @@ fn refuse(server: &mut Server, index: ClientIndex, id: Option<CommandId>, argv: 
     if server.proxy.postpones(index) {
         return Dispatched::Done(Flow::Postpone);
     }
-    if let Some(id) = id {
-        if let Some((slot, link)) =
+    if let Some(id) = id
+        && let Some((slot, link)) =
             proxy_link::retried_slot(server, index, id, argv, &why).zip(server.clients.at(index))
-        {
-            proxy_link::mark_refusal(&mut server.proxy, server.cluster.as_deref(), link, slot, &why);
-        }
+    {
+        proxy_link::mark_refusal(&mut server.proxy, server.cluster.as_deref(), link, slot, &why);
     }
     match (why, id) {
         (Verdict::Redirect(refusal), Some(id)) => redirect::answer(server, index, id, &refusal),
