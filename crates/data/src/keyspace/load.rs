@@ -46,7 +46,7 @@ impl Keyspace {
         Aside(self.empty_databases())
     }
 
-    /// Lets `fill` put keys into these databases instead of those that clients see. A snapshot goes on with the latter.
+    /// Lets `fill` put keys into these databases instead of those that clients see. A snapshot still reads the latter.
     pub fn fill_aside<R>(&mut self, aside: &mut Aside, fill: impl FnOnce(&mut Keyspace) -> R) -> R {
         let snapshot = self.snapshot.take();
         std::mem::swap(&mut self.dbs, &mut aside.0);

@@ -28,7 +28,7 @@ use super::{DbIndex, DbState, Keyspace};
 #[doc(hidden)]
 pub use self::{SnapshotPiece as CutPiece, SnapshotSize as CutSize, SnapshotStep as CutStep};
 
-/// What a snapshot contains, as known when it begins.
+/// The contents of a snapshot, as known when it begins.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SnapshotSize {
     /// Every database that has keys: its number, its number of keys, and the number of keys that expire.
@@ -59,7 +59,7 @@ pub enum SnapshotStep {
     Done,
 }
 
-/// One database in the snapshot.
+/// A database in the snapshot.
 struct Part {
     /// The number that the database had when the snapshot began.
     db: DbIndex,
@@ -88,9 +88,9 @@ pub(crate) struct SnapshotState {
     /// Databases that are not completely taken; the walk is in the last of them.
     parts: Vec<Part>,
     pieces: Pieces,
-    /// The rest of the snapshot is not wanted: the walk goes on, but copies nothing.
+    /// The rest of the snapshot is not wanted: the walk continues, but copies nothing.
     discarding: bool,
-    /// Does a snapshot go on? Otherwise this is here only for a slot walk or key scans.
+    /// Is a snapshot running? Otherwise this is here only for a slot walk or key scans.
     is_running: bool,
     /// The walk through a single slot.
     pub(super) slot: Option<SlotWalk>,
@@ -159,7 +159,7 @@ impl Keyspace {
         self.begin_snapshot_of(false)
     }
 
-    /// As `begin_snapshot`, with the keys that are on their way to this server: for who goes on with the stream behind it.
+    /// As `begin_snapshot`, with the keys being imported, for a reader that continues with the stream.
     pub fn begin_snapshot_with_arrivals(&mut self) -> SnapshotSize {
         self.begin_snapshot_of(true)
     }

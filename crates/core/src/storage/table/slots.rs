@@ -30,7 +30,7 @@ impl Table {
     }
 
     /// Takes over all keys of a slot in which this table has none. The time that takes depends on the slot's segments at most,
-    /// never on its keys. `other` must not be in a snapshot. For one that goes on here the keys count as born after its
+    /// never on its keys. `other` must not be in a snapshot. A snapshot running here treats the keys as newer than its
     /// beginning.
     pub fn adopt_slot(&mut self, other: &mut Table, slot: Slot) {
         assert!(!other.snapshotting, "a snapshot shows all keys of its table");

@@ -103,7 +103,7 @@ impl Table {
         self.get(hash, key).is_some_and(|entry| is_walked || entry.is_taken())
     }
 
-    /// Marks the entry that was placed here while a snapshot goes on.
+    /// Marks the entry that was inserted here during a snapshot.
     #[cold]
     pub(super) fn mark_born(&mut self, position: Position) {
         // SAFETY: as in walk_bucket.
