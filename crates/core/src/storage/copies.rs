@@ -40,6 +40,11 @@ impl EntryCopies {
         self.bytes.len()
     }
 
+    /// The memory of the buffer, as the allocator rounds it.
+    pub fn allocated_bytes(&self) -> usize {
+        super::alloc::good_size(self.bytes.capacity())
+    }
+
     /// Bytes of the buffer.
     pub fn capacity(&self) -> usize {
         self.bytes.capacity()

@@ -16,6 +16,8 @@ const PIECE_BYTES: usize = 128 * 1024;
 const SHARED_MAX: usize = 256 * 1024;
 /// An upper bound of the memory with which `Retention` tracks one key.
 const HOLD_BYTES: usize = 160;
+/// An upper bound of the memory of a piece beside its copies: its hold, its first runs and its slot in a queue.
+const FIXED_BYTES: usize = 512;
 
 /// Some entries of a snapshot, in runs of one database each.
 pub struct SnapshotPiece {
@@ -102,7 +104,7 @@ impl Pieces {
     pub(super) fn push(&mut self, retention: &mut Retention, db: DbIndex, entry: EntryRef<'_>) {
         let piece = self.filling.get_or_insert_with(|| {
             let entries = EntryCopies::with_capacity(PIECE_BYTES + PIECE_BYTES / 8);
-            let hold = Arc::new(retention.ledger().charge(self.account, entries.capacity()));
+            let hold = Arc::new(retention.ledger().charge(self.account, entries.allocated_bytes() + FIXED_BYTES));
             SnapshotPiece { runs: Vec::new(), entries, shared: 0, hold, queued: None }
         });
         match piece.runs.last_mut() {
@@ -119,7 +121,7 @@ impl Pieces {
             let capacity = piece.entries.capacity();
             piece.entries.push(entry);
             if piece.entries.capacity() > capacity {
-                piece.hold.add(piece.entries.capacity() - capacity);
+                piece.hold.add(piece.entries.allocated_bytes() - alloc::good_size(capacity));
             }
             piece.shared += entry.shared_bytes();
         }
@@ -131,9 +133,9 @@ impl Pieces {
     /// Completes the piece that is being filled, if there is one.
     pub(super) fn complete(&mut self) {
         let Some(mut piece) = self.filling.take() else { return };
-        let capacity = piece.entries.capacity();
+        let untrimmed = piece.entries.allocated_bytes();
         piece.entries.trim();
-        piece.hold.subtract(capacity - piece.entries.capacity());
+        piece.hold.subtract(untrimmed - piece.entries.allocated_bytes());
         let (copies, shared) = (piece.entries.bytes(), piece.shared);
         self.in_flight.copies.fetch_add(copies, Ordering::Relaxed);
         self.in_flight.shared.fetch_add(shared, Ordering::Relaxed);
