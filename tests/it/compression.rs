@@ -186,3 +186,50 @@ fn the_copies_of_an_unread_mget_count_toward_the_clients_limit() {
     node.advance_ms(300);
     assert!(node.node.server.clients.get(id).is_none());
 }
+
+#[test]
+fn the_copies_of_a_stalled_save_are_not_data() {
+    for (compression, count, bytes) in [("yes", 3000, 10_000), ("no", 20_000, 200)] {
+        let mut node = TestNode::new(&[("value-compression", compression)]);
+        fill(&mut node, 0..count, bytes);
+        catch_up(&mut node);
+        let before = node.node.server.memory_usage();
+        node.host.holds_jobs.set(true);
+        node.ask("BGSAVE");
+        for number in 0..count {
+            node.ask(&format!("RENAME key:{number} yek:{number}"));
+        }
+        let after = node.node.server.memory_usage();
+        let (copied, grown) = (after.working - before.working, after.data.saturating_sub(before.data));
+        assert!(copied > 1 << 20 && grown < copied / 100, "{compression}: {grown} of {copied} bytes");
+    }
+}
+
+#[test]
+fn rewriting_older_content_evicts_nothing_while_training_lags() {
+    let mut node = TestNode::new(&[ON, ("maxmemory-policy", "allkeys-lru")]);
+    fill(&mut node, 0..3000, 4000);
+    catch_up(&mut node);
+    for number in 0..2000 {
+        node.send(
+            "a",
+            &encode(&[
+                "SET".into(),
+                format!("key:{}", 5000 + number).into(),
+                value(number, 4000).to_uppercase().into(),
+            ]),
+        );
+        node.read_raw("a");
+    }
+    catch_up(&mut node);
+    assert_eq!(info(&mut node, "compression_dictionaries"), 2);
+    limit_to(&mut node, 3 << 19);
+    node.host.held_job.set(Some("compression"));
+    fill(&mut node, 0..3000, 4000);
+    assert_eq!(info(&mut node, "evicted_keys"), 0);
+    node.host.held_job.set(None);
+    (0..3000).for_each(|number| assert_eq!(get(&mut node, number), value(number, 4000)));
+    (0..7000).for_each(|number| drop(node.ask(&format!("DEL key:{number}"))));
+    catch_up(&mut node);
+    assert_eq!(info(&mut node, "compression_dictionaries"), 1);
+}

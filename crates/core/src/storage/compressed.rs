@@ -47,7 +47,16 @@ pub struct Encoder {
 
 struct Dictionary {
     tables: Option<DDict<'static>>,
+    /// The dictionary compressed with itself, which takes a few hundred bytes, and its length. zstd does not return it.
+    content: (Box<[u8]>, usize),
     totals: Arc<Totals>,
+}
+
+/// The dictionary and the sizes of a compressed value that has been overwritten.
+pub struct Predecessor {
+    dictionary: Arc<Dictionary>,
+    plain_len: u32,
+    stored_len: u32,
 }
 
 /// A compressed string outside an entry.
@@ -69,7 +78,8 @@ thread_local! {
 impl Encoder {
     /// An encoder without a dictionary.
     pub fn untrained(totals: &Arc<Totals>) -> Encoder {
-        Encoder { tables: None, dictionary: Arc::new(Dictionary { tables: None, totals: totals.clone() }) }
+        let dictionary = Arc::new(Dictionary { tables: None, content: Default::default(), totals: totals.clone() });
+        Encoder { tables: None, dictionary }
     }
 
     /// Trains a dictionary of up to `bytes_max` on concatenated samples. None if zstd cannot use them.
@@ -97,9 +107,22 @@ impl Encoder {
         // Error codes are small negative numbers.
         let content = content.get(..len)?;
         let (compressing, decompressing) = (CDict::try_create(content, LEVEL)?, DDict::try_create(content)?);
+        let content = (frame_of(content, Some(&compressing))?.into(), len);
         totals.dictionaries.fetch_add(1, Relaxed);
-        let dictionary = Arc::new(Dictionary { tables: Some(decompressing), totals: totals.clone() });
+        let dictionary = Arc::new(Dictionary { tables: Some(decompressing), content, totals: totals.clone() });
         Some(Encoder { tables: Some(compressing), dictionary })
+    }
+
+    /// An encoder for the dictionary of an overwritten value. Building its tables costs as much as compressing 100 KB.
+    pub fn rebuild(predecessor: &Predecessor) -> Option<Encoder> {
+        let dictionary = predecessor.dictionary.clone();
+        let mut content = vec![0; dictionary.content.1];
+        dictionary.decompress(&dictionary.content.0, &mut content);
+        Some(Encoder { tables: Some(CDict::try_create(&content, LEVEL)?), dictionary })
+    }
+
+    pub fn has_dictionary_of(&self, predecessor: &Predecessor) -> bool {
+        Arc::ptr_eq(&self.dictionary, &predecessor.dictionary)
     }
 
     pub fn is_trained(&self) -> bool {
@@ -116,18 +139,23 @@ impl Encoder {
         if plain.len() > PLAIN_BYTES_MAX {
             return None;
         }
-        // A context that has failed is not put back.
-        let mut context = COMPRESSOR.take().or_else(new_compressor)?;
-        if let Some(tables) = &self.tables {
-            context.ref_cdict(tables).ok()?;
-        }
-        let mut frame = Vec::with_capacity(zstd_safe::compress_bound(plain.len()));
-        context.compress2(&mut frame, plain).ok()?;
-        context.disable_dictionary().ok()?;
-        COMPRESSOR.set(Some(context));
+        let frame = frame_of(plain, self.tables.as_ref())?;
         let address = Arc::into_raw(self.dictionary.clone()).expose_provenance() as u64;
         Some(Compressed([&address.to_le_bytes(), &plain.len().to_le_bytes()[..3], &frame].concat().into()))
     }
+}
+
+fn frame_of(plain: &[u8], tables: Option<&CDict<'static>>) -> Option<Vec<u8>> {
+    // A context that has failed is not put back.
+    let mut context = COMPRESSOR.take().or_else(new_compressor)?;
+    if let Some(tables) = tables {
+        context.ref_cdict(tables).ok()?;
+    }
+    let mut frame = Vec::with_capacity(zstd_safe::compress_bound(plain.len()));
+    context.compress2(&mut frame, plain).ok()?;
+    context.disable_dictionary().ok()?;
+    COMPRESSOR.set(Some(context));
+    Some(frame)
 }
 
 fn new_compressor() -> Option<CCtx<'static>> {
@@ -139,6 +167,23 @@ fn new_compressor() -> Option<CCtx<'static>> {
         context.set_parameter(parameter).ok()?;
     }
     Some(context)
+}
+
+impl Predecessor {
+    /// The stored length of a string that compresses equally well.
+    pub fn stored_len_for(&self, plain_len: usize) -> usize {
+        (plain_len as u64 * u64::from(self.stored_len) / u64::from(self.plain_len.max(1))) as usize
+    }
+}
+
+impl Dictionary {
+    fn decompress(&self, frame: &[u8], plain: &mut [u8]) {
+        let len = DECOMPRESSOR.with_borrow_mut(|context| match &self.tables {
+            Some(tables) => context.decompress_using_ddict(plain, frame, tables),
+            None => context.decompress(plain, frame),
+        });
+        assert_eq!(len, Ok(plain.len()), "a frame that this process has made is valid");
+    }
 }
 
 impl Drop for Dictionary {
@@ -197,6 +242,16 @@ impl<'a> CompressedRef<'a> {
         self.dictionary().tables.is_some()
     }
 
+    /// Describes this value for the one that overwrites it. None unless it has a dictionary.
+    pub fn to_predecessor(self) -> Option<Predecessor> {
+        self.has_dictionary().then(|| {
+            self.acquire();
+            // SAFETY: the address came from `Arc::into_raw`, and `acquire` has taken the reference for this owner.
+            let dictionary = unsafe { Arc::from_raw(self.address()) };
+            Predecessor { dictionary, plain_len: self.plain_len() as u32, stored_len: self.stored_len() as u32 }
+        })
+    }
+
     /// The string.
     pub fn decompress(self) -> Vec<u8> {
         let mut plain = Vec::with_capacity(self.plain_len());
@@ -208,11 +263,7 @@ impl<'a> CompressedRef<'a> {
     pub fn decompress_to(self, out: &mut Vec<u8>) {
         let (dictionary, frame, start) = (self.dictionary(), &self.0[HEADER_BYTES..], out.len());
         out.resize(start + self.plain_len(), 0);
-        let len = DECOMPRESSOR.with_borrow_mut(|context| match &dictionary.tables {
-            Some(tables) => context.decompress_using_ddict(&mut out[start..], frame, tables),
-            None => context.decompress(&mut out[start..], frame),
-        });
-        assert_eq!(len, Ok(self.plain_len()), "a frame that this process has made is valid");
+        dictionary.decompress(frame, &mut out[start..]);
         dictionary.totals.decompressions.fetch_add(1, Relaxed);
     }
 
@@ -281,8 +332,10 @@ mod tests {
         let encoder = Encoder::train(&totals, samples.as_bytes(), &[record(0).len(); 300], 2048).unwrap();
         let plain: String = (1000..1200).map(record).collect();
         let value = encoder.compress(plain.as_bytes()).unwrap();
+        let rebuilt = Encoder::rebuild(&value.read().to_predecessor().unwrap()).unwrap();
+        assert_eq!(rebuilt.compress(plain.as_bytes()).unwrap().read(), value.read());
         let mut entry = OwnedEntry::new(b"key", NewValue::Compressed(value.read()), Type::String, None, 0);
-        drop((encoder, value));
+        drop((encoder, rebuilt, value));
         entry.edit().set_expire(Some(7));
         let renamed = OwnedEntry::copy_of(entry.read()).with_key(b"other");
         assert_eq!(totals.values.load(Relaxed), 2);

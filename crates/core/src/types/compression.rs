@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use crate::base::account::{Account, Charge, Ledger};
-use crate::storage::compressed::{Compressed, Encoder, PLAIN_BYTES_MAX, Totals};
+use crate::storage::compressed::{Compressed, Encoder, PLAIN_BYTES_MAX, Predecessor, Totals};
 use crate::storage::{NewValue, OwnedEntry, Type};
 
 use super::string;
@@ -16,10 +16,12 @@ use super::string;
 const CLASSES: usize = 16;
 /// With this many dictionaries in use, no class replaces its own.
 const DICTIONARIES_MAX: usize = 128;
+/// With this many, overwritten keys leave their older dictionaries, so that those are freed before training must stop.
+const DICTIONARIES_REUSED_MAX: usize = 96;
 /// This fraction of the samples tests a new dictionary instead of training it.
 const HELD_OUT: usize = 8;
 /// A class also retrains at doubling intervals between these numbers of windows, in case its content has changed without
-/// lowering the ratio.
+/// lowering the ratio. A new dictionary restarts the intervals.
 const WINDOWS_MIN: u32 = 8;
 const WINDOWS_MAX: u32 = 512;
 
@@ -45,6 +47,10 @@ pub struct Codec {
 
 struct Class {
     encoder: Encoder,
+    /// The older dictionary that an overwritten key has needed last.
+    older: Option<Encoder>,
+    /// The plain bytes until `older` may be replaced, which bounds the time for building its tables.
+    rebuild_after_bytes: usize,
     /// Some while the next dictionary is being prepared.
     samples: Option<Samples>,
     /// Plain and stored bytes since the ratio was last checked.
@@ -98,15 +104,27 @@ impl Codec {
     }
 
     /// Compresses a string whose key has this `prefix_hash`. None unless that saves an eighth.
-    pub fn compress(&self, prefix_hash: u8, plain: &[u8]) -> Option<Compressed> {
+    ///
+    /// If the string compresses worse than the value that it has overwritten, that value's dictionary is tried too.
+    pub fn compress(&self, prefix_hash: u8, plain: &[u8], predecessor: Option<&Predecessor>) -> Option<Compressed> {
         let slot = self.class_of(prefix_hash, plain);
         let encoder = lock(slot).get_or_insert_with(|| self.new_class()).encoder.clone();
-        let compressed = encoder.compress(plain)?;
+        let mut compressed = encoder.compress(plain)?;
         let stored_len = compressed.read().stored_len();
         if let Some(class) = &mut *lock(slot) {
             self.observe(class, plain, stored_len);
         }
-        (stored_len <= plain.len() - plain.len() / 8 || self.thresholds == Thresholds::Lowered).then_some(compressed)
+        let is_better = |len: usize| len < stored_len - stored_len / 32;
+        if let Some(predecessor) = predecessor
+            && !encoder.has_dictionary_of(predecessor)
+            && is_better(predecessor.stored_len_for(plain.len()))
+            && let Some(other) = self.older_encoder(slot, predecessor).and_then(|older| older.compress(plain))
+            && is_better(other.read().stored_len())
+        {
+            compressed = other;
+        }
+        let is_worthwhile = compressed.read().stored_len() <= plain.len() - plain.len() / 8;
+        (is_worthwhile || self.thresholds == Thresholds::Lowered).then_some(compressed)
     }
 
     /// Would `compress` use a dictionary?
@@ -117,7 +135,7 @@ impl Codec {
     /// Compresses an entry if it is worth it. May train a dictionary, so the event loop must not call it.
     pub fn compress_entry(&self, entry: &mut OwnedEntry) {
         let plain = string::compressible(entry.read()).filter(|plain| self.thresholds.admit(plain));
-        if let Some(compressed) = plain.and_then(|plain| self.compress(prefix_hash(entry.read().key()), plain)) {
+        if let Some(compressed) = plain.and_then(|plain| self.compress(prefix_hash(entry.read().key()), plain, None)) {
             entry.edit().set_value(Type::String, NewValue::Compressed(compressed.read()));
         }
         self.train();
@@ -139,7 +157,7 @@ impl Codec {
             (class.window, class.trained_ratio, class.windows) = ((0, 0), None, 0);
             class.windows_max = (class.windows_max * 2).clamp(WINDOWS_MIN, WINDOWS_MAX);
             if let Some(encoder) = better {
-                class.encoder = encoder;
+                (class.encoder, class.windows_max) = (encoder, WINDOWS_MIN);
                 self.has_new_dictionary.store(true, Relaxed);
             }
         }
@@ -148,6 +166,15 @@ impl Codec {
     /// Has a class got a new dictionary since the last call?
     pub fn take_new_dictionary(&self) -> bool {
         self.has_new_dictionary.swap(false, Relaxed)
+    }
+
+    /// Frees the older dictionaries that only their encoders keep alive.
+    pub fn free_unused_encoders(&self) {
+        for mut slot in self.classes.iter().filter_map(|slot| slot.try_lock().ok()) {
+            if let Some(class) = &mut *slot {
+                class.older.take_if(|older| class.is_idle || !older.has_values());
+            }
+        }
     }
 
     /// Frees the samples of each class that has got no value since the last call, and its dictionary if that is unused.
@@ -167,9 +194,33 @@ impl Codec {
         &self.classes[usize::from(prefix_hash.wrapping_add(format_of(plain))) % CLASSES]
     }
 
+    fn older_encoder(&self, slot: &Mutex<Option<Class>>, predecessor: &Predecessor) -> Option<Encoder> {
+        if self.totals.dictionaries.load(Relaxed) >= DICTIONARIES_REUSED_MAX {
+            return None;
+        }
+        match lock(slot).as_mut()? {
+            Class { older: Some(older), .. } if older.has_dictionary_of(predecessor) => return Some(older.clone()),
+            Class { rebuild_after_bytes: bytes @ 0, .. } => *bytes = self.thresholds.training_bytes(),
+            _ => return None,
+        }
+        let older = Encoder::rebuild(predecessor)?;
+        lock(slot).as_mut()?.older = Some(older.clone());
+        Some(older)
+    }
+
     fn new_class(&self) -> Class {
         let (encoder, samples) = (Encoder::untrained(&self.totals), Some(self.new_samples()));
-        Class { encoder, samples, window: (0, 0), trained_ratio: None, windows: 0, windows_max: 0, is_idle: false }
+        Class {
+            encoder,
+            older: None,
+            rebuild_after_bytes: 0,
+            samples,
+            window: (0, 0),
+            trained_ratio: None,
+            windows: 0,
+            windows_max: 0,
+            is_idle: false,
+        }
     }
 
     fn new_samples(&self) -> Samples {
@@ -180,6 +231,7 @@ impl Codec {
     fn observe(&self, class: &mut Class, plain: &[u8], stored_len: usize) {
         let training_bytes = self.thresholds.training_bytes();
         class.is_idle = false;
+        class.rebuild_after_bytes = class.rebuild_after_bytes.saturating_sub(plain.len());
         if let Some(samples) = &mut class.samples {
             // A dictionary helps most at the start of a value.
             match plain.len().min(training_bytes / 128).min(training_bytes - samples.bytes.len()) {
@@ -277,7 +329,7 @@ mod tests {
         for _ in 0..count {
             let value: String = names.iter().map(|name| format!("{name}={};", rng.below(100))).collect();
             plain += value.len();
-            stored += codec.compress(0, value.as_bytes()).map_or(value.len(), |value| value.read().stored_len());
+            stored += codec.compress(0, value.as_bytes(), None).map_or(value.len(), |value| value.read().stored_len());
             codec.train();
         }
         plain as f64 / stored as f64

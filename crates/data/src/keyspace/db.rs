@@ -303,7 +303,7 @@ impl Db<'_> {
         let hash = self.keyspace.hash_of(self.index, key);
         self.keyspace.before_change(index, hash, key);
         if self.keyspace.compression.is_enabled() {
-            self.keyspace.compression.note_write(index, hash, type_, &value);
+            self.keyspace.queue_for_compression(index, hash, type_, &value);
         }
         let Keyspace { dbs, now, policy, events, queues, .. } = &mut *self.keyspace;
         announce_new(events, index, key, type_);
@@ -325,7 +325,7 @@ impl Db<'_> {
         let hash = self.keyspace.hash_of(self.index, key);
         self.keyspace.before_change(index, hash, key);
         if self.keyspace.compression.is_enabled() {
-            self.keyspace.compression.note_write(index, hash, type_, &value);
+            self.keyspace.queue_for_compression(index, hash, type_, &value);
         }
         let Keyspace { dbs, now, no_touch, policy, events, garbage, rng, queues, .. } = &mut *self.keyspace;
         let may_overwrite =

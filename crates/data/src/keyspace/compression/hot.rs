@@ -95,7 +95,7 @@ impl Keyspace {
         entry.set_hot(is_referenced && len.is_some());
         match len {
             Some(len) if is_referenced => state.keep_hot(Record { len, ..record }, now),
-            Some(len) => state.enqueue(Record { len, ..record }),
+            Some(len) => state.enqueue(Record { len, ..record }, None),
             None => {}
         }
         true

@@ -7,7 +7,7 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use crate::base::account::Charge;
 use crate::base::host::Host;
 use crate::base::job::{Breathe, CpuClock, Job, Progress, Received, Urgency, Wait, receive};
-use crate::storage::compressed::Compressed;
+use crate::storage::compressed::{Compressed, Predecessor};
 use crate::storage::{EntryRef, Object, Shared, Type, Value, alloc};
 use crate::types::compression::{Codec, prefix_hash};
 
@@ -36,6 +36,7 @@ pub(super) struct Item {
     pub(super) record: Record,
     prefix_hash: u8,
     source: Source,
+    predecessor: Option<Predecessor>,
     result: Option<Compressed>,
 }
 
@@ -77,25 +78,26 @@ impl Worker {
 
 impl Item {
     /// None if the value is not to be compressed.
-    pub(super) fn new(record: Record, entry: EntryRef<'_>) -> Option<Item> {
+    pub(super) fn new(record: Record, predecessor: Option<Predecessor>, entry: EntryRef<'_>) -> Option<Item> {
         let source = match may_replace(entry).then(|| entry.value())? {
             Value::Bytes(bytes) => Source::Inline(bytes.into()),
             Value::Object(Object::Blob(blob)) => Source::Blob(blob.clone()),
             Value::Compressed(value) if !value.has_dictionary() => Source::Untrained(value.into()),
             Value::Compressed(_) | Value::Int(_) | Value::Object(_) => return None,
         };
-        Some(Item { record, prefix_hash: prefix_hash(entry.key()), source, result: None })
+        Some(Item { record, prefix_hash: prefix_hash(entry.key()), source, predecessor, result: None })
     }
 
     pub(super) fn compress(&mut self, codec: &Codec) {
+        let predecessor = self.predecessor.take();
         self.result = match &self.source {
-            Source::Inline(plain) => codec.compress(self.prefix_hash, plain),
-            Source::Blob(plain) => codec.compress(self.prefix_hash, plain),
+            Source::Inline(plain) => codec.compress(self.prefix_hash, plain, predecessor.as_ref()),
+            Source::Blob(plain) => codec.compress(self.prefix_hash, plain, predecessor.as_ref()),
             Source::Untrained(old) => {
                 let plain = old.read().decompress();
                 codec
                     .is_trained_for(self.prefix_hash, &plain)
-                    .then(|| codec.compress(self.prefix_hash, &plain))
+                    .then(|| codec.compress(self.prefix_hash, &plain, None))
                     .flatten()
             }
         };
@@ -138,7 +140,7 @@ impl Job for CompressionJob {
             let (codec, start_us, mut unyielded) = (batch.codec.clone(), (self.cpu_us)(), 0);
             for item in &mut batch.items {
                 // The temporary buffers and the result are charged before they are allocated.
-                let (before, reserved) = (item.memory_bytes(), 3 * item.record.len as usize);
+                let (before, reserved) = (item.memory_bytes(), 4 * item.record.len as usize);
                 batch.charge.add(reserved);
                 item.compress(&codec);
                 batch.charge.add(item.memory_bytes() - before);

@@ -14,7 +14,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use crate::base::account::{Account, Ledger};
 use crate::base::host::Host;
 use crate::base::time::MonoTime;
-use crate::storage::compressed::{PLAIN_BYTES_MAX, Totals};
+use crate::storage::compressed::{PLAIN_BYTES_MAX, Predecessor, Totals};
 use crate::storage::{EntryMut, NewValue, Object, Type, Value};
 use crate::types::compression::{Codec, Thresholds};
 use crate::types::string;
@@ -49,7 +49,7 @@ pub struct Compression {
     ledger: Ledger,
     worker: Option<Worker>,
     /// Keys whose values are to be compressed, and the sum of their lengths.
-    pending: VecDeque<Record>,
+    pending: VecDeque<(Record, Option<Predecessor>)>,
     pending_bytes: usize,
     sends_partial_batch: bool,
     /// Results that are not installed yet.
@@ -124,6 +124,7 @@ impl Compression {
     pub fn cron(&mut self, now: MonoTime) {
         if let Some(codec) = &self.codec {
             self.wants_scan |= codec.take_new_dictionary();
+            codec.free_unused_encoders();
             if now >= self.idle_check_at {
                 self.idle_check_at = now.plus_us(IDLE_US);
                 codec.free_idle_classes();
@@ -172,22 +173,14 @@ impl Compression {
     /// The memory of the queues.
     #[inline]
     pub fn memory_bytes(&self) -> usize {
-        (self.pending.capacity() + self.wanted.capacity()) * size_of::<Record>()
+        self.pending.capacity() * size_of::<(Record, Option<Predecessor>)>()
+            + self.wanted.capacity() * size_of::<Record>()
             + self.hot.capacity() * size_of::<(Record, MonoTime)>()
-    }
-
-    /// Called for each value that is stored while compression is enabled.
-    pub(super) fn note_write(&mut self, db: DbIndex, hash: u64, type_: Type, value: &NewValue<'_>) {
-        match value {
-            NewValue::Bytes(_, plain) if type_ == Type::String => self.note_string(db, hash, plain),
-            NewValue::Object(_, object) if let Object::Blob(plain) = &**object => self.note_string(db, hash, plain),
-            _ => {}
-        }
     }
 
     pub(super) fn note_string(&mut self, db: DbIndex, hash: u64, plain: &[u8]) {
         if self.admits(plain) {
-            self.enqueue(Record { db, hash, len: plain.len() as u32 });
+            self.enqueue(Record { db, hash, len: plain.len() as u32 }, None);
         }
     }
 
@@ -229,11 +222,11 @@ impl Compression {
         self.wake();
     }
 
-    fn enqueue(&mut self, record: Record) {
+    fn enqueue(&mut self, record: Record, predecessor: Option<Predecessor>) {
         if self.pending.len() >= RECORDS_MAX {
             return self.note_unqueued_values();
         }
-        self.pending.push_back(record);
+        self.pending.push_back((record, predecessor));
         self.pending_bytes += record.len as usize;
         self.sends_partial_batch |= self.thresholds() == Some(Thresholds::Lowered);
         if self.has_batch() {
@@ -314,9 +307,11 @@ impl Keyspace {
                         state.wanted.push_back(record(value.plain_len()))
                     }
                     (Value::Compressed(value), _) if !value.has_dictionary() => {
-                        state.enqueue(record(value.plain_len()))
+                        state.enqueue(record(value.plain_len()), None)
                     }
-                    (_, Some(plain)) if !entry.is_hot() && state.admits(plain) => state.enqueue(record(plain.len())),
+                    (_, Some(plain)) if !entry.is_hot() && state.admits(plain) => {
+                        state.enqueue(record(plain.len()), None)
+                    }
                     _ => {}
                 }
             });
@@ -328,13 +323,30 @@ impl Keyspace {
         }
     }
 
+    /// Called before each value is stored while compression is enabled.
+    pub(super) fn queue_for_compression(&mut self, db: DbIndex, hash: u64, type_: Type, value: &NewValue<'_>) {
+        let plain: &[u8] = match value {
+            NewValue::Bytes(_, plain) if type_ == Type::String => plain,
+            NewValue::Object(_, object) if let Object::Blob(plain) = &**object => plain,
+            _ => return,
+        };
+        if self.compression.admits(plain) {
+            let record = Record { db, hash, len: plain.len() as u32 };
+            let predecessor = find(&mut self.dbs, &mut self.arrivals, record).and_then(|old| match old.value() {
+                Value::Compressed(value) => value.to_predecessor(),
+                _ => None,
+            });
+            self.compression.enqueue(record, predecessor);
+        }
+    }
+
     /// Removes the next key from the queue. None if it needs no compression any more.
     fn take_pending(&mut self) -> Option<Item> {
-        let record = self.compression.pending.pop_front()?;
+        let (record, predecessor) = self.compression.pending.pop_front()?;
         self.compression.pending_bytes -= record.len as usize;
         let entry = find(&mut self.dbs, &mut self.arrivals, record)?.into_ref();
         // A value of another length has a later record, if it is admitted at all.
-        (string::len(entry) == record.len as usize).then(|| Item::new(record, entry))?
+        (string::len(entry) == record.len as usize).then(|| Item::new(record, predecessor, entry))?
     }
 
     fn install(&mut self, item: Item) {
