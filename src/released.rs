@@ -70,6 +70,14 @@ pub mod server {
         server::{migrate as migration, workers as long_work},
     };
 
+    /// See [`russet_server::server::slot_migration`].
+    pub mod slot_migration {
+        pub use russet_server::server::slot_migration::*;
+
+        #[doc(hidden)]
+        pub use self::{SlotMigration as SlotMove, SlotMigrations as SlotMoves};
+    }
+
     #[doc(hidden)]
     pub mod messages {
         pub use crate::base::quote::quoted;

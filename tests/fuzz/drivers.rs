@@ -434,13 +434,13 @@ fn compare_table(data: &[u8], order: KeyOrder) {
             match &mut cut {
                 _ if verb < 224 => place = table.move_entries(place, &mut mover, &mut Vec::new()),
                 None => {
-                    table.begin_cut();
+                    table.begin_snapshot();
                     cut = Some(RunningCut { cursor: 0, seen: Vec::new(), expected: model.clone() });
                 }
                 Some(RunningCut { cursor, seen, expected }) => {
                     *cursor = table.take_segments(*cursor, |entry| seen.push(number_by_key(entry)));
                     if *cursor == 0 {
-                        table.end_cut();
+                        table.end_snapshot();
                         compare_cut(seen, expected);
                         cut = None;
                     }
@@ -476,7 +476,7 @@ fn compare_table(data: &[u8], order: KeyOrder) {
                 break;
             }
         }
-        table.end_cut();
+        table.end_snapshot();
         table.check_invariants();
         compare_cut(&seen, &expected);
     }
@@ -905,7 +905,7 @@ fn run_lua(script: &str, data: &[u8]) {
                     engine.answer(call.exchange)
                 }
                 Step::MayCall(_) => engine.permit(Ok(false)),
-                Step::Tick if ticks < 20 => engine.go_on(),
+                Step::Tick if ticks < 20 => engine.proceed(),
                 Step::Tick => engine.kill("ERR killed"),
             };
         }

@@ -43,7 +43,7 @@ fn run_for(engine: &mut Engine, script: &str, ticks_max: u32) -> Result<Vec<u8>,
                 engine.answer(call.exchange)
             }
             Step::MayCall(_) => engine.permit(Ok(true)),
-            Step::Tick if ticks < ticks_max => engine.go_on(),
+            Step::Tick if ticks < ticks_max => engine.proceed(),
             Step::Tick => engine.kill("ERR killed"),
         };
     }
@@ -309,7 +309,7 @@ fn ticks_of(engine: &mut Engine, script: &str) -> usize {
         step = match step {
             Step::Tick => {
                 ticks += 1;
-                engine.go_on()
+                engine.proceed()
             }
             Step::End(End::Reply(_)) => return ticks,
             other => panic!("{script}: {other:?}"),
@@ -436,7 +436,7 @@ fn what_a_script_was_given_keeps_the_next_one_from_nothing() {
     for _ in 0..3 {
         let mut step = engine.start(given.clone());
         while let Step::Tick = step {
-            step = engine.go_on();
+            step = engine.proceed();
         }
         assert!(matches!(step, Step::End(End::Reply(_))), "{step:?}");
         assert!(engine.used_memory() < MEMORY_MAX / 2, "{} bytes are kept", engine.used_memory());

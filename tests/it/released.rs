@@ -14,8 +14,8 @@ use russet::replication::{master::Master as _, places::Places as _};
 use russet::server::{
     blocking::Block as _, commandlog::CommandLog as _, describe::describe as _, fieldset::Fieldset as _,
     hotkeys::HotKeys as _, info::MemoryUse as _, latency::Latency as _, long_work::LongWork as _,
-    messages::quoted as _, migration::Migrations as _, slot_stats::SlotStats as _, stats::Stats as _,
-    tracking::enable as _, transaction::unwatch as _, wake::woken as _, watch::Watches as _,
+    messages::quoted as _, migration::Migrations as _, slot_migration::SlotMoves as _, slot_stats::SlotStats as _,
+    stats::Stats as _, tracking::enable as _, transaction::unwatch as _, wake::woken as _, watch::Watches as _,
 };
 use russet::storage::{
     dict_entry::FieldRef as _, dict_segment::DictSegment as _, lua_bounded::bounded as _, lua_calls::Runner as _,

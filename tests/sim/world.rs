@@ -699,13 +699,13 @@ impl World {
         machine.busy_until = self.now_us + machine.turn_us;
         let wake = Event::Wake(index, machine.wakes);
         self.after(sleep_us, wake);
-        actions.into_iter().for_each(|action| self.carry_out(index, action));
+        actions.into_iter().for_each(|action| self.execute(index, action));
         if has_shut_down {
             self.kill(index);
         }
     }
 
-    fn carry_out(&mut self, index: usize, action: Action) {
+    fn execute(&mut self, index: usize, action: Action) {
         match action {
             Action::Close { client, .. } => {
                 // The client as which a master's stream is executed has no connection.

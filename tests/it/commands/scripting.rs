@@ -966,7 +966,7 @@ fn scripts_that_want_too_much_end_in_an_error() {
                     engine.answer(call.exchange)
                 }
                 Step::MayCall(_) => engine.permit(Ok(true)),
-                Step::Tick => engine.go_on(),
+                Step::Tick => engine.proceed(),
             };
         };
         assert!(matches!(end, End::Failed { .. }), "{script}: {end:?}");
@@ -1029,7 +1029,7 @@ fn ticks_may_come_at_any_time() {
     for number in 0..5000 {
         let mut step = engine.load(b"redis.register_function('f',function() return 1 end)");
         while matches!(step, Step::Tick) {
-            step = engine.go_on();
+            step = engine.proceed();
         }
         assert!(matches!(step, Step::End(End::Loaded(_))), "{number}: {step:?}");
         engine.adopt(1).into_iter().for_each(|slot| engine.forget(slot));

@@ -129,7 +129,7 @@ impl Network {
                 paused_until: None,
                 events: Vec::new(),
             });
-            network.carry_out(place);
+            network.execute(place);
         }
         network
     }
@@ -225,7 +225,7 @@ impl Network {
         let restored = Cluster::restore(text.as_bytes(), machine.settings.clone(), now, seed);
         machine.cluster = Some(restored.expect("a sound nodes.conf"));
         machine.link_down_since = None;
-        self.carry_out(place);
+        self.execute(place);
     }
 
     /// Holds back all that these two groups send each other.
@@ -352,7 +352,7 @@ impl Network {
             cluster.set_replica_in_sync(now, &id, is_in_sync);
         }
         let answer = act(cluster, now);
-        self.carry_out(place);
+        self.execute(place);
         Some(answer)
     }
 
@@ -381,7 +381,7 @@ impl Network {
         }
     }
 
-    fn carry_out(&mut self, place: Place) {
+    fn execute(&mut self, place: Place) {
         while let Some(output) = self.machines[place].cluster.as_mut().and_then(Cluster::poll_output) {
             match output {
                 Output::Connect { host, .. } if self.is_resolver_silent && host.parse::<IpAddr>().is_err() => {}

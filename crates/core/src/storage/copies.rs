@@ -1,4 +1,4 @@
-//! Copies of entries, one after the other in one buffer: how a cut carries entries to the thread that writes them. A small
+//! Copies of entries, one after the other in one buffer: how a snapshot carries entries to the thread that writes them. A small
 //! value is copied with its entry; a large one is a clone of its root, whose nodes stay shared with the original.
 
 use std::ptr::NonNull;

@@ -3,7 +3,7 @@
 //! ```text
 //! byte 0     type (low 4 bits), encoding (high 4 bits)
 //! bytes 1-3  LRU clock, or LFU minutes (16 bits) and counter (8 bits); little endian
-//! byte 4     flags: 1 expiry present, 2 long key length, 4 long value length, 8 raw string, 16 taken by a cut,
+//! byte 4     flags: 1 expiry present, 2 long key length, 4 long value length, 8 raw string, 16 taken by a snapshot,
 //!            32 kept uncompressed, 64 read since that was last checked
 //! 8 bytes    expiry, milliseconds since the epoch (if flagged)
 //! 1 or 4     key length          key bytes
@@ -410,7 +410,7 @@ impl<'a> EntryRef<'a> {
         let at = out.len();
         out.extend_from_slice(self.slice(0, self.used()));
         if let Value::Object(object) = self.value() {
-            let clone = Box::into_raw(Box::new(object.clone_for_cut()));
+            let clone = Box::into_raw(Box::new(object.clone_for_snapshot()));
             let place = at + self.parts().value_at;
             assert!(place + 8 <= out.len());
             // SAFETY: eight bytes from `place` on were just appended: the copied pointer, replaced before anyone reads it.
@@ -488,7 +488,7 @@ impl<'a> EntryRef<'a> {
         self.flags() & REFERENCED != 0
     }
 
-    /// Did a cut take this entry before the walk came to it, or was it born after the cut began? The table's to know.
+    /// Did a snapshot take this entry before the walk came to it, or was it born after the snapshot began? The table's to know.
     #[inline]
     pub(super) fn is_taken(self) -> bool {
         self.flags() & TAKEN != 0
@@ -608,7 +608,7 @@ impl<'a> EntryMut<'a> {
         unsafe { std::ptr::copy_nonoverlapping(bytes.as_ptr(), self.slot.as_ptr().add(1), 3) };
     }
 
-    /// Notes whether a cut has taken the entry. The table's to decide.
+    /// Notes whether a snapshot has taken the entry. The table's to decide.
     #[inline]
     pub(super) fn set_taken(&mut self, taken: bool) {
         self.set_flag(TAKEN, taken);

@@ -3,7 +3,7 @@
 //! The allocator keeps allocations of one size in runs of pages, and places a new one in the oldest run that has room. An
 //! allocation moves if its run is emptier than those of its size are on the average: the oldest runs fill up, the others empty.
 //!
-//! **What is shared stays where it is**: a node of a large collection that a cut or a reply holds too has no single place that
+//! **What is shared stays where it is**: a node of a large collection that a snapshot or a reply holds too has no single place that
 //! points to it. Deliberately absent: time, and the way through the tables (`table::defrag`).
 
 use std::alloc::Layout;
@@ -305,14 +305,14 @@ mod tests {
     fn what_another_thread_holds_stays_where_it_is() {
         for mut object in objects(if cfg!(miri) { 100 } else { 5000 }) {
             let (before, mut mover) = (content(&object), Mover::of_everything());
-            let cut = object.clone();
+            let snapshot = object.clone();
             let whole = number_of_steps(&mut object, &mut mover);
             assert!(mover.moved <= 4, "{object:?}: {mover:?} in {whole} steps");
             std::thread::scope(|scope| {
                 let expected = &before;
                 let reader = scope.spawn(move || {
-                    let is_same = content(&cut) == *expected;
-                    drop(cut);
+                    let is_same = content(&snapshot) == *expected;
+                    drop(snapshot);
                     is_same
                 });
                 for _ in 0..if cfg!(miri) { 2 } else { 50 } {

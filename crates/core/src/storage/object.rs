@@ -30,15 +30,20 @@ pub enum Object {
 
 impl Object {
     /// A clone to be written elsewhere, which shares its nodes with this one. Of a sorted set it holds the members in order.
-    pub fn clone_for_cut(&self) -> Object {
+    pub fn clone_for_snapshot(&self) -> Object {
         match self {
             Object::Zset(zset) => Object::Zset(Box::new(zset.clone_in_order())),
             other => other.clone(),
         }
     }
 
+    #[doc(hidden)]
+    pub fn clone_for_cut(&self) -> Object {
+        self.clone_for_snapshot()
+    }
+
     /// Moves some of its nodes out of nearly empty pages, a few tens of KiB at most, and returns where to go on; none at the end.
-    /// Nodes that a cut or a reply holds too stay.
+    /// Nodes that a snapshot or a reply holds too stay.
     pub(super) fn move_nodes(&mut self, place: NodePlace, mover: &mut Mover) -> Option<NodePlace> {
         match self {
             Object::Blob(blob) => {

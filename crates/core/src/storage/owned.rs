@@ -27,10 +27,10 @@ impl OwnedEntry {
         copy
     }
 
-    /// A copy of the value for serialization: see `Object::clone_for_cut`.
+    /// A copy of the value for serialization: see `Object::clone_for_snapshot`.
     pub fn snapshot_of(entry: EntryRef<'_>) -> OwnedEntry {
         let Value::Object(object) = entry.value() else { return OwnedEntry::copy_of(entry) };
-        let value = NewValue::Object(entry.encoding(), Box::new(object.clone_for_cut()));
+        let value = NewValue::Object(entry.encoding(), Box::new(object.clone_for_snapshot()));
         OwnedEntry::new(entry.key(), value, entry.type_(), None, 0)
     }
 

@@ -1,5 +1,5 @@
 //! `Shared`: a reference-counted pointer without weak references, for the nodes of large collections.
-//! A cut clones the root of a collection; a later writer copies only the node that it touches (`make_mut`).
+//! A snapshot clones the root of a collection; a later writer copies only the node that it touches (`make_mut`).
 //! Against `std::sync::Arc` it saves a word per node and a read-modify-write per `make_mut`.
 
 use std::alloc::Layout;

@@ -181,7 +181,7 @@ impl Keyspace {
                 continue;
             }
             let db = DbIndex(index as u16);
-            state.begin_cut();
+            state.begin_snapshot();
             size.dbs.push((db, state.table().len(), state.expiring()));
             size.has_field_expiry |= state.with_expiring_fields() > 0;
             snapshot.parts.push(Part { db, place: Place::At(db), cursor: 0 });
@@ -191,7 +191,7 @@ impl Keyspace {
         if with_arrivals {
             // These go first: they may soon pass to the others.
             for (number, db, state) in self.arrivals.with_keys() {
-                state.begin_cut();
+                state.begin_snapshot();
                 let (keys, expiring) = (state.table().len(), state.expiring());
                 size.has_field_expiry |= state.with_expiring_fields() > 0;
                 match size.dbs.iter_mut().find(|(known, ..)| *known == db) {

@@ -229,8 +229,8 @@ impl DbState {
     }
 
     /// Begins a snapshot of all keys (see `storage::table::snapshot`).
-    pub(super) fn begin_cut(&mut self) {
-        self.table.begin_cut();
+    pub(super) fn begin_snapshot(&mut self) {
+        self.table.begin_snapshot();
     }
 
     /// Passes the next entries to a snapshot. Returns the next cursor; 0 after the last entry, when the snapshot of this database
@@ -238,7 +238,7 @@ impl DbState {
     pub(super) fn take_segments(&mut self, cursor: u64, visit: impl FnMut(EntryRef<'_>)) -> u64 {
         let next = self.table.take_segments(cursor, visit);
         if next == 0 {
-            self.table.end_cut();
+            self.table.end_snapshot();
         }
         next
     }

@@ -111,7 +111,7 @@ pub fn rdb_options(
     }
 }
 
-/// Writes what the cut that has begun holds. `progress` is told how many keys were. Returns the bytes written.
+/// Writes what the snapshot that has begun holds. `progress` is told how many keys were. Returns the bytes written.
 ///
 /// # Errors
 /// As the sink's; what was written is gone then.

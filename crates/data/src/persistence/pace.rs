@@ -10,14 +10,14 @@ const WINDOW_US: u64 = 2000;
 /// The scan's time for each unit of other time, in thousandths.
 const WHOLE: u64 = 1000;
 const SHARE_MIN: u64 = 333;
-/// Below this load a cut gets all the time that is left.
+/// Below this load a snapshot gets all the time that is left.
 const CALM: u64 = 150;
 /// The most that a scan is owed, and so the longest slice, unless the preceding turn alone has earned more.
 const CREDIT_MAX_US: i64 = 200;
 /// The longest slice after a long turn: about the time in which the scan fills its window.
 const SLICE_MAX_US: i64 = 5000;
 
-/// The pace of one cut.
+/// The pace of one snapshot.
 pub struct Pace {
     share: u64,
     credit_us: i64,
@@ -28,7 +28,7 @@ pub struct Pace {
 }
 
 impl Pace {
-    /// The pace of a cut that begins now: a careful one after the first slice, until the load is known.
+    /// The pace of a snapshot that begins now: a careful one after the first slice, until the load is known.
     pub fn new() -> Pace {
         Pace { share: SHARE_MIN, credit_us: CREDIT_MAX_US, last_us: None, window_us: 0, busy_us: 0 }
     }
@@ -51,7 +51,7 @@ impl Pace {
         self.credit_us = self.credit_us.saturating_add(owed).min(credit_max_us);
     }
 
-    /// May the cut go on now? A step may take longer than what it is owed; the next ones wait for that.
+    /// May the snapshot go on now? A step may take longer than what it is owed; the next ones wait for that.
     pub fn may_continue(&self) -> bool {
         self.credit_us > 0
     }
@@ -61,12 +61,12 @@ impl Pace {
         self.may_continue()
     }
 
-    /// Is it the load that the cut waits for?
+    /// Is it the load that the snapshot waits for?
     pub fn is_held_back(&self) -> bool {
         self.share < WHOLE && self.credit_us <= 0
     }
 
-    /// The cut took so many microseconds, until now.
+    /// The snapshot took so many microseconds, until now.
     pub fn spent(&mut self, us: u64, now_us: u64) {
         self.credit_us -= us as i64;
         self.last_us = Some(now_us);
@@ -83,7 +83,7 @@ impl Default for Pace {
 mod tests {
     use super::*;
 
-    /// The part of the time, in thousandths, that a cut gets beside turns of so many microseconds with pauses between them.
+    /// The part of the time, in thousandths, that a snapshot gets beside turns of so many microseconds with pauses between them.
     fn part_beside(turn_us: u64, pause_us: u64) -> u64 {
         let (mut pace, mut now, mut spent) = (Pace::new(), 0, 0);
         for _ in 0..2000 {

@@ -120,7 +120,7 @@ pub enum Step {
     Call(Call),
     /// It asks whether it might; go on with `permit`.
     MayCall(Call),
-    /// Some instructions have passed; go on with `go_on` or `kill`.
+    /// Some instructions have passed; go on with `proceed` or `kill`.
     Tick,
     /// It is done.
     End(End),
@@ -272,8 +272,13 @@ impl Engine {
     }
 
     /// Goes on.
-    pub fn go_on(&mut self) -> Step {
+    pub fn proceed(&mut self) -> Step {
         self.resume(Order::Continue)
+    }
+
+    #[doc(hidden)]
+    pub fn go_on(&mut self) -> Step {
+        self.proceed()
     }
 
     /// Goes on to the script's end, which is this error, whatever it tries.
@@ -287,7 +292,7 @@ impl Engine {
         loop {
             step = match step {
                 Step::End(end) => return end,
-                Step::Tick => self.go_on(),
+                Step::Tick => self.proceed(),
                 Step::Call(call) => self.answer(call.exchange),
                 Step::MayCall(_) => self.permit(Ok(false)),
             };

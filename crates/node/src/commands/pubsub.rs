@@ -3,7 +3,7 @@
 use crate::base::commit::CommitEpoch;
 use crate::base::glob::{self, Case};
 use crate::pubsub::{Kind, Pubsub};
-use crate::sentinel::{HELLO_CHANNEL, QUORUM_PREFIX};
+use crate::sentinel::{HELLO_CHANNEL, SYNC_REPLICATION_PREFIX};
 use crate::server::client::messages;
 use crate::server::proxy::is_relayed;
 use crate::server::{ClientFlags, ClientId, Clients, Command, CommandResult, Handler, Outcome, ServerContext};
@@ -303,7 +303,7 @@ fn unsubscribe(cx: &mut ServerContext<'_>) -> CommandResult {
 
 fn publish_to(cx: &mut ServerContext<'_>, kind: Kind) -> CommandResult {
     // Sentinels take such a message for this server's own request.
-    if cx.argv[1] == HELLO_CHANNEL && cx.argv[2].starts_with(QUORUM_PREFIX) {
+    if cx.argv[1] == HELLO_CHANNEL && cx.argv[2].starts_with(SYNC_REPLICATION_PREFIX) {
         cx.reply.int(0);
         return Ok(Outcome::Done);
     }

@@ -451,7 +451,7 @@ impl Node {
     pub fn load_at_start(&mut self) {
         if self.server.sentinel.is_some() {
             // A sentinel has no data, though a server's files may lie in its directory.
-            return load::open_quorum(&mut self.server);
+            return load::open_sync_replication(&mut self.server);
         }
         load::begin_at_start(&mut self.server);
     }

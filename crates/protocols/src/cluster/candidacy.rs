@@ -66,7 +66,7 @@ impl Cluster {
         }
         let master = self.master_node().filter(|master| master.slot_count > 0)?;
         if self.manual.can_start() {
-            return (!self.has_in_sync_set() || self.quorum.is_member == Some(true)).then_some(Reason::Manual);
+            return (!self.has_in_sync_set() || self.in_sync.is_member == Some(true)).then_some(Reason::Manual);
         }
         if !self.is_willing() || self.readiness.is_draining_stream {
             return None;
@@ -91,7 +91,7 @@ impl Cluster {
         {
             log::warning(&format!("Currently unable to failover: {why}"));
         }
-        reason.filter(|_| obstacle.is_none() && (!self.has_in_sync_set() || self.quorum.is_member == Some(true)))
+        reason.filter(|_| obstacle.is_none() && (!self.has_in_sync_set() || self.in_sync.is_member == Some(true)))
     }
 
     pub fn master_node(&self) -> Option<&Node> {
@@ -126,7 +126,7 @@ impl Cluster {
             // A member has every acknowledged write, however long its link has been down.
             let why = "this replica is not in the in-sync set, and may lack acknowledged writes. Waiting for a member to return; \
                        CLUSTER FAILOVER TAKEOVER accepts the loss.";
-            return (self.quorum.is_member == Some(false)).then_some(why);
+            return (self.in_sync.is_member == Some(false)).then_some(why);
         }
         let (factor, timeout_us) = (self.settings.replica_validity_factor, self.settings.node_timeout_us());
         let allowed_us =

@@ -189,7 +189,7 @@ impl Cluster {
         self.touch(SaveNeed::Synced);
         log::notice(&format!("Starting a failover election for epoch {epoch}."));
         let mut header = self.header();
-        header.status.flags = header.status.flags.or_if(StatusFlags::MEMBER, self.quorum.is_member == Some(true));
+        header.status.flags = header.status.flags.or_if(StatusFlags::MEMBER, self.in_sync.is_member == Some(true));
         if matches!(reason, Reason::Manual | Reason::Yielded | Reason::Excluded) {
             header.message_flags = header.message_flags.or(MessageFlags::FORCE_ACK);
         }
@@ -261,7 +261,7 @@ impl Cluster {
         myself.master = None;
         self.election = Election::default();
         self.accepted.clear();
-        self.quorum.is_member = None;
+        self.in_sync.is_member = None;
         self.end_manual_failover();
         self.touch(SaveNeed::Synced);
     }
@@ -285,7 +285,7 @@ impl Cluster {
         // What the server has said was about the former master.
         (self.local.is_master_link_up, self.local.master_link_down_since) = (false, None);
         (self.readiness.has_complete_stream, self.readiness.has_master_yielded) = (false, false);
-        (self.quorum.is_member, self.quorum.is_excluded) = (None, false);
+        (self.in_sync.is_member, self.in_sync.is_excluded) = (None, false);
         // This node may be promoted before it hears from its new master.
         self.has_inherited_slots = former == shard_id;
         if !self.has_inherited_slots {

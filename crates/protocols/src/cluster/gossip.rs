@@ -695,7 +695,7 @@ impl Cluster {
             return;
         };
         // A shard that has taken slots through its record claims them again.
-        let follows = self.settings.allow_replica_migration && !self.quorum.has_taken_slots
+        let follows = self.settings.allow_replica_migration && !self.in_sync.has_taken_slots
             || master.shard_id == claimer_node.shard_id;
         if is_mine && master.slot_count == 0 && !follows && self.nodes.myself().is_master() {
             log::notice("Lost my last slot to another node: I am now an empty primary");

@@ -19,12 +19,12 @@ pub mod node;
 mod nodes_conf;
 mod open_slots;
 mod process;
-mod quorum;
 mod replica_migration;
 mod replies;
 mod settings;
 pub mod slots;
 mod state;
+mod sync_replication;
 mod vote;
 pub mod wire;
 
@@ -32,9 +32,9 @@ pub use admin::SlotAction;
 pub use manual::Failover;
 pub use manual::JOINT_STOP_US;
 pub use nodes_conf::CorruptNodesConf;
-pub use quorum::QuorumFacts;
 pub use replies::{ClientTransport, Endpoint, LinkInfo};
 pub use settings::{BUS_PORT_DISTANCE, Settings};
+pub use sync_replication::InSyncFacts;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::num::NonZeroU64;
@@ -190,7 +190,7 @@ pub struct Cluster {
     /// Set while this master waits for a majority to confirm its slots.
     confirmation: Option<confirmation::Confirmation>,
     candidacy: candidacy::Candidacy,
-    quorum: QuorumFacts,
+    in_sync: InSyncFacts,
     settings: Settings,
     now: Now,
     started: MonoTime,
@@ -300,7 +300,7 @@ impl Cluster {
             saved_claim: (nodes.myself().config_epoch, nodes.myself().slot_count),
             confirmation: None,
             candidacy: candidacy::Candidacy::default(),
-            quorum: QuorumFacts::default(),
+            in_sync: InSyncFacts::default(),
             accepted: BTreeMap::new(),
             in_doubt: SlotSet::default(),
             settings,

@@ -102,7 +102,7 @@ impl Cluster {
         (link.has_answered, link.run) = (true, status.run);
         node.is_refusing |= node.is_suspect() && status.run != node.process.status.run;
         let (process, id) = (&mut node.process, node.id);
-        if status.has(StatusFlags::QUORUM) && status.run != process.status.run {
+        if status.has(StatusFlags::SYNC_REPLICATION) && status.run != process.status.run {
             self.outputs.push_back(Output::Event(Event::NodeStarted { id }));
         }
         (process.status, process.is_heard) = (status, true);
@@ -129,8 +129,8 @@ impl Cluster {
             .or_if(StatusFlags::UNCONFIRMED, self.wants_confirmation())
             .or_if(StatusFlags::YIELDING, self.is_yielding())
             .or_if(StatusFlags::SHUTTING_DOWN, self.readiness.is_shutting_down)
-            .or_if(StatusFlags::QUORUM, true)
-            .or_if(StatusFlags::EXCLUDED, self.quorum.is_excluded)
+            .or_if(StatusFlags::SYNC_REPLICATION, true)
+            .or_if(StatusFlags::EXCLUDED, self.in_sync.is_excluded)
             .or_if(StatusFlags::ELECTING, self.election.is_counting_votes())
             .or_if(StatusFlags::EARLY_CANDIDATE, self.election.is_early());
         Status { flags, run: Some(self.run), master_run: None }

@@ -58,7 +58,7 @@ impl Cluster {
         let (key, master) =
             key.and_then(|key| Some((key, self.nodes.get(key)?))).ok_or("it is not a replica of a known master")?;
         // A shard may have been rolled back to an older version without retiring its set.
-        let has_set = self.quorum.shards.contains(&master.shard_id) && !self.lacks_quorum_support(key);
+        let has_set = self.in_sync.shards.contains(&master.shard_id) && !self.lacks_sync_replication(key);
         if has_set && !header.status.has(StatusFlags::MEMBER) {
             return Err("it is not in its shard's in-sync set".to_owned());
         }

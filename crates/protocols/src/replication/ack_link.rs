@@ -9,7 +9,7 @@ use crate::base::link::LinkId;
 use crate::base::time::MonoTime;
 
 use super::master_link::{Greeting, login, write_request};
-use super::quorum::wire::{Heartbeat, MESSAGE_BYTES_MAX};
+use super::sync_replication::wire::{Heartbeat, MESSAGE_BYTES_MAX};
 
 /// After this link has closed, nothing is acknowledged for so many microseconds: the master may have died.
 const QUIET_US: u64 = 250_000;

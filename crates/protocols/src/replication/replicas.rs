@@ -7,9 +7,9 @@ use crate::base::pinned::PinnedDatabases;
 use crate::base::time::MonoTime;
 
 use super::master_link::Offers;
-use super::quorum::record::Version;
-use super::quorum::wire::Introduction;
 use super::spool::SpoolReader;
+use super::sync_replication::record::Version;
+use super::sync_replication::wire::Introduction;
 use super::temp_file::ReadBack;
 
 /// Bytes of the stream that a replica is sent beyond those that it is known to have applied. The log keeps as many, for the case that
@@ -126,7 +126,7 @@ pub struct Replica {
     /// The record of the in-sync set that its acknowledgement link has carried.
     pub told_record: Option<Version>,
     /// The copy of the data that its last synchronous acknowledgement has named.
-    pub acknowledged_copy: Option<super::quorum::record::CopyId>,
+    pub acknowledged_copy: Option<super::sync_replication::record::CopyId>,
 }
 
 impl Replica {

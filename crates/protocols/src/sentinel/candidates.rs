@@ -28,7 +28,7 @@ impl Sentinel {
             let info = &instance.info;
             let is_unsynced = replica.is_demoted || info.is_empty_replica();
             let has_data = if let Some(shard) = self.in_sync_shard(master) {
-                super::quorum::is_in_sync(instance, shard)
+                super::sync_replication::is_in_sync(instance, shard)
             } else if refusing.is_empty() {
                 (allows_unsynced || !is_unsynced) && was_linked_recently(master, instance, down_us)
             } else {

@@ -392,8 +392,8 @@ impl Sentinel {
         if kind.text() != Some(b"message") {
             return;
         }
-        if let Some(payload) = text.strip_prefix(super::QUORUM_PREFIX) {
-            self.handle_quorum_request(key, payload);
+        if let Some(payload) = text.strip_prefix(super::SYNC_REPLICATION_PREFIX) {
+            self.handle_sync_replication_request(key, payload);
         } else if let Some(hello) = Hello::parse(text) {
             self.take_hello(&hello);
         }

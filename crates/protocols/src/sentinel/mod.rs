@@ -17,10 +17,10 @@ mod instance;
 mod lookups;
 mod master;
 mod names;
-mod quorum;
 mod replies;
 mod scripts;
 mod settings;
+mod sync_replication;
 #[cfg(test)]
 mod tests;
 
@@ -28,10 +28,10 @@ pub use admin::{MonitorRefusal, SetRefusal, is_script_option};
 pub use failover::{FailoverRefusal, Reason};
 pub use failure::Opinion;
 pub use hello::{HELLO_CHANNEL, Hello};
-pub use quorum::QUORUM_PREFIX;
 pub use replies::{Fields, Usable};
 pub use scripts::{PendingScript, ScriptEnd};
 pub use settings::{ConfigRefusal, Settings};
+pub use sync_replication::SYNC_REPLICATION_PREFIX;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;

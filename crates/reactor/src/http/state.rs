@@ -164,7 +164,7 @@ impl Member {
 /// The conditions of `russet ping --ready`, and shutdown.
 fn unready_cause(server: &Server) -> Option<&'static str> {
     let cluster = server.cluster.as_deref();
-    let sync_state = server.sync_replication.as_ref().map(|quorum| quorum.status.state);
+    let sync_state = server.sync_replication.as_ref().map(|sync| sync.status.state);
     Some(if server.is_over || server.shutdown_asap.is_some() || server.shutdown_wait.is_some() {
         "shutting down"
     } else if server.persistence.loading.is_some() {

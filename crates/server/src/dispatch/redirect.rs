@@ -264,8 +264,8 @@ fn shown_endpoint(cluster: &Cluster, node: &Node, client: &Client) -> String {
 /// Marks ASKING as used after a request was checked. ASKING is valid for one command, or for one transaction.
 pub(super) fn follow_asking(clients: &mut Clients, index: ClientIndex, info: &CommandInfo) {
     let Some(client) = clients.at(index) else { return };
-    let goes_on = client.flags.has(ClientFlags::MULTI) && !matches!(info.name, "exec" | "discard");
-    if !client.flags.has(ClientFlags::ASKING) || goes_on || matches!(info.name, "asking" | "multi") {
+    let continues = client.flags.has(ClientFlags::MULTI) && !matches!(info.name, "exec" | "discard");
+    if !client.flags.has(ClientFlags::ASKING) || continues || matches!(info.name, "asking" | "multi") {
         return;
     }
     // The flag stays until the next command, because the script of this command may need it.

@@ -171,12 +171,12 @@ fn drive(
                     running.is_told = true;
                     running.engine.kill(why)
                 } else if std::mem::take(&mut is_resumed) {
-                    running.engine.go_on()
+                    running.engine.proceed()
                 } else if may_park && takes_too_long(&*server.host, &server.config, running, slice_start) {
                     running.step = Step::Tick;
                     break None;
                 } else {
-                    running.engine.go_on()
+                    running.engine.proceed()
                 }
             }
         };

@@ -149,7 +149,7 @@ fn load(server: &Server, engine: &mut Engine, code: &[u8]) -> Result<Vec<Registr
             Step::Tick if server.host.mono_us().saturating_sub(start) > load_us => {
                 engine.kill("ERR FUNCTION LOAD timeout")
             }
-            Step::Tick => engine.go_on(),
+            Step::Tick => engine.proceed(),
             Step::Call(call) => engine.answer(call.exchange),
             Step::MayCall(_) => engine.permit(Ok(false)),
             Step::End(End::Loaded(registered)) if registered.is_empty() => {

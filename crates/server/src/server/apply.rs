@@ -58,7 +58,7 @@ pub fn apply_config(server: &mut Server) {
     server.keyspace.exempt_from_eviction(config.maxmemory_exempt_databases.0.iter().copied().map(DbIndex));
     server.metrics.hotkeys.look_again();
     server.follow_memory_limits();
-    server.follow_role();
+    server.update_write_restrictions();
 }
 
 /// Warns if one of these directives sets a cluster-only shutdown option outside cluster mode.

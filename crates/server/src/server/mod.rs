@@ -249,7 +249,7 @@ pub struct Server {
     /// Keys on their way to other servers.
     pub migrations: migrate::Migrations,
     /// Whole slots on their way from or to other masters.
-    pub slot_moves: slot_migration::SlotMoves,
+    pub slot_moves: slot_migration::SlotMigrations,
     /// Can writes of clients be refused or held back, because this is a replica, min-replicas-to-write or sync-replication
     /// is set, or keys are being migrated?
     pub limits_writes: bool,
@@ -380,7 +380,7 @@ impl Server {
 
     /// Recomputes `limits_writes`, and sets how expired keys are treated. A replica hides them until its master deletes them.
     /// While writes are paused they are hidden too. Commands that are being loaded see them as if they had no expiry.
-    pub fn follow_role(&mut self) {
+    pub fn update_write_restrictions(&mut self) {
         if self.is_replica() {
             self.keyspace.clear_leases(None);
         }
@@ -394,7 +394,12 @@ impl Server {
         self.limits_writes = self.must_limit_writes();
     }
 
-    /// The value that `limits_writes` caches. Call `follow_role` after changing any of these conditions.
+    #[doc(hidden)]
+    pub fn follow_role(&mut self) {
+        self.update_write_restrictions();
+    }
+
+    /// The value that `limits_writes` caches. Call `update_write_restrictions` after changing any of these conditions.
     pub(crate) fn must_limit_writes(&self) -> bool {
         self.replication.master.is_some()
             || self.config.min_replicas_to_write > 0

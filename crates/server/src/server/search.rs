@@ -143,7 +143,7 @@ impl Cursor {
 }
 
 impl MigrationHolds {
-    /// The gates check for holds only after the next `Server::follow_role`.
+    /// The gates check for holds only after the next `Server::update_write_restrictions`.
     pub fn acquire(&mut self) -> MigrationHold {
         let token = Rc::new(());
         self.all.push(Rc::downgrade(&token));

@@ -86,7 +86,7 @@ impl MoveState {
 
 /// What others are told of a move. Times are Unix times in milliseconds, and -1 where there is none.
 #[derive(Clone, Debug)]
-pub struct SlotMove {
+pub struct SlotMigration {
     /// 40 hexadecimal digits.
     pub name: String,
     /// The name that CLUSTER MIGRATION IMPORT gave it, if that began it.
@@ -109,7 +109,7 @@ pub struct SlotMove {
     pub ended_at: MonoTime,
 }
 
-impl SlotMove {
+impl SlotMigration {
     /// Is this a task that waits to be begun anew?
     pub fn is_failed_task(&self) -> bool {
         self.state == MoveState::Failed && self.retries.is_some()
@@ -165,7 +165,7 @@ pub struct Puller {
 
 /// A move to another master.
 pub struct Export {
-    pub about: SlotMove,
+    pub about: SlotMigration,
     /// None: this server has made a link, and pushes.
     pub puller: Option<Puller>,
     /// Stands for that link in CLIENT LIST.
@@ -218,7 +218,7 @@ impl Export {
 
 /// A move from another master.
 pub struct Import {
-    pub about: SlotMove,
+    pub about: SlotMigration,
     /// The connection from the source; none on a replica of the target.
     pub client: Option<ClientId>,
     pub heard_at: MonoTime,
@@ -276,7 +276,7 @@ impl FetchLink {
 
 /// A request to another master to begin a move to this one (CLUSTER MIGRATION IMPORT).
 pub struct Pull {
-    pub about: SlotMove,
+    pub about: SlotMigration,
     pub replies_due: usize,
     pub line: Vec<u8>,
     pub begun_at: MonoTime,
@@ -296,7 +296,7 @@ pub struct Trim {
 
 /// All moves. Numbers are never used twice, also not those of links.
 #[derive(Default)]
-pub struct SlotMoves {
+pub struct SlotMigrations {
     /// Bytes that all exports have passed to their connections.
     pub(crate) sent_bytes: u64,
     pub exports: BTreeMap<u64, Export>,
@@ -307,7 +307,7 @@ pub struct SlotMoves {
     /// Connections of nodes of Redis 8, and who they are.
     pub pullers: BTreeMap<ClientId, NodeId>,
     /// Moves that have ended, the newest first.
-    pub ended: VecDeque<SlotMove>,
+    pub ended: VecDeque<SlotMigration>,
     /// The number of finished exports, by the name of their final state.
     pub ended_exports: BTreeMap<&'static str, u64>,
     /// The database that the stream of writes has selected, while there are exports.
@@ -326,7 +326,7 @@ pub struct SlotMoves {
     pub last_number: u64,
 }
 
-impl SlotMoves {
+impl SlotMigrations {
     /// A number for a move.
     pub fn next_number(&mut self) -> u64 {
         self.last_number += 1;
@@ -380,19 +380,19 @@ impl SlotMoves {
     }
 
     /// All moves, the newest first.
-    pub fn all(&self) -> impl Iterator<Item = &SlotMove> {
+    pub fn all(&self) -> impl Iterator<Item = &SlotMigration> {
         let exports = self.exports.iter().map(|(number, export)| (*number, &export.about));
         let imports = self.imports.iter().map(|(number, import)| (*number, &import.about));
-        let mut running: Vec<(u64, &SlotMove)> = exports.chain(imports).collect();
+        let mut running: Vec<(u64, &SlotMigration)> = exports.chain(imports).collect();
         running.sort_by_key(|(number, _)| u64::MAX - number);
         running.into_iter().map(|(_, about)| about).chain(&self.ended)
     }
 
     /// Notes a move that has ended, and forgets the oldest beyond so many, except tasks that will be tried again.
-    pub fn note_ended(&mut self, about: SlotMove, most: usize) {
+    pub fn note_ended(&mut self, about: SlotMigration, most: usize) {
         *self.ended_exports.entry(about.state.name()).or_default() += u64::from(!about.is_import);
         self.ended.push_front(about);
         let older = self.ended.split_off(most.min(self.ended.len()));
-        self.ended.extend(older.into_iter().filter(SlotMove::is_failed_task));
+        self.ended.extend(older.into_iter().filter(SlotMigration::is_failed_task));
     }
 }

@@ -87,14 +87,14 @@ pub fn begin(
         aside: None,
     });
     // No key expires during loading.
-    server.follow_role();
+    server.update_write_restrictions();
     Ok(())
 }
 
 /// Aborts loading. True if the previous data are intact.
 pub(super) fn abandon(server: &mut Server) -> bool {
     let aside = server.persistence.loading.take().and_then(|state| state.aside);
-    server.follow_role();
+    server.update_write_restrictions();
     let keeps_old = aside.is_some();
     if let Some(aside) = aside {
         server.keyspace.discard_aside(aside.dbs);

@@ -209,7 +209,7 @@ pub fn slice(server: &mut Server, budget_us: u64) -> Option<Result<LoadReport, L
             };
             server.keyspace.renew_access_since(access);
             server.persistence.loading = None;
-            server.follow_role();
+            server.update_write_restrictions();
             return Some(end);
         }
         if server.host.mono_us() - start >= budget_us {
@@ -358,7 +358,7 @@ pub fn begin_at_start(server: &mut Server) {
     }
     super::last_run::read(&mut server.persistence, server.cluster.as_deref(), &*server.host, &server.config);
     replica::follow_configured(server);
-    open_quorum(server);
+    open_sync_replication(server);
     if server.is_over {
         return;
     }
@@ -376,7 +376,7 @@ pub fn begin_at_start(server: &mut Server) {
 }
 
 /// Reads the state of synchronous replication. The server exits if that fails.
-pub fn open_quorum(server: &mut Server) {
+pub fn open_sync_replication(server: &mut Server) {
     if let Err(why) = super::sync_replication::state_file::open_at_start(server) {
         log::warning(&why);
         server.exit(1);

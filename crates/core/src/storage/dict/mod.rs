@@ -374,7 +374,7 @@ mod tests {
     fn run(seed: u64, steps: usize, spread: u64, expiring: bool) {
         let mut rng = Rng::new(seed);
         let (mut dict, mut model) = (Dict::new(HashSeed::new(seed)), Model::new());
-        let mut cut: Option<(Dict, Model)> = None;
+        let mut snapshot: Option<(Dict, Model)> = None;
         for step in 0..steps {
             let growing = (step / (steps / 4)).is_multiple_of(2);
             let field = bytes_of(&mut rng, "field:", spread);
@@ -420,10 +420,10 @@ mod tests {
                     assert!(popped == 20 || dict.next_expiry().is_none_or(|at| at > now));
                 }
                 17 if rng.below(steps as u64 / 8) == 0 => {
-                    if let Some((dict, model)) = &cut {
+                    if let Some((dict, model)) = &snapshot {
                         assert_same(dict, model);
                     }
-                    cut = Some((dict.clone(), model.clone()));
+                    snapshot = Some((dict.clone(), model.clone()));
                 }
                 _ => {
                     let there = dict.get(&field).map(|entry| (entry.value.to_vec(), entry.expire_at));
@@ -435,7 +435,7 @@ mod tests {
             }
         }
         assert_same(&dict, &model);
-        if let Some((dict, model)) = &cut {
+        if let Some((dict, model)) = &snapshot {
             assert_same(dict, model);
         }
         while dict.take_random(&mut rng, |_| ()).is_some() {}
@@ -462,7 +462,7 @@ mod tests {
                 dict.check_invariants();
             }
         }
-        let cut = dict.clone();
+        let snapshot = dict.clone();
         for n in 0..size {
             assert!(dict.remove(&field(n)));
             if n % (size / 10) == 0 {
@@ -470,8 +470,8 @@ mod tests {
             }
         }
         assert!(dict.memory_bytes() < 300);
-        cut.check_invariants();
-        assert_eq!((cut.len(), cut.iter().count()), (size as usize, size as usize));
+        snapshot.check_invariants();
+        assert_eq!((snapshot.len(), snapshot.iter().count()), (size as usize, size as usize));
     }
 
     #[test]
@@ -532,9 +532,9 @@ mod tests {
         for number in 0..len {
             dict.insert(format!("field:{number}").as_bytes(), b"before", None);
         }
-        let cut = dict.clone();
+        let snapshot = dict.clone();
         let mut seen = BTreeSet::new();
-        cut.consume(|field| {
+        snapshot.consume(|field| {
             // The root is shared at first; from the first change on it is not.
             assert_eq!(field.value, b"before");
             assert!(seen.insert(field.field.to_vec()));

@@ -117,13 +117,13 @@ mod tests {
                 add(&mut to, &format!("key:{number}"));
             }
             for _ in 0..snapshots {
-                to.begin_cut();
+                to.begin_snapshot();
                 let mut cursor = 0;
                 while {
                     cursor = to.take_segments(cursor, |_| ());
                     cursor != 0
                 } {}
-                to.end_cut();
+                to.end_snapshot();
             }
             to.adopt_slot(&mut from, tagged);
             from.check_invariants();
@@ -135,13 +135,13 @@ mod tests {
             assert!(to.get(to.hash(b"{tag}:1"), b"{tag}:1").is_some());
             // The next snapshot of either shows everything once.
             for table in [&mut from, &mut to] {
-                table.begin_cut();
+                table.begin_snapshot();
                 let (mut cursor, mut shown) = (0, 0);
                 while {
                     cursor = table.take_segments(cursor, |_| shown += 1);
                     cursor != 0
                 } {}
-                table.end_cut();
+                table.end_snapshot();
                 assert_eq!(shown, table.len());
                 table.check_invariants();
             }
@@ -154,14 +154,14 @@ mod tests {
         let (mut from, mut to) = (Table::new(hasher), Table::new(hasher));
         (0..500).for_each(|number| add(&mut to, &format!("key:{number}")));
         (0..500).for_each(|number| add(&mut from, &format!("{{tag}}:{number}")));
-        to.begin_cut();
+        to.begin_snapshot();
         to.adopt_slot(&mut from, Slot::of_key(b"{tag}"));
         let (mut cursor, mut shown) = (0, 0);
         while {
             cursor = to.take_segments(cursor, |_| shown += 1);
             cursor != 0
         } {}
-        to.end_cut();
+        to.end_snapshot();
         to.check_invariants();
         assert_eq!((shown, to.len()), (500, 1000));
     }

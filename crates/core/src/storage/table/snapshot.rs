@@ -18,15 +18,25 @@ const STEP_BUCKETS: usize = 32;
 
 impl Table {
     /// Begins a snapshot: nothing has been taken.
-    pub fn begin_cut(&mut self) {
+    pub fn begin_snapshot(&mut self) {
         assert!(!self.snapshotting, "a snapshot ends before the next begins");
         self.parity ^= PARITY;
         self.snapshotting = true;
     }
 
     /// Ends a snapshot in which everything was taken.
-    pub fn end_cut(&mut self) {
+    pub fn end_snapshot(&mut self) {
         self.snapshotting = false;
+    }
+
+    #[doc(hidden)]
+    pub fn begin_cut(&mut self) {
+        self.begin_snapshot();
+    }
+
+    #[doc(hidden)]
+    pub fn end_cut(&mut self) {
+        self.end_snapshot();
     }
 
     /// Returns the bytes of what was shown, with those of long strings that a copy shares.
@@ -197,7 +207,7 @@ mod tests {
                     let taken = change(&mut table, &mut model, &mut rng, if snapshot % 2 == 0 { 9 } else { 3 });
                     assert!(taken.is_empty(), "no snapshot is going on");
                 }
-                table.begin_cut();
+                table.begin_snapshot();
                 let expected = model.clone();
                 let mut seen = Vec::new();
                 let mut cursor = 0;
@@ -215,7 +225,7 @@ mod tests {
                         break;
                     }
                 }
-                table.end_cut();
+                table.end_snapshot();
                 table.check_invariants();
                 let count = seen.len();
                 assert_eq!(seen.into_iter().collect::<BTreeMap<_, _>>(), expected, "round {round}");
@@ -236,7 +246,7 @@ mod tests {
             table.insert(hash, &key, NewValue::Bytes(Encoding::Inline, &value), Type::String, None, 0);
         };
         (0..keys).for_each(|n| add(&mut table, n, 1));
-        table.begin_cut();
+        table.begin_snapshot();
         let (mut seen, mut cursor) = (Vec::new(), 0);
         loop {
             // Some are replaced, and as many are new to the table: segments grow and split under the walk.
@@ -265,7 +275,7 @@ mod tests {
                 break;
             }
         }
-        table.end_cut();
+        table.end_snapshot();
         table.check_invariants();
         let mut expected: Vec<_> = (0..keys).map(|n| format!("key:{n}").into_bytes()).collect();
         seen.sort();

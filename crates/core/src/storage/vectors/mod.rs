@@ -1,7 +1,7 @@
 //! Vector sets: elements with a vector each, and a graph that leads to those nearest to another vector.
 //!
 //! Elements are numbered from 0 without gaps: the last one takes the number of one that is removed. Vectors, links and the rest
-//! stand in arrays of their own (`records`), so that a writer beside a cut copies links, but no vectors.
+//! stand in arrays of their own (`records`), so that a writer beside a snapshot copies links, but no vectors.
 //!
 //! Search indexes use the same graph through `UnnamedSet`, which adds other metrics.
 

@@ -316,9 +316,9 @@ mod tests {
         for number in 0..len {
             zset.insert(format!("member:{number}").as_bytes(), number as f64 / 2.0);
         }
-        let cut = zset.clone_in_order();
+        let snapshot = zset.clone_in_order();
         let mut next = len;
-        cut.consume_backward(|score, member| {
+        snapshot.consume_backward(|score, member| {
             next -= 1;
             assert_eq!((score, member), (next as f64 / 2.0, format!("member:{next}").as_bytes()));
             if next < len - len / 10 {

@@ -1,4 +1,4 @@
-//! A base made of commands: the keys of a cut as the fewest commands that make them anew (aof-use-rdb-preamble no).
+//! A base made of commands: the keys of a snapshot as the fewest commands that make them anew (aof-use-rdb-preamble no).
 
 use std::io;
 use std::ops::ControlFlow;

@@ -1,4 +1,4 @@
-//! A whole RDB file out of the pieces of a cut: header, AUX fields, databases, keys, end and checksum.
+//! A whole RDB file out of the pieces of a snapshot: header, AUX fields, databases, keys, end and checksum.
 //!
 //! ```text
 //! "REDIS" or "VALKEY", version in digits (nine bytes in all)
@@ -8,7 +8,7 @@
 //! [FC expiry ms] [F8 idle s | F9 frequency] type key value
 //! FF crc64
 //! ```
-//! Databases may alternate: a cut takes what is about to change first, wherever it is.
+//! Databases may alternate: a snapshot takes what is about to change first, wherever it is.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -83,7 +83,7 @@ pub struct RdbOptions {
     /// Slots that are on their way to this server, by the name of their move: their keys are among the others. Only Valkey 9 and
     /// this server understand it.
     pub arrivals: Vec<(String, Vec<RangeInclusive<usize>>)>,
-    /// What the cut is of.
+    /// What the snapshot is of.
     pub size: SnapshotSize,
     /// What is told of the access of keys.
     pub access: AccessNote,
@@ -94,7 +94,7 @@ pub struct RdbOptions {
     pub omits_module_types: bool,
     /// How values that buffer their input are stored.
     pub fidelity: Fidelity,
-    /// When the cut began.
+    /// When the snapshot began.
     pub now: UnixMillis,
 }
 

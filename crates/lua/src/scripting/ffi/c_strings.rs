@@ -217,7 +217,7 @@ mod tests {
             });
         })
         .expect("a stack");
-        assert_eq!([false; 4].map(|go_on| machine.resume(go_on)), [Some(0); 4]);
+        assert_eq!([false; 4].map(|proceed| machine.resume(proceed)), [Some(0); 4]);
         assert_eq!(machine.resume(true), Some(1), "it ends at once");
         assert_eq!(machine.resume(false), Some(0));
         assert_eq!(machine.resume(false), Some(i32::MAX), "all digits were read");

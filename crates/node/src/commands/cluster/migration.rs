@@ -5,7 +5,7 @@ use super::{check_count, cluster_of};
 use crate::cluster::node::{MYSELF, NodeId, NodeKey};
 use crate::cluster::slots::SlotSet;
 use crate::resp::CommandError;
-use crate::server::slot_migration::SlotMove;
+use crate::server::slot_migration::SlotMigration;
 use crate::server::{ClientFlags, Command, CommandResult, Handler, Outcome, ServerContext};
 use crate::service::slot_migration::import::Proposal;
 use crate::service::slot_migration::{MigrationContext, export, export_redis, import, tasks};
@@ -50,11 +50,12 @@ pub(super) const CLUSTER_GETSLOTMIGRATIONS: Command = Command {
 };
 fn getslotmigrations(cx: &mut ServerContext<'_>) -> CommandResult {
     cluster_of(cx)?;
-    let waiting = |about: &SlotMove| {
+    let waiting = |about: &SlotMigration| {
         let mut exports = cx.server.slot_moves.exports.values();
         exports.find(|export| export.about.name == about.name).map_or(0, |export| export.waiting_bytes())
     };
-    let all: Vec<(SlotMove, usize)> = cx.server.slot_moves.all().map(|about| (about.clone(), waiting(about))).collect();
+    let all: Vec<(SlotMigration, usize)> =
+        cx.server.slot_moves.all().map(|about| (about.clone(), waiting(about))).collect();
     cx.reply.array(all.len());
     for (about, waiting) in all {
         let ranges: Vec<String> =
@@ -262,7 +263,7 @@ fn import(cx: &mut ServerContext<'_>) -> Result<(), CommandError> {
     let moves = &cx.server.slot_moves;
     let running =
         moves.imports.values().map(|import| &import.about).chain(moves.pulls.values().map(|pull| &pull.about));
-    let overlaps = |range: &std::ops::RangeInclusive<usize>, about: &SlotMove| {
+    let overlaps = |range: &std::ops::RangeInclusive<usize>, about: &SlotMigration| {
         about.slots.ranges().iter().any(|other| other.start() <= range.end() && range.start() <= other.end())
     };
     for about in running {
@@ -281,7 +282,7 @@ fn status(cx: &mut ServerContext<'_>, name: Option<&str>) {
     let all = moves.pulls.values().map(|pull| &pull.about).chain(moves.all());
     // A source knows each attempt of a task by the same name: the newest counts.
     let most = if name.is_some() { 1 } else { usize::MAX };
-    let all: Vec<SlotMove> =
+    let all: Vec<SlotMigration> =
         all.filter(|about| name.is_none_or(|name| about.is_named(name))).take(most).cloned().collect();
     cx.reply.array(all.len());
     for about in all {

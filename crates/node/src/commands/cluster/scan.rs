@@ -139,7 +139,7 @@ pub(in crate::commands) fn scan_for_proxy(cx: &mut ServerContext<'_>) -> Command
 /// Scans from an offset within a slot, at most up to the slot `end`. Returns the table's cursor, or `u64::MAX` at its end.
 fn advance(cx: &mut ServerContext<'_>, walk: &mut Walk<'_>, slot: Slot, offset: u64, end: usize) -> u64 {
     let (db, mut cursor) = (cx.db_index(), (slot.index() as u64) << TABLE_OFFSET_BITS | offset);
-    while walk.goes_on() && cursor >> TABLE_OFFSET_BITS < end as u64 {
+    while walk.continues() && cursor >> TABLE_OFFSET_BITS < end as u64 {
         let next = walk.step(&mut cx.server.keyspace.db(db), cursor, cx.now.unix());
         cursor = if next == 0 { u64::MAX } else { next };
     }

@@ -113,7 +113,7 @@ fn scan(cx: &mut DataContext<'_>) -> CommandResult {
     let mut walk = Walk::parse(Args::new(cx.argv, 2))?;
     // A cursor beyond the last position ends the scan, as an unknown one does in Redis.
     let mut cursor = if cursor >> 48 == 0 { Some(cursor) } else { None };
-    while let Some(at) = cursor.filter(|_| walk.goes_on()) {
+    while let Some(at) = cursor.filter(|_| walk.continues()) {
         cursor = Some(walk.step(&mut cx.db, at, cx.now)).filter(|next| *next != 0);
     }
     cx.reply.array(2);
@@ -184,7 +184,7 @@ impl<'a> Walk<'a> {
     }
 
     /// Is there more to be looked at in this call? Buckets without keys are passed over, up to a bound.
-    pub fn goes_on(&self) -> bool {
+    pub fn continues(&self) -> bool {
         self.looked_at < self.wanted && self.buckets < self.wanted.saturating_mul(BUCKETS_PER_KEY)
     }
 

@@ -57,7 +57,7 @@ impl StatusFlags {
     /// To a replica: the sender still has a link with its master.
     pub(crate) const MASTER_LINKED: StatusFlags = StatusFlags(1 << 11);
     /// The sender can take part in synchronous replication.
-    pub(crate) const QUORUM: StatusFlags = StatusFlags(1 << 12);
+    pub(crate) const SYNC_REPLICATION: StatusFlags = StatusFlags(1 << 12);
     /// The sender is a replica that is confirmed to be in its shard's in-sync set.
     pub(crate) const MEMBER: StatusFlags = StatusFlags(1 << 13);
     /// The sender is a master outside its shard's in-sync set, and wants a member to be elected.

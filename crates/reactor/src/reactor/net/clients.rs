@@ -374,15 +374,15 @@ impl MainLoop {
         let Some(client) = self.node.server.clients.at(index) else { return false };
         // The next slice of a long reply, and output above the turn's limit, are written in the next turn without an
         // event of the socket.
-        let goes_on = !failed && (client.out.awaits_writing() || (waits && !is_blocked));
-        if goes_on && !client.pending_write {
+        let continues = !failed && (client.out.awaits_writing() || (waits && !is_blocked));
+        if continues && !client.pending_write {
             client.pending_write = true;
             self.node.server.pending_writes.push(index);
         }
         self.node.server.stats.total_net_output_bytes += written as u64;
         self.node.server.stats.total_writes_processed += u64::from(written > 0);
         let (closing, owes) = (connection.closing, connection.socket.wants_write());
-        let asks = owes || (waits && !goes_on);
+        let asks = owes || (waits && !continues);
         if failed
             || (closing && is_empty && !owes)
             || connection.watch_write(self.poll.registry(), Token(index.as_usize()), asks).is_err()
@@ -393,7 +393,7 @@ impl MainLoop {
         if is_empty {
             self.reclaim(index);
         }
-        goes_on
+        continues
     }
 
     pub(super) fn close(&mut self, index: ClientIndex, id: ClientId) {

@@ -80,7 +80,7 @@ impl Server {
             None => (until, writes_only),
         });
         self.pause.follow(now);
-        self.follow_role();
+        self.update_write_restrictions();
     }
 
     /// Ends the pause of a cause. The turn's end lets clients go on that nothing else holds back.
@@ -94,7 +94,7 @@ impl Server {
             return false;
         }
         self.pause.follow(self.now.mono);
-        self.follow_role();
+        self.update_write_restrictions();
         true
     }
 }

@@ -163,7 +163,7 @@ fn answer(server: &mut Server, transfer: &Transfer) {
 /// Lets the clients try again that waited for keys in flight. One that waits until there are none has its turn before more keys
 /// are sent.
 fn follow_locks(server: &mut Server) {
-    server.follow_role();
+    server.update_write_restrictions();
     let may_continue = !server.migrations.is_resting || !server.migrations.in_flight.has_any();
     if may_continue && std::mem::take(&mut server.migrations.holds_clients) {
         wake::resume_paused(server);

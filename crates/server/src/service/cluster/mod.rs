@@ -20,7 +20,7 @@ use crate::persistence::aof::AofState;
 use crate::persistence::last_run::LastRun;
 use crate::pubsub::Kind;
 use crate::server::client::messages::{publish, send};
-use crate::server::slot_migration::SlotMoves;
+use crate::server::slot_migration::SlotMigrations;
 use crate::server::{ClientFlags, ClientId, PauseCause, Server};
 use crate::service::slot_migration::MigrationContext;
 
@@ -113,7 +113,7 @@ pub fn handle_event(server: &mut Server, event: &Event) {
 /// Reconciles the keys that a master loaded at start-up with nodes.conf, as Redis does: it claims unassigned slots that have keys,
 /// and deletes the keys of other masters' slots. Slots that are being imported are left alone.
 pub(super) fn reconcile_loaded_keys(
-    slot_moves: &mut SlotMoves,
+    slot_moves: &mut SlotMigrations,
     keyspace: &mut Keyspace,
     cluster: Option<&mut Cluster>,
     now: Now,

@@ -25,7 +25,7 @@ pub fn note_count(migrations: &mut Migrations, cluster: Option<&Cluster>, client
 pub fn note_stable(server: &mut Server, client: ClientId, slot: Slot) {
     if server.migrations.counted.take_if(|counted| *counted == (client, slot)).is_some() {
         server.migrations.repairs.insert(slot, server.now.mono);
-        server.follow_role();
+        server.update_write_restrictions();
     }
 }
 
@@ -33,7 +33,7 @@ pub fn note_stable(server: &mut Server, client: ClientId, slot: Slot) {
 pub fn cron(server: &mut Server) {
     if !server.migrations.repairs.is_empty() {
         server.migrations.repairs.retain(|_, active_at| server.now.mono.since(*active_at) < QUIET_US);
-        server.follow_role();
+        server.update_write_restrictions();
         wake::resume_paused(server);
     }
 }

@@ -269,7 +269,7 @@ fn begin_loading(server: &mut Server, source: Box<dyn LoadSource>, size: u64) {
             catalog: Default::default(),
             serves,
         });
-        server.follow_role();
+        server.update_write_restrictions();
     }
 }
 

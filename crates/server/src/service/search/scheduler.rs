@@ -105,7 +105,7 @@ pub fn run(server: &mut Server) {
         if server.search.holds.remove_dropped() {
             wake::resume_paused(server);
         }
-        server.follow_role();
+        server.update_write_restrictions();
     }
     for _ in 0..TURN_STEPS_MAX {
         if !may_backfill(server) || server.host.mono_us() >= now_us + TURN_US {

@@ -9,13 +9,13 @@ use crate::keyspace::Keyspace;
 use crate::replication::Replication;
 use crate::server::client::output::{self, OutputContext};
 use crate::server::memory::Memory;
-use crate::server::slot_migration::SlotMoves;
+use crate::server::slot_migration::SlotMigrations;
 use crate::server::{Action, ClientId, ClientIndex, Clients, Propagation, Server, Stats};
 
 /// The state for imports and exports of slots. Functions that take it cannot execute commands or change
 /// the in-sync set.
 pub struct MigrationContext<'a> {
-    pub(super) slot_moves: &'a mut SlotMoves,
+    pub(super) slot_moves: &'a mut SlotMigrations,
     pub(super) keyspace: &'a mut Keyspace,
     pub(super) cluster: Option<&'a mut Cluster>,
     pub(super) propagation: &'a mut Propagation,

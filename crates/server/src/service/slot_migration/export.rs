@@ -25,7 +25,7 @@ use crate::persistence::slot_stream::{Encoded, SlotStream};
 use crate::replication::master_link::write_request;
 use crate::replication::stream::Stream;
 use crate::server::client::wake;
-use crate::server::slot_migration::{Export, MoveState, Puller, SlotMove, SlotMoves};
+use crate::server::slot_migration::{Export, MoveState, Puller, SlotMigration, SlotMigrations};
 use crate::server::{Action, Client, ClientFlags, ClientId, CommandTable, KeyPlace, Server};
 use crate::service::slot_migration::MigrationContext;
 use crate::spec::Flags;
@@ -92,9 +92,9 @@ pub(crate) fn describe(
     slots: SlotSet,
     source: NodeId,
     target: NodeId,
-) -> SlotMove {
+) -> SlotMigration {
     let now = now.unix().0;
-    SlotMove {
+    SlotMigration {
         name: rng.hex_digits(40),
         task: String::new(),
         is_import,
@@ -114,7 +114,7 @@ pub(crate) fn describe(
 }
 
 /// Logs and records the outcome of a migration.
-pub(crate) fn note_end(cx: &mut MigrationContext<'_>, mut about: SlotMove, state: MoveState, message: &str) {
+pub(crate) fn note_end(cx: &mut MigrationContext<'_>, mut about: SlotMigration, state: MoveState, message: &str) {
     (about.updated, about.ended) = (cx.now.unix().0, cx.now.unix().0);
     (about.state, about.message, about.ended_at) = (state, message.to_owned(), cx.now.mono);
     let (what, with) = if about.is_import { ("Import", about.source) } else { ("Export", about.target) };
@@ -146,7 +146,7 @@ pub fn begin(server: &mut Server, slots: SlotSet, to: NodeKey, task: Option<Node
 }
 
 /// Registers a new export. From now on, writes to its slots are tracked.
-pub(crate) fn start(server: &mut Server, number: u64, about: SlotMove, puller: Option<Puller>) {
+pub(crate) fn start(server: &mut Server, number: u64, about: SlotMigration, puller: Option<Puller>) {
     follow_flushes(server);
     let to_walk: Vec<Slot> = about.slots.iter().collect();
     let now = server.now.mono;
@@ -366,7 +366,7 @@ fn flush(cx: &mut MigrationContext<'_>, number: u64) {
 }
 
 /// Forwards this turn's writes to the exports of the slots that they modify.
-pub(crate) fn feed(slot_moves: &mut SlotMoves, keyspace: &Keyspace, commands: &CommandTable, run: &[u8]) {
+pub(crate) fn feed(slot_moves: &mut SlotMigrations, keyspace: &Keyspace, commands: &CommandTable, run: &[u8]) {
     let mut stream = Stream::default();
     stream.push(run);
     if stream.parse().is_err() {
@@ -405,7 +405,7 @@ pub(crate) fn slot_of_write(commands: &CommandTable, keyspace: &Keyspace, db: Db
     }
 }
 
-fn pass_on(slot_moves: &mut SlotMoves, slot: Slot, command: &[u8]) {
+fn pass_on(slot_moves: &mut SlotMigrations, slot: Slot, command: &[u8]) {
     let db = slot_moves.selected;
     for export in slot_moves.exports.values_mut().filter(|export| export.about.slots.has(slot)) {
         // During the ownership transfer only the server itself deletes keys, and the target deletes those on its own.
@@ -584,7 +584,7 @@ fn pause_if_ready(server: &mut Server, number: u64) {
     if is_pulled {
         (export.granted_at, export.about.state) = (Some(now), MoveState::Granted);
     }
-    server.follow_role();
+    server.update_write_restrictions();
     send(&mut MigrationContext::of(server), number, &[if is_pulled { b"STREAM-EOF" } else { b"PAUSED" }]);
 }
 
@@ -610,7 +610,7 @@ fn end(server: &mut Server, number: u64, state: MoveState, message: &str) {
         server.clients.remove(client);
     }
     note_end(&mut MigrationContext::of(server), export.about, state, message);
-    server.follow_role();
+    server.update_write_restrictions();
     follow_consumers(server);
     if !server.slot_moves.is_handing_over() && std::mem::take(&mut server.slot_moves.holds_clients) {
         wake::resume_paused(server);
@@ -683,7 +683,7 @@ fn outcome_without_slots(server: &Server, number: u64) -> Option<(MoveState, &'s
 }
 
 /// Schedules the deletion of keys in slots that other nodes own.
-fn begin_trim(slot_moves: &mut SlotMoves, keyspace: &Keyspace) {
+fn begin_trim(slot_moves: &mut SlotMigrations, keyspace: &Keyspace) {
     let databases = (0..keyspace.databases()).map(|db| DbIndex(db as u16));
     let slots: Vec<Slot> = slot_moves.leftovers.iter().collect();
     let in_slot = |slot: &Slot| databases.clone().map(|db| keyspace.count_in_slot(db, *slot)).sum::<usize>();
@@ -733,7 +733,7 @@ fn is_role_uncertain(server: &Server) -> bool {
 }
 
 /// Finds keys that a former master of this shard had not yet deleted.
-pub(crate) fn find_leftovers(slot_moves: &mut SlotMoves, keyspace: &Keyspace, cluster: Option<&Cluster>) {
+pub(crate) fn find_leftovers(slot_moves: &mut SlotMigrations, keyspace: &Keyspace, cluster: Option<&Cluster>) {
     let Some(cluster) = cluster else { return };
     let databases = keyspace.databases();
     for slot in Slot::all() {

@@ -16,7 +16,7 @@ use crate::persistence::rdb::functions;
 use crate::replication::master_link::write_request;
 use crate::resp::CommandError;
 use crate::server::scripting::Scripting;
-use crate::server::slot_migration::{MoveState, Puller, SlotMoves};
+use crate::server::slot_migration::{MoveState, Puller, SlotMigrations};
 use crate::server::{ClientFlags, ClientId, Server};
 use crate::service::slot_migration::MigrationContext;
 
@@ -92,7 +92,7 @@ pub fn sync(server: &mut Server, client: ClientId, task: &[u8], slots: SlotSet) 
 /// # Errors
 /// If no such migration is waiting for a snapshot connection.
 pub fn open_channel(
-    slot_moves: &mut SlotMoves,
+    slot_moves: &mut SlotMigrations,
     scripting: &Scripting,
     now: Now,
     client: ClientId,
@@ -123,14 +123,14 @@ pub fn open_channel(
     Ok(())
 }
 
-fn number_of(slot_moves: &SlotMoves, client: ClientId) -> Option<u64> {
+fn number_of(slot_moves: &SlotMigrations, client: ClientId) -> Option<u64> {
     let is_it = |puller: &Puller| puller.stream == client || puller.keys == Some(client);
     let mut exports = slot_moves.exports.iter();
     exports.find(|(_, export)| export.puller.as_ref().is_some_and(is_it)).map(|(number, _)| *number)
 }
 
 /// `CLUSTER SYNCSLOTS ACK state offset`: the target has all keys.
-pub fn acknowledged(slot_moves: &mut SlotMoves, now: Now, client: ClientId) {
+pub fn acknowledged(slot_moves: &mut SlotMigrations, now: Now, client: ClientId) {
     let Some(number) = number_of(slot_moves, client) else { return };
     let Some(export) = slot_moves.exports.get_mut(&number) else { return };
     export.heard_at = now.mono;
@@ -151,7 +151,7 @@ pub fn failed(server: &mut Server, client: ClientId, text: &[u8]) {
 
 /// Handles the disconnection of a client, which may be a target. The snapshot connection may close after the whole
 /// snapshot, and both connections once the target may have claimed the slots. Otherwise returns the export to abort.
-pub(crate) fn client_gone(slot_moves: &mut SlotMoves, client: ClientId) -> Option<u64> {
+pub(crate) fn client_gone(slot_moves: &mut SlotMigrations, client: ClientId) -> Option<u64> {
     slot_moves.pullers.remove(&client);
     let number = number_of(slot_moves, client)?;
     (slot_moves.exports.get(&number)?.about.state != MoveState::Granted).then_some(number)

@@ -15,7 +15,7 @@ use crate::keyspace::{DbIndex, OnDue};
 use crate::replication::master_link::write_request;
 use crate::replication::replicas::Replica;
 use crate::resp::CommandError;
-use crate::server::slot_migration::{Import, MoveState, Pull, SlotMove, SlotMoves};
+use crate::server::slot_migration::{Import, MoveState, Pull, SlotMigration, SlotMigrations};
 use crate::server::{ClientFlags, ClientId, ClientIndex, CommandId, Propagation, Server, permission};
 use crate::service::slot_migration::MigrationContext;
 use crate::spec::Flags;
@@ -171,7 +171,7 @@ pub fn establish(
         return Err(CommandError::err("Slot is already being imported on the target by a different migration"));
     }
     // The source may have received the request for a task before the task was canceled here.
-    let is_canceled_task = |about: &&SlotMove| about.retries.is_some() && about.state == MoveState::Cancelled;
+    let is_canceled_task = |about: &&SlotMigration| about.retries.is_some() && about.state == MoveState::Cancelled;
     if server.slot_moves.ended.iter().filter(is_canceled_task).any(|about| about.is_named(&proposal.name)) {
         return Err(CommandError::err("The migration was canceled on the target"));
     }
@@ -379,7 +379,7 @@ fn take_definitions(server: &mut Server, index: ClientIndex, id: CommandId, argv
     server.propagation.begin_unit();
     server.keyspace.policy.on_due = OnDue::Ignore;
     let result = call::replay(server, index, id, argv);
-    server.follow_role();
+    server.update_write_restrictions();
     // A definition that this server cannot use does not prevent the import of keys.
     if let Err(error) = result {
         log::warning(&format!("Cannot import the {kind} of the source node: {error}"));
@@ -418,7 +418,7 @@ fn take_write(server: &mut Server, index: ClientIndex, number: u64, id: CommandI
     let before = std::mem::replace(&mut server.keyspace.policy.replays_redis_8_json, is_from_redis);
     let result = execute(server, index, number, id, argv);
     server.keyspace.policy.replays_redis_8_json = before;
-    server.follow_role();
+    server.update_write_restrictions();
     if server.propagation.enabled {
         let has_changed = server.keyspace.dirty != dirty && result.is_ok();
         deliver::propagate(&mut server.keyspace, &mut server.propagation, db, argv, has_changed);
@@ -637,7 +637,7 @@ pub(crate) fn arrivals_as_commands(server: &Server) -> Vec<u8> {
 }
 
 /// The ESTABLISH command that starts a migration.
-fn beginning(about: &SlotMove) -> Vec<Vec<u8>> {
+fn beginning(about: &SlotMigration) -> Vec<Vec<u8>> {
     let (source, name) = (about.source.to_string(), about.name.clone());
     let mut words: Vec<Vec<u8>> = [b"CLUSTER".as_slice(), b"SYNCSLOTS", b"ESTABLISH", b"SOURCE"].map(Vec::from).into();
     words.extend([source.into_bytes(), b"NAME".to_vec(), name.into_bytes()]);
@@ -646,7 +646,7 @@ fn beginning(about: &SlotMove) -> Vec<Vec<u8>> {
 }
 
 /// Propagates ESTABLISH to the AOF and the replicas for an import that started without that command.
-pub(crate) fn propagate_beginning(slot_moves: &SlotMoves, propagation: &mut Propagation, number: u64) {
+pub(crate) fn propagate_beginning(slot_moves: &SlotMigrations, propagation: &mut Propagation, number: u64) {
     let Some(words) = slot_moves.imports.get(&number).map(|import| beginning(&import.about)) else { return };
     propagate_word(propagation, &words.iter().map(Vec::as_slice).collect::<Vec<_>>());
 }

@@ -7,7 +7,7 @@ use crate::base::slot::Slot;
 use crate::cluster::node::{NodeId, NodeKey};
 use crate::cluster::slots::SlotSet;
 use crate::replication::master_link::write_request;
-use crate::server::slot_migration::{Fetch, FetchLink, MoveState, SlotMoves};
+use crate::server::slot_migration::{Fetch, FetchLink, MoveState, SlotMigrations};
 use crate::server::{Action, Client, ClientFlags, ClientId, Clients, Server};
 use crate::service::slot_migration::MigrationContext;
 
@@ -59,7 +59,7 @@ pub(crate) fn begin(cx: &mut MigrationContext<'_>, from: NodeKey, name: &str, sl
 }
 
 /// The number of the import that a link belongs to.
-fn number_of(slot_moves: &SlotMoves, number: u64) -> Option<u64> {
+fn number_of(slot_moves: &SlotMigrations, number: u64) -> Option<u64> {
     let is_it =
         |fetch: &Fetch| fetch.writes.number == number || fetch.keys.as_ref().is_some_and(|keys| keys.number == number);
     let mut imports = slot_moves.imports.iter();
@@ -209,7 +209,7 @@ pub(crate) fn work(server: &mut Server) {
     }
 }
 
-fn link_of(slot_moves: &mut SlotMoves, number: u64) -> Option<&mut FetchLink> {
+fn link_of(slot_moves: &mut SlotMigrations, number: u64) -> Option<&mut FetchLink> {
     let fetch = slot_moves.imports.get_mut(&number)?.fetch.as_mut()?;
     match &mut fetch.keys {
         Some(keys) => Some(keys),

@@ -7,7 +7,7 @@ use crate::cluster::node::{Node, NodeId, NodeKey};
 use crate::cluster::slots::SlotSet;
 use crate::replication::master_link::write_request;
 use crate::resp::CommandError;
-use crate::server::slot_migration::{MoveState, Pull, SlotMove};
+use crate::server::slot_migration::{MoveState, Pull, SlotMigration};
 use crate::server::{Action, Server};
 use crate::service::slot_migration::MigrationContext;
 
@@ -23,14 +23,16 @@ pub fn pull(server: &mut Server, slots: SlotSet, from: NodeKey) -> String {
     let Some(cluster) = &server.cluster else { return String::new() };
     let nodes = cluster.nodes();
     let (myself, source) = (nodes.myself().id, nodes.get(from).map_or(NodeId::ZERO, |node| node.id));
-    let about =
-        SlotMove { retries: Some(0), ..export::describe(&mut server.rng, server.now, true, slots, source, myself) };
+    let about = SlotMigration {
+        retries: Some(0),
+        ..export::describe(&mut server.rng, server.now, true, slots, source, myself)
+    };
     let name = about.name.clone();
     ask_source(server, about, from);
     name
 }
 
-fn ask_source(server: &mut Server, about: SlotMove, from: NodeKey) {
+fn ask_source(server: &mut Server, about: SlotMigration, from: NodeKey) {
     if server.cluster.as_ref().and_then(|cluster| cluster.nodes().get(from)).is_some_and(Node::is_redis_8) {
         export::end_leftovers(server);
         export::follow_flushes(server);
@@ -111,7 +113,8 @@ fn end_pull(cx: &mut MigrationContext<'_>, number: u64, state: MoveState, messag
 /// CLUSTER MIGRATION CANCEL: cancels all imports, or the one named, except those whose slots are already granted.
 /// Returns the number cancelled.
 pub fn cancel(cx: &mut MigrationContext<'_>, name: Option<&str>) -> usize {
-    let is_meant = |about: &SlotMove| name.is_none_or(|name| about.is_named(name)) && about.state != MoveState::Granted;
+    let is_meant =
+        |about: &SlotMigration| name.is_none_or(|name| about.is_named(name)) && about.state != MoveState::Granted;
     let imports = cx.slot_moves.imports.iter().filter(|(_, import)| is_meant(&import.about));
     let imports: Vec<u64> = imports.map(|(number, _)| *number).collect();
     let pulls = cx.slot_moves.pulls.iter().filter(|(_, pull)| is_meant(&pull.about));
@@ -132,7 +135,7 @@ pub fn cancel(cx: &mut MigrationContext<'_>, name: Option<&str>) -> usize {
 /// If a user has already cancelled the task on this node, explicitly or by a flush.
 pub fn check_not_called_off(server: &Server, task: NodeId) -> Result<(), CommandError> {
     let name = task.to_string();
-    let is_called_off = |about: &SlotMove| about.state == MoveState::Cancelled || about.message == export::FLUSHED;
+    let is_called_off = |about: &SlotMigration| about.state == MoveState::Cancelled || about.message == export::FLUSHED;
     match server.slot_moves.ended.iter().any(|about| about.is_named(&name) && is_called_off(about)) {
         true => Err(CommandError::err(CALLED_OFF)),
         false => Ok(()),
@@ -147,7 +150,7 @@ pub(crate) fn cron(server: &mut Server) {
     for number in late.map(|(number, _)| *number).collect::<Vec<_>>() {
         end_pull(&mut MigrationContext::of(server), number, MoveState::Failed, export::SILENT);
     }
-    let is_due = |about: &SlotMove| {
+    let is_due = |about: &SlotMigration| {
         about.is_failed_task() && about.retries.is_some_and(|retries| now.since(about.ended_at) >= SECOND_US << retries)
     };
     if let Some(at) = server.slot_moves.ended.iter().position(is_due) {
@@ -159,7 +162,7 @@ pub(crate) fn cron(server: &mut Server) {
 }
 
 /// The retry of the failed task at index `at` of `ended`, and its source. Cancels a task that should not be retried.
-fn next_attempt(cx: &mut MigrationContext<'_>, at: usize, may_begin: bool) -> Option<(SlotMove, NodeKey)> {
+fn next_attempt(cx: &mut MigrationContext<'_>, at: usize, may_begin: bool) -> Option<(SlotMigration, NodeKey)> {
     let nodes = cx.cluster.as_ref()?.nodes();
     let moves = &*cx.slot_moves;
     let failed = &moves.ended[at];

@@ -425,7 +425,7 @@ pub(super) fn update_admission(server: &mut Server, now: MonoTime) {
     if held_before != holds {
         aof::follow(server);
     }
-    server.follow_role();
+    server.update_write_restrictions();
 }
 
 /// Leaves the in-sync set if a member asks for a partial resync from beyond the data that this master loaded after a crash.
@@ -443,7 +443,7 @@ pub fn yield_if_behind(server: &mut Server, client: ClientId, replid: &[u8], nex
     if sync.may_be_restored && is_member && is_ahead && replication.master.is_none() {
         log::warning("An in-sync replica has more data than this master has loaded; this node leaves the in-sync set");
         super::replica::leave_set(&mut SyncContext::of(server));
-        super::follow_role(server);
+        super::update_write_restrictions(server);
     }
 }
 

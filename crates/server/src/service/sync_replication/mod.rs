@@ -91,7 +91,7 @@ pub fn follow_config(server: &mut Server, is_switched: bool) {
 }
 
 /// Called when the server has become a master or a replica, before it executes another request.
-pub(crate) fn follow_role(server: &mut Server) {
+pub(crate) fn update_write_restrictions(server: &mut Server) {
     if server.sync_replication.is_none() {
         return;
     }

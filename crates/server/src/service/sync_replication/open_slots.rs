@@ -13,7 +13,7 @@ use crate::replication::sync_replication::HEARTBEAT_US;
 use crate::replication::sync_replication::record::{Record, Transfer, TransferStep};
 use crate::server::client::blocking::{Block, TimeoutReply};
 use crate::server::client::wake::{change_wait, unblock_client};
-use crate::server::slot_migration::SlotMoves;
+use crate::server::slot_migration::SlotMigrations;
 use crate::server::slot_transfer;
 use crate::server::sync_replication::{SlotWait, SyncReplication};
 use crate::server::{Client, ClientId, Server};
@@ -72,7 +72,7 @@ pub(super) fn handle_request(cx: &mut SyncContext<'_>, target: &NodeId, slot: Sl
 
 /// The entries for requested slots that `record` lacks. A request is dropped once it is listed, or if its slot cannot leave.
 pub(super) fn new_offers(
-    slot_moves: &SlotMoves,
+    slot_moves: &SlotMigrations,
     mut sync_replication: Option<&mut SyncReplication>,
     keyspace: &Keyspace,
     cluster: Option<&Cluster>,
@@ -99,7 +99,13 @@ pub(super) fn new_offers(
 }
 
 /// Is this an empty slot of this master, whose keys have not moved to any other shard?
-fn may_leave(slot_moves: &SlotMoves, keyspace: &Keyspace, cluster: Option<&Cluster>, slot: Slot, peer: &str) -> bool {
+fn may_leave(
+    slot_moves: &SlotMigrations,
+    keyspace: &Keyspace,
+    cluster: Option<&Cluster>,
+    slot: Slot,
+    peer: &str,
+) -> bool {
     let Some(cluster) = cluster else { return false };
     cluster.nodes().owner(slot) == Some(MYSELF)
         && cluster.migrating_to(slot).is_none_or(|target| target.shard_id.as_str() == peer)

@@ -52,7 +52,7 @@ pub(crate) fn open_at_start(server: &mut Server) -> Result<(), String> {
         (stored.copy, stored.proof) = (CopyId(server.rng.next_u64()), None);
     }
     install(&mut SyncContext::of(server), stored, claim)?;
-    super::follow_role(server);
+    super::update_write_restrictions(server);
     Ok(())
 }
 

@@ -12,7 +12,7 @@ use crate::cluster::Cluster;
 use crate::cluster::node::{MYSELF, Node, NodeId};
 use crate::replication::sync_replication::record::{Record, Register, Transfer, TransferStep};
 use crate::server::Server;
-use crate::server::slot_migration::{MoveState, SlotMove, SlotMoves};
+use crate::server::slot_migration::{MoveState, SlotMigration, SlotMigrations};
 use crate::server::slot_transfer::{is_pending, shard_of, slots_of, union};
 use crate::server::sync_replication::{Recipient, SyncReplication};
 use crate::service::sync_replication::SyncContext;
@@ -128,7 +128,7 @@ fn progress(server: &Server, transfer: &Transfer) -> Progress {
 
 fn new_offers(server: &Server) -> Vec<Transfer> {
     let offered = server.slot_moves.exports.values().filter(|export| export.is_offered);
-    let offer = |about: &crate::server::slot_migration::SlotMove| {
+    let offer = |about: &crate::server::slot_migration::SlotMigration| {
         let slots =
             about.slots.ranges().into_iter().map(|range| (*range.start() as u16, *range.end() as u16)).collect();
         Some(Transfer {
@@ -183,8 +183,8 @@ fn decisions(server: &mut Server, listed: &[String]) -> Vec<Transfer> {
 }
 
 /// The number of the import with this name, if it is complete and may be finished.
-fn ready_import(slot_moves: &SlotMoves, name: &str) -> Option<u64> {
-    let is_ready = |about: &SlotMove| about.name == name && about.state == MoveState::AskingForSlots;
+fn ready_import(slot_moves: &SlotMigrations, name: &str) -> Option<u64> {
+    let is_ready = |about: &SlotMigration| about.name == name && about.state == MoveState::AskingForSlots;
     let (&number, _) = slot_moves.imports.iter().find(|(_, import)| is_ready(&import.about))?;
     (!slot_moves.prevent_failover).then_some(number)
 }

@@ -10,13 +10,13 @@ use crate::base::log;
 use crate::base::slot::Slot;
 use crate::base::time::MonoTime;
 use crate::cluster::node::{MYSELF, Node, NodeFlags, NodeId};
-use crate::cluster::{Cluster, JOINT_STOP_US, QuorumFacts};
+use crate::cluster::{Cluster, InSyncFacts, JOINT_STOP_US};
 use crate::pubsub::Kind as ChannelKind;
 use crate::replication::Replication;
 use crate::replication::sync_replication::proposer::{Answer, Elector};
 use crate::replication::sync_replication::record::{Register, Voter};
 use crate::replication::sync_replication::wire::{Kind, Message, SentinelView};
-use crate::sentinel::{HELLO_CHANNEL, QUORUM_PREFIX, Sentinel};
+use crate::sentinel::{HELLO_CHANNEL, SYNC_REPLICATION_PREFIX, Sentinel};
 use crate::server::client::messages;
 use crate::server::sync_replication::{Recipient, SyncReplication};
 use crate::server::{ClientId, Server};
@@ -169,7 +169,10 @@ pub(super) fn send_saved(server: &mut Server, now: MonoTime) {
     {
         let nodes = match to {
             Recipient::Instance(instance) => {
-                server.sentinel.iter_mut().for_each(|sentinel| sentinel.send_quorum_reply(instance, &message.emit()));
+                server
+                    .sentinel
+                    .iter_mut()
+                    .for_each(|sentinel| sentinel.send_sync_replication_reply(instance, &message.emit()));
                 continue;
             }
             _ if server.cluster.is_none() => {
@@ -177,7 +180,7 @@ pub(super) fn send_saved(server: &mut Server, now: MonoTime) {
                     server,
                     ChannelKind::Channel,
                     HELLO_CHANNEL,
-                    &[QUORUM_PREFIX, &message.emit()].concat(),
+                    &[SYNC_REPLICATION_PREFIX, &message.emit()].concat(),
                     CommitEpoch::NONE,
                 );
                 continue;
@@ -192,7 +195,7 @@ pub(super) fn send_saved(server: &mut Server, now: MonoTime) {
             }
         };
         if let Some(cluster) = server.cluster.as_mut().filter(|_| !nodes.is_empty()) {
-            cluster.send_quorum_message(server.now, &nodes, &message.emit());
+            cluster.send_sync_replication_message(server.now, &nodes, &message.emit());
         }
     }
 }
@@ -333,7 +336,7 @@ pub(super) fn electors(server: &Server, now: MonoTime) -> Vec<Elector> {
         let voters = cluster.nodes().iter().filter(|(_, node)| node.is_voter());
         let elector = |(key, node): (_, &Node)| Elector {
             name: Voter::name_of(node.id.as_str()).to_owned(),
-            is_unsupported: cluster.lacks_quorum_support(key),
+            is_unsupported: cluster.lacks_sync_replication(key),
         };
         return voters.map(elector).collect();
     }
@@ -400,13 +403,13 @@ pub(super) fn is_endorsed(sync: Option<&SyncReplication>, cluster: Option<&Clust
 pub(super) fn tell_cluster(cx: &mut SyncContext<'_>, now: MonoTime) {
     let Some(sync) = cx.sync_replication.as_ref().filter(|_| cx.cluster.is_some()) else { return };
     let active = sync.stored.registers.iter().filter(|(_, register)| register.active().is_some());
-    let facts = QuorumFacts {
+    let facts = InSyncFacts {
         shards: active.filter_map(|(shard, _)| NodeId::parse(shard.as_bytes())).collect(),
         is_member: replica::membership(cx, now).filter(|_| cx.replication.is_replica()),
         is_excluded: is_excluded(cx.sync_replication.as_deref(), cx.replication, cx.debug),
         has_taken_slots: slot_transfer::taken_slots(cx.sync_replication.as_deref()).is_some(),
     };
-    cx.cluster.iter_mut().for_each(|cluster| cluster.set_quorum_facts(cx.now, facts.clone()));
+    cx.cluster.iter_mut().for_each(|cluster| cluster.set_in_sync_facts(cx.now, facts.clone()));
 }
 
 /// Reports to the sentinel which of its masters have an in-sync set, and forgets the shards of masters that have been removed.

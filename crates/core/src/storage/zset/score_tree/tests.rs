@@ -26,7 +26,7 @@ fn assert_same(tree: &ScoreTree, model: &Model, scale: f64) {
 fn run(seed: u64, steps: usize, scores: u64, scale: f64, spread: u64) {
     let mut rng = Rng::new(seed);
     let (mut tree, mut model) = (ScoreTree::new(), Model::new());
-    let mut cut: Option<(ScoreTree, Model)> = None;
+    let mut snapshot: Option<(ScoreTree, Model)> = None;
     for step in 0..steps {
         let growing = (step / (steps / 4)).is_multiple_of(2);
         let (whole, member) = (rng.below(scores) as i64 - scores as i64 / 2, member_of(&mut rng, spread));
@@ -71,10 +71,10 @@ fn run(seed: u64, steps: usize, scores: u64, scale: f64, spread: u64) {
                 gone.iter().for_each(|entry| assert!(model.remove(entry)));
             }
             18 if rng.below(steps as u64 / 8) == 0 => {
-                if let Some((tree, model)) = &cut {
+                if let Some((tree, model)) = &snapshot {
                     assert_same(tree, model, scale);
                 }
-                cut = Some((tree.clone(), model.clone()));
+                snapshot = Some((tree.clone(), model.clone()));
             }
             _ => {
                 let found = tree.contains(score, &member);
@@ -87,7 +87,7 @@ fn run(seed: u64, steps: usize, scores: u64, scale: f64, spread: u64) {
         }
     }
     assert_same(&tree, &model, scale);
-    if let Some((tree, model)) = &cut {
+    if let Some((tree, model)) = &snapshot {
         assert_same(tree, model, scale);
     }
 }

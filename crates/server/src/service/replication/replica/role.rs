@@ -34,8 +34,8 @@ pub fn follow(server: &mut Server, host: &str, port: u16) {
     master.db = db;
     server.replication.master = Some(Box::new(master));
     server.host.set_replica(true, &server.config);
-    sync_replication::follow_role(server);
-    server.follow_role();
+    sync_replication::update_write_restrictions(server);
+    server.update_write_restrictions();
     aof::follow(server);
 }
 
@@ -146,8 +146,8 @@ pub fn promote(server: &mut Server) {
     aof::follow(server);
     history::align(&mut server.replication, &server.propagation);
     server.replication.has_failed_command = false;
-    sync_replication::follow_role(server);
-    server.follow_role();
+    sync_replication::update_write_restrictions(server);
+    server.update_write_restrictions();
     // An unfinished full sync has turned the AOF off.
     aof::follow_directive(server);
 }

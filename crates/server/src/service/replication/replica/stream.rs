@@ -223,7 +223,7 @@ fn execute(server: &mut Server, index: ClientIndex, argv: &[&[u8]]) -> Result<()
     // The master decides when a key expires, and propagates the deletion.
     server.keyspace.policy.on_due = OnDue::Ignore;
     let result = import::replay(server, index, id, argv);
-    server.follow_role();
+    server.update_write_restrictions();
     server.stats.total_commands_processed += 1;
     server.commands.entry_mut(id).stats.calls += 1;
     if server.propagation.enabled {

@@ -1,6 +1,6 @@
 //! The cluster's part in synchronous replication: it carries the messages, and elects only replicas of the in-sync set.
 //!
-//! The messages are module messages, which go only to nodes that announce `StatusFlags::QUORUM`.
+//! The messages are module messages, which go only to nodes that announce `StatusFlags::SYNC_REPLICATION`.
 
 use std::collections::BTreeSet;
 
@@ -15,7 +15,7 @@ const MODULE_ID: [u8; 8] = *b"russetSR";
 
 /// The server's knowledge of in-sync sets.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct QuorumFacts {
+pub struct InSyncFacts {
     /// The shards that have one.
     pub shards: BTreeSet<NodeId>,
     /// Is this replica in that of its shard? None until its master or a quorum has answered.
@@ -27,29 +27,30 @@ pub struct QuorumFacts {
 }
 
 impl Cluster {
-    pub fn set_quorum_facts(&mut self, now: Now, facts: QuorumFacts) {
-        if facts != self.quorum {
-            (self.now, self.quorum) = (now, facts);
+    pub fn set_in_sync_facts(&mut self, now: Now, facts: InSyncFacts) {
+        if facts != self.in_sync {
+            (self.now, self.in_sync) = (now, facts);
             self.election_step();
             self.settle();
         }
     }
 
     pub(super) fn has_in_sync_set(&self) -> bool {
-        self.quorum.shards.contains(&self.nodes.myself().shard_id)
+        self.in_sync.shards.contains(&self.nodes.myself().shard_id)
     }
 
     /// Is this node known to be a server without synchronous replication?
-    pub fn lacks_quorum_support(&self, key: NodeKey) -> bool {
+    pub fn lacks_sync_replication(&self, key: NodeKey) -> bool {
         let node = self.nodes.get(key).filter(|_| key != MYSELF);
-        node.is_some_and(|node| node.process.is_heard && !node.process.status.has(StatusFlags::QUORUM))
+        node.is_some_and(|node| node.process.is_heard && !node.process.status.has(StatusFlags::SYNC_REPLICATION))
     }
 
-    pub fn send_quorum_message(&mut self, now: Now, to: &[NodeId], payload: &[u8]) {
+    pub fn send_sync_replication_message(&mut self, now: Now, to: &[NodeId], payload: &[u8]) {
         self.now = now;
         for id in to {
-            let supports =
-                |key: &NodeKey| self.nodes.get(*key).is_some_and(|node| node.process.status.has(StatusFlags::QUORUM));
+            let supports = |key: &NodeKey| {
+                self.nodes.get(*key).is_some_and(|node| node.process.status.has(StatusFlags::SYNC_REPLICATION))
+            };
             if let Some(key) = self.nodes.find(id).filter(supports) {
                 self.send_to(key, Body::Module { id: MODULE_ID, kind: 0, payload: payload.to_vec() });
             }

@@ -9,12 +9,12 @@ use super::{Output, Sentinel};
 use crate::base::log;
 
 /// Begins a server's request on the hello channel. Other sentinels ignore it as a malformed hello message.
-pub const QUORUM_PREFIX: &[u8] = b"sync-replication ";
+pub const SYNC_REPLICATION_PREFIX: &[u8] = b"sync-replication ";
 /// A master that has reported that it is outside its in-sync set counts as down for this long.
 const EXCLUDED_US: u64 = 3_000_000;
 
 impl Sentinel {
-    pub(super) fn handle_quorum_request(&mut self, instance: InstanceKey, payload: &[u8]) {
+    pub(super) fn handle_sync_replication_request(&mut self, instance: InstanceKey, payload: &[u8]) {
         // Other servers let any client publish such a message.
         let server = self.instances.get(&instance).filter(|server| server.info.is_sync_on.is_some());
         if let Some(group) = server.and_then(|server| server.master.clone()) {
@@ -22,7 +22,7 @@ impl Sentinel {
         }
     }
 
-    pub fn send_quorum_reply(&mut self, instance: InstanceKey, payload: &[u8]) {
+    pub fn send_sync_replication_reply(&mut self, instance: InstanceKey, payload: &[u8]) {
         self.ask_plain(instance, &[b"REPLCONF", b"sync-vote", payload]);
     }
 
