@@ -203,6 +203,7 @@ impl Codec {
             Class { rebuild_after_bytes: bytes @ 0, .. } => *bytes = self.thresholds.training_bytes(),
             _ => return None,
         }
+        let _content = self.ledger.charge(Account::Compression, self.thresholds.training_bytes() / 8);
         let older = Encoder::rebuild(predecessor)?;
         lock(slot).as_mut()?.older = Some(older.clone());
         Some(older)

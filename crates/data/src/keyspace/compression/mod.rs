@@ -102,7 +102,7 @@ impl Compression {
         }
     }
 
-    /// Forgets the samples, and uses the present dictionaries for no further value.
+    /// Forgets the samples, and uses the present dictionaries only for keys that have them already.
     pub fn retire_dictionaries(&mut self) {
         if self.is_enabled() {
             self.restart(self.thresholds());
