@@ -64,6 +64,46 @@ fn an_assignment_without_an_import_survives_a_failover() {
 }
 
 #[test]
+fn an_assignment_without_an_import_holds_only_once_the_source_releases_the_slot() {
+    for owner in [REPLICA, SOURCE] {
+        let (mut world, ids) = cluster(6);
+        run(&mut world, SOURCE, "CLUSTER BUMPEPOCH");
+        world.run_for(3000);
+        isolate(&mut world, TARGET, Verdict::Drop, Some(crate::episodes::BUS_PORT));
+        set_slot(&mut world, TARGET, "NODE", &ids[TARGET]);
+        assert_eq!(run(&mut world, if owner == SOURCE { SOURCE } else { TARGET }, "SET b kept"), "+OK");
+        // The replica hears the source's claim, which has the higher epoch.
+        world.run_for(1500);
+        if owner == REPLICA {
+            [SOURCE, THIRD].into_iter().for_each(|node| set_slot(&mut world, node, "NODE", &ids[TARGET]));
+        }
+        world.crash(TARGET);
+        world.run_for(10_000);
+        assert!(!world.node(REPLICA).expect("a node").server.is_replica());
+        assert_eq!(run(&mut world, owner, "GET b"), "kept");
+    }
+}
+
+#[test]
+fn a_replica_that_comes_online_does_not_revoke_a_waiting_assignment() {
+    let (mut world, ids) = cluster(9);
+    set_slot(&mut world, TARGET, "IMPORTING", &ids[SOURCE]);
+    isolate(&mut world, REPLICA, Verdict::Drop, Some(PORT));
+    let connection = world.connect(TARGET).expect("a connection");
+    world.send(connection, &request(&["CLUSTER", "SETSLOT", "3300", "NODE", &ids[TARGET], "TIMEOUT", "0"]));
+    assert_eq!(run(&mut world, SECOND_REPLICA, "CLIENT KILL TYPE master"), ":1");
+    world.run_for(1500);
+    world.heal();
+    isolate(&mut world, TARGET, Verdict::Drop, Some(crate::episodes::BUS_PORT));
+    assert!(world.run_until(1500, |world| world.inboxes.get(&connection).is_some_and(|reply| reply == b"+OK\r\n")));
+    assert_eq!(run(&mut world, TARGET, "SET b kept"), "+OK");
+    world.run_for(20);
+    world.crash(TARGET);
+    world.run_for(10_000);
+    assert!([REPLICA, SECOND_REPLICA].into_iter().any(|node| run(&mut world, node, "GET b") == "kept"));
+}
+
+#[test]
 fn a_replica_that_replays_an_assignment_does_not_take_the_slot_back() {
     for (owner, imports) in [(THIRD, true), (SOURCE, true), (THIRD, false), (SOURCE, false)] {
         let (mut world, ids) = cluster(9);

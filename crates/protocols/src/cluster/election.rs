@@ -241,11 +241,8 @@ impl Cluster {
         let slots_of =
             |master: &Node| if self.has_in_sync_set() { master.claimed_slots() } else { master.slots.clone() };
         let mut slots = self.nodes.get(master).map(slots_of).unwrap_or_default();
-        for (slot, source) in std::mem::take(&mut self.accepted) {
-            // A third shard's claim is newer than the assignment, which a lagging replica may have replayed.
-            if self.owning_shard(slot).is_none_or(|shard| shard == source) {
-                slots.insert(slot);
-            }
+        for slot in self.assigned_slots() {
+            slots.insert(slot);
         }
         self.become_master();
         self.nodes.myself_mut().config_epoch = config_epoch;

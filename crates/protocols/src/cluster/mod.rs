@@ -209,9 +209,8 @@ pub struct Cluster {
     importing: BTreeMap<Slot, NodeKey>,
     /// Are this replica's open slots from before its restart or its change of master?
     has_inherited_slots: bool,
-    /// On a replica: slots that its master has accepted by SETSLOT NODE, but not yet claimed on the bus, each with the
-    /// shard that it comes from.
-    accepted: BTreeMap<Slot, NodeId>,
+    /// On a replica: slots that its master has accepted by SETSLOT NODE, but not yet claimed on the bus.
+    accepted: BTreeMap<Slot, open_slots::Assignment>,
     /// Migrating slots whose target may have copies of keys that are still here.
     in_doubt: SlotSet,
     /// Forgotten nodes, and until when gossip does not bring them back.

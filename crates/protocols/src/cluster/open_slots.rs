@@ -12,6 +12,15 @@ use crate::base::log;
 use crate::base::slot::Slot;
 use crate::base::time::Now;
 
+/// A replica's note that its master has accepted a slot.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Assignment {
+    /// The shard that the slot comes from.
+    source: NodeId,
+    /// Has a master with a higher epoch claimed the slot since?
+    is_outbid: bool,
+}
+
 impl Cluster {
     /// The open slots as arguments of CLUSTER SETSLOT: slot, action and the other node.
     pub fn open_slots(&self) -> Vec<(Slot, &'static str, NodeId)> {
@@ -36,7 +45,7 @@ impl Cluster {
         {
             // The stream may lag behind the bus, so the owner changes only with the master's claim. If the master dies
             // first, this replica claims the slot.
-            self.accepted.insert(slot, source);
+            self.accepted.insert(slot, Assignment { source, is_outbid: false });
             return;
         }
         if matches!(action, SlotAction::Node(target) if self.migrating.get(&slot) == Some(&target)) {
@@ -69,15 +78,27 @@ impl Cluster {
         self.accepted.clear();
     }
 
-    /// Drops the assignments that lose to this claim of another master. Only an import gives the assignee a new epoch.
-    pub(super) fn drop_outbid_assignments(&mut self, epoch: u64, slots: &SlotSet) {
+    /// The assigned slots that this replica claims if it is promoted now.
+    pub(super) fn assigned_slots(&self) -> impl Iterator<Item = Slot> {
+        self.accepted.iter().filter_map(|(&slot, assignment)| {
+            // A third shard's claim is newer than the assignment, which a lagging replica may have replayed.
+            let yields =
+                |owner: &Node| owner.shard_id == assignment.source && !(assignment.is_outbid && owner.claims(slot));
+            self.nodes.owner(slot).and_then(|owner| self.nodes.get(owner)).is_none_or(yields).then_some(slot)
+        })
+    }
+
+    /// Marks the assignments that lose to this claim of another master. Only an import gives the assignee a new epoch.
+    pub(super) fn mark_outbid_assignments(&mut self, epoch: u64, slots: &SlotSet) {
         if self
             .nodes
             .my_master()
             .and_then(|master| self.nodes.get(master))
             .is_some_and(|master| master.config_epoch < epoch)
         {
-            self.accepted.retain(|slot, _| !slots.has(*slot) || self.importing.contains_key(slot));
+            for (slot, assignment) in &mut self.accepted {
+                assignment.is_outbid |= slots.has(*slot) && !self.importing.contains_key(slot);
+            }
         }
     }
 

@@ -82,6 +82,7 @@ pub fn route(server: &mut Server, event: Option<Event>) {
                 server.sync_replication.as_deref(),
                 &server.replication,
                 server.cluster.as_deref(),
+                &server.waiters.slot_changes,
                 &mut server.propagation,
             );
             setslot::wake(server);

@@ -57,6 +57,7 @@ pub fn begin(
         client,
         slot,
         action,
+
         is_abandoned: false,
         owning_shard,
         offset,
@@ -223,11 +224,13 @@ fn revoke(
     replicate(sync, replication, propagation, slot, None, request);
 }
 
-/// Sends all migrating and importing slots to the replicas, because a replica has come online.
+/// Sends all migrating and importing slots to the replicas, because a replica has come online. The waiting changes
+/// follow again, since the replicas would take the open slots for their revocation.
 pub fn tell_all(
     sync: Option<&SyncReplication>,
     replication: &Replication,
     cluster: Option<&Cluster>,
+    waiting: &[SlotChange],
     propagation: &mut Propagation,
 ) {
     let Some(cluster) = cluster else { return };
@@ -236,9 +239,24 @@ pub fn tell_all(
         return;
     }
     for (slot, action, node) in open {
-        let (slot, node) = (slot.to_string(), node.to_string());
-        let request = [b"CLUSTER".as_slice(), b"SETSLOT", slot.as_bytes(), action.as_bytes(), node.as_bytes()];
-        propagation.tell_replicas(&request);
+        let number = slot.to_string();
+        propagation.tell_replicas(&[b"CLUSTER", b"SETSLOT", number.as_bytes(), action.as_bytes(), node.as_bytes()]);
+        let may_apply = |change: &&SlotChange| {
+            change.slot == slot && !change.is_abandoned && check_owner(Some(cluster), change).is_ok()
+        };
+        for change in waiting.iter().filter(may_apply) {
+            let (action, node) = match change.action {
+                SlotAction::Migrating(to) => ("MIGRATING", to),
+                SlotAction::Importing(from) => ("IMPORTING", from),
+                SlotAction::Node(owner) => ("NODE", owner),
+                SlotAction::Stable => {
+                    propagation.tell_replicas(&[b"CLUSTER", b"SETSLOT", number.as_bytes(), b"STABLE"]);
+                    continue;
+                }
+            };
+            let Some(node) = cluster.nodes().get(node).map(|node| node.id) else { continue };
+            propagation.tell_replicas(&[b"CLUSTER", b"SETSLOT", number.as_bytes(), action.as_bytes(), node.as_bytes()]);
+        }
     }
 }
 
