@@ -85,6 +85,22 @@ fn an_assignment_without_an_import_holds_only_once_the_source_releases_the_slot(
 }
 
 #[test]
+fn a_release_to_a_third_shard_does_not_validate_an_assignment() {
+    let (mut world, ids) = cluster(6);
+    run(&mut world, SOURCE, "CLUSTER BUMPEPOCH");
+    world.run_for(3000);
+    isolate(&mut world, TARGET, Verdict::Drop, Some(crate::episodes::BUS_PORT));
+    set_slot(&mut world, TARGET, "NODE", &ids[TARGET]);
+    world.run_for(1200);
+    // The third master has not claimed the slot when the replica is promoted.
+    set_slot(&mut world, SOURCE, "NODE", &ids[THIRD]);
+    world.crash(TARGET);
+    world.run_for(10_000);
+    assert!(!world.node(REPLICA).expect("a node").server.is_replica());
+    assert!(run(&mut world, REPLICA, "GET b").starts_with("-MOVED"));
+}
+
+#[test]
 fn a_replica_that_comes_online_does_not_revoke_a_waiting_assignment() {
     let (mut world, ids) = cluster(9);
     set_slot(&mut world, TARGET, "IMPORTING", &ids[SOURCE]);

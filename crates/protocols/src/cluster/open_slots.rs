@@ -17,7 +17,7 @@ use crate::base::time::Now;
 pub(super) struct Assignment {
     /// The shard that the slot comes from.
     source: NodeId,
-    /// Has a master with a higher epoch claimed the slot since?
+    /// Has a master with a higher epoch claimed the slot since, and not released it to this shard?
     is_outbid: bool,
 }
 
@@ -82,9 +82,8 @@ impl Cluster {
     pub(super) fn assigned_slots(&self) -> impl Iterator<Item = Slot> {
         self.accepted.iter().filter_map(|(&slot, assignment)| {
             // A third shard's claim is newer than the assignment, which a lagging replica may have replayed.
-            let yields =
-                |owner: &Node| owner.shard_id == assignment.source && !(assignment.is_outbid && owner.claims(slot));
-            self.nodes.owner(slot).and_then(|owner| self.nodes.get(owner)).is_none_or(yields).then_some(slot)
+            let is_at_source = self.owning_shard(slot).is_none_or(|shard| shard == assignment.source);
+            (is_at_source && !assignment.is_outbid).then_some(slot)
         })
     }
 
@@ -185,8 +184,9 @@ impl Cluster {
         heirs.max_by_key(|(_, node)| node.is_voter()).map(|(other, _)| other)
     }
 
-    /// Notifies a master, whose header this is, of slots that belong to its shard here but not there, as when SETSLOT NODE has
-    /// reached only the source. The message is an UPDATE about its receiver, with epoch 0, and goes only to Russet nodes.
+    /// Notifies a master or a candidate, whose header this is, of slots that belong to its shard here but not there, as
+    /// when SETSLOT NODE has reached only the source. The message is an UPDATE about its receiver, with epoch 0, and
+    /// goes only to Russet nodes.
     pub(super) fn offer_released(&mut self, target: NodeKey, header: &Header) {
         let Some(shard_id) = self.nodes.get(target).map(|node| node.shard_id) else { return };
         if header.status.run.is_none() || !self.nodes.myself().is_master() {
@@ -200,12 +200,17 @@ impl Cluster {
         }
     }
 
-    /// Completes the import of the slots that `source`, whose header this is, has assigned to this node.
+    /// Completes the import of the slots that `source`, whose header this is, has assigned to this node. On a
+    /// replica, their outbid assignments become valid again.
     ///
     /// A header without a slot is no such proof: the source may have moved the slot to a third node after this import was
     /// abandoned.
     pub(super) fn claim_released(&mut self, source: NodeKey, header: &Header, offered: &SlotSet) {
         let is_current = self.nodes.get(source).is_some_and(|node| node.config_epoch <= header.config_epoch);
+        let source_shard = self.nodes.get(source).filter(|_| is_current).map(|node| node.shard_id);
+        for (slot, assignment) in &mut self.accepted {
+            assignment.is_outbid &= !(offered.has(*slot) && source_shard == Some(assignment.source));
+        }
         // A new epoch would make a replaced master the owner of its former slots.
         if !is_current || !self.nodes.myself().is_master() || !self.is_up_to_date(self.now) {
             return;

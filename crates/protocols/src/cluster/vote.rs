@@ -19,6 +19,7 @@ pub(super) struct OpenVote {
 impl Cluster {
     /// A replica requests this node's vote.
     pub(super) fn handle_auth_request(&mut self, sender: NodeKey, header: &Header) {
+        self.offer_released(sender, header);
         if !self.nodes.myself().is_voter() {
             return;
         }

@@ -57,7 +57,6 @@ pub fn begin(
         client,
         slot,
         action,
-
         is_abandoned: false,
         owning_shard,
         offset,
