@@ -18,6 +18,7 @@ const CLASSES: usize = 16;
 const DICTIONARIES_MAX: usize = 128;
 /// With this many, overwritten keys leave their older dictionaries, so that those are freed before training must stop.
 const DICTIONARIES_REUSED_MAX: usize = 96;
+const OLDER_ENCODERS_MAX: usize = 16;
 /// This fraction of the samples tests a new dictionary instead of training it.
 const HELD_OUT: usize = 8;
 /// A class also retrains at doubling intervals between these numbers of windows, in case its content has changed without
@@ -41,16 +42,13 @@ pub struct Codec {
     ledger: Ledger,
     /// None until a class gets a value.
     classes: [Mutex<Option<Class>>; CLASSES],
+    older: Mutex<OlderEncoders>,
     has_samples: AtomicBool,
     has_new_dictionary: AtomicBool,
 }
 
 struct Class {
     encoder: Encoder,
-    /// The older dictionary that an overwritten key has needed last.
-    older: Option<Encoder>,
-    /// The plain bytes until `older` may be replaced, which bounds the time for building its tables.
-    rebuild_after_bytes: usize,
     /// Some while the next dictionary is being prepared.
     samples: Option<Samples>,
     /// Plain and stored bytes since the ratio was last checked.
@@ -61,6 +59,15 @@ struct Class {
     windows: u32,
     windows_max: u32,
     is_idle: bool,
+}
+
+/// Encoders for the older dictionaries that overwritten keys have needed.
+#[derive(Default)]
+struct OlderEncoders {
+    /// The least recently used one is first.
+    encoders: Vec<Encoder>,
+    /// The plain bytes until one may be replaced, which bounds the time for building tables.
+    replace_after_bytes: usize,
 }
 
 struct Samples {
@@ -96,7 +103,15 @@ impl Default for Codec {
 impl Codec {
     pub fn new(thresholds: Thresholds, totals: Arc<Totals>, ledger: Ledger) -> Codec {
         let (has_samples, has_new_dictionary) = Default::default();
-        Codec { thresholds, totals, ledger, classes: Default::default(), has_samples, has_new_dictionary }
+        Codec {
+            thresholds,
+            totals,
+            ledger,
+            classes: Default::default(),
+            older: Mutex::default(),
+            has_samples,
+            has_new_dictionary,
+        }
     }
 
     pub fn totals(&self) -> &Totals {
@@ -111,17 +126,17 @@ impl Codec {
         let encoder = lock(slot).get_or_insert_with(|| self.new_class()).encoder.clone();
         let mut compressed = encoder.compress(plain)?;
         let stored_len = compressed.read().stored_len();
-        if let Some(class) = &mut *lock(slot) {
-            self.observe(class, plain, stored_len);
-        }
         let is_better = |len: usize| len < stored_len - stored_len / 32;
         if let Some(predecessor) = predecessor
             && !encoder.has_dictionary_of(predecessor)
             && is_better(predecessor.stored_len_for(plain.len()))
-            && let Some(other) = self.older_encoder(slot, predecessor).and_then(|older| older.compress(plain))
+            && let Some(other) = self.older_encoder(predecessor, plain.len()).and_then(|older| older.compress(plain))
             && is_better(other.read().stored_len())
         {
+            // The string is no reason to train another dictionary.
             compressed = other;
+        } else if let Some(class) = &mut *lock(slot) {
+            self.observe(class, plain, stored_len);
         }
         let is_worthwhile = compressed.read().stored_len() <= plain.len() - plain.len() / 8;
         (is_worthwhile || self.thresholds == Thresholds::Lowered).then_some(compressed)
@@ -170,15 +185,15 @@ impl Codec {
 
     /// Frees the older dictionaries that only their encoders keep alive.
     pub fn free_unused_encoders(&self) {
-        for mut slot in self.classes.iter().filter_map(|slot| slot.try_lock().ok()) {
-            if let Some(class) = &mut *slot {
-                class.older.take_if(|older| class.is_idle || !older.has_values());
-            }
+        if let Ok(mut older) = self.older.try_lock() {
+            older.encoders.retain(Encoder::has_values);
         }
     }
 
     /// Frees the samples of each class that has got no value since the last call, and its dictionary if that is unused.
+    /// The older encoders are freed too, and rebuilt on demand.
     pub fn free_idle_classes(&self) {
+        lock(&self.older).encoders.clear();
         for slot in &self.classes {
             lock(slot).take_if(|class| {
                 let is_idle = std::mem::replace(&mut class.is_idle, true);
@@ -194,34 +209,34 @@ impl Codec {
         &self.classes[usize::from(prefix_hash.wrapping_add(format_of(plain))) % CLASSES]
     }
 
-    fn older_encoder(&self, slot: &Mutex<Option<Class>>, predecessor: &Predecessor) -> Option<Encoder> {
+    fn older_encoder(&self, predecessor: &Predecessor, plain_len: usize) -> Option<Encoder> {
         if self.totals.dictionaries.load(Relaxed) >= DICTIONARIES_REUSED_MAX {
             return None;
         }
-        match lock(slot).as_mut()? {
-            Class { older: Some(older), .. } if older.has_dictionary_of(predecessor) => return Some(older.clone()),
-            Class { rebuild_after_bytes: bytes @ 0, .. } => *bytes = self.thresholds.training_bytes(),
-            _ => return None,
+        let mut older = lock(&self.older);
+        older.replace_after_bytes = older.replace_after_bytes.saturating_sub(plain_len);
+        if let Some(index) = older.encoders.iter().position(|encoder| encoder.has_dictionary_of(predecessor)) {
+            older.encoders[index..].rotate_left(1);
+            return older.encoders.last().cloned();
         }
+        if older.encoders.len() >= OLDER_ENCODERS_MAX && older.replace_after_bytes > 0 {
+            return None;
+        }
+        older.replace_after_bytes = self.thresholds.training_bytes() / 4;
+        drop(older);
         let _content = self.ledger.charge(Account::Compression, self.thresholds.training_bytes() / 8);
-        let older = Encoder::rebuild(predecessor)?;
-        lock(slot).as_mut()?.older = Some(older.clone());
-        Some(older)
+        let rebuilt = Encoder::rebuild(predecessor)?;
+        let encoders = &mut lock(&self.older).encoders;
+        // Another thread may have rebuilt the same one.
+        encoders.retain(|encoder| !encoder.has_dictionary_of(predecessor));
+        encoders.push(rebuilt.clone());
+        encoders.drain(..encoders.len().saturating_sub(OLDER_ENCODERS_MAX));
+        Some(rebuilt)
     }
 
     fn new_class(&self) -> Class {
         let (encoder, samples) = (Encoder::untrained(&self.totals), Some(self.new_samples()));
-        Class {
-            encoder,
-            older: None,
-            rebuild_after_bytes: 0,
-            samples,
-            window: (0, 0),
-            trained_ratio: None,
-            windows: 0,
-            windows_max: 0,
-            is_idle: false,
-        }
+        Class { encoder, samples, window: (0, 0), trained_ratio: None, windows: 0, windows_max: 0, is_idle: false }
     }
 
     fn new_samples(&self) -> Samples {
@@ -232,7 +247,6 @@ impl Codec {
     fn observe(&self, class: &mut Class, plain: &[u8], stored_len: usize) {
         let training_bytes = self.thresholds.training_bytes();
         class.is_idle = false;
-        class.rebuild_after_bytes = class.rebuild_after_bytes.saturating_sub(plain.len());
         if let Some(samples) = &mut class.samples {
             // A dictionary helps most at the start of a value.
             match plain.len().min(training_bytes / 128).min(training_bytes - samples.bytes.len()) {
@@ -283,8 +297,8 @@ impl Samples {
     }
 }
 
-fn lock(class: &Mutex<Option<Class>>) -> MutexGuard<'_, Option<Class>> {
-    class.lock().unwrap_or_else(PoisonError::into_inner)
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// A hash of the first word of a key that has only letters, such as `session` in `:1:session:7f3a`. The last word is
@@ -322,18 +336,39 @@ mod tests {
     use super::*;
     use crate::base::rng::Rng;
 
-    /// Compresses records whose field names follow from `schema`, and returns the ratio.
-    fn ratio(codec: &Codec, schema: u64, count: usize) -> f64 {
+    /// Records whose field names follow from `schema`.
+    fn records(schema: u64) -> impl Iterator<Item = String> {
         let mut rng = Rng::new(schema);
         let names: Vec<String> = (0..20).map(|_| rng.hex_digits(20)).collect();
+        std::iter::repeat_with(move || names.iter().map(|name| format!("{name}={};", rng.below(100))).collect())
+    }
+
+    fn ratio(codec: &Codec, schema: u64, count: usize) -> f64 {
         let (mut plain, mut stored) = (0, 0);
-        for _ in 0..count {
-            let value: String = names.iter().map(|name| format!("{name}={};", rng.below(100))).collect();
+        for value in records(schema).take(count) {
             plain += value.len();
             stored += codec.compress(0, value.as_bytes(), None).map_or(value.len(), |value| value.read().stored_len());
             codec.train();
         }
         plain as f64 / stored as f64
+    }
+
+    #[test]
+    fn interleaved_rewrites_keep_their_size_and_train_nothing() {
+        let codec = Codec::default();
+        let values = [1, 2, 3, 4].map(|schema| {
+            ratio(&codec, schema, 12_000);
+            codec.compress(0, records(schema).next().unwrap().as_bytes(), None).unwrap()
+        });
+        assert!(codec.take_new_dictionary());
+        for old in values[..3].iter().map(Compressed::read).cycle().take(12_000) {
+            assert_eq!(codec.compress(0, &old.decompress(), old.to_predecessor().as_ref()).unwrap().read(), old);
+            codec.train();
+        }
+        assert!(!codec.take_new_dictionary());
+        drop(values);
+        codec.free_unused_encoders();
+        assert_eq!(codec.totals.dictionaries.load(Relaxed), 1);
     }
 
     #[test]
