@@ -76,11 +76,29 @@ pub struct CommandTable {
     /// Open addressing over the lower-case name's hash; `u16::MAX` is empty.
     slots: Vec<u16>,
     names: Vec<(Vec<u8>, CommandId)>,
+    /// The `name_key` of each name.
+    keys: Vec<u64>,
 }
 
-fn name_hash(name: &[u8]) -> u64 {
-    name.iter()
-        .fold(0xcbf2_9ce4_8422_2325, |hash, &byte| (hash ^ u64::from(byte | 0x20)).wrapping_mul(0x0000_0100_0000_01b3))
+/// `name_key` is unique for names of up to this length, which therefore need no comparison of their bytes.
+const SHORT_NAME_BYTES_MAX: usize = 7;
+
+/// The length and the lower-case bytes of a name, folded into one word.
+#[inline]
+fn name_key(name: &[u8]) -> u64 {
+    let key =
+        name.iter().fold(name.len() as u64, |key, byte| key.rotate_left(8) ^ u64::from(byte.to_ascii_lowercase()));
+    key | u64::from(name.len() > SHORT_NAME_BYTES_MAX) << 63
+}
+
+#[inline]
+fn key_hash(key: u64) -> usize {
+    (key.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 48) as usize
+}
+
+#[inline(never)]
+fn is_same_name(known: &[u8], name: &[u8]) -> bool {
+    known.eq_ignore_ascii_case(name)
 }
 
 impl CommandTable {
@@ -96,7 +114,7 @@ impl CommandTable {
 
     /// A table of these commands that lacks one subcommand, by its full name.
     pub fn without(absent: &str, commands: impl Iterator<Item = &'static Command>) -> CommandTable {
-        let mut table = CommandTable { entries: Vec::new(), slots: Vec::new(), names: Vec::new() };
+        let mut table = CommandTable { entries: Vec::new(), slots: Vec::new(), names: Vec::new(), keys: Vec::new() };
         for command in commands {
             let id = table.add(command.info.name.to_owned(), command, None);
             table.names.push((command.info.name.as_bytes().to_vec(), id));
@@ -130,8 +148,9 @@ impl CommandTable {
     fn index(&mut self) {
         let size = (self.names.len() * 4).next_power_of_two();
         self.slots = vec![u16::MAX; size];
-        for (number, (name, _)) in self.names.iter().enumerate() {
-            let mut at = name_hash(name) as usize % size;
+        self.keys = self.names.iter().map(|(name, _)| name_key(name)).collect();
+        for (number, &key) in self.keys.iter().enumerate() {
+            let mut at = key_hash(key) % size;
             while self.slots[at] != u16::MAX {
                 at = (at + 1) % size;
             }
@@ -142,15 +161,17 @@ impl CommandTable {
     /// The command of this name, whatever its case.
     #[inline]
     pub fn lookup(&self, name: &[u8]) -> Option<CommandId> {
-        let mask = self.slots.len() - 1;
-        let mut at = name_hash(name) as usize & mask;
+        let (key, mask) = (name_key(name), self.slots.len() - 1);
+        let mut at = key_hash(key) & mask;
         loop {
             let number = self.slots[at];
             if number == u16::MAX {
                 return None;
             }
             let (known, id) = &self.names[usize::from(number)];
-            if known.eq_ignore_ascii_case(name) {
+            if self.keys[usize::from(number)] == key
+                && (name.len() <= SHORT_NAME_BYTES_MAX || is_same_name(known, name))
+            {
                 return Some(*id);
             }
             at = (at + 1) & mask;
