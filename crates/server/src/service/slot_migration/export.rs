@@ -115,6 +115,7 @@ pub(crate) fn describe(
 
 /// Logs and records the outcome of a migration.
 pub(crate) fn note_end(cx: &mut MigrationContext<'_>, mut about: SlotMigration, state: MoveState, message: &str) {
+    debug_assert!(state.is_over(), "a migration ends in a final state");
     (about.updated, about.ended) = (cx.now.unix().0, cx.now.unix().0);
     (about.state, about.message, about.ended_at) = (state, message.to_owned(), cx.now.mono);
     let (what, with) = if about.is_import { ("Import", about.source) } else { ("Export", about.target) };
@@ -326,6 +327,7 @@ fn answer(server: &mut Server, number: u64, what: &[u8]) -> bool {
     if next == MoveState::WaitingToPause {
         export.asked_at = Some(server.now.mono);
     }
+    assert!(next != MoveState::Granted || export.paused_at.is_some(), "writes are paused before slots are granted");
     if next == MoveState::Granted && is_recorded {
         export.is_offered = true;
         server.sync_replication.iter_mut().for_each(|sync| sync.wake());
@@ -577,6 +579,9 @@ fn pause_if_ready(server: &mut Server, number: u64) {
     if export.about.state != MoveState::WaitingToPause || prevent || export.encoder.is_some() || !is_near {
         return;
     }
+    debug_assert!(export.to_walk.is_empty() && export.walking.is_none(), "all slots are scanned before the pause");
+    debug_assert!(export.held.is_empty() && export.tail.is_empty(), "all writes are queued before the pause");
+    debug_assert_eq!(export.outbox_bytes, export.outbox.iter().map(Vec::len).sum::<usize>());
     (export.paused_at, export.about.state) = (Some(now), MoveState::Paused);
     export.about.updated = server.now.unix().0;
     log::notice(&format!("Pausing writes to slots {} for the ownership transfer", export.about.slots));

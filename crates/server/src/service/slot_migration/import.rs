@@ -525,6 +525,7 @@ fn claim(cx: &mut MigrationContext<'_>, number: u64) {
     if import.asked_at.is_none_or(|at| cx.host.mono_us().saturating_sub(at.0) > pause_ms * 500) {
         return give_up(cx, number, "The source was held up for too long");
     }
+    debug_assert!(import.complete.is_some(), "all keys arrive before their slots are claimed");
     let slots = import.about.slots.clone();
     let Some(cluster) = &mut cx.cluster else { return };
     if !cluster.is_up_to_date(now) {
