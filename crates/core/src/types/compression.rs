@@ -16,8 +16,6 @@ use super::string;
 const CLASSES: usize = 16;
 /// With this many dictionaries in use, no class replaces its own.
 const DICTIONARIES_MAX: usize = 128;
-/// With this many, overwritten keys leave their older dictionaries, so that those are freed before training must stop.
-const DICTIONARIES_REUSED_MAX: usize = 96;
 const OLDER_ENCODERS_MAX: usize = 16;
 /// This fraction of the samples tests a new dictionary instead of training it.
 const HELD_OUT: usize = 8;
@@ -121,6 +119,7 @@ impl Codec {
     /// Compresses a string whose key has this `prefix_hash`. None unless that saves an eighth.
     ///
     /// If the string compresses worse than the value that it has overwritten, that value's dictionary is tried too.
+    /// At the limit of dictionaries it must compress as well as before, so that changed content frees some.
     pub fn compress(&self, prefix_hash: u8, plain: &[u8], predecessor: Option<&Predecessor>) -> Option<Compressed> {
         let slot = self.class_of(prefix_hash, plain);
         let encoder = lock(slot).get_or_insert_with(|| self.new_class()).encoder.clone();
@@ -129,9 +128,11 @@ impl Codec {
         let is_better = |len: usize| len < stored_len - stored_len / 32;
         if let Some(predecessor) = predecessor
             && !encoder.has_dictionary_of(predecessor)
-            && is_better(predecessor.stored_len_for(plain.len()))
+            && let expected_len = predecessor.stored_len_for(plain.len())
+            && is_better(expected_len)
             && let Some(other) = self.older_encoder(predecessor, plain.len()).and_then(|older| older.compress(plain))
             && is_better(other.read().stored_len())
+            && (self.may_retrain() || other.read().stored_len() <= expected_len)
         {
             // The string is no reason to train another dictionary.
             compressed = other;
@@ -210,9 +211,6 @@ impl Codec {
     }
 
     fn older_encoder(&self, predecessor: &Predecessor, plain_len: usize) -> Option<Encoder> {
-        if self.totals.dictionaries.load(Relaxed) >= DICTIONARIES_REUSED_MAX {
-            return None;
-        }
         let mut older = lock(&self.older);
         older.replace_after_bytes = older.replace_after_bytes.saturating_sub(plain_len);
         if let Some(index) = older.encoders.iter().position(|encoder| encoder.has_dictionary_of(predecessor)) {
@@ -232,6 +230,10 @@ impl Codec {
         encoders.push(rebuilt.clone());
         encoders.drain(..encoders.len().saturating_sub(OLDER_ENCODERS_MAX));
         Some(rebuilt)
+    }
+
+    fn may_retrain(&self) -> bool {
+        self.totals.dictionaries.load(Relaxed) < DICTIONARIES_MAX
     }
 
     fn new_class(&self) -> Class {
@@ -264,7 +266,7 @@ impl Codec {
         class.windows = class.windows.saturating_add(1);
         let has_fallen = ratio < 0.85 * *class.trained_ratio.get_or_insert(ratio);
         let is_due = has_fallen || class.windows >= class.windows_max.max(WINDOWS_MIN);
-        if is_due && self.totals.dictionaries.load(Relaxed) < DICTIONARIES_MAX {
+        if is_due && self.may_retrain() {
             class.samples = Some(self.new_samples());
         }
     }
@@ -383,6 +385,21 @@ mod tests {
         }
         (0..2).for_each(|_| codec.free_idle_classes());
         assert_eq!((codec.totals.dictionaries.load(Relaxed), codec.ledger.bytes(Account::Compression)), (0, 0));
+    }
+
+    #[test]
+    fn at_the_limit_only_unchanged_content_keeps_its_dictionary() {
+        let (codec, plain) = (Codec::default(), records(1).next().unwrap());
+        ratio(&codec, 1, 12_000);
+        let old = codec.compress(0, plain.as_bytes(), None).unwrap();
+        ratio(&codec, 2, 12_000);
+        let changed = plain.clone() + &records(3).next().unwrap();
+        let predecessor = old.read().to_predecessor();
+        let len = |value: &str| codec.compress(0, value.as_bytes(), predecessor.as_ref()).unwrap().read().stored_len();
+        let below_limit = len(&changed);
+        codec.totals.dictionaries.fetch_add(DICTIONARIES_MAX, Relaxed);
+        assert_eq!(len(&plain), old.read().stored_len());
+        assert!(len(&changed) > below_limit);
     }
 
     #[test]
