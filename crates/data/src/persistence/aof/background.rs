@@ -1,9 +1,9 @@
-//! What the append-only file needs of the disk that may take long: syncs, manifests, removals. One job does it in the
-//! order in which it was asked for, so that a sync of a file that only a new manifest names never counts before that
-//! manifest does. The node sends orders and looks at how far they are.
+//! The AOF's slow disk operations: fsyncs, manifest updates and file removal. One job executes them in submission
+//! order, so the fsync of a file that only a new manifest lists never counts before that manifest is durable. The node
+//! sends orders and polls their progress.
 //!
-//! Of a removal only taking the name away is done in that order. The content, which may take the system long to free, is held
-//! open until a second job lets go of it: no sync waits for that, and no name is taken away that was given to a new file since.
+//! For a removal, only the unlink is ordered. Freeing the content can be slow, so the file stays open until a second
+//! job closes it. No fsync waits for that, and a name that a new file has reused is never unlinked.
 
 use std::io;
 use std::path::PathBuf;
@@ -15,7 +15,7 @@ use crate::base::commit::{CommitEpoch, PropagationOffset};
 use crate::base::disk::{Disk, DiskFile, Unlinked, append_all, parent, reason};
 use crate::base::job::{Job, Progress, Received, Urgency, Wait, Wake, receive};
 
-/// A manifest to take the place of the old one.
+/// A manifest that replaces the current one.
 #[derive(Clone, Debug)]
 pub struct NewManifest {
     /// Its name while it is written.
@@ -30,13 +30,13 @@ impl NewManifest {
     /// Writes it so that a crash leaves either the old one or this.
     ///
     /// # Errors
-    /// As the disk's.
+    /// Any disk error.
     pub fn persist(&self, disk: &dyn Disk) -> io::Result<()> {
         self.put_in_place(disk)?;
         disk.sync_dir(parent(&self.path))
     }
 
-    /// The old one counts until this has succeeded; which of them is found after a crash is open until the directory is synced.
+    /// The old manifest stays in effect until this succeeds. Until the directory is synced, a crash may leave either.
     fn put_in_place(&self, disk: &dyn Disk) -> io::Result<()> {
         let file = disk.create(&self.temp)?;
         append_all(&*file, &self.text)?;
@@ -45,78 +45,78 @@ impl NewManifest {
     }
 }
 
-/// The end of a rewrite.
+/// The final step of a rewrite.
 #[derive(Clone, Debug)]
 pub struct Commit {
-    /// Files that get the names under which the manifest knows them.
+    /// Files to rename to their names in the manifest.
     pub renames: Vec<(PathBuf, PathBuf)>,
     /// The manifest that names them.
     pub manifest: NewManifest,
-    /// Files that it does not need.
+    /// Obsolete files.
     pub removals: Vec<PathBuf>,
-    /// The manifest that names those no more; None if they stay.
+    /// The manifest without the obsolete files; None if they are kept.
     pub cleaned: Option<NewManifest>,
 }
 
-/// Second names for files, in the directory of a backup.
+/// A request to hard-link files into a backup directory.
 #[derive(Clone, Debug)]
 pub struct Pin {
-    /// By which the answer is known.
+    /// Matches the result to this request.
     pub number: u64,
-    /// The files and their second names.
+    /// The files and the paths of their hard links.
     pub links: Vec<(PathBuf, PathBuf)>,
-    /// The manifest that comes beside them.
+    /// The manifest to write beside them.
     pub manifest: Option<NewManifest>,
     /// The directory.
     pub dir: PathBuf,
 }
 
-/// Why files did not get second names.
+/// Why files could not be pinned.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PinFailure {
-    /// They are not to be trusted, as a sync failed before.
+    /// The files are not trusted, because an earlier fsync failed.
     Distrust,
-    /// The system refused a name.
+    /// Creating a hard link failed.
     Link,
-    /// The system refused the manifest.
+    /// Writing the manifest or syncing a directory failed.
     Manifest,
 }
 
-/// One thing to do.
+/// An operation for the background job.
 pub enum Order {
-    /// Bring a file to the disk.
+    /// Fsync a file.
     Sync {
-        /// Which.
+        /// The file.
         file: Arc<dyn DiskFile>,
         /// The last epoch it holds.
         epoch: CommitEpoch,
-        /// The offset of propagation up to which it holds everything.
+        /// The propagation offset up to which it holds everything.
         offset: PropagationOffset,
     },
-    /// Put a manifest in place.
+    /// Install a manifest.
     Persist(NewManifest),
     /// Finish a rewrite.
     Commit(Box<Commit>),
-    /// Give files second names.
+    /// Hard-link files into a backup.
     Pin(Box<Pin>),
-    /// Remove files that are not needed; whether they are there does not matter.
+    /// Remove obsolete files, ignoring those that do not exist.
     Remove(Vec<PathBuf>),
-    /// Bring the names in a directory to the disk.
+    /// Fsync a directory.
     SyncDir(PathBuf),
-    /// Let go of a file that has no name any more.
+    /// Close an unlinked file.
     Free(Unlinked),
-    /// Trust the disk again after a failure: what follows is about files that had no part in it.
+    /// Trust the disk again after a failure: later orders concern only unaffected files.
     Trust,
 }
 
 #[derive(Default)]
 struct Shared {
-    /// Has the job ended?
+    /// Has the job exited?
     is_gone: AtomicBool,
     done: AtomicU64,
     epoch: AtomicU64,
     offset: AtomicU64,
-    /// Why something failed since the last look.
+    /// The reason for the latest failure since the last poll.
     failure: Mutex<Option<String>>,
     commit: Mutex<Option<Result<(), String>>>,
     pin: Mutex<Option<(u64, Result<(), PinFailure>)>>,
@@ -126,7 +126,7 @@ fn locked<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// The node's end.
+/// The node's handle to the background job.
 pub struct Background {
     orders: Sender<Order>,
     sent: u64,
@@ -134,7 +134,7 @@ pub struct Background {
 }
 
 impl Background {
-    /// A background, the job that does its work, and the one that frees what was removed.
+    /// Returns the handle, the job that executes orders, and the job that frees unlinked files.
     pub fn new(disk: Arc<dyn Disk>, wake: Wake) -> (Background, Box<dyn Job>, Box<dyn Job>) {
         let (sender, orders) = channel();
         let (removed, contents) = channel();
@@ -151,34 +151,34 @@ impl Background {
         (Background { orders: sender, sent: 0, shared }, Box::new(job), Box::new(FreeingJob { contents }))
     }
 
-    /// Asks for something to be done.
+    /// Submits an order.
     pub fn send(&mut self, order: Order) {
         self.sent += 1;
-        // Where nobody takes it, `is_gone` says so.
+        // If the job has exited, `is_gone` reports it.
         let _ = self.orders.send(order);
     }
 
-    /// Has the job ended by a fault of ours? Nothing that it had not done will be done.
+    /// Has the job exited because of a bug? Its pending orders will never be executed.
     pub fn is_gone(&self) -> bool {
         self.shared.is_gone.load(Ordering::Acquire)
     }
 
-    /// Orders that were given.
+    /// The number of orders submitted.
     pub fn sent(&self) -> u64 {
         self.sent
     }
 
-    /// Orders that are carried out.
+    /// The number of orders executed.
     pub fn done(&self) -> u64 {
         self.shared.done.load(Ordering::Acquire)
     }
 
-    /// Orders that are not carried out yet, and will be.
+    /// The number of orders that will still be executed.
     pub fn waiting(&self) -> u64 {
         if self.is_gone() { 0 } else { self.sent - self.done() }
     }
 
-    /// The last epoch, and the offset, up to which everything is on the disk.
+    /// The last epoch, and the offset, up to which everything is durable.
     pub fn synced(&self) -> (CommitEpoch, PropagationOffset) {
         (
             CommitEpoch(self.shared.epoch.load(Ordering::Acquire)),
@@ -186,17 +186,17 @@ impl Background {
         )
     }
 
-    /// Why a sync or a manifest failed since this was last asked.
+    /// Why an fsync or a manifest update failed since the last call.
     pub fn take_failure(&self) -> Option<String> {
         locked(&self.shared.failure).take()
     }
 
-    /// How the last pinning ended, and its number, if it has.
+    /// The number and result of the last pin request, once it has finished.
     pub fn take_pin(&self) -> Option<(u64, Result<(), PinFailure>)> {
         locked(&self.shared.pin).take()
     }
 
-    /// How the commit ended, if it has.
+    /// The result of the commit, once it has finished.
     pub fn take_commit(&self) -> Option<Result<(), String>> {
         locked(&self.shared.commit).take()
     }
@@ -222,13 +222,13 @@ fn pin(disk: &dyn Disk, pin: &Pin) -> Result<(), PinFailure> {
 struct BackgroundJob {
     orders: Receiver<Order>,
     disk: Arc<dyn Disk>,
-    /// Where what was removed is freed.
+    /// Sends unlinked files to the freeing job.
     removed: Sender<Unlinked>,
     shared: Arc<Shared>,
     wake: Wake,
     /// Something failed: no sync counts until `Order::Trust`.
     distrusts: bool,
-    /// A commit failed when its manifest was in place already: the next one gives its files the same names, and those are in use.
+    /// A commit failed after installing its manifest. The next commit uses the same file names, which are now in use.
     is_half_committed: bool,
 }
 
@@ -278,12 +278,12 @@ impl BackgroundJob {
     }
 
     fn remove(&self, paths: &[PathBuf]) {
-        // One that is not there, or cannot be removed, is of no use, and does no harm.
+        // An obsolete file that is missing or cannot be removed is harmless.
         paths.iter().filter_map(|path| self.disk.unlink(path).ok()).for_each(|content| self.free(content));
     }
 
     fn free(&self, content: Unlinked) {
-        // Without the job that does it, it is freed here.
+        // If the freeing job has exited, the content is freed here.
         let _ = self.removed.send(content);
     }
 
@@ -291,7 +291,7 @@ impl BackgroundJob {
         let mut renames = commit.renames.iter();
         let renamed = renames.try_for_each(|(from, to)| self.disk.rename(from, to));
         if let Err(error) = renamed.and_then(|()| commit.manifest.put_in_place(&*self.disk)) {
-            // No manifest names these files: they would be a copy of all data that nobody reads.
+            // No manifest lists these files: they would be an unused copy of the dataset.
             for (from, to) in &commit.renames {
                 self.remove(std::slice::from_ref(from));
                 if !self.is_half_committed {
@@ -305,7 +305,7 @@ impl BackgroundJob {
         self.is_half_committed = false;
         if let Some(cleaned) = &commit.cleaned {
             self.remove(&commit.removals);
-            // The new files are in force whatever comes of this: that history is gone is found out at the next start.
+            // The new files are in effect even if this fails: the next start detects that the history files are gone.
             if let Err(error) = cleaned.persist(&*self.disk) {
                 crate::base::log::warning(&format!(
                     "Cannot remove obsolete files from the AOF manifest: {}",
@@ -370,10 +370,10 @@ mod tests {
 
     type Events = Arc<Mutex<Vec<String>>>;
 
-    /// A disk that notes what is asked of it.
+    /// A disk that records its operations.
     struct Noting(MemoryDisk, Events);
 
-    /// What was removed; it notes when it is let go of.
+    /// An unlinked file that records when it is dropped.
     struct Removed(PathBuf, Events);
 
     impl Drop for Removed {
@@ -480,7 +480,7 @@ mod tests {
             (background.waiting(), background.synced(), disk.syncs()),
             (0, (CommitEpoch(7), PropagationOffset(70)), 3)
         );
-        // What has no name any more is still there to be freed.
+        // The unlinked files have not been freed yet.
         let named = ["rename new", "rename temp", "unlink base", "unlink incr", "rename temp", "unlink absent"];
         assert_eq!(*locked(&events), named);
         freeing.run(Wait::Never);
@@ -502,7 +502,7 @@ mod tests {
             cleaned: Some(manifest("without")),
         })));
         job.run(Wait::Never);
-        // The old files are gone: no manifest may name them as the ones in force again.
+        // The old files are gone: no manifest may list them as current again.
         assert_eq!(background.take_commit(), Some(Ok(())));
         assert!(disk.size(Path::new("base")).is_err() && disk.size(Path::new("manifest")).unwrap() == 12);
     }

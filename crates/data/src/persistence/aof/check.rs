@@ -1,5 +1,5 @@
-//! Checking an append-only file without a server (`russet check-aof`): how far each file is in order, and cutting off the
-//! rest, or what came after a time.
+//! Checks an AOF without a server (`russet check-aof`): finds the valid prefix of each file, and can truncate to that
+//! prefix or to a timestamp.
 
 use std::io::{self, BufRead, BufReader, Read};
 use std::path::{Path, PathBuf};
@@ -11,26 +11,26 @@ use crate::persistence::rdb::reader::Reader;
 
 use super::manifest::{Manifest, path_of};
 
-/// What is asked for.
+/// The requested operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mode {
-    /// To tell what is found.
+    /// Only report the findings.
     Check,
-    /// To cut off what is not in order.
+    /// Truncate the invalid tail.
     Fix,
-    /// To cut off what came after this time, seconds since the epoch.
+    /// Truncate everything after this time, in Unix seconds.
     TruncateTo(i64),
 }
 
-/// Bytes of a command's name that are looked at: no name that matters here is longer.
+/// Bytes of a command's name that are compared: no name that matters here is longer.
 const NAME_MAX: usize = 64;
 
-/// Where it is told, and who is asked.
+/// Prints the report and prompts the operator.
 pub trait Console {
-    /// Shows text; it brings its own line ends.
+    /// Prints text without adding a line ending.
     fn show(&mut self, text: &str);
 
-    /// The answer of the operator, one line.
+    /// Reads one line from the operator.
     fn answer(&mut self) -> String;
 }
 
@@ -41,7 +41,7 @@ enum Found {
     Truncated,
 }
 
-/// What follows an RDB file: what was read of it, the rest, and where it begins.
+/// The data after an RDB preamble: the buffered bytes, the remaining stream, and the start offset.
 type Tail = (Vec<u8>, Box<dyn Read + Send>, u64);
 
 /// The check ends here, with this exit code.
@@ -53,11 +53,11 @@ pub struct Check<'a> {
     pub disk: &'a dyn Disk,
     /// How RDB files are read.
     pub options: LoadOptions,
-    /// What is asked for.
+    /// The requested operation.
     pub mode: Mode,
-    /// Where it is told.
+    /// Receives the report.
     pub console: &'a mut dyn Console,
-    /// The line of the file in hand; goes on from file to file.
+    /// The current line number, which is not reset between files.
     line: u64,
 }
 
@@ -102,7 +102,7 @@ impl<'a> Check<'a> {
         if let Some(base) = &manifest.base {
             let path = place(&base.name);
             let mut head = Vec::new();
-            // What cannot be opened is told below.
+            // A failure to open the file is reported below.
             let _ = self.disk.open(&path).and_then(|file| file.take(6).read_to_end(&mut head));
             let is_rdb = rdb::has_signature(&head);
             let format = if is_rdb { "RDB" } else { "RESP" };
@@ -214,7 +214,7 @@ impl<'a> Check<'a> {
         Err(End(0))
     }
 
-    /// Reads an RDB file to its end. Returns what follows it.
+    /// Reads the RDB preamble. Returns the data after it.
     fn preamble(&mut self, path: &Path, stream: Box<dyn Read + Send>, size: u64) -> Result<Tail, End> {
         let mut loader = RdbLoader::new(Reader::of_stream(stream, Some(size)), self.options);
         let (console, now) = (&mut *self.console, self.options.now);
@@ -231,27 +231,27 @@ impl<'a> Check<'a> {
 
 /// What is wrong with a file.
 enum Problem {
-    /// Neither a command nor a note.
+    /// Neither a command nor an annotation.
     Format,
-    /// This, at this offset.
+    /// An offset and a description.
     At(u64, String),
-    /// MULTI or EXEC where there cannot be one.
+    /// A nested MULTI, or EXEC without MULTI.
     Unexpected(u64, &'static str),
-    /// A note of a later time than asked for.
+    /// A timestamp annotation after the requested time.
     Later,
 }
 
-/// A walk through one file.
+/// A scan of one file.
 struct Scan {
     source: BufReader<Box<dyn Read>>,
     at: u64,
-    /// Where what was read last began.
+    /// The offset at which the last read began.
     mark: u64,
     line: u64,
 }
 
 impl Scan {
-    /// How far the file is in order, and what is wrong there.
+    /// Returns the length of the valid prefix, and the problem that follows it.
     fn run(&mut self, begin: u64, until: Option<i64>) -> (u64, Option<Problem>) {
         let (mut valid, mut in_multi) = (begin, false);
         loop {
@@ -315,7 +315,7 @@ impl Scan {
         }
     }
 
-    /// A line of one mark and a number.
+    /// Reads a line that consists of the prefix `mark` and a number.
     fn number(&mut self, mark: u8) -> Result<u64, Problem> {
         let line = self.read_line()?;
         if line.first() != Some(&mark) {
@@ -337,7 +337,7 @@ impl Scan {
         Err(Problem::At(self.mark, format!("Expected \\r\\n, got: {got}")))
     }
 
-    /// A command; returns its name.
+    /// Reads a command and returns its name.
     fn command(&mut self) -> Result<Vec<u8>, Problem> {
         let count = self.number(b'*')?;
         let mut name = Vec::new();
@@ -361,8 +361,7 @@ impl Scan {
         Ok(name)
     }
 
-    /// Passes over so many bytes, without keeping more than the first of them, `kept`, and the last two. Returns those, and how many
-    /// bytes there were.
+    /// Consumes up to `len` bytes. Returns the first `kept` bytes, the last two, and the number consumed.
     fn pass(&mut self, len: u64, kept: usize) -> io::Result<(Vec<u8>, [u8; 2], u64)> {
         let (mut first, mut last, mut got) = (Vec::new(), [0; 2], 0);
         while got < len {

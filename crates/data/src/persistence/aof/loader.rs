@@ -1,5 +1,5 @@
-//! Loading an append-only file: base, then incremental files, each an RDB file, commands, or the one followed by the
-//! other. A torn end of the last file is cut off if that is allowed.
+//! Loads an AOF: the base, then the incremental files. Each holds RDB data, commands, or an RDB preamble and commands.
+//! A torn tail of the last file is truncated if the configuration allows it.
 
 use std::collections::VecDeque;
 use std::io::Read;
@@ -22,17 +22,17 @@ use super::reader::{ARGUMENT_MAX, CommandReader, Source, Stop};
 pub struct FileToLoad {
     /// Its name as logs show it.
     pub name: Arc<str>,
-    /// Where it is.
+    /// Its path.
     pub path: PathBuf,
     /// Is it the base?
     pub is_base: bool,
 }
 
 impl FileToLoad {
-    /// A file of this name; and how many bytes it is.
+    /// Looks up a file, and returns it with its size.
     ///
     /// # Errors
-    /// If it is not there.
+    /// If the file does not exist.
     pub fn find(disk: &dyn Disk, name: &[u8], path: &Path, is_base: bool) -> Result<(FileToLoad, u64), LoadError> {
         let name = String::from_utf8_lossy(name).into_owned();
         let bytes = disk.size(path).map_err(|error| {
@@ -47,11 +47,10 @@ impl FileToLoad {
         format!("{}/{}", dir.display(), self.name)
     }
 
-    /// The files of a manifest in the order in which they are loaded, and how many bytes they are. `path` tells where a file
-    /// of a name is.
+    /// The files of a manifest in load order, and their total size. `path` maps a file name to its path.
     ///
     /// # Errors
-    /// If one of them is not there.
+    /// If a file does not exist.
     pub fn all(
         disk: &dyn Disk,
         manifest: &Manifest,
@@ -68,12 +67,12 @@ impl FileToLoad {
     }
 }
 
-/// What is done about an end that is not whole.
+/// How to handle a torn or corrupt tail.
 #[derive(Clone, Copy, Debug)]
 pub struct TornEnd {
-    /// Is a command that is not whole cut off? (aof-load-truncated)
+    /// Is an incomplete command truncated? (aof-load-truncated)
     pub truncate: bool,
-    /// So many bytes that are no commands are cut off (aof-load-corrupt-tail-max-size).
+    /// The longest corrupt tail that is truncated, in bytes (aof-load-corrupt-tail-max-size).
     pub corrupt_max: u64,
 }
 
@@ -95,7 +94,7 @@ impl Source for FileSource {
 }
 
 enum Current {
-    /// An RDB file in a file of so many bytes; commands may follow it.
+    /// RDB data in a file of `size` bytes; commands may follow.
     Rdb {
         source: Box<RdbSource>,
         size: u64,
@@ -109,13 +108,13 @@ pub struct AofSource {
     files: VecDeque<FileToLoad>,
     options: LoadOptions,
     torn_end: TornEnd,
-    /// No argument of a command is longer.
+    /// The length above which an incomplete argument counts as corrupt rather than torn.
     argument_max: u64,
     current: Option<(FileToLoad, Current)>,
     /// Bytes of files that are done.
     bytes_done: u64,
     report: LoadReport,
-    /// Where in a history of replication the data are.
+    /// The replication position of the loaded data.
     position: Option<Position>,
     /// Does the checksum prove `position`?
     is_intact: bool,
@@ -123,8 +122,7 @@ pub struct AofSource {
 }
 
 impl AofSource {
-    /// What these files hold, in this order. Arguments may be as long as the server lets clients send them (proto-max-bulk-len),
-    /// if that is more than usual.
+    /// Reads these files in order. `bulk_max` (proto-max-bulk-len) raises the argument limit if it exceeds the default.
     pub fn new(
         disk: Arc<dyn Disk>,
         files: Vec<FileToLoad>,
@@ -152,7 +150,7 @@ impl AofSource {
         self.checksum.clone()
     }
 
-    /// What was loaded. The fields that an RDB file tells its place in a history by stand for the append-only file's, too.
+    /// The final report. The AOF's replication position is reported in the same AUX fields as an RDB file's.
     fn end_report(&self) -> LoadReport {
         let mut report = self.report.clone();
         if self.position.is_some() && !self.is_intact {
@@ -204,7 +202,7 @@ impl AofSource {
         Box::new(CommandReader::new(Arc::new(source), file.name.clone(), self.argument_max, read, start))
     }
 
-    /// What comes next of a file, or None at its end.
+    /// The next item of a file, or None at its end.
     fn resume(&mut self, file: &FileToLoad, current: Current) -> Option<Loaded> {
         match current {
             Current::Rdb { mut source, size } => match source.next() {
@@ -250,7 +248,7 @@ impl AofSource {
                     if !self.files.is_empty() {
                         *checksum = checksum.next_file();
                     }
-                    // A file that nothing was written to yet leaves the position of the one before.
+                    // An empty file keeps the position of the previous file.
                     if reader.offset() > 0 {
                         (self.position, self.is_intact) = (reader.position(), is_intact);
                     }
@@ -260,7 +258,7 @@ impl AofSource {
         }
     }
 
-    /// What the end of a file means: None if it is a good one, or made so.
+    /// Handles the end of a file. Returns None if the file is valid or was repaired.
     fn end_of(&self, file: &FileToLoad, stop: Stop) -> Option<LoadError> {
         let (name, shown, is_last) = (&file.name, file.in_directory(), self.files.is_empty());
         match stop {
@@ -295,7 +293,7 @@ impl AofSource {
                     log::warning(&format!("!!! Truncating the AOF {shown} at offset {valid} (remaining {rest}) !!!"));
                     return self.cut_off(file, valid, "aof-load-corrupt-tail-max-size");
                 }
-                // Only in the last file may something be cut off.
+                // Only the last file may be truncated.
                 let other = match is_last {
                     true => format!(
                         " Alternatively you can set the 'aof-load-corrupt-tail-max-size' configuration option to {rest} and \
@@ -311,7 +309,7 @@ impl AofSource {
         }
     }
 
-    /// Cuts the file, as this directive allows.
+    /// Truncates the file, as `directive` allows.
     fn cut_off(&self, file: &FileToLoad, valid: u64, directive: &str) -> Option<LoadError> {
         let name = &file.name;
         if let Err(error) = self.disk.truncate(&file.path, valid) {

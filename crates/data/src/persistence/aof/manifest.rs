@@ -5,12 +5,12 @@
 //! file appendonly.aof.1.incr.aof seq 1 type h
 //! file appendonly.aof.2.incr.aof seq 2 type i
 //! ```
-//! `b` is the base, `h` a file that is not needed any more and not removed yet, `i` an incremental file. A name with spaces or
-//! other special bytes stands in double quotes, with escapes. Unknown pairs of words are passed over.
+//! `b` is the base, `h` an obsolete file that awaits removal, `i` an incremental file. A name with spaces or other
+//! special bytes is in double quotes, with escapes. Unknown key-value pairs are ignored.
 //!
-//! `startoffset 5 endoffset 9` may follow, as Redis 8.2 writes it: the replication offset at the beginning of the file, and at
-//! its end if nothing is written to it any more. They are written where the files that were found had them, and in backups;
-//! otherwise the text is what Redis 7 and Valkey write.
+//! `startoffset 5 endoffset 9` may follow, as Redis 8.2 writes it: the replication offset at the beginning of the file,
+//! and at its end once it is closed. They are written if the loaded manifest had them, and in backups; otherwise the
+//! text is what Redis 7 and Valkey write.
 
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
@@ -19,17 +19,17 @@ use std::path::{Path, PathBuf};
 use crate::base::quote::quoted;
 use crate::resp::parser::split_args;
 
-/// Longest line, with its end.
+/// The maximum line length, including the line ending.
 const LINE_MAX: usize = 1024;
 
-/// What a file is part of the data for.
+/// The role of a file in the AOF.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FileKind {
-    /// The data at one instant.
+    /// A snapshot of the dataset.
     Base,
-    /// Nothing: it is to be removed.
+    /// An obsolete file that awaits removal.
     History,
-    /// What happened from one instant on.
+    /// Writes after the snapshot.
     Incremental,
 }
 
@@ -48,9 +48,9 @@ impl FileKind {
 pub struct FileInfo {
     /// Its name in the directory of the manifest.
     pub name: Vec<u8>,
-    /// Its number among those of its kind.
+    /// Its sequence number among files of its kind.
     pub seq: u64,
-    /// What it is for.
+    /// Its role.
     pub kind: FileKind,
     /// Replication offsets of its first byte and of the byte after its last, where they are known.
     pub offsets: (Option<i64>, Option<i64>),
@@ -117,7 +117,7 @@ impl FileInfo {
     }
 }
 
-/// Why a text is no manifest.
+/// A manifest parse error.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BadManifest {
     /// What is wrong.
@@ -127,7 +127,7 @@ pub struct BadManifest {
 }
 
 impl BadManifest {
-    /// What the log says of it, one message each.
+    /// The log messages for this error.
     pub fn report(&self) -> Vec<String> {
         let mut lines = vec!["\n*** FATAL AOF MANIFEST FILE ERROR ***\n".to_owned()];
         if let Some((number, text)) = &self.line {
@@ -142,13 +142,13 @@ impl BadManifest {
 /// The files of an append-only file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Manifest {
-    /// The data at one instant.
+    /// The snapshot of the dataset.
     pub base: Option<FileInfo>,
     /// Files to be removed, the latest first.
     pub history: Vec<FileInfo>,
-    /// What happened since, in order.
+    /// The files with the writes after the base, in order.
     pub incremental: Vec<FileInfo>,
-    /// The last numbers given out.
+    /// The last sequence numbers assigned.
     base_seq: u64,
     incremental_seq: u64,
     /// Are offsets part of the text?
@@ -156,10 +156,10 @@ pub struct Manifest {
 }
 
 impl Manifest {
-    /// Reads a manifest's text.
+    /// Parses a manifest.
     ///
     /// # Errors
-    /// What is wrong with it, and where.
+    /// If the text is malformed.
     pub fn parse(text: &[u8]) -> Result<Manifest, BadManifest> {
         if text.is_empty() {
             return Err(BadManifest { what: "Found an empty AOF manifest", line: None });
@@ -202,7 +202,7 @@ impl Manifest {
         Ok(())
     }
 
-    /// The text.
+    /// Serializes the manifest.
     pub fn emit(&self) -> Vec<u8> {
         let mut text = Vec::new();
         let files = self.base.iter().chain(&self.history).chain(&self.incremental);
@@ -220,13 +220,13 @@ impl Manifest {
         self.base.iter().chain(&self.incremental)
     }
 
-    /// A base of the old form, in one file, becomes the base.
+    /// Adopts a legacy single-file AOF as the base.
     pub fn adopt_base(&mut self, name: &[u8]) {
         self.base_seq = 1;
         self.base = Some(FileInfo::new(name.to_vec(), 1, FileKind::Base));
     }
 
-    /// A new base takes the place of the old one. Returns its name.
+    /// Replaces the base. Returns the name of the new base.
     pub fn new_base(&mut self, names: &Names, is_rdb: bool) -> Vec<u8> {
         if let Some(mut old) = self.base.take() {
             old.kind = FileKind::History;
@@ -248,7 +248,7 @@ impl Manifest {
         name
     }
 
-    /// Nothing more is written to the last incremental file, which ends at this offset. Does that change the text?
+    /// Closes the last incremental file at this offset. Returns whether the manifest's text changes.
     pub fn end_last_incremental(&mut self, offset: u64) -> bool {
         match self.incremental.last_mut() {
             Some(file) if file.offsets.0.is_some() => {
@@ -259,7 +259,7 @@ impl Manifest {
         }
     }
 
-    /// The last incremental file is written to again. Returns the offset at which it ended, if it is so many bytes long.
+    /// Reopens the last incremental file, whose size is `bytes`. Returns its end offset.
     pub fn reopen_last_incremental(&mut self, bytes: u64) -> u64 {
         let Some(file) = self.incremental.last_mut() else { return 0 };
         let noted = file.offsets.1.take().and_then(|end| u64::try_from(end).ok());
@@ -267,12 +267,12 @@ impl Manifest {
         noted.unwrap_or_else(|| start.saturating_add(bytes))
     }
 
-    /// What a backup of these files consists of.
+    /// The manifest for a backup of these files.
     pub fn for_backup(&self) -> Manifest {
         Manifest { history: Vec::new(), shows_offsets: true, ..self.clone() }
     }
 
-    /// All incremental files but the last `keep` are not needed any more.
+    /// Marks all incremental files but the last `keep` as history.
     pub fn retire_incrementals(&mut self, keep: usize) {
         let count = self.incremental.len().saturating_sub(keep);
         for mut file in self.incremental.drain(..count) {
@@ -282,7 +282,7 @@ impl Manifest {
     }
 }
 
-/// The names of the files: what `appenddirname` and `appendfilename` say.
+/// The file names, derived from `appenddirname` and `appendfilename`.
 #[derive(Clone, Debug, Default)]
 pub struct Names {
     dir: PathBuf,
@@ -304,12 +304,12 @@ impl Names {
         &self.dir
     }
 
-    /// The name that all others begin with: that of an append-only file of the old form.
+    /// The common prefix of the file names, which is also the name of a legacy single-file AOF.
     pub fn stem(&self) -> &[u8] {
         &self.file
     }
 
-    /// Where a file of the directory is.
+    /// The path of a file in the directory.
     pub fn path(&self, name: &[u8]) -> PathBuf {
         self.dir.join(path_of(name))
     }
@@ -324,18 +324,19 @@ impl Names {
         [b"temp-", self.file.as_slice(), b".manifest"].concat()
     }
 
-    /// The incremental file of a rewrite whose outcome decides whether it counts.
+    /// An incremental file that takes effect only if its rewrite succeeds.
     pub fn temp_incremental(&self) -> Vec<u8> {
         [b"temp-", self.file.as_slice(), b".incr"].concat()
     }
 
-    /// The base of a rewrite while it is written. Each rewrite has a name of its own: the writer of an earlier one may still be
-    /// about to remove its file. It stands beside the name that it will have, as files do not move from one disk to another.
+    /// The base of a rewrite while it is written. Each rewrite has a name of its own: the writer of an earlier one may
+    /// still be about to remove its file. The file is in its final directory, because a rename cannot cross file
+    /// systems.
     pub fn temp_base(&self, process: u32, number: u64) -> Vec<u8> {
         [b"temp-", self.file.as_slice(), format!(".{process}.{number}.base").as_bytes()].concat()
     }
 
-    /// Is this the name of such a file, whichever process wrote it?
+    /// Is this the name of a temporary base, whichever process wrote it?
     pub fn is_temp_base(&self, name: &[u8]) -> bool {
         let numbers = name.strip_prefix(b"temp-").and_then(|rest| rest.strip_prefix(self.file.as_slice()));
         let numbers = numbers.and_then(|rest| rest.strip_prefix(b".")).and_then(|rest| rest.strip_suffix(b".base"));
@@ -353,7 +354,7 @@ impl Names {
     }
 }
 
-/// A name as a path, whatever bytes it is of.
+/// Converts a name of arbitrary bytes to a path.
 pub fn path_of(name: &[u8]) -> PathBuf {
     PathBuf::from(OsStr::from_bytes(name))
 }

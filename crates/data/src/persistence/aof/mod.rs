@@ -1,9 +1,9 @@
-//! The append-only file in Redis 7's form of several files: what is known of it while the server runs. Deliberately absent:
-//! commands, clients, clocks, when things are done (`dispatch` decides that).
+//! The runtime state of the append-only file, in Redis 7's multi-part format. Deliberately absent: commands, clients,
+//! clocks, and scheduling (`service` decides that).
 //!
-//! Commands are counted in epochs, one for each turn that wrote any. An epoch counts as released once its replies may be
-//! seen: with appendfsync `always` when it is on the disk. The file is distrusted after a sync or a manifest failed: no
-//! command is written to it any more, and only a rewrite, which makes a new base, mends that.
+//! Commands are grouped into epochs, one for each turn that wrote any. An epoch is released once its replies may be
+//! sent: with appendfsync `always`, once it is durable. After a failed fsync or manifest update the file is distrusted:
+//! no more commands are written to it, and only a rewrite, which creates a new base, recovers from that.
 
 pub mod background;
 pub mod check;
@@ -30,7 +30,7 @@ pub enum AofState {
     Off,
     /// Yes.
     On,
-    /// There will be one when the rewrite that goes on (or is to begin) is done.
+    /// Not until the running or scheduled rewrite completes.
     WaitRewrite,
 }
 
@@ -39,26 +39,26 @@ pub enum AofState {
 pub enum Trust {
     /// Yes.
     Good,
-    /// The last write failed, for this reason; it is tried again.
+    /// The last write failed, for this reason; it is retried.
     WriteFailed(String),
-    /// A sync or a manifest failed, for this reason; a rewrite must make a new base.
+    /// An fsync or a manifest update failed, for this reason; a rewrite must create a new base.
     Lost(String),
 }
 
-/// A rewrite that goes on, or is being committed.
+/// A rewrite that is running or is being committed.
 #[derive(Clone, Debug)]
 pub struct Rewrite {
     /// Is the new base an RDB file, or made of commands?
     pub base_is_rdb: bool,
-    /// Does what happens meanwhile go to a file that counts only if the rewrite succeeds?
+    /// Do concurrent writes go to a file that takes effect only if the rewrite succeeds?
     pub incremental_is_temp: bool,
-    /// The last epoch, and the offset of propagation, that the base holds.
+    /// The last epoch, and the propagation offset, that the base holds.
     pub epoch: CommitEpoch,
     /// See `epoch`.
     pub offset: PropagationOffset,
     /// When it began.
     pub started: MonoTime,
-    /// Where the base lies until it is committed.
+    /// The path of the base until it is committed.
     pub temp_base: std::path::PathBuf,
     /// The checksum of the new base.
     pub checksum: SharedChecksum,
@@ -66,16 +66,16 @@ pub struct Rewrite {
     pub is_automatic: bool,
 }
 
-/// A rewrite whose files are there, while the manifest is put in place.
+/// A rewrite whose files are complete and whose manifest is being installed.
 #[derive(Clone, Debug)]
 pub struct Committing {
     /// The rewrite.
     pub rewrite: Rewrite,
-    /// The manifest as it will be.
+    /// The new manifest.
     pub manifest: Manifest,
     /// Bytes of the new base.
     pub base_bytes: u64,
-    /// Are its files on their way out again?
+    /// Are its files to be discarded?
     pub is_unwanted: bool,
 }
 
@@ -86,7 +86,7 @@ pub struct Limit {
     pub consecutive_failures: u64,
     /// Minutes to wait between attempts; grows.
     minutes: u64,
-    /// When the next may begin.
+    /// When the next attempt may begin.
     next: Option<MonoTime>,
 }
 
@@ -95,7 +95,7 @@ impl Limit {
     const THRESHOLD: u64 = 3;
     const MINUTES_MAX: u64 = 60;
 
-    /// Must an automatic rewrite wait? With a number of minutes if that is news.
+    /// Must an automatic rewrite wait? Also returns the delay in minutes when a new delay starts.
     pub fn holds_back(&mut self, now: MonoTime) -> (bool, Option<u64>) {
         if self.consecutive_failures < Limit::THRESHOLD {
             (self.minutes, self.next) = (0, None);
@@ -118,52 +118,52 @@ impl Limit {
 
 /// The append-only file.
 pub struct Aof {
-    /// Is there one?
+    /// Is the AOF enabled?
     pub state: AofState,
-    /// What its files are called.
+    /// Its file names.
     pub names: Names,
     /// Its files.
     pub manifest: Manifest,
     /// The file that is being written.
     pub writer: Option<Writer>,
-    /// What may take long.
+    /// Executes slow disk operations.
     pub background: Option<Background>,
     /// Can it be written?
     pub trust: Trust,
-    /// The last epoch whose replies may be seen.
+    /// The last epoch whose replies may be sent.
     pub released: CommitEpoch,
     /// Do replies wait for the fsync of their writes?
     pub holds_replies: bool,
-    /// Offset of propagation up to which everything was written, and up to which everything is on the disk.
+    /// The propagation offset up to which everything is written.
     pub written_offset: PropagationOffset,
-    /// See `written_offset`.
+    /// The propagation offset up to which everything is durable.
     pub synced_offset: PropagationOffset,
-    /// When the sync that goes on began; None if none does.
+    /// When the running fsync began, if any.
     pub syncing_since: Option<MonoTime>,
-    /// With appendfsync `always`, the next sync waits until so many clients wait for it, or until this time: whoever was just
-    /// answered is about to write again.
+    /// With appendfsync `always`, the next fsync is delayed until this many clients wait for it, or until this time:
+    /// clients that just got a reply are likely to write again.
     pub gathering: (usize, MonoTime),
-    /// Until then syncs count as slow, and no turn waits for its own.
+    /// Until this time fsyncs count as slow, and no turn waits for its own fsync.
     pub slow_until: MonoTime,
-    /// For how many microseconds the next slow one makes it so.
+    /// How far ahead the next slow fsync sets `slow_until`, in microseconds.
     pub sync_wait_pause_us: u64,
-    /// Was something written since the last sync was asked for?
+    /// Was anything written since the last fsync request?
     pub unsynced: bool,
-    /// When the last sync was asked for.
+    /// When the last fsync was requested.
     pub last_sync: MonoTime,
-    /// When a failed write was last tried again, or a rewrite after a loss.
+    /// The time of the last retry of a failed write, or of a rewrite after `Trust::Lost`.
     pub last_retry: MonoTime,
-    /// When the file was last told how far the replication stream is applied.
+    /// When the applied replication offset was last recorded in the file.
     pub last_note: MonoTime,
-    /// Does the file that was loaded tell where in a history of replication it ends?
+    /// Does the loaded file end with a known replication position?
     pub tells_position: bool,
     /// The checksum of the files that were loaded.
     pub loaded_checksum: SharedChecksum,
-    /// Is a rewrite to begin when it can?
+    /// Is a rewrite scheduled to start as soon as possible?
     pub rewrite_scheduled: bool,
-    /// The file is off, and all that was written to it is safe once the background has carried out so many orders.
+    /// The AOF was turned off, and its writes are durable once the background job has executed this many orders.
     pub turning_off: Option<u64>,
-    /// The rewrite that goes on.
+    /// The running rewrite.
     pub rewrite: Option<Rewrite>,
     /// The rewrite that is being committed.
     pub committing: Option<Committing>,
@@ -171,17 +171,17 @@ pub struct Aof {
     pub limit: Limit,
     /// Rewrites that succeeded.
     pub rewrites: u64,
-    /// Did the last one?
+    /// Did the last rewrite succeed?
     pub last_rewrite_ok: bool,
-    /// Seconds that the last one took; -1 if there was none.
+    /// Seconds that the last rewrite took; -1 if there was none.
     pub last_rewrite_seconds: i64,
-    /// Bytes that it copied at most at a time.
+    /// The peak working memory of the last rewrite, in bytes.
     pub last_copied: usize,
     /// Bytes of base and incremental files but the one being written.
     pub other_bytes: u64,
     /// Bytes of all files after the last rewrite, or at the start.
     pub rewrite_base_bytes: u64,
-    /// Writes that did not wait any longer for a sync to end.
+    /// Writes that stopped waiting for a running fsync.
     pub delayed_fsync: u64,
 }
 
@@ -225,7 +225,7 @@ impl Default for Aof {
 }
 
 impl Aof {
-    /// Bytes of all files that count.
+    /// The total size of the current files.
     pub fn current_bytes(&self) -> u64 {
         self.other_bytes + self.writer.as_ref().map_or(0, Writer::len)
     }
@@ -238,23 +238,23 @@ impl Aof {
         }
     }
 
-    /// Are commands written, to a file that counts or will count?
+    /// Are commands appended, to a file that is or will be part of the AOF?
     pub fn takes_commands(&self) -> bool {
         self.writer.is_some() && (!matches!(self.trust, Trust::Lost(_)) || self.is_mending())
     }
 
-    /// Does a rewrite go on, or wait to be in force, whose files share nothing with those that were lost?
+    /// Is a rewrite running or being committed whose files are independent of the distrusted files?
     fn is_mending(&self) -> bool {
         let committing = self.committing.as_ref().map(|committing| &committing.rewrite);
         self.rewrite.as_ref().or(committing).is_some_and(|rewrite| rewrite.incremental_is_temp)
     }
 
-    /// Is a rewrite going on, or not yet in force?
+    /// Is a rewrite running or being committed?
     pub fn is_rewriting(&self) -> bool {
         self.rewrite.is_some() || self.committing.is_some()
     }
 
-    /// Until when a sync that is due waits for more clients to wait for it.
+    /// The deadline until which a due fsync is delayed to cover more clients (group commit).
     pub fn gathers_until(&self, waiting: usize) -> Option<MonoTime> {
         let (wanted, until) = self.gathering;
         (self.unsynced && self.syncing_since.is_none() && waiting < wanted).then_some(until)
@@ -265,7 +265,7 @@ impl Aof {
         !self.holds_replies || self.released >= epoch.min(ended)
     }
 
-    /// The manifest as it is to be written.
+    /// Serializes a manifest and resolves its paths.
     pub fn new_manifest(
         &self,
         manifest: &Manifest,
@@ -279,14 +279,14 @@ impl Aof {
         }
     }
 
-    /// Asks the background for something.
+    /// Submits an order to the background job.
     pub fn send(&mut self, order: Order) {
         if let Some(background) = &mut self.background {
             background.send(order);
         }
     }
 
-    /// Orders that the background was given so far.
+    /// The number of orders submitted to the background job.
     pub fn orders(&self) -> u64 {
         self.background.as_ref().map_or(0, Background::sent)
     }

@@ -1,18 +1,19 @@
-//! Where in a history of replication the data of an append-only file are. A line `#REPL:replid offset db` says so for the commands
-//! before it; those after it count in the offset, byte by byte, since they are the stream's own. Where they are not, a line `#REPL:-`
-//! comes first, so that a file that was torn there tells no position. Loaders of all servers pass over lines that begin with `#`.
+//! The replication position of an AOF. An annotation `#REPL:replid offset db` records the position after the preceding
+//! commands. Later commands advance the offset byte for byte, since they are identical to the replication stream.
+//! Commands that differ from the stream are preceded by `#REPL:-`, so that a file torn there has no position. The
+//! loaders of all servers skip lines that begin with `#`.
 //!
 //! A position counts only where a checksum annotation proves that the files are unmodified (see `checksum`).
 
 use super::checksum;
 
-/// Begins a line that tells a position.
+/// Begins a position annotation.
 const PREFIX: &str = "#REPL:";
 
-/// A place in a history.
+/// A position in a replication history.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Position {
-    /// The history's name.
+    /// The replication ID.
     pub replid: String,
     /// The offset of the stream up to which it is applied.
     pub offset: u64,
@@ -20,16 +21,17 @@ pub struct Position {
     pub db: u16,
 }
 
-/// What is written where no position is known.
+/// The annotation for an unknown position.
 pub const UNKNOWN_LINE: &str = "#REPL:-\r\n";
 
 impl Position {
-    /// The line that tells it.
+    /// The annotation for this position.
     pub fn line(&self) -> String {
         format!("{PREFIX}{} {} {}\r\n", self.replid, self.offset, self.db)
     }
 
-    /// Reads a line without its end. None if it is another one; the inner None says that no position is known.
+    /// Parses a line without its line ending. None if it is not a position annotation; `Some(None)` if the position is
+    /// unknown.
     pub fn parse(line: &[u8]) -> Option<Option<Position>> {
         let text = std::str::from_utf8(line.strip_prefix(PREFIX.as_bytes())?).unwrap_or_default();
         let mut words = text.split(' ');
@@ -43,21 +45,21 @@ impl Position {
     }
 }
 
-/// What a reader of the file knows at a place in it.
+/// Tracks the replication position while a file is read.
 #[derive(Debug, Default)]
 pub struct Tracker {
-    /// The last position that a line told, and where the line ended.
+    /// The last annotated position, and the file offset of the annotation's end.
     last: Option<(Position, u64)>,
-    /// Bytes of other notes since then.
+    /// Bytes of other annotations since then.
     notes: u64,
-    /// Where the last note ended. Some are read twice.
+    /// The end offset of the last annotation. Some annotations are read twice.
     noted_to: u64,
     /// The end of the last checksum annotation, and the database selected there.
     checksum: (u64, u16),
 }
 
 impl Tracker {
-    /// Takes in the note between these offsets of the file.
+    /// Processes the annotation between these file offsets.
     pub fn note(&mut self, line: &[u8], start: u64, end: u64) {
         if end <= self.noted_to {
             return;
@@ -73,7 +75,7 @@ impl Tracker {
         }
     }
 
-    /// The command that ends at this offset of the file selects a database, as the stream does.
+    /// Records a SELECT that ends at this file offset. It also applies to the replication stream.
     pub fn select(&mut self, db: u16, end: u64) {
         if let Some((position, from)) = &mut self.last
             && end > *from
@@ -82,7 +84,7 @@ impl Tracker {
         }
     }
 
-    /// The position of the data that the file makes up to this offset of it.
+    /// The replication position after loading the file up to this offset.
     pub fn at(&self, end: u64) -> Option<Position> {
         let (position, from) = self.last.as_ref()?;
         let commands = end.checked_sub(*from)?.checked_sub(self.notes)?;

@@ -1,6 +1,7 @@
-//! Commands out of a file of the append-only form: requests in RESP, lines that begin with `#` between them, transactions.
-//! What is read is handed on in batches of whole commands; of a transaction all or nothing is. One that is longer than a batch is
-//! looked through to its end first, by a second reader that keeps nothing, so that memory is bounded by the longest command.
+//! Parses the commands of an AOF: RESP requests, annotations (lines that begin with `#`) and transactions. Commands are
+//! returned in batches, and a transaction is returned completely or not at all. If a transaction is longer than a
+//! batch, a second reader first scans to its end without keeping anything, so that memory is bounded by the longest
+//! command.
 
 use std::io::{self, Read};
 use std::sync::Arc;
@@ -11,28 +12,28 @@ use crate::persistence::pinned;
 
 use super::position::{Position, Tracker};
 
-/// Commands that travel together, unless a transaction holds more, and how many bytes of them.
+/// The limits of a batch, in commands and in bytes.
 const BATCH_COMMANDS: usize = 256;
 const BATCH_BYTES: usize = 128 * 1024;
 /// How much is read at a time.
 const STEP_BYTES: usize = 256 * 1024;
-/// Of what was read already, so much is looked through for the end of a transaction before the file is opened once more.
+/// How many buffered bytes are scanned for the end of a transaction before the file is opened a second time.
 const AHEAD_BYTES: usize = 32 * 1024;
-/// Longest line that holds a number; longest that is passed over.
+/// The maximum lengths of a line that holds a number, and of an annotation.
 const LINE_MAX: usize = 128;
 const NOTE_MAX: usize = 64 * 1024;
 
 /// The length of the longest string, unless the configuration allows more.
 pub const ARGUMENT_MAX: u64 = 512 << 20;
 
-/// Commands in the order in which they are to be repeated. MULTI and EXEC are left out: nobody sees what is between.
+/// Commands in replay order. MULTI and EXEC are omitted, since no client can see intermediate states.
 pub struct CommandBatch {
     /// The file they come from.
     pub file: Arc<str>,
     bytes: Vec<u8>,
     /// Start and length of each argument.
     args: Vec<(usize, usize)>,
-    /// Of how many arguments each command is.
+    /// The argument count of each command.
     commands: Vec<usize>,
     /// Commands and arguments that were visited.
     visited: (usize, usize),
@@ -44,15 +45,15 @@ impl CommandBatch {
         self.commands.len()
     }
 
-    /// Are there none?
+    /// Is the batch empty?
     pub fn is_empty(&self) -> bool {
         self.commands.is_empty()
     }
 
-    /// Visits the next commands, at most so many, until one is refused. Returns whether there are more.
+    /// Visits up to `count_max` commands, and stops at the first error. Returns whether more remain.
     ///
     /// # Errors
-    /// As `visit`'s.
+    /// The error of `visit`.
     pub fn visit_some<E>(
         &mut self,
         count_max: usize,
@@ -75,37 +76,37 @@ impl CommandBatch {
 /// Why there are no more commands.
 #[derive(Debug)]
 pub enum Stop {
-    /// The file ends here, in good order.
+    /// The file ends cleanly.
     End,
-    /// The file ends within a command, or (the flag) within a transaction. Up to `valid` it is whole.
+    /// The file ends within a command or a transaction.
     Short {
-        /// How many bytes are whole.
+        /// The length of the valid prefix.
         valid: u64,
-        /// Is it a transaction that is not whole?
+        /// Does the file end within a transaction?
         in_transaction: bool,
     },
-    /// What follows `valid` is no command.
+    /// The bytes after `valid` are not a command.
     Format {
-        /// How many bytes are in order.
+        /// The length of the valid prefix.
         valid: u64,
     },
-    /// It cannot be read.
+    /// A read failed.
     Io(io::Error),
 }
 
-/// Where bytes of a file come from.
+/// A file that can be read from any offset.
 pub trait Source: Send + Sync {
-    /// The file from this offset on.
+    /// Opens the file at this offset.
     ///
     /// # Errors
-    /// As the disk's.
+    /// Any disk error.
     fn open_at(&self, offset: u64) -> io::Result<Box<dyn Read + Send>>;
 
     /// Bytes of the file.
     fn bytes(&self) -> u64;
 }
 
-/// A file from an offset on, opened when it is read.
+/// A file that is opened at an offset on the first read.
 struct Later {
     file: Arc<dyn Source>,
     offset: u64,
@@ -125,9 +126,9 @@ impl Read for Later {
 /// A transaction that has begun.
 #[derive(Clone, Copy, Debug)]
 enum Multi {
-    /// Here: position in the window, arguments and commands before it. Nothing of it is handed on yet.
+    /// Its offset in the window, and the numbers of arguments and commands before it. No part has been returned yet.
     Begun(usize, usize, usize),
-    /// Its end was seen by a reader that went ahead, so that it may be handed on as it is read.
+    /// A look-ahead found its EXEC, so its commands can be returned as they are read.
     Whole,
 }
 
@@ -135,10 +136,10 @@ enum Multi {
 pub struct CommandReader {
     file: Arc<dyn Source>,
     name: Arc<str>,
-    /// A longer argument that the file does not hold whole is taken for a corrupt length, not for a torn write.
+    /// An incomplete argument above this length counts as a corrupt length, not as a torn write.
     argument_max: u64,
     stream: Box<dyn Read + Send>,
-    /// Bytes of the batch in the making, and what was read beyond.
+    /// The bytes of the current batch, followed by read-ahead.
     window: Vec<u8>,
     at: usize,
     /// Offset of the window's first byte.
@@ -146,16 +147,16 @@ pub struct CommandReader {
     args: Vec<(usize, usize)>,
     commands: Vec<usize>,
     multi: Option<Multi>,
-    /// Where in a history of replication the data are.
+    /// Tracks the replication position.
     tracker: Tracker,
     /// The last `#PINNED` annotation.
     pub(super) pinned: Option<PinnedDatabases>,
-    /// Why there is nothing after the batch that was handed out.
+    /// The reason to stop, deferred until after the last batch.
     stop: Option<Stop>,
 }
 
 impl CommandReader {
-    /// Reads a file from `start` on: first `read`, bytes that were read before, then `stream`, which goes on after them.
+    /// Reads a file from offset `start`: first the buffered bytes in `read`, then `stream`.
     pub fn new(
         file: Arc<dyn Source>,
         name: Arc<str>,
@@ -180,12 +181,12 @@ impl CommandReader {
         }
     }
 
-    /// How far the file is read.
+    /// The file offset of the next byte to parse.
     pub fn offset(&self) -> u64 {
         self.start + self.at as u64
     }
 
-    /// Where in a history of replication the data are that the file makes as far as it is read, if it tells that.
+    /// The replication position at the current offset, if the file records one.
     pub fn position(&self) -> Option<Position> {
         self.tracker.at(self.offset())
     }
@@ -218,7 +219,7 @@ impl CommandReader {
                     }
                     self.multi = Some(Multi::Whole);
                 }
-                // It may be a short one, and is read again at the head of the next batch.
+                // The transaction may be short: parse it again at the start of the next batch.
                 Some(Multi::Begun(at, args, commands)) => {
                     self.multi = None;
                     self.at = at;
@@ -229,7 +230,7 @@ impl CommandReader {
             if !self.commands.is_empty() {
                 break None;
             }
-            // Notes, and nothing else.
+            // Only annotations were read.
             self.forget_read();
         };
         match stop {
@@ -241,7 +242,7 @@ impl CommandReader {
         }
     }
 
-    /// Reads to the end of the transaction in hand, and forgets what it read.
+    /// Scans to the end of the current transaction, discarding the commands.
     fn look_ahead(&self) -> Result<(), Stop> {
         let rest = self.window.get(self.at..).unwrap_or_default();
         let read = rest[..rest.len().min(AHEAD_BYTES)].to_vec();
@@ -261,7 +262,7 @@ impl CommandReader {
         }
     }
 
-    /// Takes out of the window what was read.
+    /// Removes the parsed bytes from the window and returns them.
     fn forget_read(&mut self) -> Vec<u8> {
         let rest = self.window.split_off(self.at);
         self.start += self.at as u64;
@@ -285,7 +286,7 @@ impl CommandReader {
         first.is_some_and(|first| first.eq_ignore_ascii_case(name))
     }
 
-    /// Looks at the command that was read: MULTI and EXEC bound a transaction, others are to be repeated.
+    /// Classifies the parsed command: MULTI and EXEC delimit a transaction, and other commands are to be replayed.
     fn note_command(&mut self, begin: usize, args: usize) {
         let count = self.args.len() - args;
         if self.is_last_named(b"multi", args) {
@@ -303,7 +304,7 @@ impl CommandReader {
         }
     }
 
-    /// Where the file is whole up to, if it ends after `begin`, maybe while a transaction is open.
+    /// Finds the valid prefix after parsing stopped in the command at `begin`. It excludes an open transaction.
     fn settle_stop(&mut self, begin: usize, stop: Stop) -> Stop {
         let (at, in_transaction) = match self.multi.take() {
             None => (begin, false),
@@ -327,7 +328,7 @@ impl CommandReader {
         }
     }
 
-    /// Reads on. False at the end of the file.
+    /// Reads more bytes. False at the end of the file.
     fn fill(&mut self) -> Result<bool, Stop> {
         let from = self.window.len();
         self.window.resize(from + STEP_BYTES.max(from / 4), 0);
@@ -347,7 +348,7 @@ impl CommandReader {
         }
     }
 
-    /// The first byte of what follows; None at the end of the file.
+    /// Peeks at the next byte; None at the end of the file.
     fn first(&mut self) -> Result<Option<u8>, Stop> {
         while self.at == self.window.len() {
             if !self.fill()? {
@@ -357,7 +358,7 @@ impl CommandReader {
         Ok(Some(self.window[self.at]))
     }
 
-    /// Steps over a line; returns where it was, without its end.
+    /// Consumes a line. Returns its range in the window, without the line ending.
     fn line(&mut self, len_max: usize) -> Result<(usize, usize), Stop> {
         let from = self.at;
         let mut looked = from;
@@ -381,7 +382,7 @@ impl CommandReader {
         }
     }
 
-    /// A line of one mark and a number.
+    /// Reads a line that consists of the prefix `mark` and a number.
     fn number(&mut self, mark: u8) -> Result<usize, Stop> {
         match self.first()? {
             None => return Err(Stop::Short { valid: 0, in_transaction: false }),
@@ -394,7 +395,7 @@ impl CommandReader {
         number.ok_or(Stop::Format { valid: 0 })
     }
 
-    /// Reads one command or one note; a note leaves no arguments.
+    /// Reads one command or one annotation; an annotation adds no arguments.
     fn command(&mut self) -> Result<(), Stop> {
         match self.first()? {
             None => return Err(Stop::End),
@@ -416,7 +417,7 @@ impl CommandReader {
             let Some(end) = self.at.checked_add(len).and_then(|end| end.checked_add(2)) else {
                 return Err(Stop::Format { valid: 0 });
             };
-            // What the file does not hold is not read on for.
+            // Do not buffer an argument that extends beyond the end of the file.
             if self.start.saturating_add(end as u64) > self.file.bytes() {
                 if len as u64 > self.argument_max {
                     return Err(Stop::Format { valid: 0 });

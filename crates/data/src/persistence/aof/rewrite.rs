@@ -1,4 +1,4 @@
-//! A base made of commands: the keys of a snapshot as the fewest commands that make them anew (aof-use-rdb-preamble no).
+//! A base made of commands: the keys of a snapshot as the fewest commands that recreate them (aof-use-rdb-preamble no).
 
 use std::io;
 use std::ops::ControlFlow;
@@ -25,9 +25,9 @@ use crate::types::stream;
 use crate::types::zset::ZsetRef;
 use crate::types::{array, module};
 
-/// Elements of one command.
+/// The maximum number of elements per command.
 const ITEMS_MAX: usize = 64;
-/// Bytes that gather before they are handed on.
+/// The buffer is flushed at this size.
 const SPILL_BYTES: usize = 64 * 1024;
 
 /// Writes one base.
@@ -36,16 +36,16 @@ pub struct CommandSink {
     buffer: Vec<u8>,
     written: Arc<AtomicU64>,
     db: Option<DbIndex>,
-    /// Seconds since the epoch, if the time is to be noted at the head.
+    /// The time for the leading timestamp annotation, if any, in Unix seconds.
     timestamp: Option<i64>,
-    /// The code of the libraries of functions, until it is written.
+    /// The code of the function libraries, until it is written.
     functions: Vec<Vec<u8>>,
     /// The commands that define the search indexes, until they are written.
     definitions: Vec<Words>,
 }
 
 impl CommandSink {
-    /// A base that goes to `sink`, with these libraries of functions, each by its code.
+    /// A base that is written to `sink`. `functions` holds the code of the function libraries.
     pub fn new(sink: Box<dyn ByteSink>, timestamp: Option<i64>, functions: Vec<Vec<u8>>) -> CommandSink {
         CommandSink {
             sink,
@@ -96,7 +96,7 @@ impl CommandSink {
         self.arg(element.as_bytes(&mut itoa::Buffer::new()));
     }
 
-    /// A command for each group of items. `width` is how many arguments an item is.
+    /// Writes a command for each group of items. `width` is the number of arguments per item.
     fn groups<T>(
         &mut self,
         name: &[u8],
@@ -123,16 +123,16 @@ impl CommandSink {
         if self.buffer.len() >= SPILL_BYTES { self.flush() } else { Ok(()) }
     }
 
-    /// Writes commands as they are. A key that follows selects its database anew.
+    /// Writes commands verbatim. The next key selects its database again.
     pub fn pass(&mut self, commands: &[u8]) {
         self.buffer.extend_from_slice(commands);
         self.db = None;
     }
 
-    /// Hands on what has gathered.
+    /// Flushes the buffer to the sink.
     ///
     /// # Errors
-    /// As the sink's.
+    /// Any error of the sink.
     pub fn flush(&mut self) -> io::Result<()> {
         self.written.fetch_add(self.buffer.len() as u64, Relaxed);
         let result = self.sink.write(&self.buffer);
@@ -263,7 +263,7 @@ impl CommandSink {
     }
 }
 
-/// Streams: entries, then all that the entries do not tell, then groups with what they have pending.
+/// Streams: entries, then metadata, then consumer groups with their pending entries.
 impl CommandSink {
     fn command(&mut self, argv: &[&[u8]]) {
         self.head(argv.len());
@@ -345,7 +345,7 @@ impl CommandSink {
         Ok(())
     }
 
-    /// What the stream remembers of additions. Only those of entries that are there can be told of.
+    /// Writes the stream's idempotency records. Only records of existing entries can be expressed as commands.
     fn additions(&mut self, key: &[u8], stream: &Stream) -> io::Result<()> {
         if (stream.idmp_duration, stream.idmp_maxsize) != stream::IDMP_DEFAULTS {
             let (duration, maxsize) = (stream.idmp_duration.to_string(), stream.idmp_maxsize.to_string());

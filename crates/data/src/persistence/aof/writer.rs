@@ -1,4 +1,4 @@
-//! The incremental file that is being written: what gathers in a turn, timestamps, and what is left of a write that failed.
+//! The open incremental file: buffers each turn's commands, adds timestamps, and recovers from failed writes.
 
 use std::io;
 use std::sync::Arc;
@@ -11,21 +11,21 @@ use crate::persistence::pinned;
 use super::checksum::Checksum;
 use super::position::{Position, UNKNOWN_LINE};
 
-/// Room for so much is kept from one turn to the next.
+/// The largest buffer capacity that is kept between turns.
 const PENDING_KEPT: usize = 1 << 20;
 
-/// An incremental file, open at its end.
+/// An incremental file, open for appending.
 pub struct Writer {
     file: Arc<dyn DiskFile>,
-    /// Bytes of it that are whole commands.
+    /// Bytes written to the file.
     len: u64,
-    /// What is to be written.
+    /// The write buffer.
     pending: Vec<u8>,
     /// The last `#TS`, seconds since the epoch.
     timestamp: i64,
     /// The position that a reader of the file finds at its end.
     position: Option<Position>,
-    /// May a reader find one that is not known here?
+    /// Might the file end with a position that this writer does not know?
     has_unknown_position: bool,
     /// Covers the file, `pending` included.
     checksum: Checksum,
@@ -34,7 +34,7 @@ pub struct Writer {
 }
 
 impl Writer {
-    /// Goes on with a file of this length.
+    /// Appends to a file of this length.
     pub fn new(file: Arc<dyn DiskFile>, len: u64) -> Writer {
         Writer::with_checksum(file, len, Checksum::default())
     }
@@ -93,14 +93,15 @@ impl Writer {
         self.pending.capacity()
     }
 
-    /// Forgets what waits to be written.
+    /// Discards the buffered bytes.
     pub fn forget_pending(&mut self) {
         self.pending = Vec::new();
         self.has_noted_pinned = false;
         (self.position, self.has_unknown_position) = (None, true);
     }
 
-    /// Takes a turn's commands on, which lead to this position. `is_stream`: the bytes are those of the replication stream.
+    /// Buffers a turn's commands, which lead to this position. `is_stream`: the bytes are those of the replication
+    /// stream.
     pub fn gather_at(
         &mut self,
         commands: &mut Vec<u8>,
@@ -116,7 +117,7 @@ impl Writer {
             (None, None) => !self.has_unknown_position,
             (Some(known), Some((replid, offset, db))) if is_stream => {
                 known.offset += len;
-                // Where the database is another one, the commands have selected it.
+                // If the database has changed, the commands include the SELECT.
                 known.db = db;
                 known.offset == offset && known.replid == replid
             }
@@ -133,7 +134,7 @@ impl Writer {
         self.note(position);
     }
 
-    /// Notes the position of all that was gathered, unless a reader finds it already.
+    /// Annotates the position after the buffered commands, unless the file already implies it.
     pub fn note(&mut self, position: Option<(&str, u64, u16)>) {
         let Some((replid, offset, db)) = position else { return };
         let is_known = |known: &Position| known.offset == offset && known.db == db && known.replid == replid;
@@ -164,7 +165,7 @@ impl Writer {
         self.pending.extend_from_slice(line);
     }
 
-    /// Takes a turn's commands on. `now` in seconds, if the time is to be noted.
+    /// Buffers a turn's commands. `now` is the time in seconds, if timestamps are enabled.
     pub fn gather(&mut self, commands: &mut Vec<u8>, now: Option<i64>) {
         if commands.is_empty() {
             return;
@@ -182,10 +183,10 @@ impl Writer {
         }
     }
 
-    /// Writes what waits. On failure the file is cut back to what it was, and everything still waits.
+    /// Writes the buffer. On failure, the file is truncated to its previous length and the buffer is kept.
     ///
     /// # Errors
-    /// As the system's.
+    /// Any I/O error.
     pub fn write(&mut self) -> io::Result<()> {
         let mut written = 0;
         let result = loop {
@@ -211,7 +212,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Cuts off the beginning of what could not be written whole.
+    /// Truncates a partial write.
     fn undo(&mut self, written: usize) {
         debug_assert!(written < self.pending.len(), "only an incomplete write is undone");
         if written == 0 {
@@ -254,7 +255,7 @@ mod tests {
         assert_eq!(gather(&mut writer, "next", 104, true), "next");
         assert_eq!(gather(&mut writer, "late", 122, true), "#REPL:- late#REPL:r 122 0 ");
         assert_eq!(gather(&mut writer, "other", 127, false), "#REPL:- other#REPL:r 127 0 ");
-        // Until another process has told a position of its own, the one in the file counts on.
+        // The position in the file stays in effect until the new process annotates its own.
         let mut writer = Writer::new(disk.create(Path::new("b")).unwrap(), 5);
         writer.note_unknown_position();
         assert_eq!(gather(&mut writer, "first", 100, true), "#REPL:- first#REPL:r 100 0 ");
