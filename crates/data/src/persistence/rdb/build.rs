@@ -1,5 +1,5 @@
-//! Entries out of elements, on any thread: what RESTORE and loading make of decoded values. Elements come in batches; a
-//! small collection is made in one go, a large one grows batch by batch.
+//! Builds entries from decoded elements, on any thread, for RESTORE and loading. Elements arrive in batches: a small
+//! collection is built at once, and a large one batch by batch.
 
 use crate::base::hash::HashSeed;
 use crate::base::texts::Texts;
@@ -20,7 +20,7 @@ use crate::types::list::{self, End};
 use crate::types::set::{self, SetLimits};
 use crate::types::{Limits, string, zset};
 
-/// Where small encodings end, as configured.
+/// The configured limits of the compact encodings.
 #[derive(Clone, Copy, Debug)]
 pub struct BuildLimits {
     list: NodeLimits,
@@ -40,7 +40,7 @@ impl BuildLimits {
         self.seed.hash(b"salt")
     }
 
-    /// As this configuration says. `seed` is that of the keyspace.
+    /// The limits of this configuration. `seed` is that of the keyspace.
     pub fn new(config: &Config, seed: HashSeed) -> BuildLimits {
         let packed = Limits::new(config.set_max_listpack_entries, config.set_max_listpack_value);
         let intset = config.set_max_intset_entries.min(1 << 27) as usize;
@@ -64,13 +64,13 @@ impl BuildLimits {
         self.array
     }
 
-    /// For how many seconds, and how many of each producer, streams remember additions that say nothing of it.
+    /// The default idempotency settings of streams: the duration in seconds, and the records per producer.
     pub fn idmp(&self) -> (u32, u32) {
         self.idmp
     }
 }
 
-/// What an entry is beside its value.
+/// An entry's key and metadata.
 #[derive(Clone, Copy, Debug)]
 pub struct Head<'a> {
     /// The key.
@@ -87,7 +87,7 @@ impl Head<'_> {
     }
 }
 
-/// An element that a collection has twice.
+/// A duplicate element in a collection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Duplicate;
 
@@ -111,7 +111,7 @@ pub fn string_entry(head: Head<'_>, bytes: &[u8]) -> OwnedEntry {
     head.entry(Type::String, string::new_value(bytes, None))
 }
 
-/// A string of whose bytes the caller has no further use.
+/// A string that takes ownership of its bytes.
 pub fn owned_string_entry(head: Head<'_>, bytes: Vec<u8>) -> OwnedEntry {
     if bytes.len() <= string::INLINE_MAX || bytes.capacity() > bytes.len() {
         return head.entry(Type::String, string::new_value(&bytes, None));
@@ -120,7 +120,7 @@ pub fn owned_string_entry(head: Head<'_>, bytes: Vec<u8>) -> OwnedEntry {
     head.entry(Type::String, string::new_value(&shared, Some(shared.clone())))
 }
 
-/// A collection that grows.
+/// A collection under construction.
 pub struct Building<'l> {
     limits: &'l BuildLimits,
     entry: OwnedEntry,
@@ -189,7 +189,7 @@ impl<'l> Building<'l> {
     /// Adds a member to a set.
     ///
     /// # Errors
-    /// If it has it.
+    /// If the member is a duplicate.
     pub fn member(&mut self, member: &[u8]) -> Result<(), Duplicate> {
         let is_new = set::add(&mut self.entry.edit(), member, self.limits.set, self.limits.seed);
         if is_new { Ok(()) } else { Err(Duplicate) }
@@ -198,7 +198,7 @@ impl<'l> Building<'l> {
     /// Adds a member to a sorted set.
     ///
     /// # Errors
-    /// If it has it.
+    /// If the member is a duplicate.
     pub fn scored(&mut self, member: &[u8], score: f64) -> Result<(), Duplicate> {
         let change = zset::insert(&mut self.entry.edit(), member, score, self.limits.zset, self.limits.seed);
         if matches!(change, Change::Added) { Ok(()) } else { Err(Duplicate) }
@@ -207,7 +207,7 @@ impl<'l> Building<'l> {
     /// Adds a field to a hash.
     ///
     /// # Errors
-    /// If it has it.
+    /// If the field is a duplicate.
     pub fn field(&mut self, name: &[u8], value: &[u8], expire: Option<i64>) -> Result<(), Duplicate> {
         let ttl = expire.map_or(FieldTtl::Clear, FieldTtl::At);
         let is_new = hash::set(&mut self.entry.edit(), name, value, ttl, self.limits.hash, self.limits.seed);
@@ -220,7 +220,7 @@ impl<'l> Building<'l> {
     }
 }
 
-/// A sorted set that grows. A large one is built bottom-up for as long as its members arrive in order.
+/// A sorted set under construction. A large one is built bottom-up for as long as its members arrive in order.
 pub(super) struct BuildingZset<'l> {
     building: Building<'l>,
     run: Option<ZsetBuilder>,
@@ -262,7 +262,7 @@ fn has_duplicates<'a>(names: impl Iterator<Item = &'a [u8]>) -> bool {
     sorted.windows(2).any(|pair| pair[0] == pair[1])
 }
 
-/// A hash of these fields and values in turns, made in one go; None if it is too large for that.
+/// Builds a compact hash from alternating fields and values; None if it is too large.
 pub fn small_hash(
     limits: &BuildLimits,
     head: Head<'_>,
@@ -273,7 +273,7 @@ pub fn small_hash(
     if !fits {
         return None;
     }
-    // Names that are in the order of templates differ.
+    // Field names in template order are distinct.
     if pairs.len() > 2
         && let Some(template) = Template::recognize(pairs.iter().step_by(2))
     {
@@ -291,7 +291,7 @@ pub fn small_hash(
     Some(Ok(head.entry(Type::Hash, NewValue::Bytes(Encoding::Packed, packed))))
 }
 
-/// A sorted set of these members, made in one go; None if it is too large for that or they are out of order.
+/// Builds a compact sorted set; None if it is too large or the members are out of order.
 pub fn small_zset(
     limits: &BuildLimits,
     head: Head<'_>,

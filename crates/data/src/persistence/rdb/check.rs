@@ -1,5 +1,5 @@
-//! Checking a file: everything is read and decoded, counted and dropped; no keyspace is built. The lines are those of
-//! redis-check-rdb, so that whoever parses them finds what they look for.
+//! Checking a file: everything is read and decoded, counted and dropped; no keyspace is built. The output matches that
+//! of redis-check-rdb, for tools that parse it.
 
 use crate::base::time::UnixMillis;
 
@@ -15,7 +15,7 @@ struct Counts {
     field_expires: u64,
 }
 
-/// Checks the file that `loader` reads and tells of it line by line. True if it is in order.
+/// Checks the file that `loader` reads, and reports line by line. Returns whether the file is valid.
 pub fn check(loader: &mut RdbLoader<'_>, name: &str, now: UnixMillis, line: &mut dyn FnMut(&str)) -> bool {
     line(&format!("[offset 0] Checking RDB file {name}"));
     loader.tell_all();
@@ -53,7 +53,7 @@ pub fn check(loader: &mut RdbLoader<'_>, name: &str, now: UnixMillis, line: &mut
             line(&format!("[offset {}] \\o/ RDB looks OK! \\o/", loader.offset()));
         }
         Err(error) => {
-            // The key whose value cannot be read was read itself.
+            // A key counts as read even if its value is unreadable.
             counts.keys += u64::from(loader.key_in_hand().is_some());
             tell_error(loader, error, line);
         }

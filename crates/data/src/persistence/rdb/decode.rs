@@ -1,5 +1,5 @@
-//! RDB bytes to entries. The bytes may be anyone's: every packed part is validated in depth, what a type forbids (duplicate
-//! members, NaN) is refused, and memory grows with what was read, not with what was promised.
+//! Decodes RDB bytes into entries. The input is untrusted: every packed part is validated in depth, invalid content
+//! (duplicate members, NaN) is rejected, and memory grows with the bytes read, not with declared lengths.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -33,7 +33,7 @@ pub fn has_valid_footer(payload: &[u8], skip_checksum: bool) -> bool {
 /// The entry of a DUMP payload whose footer is valid.
 ///
 /// # Errors
-/// Where and why the bytes are no value.
+/// If the value is malformed.
 pub fn payload(payload: &[u8], head: Head<'_>, limits: &BuildLimits) -> Result<OwnedEntry, BadFormat> {
     let body = payload.split_last_chunk::<10>().map_or(payload, |(body, _)| body);
     let mut reader = Reader::of_bytes(body);
@@ -46,14 +46,14 @@ pub fn payload(payload: &[u8], head: Head<'_>, limits: &BuildLimits) -> Result<O
     entry.ok_or_else(|| reader.bad("an empty collection"))
 }
 
-/// Makes entries of values. Its buffers are used again for each.
+/// Decodes values into entries, reusing its buffers.
 pub struct Decoder {
     limits: BuildLimits,
     elements: Texts,
     scores: Vec<f64>,
     expiries: Vec<Option<i64>>,
     blob: Vec<u8>,
-    /// The names of the templates that the file has told of.
+    /// The field names of the templates that the file has defined.
     templates: BTreeMap<u64, Arc<Texts>>,
 }
 
@@ -89,7 +89,7 @@ impl Decoder {
     /// Reads a value of this type byte. None if it is a collection without elements, which no key may hold.
     ///
     /// # Errors
-    /// Where and why the bytes are no value.
+    /// If the value is malformed.
     pub fn value(
         &mut self,
         reader: &mut Reader<'_>,
@@ -248,7 +248,7 @@ impl Decoder {
         Ok(())
     }
 
-    /// The names that stand before the values of a hash: as a listpack, or one by one if they do not fit one.
+    /// Reads the field names that precede a hash's values: a listpack, or separate strings if they do not fit in one.
     fn names_beside(&mut self, reader: &mut Reader<'_>) -> Result<Arc<Texts>, BadFormat> {
         match reader.number()? {
             0 => self.read_listpack(reader)?,
@@ -363,7 +363,7 @@ impl Decoder {
         Ok(())
     }
 
-    /// A list of so many parts.
+    /// Builds a list by calling `read` once for each of `parts`.
     fn list(
         &mut self,
         head: Head<'_>,
@@ -581,7 +581,7 @@ fn ziplist(reader: &mut Reader<'_>, broken: &'static str) -> Result<Vec<Vec<u8>>
     legacy::ziplist(&bytes).ok_or_else(|| reader.bad(broken))
 }
 
-/// A score of the oldest kind: its digits, or a sign for what has none.
+/// Reads a score in the legacy text format: digits, or a marker for NaN or an infinity.
 fn text_score(reader: &mut Reader<'_>) -> Result<f64, BadFormat> {
     let [len] = reader.array()?;
     match len {
@@ -595,7 +595,7 @@ fn text_score(reader: &mut Reader<'_>) -> Result<f64, BadFormat> {
     }
 }
 
-/// What a type byte that cannot be read stands for.
+/// The error message for an unsupported type byte.
 fn unknown(kind: u8) -> &'static str {
     match kind {
         6 => "unsupported module value",

@@ -25,23 +25,23 @@ pub enum Compression {
     None,
 }
 
-/// Whose types a value is written in, where they differ.
+/// The server whose type codes are used, where servers differ.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Form {
-    /// Redis's newest that are needed.
+    /// Redis's types, as new as the value requires.
     Redis,
-    /// Valkey's newest that are needed.
+    /// Valkey's types, as new as the value requires.
     Valkey,
-    /// Those that Redis 7.0 reads. Fields that expire have none there.
+    /// The types that Redis 7.0 reads. They cannot hold field expiries.
     Redis70,
 }
 
-/// Where encoded bytes gather. A large value is written in parts: `spill` is called between its elements.
+/// The encoder's output. A large value is written in parts: `spill` is called between its elements.
 pub trait Out {
-    /// What has gathered.
+    /// The output buffer.
     fn buffer(&mut self) -> &mut Vec<u8>;
 
-    /// Takes away what has gathered, if it is much.
+    /// Flushes the buffer if it is large.
     fn spill(&mut self);
 
     /// Appends bytes of any length.
@@ -53,7 +53,7 @@ pub trait Out {
     /// Appends a compressed string, if that saves anything.
     fn compressed(&mut self, bytes: &[u8]) -> bool;
 
-    /// Notes that the caller has compressed so many bytes, which took time that the size of the output does not show.
+    /// Notes that the caller has compressed this many bytes, which took time that the size of the output does not show.
     fn count_compressed(&mut self, _bytes: usize) {}
 }
 
@@ -164,8 +164,8 @@ pub fn value(out: &mut impl Out, entry: EntryRef<'_>, kind: u8, compression: Com
     }
 }
 
-/// As `value`, of an entry that is not needed any more: a large value is freed part by part as it is written, so that whoever goes
-/// on changing the original does not copy what is on the disk already.
+/// As `value`, but consumes the entry: a large value is freed incrementally as it is written, so that writes to the
+/// original do not copy parts that are already saved.
 pub fn value_of_copy(
     out: &mut impl Out,
     copy: &mut EntryCopy<'_>,
@@ -227,7 +227,7 @@ impl<O: Out> Writer<'_, O> {
         }
     }
 
-    /// A small integer in place of its digits. False if it is too large for that.
+    /// Writes an integer in binary form. False if it does not fit in 32 bits.
     fn int(&mut self, number: i64) -> bool {
         if let Ok(small) = i8::try_from(number) {
             self.out.buffer().extend_from_slice(&[0xc0, small as u8]);
@@ -253,7 +253,7 @@ impl<O: Out> Writer<'_, O> {
         self.blob(bytes);
     }
 
-    /// A string that is no number.
+    /// Writes a string without trying the integer encoding.
     fn blob(&mut self, bytes: &[u8]) {
         let compress = self.compression == Compression::Lzf && bytes.len() >= COMPRESS_MIN;
         if compress && self.out.compressed(bytes) {
@@ -371,7 +371,7 @@ impl<O: Out> Writer<'_, O> {
         }
     }
 
-    /// An array: how many elements, where the last was added behind others, then each with its index and kind.
+    /// Writes an array: the element count, the insert cursor, then each element with its index and kind.
     fn array(&mut self, entry: EntryRef<'_>) {
         let Some(array) = array::read(entry) else { return self.len(0) };
         self.len(array.count());
@@ -404,7 +404,7 @@ impl<O: Out> Writer<'_, O> {
         });
     }
 
-    /// What comes before the elements of a table of fields or members.
+    /// Writes the header that precedes the fields or members of a hash table.
     fn elements_head(&mut self, kind: u8, soonest: i64, len: usize) {
         if kind == code::HASH_METADATA {
             self.out.buffer().extend_from_slice(&soonest.to_le_bytes());
@@ -483,7 +483,8 @@ impl<O: Out> Writer<'_, O> {
         }
     }
 
-    /// The consumers of a group. A form that does not know entries without an owner has a consumer without a name for them.
+    /// Writes the consumers of a group. In formats without unowned pending entries, a consumer with an empty name owns
+    /// those entries.
     fn consumers(&mut self, group: &ConsumerGroup, kind: u8) {
         let mut given_back: Vec<StreamId> = group.given_back().collect();
         let is_known = kind == code::STREAM_5;
@@ -518,7 +519,7 @@ impl<O: Out> Writer<'_, O> {
         }
     }
 
-    /// What a stream remembers of additions.
+    /// Writes a stream's idempotency settings and records.
     fn additions(&mut self, stream: &Stream) {
         self.len(u64::from(stream.idmp_duration));
         self.len(u64::from(stream.idmp_maxsize));

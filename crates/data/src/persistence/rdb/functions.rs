@@ -1,4 +1,5 @@
-//! Libraries of functions in files and in the payload of FUNCTION DUMP: one opcode and the code of the library, as a string.
+//! Function libraries in files and in the payload of FUNCTION DUMP: one opcode and the code of the library, as a
+//! string.
 
 use crate::base::crc;
 
@@ -25,7 +26,7 @@ pub fn dump<'a>(codes: impl Iterator<Item = &'a [u8]>) -> Vec<u8> {
 /// The libraries of a payload whose footer is valid.
 ///
 /// # Errors
-/// What FUNCTION RESTORE answers.
+/// The error reply of FUNCTION RESTORE.
 pub fn read(payload: &[u8]) -> Result<Vec<Vec<u8>>, &'static str> {
     let body = payload.get(..payload.len().saturating_sub(10)).unwrap_or_default();
     let mut reader = Reader::of_bytes(body);

@@ -1,6 +1,6 @@
 //! Packed forms that only old files hold: ziplist (before Redis 7.0) and zipmap (before 2.6).
 
-/// The elements of a ziplist; None if the bytes are none.
+/// The elements of a ziplist; None if it is malformed.
 ///
 /// ```text
 /// u32 bytes, u32 offset of the last entry, u16 count (65535: unknown), entries, 0xFF
@@ -64,7 +64,7 @@ fn ziplist_element(bytes: &[u8], at: usize) -> Option<(Vec<u8>, usize)> {
     }
 }
 
-/// The fields and values of a zipmap in turns; None if the bytes are none.
+/// The alternating fields and values of a zipmap; None if it is malformed.
 ///
 /// ```text
 /// u8 count, then: length (1 byte, or 0xFE and 4), field, length, u8 free bytes, value, the free bytes; 0xFF

@@ -1,4 +1,4 @@
-//! A whole RDB file into keys, one at a time, of every version that Redis 2.8 to 8 and Valkey 7.2 to 9 write.
+//! Decodes an RDB file key by key, in every version that Redis 2.8 to 8 and Valkey 7.2 to 9 write.
 
 use std::io;
 
@@ -24,7 +24,7 @@ use super::{BadFormat, VERSION_MAX, VERSION_VALKEY, VERSION_VALKEY_MAX, code, co
 /// The first version that ends in a checksum.
 const VERSION_CHECKSUM: u32 = 5;
 
-/// Keys for which room is made at most where the size of the file is unknown: tables grow beyond that when keys come.
+/// The most keys to preallocate for when the file size is unknown. Beyond that, tables grow on demand.
 const ROOM_MAX: u64 = 1 << 20;
 
 /// Why a file was not loaded to its end.
@@ -32,17 +32,17 @@ const ROOM_MAX: u64 = 1 << 20;
 pub enum LoadError {
     /// It cannot be read.
     Io(io::Error),
-    /// It is no RDB file.
+    /// It is not an RDB file.
     Signature,
-    /// It is of a version that is not known.
+    /// Its version is unknown.
     Version(u32),
-    /// Its content is not what its checksum says.
+    /// Its checksum does not match.
     Checksum { expected: u64, got: u64 },
     /// It needs more databases than there are.
     Databases(usize),
     /// It holds a key twice.
     Duplicate { db: DbIndex, key: Vec<u8> },
-    /// It holds something of a type that no server has.
+    /// It holds an unknown type byte.
     Kind(u8),
     /// It holds a key of a module type, given by its 64-bit ID, that this server does not implement.
     Module { id: u64, key: Vec<u8> },
@@ -50,13 +50,13 @@ pub enum LoadError {
     ValkeyType { kind: u8, key: Vec<u8> },
     /// The file is compressed as a whole with this unsupported codec.
     Codec(&'static str),
-    /// Something in it cannot be understood.
+    /// It is malformed.
     Format(BadFormat),
-    /// A library of functions cannot be taken in, for this reason.
+    /// A function library cannot be loaded, for this reason.
     Function(String),
     /// It is an append-only file that cannot be loaded, for this reason.
     Aof(String),
-    /// It is not to take the place of the data that are here, for this reason.
+    /// It must not replace the current dataset, for this reason.
     Unwanted(String),
 }
 
@@ -118,22 +118,22 @@ impl From<BadFormat> for LoadError {
 /// How a file is read.
 #[derive(Clone, Copy, Debug)]
 pub struct LoadOptions {
-    /// Where small encodings end.
+    /// The limits of the compact encodings.
     pub limits: BuildLimits,
-    /// The keyspace's.
+    /// The keyspace's hasher.
     pub hasher: KeyHasher,
     /// How many databases there are.
     pub databases: usize,
-    /// Keys that expired before this time are left out: a master without replicas does so, a replica waits for its master.
-    /// Fields of hashes always come in; they are due then.
+    /// Keys that expired before this time are skipped. A master without replicas does so; a replica waits for its
+    /// master to delete them. Expired hash fields are always loaded, and are then due for deletion.
     pub drop_before: Option<i64>,
-    /// Is the checksum looked at? (rdbchecksum)
+    /// Is the checksum verified? (rdbchecksum)
     pub checksum: bool,
     /// Are unknown versions tried? (rdb-version-check)
     pub any_version: bool,
     /// How access is counted.
     pub policy: KeyspacePolicy,
-    /// Are notes of how often a key is accessed kept whatever the policy? To be written again as they were.
+    /// Are LFU counters kept regardless of the policy, so that they can be written back unchanged?
     pub keeps_all_notes: bool,
     /// The time of loading.
     pub now: UnixMillis,
@@ -145,19 +145,19 @@ pub const REDIS_8_STREAM: &str = "repl-stream-redis-8";
 /// What was found in a file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LoadReport {
-    /// Keys that were made.
+    /// Keys that were created.
     pub keys_loaded: u64,
-    /// Keys whose time had come: left out, or about to be deleted where replicas must hear of it.
+    /// Expired keys: skipped, or about to be deleted if the deletion must be propagated to replicas.
     pub keys_expired: u64,
-    /// Collections without elements, left out.
+    /// Empty collections that were skipped.
     pub empty_keys_skipped: u64,
-    /// Did it tell when keys were accessed last?
+    /// Did the file record idle times?
     pub notes_idle: bool,
-    /// Did it tell how often keys are accessed?
+    /// Did the file record access frequencies?
     pub notes_frequency: bool,
-    /// Does it end in a checksum? None before that was looked at, and for versions that have none.
+    /// Does it end in a checksum? None until the end is read, and for versions that have none.
     pub has_checksum: Option<bool>,
-    /// AUX fields as they came.
+    /// AUX fields in file order.
     pub aux: Vec<(Vec<u8>, Vec<u8>)>,
     /// The `cluster-pinned-databases` with which the keys were written.
     pub pinned: PinnedDatabases,
@@ -179,21 +179,21 @@ impl LoadReport {
     }
 }
 
-/// What a file holds, in order.
+/// An item of an RDB file.
 pub enum Item {
-    /// A database is to have about so many keys.
+    /// The expected number of keys in a database.
     Room(DbIndex, usize),
     /// A key.
     Key(LoadedKey),
-    /// The code of a library of functions.
+    /// The code of a function library.
     Function(Vec<u8>),
     /// The definitions of the search indexes. A later item replaces an earlier one.
     Catalog(Catalog),
-    /// Slots that were on their way to the server that wrote the file: the name of their move, and first and last slot of each range.
+    /// Slots that the file's writer was importing: the migration's name, and the first and last slot of each range.
     Arrival(Vec<u8>, Vec<(u64, u64)>),
-    /// An AUX field, if all is to be told.
+    /// An AUX field, only after `tell_all`.
     Aux(Vec<u8>, Vec<u8>),
-    /// The database of the keys that follow, if all is to be told.
+    /// The database of the keys that follow, only after `tell_all`.
     Selected(DbIndex),
 }
 
@@ -213,7 +213,7 @@ pub enum Doing {
 }
 
 impl Doing {
-    /// As redis-check-rdb says.
+    /// The name that redis-check-rdb prints.
     pub fn name(self) -> &'static str {
         match self {
             Doing::Start => "start",
@@ -230,7 +230,7 @@ impl Doing {
     }
 }
 
-/// What stands before a key.
+/// The metadata that precedes a key.
 #[derive(Clone, Copy, Default)]
 struct Notes {
     expire: Option<i64>,
@@ -244,17 +244,17 @@ pub struct RdbLoader<'a> {
     decoder: Decoder,
     db: DbIndex,
     notes: Notes,
-    /// Keys for which room was asked so far.
+    /// The number of keys preallocated for so far.
     promised: u64,
     key: Vec<u8>,
     begun: bool,
-    /// May replicas go on from the file's history? They have the keys that are due, and must hear that they are deleted.
+    /// Can replicas partially resync from the file's history? They hold the expired keys, and need their deletions.
     has_replicas: bool,
     catalog_version: u64,
     report: LoadReport,
     tells_all: bool,
     doing: Doing,
-    /// The type of the value in hand; before the first one that of a string.
+    /// The type byte of the current value; initially that of a string.
     kind: Option<u8>,
 }
 
@@ -284,7 +284,7 @@ impl<'a> RdbLoader<'a> {
         LoadReport { bytes: self.reader.offset(), ..self.report.clone() }
     }
 
-    /// What places keys in the tables that they are made for.
+    /// The key hasher of the destination tables.
     pub fn hasher(&self) -> KeyHasher {
         self.options.hasher
     }
@@ -294,18 +294,18 @@ impl<'a> RdbLoader<'a> {
         self.report.pinned
     }
 
-    /// How far the file is read.
+    /// The current file offset.
     pub fn offset(&self) -> u64 {
         self.reader.file_offset()
     }
 
-    /// The memory that the server used that wrote the file, once the field that says so was read.
+    /// The memory usage of the server that wrote the file, once its `used-mem` field is read.
     pub fn used_mem(&self) -> Option<u64> {
         let (_, value) = self.report.aux.iter().find(|(name, _)| name == b"used-mem")?;
         std::str::from_utf8(value).ok()?.parse().ok()
     }
 
-    /// Makes AUX fields and changes of the database items, too.
+    /// Also yields AUX fields and database selections as items.
     pub fn tell_all(&mut self) {
         self.tells_all = true;
     }
@@ -325,7 +325,7 @@ impl<'a> RdbLoader<'a> {
         self.kind
     }
 
-    /// Does nothing follow what was read?
+    /// Was all input consumed?
     pub fn is_at_end(&mut self) -> bool {
         self.reader.is_at_end()
     }
@@ -407,7 +407,7 @@ impl<'a> RdbLoader<'a> {
                 }
                 opcode::RESIZE_DB => {
                     self.doing = Doing::ReadLength;
-                    // Each key takes four bytes of the file at least, whatever these numbers say one by one or in all.
+                    // Each key takes at least four bytes of the file, which bounds each size hint and their sum.
                     let possible = match self.reader.left() {
                         u64::MAX => ROOM_MAX,
                         left => self.reader.offset().saturating_add(left) / 4,
@@ -570,7 +570,7 @@ impl<'a> RdbLoader<'a> {
         if self.reader.leave_frame()? {
             return Ok(());
         }
-        // Zero says that whoever wrote the file made no checksum.
+        // Zero means that the file was written without a checksum.
         self.report.has_checksum = Some(expected != 0);
         if self.options.checksum && expected != 0 && expected != got {
             return Err(LoadError::Checksum { expected, got });

@@ -19,13 +19,13 @@ pub mod writer;
 
 /// The oldest version that a value may be written in: every server since Redis 7.0 reads it.
 pub const VERSION_OLDEST: u16 = 10;
-/// The version that knows sets as listpacks.
+/// The version that added sets as listpacks.
 pub const VERSION_SET_LISTPACK: u16 = 11;
-/// The version that knows fields with an expiry.
+/// The version that added fields with an expiry.
 pub const VERSION_FIELD_TTL: u16 = 12;
 /// The newest version of Redis's that is read.
 pub const VERSION_MAX: u16 = 15;
-/// The version that knows streams which remember additions, and pending entries that were given back.
+/// The version that added idempotency records and released pending entries to streams.
 pub const VERSION_STREAM_5: u16 = 15;
 /// The version of Valkey 9.0 and 9.1.
 pub const VERSION_VALKEY: u16 = 80;
@@ -89,7 +89,7 @@ pub mod element {
     pub const SHORT: u8 = 3;
 }
 
-/// What stands between values in a file, where a type byte could stand.
+/// Opcodes, which appear between values instead of a type byte.
 pub mod opcode {
     pub const HASH_TEMPLATE: u8 = 0xf2;
     pub const ARRIVAL: u8 = 0xf3;
@@ -107,13 +107,13 @@ pub mod opcode {
     pub const EOF: u8 = 0xff;
 }
 
-/// What is wrong with bytes that end before they should.
+/// The error message for truncated input.
 pub(crate) const TOO_EARLY: &str = "unexpected end of data";
 
-/// The bytes are no value, or not a whole one.
+/// Malformed or truncated RDB data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BadFormat {
-    /// How far they could be read.
+    /// The offset of the error.
     pub offset: usize,
     /// What is wrong there.
     pub what: &'static str,

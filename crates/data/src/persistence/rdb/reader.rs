@@ -1,5 +1,5 @@
-//! Bytes of the RDB format, read from memory or from a stream. Memory grows with what was read, never with what a length
-//! promises.
+//! Bytes of the RDB format, read from memory or from a stream. Memory grows with the bytes read, never with a declared
+//! length.
 
 use std::borrow::Cow;
 use std::io::Read;
@@ -13,10 +13,10 @@ use super::{BadFormat, TOO_EARLY};
 
 /// How much is read from a stream at a time.
 const STEP_BYTES: usize = 256 * 1024;
-/// What a string in LZF can at most unpack to: a copy makes up to 264 bytes of three.
+/// A bound on LZF's expansion ratio: a back-reference of three bytes yields up to 264.
 const UNPACK_MAX: u64 = 90;
 
-/// Bytes, and how far they are read.
+/// A buffered input with its read offset.
 pub struct Reader<'a> {
     source: Option<Box<dyn Read + Send + 'a>>,
     /// Replaces `source` within an LZ4 frame. Offsets then count decompressed bytes.
@@ -27,13 +27,13 @@ pub struct Reader<'a> {
     start: u64,
     /// Offset of the end, if it is known.
     end: Option<u64>,
-    /// Checksum of what lies before the window, and of its first bytes.
+    /// The checksum of all bytes before the window and of its first `summed` bytes.
     crc: u64,
     summed: usize,
     failure: Option<std::io::Error>,
 }
 
-/// A length, or what stands in place of one.
+/// A length, or the tag of a special string encoding.
 enum Length {
     Plain(u64),
     Encoded(u8),
@@ -55,7 +55,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Reads a stream, of so many bytes if that is known.
+    /// Reads a stream, whose `size` may be unknown.
     pub fn of_stream(source: Box<dyn Read + Send + 'a>, size: Option<u64>) -> Reader<'a> {
         Reader { source: Some(source), window: Cow::Owned(Vec::new()), end: size, ..Reader::of_bytes(&[]) }
     }
@@ -98,17 +98,17 @@ impl<'a> Reader<'a> {
         Ok(true)
     }
 
-    /// Why the stream could not be read, if that is what went wrong.
+    /// The I/O error that caused the last failure, if any.
     pub fn take_failure(&mut self) -> Option<std::io::Error> {
         self.failure.take()
     }
 
-    /// An error at this place.
+    /// An error at the current offset.
     pub fn bad(&self, what: &'static str) -> BadFormat {
         BadFormat { offset: self.offset() as usize, what }
     }
 
-    /// Bytes that may still come.
+    /// An upper bound of the remaining bytes.
     pub fn left(&self) -> u64 {
         self.end.map_or(u64::MAX, |end| end.saturating_sub(self.offset()))
     }
@@ -155,7 +155,7 @@ impl<'a> Reader<'a> {
     /// The next bytes.
     ///
     /// # Errors
-    /// If there are not so many.
+    /// If fewer than `count` bytes remain.
     pub fn take(&mut self, count: usize) -> Result<&[u8], BadFormat> {
         if self.window.len() - self.at < count {
             self.fill(count)?;
@@ -170,12 +170,12 @@ impl<'a> Reader<'a> {
         self.at == self.window.len() && self.fill(1).is_err() && self.failure.is_none()
     }
 
-    /// What was read of the stream beyond the last byte taken, and the stream.
+    /// Returns the unconsumed buffered bytes, and the stream.
     pub fn into_rest(self) -> (Vec<u8>, Option<Box<dyn Read + Send + 'a>>) {
         (self.window[self.at..].to_vec(), self.source)
     }
 
-    /// So many bytes.
+    /// The next `N` bytes.
     ///
     /// # Errors
     /// As `take`.
@@ -200,10 +200,10 @@ impl<'a> Reader<'a> {
         })
     }
 
-    /// A number of things.
+    /// A length-encoded number.
     ///
     /// # Errors
-    /// If there is none.
+    /// If it is malformed or truncated.
     pub fn number(&mut self) -> Result<u64, BadFormat> {
         match self.length()? {
             Length::Plain(number) => Ok(number),
@@ -221,7 +221,7 @@ impl<'a> Reader<'a> {
     /// A number of elements that take at least `least` bytes each.
     ///
     /// # Errors
-    /// If there cannot be so many.
+    /// If the remaining input cannot hold that many.
     pub fn count(&mut self, least: u64) -> Result<usize, BadFormat> {
         let count = self.number()?;
         if count > self.left() / least {
@@ -238,7 +238,7 @@ impl<'a> Reader<'a> {
     /// Appends a string, unpacked.
     ///
     /// # Errors
-    /// If there is none.
+    /// If it is malformed or truncated.
     pub fn string_to(&mut self, out: &mut Vec<u8>) -> Result<(), BadFormat> {
         let number = match self.length()? {
             Length::Plain(len) => {
@@ -299,7 +299,7 @@ impl<'a> Reader<'a> {
     /// A string, unpacked.
     ///
     /// # Errors
-    /// If there is none.
+    /// If it is malformed or truncated.
     pub fn string(&mut self) -> Result<Vec<u8>, BadFormat> {
         let mut string = Vec::new();
         self.string_to(&mut string)?;

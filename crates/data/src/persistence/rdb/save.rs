@@ -1,4 +1,4 @@
-//! An RDB file on its way to the disk: written under another name, synced, renamed.
+//! Saves an RDB file atomically: it is written under a temporary name, fsynced, and renamed.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -13,7 +13,7 @@ use super::writer::ByteSink;
 /// Writeback is started after this many bytes. That takes about 200 us of CPU time, in which the writer cannot yield.
 const SYNC_STEP_BYTES: u64 = 1 << 20;
 
-/// A file that takes its name when it is whole.
+/// A file that gets its final name once it is complete.
 pub struct FileSink {
     disk: Arc<dyn Disk>,
     temp: PathBuf,
@@ -71,7 +71,7 @@ impl ByteSink for FileSink {
 
     fn abandon(&mut self) {
         if self.file.take().is_some() {
-            // If it stays it does no harm: no other save has its name.
+            // A leftover file is harmless: no other save uses its name.
             let _ = self.disk.remove(&self.temp);
         }
     }

@@ -40,7 +40,7 @@ struct Chunks<'y> {
     lzf: lzf::Compressor,
     /// Input of the compressor for this chunk.
     lzf_bytes: usize,
-    /// Of the earlier chunks.
+    /// The checksum of the earlier chunks.
     checksum: u64,
 }
 

@@ -1,4 +1,4 @@
-//! Streams from RDB bytes. The bytes may be anyone's: nodes are checked in depth, and every pending entry has one owner.
+//! Streams from RDB bytes. The input is untrusted: nodes are checked in depth, and every pending entry has one owner.
 
 use std::collections::BTreeMap;
 
@@ -8,10 +8,10 @@ use crate::types::stream::entries_before;
 use super::reader::Reader;
 use super::{BadFormat, code};
 
-/// Reads a stream of this type byte. `defaults` are for how long and how many additions are remembered, if it does not say.
+/// Reads a stream of this type byte. `defaults` are the idempotency duration and size for formats that lack them.
 ///
 /// # Errors
-/// Where and why the bytes are no stream.
+/// If the stream is malformed.
 pub fn read(reader: &mut Reader<'_>, kind: u8, defaults: (u32, u32), blob: &mut Vec<u8>) -> Result<Stream, BadFormat> {
     let mut stream = Stream::new(defaults.0, defaults.1);
     for _ in 0..reader.count(2)? {
@@ -66,7 +66,7 @@ fn group(reader: &mut Reader<'_>, kind: u8, stream: &Stream) -> Result<ConsumerG
     let entries_read = if kind == code::STREAM {
         entries_before(stream, last)
     } else {
-        // Valkey lets a group be told that it read more than was ever added; no lag can be told then.
+        // Valkey lets a group's read counter exceed the number of entries ever added, which leaves the lag undefined.
         i64::try_from(reader.number()?).ok().map(|count| count.unsigned_abs().min(stream.entries_added))
     };
     let mut group = ConsumerGroup::new(last, entries_read);

@@ -1,4 +1,4 @@
-//! A whole RDB file out of the pieces of a snapshot: header, AUX fields, databases, keys, end and checksum.
+//! Writes an RDB file from the pieces of a snapshot: header, AUX fields, databases, keys, end and checksum.
 //!
 //! ```text
 //! "REDIS" or "VALKEY", version in digits (nine bytes in all)
@@ -8,7 +8,7 @@
 //! [FC expiry ms] [F8 idle s | F9 frequency] type key value
 //! FF crc64
 //! ```
-//! Databases may alternate: a snapshot takes what is about to change first, wherever it is.
+//! Databases may alternate: a snapshot first takes the keys that are about to change, in any database.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -31,34 +31,34 @@ use super::{
     opcode,
 };
 
-/// Bytes that gather before they are handed on: some hundred microseconds of work at most, since the sink breathes then.
+/// The buffer is flushed at this size: a few hundred microseconds of work at most, since the sink yields only then.
 const SPILL_BYTES: usize = 16 * 1024;
 
 /// A string above `BUFFERED_STRING_MAX` is written in chunks of this size.
 const CHUNK_BYTES: usize = 128 * 1024;
 
-/// Where the bytes of the file go.
+/// The destination of a file's bytes.
 pub trait ByteSink: Send {
-    /// Takes the next bytes.
+    /// Writes the next bytes.
     ///
     /// # Errors
-    /// As the disk's or the link's; the file is spoiled then.
+    /// Any disk or link error. The file is then unusable.
     fn write(&mut self, bytes: &[u8]) -> io::Result<()>;
 
-    /// The file is whole: makes it count.
+    /// Commits the complete file.
     ///
     /// # Errors
     /// As for `write`.
     fn commit(&mut self) -> io::Result<()>;
 
-    /// The file is not wanted, or spoiled: leaves no trace of it.
+    /// Discards the file after an abort or a failure.
     fn abandon(&mut self);
 }
 
-/// What is written beside a key of its access.
+/// The access metadata that is written with each key.
 #[derive(Clone, Copy, Debug)]
 pub enum AccessNote {
-    /// Nothing: nobody evicts by it.
+    /// None: the eviction policy does not use it.
     None,
     /// Seconds since the last access.
     Idle,
@@ -68,7 +68,7 @@ pub enum AccessNote {
 
 /// How a file is written.
 pub struct RdbOptions {
-    /// Whose types are used.
+    /// The server whose type codes are used.
     pub form: Form,
     /// Are strings compressed?
     pub compression: Compression,
@@ -76,16 +76,16 @@ pub struct RdbOptions {
     pub checksum: bool,
     /// AUX fields, in order.
     pub aux: Vec<(&'static str, Vec<u8>)>,
-    /// The code of the libraries of functions.
+    /// The code of the function libraries.
     pub functions: Vec<Vec<u8>>,
     /// The definitions of the search indexes.
     pub catalog: Arc<Catalog>,
-    /// Slots that are on their way to this server, by the name of their move: their keys are among the others. Only Valkey 9 and
-    /// this server understand it.
+    /// Slots that are being imported, by migration name. Their keys are mixed with the other keys. Only Valkey 9 and
+    /// Russet understand this record.
     pub arrivals: Vec<(String, Vec<RangeInclusive<usize>>)>,
-    /// What the snapshot is of.
+    /// A summary of the snapshot's content.
     pub size: SnapshotSize,
-    /// What is told of the access of keys.
+    /// The access metadata to write.
     pub access: AccessNote,
     /// How access is counted, for `access`.
     pub policy: KeyspacePolicy,
@@ -238,7 +238,7 @@ impl RdbWriter {
         for code in std::mem::take(&mut self.options.functions) {
             functions::write(self, &code);
         }
-        // The file is there from now on, however long the first keys take.
+        // Create the file now, however long the first keys take.
         self.flush();
     }
 
