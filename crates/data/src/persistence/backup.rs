@@ -1,29 +1,28 @@
-//! What is known of a backup: how far it is, and which files of the append-only file it keeps. A backup is a directory with
-//! a base, what happened since, and a manifest: an append-only file that nothing is written to any more. Its files are second
-//! names of those of the server, so that it takes no room of its own until a rewrite replaces them. Deliberately absent: when
-//! it begins and ends (`dispatch`).
+//! The state of a backup: its progress, and the AOF files that it pins. A backup is a directory with a base, the later
+//! writes and a manifest: an AOF that is no longer appended to. Its files are hard links to the server's files, so it
+//! needs no extra disk space until a rewrite replaces them. Deliberately absent: when it starts and ends (`service`).
 
 use std::path::PathBuf;
 
 use crate::base::time::MonoTime;
 
-/// How far a backup is.
+/// The stage of a backup.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum BackupState {
     /// There is none.
     #[default]
     Idle,
-    /// It begins when what goes on has ended.
+    /// Waiting for the running snapshot or rewrite to finish.
     Pending,
-    /// The rewrite that makes its base goes on.
+    /// The rewrite that creates the base is running.
     Snapshotting,
-    /// It has its base; what happens since gathers.
+    /// The base is complete, and later writes accumulate.
     Incrementing,
-    /// What happened since gets its names.
+    /// The incremental files are being hard-linked.
     Sealing,
-    /// It is whole.
+    /// The backup is complete.
     Sealed,
-    /// It came to nothing.
+    /// The backup failed.
     Failed,
 }
 
@@ -34,19 +33,19 @@ impl BackupState {
             BackupState::Idle => "idle",
             BackupState::Pending => "pending",
             BackupState::Snapshotting => "snapshotting",
-            // Until it is whole, nothing may be done to it but what may be done before.
+            // Until the backup is sealed, the same operations are allowed as before.
             BackupState::Incrementing | BackupState::Sealing => "incrementing",
             BackupState::Sealed => "sealed",
             BackupState::Failed => "failed",
         }
     }
 
-    /// Is one being made?
+    /// Is a backup in progress?
     pub fn is_in_progress(self) -> bool {
         !matches!(self, BackupState::Idle | BackupState::Sealed | BackupState::Failed)
     }
 
-    /// Does it need the base and the incremental file that the server has? No rewrite may replace them then.
+    /// Does the backup need the server's current base and incremental file? No rewrite may replace them then.
     pub fn needs_files(self) -> bool {
         matches!(self, BackupState::Snapshotting | BackupState::Incrementing | BackupState::Sealing)
     }
@@ -55,30 +54,29 @@ impl BackupState {
 /// A backup.
 #[derive(Clone, Debug, Default)]
 pub struct Backup {
-    /// How far it is.
+    /// Its stage.
     pub state: BackupState,
     /// Why it failed.
     pub error: String,
-    /// When its snapshot began, and when it was whole, seconds since the epoch.
+    /// When its snapshot began, and when it was sealed, in Unix seconds.
     pub start_time: i64,
     /// See `start_time`.
     pub end_time: i64,
-    /// When it was whole by the clock that no one sets: its age is counted from there.
+    /// When it was sealed, on the monotonic clock. Its age is measured from this time.
     pub sealed: MonoTime,
-    /// Its directory, wherever one is.
+    /// Its directory, independent of the working directory.
     pub dir: PathBuf,
-    /// The names that it has there, in the order in which they came.
+    /// The names of its files, in the order in which they were linked.
     pub files: Vec<Vec<u8>>,
-    /// The names that are on their way there, with which number they were asked for, and how many orders the append-only file's
-    /// job had then.
+    /// The names of the files that are being linked.
     pub pinning: Vec<Vec<u8>>,
-    /// See `pinning`.
+    /// The number of the pin request for `pinning`.
     pub pin: u64,
-    /// See `pinning`.
+    /// The order count of the AOF's background job at that request.
     pub pin_orders: u64,
     /// Was the append-only file turned on for it?
     pub turned_on_aof: bool,
-    /// Were there no files of it before, so that none are left behind?
+    /// Did no AOF files exist before, so that they must be removed afterwards?
     pub removes_aof: bool,
     /// Is it to be sealed at the end of the turn? (BACKUP SEAL in a transaction)
     pub seals_after_turn: bool,

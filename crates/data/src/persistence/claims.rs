@@ -1,18 +1,18 @@
-//! Whose files these are. Two servers that write one RDB file, or one append-only file, would overwrite each other's data, so a
-//! server claims what it writes: it locks a hidden file beside it, `.dump.rdb.lock`. The files themselves are no place for a
-//! lock, since each save puts another one under their name. Where files cannot be locked, nobody is kept from anything.
+//! Ownership of data files. Two servers that write the same RDB file or AOF would overwrite each other's data, so a
+//! server claims a file by locking a hidden file beside it, such as `.dump.rdb.lock`. The data file cannot hold the
+//! lock, since each save replaces it. Nothing is enforced on file systems without locks.
 
 use std::path::{Path, PathBuf};
 
 use crate::base::disk::{Disk, FileLock};
 use crate::config::Config;
 
-/// What a server may write.
+/// A kind of file that a server writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Written {
     /// The RDB file.
     Rdb,
-    /// The append-only file: its manifest and all that this names.
+    /// The append-only file: its manifest and all files listed there.
     Aof,
 }
 
@@ -29,23 +29,23 @@ struct Claim {
     _lock: Option<FileLock>,
 }
 
-/// Who claims, and by which configuration.
+/// The process that claims files, and its configuration.
 #[derive(Clone, Copy)]
 pub struct Claimant<'a> {
-    /// Where the files are.
+    /// The disk that holds the files.
     pub disk: &'a dyn Disk,
-    /// Names them.
+    /// Provides the file names.
     pub config: &'a Config,
-    /// The number of this process, which others are told.
+    /// The process ID, which other servers report in their error.
     pub process_id: u32,
 }
 
 impl Claims {
-    /// Claims what the configuration has the server write without being asked: the RDB file for save points, the append-only
-    /// file where it is on.
+    /// Claims the files that the server writes automatically: the RDB file if there are save points, and the AOF if it
+    /// is enabled.
     ///
     /// # Errors
-    /// Which of them another server writes.
+    /// If another server has claimed one of them.
     pub fn follow(&mut self, claimant: Claimant<'_>) -> Result<(), String> {
         if !claimant.config.save.0.is_empty() {
             self.claim(Written::Rdb, claimant)?;
@@ -56,10 +56,10 @@ impl Claims {
         Ok(())
     }
 
-    /// Claims one, in the place of the file that went by that name before.
+    /// Claims a file, and releases the previous claim of the same kind.
     ///
     /// # Errors
-    /// That another server writes it.
+    /// If another server has claimed the file.
     pub fn claim(&mut self, written: Written, claimant: Claimant<'_>) -> Result<(), String> {
         let Claimant { disk, config, process_id } = claimant;
         let name = match written {
@@ -78,7 +78,7 @@ impl Claims {
         Ok(())
     }
 
-    /// Lets others have it.
+    /// Releases the claim.
     pub fn give_back(&mut self, written: Written) {
         *self.place(written) = None;
     }

@@ -1,6 +1,6 @@
-//! One file into another, by the loaders and the writers that the server uses: which files what the operator names stands
-//! for, and how they are read and written. Deliberately absent: the loading, since commands are repeated by a whole server, and
-//! how the progress is shown.
+//! File conversion with the server's own loaders and writers: resolves the operator's path to input files, and sets how
+//! they are read and written. Deliberately absent: loading, since replaying commands needs a whole server, and progress
+//! display.
 
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
@@ -20,14 +20,14 @@ use super::rdb::load::{LoadError, LoadOptions, LoadReport};
 use super::rdb::writer::{AccessNote, RdbOptions};
 use super::snapshot::PieceSink;
 
-/// So much of a file tells what it is.
+/// Bytes that are read to detect a file's format.
 const HEAD_BYTES: u64 = 64 * 1024;
 
-/// The files that a path stands for, and how many bytes they are: an RDB file or an append-only file in one piece, a manifest
-/// with the files that it names, a directory with one manifest.
+/// Resolves a path to its files and their total size. The path is an RDB file, a single-file AOF, a manifest, or a
+/// directory with one manifest.
 ///
 /// # Errors
-/// If it is none of these, or not whole.
+/// If the path is none of these, or a file is missing.
 pub fn files_of(disk: &dyn Disk, path: &Path) -> Result<(Vec<FileToLoad>, u64), LoadError> {
     let Ok(names) = disk.list(path) else { return files_of_file(disk, path) };
     let is_manifest = |name: &PathBuf| {
@@ -45,7 +45,7 @@ pub fn files_of(disk: &dyn Disk, path: &Path) -> Result<(Vec<FileToLoad>, u64), 
 fn files_of_file(disk: &dyn Disk, path: &Path) -> Result<(Vec<FileToLoad>, u64), LoadError> {
     let mut head = Vec::new();
     disk.open(path).and_then(|file| file.take(HEAD_BYTES).read_to_end(&mut head)).map_err(LoadError::Io)?;
-    // Both kinds of text have lines that only people read.
+    // Both manifests and AOFs can contain comment lines.
     let line = head.split(|&byte| byte == b'\n').find(|line| line.first() != Some(&b'#')).unwrap_or_default();
     if line.starts_with(b"file ") {
         let text = read_all(disk, path).map_err(LoadError::Io)?;
@@ -61,7 +61,7 @@ fn files_of_file(disk: &dyn Disk, path: &Path) -> Result<(Vec<FileToLoad>, u64),
     Ok((vec![file], bytes))
 }
 
-/// How a file is read to be converted or checked: whole, due keys and all, with the encodings of the default configuration.
+/// Load options for conversion and checking: all keys, including expired ones, with the default encodings.
 pub fn load_options(seed: HashSeed, databases: usize, now: UnixMillis) -> LoadOptions {
     LoadOptions {
         limits: BuildLimits::new(&Config::default(), seed),
@@ -76,7 +76,7 @@ pub fn load_options(seed: HashSeed, databases: usize, now: UnixMillis) -> LoadOp
     }
 }
 
-/// How the keys of a file with this report are written. The AUX fields, and the code of libraries of functions, are the caller's.
+/// Options for writing the keys of a file with this report. The caller provides AUX fields and function libraries.
 pub fn rdb_options(
     form: Form,
     aux: Vec<(&'static str, Vec<u8>)>,
@@ -111,10 +111,10 @@ pub fn rdb_options(
     }
 }
 
-/// Writes what the snapshot that has begun holds. `progress` is told how many keys were. Returns the bytes written.
+/// Writes the running snapshot. `progress` receives the number of keys written so far. Returns the bytes written.
 ///
 /// # Errors
-/// As the sink's; what was written is gone then.
+/// Any error of the sink. The output is then discarded.
 pub fn write(keyspace: &mut Keyspace, sink: &mut dyn PieceSink, progress: &mut dyn FnMut(u64)) -> io::Result<u64> {
     let mut keys = 0;
     loop {

@@ -21,7 +21,7 @@ pub enum LastRun {
     /// It was shut down, or nothing is known.
     #[default]
     Stopped,
-    /// It crashed while its history had this name, and left the files that are here now.
+    /// It crashed with this replication ID, and left the files that are here now.
     Crashed { replid: String, state: RunState },
     /// The data files are not the ones that it left.
     FilesReplaced,

@@ -1,4 +1,4 @@
-//! Loading: files are decoded on another thread, what comes out is put into the keyspace by the reactor.
+//! Loading: another thread decodes the files, and the reactor inserts the results into the keyspace.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
@@ -15,14 +15,14 @@ use super::aof::loader::FileToLoad;
 use super::aof::reader::CommandBatch;
 use super::rdb::load::{Item, LoadError, LoadReport, RdbLoader};
 
-/// Keys that travel together.
+/// The maximum number of keys per batch.
 const BATCH_KEYS: usize = 512;
 /// A batch also ends after this many bytes of long strings.
 const BATCH_BYTES: usize = 1 << 20;
-/// Batches that wait to be inserted, at most: the decoding thread waits then.
+/// The maximum number of queued batches. At this limit the decoding thread blocks.
 const BATCHES_MAX: usize = 16;
 
-/// What is known of an RDB file once its first key, or its end, is read.
+/// The metadata of an RDB file, available once its first key or its end is read.
 pub struct Head {
     /// Its AUX fields.
     pub aux: Vec<(Vec<u8>, Vec<u8>)>,
@@ -30,19 +30,19 @@ pub struct Head {
     pub has_keys: bool,
 }
 
-/// What a loading thread sends.
+/// A message from the loading thread.
 pub enum Loaded {
-    /// What is known of a master's snapshot before anything of it is loaded.
+    /// The metadata of a master's snapshot, sent before any of its data.
     Head(Head),
-    /// A table with room for the keys of a database, for it to take if it has none yet.
+    /// A preallocated table for a database, used if the database has no keys yet.
     Room(DbIndex, Box<Table>),
     /// Keys of an RDB file.
     Keys(Vec<LoadedKey>),
-    /// A library of functions of an RDB file.
+    /// A function library of an RDB file.
     Function(Vec<u8>),
     /// The index definitions of an RDB file.
     Catalog(Arc<Catalog>),
-    /// Slots that were on their way to the server that wrote the file: the name of their move, and first and last slot of each range.
+    /// Slots that the file's writer was importing: the migration's name, and the first and last slot of each range.
     /// Their keys are among those that follow.
     Arrival(Vec<u8>, Vec<(u64, u64)>),
     /// Commands of an append-only file.
@@ -55,18 +55,18 @@ pub enum Loaded {
     Failed(LoadError),
 }
 
-/// What yields loaded things in order, on the loading thread. After an end or a failure it is not asked again.
+/// Yields loaded items in order, on the loading thread. It is not called again after the end or a failure.
 pub trait LoadSource: Send {
-    /// The next.
+    /// The next item.
     fn next(&mut self) -> Loaded;
 
     /// Bytes read so far.
     fn bytes(&self) -> u64;
 
-    /// The memory that an RDB file says its server used, if one is being read that does.
+    /// The memory usage that the current RDB file records for its server, if any.
     fn used_mem(&self) -> Option<u64>;
 
-    /// Is everything there that `next` reads? Otherwise `next` may wait for long. A job that shares the node's thread asks.
+    /// Is all input for `next` available? Otherwise `next` may block. Checked by jobs that run on the node's thread.
     fn is_ready(&self) -> bool {
         true
     }
@@ -75,7 +75,7 @@ pub trait LoadSource: Send {
 /// The keys of one RDB file.
 pub struct RdbSource {
     loader: RdbLoader<'static>,
-    /// What came after some keys of a batch.
+    /// The item that ended a partial batch of keys, to be returned next.
     next: Option<Loaded>,
 }
 
@@ -90,7 +90,7 @@ impl RdbSource {
         self.loader.report().aux
     }
 
-    /// Was all read that came? Asked after the end.
+    /// Was all input consumed? Called after the end.
     pub fn is_at_end(&mut self) -> bool {
         self.loader.is_at_end()
     }
@@ -122,7 +122,7 @@ impl LoadSource for RdbSource {
                 Ok(Some(Item::Function(code))) => Loaded::Function(code),
                 Ok(Some(Item::Catalog(catalog))) => Loaded::Catalog(Arc::new(catalog)),
                 Ok(Some(Item::Arrival(name, ranges))) => Loaded::Arrival(name, ranges),
-                // The others are not asked for.
+                // These items were not requested.
                 Ok(Some(Item::Aux(..) | Item::Selected(_))) => continue,
                 Ok(None) => Loaded::End(self.loader.report()),
                 Err(error) => Loaded::Failed(error),
@@ -180,11 +180,11 @@ impl LoadSource for CompressingSource {
 struct Shared {
     bytes: AtomicU64,
     used_mem: AtomicU64,
-    /// Microseconds to sleep at each key; negative: one microsecond at so many keys (key-load-delay).
+    /// Microseconds to sleep per key; -N means one microsecond every N keys (key-load-delay).
     key_delay_us: AtomicI64,
 }
 
-/// The node's end of a loading.
+/// The node's handle to a load.
 pub struct Loading {
     receiver: Receiver<Loaded>,
     shared: Arc<Shared>,
@@ -192,13 +192,13 @@ pub struct Loading {
 
 impl Drop for Loading {
     fn drop(&mut self) {
-        // Nobody waits for the thread any more: it ends soon, whatever it was told to sleep.
+        // The load is no longer needed: let the thread exit promptly, whatever the configured delay.
         self.set_key_delay(0);
     }
 }
 
 impl Loading {
-    /// A loading of what `source` yields, and the job that does it.
+    /// Returns the handle, and the job that loads from `source`.
     pub fn new(source: Box<dyn LoadSource>, key_delay_us: i64, wake: Wake, sleep: Sleep) -> (Loading, Box<dyn Job>) {
         let (sender, receiver) = sync_channel(BATCHES_MAX);
         let shared = Arc::new(Shared::default());
@@ -207,7 +207,7 @@ impl Loading {
         (Loading { receiver, shared }, Box::new(job))
     }
 
-    /// What came next, if anything did. A thread that is gone without a word counts as a failure.
+    /// The next item, if one is ready. An unexpected exit of the thread counts as a failure.
     pub fn poll(&self) -> Option<Loaded> {
         match self.receiver.try_recv() {
             Ok(loaded) => Some(loaded),
@@ -223,12 +223,12 @@ impl Loading {
         self.shared.bytes.load(Ordering::Relaxed)
     }
 
-    /// The memory that the server used that wrote the RDB file; 0 where no file says.
+    /// The memory usage of the server that wrote the RDB file; 0 if unknown.
     pub fn used_mem(&self) -> u64 {
         self.shared.used_mem.load(Ordering::Relaxed)
     }
 
-    /// Changes how long it sleeps at each key.
+    /// Changes the delay per key.
     pub fn set_key_delay(&self, us: i64) {
         self.shared.key_delay_us.store(us, Ordering::Relaxed);
     }
@@ -237,7 +237,7 @@ impl Loading {
 struct LoadJob {
     source: Box<dyn LoadSource>,
     sender: SyncSender<Loaded>,
-    /// What found no room.
+    /// An item that did not fit into the channel.
     unsent: Option<Loaded>,
     shared: Arc<Shared>,
     wake: Wake,
@@ -250,7 +250,7 @@ impl LoadJob {
         let per_key = || self.shared.key_delay_us.load(Ordering::Relaxed);
         match per_key() {
             0 => {}
-            // Looked at anew for each key: CONFIG SET may end it.
+            // Read again for each key: CONFIG SET may remove the delay.
             1.. => (0..keys).for_each(|_| (self.sleep)(per_key().max(0) as u64)),
             every => (self.sleep)(keys as u64 / every.unsigned_abs()),
         }
@@ -291,7 +291,7 @@ impl Job for LoadJob {
                     self.unsent = Some(loaded);
                     return Progress::Idle;
                 }
-                // Nobody wants it any more.
+                // The load was aborted.
                 Err(None) => return Progress::Done,
             }
         }

@@ -1,18 +1,18 @@
 //! The share of the event loop's time that a snapshot's scan gets: all of it on an idle server, and a quarter on a
 //! saturated one, also beside slow commands.
 //!
-//! Deliberately absent: a clock (times are handed in, in microseconds).
+//! Deliberately absent: a clock (times are passed in, in microseconds).
 
 /// A turn that took less had no request in it.
 const EMPTY_TURN_US: u64 = 5;
-/// How long load is watched before the share follows it.
+/// The interval over which load is measured before the share is adjusted.
 const WINDOW_US: u64 = 2000;
 /// The scan's time for each unit of other time, in thousandths.
 const WHOLE: u64 = 1000;
 const SHARE_MIN: u64 = 333;
 /// Below this load a snapshot gets all the time that is left.
 const CALM: u64 = 150;
-/// The most that a scan is owed, and so the longest slice, unless the preceding turn alone has earned more.
+/// The scan's maximum credit, and so the longest slice, unless the preceding turn alone has earned more.
 const CREDIT_MAX_US: i64 = 200;
 /// The longest slice after a long turn: about the time in which the scan fills its window.
 const SLICE_MAX_US: i64 = 5000;
@@ -28,12 +28,12 @@ pub struct Pace {
 }
 
 impl Pace {
-    /// The pace of a snapshot that begins now: a careful one after the first slice, until the load is known.
+    /// The pace of a new snapshot: the minimum share after the first slice, until the load is known.
     pub fn new() -> Pace {
         Pace { share: SHARE_MIN, credit_us: CREDIT_MAX_US, last_us: None, window_us: 0, busy_us: 0 }
     }
 
-    /// A turn of so many microseconds ends.
+    /// Accounts for a turn that took `turn_us`.
     pub fn turn(&mut self, now_us: u64, turn_us: u64) {
         let passed = self.last_us.map_or(turn_us, |last| now_us.saturating_sub(last)).max(turn_us);
         self.last_us = Some(now_us);
@@ -51,7 +51,7 @@ impl Pace {
         self.credit_us = self.credit_us.saturating_add(owed).min(credit_max_us);
     }
 
-    /// May the snapshot go on now? A step may take longer than what it is owed; the next ones wait for that.
+    /// May the snapshot continue now? A step may overdraw the credit, which delays the following steps.
     pub fn may_continue(&self) -> bool {
         self.credit_us > 0
     }
@@ -61,12 +61,12 @@ impl Pace {
         self.may_continue()
     }
 
-    /// Is it the load that the snapshot waits for?
+    /// Is the snapshot throttled because of load?
     pub fn is_held_back(&self) -> bool {
         self.share < WHOLE && self.credit_us <= 0
     }
 
-    /// The snapshot took so many microseconds, until now.
+    /// Charges `us` microseconds of snapshot work that ended at `now_us`.
     pub fn spent(&mut self, us: u64, now_us: u64) {
         self.credit_us -= us as i64;
         self.last_us = Some(now_us);
@@ -83,7 +83,7 @@ impl Default for Pace {
 mod tests {
     use super::*;
 
-    /// The part of the time, in thousandths, that a snapshot gets beside turns of so many microseconds with pauses between them.
+    /// A snapshot's share of the time, in thousandths, beside turns of `turn_us` that are `pause_us` apart.
     fn part_beside(turn_us: u64, pause_us: u64) -> u64 {
         let (mut pace, mut now, mut spent) = (Pace::new(), 0, 0);
         for _ in 0..2000 {

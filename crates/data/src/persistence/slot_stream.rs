@@ -1,5 +1,5 @@
-//! The way of a slot's keys to another server: pieces of a walk become commands on another thread. Commands that were executed
-//! since pass through, in their place between the pieces.
+//! Encodes a slot's keys for migration: another thread turns the pieces of a slot scan into commands. Commands that
+//! were executed meanwhile pass through, in order with the pieces.
 
 use std::io;
 use std::sync::mpsc::{Receiver, Sender, TryRecvError, channel};
@@ -18,7 +18,7 @@ enum Order {
     Commands(Vec<u8>, Charge),
 }
 
-/// The node's end.
+/// The node's handle to the encoder.
 pub struct SlotStream {
     /// None once all was sent.
     orders: Option<Sender<Order>>,
@@ -34,18 +34,18 @@ enum Made {
     End,
 }
 
-/// What comes out.
+/// The encoder's output.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Encoded {
     /// The next bytes. They may end within a command.
     Bytes(Vec<u8>),
-    /// What came before ends with a command.
+    /// The preceding bytes end at a command boundary.
     Whole,
     /// Nothing yet.
     Nothing,
-    /// Everything has come out.
+    /// The output is complete.
     End,
-    /// The thread is gone.
+    /// The thread has exited.
     Broken,
 }
 
@@ -70,7 +70,7 @@ impl SlotStream {
         self.send(Order::Piece(piece));
     }
 
-    /// Sends commands as they are. They begin with a SELECT, unless they need none.
+    /// Sends commands verbatim. They begin with a SELECT, unless they need none.
     pub fn send_commands(&self, commands: Vec<u8>) {
         // The job copies them into its buffer.
         let charge = self.ledger.charge(Account::SlotMigration, commands.capacity() + commands.len());
@@ -79,12 +79,12 @@ impl SlotStream {
 
     fn send(&self, order: Order) {
         if let Some(orders) = &self.orders {
-            // A job that is gone shows in `poll`.
+            // If the job has exited, `poll` reports it.
             let _ = orders.send(order);
         }
     }
 
-    /// That was all.
+    /// Ends the input.
     pub fn finish(&mut self) {
         self.orders = None;
     }
@@ -94,7 +94,7 @@ impl SlotStream {
         self.orders.is_some()
     }
 
-    /// What came out next.
+    /// The next output.
     pub fn poll(&self) -> Encoded {
         match self.made.try_recv() {
             Ok(Made::Part(bytes, _charge)) => Encoded::Bytes(bytes),
@@ -156,7 +156,7 @@ impl StreamJob {
             }
         };
         self.sink.flush()?;
-        // A node that is gone shows at the next piece.
+        // A dropped receiver is detected at the next piece.
         let _ = self.sender.send(Made::Whole);
         (self.wake)();
         Ok(())
@@ -175,7 +175,7 @@ impl Job for StreamJob {
                 }
                 Received::Empty => return Progress::Idle,
                 Received::Closed => {
-                    // The node may be gone already.
+                    // The node may have dropped the receiver already.
                     let _ = self.sender.send(Made::End);
                     (self.wake)();
                     return Progress::Done;

@@ -1,5 +1,5 @@
-//! A snapshot: the pieces of a cut on their way to what writes them, on another thread. The node sends pieces as it takes
-//! them and looks for the outcome; dropping a snapshot before its end abandons it.
+//! Passes the pieces of a snapshot to a writer on another thread. The node sends pieces as it takes them and polls for
+//! the outcome. Dropping an unfinished snapshot aborts it.
 
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -45,12 +45,12 @@ pub(super) fn write_charged(
     result
 }
 
-/// What becomes of the pieces of a cut: a file, commands, a stream to replicas.
+/// Serializes the pieces of a snapshot: to a file, to commands, or to a stream for replicas.
 pub trait PieceSink: Send {
-    /// Takes the next piece, of whose large values it may free parts as it goes; calls `after_key` after each key.
+    /// Writes the next piece, and may free parts of its large values meanwhile. Calls `after_key` after each key.
     ///
     /// # Errors
-    /// As the disk's or the link's.
+    /// Any disk or link error.
     fn piece(&mut self, piece: &mut SnapshotPiece, after_key: &mut dyn FnMut()) -> io::Result<()>;
 
     /// A counter of the bytes that it has written, which advances within a large value too.
@@ -63,26 +63,26 @@ pub trait PieceSink: Send {
         type_ == Type::Json
     }
 
-    /// That was all. Returns the bytes written.
+    /// Completes the output after the last piece. Returns the bytes written.
     ///
     /// # Errors
-    /// As the disk's or the link's.
+    /// Any disk or link error.
     fn finish(&mut self) -> io::Result<u64>;
 
-    /// It is not wanted any more, or failed: leaves no trace.
+    /// Discards the output after an abort or a failure.
     fn abandon(&mut self);
 }
 
 /// How a snapshot ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SnapshotEnd {
-    /// Whole, with so many bytes.
+    /// Complete, with its size in bytes.
     Written(u64),
-    /// For this reason.
+    /// Failed, with the reason.
     Failed(String),
 }
 
-/// A delay is slept in steps of so many microseconds, so that it can be cut short.
+/// Delays sleep in steps of this many microseconds, so that they can be interrupted.
 const SLEEP_STEP_US: i64 = 10_000;
 
 enum Order {
@@ -93,9 +93,9 @@ enum Order {
 #[derive(Default)]
 struct Shared {
     keys: AtomicUsize,
-    /// Microseconds to sleep at each key; negative: one microsecond at so many keys (rdb-key-save-delay).
+    /// Microseconds to sleep per key; -N means one microsecond every N keys (rdb-key-save-delay).
     key_delay_us: AtomicU64,
-    /// Is the node's end gone?
+    /// Was the `Snapshot` handle dropped?
     unwanted: AtomicBool,
     end: Mutex<Option<SnapshotEnd>>,
 }
@@ -105,7 +105,7 @@ impl Shared {
         self.key_delay_us.load(Ordering::Relaxed) as i64
     }
 
-    /// Sleeps after a key. A delay that is changed, and a snapshot that is not wanted any more, end it within a moment.
+    /// Sleeps after a key. Returns early if the delay is reduced or the snapshot is aborted.
     fn delay(&self, done: u64, sleep: &Sleep) {
         if self.unwanted.load(Ordering::Relaxed) {
             return;
@@ -132,15 +132,15 @@ impl Shared {
 /// How a snapshot is to be written.
 #[derive(Clone, Debug)]
 pub struct SnapshotOptions {
-    /// Microseconds to sleep at each key; negative: one microsecond at so many keys (rdb-key-save-delay).
+    /// Microseconds to sleep per key; -N means one microsecond every N keys (rdb-key-save-delay).
     pub key_delay_us: i32,
-    /// Does somebody wait for it?
+    /// The writer's priority, which depends on whether anything waits for the snapshot.
     pub urgency: Urgency,
-    /// A directive and its list of the processors to use.
+    /// The name and value of the directive that lists the CPUs to use.
     pub processors: (&'static str, String),
 }
 
-/// The node's end of a snapshot.
+/// The node's handle to a snapshot.
 pub struct Snapshot {
     orders: Sender<Order>,
     written_bytes: Arc<AtomicU64>,
@@ -176,12 +176,12 @@ impl Snapshot {
         (Snapshot { orders: sender, written_bytes, shared }, Box::new(job))
     }
 
-    /// Sends the next piece. If the job is gone, its end says why.
+    /// Sends the next piece. If the job has exited, `end` returns the reason.
     pub fn send(&self, piece: SnapshotPiece) {
         let _ = self.orders.send(Order::Piece(piece));
     }
 
-    /// Says that all pieces were sent.
+    /// Signals that all pieces were sent.
     pub fn finish(&self) {
         let _ = self.orders.send(Order::Finish);
     }
@@ -196,12 +196,12 @@ impl Snapshot {
         self.keys_written() as u64 + self.written_bytes.load(Ordering::Relaxed)
     }
 
-    /// Changes how long it sleeps at each key.
+    /// Changes the delay per key.
     pub fn set_key_delay(&self, us: i32) {
         self.shared.key_delay_us.store(i64::from(us) as u64, Ordering::Relaxed);
     }
 
-    /// How it ended, if it has.
+    /// The outcome, once the writer has finished.
     pub fn end(&self) -> Option<SnapshotEnd> {
         self.shared.end.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
@@ -215,7 +215,7 @@ impl Drop for Snapshot {
 
 struct SnapshotJob {
     orders: Receiver<Order>,
-    /// None once it failed: what comes is dropped.
+    /// None after a failure: further pieces are dropped.
     sink: Option<Box<dyn PieceSink>>,
     buffers: Charge,
     shared: Arc<Shared>,
@@ -237,7 +237,7 @@ impl SnapshotJob {
         self.end(SnapshotEnd::Failed(reason(error)));
     }
 
-    /// Drops a snapshot that nobody wants any more, also where everything is there to finish it.
+    /// Discards an aborted snapshot, even if all of its pieces have arrived.
     fn drop_unwanted(&mut self) {
         if self.shared.unwanted.load(Ordering::Relaxed)
             && let Some(mut sink) = self.sink.take()
@@ -264,7 +264,7 @@ impl SnapshotJob {
     }
 }
 
-/// A job that goes before its work is done, as one that panics does, leaves an end too.
+/// A job that is dropped early, for example by a panic, still reports an outcome.
 impl Drop for SnapshotJob {
     fn drop(&mut self) {
         if self.has_ended() {
@@ -293,7 +293,7 @@ impl Job for SnapshotJob {
                     self.take(&mut piece);
                     drop(piece);
                     alloc::publish_thread();
-                    // Whoever slowed down for want of room may go on.
+                    // Work that was throttled for lack of memory can resume.
                     (self.wake)();
                 }
                 Received::Item(Order::Finish) => {

@@ -1,4 +1,4 @@
-//! What is known of saving: what goes on, how the last one ended, and when the next is due.
+//! The persistence state: the running save or load, the result of the last save, and when the next is due.
 
 use std::path::PathBuf;
 
@@ -34,7 +34,7 @@ pub enum Purpose {
 
 /// A snapshot that is being taken or written.
 pub struct Running {
-    /// Where its pieces go.
+    /// The handle to its writer.
     pub snapshot: Snapshot,
     /// What it is for.
     pub purpose: Purpose,
@@ -42,9 +42,9 @@ pub struct Running {
     pub started: MonoTime,
     /// Keys it will hold.
     pub keys: usize,
-    /// Changes of the keyspace when it began.
+    /// The keyspace's change counter when it began.
     pub dirty: u64,
-    /// Is the cut complete, so that only the writing is left?
+    /// Is the scan complete, so that only the writing is left?
     pub all_taken: bool,
     /// The peak of the snapshot's working memory.
     pub copied_peak: usize,
@@ -63,11 +63,11 @@ pub enum LoadedFrom {
     Master,
 }
 
-/// Data that are loaded while the old ones are still there, and take their place when all has come.
+/// A dataset that is loaded beside the old one, and replaces it once the load is complete.
 pub struct LoadedAside {
     /// The keys.
     pub dbs: Aside,
-    /// The code of the libraries of functions.
+    /// The code of the function libraries.
     pub libraries: Vec<Vec<u8>>,
     /// The definitions of the search indexes.
     pub catalog: std::sync::Arc<crate::search::catalog::Catalog>,
@@ -75,29 +75,29 @@ pub struct LoadedAside {
     pub serves: bool,
 }
 
-/// A loading that goes on.
+/// A load in progress.
 pub struct LoadingState {
-    /// Where keys come from.
+    /// The handle to the loading job.
     pub loading: Loading,
-    /// What they come from.
+    /// The kind of source.
     pub from: LoadedFrom,
     /// When it began.
     pub started: Now,
-    /// When the file in hand was begun.
+    /// When loading of the current file began.
     pub file_started: MonoTime,
     /// The database that its commands selected.
     pub db: DbIndex,
     /// Bytes of all files.
     pub total_bytes: u64,
-    /// What becomes of keys that exist.
+    /// How to handle keys that already exist.
     pub on_existing: OnExisting,
-    /// Commands that came and are not repeated yet.
+    /// Commands that were received but not yet replayed.
     pub commands: Option<CommandBatch>,
-    /// Did the last slice end for want of time, so that more may be there?
+    /// Did the last slice run out of time, so that more input may be ready?
     pub has_more: bool,
     /// The policy that decided what the keys' access bits mean.
     pub access: AccessPolicy,
-    /// Where keys go that are not to be seen yet.
+    /// Holds the loaded keys while they must not be visible.
     pub aside: Option<LoadedAside>,
 }
 
@@ -114,13 +114,13 @@ pub struct Persistence {
     pub has_started: bool,
     /// How the previous process of this cluster node ended, until this one serves or syncs.
     pub last_run: LastRun,
-    /// What the record of this run was last written for: files, replid, the time of the last save and that of the last sync.
+    /// The inputs of the last written run record: files, state, replid, and the times of the last save and last sync.
     pub recorded_run: Option<(RunFiles, RunState, String, MonoTime, Option<MonoTime>)>,
-    /// How much of the time the cut which goes on gets.
+    /// The running snapshot's share of the event loop's time.
     pub pace: Pace,
-    /// The loading that goes on.
+    /// The load in progress.
     pub loading: Option<LoadingState>,
-    /// Keys that the last loading made, and left out because their time had come.
+    /// The number of keys that the last load created, and the number that it skipped as expired.
     pub last_load: (u64, u64),
     /// The append-only file.
     pub aof: Aof,
@@ -128,25 +128,25 @@ pub struct Persistence {
     pub backup: Backup,
     /// The files that no other server may write.
     pub claims: Claims,
-    /// The snapshot that goes on.
+    /// The running snapshot.
     pub running: Option<Running>,
-    /// Is a BGSAVE to begin when what goes on has ended? (BGSAVE SCHEDULE)
+    /// Is a BGSAVE scheduled to start after the running snapshot? (BGSAVE SCHEDULE)
     pub rdb_scheduled: bool,
-    /// Has a save begun that waits for an abandoned cut to be walked to its end?
+    /// Is a save waiting for the scan of an aborted snapshot to finish?
     pub rdb_waits: bool,
     /// Has no effect: `working-memory` bounds a snapshot.
     pub copies_max: usize,
-    /// Is a command at work whose changes are in the data, but not in the log yet?
+    /// Is a command running whose changes are in the dataset, but not yet in the log?
     pub is_ahead: bool,
     /// When a save that was aborted for lack of memory may begin again.
     pub saves_resume_at: MonoTime,
-    /// Changes of the keyspace that the last save holds.
+    /// The keyspace's change counter as of the last save.
     pub dirty_saved: u64,
-    /// When the last successful save ended (or the server began), seconds since the epoch: what clients are told.
+    /// When the last successful save ended (or the server started), in Unix seconds, as reported to clients.
     pub last_save: i64,
-    /// The same on the clock that save points go by.
+    /// The same time on the monotonic clock, which save points use.
     pub last_save_at: MonoTime,
-    /// When one was last begun.
+    /// When the last save was attempted.
     pub last_try_at: Option<MonoTime>,
     /// Did the last background save succeed?
     pub last_bgsave_ok: bool,
@@ -154,13 +154,13 @@ pub struct Persistence {
     pub last_bgsave_seconds: i64,
     /// Successful saves.
     pub saves: u64,
-    /// Failed ones since the last success.
+    /// Failed saves since the last success.
     pub consecutive_failures: u64,
-    /// Bytes that the last save copied at most at a time.
+    /// The peak working memory of the last save, in bytes.
     pub last_copied: usize,
     /// Saves begun so far.
     pub saves_begun: u64,
-    /// Where the last one begun writes until it is whole.
+    /// The temporary file of the most recently started save.
     pub temp_file: Option<PathBuf>,
 }
 
@@ -203,23 +203,23 @@ impl Persistence {
         !self.last_bgsave_ok || self.aof.trust != Trust::Good
     }
 
-    /// Is a snapshot for this purpose going on?
+    /// Is a snapshot for this purpose running?
     pub fn is_running(&self, purpose: Purpose) -> bool {
         self.running.as_ref().is_some_and(|running| running.purpose == purpose)
     }
 
-    /// Is a save going on in the background, or about to as soon as the last cut is out of the way?
+    /// Is a background save running, or waiting for the previous snapshot's scan to finish?
     pub fn is_saving(&self) -> bool {
         self.rdb_waits || self.is_running(Purpose::Rdb)
     }
 
-    /// Does a running snapshot prevent a save? A save waits for an automatic AOF rewrite, which nobody can foresee.
+    /// Does a running snapshot prevent a save? A save waits for an automatic AOF rewrite, which clients cannot foresee.
     pub fn refuses_saves(&self) -> bool {
         let is_automatic = self.aof.rewrite.as_ref().is_some_and(|rewrite| rewrite.is_automatic);
         self.running.is_some() && !(self.is_running(Purpose::AofRewrite) && is_automatic)
     }
 
-    /// The save point that is reached after `dirty` changes in all: its changes and seconds.
+    /// The changes and seconds of the save point that is due, given the change counter `dirty`.
     pub fn due_save_point(&self, points: &SavePoints, dirty: u64, now: MonoTime) -> Option<(i64, i64)> {
         let changes = i64::try_from(dirty - self.dirty_saved).unwrap_or(i64::MAX);
         let seconds_since = |at: MonoTime| (now.0 / 1_000_000) as i64 - (at.0 / 1_000_000) as i64;

@@ -18,7 +18,7 @@ const RETRY_US: u64 = 1_000_000;
 
 pub struct StateFile {
     orders: Sender<Order>,
-    /// Number of the last text handed to the job.
+    /// Number of the last text submitted to the job.
     ordered: u64,
     results: Arc<Results>,
     retry_at: MonoTime,
@@ -49,7 +49,7 @@ impl StateFile {
         Ok(StateFile { orders, ordered: 0, results, retry_at: MonoTime(0) })
     }
 
-    /// Hands a text to the job.
+    /// Submits a text to the job.
     pub fn save(&mut self, text: String) {
         self.ordered += 1;
         if self.orders.send(Order { number: self.ordered, text }).is_err() {
@@ -60,7 +60,7 @@ impl StateFile {
         }
     }
 
-    /// Number of the last text handed over.
+    /// Number of the last text submitted.
     pub fn ordered(&self) -> u64 {
         self.ordered
     }
