@@ -11,7 +11,7 @@ use crate::base::time::MonoTime;
 use super::master_link::{Greeting, login, write_request};
 use super::sync_replication::wire::{Heartbeat, MESSAGE_BYTES_MAX};
 
-/// After this link has closed, nothing is acknowledged for so many microseconds: the master may have died.
+/// After this link has closed, nothing is acknowledged for this many microseconds: the master may have died.
 const QUIET_US: u64 = 250_000;
 const RETRY_US: u64 = 1_000_000;
 

@@ -1,5 +1,5 @@
-//! A full sync over two connections, the replica's side: the stream that comes on the first one while the other brings the
-//! snapshot. It waits here, in the parts in which it came, until the snapshot is loaded.
+//! The replica's side of a dual-channel full sync: buffers the stream that arrives on the main connection while the
+//! second connection transfers the snapshot. The chunks stay here until the snapshot is loaded.
 
 use std::collections::VecDeque;
 
@@ -7,26 +7,26 @@ use crate::base::link::LinkId;
 
 use super::stream::{Garbled, Stream};
 
-/// Bytes that the stream's buffer is given at a time.
+/// Bytes that are moved to the stream's buffer at a time.
 const PART_BYTES: usize = 1 << 20;
 /// Longest line before the stream.
 const LINE_MAX: usize = 1024;
 
-/// How the master has the snapshot asked for on the second connection.
+/// The master's dual-channel protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Way {
-    /// Redis: the second connection names the client that the first one is to the master.
+    /// Redis: the second connection sends the client ID of the main connection.
     Redis(u64),
-    /// Valkey: the first connection asks for the stream once the second one has told where it begins.
+    /// Valkey: the main connection requests the stream once the second connection has received its start offset.
     Valkey,
 }
 
-/// The stream that is not to be applied yet.
+/// The part of the stream that cannot be applied yet.
 #[derive(Debug, Default)]
 pub struct Early {
-    /// The link on which it comes, while another link brings the snapshot.
+    /// The link that carries the stream while another link carries the snapshot.
     pub link: Option<LinkId>,
-    /// How the present full sync uses two connections, if it does.
+    /// The dual-channel protocol of the current full sync, if any.
     pub way: Option<Way>,
     /// Replies that come before the stream.
     lines_left: usize,
@@ -35,35 +35,35 @@ pub struct Early {
     line: Vec<u8>,
     parts: VecDeque<Vec<u8>>,
     len: usize,
-    /// Was the operator told that there is no room for more?
+    /// Was it logged that the buffer is full?
     pub is_full: bool,
-    /// The most bytes that waited during one sync.
+    /// The peak of buffered bytes during one sync.
     pub peak: usize,
 }
 
 impl Early {
-    /// Bytes that wait.
+    /// Buffered bytes.
     pub fn bytes(&self) -> usize {
         self.len
     }
 
-    /// Does nothing wait, neither bytes nor a reply?
+    /// Are no bytes buffered and no replies outstanding?
     pub fn is_empty(&self) -> bool {
         self.len == 0 && self.lines_left == 0
     }
 
-    /// The replies to two requests come before the stream; this is the second one.
+    /// Expects two replies before the stream. `second_request` is sent after the first reply.
     pub fn expect_replies(&mut self, second_request: Vec<u8>) {
         (self.lines_left, self.second_request) = (2, second_request);
     }
 
-    /// What is to be sent now, once.
+    /// Returns the second request once, when it is due.
     pub fn poll_request(&mut self) -> Option<Vec<u8>> {
         let is_due = self.lines_left == 1 && !self.second_request.is_empty();
         is_due.then(|| std::mem::take(&mut self.second_request))
     }
 
-    /// Takes in what came on the link.
+    /// Buffers bytes received on the link.
     ///
     /// # Errors
     /// If the master refuses the stream.
@@ -95,7 +95,7 @@ impl Early {
         Ok(())
     }
 
-    /// Hands the next part on if the stream has little left, or needs the rest of a long command or transaction.
+    /// Moves chunks to `stream` while it has little left, or needs the rest of a long command or transaction.
     pub fn refill(&mut self, stream: &mut Stream) {
         while (stream.len() < PART_BYTES || !stream.has_more())
             && let Some(part) = self.parts.pop_front()
@@ -105,7 +105,7 @@ impl Early {
         }
     }
 
-    /// Forgets everything, since the sync has ended.
+    /// Resets the buffer at the end of a sync.
     pub fn clear(&mut self) {
         *self = Early { peak: self.peak, ..Early::default() };
     }

@@ -1,4 +1,4 @@
-//! FAILOVER: a master hands its part over to one of its replicas. Writes stand still from the beginning to the end.
+//! FAILOVER: a master transfers its role to one of its replicas. Writes are paused throughout.
 
 use crate::base::time::MonoTime;
 
@@ -11,30 +11,30 @@ pub struct Target {
     pub port: u16,
 }
 
-/// How far a failover is.
+/// The state of a failover.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Failover {
     /// There is none.
     #[default]
     None,
-    /// A replica is to acknowledge all that was written.
+    /// Waiting for a replica to acknowledge all writes.
     WaitingForSync {
-        /// None: whichever replica has everything first.
+        /// None: whichever replica catches up first.
         target: Option<Target>,
         /// When the wait ends.
         until: Option<MonoTime>,
-        /// How long the wait may take, and the target's answer, if that is not too short for one; 0: as long as they do.
+        /// The timeout for the wait and, subject to a minimum, for the target's reply; 0 means no timeout.
         timeout_us: u64,
-        /// Does the target take over at the end of the wait though it lacks something?
+        /// Is the target promoted at the timeout even if it has not caught up?
         is_forced: bool,
     },
     /// This server is a replica already, and asks the target to become a master.
     InProgress {
         /// The new master.
         target: Target,
-        /// When this server is the master again if the target was not asked by then.
+        /// When this server reverts to master if the request has not been sent by then.
         until: Option<MonoTime>,
-        /// Was the target asked? Then it may have taken over, though nothing was heard of it.
+        /// Was the request sent? The target may then have been promoted even though no reply has arrived.
         was_asked: bool,
     },
 }
@@ -49,7 +49,7 @@ impl Failover {
         }
     }
 
-    /// The replica that was asked for, as the log names it.
+    /// The target's name for log messages.
     pub fn target_name(&self) -> String {
         match self {
             Failover::WaitingForSync { target: Some(target), .. } | Failover::InProgress { target, .. } => {

@@ -1,4 +1,4 @@
-//! The way of a master's snapshot from the link straight to the thread that loads it, without a file.
+//! Diskless load: passes a master's snapshot from the link directly to the loading thread.
 
 use std::io::{self, Read};
 use std::sync::Arc;
@@ -7,7 +7,7 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 
 use crate::base::job::Wake;
 
-/// Bytes that wait to be loaded, at most: more is left to the link.
+/// The most bytes queued for the loader. At this limit the link is not read.
 const UNREAD_MAX: usize = 16 << 20;
 
 #[derive(Default)]
@@ -22,7 +22,7 @@ pub struct Feed {
     shared: Arc<Shared>,
 }
 
-/// The loading thread's end. A read waits until bytes have come, and fails if the snapshot breaks off.
+/// The loading thread's end. A read blocks until bytes arrive, and fails if the transfer is aborted.
 pub struct FeedReader {
     receiver: Receiver<Vec<u8>>,
     part: Vec<u8>,
@@ -32,7 +32,7 @@ pub struct FeedReader {
     wake: Wake,
 }
 
-/// Tells whether a snapshot has come as a whole.
+/// Reports whether the whole snapshot has been received.
 pub struct Completeness(Arc<Shared>);
 
 impl Feed {
@@ -44,19 +44,19 @@ impl Feed {
         (Feed { sender, shared }, reader)
     }
 
-    /// Hands on what came.
+    /// Passes received bytes to the loader.
     pub fn push(&self, bytes: Vec<u8>) {
         self.shared.unread.fetch_add(bytes.len(), Ordering::Relaxed);
-        // A loader that has failed takes nothing more; its result says so.
+        // A failed loader has dropped the receiver, and reports the error itself.
         let _ = self.sender.send(bytes);
     }
 
-    /// The whole snapshot has come.
+    /// Marks the snapshot as complete.
     pub fn finish(self) {
         self.shared.is_whole.store(true, Ordering::Release);
     }
 
-    /// Is there room for more?
+    /// Is the queue below its limit?
     pub fn has_room(&self) -> bool {
         self.memory_bytes() < UNREAD_MAX
     }
@@ -68,14 +68,14 @@ impl Feed {
 }
 
 impl FeedReader {
-    /// Whether the snapshot has come as a whole, for a thread that cannot wait.
+    /// A handle to check that the snapshot is complete, for a thread that must not block.
     pub fn completeness(&self) -> Completeness {
         Completeness(self.shared.clone())
     }
 }
 
 impl Completeness {
-    /// Does no read have to wait?
+    /// Is the snapshot complete, so that no read blocks?
     pub fn is_whole(&self) -> bool {
         self.0.is_whole.load(Ordering::Acquire)
     }

@@ -7,17 +7,17 @@ use super::incoming_file::IncomingFile;
 
 /// Where the bytes of a snapshot go.
 pub enum Destination {
-    /// Into a file, which is loaded when it is whole.
+    /// Into a file, which is loaded when it is complete.
     File(IncomingFile),
-    /// To the thread that loads the snapshot while it comes. None once the whole snapshot has come.
+    /// To the thread that loads the snapshot as it arrives. None once the transfer is complete.
     Loader(Option<Feed>),
 }
 
 /// A snapshot that is being received or loaded.
 pub struct Incoming {
-    /// The name of the snapshot's history.
+    /// The snapshot's replication ID.
     pub replid: String,
-    /// The snapshot's offset in that history.
+    /// The snapshot's replication offset.
     pub offset: ReplOffset,
     /// Where its bytes go.
     pub destination: Destination,
@@ -28,7 +28,7 @@ pub struct Incoming {
 }
 
 impl Incoming {
-    /// Is there room for more bytes of the snapshot?
+    /// Can the destination accept more bytes?
     pub fn has_room(&self) -> bool {
         match &self.destination {
             Destination::File(file) => file.has_room(),

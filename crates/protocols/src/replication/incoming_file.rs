@@ -1,5 +1,5 @@
-//! The file that a snapshot of the master is received into, before it is loaded. A thread beside the loop writes it, since a
-//! disk may take long.
+//! The file that receives a master's snapshot before it is loaded. A background thread writes it, since disk I/O can
+//! block.
 
 use std::io;
 use std::path::PathBuf;
@@ -10,22 +10,22 @@ use crate::base::disk::{DiskFile, append_all};
 
 use super::temp_file::DiskQueue;
 
-/// Bytes that wait for the disk, at most: more is left to the link.
+/// The most bytes queued for the disk. At this limit the link is not read.
 const UNWRITTEN_MAX: usize = 16 << 20;
 
-/// What the disk has not taken yet.
+/// The state of the queued writes.
 #[derive(Default)]
 struct Unwritten {
     bytes: AtomicUsize,
     failure: OnceLock<io::Error>,
 }
 
-/// A file with as much of the snapshot as has come.
+/// A file with the part of the snapshot received so far.
 pub struct IncomingFile {
     file: Arc<dyn DiskFile>,
     /// The file's path.
     pub path: PathBuf,
-    /// Has the whole snapshot come, and is it still to be loaded?
+    /// Is the snapshot completely received, but not yet loaded?
     pub is_to_load: bool,
     /// Is the file synced by the time it is loaded?
     pub is_synced: bool,
@@ -38,7 +38,7 @@ impl IncomingFile {
         IncomingFile { file, path, is_to_load: false, is_synced: false, unwritten: Arc::default() }
     }
 
-    /// Hands bytes to the disk. The node is woken when it has taken all, or so much that there is room for more.
+    /// Queues a write. The node is woken when the queue drains or falls below its limit.
     pub fn append(&self, bytes: Vec<u8>, queue: &DiskQueue) {
         self.push(bytes.len(), queue, move |file| {
             append_all(file, &bytes)?;
@@ -47,7 +47,7 @@ impl IncomingFile {
         });
     }
 
-    /// All of it has come. Is the file to be kept, it is synced before it is loaded.
+    /// Marks the snapshot as complete. A file that will be kept is fsynced before it is loaded.
     pub fn finish(&mut self, is_kept: bool, queue: &DiskQueue) {
         (self.is_to_load, self.is_synced) = (true, is_kept);
         self.push(1, queue, move |file| if is_kept { file.sync() } else { Ok(()) });
@@ -69,7 +69,7 @@ impl IncomingFile {
         });
     }
 
-    /// Is there room for more?
+    /// Is the queue below its limit?
     pub fn has_room(&self) -> bool {
         self.memory_bytes() < UNWRITTEN_MAX
     }
@@ -79,10 +79,10 @@ impl IncomingFile {
         self.unwritten.bytes.load(Ordering::Relaxed)
     }
 
-    /// Is all that came in the file?
+    /// Have all received bytes been written?
     ///
     /// # Errors
-    /// As the disk's.
+    /// Any disk error.
     pub fn is_written(&self) -> Result<bool, &io::Error> {
         let is_written = self.unwritten.bytes.load(Ordering::Acquire) == 0;
         self.unwritten.failure.get().map_or(Ok(is_written), Err)

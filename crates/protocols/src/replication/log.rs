@@ -1,6 +1,6 @@
-//! The replication log: the latest bytes of the stream that replicas read, in blocks. A replica is an offset into it, so
-//! nothing is kept per replica. Its tail is the backlog that a replica which was away goes on from. What a slow replica still
-//! needs beyond that goes to temporary files, the oldest blocks first.
+//! The replication log: the latest bytes of the stream that replicas read, in blocks. A replica is an offset into it,
+//! so nothing is kept per replica. Its tail is the backlog for partial resyncs. Older blocks that a slow replica still
+//! needs are spilled to temporary files, oldest first.
 
 use std::collections::VecDeque;
 use std::io;
@@ -22,31 +22,31 @@ const FILE_BYTES: u64 = 64 << 20;
 pub(super) const FILES_MAX: usize = 8;
 /// Bytes read at a time from a file.
 pub const READ_BYTES: u64 = 256 << 10;
-/// Bytes that the disk is handed at a time, at most: whoever reads from it waits behind them.
+/// The most bytes queued for the disk at a time, since reads wait behind these writes.
 const HANDED_MAX: u64 = 8 << 20;
 
 /// Where the bytes of a block are.
 enum Block {
     Memory(Vec<u8>),
-    /// In memory, and on its way to the file.
+    /// In memory, and queued to be written to the file.
     Handed(Arc<Vec<u8>>),
     File,
 }
 
-/// What memory is not to hold: the oldest blocks, which go to files one after the other.
+/// The oldest blocks, which are spilled to files in order.
 struct Overflow {
     queue: Arc<DiskQueue>,
     /// Each file with the offset of its first byte.
     files: VecDeque<(u64, Arc<TempFile>)>,
-    /// Up to which offsets blocks were handed to the disk, and are known to be in the files.
+    /// The offsets up to which blocks were queued for writing, and are known to be written.
     handed: u64,
     filed: u64,
     writing: Arc<Writing>,
 }
 
-/// What the disk tells of blocks that it was handed, until one fails.
+/// The progress of the queued block writes, up to the first failure.
 struct Writing {
-    /// The offset up to which they are in the files.
+    /// The offset up to which blocks are in the files.
     end: AtomicU64,
     failure: OnceLock<io::Error>,
 }
@@ -57,7 +57,7 @@ impl Writing {
     }
 
     fn write(&self, file: &TempFile, bytes: &[u8]) {
-        // Behind a block that is missing, others have no place.
+        // After a failed write, later blocks would land at the wrong offset.
         if self.failure.get().is_some() {
             return;
         }
@@ -70,7 +70,7 @@ impl Writing {
 
 impl Drop for Overflow {
     fn drop(&mut self) {
-        // The disk may take its time to free them.
+        // Freeing the files can block.
         let files = std::mem::take(&mut self.files);
         self.queue.push(move || drop(files));
     }
@@ -86,17 +86,17 @@ pub struct Log {
     start: u64,
     end: u64,
     overflow: Option<Overflow>,
-    /// Forgotten blocks that the disk's queue still holds.
+    /// Discarded blocks that the disk's queue still holds.
     forgotten: VecDeque<Arc<Vec<u8>>>,
 }
 
 impl Log {
-    /// An empty log that goes on from this offset.
+    /// An empty log that starts at this offset.
     pub fn at(ReplOffset(offset): ReplOffset) -> Log {
         Log { blocks_start: offset, start: offset, end: offset, ..Log::default() }
     }
 
-    /// The offset behind the last byte.
+    /// The offset after the last byte.
     #[inline]
     pub fn end(&self) -> ReplOffset {
         ReplOffset(self.end)
@@ -113,7 +113,7 @@ impl Log {
         self.blocks.len() * BLOCK_BYTES - filed as usize
     }
 
-    /// Memory that `memory_bytes` leaves out because it cannot be spilled: the index of blocks, and forgotten blocks.
+    /// Memory that `memory_bytes` leaves out because it cannot be spilled: the index of blocks, and discarded blocks.
     pub fn overhead_bytes(&self) -> usize {
         self.blocks.capacity() * size_of::<Block>() + self.forgotten.len() * BLOCK_BYTES
     }
@@ -123,7 +123,7 @@ impl Log {
         self.overflow.as_ref().map(|overflow| ReplOffset(overflow.handed))
     }
 
-    /// Takes on what comes next.
+    /// Appends bytes of the stream.
     pub fn append(&mut self, mut bytes: &[u8]) {
         self.end += bytes.len() as u64;
         while !bytes.is_empty() {
@@ -140,11 +140,11 @@ impl Log {
         }
     }
 
-    /// The bytes from an offset on that lie together; none at the end, or where the log does not reach. `None` while they are read
-    /// from the disk: `back` has them afterwards.
+    /// The contiguous bytes from an offset; empty at the end or outside the log. `None` while they are being read from
+    /// disk into `back`.
     ///
     /// # Errors
-    /// As the disk's.
+    /// Any disk error.
     pub fn read<'a>(&'a self, ReplOffset(offset): ReplOffset, back: &'a mut ReadBack) -> io::Result<Option<&'a [u8]>> {
         let Some(distance) = offset.checked_sub(self.blocks_start).filter(|_| self.has(ReplOffset(offset))) else {
             return Ok(Some(&[]));
@@ -184,16 +184,16 @@ impl Log {
         })
     }
 
-    /// Can a reader go on from this offset?
+    /// Can a reader resume from this offset?
     pub fn has(&self, ReplOffset(offset): ReplOffset) -> bool {
         (self.start..=self.end).contains(&offset)
     }
 
-    /// Hands the oldest blocks to the disk, as far as memory holds more than so many bytes. The files have names that begin with
-    /// `path` for a moment.
+    /// Spills the oldest blocks while the log's memory exceeds `memory_max`. Until the files are unlinked, their names
+    /// begin with `path`.
     ///
     /// # Errors
-    /// As the disk's for what it was handed before: that stays in memory, and the next call hands it over again.
+    /// The disk error of an earlier write. The blocks stay in memory, and the next call retries them.
     pub fn spill(
         &mut self,
         memory_max: usize,
@@ -224,7 +224,7 @@ impl Log {
             };
             let bytes = match block {
                 Block::Memory(bytes) => Arc::new(std::mem::take(bytes)),
-                // It was handed over before a write failed.
+                // The block was queued before a write failed.
                 Block::Handed(bytes) => bytes.clone(),
                 Block::File => return result,
             };
@@ -233,10 +233,10 @@ impl Log {
         }
     }
 
-    /// Lets go of blocks that are in the files by now.
+    /// Frees the blocks that have been written.
     fn take_written(&mut self) -> io::Result<()> {
         let Some(overflow) = &mut self.overflow else { return Ok(()) };
-        // A failure is looked for first: behind one nothing is written, so that the end read after it is the last.
+        // Check for a failure first: nothing is written after a failure, so the end read afterwards is final.
         let failure = overflow.writing.failure.get().map(|error| io::Error::new(error.kind(), error.to_string()));
         let end = overflow.writing.end.load(Ordering::Acquire);
         for at in (overflow.filed.max(self.blocks_start)..end).step_by(BLOCK_BYTES) {
@@ -254,7 +254,7 @@ impl Log {
         Err(error)
     }
 
-    /// Forgets what lies before this offset. Memory and disk go by whole blocks and files.
+    /// Discards the log before this offset. Memory and disk space are released in whole blocks and files.
     pub fn forget_before(&mut self, ReplOffset(offset): ReplOffset) {
         self.start = self.start.max(offset.min(self.end));
         while self.blocks_start + BLOCK_BYTES as u64 <= self.start {
@@ -280,7 +280,7 @@ impl Log {
 }
 
 impl Overflow {
-    /// Lets the disk write the block that comes next.
+    /// Queues the write of the next block.
     fn hand(&mut self, bytes: Arc<Vec<u8>>, disk: &Arc<dyn Disk>, path: &Path) {
         // A file grows as large as all before it together, so that few files hold a long log.
         let needs_file = match (self.files.front(), self.files.back()) {
@@ -298,7 +298,7 @@ impl Overflow {
         self.queue.push(move || writing.write(&file, &bytes));
     }
 
-    /// Asks for the block that begins at this offset, and some that follow it.
+    /// Starts reading the block that begins at this offset, and some that follow it.
     fn read(&self, offset: u64, back: &mut ReadBack) {
         let Some(index) = self.files.iter().rposition(|(start, _)| *start <= offset) else { return };
         let (start, file) = self.files[index].clone();
@@ -315,7 +315,7 @@ mod tests {
     use crate::base::job::{Job, Wait};
     use crate::replication::temp_file::DiskWorker;
 
-    /// Reads all from an offset on, and lets the worker have its time whenever bytes are on the disk.
+    /// Reads from an offset to the end, running the worker whenever a disk read is needed.
     fn read_all(log: &Log, worker: &mut DiskWorker, mut offset: u64) -> Vec<u8> {
         let (mut all, mut back) = (Vec::new(), ReadBack::default());
         loop {
@@ -367,7 +367,7 @@ mod tests {
         for (number, part) in stream.chunks(50_000).enumerate() {
             log.append(part);
             log.spill(200_000, &queue, &disk, "overflow".as_ref()).unwrap();
-            // What is on its way can be read meanwhile.
+            // Blocks that are queued for writing remain readable.
             if number % 100 == 0 {
                 let offset = log.end().0 - 1_000_000.min(log.end().0 - 5);
                 assert_eq!(read_all(&log, &mut worker, offset), stream[offset as usize - 5..log.end().0 as usize - 5]);

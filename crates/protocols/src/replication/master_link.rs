@@ -16,11 +16,11 @@ pub use crate::resp::client::write_request;
 pub(super) use handshake::login;
 pub use handshake::{ClusterGreeting, Greeting, Offers};
 
-/// Microseconds between two attempts after one that failed.
+/// The retry delay after a failed attempt, in microseconds.
 const RETRY_US: u64 = 1_000_000;
 /// The same after a master has replied that it is about to be ready.
 const QUICK_RETRY_US: u64 = 50_000;
-/// The first and the longest delay after a full sync that was in vain. Every attempt costs the master a snapshot.
+/// The first and the longest delay after a wasted full sync. Every attempt costs the master a snapshot.
 const SNAPSHOT_RETRY_US: (u64, u64) = (5_000_000, 120_000_000);
 /// The largest offset that is accepted from a master or a file. It leaves headroom for signed arithmetic.
 const OFFSET_MAX: u64 = 1 << 62;
@@ -39,34 +39,34 @@ pub enum Refusal {
     Waived,
 }
 
-/// What is to be done next.
+/// An action for the caller to execute.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
     /// Send this to the master.
     Send(Vec<u8>),
-    /// Send this on the link that is to bring the stream while this one brings the snapshot.
+    /// Send this on the main link of a dual-channel sync.
     SendForStream(Vec<u8>),
-    /// Make another link, which is to bring the snapshot.
+    /// Open a second link for the snapshot.
     ConnectAgain,
-    /// The stream goes on where it was; the history may have a new name.
+    /// A partial resync, possibly with a new replication ID.
     Continue(Option<String>),
-    /// A snapshot comes of this history, as it was at this offset; of so many bytes, if the master knows.
+    /// A full sync begins, with the snapshot's replication ID, its offset, and its size if the master knows it.
     FullSync { replid: String, offset: ReplOffset, size: Option<u64> },
     /// Bytes of the snapshot.
     Snapshot(Vec<u8>),
     /// The snapshot is complete.
     SnapshotEnd,
-    /// Give the link up, and try again later.
+    /// Close the link, and retry later.
     GiveUp,
-    /// The other server does not become a master: do not try again.
+    /// The failover target refused the promotion: do not retry.
     Rejected,
-    /// The other server is a master already: ask again for its stream alone.
+    /// The failover target is a master already: repeat PSYNC without FAILOVER.
     TakenOver,
-    /// The master started without data so long ago, and waits for this replica to decide.
+    /// The master started without data `uptime_us` ago, and waits for this replica to decide.
     EmptyMaster { uptime_us: u64, has_keys: bool },
 }
 
-/// How far the way is.
+/// The state of the link.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Phase {
     /// Not connected.
@@ -75,7 +75,7 @@ pub enum Phase {
     Connecting,
     /// PING was sent.
     Ping,
-    /// AUTH and so many REPLCONFs were sent, and are not all answered.
+    /// AUTH and the REPLCONFs were sent, and `left` replies are outstanding.
     Greeted { auth: bool, left: usize },
     /// `REPLCONF cluster-master` was sent.
     Identifying,
@@ -85,88 +85,90 @@ pub enum Phase {
     AskingId,
     /// PSYNC was sent.
     Psync,
-    /// A snapshot is announced, of this history at this offset.
+    /// A snapshot with this replication ID and offset was announced.
     SnapshotHeader { replid: String, offset: ReplOffset },
-    /// A snapshot of so many bytes comes.
+    /// Receiving a snapshot of known length.
     SnapshotByLength { left: u64 },
-    /// A snapshot comes that ends with this mark.
+    /// Receiving a snapshot that ends with this mark.
     SnapshotByMark { mark: Vec<u8> },
     /// The snapshot is being loaded.
     Loading,
-    /// The stream comes.
+    /// Receiving the stream.
     Connected,
 }
 
-/// A link that closes so soon after it was requested is brief. After so many in a row, the next attempt is delayed.
+/// A link that closes within this time of the connection attempt is brief. After more than `BRIEF_LINKS_MAX` in a row,
+/// the next attempt is delayed.
 const BRIEF_LINK_US: u64 = 100_000;
 const BRIEF_LINKS_MAX: u8 = 5;
 
-/// A master and the way to it.
+/// A master and the link to it.
 pub struct Master {
-    /// Where it is.
+    /// The master's host.
     pub host: String,
-    /// Where it is.
+    /// The master's port.
     pub port: u16,
-    /// How far the way is.
+    /// The state of the link.
     pub phase: Phase,
     /// The link, while there is one.
     pub link: Option<LinkId>,
     /// The local address and the descriptor of that link's socket, for CLIENT LIST.
     pub socket: (String, i64),
-    /// Not before this time is another connection made.
+    /// The earliest time of the next connection attempt.
     pub retry_at: MonoTime,
     /// When the latest connection attempt began.
     attempt_at: MonoTime,
     /// How many consecutive links have closed within `BRIEF_LINK_US`.
     brief_links: u8,
-    /// When anything last came.
+    /// When data was last received.
     pub last_io: MonoTime,
     /// Since when the link is down, if it was ever up.
     pub down_since: Option<MonoTime>,
-    /// Bytes of the snapshot: all, if that is known, and those that came.
+    /// The snapshot's total size, if known, and the bytes received.
     pub snapshot_bytes: (Option<u64>, u64),
     /// The snapshot that is being received or loaded.
     pub incoming: Option<Incoming>,
-    /// When it was last told how far this replica is.
+    /// When the last acknowledgement was sent.
     pub last_ack: MonoTime,
-    /// What it was told then.
+    /// The offset of that acknowledgement.
     pub acked_offset: ReplOffset,
-    /// Is the link gone, and not all applied that came on it?
+    /// Has the link closed with received commands still to be applied?
     pub has_ended: bool,
-    /// How far the stream was at the last look at what is due.
+    /// The stream's offset at the last periodic check, to detect an idle stream.
     pub looked_at_offset: ReplOffset,
-    /// Since when the stream comes.
+    /// When the link came up.
     pub up_since: Option<MonoTime>,
-    /// What has come of the stream.
+    /// The received part of the stream.
     pub stream: Stream,
-    /// What comes of the stream before the snapshot is loaded.
+    /// The part of the stream that arrives before the snapshot is loaded.
     pub early: Early,
-    /// Full syncs over two connections that have failed in a row.
+    /// Consecutive failed dual-channel syncs.
     failures_with_second: u8,
     /// The database that the stream selected.
     pub db: u16,
-    /// The client as which the stream is executed.
+    /// The client that executes the stream.
     pub client: Option<u64>,
-    /// Are the data here this master's? Not before the first sync after REPLICAOF.
+    /// Did the dataset come from this master? Not before the first sync after REPLICAOF.
     pub is_trusted_with_data: bool,
     pub refusal: Refusal,
     /// Must the data be saved aside before the next sync?
     pub needs_safety_copy: bool,
-    /// Did it answer the last PSYNC by yielding to this replica?
+    /// Did the master answer the last PSYNC by yielding to this replica?
     pub has_yielded: bool,
     /// Has an operator named this master? Then it may belong to any shard.
     pub is_operators_choice: bool,
     /// Set if it is the member from which a master recovers: the offset at which the copy is complete.
     pub recovers_until: Option<ReplOffset>,
-    /// Did it fail to confirm, on the last link, that it belongs to this replica's shard?
+    /// Did the master fail to confirm, on the last link, that it belongs to this replica's shard?
     is_unconfirmed: bool,
     /// Full syncs in a row that this replica has refused for that reason.
     pub foreign_syncs: u32,
     /// Full syncs in quick succession that failed commands have caused.
     repairs: u32,
-    /// Did it answer the last PSYNC with `-TRYAGAIN`, because it is taking over the in-sync set?
+    /// Did the master answer the last PSYNC with `-TRYAGAIN`, because it is taking over the in-sync set?
     is_nearly_ready: bool,
-    /// Does it close this link cleanly only when this replica has all acknowledged writes (`service::replication::in_sync`)?
+    /// Does the master close this link cleanly only when this replica has all acknowledged writes
+    /// (`service::replication::in_sync`)?
     pub proves_sync: bool,
     /// Did the link end with a clean EOF, while `has_ended`?
     pub has_eof: bool,
@@ -178,11 +180,11 @@ pub struct Master {
     pub awaits_disk: bool,
     /// Consecutive snapshots whose content this server cannot load.
     pub unsupported_snapshots: u32,
-    /// Bytes that are neither a whole line nor surely of the snapshot.
+    /// Unprocessed input: an incomplete line, or bytes that may begin the snapshot's end mark.
     rest: Vec<u8>,
 }
 
-/// The delay after a full sync that was in vain, given the number of such syncs before it.
+/// The delay after a wasted full sync, given the number of such syncs before it.
 fn snapshot_retry_us(earlier: u32) -> u64 {
     SNAPSHOT_RETRY_US.0.saturating_mul(2u64.saturating_pow(earlier)).min(SNAPSHOT_RETRY_US.1)
 }
@@ -193,7 +195,7 @@ pub fn parse_offset(text: &str) -> Option<ReplOffset> {
 }
 
 impl Master {
-    /// The way to a master begins.
+    /// A master that is not connected yet.
     pub fn new(host: String, port: u16, now: MonoTime) -> Master {
         Master {
             host,
@@ -238,7 +240,7 @@ impl Master {
         }
     }
 
-    /// Is the stream coming?
+    /// Is the link up and receiving the stream?
     pub fn is_up(&self) -> bool {
         self.phase == Phase::Connected
     }
@@ -248,12 +250,12 @@ impl Master {
         self.has_yielded || self.foreign_syncs > 0 || matches!(self.refusal, Refusal::Until(until) if now < until)
     }
 
-    /// Is a second connection offered for the next full sync? A master that twice did not serve two may serve one.
+    /// Is dual-channel sync offered for the next full sync? After two failures, a single connection may still work.
     pub fn may_try_second(&self) -> bool {
         self.failures_with_second < 2
     }
 
-    /// Is a snapshot on its way, or being loaded?
+    /// Is a snapshot being received or loaded?
     pub fn is_syncing(&self) -> bool {
         matches!(
             self.phase,
@@ -276,7 +278,7 @@ impl Master {
         }
     }
 
-    /// Is it time to connect? Then this is the link to ask for.
+    /// Returns the link to open, if a connection attempt is due.
     pub fn begin_connecting(&mut self, now: MonoTime, number: u64) -> Option<LinkId> {
         if self.phase != Phase::Connect || now < self.retry_at {
             return None;
@@ -287,20 +289,20 @@ impl Master {
         Some(link)
     }
 
-    /// Another link for the snapshot is asked for, while the first one goes on as the stream's.
+    /// Returns a second link to open for the snapshot. The first link stays open for the stream.
     pub fn begin_second(&mut self, number: u64) -> LinkId {
         let link = LinkId { owner: LinkOwner::Master, number };
         (self.phase, self.early.link) = (Phase::Connecting, self.link.replace(link));
         link
     }
 
-    /// The snapshot has come on a second link: the first one is the only one again. Returns the second one, to be closed.
+    /// Switches back to the main link after the snapshot transfer. Returns the second link, to be closed.
     pub fn end_second(&mut self) -> Option<LinkId> {
         let first = self.early.link.take()?;
         self.link.replace(first)
     }
 
-    /// The link is gone, or given up. What came of the stream and is not applied is asked for again.
+    /// Handles a lost or aborted link. Unapplied bytes of the stream are discarded and requested again.
     pub fn handle_closed(&mut self, now: MonoTime) {
         // A link that was up is reconnected at once, unless the master keeps closing it, as when an ACL rule refuses its ACKs.
         let is_brief = self.is_up() && now.since(self.attempt_at) < BRIEF_LINK_US;
@@ -313,7 +315,7 @@ impl Master {
         };
         self.retry_at = if self.is_up() && self.brief_links <= BRIEF_LINKS_MAX { now } else { now.plus_us(retry_us) };
         if self.is_up() {
-            // What the master did since is unknown, even if nobody noticed that the link was silent.
+            // The master's writes since the last input are unknown, even if the silence went undetected.
             self.down_since = Some(self.last_io);
             self.has_complete_stream =
                 self.proves_sync && self.has_eof && self.stream.is_empty() && self.early.bytes() == 0;
@@ -344,13 +346,12 @@ impl Master {
         self.repairs = self.repairs.saturating_add(1);
     }
 
-    /// Has nothing come for longer than `timeout_us`?
+    /// Has nothing been received for longer than `timeout_us`?
     pub fn is_silent(&self, now: MonoTime, timeout_us: u64) -> bool {
         self.link.is_some() && self.phase != Phase::Loading && now.since(self.last_io) > timeout_us
     }
 
-    /// Takes bytes of the link in. What follows from them is added to `steps`, in order. Of the stream, bytes gather in
-    /// `stream`.
+    /// Processes received bytes, and appends the resulting actions to `steps`. Stream bytes are buffered in `stream`.
     pub fn handle_received(&mut self, now: MonoTime, bytes: &[u8], greeting: &Greeting, steps: &mut Vec<Step>) {
         self.last_io = now;
         if self.is_up() || self.phase == Phase::Loading {
@@ -399,7 +400,7 @@ impl Master {
                     let after = self.rest.split_off(end + 1);
                     let line = std::mem::replace(&mut self.rest, after);
                     let line = line.trim_ascii_end();
-                    // An empty line says that the master is at work.
+                    // An empty line is a keepalive.
                     if !line.is_empty() {
                         let step = self.handle_line(&String::from_utf8_lossy(line), greeting);
                         let gives_up = matches!(
@@ -421,7 +422,7 @@ impl Master {
         }
     }
 
-    /// Takes bytes of the stream in, also those that come before the snapshot is loaded.
+    /// Buffers bytes of the stream, including those that arrive before the snapshot is loaded.
     pub fn handle_stream(&mut self, now: MonoTime, bytes: &[u8], steps: &mut Vec<Step>) {
         self.last_io = now;
         if self.early.is_empty() && (self.is_up() || self.early.way.is_none()) {
@@ -482,7 +483,7 @@ mod tests {
                 .flatten()
                 .copied()
                 .collect();
-            // The mark's first occurrence ends the snapshot; a master draws one that is not in it.
+            // The mark's first occurrence ends the snapshot; a master picks a mark that is not in the data.
             assert_eq!((bytes.as_slice(), steps.last()), (&b"REDIS"[..], Some(&Step::SnapshotEnd)));
             assert_eq!(master.stream.len(), 14 + 4);
         }

@@ -1,6 +1,6 @@
-//! Replication: the log of the stream, what is known of the replicas of this server, and the way to its own master.
-//! Deliberately absent: sockets, commands, keys; `dispatch` carries out what follows from here. Called by `server`,
-//! `dispatch` and `commands`.
+//! Replication: the log of the stream, the state of this server's replicas, and the link to its own master.
+//! Deliberately absent: sockets, commands, keys; `service::replication` executes the resulting actions. Called by
+//! `server`, `service`, `dispatch` and `commands`.
 
 pub mod ack_link;
 pub mod early;
@@ -37,59 +37,58 @@ use replicas::Replicas;
 use retention::Places;
 use temp_file::DiskQueue;
 
-/// The name of a history that nobody has.
+/// The null replication ID.
 pub const NO_REPLID: &str = "0000000000000000000000000000000000000000";
 
-/// Former names of the history that are remembered, at most.
+/// The maximum number of former replication IDs that are kept.
 const FORMER_REPLIDS_MAX: usize = 64;
 const EARLIER_REPLIDS_MAX: usize = 16;
-/// Pairs of offsets that are remembered, at most: beyond that they stand further apart.
+/// The maximum number of pairs in `applied`. At this limit, a new pair replaces the last.
 const APPLIED_MAX: usize = 1000;
 
-/// The smallest backlog that Redis makes. Who asks for no more wants nothing to be kept for replicas that are gone.
+/// Redis's minimum backlog size. A setting at or below it means that nothing is retained for disconnected replicas.
 pub const BACKLOG_MIN: u64 = 16 << 10;
 
 /// The state of replication.
 pub struct Replication {
-    /// The name of this data's history, 40 hexadecimal digits.
+    /// The replication ID, which names the dataset's history: 40 hexadecimal digits.
     pub replid: String,
-    /// The name that it had before, and up to which offset that history is this one.
+    /// The previous replication ID, valid up to `second_repl_offset`.
     pub replid2: String,
-    /// All names that the data had since this process began, without the present one, the newest last.
+    /// The replication IDs that this process has replaced with IDs of its own, newest last.
     pub former_replids: VecDeque<String>,
-    /// Names of the history older than `replid2`, the latest first, and the offsets that ended each name, as
-    /// `second_repl_offset`: a replica may have slept through several failovers.
+    /// Replication IDs older than `replid2`, newest first, each with its end offset as in `second_repl_offset`: a
+    /// replica may have missed several failovers.
     earlier_replids: VecDeque<(String, i64)>,
-    /// See `replid2`; -1 where there is no second name.
+    /// See `replid2`; -1 if there is no second ID.
     pub second_repl_offset: i64,
     /// The stream.
     pub log: Log,
     /// Is the stream written? From the first replica on, until the last one has been gone for `repl-backlog-ttl`.
     pub is_active: bool,
-    /// Work on temporary files, from the first on.
+    /// The queue for I/O on temporary files, created on first use.
     pub disk_queue: Option<Arc<DiskQueue>>,
-    /// Who replicates this server.
+    /// This server's replicas.
     pub replicas: Replicas,
-    /// What the log keeps for replicas that are gone and may come back.
+    /// The offsets retained for disconnected replicas.
     pub places: Places,
-    /// Whom this server replicates.
+    /// This server's master.
     pub master: Option<Box<Master>>,
-    /// Is a replica about to take over?
+    /// The state of FAILOVER.
     pub failover: Failover,
-    /// Do name and offset tell of the data that are here? Not where a server that is to be a replica found no file.
+    /// Do the replication ID and offset describe the dataset? False on a replica that started without a data file.
     pub has_history: bool,
-    /// Are the data at best a part of the master's, since its snapshot is being loaded or broke off?
+    /// Is the dataset incomplete, because the master's snapshot is being loaded or its load was aborted?
     pub is_incomplete: bool,
-    /// Did this process find no data file when it began, and follow nobody since?
+    /// Did this process start without a data file, and replicate no master since?
     pub began_empty: bool,
-    /// Offsets of propagation, and those of the master's stream that they stand for, where the append-only file is not known to be
-    /// synced up to them.
+    /// Propagation offsets that are not yet known to be fsynced, each with its offset in the master's stream.
     applied: VecDeque<(PropagationOffset, ReplOffset)>,
     applied_is_full: bool,
     fsynced: ReplOffset,
     /// Keys with a time to live that clients wrote on this writable replica, by database: no master deletes them.
     pub own_expiring: BTreeSet<(u16, Vec<u8>)>,
-    /// The last of `own_expiring` that was looked at, unless the next look begins with the first.
+    /// The scan cursor of `own_expiring`: the last key checked, or None to start at the first.
     pub own_expired_to: Option<(u16, Vec<u8>)>,
     /// Is a part of the master's stream applied that the log does not count yet?
     pub is_applying: bool,
@@ -97,9 +96,9 @@ pub struct Replication {
     pub has_diverged: bool,
     /// Has a command from the master failed since the last full sync? This replica then stays outside the in-sync set.
     pub has_failed_command: bool,
-    /// Links to masters that were asked for.
+    /// The number of links to masters that were requested.
     pub links_made: u64,
-    /// The offset of the stream at which propagation's offset was zero: writes of clients are told by the latter.
+    /// The replication offset at propagation offset zero. Client writes are tracked by propagation offset.
     pub base: i64,
     /// The database that the stream in the files had selected, if this server began as a master with their history. None once the
     /// server was made a master.
@@ -108,19 +107,19 @@ pub struct Replication {
     pub alone_since: Option<MonoTime>,
     /// When replicas were last pinged.
     pub last_ping: MonoTime,
-    /// Not before this time is the log moved to a file again, after that failed.
+    /// The earliest time to retry spilling the log after a failure.
     pub spill_again_at: MonoTime,
     /// Until when no spill file is written, because the disk was full.
     pub spill_suspended_until: MonoTime,
     /// `Disk::full_errors` at the last cron.
     pub disk_full_errors: u64,
-    /// When waiting replicas last got a sign of life.
+    /// When waiting replicas last got a keepalive.
     pub last_sign: MonoTime,
-    /// Does a client wait for replicas to acknowledge what they have?
+    /// Is a client waiting for acknowledgements from replicas?
     pub wants_ack: bool,
-    /// The offset at which replicas are asked again without that, so that they can be sent more.
+    /// The offset at which acknowledgements are requested even if no client waits, to advance the send windows.
     pub ask_at: ReplOffset,
-    /// The part of the log that asks replicas whether they have all before it.
+    /// The log range of the last acknowledgement request.
     pub last_question: Range<ReplOffset>,
     /// Full syncs, partial ones, and partial ones that were refused.
     pub syncs: [u64; 3],
@@ -186,36 +185,36 @@ impl Replication {
         self.log.end()
     }
 
-    /// Has a replica all of the log that acknowledged this offset?
+    /// Does this acknowledged offset cover the whole log, apart from a trailing acknowledgement request?
     pub fn is_all(&self, acknowledged: ReplOffset) -> bool {
         let (end, question) = (self.offset(), &self.last_question);
         acknowledged >= end || question.end == end && acknowledged >= question.start
     }
 
-    /// The offset up to which the data here are a replica's, as other servers compare replicas by it.
+    /// The offset by which other servers rank this replica; zero while the dataset is incomplete.
     pub fn applied_offset(&self) -> ReplOffset {
         if self.is_incomplete { ReplOffset::ZERO } else { self.offset() }
     }
 
-    /// May a file name the history of its data? After a failed command, a restart must not lead to a partial resync.
+    /// May a file record the replication position? After a failed command, a restart must not lead to a partial resync.
     pub fn is_resumable(&self) -> bool {
         self.is_active && self.has_history && !self.has_failed_command
     }
 
-    /// The history and the offset of the data that are here, if other servers could go on from them, and the database that the stream
-    /// has selected.
+    /// The replication ID, the offset and the stream's selected database, if a partial resync can start from them.
     pub fn position(&self) -> Option<(&str, ReplOffset, u16)> {
         let is_known = self.is_resumable() && !self.is_incomplete && !self.is_applying;
         let db = self.master.as_ref().map_or(0, |master| master.db);
         is_known.then(|| (self.replid.as_str(), self.log.end(), db))
     }
 
-    /// The offset of the stream that corresponds to one of propagation.
+    /// Converts a propagation offset to a replication offset.
     pub fn offset_of(&self, propagated: PropagationOffset) -> ReplOffset {
         ReplOffset(u64::try_from(propagated.0 as i64 + self.base).unwrap_or(0))
     }
 
-    /// Notes that the stream is applied up to its present end, which an append-only file has once it is synced up to `propagated`.
+    /// Records that the stream is applied up to its current end, which is durable once the AOF is fsynced up to
+    /// `propagated`.
     pub fn note_applied(&mut self, propagated: PropagationOffset) {
         let end = self.log.end();
         match self.applied.back_mut().filter(|(at, _)| *at == propagated || self.applied_is_full) {
@@ -225,7 +224,7 @@ impl Replication {
         self.applied_is_full = self.applied.len() >= APPLIED_MAX;
     }
 
-    /// Forgets how far the stream is fsynced, since the data have been replaced.
+    /// Resets the fsynced offset after the dataset was replaced.
     pub fn forget_applied(&mut self) {
         self.applied.clear();
         (self.applied_is_full, self.fsynced) = (false, ReplOffset::ZERO);
@@ -240,13 +239,14 @@ impl Replication {
         self.fsynced
     }
 
-    /// The data go on without the master whose history this was: under a new name, while replicas of the old one may go on.
+    /// Continues the history under a new replication ID, without the former master. Replicas with the old ID can still
+    /// partially resync.
     pub fn shift_replid(&mut self, rng: &mut Rng) {
         let former = self.rename(rng);
         self.keep_second(former);
     }
 
-    /// The history goes on under the name that a new master has given it.
+    /// Continues the history under a new master's replication ID.
     pub fn take_name(&mut self, replid: String) {
         let former = std::mem::replace(&mut self.replid, replid);
         self.keep_second(former);
@@ -261,13 +261,13 @@ impl Replication {
         self.second_repl_offset = self.log.end().0 as i64 + 1;
     }
 
-    /// A history of its own begins.
+    /// Starts a new, unrelated history.
     pub fn new_replid(&mut self, rng: &mut Rng) {
         self.rename(rng);
         self.forget_second();
     }
 
-    /// Gives the history a new name, and returns the former one.
+    /// Generates a new replication ID, and returns the former ID.
     fn rename(&mut self, rng: &mut Rng) -> String {
         let former = std::mem::replace(&mut self.replid, rng.hex_digits(40));
         if self.former_replids.len() == FORMER_REPLIDS_MAX {
@@ -277,7 +277,7 @@ impl Replication {
         former
     }
 
-    /// Forgets the second name.
+    /// Clears `replid2` and the earlier IDs.
     pub fn forget_second(&mut self) {
         self.earlier_replids.clear();
         NO_REPLID.clone_into(&mut self.replid2);
@@ -290,18 +290,18 @@ impl Replication {
         is_current || self.end_of_former(replid).is_some_and(|end| u64::try_from(end).is_ok_and(|end| offset.0 < end))
     }
 
-    /// The offset, counted from one, of the first byte that was written after the history had this name.
+    /// The offset, counted from one, of the first byte that was written after this ID was replaced.
     fn end_of_former(&self, replid: &str) -> Option<i64> {
         let second = (&self.replid2, self.second_repl_offset);
         let earlier = self.earlier_replids.iter().map(|(name, end)| (name, *end));
-        // A history may have had one name twice: the later end counts.
+        // An ID may occur twice: the later end counts.
         [second].into_iter().chain(earlier).find(|(name, _)| replid.eq_ignore_ascii_case(name)).map(|(_, end)| end)
     }
 
-    /// Where a replica goes on that asks for the byte after `offset` of the history `replid`.
+    /// Checks whether a replica can partially resync from the byte after `offset` of the history `replid`.
     ///
     /// # Errors
-    /// Why it must have a full sync, as the log tells it.
+    /// The reason why a full sync is needed, as a log message.
     pub fn continue_from(&self, replid: &str, offset: ReplOffset) -> Result<(), String> {
         let wanted = offset + 1;
         if !replid.eq_ignore_ascii_case(&self.replid) {
@@ -332,10 +332,10 @@ impl Replication {
         self.log.memory_bytes().saturating_sub(config.repl_backlog_size as usize)
     }
 
-    /// Forgets history that neither the backlog nor a replica needs.
+    /// Discards history that neither the backlog nor a replica needs.
     pub fn trim(&mut self, backlog_bytes: u64) {
         let backlog = self.log.end().saturating_sub(backlog_bytes);
-        // What a new history lacks is kept for nobody.
+        // Drop retained offsets that are outside the log, as after a change of history.
         let log = &self.log;
         self.places.retain(|place| log.has(place.offset));
         let asks = self.master.is_none();

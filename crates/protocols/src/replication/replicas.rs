@@ -1,4 +1,4 @@
-//! What a master knows of its replicas: what each said of itself, how far it is, what it has acknowledged.
+//! A master's state for each replica: its handshake parameters, sync stage and acknowledged offsets.
 
 use std::collections::BTreeMap;
 
@@ -12,10 +12,10 @@ use super::sync_replication::record::Version;
 use super::sync_replication::wire::Introduction;
 use super::temp_file::ReadBack;
 
-/// Bytes of the stream that a replica is sent beyond those that it is known to have applied. The log keeps as many, for the case that
-/// its connection breaks.
+/// The send window: bytes that a replica is sent beyond its acknowledged offset. The log retains them in case the
+/// connection breaks.
 const UNAPPLIED_MAX: u64 = 16 << 20;
-/// Bytes that a replica may have to apply when it has loaded its snapshot, and that the log keeps for the same case.
+/// The most bytes that the log retains, for the same reason, of the stream that a replica buffers during its load.
 const GATHERED_MAX: u64 = 1 << 30;
 
 /// What a connection carries to its replica.
@@ -26,63 +26,63 @@ pub enum Channel {
     Both,
     /// The stream. The replica gets the snapshot on another connection meanwhile.
     Stream,
-    /// The snapshot. The stream goes to the client of this number, once that is known.
+    /// The snapshot. The stream goes to the client with this ID, once that is known.
     Snapshot(Option<u64>),
 }
 
-/// What a replica gets at the moment.
+/// The sync stage, which determines what a replica is sent.
 pub enum Stage {
-    /// Nothing: it only said who it is.
+    /// Nothing: the handshake is in progress.
     Greeting,
     /// Nothing: the replica is to ask for the snapshot on another connection.
     Apart,
     /// It waits for the next snapshot to begin.
     Waiting,
-    /// The snapshot, and what stands around it.
+    /// The snapshot and its framing.
     Snapshot(SnapshotTransfer),
-    /// Nothing: it loads the snapshot, and tells when it is ready for the stream.
+    /// Nothing: the replica loads the snapshot, and reports when it is ready for the stream.
     Loading,
-    /// The stream, which the replica keeps until it has loaded the snapshot that another connection brings.
+    /// The stream, which the replica buffers until it has loaded the snapshot from another connection.
     Parallel,
     /// The stream.
     Online,
 }
 
-/// A snapshot on its way to one replica.
+/// A snapshot transfer to one replica.
 pub struct SnapshotTransfer {
-    /// How far it is.
+    /// The read cursor in the spool.
     pub reader: SpoolReader,
-    /// Does the length come first, so that all of it must be there? Otherwise a mark ends it.
+    /// Is the length sent first, which requires a complete snapshot? Otherwise an end mark follows the data.
     pub by_length: bool,
-    /// Was what comes before it sent?
+    /// Was the header sent?
     pub has_begun: bool,
-    /// Bytes that the replica had taken when it last took some, or had none left to take, and when that was.
+    /// The bytes sent, and the time, when the transfer last made progress or had nothing to send.
     pub taken: (u64, MonoTime),
 }
 
 /// One replica.
 pub struct Replica {
-    /// What it gets.
+    /// Its sync stage.
     pub stage: Stage,
-    /// Its port, and its address if it told one.
+    /// Its listening port.
     pub port: u16,
-    /// See `port`.
+    /// Its announced address, if any.
     pub announced_ip: String,
     /// Does it read a snapshot that ends with a mark?
     pub capa_eof: bool,
-    /// Does it take a new name of the history in answer to PSYNC?
+    /// Does it accept a new replication ID in the reply to PSYNC?
     pub capa_psync2: bool,
     /// Is it a Redis 8 or later?
     pub capa_rdb_channel: bool,
-    /// Does it take the snapshot on a second connection, in the way of Valkey?
+    /// Does it support Valkey's dual-channel sync?
     pub capa_dual_channel: bool,
-    /// Is it a server like this one?
+    /// Is it a Russet server?
     pub capa_russet: bool,
     /// What this connection carries.
     pub channel: Channel,
-    /// The client that got the snapshot behind which this one is about to ask for the stream.
+    /// The client that received the snapshot of the dual-channel sync whose stream this connection will request.
     pub joins: Option<u64>,
-    /// The version that it told, which only Valkey's do.
+    /// The Valkey version that it announced. Redis announces none.
     pub version: Option<[u32; 3]>,
     /// Did it ask by SYNC, which is answered with the snapshot and no line before it?
     pub uses_sync: bool,
@@ -94,19 +94,19 @@ pub struct Replica {
     pub cursor: ReplOffset,
     /// The end of the log at the last write to its socket.
     pub log_end_seen: ReplOffset,
-    /// The offset from which on it gets the stream: it has what lies before, or loads it.
+    /// The offset at which its stream starts. It has the earlier data, or loads them from the snapshot.
     pub joined_at: ReplOffset,
-    /// What of the stream comes from the disk.
+    /// Its buffer for reading spilled parts of the log.
     pub read_back: ReadBack,
-    /// Bytes that it is sent beyond those that it has applied.
+    /// The send window: bytes that it is sent beyond those that it has applied.
     window: u64,
-    /// What it has acknowledged as applied, and as safe in its append-only file.
+    /// The offset that it has acknowledged as applied.
     pub ack_offset: ReplOffset,
-    /// See `ack_offset`.
+    /// The offset that it has acknowledged as fsynced to its AOF.
     pub fsynced_offset: ReplOffset,
-    /// When it last said anything.
+    /// When it was last heard from.
     pub ack_at: MonoTime,
-    /// Since when more waits for it than the soft limit allows.
+    /// Since when its pending output has exceeded the soft limit.
     pub soft_limit_since: Option<MonoTime>,
     pub offers: Offers,
     /// Its id in the cluster; empty if it has not sent one.
@@ -168,17 +168,17 @@ impl Replica {
         }
     }
 
-    /// Does it get the stream, and is it known to be there?
+    /// Has it completed its sync, so that it receives the stream?
     pub fn is_online(&self) -> bool {
         matches!(self.stage, Stage::Online)
     }
 
-    /// Has it asked for data?
+    /// Has it requested a sync?
     pub fn is_attached(&self) -> bool {
         !matches!(self.stage, Stage::Greeting)
     }
 
-    /// Does its connection get the stream from `cursor` on, now or once the snapshot is there?
+    /// Does its connection get the stream from `cursor` on, now or after the snapshot?
     fn reads_stream(&self) -> bool {
         let waits_for_partner = self.channel == Channel::Snapshot(None);
         match self.stage {
@@ -188,20 +188,21 @@ impl Replica {
         }
     }
 
-    /// The offset of the stream from which on it has to be sent.
+    /// The first offset that it still has to be sent.
     pub fn lacks_from(&self) -> Option<ReplOffset> {
         self.reads_stream().then_some(self.cursor)
     }
 
-    /// The offset that it asks for if its connection breaks now, or an earlier one. None if it needs a snapshot then.
+    /// A lower bound of the offset that it would request if its connection broke now. None if it would need a full
+    /// sync.
     pub fn resumes_from(&self) -> Option<ReplOffset> {
         let has_data = matches!(self.stage, Stage::Loading | Stage::Parallel | Stage::Online);
         (has_data && self.reads_stream()).then(|| self.ack_offset.max(self.joined_at))
     }
 
-    /// The offset up to which it is sent the stream for now. `asks`: does this server ask its replicas often how far they are?
+    /// The end of its send window. `asks`: does this server regularly request acknowledgements?
     ///
-    /// Nothing bounds what is sent to one that may never tell, as tools do that only read.
+    /// The window is unbounded for a replica that may never acknowledge, such as a tool that only reads.
     pub fn window_end(&self, asks: bool) -> ReplOffset {
         let tells = self.capa_russet || asks && self.ack_offset > self.joined_at;
         match self.resumes_from().filter(|_| tells && self.is_online()) {
@@ -210,36 +211,36 @@ impl Replica {
         }
     }
 
-    /// It has applied the stream up to this offset.
+    /// Records that the replica has applied the stream up to this offset.
     pub fn acknowledge(&mut self, offset: ReplOffset, asks: bool) {
-        // None can have what it was not sent.
+        // A replica cannot have applied more than it was sent.
         let offset = offset.min(self.cursor);
         if offset > self.ack_offset {
             self.window = UNAPPLIED_MAX;
         } else if self.cursor >= self.window_end(asks) {
-            // It waits for the end of a command or transaction that is longer.
+            // The replica is waiting for the end of a command or transaction that exceeds the window.
             self.window = self.window.saturating_mul(2);
         }
         self.ack_offset = self.ack_offset.max(offset);
     }
 
-    /// The offset from which on the stream must be kept for it. See `window_end`.
+    /// The offset from which the log must be retained for this replica. See `window_end`.
     pub fn needs_from(&self, asks: bool) -> Option<ReplOffset> {
         let unapplied = match self.stage {
             Stage::Online if self.window_end(asks) == ReplOffset::MAX => {
-                // One that cannot go on from an offset is a tool.
+                // A replica without PSYNC2 is assumed to be a tool.
                 let kept = if self.capa_psync2 { GATHERED_MAX } else { UNAPPLIED_MAX };
                 self.resumes_from()?.max(self.cursor.saturating_sub(kept))
             }
             Stage::Online => self.resumes_from()?,
-            // It can ask for the stream anew only from the snapshot on.
+            // The replica can resume the stream only from the snapshot's offset.
             Stage::Parallel => self.joined_at,
             _ => self.cursor,
         };
         self.lacks_from().map(|from| from.min(unapplied))
     }
 
-    /// Is what it gets next on its way from the disk? The node is woken when it is there.
+    /// Are its next bytes being read from disk? The node is woken when the read completes.
     pub fn awaits_disk(&self) -> bool {
         match &self.stage {
             Stage::Snapshot(transfer) => transfer.reader.is_waiting(),
@@ -270,18 +271,18 @@ impl Replica {
         }
     }
 
-    /// Does INFO list this connection? A second connection of a Redis is none of its own there.
+    /// Does INFO list this connection? The RDB channel of a Redis replica is not listed separately.
     pub fn is_listed(&self) -> bool {
         self.is_attached() && (self.version.is_some() || !matches!(self.channel, Channel::Snapshot(_)))
     }
 
-    /// Seconds since it last said anything.
+    /// Seconds since it was last heard from.
     pub fn lag(&self, now: MonoTime) -> u64 {
         now.since(self.ack_at) / 1_000_000
     }
 }
 
-/// All replicas, by the numbers of their clients.
+/// All replicas, by client ID.
 #[derive(Default)]
 pub struct Replicas {
     by_client: BTreeMap<u64, Replica>,
@@ -290,7 +291,7 @@ pub struct Replicas {
 }
 
 impl Replicas {
-    /// What is known of a client that speaks as a replica does.
+    /// The replica state of a client, created on first use.
     pub fn of(&mut self, client: u64, now: MonoTime) -> &mut Replica {
         self.by_client.entry(client).or_insert_with(|| Replica::new(now))
     }
@@ -300,12 +301,12 @@ impl Replicas {
         self.by_client.get(&client)
     }
 
-    /// A replica, to change.
+    /// A replica, mutably.
     pub fn get_mut(&mut self, client: u64) -> Option<&mut Replica> {
         self.by_client.get_mut(&client)
     }
 
-    /// Forgets a client that is gone.
+    /// Removes a disconnected client.
     pub fn remove(&mut self, client: u64) -> Option<Replica> {
         self.tracked.retain(|tracked| *tracked != client);
         self.by_client.remove(&client)
@@ -316,37 +317,37 @@ impl Replicas {
         self.iter().find(|(_, replica)| replica.ack_link == Some(client)).map(|(stream, _)| stream)
     }
 
-    /// All of them, the oldest connection first.
+    /// All replicas, the oldest connection first.
     pub fn iter(&self) -> impl Iterator<Item = (u64, &Replica)> {
         self.by_client.iter().map(|(&client, replica)| (client, replica))
     }
 
-    /// All of them, to change.
+    /// All replicas, mutably.
     pub fn iter_mut(&mut self) -> impl Iterator<Item = (u64, &mut Replica)> {
         self.by_client.iter_mut().map(|(&client, replica)| (client, replica))
     }
 
-    /// Those that asked for data.
+    /// The replicas that have requested a sync.
     pub fn attached(&self) -> impl Iterator<Item = (u64, &Replica)> {
         self.iter().filter(|(_, replica)| replica.is_attached())
     }
 
-    /// Is nobody here?
+    /// Are there no replicas?
     pub fn is_empty(&self) -> bool {
         self.by_client.is_empty()
     }
 
-    /// How many have acknowledged everything up to this offset.
+    /// The number of online replicas that have acknowledged this offset.
     pub fn count_acknowledged(&self, offset: ReplOffset) -> usize {
         self.iter().filter(|(_, replica)| replica.is_online() && replica.ack_offset >= offset).count()
     }
 
-    /// How many have everything up to this offset in an append-only file that is synced.
+    /// The number of online replicas that have fsynced their AOF up to this offset.
     pub fn count_fsynced(&self, offset: ReplOffset) -> usize {
         self.iter().filter(|(_, replica)| replica.is_online() && replica.fsynced_offset >= offset).count()
     }
 
-    /// How many are online and said something in the last `max_lag` seconds.
+    /// The number of online replicas that were heard from in the last `max_lag` seconds.
     pub fn count_good(&self, now: MonoTime, max_lag: u64) -> usize {
         self.iter().filter(|(_, replica)| replica.is_online() && replica.lag(now) <= max_lag).count()
     }

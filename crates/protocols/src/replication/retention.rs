@@ -4,7 +4,7 @@
 use crate::base::commit::ReplOffset;
 use crate::base::time::MonoTime;
 
-/// Who is to come back.
+/// Identifies a replica that is expected to connect.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Absent {
     /// The replica with this address and port.
@@ -13,56 +13,56 @@ pub enum Absent {
     Snapshot(u64),
 }
 
-/// The place of one replica.
+/// The offset retained for one replica.
 #[derive(Clone, Debug)]
 pub struct Place {
-    /// Whose it is.
+    /// The replica.
     pub absent: Absent,
     /// The offset of the stream that the replica will ask for, or an earlier one.
     pub offset: ReplOffset,
-    /// When the place is given up.
+    /// When the retention expires.
     pub until: MonoTime,
 }
 
-/// All places that are kept.
+/// All retained offsets.
 #[derive(Default)]
 pub struct Places(Vec<Place>);
 
 impl Places {
-    /// Keeps a place, instead of the one that was kept for the same replica.
+    /// Retains an offset, replacing any earlier entry for the same replica.
     pub fn keep(&mut self, place: Place) {
         self.0.retain(|other| other.absent != place.absent);
         self.0.push(place);
     }
 
-    /// The replica is back, or will not come. Was a place kept for it?
+    /// Removes the entry of a replica that has returned or is no longer expected. Returns whether it had an entry.
     pub fn give_up(&mut self, absent: &Absent) -> bool {
         let before = self.0.len();
         self.0.retain(|place| place.absent != *absent);
         self.0.len() < before
     }
 
-    /// Keeps those for which `is_kept` says so.
+    /// Keeps only the entries for which `is_kept` returns true.
     pub fn retain(&mut self, is_kept: impl FnMut(&Place) -> bool) {
         self.0.retain(is_kept);
     }
 
-    /// Is a place kept for this one?
+    /// Is an offset retained for this replica?
     pub fn has(&self, absent: &Absent) -> bool {
         self.0.iter().any(|place| place.absent == *absent)
     }
 
-    /// All places.
+    /// All entries.
     pub fn iter(&self) -> impl Iterator<Item = &Place> {
         self.0.iter()
     }
 
-    /// Is none kept?
+    /// Is nothing retained?
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// The first offset that any of them needs.
+    /// The lowest retained offset.
     pub fn first_offset(&self) -> Option<ReplOffset> {
         self.0.iter().map(|place| place.offset).min()
     }

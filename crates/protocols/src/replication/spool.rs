@@ -1,7 +1,7 @@
-//! A snapshot on its way to replicas: the job thread writes chunks, the loop hands each to every replica that takes part.
-//! Chunks lie in memory up to a bound, and in a temporary file beyond it, so that the snapshot ends at the disk's speed,
-//! however slow a replica is. The loop never waits for that file. If the file cannot be written, the snapshot
-//! proceeds at the speed of the slowest replica instead.
+//! Buffers a snapshot for replicas: the job thread writes chunks, and the event loop sends each to every participating
+//! replica. Chunks are kept in memory up to a bound, and in a temporary file beyond it, so that the snapshot completes
+//! at the disk's speed, however slow a replica is. The loop never waits for that file. If the file cannot be written,
+//! the snapshot proceeds at the speed of the slowest replica instead.
 
 use std::collections::VecDeque;
 use std::io;
@@ -33,7 +33,7 @@ pub enum Delivery {
 /// A part of the snapshot.
 enum Chunk {
     Memory(Counted),
-    /// Of the file: where it begins, and its bytes.
+    /// The offset and length of a chunk in the file.
     File(u64, usize),
 }
 
@@ -46,7 +46,7 @@ impl Chunk {
     }
 }
 
-/// Bytes that count as long as the spool keeps them.
+/// Bytes that count toward `in_memory` until the spool drops them.
 struct Counted {
     bytes: Shared<Vec<u8>>,
     in_memory: Arc<AtomicUsize>,
@@ -70,10 +70,10 @@ pub struct SpoolSink {
 }
 
 impl SpoolSink {
-    /// Takes the next bytes of the snapshot.
+    /// Appends the next bytes of the snapshot.
     ///
     /// # Errors
-    /// As the disk's, or when no replica reads any more.
+    /// On a disk error, or if no replica is reading any more.
     pub fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
         let fits = self.in_memory.load(Ordering::Relaxed) + good_size(bytes.len()) <= MEMORY_MAX;
         let chunk = if fits || !self.spill(bytes)? {
@@ -110,13 +110,13 @@ impl SpoolSink {
 pub struct Sharing {
     /// Its bytes.
     pub spool: Spool,
-    /// Ends a snapshot whose length is not told.
+    /// The end mark of a snapshot that is sent without its length.
     pub mark: String,
-    /// Has all of it come out of the job?
+    /// Has the job written the whole snapshot?
     pub is_whole: bool,
 }
 
-/// How far a replica has come in the snapshot.
+/// A replica's cursor in the snapshot.
 #[derive(Default)]
 pub struct SpoolReader {
     next: u64,
@@ -124,7 +124,7 @@ pub struct SpoolReader {
 }
 
 impl SpoolReader {
-    /// Is the next chunk on its way from the disk?
+    /// Is the next chunk being read from disk?
     pub fn is_waiting(&self) -> bool {
         self.back.is_asked()
     }
@@ -136,7 +136,7 @@ pub struct Spool {
     chunks: VecDeque<Chunk>,
     /// The number of the first chunk that is kept.
     first: u64,
-    /// Bytes of all chunks that came.
+    /// Bytes of all chunks received.
     pub len: u64,
     in_memory: Arc<AtomicUsize>,
     file: Arc<TempFile>,
@@ -176,7 +176,7 @@ impl Spool {
         self.file.budgeted_bytes() > 0
     }
 
-    /// Takes in what was written.
+    /// Receives the chunks that the job has written.
     pub fn receive(&mut self) {
         while let Ok(chunk) = self.receiver.try_recv() {
             self.len += chunk.len() as u64;
@@ -184,15 +184,15 @@ impl Spool {
         }
     }
 
-    /// Has this reader read all that came so far?
+    /// Has this reader read all chunks received so far?
     pub fn is_read(&self, reader: &SpoolReader) -> bool {
         reader.next == self.first + self.chunks.len() as u64
     }
 
-    /// The next bytes for this reader, if they are there. The node is woken when they have come from the disk.
+    /// The next bytes for this reader, if available. The node is woken when a disk read completes.
     ///
     /// # Errors
-    /// As the disk's.
+    /// Any disk error.
     pub fn next(&self, reader: &mut SpoolReader) -> io::Result<Option<Shared<Vec<u8>>>> {
         let index = reader.next.saturating_sub(self.first) as usize;
         let Some(chunk) = self.chunks.get(index) else { return Ok(None) };
@@ -213,7 +213,7 @@ impl Spool {
         Ok(Some(bytes))
     }
 
-    /// Lets go of chunks that all these readers have read.
+    /// Frees the chunks that all these readers have read.
     pub fn forget_read<'a>(&mut self, readers: impl Iterator<Item = &'a SpoolReader>) {
         let least = readers.map(|reader| reader.next).min().unwrap_or(self.first);
         while self.first < least && self.chunks.pop_front().is_some() {
@@ -224,7 +224,7 @@ impl Spool {
 
 impl Drop for Spool {
     fn drop(&mut self) {
-        // The disk may take its time to free it.
+        // Freeing the file can block.
         let file = self.file.clone();
         self.queue.push(move || drop(file));
     }

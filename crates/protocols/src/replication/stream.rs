@@ -1,11 +1,11 @@
-//! The stream from a master, taken apart: whole commands, and whole transactions. Bytes stay until they are applied, since
-//! replicas of this server get them as they came.
+//! Parses a master's stream into complete commands and transactions. The bytes are kept until they are applied, since
+//! they are forwarded verbatim to this server's replicas.
 
 use std::ops::Range;
 
 use smallvec::SmallVec;
 
-/// A number of arguments, or a length of one, that no master sends. Nothing is allocated before the bytes arrive.
+/// An argument count or length that no master exceeds. Nothing is allocated before the bytes arrive.
 const COUNT_MAX: u64 = 1 << 36;
 /// Longest line of a length, or of an inline command.
 const LINE_MAX: usize = 64 * 1024;
@@ -14,7 +14,7 @@ const LINE_MAX: usize = 64 * 1024;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Garbled;
 
-/// A command's place in the stream.
+/// A command's location in the buffer.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Place {
     /// The range of its arguments in `args`.
@@ -26,29 +26,29 @@ struct Place {
 /// The arguments of a command.
 pub type Argv<'a> = SmallVec<[&'a [u8]; 8]>;
 
-/// What has come of the stream and is not applied.
+/// The received part of the stream that is not yet applied.
 #[derive(Debug, Default)]
 pub struct Stream {
     bytes: Vec<u8>,
     /// Arguments of the commands in `commands` and of the one that is being parsed.
     args: Vec<Range<usize>>,
     commands: Vec<Place>,
-    /// Bytes at the front that are applied and handed on.
+    /// Bytes at the front that are applied and forwarded.
     done: usize,
-    /// Commands that are taken out already.
+    /// The number of commands that `next_command` has returned.
     taken: usize,
-    /// Up to where bytes are parsed.
+    /// The offset of the first unparsed byte.
     parsed: usize,
     /// Arguments of the unfinished command that are still to come; None between commands.
     missing: Option<u64>,
-    /// Have bytes come since they were last parsed?
+    /// Have bytes arrived since the last `parse`?
     has_news: bool,
-    /// The number of the command that began the transaction whose end has not come.
+    /// The index of the MULTI whose EXEC has not arrived.
     multi: Option<usize>,
 }
 
 impl Stream {
-    /// Takes on what came.
+    /// Appends received bytes.
     pub fn push(&mut self, bytes: &[u8]) {
         self.bytes.extend_from_slice(bytes);
         self.has_news |= !bytes.is_empty();
@@ -70,25 +70,25 @@ impl Stream {
         self.done
     }
 
-    /// Are there none?
+    /// Are all bytes applied?
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// Could more be applied? Bytes that were not looked at yet count.
+    /// Could more be applied? Unparsed bytes count.
     pub fn has_more(&self) -> bool {
         self.taken < self.multi.unwrap_or(self.commands.len()) || self.has_news
     }
 
-    /// Forgets everything.
+    /// Discards everything.
     pub fn clear(&mut self) {
         *self = Stream::default();
     }
 
-    /// Finds the commands in what has come.
+    /// Parses the received bytes into commands.
     ///
     /// # Errors
-    /// If it is none.
+    /// On a protocol error.
     pub fn parse(&mut self) -> Result<(), Garbled> {
         self.has_news = false;
         loop {
@@ -115,11 +115,11 @@ impl Stream {
         }
     }
 
-    /// Steps into the next command. False if more bytes are needed.
+    /// Starts parsing the next command. False if more bytes are needed.
     fn begin_command(&mut self) -> Result<bool, Garbled> {
         match self.bytes.get(self.parsed) {
             None => Ok(false),
-            // A sign of life between commands.
+            // A keepalive between commands.
             Some(b'\n' | b'\r') => {
                 self.parsed += 1;
                 let args = self.args.len()..self.args.len();
@@ -181,8 +181,8 @@ impl Stream {
         self.commands.push(Place { args, end: self.parsed });
     }
 
-    /// The next command that may be applied: of a transaction none before its end is there. Returns its arguments, and
-    /// where its bytes end. No arguments: nothing is to be done.
+    /// The arguments and end offset of the next command to apply. A transaction is withheld until its EXEC has arrived.
+    /// A command without arguments is a no-op.
     pub fn next_command(&mut self) -> Option<(Argv<'_>, usize)> {
         if self.taken == self.multi.unwrap_or(self.commands.len()) {
             return None;
@@ -198,11 +198,11 @@ impl Stream {
         commands.filter_map(|place| Some(&self.bytes[self.args[place.args.clone()].get(1)?.clone()]))
     }
 
-    /// Hands the bytes on that were not handed on before, up to where a command that was applied ends, and forgets them.
+    /// Passes the unforwarded bytes up to `end`, the end of an applied command, to `hand_on`, and discards them.
     pub fn forget(&mut self, end: usize, hand_on: impl FnOnce(&[u8])) {
         hand_on(&self.bytes[self.done..end]);
         self.done = end;
-        // What is left moves to the front when it is the smaller part: each byte moves once, however much waits.
+        // Compact only when the remainder is the smaller part, so that copying stays linear however much is buffered.
         if self.done > self.bytes.len() / 2 {
             self.compact();
         }

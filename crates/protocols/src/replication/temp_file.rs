@@ -1,4 +1,4 @@
-//! Temporary files of replication, which a thread beside the loop reads and writes, since a disk may take long for either.
+//! Temporary files of replication. A background thread reads and writes them, since disk I/O can block.
 
 use std::io;
 use std::path::PathBuf;
@@ -31,13 +31,13 @@ impl DiskQueue {
         (Arc::new(DiskQueue { sender, wake, budget: Arc::default() }), DiskWorker(receiver))
     }
 
-    /// Hands work over.
+    /// Queues work.
     pub fn push(&self, work: impl FnOnce() + Send + 'static) {
         // The worker lives as long as the queue, unless the process ends.
         let _ = self.sender.send(Box::new(work));
     }
 
-    /// Begins a turn of the node; for the work.
+    /// A callback with which queued work wakes the node.
     pub fn wake(&self) -> Wake {
         self.wake.clone()
     }
@@ -55,7 +55,7 @@ impl Job for DiskWorker {
     }
 }
 
-/// A file that has no name once it is made, so that it goes with its last owner, however the process ends.
+/// A file that is unlinked on creation, so that it is freed with its last owner, however the process exits.
 pub struct TempFile {
     disk: Arc<dyn Disk>,
     path: PathBuf,
@@ -87,7 +87,7 @@ impl TempFile {
     /// Writes at the end, all or nothing. Only one thread writes.
     ///
     /// # Errors
-    /// As the disk's.
+    /// Any disk error.
     pub fn append(&self, bytes: &[u8]) -> io::Result<()> {
         if let Some(budget) = &self.budget {
             budget.admit(&*self.disk, parent(&self.path), bytes.len() as u64)?;
@@ -117,10 +117,10 @@ impl TempFile {
         Ok(())
     }
 
-    /// Reads so many bytes from this place on.
+    /// Reads `len` bytes at offset `at`.
     ///
     /// # Errors
-    /// As the disk's, or if the file is shorter.
+    /// On a disk error, or if the file is too short.
     pub fn read(&self, at: u64, len: usize) -> io::Result<Vec<u8>> {
         self.file.get().ok_or(io::ErrorKind::NotFound)?.read_at(at, len)
     }
@@ -134,10 +134,10 @@ impl Drop for TempFile {
     }
 }
 
-/// What one reader gets from a file: the bytes that were read last, or those on their way.
+/// One reader's buffer for a file: the bytes last read, or a read in flight.
 #[derive(Default)]
 pub struct ReadBack {
-    /// Where the bytes lie that were asked for, in whatever the reader counts.
+    /// The offset of the requested bytes, as the reader counts offsets.
     from: u64,
     bytes: Vec<u8>,
     asked: Option<Receiver<io::Result<Vec<u8>>>>,
@@ -146,17 +146,17 @@ pub struct ReadBack {
 }
 
 impl ReadBack {
-    /// Are bytes on their way? The node is woken when they are there.
+    /// Is a read in flight? The node is woken when it completes.
     pub fn is_asked(&self) -> bool {
         self.asked.is_some()
     }
 
-    /// The memory of the bytes that are there or being read. No read is longer than `read_bytes_max`.
+    /// The memory of the bytes that are buffered or being read. No read is longer than `read_bytes_max`.
     pub fn memory_bytes(&self, read_bytes_max: usize) -> usize {
         if self.is_asked() { self.allocated.load(Ordering::Relaxed).min(read_bytes_max) } else { self.bytes.capacity() }
     }
 
-    /// Asks for bytes, which lie from `from` on.
+    /// Queues a read of the bytes that start at `from`.
     pub fn ask(&mut self, from: u64, queue: &DiskQueue, read: impl FnOnce() -> io::Result<Vec<u8>> + Send + 'static) {
         let (sender, receiver) = channel();
         (self.from, self.bytes, self.asked) = (from, Vec::new(), Some(receiver));
@@ -172,10 +172,10 @@ impl ReadBack {
         });
     }
 
-    /// Is the byte at `offset` there?
+    /// Is the byte at `offset` buffered?
     ///
     /// # Errors
-    /// As the disk's.
+    /// Any disk error.
     pub fn has(&mut self, offset: u64) -> io::Result<bool> {
         if let Some(receiver) = &self.asked {
             match receiver.try_recv() {
@@ -193,7 +193,7 @@ impl ReadBack {
         Ok(offset.checked_sub(self.from).is_some_and(|distance| distance < self.bytes.len() as u64))
     }
 
-    /// The bytes from `offset` on, as far as they are there.
+    /// The buffered bytes from `offset` on.
     pub fn bytes(&self, offset: u64) -> &[u8] {
         let distance = offset.saturating_sub(self.from) as usize;
         self.bytes.get(distance..).unwrap_or_default()

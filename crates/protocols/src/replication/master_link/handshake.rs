@@ -9,26 +9,26 @@ use crate::replication::sync_replication::wire::Introduction;
 
 use super::{MARK_BYTES, Master, Phase, Step, parse_offset, write_request};
 
-/// What this server says of itself when it greets its master.
+/// The replica's parameters for the handshake.
 #[derive(Clone, Debug, Default)]
 pub struct Greeting {
     /// masteruser.
     pub user: Vec<u8>,
     /// masterauth.
     pub password: Vec<u8>,
-    /// The port at which clients find this server.
+    /// The port on which clients reach this server.
     pub port: u16,
     /// replica-announce-ip.
     pub announced_ip: Vec<u8>,
     /// The version of Valkey whose files it reads.
     pub version: &'static str,
-    /// The history that it has, and the offset up to which.
+    /// The replication ID of its dataset.
     pub replid: String,
-    /// See `replid`; None asks for a full sync.
+    /// Its replication offset; None requests a full sync.
     pub offset: Option<ReplOffset>,
     /// Is the other server asked to become a master?
     pub is_failover: bool,
-    /// Can this server take the snapshot on a second connection, in the ways of Redis and of Valkey?
+    /// Does this server offer dual-channel sync, in Redis's protocol and in Valkey's?
     pub second_connection: (bool, bool),
     /// What this replica does if the master has lost data.
     pub offers: Offers,
@@ -69,7 +69,7 @@ pub struct ClusterGreeting {
 }
 
 impl Master {
-    /// The link is there.
+    /// Starts the handshake on a newly opened link.
     pub fn handle_opened(&mut self, now: MonoTime, greeting: &Greeting) -> Step {
         self.last_io = now;
         if let Some(way) = self.early.way {
@@ -131,7 +131,7 @@ impl Master {
                 if !greeting.is_failover || step != Some(Step::GiveUp) {
                     return step;
                 }
-                // It took over when it was asked before, and the answer was lost.
+                // An earlier request promoted the target, and the reply was lost.
                 let is_master = self.is_nearly_ready || line.contains("PSYNC FAILOVER can't be sent to a master");
                 Some(if is_master { Step::TakenOver } else { Step::Rejected })
             }
@@ -326,7 +326,7 @@ impl Master {
         Step::ConnectAgain
     }
 
-    /// `$ENDOFF:offset replid db client` tells where the stream goes on behind the snapshot: it is asked for on the first connection.
+    /// Handles `$ENDOFF:offset replid db client`: requests the stream from that offset on the main connection.
     fn ask_for_stream(&mut self, line: &str) -> Step {
         let words: Vec<&str> = line.split_ascii_whitespace().collect();
         let offset = words[0].split_once(':').and_then(|(_, offset)| parse_offset(offset));
@@ -346,7 +346,7 @@ impl Master {
     }
 }
 
-/// The request that logs in to the master, if there is to be one.
+/// The AUTH request, if a password is configured.
 pub(crate) fn login(greeting: &Greeting) -> Option<Vec<&[u8]>> {
     match (greeting.user.is_empty(), greeting.password.is_empty()) {
         (_, true) => None,
@@ -355,7 +355,7 @@ pub(crate) fn login(greeting: &Greeting) -> Option<Vec<&[u8]>> {
     }
 }
 
-/// What a second connection begins with, and how many replies that has.
+/// The handshake of the second connection, and the number of replies to expect.
 fn greet_again(greeting: &Greeting, way: Way) -> (Vec<u8>, usize) {
     let mut out = Vec::new();
     let login = login(greeting);
@@ -375,7 +375,7 @@ fn greet_again(greeting: &Greeting, way: Way) -> (Vec<u8>, usize) {
     (out, 1 + usize::from(login.is_some()))
 }
 
-/// What follows the answer to PING, all at once, and how many replies it has.
+/// The pipelined requests that follow the reply to PING, and the number of replies to expect.
 fn greet(greeting: &Greeting) -> (Vec<u8>, usize) {
     let mut out = Vec::new();
     let mut replies = 0;

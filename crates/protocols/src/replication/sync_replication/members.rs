@@ -1,4 +1,5 @@
-//! A master's view of its replicas: which writes are committed, how long its lease lasts, and who should join or leave the set.
+//! A master's view of its replicas: which writes are committed, how long its lease lasts, and which replicas should
+//! join or leave the set.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -10,10 +11,10 @@ use crate::base::time::MonoTime;
 
 /// The master starts to wait for a replica that reaches the end of the log within this time.
 const CATCH_UP_US: u64 = 2 * HEARTBEAT_US;
-/// A copy that has been silent for so long is dropped early if another answers from its address, as after a full sync,
-/// or if that is the master's own address.
+/// A copy that has been silent for this long is dropped early if another answers from its address, as after a full
+/// sync, or if that is the master's own address.
 const REPLACED_US: u64 = 2 * HEARTBEAT_US;
-/// Beyond so many uncommitted batches, further ones are merged into the last.
+/// Beyond this many uncommitted batches, further ones are merged into the last.
 const BATCHES_MAX: usize = 4096;
 
 /// The writes of one turn.
@@ -69,7 +70,8 @@ impl Members {
         }
     }
 
-    /// Commits the oldest batch if all have acknowledged it. Returns its epoch, and when it was pushed.
+    /// Commits the oldest batch if all awaited replicas have acknowledged it. Returns its epoch, and when it was
+    /// pushed.
     pub fn poll_commit(&mut self) -> Option<(CommitEpoch, MonoTime)> {
         let end = self.batches.front()?.end;
         let has_batch = |peer: &Peer| peer.acknowledged.is_some_and(|offset| offset >= end);
@@ -120,7 +122,8 @@ impl Members {
         peer.joins_from.is_some()
     }
 
-    /// Waits for exactly these replicas, besides those that are joining. `last_heard` is when a new one was last known to run.
+    /// Waits for exactly these replicas, besides those that are joining. `last_heard` is when a new member was last
+    /// known to run.
     pub fn list(&mut self, now: MonoTime, listed: &[&Member], last_heard: impl Fn(CopyId) -> MonoTime) {
         for (copy, peer) in &mut self.peers {
             if peer.is_listed && listed.iter().all(|member| member.copy != *copy) {

@@ -1,8 +1,9 @@
 //! How a master takes its shard's record and changes it: Paxos over one register, whose value names its own voters.
 //!
-//! The master first surveys the voters, which disturbs nobody. If it is a member of the newest record, it collects promises for a
-//! new term, and stores that record again under the term. From then on it proposes one change at a time. A master that is no member
-//! does the same if a member sponsors it, and adds itself to the record.
+//! The master first surveys the voters, which does not disrupt the current master. If it is a member of the newest
+//! record, it collects promises for a new term, and stores that record again under the term. From then on it proposes
+//! one change at a time. A master that is not a member does the same if a member sponsors it, and adds itself to the
+//! record.
 
 use std::collections::BTreeMap;
 
@@ -14,9 +15,9 @@ use crate::base::time::MonoTime;
 const RETRY_US: (u64, u64) = (50_000, 500_000);
 /// The pause between two requests while no answer is needed.
 const IDLE_US: u64 = 1_000_000;
-/// A forced takeover waits this long for a quorum, and then makes do with the voters that have answered.
+/// A forced takeover waits this long for a quorum, and then proceeds with the voters that have answered.
 const FORCE_WAIT_US: u64 = 1_000_000;
-/// A forced takeover skips so many terms, since it may not hear of the highest one.
+/// A forced takeover skips this many terms, since it may not hear of the highest one.
 const FORCE_TERMS: u64 = 1000;
 
 /// A node that should be a voter: a master with slots, or a sentinel.

@@ -49,7 +49,7 @@ impl Stored {
     }
 
     /// # Errors
-    /// Why the text is no state file.
+    /// If the text is not a valid state file.
     pub fn parse(text: &[u8]) -> Result<Stored, String> {
         let stored: Stored = serde_json::from_slice(text).map_err(|error| error.to_string())?;
         if stored.format != FORMAT {

@@ -105,7 +105,7 @@ impl Message {
 }
 
 impl Heartbeat {
-    /// Parses a line without its end. None if it is no heartbeat.
+    /// Parses a line without its line ending. None if it is not a heartbeat.
     pub fn parse(line: &[u8]) -> Option<Heartbeat> {
         let heartbeat: Heartbeat = parse_json(line.strip_prefix(b"+SYNC ")?)?;
         (is_word(&heartbeat.shard) && is_valid(&heartbeat.register)).then_some(heartbeat)
@@ -168,7 +168,7 @@ fn parse_json<T: serde::de::DeserializeOwned>(bytes: &[u8]) -> Option<T> {
     if bytes.len() > MESSAGE_BYTES_MAX { None } else { serde_json::from_slice(bytes).ok() }
 }
 
-/// Can this text stand in a log line and in a list of INFO?
+/// Is this text safe in a log line and in an INFO list?
 pub fn is_word(text: &str) -> bool {
     (1..=WORD_BYTES_MAX).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_graphic() && byte != b',')
 }
