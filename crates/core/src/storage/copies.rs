@@ -5,7 +5,7 @@ use std::ptr::NonNull;
 
 use super::{EntryRef, Object, Shared};
 
-/// A list of copied entries, in the order in which they came.
+/// A list of copied entries, in insertion order.
 #[derive(Default)]
 pub struct EntryCopies {
     bytes: Vec<u8>,
@@ -13,7 +13,7 @@ pub struct EntryCopies {
 }
 
 impl EntryCopies {
-    /// An empty list with room for so many bytes.
+    /// An empty list with this capacity in bytes.
     pub fn with_capacity(bytes: usize) -> EntryCopies {
         EntryCopies { bytes: Vec::with_capacity(bytes), len: 0 }
     }
@@ -30,7 +30,7 @@ impl EntryCopies {
         self.len
     }
 
-    /// Are there none?
+    /// Is the list empty?
     pub fn is_empty(&self) -> bool {
         self.len == 0
     }
@@ -79,7 +79,7 @@ fn entries(bytes: &[u8]) -> impl Iterator<Item = EntryRef<'_>> {
     })
 }
 
-/// One copied entry of a list that is lent out as a whole.
+/// One copied entry of a mutably borrowed list.
 pub struct EntryCopy<'a> {
     entry: EntryRef<'a>,
 }
@@ -90,9 +90,10 @@ impl EntryCopy<'_> {
         self.entry
     }
 
-    /// Takes the object out, if the value is one. The entry holds an empty one then, of no type that it should be.
+    /// Takes the value out if it is an object. An empty blob replaces it, regardless of the entry's type.
     pub fn take_object(&mut self) -> Option<Object> {
-        // SAFETY: this is a copy, each is lent out once by `iter_mut`, and what `entry` shows of it ends before `&mut self` begins.
+        // SAFETY: this is a copy, each is lent out once by `iter_mut`, and any borrow from `entry` ends before
+        // `&mut self` begins.
         let object = unsafe { self.entry.copied_object_mut() }?;
         Some(std::mem::replace(object, Object::Blob(Shared::default())))
     }
@@ -100,7 +101,7 @@ impl EntryCopy<'_> {
 
 impl Drop for EntryCopies {
     fn drop(&mut self) {
-        // SAFETY: these are copies, and the list that lends them out dies here.
+        // SAFETY: these are copies, and the list that lends them out is dropped here.
         self.iter().for_each(|entry| unsafe { entry.drop_copied_object() });
     }
 }

@@ -1,19 +1,21 @@
-//! The table's part in a snapshot: what has been taken. A snapshot flips the table's parity; a segment whose buckets' parity bits differ
-//! from it has not been walked yet. In such a segment an entry that is about to change is taken alone, and marked; what is
-//! born there is born marked. The walk takes a segment whole, passes over what is marked and takes the marks away, so an
-//! entry is shown exactly once, as it was when the snapshot began, and no mark outlives the snapshot.
+//! Tracks which entries of a table a snapshot has taken. A snapshot flips the table's parity; a segment whose buckets'
+//! parity bits differ from it has not been scanned yet. In such a segment, an entry that is about to change is taken
+//! individually and marked, and new entries are inserted marked. The scan takes a whole segment, skips marked entries
+//! and clears their marks. Each entry is thus visited exactly once, as it was when the snapshot began, and no mark
+//! outlives the snapshot.
 //!
-//! Marks travel with their entries, so a segment may be rebuilt or split before it is walked; its parity bit is handed on.
+//! Marks move with their entries, so a segment may be rebuilt or split before it is scanned; the new segments inherit
+//! its parity bit.
 
 use super::{
     AWAY, EntryMut, EntryRef, OVERFLOW, PARITY, Position, SegmentPtr, Table, hash_after, match_tags, prefetch, tag_of,
 };
 
-/// How many buckets ahead of the one that is taken the processor is asked for entries.
+/// The prefetch distance, in buckets.
 const AHEAD: usize = 3;
-/// Of a segment whose entries are more bytes than this, the walk takes a part at a time: copying all would take too long.
+/// A segment with more bytes of entries than this is scanned in several steps: copying it at once would take too long.
 const STEP_BYTES: usize = 256 * 1024;
-/// The walk takes small segments together until they have so many buckets.
+/// One step scans small segments until it has covered this many buckets.
 const STEP_BUCKETS: usize = 32;
 
 impl Table {
@@ -39,7 +41,7 @@ impl Table {
         self.end_snapshot();
     }
 
-    /// Returns the bytes of what was shown, with those of long strings that a copy shares.
+    /// Returns the bytes of the visited entries, including long strings that a copy shares.
     fn walk_bucket(&mut self, segment: SegmentPtr, index: usize, visit: &mut impl FnMut(EntryRef<'_>)) -> usize {
         let mut shown = 0;
         // SAFETY: the segment is live and exclusively held by `&mut self`.
@@ -58,7 +60,8 @@ impl Table {
         shown
     }
 
-    /// Leaves a segment of whose buckets so many were walked for later: they count as not walked, their entries as taken alone.
+    /// Suspends the scan of a segment after `buckets` buckets: they count as unscanned again, and their entries are
+    /// marked as taken.
     #[cold]
     fn walk_back(&mut self, segment: SegmentPtr, buckets: usize) {
         for index in 0..buckets {
@@ -72,8 +75,8 @@ impl Table {
         }
     }
 
-    /// Shows what a change of an entry of this hash may touch and has not been taken: the entries whose tag is the same,
-    /// which is that entry, if there is one, and rarely another.
+    /// Visits the untaken entries that a write to this hash may change: those with the same tag, which means the key's
+    /// entry, if it exists, and rarely another.
     #[inline]
     pub fn take_before_change(&mut self, hash: u64, mut visit: impl FnMut(EntryRef<'_>)) {
         let (segment, mut index) = self.home_of(hash);
@@ -122,9 +125,9 @@ impl Table {
         unsafe { EntryMut::from_slot(self.slot_at(position)) }.set_taken(!walked);
     }
 
-    /// Shows what has not been taken from the segment on that holds the cursor: that segment, or several small ones. Returns the
-    /// cursor of the next (0 at the end). Of a segment with large entries it shows a part, and returns a cursor within that
-    /// segment: never zero.
+    /// Visits the untaken entries of the segment at the cursor, or of several small segments. Returns the next cursor
+    /// (0 at the end). A segment with large entries is visited in part; the returned cursor is then within that
+    /// segment, and never zero.
     pub fn take_segments(&mut self, mut cursor: u64, mut visit: impl FnMut(EntryRef<'_>)) -> u64 {
         let (mut shown, mut walked) = (0, 0);
         loop {
