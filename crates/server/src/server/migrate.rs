@@ -19,14 +19,14 @@ pub struct Target {
 /// One MIGRATE.
 #[derive(Clone, Debug)]
 pub struct Transfer {
-    /// Never used twice. The client that waits knows its transfer by it.
+    /// Identifies the transfer for the waiting client. Never reused.
     pub number: u64,
     pub client: ClientId,
-    /// The database of the keys here.
+    /// The source database.
     pub db: DbIndex,
-    /// The database for the keys there.
+    /// The destination database.
     pub target_db: i64,
-    /// The longest silence of the other server, in microseconds.
+    /// The target's inactivity timeout, in microseconds.
     pub silence_us_max: u64,
     /// Do the keys stay here?
     pub copies: bool,
@@ -41,7 +41,7 @@ pub struct Transfer {
     pub epoch: CommitEpoch,
 }
 
-/// A request on its way, whose reply comes in its turn.
+/// A request in flight. Replies arrive in order.
 #[derive(Clone, Debug)]
 pub enum Sent {
     Auth,
@@ -55,7 +55,7 @@ pub enum Sent {
     },
 }
 
-/// A connection to a server that keys go to. It is kept for the next MIGRATE.
+/// A connection to a target server. It is kept for the next MIGRATE.
 #[derive(Debug)]
 pub struct Way {
     pub target: Target,
@@ -66,9 +66,9 @@ pub struct Way {
     pub is_reused: bool,
     /// Does the other server want values in the form that most servers read?
     pub wants_wide: bool,
-    /// The database that is selected there.
+    /// The database that is selected on the target.
     pub selected: i64,
-    /// The first one is under way, the others wait.
+    /// The first transfer is running, and the others wait.
     pub transfers: VecDeque<Transfer>,
     pub sent: VecDeque<Sent>,
     /// The beginning of a reply.
@@ -77,7 +77,7 @@ pub struct Way {
     pub active_at: MonoTime,
 }
 
-/// Keys that were sent and are not confirmed, each with its transfer. Nobody may change them.
+/// Keys that were sent and are not confirmed, each with its transfer. They must not be modified.
 #[derive(Debug, Default)]
 pub struct InFlight(BTreeMap<(Vec<u8>, DbIndex), u64>);
 
@@ -98,7 +98,7 @@ impl InFlight {
         *self.0.entry((key.to_vec(), db)).or_insert(transfer) == transfer
     }
 
-    /// Ends the lock of a key, if it is this transfer's.
+    /// Unlocks a key, if this transfer holds its lock.
     pub fn unlock(&mut self, db: DbIndex, key: &[u8], transfer: u64) {
         let place = (key.to_vec(), db);
         if self.0.get(&place) == Some(&transfer) {
@@ -117,9 +117,9 @@ pub struct Migrations {
     pub(crate) repairs: BTreeMap<Slot, MonoTime>,
     /// The last client that counted the keys of an open slot, as a repair does first.
     pub counted: Option<(ClientId, Slot)>,
-    /// Do clients wait that wanted to change such a key?
+    /// Are clients waiting to modify a key in flight?
     pub holds_clients: bool,
-    /// Does one of them wait until no key is in flight? No further keys are sent before it has gone on.
+    /// Is a client waiting until no key is in flight? No further keys are sent until it has resumed.
     pub is_resting: bool,
     /// The number of keys that have left this server. A search query restarts when it changes.
     pub(crate) moved_keys: u64,

@@ -1,5 +1,6 @@
-//! The server's state: the rooms' states side by side, the clients, and the contexts that handlers see. Deliberately
-//! absent: logic beyond bookkeeping, which is in `dispatch` and `commands`. Called by `dispatch`, `commands`, `node`.
+//! The server's state: the state of each subsystem, the clients, and the contexts that handlers see. Deliberately
+//! absent: logic beyond bookkeeping, which is in `service`, `dispatch` and `commands`. Called by `service`, `dispatch`,
+//! `commands`, `node`.
 
 mod absent;
 pub mod apply;
@@ -85,7 +86,7 @@ pub struct Identity {
 pub enum Action {
     /// Close this connection. With `flush` the client's output is sent first.
     Close { client: ClientId, flush: bool },
-    /// End the process.
+    /// Exit the process.
     Exit { code: u8 },
     /// Open a link to another server. `Node::link_opened` or `Node::link_closed` follows.
     Connect { link: LinkId, host: String, port: u16, is_tls: bool },
@@ -106,7 +107,7 @@ pub struct ShutdownRequest {
     pub failover: bool,
     /// `cluster-failover-on-shutdown` applies.
     pub failover_by_default: bool,
-    /// The server stays if it still has slots.
+    /// The shutdown is refused if the server still owns slots.
     pub safe: bool,
     pub abort: bool,
 }
@@ -114,24 +115,24 @@ pub struct ShutdownRequest {
 /// A shutdown that waits for replicas.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ShutdownWait {
-    /// What was asked for last.
+    /// The latest request.
     pub request: ShutdownRequest,
-    /// When the server ends whatever its replicas have.
+    /// When the server shuts down even if its replicas have not caught up.
     pub until: MonoTime,
-    /// What became of the slots of this node of a cluster.
+    /// The state of this cluster node's failover.
     pub hand_over: HandOver,
 }
 
-/// The way of a node's slots to a replica before the node ends.
+/// The progress of a graceful failover before a node shuts down.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HandOver {
-    /// They stay.
+    /// No failover: the node keeps its slots.
     None,
-    /// They go to a replica once it has finished its full sync.
+    /// Waiting for a replica to finish its full sync.
     AwaitingSync,
     /// A replica was asked to take over.
     Asked,
-    /// A replica has them. Until this time clients are told so, before their connections end.
+    /// A replica owns the slots. Clients are redirected until this time, and then disconnected.
     Done(MonoTime),
 }
 
@@ -159,7 +160,7 @@ pub struct Eviction {
 pub struct DebugSwitches {
     pub active_expire: bool,
     pub pause_cron: bool,
-    /// Does this replica stop its process before it asks for the stream behind a snapshot on a second connection?
+    /// Does this replica stop its process before it requests the stream in a dual-channel sync?
     pub pause_before_stream: bool,
     pub skip_checksum_validation: bool,
     pub quicklist_packed_threshold: usize,
@@ -202,14 +203,13 @@ impl Default for DebugSwitches {
 #[derive(Default)]
 pub struct Waiters {
     /// Clients that wait for the append-only file's job, in order of arrival. The number says how many orders the job
-    /// must have carried out.
+    /// must have executed.
     pub(crate) aof_orders: VecDeque<(u64, ClientId)>,
-    /// Clients that wait for their writes to be synced (WAITAOF), with the offset of propagation that must be on the
-    /// disk.
+    /// Clients that wait for their writes to be synced (WAITAOF), with the propagation offset that must be durable.
     pub fsync: BTreeSet<(PropagationOffset, ClientId)>,
     /// Clients that wait for replicas to have their writes (WAIT, WAITAOF).
     pub replicas: BTreeMap<ClientId, ReplicaWait>,
-    /// Changes of slots that replicas are to have first.
+    /// Slot changes that wait for the replicas' acknowledgements.
     pub(crate) slot_changes: Vec<SlotChange>,
     /// Clients whose request has been postponed. Some may have resumed since.
     pub postponed: BTreeSet<ClientId>,
@@ -237,7 +237,7 @@ pub struct Server {
     pub tracking: Tracking,
     /// This node's view of its cluster; None if cluster mode is off.
     pub cluster: Option<Box<Cluster>>,
-    /// What this process watches, if it is a sentinel. It has no data then.
+    /// The Sentinel state, if this process is a sentinel. It has no dataset then.
     pub sentinel: Option<Box<Sentinel>>,
     pub blocking: Blocking,
     pub scripting: scripting::Scripting,
@@ -246,9 +246,9 @@ pub struct Server {
     pub replication: Replication,
     /// Synchronous replication, if this node takes any part in it.
     pub sync_replication: Option<Box<sync_replication::SyncReplication>>,
-    /// Keys on their way to other servers.
+    /// The state of MIGRATE.
     pub migrations: migrate::Migrations,
-    /// Whole slots on their way from or to other masters.
+    /// Atomic slot migrations from or to other masters.
     pub slot_moves: slot_migration::SlotMigrations,
     /// Can writes of clients be refused or held back, because this is a replica, min-replicas-to-write or sync-replication
     /// is set, or keys are being migrated?
@@ -282,25 +282,25 @@ pub struct Server {
     /// Clients that wait for discarded values to be freed, in order of arrival. The number says how many values must be
     /// freed.
     pub awaiting_freed: VecDeque<(u64, ClientId)>,
-    /// Replies that other threads find.
+    /// Replies that other threads compute.
     pub long_works: workers::LongWorks,
     /// Search commands in progress, and their cursors and links.
     pub search: search::Search,
     pub proxy: proxy::Proxy,
     /// Large replies that are being serialized.
     pub sliced_replies: sliced::SlicedReplies,
-    /// Clients whose changes of the cluster are on their way to nodes.conf, in order. The number says which text of the file
-    /// holds the change; None until the text is written.
+    /// Clients that wait for their cluster changes to be saved to nodes.conf, in order. The number identifies the
+    /// version of the file that holds the change; None until that version is generated.
     pub awaiting_nodes_conf: VecDeque<(Option<u64>, ClientId)>,
     /// Clients that have output held back.
     pub held: Vec<ClientIndex>,
     /// Bytes of empty reply buffers kept for the next turn. They hold no data, so `used_memory` leaves them out.
     pub pooled_bytes: usize,
-    /// The requested shutdown, until it is carried out.
+    /// The requested shutdown, until it is executed.
     pub shutdown: Option<ShutdownRequest>,
     /// The shutdown that a signal requested, until cron starts it. SHUTDOWN ABORT may cancel it before.
     pub shutdown_asap: Option<ShutdownRequest>,
-    /// The shutdown that waits until replicas have everything.
+    /// The shutdown that waits until replicas have caught up.
     pub shutdown_wait: Option<ShutdownWait>,
     /// Has the server stopped serving clients? See `stop_serving`.
     pub is_over: bool,
@@ -341,7 +341,7 @@ impl Server {
         }
     }
 
-    /// Ends the process. Data files stay as they are.
+    /// Exits the process. Data files stay as they are.
     pub fn exit(&mut self, code: u8) {
         self.stop_serving();
         self.actions.push(Action::Exit { code });

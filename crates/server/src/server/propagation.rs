@@ -1,6 +1,6 @@
-//! What the append-only file and the replicas get of a write: the request as it was sent, or a deterministic command in
-//! its place. All commands of a turn are gathered as one run of RESP with the SELECTs between them; every byte of the
-//! run counts in the offset. Commands for only one kind of listener are marked.
+//! Propagates writes to the AOF and the replicas: the original request, or a deterministic replacement. All commands of
+//! a turn are buffered as one run of RESP with the SELECTs between them; every byte of the run counts in the offset.
+//! Commands for only one kind of listener are marked.
 
 use std::collections::BTreeMap;
 
@@ -23,7 +23,7 @@ pub enum Listeners {
     Nobody,
 }
 
-/// Commands that must be repeated as one transaction.
+/// Commands that must be propagated as one transaction.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Unit {
     /// Where the commands begin in the run.
@@ -34,17 +34,17 @@ pub struct Unit {
     selected: Option<DbIndex>,
 }
 
-/// The commands gathered in the current turn.
+/// The commands buffered in the current turn.
 #[derive(Debug, Default)]
 pub struct Propagation {
-    /// Is there any listener? If not, nothing is gathered.
+    /// Is there any listener? If not, nothing is buffered.
     pub enabled: bool,
     /// The listeners of the commands that follow.
     pub listeners: Listeners,
-    /// The commands to repeat instead of the request, and for each its database and the end of its bytes.
+    /// The commands to propagate instead of the request, and for each its database and the end of its bytes.
     instead: Vec<u8>,
     instead_ends: Vec<(DbIndex, usize)>,
-    /// All commands to repeat since the end of the last turn, in order.
+    /// All commands to propagate since the end of the last turn, in order.
     bytes: Vec<u8>,
     /// Positions in `bytes` from which on commands go to these listeners. Before the first mark, all listeners get
     /// them.
@@ -134,7 +134,7 @@ impl Propagation {
         self.bytes.capacity() + self.instead.capacity()
     }
 
-    /// Repeats this command instead of the request. After several calls all their commands are repeated.
+    /// Propagates this command instead of the request. Several calls propagate all their commands.
     pub fn instead(&mut self, db: DbIndex, argv: &[&[u8]]) {
         if self.enabled {
             write_command(&mut self.instead, argv);
@@ -147,7 +147,7 @@ impl Propagation {
         !self.instead_ends.is_empty()
     }
 
-    /// Gathers the result of the running command: the commands given to `instead`, or the request itself if it changed
+    /// Buffers the result of the running command: the commands given to `instead`, or the request itself if it changed
     /// data.
     pub fn settle(&mut self, db: DbIndex, argv: &[&[u8]], changed: bool) {
         if !self.enabled {
@@ -172,7 +172,7 @@ impl Propagation {
         }
     }
 
-    /// Gathers this command.
+    /// Buffers this command.
     #[inline]
     pub fn command(&mut self, db: DbIndex, argv: &[&[u8]]) {
         self.begin_command(db);
@@ -236,7 +236,7 @@ impl Propagation {
         }
     }
 
-    /// Gathers a command that changes no data as part of the open unit, unless a script has turned replication off.
+    /// Buffers a command that changes no data as part of the open unit, unless a script has turned replication off.
     pub fn command_for_replicas(&mut self, db: DbIndex, argv: &[&[u8]]) {
         if self.enabled && matches!(self.listeners, Listeners::All | Listeners::Replicas) {
             let listeners = std::mem::replace(&mut self.listeners, Listeners::Replicas);
@@ -245,7 +245,7 @@ impl Propagation {
         }
     }
 
-    /// Opens a unit: the commands until `end_unit` must be repeated as one.
+    /// Opens a unit: the commands until `end_unit` must be applied atomically.
     #[inline]
     pub fn begin_unit(&mut self) {
         self.unit = Some(Unit { start: self.bytes.len(), count: 0, selected: self.selected });
@@ -260,7 +260,7 @@ impl Propagation {
         }
     }
 
-    /// Takes the open unit out, so that it can continue in a later turn. No command may be gathered until then.
+    /// Takes the open unit out, so that it can continue in a later turn. No command may be buffered until then.
     pub fn suspend_unit(&mut self) -> Option<Unit> {
         self.unit.take()
     }
@@ -284,7 +284,7 @@ impl Propagation {
         matches!(self.unit, Some(Unit { count: 1.., .. }))
     }
 
-    /// The offset of propagation: bytes gathered since the server began.
+    /// The propagation offset: bytes propagated since the server started.
     #[inline]
     pub fn offset(&self) -> PropagationOffset {
         PropagationOffset(self.offset + self.bytes.len() as u64)
@@ -300,7 +300,7 @@ impl Propagation {
         self.offset = self.offset.max(offset);
     }
 
-    /// The commands that were gathered since the offset was this one; None if some of them are gone.
+    /// The commands buffered since this offset; None if some have already left the buffer.
     pub fn since(&self, PropagationOffset(offset): PropagationOffset) -> Option<&[u8]> {
         self.bytes.get(usize::try_from(offset.checked_sub(self.offset)?).ok()?..)
     }

@@ -15,7 +15,7 @@ use crate::replication::stream::Stream;
 
 use super::client::ClientId;
 
-/// Where a move is.
+/// The state of a migration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MoveState {
     // Of the source.
@@ -78,13 +78,13 @@ impl MoveState {
         }
     }
 
-    /// Has the move ended?
+    /// Has the migration ended?
     pub fn is_over(self) -> bool {
         matches!(self, MoveState::Success | MoveState::Failed | MoveState::Cancelled)
     }
 }
 
-/// What others are told of a move. Times are Unix times in milliseconds, and -1 where there is none.
+/// The reported status of a migration. Times are in Unix milliseconds, or -1 if unset.
 #[derive(Clone, Debug)]
 pub struct SlotMigration {
     /// 40 hexadecimal digits.
@@ -101,27 +101,27 @@ pub struct SlotMigration {
     pub ended: i64,
     pub state: MoveState,
     pub message: String,
-    /// Microseconds for which writes were held back.
+    /// Microseconds for which writes were paused.
     pub pause_us: u64,
-    /// Where CLUSTER MIGRATION IMPORT was sent to this server: how often the task was begun anew.
+    /// How often the task was restarted, if this server received the CLUSTER MIGRATION IMPORT.
     pub retries: Option<u32>,
     /// `ended` by the monotonic clock.
     pub ended_at: MonoTime,
 }
 
 impl SlotMigration {
-    /// Is this a task that waits to be begun anew?
+    /// Is this a task that waits to be retried?
     pub fn is_failed_task(&self) -> bool {
         self.state == MoveState::Failed && self.retries.is_some()
     }
 
-    /// Is it this one?
+    /// Does the migration or its task have this name?
     pub fn is_named(&self, name: &str) -> bool {
         self.name == name || !self.task.is_empty() && self.task == name
     }
 }
 
-/// Commands on their way, with the SELECTs between them.
+/// Buffered commands, with the SELECTs between them.
 #[derive(Debug, Default)]
 pub struct Commands {
     bytes: Vec<u8>,
@@ -138,7 +138,7 @@ impl Commands {
         self.bytes.extend_from_slice(command);
     }
 
-    /// Takes all. What comes next begins with a SELECT.
+    /// Takes the buffer. The next command is preceded by a SELECT.
     pub fn take(&mut self) -> Vec<u8> {
         self.bytes.shrink_to_fit();
         std::mem::take(self).bytes
@@ -149,7 +149,7 @@ impl Commands {
         self.bytes.len()
     }
 
-    /// Are there none?
+    /// Is the buffer empty?
     pub fn is_empty(&self) -> bool {
         self.bytes.is_empty()
     }
@@ -157,53 +157,53 @@ impl Commands {
 
 /// The connections on which a node of Redis 8 pulls slots from here.
 pub struct Puller {
-    /// Carries what is written to the slots since the keys were sent.
+    /// Carries the writes to the slots since the keys were sent.
     pub stream: ClientId,
     /// Carries the keys, until the last is sent.
     pub keys: Option<ClientId>,
 }
 
-/// A move to another master.
+/// A migration to another master.
 pub struct Export {
     pub about: SlotMigration,
-    /// None: this server has made a link, and pushes.
+    /// None if this server has opened a link and pushes the slots.
     pub puller: Option<Puller>,
-    /// Stands for that link in CLIENT LIST.
+    /// Represents that link in CLIENT LIST.
     pub client: Option<ClientId>,
-    /// Status replies that are still to come: of AUTH, where there is a password, and of the request to begin.
+    /// Outstanding status replies: to AUTH, if there is a password, and to the request that starts the migration.
     pub replies_due: usize,
     /// The beginning of a reply.
     pub line: Vec<u8>,
     /// Requests of the target.
     pub requests: Stream,
-    /// Slots whose keys are still to be walked, the last first.
+    /// Slots that remain to be scanned, in reverse order.
     pub to_walk: Vec<Slot>,
     pub walking: Option<Slot>,
-    /// Slots whose keys are on their way: what is written to them follows.
+    /// Slots that have been scanned. Writes to them are forwarded.
     pub walked: SlotSet,
-    /// What was written to the slot that is walked, since the walk began.
+    /// Writes to the slot being scanned, since its scan began.
     pub held: Commands,
-    /// Makes commands of keys, until all are made.
+    /// Encodes keys as commands, until all are encoded.
     pub encoder: Option<SlotStream>,
-    /// What was written to slots whose keys are on their way, since the encoder last got commands.
+    /// Writes to scanned slots since commands were last passed to the encoder.
     pub tail: Commands,
-    /// What the link is to get.
+    /// Output queued for the link.
     pub outbox: VecDeque<Vec<u8>>,
     pub outbox_bytes: usize,
     /// Does the outbox end within a command?
     pub is_within_command: bool,
     /// Bytes that the link was given and has not sent.
     pub unsent: usize,
-    /// When the target last said something.
+    /// When the target was last heard from.
     pub heard_at: MonoTime,
     pub told_at: MonoTime,
-    /// When the target asked that writes are held back.
+    /// When the target requested the write pause.
     pub asked_at: Option<MonoTime>,
-    /// Since when writes to the slots are held back.
+    /// Since when writes to the slots are paused.
     pub paused_at: Option<MonoTime>,
-    /// Since when the target may take the slots: the time for which writes wait begins anew.
+    /// Since when the target may take the slots: the timeout of the write pause restarts then.
     pub granted_at: Option<MonoTime>,
-    /// When others were asked whether it has taken them.
+    /// When other nodes were asked whether the target has taken the slots.
     pub others_asked_at: Option<MonoTime>,
     /// Do the records of the two shards' in-sync sets decide whether the target takes them, instead of a grant?
     pub is_offered: bool,
@@ -216,47 +216,47 @@ impl Export {
     }
 }
 
-/// A move from another master.
+/// A migration from another master.
 pub struct Import {
     pub about: SlotMigration,
     /// The connection from the source; none on a replica of the target.
     pub client: Option<ClientId>,
     pub heard_at: MonoTime,
     pub told_at: MonoTime,
-    /// Since when the snapshot is here, and the offset of propagation by which a replica has it too.
+    /// When the snapshot was loaded, and the propagation offset at which a replica has it too.
     pub loaded: Option<(MonoTime, PropagationOffset)>,
-    /// Since when all keys are here, with the commit epoch and the offset of propagation by which they are safe.
+    /// When all keys had arrived, with the commit epoch and the propagation offset at which they are safe.
     pub complete: Option<(MonoTime, CommitEpoch, PropagationOffset)>,
     /// When the source was asked for the slots.
     pub asked_at: Option<MonoTime>,
-    /// Where the source is a node of Redis 8: the links to it, for which `client` stands.
+    /// The links to the source if it is a Redis 8 node. `client` represents them.
     pub fetch: Option<Fetch>,
 }
 
 /// The links to a node of Redis 8 from which slots are pulled.
 pub struct Fetch {
     pub from: NodeKey,
-    /// Carries what is written to the slots. It is executed behind the last key.
+    /// Carries the writes to the slots, which are executed after the last key.
     pub writes: FetchLink,
     /// Carries the keys.
     pub keys: Option<FetchLink>,
     pub has_all_keys: bool,
-    /// Bytes of `writes` behind the last reply.
+    /// Bytes of `writes` received after the last reply.
     pub received: u64,
-    /// When the source was last told how much of them is here.
+    /// When these bytes were last acknowledged to the source.
     pub told_at: Option<MonoTime>,
 }
 
 /// One of these links.
 pub struct FetchLink {
     pub number: u64,
-    /// Requests that are still to be sent, each behind the reply to the one before: the source writes some replies past others.
+    /// Unsent requests. Each waits for the previous reply, because the source sends some replies out of order.
     pub requests: VecDeque<Vec<u8>>,
     pub replies_due: usize,
     pub line: Vec<u8>,
-    /// The writes that the source sends behind its replies.
+    /// The writes that the source sends after its replies.
     pub stream: Stream,
-    /// Has the source closed it? What came before is still executed.
+    /// Has the source closed the link? Commands already received are still executed.
     pub is_closed: bool,
 }
 
@@ -274,7 +274,7 @@ impl FetchLink {
     }
 }
 
-/// A request to another master to begin a move to this one (CLUSTER MIGRATION IMPORT).
+/// A request to another master to start a migration to this node (CLUSTER MIGRATION IMPORT).
 pub struct Pull {
     pub about: SlotMigration,
     pub replies_due: usize,
@@ -282,19 +282,19 @@ pub struct Pull {
     pub begun_at: MonoTime,
 }
 
-/// How the keys of slots are deleted that others have.
+/// Statistics on the deletion of keys in slots that other nodes own.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Trim {
-    /// Keys that there were when the deletion began, and those that are gone since.
+    /// The number of keys when the deletion began, and the number deleted since.
     pub keys: u64,
     pub trimmed: u64,
     pub started: u64,
     pub completed: u64,
-    /// Ended since this server has become a replica.
+    /// Deletions cancelled because this server became a replica.
     pub cancelled: u64,
 }
 
-/// All moves. Numbers are never used twice, also not those of links.
+/// All migrations. The numbers of migrations and links are never reused.
 #[derive(Default)]
 pub struct SlotMigrations {
     /// Bytes that all exports have passed to their connections.
@@ -302,23 +302,23 @@ pub struct SlotMigrations {
     pub exports: BTreeMap<u64, Export>,
     pub imports: BTreeMap<u64, Import>,
     pub pulls: BTreeMap<u64, Pull>,
-    /// How the next move that this client begins is called.
+    /// The name of the next migration that this client starts.
     pub next_name: Option<(ClientId, NodeId)>,
-    /// Connections of nodes of Redis 8, and who they are.
+    /// Connections from Redis 8 nodes, with their node IDs.
     pub pullers: BTreeMap<ClientId, NodeId>,
-    /// Moves that have ended, the newest first.
+    /// Finished migrations, newest first.
     pub ended: VecDeque<SlotMigration>,
     /// The number of finished exports, by the name of their final state.
     pub ended_exports: BTreeMap<&'static str, u64>,
     /// The database that the stream of writes has selected, while there are exports.
     pub selected: DbIndex,
-    /// Slots of others whose keys are still to be deleted here.
+    /// Slots of other nodes whose keys are still to be deleted here.
     pub leftovers: SlotSet,
     pub has_leftovers: bool,
     pub trim: Trim,
-    /// Do clients wait that wanted to write to a slot which is being handed over?
+    /// Are clients waiting to write to a slot whose ownership is being transferred?
     pub holds_clients: bool,
-    /// Flushes of the keyspace that were looked at.
+    /// The number of keyspace flushes already handled.
     pub flushes_seen: u64,
     /// DEBUG SLOTMIGRATION.
     pub prevent_pause: bool,
@@ -327,13 +327,13 @@ pub struct SlotMigrations {
 }
 
 impl SlotMigrations {
-    /// A number for a move.
+    /// A number for a migration.
     pub fn next_number(&mut self) -> u64 {
         self.last_number += 1;
         self.last_number
     }
 
-    /// Are writes to any slot held back?
+    /// Are writes to any slot paused?
     pub fn is_handing_over(&self) -> bool {
         self.exports.values().any(|export| export.paused_at.is_some())
     }
@@ -344,13 +344,13 @@ impl SlotMigrations {
         self.imports.values().any(|import| import.client.is_some() && claims(import.about.state))
     }
 
-    /// Does nothing go on that needs a look at the end of a turn?
+    /// Is there no work for the end of a turn?
     #[inline]
     pub fn is_quiet(&self) -> bool {
         self.exports.is_empty() && self.imports.is_empty() && !self.has_leftovers
     }
 
-    /// The lines of CLUSTER INFO about moves.
+    /// The lines of CLUSTER INFO about migrations.
     pub fn info_text(&self) -> String {
         let trim = if self.has_leftovers { self.trim } else { Trim { keys: 0, trimmed: 0, ..self.trim } };
         let failed = self.ended.iter().filter(|about| about.is_failed_task()).count();
@@ -366,7 +366,7 @@ impl SlotMigrations {
         lines.map(|(name, value)| format!("cluster_slot_migration_{name}:{value}\r\n")).concat()
     }
 
-    /// Bytes that wait to be sent. They are no data.
+    /// Bytes that wait to be sent. They are not part of the dataset.
     pub fn waiting_bytes(&self) -> usize {
         self.exports.values().map(Export::waiting_bytes).sum()
     }
@@ -379,7 +379,7 @@ impl SlotMigrations {
         self.exports.values().map(of).sum()
     }
 
-    /// All moves, the newest first.
+    /// All migrations, the newest first.
     pub fn all(&self) -> impl Iterator<Item = &SlotMigration> {
         let exports = self.exports.iter().map(|(number, export)| (*number, &export.about));
         let imports = self.imports.iter().map(|(number, import)| (*number, &import.about));
@@ -388,7 +388,7 @@ impl SlotMigrations {
         running.into_iter().map(|(_, about)| about).chain(&self.ended)
     }
 
-    /// Notes a move that has ended, and forgets the oldest beyond so many, except tasks that will be tried again.
+    /// Records a finished migration, and drops the oldest beyond `most`, except tasks that will be retried.
     pub fn note_ended(&mut self, about: SlotMigration, most: usize) {
         *self.ended_exports.entry(about.state.name()).or_default() += u64::from(!about.is_import);
         self.ended.push_front(about);

@@ -52,7 +52,7 @@ pub struct SyncReplication {
     pub(crate) is_starting: bool,
     /// Does this node's membership rest only on an AOF after a crash, which may be a recent backup?
     pub(crate) may_be_restored: bool,
-    /// Has a slot been opened or closed since the cluster's outputs were last carried out?
+    /// Has a slot been opened or closed since the cluster's outputs were last executed?
     pub has_changed_slots: bool,
     /// Does nodes.conf lack such a change? Acknowledgements wait, since a successor or a restart must not forget it.
     pub awaits_nodes_conf: bool,
@@ -83,7 +83,7 @@ pub struct Saving {
 /// The conclusion that a restart would draw from a state file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum DataClaim {
-    /// The node is no member.
+    /// The node is not a member.
     Nothing,
     /// This copy has everything that it acknowledged, because it acknowledges only what it has fsynced.
     Fsynced(CopyId),
@@ -293,7 +293,7 @@ impl Server {
         self.sync_replication.as_ref().and_then(|sync| sync.committed_epoch).is_none_or(|committed| committed >= epoch)
     }
 
-    /// Do the in-sync replicas have all writes up to this epoch? The turn's writes must have been gathered.
+    /// Do the in-sync replicas have all writes up to this epoch? The turn's writes must have been propagated.
     pub(crate) fn is_committed(&self, epoch: CommitEpoch) -> bool {
         self.is_committed_past(epoch.min(self.propagation.ended_epoch()))
     }

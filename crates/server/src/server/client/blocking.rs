@@ -23,7 +23,7 @@ pub enum TimeoutReply {
     CacheMiss,
     /// OK, once all values discarded so far are freed.
     Freed,
-    /// The reply that another thread works out.
+    /// The reply that another thread computes.
     Found {
         number: u64,
     },
@@ -31,7 +31,7 @@ pub enum TimeoutReply {
     Searched {
         number: u64,
     },
-    /// OK, once the append-only file's job has carried out the client's orders.
+    /// OK, once the append-only file's job has executed the client's orders.
     CarriedOut,
     /// OK, once nodes.conf holds the client's change.
     NodesSaved,
@@ -43,16 +43,16 @@ pub enum TimeoutReply {
     SlotUntold,
     /// An error: the two shards have not agreed on a slot's new owner (CLUSTER SETSLOT).
     SlotNotTransferred,
-    /// An error: the server does not end (SHUTDOWN).
+    /// An error: the server did not shut down (SHUTDOWN).
     ShuttingDown,
     /// This integer (WAIT).
     Int(i64),
-    /// Two integers (WAITAOF): whether this server's append-only file is on the disk up to this offset of propagation,
-    /// and how many replicas have theirs on the disk up to it.
+    /// Two integers (WAITAOF): whether this server's AOF is fsynced up to this propagation offset, and the number of
+    /// replicas whose AOF is.
     Synced {
         offset: PropagationOffset,
     },
-    /// How many replicas have everything up to this offset of propagation (WAIT).
+    /// The number of replicas that have acknowledged this propagation offset (WAIT).
     Acknowledged {
         offset: PropagationOffset,
     },
@@ -65,7 +65,7 @@ impl TimeoutReply {
             || matches!(self, TimeoutReply::Found { .. } | TimeoutReply::Searched { .. })
     }
 
-    /// May CLIENT UNBLOCK end the wait? Not where the reply would claim what is not done yet.
+    /// May CLIENT UNBLOCK end the wait? Not if the reply would report unfinished work as done.
     pub fn may_end_early(self) -> bool {
         let is_order = matches!(
             self,
@@ -81,7 +81,7 @@ impl TimeoutReply {
 /// What a client in WAIT or WAITAOF waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReplicaWait {
-    /// The offset of propagation after the client's last write.
+    /// The propagation offset after the client's last write.
     pub offset: PropagationOffset,
     /// How many replicas must have the writes up to `offset`.
     pub replicas: usize,
@@ -114,7 +114,7 @@ pub struct SlotChange {
     pub epoch: CommitEpoch,
 }
 
-/// A handler's request to let its client wait.
+/// A handler's request to block its client.
 #[derive(Clone, Debug)]
 pub struct Block {
     /// The keys to wait for. Any one of them may serve the client.
@@ -138,7 +138,7 @@ pub struct Block {
 /// A waiting client.
 #[derive(Clone, Debug)]
 pub struct Blocked {
-    /// What its handler asked for.
+    /// Its handler's block request.
     pub block: Block,
     /// The database of its keys.
     pub db: DbIndex,
