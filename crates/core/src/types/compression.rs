@@ -122,9 +122,15 @@ impl Codec {
     /// At the limit of dictionaries it must compress as well as before, so that changed content frees some.
     pub fn compress(&self, prefix_hash: u8, plain: &[u8], predecessor: Option<&Predecessor>) -> Option<Compressed> {
         let slot = self.class_of(prefix_hash, plain);
-        let encoder = lock(slot).get_or_insert_with(|| self.new_class()).encoder.clone();
+        let encoder = {
+            let mut slot = lock(slot);
+            let class = slot.get_or_insert_with(|| self.new_class());
+            class.is_idle = false;
+            class.encoder.clone()
+        };
         let mut compressed = encoder.compress(plain)?;
         let stored_len = compressed.read().stored_len();
+        let mut has_kept_ratio = false;
         let is_better = |len: usize| len < stored_len - stored_len / 32;
         if let Some(predecessor) = predecessor
             && !encoder.has_dictionary_of(predecessor)
@@ -132,11 +138,14 @@ impl Codec {
             && is_better(expected_len)
             && let Some(other) = self.older_encoder(predecessor, plain.len()).and_then(|older| older.compress(plain))
             && is_better(other.read().stored_len())
-            && (self.may_retrain() || other.read().stored_len() <= expected_len)
         {
-            // The string is no reason to train another dictionary.
-            compressed = other;
-        } else if let Some(class) = &mut *lock(slot) {
+            has_kept_ratio = other.read().stored_len() <= expected_len;
+            if has_kept_ratio || self.may_retrain() {
+                compressed = other;
+            }
+        }
+        // A string that an older dictionary still suits is no reason to train another.
+        if !has_kept_ratio && let Some(class) = &mut *lock(slot) {
             self.observe(class, plain, stored_len);
         }
         let is_worthwhile = compressed.read().stored_len() <= plain.len() - plain.len() / 8;
@@ -248,7 +257,6 @@ impl Codec {
     /// Takes a value as a sample, or counts it toward the ratio.
     fn observe(&self, class: &mut Class, plain: &[u8], stored_len: usize) {
         let training_bytes = self.thresholds.training_bytes();
-        class.is_idle = false;
         if let Some(samples) = &mut class.samples {
             // A dictionary helps most at the start of a value.
             match plain.len().min(training_bytes / 128).min(training_bytes - samples.bytes.len()) {
@@ -400,6 +408,20 @@ mod tests {
         codec.totals.dictionaries.fetch_add(DICTIONARIES_MAX, Relaxed);
         assert_eq!(len(&plain), old.read().stored_len());
         assert!(len(&changed) > below_limit);
+    }
+
+    #[test]
+    fn rewrites_with_changed_content_train_a_dictionary() {
+        let codec = Codec::default();
+        ratio(&codec, 1, 12_000);
+        let old = codec.compress(0, records(1).next().unwrap().as_bytes(), None).unwrap().read().to_predecessor();
+        ratio(&codec, 2, 12_000);
+        assert!(codec.take_new_dictionary());
+        for (kept, added) in records(1).zip(records(3)).take(6000) {
+            codec.compress(0, (kept + &added).as_bytes(), old.as_ref());
+            codec.train();
+        }
+        assert!(codec.take_new_dictionary());
     }
 
     #[test]
