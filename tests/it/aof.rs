@@ -713,6 +713,51 @@ fn a_file_that_is_turned_off_while_a_rewrite_is_committed_is_whole() {
     assert_eq!(found_on(node.host.disk.after_crash(), &ALWAYS).ask("GET a"), "1");
 }
 
+/// A node whose rewrite has installed its manifest and then failed to sync the directory. Its list `l` is `a b`.
+fn half_committed(lines: &[(&str, &str)], rewrite: &str) -> TestNode {
+    let mut node = start(lines);
+    node.ask("RPUSH l a");
+    node.host.holds_jobs.set(true);
+    node.ask(rewrite);
+    assert_eq!(node.ask("RPUSH l b"), "(int) 2");
+    run_held_jobs(&mut node);
+    assert!(node.node.server.persistence.aof.committing.is_some());
+    node.host.disk.fail_directory_syncs(true);
+    node.host.holds_jobs.set(false);
+    node.advance_ms(10);
+    node.host.disk.fail_directory_syncs(false);
+    assert!(node.ask("INFO persistence").contains("aof_last_bgrewrite_status:err"));
+    node
+}
+
+#[test]
+fn no_write_is_replayed_twice_after_a_failed_directory_sync() {
+    let enabling = half_committed(&[], "CONFIG SET appendonly yes");
+    let mut repairing = half_committed(&[YES], "BGREWRITEAOF");
+    repairing.host.disk.fail_syncs(true);
+    repairing.advance_ms(1100);
+    repairing.host.disk.fail_syncs(false);
+    for mut node in [repairing, enabling] {
+        node.host.disk.record();
+        (0..40).for_each(|_| node.advance_ms(100));
+        assert!(node.ask("INFO persistence").contains("aof_last_bgrewrite_status:ok"));
+        for disk in node.host.disk.take_records() {
+            assert_eq!(found_on(disk, &[YES]).ask("LINDEX l 2"), "(nil)");
+        }
+        assert_eq!(found_on(node.host.disk.after_crash(), &[YES]).ask("LLEN l"), "(int) 2");
+        let names = node.host.disk.names();
+        assert_eq!(names.len(), 3, "{names:?}");
+    }
+}
+
+#[test]
+fn a_manifest_found_at_startup_is_made_durable() {
+    let disk = half_committed(&[], "CONFIG SET appendonly yes").host.disk.clone();
+    let mut node = found_on(disk, &ALWAYS);
+    assert_eq!(node.ask("RPUSH l c"), "(int) 3");
+    assert_eq!(found_on(node.host.disk.after_crash(), &ALWAYS).ask("LLEN l"), "(int) 3");
+}
+
 #[test]
 fn who_lets_history_go_waits_for_the_disk_and_nobody_else_does() {
     let mut node = start(&[YES, ("aof-disable-auto-gc", "yes")]);

@@ -217,6 +217,7 @@ struct Faults {
     full_errors: AtomicU64,
     reported_free_bytes: Mutex<Option<u64>>,
     fails_syncs: AtomicBool,
+    fails_directory_syncs: AtomicBool,
     fails_renames: AtomicBool,
     /// Directories that lie on disks of their own.
     mounts: Mutex<Vec<PathBuf>>,
@@ -319,6 +320,11 @@ impl MemoryDisk {
     /// Lets syncs fail, or lets them succeed again.
     pub fn fail_syncs(&self, fail: bool) {
         self.faults.fails_syncs.store(fail, Ordering::Relaxed);
+    }
+
+    /// As `fail_syncs`, for directories only.
+    pub fn fail_directory_syncs(&self, fail: bool) {
+        self.faults.fails_directory_syncs.store(fail, Ordering::Relaxed);
     }
 
     /// Lets files get no other name, or lets them again. Manifests are excepted, so that they can be written.
@@ -488,7 +494,8 @@ impl Disk for MemoryDisk {
     }
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
-        if self.faults.fails_syncs.load(Ordering::Relaxed) {
+        if self.faults.fails_syncs.load(Ordering::Relaxed) || self.faults.fails_directory_syncs.load(Ordering::Relaxed)
+        {
             return Err(io::Error::other("Input/output error"));
         }
         {

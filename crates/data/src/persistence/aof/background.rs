@@ -146,7 +146,7 @@ impl Background {
             shared: shared.clone(),
             wake,
             distrusts: false,
-            is_half_committed: false,
+            unconfirmed: Vec::new(),
         };
         (Background { orders: sender, sent: 0, shared }, Box::new(job), Box::new(FreeingJob { contents }))
     }
@@ -228,8 +228,8 @@ struct BackgroundJob {
     wake: Wake,
     /// Something failed: no sync counts until `Order::Trust`.
     distrusts: bool,
-    /// A commit failed after installing its manifest. The next commit uses the same file names, which are now in use.
-    is_half_committed: bool,
+    /// The files of commits that failed after installing their manifest. A restart may load them until a commit succeeds.
+    unconfirmed: Vec<PathBuf>,
 }
 
 impl BackgroundJob {
@@ -294,15 +294,16 @@ impl BackgroundJob {
             // No manifest lists these files: they would be an unused copy of the dataset.
             for (from, to) in &commit.renames {
                 self.remove(std::slice::from_ref(from));
-                if !self.is_half_committed {
-                    self.remove(std::slice::from_ref(to));
-                }
+                self.remove(std::slice::from_ref(to));
             }
             return Err(error);
         }
-        self.is_half_committed = true;
-        self.disk.sync_dir(parent(&commit.manifest.path))?;
-        self.is_half_committed = false;
+        let installed: Vec<PathBuf> = commit.renames.iter().map(|(_, to)| to.clone()).collect();
+        // File numbers restart after a backup has removed its temporary AOF.
+        self.unconfirmed.retain(|path| !installed.contains(path));
+        self.disk.sync_dir(parent(&commit.manifest.path)).inspect_err(|_| self.unconfirmed.extend(installed))?;
+        self.remove(&self.unconfirmed);
+        self.unconfirmed.clear();
         if let Some(cleaned) = &commit.cleaned {
             self.remove(&commit.removals);
             // The new files are in effect even if this fails: the next start detects that the history files are gone.

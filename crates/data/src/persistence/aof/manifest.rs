@@ -248,6 +248,12 @@ impl Manifest {
         name
     }
 
+    /// Numbers new files after those of `other`, so that none of its files is overwritten.
+    pub fn skip_numbers_of(&mut self, other: &Manifest) {
+        self.base_seq = self.base_seq.max(other.base_seq);
+        self.incremental_seq = self.incremental_seq.max(other.incremental_seq);
+    }
+
     /// Closes the last incremental file at this offset. Returns whether the manifest's text changes.
     pub fn end_last_incremental(&mut self, offset: u64) -> bool {
         match self.incremental.last_mut() {

@@ -116,9 +116,9 @@ pub fn open_at_start(server: &mut Server) -> io::Result<()> {
             disk.create(&path)?.sync()?;
         }
     }
-    // Writes of a killed process may not have reached the disk. From here on they count as synced, so they are synced
-    // now.
+    // A killed process may have left unsynced writes and renames. From here on they count as durable.
     manifest.files().try_for_each(|file| disk.sync(&names.path(&file.name)))?;
+    disk.sync_dir(names.dir())?;
     let mut writer = match manifest.incremental.last() {
         Some(last) => {
             log::notice(&format!("Opening AOF incr file {} on server start", String::from_utf8_lossy(&last.name)));

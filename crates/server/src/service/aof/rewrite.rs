@@ -243,6 +243,8 @@ pub(crate) fn committed(server: &mut Server, result: Result<(), String>) {
     }
     if let Err(why) = result {
         log::warning(&format!("Cannot install the rewritten AOF: {why}"));
+        // The new manifest may be on disk despite the error.
+        server.persistence.aof.manifest.skip_numbers_of(&manifest);
         return failed(server, Failure { incremental_is_temp: rewrite.incremental_is_temp, why });
     }
     let aof = &mut server.persistence.aof;
