@@ -1,7 +1,7 @@
 use std::path::Path;
 
 use russet::base::disk::MemoryDisk;
-use russet::base::link::{LinkEnd, LinkOwner};
+use russet::base::link::{LinkEnd, LinkId, LinkOwner};
 use russet::cluster::wire::{Body, Extension, Header, Kind, MessageFlags, Packet};
 use russet::node::LinkAddresses;
 use russet::server::Action;
@@ -623,6 +623,19 @@ fn moves_of_whole_slots_are_refused_in_the_words_of_the_real_servers() {
     );
 }
 
+/// Accepts the link that a slot migration opens, and sends these replies.
+fn accept_slot_link(node: &mut TestNode, replies: &[&str]) -> LinkId {
+    node.advance_ms(100);
+    let link_of = |action| if let Action::Connect { link, .. } = action { Some(link) } else { None };
+    let mut links = node.links.replace(Vec::new()).into_iter().flatten().filter_map(link_of);
+    let link = links.find(|link| link.owner == LinkOwner::Slots).expect("a link");
+    let ip = std::net::Ipv4Addr::LOCALHOST.into();
+    node.node.link_opened(link, LinkAddresses { peer: ip, local: ip });
+    replies.iter().for_each(|reply| node.node.link_received(link, reply.as_bytes()));
+    node.turn();
+    link
+}
+
 #[test]
 fn an_import_from_redis_skips_search_dictionaries_but_no_unknown_write() {
     for (command, continues) in [("_FT.DICTADD", true), ("_FT.SYNUPDATE", true), ("FT.SUGADD", false)] {
@@ -631,23 +644,26 @@ fn an_import_from_redis_skips_search_dictionaries_but_no_unknown_write() {
         node.links = Some(Vec::new());
         node.ask("CLUSTER MIGRATION IMPORT 9000 9000");
         // Plays the source on the link for writes, and then on the link for keys.
-        let accept = |node: &mut TestNode, replies: &[&str]| {
-            node.advance_ms(100);
-            let link_of = |action| if let Action::Connect { link, .. } = action { Some(link) } else { None };
-            let mut links = node.links.replace(Vec::new()).into_iter().flatten().filter_map(link_of);
-            let link = links.find(|link| link.owner == LinkOwner::Slots).expect("a link");
-            let ip = std::net::Ipv4Addr::LOCALHOST.into();
-            node.node.link_opened(link, LinkAddresses { peer: ip, local: ip });
-            replies.iter().for_each(|reply| node.node.link_received(link, reply.as_bytes()));
-            node.turn();
-        };
-        accept(&mut node, &["+OK\r\n", "+OK\r\n", "+RDBCHANNELSYNCSLOTS\r\n"]);
+        accept_slot_link(&mut node, &["+OK\r\n", "+OK\r\n", "+RDBCHANNELSYNCSLOTS\r\n"]);
         let request = format!("*3\r\n${}\r\n{command}\r\n$1\r\nd\r\n$1\r\nw\r\n", command.len());
-        accept(&mut node, &["+OK\r\n", "+SLOTSSNAPSHOT\r\n", &request]);
+        accept_slot_link(&mut node, &["+OK\r\n", "+SLOTSSNAPSHOT\r\n", &request]);
         let status = node.ask("CLUSTER MIGRATION STATUS ALL");
         assert_eq!(status.contains("unknown command"), !continues, "{command}: {status}");
         assert_eq!(node.node.server.slot_moves.imports.len(), usize::from(continues), "{command}: {status}");
     }
+}
+
+#[test]
+fn an_export_fails_if_the_target_requests_the_pause_during_the_snapshot() {
+    let mut node = member("master - 0 0 1 connected 0-8191", "master - 0 0 2 connected 8192-16383");
+    node.links = Some(Vec::new());
+    node.host.holds_jobs.set(true);
+    assert_eq!(node.ask(&format!("CLUSTER MIGRATESLOTS SLOTSRANGE 0 100 NODE {B}")), "OK");
+    let link = accept_slot_link(&mut node, &["+OK\r\n"]);
+    assert!(node.ask("CLUSTER GETSLOTMIGRATIONS").contains("snapshotting"));
+    node.node.link_received(link, b"*3\r\n$7\r\nCLUSTER\r\n$9\r\nSYNCSLOTS\r\n$13\r\nREQUEST-PAUSE\r\n");
+    let status = node.ask("CLUSTER GETSLOTMIGRATIONS");
+    assert!(status.contains("does not fit the state"), "{status}");
 }
 
 /// As Valkey 9.1 answers, with its cursors. `0` belongs to a slot of the other node.

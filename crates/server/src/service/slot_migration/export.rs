@@ -319,7 +319,7 @@ fn answer(server: &mut Server, number: u64, what: &[u8]) -> bool {
     let Some(export) = server.slot_moves.exports.get_mut(&number) else { return true };
     let next = match (what, export.about.state) {
         (b"ACK", _) => return true,
-        (b"REQUEST-PAUSE", MoveState::Snapshotting) => MoveState::WaitingToPause,
+        (b"REQUEST-PAUSE", MoveState::Snapshotting) if export.encoder.is_none() => MoveState::WaitingToPause,
         (b"REQUEST-FAILOVER", MoveState::Paused) if !is_fenced => MoveState::Granted,
         _ => return false,
     };
@@ -579,8 +579,10 @@ fn pause_if_ready(server: &mut Server, number: u64) {
     if export.about.state != MoveState::WaitingToPause || prevent || export.encoder.is_some() || !is_near {
         return;
     }
-    debug_assert!(export.to_walk.is_empty() && export.walking.is_none(), "all slots are scanned before the pause");
-    debug_assert!(export.held.is_empty() && export.tail.is_empty(), "all writes are queued before the pause");
+    debug_assert!(export.to_walk.is_empty(), "all slots are scanned before the pause");
+    debug_assert!(export.walking.is_none(), "the last scan ends before the pause");
+    debug_assert!(export.held.is_empty(), "held writes are queued before the pause");
+    debug_assert!(export.tail.is_empty(), "later writes are queued before the pause");
     debug_assert_eq!(export.outbox_bytes, export.outbox.iter().map(Vec::len).sum::<usize>());
     (export.paused_at, export.about.state) = (Some(now), MoveState::Paused);
     export.about.updated = server.now.unix().0;
