@@ -11,6 +11,7 @@ pub mod copies;
 pub mod decimal;
 pub mod dict;
 pub mod directory;
+mod encoding;
 pub mod entry;
 pub mod expiry;
 pub mod frozen;
