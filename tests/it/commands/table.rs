@@ -240,3 +240,21 @@ fn argument_text(argument: &Argument) -> String {
     }
     text
 }
+
+#[test]
+fn lookup_ignores_case_and_nothing_else() {
+    let table = CommandTable::new(FAMILIES);
+    // Names of up to seven bytes are compared as one word.
+    for name in ["get", "hgetall", "smembers", "zrevrangebyscore"] {
+        let id = table.lookup(name.as_bytes()).expect(name);
+        assert_eq!(table.lookup(name.to_uppercase().as_bytes()), Some(id));
+        let padding = "\0".repeat(8);
+        for other in
+            [format!("\0{name}"), format!("{name}\0"), format!("{padding}{name}"), name.replacen('e', "\x05", 1)]
+        {
+            assert_eq!(table.lookup(other.as_bytes()), None, "{other:?}");
+        }
+    }
+    // Bytes that are eight apart fold into the same position.
+    assert_eq!(table.lookup(b"erevrangzbyscore"), None);
+}
