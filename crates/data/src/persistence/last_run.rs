@@ -18,12 +18,12 @@ const RECORD_BYTES_MAX: u64 = 256;
 /// How the previous process ended.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum LastRun {
-    /// It was shut down, or nothing is known.
+    /// The process was shut down, or nothing is known.
     #[default]
     Stopped,
-    /// It crashed with this replication ID, and left the files that are here now.
+    /// The process crashed with this replication ID, and left the files that are here now.
     Crashed { replid: String, state: RunState },
-    /// The data files are not the ones that it left.
+    /// The data files are not the ones that the process left.
     FilesReplaced,
 }
 

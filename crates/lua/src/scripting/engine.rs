@@ -113,16 +113,16 @@ pub enum End {
     Done,
 }
 
-/// Where a script stands still.
+/// Why a script is suspended.
 #[derive(Debug)]
 pub enum Step {
-    /// It calls a command; go on with `answer`.
+    /// The script calls a command. Resume it with `answer`.
     Call(Call),
-    /// It asks whether it might; go on with `permit`.
+    /// The script asks whether a command is permitted. Resume it with `permit`.
     MayCall(Call),
-    /// Some instructions have passed; go on with `proceed` or `kill`.
+    /// The instruction hook has fired. Resume the script with `proceed` or `kill`.
     Tick,
-    /// It is done.
+    /// The script has finished.
     End(End),
 }
 
@@ -261,17 +261,17 @@ impl Engine {
         slots
     }
 
-    /// Goes on with the reply to a call, which is in the call's own exchange.
+    /// Resumes the script with the reply to a call, which is in the call's own exchange.
     pub fn answer(&mut self, exchange: Box<Exchange>) -> Step {
         self.resume(Order::Answer(exchange))
     }
 
-    /// Goes on with whether the call were allowed, or with an error.
+    /// Resumes the script with the result of a permission check.
     pub fn permit(&mut self, allowed: Result<bool, String>) -> Step {
         self.resume(Order::Permit(allowed))
     }
 
-    /// Goes on.
+    /// Resumes the script after a tick.
     pub fn proceed(&mut self) -> Step {
         self.resume(Order::Continue)
     }
@@ -281,7 +281,7 @@ impl Engine {
         self.proceed()
     }
 
-    /// Goes on to the script's end, which is this error, whatever it tries.
+    /// Terminates the script with an error that it cannot catch.
     pub fn kill(&mut self, why: &'static str) -> Step {
         self.resume(Order::Kill(why))
     }

@@ -30,33 +30,33 @@ const ROOM_MAX: u64 = 1 << 20;
 /// Why a file was not loaded to its end.
 #[derive(Debug)]
 pub enum LoadError {
-    /// It cannot be read.
+    /// The file cannot be read.
     Io(io::Error),
-    /// It is not an RDB file.
+    /// The RDB signature is missing.
     Signature,
-    /// Its version is unknown.
+    /// The version is unknown.
     Version(u32),
-    /// Its checksum does not match.
+    /// The checksum does not match.
     Checksum { expected: u64, got: u64 },
-    /// It needs more databases than there are.
+    /// The file needs more databases than there are.
     Databases(usize),
-    /// It holds a key twice.
+    /// The file holds a key twice.
     Duplicate { db: DbIndex, key: Vec<u8> },
-    /// It holds an unknown type byte.
+    /// The file holds an unknown type byte.
     Kind(u8),
-    /// It holds a key of a module type, given by its 64-bit ID, that this server does not implement.
+    /// The file holds a key of a module type, given by its 64-bit ID, that this server does not implement.
     Module { id: u64, key: Vec<u8> },
     /// The file holds a key of a type that Valkey added after 9.1.
     ValkeyType { kind: u8, key: Vec<u8> },
     /// The file is compressed as a whole with this unsupported codec.
     Codec(&'static str),
-    /// It is malformed.
+    /// The file is malformed.
     Format(BadFormat),
     /// A function library cannot be loaded, for this reason.
     Function(String),
-    /// It is an append-only file that cannot be loaded, for this reason.
+    /// An append-only file cannot be loaded, for this reason.
     Aof(String),
-    /// It must not replace the current dataset, for this reason.
+    /// The file must not replace the current dataset, for this reason.
     Unwanted(String),
 }
 
