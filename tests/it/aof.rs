@@ -722,10 +722,12 @@ fn half_committed(lines: &[(&str, &str)], rewrite: &str) -> TestNode {
     assert_eq!(node.ask("RPUSH l b"), "(int) 2");
     run_held_jobs(&mut node);
     assert!(node.node.server.persistence.aof.committing.is_some());
-    node.host.disk.fail_directory_syncs(true);
+    let durable = read_all(&node.host.disk, Path::new(MANIFEST)).unwrap_or_default();
+    // The directory, its parent and the manifest are synced first.
+    node.host.disk.fail_one_sync(Some(3));
     node.host.holds_jobs.set(false);
     node.advance_ms(10);
-    node.host.disk.fail_directory_syncs(false);
+    assert_ne!(text_of(&node.host.disk, MANIFEST).into_bytes(), durable, "the manifest is installed");
     assert!(node.ask("INFO persistence").contains("aof_last_bgrewrite_status:err"));
     node
 }

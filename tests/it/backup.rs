@@ -211,6 +211,29 @@ fn what_ends_a_backup_leaves_nothing_of_it() {
 }
 
 #[test]
+fn a_full_sync_fails_the_backup_and_the_aof_continues() {
+    let mut node = start(&[YES]);
+    run(&mut node, "> SET a 1\nOK\n> BACKUP START\nOK");
+    let snapshot = b"REDIS0011\xff\0\0\0\0\0\0\0\0";
+    let head = format!("+FULLRESYNC {} 0\r\n${}\r\n", "a".repeat(40), snapshot.len());
+    node.replicate_script(&[head.as_bytes(), snapshot, &encode(&[b"INCR".to_vec(), b"b".to_vec()])]);
+    assert_eq!(TestNode::start_on(node.host.disk.after_kill(), &[YES]).ask("KEYS *"), "[b]");
+    assert_eq!(state(&mut node), "failed");
+}
+
+#[test]
+fn a_seal_fails_if_the_aof_is_disabled_before_it_completes() {
+    let mut node = start(&[YES]);
+    assert_eq!(node.ask("BACKUP START"), "OK");
+    node.host.holds_jobs.set(true);
+    node.send("s", b"BACKUP SEAL\r\n");
+    node.send("c", b"CONFIG SET appendonly no\r\n");
+    node.host.holds_jobs.set(false);
+    node.advance_ms(2);
+    assert_eq!(node.read("s").as_deref(), Some("(error) ERR appendonly is stopped"));
+}
+
+#[test]
 fn an_aborted_backup_can_be_begun_again_at_once() {
     let mut node = start(&[]);
     node.ask("SET a 1");

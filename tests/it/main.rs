@@ -1,6 +1,7 @@
 //! Tests of the server as clients see it. The modules mirror `src`.
 
 mod aof;
+mod aof_faults;
 mod backup;
 mod bounds;
 mod clock;

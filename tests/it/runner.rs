@@ -27,7 +27,7 @@ use russet::base::link::LinkEnd;
 use russet::base::time::{MonoTime, Now};
 use russet::dispatch::{backpressure, replicating};
 use russet::keyspace::DbIndex;
-use russet::node::{NewConnection, Node, Turn};
+use russet::node::{LinkAddresses, NewConnection, Node, Turn};
 use russet::resp::Parser;
 use russet::resp::Proto;
 use russet::resp::parser::{ArgAt, RequestLimits, Status, split_args};
@@ -199,6 +199,21 @@ impl TestNode {
             self.advance_ms(1);
         }
         panic!("the snapshot does not finish");
+    }
+
+    /// Makes the node a replica, and plays a master that completes the handshake and then sends these bytes.
+    pub fn replicate_script(&mut self, script: &[&[u8]]) {
+        self.links = Some(Vec::new());
+        self.ask("REPLICAOF 127.0.0.1 1");
+        self.advance_ms(100);
+        let link_of = |action| if let Action::Connect { link, .. } = action { Some(link) } else { None };
+        let link = self.links.replace(Vec::new()).into_iter().flatten().find_map(link_of).expect("a link");
+        let ip = std::net::Ipv4Addr::LOCALHOST.into();
+        self.node.link_opened(link, LinkAddresses { peer: ip, local: ip });
+        for bytes in [b"+PONG\r\n", &b"+OK\r\n+OK\r\n+OK\r\n"[..]].iter().chain(script) {
+            self.node.link_received(link, bytes);
+            (0..30).for_each(|_| self.advance_ms(10));
+        }
     }
 
     fn end_turn(&mut self) {

@@ -840,6 +840,35 @@ fn a_second_server_does_not_write_the_files_of_the_first() {
 }
 
 #[test]
+fn a_rewrite_fails_if_the_directory_changes_meanwhile() {
+    let options = ["--appendonly", "yes", "--enable-protected-configs", "yes"];
+    let server = Server::start(env!("CARGO_BIN_EXE_russet"), &options);
+    let moved = server.dir().join("moved/appendonlydir");
+    std::fs::create_dir_all(&moved).expect("a directory");
+    let mut conn = BufReader::new(server.connect());
+    wait_until("the server has started", || ask(&mut conn, "SET k v") == "+OK");
+    // One write, so that both commands run before the rewrite can end.
+    assert!(ask(&mut conn, "BGREWRITEAOF\r\nCONFIG SET dir moved").ends_with("started"));
+    let mut conn = BufReader::new(server.connect());
+    wait_until("the rewrite fails", || ask(&mut conn, "INFO persistence").contains("aof_last_bgrewrite_status:err"));
+    assert!(!moved.join("appendonly.aof.manifest").exists());
+}
+
+#[test]
+fn a_replica_retries_an_aof_that_it_cannot_create_after_a_full_sync() {
+    let master = Server::start(env!("CARGO_BIN_EXE_russet"), &["--repl-diskless-sync-delay", "0"]);
+    let replica = Server::start(env!("CARGO_BIN_EXE_russet"), &["--appendonly", "yes"]);
+    let mut conn = BufReader::new(replica.connect());
+    wait_until("the replica has started", || ask(&mut conn, "SET k v") == "+OK");
+    let obstacle = replica.dir().join("appendonlydir/temp-appendonly.aof.incr");
+    std::fs::create_dir(&obstacle).expect("a directory");
+    assert_eq!(ask(&mut conn, &format!("REPLICAOF 127.0.0.1 {}", master.port())), "+OK");
+    wait_until("the rewrite fails", || ask(&mut conn, "INFO persistence").contains("aof_last_bgrewrite_status:err"));
+    std::fs::remove_dir(&obstacle).expect("the directory is removed");
+    wait_until("a retry succeeds", || ask(&mut conn, "INFO persistence").contains("aof_last_bgrewrite_status:ok"));
+}
+
+#[test]
 fn a_server_keeps_to_its_own_folder_when_told_to_move() {
     let (here, there) = (folder("here"), folder("there"));
     let start = |dir: &std::path::Path| {

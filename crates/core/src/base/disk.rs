@@ -217,7 +217,8 @@ struct Faults {
     full_errors: AtomicU64,
     reported_free_bytes: Mutex<Option<u64>>,
     fails_syncs: AtomicBool,
-    fails_directory_syncs: AtomicBool,
+    /// The number of syncs that succeed before one fails.
+    syncs_before_failure: Mutex<Option<u64>>,
     fails_renames: AtomicBool,
     /// Directories that lie on disks of their own.
     mounts: Mutex<Vec<PathBuf>>,
@@ -252,9 +253,7 @@ impl DiskFile for Handle {
     }
 
     fn sync(&self) -> io::Result<()> {
-        if self.1.faults.fails_syncs.load(Ordering::Relaxed) {
-            return Err(io::Error::other("Input/output error"));
-        }
+        self.1.inject_sync_failure()?;
         {
             let content = &mut *locked(&self.0);
             content.synced.clone_from(&content.bytes);
@@ -322,9 +321,16 @@ impl MemoryDisk {
         self.faults.fails_syncs.store(fail, Ordering::Relaxed);
     }
 
-    /// As `fail_syncs`, for directories only.
-    pub fn fail_directory_syncs(&self, fail: bool) {
-        self.faults.fails_directory_syncs.store(fail, Ordering::Relaxed);
+    /// Fails one sync of a file or directory after this many have succeeded. `None` cancels that.
+    pub fn fail_one_sync(&self, successes: Option<u64>) {
+        *locked(&self.faults.syncs_before_failure) = successes;
+    }
+
+    fn inject_sync_failure(&self) -> io::Result<()> {
+        let mut left = locked(&self.faults.syncs_before_failure);
+        let fails = *left == Some(0) || self.faults.fails_syncs.load(Ordering::Relaxed);
+        *left = left.and_then(|count| count.checked_sub(1));
+        if fails { Err(io::Error::other("Input/output error")) } else { Ok(()) }
     }
 
     /// Lets files get no other name, or lets them again. Manifests are excepted, so that they can be written.
@@ -494,10 +500,7 @@ impl Disk for MemoryDisk {
     }
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
-        if self.faults.fails_syncs.load(Ordering::Relaxed) || self.faults.fails_directory_syncs.load(Ordering::Relaxed)
-        {
-            return Err(io::Error::other("Input/output error"));
-        }
+        self.inject_sync_failure()?;
         {
             let (files, mut durable) = (locked(&self.files), locked(&self.durable));
             durable.retain(|name, _| parent(name) != path);

@@ -3,9 +3,7 @@
 use std::path::Path;
 
 use russet::base::disk::{MemoryDisk, read_all};
-use russet::node::LinkAddresses;
 use russet::persistence::rdb::encode::{self, Compression};
-use russet::server::Action;
 
 use crate::runner::TestNode;
 
@@ -213,20 +211,9 @@ fn a_write_that_depends_on_the_rules_is_propagated_as_its_result() {
     }
 }
 
-/// Starts a replica, and plays a master that completes the handshake and then sends these bytes.
 fn replica_of_script(disk: MemoryDisk, appendonly: &str, script: &[&[u8]]) -> TestNode {
     let mut node = TestNode::start_on(disk, &[("appendonly", appendonly)]);
-    node.links = Some(Vec::new());
-    node.ask("REPLICAOF 127.0.0.1 1");
-    node.advance_ms(100);
-    let link_of = |action| if let Action::Connect { link, .. } = action { Some(link) } else { None };
-    let link = node.links.replace(Vec::new()).into_iter().flatten().find_map(link_of).expect("a link");
-    let ip = std::net::Ipv4Addr::LOCALHOST.into();
-    node.node.link_opened(link, LinkAddresses { peer: ip, local: ip });
-    for bytes in [b"+PONG\r\n", &b"+OK\r\n+OK\r\n+OK\r\n"[..]].iter().chain(script) {
-        node.node.link_received(link, bytes);
-        (0..30).for_each(|_| node.advance_ms(10));
-    }
+    node.replicate_script(script);
     node
 }
 

@@ -6,7 +6,7 @@
 //! job closes it. No fsync waits for that, and a name that a new file has reused is never unlinked.
 
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -202,6 +202,21 @@ impl Background {
     }
 }
 
+/// Makes the names in the AOF directory durable, and the name of the directory itself.
+///
+/// # Errors
+/// Any disk error.
+pub fn sync_names(disk: &dyn Disk, dir: &Path) -> io::Result<()> {
+    disk.sync_dir(dir)?;
+    match disk.sync_dir(parent(dir)) {
+        // The AOF directory may be the only one that the server has access to.
+        Err(error) if matches!(error.kind(), io::ErrorKind::PermissionDenied | io::ErrorKind::ReadOnlyFilesystem) => {
+            Ok(())
+        }
+        result => result,
+    }
+}
+
 fn pin(disk: &dyn Disk, pin: &Pin) -> Result<(), PinFailure> {
     for (from, to) in &pin.links {
         disk.link(from, to).map_err(|error| {
@@ -241,18 +256,15 @@ impl BackgroundJob {
 
     fn execute(&mut self, order: Order) {
         match order {
-            Order::Sync { file, epoch, offset } => {
-                if self.distrusts {
-                    return;
+            // A manifest must not list a new file after one whose end may be missing.
+            Order::Sync { .. } | Order::Persist(_) if self.distrusts => {}
+            Order::Sync { file, epoch, offset } => match file.sync() {
+                Ok(()) => {
+                    self.shared.epoch.fetch_max(epoch.0, Ordering::AcqRel);
+                    self.shared.offset.fetch_max(offset.0, Ordering::AcqRel);
                 }
-                match file.sync() {
-                    Ok(()) => {
-                        self.shared.epoch.fetch_max(epoch.0, Ordering::AcqRel);
-                        self.shared.offset.fetch_max(offset.0, Ordering::AcqRel);
-                    }
-                    Err(error) => self.fail("Fail to fsync the AOF file", &error),
-                }
-            }
+                Err(error) => self.fail("Fail to fsync the AOF file", &error),
+            },
             Order::Persist(manifest) => {
                 if let Err(error) = manifest.persist(&*self.disk) {
                     self.fail("Fail to persist the AOF manifest file", &error);
@@ -288,9 +300,11 @@ impl BackgroundJob {
     }
 
     fn commit(&mut self, commit: &Commit) -> io::Result<()> {
+        let dir = parent(&commit.manifest.path);
         let mut renames = commit.renames.iter();
         let renamed = renames.try_for_each(|(from, to)| self.disk.rename(from, to));
-        if let Err(error) = renamed.and_then(|()| commit.manifest.put_in_place(&*self.disk)) {
+        let synced = renamed.and_then(|()| sync_names(&*self.disk, dir));
+        if let Err(error) = synced.and_then(|()| commit.manifest.put_in_place(&*self.disk)) {
             // No manifest lists these files: they would be an unused copy of the dataset.
             for (from, to) in &commit.renames {
                 self.remove(std::slice::from_ref(from));
@@ -299,9 +313,9 @@ impl BackgroundJob {
             return Err(error);
         }
         let installed: Vec<PathBuf> = commit.renames.iter().map(|(_, to)| to.clone()).collect();
-        // File numbers restart after a backup has removed its temporary AOF.
-        self.unconfirmed.retain(|path| !installed.contains(path));
-        self.disk.sync_dir(parent(&commit.manifest.path)).inspect_err(|_| self.unconfirmed.extend(installed))?;
+        // CONFIG SET may have changed the directory, and file numbers restart after a backup has removed its AOF.
+        self.unconfirmed.retain(|path| parent(path) == dir && !installed.contains(path));
+        self.disk.sync_dir(dir).inspect_err(|_| self.unconfirmed.extend(installed))?;
         self.remove(&self.unconfirmed);
         self.unconfirmed.clear();
         if let Some(cleaned) = &commit.cleaned {
@@ -363,11 +377,9 @@ impl Job for FreeingJob {
 
 #[cfg(test)]
 mod tests {
-    use std::io::Read;
-    use std::path::Path;
-
     use super::*;
     use crate::base::disk::MemoryDisk;
+    use std::io::Read;
 
     type Events = Arc<Mutex<Vec<String>>>;
 

@@ -22,18 +22,18 @@ const CANNOT_SYNC: &str = "Can't fsync the INCR file for the backup";
 
 /// Why a backup in progress ends early.
 #[derive(Clone, Copy)]
-pub(super) struct Failure {
+pub(super) struct Failure<'a> {
     /// The error for the client that waits for BACKUP SEAL.
-    reply: &'static str,
+    reply: &'a str,
     /// The error in BACKUP STATUS.
-    why: &'static str,
+    why: &'a str,
 }
 
-impl Failure {
+impl<'a> Failure<'a> {
     /// Writes to the AOF may be lost.
-    pub(super) const UNSYNCED: Failure = Failure { reply: CANNOT_SYNC, why: "failed to fsync INCR AOF" };
+    pub(super) const UNSYNCED: Self = Failure { reply: CANNOT_SYNC, why: "failed to fsync INCR AOF" };
 
-    fn new(why: &'static str) -> Failure {
+    fn new(why: &'a str) -> Self {
         Failure { reply: why, why }
     }
 }
@@ -142,7 +142,7 @@ pub(super) fn pinned(
     cx: &mut PersistenceContext<'_>,
     number: u64,
     result: Result<(), PinFailure>,
-) -> Result<(), Failure> {
+) -> Result<(), Failure<'static>> {
     let now = cx.now;
     let backup = &mut cx.persistence.backup;
     if number != backup.pin {
@@ -254,26 +254,28 @@ fn stop_temporary_file(server: &mut Server) {
     });
     let all = [Some(manifest), committing].into_iter().flatten();
     let names = all.flat_map(|manifest| manifest.files().chain(&manifest.history).cloned().collect::<Vec<_>>());
-    let mut paths: Vec<PathBuf> = names.map(|file| disk.absolute(&aof.names.path(&file.name))).collect();
-    paths.push(disk.absolute(&aof.names.path(&aof.names.manifest())));
+    let paths = names.map(|file| disk.absolute(&aof.names.path(&file.name))).collect();
+    // The manifest is removed first, so that it never lists a missing file.
+    aof.send(Order::Remove(vec![disk.absolute(&aof.names.path(&aof.names.manifest()))]));
+    aof.send(Order::SyncDir(disk.absolute(aof.names.dir())));
     aof.send(Order::Remove(paths));
-}
-
-/// As `fail`, and sends an error to the client that waits for BACKUP SEAL.
-pub(super) fn interrupt(server: &mut Server, failure: Failure) {
-    if server.persistence.backup.state == BackupState::Sealing {
-        refuse_aof_waiter(server, server.persistence.backup.pin_orders, &format!("ERR {}", failure.reply));
-    }
-    fail(server, failure.why);
 }
 
 /// Aborts the backup in progress, if any, and removes its files.
 pub fn fail(server: &mut Server, why: &str) {
-    let backup = &mut server.persistence.backup;
-    if !backup.state.is_in_progress() {
+    interrupt(server, Failure::new(why));
+}
+
+/// As `fail`, with a different error for the client that waits for BACKUP SEAL.
+pub(super) fn interrupt(server: &mut Server, Failure { reply, why }: Failure<'_>) {
+    if !server.persistence.backup.state.is_in_progress() {
         return;
     }
     log::warning(&format!("BACKUP: failed: {why}"));
+    if server.persistence.backup.state == BackupState::Sealing {
+        refuse_aof_waiter(server, server.persistence.backup.pin_orders, &format!("ERR {reply}"));
+    }
+    let backup = &mut server.persistence.backup;
     backup.state = BackupState::Failed;
     backup.error = why.to_owned();
     backup.seals_after_turn = false;
@@ -294,7 +296,7 @@ pub fn abort(server: &mut Server) -> Result<(), CommandError> {
     if !state.is_in_progress() {
         return Err(CommandError::err("No backup in progress"));
     }
-    interrupt(server, Failure::new("aborted by user"));
+    fail(server, "aborted by user");
     Ok(())
 }
 

@@ -13,13 +13,13 @@ use std::ops::RangeInclusive;
 use std::path::Path;
 
 use crate::base::commit::PropagationOffset;
-use crate::base::disk::{parent, reason};
+use crate::base::disk::reason;
 use crate::base::host::Host;
 use crate::base::log;
 use crate::config::{AppendFsync, Config};
 use crate::keyspace::SnapshotSize;
 use crate::persistence::Persistence;
-use crate::persistence::aof::background::{Background, Order};
+use crate::persistence::aof::background::{Background, Order, sync_names};
 use crate::persistence::aof::manifest::Names;
 use crate::persistence::aof::writer::Writer;
 use crate::persistence::aof::{Aof, AofState, Trust};
@@ -62,16 +62,11 @@ pub(super) fn prepare(cx: &mut PersistenceContext<'_>) -> io::Result<()> {
     cx.persistence.aof.names = names(cx.config);
     let disk = cx.host.disk();
     let dir = disk.absolute(cx.persistence.aof.names.dir());
-    let is_new = disk.create_dir(&dir).inspect_err(|error| {
+    disk.create_dir(&dir).inspect_err(|error| {
         let dir = cx.persistence.aof.names.dir().display();
         log::warning(&format!("Can't open or create append-only dir {dir}: {}", reason(error)));
     })?;
-    start_background(cx.persistence, cx.host)?;
-    if is_new {
-        // The directory is synced before any file in it: after a crash it could be missing, with all its files.
-        cx.persistence.aof.send(Order::SyncDir(parent(&dir).to_owned()));
-    }
-    Ok(())
+    start_background(cx.persistence, cx.host)
 }
 
 /// Starts the background jobs for slow work, if they are not running.
@@ -118,7 +113,7 @@ pub fn open_at_start(server: &mut Server) -> io::Result<()> {
     }
     // A killed process may have left unsynced writes and renames. From here on they count as durable.
     manifest.files().try_for_each(|file| disk.sync(&names.path(&file.name)))?;
-    disk.sync_dir(names.dir())?;
+    sync_names(&*disk, names.dir())?;
     let mut writer = match manifest.incremental.last() {
         Some(last) => {
             log::notice(&format!("Opening AOF incr file {} on server start", String::from_utf8_lossy(&last.name)));
@@ -459,9 +454,10 @@ pub fn set_enabled(server: &mut Server, on: bool) -> Result<Option<u64>, String>
 
 /// Enables or disables the AOF to match `appendonly`, after a period in which the setting could not be applied.
 pub(super) fn follow_directive(server: &mut Server) {
-    let on = server.config.appendonly;
-    if let Err(why) = set_enabled(server, on) {
-        log::warning(&format!("Can't open the append-only file: {why}"));
+    if set_enabled(server, server.config.appendonly).is_err() {
+        // No client can be told, so the first rewrite is retried.
+        let aof = &mut server.persistence.aof;
+        (aof.state, aof.rewrite_scheduled) = (AofState::WaitRewrite, true);
     }
 }
 

@@ -8,7 +8,7 @@
 use std::os::unix::ffi::OsStrExt;
 use std::path::PathBuf;
 
-use crate::base::disk::reason;
+use crate::base::disk::{parent, reason};
 use crate::base::host::Host;
 use crate::base::log;
 use crate::base::time::Now;
@@ -185,6 +185,8 @@ pub(crate) fn finish(cx: &mut PersistenceContext<'_>, running: &Running, end: Sn
     let aof = &mut cx.persistence.aof;
     aof.last_rewrite_seconds = (cx.now.mono.since(rewrite.started) / 1_000_000) as i64;
     aof.last_copied = running.copied_peak;
+    let has_moved = parent(&rewrite.temp_base) != cx.host.disk().absolute(aof.names.dir());
+    let end = if has_moved { SnapshotEnd::Failed("the working directory has changed".to_owned()) } else { end };
     match end {
         SnapshotEnd::Written(base_bytes) => {
             log::notice("Background AOF rewrite terminated with success");
@@ -211,7 +213,8 @@ fn commit(cx: &mut PersistenceContext<'_>, rewrite: Rewrite, base_bytes: u64) {
     let base = manifest.new_base(&aof.names, rewrite.base_is_rdb);
     let mut renames = vec![(rewrite.temp_base.clone(), absolute(&base))];
     log::notice(&format!("The new AOF base file is {}", text(&base)));
-    let is_on = aof.state != AofState::Off;
+    // An AOF that was enabled during this rewrite has no incremental file yet.
+    let is_on = aof.writer.is_some();
     if rewrite.incremental_is_temp && is_on {
         let name = manifest.new_incremental(&aof.names, rewrite.offset.0);
         log::notice(&format!("The new AOF incr file is {}", text(&name)));

@@ -29,7 +29,6 @@ use crate::service::sync_replication::SyncContext;
 
 use super::{master, replica};
 use crate::dispatch::{deliver, script_libraries};
-use crate::service::aof::rewrite;
 use crate::service::slot_migration::{MigrationContext, import};
 use crate::service::{aof, decoder, snapshot, sync_replication};
 
@@ -317,6 +316,7 @@ fn leave_old_data(server: &mut Server) {
     sync_replication::replica::discard_copy(&mut SyncContext::of(server));
     server.replication.forget_applied();
     if server.persistence.aof.state != AofState::Off {
+        aof::backup::fail(server, "the dataset was replaced by a full sync");
         // A new AOF is started once the new data are loaded.
         aof::turn_off(server);
     }
@@ -355,11 +355,7 @@ pub(crate) fn loaded(server: &mut Server, result: Result<LoadReport, LoadError>)
     server.replication.began_empty = false;
     let is_kept = keep_or_discard(&mut ReplicationContext::of(server), incoming.destination);
     replica::begin_stream(&mut ReplicationContext::of(server), &report);
-    if server.config.appendonly
-        && let Err(why) = rewrite::turn_on(server)
-    {
-        log::warning(&format!("Can't open the append-only file after a full sync: {why}"));
-    }
+    aof::follow_directive(server);
     replica::continue_after_loading(&mut ReplicationContext::of(server));
     server.persistence.dirty_saved = server.keyspace.dirty;
     if !is_kept {
