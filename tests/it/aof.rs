@@ -761,6 +761,34 @@ fn a_manifest_found_at_startup_is_made_durable() {
 }
 
 #[test]
+fn a_failed_sync_of_the_previous_aof_leaves_no_gap_in_the_new_one() {
+    let mut node = start(&[YES]);
+    node.host.held_job.set(Some("aof"));
+    node.send("b", b"CONFIG SET appendonly no\r\n");
+    node.ask("CONFIG SET appendonly yes");
+    node.advance_ms(10);
+    assert!(node.node.server.persistence.aof.committing.is_some());
+    node.ask("APPEND k a");
+    node.host.disk.fail_one_sync(Some(0));
+    // Another rewrite would hide the gap.
+    node.host.held_job.set(Some("snapshot"));
+    node.advance_ms(10);
+    assert_eq!(node.ask("APPEND k b"), "(int) 2");
+    assert_eq!(found_on(node.host.disk.after_kill(), &[YES]).ask("GET k"), "ab");
+}
+
+#[test]
+fn a_repair_is_retried_after_a_failed_shutdown() {
+    let mut node = mending();
+    node.host.disk.set_full(true);
+    node.host.holds_jobs.set(false);
+    assert!(node.ask("SHUTDOWN SAVE").starts_with("(error) ERR Errors trying to SHUTDOWN"));
+    node.host.disk.set_full(false);
+    (0..40).for_each(|_| node.advance_ms(100));
+    assert!(node.ask("INFO persistence").contains("aof_last_write_status:ok"));
+}
+
+#[test]
 fn who_lets_history_go_waits_for_the_disk_and_nobody_else_does() {
     let mut node = start(&[YES, ("aof-disable-auto-gc", "yes")]);
     assert_eq!(node.ask("BGREWRITEAOF"), "Background append only file rewriting started");

@@ -666,6 +666,20 @@ fn an_export_fails_if_the_target_requests_the_pause_during_the_snapshot() {
     assert!(status.contains("does not fit the state"), "{status}");
 }
 
+#[test]
+fn starting_an_export_does_not_acknowledge_an_unsynced_write() {
+    let mut node = member("master - 0 0 1 connected 0-8191", "master - 0 0 2 connected 8192-16383");
+    assert_eq!(node.ask("CONFIG SET appendonly yes appendfsync always"), "OK");
+    node.advance_ms(10);
+    node.host.holds_jobs.set(true);
+    // BGSAVE moves the write to the AOF's buffer.
+    node.send("w", format!("SET b 1\r\nBGSAVE\r\nCLUSTER MIGRATESLOTS SLOTSRANGE 0 100 NODE {B}\r\n").as_bytes());
+    assert_eq!(node.read("w"), None);
+    node.host.holds_jobs.set(false);
+    node.advance_ms(10);
+    assert_eq!(node.read("w").as_deref(), Some("OK"));
+}
+
 /// As Valkey 9.1 answers, with its cursors. `0` belongs to a slot of the other node.
 #[test]
 fn a_scan_goes_through_the_cluster_slot_by_slot() {

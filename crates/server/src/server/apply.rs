@@ -85,7 +85,8 @@ pub fn follow_consumers(server: &mut Server) {
     server.keyspace.events.propagate_vanished = enabled;
     let holds_back = aof.state == AofState::On || aof.turning_off.is_some();
     let always = holds_back && server.config.appendfsync == AppendFsync::Always;
-    let is_clean = !aof.unsynced && aof.syncing_since.is_none() && aof.trust == Trust::Good;
+    let is_written = aof.writer.as_ref().is_none_or(|writer| writer.pending() == 0);
+    let is_clean = is_written && !aof.unsynced && aof.syncing_since.is_none() && aof.trust == Trust::Good;
     // Without `always` no reply waits, so the current epoch is released too.
     aof.released = match (always, is_clean) {
         (false, _) => server.propagation.epoch(),

@@ -318,6 +318,7 @@ fn save_for_the_last_time(server: &mut Server, request: ShutdownRequest) -> bool
     }
     // While a script is parked a rewrite makes no progress, so waiting would not help.
     let is_forced = request.force || server.scripting.parked.is_some();
+    let had_rewrite = server.persistence.aof.rewrite.is_some();
     if !abort_rewrite(&mut PersistenceContext::of(server), is_forced) {
         return false;
     }
@@ -335,6 +336,9 @@ fn save_for_the_last_time(server: &mut Server, request: ShutdownRequest) -> bool
         if !has_saved {
             log::warning("Error trying to save the DB, can't exit.");
             if !request.force {
+                if had_rewrite {
+                    rewrite::failed(server, rewrite::Failure::abandoned("aborted by a shutdown"));
+                }
                 return false;
             }
             log::warning("Exiting despite errors, because FORCE was specified.");

@@ -255,7 +255,7 @@ fn stop_temporary_file(server: &mut Server) {
     let all = [Some(manifest), committing].into_iter().flatten();
     let names = all.flat_map(|manifest| manifest.files().chain(&manifest.history).cloned().collect::<Vec<_>>());
     let paths = names.map(|file| disk.absolute(&aof.names.path(&file.name))).collect();
-    // The manifest is removed first, so that it never lists a missing file.
+    // The manifest is removed first, so that a crash does not leave it without its files.
     aof.send(Order::Remove(vec![disk.absolute(&aof.names.path(&aof.names.manifest()))]));
     aof.send(Order::SyncDir(disk.absolute(aof.names.dir())));
     aof.send(Order::Remove(paths));

@@ -365,7 +365,10 @@ fn lose(server: &mut Server, why: String) {
     aof.last_retry = server.now.mono;
     aof.rewrite_scheduled = true;
     rewrite::abandon(&mut PersistenceContext::of(server));
-    if let Some(writer) = &mut server.persistence.aof.writer {
+    // The files of a rewrite that is being committed may be independent of the failed one.
+    if !server.persistence.aof.takes_commands()
+        && let Some(writer) = &mut server.persistence.aof.writer
+    {
         writer.forget_pending();
     }
     server.propagation.forget_selected();
@@ -487,7 +490,8 @@ pub(super) fn turn_off(server: &mut Server) -> Option<u64> {
     aof.rewrite_scheduled = false;
     aof.unsynced = false;
     let orders = aof.background.as_ref().filter(|background| background.waiting() > 0).map(Background::sent);
-    aof.turning_off = orders;
+    // The job may have finished already, but only `settle` learns whether the sync succeeded.
+    aof.turning_off = aof.background.as_ref().map(Background::sent);
     follow(server);
     for (offset, id) in std::mem::take(&mut server.waiters.fsync) {
         wake_synced(server, offset, id, Some(WAITAOF_OFF));

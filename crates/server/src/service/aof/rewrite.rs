@@ -53,6 +53,13 @@ pub(crate) struct Failure {
     why: String,
 }
 
+impl Failure {
+    /// For a rewrite whose files `abandon` has removed.
+    pub(crate) fn abandoned(why: &str) -> Failure {
+        Failure { incremental_is_temp: false, why: why.to_owned() }
+    }
+}
+
 fn text(name: &[u8]) -> String {
     String::from_utf8_lossy(name).into_owned()
 }
@@ -269,8 +276,11 @@ pub(crate) fn committed(server: &mut Server, result: Result<(), String>) {
         aof.rewrite_scheduled |= is_lost && !rewrite.incremental_is_temp;
         if is_lost && rewrite.incremental_is_temp {
             log::notice("The append only file has been repaired; accepting writes again");
-            aof.send(Order::Trust);
             aof.trust = Trust::Good;
+        }
+        if rewrite.incremental_is_temp {
+            // Earlier failures concerned other files.
+            aof.send(Order::Trust);
         }
         aof.released = aof.released.max(rewrite.epoch);
         aof.synced_offset = aof.synced_offset.max(rewrite.offset);
@@ -357,8 +367,6 @@ pub(crate) fn cancel(cx: &mut PersistenceContext<'_>) {
 /// The error for the client if that fails.
 pub(crate) fn turn_on(server: &mut Server) -> Result<(), String> {
     server.persistence.aof.state = AofState::WaitRewrite;
-    // Earlier failures concerned other files.
-    server.persistence.aof.send(Order::Trust);
     match request(server) {
         Ok(()) => Ok(()),
         Err(RewriteRefusal::Scheduled | RewriteRefusal::Busy) => {

@@ -315,8 +315,8 @@ fn fail(server: &mut Server, error: &LoadError) {
 fn leave_old_data(server: &mut Server) {
     sync_replication::replica::discard_copy(&mut SyncContext::of(server));
     server.replication.forget_applied();
+    aof::backup::fail(server, "the dataset was replaced by a full sync");
     if server.persistence.aof.state != AofState::Off {
-        aof::backup::fail(server, "the dataset was replaced by a full sync");
         // A new AOF is started once the new data are loaded.
         aof::turn_off(server);
     }
