@@ -789,6 +789,19 @@ fn a_repair_is_retried_after_a_failed_shutdown() {
 }
 
 #[test]
+fn a_write_in_the_turn_that_detects_a_failure_is_not_acknowledged() {
+    let mut node = start(&ALWAYS);
+    node.host.holds_jobs.set(true);
+    node.ask("BGREWRITEAOF");
+    node.host.disk.fail_syncs(true);
+    node.host.holds_jobs.set(false);
+    node.host.run_jobs();
+    node.send("w", b"SET a 1\r\n");
+    assert_eq!(node.ask("CONFIG SET appendonly no"), "OK");
+    assert_eq!((node.read("w"), node.is_connected("w")), (None, false));
+}
+
+#[test]
 fn who_lets_history_go_waits_for_the_disk_and_nobody_else_does() {
     let mut node = start(&[YES, ("aof-disable-auto-gc", "yes")]);
     assert_eq!(node.ask("BGREWRITEAOF"), "Background append only file rewriting started");

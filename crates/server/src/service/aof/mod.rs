@@ -364,6 +364,8 @@ fn lose(server: &mut Server, why: String) {
     aof.syncing_since = None;
     aof.last_retry = server.now.mono;
     aof.rewrite_scheduled = true;
+    // This turn's writes are affected too, and only those of ended epochs count as unacknowledged.
+    epoch::end(server);
     rewrite::abandon(&mut PersistenceContext::of(server));
     // The files of a rewrite that is being committed may be independent of the failed one.
     if !server.persistence.aof.takes_commands()
