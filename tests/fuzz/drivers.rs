@@ -840,13 +840,13 @@ pub fn acl_rules(data: &[u8]) {
     let new = if data.len().is_multiple_of(2) { NewChannels::All } else { NewChannels::None };
     match acl.edited(b"somebody", &rules, new) {
         Ok(user) => {
-            let text = user.text();
+            let text = user.file_text();
             let line = [b"user ".as_slice(), &text, b"\n"].concat();
             let written: Vec<&[u8]> = text.split(|&byte| byte == b' ').skip(1).collect();
             assert!(text.starts_with(b"somebody "));
             if !rules.iter().any(|rule| is_ambiguous(rule)) {
                 let again = acl::file::parse_user(acl, b"somebody", &written, new).expect("rules that were written");
-                assert_eq!(again.text(), text);
+                assert_eq!(again.text(), user.text());
                 assert_eq!(acl::file::parse(acl, "file", &line, new).expect("a file that was written").len(), 1);
             }
             for (number, _) in acl.catalog.iter() {

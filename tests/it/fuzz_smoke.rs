@@ -298,7 +298,8 @@ fn streams_are_taken_whole_or_refused() {
 
 #[test]
 fn rules_of_users_are_taken_or_refused() {
-    let rules: [&[u8]; 6] = [
+    let rules: [&[u8]; 7] = [
+        b"(~'it\\'s' +get)",
         b"on\n>secret\n~app:*\n%R~ro:*\n&news:*\n+@all\n-@dangerous\n-debug",
         b"reset\nnopass\nallkeys\nallchannels\nallcommands\n-flushall\n+config|get",
         b"(~a* +get)\n(%W~b +@write -del)\nclearselectors\n(db=1,2 +select|1)",
