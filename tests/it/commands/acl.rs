@@ -227,6 +227,17 @@ fn words_in_parentheses_may_be_quoted() {
 }
 
 #[test]
+fn a_first_argument_that_a_file_cannot_hold_is_rejected() {
+    check(
+        "!reference ends: Redis accepts the rule, and aborts when it lists the user
+         > ACL SETUSER u \"+get|a b\"
+         (error) ERR Error in ACL SETUSER modifier '+get|a b': Syntax error
+         > ACL USERS
+         [default]",
+    );
+}
+
+#[test]
 fn databases_may_be_limited() {
     check(
         "!reference ends: rules of Valkey

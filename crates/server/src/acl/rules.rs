@@ -247,7 +247,7 @@ fn is_time_series(name: &[u8]) -> bool {
     name.eq_ignore_ascii_case(b"@timeseries") || name.to_ascii_lowercase().starts_with(b"ts.")
 }
 
-/// Patterns are words: they could not be written to a file otherwise.
+/// Patterns and first arguments are words: they could not be written to a file otherwise.
 fn check_pattern(pattern: &[u8]) -> Result<(), Why> {
     if super::is_name(pattern) { Ok(()) } else { Err(Why::Syntax) }
 }
@@ -290,6 +290,7 @@ fn allow_command(selector: &mut Selector, catalog: &Catalog, name: &[u8]) -> Res
     if has_subcommands || arg.is_empty() {
         return Err(if arg.is_empty() { Why::Syntax } else { Why::Unknown });
     }
+    check_pattern(arg)?;
     let arg = std::str::from_utf8(arg).map_err(|_| Why::Syntax)?.to_ascii_lowercase();
     selector.allow_first_arg(catalog, number, &arg);
     Ok(())
