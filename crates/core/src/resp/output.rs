@@ -18,8 +18,8 @@ const LENT_MAX: usize = 16 * 1024;
 /// When more of the tail than this is sent and something is left, the tail becomes a piece, which goes once it is sent whole:
 /// nothing that waits is ever moved.
 const SENT_MAX: usize = 64 * 1024;
-/// A tail of this length becomes a piece between two replies, so that a backlog never grows by doubling one buffer.
-const TAIL_MAX: usize = 96 * 1024;
+/// A long output is a chain of chunks of this size. One buffer would need up to three times the memory while it doubles.
+const CHUNK_BYTES: usize = 64 * 1024;
 /// Up to this many bytes before a shared value are copied into a piece of their own.
 const HEADER_MAX: usize = 256;
 /// The memory of more pieces than this is taken to be their length, which is known without visiting them.
@@ -151,6 +151,38 @@ impl Output {
         &mut self.tail
     }
 
+    /// The buffer to append to, with capacity for `bytes` more.
+    #[inline(always)]
+    pub(super) fn reserve(&mut self, bytes: usize) -> &mut Vec<u8> {
+        if self.tail.capacity() - self.tail.len() < bytes {
+            self.grow(bytes);
+        }
+        &mut self.tail
+    }
+
+    #[cold]
+    fn grow(&mut self, bytes: usize) {
+        if self.tail.len() <= CHUNK_BYTES / 2 {
+            return self.tail.reserve(bytes);
+        }
+        self.seal();
+        self.tail.reserve_exact(alloc::good_size(bytes.max(CHUNK_BYTES)));
+    }
+
+    /// Removes and returns the last `count` bytes. They must not include a long reply.
+    pub(super) fn split_off_last(&mut self, count: usize) -> Vec<u8> {
+        let (mut index, mut covered) = (self.pieces.len(), self.tail.len());
+        while covered < count {
+            index -= 1;
+            covered += self.pieces[index].bytes().len();
+        }
+        let mut parts: Vec<&[u8]> = self.pieces.range(index..).map(Piece::bytes).chain([&self.tail[..]]).collect();
+        parts[0] = &parts[0][covered - count..];
+        let bytes = parts.concat();
+        self.truncate(Mark { piece: self.first_piece + index as u64, offset: covered - count });
+        bytes
+    }
+
     /// Bytes of memory this output holds on to; shared values count, as each keeps its key's old content alive. A buffer
     /// of usual size does not: it goes from client to client.
     pub fn memory_bytes(&self) -> usize {
@@ -180,10 +212,10 @@ impl Output {
         self.long_pieces().map(LongReply::owned_bytes).sum()
     }
 
-    /// Keeps the buffers of a backlog short. Call it between replies.
+    /// Ends a chunk that direct writes to `tail` have filled. `Reply` needs no such call.
     #[inline]
     pub fn limit_tail(&mut self) {
-        if self.tail.len() >= TAIL_MAX {
+        if self.tail.len() >= CHUNK_BYTES {
             self.seal();
         }
     }
@@ -288,7 +320,10 @@ impl Output {
     /// Moves the tail into the queue, so that what follows starts a piece of its own.
     fn seal(&mut self) {
         if !self.tail.is_empty() {
-            let tail = std::mem::take(&mut self.tail);
+            let mut tail = std::mem::take(&mut self.tail);
+            if tail.len() < tail.capacity() / 4 * 3 && (self.sent == 0 || !self.pieces.is_empty()) {
+                tail.shrink_to_fit();
+            }
             self.push_bytes(tail);
         }
     }
@@ -297,13 +332,13 @@ impl Output {
     pub fn append(&mut self, other: &mut Output) {
         for piece in other.pieces.drain(..) {
             match piece {
-                Piece::Bytes(bytes) if bytes.len() >= TAIL_MAX => self.push_buffer(bytes),
-                Piece::Bytes(bytes) => self.tail.extend_from_slice(&bytes),
+                Piece::Bytes(bytes) if bytes.len() > CHUNK_BYTES / 2 => self.push_buffer(bytes),
+                Piece::Bytes(bytes) => self.reserve(bytes.len()).extend_from_slice(&bytes),
                 Piece::Blob(blob) => self.push_blob(blob),
                 Piece::Long(long) => self.push_long(long),
             }
         }
-        self.tail.extend_from_slice(&other.tail);
+        self.reserve(other.tail.len()).extend_from_slice(&other.tail);
         *other = Output::default();
     }
 
@@ -324,6 +359,7 @@ impl Output {
             && mark.offset <= piece.len()
         {
             self.owned -= alloc::good_size(piece.capacity());
+            piece.reserve_exact(bytes.len());
             piece.splice(mark.offset..mark.offset, bytes.iter().copied());
         } else {
             // The tail was empty at the mark, so another piece took its place: the header goes before it.
@@ -458,6 +494,27 @@ mod tests {
         out.tail().extend_from_slice(b"next");
         out.advance(LEN - LEN / 100_000 * 100_000 + 1);
         assert_eq!((out.to_vec(), out.position()), (b"ext".to_vec(), LEN as u64 + 4));
+    }
+
+    #[test]
+    fn a_large_reply_is_a_chain_of_well_filled_chunks() {
+        use crate::resp::{Proto, Reply};
+        for len in [0, 10, 1000, 20_000, 33_000, 70_000] {
+            let (mut out, value, count) = (Output::default(), "v".repeat(len), 2_000_000 / (len + 10));
+            let element = format!("${len}\r\n{value}\r\n:7\r\n");
+            let write =
+                |reply: &mut Reply<'_>| (0..count).for_each(|_| _ = (reply.bulk(value.as_bytes()), reply.int(7)));
+            let mut reply = Reply::new(&mut out, Proto::Resp2);
+            let mark = reply.mark();
+            write(&mut reply);
+            let kept = reply.len();
+            write(&mut reply);
+            assert!(reply.split_off(kept) == element.repeat(count).as_bytes());
+            reply.array_at(mark, 2 * count);
+            assert!(out.to_vec() == format!("*{}\r\n{}", 2 * count, element.repeat(count)).as_bytes());
+            assert!(out.pieces.iter().all(|piece| piece.owned_bytes() <= 2 * CHUNK_BYTES), "{len}");
+            assert!(out.owned_bytes() < out.len() / 3 * 4, "{len}");
+        }
     }
 
     /// Letters, one a slice.

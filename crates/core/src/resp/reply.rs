@@ -6,6 +6,9 @@ use crate::storage::compressed::CompressedRef;
 
 use super::output::{LongReply, Mark, Output, SHARE_MIN, SLICE_BYTES};
 
+/// The header and the line end of a bulk string take at most this many bytes.
+const FRAMING_BYTES_MAX: usize = 26;
+
 /// The protocol version of a connection.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Proto {
@@ -60,24 +63,21 @@ impl<'a> Reply<'a> {
 
     /// Takes back what was written since `len` returned `start`. None of it may be a shared value.
     pub fn split_off(&mut self, start: usize) -> Vec<u8> {
-        let (bytes, tail) = (self.len() - start, self.out.tail());
-        tail.split_off(tail.len() - bytes)
+        self.out.split_off_last(self.len() - start)
     }
 
     /// Bytes that already are RESP.
     #[inline]
     pub fn raw(&mut self, bytes: &[u8]) {
-        self.out.tail().extend_from_slice(bytes);
+        self.out.reserve(bytes.len()).extend_from_slice(bytes);
     }
 
     #[inline]
     fn header(&mut self, kind: u8, number: i64) {
-        let tail = self.out.tail();
         if (0..10).contains(&number) {
-            tail.extend_from_slice(&[kind, b'0' + number as u8, b'\r', b'\n']);
-            return;
+            return self.raw(&[kind, b'0' + number as u8, b'\r', b'\n']);
         }
-        write_header(tail, kind, number);
+        write_header(self.out.reserve(FRAMING_BYTES_MAX), kind, number);
     }
 
     /// Moves a reply that was written elsewhere to the end of this one.
@@ -93,7 +93,7 @@ impl<'a> Reply<'a> {
 
     /// A simple string. It must hold no line end.
     pub fn simple(&mut self, text: &str) {
-        let tail = self.out.tail();
+        let tail = self.out.reserve(text.len() + 3);
         tail.push(b'+');
         tail.extend_from_slice(text.as_bytes());
         tail.extend_from_slice(b"\r\n");
@@ -101,7 +101,7 @@ impl<'a> Reply<'a> {
 
     /// An error line. Only dispatch calls this; handlers return a `CommandError`. Line ends become spaces.
     pub fn error(&mut self, line: &str) {
-        let tail = self.out.tail();
+        let tail = self.out.reserve(line.len() + 3);
         tail.push(b'-');
         let start = tail.len();
         write_shown(line, tail);
@@ -118,7 +118,7 @@ impl<'a> Reply<'a> {
     /// A bulk string.
     #[inline]
     pub fn bulk(&mut self, bytes: &[u8]) {
-        write_bulk(self.out.tail(), bytes);
+        write_bulk(self.out.reserve(bytes.len() + FRAMING_BYTES_MAX), bytes);
     }
 
     /// A bulk string that is a text with the bytes that it shows.
@@ -146,7 +146,7 @@ impl<'a> Reply<'a> {
 
     /// A bulk string that is stored compressed.
     pub fn bulk_compressed(&mut self, value: CompressedRef<'_>) {
-        self.out.tail().reserve(value.plain_len() + 26);
+        self.out.reserve(value.plain_len() + FRAMING_BYTES_MAX);
         self.header(b'$', value.plain_len() as i64);
         value.decompress_to(self.out.tail());
         self.raw(b"\r\n");
@@ -225,7 +225,7 @@ impl<'a> Reply<'a> {
         if !self.is_resp3() {
             return self.bulk(text);
         }
-        let tail = self.out.tail();
+        let tail = self.out.reserve(text.len() + 3);
         tail.push(b',');
         tail.extend_from_slice(text);
         tail.extend_from_slice(b"\r\n");
@@ -236,7 +236,7 @@ impl<'a> Reply<'a> {
         if !self.is_resp3() {
             return self.bulk(digits);
         }
-        let tail = self.out.tail();
+        let tail = self.out.reserve(digits.len() + 3);
         tail.push(b'(');
         tail.extend_from_slice(digits);
         tail.extend_from_slice(b"\r\n");
@@ -248,7 +248,7 @@ impl<'a> Reply<'a> {
             return self.bulk(text);
         }
         self.header(b'=', text.len() as i64 + 4);
-        let tail = self.out.tail();
+        let tail = self.out.reserve(text.len() + 6);
         tail.extend_from_slice(kind);
         tail.push(b':');
         tail.extend_from_slice(text);
@@ -305,7 +305,6 @@ pub fn write_command(bytes: &mut Vec<u8>, argv: &[&[u8]]) {
 
 #[inline(always)]
 fn write_bulk(tail: &mut Vec<u8>, bytes: &[u8]) {
-    tail.reserve(bytes.len() + 26);
     let len = bytes.len();
     match len {
         0..10 => tail.extend_from_slice(&[b'$', b'0' + len as u8, b'\r', b'\n']),

@@ -480,7 +480,6 @@ impl Node {
             self.server.close_client(id, false);
             return true;
         }
-        client.out.limit_tail();
         let position = client.out.position();
         if position < client.next_output_check {
             return false;

@@ -26,7 +26,7 @@ pub use crate::service::{replication::master as replicating, replication::replic
 
 use crate::base::log;
 use crate::base::shown::shown;
-use crate::resp::CommandError;
+use crate::resp::{CommandError, Reply};
 use crate::server::client::QueuedCommand;
 pub use crate::server::client::messages::write_error;
 use crate::server::context::BigArg;
@@ -262,7 +262,7 @@ fn queue(clients: &mut Clients, index: ClientIndex, id: CommandId, argv: &[&[u8]
         multi.queue.push(QueuedCommand { id, argv: argv.iter().map(|arg| arg.to_vec()).collect() });
     }
     if !client.flags.has(ClientFlags::REPLY_OFF.or(ClientFlags::REPLY_SKIP)) {
-        client.out.tail().extend_from_slice(b"+QUEUED\r\n");
+        Reply::new(&mut client.out, client.proto).raw(b"+QUEUED\r\n");
     }
     client.flags = client.flags.without(ClientFlags::REPLY_SKIP);
     Flow::Next

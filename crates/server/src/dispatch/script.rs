@@ -12,6 +12,7 @@ use crate::base::host::Host;
 use crate::base::log;
 use crate::base::shown::shown;
 use crate::config::Config;
+use crate::resp::output::SLICE_BYTES;
 use crate::resp::{CommandError, Output, Reply};
 use crate::scripting::ffi::machine::Exchange;
 use crate::scripting::{Call, End, Kind, Repeated, ScriptFlags, Sha, Shebang, Step, Words};
@@ -227,6 +228,7 @@ fn finish(server: &mut Server, index: ClientIndex, running: Running, end: End) -
     let is_muted = client.flags.has(ClientFlags::REPLY_OFF.or(ClientFlags::REPLY_SKIP));
     let failed = matches!(end, End::Failed { .. });
     match end {
+        End::Reply(bytes) if !is_muted && bytes.len() > SLICE_BYTES => client.out.push_buffer(bytes),
         End::Reply(bytes) if !is_muted => Reply::new(&mut client.out, client.proto).raw(&bytes),
         End::Failed { line, is_counted: false } => write_error(server, index, &shown(&line)),
         End::Failed { line, .. } if !is_muted => Reply::new(&mut client.out, client.proto).error(&shown(&line)),

@@ -260,7 +260,6 @@ impl Task {
 
     /// Appends the whole reply of a finished task.
     pub(crate) fn append_to(&mut self, out: &mut Output) {
-        out.tail().reserve(self.slices.iter_mut().map(|slice| slice.tail().len()).sum());
         self.slices.drain(..).for_each(|mut slice| out.append(&mut slice));
         (self.buffered_bytes, self.allocated_bytes) = (0, 0);
     }

@@ -69,7 +69,6 @@ fn serve(server: &mut Server, index: ClientIndex) {
         }
         client.last_interaction = server.now.mono;
         if client.out.len() >= BACKLOG_MIN {
-            client.out.limit_tail();
             backpressure::pause_if_backlogged(server, index);
         }
     }

@@ -147,7 +147,6 @@ fn send_now_at(
     let bytes = client.out.len() - before;
     client.unread_pushes = client.unread_pushes.min(before) + bytes;
     let has_backlog = before >= BACKLOG_MIN;
-    client.out.limit_tail();
     note_output_at(server, index);
     if has_backlog {
         server.clients.recount_output(index);

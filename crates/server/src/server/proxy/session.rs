@@ -20,7 +20,7 @@ use crate::base::time::MonoTime;
 use crate::cluster::node::NodeKey;
 use crate::keyspace::retention::Retention;
 use crate::pubsub::Subscriptions;
-use crate::resp::{Output, Reply};
+use crate::resp::{Output, Proto, Reply};
 use crate::server::{ClientId, ClientIndex};
 use crate::storage::Shared;
 
@@ -205,7 +205,7 @@ impl Session {
         self.reply_estimate = Some(reply.len().max(decayed).max(if has_ended { START_ESTIMATE_MIN } else { 0 }));
         match reply.len() {
             _ if request.is_muted => {}
-            ..=COPIED_BYTES_MAX => out.tail().extend_from_slice(&reply),
+            ..=COPIED_BYTES_MAX => Reply::new(out, Proto::Resp2).raw(&reply),
             _ => {
                 let shared = Shared::new(reply);
                 out.push_blob(shared.clone());

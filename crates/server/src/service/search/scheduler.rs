@@ -167,7 +167,6 @@ fn step(server: &mut Server, number: u64) -> Option<CommandId> {
     let offset = server.propagation.offset();
     let (before, reply) = (running.charge.bytes(), &mut Reply::new(&mut running.out, running.proto));
     let mut result = charged_step(server, &mut *running.task, reply, &running.charge);
-    running.out.limit_tail();
     if matches!(result, Ok(Step::More | Step::Wait(_)))
         && running.charge.bytes() > before.max(SMALL_QUERY_BYTES)
         && server.memory_budget().is_exhausted(Account::Queries)
