@@ -9,6 +9,8 @@ use smallvec::SmallVec;
 const COUNT_MAX: u64 = 1 << 36;
 /// Longest line of a length, or of an inline command.
 const LINE_MAX: usize = 64 * 1024;
+/// The capacity that each buffer keeps after a large command or a backlog.
+const BYTES_KEPT: usize = 1 << 20;
 
 /// The bytes are not a stream of commands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -221,6 +223,16 @@ impl Stream {
         self.parsed -= done;
         self.multi = self.multi.map(|number| number - self.taken);
         self.taken = 0;
+        shrink(&mut self.bytes);
+        shrink(&mut self.args);
+        shrink(&mut self.commands);
+    }
+}
+
+fn shrink<T>(buffer: &mut Vec<T>) {
+    let kept = (2 * buffer.len()).max(BYTES_KEPT / size_of::<T>());
+    if buffer.capacity() > 2 * kept {
+        buffer.shrink_to(kept);
     }
 }
 
@@ -259,6 +271,18 @@ mod tests {
                 (&expected.map(String::from)[..], &bytes[..], 0)
             );
         }
+    }
+
+    #[test]
+    fn the_buffers_shrink_after_a_large_transaction() {
+        let mut stream = Stream::default();
+        stream.push(
+            &[&b"*1\r\n$5\r\nMULTI\r\n"[..], &b"INCR counter\r\n".repeat(300_000), b"*1\r\n$4\r\nEXEC\r\n"].concat(),
+        );
+        stream.parse().unwrap();
+        let (_, end) = take_all(&mut stream);
+        stream.forget(end, |_| {});
+        assert!(stream.memory_bytes() <= 3 * BYTES_KEPT);
     }
 
     #[test]

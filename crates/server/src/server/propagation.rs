@@ -317,6 +317,15 @@ impl Propagation {
 
     /// Clears the commands of this turn after the listeners got them.
     pub fn clear(&mut self) {
+        /// The buffer of a large write or transaction is freed.
+        const BYTES_KEPT: usize = 4 << 20;
+        if self.bytes.capacity() > BYTES_KEPT {
+            (self.bytes, self.marks) = Default::default();
+        }
+        if self.instead.capacity() > BYTES_KEPT {
+            self.instead.shrink_to_fit();
+            self.instead_ends.shrink_to_fit();
+        }
         self.bytes.clear();
         self.marks.clear();
     }
