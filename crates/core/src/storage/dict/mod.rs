@@ -128,6 +128,15 @@ impl Dict {
         true
     }
 
+    /// Frees the spare capacity of all segments.
+    pub fn shrink_to_fit(&mut self) {
+        let mut next = Some(0);
+        while let Some(hash) = next {
+            self.directory.segment_mut(hash).shrink_to_fit();
+            next = end_of(hash, self.directory.covering(hash).1);
+        }
+    }
+
     /// All fields in order of their hashes' leading bits.
     pub fn iter(&self) -> impl Iterator<Item = FieldRef<'_>> {
         self.directory.segments_from(0).flat_map(DictSegment::iter)

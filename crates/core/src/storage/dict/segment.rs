@@ -30,7 +30,9 @@ pub const INLINE_MAX: usize = 512;
 const BYTES_MAX: usize = 4096 - 8;
 /// Tags are read sixteen at a time: with so many slots the last read ends within the offsets.
 const SLOTS_MIN: usize = 6;
-const SLACK: usize = 4;
+/// The spare capacity of a new allocation, in quarters of its content.
+const SLACK: usize = 1;
+const NO_SLACK: usize = 0;
 const _: () = assert!(ENTRIES_MAX >= SLOTS_MIN && BYTES_MAX < u16::MAX as usize);
 
 /// What `DictSegment::upsert` did.
@@ -98,7 +100,7 @@ impl DictSegment {
     }
 
     fn with_room(count: usize, entries_bytes: usize) -> DictSegment {
-        let (capacity, slots) = shape_for(count, entries_bytes);
+        let (capacity, slots) = shape_for(count, entries_bytes, SLACK);
         let mut segment = DictSegment { block: Block::zeroed(capacity) };
         set_slots(segment.block.bytes_mut(), slots);
         segment
@@ -233,7 +235,7 @@ impl DictSegment {
         let view = View::of(bytes);
         let needed = HEAD + 3 * (count - 1).max(SLOTS_MIN) + view.end();
         if capacity_for(needed + needed / 2) < bytes.len() {
-            self.rebuild(0, 0);
+            self.rebuild(0, 0, SLACK);
         }
     }
 
@@ -334,16 +336,24 @@ impl DictSegment {
         let view = self.view();
         let has_slots = view.count() + more_entries <= view.slots();
         if !has_slots || view.entries_at() + view.end() + more_bytes > view.bytes.len() {
-            self.rebuild(more_entries, more_bytes);
+            self.rebuild(more_entries, more_bytes, SLACK);
+        }
+    }
+
+    /// Moves the entries to the smallest allocation that holds them.
+    pub(super) fn shrink_to_fit(&mut self) {
+        let view = self.view();
+        if shape_for(view.count(), view.end(), NO_SLACK).0 < view.bytes.len() {
+            self.rebuild(0, 0, NO_SLACK);
         }
     }
 
     /// Moves everything to an allocation with just this much more room.
-    fn rebuild(&mut self, more_entries: usize, more_bytes: usize) {
+    fn rebuild(&mut self, more_entries: usize, more_bytes: usize, slack: usize) {
         self.block.bytes_mut();
         let view = self.view();
         let (count, end) = (view.count(), view.end());
-        let (capacity, slots) = shape_for(count + more_entries, end + more_bytes);
+        let (capacity, slots) = shape_for(count + more_entries, end + more_bytes, slack);
         let mut head = [0; HEAD];
         set_count(&mut head, count);
         set_slots(&mut head, slots);
@@ -396,10 +406,10 @@ impl Default for DictSegment {
 /// Capacity and slots for so many entries of so many bytes, with some slack: a quarter, and what the allocator's size
 /// class adds. Against an eighth that costs 9 % more memory and saves a third of the time of an insert, most of
 /// which goes into moving segments to larger allocations.
-fn shape_for(count: usize, entries_bytes: usize) -> (usize, usize) {
+fn shape_for(count: usize, entries_bytes: usize, slack: usize) -> (usize, usize) {
     let slots_min = count.max(SLOTS_MIN);
     let needed = HEAD + 3 * slots_min + entries_bytes;
-    let capacity = capacity_for(needed + if count < ENTRIES_MAX { needed / SLACK } else { 0 });
+    let capacity = capacity_for(needed + if count < ENTRIES_MAX { needed * slack / 4 } else { 0 });
     // As many slots as entries of the present mean length will fill the slack, so that both run out together.
     let mean = if count == 0 { 16 } else { entries_bytes.div_ceil(count) };
     let spare = capacity - needed;

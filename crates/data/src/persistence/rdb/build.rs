@@ -215,7 +215,11 @@ impl<'l> Building<'l> {
     }
 
     /// The entry.
-    pub fn finish(self) -> OwnedEntry {
+    pub fn finish(mut self) -> OwnedEntry {
+        // Spare capacity depends on the hash seed, so it could make a full cache larger than before its restart.
+        if let Some(Object::Dict(dict)) = self.entry.edit().object_mut() {
+            dict.shrink_to_fit();
+        }
         self.entry
     }
 }
