@@ -173,6 +173,18 @@ impl ExpiryIndex {
         self.joined.iter().filter_map(ExpiryIndex::first).chain(own).min()
     }
 
+    /// The records at these indexes, which must be ascending. Takes time in proportion to the number of leaves.
+    pub fn select(&self, indexes: impl IntoIterator<Item = usize>) -> impl Iterator<Item = (i64, u64)> {
+        let mut leaves = self.joined.iter().chain([self]).flat_map(|index| &index.leaves).peekable();
+        let mut passed = 0;
+        indexes.into_iter().filter_map(move |index| {
+            while let Some((_, leaf)) = leaves.next_if(|(_, leaf)| passed + leaf.len() <= index) {
+                passed += leaf.len();
+            }
+            leaves.peek().map(|(key, leaf)| unpack(leaf[index - passed], key.0))
+        })
+    }
+
     /// Takes up to `limit` records due at or before `now` into `due`, earliest leaves first.
     pub fn pop_due(&mut self, now: i64, limit: usize, due: &mut Vec<(i64, u64)>) {
         let before = due.len();

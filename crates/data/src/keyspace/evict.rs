@@ -1,7 +1,7 @@
 //! Eviction: which key goes when memory is short, by Redis's policies and sampling.
 //!
-//! For the LRU and LFU policies a few keys are sampled and the best candidates kept in a pool between rounds, which comes
-//! close to the exact order at a fraction of its cost. The key that expires first is known exactly.
+//! For the LRU, LFU and TTL policies a few keys are sampled and the best candidates kept in a pool between rounds. The
+//! expiry index knows the exact order of TTLs, but that order would evict every short-lived lock as soon as it is taken.
 
 use super::{DbIndex, DbState, Keyspace, KeyspacePolicy, KnownKey, lru};
 use crate::base::rng::Rng;
@@ -12,6 +12,8 @@ const POOL_SIZE: usize = 32;
 /// The samples for this many victims are taken at once. They are neighbours in the table and may share a hash tag, so the
 /// pool must outlast several batches.
 const VICTIMS_PER_BATCH: usize = 4;
+/// A pass over this many records of the expiry index costs about as much as one batch of samples from the table.
+const RECORDS_PER_BATCH: usize = 8192;
 
 /// How the victim is chosen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -109,7 +111,8 @@ impl EvictionPolicy {
         match self.order {
             VictimOrder::Lru => lru::idle_ms(entry.lru(), now),
             VictimOrder::Lfu => 255 - u64::from(lru::lfu_counter(entry.lru(), keep, now)),
-            VictimOrder::Ttl | VictimOrder::Random | VictimOrder::Queues => 0,
+            VictimOrder::Ttl => entry.expire_at().map_or(0, |at| i64::MAX.abs_diff(at)),
+            VictimOrder::Random | VictimOrder::Queues => 0,
         }
     }
 
@@ -123,9 +126,8 @@ impl Keyspace {
     pub fn evict_one(&mut self, policy: EvictionPolicy) -> bool {
         match policy.order {
             VictimOrder::Random => return self.evict_random(policy.volatile_only),
-            VictimOrder::Ttl => return self.evict_soonest(),
             VictimOrder::Queues => return self.evict_from_queues(policy.samples),
-            VictimOrder::Lru | VictimOrder::Lfu => {}
+            VictimOrder::Lru | VictimOrder::Lfu | VictimOrder::Ttl => {}
         }
         // A pool full of deleted keys admits no others, but is empty in the next round.
         for _ in 0..3 {
@@ -141,7 +143,7 @@ impl Keyspace {
             }
         }
         // Sampling has missed the few eligible keys.
-        if policy.volatile_only { self.evict_soonest() } else { self.evict_random(false) }
+        self.evict_random(policy.volatile_only)
     }
 
     /// Evicts the best candidate of the pool; false if all are gone.
@@ -177,11 +179,11 @@ impl Keyspace {
                 continue;
             }
             any = true;
-            // Where few keys are volatile, more must be looked at to meet some.
-            let rarity = (db.table().len() / eligible).clamp(1, 64);
             let pool = &mut self.evict_pool;
             let (wanted, mut seen) = (policy.samples * VICTIMS_PER_BATCH, 0);
-            for _ in 0..rarity * VICTIMS_PER_BATCH {
+            // The size of a batch varies around `wanted`.
+            let enough = (wanted * 2 / 3).min(eligible);
+            for _ in 0..table_attempts(db, eligible) {
                 db.table().sample_batch(db.table().random_place(&mut self.rng), wanted, |near, entry| {
                     if policy.may_go(entry) {
                         seen += 1;
@@ -189,24 +191,18 @@ impl Keyspace {
                         offer(&mut pool.candidates, policy.score(entry, &keep, now), DbIndex(index as u16), hash);
                     }
                 });
-                // The size of a batch varies around `wanted`.
-                if seen >= (wanted * 2 / 3).min(eligible) {
+                if seen >= enough {
                     break;
+                }
+            }
+            if seen < enough && policy.volatile_only {
+                for entry in db.sample_expiring(&mut self.rng, wanted - seen) {
+                    let hash = || db.table().hash(entry.key());
+                    offer(&mut pool.candidates, policy.score(entry, &keep, now), DbIndex(index as u16), hash);
                 }
             }
         }
         any
-    }
-
-    /// Evicts the key that expires first: the index of what expires knows it.
-    fn evict_soonest(&mut self) -> bool {
-        let due = |(index, db): (usize, &DbState)| db.next_key_due().map(|at| (at, index));
-        let Some((_, index)) = self.occupied.evictable(&self.dbs, &self.exempt).filter_map(due).min() else {
-            return false;
-        };
-        let Some(entry) = self.dbs[index].first_to_expire() else { return false };
-        self.evict_pool.hold_key(entry.key());
-        self.evict_chosen(DbIndex(index as u16))
     }
 
     pub(super) fn evict_random(&mut self, volatile_only: bool) -> bool {
@@ -219,16 +215,14 @@ impl Keyspace {
             if eligible == 0 || self.exempt.contains(&DbIndex(index as u16)) {
                 continue;
             }
-            for _ in 0..(db.table().len() / eligible).clamp(1, 64) * 4 {
-                let Some(entry) = db.table().random(&mut self.rng) else { break };
-                if volatile_only && entry.expire_at().is_none() {
-                    continue;
-                }
+            let mut entries = (0..table_attempts(db, eligible)).map_while(|_| db.table().random(&mut self.rng));
+            let found = entries.find(|entry| !volatile_only || entry.expire_at().is_some());
+            if let Some(entry) = found.or_else(|| db.sample_expiring(&mut self.rng, 1).next()) {
                 self.evict_pool.hold_key(entry.key());
                 return self.evict_chosen(DbIndex(index as u16));
             }
         }
-        volatile_only && self.evict_soonest()
+        false
     }
 
     /// Evicts the key that the pool's buffer holds.
@@ -250,6 +244,13 @@ impl Keyspace {
         self.evict_pool.candidates.clear();
         self.queues.forget_candidates();
     }
+}
+
+/// How often to sample the table for keys of which `eligible` may be evicted. Zero if they are so rare that sampling the
+/// expiry index is cheaper.
+fn table_attempts(db: &DbState, eligible: usize) -> usize {
+    let rarity = db.table().len() / eligible;
+    if rarity > 1 + eligible / RECORDS_PER_BATCH { 0 } else { 4 * rarity }
 }
 
 #[cfg(test)]
@@ -296,6 +297,23 @@ mod tests {
         let policy = EvictionPolicy { order: VictimOrder::Lru, volatile_only: false, samples: 5 };
         assert!((0..4000).all(|_| keyspace.evict_one(policy)));
         assert!(survivors(&mut keyspace, 0..12_000) < 8040);
+    }
+
+    #[test]
+    fn locks_in_use_survive_like_under_redis_sampling() {
+        use VictimOrder::{Lru, Random, Ttl};
+        for (order, persistent, volatile, kept_min) in
+            [(Lru, 100_000, 150, 50), (Random, 100_000, 150, 30), (Ttl, 0, 10_000, 44)]
+        {
+            let mut keyspace = Keyspace::new(1, 4, KeyOrder::ByHash);
+            for n in (0..50 + volatile + persistent).rev() {
+                keyspace.now = UnixMillis(if n < 50 { 60_000 } else { 1 });
+                let ttl = if n < 50 + volatile { KeepTtl::At(90_000 + n * 1000) } else { KeepTtl::Clear };
+                keyspace.db(DbIndex(0)).set_value(format!("{n}").as_bytes(), Type::String, NewValue::Int(n), ttl);
+            }
+            assert!((0..50).all(|_| keyspace.evict_one(EvictionPolicy { order, volatile_only: true, samples: 5 })));
+            assert!(survivors(&mut keyspace, 0..50) >= kept_min, "{order:?}");
+        }
     }
 
     #[test]

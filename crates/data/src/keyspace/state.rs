@@ -6,6 +6,7 @@
 //! entries.
 
 use crate::base::hash::KeyHasher;
+use crate::base::rng::Rng;
 use crate::base::slot::Slot;
 use crate::base::time::UnixMillis;
 use crate::storage::expiry::ExpiryIndex;
@@ -118,15 +119,12 @@ impl DbState {
         [self.indexes.keys.next_due(), self.indexes.fields.next_due()].into_iter().flatten().min()
     }
 
-    /// The earliest time at which a key expires.
-    pub(super) fn next_key_due(&self) -> Option<i64> {
-        self.indexes.keys.next_due()
-    }
-
-    /// The entry that expires first.
-    pub(super) fn first_to_expire(&self) -> Option<EntryRef<'_>> {
-        let (at, prefix) = self.indexes.keys.first()?;
-        self.table.find_by_prefix(prefix, |entry| entry.expire_at() == Some(at))
+    /// `count` random entries that expire, each equally likely. There must be at least one.
+    pub(super) fn sample_expiring(&self, rng: &mut Rng, count: usize) -> impl Iterator<Item = EntryRef<'_>> + use<'_> {
+        let mut indexes: Vec<usize> = (0..count).map(|_| rng.below(self.expiring() as u64) as usize).collect();
+        indexes.sort_unstable();
+        let records = self.indexes.keys.select(indexes);
+        records.filter_map(|(at, prefix)| self.table.find_by_prefix(prefix, |entry| entry.expire_at() == Some(at)))
     }
 
     /// Bytes of the index of keys that expire.
