@@ -14,4 +14,4 @@ use russet_core::{base, config, resp, spec, storage};
 use russet_data::keyspace;
 use russet_node::{commands, node};
 use russet_protocols::{cluster, replication};
-use russet_server::{acl, dispatch, server, service};
+use russet_server::{acl, dispatch, server, service, time_share};

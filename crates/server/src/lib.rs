@@ -10,6 +10,7 @@ pub mod dispatch;
 pub mod pubsub;
 pub mod server;
 pub mod service;
+pub mod time_share;
 pub mod tracking;
 
 use russet_core::{base, config, resp, spec, storage, types};

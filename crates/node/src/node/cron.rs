@@ -13,6 +13,7 @@ use crate::service::replication::{master, replica};
 use crate::service::slot_migration::export;
 use crate::service::{PersistenceContext, search};
 use crate::service::{aof, last_run, shutdown, snapshot, sync_replication};
+use crate::time_share;
 
 use super::{Node, settle};
 
@@ -155,7 +156,7 @@ impl Node {
                 .max(server.keyspace.active_expire_fields_slice(EXPIRE_SLICE_KEYS));
             settle(server);
             let spent = server.host.mono_us() - start;
-            if removed < EXPIRE_SLICE_KEYS || spent >= EXPIRE_SLICE_US {
+            if removed < EXPIRE_SLICE_KEYS || spent >= time_share::slice_us(server, EXPIRE_SLICE_US) {
                 server.keyspace.stats.expire_cycle_cpu_us += spent;
                 server.keyspace.stats.expired_time_cap_reached_count += u64::from(removed >= EXPIRE_SLICE_KEYS);
                 server.metrics.note_latency(&server.config, server.now, "expire-cycle", spent / 1000);
@@ -172,7 +173,7 @@ impl Node {
         loop {
             let has_more = server.keyspace.expire_leases(server.now.mono, EXPIRE_SLICE_KEYS);
             settle(server);
-            if !has_more || server.host.mono_us() - start >= EXPIRE_SLICE_US {
+            if !has_more || server.host.mono_us() - start >= time_share::slice_us(server, EXPIRE_SLICE_US) {
                 return;
             }
         }
@@ -180,8 +181,10 @@ impl Node {
 
     /// Continues converting the access bits of keys after the eviction policy changed, for a slice of time.
     pub(super) fn renew_access(&mut self) {
-        if self.server.keyspace.is_renewing_access() {
-            memory::renew_access(&mut self.server.keyspace, &*self.server.host);
+        for _ in 0..time_share::stretch(&self.server) {
+            if self.server.keyspace.is_renewing_access() {
+                memory::renew_access(&mut self.server.keyspace, &*self.server.host);
+            }
         }
     }
 

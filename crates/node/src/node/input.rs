@@ -1,6 +1,6 @@
 //! Requests: from bytes to executed commands. All complete requests that were read are parsed first, and the buckets
 //! and entries of their keys are prefetched. Then the requests are executed in order, for a slice of time: the rest of
-//! a long pipeline waits until the other clients have had their turn. A short pipeline runs to its end.
+//! a long pipeline waits until the other clients have had their turn. A slice covers at least 16 KiB of input.
 
 use smallvec::SmallVec;
 
@@ -14,6 +14,7 @@ use crate::server::{ClientFlags, ClientIndex, Server};
 use crate::service::shutdown;
 use crate::service::slot_migration::import;
 use crate::storage::{Incoming, Shared};
+use crate::time_share;
 
 use super::read_batch::{Read, ReadBatch, first_key, widen};
 use super::scheduler::RESCHEDULED;
@@ -34,7 +35,7 @@ const OUTPUT_WATCH: usize = 64 * 1024;
 const OUTPUT_CHECK_BYTES: u64 = 16 * 1024;
 /// Microseconds of requests from one client at a time. The rest of its pipeline continues after the other clients.
 const SHARE_US: u64 = 100;
-/// A pipeline of up to this many bytes does not yield to other clients. Redis takes it in one read and executes it
+/// A client does not yield before this much of its input has executed. Redis takes as much in one read and executes it
 /// without interruption, and programs rely on that.
 pub(super) const SHORT_PIPELINE_BYTES_MAX: usize = 16 * 1024;
 
@@ -54,8 +55,8 @@ pub(super) struct Batch {
     /// When the current client's slice began, and when the other clients must get their turn.
     slice_start_us: u64,
     slice_end_us: u64,
-    /// Does the current client yield when its slice is used up?
-    may_yield: bool,
+    /// The length of the current client's input when its slice began.
+    slice_input_bytes: usize,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -102,7 +103,7 @@ impl Node {
         self.server.stats.total_reads_processed += 1;
         client.last_interaction = self.server.now.mono;
         if client.partial.is_none() && !client.flags.has(stopped()) {
-            self.begin_slice(bytes.len() > SHORT_PIPELINE_BYTES_MAX);
+            self.begin_slice(bytes.len());
             let mut parser = std::mem::take(&mut self.batch.parser);
             parser.reset();
             let used = self.execute_all(index, bytes, 0, &mut parser);
@@ -111,7 +112,7 @@ impl Node {
         } else {
             let is_stopped = client.flags.has(stopped());
             client.partial.get_or_insert_default().append(bytes, is_stopped);
-            self.resume_yielding_above(index, SHORT_PIPELINE_BYTES_MAX);
+            self.execute_kept(index);
         }
     }
 
@@ -130,7 +131,7 @@ impl Node {
         client.last_interaction = self.server.now.mono;
         self.server.stats.total_net_input_bytes += bytes.len() as u64;
         self.server.stats.total_reads_processed += 1;
-        self.begin_slice(bytes.len() > SHORT_PIPELINE_BYTES_MAX);
+        self.begin_slice(bytes.len());
         match self.execute_parsed(batch, read) {
             Used::Until(done) if done == bytes.end => {}
             mut used => {
@@ -234,17 +235,24 @@ impl Node {
         self.server.clients.at(index).is_some_and(|client| client.flags.has(ClientFlags::DELAYED))
     }
 
-    fn begin_slice(&mut self, may_yield: bool) {
+    fn begin_slice(&mut self, input_bytes: usize) {
         let now = self.server.host.mono_us();
         self.batch.slice_start_us = now;
         self.batch.slice_end_us = now + SHARE_US;
-        self.batch.may_yield = may_yield;
+        self.batch.slice_input_bytes = input_bytes;
     }
 
     /// Handles the end of the current client's slice, with `rest` still to execute. True if the client yields.
     #[cold]
     fn end_slice(&mut self, rest: &[u8]) -> bool {
-        if self.batch.may_yield || rest.is_empty() {
+        if rest.is_empty() {
+            return true;
+        }
+        let Batch { slice_start_us, slice_end_us, slice_input_bytes, .. } = self.batch;
+        let spent_us = slice_end_us.max(self.server.clock_us) - slice_start_us;
+        if slice_input_bytes >= rest.len() + SHORT_PIPELINE_BYTES_MAX
+            && spent_us >= time_share::slice_us(&self.server, SHARE_US)
+        {
             return true;
         }
         // The TTLs and timeouts of the remaining commands must not count from before a slow command.
@@ -265,18 +273,18 @@ impl Node {
             client.flags = client.flags.or(ClientFlags::INPUT_LEFT);
             return self.finish_input(index);
         }
-        self.resume_yielding_above(index, SHORT_PIPELINE_BYTES_MAX);
+        self.execute_kept(index);
     }
 
-    /// Executes a client's kept input: all of it, or one slice if it is longer than `bytes_max`.
-    pub(super) fn resume_yielding_above(&mut self, index: ClientIndex, bytes_max: usize) {
+    /// Executes one slice of a client's kept input.
+    pub(super) fn execute_kept(&mut self, index: ClientIndex) {
         // Eviction must not take the input for data while it is lent out.
         self.server.clients.recount(index);
         let Some(client) = self.server.clients.at(index) else { return };
         if !client.flags.has(stopped())
             && let Some(partial) = client.partial.take()
         {
-            self.begin_slice(partial.buf.len() - partial.done > bytes_max);
+            self.begin_slice(partial.buf.len() - partial.done);
             self.use_partial(index, partial);
         }
         self.finish_input(index);

@@ -52,6 +52,7 @@ use crate::service::{PersistenceContext, search};
 use crate::service::{
     commit, load, sentinel as sentinel_service, shutdown, snapshot, snapshot_queue, sync_replication,
 };
+use crate::time_share;
 use crate::tracking::Tracking;
 
 /// A new connection, as the reactor accepted it.
@@ -359,7 +360,10 @@ impl Node {
         }
         self.end_pause();
         if !self.server.unblocked.is_empty() {
+            let deadline_us = self.server.host.mono_us() + time_share::TURN_US;
             self.resume_unblocked();
+            let end_us = self.server.clock_us;
+            time_share::note_commands(&mut self.server, end_us, deadline_us);
             ended("command");
         }
         migrate::end_rest(&mut self.server);

@@ -10,9 +10,8 @@ use crate::resp::Parser;
 use crate::server::client::QueuedRead;
 use crate::server::overload::{Lane, Ticket, UserIndex};
 use crate::server::{Client, ClientFlags, ClientId, ClientIndex, Server};
+use crate::time_share::{self, TURN_US};
 
-/// Microseconds of requests in one turn, all clients together.
-const TURN_US: u64 = 500;
 /// While all input is queued, a turn has separate budgets for reading and executing. Reading must keep up, because the
 /// scheduler can only choose among the requests that it has seen.
 const READING_US: u64 = 1000;
@@ -57,12 +56,16 @@ impl Node {
     #[inline]
     pub fn resume_input(&mut self) {
         let overload = &self.server.overload;
+        let budget_us = if overload.is_scheduling { READING_US + EXECUTING_US } else { TURN_US };
         let was_busy =
             overload.is_scheduling || overload.detector.is_overloaded() || overload.detector.recent_delay_us() > 0;
         if was_busy || overload.users.has_waiting() || self.scheduler.unread_since.is_some() {
             self.serve_queue();
             self.sample_delay();
         }
+        let end_us = self.server.clock_us;
+        time_share::note_commands(&mut self.server, end_us, self.turn_start_us + budget_us);
+        time_share::begin_slices(&mut self.server);
     }
 
     /// Reports since when the owner has known of input that it has not delivered yet.
@@ -282,8 +285,7 @@ impl Node {
         self.scheduler.serving = Some(index);
         if client.flags.has(ClientFlags::INPUT_LEFT) {
             client.flags = client.flags.without(ClientFlags::INPUT_LEFT);
-            // The tail of a long pipeline is not a short pipeline.
-            self.resume_yielding_above(index, 0);
+            self.execute_kept(index);
         } else if let Some(read) = client.pop_queued() {
             self.execute_input(index, &read);
         }

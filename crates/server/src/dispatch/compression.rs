@@ -9,6 +9,7 @@ use crate::keyspace::evict::EvictionPolicy;
 use crate::server::Server;
 use crate::server::memory::UNLIMITED;
 use crate::storage::alloc;
+use crate::time_share;
 
 const SLICE_US: u64 = 250;
 /// The interval between two slices of a scan, and between two polls of the job.
@@ -32,7 +33,7 @@ pub fn run(server: &mut Server) {
     let is_loading = server.persistence.loading.is_some();
     let may_scan = !is_loading && now >= server.keyspace.compression.scan_at;
     let (mut has_more, mut end_us) = (true, start_us);
-    while has_more && end_us - start_us < SLICE_US {
+    while has_more && end_us - start_us < time_share::slice_us(server, SLICE_US) {
         let keyspace = &mut server.keyspace;
         has_more =
             keyspace.install_compressed() | keyspace.cool_one(hot_bytes_max, now) | keyspace.send_compression_batch();

@@ -8,6 +8,7 @@ use crate::keyspace::Keyspace;
 use crate::keyspace::evict::{EvictionPolicy, VictimOrder};
 use crate::server::{ClientFlags, ClientId, ClientIndex, Clients, Eviction, Server, Stats};
 use crate::storage::alloc;
+use crate::time_share;
 
 use super::compression;
 
@@ -226,7 +227,7 @@ pub fn defragment(server: &mut Server) {
         defrag.running_percent = defrag.running_percent.max(defrag_percent(&server.config, ignored_bytes));
     }
     let start = server.host.mono_us();
-    let slice_us = server.config.active_defrag_cycle_us.max(0) as u64;
+    let slice_us = time_share::slice_us(server, server.config.active_defrag_cycle_us.max(0) as u64);
     let (is_over, spent) = loop {
         let is_over = server.keyspace.move_entries(DEFRAG_STEPS);
         let spent = server.host.mono_us() - start;

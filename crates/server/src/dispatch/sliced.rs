@@ -6,6 +6,7 @@ use crate::server::metrics::hotkeys;
 use crate::server::metrics::slot_stats::Usage;
 use crate::server::sliced::{Call, SlicedReply, Task, WINDOW_BYTES};
 use crate::server::{ClientFlags, ClientIndex, Server};
+use crate::time_share;
 
 use super::statistics::{self, StatsContext};
 use super::{backpressure, deliver, memory};
@@ -66,8 +67,11 @@ pub(super) fn begin(server: &mut Server, index: ClientIndex, reply: SlicedReply,
 #[cold]
 pub fn run(server: &mut Server) {
     let mut now_us = server.host.mono_us();
-    let (end_us, window_bytes) =
-        if server.is_over { (u64::MAX, SHUTDOWN_WINDOW_BYTES) } else { (now_us + TURN_US, WINDOW_BYTES) };
+    let (end_us, window_bytes) = if server.is_over {
+        (u64::MAX, SHUTDOWN_WINDOW_BYTES)
+    } else {
+        (now_us + time_share::command_slice_us(server, TURN_US), WINDOW_BYTES * time_share::stretch(server) as usize)
+    };
     while now_us < end_us
         && let Some(shared) = server.sliced_replies.pop()
     {

@@ -24,6 +24,7 @@ use crate::server::scripting::Freeing;
 use crate::server::{Client, ClientFlags, ClientIndex, Server};
 use crate::service::PersistenceContext;
 use crate::service::slot_migration::MigrationContext;
+use crate::time_share;
 
 use super::aof;
 use super::aof::{backup, rewrite};
@@ -417,7 +418,7 @@ pub fn work(server: &mut Server) {
     let Some(state) = &server.persistence.loading else { return };
     let (started, from) = (state.started.mono, state.from);
     state.loading.set_key_delay(server.config.key_load_delay.into());
-    let end = slice(server, SLICE_US);
+    let end = slice(server, time_share::slice_us(server, SLICE_US));
     if from == LoadedFrom::Master {
         if let Some(end) = end {
             full_sync::loaded(server, end);

@@ -14,6 +14,7 @@ use crate::resp::Output;
 use crate::server::{ClientFlags, ClientId, ClientIndex};
 use crate::service::replication::{ReplicationContext, in_sync, master};
 use crate::storage::alloc;
+use crate::time_share;
 
 /// How many output buffers are kept for the next turn, the largest capacity of a kept buffer, and the capacity of a new
 /// one.
@@ -279,7 +280,10 @@ impl MainLoop {
             if let Some(client) = self.node.server.clients.at(index) {
                 client.pending_write = false;
             }
-            self.write(index);
+            let mut writes = 1;
+            while self.write(index) && writes < time_share::stretch(&self.node.server) {
+                writes += 1;
+            }
         }
         if self.node.server.pending_writes.is_empty() {
             // Keep the allocation.

@@ -15,6 +15,7 @@ use crate::base::disk::reason;
 use crate::base::link::{LinkEnd, LinkId, LinkOwner};
 use crate::base::log;
 use crate::node::{LinkAddresses, READ_BYTES_MAX};
+use crate::time_share;
 
 use super::MainLoop;
 use super::connection::Socket;
@@ -340,7 +341,7 @@ impl MainLoop {
     /// Reads from links that may hold more, each for a share of the turn.
     pub(super) fn read_links(&mut self) {
         for place in 0..self.links.places.len() {
-            for _ in 0..READS_PER_TURN {
+            for _ in 0..READS_PER_TURN * time_share::stretch(&self.node.server) as usize {
                 if !self.read_link(place) {
                     break;
                 }

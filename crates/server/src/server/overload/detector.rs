@@ -4,6 +4,7 @@
 use crate::base::log;
 use crate::base::time::MonoTime;
 use crate::server::Stats;
+use crate::time_share::Overrun;
 
 /// An episode begins when the delay has stayed above the target for this long.
 const INTERVAL_US: u64 = 100_000;
@@ -19,6 +20,7 @@ pub struct Detector {
     contradicted_since: Option<MonoTime>,
     peak_us: u64,
     peak_at: MonoTime,
+    pub(crate) overrun: Overrun,
 }
 
 #[derive(Debug)]

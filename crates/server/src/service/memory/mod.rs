@@ -7,6 +7,7 @@ mod process_limit;
 use crate::server::Server;
 use crate::server::client::messages;
 use crate::storage::alloc;
+use crate::time_share;
 
 /// Microseconds of freeing retained strings in one run of cron.
 const SWEEP_US: u64 = 200;
@@ -33,10 +34,11 @@ pub fn regulate(server: &mut Server) {
 
 /// The periodic work.
 pub fn cron(server: &mut Server) {
+    let sweep_us = time_share::slice_us(server, SWEEP_US);
     let retention = &mut server.keyspace.garbage.retention;
     retention.prune();
     if retention.has_strings() {
-        let end_us = server.host.mono_us() + SWEEP_US;
+        let end_us = server.host.mono_us() + sweep_us;
         while retention.sweep() && server.host.mono_us() < end_us {}
     }
     server.memory.bus_bytes = server.cluster.as_ref().map_or(0, |cluster| cluster.links_memory());

@@ -14,6 +14,7 @@ use crate::server::{
     ClientFlags, ClientId, CommandId, CommandResult, Outcome, Server, ServerContext, TimeoutReply, WaitReason,
 };
 use crate::storage::alloc;
+use crate::time_share;
 
 /// Steps that a task runs within its command.
 const INLINE_STEPS: usize = 3;
@@ -89,9 +90,10 @@ pub fn run(server: &mut Server) {
         server.search.wake(number);
     }
     let (mut now_us, mut steps) = (server.host.mono_us(), 0);
-    let end_us = now_us + TURN_US;
+    let end_us = now_us + time_share::command_slice_us(server, TURN_US);
+    let steps_max = TURN_STEPS_MAX * time_share::stretch(server) as usize;
     while now_us < end_us
-        && steps < TURN_STEPS_MAX
+        && steps < steps_max
         && let Some(number) = next_task(server).and_then(|index| server.search.runnable.remove(index))
     {
         let command = step(server, number);
@@ -107,8 +109,8 @@ pub fn run(server: &mut Server) {
         }
         server.update_write_restrictions();
     }
-    for _ in 0..TURN_STEPS_MAX {
-        if !may_backfill(server) || server.host.mono_us() >= now_us + TURN_US {
+    for _ in 0..steps_max {
+        if !may_backfill(server) || server.host.mono_us() >= now_us + time_share::slice_us(server, TURN_US) {
             break;
         }
         match memory::make_room(server) {

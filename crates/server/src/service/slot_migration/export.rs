@@ -29,6 +29,7 @@ use crate::server::slot_migration::{Export, MoveState, Puller, SlotMigration, Sl
 use crate::server::{Action, Client, ClientFlags, ClientId, CommandTable, KeyPlace, Server};
 use crate::service::slot_migration::MigrationContext;
 use crate::spec::Flags;
+use crate::time_share;
 
 use super::{export_redis, import, import_redis, tasks};
 use crate::dispatch::{deliver, lookup_command};
@@ -428,7 +429,7 @@ pub fn work(server: &mut Server) {
         return;
     }
     if may_delete(server) {
-        delete_leftovers(server, DELETE_US);
+        delete_leftovers(server, time_share::slice_us(server, DELETE_US));
     }
     follow_flushes(server);
     import_redis::work(server);
@@ -437,8 +438,9 @@ pub fn work(server: &mut Server) {
     let numbers: Vec<u64> = server.slot_moves.exports.keys().copied().collect();
     for &number in &numbers {
         let is_due = server.slot_moves.exports.get(&number).is_some_and(|export| may_walk(server, export));
+        let slice_us = time_share::slice_us(server, SLICE_US);
         let cx = &mut MigrationContext::of(server);
-        let walked = if is_due { walk(cx, number) } else { Ok(()) };
+        let walked = if is_due { walk(cx, number, slice_us) } else { Ok(()) };
         if let Err(why) = walked.and_then(|()| collect(cx, number)) {
             give_up(server, number, &why);
         }
@@ -475,7 +477,7 @@ fn is_walking(server: &Server) -> bool {
 }
 
 /// Scans keys for one time slice. An error aborts the export.
-fn walk(cx: &mut MigrationContext<'_>, number: u64) -> Result<(), String> {
+fn walk(cx: &mut MigrationContext<'_>, number: u64, slice_us: u64) -> Result<(), String> {
     let delay = cx.config.rdb_key_save_delay.max(0) as u64;
     let Some(export) = cx.slot_moves.exports.get_mut(&number) else { return Ok(()) };
     if export.about.state == MoveState::WaitingToSnapshot {
@@ -484,7 +486,7 @@ fn walk(cx: &mut MigrationContext<'_>, number: u64) -> Result<(), String> {
         (export.encoder, export.about.state) = (Some(encoder), MoveState::Snapshotting);
         export.about.updated = cx.now.unix().0;
     }
-    let until = cx.host.mono_us() + SLICE_US;
+    let until = cx.host.mono_us() + slice_us;
     let databases = cx.keyspace.databases();
     while cx.host.mono_us() < until {
         let Some(export) = cx.slot_moves.exports.get_mut(&number) else { return Ok(()) };

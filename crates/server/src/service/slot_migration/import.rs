@@ -19,6 +19,7 @@ use crate::server::slot_migration::{Import, MoveState, Pull, SlotMigration, Slot
 use crate::server::{ClientFlags, ClientId, ClientIndex, CommandId, Propagation, Server, permission};
 use crate::service::slot_migration::MigrationContext;
 use crate::spec::Flags;
+use crate::time_share;
 
 use super::{export, export_redis, import_redis};
 use crate::dispatch::{call, compression, deliver, memory};
@@ -720,6 +721,6 @@ pub(crate) fn cron(server: &mut Server) {
             send(&mut MigrationContext::of(server), number, b"ACK");
         }
     }
-    let until = server.host.mono_us() + MERGE_US;
+    let until = server.host.mono_us() + time_share::slice_us(server, MERGE_US);
     while server.keyspace.merge_expiries() && server.host.mono_us() < until {}
 }

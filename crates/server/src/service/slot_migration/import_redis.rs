@@ -10,6 +10,7 @@ use crate::replication::master_link::write_request;
 use crate::server::slot_migration::{Fetch, FetchLink, MoveState, SlotMigrations};
 use crate::server::{Action, Client, ClientFlags, ClientId, Clients, Server};
 use crate::service::slot_migration::MigrationContext;
+use crate::time_share;
 
 use super::export::{close, connect, link, take_replies};
 use super::import::{self, Proposal, give_up};
@@ -225,7 +226,7 @@ fn apply(server: &mut Server, number: u64) {
     if stream.parse().is_err() {
         return give_up(&mut MigrationContext::of(server), number, "The source sent something that is no command");
     }
-    let until = server.host.mono_us() + SLICE_US;
+    let until = server.host.mono_us() + time_share::slice_us(server, SLICE_US);
     let (mut done, mut count) = (stream.position(), 0);
     while let Some((argv, end)) = stream.next_command() {
         done = end;

@@ -6,6 +6,7 @@ use crate::base::account::Account;
 use crate::reactor::net::connection::{Connection, Peer};
 use crate::reactor::net::{MainLoop, WRITES_AT_END, WRITTEN_PER_TURN};
 use crate::server::{ClientFlags, ClientId, ClientIndex};
+use crate::time_share;
 
 /// No further output is passed to a thread while it holds this much of a client's.
 const WINDOW_BYTES: usize = WRITTEN_PER_TURN;
@@ -154,6 +155,8 @@ impl MainLoop {
     /// Passes a client's sendable output to its thread, as far as the window allows. True if more can follow at once.
     pub(in crate::reactor::net) fn write_remote(&mut self, index: ClientIndex) -> bool {
         let server = &mut self.node.server;
+        let window =
+            WINDOW_BYTES * if server.is_over { WRITES_AT_END as usize } else { time_share::stretch(server) as usize };
         let (Some(Some(remote)), Some(client)) = (self.io.remotes.get_mut(index.as_usize()), server.clients.at(index))
         else {
             return false;
@@ -169,7 +172,6 @@ impl MainLoop {
             }
             return false;
         }
-        let window = if server.is_over { WRITES_AT_END as usize * WRITTEN_PER_TURN } else { WINDOW_BYTES };
         if client.bytes_in_flight < window {
             client.out.write_on();
             let first = outbound.output.chunks.len() as u32;

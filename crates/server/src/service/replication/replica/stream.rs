@@ -15,6 +15,7 @@ use crate::server::{ClientId, ClientIndex, Server};
 use crate::service::propagation_error::{self, Origin};
 use crate::service::replication::{ReplicationContext, full_sync, master};
 use crate::service::slot_migration::import;
+use crate::time_share;
 
 use super::ack::{acknowledge, acknowledge_at, connect_ack_link_if_due};
 use super::link::{give_up, handle_kill, link_closed, repair_if_needed};
@@ -64,7 +65,7 @@ fn apply_stream(server: &mut Server) {
         log::warning("Protocol error in the replication stream from MASTER; reconnecting");
         return give_up(server);
     }
-    let until = server.host.mono_us() + SLICE_US;
+    let until = server.host.mono_us() + time_share::slice_us(server, SLICE_US);
     // Positions in the stream's buffer, from which offsets are computed.
     let first = stream.position();
     let (begin, mut done, mut in_multi, mut count) = (server.replication.offset(), first, false, 0);
