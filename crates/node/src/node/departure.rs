@@ -16,6 +16,8 @@ use crate::service::slot_migration::import;
 /// A rate-limited user with this many waiting clients is treated as overloaded, or its departed clients would fill
 /// `maxclients`.
 const THROTTLED_CLIENTS_MAX: usize = 128;
+/// A close that follows the last request sooner is no timeout: the client has half-closed, or wants no reply.
+const TIMEOUT_US_MIN: u64 = 5000;
 
 impl Node {
     /// Notes that a client has sent its last byte. True if the owner must close the connection now. Otherwise an
@@ -94,28 +96,27 @@ impl Node {
         }
     }
 
-    /// Closes a client that has probably timed out, if all its remaining requests are reads.
+    /// Discards the reads of a closed connection, but only while the clients of its user evidently time out.
     pub(super) fn discard_if_abandoned(&mut self, index: ClientIndex) {
-        if !self.is_abandoned(index) {
-            return;
-        }
-        let Some(client) = self.server.clients.at(index) else { return };
-        let (id, Some(input)) = (client.id, client.unexecuted_input()) else { return };
-        if self.lane_of(index, &input) == Some(Lane::Reads) {
+        let Some(client) = self.server.clients.get_at(index) else { return };
+        let (id, user) = (client.id, client.user_index);
+        if self.server.overload.users.is_newest_first(user, self.server.now.mono) && self.has_left_reads(index) {
             self.server.stats.overload_disconnections += 1;
             self.server.close_client(id, true);
         }
     }
 
-    /// Closes a departed client whose next queued request is a blocking pop. It could take an element that was pushed
-    /// after the close, and nobody would receive it.
+    /// Closes a departed client whose next queued request is a blocking pop, if its user is rate-limited or times out.
+    /// The pop could take an element that was pushed long after the close, and nobody would receive it.
     pub(super) fn end_blocking_pop(&mut self, index: ClientIndex) {
         let state = ClientFlags::EOF.or(ClientFlags::MULTI).or(ClientFlags::PEER);
         let Some(client) = self.server.clients.at(index).filter(|client| client.flags.of(state) == ClientFlags::EOF)
         else {
             return;
         };
-        let (id, Some(input)) = (client.id, client.unexecuted_input()) else { return };
+        let is_late = client.flags.has(ClientFlags::RATE_LIMITED)
+            || self.server.overload.users.is_newest_first(client.user_index, self.server.now.mono);
+        let (id, Some(input)) = (client.id, is_late.then(|| client.unexecuted_input()).flatten()) else { return };
         if let Some((Class::BlockingPop, _)) =
             request_class::parse_first(&self.server, &mut self.scheduler.parser, index, &input)
         {
@@ -132,15 +133,16 @@ impl Node {
             client.flags = client.flags.or(ClientFlags::EOF_IN_PAUSE);
         }
         let Some(ticket) = client.ticket() else { return };
-        if self.is_abandoned(index) {
+        let has_waited = self.scheduler.previous_turn.since(client.last_interaction) >= TIMEOUT_US_MIN;
+        if has_waited && self.has_left_reads(index) {
             self.server.overload.users.note_abandoned(ticket.user, self.server.now.mono);
-            self.discard_if_abandoned(index);
         }
+        self.discard_if_abandoned(index);
         self.update_ticket(index);
     }
 
-    /// Has a waiting client closed its end under overload? Otherwise it may still be reading, as `nc` does.
-    fn is_abandoned(&self, index: ClientIndex) -> bool {
+    /// Has a client closed its end under overload, with nothing but reads waiting?
+    fn has_left_reads(&mut self, index: ClientIndex) -> bool {
         let server = &self.server;
         let Some(client) = server.clients.get_at(index) else { return false };
         let is_user_overloaded = client.flags.has(ClientFlags::RATE_LIMITED)
@@ -148,6 +150,7 @@ impl Node {
         client.flags.of(ClientFlags::EOF.or(ClientFlags::CLOSING).or(ClientFlags::PEER)) == ClientFlags::EOF
             && server.config.overload_control
             && (server.overload.detector.is_overloaded() || is_user_overloaded)
+            && client.unexecuted_input().is_some_and(|input| self.lane_of(index, &input) == Some(Lane::Reads))
     }
 
     fn has_delayed_requests(&self, index: ClientIndex) -> bool {

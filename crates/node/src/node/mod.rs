@@ -28,7 +28,7 @@ use crate::base::host::Host;
 use crate::base::log;
 use crate::base::rng::Rng;
 use crate::base::sha;
-use crate::base::time::Now;
+use crate::base::time::{MonoTime, Now};
 use crate::commands;
 use crate::config::{Config, ShutdownFlags};
 use crate::dispatch::{compression, deliver, memory, script, unblock};
@@ -286,7 +286,7 @@ impl Node {
     /// Begins a turn at this time.
     pub fn begin_turn(&mut self, now: Now) {
         self.server.now = now;
-        self.turn_start_us = now.mono.0;
+        self.scheduler.previous_turn = MonoTime(std::mem::replace(&mut self.turn_start_us, now.mono.0));
         self.scheduler.deadline_us = now.mono.0 + self.reading_budget_us();
         self.server.keyspace.now = now.unix();
         self.server.clock_us = now.mono.0;

@@ -30,6 +30,10 @@ const HANDSHAKE_BYTES_MAX: u64 = 1024;
 const PROBE_IDLE_US: u64 = 50_000;
 /// The most requests of one read that bypass the queue.
 const URGENT_REQUESTS_MAX: usize = 16;
+/// Monitoring and administrative commands bypass the queue for at most this fraction of the time.
+const URGENT_DIVISOR: u64 = 10;
+/// An occasional one may draw on the share of this period, so that pollers do not keep an operator waiting.
+const URGENT_BURST_US: u64 = 500_000;
 
 /// A client with one of these flags needs `reschedule` after its input has been handled.
 pub(super) const RESCHEDULED: ClientFlags = ClientFlags::INPUT_LEFT
@@ -46,6 +50,10 @@ pub(super) struct Scheduler {
     /// The client whose queued input is executing.
     pub(super) serving: Option<ClientIndex>,
     unread_since: Option<MonoTime>,
+    /// The start of the previous turn. A close that this turn sees has come later.
+    pub(super) previous_turn: MonoTime,
+    /// When the requests that have bypassed the queue will be within their share of the time.
+    urgent_due: MonoTime,
     /// Clients that accept input again.
     readable: Vec<(ClientIndex, ClientId)>,
     pub(super) parser: Parser,
@@ -129,8 +137,14 @@ impl Node {
     #[inline(never)]
     pub(super) fn queue_input(&mut self, index: ClientIndex, mut bytes: &[u8]) {
         for _ in 0..URGENT_REQUESTS_MAX {
-            let Some(length) = self.urgent_length(index, bytes) else { break };
+            let Some((class, length)) = self.parse_urgent(index, bytes) else { break };
+            let start = matches!(class, Class::Admin | Class::Monitoring).then(|| self.read_clock());
             self.execute_input(index, &bytes[..length]);
+            if let Some(start) = start {
+                let end = self.read_clock();
+                let due = self.scheduler.urgent_due.max(start).plus_us((end.since(start) + SOCKET_US) * URGENT_DIVISOR);
+                self.scheduler.urgent_due = due.min(end.plus_us(2 * URGENT_BURST_US));
+            }
             bytes = &bytes[length..];
             if bytes.is_empty() || !self.must_queue(index) {
                 return self.execute_input(index, bytes);
@@ -162,8 +176,8 @@ impl Node {
         memory::count_sender(&mut self.server, index);
     }
 
-    /// The length of the first request in `bytes`, if it bypasses the queue.
-    fn urgent_length(&mut self, index: ClientIndex, bytes: &[u8]) -> Option<usize> {
+    /// The class and the length of the first request in `bytes`, if it bypasses the queue.
+    fn parse_urgent(&mut self, index: ClientIndex, bytes: &[u8]) -> Option<(Class, usize)> {
         let client =
             self.server.clients.at(index).filter(|client| client.partial.is_none() && client.queued.is_none())?;
         let has_priority = client.flags.has(ClientFlags::PRIORITY);
@@ -171,13 +185,16 @@ impl Node {
             || self.server.now.mono.since(client.last_interaction) >= PROBE_IDLE_US;
         let is_limited = client.flags.has(ClientFlags::RATE_LIMITED);
         let (class, length) = request_class::parse_first(&self.server, &mut self.scheduler.parser, index, bytes)?;
+        let debt_us = self.scheduler.urgent_due.0.saturating_sub(self.server.clock_us);
         let is_urgent = match class {
             Class::Write | Class::BlockingPop => false,
-            Class::Admin | Class::Monitoring if !is_limited => true,
-            Class::Admin | Class::Monitoring | Class::Handshake => is_occasional || has_priority,
+            Class::Admin | Class::Monitoring => {
+                has_priority || is_occasional && debt_us < URGENT_BURST_US || !is_limited && debt_us == 0
+            }
+            Class::Handshake => is_occasional || has_priority,
             Class::Read | Class::Other => has_priority && !is_limited,
         };
-        is_urgent.then_some(length)
+        is_urgent.then_some((class, length))
     }
 
     /// The lane for these requests. None unless they are all complete.
