@@ -41,9 +41,10 @@ impl Node {
         let Some(index) = self.server.clients.index_of(id) else { return };
         let is_delayed = self.has_delayed_requests(index);
         let Some(client) = self.server.clients.at(index) else { return };
-        let is_executing =
-            client.flags.has(ClientFlags::BLOCKED.or(ClientFlags::SCRIPT).or(ClientFlags::OUTPUT_PAUSED));
-        if !is_delayed || is_executing || client.flags.has(ClientFlags::PEER) {
+        // Only reads wait behind unread replies. A blocked command is worth completing only for the requests behind it.
+        let is_pointless = client.flags.has(ClientFlags::OUTPUT_PAUSED)
+            || client.flags.has(ClientFlags::BLOCKED) && client.partial.is_none();
+        if !is_delayed || is_pointless || client.flags.has(ClientFlags::PEER.or(ClientFlags::SCRIPT)) {
             return self.disconnect(id);
         }
         client.flags = client.flags.or(ClientFlags::DETACHED).or(ClientFlags::REPLY_OFF);
@@ -71,6 +72,7 @@ impl Node {
         server.proxy.remove_client(index, id);
         server.monitors.retain(|&monitor| monitor != id);
         server.waiters.postponed.remove(&id);
+        self.reads_ends.remove(&id);
         let Some(mut client) = server.clients.remove(id) else { return };
         client.ticket().into_iter().for_each(|ticket| server.overload.users.remove(ticket, server.now.mono));
         server.overload.users.release(&mut client, server.now.mono);

@@ -16,6 +16,7 @@ use crate::service::slot_migration::import;
 use crate::storage::{Incoming, Shared};
 use crate::time_share;
 
+use super::lookahead::EXAMINED;
 use super::read_batch::{Read, ReadBatch, first_key, widen};
 use super::scheduler::RESCHEDULED;
 use super::{Node, log_closing};
@@ -701,7 +702,7 @@ impl Node {
         deliver::note_output_at(server, index);
         let Some(client) = server.clients.at(index) else { return };
         let (query, had_input) = (client.query_bytes(), client.usage.input > 0);
-        let must_reschedule = client.flags.has(RESCHEDULED);
+        let flags = client.flags;
         let has_state = client.multi.is_some() || !client.watched.is_empty();
         if query > 0 && client.flags.has(ClientFlags::BLOCKED) {
             let id = client.id;
@@ -716,7 +717,9 @@ impl Node {
         } else if had_input || server.memory.is_gated && has_state {
             server.clients.recount(index);
         }
-        if must_reschedule {
+        if flags.has(EXAMINED) && self.look_ahead(index) {
+            self.resume(index);
+        } else if flags.has(RESCHEDULED) {
             self.reschedule(index);
         }
     }

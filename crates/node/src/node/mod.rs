@@ -9,6 +9,7 @@ mod cron;
 mod departure;
 mod input;
 mod links;
+mod lookahead;
 mod read_batch;
 mod request_class;
 mod scheduler;
@@ -20,6 +21,7 @@ pub use read_batch::READ_BYTES_MAX;
 pub use read_batch::{Read, ReadBatch};
 pub use turn::{Turn, TurnStep};
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use crate::acl::{Acl, DEFAULT_USER};
@@ -89,6 +91,8 @@ pub struct Node {
     /// The cluster's nodes.conf, in cluster mode.
     nodes_conf: Option<crate::service::cluster::nodes_conf::NodesConf>,
     scheduler: scheduler::Scheduler,
+    /// For each client that was ever paused, the position up to which its input holds only reads (`lookahead`).
+    reads_ends: BTreeMap<ClientId, u64>,
     cron: cron::Cron,
     /// Commands processed when the turn began.
     commands_before_turn: u64,
@@ -190,6 +194,7 @@ impl Node {
             batch: input::Batch::default(),
             nodes_conf: None,
             scheduler: Default::default(),
+            reads_ends: BTreeMap::new(),
             cron: cron::Cron::default(),
             commands_before_turn: 0,
             turn_start_us: now.mono.0,

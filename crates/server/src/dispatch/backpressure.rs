@@ -1,5 +1,6 @@
 //! Waiting instead of allocating: a client that does not read its replies is paused, and writers are delayed while a
-//! backlog is at its budget. Deliberately absent: when a backlog delays writers (`service::memory`).
+//! backlog is at its budget. Deliberately absent: when a backlog delays writers (`service::memory`), and the search
+//! for a write among a paused client's requests (`node::lookahead`).
 
 use crate::base::account::Account;
 use crate::keyspace::DbIndex;
@@ -15,15 +16,11 @@ use super::{gates, script};
 #[cold]
 pub fn pause_if_backlogged(server: &mut Server, index: ClientIndex) -> bool {
     server.clients.recount_output(index);
-    let is_backlogged = server.clients.at(index).is_some_and(|client| client.usage.unread >= BACKLOG_MIN);
-    if !is_backlogged || !lacks_memory_for_replies(server) {
-        return false;
+    let must_pause = must_pause(server, index);
+    if must_pause {
+        server.clients.pause_output(index);
     }
-    if let Some(client) = server.clients.at(index).filter(|client| !client.flags.has(ClientFlags::OUTPUT_PAUSED)) {
-        client.flags = client.flags.or(ClientFlags::OUTPUT_PAUSED);
-        server.stats.client_output_pauses += 1;
-    }
-    true
+    must_pause
 }
 
 /// Counts a client's output after some of it was sent, and resumes the client if it no longer has to pause.
@@ -32,17 +29,20 @@ pub fn note_output_sent(server: &mut Server, index: ClientIndex) {
     let Some(client) = server.clients.at(index).filter(|client| client.flags.has(ClientFlags::OUTPUT_PAUSED)) else {
         return;
     };
-    let (id, has_read) = (client.id, client.usage.unread < BACKLOG_MIN);
-    if (has_read || !lacks_memory_for_replies(server))
-        && let Some(client) = server.clients.at(index)
-    {
-        client.flags = client.flags.without(ClientFlags::OUTPUT_PAUSED);
+    let id = client.id;
+    if !must_pause(server, index) {
+        server.clients.resume_output(index);
         server.unblocked.push(id);
     }
 }
 
-fn lacks_memory_for_replies(server: &Server) -> bool {
-    server.memory_budget().is_near_for_replies(server.clients.usage().unread)
+fn must_pause(server: &Server, index: ClientIndex) -> bool {
+    let clients = &server.clients;
+    clients.get_at(index).is_some_and(|client| {
+        client.usage.unread >= BACKLOG_MIN
+            && !client.flags.has(ClientFlags::WRITE_WAITS)
+            && server.memory_budget().pauses_reader(client.usage.unread, clients.usage().unread, clients.len())
+    })
 }
 
 /// Must this request wait, because it would add to a backlog that is at its budget? If so, the client is noted.

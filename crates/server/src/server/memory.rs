@@ -159,11 +159,11 @@ impl Budget {
         self.usage.of(account) > self.share_of(account, self.bytes).max(self.bytes / 4)
     }
 
-    /// Must clients with many unread replies pause, given the length of all unread replies? That costs them nothing, so
-    /// it begins at half of the budget, and leaves the rest for the requests that they continue to send.
-    pub(crate) fn is_near_for_replies(&self, unread_bytes: usize) -> bool {
+    /// Must a client with `own_bytes` of unread replies pause, given the length of all unread replies? That costs it
+    /// nothing, so it begins at half of the budget. Each client has a share that no other client's backlog can take.
+    pub(crate) fn pauses_reader(&self, own_bytes: usize, unread_bytes: usize, client_count: usize) -> bool {
         let limit = self.share_of(Account::ClientOutput, self.firm_bytes / 2).max(self.firm_bytes / 16);
-        unread_bytes.max(self.usage.of(Account::ClientOutput)) >= limit
+        unread_bytes.max(self.usage.of(Account::ClientOutput)) >= limit && own_bytes >= limit / 4 / client_count
     }
 
     fn share_of(&self, account: Account, bytes: usize) -> usize {
@@ -234,8 +234,15 @@ impl Server {
     /// that clients have caused and that cannot wait.
     #[inline]
     pub(crate) fn displacing_bytes(&self, usage: &Usage) -> usize {
-        let clients = self.clients.usage();
-        (clients.unfinished + clients.replies + usage.of(Account::Connections)).saturating_sub(self.working_allowance())
+        if usage.working <= self.working_allowance() {
+            return 0;
+        }
+        let (all, paused) = (self.clients.usage(), self.clients.paused_usage());
+        // The strings that replies share take memory only once their keys are gone.
+        let replies =
+            (all.replies - paused.replies).max(all.unread - paused.unread).min(usage.of(Account::ClientOutput));
+        let bytes = all.unfinished + replies + usage.of(Account::Connections);
+        bytes.saturating_sub(self.working_allowance())
     }
 
     /// Derives the limits from the configuration and the host's limit.

@@ -68,8 +68,9 @@ fn serve(server: &mut Server, index: ClientIndex) {
             break;
         }
         client.last_interaction = server.now.mono;
-        if client.out.len() >= BACKLOG_MIN {
-            backpressure::pause_if_backlogged(server, index);
+        if client.out.len() >= BACKLOG_MIN && backpressure::pause_if_backlogged(server, index) {
+            // The node ends the pause if a write is waiting.
+            server.unblocked.push(id);
         }
     }
     let (Some(client), Some(session)) = (server.clients.at(index), server.proxy.session(index)) else { return };

@@ -107,6 +107,7 @@ bits! {
         PROXY = 44, "";
         PROXY_LINK = 45, "";
         PROXY_GUARDED = 46, "";
+        WRITE_WAITS = 47, "";
     }
 }
 
@@ -355,6 +356,8 @@ pub struct Clients {
     next_id: u64,
     /// The sum of all clients' `usage`.
     usage: ClientUsage,
+    /// The part of that sum from clients with `OUTPUT_PAUSED`.
+    paused_usage: ClientUsage,
 }
 
 impl Clients {
@@ -377,6 +380,7 @@ impl Clients {
     /// Removes a client.
     pub fn remove(&mut self, id: ClientId) -> Option<Box<Client>> {
         let index = self.by_id.remove(&id)?;
+        self.resume_output(index);
         self.free.push(index);
         self.by_index[index.as_usize()]
             .take()
@@ -387,6 +391,30 @@ impl Clients {
     #[inline]
     pub fn usage(&self) -> &ClientUsage {
         &self.usage
+    }
+
+    /// The part of `usage` from clients that are paused for their unread replies.
+    #[inline]
+    pub(crate) fn paused_usage(&self) -> &ClientUsage {
+        &self.paused_usage
+    }
+
+    /// Sets `OUTPUT_PAUSED`.
+    pub(crate) fn pause_output(&mut self, index: ClientIndex) {
+        if let Some(client) = self.at(index).filter(|client| !client.flags.has(ClientFlags::OUTPUT_PAUSED)) {
+            client.flags = client.flags.or(ClientFlags::OUTPUT_PAUSED);
+            let usage = client.usage;
+            self.paused_usage.replace(&ClientUsage::default(), &usage);
+        }
+    }
+
+    /// Clears `OUTPUT_PAUSED`. The caller continues with the client's input.
+    pub fn resume_output(&mut self, index: ClientIndex) {
+        if let Some(client) = self.at(index).filter(|client| client.flags.has(ClientFlags::OUTPUT_PAUSED)) {
+            client.flags = client.flags.without(ClientFlags::OUTPUT_PAUSED);
+            let usage = client.usage;
+            self.paused_usage.replace(&usage, &ClientUsage::default());
+        }
     }
 
     /// Counts the working memory of a client again. Not while its requests execute: its input is lent out then.
@@ -403,6 +431,9 @@ impl Clients {
     fn update(&mut self, index: ClientIndex, measure: impl FnOnce(&mut Client) -> ClientUsage) {
         if let Some(Some(client)) = self.by_index.get_mut(index.as_usize()) {
             let new = measure(client);
+            if client.flags.has(ClientFlags::OUTPUT_PAUSED) {
+                self.paused_usage.replace(&client.usage, &new);
+            }
             self.usage.replace(&std::mem::replace(&mut client.usage, new), &new);
         }
     }
@@ -461,6 +492,9 @@ impl Clients {
         let mut sum = ClientUsage::default();
         self.iter().for_each(|client| sum.replace(&ClientUsage::default(), &client.usage));
         assert_eq!(sum, self.usage, "the accounts are the sum of the clients' usage");
+        let running = self.iter().filter(|client| !client.flags.has(ClientFlags::OUTPUT_PAUSED));
+        running.for_each(|client| sum.replace(&client.usage, &ClientUsage::default()));
+        assert_eq!(sum, self.paused_usage, "the paused clients' sum follows their flag");
         assert_eq!(self.by_id.len() + self.free.len(), self.by_index.len(), "every index is used or free");
     }
 

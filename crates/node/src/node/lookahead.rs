@@ -1,0 +1,75 @@
+//! Searches the waiting requests of a client that is paused for its unread replies. The pause may delay only reads: a
+//! write would be lost if the client left, or wait in memory for as long as the client keeps sending.
+//!
+//! Positions count the bytes that a client has sent, as `net_input_bytes` does.
+
+use super::{Node, request_class};
+use crate::server::client::Partial;
+use crate::server::{ClientFlags, ClientIndex};
+
+/// The bytes that are examined at a time. A longer request counts as a write.
+const WINDOW_BYTES: usize = 256 * 1024;
+
+/// A client with one of these flags needs `look_ahead` after its input has been handled.
+pub(super) const EXAMINED: ClientFlags = ClientFlags::OUTPUT_PAUSED.or(ClientFlags::WRITE_WAITS);
+
+impl Node {
+    /// Ends a client's pause if a write is waiting, and prevents another until that write has executed. Returns whether
+    /// the pause has ended.
+    #[cold]
+    pub(super) fn look_ahead(&mut self, index: ClientIndex) -> bool {
+        let Some(client) = self.server.clients.at(index) else { return false };
+        let (id, executed) = (client.id, client.net_input_bytes.saturating_sub(client.query_bytes() as u64));
+        let reads_end = self.reads_ends.get(&id).copied().unwrap_or(0);
+        if !client.flags.has(ClientFlags::OUTPUT_PAUSED) {
+            if executed > reads_end {
+                client.flags = client.flags.without(ClientFlags::WRITE_WAITS);
+            }
+            return false;
+        }
+        let (read_bytes, has_write) = self.skip_reads(index, reads_end.saturating_sub(executed) as usize);
+        self.reads_ends.insert(id, executed + read_bytes as u64);
+        if has_write && let Some(client) = self.server.clients.at(index) {
+            client.flags = client.flags.or(ClientFlags::WRITE_WAITS);
+            self.server.clients.resume_output(index);
+        } else if read_bytes > 0 && reads_end <= executed {
+            self.server.stats.client_output_pauses += 1;
+        }
+        has_write
+    }
+
+    /// Advances an offset in the unexecuted input past all complete reads. Also returns whether a write follows them.
+    fn skip_reads(&mut self, index: ClientIndex, mut offset: usize) -> (usize, bool) {
+        let Some(partial) = self.server.clients.get_at(index).and_then(|client| client.partial.as_deref()) else {
+            return (0, false);
+        };
+        if partial.big.is_some() || !partial.bigs.is_empty() {
+            return (0, true);
+        }
+        loop {
+            let window = copy_window(partial, offset);
+            let mut rest = &window[..];
+            while let Some((class, length)) =
+                request_class::parse_first(&self.server, &mut self.scheduler.parser, index, rest)
+            {
+                if !class.is_discardable() {
+                    return (offset, true);
+                }
+                (offset, rest) = (offset + length, &rest[length..]);
+            }
+            if window.len() < WINDOW_BYTES || rest.len() == WINDOW_BYTES {
+                return (offset, rest.len() == WINDOW_BYTES);
+            }
+        }
+    }
+}
+
+fn copy_window(partial: &Partial, mut offset: usize) -> Vec<u8> {
+    let mut window = Vec::new();
+    for chunk in [&partial.buf[partial.done..]].into_iter().chain(partial.backlog.iter().map(Vec::as_slice)) {
+        let rest = chunk.get(offset..).unwrap_or_default();
+        window.extend_from_slice(&rest[..rest.len().min(WINDOW_BYTES - window.len())]);
+        offset = offset.saturating_sub(chunk.len());
+    }
+    window
+}
