@@ -31,6 +31,8 @@ pub(super) const REMAINDER_MAX: usize = 4096;
 const FEW_SLICES: usize = 4;
 /// With this many clients to write to, replies go before published messages.
 const FAN_OUT_MIN: usize = 32;
+/// After a failed write, a client with one of these flags is closed without reading the rest of its requests.
+pub(super) const NOT_DRAINED: ClientFlags = ClientFlags::PEER.or(ClientFlags::CLOSING).or(ClientFlags::EOF);
 
 impl MainLoop {
     pub(super) fn handle_event(&mut self, index: ClientIndex, event: &Event) {
@@ -387,6 +389,11 @@ impl MainLoop {
         self.node.server.stats.total_writes_processed += u64::from(written > 0);
         let (closing, owes) = (connection.closing, connection.socket.wants_write());
         let asks = owes || (waits && !continues);
+        if failed && !client.flags.has(NOT_DRAINED) {
+            connection.note_broken();
+            self.read_later(index);
+            return false;
+        }
         if failed
             || (closing && is_empty && !owes)
             || connection.watch_write(self.poll.registry(), Token(index.as_usize()), asks).is_err()

@@ -172,6 +172,8 @@ pub struct Connection {
     /// The poll reported that the peer has closed its end. It reports that only once, so the connection is read until
     /// the end shows.
     pub(crate) ended: bool,
+    /// A write has failed. The requests that the socket still holds are read, and then reading fails too.
+    pub(crate) is_broken: bool,
     /// The last turn in which the connection was read from that list. An event of the same turn needs no second read.
     pub(crate) read_on_in: u64,
     /// Does closing the socket send a reset, also when the process is killed?
@@ -194,6 +196,7 @@ impl Connection {
             closing: false,
             more_to_read: false,
             ended: false,
+            is_broken: false,
             read_on_in: 0,
             resets_on_close: false,
             sent_long_argument: false,
@@ -220,7 +223,9 @@ impl Connection {
         }
         let result = self.socket.read(batch.buffer());
         match result {
-            Ok(count @ ..READ_BYTES_MAX) if self.ended && !self.socket.may_hold_more() => (count, ReadEnd::Eof),
+            Ok(count @ ..READ_BYTES_MAX) if self.ended && !self.is_broken && !self.socket.may_hold_more() => {
+                (count, ReadEnd::Eof)
+            }
             result => self.classify(result, READ_BYTES_MAX),
         }
     }
@@ -264,13 +269,20 @@ impl Connection {
     #[inline]
     fn classify(&self, result: io::Result<usize>, offered: usize) -> (usize, ReadEnd) {
         match result {
+            Ok(0) if self.is_broken => (0, ReadEnd::Failed),
             Ok(0) => (0, ReadEnd::Eof),
             Ok(count) if count < offered && !self.ended && !self.socket.may_hold_more() => (count, ReadEnd::Drained),
             Ok(count) => (count, ReadEnd::More),
-            Err(error) if error.kind() == io::ErrorKind::WouldBlock => (0, ReadEnd::Drained),
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock && !self.is_broken => (0, ReadEnd::Drained),
             Err(error) if error.kind() == io::ErrorKind::Interrupted => (0, ReadEnd::More),
             Err(_) => (0, ReadEnd::Failed),
         }
+    }
+
+    /// Notes a failed write. Returns whether it is the first.
+    pub(super) fn note_broken(&mut self) -> bool {
+        self.ended = true;
+        !std::mem::replace(&mut self.is_broken, true)
     }
 
     pub fn set_reset_on_close(&mut self, resets: bool) {

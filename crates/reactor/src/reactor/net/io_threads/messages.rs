@@ -47,6 +47,8 @@ pub(super) enum Report {
     /// The argument of `Order::Resume`, with more bytes.
     Argument(Box<Incoming>),
     Eof,
+    /// A write has failed. Unlike after other reports, reading continues, until `Failed`.
+    Broken,
     Failed,
     /// The response to `Order::Return`.
     Returned(Box<Connection>),

@@ -3,6 +3,7 @@
 use super::IoThreads;
 use super::messages::{Address, Inbound, Order, Progress, Report};
 use crate::base::account::Account;
+use crate::reactor::net::clients::NOT_DRAINED;
 use crate::reactor::net::connection::{Connection, Peer};
 use crate::reactor::net::{MainLoop, WRITES_AT_END, WRITTEN_PER_TURN};
 use crate::server::{ClientFlags, ClientId, ClientIndex};
@@ -18,6 +19,8 @@ pub(super) struct Remote {
     phase: Phase,
     /// Close once everything is written.
     is_closing: bool,
+    /// Has a write failed?
+    is_broken: bool,
     /// Has `Order::Flush` been sent since the last progress report?
     awaits_progress: bool,
 }
@@ -55,8 +58,14 @@ impl MainLoop {
         }
         let phase = if connection.socket.is_handshaking() { Phase::Handshake } else { Phase::Open };
         let client = client.id;
-        self.io.remotes[index.as_usize()] =
-            Some(Remote { client, thread: thread as u16, phase, is_closing: false, awaits_progress: false });
+        self.io.remotes[index.as_usize()] = Some(Remote {
+            client,
+            thread: thread as u16,
+            phase,
+            is_closing: false,
+            is_broken: false,
+            awaits_progress: false,
+        });
         self.io.order(thread, Address { index, client }, Order::Adopt(Box::new(connection)));
     }
 
@@ -104,6 +113,11 @@ impl MainLoop {
                 if self.node.end_input(id) {
                     self.close(index, id);
                 }
+            }
+            Report::Broken => {
+                remote.is_broken = true;
+                self.write_remote(index);
+                return;
             }
             Report::Failed => self.close(index, id),
             Report::Returned(connection) => {
@@ -162,6 +176,12 @@ impl MainLoop {
             return false;
         };
         let address = Address { index, client: remote.client };
+        if remote.is_broken {
+            if remote.phase != Phase::Open || client.flags.has(NOT_DRAINED) {
+                self.close(index, address.client);
+            }
+            return false;
+        }
         let outbound = &mut *self.io.threads[usize::from(remote.thread)].next;
         if client.flags.has(ClientFlags::PEER) || remote.phase == Phase::Returning {
             // A replica must get each write before any client gets the reply, which only the main thread can ensure.

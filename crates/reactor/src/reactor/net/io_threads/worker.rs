@@ -290,9 +290,16 @@ impl Worker {
             owned.queue_write(address, &mut self.writable);
         }
         let (registry, token) = (self.poll.registry(), Token(address.index.as_usize()));
-        if written == Written::Failed
-            || owned.connection.watch_write(registry, token, written == Written::Blocked).is_err()
-        {
+        if written == Written::Failed {
+            owned.unsent = Unsent::default();
+            if owned.connection.note_broken() {
+                owned.is_readable = true;
+                owned.queue_read(address, &mut self.readable);
+                self.reports.push((address, Report::Broken));
+            }
+            return;
+        }
+        if owned.connection.watch_write(registry, token, written == Written::Blocked).is_err() {
             return self.fail(address);
         }
         self.note_written(address);
