@@ -101,6 +101,10 @@ fn evict(server: &mut Server) -> Room {
     let is_spared =
         server.persistence.loading.is_some() || (server.is_replica() && server.config.replica_ignore_maxmemory);
     let mut used = if limit == 0 || is_spared { Counted::default() } else { count(server) };
+    // Messages and deleted values that all their recipients have read displace nothing.
+    while used.bytes > limit.max(used.data) && server.keyspace.garbage.retention.sweep() {
+        used = count(server);
+    }
     if used.bytes <= limit {
         note_left_over(&mut server.stats, &mut server.eviction, server.now.mono, 0);
         return Room::Enough;

@@ -11,6 +11,7 @@ use crate::base::time::MonoTime;
 use crate::replication::log;
 use crate::storage::alloc;
 
+use super::client::stalled::StalledClients;
 use super::{ClientId, Server};
 
 /// The web console's buffers, which have their own limit. Process-wide, like the allocator's counters.
@@ -47,6 +48,7 @@ pub struct Memory {
     pub delayed: Vec<ClientId>,
     /// Bytes of pushes since their account was last checked.
     pub(crate) pushed_bytes: usize,
+    pub(crate) stalled: StalledClients,
     /// The memory of the cluster bus, as cron last measured it.
     pub(crate) bus_bytes: usize,
     /// `Budget::bytes`, as last computed.
@@ -241,7 +243,7 @@ impl Server {
         // The strings that replies share take memory only once their keys are gone.
         let replies =
             (all.replies - paused.replies).max(all.unread - paused.unread).min(usage.of(Account::ClientOutput));
-        let bytes = all.unfinished + replies + usage.of(Account::Connections);
+        let bytes = all.unfinished + replies + usage.of(Account::Pushes) + usage.of(Account::Connections);
         bytes.saturating_sub(self.working_allowance())
     }
 

@@ -5,6 +5,7 @@ use crate::base::commit::CommitEpoch;
 pub use crate::base::quote::quoted;
 use crate::base::slot::Slot;
 use crate::pubsub::{Kind, Listener};
+use crate::resp::output::SHARE_MIN;
 use crate::resp::{Output, Proto, Reply};
 use crate::server::client::output::{self, OutputContext};
 use crate::storage::Shared;
@@ -16,6 +17,9 @@ use crate::server::{ClientFlags, ClientId, ClientIndex, Clients, Propagation, Se
 pub(crate) const BACKLOG_MIN: usize = 64 * 1024;
 /// The account of pushes is checked after this many bytes for clients with a backlog.
 const PUSH_CHECK_BYTES: usize = 256 * 1024;
+/// The memory that sharing a message takes: for each recipient, and once.
+const REFERENCE_BYTES: usize = 32;
+const SHARED_BYTES: usize = 128;
 
 /// Writes an error line to a client and counts it. A replica is disconnected instead: it would take the line for a part of
 /// the replication stream.
@@ -74,18 +78,26 @@ pub fn publish(server: &mut Server, kind: Kind, channel: &[u8], message: &[u8], 
     receivers
 }
 
-/// Sends one push message to several clients, and returns how many got it. It is encoded once, and shared if it is long.
+/// Sends one push message to several clients, and returns how many got it. It is encoded once, and stored once.
+///
+/// A short message is copied instead while there are few: copies are faster to send, and are gone after this turn.
 fn send_to_all(server: &mut Server, listeners: &[Listener], epoch: CommitEpoch, elements: &[&[u8]]) -> usize {
     if listeners.is_empty() {
         return 0;
     }
     // The header depends on the protocol, so there is one encoding for each that a recipient uses.
     let mut encodings: [Option<Shared<Vec<u8>>>; 2] = [None, None];
-    let mut write = |reply: &mut Reply<'_>| {
-        let encoded = encodings[usize::from(reply.is_resp3())].get_or_insert_with(|| encode(reply.proto(), elements));
-        reply.raw_shared(encoded);
+    let are_few = server.clients.usage().pushes < server.working_allowance() / 8;
+    let mut write = |out: &mut Output, proto: Proto| {
+        let encoded = encodings[usize::from(proto == Proto::Resp3)].get_or_insert_with(|| encode(proto, elements));
+        let saves_memory = || (listeners.len() - 1) * encoded.len() > listeners.len() * REFERENCE_BYTES + SHARED_BYTES;
+        if encoded.len() >= SHARE_MIN || !(are_few && out.len() < BACKLOG_MIN) && saves_memory() {
+            out.push_blob(encoded.clone());
+        } else {
+            Reply::new(out, proto).raw(encoded);
+        }
     };
-    let count = listeners.iter().filter(|&&listener| send(server, ClientId(listener), epoch, &mut write)).count();
+    let count = listeners.iter().filter(|&&listener| append(server, ClientId(listener), epoch, &mut write)).count();
     for encoded in encodings.into_iter().flatten().filter(|encoded| encoded.owners() > 1) {
         server.keyspace.garbage.retention.keep_string(encoded, Account::Pushes);
     }
@@ -104,13 +116,17 @@ fn encode(proto: Proto, elements: &[&[u8]]) -> Shared<Vec<u8>> {
 /// Sends a message to any client: at once, or after the reply of EXEC if the client's transaction is running. The
 /// message waits until `epoch` is released. False if the client is gone.
 pub fn send(server: &mut Server, id: ClientId, epoch: CommitEpoch, write: impl FnOnce(&mut Reply<'_>)) -> bool {
+    append(server, id, epoch, |out, proto| write(&mut Reply::new(out, proto)))
+}
+
+fn append(server: &mut Server, id: ClientId, epoch: CommitEpoch, write: impl FnOnce(&mut Output, Proto)) -> bool {
     let Some(index) = server.clients.index_of(id) else { return false };
     match server.clients.at(index) {
         Some(client) if client.flags.has(ClientFlags::CLOSING) => false,
         Some(client) if client.flags.has(ClientFlags::DENY_BLOCKING) => {
             let proto = client.message_proto();
             let deferred = client.deferred.get_or_insert_default();
-            write(&mut Reply::new(deferred, proto));
+            write(deferred, proto);
             let deferred_bytes = deferred.limited_bytes();
             output::check_limit(&mut OutputContext::of(server), index, deferred_bytes);
             true
@@ -123,14 +139,17 @@ pub fn send(server: &mut Server, id: ClientId, epoch: CommitEpoch, write: impl F
 /// Sends a message to any client at once, between its replies. The message waits until `epoch` is released. False if
 /// the client is gone.
 pub fn send_now(server: &mut Server, id: ClientId, epoch: CommitEpoch, write: impl FnOnce(&mut Reply<'_>)) -> bool {
-    server.clients.index_of(id).is_some_and(|index| send_now_at(server, index, epoch, write))
+    server
+        .clients
+        .index_of(id)
+        .is_some_and(|index| send_now_at(server, index, epoch, |out, proto| write(&mut Reply::new(out, proto))))
 }
 
 fn send_now_at(
     server: &mut Server,
     index: ClientIndex,
     epoch: CommitEpoch,
-    write: impl FnOnce(&mut Reply<'_>),
+    write: impl FnOnce(&mut Output, Proto),
 ) -> bool {
     let Some(client) = server.clients.at(index) else { return false };
     if client.flags.has(ClientFlags::CLOSING) {
@@ -143,7 +162,7 @@ fn send_now_at(
     let Some(client) = server.clients.at(index) else { return false };
     // CLIENT REPLY mutes replies, not messages.
     let before = client.out.len();
-    write(&mut Reply::new(&mut client.out, client.proto));
+    write(&mut client.out, client.proto);
     let bytes = client.out.len() - before;
     client.unread_pushes = client.unread_pushes.min(before) + bytes;
     let has_backlog = before >= BACKLOG_MIN;
@@ -158,35 +177,36 @@ fn send_now_at(
     true
 }
 
-/// Disconnects the clients with the most unread pushes while their account is exhausted. Pushes are never dropped, and
-/// their sender cannot wait for every recipient.
+/// While the account of pushes is exhausted, disconnects monitors and tracking clients that have stopped reading and have
+/// no output limit, the largest backlog first. `client-output-buffer-limit` alone decides for all other recipients.
 #[cold]
 pub(crate) fn limit_pushes(server: &mut Server) {
     server.memory.pushed_bytes = 0;
-    if !server.memory_budget().is_exhausted(Account::Pushes) {
+    let budget = server.memory_budget();
+    if !budget.is_exhausted(Account::Pushes) {
         return;
     }
-    let recipients = server.clients.iter().filter(|client| !client.is_gone());
-    let backlogs = recipients.map(|client| (client.unread_pushes.min(client.out.len()), client.id));
-    let mut backlogs: Vec<_> = backlogs.filter(|(bytes, _)| *bytes >= BACKLOG_MIN).collect();
+    let limit = &server.config.client_output_buffer_limit.normal;
+    let unlimited = server.memory.stalled.iter(&server.clients).filter(|client| {
+        client.flags.has(ClientFlags::PROXY_LINK)
+            || !client.is_subscriber() && limit.hard_bytes == 0 && limit.soft_bytes == 0
+    });
+    let mut backlogs: Vec<_> =
+        unlimited.map(|client| (client.unread_pushes.min(client.out.len()), client.id)).collect();
     backlogs.sort_unstable();
-    let mut closed = 0;
-    while !backlogs.is_empty() {
-        server.keyspace.garbage.retention.sweep_all();
-        if !server.memory_budget().is_exhausted(Account::Pushes) {
-            return;
-        }
-        // Recipients share messages, so it may take many to free any. Growing batches keep the sweeps few.
-        for (bytes, id) in backlogs.split_off(backlogs.len().saturating_sub(1 + closed / 4)) {
-            let addr = server.clients.get(id).map_or("", |client| &client.addr);
-            crate::base::log::warning(&format!(
-                "Closing client id={} addr={addr}: its {bytes} bytes of unread messages exceed working-memory",
-                id.0
-            ));
-            server.stats.client_output_buffer_limit_disconnections += 1;
-            server.close_client(id, false);
-            closed += 1;
-        }
+    // Small backlogs are not what has exhausted the account.
+    let mut total: usize = backlogs.iter().map(|(bytes, _)| bytes).sum();
+    while total > budget.bytes / 8
+        && let Some((bytes, id)) = backlogs.pop()
+    {
+        let addr = server.clients.get(id).map_or("", |client| &client.addr);
+        crate::base::log::warning(&format!(
+            "Closing client id={} addr={addr}: it has stopped reading, and its {bytes} bytes of messages exceed working-memory",
+            id.0
+        ));
+        server.stats.client_output_buffer_limit_disconnections += 1;
+        server.close_client(id, false);
+        total -= bytes;
     }
 }
 

@@ -9,6 +9,7 @@ pub mod messages;
 pub(crate) mod output;
 pub(super) mod pause;
 mod queued;
+pub(super) mod stalled;
 pub mod tracking;
 pub mod transaction;
 mod usage;

@@ -4,6 +4,7 @@
 mod backlog;
 mod process_limit;
 
+use crate::base::account::Account;
 use crate::server::Server;
 use crate::server::client::messages;
 use crate::storage::alloc;
@@ -11,6 +12,8 @@ use crate::time_share;
 
 /// Microseconds of freeing retained strings in one run of cron.
 const SWEEP_US: u64 = 200;
+/// With less unread output, the clients are not searched for stalled ones.
+const WATCHED_OUTPUT_MIN: usize = 256 * 1024;
 
 /// Does `regulate` have anything to do in this turn?
 #[inline]
@@ -42,7 +45,13 @@ pub fn cron(server: &mut Server) {
         while retention.sweep() && server.host.mono_us() < end_us {}
     }
     server.memory.bus_bytes = server.cluster.as_ref().map_or(0, |cluster| cluster.links_memory());
-    server.keyspace.working_memory = server.memory_usage().working;
+    let usage = server.memory_usage();
+    server.keyspace.working_memory = usage.working;
+    if server.clients.usage().unread + usage.of(Account::Pushes) >= WATCHED_OUTPUT_MIN {
+        server.memory.stalled.cron(&server.clients, server.config.hz.clamp(1, 500) as u32);
+    } else {
+        server.memory.stalled = Default::default();
+    }
     if process_limit::read_limit(&mut server.memory, &mut *server.host, server.now.mono) {
         server.follow_memory_limits();
     }

@@ -1,0 +1,34 @@
+//! Finds the clients that have stopped reading. The size of a backlog is no such evidence: one large reply or a burst of
+//! messages gives the fastest reader a backlog too.
+
+use std::collections::BTreeMap;
+
+use super::{Client, ClientFlags, ClientId, Clients};
+
+/// A stall is counted in runs of cron, because a client cannot read during a slow command. It takes a second's runs, and
+/// at least this many.
+const RUNS_MIN: u32 = 3;
+
+/// For each client with unsent output: the bytes that it has taken, and the runs of cron until it counts as stalled.
+#[derive(Debug, Default)]
+pub(crate) struct StalledClients(BTreeMap<ClientId, (u64, u32)>);
+
+impl StalledClients {
+    pub(crate) fn cron(&mut self, clients: &Clients, hz: u32) {
+        let backlogged = clients.iter().filter(|client| client.sendable() > 0 && !client.flags.has(ClientFlags::PEER));
+        let runs_left = |client: &Client| match self.0.get(&client.id) {
+            Some(&(bytes, runs)) if bytes == client.net_output_bytes => runs.saturating_sub(1),
+            _ => hz.max(RUNS_MIN),
+        };
+        self.0 = backlogged.map(|client| (client.id, (client.net_output_bytes, runs_left(client)))).collect();
+    }
+
+    pub(crate) fn contains(&self, client: &Client) -> bool {
+        self.0.get(&client.id) == Some(&(client.net_output_bytes, 0))
+    }
+
+    pub(crate) fn iter<'a>(&self, clients: &'a Clients) -> impl Iterator<Item = &'a Client> {
+        let stalled = self.0.iter().filter(|(_, (_, runs))| *runs == 0);
+        stalled.filter_map(|(&id, _)| clients.get(id)).filter(|client| self.contains(client))
+    }
+}
