@@ -181,7 +181,9 @@ pub(super) fn check_state(server: &mut Server, index: ClientIndex, id: CommandId
     }
     // Nothing is evicted while a script is parked: the script, or the transaction around it, may have seen the keys.
     if server.memory.data_limit > 0 && server.scripting.parked.is_none() {
-        server.eviction.is_exhausted = memory::evict_before_request(server, Some(index)) == memory::Room::None;
+        let may_add_data =
+            |server: &Server| is_of_kind(server, index, id, argv, Flags::DENYOOM.or(Flags::SCRIPT_RUNNER));
+        server.eviction.is_exhausted = memory::evict_before_request(server, index, may_add_data) == memory::Room::None;
         if server.eviction.is_exhausted && is_of_kind(server, index, id, argv, Flags::DENYOOM) {
             return Verdict::Refuse(CommandError::coded("OOM command not allowed when used memory > 'maxmemory'."));
         }

@@ -69,17 +69,28 @@ pub fn eviction_policy(server: &Server) -> Option<EvictionPolicy> {
 /// was left over before; beside it, each evicts as much as was added since the last of them, so that what is left over does
 /// not grow. While a file is loaded nothing is evicted: a later command of the file would create a key again.
 pub fn make_room(server: &mut Server) -> Room {
-    evict_before_request(server, None)
+    if is_within_limit(&server.eviction) { Room::Enough } else { evict(server, 0) }
 }
 
 /// As `make_room`, before a request of this client, whose earlier replies may not be counted yet.
 #[inline]
-pub(super) fn evict_before_request(server: &mut Server, client: Option<ClientIndex>) -> Room {
+pub(super) fn evict_before_request(
+    server: &mut Server,
+    index: ClientIndex,
+    may_add_data: impl FnOnce(&Server) -> bool,
+) -> Room {
     if is_within_limit(&server.eviction) {
         return Room::Enough;
     }
-    client.into_iter().for_each(|index| server.clients.recount_output(index));
-    evict(server)
+    server.clients.recount_output(index);
+    let request_bytes = server.clients.get_at(index).map_or(0, |client| client.usage.unfinished);
+    let is_counted = request_bytes > 0 && counts_requests(server) && may_add_data(server);
+    evict(server, if is_counted { request_bytes } else { 0 })
+}
+
+/// Does a write's own size count as data before it is admitted? Otherwise eviction can make up for it afterwards.
+fn counts_requests(server: &Server) -> bool {
+    eviction_policy(server).is_none_or(|policy| policy.volatile_only)
 }
 
 /// Are the data certain to be within their limit, without summing the accounts?
@@ -95,15 +106,15 @@ pub(super) fn admits_all(server: &Server) -> bool {
         || is_within_limit(&server.eviction) && !server.eviction.is_exhausted && !server.memory.delays_writers()
 }
 
-fn evict(server: &mut Server) -> Room {
+fn evict(server: &mut Server, request_bytes: usize) -> Room {
     let limit = server.memory.data_limit;
     // The master decides for its replicas.
     let is_spared =
         server.persistence.loading.is_some() || (server.is_replica() && server.config.replica_ignore_maxmemory);
-    let mut used = if limit == 0 || is_spared { Counted::default() } else { count(server) };
+    let mut used = if limit == 0 || is_spared { Counted::default() } else { count(server, request_bytes) };
     // Messages and deleted values that all their recipients have read displace nothing.
     while used.bytes > limit.max(used.data) && server.keyspace.garbage.retention.sweep() {
-        used = count(server);
+        used = count(server, request_bytes);
     }
     if used.bytes <= limit {
         note_left_over(&mut server.stats, &mut server.eviction, server.now.mono, 0);
@@ -135,7 +146,7 @@ fn evict(server: &mut Server) -> Room {
                 }
             } else if compression::free_memory(&mut server.keyspace, limit, policy, may_scan, server.now.mono) {
                 server.keyspace.compression.main_thread_us += server.host.mono_us() - now_us;
-                (has_compressed, used) = (true, count(server));
+                (has_compressed, used) = (true, count(server, request_bytes));
                 if used.bytes <= limit {
                     break Room::Enough;
                 }
@@ -143,10 +154,11 @@ fn evict(server: &mut Server) -> Room {
             }
         }
         if !evict_one(&mut server.keyspace, policy, limit) {
-            // Only the data cause OOM errors. The size of a value that another thread is freeing is an estimate.
+            // Only the data and the request itself cause OOM errors, and not while another thread is freeing memory.
             break match used.data > limit {
                 false => Room::Enough,
                 true if server.keyspace.garbage.pending() > 0 => Room::Coming,
+                true if used.data - limit <= server.keyspace.compression.bytes_in_flight() => Room::Coming,
                 true => Room::None,
             };
         }
@@ -155,7 +167,7 @@ fn evict(server: &mut Server) -> Room {
         if evicted == 1 && is_within_limit(&server.eviction) {
             break Room::Enough;
         }
-        used = count(server);
+        used = count(server, request_bytes);
         if used.bytes <= limit {
             break Room::Enough;
         }
@@ -178,12 +190,21 @@ struct Counted {
     bytes: usize,
 }
 
-fn count(server: &mut Server) -> Counted {
+/// `request_bytes` of the clients' input count as data.
+fn count(server: &mut Server, request_bytes: usize) -> Counted {
     let usage = server.memory_usage();
     let displacing = server.displacing_bytes(&usage);
-    server.eviction.safe_below = server.memory.data_limit.saturating_add(usage.working - displacing);
+    let unfinished = server.clients.usage().unfinished;
+    let counted_max = if unfinished > displacing && counts_requests(server) { unfinished } else { displacing };
+    server.eviction.safe_below = server.memory.data_limit.saturating_add(usage.working - counted_max);
     server.keyspace.working_memory = usage.working;
-    Counted { data: usage.data, bytes: usage.data + displacing }
+    // A request that was freed since its client was counted is in neither the allocator's total nor this result.
+    let data = if request_bytes == 0 {
+        usage.data
+    } else {
+        (alloc::used_memory() + request_bytes).saturating_sub(usage.working)
+    };
+    Counted { data, bytes: data + displacing.saturating_sub(request_bytes) }
 }
 
 /// Evicts a key, or a record of the lease table if that table exceeds its share of `limit` or no key may be evicted.
