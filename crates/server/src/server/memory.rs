@@ -40,6 +40,8 @@ pub struct Memory {
     pub is_gated: bool,
     /// The limit of the data while the process is near its own.
     pub(crate) data_cap: Option<usize>,
+    /// The most data that the resident memory has held since it came near that limit.
+    pub(crate) resident_data: usize,
     /// The allocator's total at which the process would come near its limit. None if unknown.
     pub(crate) allocatable: Option<usize>,
     /// The backlogs of `BACKLOGGED`.

@@ -4,12 +4,13 @@
 //! target       high        critical     limit
 //!   |------------|------------|------------|      each step is half of the margin
 //! ```
-//! Above `target` the allocator's unused pages are purged. Above `high`, cursors and the backlogs of clients are
-//! released, and then the data are capped: evicted if the policy allows, and otherwise kept from growing. Above
-//! `critical`, lagging replicas, slot migrations and the snapshot are aborted as well.
+//! Above `target` the allocator's unused pages are purged. Above `high`, cursors and paused clients that do not read are
+//! closed, and then the data are capped: evicted if the policy allows, and otherwise kept from growing. If the process
+//! still grows above `critical`, the clients that hold most are closed. Lagging replicas, slot migrations and the
+//! snapshot are aborted last.
 //!
-//! Freeing memory need not lower the resident size, because other allocations pin its pages. So each byte of excess is
-//! relieved once, and nothing waits for the resident size to fall.
+//! Freeing memory need not lower the resident size, because other allocations pin its pages. So the cap follows from the
+//! peaks of the resident memory and of the data, and nothing waits for the resident size to fall.
 
 use crate::base::account::Account;
 use crate::base::host::Host;
@@ -19,7 +20,7 @@ use crate::keyspace::Keyspace;
 use crate::server::client::messages::BACKLOG_MIN;
 use crate::server::memory::{Memory, UNLIMITED};
 use crate::server::search::Search;
-use crate::server::{Action, ClientFlags, Clients, Server, Stats};
+use crate::server::{Client, ClientFlags, Server};
 use crate::service::replication::{ReplicationContext, master};
 use crate::service::slot_migration::export;
 use crate::service::{PersistenceContext, commit, snapshot};
@@ -87,19 +88,40 @@ pub(super) fn probe(server: &mut Server) {
         let cap = server.memory.data_cap.filter(|_| resident + margin > target);
         return set_cap(server, cap.map(|cap| cap.max(allowed)));
     }
-    // Only once releasing other memory has not helped.
-    if resident > critical && relieved > critical {
-        abort_backlogs(server);
-    }
-    if resident > relieved {
-        server.memory.probe.relieved_bytes = resident;
-        let excess = resident - if relieved == high { target } else { relieved };
-        let excess = close_cursors(&mut server.search, excess);
-        let excess = close_clients(&mut server.clients, &mut server.actions, &mut server.stats, allowance, excess);
-        if excess > 0 {
-            set_cap(server, Some(lowered_cap(server, excess)));
+    let excess = close_cursors(&mut server.search, resident - target);
+    let mut excess = close_clients(server, excess, |memory, client| {
+        client.flags.has(ClientFlags::OUTPUT_PAUSED)
+            && (memory.stalled.contains(client) || client.usage.input > allowance)
+    });
+    let (is_capped, has_grown) = (relieved > high, resident > relieved + margin / 16);
+    if is_capped && resident > critical {
+        let before = excess;
+        if has_grown {
+            // Many small unfinished requests hold as much as one large request.
+            let bytes_min = if server.clients.usage().unfinished > allowance { BACKLOG_MIN } else { RELEASED_MIN };
+            excess = close_clients(server, excess, |_, client| held_bytes(client) >= bytes_min);
+        }
+        if relieved > critical && excess == before {
+            abort_backlogs(server);
         }
     }
+    if !is_capped || has_grown {
+        server.memory.probe.relieved_bytes = resident;
+        let data = capped_bytes(server);
+        server.memory.resident_data = match is_capped {
+            true => server.memory.resident_data.max(data),
+            false => data + freed_but_resident_bytes().min(excess.saturating_sub(margin)),
+        };
+        if excess > 0 {
+            set_cap(server, Some(lowered_cap(server, excess, critical.saturating_sub(resident))));
+        }
+    }
+}
+
+/// The gaps in partly used pages, which new data fill or defragmentation closes.
+fn freed_but_resident_bytes() -> usize {
+    let stats = alloc::allocator_stats();
+    stats.active.saturating_sub(stats.allocated)
 }
 
 /// The allocator keeps unused pages for ten seconds. Has the lazy-free thread return them now if they are many, and take
@@ -123,15 +145,17 @@ fn purge_beyond_budget(memory: &mut Memory, keyspace: &mut Keyspace, now: MonoTi
     }
 }
 
-/// The cap on the data that releases `excess` bytes.
-fn lowered_cap(server: &Server, excess: usize) -> usize {
+/// The cap on the data that releases `excess` bytes of the resident memory, which may still grow by `spare` bytes.
+fn lowered_cap(server: &Server, excess: usize, spare: usize) -> usize {
     // These drain by themselves, since their budget has shrunk.
     let usage = server.memory_usage();
     let draining = [Account::Snapshots, Account::Aof, Account::SlotMigration, Account::LazyFree];
     let draining: usize = draining.into_iter().map(|account| usage.of(account)).sum();
-    let excess = excess.saturating_sub(draining + server.replication.excess_bytes(&server.config));
-    let cap = server.memory.data_cap.unwrap_or(UNLIMITED).min(capped_bytes(server));
-    cap.saturating_sub(excess)
+    // A paused client either reads its replies or is closed.
+    let replies = if spare > 0 { server.clients.paused_usage().replies } else { 0 };
+    let draining = draining + replies + server.replication.excess_bytes(&server.config);
+    let cap = (server.memory.resident_data + draining.min(excess + spare / 2)).saturating_sub(excess);
+    server.memory.data_cap.unwrap_or(UNLIMITED).min(cap)
 }
 
 /// The bytes that eviction compares with the cap.
@@ -153,25 +177,18 @@ fn close_cursors(search: &mut Search, mut excess: usize) -> usize {
     excess
 }
 
-/// Closes the clients with the largest backlogs of input and output. Returns the rest of `excess`.
-fn close_clients(
-    clients: &mut Clients,
-    actions: &mut Vec<Action>,
-    stats: &mut Stats,
-    allowance: usize,
-    mut excess: usize,
-) -> usize {
+/// The backlog of a client's input and output.
+fn held_bytes(client: &Client) -> usize {
+    client.usage.input + client.out.len().max(client.out.owned_bytes()) + client.detached_bytes()
+}
+
+/// Closes clients of one kind, the largest backlog first. Returns the rest of `excess`.
+fn close_clients(server: &mut Server, mut excess: usize, is_such: impl Fn(&Memory, &Client) -> bool) -> usize {
+    let Server { clients, actions, stats, memory, .. } = server;
     let spared = ClientFlags::PEER.or(ClientFlags::NO_EVICT);
-    // A full cache makes room for an ordinary large write, so unfinished requests count only beyond `working-memory`.
-    let spares_unfinished = clients.usage().unfinished <= allowance;
-    let candidates = clients.iter().filter(|client| !client.is_gone() && !client.flags.has(spared));
-    let backlogs = candidates.map(|client| {
-        let waiting = client.usage.input - if spares_unfinished { client.usage.unfinished } else { 0 };
-        (waiting + client.out.len().max(client.out.owned_bytes()) + client.detached_bytes(), client.id)
-    });
-    // Many small unfinished requests displace as much data as one large request.
-    let bytes_min = if spares_unfinished { RELEASED_MIN } else { BACKLOG_MIN };
-    let mut backlogs: Vec<_> = backlogs.filter(|(bytes, _)| *bytes >= bytes_min).collect();
+    let candidates =
+        clients.iter().filter(|client| !client.is_gone() && !client.flags.has(spared) && is_such(memory, client));
+    let mut backlogs: Vec<_> = candidates.map(|client| (held_bytes(client), client.id)).collect();
     backlogs.sort_unstable();
     while excess > 0
         && let Some((bytes, id)) = backlogs.pop()
