@@ -16,7 +16,9 @@ const SLICE_US: u64 = 250;
 const POLL_US: u64 = 1000;
 /// Frequently read strings stay plain in at most this fraction of the memory.
 const HOT_DIVISOR: usize = 10;
-/// Values expand until this fraction of the limit is left for writes.
+/// The memory for frequently read strings that even a full cache provides is this fraction of the limit.
+const HOT_RESERVE_DIVISOR: usize = 100;
+/// After compression is turned off, values expand until this fraction of the limit is left for writes.
 const RESERVE_DIVISOR: usize = 10;
 /// With more queued bytes, the event loop compresses before it admits further data.
 const BACKLOG_BYTES: usize = 512 * 1024;
@@ -38,8 +40,9 @@ pub fn run(server: &mut Server) {
         has_more =
             keyspace.install_compressed() | keyspace.cool_one(hot_bytes_max, now) | keyspace.send_compression_batch();
         if !has_more && keyspace.compression.wants_memory() {
+            let reserve_bytes = if keyspace.compression.is_enabled() { 0 } else { limit / RESERVE_DIVISOR };
             let free_bytes = free_bytes(server);
-            has_more = server.keyspace.expand_one(free_bytes, limit / RESERVE_DIVISOR, now);
+            has_more = server.keyspace.expand_one(free_bytes, reserve_bytes, now);
         }
         if !has_more && may_scan && server.keyspace.compression.can_scan() {
             server.keyspace.compression.scan_at = now.plus_us(POLL_US);
@@ -83,7 +86,7 @@ pub(super) fn free_memory(
     may_scan: bool,
     now: MonoTime,
 ) -> bool {
-    let is_last_resort = policy.is_none_or(|policy| policy.volatile_only && keyspace.next_due().is_none());
+    let is_last_resort = !can_evict(keyspace, policy);
     let scans = may_scan && keyspace.compression.has_unqueued_values();
     let left_bytes = if is_last_resort || scans { 0 } else { backlog_bytes_max(limit) };
     if keyspace.compression.queued_bytes() > left_bytes {
@@ -96,13 +99,22 @@ pub(super) fn free_memory(
     true
 }
 
-/// The memory into which values may expand without evicting a key or endangering the process.
+fn can_evict(keyspace: &Keyspace, policy: Option<EvictionPolicy>) -> bool {
+    policy.is_some_and(|policy| !policy.volatile_only || keyspace.next_due().is_some())
+}
+
+/// The memory into which values may expand without endangering the process. Only the reserve for hot strings evicts.
 fn free_bytes(server: &Server) -> usize {
     let usage = server.memory_usage();
     let below_limit = match server.memory.data_limit {
         0 => UNLIMITED,
         limit => limit.saturating_sub(usage.data + server.displacing_bytes(&usage)),
     };
+    let state = &server.keyspace.compression;
+    let has_reserve = state.is_enabled() && can_evict(&server.keyspace, super::memory::eviction_policy(server));
+    let reserve = if has_reserve { server.memory.data_limit / HOT_RESERVE_DIVISOR } else { 0 };
     let in_process = |bytes: usize| (bytes - bytes / RESERVE_DIVISOR).saturating_sub(alloc::used_memory());
-    below_limit.min(server.memory.allocatable.map_or(UNLIMITED, in_process))
+    below_limit
+        .max(reserve.saturating_sub(state.hot_bytes()))
+        .min(server.memory.allocatable.map_or(UNLIMITED, in_process))
 }

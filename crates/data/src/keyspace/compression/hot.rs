@@ -53,22 +53,16 @@ impl Compression {
 }
 
 impl Keyspace {
-    /// Expands the string that was wanted last, if it fits in `free_bytes`. False if nothing can be done.
-    ///
-    /// Expansion takes from `reserve_bytes` only what compression has just freed. Otherwise strings would expand into
-    /// the memory that a transient excess has evicted, and the next one would evict again.
+    /// Expands the string that was wanted last, if that leaves `reserve_bytes` of `free_bytes`. False if nothing can be done.
     pub fn expand_one(&mut self, free_bytes: usize, reserve_bytes: usize, now: MonoTime) -> bool {
         let state = &mut self.compression;
         let Some(record) = state.wanted.pop_back() else { return false };
         let Some(mut entry) = find(&mut self.dbs, &mut self.arrivals, record) else { return true };
         let Value::Compressed(value) = entry.value() else { return true };
-        let growth = value.plain_len().saturating_sub(value.stored_len());
-        let reserve_bytes = if growth <= state.freed_bytes { 0 } else { reserve_bytes };
         if good_size(entry.read().used() + value.plain_len()) + reserve_bytes > free_bytes {
             state.wanted.push_back(record);
             return false;
         }
-        state.freed_bytes = state.freed_bytes.saturating_sub(growth);
         let plain = Shared::new(value.decompress());
         entry.set_value(Type::String, string::new_bytes(&plain, Some(plain.clone())));
         if state.is_enabled() {

@@ -14,7 +14,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use crate::base::account::{Account, Ledger};
 use crate::base::host::Host;
 use crate::base::time::MonoTime;
-use crate::storage::compressed::{PLAIN_BYTES_MAX, Predecessor, Totals};
+use crate::storage::compressed::{Predecessor, Totals};
 use crate::storage::{EntryMut, NewValue, Object, Type, Value};
 use crate::types::compression::{Codec, Thresholds};
 use crate::types::string;
@@ -66,8 +66,6 @@ pub struct Compression {
     /// Keys marked as hot, each with the time of its next visit.
     hot: VecDeque<(Record, MonoTime)>,
     hot_bytes: usize,
-    /// The bytes that compression has freed and expansion has not used, up to one value.
-    freed_bytes: usize,
     idle_check_at: MonoTime,
 }
 
@@ -218,7 +216,7 @@ impl Compression {
             thresholds.map(|thresholds| Arc::new(Codec::new(thresholds, self.totals.clone(), self.ledger.clone())));
         self.worker.take_if(|_| thresholds.is_none());
         (self.pending, self.pending_bytes, self.wanted, self.finished) = Default::default();
-        (self.scan, self.wants_scan, self.freed_bytes) = (None, true, 0);
+        (self.scan, self.wants_scan) = (None, true);
         self.wake();
     }
 
@@ -352,8 +350,6 @@ impl Keyspace {
     fn install(&mut self, item: Item) {
         let Some(mut entry) = find(&mut self.dbs, &mut self.arrivals, item.record) else { return };
         let Some(compressed) = item.into_result_for(entry.read()) else { return };
-        let freed = compressed.read().plain_len().saturating_sub(compressed.read().stored_len());
-        self.compression.freed_bytes = (self.compression.freed_bytes + freed).min(PLAIN_BYTES_MAX);
         if let Some(blob) = entry.set_value(Type::String, NewValue::Compressed(compressed.read())) {
             // A snapshot or a reply may still refer to it.
             self.garbage.discard_object(entry.read().key(), blob, false);
