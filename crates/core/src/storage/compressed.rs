@@ -16,6 +16,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 use zstd_safe::{CCtx, CDict, CParameter, DCtx, DDict, DParameter, FrameFormat, zstd_sys};
 
 use super::alloc::good_size;
+use crate::base::account::Charge;
 
 /// The longest string that is compressed. Decompressing it takes about as long as a slice of background work.
 pub const PLAIN_BYTES_MAX: usize = 256 * 1024;
@@ -50,6 +51,7 @@ struct Dictionary {
     /// The dictionary compressed with itself, which takes a few hundred bytes, and its length. zstd does not return it.
     content: (Box<[u8]>, usize),
     totals: Arc<Totals>,
+    _charge: Option<Charge>,
 }
 
 /// The dictionary and the sizes of a compressed value that has been overwritten.
@@ -78,7 +80,8 @@ thread_local! {
 impl Encoder {
     /// An encoder without a dictionary.
     pub fn untrained(totals: &Arc<Totals>) -> Encoder {
-        let dictionary = Arc::new(Dictionary { tables: None, content: Default::default(), totals: totals.clone() });
+        let dictionary =
+            Arc::new(Dictionary { tables: None, content: Default::default(), totals: totals.clone(), _charge: None });
         Encoder { tables: None, dictionary }
     }
 
@@ -105,20 +108,32 @@ impl Encoder {
             zstd_sys::ZDICT_trainFromBuffer_fastCover(into, bytes_max, from, lengths.as_ptr(), count, parameters)
         };
         // Error codes are small negative numbers.
-        let content = content.get(..len)?;
-        let (compressing, decompressing) = (CDict::try_create(content, LEVEL)?, DDict::try_create(content)?);
-        let content = (frame_of(content, Some(&compressing))?.into(), len);
+        Encoder::with_content(totals, content.get(..len)?, None)
+    }
+
+    /// An encoder for a trained dictionary, to which any bytes may have been appended. The dictionary keeps `charge`.
+    pub(crate) fn with_content(totals: &Arc<Totals>, content: &[u8], charge: Option<Charge>) -> Option<Encoder> {
+        let (compressing, decompressing) = (tables_of(content)?, DDict::try_create(content)?);
+        let content = (frame_of(content, Some(&compressing))?.into(), content.len());
         totals.dictionaries.fetch_add(1, Relaxed);
-        let dictionary = Arc::new(Dictionary { tables: Some(decompressing), content, totals: totals.clone() });
+        let dictionary =
+            Arc::new(Dictionary { tables: Some(decompressing), content, totals: totals.clone(), _charge: charge });
         Some(Encoder { tables: Some(compressing), dictionary })
     }
 
     /// An encoder for the dictionary of an overwritten value. Building its tables costs as much as compressing 100 KB.
     pub fn rebuild(predecessor: &Predecessor) -> Option<Encoder> {
         let dictionary = predecessor.dictionary.clone();
-        let mut content = vec![0; dictionary.content.1];
-        dictionary.decompress(&dictionary.content.0, &mut content);
-        Some(Encoder { tables: Some(CDict::try_create(&content, LEVEL)?), dictionary })
+        Some(Encoder { tables: Some(tables_of(&dictionary.content())?), dictionary })
+    }
+
+    /// The bytes of its dictionary, which must be trained.
+    pub(crate) fn content(&self) -> Vec<u8> {
+        self.dictionary.content()
+    }
+
+    pub(crate) fn dictionary_bytes(&self) -> usize {
+        self.dictionary.content.1
     }
 
     pub fn has_dictionary_of(&self, predecessor: &Predecessor) -> bool {
@@ -143,6 +158,12 @@ impl Encoder {
         let address = Arc::into_raw(self.dictionary.clone()).expose_provenance() as u64;
         Some(Compressed([&address.to_le_bytes(), &plain.len().to_le_bytes()[..3], &frame].concat().into()))
     }
+}
+
+fn tables_of(content: &[u8]) -> Option<CDict<'static>> {
+    // The next level differs only in its larger tables, without which the start of a long dictionary is never found.
+    const SHORT_BYTES_MAX: usize = 512 * 1024;
+    CDict::try_create(content, LEVEL + i32::from(content.len() > SHORT_BYTES_MAX))
 }
 
 fn frame_of(plain: &[u8], tables: Option<&CDict<'static>>) -> Option<Vec<u8>> {
@@ -170,6 +191,10 @@ fn new_compressor() -> Option<CCtx<'static>> {
 }
 
 impl Predecessor {
+    pub(crate) fn dictionary_bytes(&self) -> usize {
+        self.dictionary.content.1
+    }
+
     /// The stored length of a string that compresses equally well.
     pub fn stored_len_for(&self, plain_len: usize) -> usize {
         (plain_len as u64 * u64::from(self.stored_len) / u64::from(self.plain_len.max(1))) as usize
@@ -177,6 +202,12 @@ impl Predecessor {
 }
 
 impl Dictionary {
+    fn content(&self) -> Vec<u8> {
+        let mut content = vec![0; self.content.1];
+        self.decompress(&self.content.0, &mut content);
+        content
+    }
+
     fn decompress(&self, frame: &[u8], plain: &mut [u8]) {
         let len = DECOMPRESSOR.with_borrow_mut(|context| match &self.tables {
             Some(tables) => context.decompress_using_ddict(plain, frame, tables),

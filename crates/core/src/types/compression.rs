@@ -4,6 +4,8 @@
 //! A value belongs to one of a few classes, by the prefix of its key and its first byte. Each class has a dictionary, and
 //! watches its own compression ratio.
 
+mod templates;
+
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -17,6 +19,9 @@ const CLASSES: usize = 16;
 /// With this many dictionaries in use, no class replaces its own.
 const DICTIONARIES_MAX: usize = 128;
 const OLDER_ENCODERS_MAX: usize = 16;
+/// The longest dictionary with templates. All of them may take three times as much, and this fraction of the saved memory.
+const EXTENDED_BYTES_MAX: usize = 3 << 20;
+const EXTENDED_DIVISOR: usize = 64;
 /// This fraction of the samples tests a new dictionary instead of training it.
 const HELD_OUT: usize = 8;
 /// A class also retrains at doubling intervals between these numbers of windows, in case its content has changed without
@@ -38,6 +43,8 @@ pub struct Codec {
     pub thresholds: Thresholds,
     totals: Arc<Totals>,
     ledger: Ledger,
+    /// Counts the dictionaries with templates, which zstd allocates outside the server's accounts.
+    extended: Ledger,
     /// None until a class gets a value.
     classes: [Mutex<Option<Class>>; CLASSES],
     older: Mutex<OlderEncoders>,
@@ -105,6 +112,7 @@ impl Codec {
             thresholds,
             totals,
             ledger,
+            extended: Ledger::default(),
             classes: Default::default(),
             older: Mutex::default(),
             has_samples,
@@ -178,10 +186,15 @@ impl Codec {
             });
             let Some((samples, current)) = ready else { continue };
             let better = self.train_better(&samples, &current);
+            let extended = self.extend(better.as_ref().unwrap_or(&current), &samples);
             let Some(class) = &mut *lock(slot) else { continue };
             (class.window, class.trained_ratio, class.windows) = ((0, 0), None, 0);
             class.windows_max = (class.windows_max * 2).clamp(WINDOWS_MIN, WINDOWS_MAX);
-            if let Some(encoder) = better {
+            // These samples may have missed some templates.
+            if extended.is_some() && self.may_retrain() {
+                class.samples = Some(self.new_samples());
+            }
+            if let Some(encoder) = extended.or(better) {
                 (class.encoder, class.windows_max) = (encoder, WINDOWS_MIN);
                 self.has_new_dictionary.store(true, Relaxed);
             }
@@ -231,7 +244,7 @@ impl Codec {
         }
         older.replace_after_bytes = self.thresholds.training_bytes() / 4;
         drop(older);
-        let _content = self.ledger.charge(Account::Compression, self.thresholds.training_bytes() / 8);
+        let _content = self.ledger.charge(Account::Compression, predecessor.dictionary_bytes() / 4 * 5);
         let rebuilt = Encoder::rebuild(predecessor)?;
         let encoders = &mut lock(&self.older).encoders;
         // Another thread may have rebuilt the same one.
@@ -293,6 +306,24 @@ impl Codec {
             new_bytes += candidate.compress(sample)?.read().stored_len();
         }
         (new_bytes <= old_bytes - old_bytes / 20).then_some(candidate)
+    }
+
+    /// An encoder whose dictionary also holds the templates of the samples, if it lacks many.
+    fn extend(&self, encoder: &Encoder, samples: &Samples) -> Option<Encoder> {
+        let _search =
+            self.ledger.charge(Account::Compression, templates::MEMORY_BYTES + encoder.dictionary_bytes() / 4 * 5);
+        // zstd parses a dictionary that starts with its magic number, so a user's bytes must not come first.
+        let content = if encoder.is_trained() { encoder.content() } else { vec![0] };
+        let mut rest = &samples.bytes[..];
+        let mut parts = templates::missing(&content, samples.lengths.iter().filter_map(|&len| rest.split_off(..len)))?;
+        parts.insert(0, &content);
+        let bytes: usize = parts.iter().map(|part| part.len()).sum();
+        let total_max = 3 * EXTENDED_BYTES_MAX + self.totals.saved_bytes.load(Relaxed) / EXTENDED_DIVISOR;
+        if bytes > EXTENDED_BYTES_MAX || self.extended.bytes(Account::Compression) + bytes > total_max {
+            return None;
+        }
+        let _copies = self.ledger.charge(Account::Compression, bytes / 2 * 5);
+        Encoder::with_content(&self.totals, &parts.concat(), Some(self.extended.charge(Account::Compression, bytes)))
     }
 }
 
@@ -422,6 +453,33 @@ mod tests {
             codec.train();
         }
         assert!(codec.take_new_dictionary());
+    }
+
+    #[test]
+    fn interleaved_generations_of_templates_take_as_much_as_successive_ones() {
+        const PAGES: u64 = 1500;
+        let templates: Vec<String> = (0..50).map(|seed| Rng::new(seed).hex_digits(8000)).collect();
+        let stored_bytes = |generation_of: fn(u64) -> u64| {
+            let (codec, mut rng) = (Codec::default(), Rng::new(99));
+            let store = |number| {
+                let template = &templates[(generation_of(number) * 10 + rng.below(10)) as usize];
+                let page = template.replace("00", &rng.below(100_000).to_string());
+                let value = codec.compress(0, page.as_bytes(), None).unwrap();
+                assert_eq!(value.read().decompress(), page.as_bytes());
+                codec.train();
+                value.read().stored_len()
+            };
+            (0..5 * PAGES).map(store).sum::<usize>()
+        };
+        let (successive, interleaved) = (stored_bytes(|number| number / PAGES), stored_bytes(|number| number % 5));
+        assert!(interleaved <= successive, "{interleaved} against {successive}");
+    }
+
+    #[test]
+    fn records_without_templates_keep_a_short_dictionary() {
+        let codec = Codec::default();
+        assert!(ratio(&codec, 1, 12_000) > 2.0);
+        assert_eq!(codec.extended.bytes(Account::Compression), 0);
     }
 
     #[test]

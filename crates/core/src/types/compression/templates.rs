@@ -1,0 +1,63 @@
+//! Finds templates that a dictionary lacks: long passages that recur in the samples.
+//!
+//! Values that were written over time have one dictionary for each generation of their content. A file or a slot import
+//! delivers all generations interleaved, and then one dictionary has to hold all their templates.
+
+/// Texts are compared by the hashes of their passages of this length. About one passage in 16 takes part.
+const PASSAGE_BYTES: u32 = 32;
+const SKIPPED_BITS: u32 = 4;
+const HASH_BITS: u32 = 22;
+/// The memory that `missing` allocates, besides its result.
+pub(super) const MEMORY_BYTES: usize = 2 << (HASH_BITS - 3);
+
+/// A set of passages, with a few false positives.
+struct Passages(Vec<u8>);
+
+/// One sample of each template that the dictionary lacks. None unless near-duplicates of earlier samples make up an
+/// eighth of what it lacks.
+pub(super) fn missing<'a>(dictionary: &[u8], samples: impl Iterator<Item = &'a [u8]>) -> Option<Vec<&'a [u8]>> {
+    let (mut known, mut added) = (Passages::new(), Passages::new());
+    known.add(dictionary);
+    let (mut chosen, mut all_unknown, mut all_repeated) = (Vec::new(), 0, 0);
+    for sample in samples {
+        let (mut count, mut unknown, mut repeated) = (0, 0, 0);
+        for hash in hashes(sample) {
+            count += 1;
+            unknown += usize::from(!known.contains(hash));
+            repeated += usize::from(!known.contains(hash) && added.contains(hash));
+        }
+        all_unknown += unknown;
+        if repeated > (unknown / 2).max(count / 4) {
+            all_repeated += repeated;
+        } else if unknown > count / 4 {
+            added.add(sample);
+            chosen.push(sample);
+        }
+    }
+    (all_repeated > all_unknown / 8).then_some(chosen)
+}
+
+impl Passages {
+    fn new() -> Passages {
+        Passages(vec![0; MEMORY_BYTES / 2])
+    }
+
+    fn add(&mut self, text: &[u8]) {
+        hashes(text).for_each(|hash| self.0[hash / 8] |= 1 << (hash % 8));
+    }
+
+    fn contains(&self, hash: usize) -> bool {
+        self.0[hash / 8] & 1 << (hash % 8) != 0
+    }
+}
+
+/// The hash itself selects the passages, so equal text yields equal hashes at any offset.
+fn hashes(text: &[u8]) -> impl Iterator<Item = usize> {
+    const MULTIPLIER: u64 = 0x9e37_79b9_7f4a_7c15;
+    let mut rolling = 0u64;
+    text.iter().filter_map(move |&byte| {
+        rolling = (rolling << (u64::BITS / PASSAGE_BYTES)).wrapping_add(u64::from(byte).wrapping_mul(MULTIPLIER));
+        let hash = (rolling ^ rolling >> 32).wrapping_mul(MULTIPLIER) >> (u64::BITS - SKIPPED_BITS - HASH_BITS);
+        (hash >> HASH_BITS == 0).then_some(hash as usize)
+    })
+}
