@@ -120,6 +120,19 @@ fn expansion_evicts_nothing() {
 }
 
 #[test]
+fn hot_strings_expand_in_a_full_cache_at_little_cost() {
+    let mut node = TestNode::new(&[ON, ("maxmemory-policy", "allkeys-lru")]);
+    fill(&mut node, 0..2000, 10_000);
+    catch_up(&mut node);
+    limit_to(&mut node, 0);
+    (0..1000).for_each(|_| drop(node.ask("GETBIT key:7 0")));
+    let before = info(&mut node, "compression_decompressions");
+    assert!(!get(&mut node, 7).is_empty() && info(&mut node, "compression_decompressions") == before);
+    (0..5000).for_each(|number| drop(node.ask(&format!("GETBIT key:{} 0", number % 100))));
+    assert!(info(&mut node, "evicted_keys") < 60);
+}
+
+#[test]
 fn a_full_cache_compresses_before_it_evicts_or_refuses() {
     for policy in ["allkeys-lru", "noeviction"] {
         let mut node = TestNode::new(&[ON, ("maxmemory-policy", policy)]);

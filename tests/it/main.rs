@@ -2,6 +2,7 @@
 
 mod aof;
 mod aof_faults;
+mod backpressure;
 mod backup;
 mod bounds;
 mod clock;
@@ -33,6 +34,7 @@ mod server;
 mod shutdown;
 mod stalls;
 mod tidy;
+mod time_share;
 mod turns;
 mod unsynced;
 #[path = "../support/wait.rs"]

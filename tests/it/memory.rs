@@ -263,7 +263,8 @@ fn near_the_process_limit_backlogs_go_first_and_then_writes_are_refused() {
     node.advance_ms(200);
     node.ask(&format!("SET small {}", "v".repeat(1000)));
     let (id, index) = node.stop_reading("stuck");
-    node.node.receive(index, &b"GET small\r\n".repeat(10_000));
+    node.node.receive(index, &b"GET small\r\n".repeat(40_000));
+    node.advance_ms(3000);
     let refused = (0..10_000).find(|&key| write(&mut node, Shape::String, key, b'1').as_deref() != Some("OK"));
     assert!(refused.is_some_and(|key| key * VALUE_BYTES > 45 * MB), "{refused:?}");
     assert!(node.node.server.clients.get(id).is_none());
@@ -274,7 +275,7 @@ fn near_the_process_limit_backlogs_go_first_and_then_writes_are_refused() {
 }
 
 #[test]
-fn near_the_process_limit_unfinished_requests_do_not_empty_the_cache() {
+fn senders_are_closed_only_if_the_process_keeps_growing_at_its_limit() {
     for (clients, bytes, are_closed) in [(5, 6 * MB, true), (30, MB, true), (12, MB, false)] {
         let limits = [("maxmemory", "24mb"), ("working-memory", "16mb"), ("process-memory-limit", "64mb")];
         let mut node = new_node(&[&limits[..], &[("maxmemory-policy", "allkeys-lru")]].concat());
@@ -287,16 +288,66 @@ fn near_the_process_limit_unfinished_requests_do_not_empty_the_cache() {
             node.send(&format!("sender{client}"), &request[..bytes]);
         }
         node.advance_ms(200);
-        node.ask("PING");
         let before = keys(&node);
-        node.host.resident_overhead.set(Some(61 * MB - alloc::used_memory()));
-        node.advance_ms(500);
-        assert_eq!(field(&mut node, "evicted_clients") != "0", are_closed);
+        for (resident, are_closed) in [(61 * MB, false), (63 * MB, are_closed)] {
+            node.host.resident_overhead.set(Some(resident - alloc::used_memory()));
+            *node.host.clock_us.borrow_mut() += 100_000;
+            node.turn();
+            assert_eq!(node.node.server.stats.evicted_clients > 0, are_closed);
+        }
         let evicted_bytes = (before - keys(&node)) * VALUE_BYTES;
-        assert!(
-            before > 500 && evicted_bytes < if are_closed { MB } else { 4 * MB },
-            "{evicted_bytes} of {before} keys"
-        );
+        assert!((2 * MB..6 * MB).contains(&evicted_bytes), "{evicted_bytes} of {before} keys");
+    }
+}
+
+#[test]
+fn a_file_beyond_the_process_limit_leaves_a_full_cache() {
+    let mut source = new_node(&[]);
+    (0..7000).for_each(|key| drop(write(&mut source, Shape::String, key, b'1')));
+    assert_eq!(source.ask("SAVE"), "OK");
+    let disk = source.host.disk.clone();
+    drop(source);
+    alloc::count_from(0);
+    let limits = [("process-memory-limit", "32mb"), ("maxmemory", "60%"), ("maxmemory-policy", "allkeys-lru")];
+    let mut node = TestNode::start_loading(disk, &limits);
+    node.host.resident_overhead.set(Some(2 * MB));
+    while node.node.server.persistence.loading.is_some() {
+        node.advance_ms(1);
+    }
+    node.host.tick_us.set(0);
+    node.advance_ms(1000);
+    assert!(keys(&node) * VALUE_BYTES > 17 * MB, "{} keys", keys(&node));
+}
+
+#[test]
+fn a_restart_needs_no_more_memory_for_hashes() {
+    let mut node = new_node(&[("enable-debug-command", "yes")]);
+    (0..300).for_each(|key| drop(write(&mut node, Shape::Hash, key, b'1')));
+    let written = node.node.server.memory_usage().data;
+    assert_eq!(node.ask("DEBUG RELOAD"), "OK");
+    assert!(node.node.server.memory_usage().data < written - written / 50);
+}
+
+#[test]
+fn without_eviction_only_the_request_that_does_not_fit_is_refused() {
+    let set = |bytes: usize| encode(&[b"SET".to_vec(), b"large".to_vec(), vec![b'x'; bytes]]);
+    let multi = |bytes: usize| {
+        let writes = (0..bytes / VALUE_BYTES).flat_map(|key| write_request(Shape::String, key, b'1'));
+        [b"MULTI\r\n".to_vec(), writes.collect(), b"EXEC\r\n".to_vec()].concat()
+    };
+    for (request, fits) in [(set(12 * MB), false), (multi(12 * MB), false), (set(4 * MB), true), (multi(4 * MB), true)]
+    {
+        let request = [request, b"INCR next\r\n".to_vec()].concat();
+        for policy in ["noeviction", "volatile-lru"] {
+            let mut node = new_node(&[("maxmemory", "6mb"), ("maxmemory-policy", policy)]);
+            for read in request.chunks(60_000) {
+                node.send("writer", read);
+                assert_eq!(node.ask("SET other 1"), "OK");
+            }
+            let replies = String::from_utf8(node.read_raw("writer")).unwrap();
+            assert_eq!((replies.contains("OOM"), keys(&node) > 2), (!fits, fits));
+            assert!(replies.ends_with(":1\r\n"));
+        }
     }
 }
 

@@ -54,12 +54,21 @@ fn overloaded(directives: &[(&str, &str)]) -> TestNode {
     node
 }
 
-fn time_out_some_reads(node: &mut TestNode) {
-    for number in 0..5 {
-        deliver(node, &format!("gone{number}"), "GET k");
-        half_close(node, &format!("gone{number}"));
+/// Lets clients send these requests, wait in the queue for `ms`, and close.
+fn leave_after(node: &mut TestNode, requests: &str, ms: u64) {
+    node.node.begin_turn(node.now());
+    (0..5).for_each(|number| deliver(node, &format!("gone{number}"), requests));
+    // The second pause is a slow command, during which the close may have come at any time.
+    for pause_ms in [ms, 50] {
+        *node.host.clock_us.borrow_mut() += pause_ms * 1000;
+        node.node.begin_turn(node.now());
     }
-    node.turn();
+    (0..5).for_each(|number| half_close(node, &format!("gone{number}")));
+    drain(node);
+}
+
+fn time_out_some_reads(node: &mut TestNode) {
+    leave_after(node, "GET k", 50);
 }
 
 fn drain(node: &mut TestNode) {
@@ -118,13 +127,44 @@ fn a_closed_connection_is_discarded_only_if_it_only_reads() {
     ];
     for (requests, expected) in cases {
         let mut node = overloaded(&[]);
+        time_out_some_reads(&mut node);
         deliver(&mut node, "c", requests);
         half_close(&mut node, "c");
         drain(&mut node);
         assert_eq!(replies(&mut node, "c"), expected);
         assert!(!node.is_connected("c"));
-        assert_eq!(field(&mut node, "overload_disconnections"), u64::from(expected.is_empty()));
+        assert_eq!(field(&mut node, "overload_disconnections"), 5 + u64::from(expected.is_empty()));
     }
+}
+
+#[test]
+fn a_close_with_the_request_or_after_a_write_is_no_timeout() {
+    for (requests, ms, reply) in [("EXISTS k", 0, ":0"), ("INCR n", 50, ":5"), ("BLPOP jobs 0", 0, "*2 $4 jobs $1 5")] {
+        let mut node = overloaded(&[]);
+        node.ask("RPUSH jobs 1 2 3 4 5");
+        leave_after(&mut node, requests, ms);
+        assert_eq!(replies(&mut node, "gone4"), reply);
+        assert_eq!(order_of_reads(&mut node, 4), [0, 1, 2, 3]);
+    }
+}
+
+#[test]
+fn pollers_bypass_the_queue_only_within_their_share() {
+    let mut node = overloaded(&[]);
+    let mut served = [0; 20];
+    let request = |client: usize| if client < 2 { "INFO keyspace cpu cluster" } else { "GET k" };
+    (0..20).for_each(|client| deliver(&mut node, &client.to_string(), request(client)));
+    for _ in 0..3000 {
+        node.turn();
+        for (client, count) in served.iter_mut().enumerate() {
+            if node.read(&client.to_string()).is_some() {
+                *count += 1;
+                deliver(&mut node, &client.to_string(), request(client));
+            }
+        }
+    }
+    assert!(served[0] >= served[19] && served[0] < 3 * served[19], "{served:?}");
+    assert_eq!(ask(&mut node, "newcomer", "CONFIG SET hz 20"), "+OK");
 }
 
 #[test]
@@ -140,6 +180,7 @@ fn the_switch_leaves_only_the_measurement() {
 fn writes_execute_in_order_of_arrival_whatever_their_connections_do() {
     for seed in 0..20 {
         let (mut node, mut rng) = (overloaded(&[]), Rng::new(seed));
+        time_out_some_reads(&mut node);
         node.host.tick_us.set(10);
         let (mut generations, mut written) = ([0; 12], 0);
         for _ in 0..600 {

@@ -24,8 +24,8 @@ fn a_short_pipeline_does_not_yield() {
 #[test]
 fn a_longer_pipeline_yields() {
     let mut node = slow_node();
-    node.send("b", &INCR.repeat(16 * 1024 / INCR.len() + 1));
-    assert!(node.ask("GET n").parse::<u32>().expect("a counter") < 10);
+    node.send("b", &INCR.repeat(5000));
+    assert!(node.ask("GET n").parse::<u32>().expect("a counter") < 1600);
 }
 
 #[test]

@@ -18,10 +18,10 @@ fn a_long_pipeline_lets_other_clients_come_in_between() {
     let mut node = TestNode::new(&[]);
     // Each command takes some microseconds, so that the pipeline is worth many turns.
     node.host.tick_us.set(3);
-    let pipeline: Vec<u8> = (0..2000).flat_map(|_| requests(&["INCR n"])).collect();
+    let pipeline: Vec<u8> = (0..20_000).flat_map(|_| requests(&["INCR n"])).collect();
     node.send("a", &pipeline);
     let mut seen = replies(&mut node, "a");
-    assert!((16..300).contains(&seen.len()), "{} requests in one turn", seen.len());
+    assert!((780..1600).contains(&seen.len()), "{} requests in one turn", seen.len());
     node.send("b", &requests(&["PING"]));
     assert_eq!(node.read("b").as_deref(), Some("PONG"));
     let mut turns = 2;
@@ -29,11 +29,11 @@ fn a_long_pipeline_lets_other_clients_come_in_between() {
         node.turn();
         turns += 1;
         let more = replies(&mut node, "a");
-        assert!(more.len() < 300);
+        assert!(more.len() < 1600);
         seen.extend(more);
     }
     assert!(turns > 10, "{turns} turns");
-    let expected: Vec<String> = (1..=2000).map(|n| format!("(int) {n}")).collect();
+    let expected: Vec<String> = (1..=20_000).map(|n| format!("(int) {n}")).collect();
     assert_eq!(seen, expected);
 }
 
@@ -43,19 +43,19 @@ fn several_long_pipelines_take_turns() {
     node.host.tick_us.set(3);
     let mut done = [0; 4];
     for (index, client) in ["a", "b", "c", "d"].into_iter().enumerate() {
-        let pipeline: Vec<u8> = (0..1500).flat_map(|_| requests(&["GET k"])).collect();
+        let pipeline: Vec<u8> = (0..15_000).flat_map(|_| requests(&["GET k"])).collect();
         node.send(client, &pipeline);
         done[index] += replies(&mut node, client).len();
     }
     for _ in 0..12 {
         let before = *node.host.clock_us.borrow();
         node.turn();
-        assert!(*node.host.clock_us.borrow() - before < 1000);
+        assert!(*node.host.clock_us.borrow() - before < 6000);
         for (index, client) in ["a", "b", "c", "d"].into_iter().enumerate() {
             done[index] += replies(&mut node, client).len();
         }
     }
-    assert!(done.iter().all(|&count| count > 150), "{done:?}");
+    assert!(done.iter().all(|count| (3000..6000).contains(count)), "{done:?}");
 }
 
 #[test]
@@ -71,7 +71,7 @@ fn what_a_pipeline_left_waits_when_a_command_blocks_and_goes_when_the_client_doe
     assert_eq!(replies(&mut node, "a").len(), 500);
     node.send("b", &requests(&["RPUSH l x"]));
     assert_eq!(replies(&mut node, "a"), ["[l x]", "(int) 501"]);
-    node.send("a", &(0..1000).flat_map(|_| requests(&["INCR n"])).collect::<Vec<u8>>());
+    node.send("a", &(0..10_000).flat_map(|_| requests(&["INCR n"])).collect::<Vec<u8>>());
     assert_eq!(node.node.sleep_us(node.now().mono), 0);
     node.send("b", &requests(&["CLIENT KILL SKIPME yes"]));
     for _ in 0..3 {

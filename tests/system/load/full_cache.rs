@@ -206,10 +206,10 @@ fn a_client_that_reads_nothing_is_paused_and_later_gets_every_reply() {
 }
 
 #[test]
-fn stuck_subscribers_share_their_messages_and_are_disconnected_at_the_budget() {
+fn stuck_subscribers_share_their_messages_and_are_disconnected_at_their_limit() {
     let cache = Cache::new(Shape::Large);
     let _stuck: Vec<TcpStream> = (0..10).map(|_| cache.subscriber("SUBSCRIBE news")).collect();
-    cache.ask("CONFIG SET client-output-buffer-limit \"pubsub 0 0 0\"");
+    cache.ask("CONFIG SET client-output-buffer-limit \"pubsub 18mb 0 0\"");
     let publish = |count: usize| cache.pipe((0..count).map(|_| request(&[b"PUBLISH", b"news", &[b'm'; 1000]])));
     publish(16_000);
     assert!(cache.ask("PUBSUB NUMSUB news").ends_with(":10"));

@@ -57,3 +57,24 @@ fn a_delayed_write_survives_the_reset_of_its_connection() {
         wait_for(server, "INFO clients", "connected_clients:1\r");
     });
 }
+
+#[test]
+fn writes_that_are_still_in_the_socket_survive_its_reset() {
+    with_each_count(&[], |server| {
+        ask(server, "SETRANGE large 20000000 x");
+        ask(server, "ACL SETUSER app on nopass ~* +@all");
+        ask(server, "CONFIG SET user-limit \"app 0 1 0\"");
+        let mut client = send(server, "AUTH app x\r\nGET large\r\n");
+        client.read_exact(&mut [0; 100]).unwrap();
+        // The server stops reading a throttled client after the first of these writes.
+        client.write_all(&b"INCR n\r\n".repeat(2500)).unwrap();
+        wait_for(server, "INFO stats", "user_limit_delays:1");
+        client.set_nodelay(true).unwrap();
+        client.write_all(&b"INCR n\r\n".repeat(500)).unwrap();
+        drop(client);
+        assert_eq!(ask(server, "EXISTS n"), ":0");
+        ask(server, "CONFIG SET user-limit \"\"");
+        wait_for(server, "INFO clients", "connected_clients:1\r");
+        assert_eq!(ask(server, "INCRBY n 0"), ":3000");
+    });
+}

@@ -1,0 +1,133 @@
+//! Unread replies and messages in a full cache: which clients are paused or closed, and which must not be.
+
+use russet::base::account::Account;
+use russet::base::rng::Rng;
+use russet::server::{ClientFlags, ClientId, ClientIndex};
+use russet::storage::alloc;
+
+use crate::runner::{TestNode, encode};
+
+const MB: usize = 1 << 20;
+
+/// `v` has 1,000 bytes. Replies pause at 2 MB, and evict from 4 MB on.
+fn full_cache(lines: &[(&str, &str)]) -> TestNode {
+    alloc::count_from(0);
+    let mut node = TestNode::new(&[&[("maxmemory-policy", "volatile-lru"), ("working-memory", "4mb")], lines].concat());
+    node.ask("EVAL \"for i = 1, 2000 do redis.call('SETEX', i, 9999, string.rep('v', 10000)) end\" 0");
+    node.ask("SETRANGE v 999 v");
+    node.ask(&format!("CONFIG SET maxmemory {}", node.node.server.memory_usage().data + MB / 2));
+    node
+}
+
+fn send_unread(node: &mut TestNode, index: ClientIndex, bytes: &[u8]) {
+    node.node.receive(index, bytes);
+    node.turn();
+    while node.node.has_input_left(index) {
+        node.turn();
+    }
+}
+
+/// A new client that sends these requests and reads nothing.
+fn non_reader(node: &mut TestNode, requests: &str) -> (ClientId, ClientIndex) {
+    let (id, index) = node.stop_reading("non-reader");
+    send_unread(node, index, requests.as_bytes());
+    (id, index)
+}
+
+fn is_paused(node: &TestNode, id: ClientId) -> bool {
+    node.node.server.clients.get(id).expect("a connected client").flags.has(ClientFlags::OUTPUT_PAUSED)
+}
+
+fn is_open(node: &TestNode, id: ClientId) -> bool {
+    node.node.server.clients.get(id).is_some()
+}
+
+fn evicted(node: &mut TestNode) -> u64 {
+    node.ask("PING");
+    node.node.server.keyspace.stats.evicted_keys
+}
+
+/// Lets two seconds pass, in which this client reads very slowly.
+fn wait_with_reader(node: &mut TestNode, index: ClientIndex) {
+    for _ in 0..20 {
+        let client = node.node.server.clients.at(index).expect("a client that reads stays connected");
+        client.out.advance(100);
+        client.net_output_bytes += 100;
+        node.advance_ms(101);
+    }
+}
+
+#[test]
+fn a_client_is_paused_only_for_its_own_replies() {
+    let mut node = full_cache(&[]);
+    let (stuck, _) = non_reader(&mut node, &"GET v\r\n".repeat(10_000));
+    let (modest, _) = non_reader(&mut node, &"GET v\r\n".repeat(100));
+    assert_eq!((is_paused(&node, stuck), is_paused(&node, modest), evicted(&mut node)), (true, false, 0));
+    assert_eq!(node.node.server.stats.client_output_pauses, 1);
+}
+
+#[test]
+fn a_waiting_write_ends_the_pause_until_it_has_executed() {
+    for seed in 0..8 {
+        let (mut node, mut rng) = (full_cache(&[]), Rng::new(seed));
+        let (id, index) = non_reader(&mut node, &"GET v\r\n".repeat(3000));
+        let mut length = 0;
+        for _ in 0..5 {
+            let value = vec![b'x'; [1, 10_000, 40_000, 300_000][rng.below(4) as usize]];
+            length += value.len();
+            let reads = b"EXISTS some-key-that-is-absent\r\n".repeat(rng.below(20_000) as usize);
+            let input = [reads, encode(&[b"APPEND".to_vec(), b"log".to_vec(), value])].concat();
+            input.chunks(1000 + rng.below(60_000) as usize).for_each(|read| send_unread(&mut node, index, read));
+            assert_eq!(node.ask("STRLEN log"), format!("(int) {length}"), "seed {seed}");
+            send_unread(&mut node, index, &b"GET v\r\n".repeat(50));
+            assert!(is_paused(&node, id), "seed {seed}");
+            node.node.server.check_invariants();
+        }
+    }
+}
+
+#[test]
+fn a_huge_reply_evicts_only_if_its_client_cannot_be_paused() {
+    let mut node = full_cache(&[]);
+    let (_, index) = non_reader(&mut node, &format!("MULTI\r\n{}EXEC\r\n", "GET v\r\n".repeat(10_000)));
+    assert!(node.node.server.memory_usage().of(Account::ClientOutput) < 11 * MB);
+    assert_eq!(evicted(&mut node), 0);
+    send_unread(&mut node, index, b"SET k v\r\n");
+    assert!((400..700).contains(&evicted(&mut node)));
+}
+
+#[test]
+fn a_burst_of_short_messages_is_stored_once_and_disconnects_nobody() {
+    let mut node = full_cache(&[("working-memory", "8mb")]);
+    let subscribers: Vec<_> = (0..50).map(|_| non_reader(&mut node, "SUBSCRIBE news\r\n").0).collect();
+    let publish = format!("PUBLISH news {}\r\n", "m".repeat(150));
+    non_reader(&mut node, &format!("MULTI\r\n{}EXEC\r\n", publish.repeat(2000)));
+    node.advance_ms(3000);
+    assert_eq!(evicted(&mut node), 0);
+    non_reader(&mut node, &publish.repeat(6000));
+    node.advance_ms(3000);
+    assert!(evicted(&mut node) > 0 && subscribers.iter().all(|&id| is_open(&node, id)));
+}
+
+#[test]
+fn only_a_monitor_that_has_stopped_reading_is_closed_at_the_budget() {
+    let mut node = full_cache(&[]);
+    let [(stuck, _), (slow, index)] = [(); 2].map(|()| non_reader(&mut node, "MONITOR\r\n"));
+    let request = format!("EXISTS {}", "k".repeat(1000));
+    (0..500).for_each(|_| drop(node.ask(&request)));
+    wait_with_reader(&mut node, index);
+    assert!(is_open(&node, stuck), "below the budget");
+    (0..6000).for_each(|_| drop(node.ask(&request)));
+    wait_with_reader(&mut node, index);
+    assert_eq!((is_open(&node, stuck), is_open(&node, slow)), (false, true));
+}
+
+#[test]
+fn near_the_process_limit_only_a_client_that_has_stopped_reading_is_closed() {
+    let mut node = full_cache(&[("process-memory-limit", "64mb")]);
+    let [(stuck, _), (slow, index)] =
+        [3000, 8000].map(|keys| non_reader(&mut node, &format!("MGET{}\r\n", " v".repeat(keys))));
+    node.host.resident_overhead.set(Some(61 * MB - alloc::used_memory()));
+    wait_with_reader(&mut node, index);
+    assert_eq!((is_open(&node, stuck), is_open(&node, slow), evicted(&mut node)), (false, true, 0));
+}
