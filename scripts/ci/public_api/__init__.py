@@ -1,0 +1,1 @@
+"""The check of the public API, which `scripts/check-api` runs."""

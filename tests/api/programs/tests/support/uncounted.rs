@@ -1,0 +1,130 @@
+//! Keeps the memory of a simulated disk or network out of the memory of the node that uses it.
+
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use russet::base::disk::{Disk, DiskFile, FileLock, MemoryDisk, Unlinked};
+use russet::storage::alloc;
+
+/// Runs `work`. What it allocates or frees does not count for the current node.
+pub fn uncounted<T>(work: impl FnOnce() -> T) -> T {
+    let (result, bytes) = alloc::measure(work);
+    alloc::set_aside(bytes);
+    result
+}
+
+/// A value that was allocated in `uncounted`, and may be the last owner of a file's content.
+struct Uncounted<T>(Option<T>);
+
+impl<T> Drop for Uncounted<T> {
+    fn drop(&mut self) {
+        uncounted(|| self.0 = None);
+    }
+}
+
+impl Uncounted<Arc<dyn DiskFile>> {
+    fn file(&self) -> &dyn DiskFile {
+        self.0.as_deref().expect("a file until it is dropped")
+    }
+}
+
+impl DiskFile for Uncounted<Arc<dyn DiskFile>> {
+    fn append(&self, bytes: &[u8]) -> io::Result<usize> {
+        uncounted(|| self.file().append(bytes))
+    }
+
+    fn sync(&self) -> io::Result<()> {
+        uncounted(|| self.file().sync())
+    }
+
+    fn truncate(&self, len: u64) -> io::Result<()> {
+        uncounted(|| self.file().truncate(len))
+    }
+
+    fn read_at(&self, offset: u64, len: usize) -> io::Result<Vec<u8>> {
+        self.file().read_at(offset, len)
+    }
+}
+
+impl Read for Uncounted<Box<dyn Read + Send>> {
+    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        self.0.as_mut().expect("a reader until it is dropped").read(into)
+    }
+}
+
+pub struct UncountedDisk(pub MemoryDisk);
+
+impl Disk for UncountedDisk {
+    fn absolute(&self, path: &Path) -> PathBuf {
+        self.0.absolute(path)
+    }
+
+    fn create(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
+        Ok(Arc::new(Uncounted(Some(uncounted(|| self.0.create(path))?))))
+    }
+
+    fn open_append(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
+        Ok(Arc::new(Uncounted(Some(uncounted(|| self.0.open_append(path))?))))
+    }
+
+    fn open(&self, path: &Path) -> io::Result<Box<dyn Read + Send>> {
+        Ok(Box::new(Uncounted(Some(uncounted(|| self.0.open(path))?))))
+    }
+
+    fn open_at(&self, path: &Path, offset: u64) -> io::Result<Box<dyn Read + Send>> {
+        Ok(Box::new(Uncounted(Some(uncounted(|| self.0.open_at(path, offset))?))))
+    }
+
+    fn sync(&self, path: &Path) -> io::Result<()> {
+        uncounted(|| self.0.sync(path))
+    }
+
+    fn size(&self, path: &Path) -> io::Result<u64> {
+        self.0.size(path)
+    }
+
+    fn truncate(&self, path: &Path, len: u64) -> io::Result<()> {
+        uncounted(|| self.0.truncate(path, len))
+    }
+
+    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        uncounted(|| self.0.rename(from, to))
+    }
+
+    fn link(&self, from: &Path, to: &Path) -> io::Result<()> {
+        uncounted(|| self.0.link(from, to))
+    }
+
+    fn remove(&self, path: &Path) -> io::Result<()> {
+        uncounted(|| self.0.remove(path))
+    }
+
+    fn unlink(&self, path: &Path) -> io::Result<Unlinked> {
+        Ok(Box::new(Uncounted(Some(uncounted(|| self.0.unlink(path))?))))
+    }
+
+    fn create_dir(&self, path: &Path) -> io::Result<bool> {
+        uncounted(|| self.0.create_dir(path))
+    }
+
+    fn sync_dir(&self, path: &Path) -> io::Result<()> {
+        uncounted(|| self.0.sync_dir(path))
+    }
+
+    fn lock(&self, path: &Path, owner: &str) -> Result<Option<FileLock>, String> {
+        self.0.lock(path, owner)
+    }
+
+    fn free_bytes(&self, dir: &Path) -> Option<u64> {
+        self.0.free_bytes(dir)
+    }
+
+    fn full_errors(&self) -> u64 {
+        self.0.full_errors()
+    }
+
+    fn list(&self, dir: &Path) -> io::Result<Vec<PathBuf>> {
+        self.0.list(dir)
+    }
+}
