@@ -30,6 +30,7 @@ pub mod dispatch {
 
     #[doc(hidden)]
     pub mod saving {
+        pub use crate::service::shutdown::prepare as prepare_shutdown;
         pub use crate::service::snapshot::*;
         pub use crate::service::snapshot_queue::{save_now, settle};
     }
@@ -67,7 +68,7 @@ pub mod server {
     pub use crate::{
         server::client::{blocking, describe, fieldset, tracking, transaction, wake, watch},
         server::metrics::{commandlog, hotkeys, info, latency, slot_stats, stats},
-        server::{migrate as migration, workers as long_work},
+        server::{migrate as migration, slot_migration as slot_moves, workers as long_work},
     };
 
     /// See [`russet_server::server::slot_migration`].

@@ -8,6 +8,7 @@
 pub mod acl;
 pub mod dispatch;
 pub mod pubsub;
+mod released;
 pub mod server;
 pub mod service;
 pub mod time_share;

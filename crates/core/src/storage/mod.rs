@@ -30,6 +30,7 @@ pub mod paged;
 mod prefetch;
 pub mod quicklist;
 pub mod region;
+mod released;
 pub mod segment_view;
 pub mod shared;
 pub mod stream;

@@ -1,6 +1,9 @@
-//! The names under which earlier releases exported the snapshot functions.
+//! Items of earlier releases, in terms of their replacements.
 
-use super::{Keyspace, SnapshotPiece, SnapshotSize, SnapshotStep};
+use crate::base::account::Ledger;
+use crate::base::hash::HashSeed;
+
+use super::{Garbage, Keyspace, SnapshotPiece, SnapshotSize, SnapshotStep};
 
 #[doc(hidden)]
 impl Keyspace {
@@ -38,5 +41,23 @@ impl Keyspace {
 
     pub fn cut_bytes_held(&self) -> usize {
         self.snapshot_bytes_held()
+    }
+
+    pub fn next_field_due(&self) -> Option<i64> {
+        self.dbs.iter().filter_map(|db| db.next_field_due()).min()
+    }
+
+    pub fn is_any_due(&self) -> bool {
+        self.dbs.iter().filter_map(|db| db.next_due()).any(|at| at < self.now.0)
+    }
+
+    /// Has no effect, because every write updates the average TTL.
+    pub fn sample_avg_ttl(&mut self) {}
+}
+
+#[doc(hidden)]
+impl Default for Garbage {
+    fn default() -> Garbage {
+        Garbage::new(Ledger::default(), HashSeed::new(0))
     }
 }

@@ -127,6 +127,11 @@ impl DbState {
         records.filter_map(|(at, prefix)| self.table.find_by_prefix(prefix, |entry| entry.expire_at() == Some(at)))
     }
 
+    /// The earliest time at which a hash field expires.
+    pub(super) fn next_field_due(&self) -> Option<i64> {
+        self.indexes.fields.next_due()
+    }
+
     /// Bytes of the index of keys that expire.
     pub(super) fn index_bytes(&self) -> usize {
         self.indexes.keys.memory_bytes()

@@ -290,7 +290,7 @@ impl Overflow {
         if needs_file && self.files.len() < FILES_MAX {
             let mut path = path.as_os_str().to_owned();
             path.push(format!(".{}", self.handed));
-            let file = TempFile::new(disk.clone(), path.into(), Some(self.queue.budget.clone()));
+            let file = TempFile::with_budget(disk.clone(), path.into(), Some(self.queue.budget.clone()));
             self.files.push_back((self.handed, file));
         }
         self.handed += BLOCK_BYTES as u64;

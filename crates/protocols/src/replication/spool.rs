@@ -147,7 +147,7 @@ impl Spool {
     /// A spool with its temporary file, which is made only if it is needed.
     pub fn new(disk: Arc<dyn Disk>, path: PathBuf, queue: Arc<DiskQueue>, delivery: Delivery) -> (Spool, SpoolSink) {
         let (sender, receiver) = channel();
-        let file = TempFile::new(disk, path, (delivery != Delivery::Whole).then(|| queue.budget.clone()));
+        let file = TempFile::with_budget(disk, path, (delivery != Delivery::Whole).then(|| queue.budget.clone()));
         let (in_memory, chunks) = (Arc::<AtomicUsize>::default(), VecDeque::new());
         let sink = SpoolSink {
             sender,

@@ -67,8 +67,13 @@ pub struct TempFile {
 }
 
 impl TempFile {
+    /// A file of unlimited size, which the first write creates.
+    pub fn new(disk: Arc<dyn Disk>, path: PathBuf) -> Arc<TempFile> {
+        TempFile::with_budget(disk, path, None)
+    }
+
     /// A file that is made by the first write, and that stays within `budget`.
-    pub(crate) fn new(disk: Arc<dyn Disk>, path: PathBuf, budget: Option<Arc<SpillBudget>>) -> Arc<TempFile> {
+    pub(crate) fn with_budget(disk: Arc<dyn Disk>, path: PathBuf, budget: Option<Arc<SpillBudget>>) -> Arc<TempFile> {
         Arc::new(TempFile {
             disk,
             path,
@@ -214,7 +219,7 @@ mod tests {
     fn bytes_come_back_when_the_worker_had_its_time() {
         let disk = MemoryDisk::default();
         let (queue, mut worker) = DiskQueue::new(Arc::new(|| {}));
-        let file = TempFile::new(Arc::new(disk.clone()), "temp".into(), None);
+        let file = TempFile::new(Arc::new(disk.clone()), "temp".into());
         let mut back = ReadBack::default();
         let (written, read) = (file.clone(), file.clone());
         queue.push(move || written.append(b"0123456789").unwrap());

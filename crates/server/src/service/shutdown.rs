@@ -289,7 +289,8 @@ fn abort_rewrite(cx: &mut PersistenceContext<'_>, is_forced: bool) -> bool {
 
 /// Prepares the server to exit. False if it must not exit; the reason is logged. Otherwise no more requests are
 /// executed, because their writes would not be persisted.
-fn prepare(server: &mut Server, request: ShutdownRequest) -> bool {
+#[doc(hidden)]
+pub fn prepare(server: &mut Server, request: ShutdownRequest) -> bool {
     if request.safe
         && !request.force
         && server.cluster.as_ref().is_some_and(|cluster| cluster.nodes().myself().is_voter())

@@ -20,6 +20,9 @@ use crate::types::list::{self, End};
 use crate::types::set::{self, SetLimits};
 use crate::types::{Limits, string, zset};
 
+#[doc(hidden)]
+pub use super::released::{Elements, vectors_entry};
+
 /// The configured limits of the compact encodings.
 #[derive(Clone, Copy, Debug)]
 pub struct BuildLimits {

@@ -12,6 +12,7 @@ pub mod legacy;
 pub mod load;
 pub mod module;
 pub mod reader;
+mod released;
 pub mod save;
 pub mod sliced_dump;
 mod stream;

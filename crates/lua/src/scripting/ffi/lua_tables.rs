@@ -8,6 +8,8 @@ use mlua::{Function, Lua, Result, Table, Value, ffi};
 use smallvec::SmallVec;
 
 use super::machine;
+#[doc(hidden)]
+pub use super::released::{lists, moving};
 
 /// Elements up to which Lua's own sorts. At worst it compares some millions of times.
 const FEW: usize = 5000;
@@ -88,7 +90,7 @@ unsafe extern "C-unwind" fn remove(state: *mut ffi::lua_State) -> c_int {
 ///
 /// # Safety
 /// A closure must be running whose first upvalue is Lua's function. That has no upvalues of its own and may run in this frame.
-unsafe fn count_moves_and_delegate(state: *mut ffi::lua_State, given: c_int) -> c_int {
+pub(super) unsafe fn count_moves_and_delegate(state: *mut ffi::lua_State, given: c_int) -> c_int {
     // SAFETY: by the contract. Standing still touches nothing of Lua.
     unsafe {
         if ffi::lua_gettop(state) >= given && ffi::lua_type(state, 1) == ffi::LUA_TTABLE {

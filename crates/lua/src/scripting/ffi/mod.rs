@@ -11,3 +11,4 @@ pub mod lua_lists;
 pub mod lua_msgpack;
 pub mod lua_tables;
 pub mod machine;
+mod released;

@@ -1,0 +1,31 @@
+//! Items of earlier releases, in terms of their replacements.
+
+use std::panic::{RefUnwindSafe, UnwindSafe};
+
+use super::vectors::VectorSet;
+use super::{Encoding, EntryRef, Object, Table};
+
+#[doc(hidden)]
+#[expect(non_upper_case_globals)]
+impl Encoding {
+    pub const Vectors: Encoding = Encoding::Module;
+}
+
+#[doc(hidden)]
+#[expect(non_snake_case)]
+impl Object {
+    pub fn Vectors(set: Box<VectorSet>) -> Object {
+        Object::Module(set)
+    }
+}
+
+// The compiler cannot derive these through `dyn ModuleValue`.
+impl UnwindSafe for Object {}
+impl RefUnwindSafe for Object {}
+
+#[doc(hidden)]
+impl Table {
+    pub fn take_segment(&mut self, cursor: u64, visit: impl FnMut(EntryRef<'_>)) -> u64 {
+        self.take_segments(cursor, visit)
+    }
+}

@@ -1,0 +1,21 @@
+//! Items of earlier releases, in terms of their replacements.
+
+use crate::base::hash::HashSeed;
+use crate::storage::vectors::VectorSet;
+use crate::storage::{OwnedEntry, Type};
+
+use super::build::{Head, module_entry};
+use super::load::RdbLoader;
+
+pub use crate::base::texts::Texts as Elements;
+
+pub fn vectors_entry(head: Head<'_>, set: VectorSet) -> OwnedEntry {
+    module_entry(head, Type::VectorSet, Box::new(set))
+}
+
+#[doc(hidden)]
+impl RdbLoader<'_> {
+    pub fn seed(&self) -> HashSeed {
+        self.hasher().seed()
+    }
+}
