@@ -15,6 +15,7 @@ mod replication;
 mod sentinel;
 mod tls;
 mod tools;
+mod upgrade;
 
 #[path = "../support/environment.rs"]
 mod environment;

@@ -3,7 +3,7 @@
 mod backup;
 mod client;
 mod compression;
-mod harness;
+pub mod harness;
 mod inspect;
 mod local;
 mod migrate;

@@ -164,7 +164,7 @@ fn slots_move_to_and_from_redis_and_valkey() {
 /// Follows docs/upgrade.md. With `RUSSET_UPGRADE_FROM`, the cluster starts on that binary and finally returns to it.
 #[test]
 fn a_rolling_restart_loses_no_write() {
-    let old = environment::text("RUSSET_UPGRADE_FROM");
+    let old = crate::upgrade::released_binary();
     let options = |program: &str| {
         if program == RUSSET { "--appendonly yes" } else { "--appendonly yes --cluster-fail-on-refused no" }
     };
