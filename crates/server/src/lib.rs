@@ -7,6 +7,7 @@
 
 pub mod acl;
 pub mod dispatch;
+pub mod internal;
 pub mod pubsub;
 mod released;
 pub mod server;

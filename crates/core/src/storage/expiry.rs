@@ -174,7 +174,7 @@ impl ExpiryIndex {
     }
 
     /// The records at these indexes, which must be ascending. Takes time in proportion to the number of leaves.
-    pub fn select(&self, indexes: impl IntoIterator<Item = usize>) -> impl Iterator<Item = (i64, u64)> {
+    pub(crate) fn select(&self, indexes: impl IntoIterator<Item = usize>) -> impl Iterator<Item = (i64, u64)> {
         let mut leaves = self.joined.iter().chain([self]).flat_map(|index| &index.leaves).peekable();
         let mut passed = 0;
         indexes.into_iter().filter_map(move |index| {

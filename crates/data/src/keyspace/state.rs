@@ -123,7 +123,7 @@ impl DbState {
     pub(super) fn sample_expiring(&self, rng: &mut Rng, count: usize) -> impl Iterator<Item = EntryRef<'_>> + use<'_> {
         let mut indexes: Vec<usize> = (0..count).map(|_| rng.below(self.expiring() as u64) as usize).collect();
         indexes.sort_unstable();
-        let records = self.indexes.keys.select(indexes);
+        let records = russet_core::internal::select_expiries(&self.indexes.keys, indexes);
         records.filter_map(|(at, prefix)| self.table.find_by_prefix(prefix, |entry| entry.expire_at() == Some(at)))
     }
 

@@ -31,7 +31,7 @@ impl Node {
         self.reads_ends.insert(id, executed + read_bytes as u64);
         if has_write && let Some(client) = self.server.clients.at(index) {
             client.flags = client.flags.or(ClientFlags::WRITE_WAITS);
-            self.server.clients.resume_output(index);
+            russet_server::internal::resume_output(&mut self.server.clients, index);
         } else if read_bytes > 0 && reads_end <= executed {
             self.server.stats.client_output_pauses += 1;
         }

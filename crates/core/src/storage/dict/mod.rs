@@ -129,7 +129,7 @@ impl Dict {
     }
 
     /// Frees the spare capacity of all segments.
-    pub fn shrink_to_fit(&mut self) {
+    pub(crate) fn shrink_to_fit(&mut self) {
         let mut next = Some(0);
         while let Some(hash) = next {
             self.directory.segment_mut(hash).shrink_to_fit();

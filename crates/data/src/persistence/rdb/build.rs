@@ -221,7 +221,7 @@ impl<'l> Building<'l> {
     pub fn finish(mut self) -> OwnedEntry {
         // Spare capacity depends on the hash seed, so it could make a full cache larger than before its restart.
         if let Some(Object::Dict(dict)) = self.entry.edit().object_mut() {
-            dict.shrink_to_fit();
+            russet_core::internal::shrink_dict(dict);
         }
         self.entry
     }

@@ -410,7 +410,7 @@ impl Clients {
     }
 
     /// Clears `OUTPUT_PAUSED`. The caller continues with the client's input.
-    pub fn resume_output(&mut self, index: ClientIndex) {
+    pub(crate) fn resume_output(&mut self, index: ClientIndex) {
         if let Some(client) = self.at(index).filter(|client| client.flags.has(ClientFlags::OUTPUT_PAUSED)) {
             client.flags = client.flags.without(ClientFlags::OUTPUT_PAUSED);
             let usage = client.usage;
