@@ -295,7 +295,9 @@ impl<'a> Reply<'a> {
 
 /// Appends a command as an array of bulk strings.
 pub fn write_command(bytes: &mut Vec<u8>, argv: &[&[u8]]) {
-    bytes.reserve(argv.iter().map(|arg| arg.len() + 16).sum::<usize>() + 32);
+    let len: usize = argv.iter().map(|arg| arg.len() + 16).sum();
+    // With some spare capacity, a short command after a huge one does not double the buffer.
+    bytes.reserve(len + len / 64 + 32);
     match argv.len() {
         count @ 0..10 => bytes.extend_from_slice(&[b'*', b'0' + count as u8, b'\r', b'\n']),
         count => write_header(bytes, b'*', count as i64),

@@ -90,8 +90,23 @@ impl Run<'_> {
     }
 }
 
+/// A larger buffer is freed after use, and while it is copied.
+const BYTES_KEPT: usize = 4 << 20;
 const MULTI: &[u8] = b"*1\r\n$5\r\nMULTI\r\n";
 const EXEC: &[u8] = b"*1\r\n$4\r\nEXEC\r\n";
+
+/// Passes a buffer to `take`, and empties it. A large one is freed meanwhile, so that its bytes never exist twice.
+pub(crate) fn drain_in_chunks(buffer: &mut Vec<u8>, mut take: impl FnMut(&[u8])) {
+    // An allocation can shrink in place only from its end.
+    let mut chunks = Vec::new();
+    while buffer.len() > BYTES_KEPT {
+        chunks.push(buffer.split_off(buffer.len() - BYTES_KEPT.max(buffer.len() / 16)));
+        buffer.shrink_to_fit();
+    }
+    take(buffer);
+    buffer.clear();
+    chunks.into_iter().rev().for_each(|chunk| take(&chunk));
+}
 
 /// Inserts `len` bytes for all listeners at `start` into the marks.
 #[cold]
@@ -157,6 +172,14 @@ impl Propagation {
         } else if self.listeners == Listeners::Nobody {
             self.instead.clear();
             self.instead_ends.clear();
+        } else if let [(db, BYTES_KEPT..)] = self.instead_ends[..]
+            && self.bytes.len() < BYTES_KEPT
+        {
+            self.instead_ends.clear();
+            self.begin_command(db);
+            // The earlier commands move in front of the large one, which is not copied to a second buffer.
+            self.instead.splice(..0, self.bytes.drain(..));
+            std::mem::swap(&mut self.bytes, &mut self.instead);
         } else if !self.instead_ends.is_empty() {
             let mut start = 0;
             let (instead, mut ends) = (std::mem::take(&mut self.instead), std::mem::take(&mut self.instead_ends));
@@ -317,8 +340,6 @@ impl Propagation {
 
     /// Clears the commands of this turn after the listeners got them.
     pub fn clear(&mut self) {
-        /// The buffer of a large write or transaction is freed.
-        const BYTES_KEPT: usize = 4 << 20;
         if self.bytes.capacity() > BYTES_KEPT {
             (self.bytes, self.marks) = Default::default();
         }
@@ -334,6 +355,24 @@ impl Propagation {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_large_rewritten_command_keeps_its_position_and_leaves_no_buffer() {
+        let value: Vec<u8> = (0..3 * BYTES_KEPT).map(|index| (index % 251) as u8).collect();
+        let commands: [&[&[u8]]; 5] =
+            [&[b"MULTI"], &[b"SELECT", b"0"], &[b"DEL", b"k"], &[b"SET", b"k", &value], &[b"EXEC"]];
+        let mut propagation = Propagation { enabled: true, ..Propagation::default() };
+        propagation.begin_unit();
+        propagation.command(DbIndex(0), commands[2]);
+        propagation.instead(DbIndex(0), commands[3]);
+        propagation.settle(DbIndex(0), &[], true);
+        propagation.end_unit();
+        let (mut expected, mut drained) = (Vec::new(), Vec::new());
+        commands.iter().for_each(|argv| write_command(&mut expected, argv));
+        drain_in_chunks(propagation.gathered().bytes, |chunk| drained.extend_from_slice(chunk));
+        propagation.clear();
+        assert!(drained == expected && propagation.memory_bytes() <= BYTES_KEPT);
+    }
 
     fn text(run: &Run<'_>, listener: Listeners) -> String {
         String::from_utf8(run.parts_for(listener).flatten().copied().collect()).unwrap().replace("\r\n", " ")

@@ -5,7 +5,7 @@
 use crate::base::time::MonoTime;
 use crate::keyspace::DbIndex;
 use crate::replication::Replication;
-use crate::server::propagation::Listeners;
+use crate::server::propagation::{Listeners, drain_in_chunks};
 use crate::server::{Propagation, Server};
 
 use super::slot_migration::export;
@@ -26,7 +26,11 @@ pub(super) fn end(server: &mut Server) {
         }
         return;
     }
-    if server.replication.is_active && server.replication.master.is_none() {
+    let is_logged = server.replication.is_active && server.replication.master.is_none();
+    let is_only_logged = is_logged && aof.writer.is_none() && server.slot_moves.exports.is_empty();
+    if is_only_logged && run.parts().all(|(listeners, _)| listeners != Listeners::AppendOnlyFile) {
+        drain_in_chunks(run.bytes, |chunk| server.replication.log.append(chunk));
+    } else if is_logged {
         for (listeners, part) in run.parts() {
             if listeners == Listeners::AppendOnlyFile {
                 // Commands for the file alone are replaced by empty lines, which a replica ignores. So the offsets of
