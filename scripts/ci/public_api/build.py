@@ -19,7 +19,9 @@ class Build:
         self.libraries: dict[str, Path] = {}
         self.script_variables: dict[str, dict[str, str]] = {}
         verb, *options = cargo_command
-        for message in cargo(verb, "--message-format=json-render-diagnostics", *options):
+        messages = cargo(verb, "--message-format=json-render-diagnostics", *options)
+        # Build scripts have their own copy of some libraries, such as libc. The copy with more features is kept.
+        for message in sorted(messages, key=lambda message: len(message.get("features", []))):
             match message:
                 case {"reason": "build-script-executed", "package_id": package}:
                     self.script_variables[package] = dict(message["env"], OUT_DIR=message["out_dir"])
