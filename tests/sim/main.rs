@@ -23,6 +23,7 @@ mod replicas;
 mod search;
 mod sentinels;
 mod slot_assignment;
+mod slot_events;
 mod slots;
 mod sync;
 mod world;

@@ -23,32 +23,41 @@ impl Keyspace {
         self.arrivals.db_of_slot(slot, db).unwrap_or(&self.dbs[usize::from(db.0)])
     }
 
-    /// Deletes the keys of a slot in all databases, because another master now serves it. Returns their number.
+    /// Deletes the keys of a slot in all databases, because another master now serves it. Returns their number. Watchers
+    /// and tracking clients are notified, but there is no keyspace event: the keys still exist in the cluster.
     pub fn flush_slot(&mut self, slot: Slot) -> usize {
         self.leases.invalidate_slot(slot);
-        (0..self.databases()).map(|db| self.flush_slot_of(DbIndex(db as u16), slot)).sum()
-    }
-
-    fn flush_slot_of(&mut self, db: DbIndex, slot: Slot) -> usize {
-        let portions = std::iter::from_fn(|| Some(self.flush_portion(db, slot)).filter(|count| *count > 0));
-        portions.sum()
+        std::iter::repeat_with(|| self.flush_some_of_slot(slot)).take_while(|count| *count > 0).sum()
     }
 
     /// As `flush_slot`, but some hundred keys at most. Returns their number: zero when none are left.
     pub fn flush_some_of_slot(&mut self, slot: Slot) -> usize {
-        let mut dbs = 0..self.databases();
-        dbs.find_map(|db| Some(self.flush_portion(DbIndex(db as u16), slot)).filter(|count| *count > 0)).unwrap_or(0)
+        let Some((db, keys)) = self.delete_batch(slot) else { return 0 };
+        keys.iter().for_each(|key| self.events.vanished(db, key, Vanished::SlotLost));
+        keys.len()
     }
 
-    fn flush_portion(&mut self, db: DbIndex, slot: Slot) -> usize {
-        let keys = self.dbs[usize::from(db.0)].table().keys_in_slot(slot, FLUSH_KEYS);
+    /// Deletes the keys of a slot in all databases at a client's request, with a `del` event for each.
+    pub fn delete_slot(&mut self, slot: Slot, mut propagate: impl FnMut(DbIndex, &[u8])) {
+        self.leases.invalidate_slot(slot);
+        while let Some((db, keys)) = self.delete_batch(slot) {
+            for key in &keys {
+                self.events.notify(Notify::GENERIC, "del", key, db);
+                propagate(db, key);
+            }
+        }
+    }
+
+    /// Deletes and returns some keys of the first database that has any in this slot.
+    fn delete_batch(&mut self, slot: Slot) -> Option<(DbIndex, Vec<Vec<u8>>)> {
+        let mut batches = self.dbs.iter().map(|state| state.table().keys_in_slot(slot, FLUSH_KEYS)).enumerate();
+        let (db, keys) = batches.find(|(_, keys)| !keys.is_empty())?;
+        let db = DbIndex(db as u16);
         for key in &keys {
             self.db(db).delete_by(key, Freeing::Lazy);
-            self.events.vanished(db, key, Vanished::SlotLost);
-            self.events.notify(Notify::GENERIC, "del", key, db);
             self.events.touched_by_nobody(db, key);
         }
-        keys.len()
+        Some((db, keys))
     }
 }
 

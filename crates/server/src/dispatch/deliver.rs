@@ -15,6 +15,11 @@ use crate::storage::{EntryRef, Type};
 
 use super::unblock;
 
+/// UNLINK as it is propagated for a key whose slot another master serves. Every server executes this spelling, and a
+/// Russet replica omits the `del` event. Its view of the slot's owner cannot decide that, since the bus and the stream
+/// are not ordered.
+pub(crate) const UNLINK_MOVED: &[u8] = b"unLINK";
+
 /// Delivers everything that a command (or a slice of background work) left in the keyspace's queues.
 pub fn after_command(server: &mut Server) {
     // Other clients learn of a parked script's changes when the script has ended.
@@ -90,7 +95,10 @@ fn drain_vanished(keyspace: &mut Keyspace, propagation: &mut Propagation) {
         let lazy = match why {
             Vanished::Expired => keyspace.policy.lazyfree_lazy_expire,
             Vanished::Evicted => keyspace.policy.lazyfree_lazy_eviction,
-            Vanished::SlotLost => true,
+            Vanished::SlotLost => {
+                propagation.command(db, &[UNLINK_MOVED, &key]);
+                continue;
+            }
             Vanished::FieldExpired(field) => {
                 propagation.command(db, &[b"HDEL", &key, &field]);
                 continue;

@@ -160,7 +160,7 @@ fn flushslot(cx: &mut ServerContext<'_>) -> CommandResult {
         return Err(CommandError::Syntax);
     }
     // Each deletion is told by itself, in words that every replica knows. Another thread frees the values in either case.
-    cx.server.keyspace.flush_slot(slot);
+    cx.server.keyspace.delete_slot(slot, |db, key| cx.server.propagation.instead(db, &[b"UNLINK", key]));
     cx.reply.ok();
     Ok(Outcome::Done)
 }

@@ -425,13 +425,15 @@ fn take_write(server: &mut Server, index: ClientIndex, number: u64, id: CommandI
         deliver::propagate(&mut server.keyspace, &mut server.propagation, db, argv, has_changed);
     }
     server.propagation.end_unit();
+    deliver::after_command(server);
     if let Err(error) = result {
         let name = String::from_utf8_lossy(argv[0]).into_owned();
         give_up(&mut MigrationContext::of(server), number, &format!("The target has refused '{name}': {error}"));
     }
 }
 
-/// Executes a command on the hidden keys of an import. No notifications are sent, since clients cannot see these keys.
+/// Executes a command on the hidden keys of an import. Clients cannot see these keys, so there are no keyspace events.
+/// Watchers and tracking clients are notified: they may have found a key missing when this shard last owned its slot.
 fn execute(
     server: &mut Server,
     index: ClientIndex,
@@ -439,14 +441,14 @@ fn execute(
     id: CommandId,
     argv: &[&[u8]],
 ) -> Result<(), CommandError> {
-    let (was_quiet, queued) = (server.keyspace.events.is_quiet(), server.keyspace.compression.queued_bytes());
+    let (vanished, queued) = (server.keyspace.events.vanished.len(), server.keyspace.compression.queued_bytes());
     server.keyspace.exchange_arrival(number);
+    let notify_flags = std::mem::take(&mut server.keyspace.events.notify_flags);
     let result = call::replay(server, index, id, argv);
+    server.keyspace.events.notify_flags = notify_flags;
     server.keyspace.exchange_arrival(number);
     compression::keep_up(&mut server.keyspace, &*server.host, queued);
-    if was_quiet {
-        server.keyspace.events.forget();
-    }
+    server.keyspace.events.vanished.truncate(vanished);
     result
 }
 
@@ -464,6 +466,12 @@ pub(crate) fn replay(
         && let Some(number) = server.keyspace.arrival_of(slot)
     {
         return execute(server, index, number, id, argv);
+    }
+    if argv.first() == Some(&deliver::UNLINK_MOVED) {
+        let earlier = server.keyspace.events.notifications.len();
+        let result = call::replay(server, index, id, argv);
+        server.keyspace.events.notifications.truncate(earlier);
+        return result;
     }
     let queued = server.keyspace.compression.queued_bytes();
     let result = call::replay(server, index, id, argv);
