@@ -1089,6 +1089,67 @@ fn a_signal_during_the_first_rewrite_is_remembered() {
 }
 
 #[test]
+fn enabling_the_aof_replaces_a_manual_rewrite() {
+    let mut node = start(&[("appendfsync", "always")]);
+    node.host.holds_jobs.set(true);
+    run(&mut node, "> SET a 1\nOK\n> BGREWRITEAOF\nBackground append only file rewriting started");
+    run(&mut node, "> SET b 2\nOK\n> CONFIG SET appendonly yes\nOK");
+    assert!(node.ask("INFO persistence").contains("aof_rewrite_scheduled:0"));
+    node.host.holds_jobs.set(false);
+    node.advance_ms(100);
+    assert!(node.ask("INFO persistence").contains("aof_rewrites:1"));
+    assert_eq!(found_on(node.host.disk.after_crash(), &ALWAYS).ask("MGET a b"), "[1 2]");
+}
+
+/// A node with an outdated AOF on disk, whose first attempt to replace it has failed.
+fn between_first_rewrites() -> TestNode {
+    let mut node = start(&[YES, ("save", "")]);
+    run(&mut node, "> SET a old\nOK\n> CONFIG SET appendonly no\nOK\n> SET a new\nOK");
+    node.host.disk.fail_renames(true);
+    assert_eq!(node.ask("CONFIG SET appendonly yes"), "OK");
+    node.advance_ms(100);
+    assert!(node.ask("INFO persistence").contains("aof_rewrite_scheduled:1"));
+    node
+}
+
+#[test]
+fn a_shutdown_writes_the_first_aof_if_it_is_only_scheduled() {
+    let stops: [fn(&mut TestNode); 2] =
+        [|node| drop(node.ask("SHUTDOWN")), |node| node.node.shut_down_by_signal(false)];
+    for stop in stops {
+        let mut node = between_first_rewrites();
+        node.host.disk.fail_renames(false);
+        stop(&mut node);
+        node.advance_ms(200);
+        assert!(node.node.server.is_over);
+        assert_eq!(found_on(node.host.disk.after_crash(), &[YES]).ask("GET a"), "new");
+    }
+}
+
+#[test]
+fn a_shutdown_that_cannot_write_the_first_aof_needs_nosave_or_force() {
+    for command in ["SHUTDOWN NOSAVE", "SHUTDOWN FORCE"] {
+        let mut node = between_first_rewrites();
+        assert!(node.ask("SHUTDOWN").starts_with("(error) ERR Errors trying to SHUTDOWN"));
+        assert!(node.ask("INFO persistence").contains("aof_rewrite_scheduled:1"));
+        node.ask(command);
+        assert!(node.node.server.is_over);
+    }
+}
+
+#[test]
+fn a_rewrite_is_refused_until_the_pending_writes_are_in_the_file() {
+    let mut node = start(&[YES]);
+    node.host.disk.set_room(5);
+    assert_eq!(node.ask("INCR a"), "(int) 1");
+    assert!(node.ask("BGREWRITEAOF").starts_with("(error)"));
+    node.host.disk.set_full(false);
+    assert_eq!(node.ask("BGREWRITEAOF"), "Background append only file rewriting started");
+    node.advance_ms(100);
+    assert_eq!(found_on(node.host.disk.after_crash(), &[YES]).ask("GET a"), "1");
+}
+
+#[test]
 fn a_save_waits_for_an_automatic_rewrite() {
     let mut node = start(&[YES, ("auto-aof-rewrite-min-size", "1000")]);
     let has = |node: &mut TestNode, fields: &[&str]| {

@@ -58,7 +58,7 @@ fn every_restart_finds_each_acknowledged_write_once() {
             run.step(&mut rng);
             run.check();
         }
-        run.check_recovery();
+        run.check_recovery(&mut rng);
     }
 }
 
@@ -149,25 +149,43 @@ impl Run {
         assert!(found.len() >= self.durable_len, "found only {found} {manifest}{:#?}", self.steps);
     }
 
-    /// The AOF recovers on a healthy disk, and every restart so far has found a prefix of the final string.
-    fn check_recovery(&mut self) {
+    /// The AOF recovers on a healthy disk, by itself or at a shutdown, and every restart so far has found a prefix of the
+    /// final string.
+    fn check_recovery(&mut self, rng: &mut Rng) {
         let host = &self.node.host;
         host.disk.set_full(false);
         host.disk.fail_renames(false);
         host.disk.fail_one_sync(None);
         host.holds_jobs.set(false);
         host.held_job.set(None);
-        self.node.advance_ms(2100);
-        assert_eq!(self.node.ask("CONFIG SET appendonly yes"), "OK", "{:#?}", self.steps);
-        (0..20).for_each(|_| self.node.advance_ms(2100));
-        assert!(self.node.ask("APPEND k end").starts_with("(int)"), "{:#?}", self.steps);
-        self.node.advance_ms(2100);
-        let written = value(&mut self.node);
+        let may_shut_down = self.node.node.server.config.appendonly && rng.below(2) == 0;
+        let written = if may_shut_down { self.shut_down() } else { self.write_after_recovery() };
         self.durable_len = written.len();
         self.check();
         for found in self.restarts.values() {
             assert!(written.starts_with(found), "found {found} of {written} {:#?}", self.steps);
         }
+    }
+
+    /// Returns the string at the exit.
+    fn shut_down(&mut self) -> String {
+        // Under `always`, GET is refused while the string has unsynced changes.
+        self.node.ask("CONFIG SET appendfsync everysec");
+        let written = value(&mut self.node);
+        self.node.node.shut_down_by_signal(false);
+        (0..5).for_each(|_| self.node.advance_ms(100));
+        assert!(self.node.node.server.is_over, "{:#?}", self.steps);
+        written
+    }
+
+    /// Returns the string after that write.
+    fn write_after_recovery(&mut self) -> String {
+        self.node.advance_ms(2100);
+        assert_eq!(self.node.ask("CONFIG SET appendonly yes"), "OK", "{:#?}", self.steps);
+        (0..20).for_each(|_| self.node.advance_ms(2100));
+        assert!(self.node.ask("APPEND k end").starts_with("(int)"), "{:#?}", self.steps);
+        self.node.advance_ms(2100);
+        value(&mut self.node)
     }
 }
 

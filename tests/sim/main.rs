@@ -22,6 +22,7 @@ mod purge;
 mod replicas;
 mod search;
 mod sentinels;
+mod shutdown;
 mod slot_assignment;
 mod slot_events;
 mod slots;

@@ -4,10 +4,9 @@
 use crate::base::log;
 use crate::base::time::MonoTime;
 use crate::cluster::wire::Durability;
-use crate::persistence::aof::AofState;
+use crate::persistence::aof::{AofState, Trust};
 use crate::persistence::claims::Claims;
 use crate::replication::replicas::Replica;
-use crate::server::client::blocking::TimeoutReply;
 use crate::server::client::messages::write_error;
 use crate::server::client::wake::{unblock_client, wait_for_end};
 use crate::server::{
@@ -192,13 +191,9 @@ fn linger_us(server: &Server) -> u64 {
 fn has_lingered(server: &Server, until: MonoTime) -> bool {
     let now = server.now.mono;
     let is_application =
-        |client: &Client| !client.flags.has(ClientFlags::PEER) && !client.is_sentinel() && !awaits_exit(client);
+        |client: &Client| !client.flags.has(ClientFlags::PEER) && !client.is_sentinel() && !client.awaits_exit();
     let may_end_early = now.plus_us(linger_us(server).saturating_sub(IDLE_LINGER_US)) >= until;
     now >= until || may_end_early && !server.clients.iter().any(is_application)
-}
-
-fn awaits_exit(client: &Client) -> bool {
-    client.blocked.as_ref().is_some_and(|blocked| blocked.block.timeout_reply == TimeoutReply::ShuttingDown)
 }
 
 /// Must a shutdown by a signal wait? The first rewrite of the AOF cannot be abandoned.
@@ -228,7 +223,7 @@ fn stay(server: &mut Server) {
     server.sync_replication.iter_mut().for_each(|sync| sync.timers.leaving_until = MonoTime(0));
     server.end_pause_of(PauseCause::Shutdown);
     let waiting: Vec<ClientId> =
-        server.clients.iter().filter(|client| awaits_exit(client)).map(|client| client.id).collect();
+        server.clients.iter().filter(|client| client.awaits_exit()).map(|client| client.id).collect();
     for id in waiting {
         unblock_client(server, id, Some(FAILED));
     }
@@ -327,6 +322,14 @@ fn save_for_the_last_time(server: &mut Server, request: ShutdownRequest) -> bool
         log::notice("Calling fsync() on the AOF file.");
         aof::write_and_sync(server);
         aof::wait_for_background(server);
+        if !is_forced && is_aof_incomplete(server) {
+            log::notice("Rewriting the incomplete AOF before exiting.");
+            snapshot_queue::wait_until_free(server);
+            if rewrite::begin(server).is_ok() {
+                snapshot_queue::wait_until_free(server);
+                aof::wait_for_background(server);
+            }
+        }
         commit::release(server);
     }
     let wants_save = request.save || (!request.nosave && !server.config.save.0.is_empty());
@@ -345,11 +348,27 @@ fn save_for_the_last_time(server: &mut Server, request: ShutdownRequest) -> bool
             log::warning("Exiting despite errors, because FORCE was specified.");
         }
     }
+    // This follows the save, because a supervisor may kill a server that refuses to exit.
+    if server.config.appendonly
+        && server.persistence.aof.state == AofState::WaitRewrite
+        && !is_forced
+        && !request.nosave
+    {
+        log::warning("Error writing the initial AOF, can't exit. SHUTDOWN FORCE exits without it.");
+        return false;
+    }
     aof::order_end(&mut PersistenceContext::of(server));
     aof::wait_for_background(server);
     super::last_run::note_shutdown(server);
     super::sync_replication::state_file::note_shutdown(&mut SyncContext::of(server), has_saved);
     true
+}
+
+/// Is the rewrite that enables or repairs the AOF outstanding? The next start would load older files, in preference to
+/// the final RDB snapshot.
+fn is_aof_incomplete(server: &Server) -> bool {
+    let aof = &server.persistence.aof;
+    server.config.appendonly && (aof.state == AofState::WaitRewrite || matches!(aof.trust, Trust::Lost(_)))
 }
 
 // Released names.

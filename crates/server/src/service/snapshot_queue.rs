@@ -48,6 +48,15 @@ pub fn save_now(server: &mut Server) -> Result<(), SaveRefusal> {
     if server.persistence.loading.is_some() {
         return Err(SaveRefusal::Failed("only a part of the data is loaded".to_owned()));
     }
+    wait_until_free(server);
+    // A background save that waits for its turn is not needed after this one.
+    server.persistence.rdb_waits = false;
+    snapshot::begin(server, Waiting::Yes)?;
+    snapshot::complete_save(&mut PersistenceContext::of(server))
+}
+
+/// Completes the running snapshot, unless it is an RDB save, while all clients wait. No data may be loading.
+pub(super) fn wait_until_free(server: &mut Server) {
     while let Some(event) = snapshot::wait_for_other(&mut PersistenceContext::of(server)) {
         commit::route(server, Some(event));
     }
@@ -56,8 +65,4 @@ pub fn save_now(server: &mut Server) -> Result<(), SaveRefusal> {
             server.host.wait_for_jobs();
         }
     }
-    // A background save that waits for its turn is not needed after this one.
-    server.persistence.rdb_waits = false;
-    snapshot::begin(server, Waiting::Yes)?;
-    snapshot::complete_save(&mut PersistenceContext::of(server))
 }

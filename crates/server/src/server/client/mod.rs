@@ -330,6 +330,11 @@ impl Client {
         self.name.starts_with(b"sentinel-")
     }
 
+    /// Is it blocked in SHUTDOWN? Such a client takes the close of its connection for the server's exit.
+    pub fn awaits_exit(&self) -> bool {
+        self.blocked.as_ref().is_some_and(|blocked| blocked.block.timeout_reply == blocking::TimeoutReply::ShuttingDown)
+    }
+
     /// Does it come from this machine?
     pub fn is_local(&self) -> bool {
         let is_loopback = self.addr.starts_with("127.") || self.addr.starts_with("[::1]");

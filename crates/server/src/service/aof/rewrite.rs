@@ -353,7 +353,7 @@ pub(crate) fn begin_anew(cx: &mut PersistenceContext<'_>) {
     }
 }
 
-/// Aborts the running rewrite because the AOF is being disabled.
+/// Aborts the running rewrite because the AOF is being enabled or disabled.
 pub(crate) fn cancel(cx: &mut PersistenceContext<'_>) {
     if cx.persistence.aof.rewrite.is_some() {
         log::notice(&format!("Killing running AOF rewrite child: {}", cx.identity.process_id));
@@ -366,6 +366,8 @@ pub(crate) fn cancel(cx: &mut PersistenceContext<'_>) {
 /// # Errors
 /// The error for the client if that fails.
 pub(crate) fn turn_on(server: &mut Server) -> Result<(), String> {
+    // A rewrite that began while the AOF was off has no incremental file, so it would only delay the first usable one.
+    cancel(&mut PersistenceContext::of(server));
     server.persistence.aof.state = AofState::WaitRewrite;
     match request(server) {
         Ok(()) => Ok(()),

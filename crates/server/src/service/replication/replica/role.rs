@@ -48,7 +48,7 @@ fn end_waits(server: &mut Server, host: &str, port: u16) {
         let Some(client) = server.clients.get(id) else { continue };
         let Some(block) = client.blocked.as_ref().map(|blocked| &blocked.block) else { continue };
         let awaits_keys = !block.keys.is_empty();
-        if block.timeout_reply.is_afterwards() || awaits_keys && server.cluster.is_some() {
+        if block.timeout_reply.is_afterwards() || client.awaits_exit() || awaits_keys && server.cluster.is_some() {
             continue;
         }
         let error = if awaits_keys && client.capa_redirect { &redirect } else { UNBLOCKED };
