@@ -85,6 +85,50 @@ fn an_assignment_without_an_import_holds_only_once_the_source_releases_the_slot(
 }
 
 #[test]
+fn a_replica_that_is_promoted_before_the_sources_answer_keeps_the_keys_until_then() {
+    for (is_released, keys) in [(true, ":1"), (false, ":0")] {
+        let (mut world, ids) = cluster(6);
+        run(&mut world, SOURCE, "CLUSTER BUMPEPOCH");
+        world.run_for(3000);
+        isolate(&mut world, TARGET, Verdict::Drop, Some(crate::episodes::BUS_PORT));
+        set_slot(&mut world, TARGET, "NODE", &ids[TARGET]);
+        assert_eq!(run(&mut world, TARGET, "SET b kept"), "+OK");
+        world.run_for(1500);
+        if is_released {
+            [SOURCE, THIRD].into_iter().for_each(|node| set_slot(&mut world, node, "NODE", &ids[TARGET]));
+        }
+        world.crash(TARGET);
+        assert_eq!(run(&mut world, REPLICA, "CLUSTER FAILOVER TAKEOVER"), "+OK");
+        world.run_for(5000);
+        assert_eq!(run(&mut world, REPLICA, "DBSIZE"), keys);
+        assert_eq!(run(&mut world, REPLICA, "GET b") == "kept", is_released);
+    }
+}
+
+#[test]
+fn a_replica_that_is_promoted_between_an_assignment_and_its_revocation_leaves_the_slot_alone() {
+    let (mut world, ids) = cluster(9);
+    assert_eq!(run(&mut world, SECOND_REPLICA, "CONFIG SET cluster-replica-no-failover yes"), "+OK");
+    disconnect_replica(&mut world);
+    set_slot(&mut world, TARGET, "IMPORTING", &ids[SOURCE]);
+    [TARGET, SOURCE, THIRD].into_iter().for_each(|node| set_slot(&mut world, node, "NODE", &ids[TARGET]));
+    // The replica will receive the first of these writes, but not all of the second.
+    for bytes in [1, 500_000] {
+        assert_eq!(run(&mut world, TARGET, &format!("SET c {}", "x".repeat(bytes))), "+OK");
+    }
+    world.run_for(2000);
+    write_and_migrate(&mut world, TARGET, &ids[SOURCE]);
+    world.network.buffer_bytes = 4096;
+    ask(&mut world, REPLICA, &["CONFIG", "SET", "masteruser", "", "masterauth", ""]);
+    let has_key = |world: &mut World| world.node(REPLICA).is_some_and(|node| node.server.keyspace.total_keys() > 0);
+    assert!(crate::run_closely_until(&mut world, has_key));
+    world.crash(TARGET);
+    world.run_for(10_000);
+    assert_eq!(run(&mut world, REPLICA, "GET c"), "x");
+    assert_eq!(run(&mut world, SOURCE, "GET b"), "kept");
+}
+
+#[test]
 fn a_release_to_a_third_shard_does_not_validate_an_assignment() {
     let (mut world, ids) = cluster(6);
     run(&mut world, SOURCE, "CLUSTER BUMPEPOCH");

@@ -244,11 +244,13 @@ impl Cluster {
         for slot in self.assigned_slots() {
             slots.insert(slot);
         }
+        let assignments = std::mem::take(&mut self.accepted);
         self.become_master();
         self.nodes.myself_mut().config_epoch = config_epoch;
         slots.iter().for_each(|slot| self.nodes.assign(slot, Some(MYSELF)));
         self.touch(SaveNeed::Synced);
         self.announce_claim();
+        self.await_releases(assignments);
     }
 
     /// Becomes a master, without slots so far.

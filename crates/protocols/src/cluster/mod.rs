@@ -211,6 +211,8 @@ pub struct Cluster {
     has_inherited_slots: bool,
     /// On a replica: slots that its master has accepted by SETSLOT NODE, but not yet claimed on the bus.
     accepted: BTreeMap<Slot, open_slots::Assignment>,
+    /// On a replica: its master's offset when the shard lost each slot. Earlier assignments in the stream are outdated.
+    lost_at: BTreeMap<Slot, u64>,
     /// Migrating slots whose target may have copies of keys that are still here.
     in_doubt: SlotSet,
     /// Forgotten nodes, and until when gossip does not bring them back.
@@ -301,6 +303,7 @@ impl Cluster {
             candidacy: candidacy::Candidacy::default(),
             in_sync: InSyncFacts::default(),
             accepted: BTreeMap::new(),
+            lost_at: BTreeMap::new(),
             in_doubt: SlotSet::default(),
             settings,
             now,
@@ -464,6 +467,9 @@ impl Cluster {
         }
         let lost = self.told_slots.without(&slots);
         self.told_slots = slots;
+        if let Some(offset) = self.master_node().map(|master| master.repl_offset) {
+            self.lost_at.extend(lost.iter().map(|slot| (slot, offset)));
+        }
         let (taken, free): (Vec<Slot>, Vec<Slot>) = lost.iter().partition(|slot| self.nodes.owner(*slot).is_some());
         for (slots, delete_keys) in [(taken, self.nodes.myself().is_master()), (free, false)] {
             if !slots.is_empty() {

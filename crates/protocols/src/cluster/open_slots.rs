@@ -3,16 +3,19 @@
 //! A master sends its notes to its replicas in the replication stream. A replica that takes over goes on with the move, and
 //! redirects readers meanwhile as its master does.
 
+use std::collections::BTreeMap;
+
 use super::admin::SlotAction;
 use super::node::{MYSELF, Node, NodeFlags, NodeId, NodeKey};
 use super::slots::SlotSet;
-use super::wire::{Body, Header};
-use super::{Cluster, SaveNeed};
+use super::wire::{Body, Header, Kind};
+use super::{Cluster, Event, SaveNeed};
 use crate::base::log;
 use crate::base::slot::Slot;
 use crate::base::time::Now;
 
-/// A replica's note that its master has accepted a slot.
+/// A replica's note that its master has accepted a slot. An outbid one outlasts the replica's promotion, until the source
+/// has claimed or released the slot.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Assignment {
     /// The shard that the slot comes from.
@@ -24,7 +27,7 @@ pub(super) struct Assignment {
 impl Cluster {
     /// The open slots as arguments of CLUSTER SETSLOT: slot, action and the other node.
     pub fn open_slots(&self) -> Vec<(Slot, &'static str, NodeId)> {
-        let notes = |notes: &std::collections::BTreeMap<Slot, NodeKey>, word| {
+        let notes = |notes: &BTreeMap<Slot, NodeKey>, word| {
             let noted = notes.iter().filter_map(|(slot, key)| Some((*slot, word, self.nodes.get(*key)?.id)));
             noted.collect::<Vec<_>>()
         };
@@ -45,7 +48,8 @@ impl Cluster {
         {
             // The stream may lag behind the bus, so the owner changes only with the master's claim. If the master dies
             // first, this replica claims the slot.
-            self.accepted.insert(slot, Assignment { source, is_outbid: false });
+            let is_outbid = self.lost_at.get(&slot).is_some_and(|offset| self.local.repl_offset < *offset);
+            self.accepted.insert(slot, Assignment { source, is_outbid });
             return;
         }
         if matches!(action, SlotAction::Node(target) if self.migrating.get(&slot) == Some(&target)) {
@@ -76,6 +80,7 @@ impl Cluster {
     /// This replica has loaded a snapshot, and so skipped a part of the stream that may revoke assignments.
     pub fn note_full_sync(&mut self) {
         self.accepted.clear();
+        self.lost_at.clear();
     }
 
     /// The assigned slots that this replica claims if it is promoted now.
@@ -87,9 +92,30 @@ impl Cluster {
         })
     }
 
+    /// Keeps the outbid assignments of a replica that has just been promoted, and asks the masters for their claims. An
+    /// import needs no such note, and with an in-sync set the records decide.
+    pub(super) fn await_releases(&mut self, mut assignments: BTreeMap<Slot, Assignment>) {
+        assignments.retain(|slot, assignment| assignment.is_outbid && !self.importing.contains_key(slot));
+        if !assignments.is_empty() && !self.has_in_sync_set() {
+            self.accepted = assignments;
+            self.linked_nodes().into_iter().for_each(|key| self.send_heartbeat(key, Kind::Ping));
+        }
+    }
+
+    /// Must this master keep its keys in a slot of another master, which may have released the slot to this shard?
+    pub fn awaits_release(&self, slot: Slot) -> bool {
+        self.accepted.contains_key(&slot)
+    }
+
     /// Marks the assignments that lose to this claim of another master. Only an import gives the assignee a new epoch.
     pub(super) fn mark_outbid_assignments(&mut self, epoch: u64, slots: &SlotSet) {
-        if self
+        if self.nodes.myself().is_master() {
+            let lost: SlotSet =
+                self.accepted.extract_if(.., |slot, _| slots.has(*slot)).map(|(slot, _)| slot).collect();
+            if !lost.is_empty() {
+                self.tell(Event::SlotsLost { slots: Box::new(lost), delete_keys: true });
+            }
+        } else if self
             .nodes
             .my_master()
             .and_then(|master| self.nodes.get(master))
@@ -200,8 +226,8 @@ impl Cluster {
         }
     }
 
-    /// Completes the import of the slots that `source`, whose header this is, has assigned to this node. On a
-    /// replica, their outbid assignments become valid again.
+    /// Completes the import of the slots that `source`, whose header this is, has assigned to this shard. Their
+    /// outbid assignments become valid again.
     ///
     /// A header without a slot is no such proof: the source may have moved the slot to a third node after this import was
     /// abandoned.
@@ -218,13 +244,15 @@ impl Cluster {
         let is_released = |(slot, from): &(&Slot, &NodeKey)| {
             **from == source && self.nodes.owner(**slot) == Some(source) && offered.has(**slot)
         };
-        let slots: Vec<Slot> = self.importing.iter().filter(is_released).map(|(slot, _)| *slot).collect();
+        let imported = self.importing.iter().filter(is_released).map(|(slot, _)| *slot);
+        let slots: Vec<Slot> = imported.chain(self.assigned_slots().filter(|slot| offered.has(*slot))).collect();
         if slots.is_empty() {
             return;
         }
         for slot in &slots {
             log::notice(&format!("Completing the import of slot {slot}: its previous owner has released it"));
             self.importing.remove(slot);
+            self.accepted.remove(slot);
             self.nodes.assign(*slot, Some(MYSELF));
         }
         self.touch(SaveNeed::Synced);

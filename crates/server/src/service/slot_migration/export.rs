@@ -664,7 +664,9 @@ pub(crate) fn slots_lost(server: &mut Server, slots: &SlotSet, delete_keys: bool
     }
     server.sync_replication.iter_mut().for_each(|sync| sync.wake());
     if delete_keys {
-        slots.iter().for_each(|slot| server.slot_moves.leftovers.insert(slot));
+        // An import replaces the slot's keys itself, and may finish before the trim.
+        let trimmed = slots.iter().filter(|slot| server.keyspace.arrival_of(*slot).is_none());
+        trimmed.for_each(|slot| server.slot_moves.leftovers.insert(slot));
         begin_trim(&mut server.slot_moves, &server.keyspace);
         delete_leftovers(server, SLICE_US);
     }
@@ -749,7 +751,7 @@ pub(crate) fn find_leftovers(slot_moves: &mut SlotMigrations, keyspace: &Keyspac
         let is_of_other = cluster.nodes().owner(slot).is_some_and(|owner| owner != MYSELF);
         let has_keys = || (0..databases).any(|db| keyspace.count_in_slot(DbIndex(db as u16), slot) > 0);
         let comes = || cluster.importing_from(slot).is_some() || keyspace.arrival_of(slot).is_some();
-        if is_of_other && has_keys() && !comes() {
+        if is_of_other && has_keys() && !comes() && !cluster.awaits_release(slot) {
             slot_moves.leftovers.insert(slot);
         }
     }
