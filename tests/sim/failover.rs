@@ -442,6 +442,56 @@ fn a_restarted_master_can_replace_its_successor_a_second_later() {
     }
 }
 
+/// A stops for `down_ms`, and B replaces it, but is killed before A is back.
+fn fail_twice(files: Files, stop: fn(&mut Scene), down_ms: u64) -> Scene {
+    let mut scene = Scene::of(Setup { timeout_ms: 6000, ..Setup::of(files) }, 1);
+    scene.ask(A, "SET {b}saved 1");
+    if files == Files::Rdb {
+        scene.ask(A, "SAVE");
+    }
+    stop(&mut scene);
+    scene.run(down_ms);
+    assert!(serves(&scene.world, B));
+    scene.world.kill(B);
+    scene.world.start(A);
+    scene
+}
+
+fn kill_a(scene: &mut Scene) {
+    scene.world.kill(A);
+}
+
+#[test]
+fn a_master_that_returned_in_time_replaces_its_lost_successor_as_a_last_resort() {
+    let terminate_a: fn(&mut Scene) = |scene| scene.terminate(&[A]);
+    for (files, stop, value) in
+        [(Files::Rdb, terminate_a, "1"), (Files::Rdb, kill_a, "1"), (Files::None, kill_a, "$-1")]
+    {
+        let mut scene = fail_twice(files, stop, 1000);
+        assert!(!scene.world.run_until(60_000, |world| serves(world, A)));
+        assert!(scene.world.run_until(20_000, |world| serves(world, A)));
+        assert_eq!(scene.ask(A, "GET {b}saved"), value);
+    }
+}
+
+#[test]
+fn a_master_that_returned_late_is_no_last_resort() {
+    let mut scene = fail_twice(Files::Rdb, kill_a, 8000);
+    assert!(!scene.world.run_until(90_000, |world| serves(world, A)));
+}
+
+#[test]
+fn a_successor_with_an_aof_is_awaited_because_an_election_would_lose_its_writes() {
+    for (factor, is_kept) in [(10, true), (0, false)] {
+        let mut scene = fail_twice(Files::Aof, kill_a, 2000);
+        scene.ask(A, &format!("CONFIG SET cluster-replica-validity-factor {factor}"));
+        scene.world.run_until(90_000, |world| serves(world, A));
+        scene.world.start(B);
+        scene.settle();
+        assert_eq!(scene.history.check(&mut scene.world, 0, |_| true).is_ok(), is_kept);
+    }
+}
+
 #[test]
 fn a_successor_that_crashed_before_its_first_save_waits_a_bounded_time() {
     let mut scene = Scene::new(Files::Rdb);

@@ -169,6 +169,41 @@ fn a_replica_that_disagrees_gets_no_key_of_the_database() {
     }
 }
 
+/// A cluster whose node 4 has synced, but pins no database.
+fn with_unpinned_replica() -> World {
+    let mut world = cluster(6, 6, &[]);
+    restart_with(&mut world, 4, "");
+    settle(&mut world);
+    world.run_for(1000);
+    world
+}
+
+#[test]
+fn a_refused_replica_is_not_elected() {
+    let world = &mut with_unpinned_replica();
+    expect(world, 1, 1, "SET a kept", "+OK");
+    world.run_for(100);
+    world.crash(1);
+    world.run_for(8000);
+    world.start(1);
+    assert!(world.run_until(10_000, |world| run(world, 1, 1, "GET a") == "kept"));
+    // An operator can accept the loss.
+    world.crash(1);
+    expect(world, 4, 0, "CLUSTER FAILOVER FORCE", "+OK");
+    assert!(world.run_until(10_000, |world| run(world, 4, 0, "SET c 1") == "+OK"));
+}
+
+#[test]
+fn a_refused_replica_is_elected_once_it_has_synced_again() {
+    let world = &mut with_unpinned_replica();
+    for command in ["SET a 1", "FLUSHDB"] {
+        expect(world, 1, 1, command, "+OK");
+        world.run_for(3000);
+    }
+    world.crash(1);
+    assert!(world.run_until(10_000, |world| run(world, 4, 0, "SET c 1") == "+OK"));
+}
+
 #[test]
 fn a_replica_that_lacks_the_database_keeps_its_other_keys() {
     let world = &mut cluster(6, 6, &[]);

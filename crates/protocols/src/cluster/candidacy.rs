@@ -2,7 +2,7 @@
 
 use super::Cluster;
 use super::node::{MYSELF, Node, NodeFlags};
-use super::wire::StatusFlags;
+use super::wire::{Durability, StatusFlags};
 use crate::base::log;
 use crate::base::time::MonoTime;
 
@@ -39,6 +39,10 @@ enum Origin {
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Candidacy {
     origin: Origin,
+    /// Has its master refused it over `cluster-pinned-databases` since its last sync?
+    is_refused: bool,
+    /// When a voter last reported `REPLACED_EARLY`.
+    pub(super) returned_in_time_at: Option<MonoTime>,
     /// The last reason against an election that was logged.
     logged: Option<&'static str>,
 }
@@ -62,7 +66,7 @@ impl Cluster {
     /// The reason to hold an election now, if there is one.
     pub(super) fn election_reason(&mut self) -> Option<Reason> {
         if self.local.is_master_link_up {
-            self.candidacy.origin = Origin::Synced(self.now.mono);
+            (self.candidacy.origin, self.candidacy.is_refused) = (Origin::Synced(self.now.mono), false);
         }
         let master = self.master_node().filter(|master| master.slot_count > 0)?;
         if self.manual.can_start() {
@@ -92,6 +96,11 @@ impl Cluster {
             log::warning(&format!("Currently unable to failover: {why}"));
         }
         reason.filter(|_| obstacle.is_none() && (!self.has_in_sync_set() || self.in_sync.is_member == Some(true)))
+    }
+
+    /// Notes that the master withholds its writes from this replica, because they pin different databases.
+    pub fn note_pinning_conflict(&mut self) {
+        self.candidacy.is_refused = true;
     }
 
     pub fn master_node(&self) -> Option<&Node> {
@@ -138,6 +147,13 @@ impl Cluster {
                 return Some("a full sync or load has not finished, so most data may be missing.");
             }
             _ if self.readiness.has_dropped_writes => return Some("this replica cannot write to its disk."),
+            _ if self.candidacy.is_refused && factor != 0 => {
+                return Some(
+                    "the master has refused this replica because cluster-pinned-databases differs. CLUSTER FAILOVER FORCE \
+                     accepts the loss of the writes since then.",
+                );
+            }
+            Origin::Files | Origin::Demoted if self.is_last_resort() => return None,
             // A sibling may be promoted and fail before this replica has connected to it.
             Origin::Synced(at) => Some(at),
             _ if has_synced => None,
@@ -155,6 +171,27 @@ impl Cluster {
             "Disconnected from master for longer than allowed. Please check the 'cluster-replica-validity-factor' \
              configuration option.",
         )
+    }
+
+    /// May this former master replace a successor that it has not synced with? Without the early failover it would still
+    /// be the master, with the data that it has now. The successor gets the validity period to return, and unlimited
+    /// time if its files hold the writes that it has acknowledged.
+    fn is_last_resort(&self) -> bool {
+        let Some((returned_at, master)) = self.candidacy.returned_in_time_at.zip(self.master_node()) else {
+            return false;
+        };
+        let validity_us = self.settings.node_timeout_us().saturating_mul(self.settings.replica_validity_factor);
+        // This process may never have heard the successor, whose persistence is no weaker than its own.
+        let has_saved_writes = match self.readiness.durability.max(master.process.pushed.durability()) {
+            Durability::None => false,
+            Durability::Rdb => master.process.pushed.has(StatusFlags::SHUTTING_DOWN),
+            Durability::Aof | Durability::AofAlways => true,
+        };
+        master.flags.has(NodeFlags::FAIL)
+            && !has_saved_writes
+            && !self.is_linked(master)
+            && master.failed_at.since(returned_at) <= validity_us
+            && self.now.mono.since(master.failed_at) >= validity_us
     }
 
     /// The condition, if any, that forbids an election before the node timeout, within which the master could return with more data.

@@ -31,6 +31,8 @@ pub(super) struct Process {
     pub(super) eof_at: Option<MonoTime>,
     /// Did the process before `loaded_run` announce its shutdown?
     pub(super) was_shut_down: bool,
+    /// When this node last voted to replace it after its exit, restart or shutdown, without the node timeout.
+    pub(super) replaced_early_at: Option<MonoTime>,
     /// True for a replica of this node whose replication link is in sync.
     is_in_sync: bool,
     /// The last process that appeared while another one was linked, and when.
@@ -97,6 +99,9 @@ impl Cluster {
 
     /// Records the status in a heartbeat.
     pub(super) fn note_status(&mut self, link: u64, sender: NodeKey, status: Status) {
+        if status.has(StatusFlags::REPLACED_EARLY) {
+            self.candidacy.returned_in_time_at = Some(self.now.mono);
+        }
         let is_my_master = self.nodes.myself().master == Some(sender);
         let Some((link, node)) = self.links.get_mut(link).zip(self.nodes.get_mut(sender)) else { return };
         (link.has_answered, link.run) = (true, status.run);
@@ -140,7 +145,11 @@ impl Cluster {
     pub(super) fn address_status(&self, status: &mut Status, receiver: NodeKey) {
         let Some(replica) = self.nodes.get(receiver) else { return };
         let is_in_sync = replica.process.is_in_sync && self.nodes.myself().is_master();
-        status.flags = status.flags.or_if(StatusFlags::IN_SYNC, is_in_sync);
+        let is_in_time = |at| self.now.mono.since(at) < self.settings.node_timeout_us();
+        status.flags = status
+            .flags
+            .or_if(StatusFlags::IN_SYNC, is_in_sync)
+            .or_if(StatusFlags::REPLACED_EARLY, replica.process.replaced_early_at.is_some_and(is_in_time));
         if let Some(master) = replica.master.filter(|key| *key != MYSELF).and_then(|key| self.nodes.get(key)) {
             status.master_run = self.exited_run(master);
             let has_exited = status.master_run.is_some();

@@ -41,6 +41,11 @@ impl Cluster {
         if let Some(candidate) = self.nodes.get_mut(sender) {
             candidate.open_vote = Some(OpenVote { master, epoch, until });
         }
+        if let Some(Node { process, .. }) = self.nodes.get_mut(master).filter(|master| !master.is_suspect())
+            && (header.status.has(StatusFlags::EARLY_CANDIDATE) || process.status.has(StatusFlags::SHUTTING_DOWN))
+        {
+            process.replaced_early_at = Some(self.now.mono);
+        }
         self.touch(SaveNeed::Synced);
         log::notice(&format!("Failover auth granted to {shown} for epoch {epoch}"));
         let header = self.header();

@@ -155,6 +155,8 @@ pub struct Master {
     pub needs_safety_copy: bool,
     /// Did the master answer the last PSYNC by yielding to this replica?
     pub has_yielded: bool,
+    /// Did the master refuse the last PSYNC because it pins other databases?
+    pub has_pinning_conflict: bool,
     /// Has an operator named this master? Then it may belong to any shard.
     pub is_operators_choice: bool,
     /// Set if it is the member from which a master recovers: the offset at which the copy is complete.
@@ -224,6 +226,7 @@ impl Master {
             refusal: Refusal::None,
             needs_safety_copy: false,
             has_yielded: false,
+            has_pinning_conflict: false,
             is_operators_choice: false,
             recovers_until: None,
             is_unconfirmed: false,

@@ -26,6 +26,7 @@ pub(super) fn check_loaded(keyspace: &Keyspace, recorded: PinnedDatabases) -> Re
 ///
 /// # Errors
 /// If the replica would assign keys to other slots. A client that only fetches a snapshot is always accepted.
+/// Replicas recognize this refusal by the name of the directive in its text.
 pub fn check_replica(keyspace: &Keyspace, replica: Option<&Replica>) -> Result<(), String> {
     let declared = replica.map(|replica| replica.pinned).unwrap_or_default();
     match keyspace.conflicting_database(declared) {

@@ -62,6 +62,8 @@ impl StatusFlags {
     pub(crate) const MEMBER: StatusFlags = StatusFlags(1 << 13);
     /// The sender is a master outside its shard's in-sync set, and wants a member to be elected.
     pub(crate) const EXCLUDED: StatusFlags = StatusFlags(1 << 14);
+    /// To a former master: less than the node timeout ago, the sender voted to replace it without awaiting that timeout.
+    pub(crate) const REPLACED_EARLY: StatusFlags = StatusFlags(1 << 15);
 
     pub(crate) const fn of(durability: Durability) -> StatusFlags {
         StatusFlags((durability as u16) << 6)

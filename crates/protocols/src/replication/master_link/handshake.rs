@@ -263,6 +263,7 @@ impl Master {
     fn handle_answer(&mut self, line: &str, greeting: &Greeting) -> Option<Step> {
         let mut words = line.split_ascii_whitespace();
         self.has_yielded = false;
+        self.has_pinning_conflict = line.starts_with("-NOMASTERLINK") && line.contains("cluster-pinned-databases");
         self.has_complete_stream &= line.starts_with('-');
         match words.next() {
             Some("-YIELDING") => {

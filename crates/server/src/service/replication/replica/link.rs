@@ -167,6 +167,9 @@ pub fn link_received(server: &mut Server, link: LinkId, bytes: &[u8]) {
     }
     let Some(master) = master_of(&mut server.replication, link) else { return };
     master.handle_received(now, bytes, &greeting, &mut steps);
+    if master.has_pinning_conflict {
+        server.cluster.iter_mut().for_each(|cluster| cluster.note_pinning_conflict());
+    }
     for step in steps {
         if master_of(&mut server.replication, link).is_none() {
             return;
