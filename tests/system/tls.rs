@@ -463,6 +463,24 @@ fn one_who_does_not_speak_tls_is_closed() {
 }
 
 #[test]
+fn a_stalled_handshake_is_aborted_only_near_maxclients() {
+    let authority = Authority::new();
+    let [idle, full] = [(); 2].map(|()| authority.start(&["--tls-auth-clients", "no"]));
+    let slow = idle.connect();
+    let mut observer = authority.client().connect(&idle);
+    assert_eq!(observer.ask("PING"), "+PONG");
+    let mut operator = authority.client().connect(&full);
+    assert_eq!(operator.ask("CONFIG SET maxclients 2"), "+OK");
+    let mut stalled = full.connect();
+    stalled.set_read_timeout(Some(Duration::from_secs(60))).expect("a socket");
+    assert_eq!(stalled.read(&mut [0]).expect("a close"), 0);
+    assert!(operator.ask("INFO stats").contains("rejected_connections:0"));
+    // The earlier deadline of the other server has passed too, and this request makes it check.
+    assert_eq!(observer.ask("PING"), "+PONG");
+    assert_eq!(authority.client().connect_on(slow).ask("PING"), "+PONG");
+}
+
+#[test]
 fn versions_and_suites_are_those_of_the_configuration() {
     let authority = Authority::new();
     let server = authority.start(&["--tls-auth-clients", "no", "--tls-protocols", "TLSv1.2"]);

@@ -7,10 +7,10 @@ use std::io;
 use super::MainLoop;
 use super::connection::{Connection, Peer};
 use crate::base::log;
-use crate::reactor::tls;
+use crate::reactor::{descriptors, tls};
 use crate::server::{ClientId, ClientIndex, permission};
 
-/// Microseconds after which an unfinished handshake is aborted.
+/// Microseconds after which an unfinished handshake is aborted, if connections are scarce.
 const HANDSHAKE_US: u64 = 10_000_000;
 /// After its first step, a turn runs further ones for this fraction of the time that it has taken.
 const TURN_DIVISOR: u64 = 4;
@@ -115,7 +115,8 @@ impl MainLoop {
         self.close(index, id);
     }
 
-    /// Closes connections whose handshake takes too long.
+    /// Closes connections whose handshake takes too long, if they could keep other clients out. Otherwise a slow
+    /// handshake is harmless, and its cause may be a long command on this server.
     pub(super) fn end_late_handshakes(&mut self, now: u64) {
         while let Some(&(deadline, index, id)) = self.handshakes.deadlines.front() {
             let is_unfinished = self.connection(index, id).is_some_and(|connection| connection.socket.is_handshaking())
@@ -124,8 +125,12 @@ impl MainLoop {
                 return;
             }
             self.handshakes.deadlines.pop_front();
-            if is_unfinished {
+            let (server, links) = (&self.node.server, self.links.count());
+            let is_nearly_full = (server.clients.len() + links) * 10 >= server.config.maxclients as usize * 9;
+            if is_unfinished && (is_nearly_full || !descriptors::admits_client(server, links, false)) {
                 self.abort_handshake(index, id, "the handshake timed out");
+            } else if is_unfinished {
+                self.handshakes.add(now, index, id);
             }
         }
     }
