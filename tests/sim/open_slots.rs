@@ -94,6 +94,16 @@ fn a_write_during_redis_cli_fix_waits_for_its_key() {
     assert_eq!(run(&mut world, 0, "GET {aga}1"), "one,two");
 }
 
+#[test]
+fn closing_a_slot_without_counting_its_keys_delays_nothing() {
+    let mut world = World::new(11, 3, CONFIG);
+    make_cluster(&mut world);
+    let open = format!("CLUSTER SETSLOT {SLOT} MIGRATING {}", id_of(&mut world, 1));
+    let start_us = world.now_us;
+    run_all(&mut world, &[(0, &open), (0, &format!("CLUSTER SETSLOT {SLOT} STABLE")), (0, "SET {aga}new 1")]);
+    assert!(world.now_us - start_us < 500_000);
+}
+
 fn run_all(world: &mut World, steps: &[(usize, &str)]) {
     for (node, line) in steps {
         assert_eq!(ask(world, *node, &line.split(' ').collect::<Vec<_>>()).as_deref(), Some("+OK"), "{line}");

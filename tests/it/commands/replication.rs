@@ -194,6 +194,48 @@ fn a_replica_that_takes_nothing_of_its_snapshot_does_not_keep_others_from_theirs
     assert!(text(&mut node, "r").contains("REDIS0010"));
 }
 
+/// Connects a replica that requests a full sync and reads nothing.
+fn add_stalled_replica(node: &mut TestNode) {
+    send(node, "stalled", &["REPLCONF", "capa", "eof"]);
+    let (_, index) = node.stop_reading("stalled");
+    node.node.begin_turn(node.now());
+    node.node.receive(index, b"PSYNC ? -1\r\n");
+    (0..20).for_each(|_| node.advance_ms(100));
+}
+
+#[test]
+fn save_aborts_a_full_sync_only_if_its_snapshot_cannot_spill() {
+    for (is_disk_full, replicas) in [(false, "connected_slaves:1"), (true, "connected_slaves:0")] {
+        let mut node = TestNode::new(&[
+            ("repl-diskless-sync-delay", "0"),
+            ("rdbcompression", "no"),
+            ("rdbchecksum", "no"),
+            ("enable-debug-command", "yes"),
+        ]);
+        assert_eq!(node.ask("DEBUG POPULATE 4000 key 10000"), "OK");
+        node.host.disk.set_full(is_disk_full);
+        add_stalled_replica(&mut node);
+        node.host.disk.set_full(false);
+        assert_eq!(node.ask("SAVE"), "OK");
+        assert!(node.ask("INFO replication").contains(replicas), "{replicas}");
+    }
+}
+
+#[test]
+fn a_turn_waits_for_the_spill_file_only_while_the_disk_is_behind() {
+    for held_job in [None, Some("replica-disk")] {
+        let mut node = TestNode::new(&[("repl-diskless-sync-delay", "0")]);
+        add_stalled_replica(&mut node);
+        node.host.held_job.set(held_job);
+        let value = "v".repeat(1 << 20);
+        (0..44).for_each(|_| send(&mut node, "writer", &["SET", "key", &value]));
+        let before = node.now().mono;
+        assert_eq!(node.ask("SET key 1"), "OK");
+        assert_eq!(node.now().mono.since(before) >= 500, held_job.is_some());
+        assert!(node.ask("INFO replication").contains("connected_slaves:1"));
+    }
+}
+
 #[test]
 fn a_script_that_has_written_goes_on_when_the_last_replica_is_lost() {
     let mut node = TestNode::new(&[("repl-diskless-sync-delay", "0"), ("busy-reply-threshold", "10")]);
