@@ -475,6 +475,17 @@ fn a_master_that_returned_in_time_replaces_its_lost_successor_as_a_last_resort()
 }
 
 #[test]
+fn a_successor_that_saved_before_its_master_returned_is_awaited() {
+    let mut scene = Scene::of(Setup { timeout_ms: 6000, ..Setup::of(Files::Rdb) }, 1);
+    kill_a(&mut scene);
+    scene.run(1000);
+    assert!(serves(&scene.world, B));
+    scene.terminate(&[B]);
+    scene.world.start(A);
+    assert!(!scene.world.run_until(90_000, |world| serves(world, A)));
+}
+
+#[test]
 fn a_master_that_returned_late_is_no_last_resort() {
     let mut scene = fail_twice(Files::Rdb, kill_a, 8000);
     assert!(!scene.world.run_until(90_000, |world| serves(world, A)));

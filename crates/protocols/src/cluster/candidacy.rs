@@ -2,7 +2,7 @@
 
 use super::Cluster;
 use super::node::{MYSELF, Node, NodeFlags};
-use super::wire::{Durability, StatusFlags};
+use super::wire::StatusFlags;
 use crate::base::log;
 use crate::base::time::MonoTime;
 
@@ -181,14 +181,8 @@ impl Cluster {
             return false;
         };
         let validity_us = self.settings.node_timeout_us().saturating_mul(self.settings.replica_validity_factor);
-        // This process may never have heard the successor, whose persistence is no weaker than its own.
-        let has_saved_writes = match self.readiness.durability.max(master.process.pushed.durability()) {
-            Durability::None => false,
-            Durability::Rdb => master.process.pushed.has(StatusFlags::SHUTTING_DOWN),
-            Durability::Aof | Durability::AofAlways => true,
-        };
         master.flags.has(NodeFlags::FAIL)
-            && !has_saved_writes
+            && !master.process.has_saved_writes()
             && !self.is_linked(master)
             && master.failed_at.since(returned_at) <= validity_us
             && self.now.mono.since(master.failed_at) >= validity_us

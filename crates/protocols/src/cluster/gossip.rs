@@ -610,7 +610,7 @@ impl Cluster {
         }
         if is_master {
             self.offer_released(sender, header);
-            self.mark_outbid_assignments(header.config_epoch, &header.slots);
+            self.mark_outbid_assignments(sender, header.config_epoch, &header.slots);
         }
         let claimer = if is_master { Some(sender) } else { self.nodes.get(sender).and_then(|node| node.master) };
         let known = claimer.and_then(|claimer| self.nodes.get(claimer));

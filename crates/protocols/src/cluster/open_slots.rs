@@ -108,10 +108,11 @@ impl Cluster {
     }
 
     /// Marks the assignments that lose to this claim of another master. Only an import gives the assignee a new epoch.
-    pub(super) fn mark_outbid_assignments(&mut self, epoch: u64, slots: &SlotSet) {
+    pub(super) fn mark_outbid_assignments(&mut self, sender: NodeKey, epoch: u64, slots: &SlotSet) {
         if self.nodes.myself().is_master() {
-            let lost: SlotSet =
-                self.accepted.extract_if(.., |slot, _| slots.has(*slot)).map(|(slot, _)| slot).collect();
+            // The former master of this shard may still claim the slot, but never becomes its owner.
+            let is_lost = |slot: Slot| slots.has(slot) && self.nodes.owner(slot) == Some(sender);
+            let lost: SlotSet = self.accepted.extract_if(.., |slot, _| is_lost(*slot)).map(|(slot, _)| slot).collect();
             if !lost.is_empty() {
                 self.tell(Event::SlotsLost { slots: Box::new(lost), delete_keys: true });
             }

@@ -4,7 +4,7 @@
 //! EOF, no link with it is left and its port refuses connections; or if its successor reports that it is loading.
 
 use super::node::{MYSELF, Node, NodeId, NodeKey};
-use super::wire::{Header, Kind, RunId, Status, StatusFlags};
+use super::wire::{Durability, Header, Kind, RunId, Status, StatusFlags};
 use super::{Cluster, Event, Output};
 use crate::base::log;
 use crate::base::time::{MonoTime, Now};
@@ -31,14 +31,26 @@ pub(super) struct Process {
     pub(super) eof_at: Option<MonoTime>,
     /// Did the process before `loaded_run` announce its shutdown?
     pub(super) was_shut_down: bool,
-    /// When this node last voted to replace it after its exit, restart or shutdown, without the node timeout.
-    pub(super) replaced_early_at: Option<MonoTime>,
+    /// When this node last voted to replace it after its exit, restart or shutdown, without the node timeout, and
+    /// for which successor.
+    pub(super) replaced_early: Option<(MonoTime, NodeKey)>,
     /// True for a replica of this node whose replication link is in sync.
     is_in_sync: bool,
     /// The last process that appeared while another one was linked, and when.
     contender: Option<(Option<RunId>, MonoTime)>,
     /// A process that provably ran beside another one. Its data are stale, so it stays ignored when the other one exits.
     duplicate_run: Option<RunId>,
+}
+
+impl Process {
+    /// If it has exited, do its files hold the writes that it has acknowledged?
+    pub(super) fn has_saved_writes(&self) -> bool {
+        match self.pushed.durability() {
+            Durability::None => false,
+            Durability::Rdb => self.pushed.has(StatusFlags::SHUTTING_DOWN),
+            Durability::Aof | Durability::AofAlways => true,
+        }
+    }
 }
 
 impl Cluster {
@@ -145,11 +157,15 @@ impl Cluster {
     pub(super) fn address_status(&self, status: &mut Status, receiver: NodeKey) {
         let Some(replica) = self.nodes.get(receiver) else { return };
         let is_in_sync = replica.process.is_in_sync && self.nodes.myself().is_master();
-        let is_in_time = |at| self.now.mono.since(at) < self.settings.node_timeout_us();
+        // The receiver may never hear its successor, so the voters judge what that node has saved.
+        let is_last_resort = |(at, successor)| {
+            self.now.mono.since(at) < self.settings.node_timeout_us()
+                && self.nodes.get(successor).is_some_and(|successor| !successor.process.has_saved_writes())
+        };
         status.flags = status
             .flags
             .or_if(StatusFlags::IN_SYNC, is_in_sync)
-            .or_if(StatusFlags::REPLACED_EARLY, replica.process.replaced_early_at.is_some_and(is_in_time));
+            .or_if(StatusFlags::REPLACED_EARLY, replica.process.replaced_early.is_some_and(is_last_resort));
         if let Some(master) = replica.master.filter(|key| *key != MYSELF).and_then(|key| self.nodes.get(key)) {
             status.master_run = self.exited_run(master);
             let has_exited = status.master_run.is_some();

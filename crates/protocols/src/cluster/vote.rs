@@ -44,7 +44,7 @@ impl Cluster {
         if let Some(Node { process, .. }) = self.nodes.get_mut(master).filter(|master| !master.is_suspect())
             && (header.status.has(StatusFlags::EARLY_CANDIDATE) || process.status.has(StatusFlags::SHUTTING_DOWN))
         {
-            process.replaced_early_at = Some(self.now.mono);
+            process.replaced_early = Some((self.now.mono, sender));
         }
         self.touch(SaveNeed::Synced);
         log::notice(&format!("Failover auth granted to {shown} for epoch {epoch}"));
