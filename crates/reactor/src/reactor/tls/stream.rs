@@ -156,14 +156,9 @@ impl TlsStream {
             return Err(io::Error::new(ErrorKind::InvalidData, "the peer is not using TLS"));
         }
         // Sends the session's answers; after an error, the alert that tells the peer the reason.
-        let flushed = self.flush();
-        if let Err(error) = result {
-            return Err(io::Error::new(ErrorKind::InvalidData, error));
-        }
-        match flushed {
-            Err(error) if error.kind() != ErrorKind::WouldBlock => Err(error),
-            _ => Ok(counts),
-        }
+        // A failure recurs at the next write, and must not discard the requests that have arrived.
+        let _ = self.flush();
+        result.map(|_| counts).map_err(|error| io::Error::new(ErrorKind::InvalidData, error))
     }
 
     /// Encrypts bytes and sends as many as the socket takes. Returns the number of bytes that the session has accepted
