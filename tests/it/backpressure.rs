@@ -30,7 +30,7 @@ fn send_unread(node: &mut TestNode, index: ClientIndex, bytes: &[u8]) {
 /// A new client that sends these requests and reads nothing.
 fn non_reader(node: &mut TestNode, requests: &str) -> (ClientId, ClientIndex) {
     let (id, index) = node.stop_reading("non-reader");
-    send_unread(node, index, requests.as_bytes());
+    requests.as_bytes().chunks(8192).for_each(|read| send_unread(node, index, read));
     (id, index)
 }
 

@@ -329,7 +329,7 @@ fn a_restart_needs_no_more_memory_for_hashes() {
 }
 
 #[test]
-fn without_eviction_only_the_request_that_does_not_fit_is_refused() {
+fn only_the_request_that_does_not_fit_is_refused() {
     let set = |bytes: usize| encode(&[b"SET".to_vec(), b"large".to_vec(), vec![b'x'; bytes]]);
     let multi = |bytes: usize| {
         let writes = (0..bytes / VALUE_BYTES).flat_map(|key| write_request(Shape::String, key, b'1'));
@@ -338,7 +338,7 @@ fn without_eviction_only_the_request_that_does_not_fit_is_refused() {
     for (request, fits) in [(set(12 * MB), false), (multi(12 * MB), false), (set(4 * MB), true), (multi(4 * MB), true)]
     {
         let request = [request, b"INCR next\r\n".to_vec()].concat();
-        for policy in ["noeviction", "volatile-lru"] {
+        for policy in ["noeviction", "volatile-lru", "allkeys-lru"] {
             let mut node = new_node(&[("maxmemory", "6mb"), ("maxmemory-policy", policy)]);
             for read in request.chunks(60_000) {
                 node.send("writer", read);

@@ -250,7 +250,7 @@ impl Keyspace {
 /// expiry index is cheaper.
 fn table_attempts(db: &DbState, eligible: usize) -> usize {
     let rarity = db.table().len() / eligible;
-    if rarity > 1 + eligible / RECORDS_PER_BATCH { 0 } else { 4 * rarity }
+    if rarity > 1 + eligible / RECORDS_PER_BATCH { 0 } else { 32 * rarity }
 }
 
 #[cfg(test)]

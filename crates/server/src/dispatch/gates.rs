@@ -181,9 +181,13 @@ pub(super) fn check_state(server: &mut Server, index: ClientIndex, id: CommandId
     }
     // Nothing is evicted while a script is parked: the script, or the transaction around it, may have seen the keys.
     if server.memory.data_limit > 0 && server.scripting.parked.is_none() {
-        let may_add_data =
-            |server: &Server| is_of_kind(server, index, id, argv, Flags::DENYOOM.or(Flags::SCRIPT_RUNNER));
-        server.eviction.is_exhausted = memory::evict_before_request(server, index, may_add_data) == memory::Room::None;
+        server.eviction.is_exhausted = !memory::is_within_limit(&server.eviction) && {
+            // The client's earlier replies may not be counted yet.
+            server.clients.recount_output(index);
+            let may_add_data = || is_of_kind(server, index, id, argv, Flags::DENYOOM.or(Flags::SCRIPT_RUNNER));
+            let bytes = memory::request_bytes(server, index, argv, may_add_data);
+            bytes.is_none_or(|bytes| memory::evict(server, bytes) == memory::Room::None)
+        };
         if server.eviction.is_exhausted && is_of_kind(server, index, id, argv, Flags::DENYOOM) {
             return Verdict::Refuse(CommandError::coded("OOM command not allowed when used memory > 'maxmemory'."));
         }

@@ -72,30 +72,42 @@ pub fn make_room(server: &mut Server) -> Room {
     if is_within_limit(&server.eviction) { Room::Enough } else { evict(server, 0) }
 }
 
-/// As `make_room`, before a request of this client, whose earlier replies may not be counted yet.
+/// The bytes of a client's request that count as data before it is admitted. None if the request alone exceeds the
+/// limit, so that no eviction would help.
 #[inline]
-pub(super) fn evict_before_request(
-    server: &mut Server,
+pub(super) fn request_bytes(
+    server: &Server,
     index: ClientIndex,
-    may_add_data: impl FnOnce(&Server) -> bool,
-) -> Room {
-    if is_within_limit(&server.eviction) {
-        return Room::Enough;
-    }
-    server.clients.recount_output(index);
-    let request_bytes = server.clients.get_at(index).map_or(0, |client| client.usage.unfinished);
-    let is_counted = request_bytes > 0 && counts_requests(server) && may_add_data(server);
-    evict(server, if is_counted { request_bytes } else { 0 })
+    argv: &[&[u8]],
+    may_add_data: impl FnOnce() -> bool,
+) -> Option<usize> {
+    let client = server.clients.get_at(index);
+    let Some(client) = client.filter(|client| counts_in_advance(server, client.usage.unfinished) && may_add_data())
+    else {
+        return Some(0);
+    };
+    // `unfinished` may still include an earlier request of the same pipeline.
+    let own_bytes =
+        argv.iter().map(|arg| arg.len()).sum::<usize>() + client.multi.as_ref().map_or(0, |multi| multi.allocated);
+    (own_bytes <= server.memory.data_limit || is_spared(server)).then_some(client.usage.unfinished)
 }
 
-/// Does a write's own size count as data before it is admitted? Otherwise eviction can make up for it afterwards.
-fn counts_requests(server: &Server) -> bool {
-    eviction_policy(server).is_none_or(|policy| policy.volatile_only)
+/// Must a write of this size fit before it executes? Otherwise eviction makes up for it afterwards, if it added anything.
+#[inline]
+fn counts_in_advance(server: &Server, bytes: usize) -> bool {
+    bytes > 0
+        && (bytes > server.memory.data_limit / 4 || eviction_policy(server).is_none_or(|policy| policy.volatile_only))
+}
+
+/// Is eviction suspended? The master decides for its replicas.
+#[inline]
+fn is_spared(server: &Server) -> bool {
+    server.persistence.loading.is_some() || (server.is_replica() && server.config.replica_ignore_maxmemory)
 }
 
 /// Are the data certain to be within their limit, without summing the accounts?
 #[inline]
-fn is_within_limit(eviction: &Eviction) -> bool {
+pub(super) fn is_within_limit(eviction: &Eviction) -> bool {
     alloc::used_memory() <= eviction.safe_below && eviction.left_over == 0
 }
 
@@ -106,12 +118,10 @@ pub(super) fn admits_all(server: &Server) -> bool {
         || is_within_limit(&server.eviction) && !server.eviction.is_exhausted && !server.memory.delays_writers()
 }
 
-fn evict(server: &mut Server, request_bytes: usize) -> Room {
+/// As `make_room`, with the result of `request_bytes`.
+pub(super) fn evict(server: &mut Server, request_bytes: usize) -> Room {
     let limit = server.memory.data_limit;
-    // The master decides for its replicas.
-    let is_spared =
-        server.persistence.loading.is_some() || (server.is_replica() && server.config.replica_ignore_maxmemory);
-    let mut used = if limit == 0 || is_spared { Counted::default() } else { count(server, request_bytes) };
+    let mut used = if limit == 0 || is_spared(server) { Counted::default() } else { count(server, request_bytes) };
     // Messages and deleted values that all their recipients have read displace nothing.
     while used.bytes > limit.max(used.data) && server.keyspace.garbage.retention.sweep() {
         used = count(server, request_bytes);
@@ -195,7 +205,8 @@ fn count(server: &mut Server, request_bytes: usize) -> Counted {
     let usage = server.memory_usage();
     let displacing = server.displacing_bytes(&usage);
     let unfinished = server.clients.usage().unfinished;
-    let counted_max = if unfinished > displacing && counts_requests(server) { unfinished } else { displacing };
+    let counted_max =
+        if unfinished > displacing && counts_in_advance(server, unfinished) { unfinished } else { displacing };
     server.eviction.safe_below = server.memory.data_limit.saturating_add(usage.working - counted_max);
     server.keyspace.working_memory = usage.working;
     // A request that was freed since its client was counted is in neither the allocator's total nor this result.

@@ -243,8 +243,9 @@ impl Server {
         }
         let (all, paused) = (self.clients.usage(), self.clients.paused_usage());
         // The strings that replies share take memory only once their keys are gone.
-        let replies =
-            (all.replies - paused.replies).max(all.unread - paused.unread).min(usage.of(Account::ClientOutput));
+        let replies = (all.replies - paused.replies)
+            .max(all.unread - paused.unread)
+            .min(usage.of(Account::ClientOutput) - paused.replies);
         let bytes = all.unfinished + replies + usage.of(Account::Pushes) + usage.of(Account::Connections);
         bytes.saturating_sub(self.working_allowance())
     }
