@@ -177,9 +177,10 @@ fn expiry_and_eviction_do_not_affect_replies() {
         }
         node.advance_ms(3);
         assert_eq!(node.node.server.keyspace.stats.expired_keys, 102);
-        node.ask("CONFIG SET maxmemory 1 maxmemory-policy allkeys-random maxmemory-eviction-tenacity 100");
-        assert_eq!(node.ask("DBSIZE"), "(int) 0");
-        node.ask("CONFIG SET maxmemory 0");
+        // A turn with such a slow command would complete the replies.
+        start(node, "b", "CONFIG SET maxmemory 1 maxmemory-policy allkeys-random maxmemory-eviction-tenacity 100");
+        start(node, "b", "CONFIG SET maxmemory 0");
+        assert_eq!(node.node.server.keyspace.total_keys(), 0);
     });
 }
 

@@ -4,6 +4,7 @@
 //! Only the time of commands counts. Slices therefore never lengthen each other.
 
 use crate::server::Server;
+use crate::server::overload::Overload;
 
 /// Microseconds of requests in an ordinary turn, for all clients together.
 pub const TURN_US: u64 = 500;
@@ -38,14 +39,14 @@ pub(crate) fn command_slice_us(server: &Server, base_us: u64) -> u64 {
 
 /// Notes that commands have run until `end_us` although their budget ended at `deadline_us`.
 #[inline]
-pub fn note_commands(server: &mut Server, end_us: u64, deadline_us: u64) {
-    server.overload.detector.overrun.next_us += end_us.saturating_sub(deadline_us);
+pub fn note_commands(overload: &mut Overload, end_us: u64, deadline_us: u64) {
+    overload.detector.overrun.next_us += end_us.saturating_sub(deadline_us);
 }
 
 /// Sizes the slices by the commands since the last call. Called once a turn, after its requests.
 #[inline]
-pub fn begin_slices(server: &mut Server) {
-    let overrun = &mut server.overload.detector.overrun;
+pub fn begin_slices(overload: &mut Overload) {
+    let overrun = &mut overload.detector.overrun;
     overrun.current_us = std::mem::take(&mut overrun.next_us);
 }
 

@@ -20,6 +20,8 @@ fn a_backlog_of_departed_clients_loses_its_reads_and_keeps_its_writes() {
             client.write_all(requests.as_bytes()).unwrap();
         }
         wait_for(server, "INFO stats", "overloaded:1");
+        // A close is a timeout only after the request has waited for a few turns.
+        (0..5).for_each(|_| assert_eq!(ask(server, "PING"), "+PONG"));
         drop(clients);
         wait_for(server, "INFO clients", "connected_clients:1\r");
         assert!(!ask(server, "INFO stats").contains("overload_disconnections:0"));

@@ -159,13 +159,11 @@ impl<'a> Reply<'a> {
         self.raw(b"\r\n");
     }
 
-    /// Bytes that already are RESP. They are shared instead of copied if they are long, or if the client has a backlog:
-    /// then many clients may keep them for a long time.
+    /// Bytes that already are RESP, and are shared instead of copied.
     pub fn raw_shared(&mut self, bytes: &Shared<Vec<u8>>) {
-        const BACKLOG_MIN: usize = 64 * 1024;
-        const BACKLOG_SHARE_MIN: usize = 256;
-        let share_min = if self.out.len() < BACKLOG_MIN { SHARE_MIN } else { BACKLOG_SHARE_MIN };
-        if bytes.len() < share_min { self.raw(bytes) } else { self.out.push_blob(bytes.clone()) }
+        if !bytes.is_empty() {
+            self.out.push_blob(bytes.clone());
+        }
     }
 
     /// Elements that are written while they are sent.

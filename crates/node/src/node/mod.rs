@@ -367,8 +367,7 @@ impl Node {
         if !self.server.unblocked.is_empty() {
             let deadline_us = self.server.host.mono_us() + time_share::TURN_US;
             self.resume_unblocked();
-            let end_us = self.server.clock_us;
-            time_share::note_commands(&mut self.server, end_us, deadline_us);
+            time_share::note_commands(&mut self.server.overload, self.server.clock_us, deadline_us);
             ended("command");
         }
         migrate::end_rest(&mut self.server);

@@ -71,9 +71,8 @@ impl Node {
             self.serve_queue();
             self.sample_delay();
         }
-        let end_us = self.server.clock_us;
-        time_share::note_commands(&mut self.server, end_us, self.turn_start_us + budget_us);
-        time_share::begin_slices(&mut self.server);
+        time_share::note_commands(&mut self.server.overload, self.server.clock_us, self.turn_start_us + budget_us);
+        time_share::begin_slices(&mut self.server.overload);
     }
 
     /// Reports since when the owner has known of input that it has not delivered yet.

@@ -88,16 +88,16 @@ fn send_to_all(server: &mut Server, listeners: &[Listener], epoch: CommitEpoch, 
     // The header depends on the protocol, so there is one encoding for each that a recipient uses.
     let mut encodings: [Option<Shared<Vec<u8>>>; 2] = [None, None];
     let are_few = server.clients.usage().pushes < server.working_allowance() / 8;
-    let mut write = |out: &mut Output, proto: Proto| {
-        let encoded = encodings[usize::from(proto == Proto::Resp3)].get_or_insert_with(|| encode(proto, elements));
+    let mut write = |reply: &mut Reply<'_>| {
+        let encoded = encodings[usize::from(reply.is_resp3())].get_or_insert_with(|| encode(reply.proto(), elements));
         let saves_memory = || (listeners.len() - 1) * encoded.len() > listeners.len() * REFERENCE_BYTES + SHARED_BYTES;
-        if encoded.len() >= SHARE_MIN || !(are_few && out.len() < BACKLOG_MIN) && saves_memory() {
-            out.push_blob(encoded.clone());
+        if encoded.len() >= SHARE_MIN || !(are_few && reply.len() < BACKLOG_MIN) && saves_memory() {
+            reply.raw_shared(encoded);
         } else {
-            Reply::new(out, proto).raw(encoded);
+            reply.raw(encoded);
         }
     };
-    let count = listeners.iter().filter(|&&listener| append(server, ClientId(listener), epoch, &mut write)).count();
+    let count = listeners.iter().filter(|&&listener| send(server, ClientId(listener), epoch, &mut write)).count();
     for encoded in encodings.into_iter().flatten().filter(|encoded| encoded.owners() > 1) {
         server.keyspace.garbage.retention.keep_string(encoded, Account::Pushes);
     }
@@ -116,17 +116,13 @@ fn encode(proto: Proto, elements: &[&[u8]]) -> Shared<Vec<u8>> {
 /// Sends a message to any client: at once, or after the reply of EXEC if the client's transaction is running. The
 /// message waits until `epoch` is released. False if the client is gone.
 pub fn send(server: &mut Server, id: ClientId, epoch: CommitEpoch, write: impl FnOnce(&mut Reply<'_>)) -> bool {
-    append(server, id, epoch, |out, proto| write(&mut Reply::new(out, proto)))
-}
-
-fn append(server: &mut Server, id: ClientId, epoch: CommitEpoch, write: impl FnOnce(&mut Output, Proto)) -> bool {
     let Some(index) = server.clients.index_of(id) else { return false };
     match server.clients.at(index) {
         Some(client) if client.flags.has(ClientFlags::CLOSING) => false,
         Some(client) if client.flags.has(ClientFlags::DENY_BLOCKING) => {
             let proto = client.message_proto();
             let deferred = client.deferred.get_or_insert_default();
-            write(deferred, proto);
+            write(&mut Reply::new(deferred, proto));
             let deferred_bytes = deferred.limited_bytes();
             output::check_limit(&mut OutputContext::of(server), index, deferred_bytes);
             true
@@ -139,17 +135,14 @@ fn append(server: &mut Server, id: ClientId, epoch: CommitEpoch, write: impl FnO
 /// Sends a message to any client at once, between its replies. The message waits until `epoch` is released. False if
 /// the client is gone.
 pub fn send_now(server: &mut Server, id: ClientId, epoch: CommitEpoch, write: impl FnOnce(&mut Reply<'_>)) -> bool {
-    server
-        .clients
-        .index_of(id)
-        .is_some_and(|index| send_now_at(server, index, epoch, |out, proto| write(&mut Reply::new(out, proto))))
+    server.clients.index_of(id).is_some_and(|index| send_now_at(server, index, epoch, write))
 }
 
 fn send_now_at(
     server: &mut Server,
     index: ClientIndex,
     epoch: CommitEpoch,
-    write: impl FnOnce(&mut Output, Proto),
+    write: impl FnOnce(&mut Reply<'_>),
 ) -> bool {
     let Some(client) = server.clients.at(index) else { return false };
     if client.flags.has(ClientFlags::CLOSING) {
@@ -162,7 +155,7 @@ fn send_now_at(
     let Some(client) = server.clients.at(index) else { return false };
     // CLIENT REPLY mutes replies, not messages.
     let before = client.out.len();
-    write(&mut client.out, client.proto);
+    write(&mut Reply::new(&mut client.out, client.proto));
     let bytes = client.out.len() - before;
     client.unread_pushes = client.unread_pushes.min(before) + bytes;
     let has_backlog = before >= BACKLOG_MIN;

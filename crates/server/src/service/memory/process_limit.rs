@@ -20,7 +20,7 @@ use crate::keyspace::Keyspace;
 use crate::server::client::messages::BACKLOG_MIN;
 use crate::server::memory::{Memory, UNLIMITED};
 use crate::server::search::Search;
-use crate::server::{Client, ClientFlags, Server};
+use crate::server::{Action, Client, ClientFlags, Clients, Server, Stats};
 use crate::service::replication::{ReplicationContext, master};
 use crate::service::slot_migration::export;
 use crate::service::{PersistenceContext, commit, snapshot};
@@ -89,7 +89,8 @@ pub(super) fn probe(server: &mut Server) {
         return set_cap(server, cap.map(|cap| cap.max(allowed)));
     }
     let excess = close_cursors(&mut server.search, resident - target);
-    let mut excess = close_clients(server, excess, |memory, client| {
+    let Server { clients, actions, stats, memory, .. } = server;
+    let mut excess = close_clients(clients, actions, stats, excess, |client| {
         client.flags.has(ClientFlags::OUTPUT_PAUSED)
             && (memory.stalled.contains(client) || client.usage.input > allowance)
     });
@@ -98,8 +99,8 @@ pub(super) fn probe(server: &mut Server) {
         let before = excess;
         if has_grown {
             // Many small unfinished requests hold as much as one large request.
-            let bytes_min = if server.clients.usage().unfinished > allowance { BACKLOG_MIN } else { RELEASED_MIN };
-            excess = close_clients(server, excess, |_, client| held_bytes(client) >= bytes_min);
+            let bytes_min = if clients.usage().unfinished > allowance { BACKLOG_MIN } else { RELEASED_MIN };
+            excess = close_clients(clients, actions, stats, excess, |client| held_bytes(client) >= bytes_min);
         }
         if relieved > critical && excess == before {
             abort_backlogs(server);
@@ -183,11 +184,15 @@ fn held_bytes(client: &Client) -> usize {
 }
 
 /// Closes clients of one kind, the largest backlog first. Returns the rest of `excess`.
-fn close_clients(server: &mut Server, mut excess: usize, is_such: impl Fn(&Memory, &Client) -> bool) -> usize {
-    let Server { clients, actions, stats, memory, .. } = server;
+fn close_clients(
+    clients: &mut Clients,
+    actions: &mut Vec<Action>,
+    stats: &mut Stats,
+    mut excess: usize,
+    is_such: impl Fn(&Client) -> bool,
+) -> usize {
     let spared = ClientFlags::PEER.or(ClientFlags::NO_EVICT);
-    let candidates =
-        clients.iter().filter(|client| !client.is_gone() && !client.flags.has(spared) && is_such(memory, client));
+    let candidates = clients.iter().filter(|client| !client.is_gone() && !client.flags.has(spared) && is_such(client));
     let mut backlogs: Vec<_> = candidates.map(|client| (held_bytes(client), client.id)).collect();
     backlogs.sort_unstable();
     while excess > 0
