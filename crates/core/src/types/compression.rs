@@ -315,7 +315,8 @@ impl Codec {
         // zstd parses a dictionary that starts with its magic number, so a user's bytes must not come first.
         let content = if encoder.is_trained() { encoder.content() } else { vec![0] };
         let mut rest = &samples.bytes[..];
-        let mut parts = templates::missing(&content, samples.lengths.iter().filter_map(|&len| rest.split_off(..len)))?;
+        let [mut parts, duplicates] =
+            templates::missing(&content, samples.lengths.iter().filter_map(|&len| rest.split_off(..len)))?;
         parts.insert(0, &content);
         let bytes: usize = parts.iter().map(|part| part.len()).sum();
         let total_max = 3 * EXTENDED_BYTES_MAX + self.totals.saved_bytes.load(Relaxed) / EXTENDED_DIVISOR;
@@ -323,7 +324,12 @@ impl Codec {
             return None;
         }
         let _copies = self.ledger.charge(Account::Compression, bytes / 2 * 5);
-        Encoder::with_content(&self.totals, &parts.concat(), Some(self.extended.charge(Account::Compression, bytes)))
+        let charge = self.extended.charge(Account::Compression, bytes);
+        let extended = Encoder::with_content(&self.totals, &parts.concat(), Some(charge))?;
+        let stored_bytes = |encoder: &Encoder| -> Option<usize> {
+            duplicates.iter().map(|sample| Some(encoder.compress(sample)?.read().stored_len())).sum()
+        };
+        (stored_bytes(&extended)? < stored_bytes(encoder)? / 3 * 2).then_some(extended)
     }
 }
 

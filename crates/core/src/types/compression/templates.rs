@@ -13,12 +13,12 @@ pub(super) const MEMORY_BYTES: usize = 2 << (HASH_BITS - 3);
 /// A set of passages, with a few false positives.
 struct Passages(Vec<u8>);
 
-/// One sample of each template that the dictionary lacks. None unless near-duplicates of earlier samples make up an
-/// eighth of what it lacks.
-pub(super) fn missing<'a>(dictionary: &[u8], samples: impl Iterator<Item = &'a [u8]>) -> Option<Vec<&'a [u8]>> {
+/// One sample of each template that the dictionary lacks, and the near-duplicates of these. None unless the latter make
+/// up an eighth of what it lacks.
+pub(super) fn missing<'a>(dictionary: &[u8], samples: impl Iterator<Item = &'a [u8]>) -> Option<[Vec<&'a [u8]>; 2]> {
     let (mut known, mut added) = (Passages::new(), Passages::new());
     known.add(dictionary);
-    let (mut chosen, mut all_unknown, mut all_repeated) = (Vec::new(), 0, 0);
+    let (mut chosen, mut duplicates, mut all_unknown, mut all_repeated) = (Vec::new(), Vec::new(), 0, 0);
     for sample in samples {
         let (mut count, mut unknown, mut repeated) = (0, 0, 0);
         for hash in hashes(sample) {
@@ -29,12 +29,13 @@ pub(super) fn missing<'a>(dictionary: &[u8], samples: impl Iterator<Item = &'a [
         all_unknown += unknown;
         if repeated > (unknown / 2).max(count / 4) {
             all_repeated += repeated;
+            duplicates.push(sample);
         } else if unknown > count / 4 {
             added.add(sample);
             chosen.push(sample);
         }
     }
-    (all_repeated > all_unknown / 8).then_some(chosen)
+    (all_repeated > all_unknown / 8).then_some([chosen, duplicates])
 }
 
 impl Passages {
