@@ -8,6 +8,7 @@ use crate::base::commit::{CommitEpoch, PropagationOffset};
 use crate::base::slot::Slot;
 use crate::keyspace::DbIndex;
 use crate::resp::reply::write_command;
+use crate::storage::alloc;
 
 /// The listeners that get a command.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -95,17 +96,23 @@ const BYTES_KEPT: usize = 4 << 20;
 const MULTI: &[u8] = b"*1\r\n$5\r\nMULTI\r\n";
 const EXEC: &[u8] = b"*1\r\n$4\r\nEXEC\r\n";
 
-/// Passes a buffer to `take`, and empties it. A large one is freed meanwhile, so that its bytes never exist twice.
+/// Passes a buffer to `take`, and empties it. A large one is returned to the system meanwhile, which is slower
+/// than a plain copy, but keeps its bytes resident only once.
 pub(crate) fn drain_in_chunks(buffer: &mut Vec<u8>, mut take: impl FnMut(&[u8])) {
     // An allocation can shrink in place only from its end.
     let mut chunks = Vec::new();
     while buffer.len() > BYTES_KEPT {
         chunks.push(buffer.split_off(buffer.len() - BYTES_KEPT.max(buffer.len() / 16)));
         buffer.shrink_to_fit();
+        alloc::purge();
     }
     take(buffer);
     buffer.clear();
-    chunks.into_iter().rev().for_each(|chunk| take(&chunk));
+    for chunk in chunks.into_iter().rev() {
+        take(&chunk);
+        drop(chunk);
+        alloc::purge();
+    }
 }
 
 /// Inserts `len` bytes for all listeners at `start` into the marks.
