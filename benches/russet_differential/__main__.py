@@ -1,0 +1,97 @@
+"""Runs ordinary clients on Russet and on Redis or Valkey. The exit status is 1 if any fares worse on Russet."""
+
+import argparse
+import multiprocessing
+import os
+import re
+import signal
+import subprocess
+import sys
+import time
+from functools import partial
+
+from russet_bench import BenchError, options
+from russet_bench.deployment import is_russet
+
+from . import full_cluster, standalone, verdict
+from .search import Search
+
+
+def main() -> None:
+    args = parse_arguments()
+    exit_on_sigterm()
+    try:
+        # Reports a program that does not start once, instead of for every seed.
+        for program in (args.russet, args.reference):
+            is_russet(program)
+        if args.full_cluster:
+            has_passed = full_cluster.check(args.russet, args.reference, args.confirmations)
+        else:
+            has_passed = check_seeds(args)
+    except (BenchError, OSError, subprocess.SubprocessError) as error:
+        sys.exit(f"scripts/differential: {error}")
+    except KeyboardInterrupt:
+        sys.exit(128 + signal.SIGINT)
+    sys.exit(0 if has_passed else 1)
+
+
+def parse_arguments() -> argparse.Namespace:
+    parser = argparse.ArgumentParser(prog="scripts/differential", description=__doc__)
+    add = parser.add_argument
+    add("--russet", type=options.program, default=options.RELEASE_BUILD, help=f"default: {options.RELEASE_BUILD.path}")
+    add("--reference", type=options.program, required=True, help="Redis 8.4 or later, or Valkey 9.1 or later")
+    mode = parser.add_mutually_exclusive_group(required=True)
+    mode.add_argument("--seeds", type=parse_seeds, help="such as 7,1000-1300; a range excludes its end")
+    mode.add_argument("--full-cluster", action="store_true", help="redis-py and ioredis on a cluster; needs Valkey")
+    add("--jobs", type=options.at_least(1), default=1, help="seeds that run concurrently (default: %(default)s)")
+    add("--confirmations", type=options.at_least(0), default=2, help="reruns of a finding (default: %(default)s)")
+    add("--no-shrink", action="store_true", help="report a failing seed with all its clients")
+    add("--verbose", action="store_true", help="also print the counts of seeds that pass")
+    return parser.parse_args()
+
+
+def parse_seeds(text: str) -> list[int]:
+    seeds: list[int] = []
+    for part in text.split(","):
+        bounds = re.fullmatch(r"(\d+)(?:-(\d+))?", part)
+        if not bounds or not (span := range(int(bounds[1]), int(bounds[2] or int(bounds[1]) + 1))):
+            raise argparse.ArgumentTypeError(f"{part!r} is neither a seed nor a range that contains one")
+        seeds += span
+    return seeds
+
+
+def check_seeds(args: argparse.Namespace) -> bool:
+    russet, reference = (partial(standalone.start, program) for program in (args.russet, args.reference))
+    search = Search(russet, reference, args.confirmations, shrinks=not args.no_shrink)
+    failed, start = [], time.monotonic()
+    with multiprocessing.Pool(args.jobs, prepare_worker) as pool:
+        for seed, comparison in zip(args.seeds, pool.imap(search.check, args.seeds), strict=True):
+            problems = verdict.describe(comparison.findings)
+            if comparison.reference.failure:
+                problems = "no verdict, because the reference did not complete"
+            if problems:
+                failed.append(str(seed))
+            if problems or args.verbose:
+                print(f"seed {seed}: {problems or 'passed'}\n{comparison}\n", flush=True)
+        pool.close()
+        pool.join()
+    cost = f"{time.monotonic() - start:.0f} s and {sum(os.times()[:4]):.0f} CPU seconds"
+    print(f"{len(args.seeds) - len(failed)} of {len(args.seeds)} seeds passed in {cost}")
+    if failed:
+        print(f"to repeat the others: --seeds {','.join(failed)}")
+    return not failed
+
+
+def prepare_worker() -> None:
+    """On an interrupt, the parent terminates its workers."""
+    signal.signal(signal.SIGINT, signal.SIG_IGN)
+    exit_on_sigterm()
+
+
+def exit_on_sigterm() -> None:
+    """Unwinding the stack stops the servers and removes their directories."""
+    signal.signal(signal.SIGTERM, lambda number, _: sys.exit(128 + number))
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,205 @@
+"""The target that is one server, with a second one as its replica or as the destination of a slot migration."""
+
+import re
+import tempfile
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager, suppress
+from pathlib import Path
+
+from russet_bench import BenchError, probes
+from russet_bench.client import HOST
+from russet_bench.cluster import SLOT_COUNT
+from russet_bench.deployment import is_russet, owned_slot_count
+from russet_bench.launcher import IMMEDIATE_SYNC, Program, Server, connect, free_port, launch, wait_until
+
+from . import MB
+from .counts import ServerCounts
+from .datasets import Strings, payload, wait_for_compression
+from .state import DEFAULT_WORKING_MEMORY_MB, State, container_bytes
+
+OPTIONS = (*IMMEDIATE_SYNC, "--enable-debug-command", "yes", "--repl-backlog-size", "1mb", "--rdbcompression", "no")
+MOVED_PREFIX = "{moves}"
+# Without it, a full server that cannot evict would refuse the smallest client.
+HEADROOM_BYTES = 2 * MB
+# Redis shrinks a buffer after two idle seconds.
+SETTLE_SECONDS = 3
+SETTLED_MB = 4
+
+
+@contextmanager
+def start(program: Program, state: State) -> Iterator["Standalone"]:
+    with ExitStack() as stack:
+        yield Standalone(program, state, stack)
+
+
+class Standalone:
+    def __init__(self, program: Program, state: State, stack: ExitStack) -> None:
+        self._program, self._state, self._stack = program, state, stack
+        self._counts = ServerCounts()
+        self._limits: dict[str, int] = {}
+        self._directory = stack.enter_context(tempfile.TemporaryDirectory(prefix="russet-differential-"))
+        self._server = self._launch("--dir", self._directory)
+        if state.operation in ("replica", "full sync", "slot migration"):
+            self._peer = self._launch()
+        if state.operation == "slot migration":
+            self._form_cluster()
+        state.data.load(self._server.client, state.key_prefix)
+        if state.operation == "replica":
+            self._attach_replica()
+        self._set_limits()
+        if state.operation == "restart":
+            self._restart()
+
+    @property
+    def port(self) -> int:
+        return self._server.port
+
+    def cpu_seconds(self) -> float:
+        return probes.main_thread_cpu_seconds(self._server)
+
+    def received_calls(self, command: str) -> int:
+        with connect(self.port) as client:
+            statistics = client.info("commandstats").get(f"cmdstat_{command.lower()}", "")
+        return sum(map(int, re.findall(r"\b(?:rejected_)?calls=(\d+)", statistics)))
+
+    def operate(self) -> None:
+        match self._state.operation:
+            case "save":
+                self._server.client.call("BGSAVE")
+                self._wait_for_job("rdb_last_bgsave_status")
+            case "AOF rewrite":
+                self._server.client.call("CONFIG", "SET", "appendonly", "yes")
+                self._wait_for_job("aof_last_bgrewrite_status")
+            case "full sync":
+                self._attach_replica()
+            case "slot migration":
+                self._migrate_slot()
+
+    def measure(self) -> ServerCounts:
+        counts, server = self._counts, self._server
+        counts.peak_mb = peak_anonymous_bytes(server) / MB
+        if maxmemory := self._limits.get("maxmemory"):
+            counts.above_maxmemory_mb = _settled_mb(lambda: _data_bytes(server) - maxmemory)
+        if self._state.operation in ("replica", "full sync"):
+            self._measure_replica()
+        counts.keys, counts.evicted_keys = server.client.integer("DBSIZE"), probes.evicted_keys(server)
+        return counts
+
+    def _launch(self, *extra_options: str) -> Server:
+        state = self._state
+        options = [*OPTIONS, "--maxmemory-policy", state.policy, "--io-threads", str(state.io_threads), *extra_options]
+        for name, value in self._limits.items():
+            options += [f"--{name}", str(value)]
+        if state.operation == "slot migration":
+            options += ["--cluster-enabled", "yes", "--cluster-port", str(free_port())]
+        if is_russet(self._program):
+            options += ["--value-compression", "yes" if state.compression else "no"]
+            if state.working_memory_mb != DEFAULT_WORKING_MEMORY_MB:
+                options += ["--working-memory", f"{state.working_memory_mb}mb"]
+        return self._stack.enter_context(launch(self._program, options))
+
+    def _set_limits(self) -> None:
+        state, client = self._state, self._server.client
+        wait_for_compression(client)
+        if state.fill is None:
+            return
+        plain_bytes = _data_bytes(self._server) + int(client.info("memory").get("compression_saved_bytes", 0))
+        maxmemory = int(plain_bytes / state.fill) + (HEADROOM_BYTES if state.policy == "noeviction" else 0)
+        self._limits["maxmemory"] = maxmemory
+        if state.container:
+            self._counts.container_mb = container_bytes(maxmemory) / MB
+            if is_russet(self._program):
+                self._limits["process-memory-limit"] = container_bytes(maxmemory)
+        for name, value in self._limits.items():
+            client.call("CONFIG", "SET", name, value)
+
+    def _restart(self) -> None:
+        old = self._server
+        keys, data_bytes = _keys_with_evicted(old), _data_bytes(old)
+        old.client.call("SAVE")
+        keys -= probes.evicted_keys(old)
+        old.process.kill()
+        old.process.wait()
+        new = self._server = self._launch("--dir", self._directory)
+        self._counts.restart_growth_mb = _settled_mb(lambda: _data_bytes(new) - data_bytes)
+        self._counts.missing_keys = max(keys - _keys_with_evicted(new), 0)
+
+    def _wait_for_job(self, status_field: str) -> None:
+        def is_done() -> bool:
+            fields = self._server.client.info("persistence")
+            return all(
+                fields[name] == "0"
+                for name in ("rdb_bgsave_in_progress", "aof_rewrite_scheduled", "aof_rewrite_in_progress")
+            )
+
+        _wait(f"the {self._state.operation}", is_done)
+        self._counts.failed_operations += self._server.client.info("persistence")[status_field] != "ok"
+
+    def _attach_replica(self) -> None:
+        self._peer.client.call("REPLICAOF", HOST, self.port)
+        _wait("the full sync", lambda: self._peer.client.info("replication")["master_link_status"] == "up")
+
+    def _measure_replica(self) -> None:
+        master, replica = self._server, self._peer
+        # Later traffic displaces a large value from the backlogs.
+        for _ in range(24):
+            master.client.call("PUBLISH", "traffic", payload(MB // 16))
+        _wait("the replica to catch up", lambda: probes.replication_lag(master, replica) <= 0)
+        replica_keys = replica.client.integer("DBSIZE")
+        self._counts.missing_keys = max(master.client.integer("DBSIZE") - replica_keys, 0)
+        self._counts.replica_excess_mb = _settled_mb(lambda: probes.used_memory(replica) - _data_bytes(master))
+
+    def _form_cluster(self) -> None:
+        source, destination = self._server.client, self._peer.client
+        source.call("CLUSTER", "SET-CONFIG-EPOCH", 1)
+        source.call("CLUSTER", "ADDSLOTSRANGE", 1, SLOT_COUNT - 1)
+        destination.call("CLUSTER", "ADDSLOTS", 0)
+        bus_port = re.findall(r"@(\d+)", source.text("CLUSTER", "NODES"))[0]
+        destination.call("CLUSTER", "MEET", HOST, self.port, bus_port)
+        _wait(
+            "the cluster to form",
+            lambda: all(node.fields("CLUSTER", "INFO")["cluster_state"] == "ok" for node in (source, destination)),
+        )
+        Strings(1000, 1000).load(source, MOVED_PREFIX)
+
+    def _migrate_slot(self) -> None:
+        source, destination = self._server.client, self._peer.client
+        slot = source.integer("CLUSTER", "KEYSLOT", MOVED_PREFIX)
+        if source.call("COMMAND", "INFO", "cluster|migrateslots") == [None]:
+            destination.call("CLUSTER", "MIGRATION", "IMPORT", slot, slot)
+        else:
+            source.call(
+                "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", slot, slot, "NODE", destination.text("CLUSTER", "MYID")
+            )
+        _wait(
+            "the slot migration",
+            lambda: owned_slot_count(destination) == 2 and source.integer("CLUSTER", "COUNTKEYSINSLOT", slot) == 0,
+        )
+
+
+def _wait(what: str, condition: Callable[[], bool]) -> None:
+    wait_until(what, condition, timeout=30, interval=0.05)
+
+
+def _settled_mb(excess_bytes: Callable[[], int]) -> float:
+    """An excess of memory, after the server has had time to release it."""
+    with suppress(BenchError):
+        wait_until("memory to be freed", lambda: excess_bytes() < SETTLED_MB * MB, timeout=SETTLE_SECONDS, interval=0.1)
+    return max(excess_bytes(), 0) / MB
+
+
+def _keys_with_evicted(server: Server) -> int:
+    """Reads both numbers with one command, because any command may evict."""
+    text = server.client.text("INFO", "stats", "keyspace")
+    return sum(map(int, re.findall(r"(?m)^(?:evicted_keys:|db0:keys=)(\d+)", text)))
+
+
+def _data_bytes(server: Server) -> int:
+    memory = server.client.info("memory")
+    return int(memory["used_memory"]) - int(memory["mem_not_counted_for_evict"])
+
+
+def peak_anonymous_bytes(server: Server) -> int:
+    """Excludes the program's own pages, which the kernel can reclaim."""
+    status = Path(f"/proc/{server.process.pid}/status").read_text()
+    return probes.peak_resident_bytes(server) - 1024 * sum(map(int, re.findall(r"RssFile:\s*(\d+)", status)))
