@@ -43,6 +43,7 @@ class ServerCounts:
     # Keys that a restart or a replica lacks, although they were not evicted.
     missing_keys: int = 0
     failed_operations: int = 0
+    maxmemory_mb: float = 0
     container_mb: float = 0
     peak_mb: float = 0
     # The following are measured while no client is connected.
@@ -58,5 +59,6 @@ class ServerCounts:
 class Outcome:
     clients: dict[str, ClientCounts] = field(default_factory=dict)
     server: ServerCounts = field(default_factory=ServerCounts)
+    seconds: float = 0
     # Why the trial could not be completed, such as a crash.
     failure: str | None = None

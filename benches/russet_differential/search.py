@@ -18,7 +18,9 @@ class Comparison:
 
     def __str__(self) -> str:
         lines = [f"  {self.scenario.state}"]
-        lines += side_by_side(*(outcome.failure or outcome.server for outcome in (self.russet, self.reference)))
+        lines += side_by_side(
+            *(f"{run.failure or run.server} ({run.seconds:.1f} s)" for run in (self.russet, self.reference))
+        )
         for client in self.scenario.clients:
             lines.append(f"  {client}")
             lines += side_by_side(self.russet.clients.get(client.name), self.reference.clients.get(client.name))

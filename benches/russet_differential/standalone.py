@@ -19,8 +19,6 @@ from .state import DEFAULT_WORKING_MEMORY_MB, State, container_bytes
 
 OPTIONS = (*IMMEDIATE_SYNC, "--enable-debug-command", "yes", "--repl-backlog-size", "1mb", "--rdbcompression", "no")
 MOVED_PREFIX = "{moves}"
-# Without it, a full server that cannot evict would refuse the smallest client.
-HEADROOM_BYTES = 2 * MB
 # Redis shrinks a buffer after two idle seconds.
 SETTLE_SECONDS = 3
 SETTLED_MB = 4
@@ -87,12 +85,14 @@ class Standalone:
 
     def _launch(self, *extra_options: str) -> Server:
         state = self._state
-        options = [*OPTIONS, "--maxmemory-policy", state.policy, "--io-threads", str(state.io_threads), *extra_options]
+        options = [*OPTIONS, "--maxmemory-policy", state.policy, *extra_options]
         for name, value in self._limits.items():
             options += [f"--{name}", str(value)]
         if state.operation == "slot migration":
             options += ["--cluster-enabled", "yes", "--cluster-port", str(free_port())]
         if is_russet(self._program):
+            # The reference's I/O threads would busy-wait, and distort its shares on a machine with few cores.
+            options += ["--io-threads", str(state.io_threads)]
             options += ["--value-compression", "yes" if state.compression else "no"]
             if state.working_memory_mb != DEFAULT_WORKING_MEMORY_MB:
                 options += ["--working-memory", f"{state.working_memory_mb}mb"]
@@ -104,8 +104,8 @@ class Standalone:
         if state.fill is None:
             return
         plain_bytes = _data_bytes(self._server) + int(client.info("memory").get("compression_saved_bytes", 0))
-        maxmemory = int(plain_bytes / state.fill) + (HEADROOM_BYTES if state.policy == "noeviction" else 0)
-        self._limits["maxmemory"] = maxmemory
+        maxmemory = self._limits["maxmemory"] = plain_bytes + state.free_bytes
+        self._counts.maxmemory_mb = maxmemory / MB
         if state.container:
             self._counts.container_mb = container_bytes(maxmemory) / MB
             if is_russet(self._program):

@@ -20,7 +20,7 @@ DEFAULT_WORKING_MEMORY_MB = 64
 @dataclass(frozen=True)
 class State:
     data: Dataset
-    # The part of `maxmemory` that the plain data take, which each server measures for itself. None sets no limit.
+    # The approximate part of `maxmemory` that the plain data take. None sets no limit.
     fill: float | None
     policy: str
     operation: Operation
@@ -67,6 +67,14 @@ class State:
     def key_prefix(self) -> str:
         """The clients follow no redirections, so a hash tag keeps their keys out of a slot migration."""
         return "{stays}" if self.operation == "slot migration" else ""
+
+    @property
+    def free_bytes(self) -> int:
+        """Each server's `maxmemory` is its own size of the data plus this, so both have the same keys and headroom."""
+        assert self.fill is not None
+        data_bytes = self.data.count * self.data.value_bytes + MB
+        # A completely full server that cannot evict would refuse the smallest client.
+        return int(data_bytes / self.fill) - data_bytes + (2 * MB if self.policy == "noeviction" else 0)
 
     def draw_volume(self, rng: Random) -> int:
         """The bytes of a large transfer, from well below the working memory to above it."""

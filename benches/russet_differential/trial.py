@@ -1,6 +1,7 @@
 """Runs one scenario on one target."""
 
 import asyncio
+import time
 from collections.abc import Callable
 
 from russet_bench import BenchError
@@ -20,7 +21,7 @@ TIMEOUT_SECONDS = 60
 
 
 def run(start: Starter, scenario: Scenario) -> Outcome:
-    outcome = Outcome()
+    outcome, started = Outcome(), time.monotonic()
     try:
         with start(scenario.state) as target:
             asyncio.run(asyncio.wait_for(_run_clients(target, scenario, outcome), TIMEOUT_SECONDS))
@@ -29,6 +30,7 @@ def run(start: Starter, scenario: Scenario) -> Outcome:
         outcome.failure = f"the clients did not finish within {TIMEOUT_SECONDS} s"
     except (BenchError, OSError) as error:
         outcome.failure = f"{type(error).__name__}: {error}"
+    outcome.seconds = time.monotonic() - started
     return outcome
 
 

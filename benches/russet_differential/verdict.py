@@ -36,8 +36,8 @@ class DeliberateDifference:
 
 DELIBERATE_DIFFERENCES = [
     DeliberateDifference(
-        "Where the kernel would have killed the reference, Russet evicts, refuses and disconnects to survive.",
-        lambda _, reference: _exceeds_container(reference.server),
+        "Within the margin of the process's limit, Russet evicts, refuses and disconnects so as not to be killed.",
+        lambda _, reference: _fills_container(reference.server, 15 / 16),
     ),
     DeliberateDifference(
         "While clients abandon reads after waiting, the newest reads go first and those of closed connections are "
@@ -84,11 +84,9 @@ def _client_harms(russet: ClientCounts, reference: ClientCounts) -> Iterator[str
 
 
 def _server_harms(russet: ServerCounts, reference: ServerCounts) -> Iterator[str]:
-    # A server that accepts more writes evicts more, so it must also be left with fewer keys.
-    tolerance = reference.evicted_keys / 2 + min(reference.keys * 0.03, 500) + 20
-    if min(russet.evicted_keys - reference.evicted_keys, reference.keys - russet.keys) > tolerance:
+    if _evicts_more(russet, reference):
         yield EVICTIONS
-    if _exceeds_container(russet) and russet.peak_mb > reference.peak_mb + MEMORY_TOLERANCE_MB:
+    if _fills_container(russet, 1) and russet.peak_mb > reference.peak_mb + MEMORY_TOLERANCE_MB:
         yield CONTAINER
     if _is_more(russet.missing_keys, reference.missing_keys):
         yield "missing keys"
@@ -103,10 +101,19 @@ def _server_harms(russet: ServerCounts, reference: ServerCounts) -> Iterator[str
             yield harm
 
 
+def _evicts_more(russet: ServerCounts, reference: ServerCounts) -> bool:
+    # Where the same keys take less memory, a write displaces more of them.
+    density = max(reference.maxmemory_mb / russet.maxmemory_mb, 1) if russet.maxmemory_mb else 1
+    expected = reference.evicted_keys * density
+    tolerance = expected / 2 + min(reference.keys * 0.03, 500) + 20
+    # A server that accepts more writes evicts more, so it must also be left with fewer keys.
+    return min(russet.evicted_keys - expected, reference.keys - russet.keys) > tolerance
+
+
 def _is_more(count: int, reference_count: int) -> bool:
     """Any harm that the reference avoids, or clearly more of one that it also does."""
     return count > (2 * reference_count + 10 if reference_count > 0 else 0)
 
 
-def _exceeds_container(counts: ServerCounts) -> bool:
-    return 0 < counts.container_mb < counts.peak_mb
+def _fills_container(counts: ServerCounts, part: float) -> bool:
+    return 0 < part * counts.container_mb < counts.peak_mb
