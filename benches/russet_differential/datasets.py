@@ -26,6 +26,10 @@ class Dataset(ABC):
     @abstractmethod
     def load(self, client: Client, prefix: str) -> None: ...
 
+    def look_up(self, key: str) -> Request:
+        """A request for one string."""
+        return ("GET", key)
+
     def read(self, key: str) -> Request:
         """A request whose reply has about `value_bytes`."""
         return ("GET", key)
@@ -67,6 +71,9 @@ class Hashes(Dataset):
         client.fill(("HSET", f"{prefix}data:0", f"field:{index}", payload(50)) for index in range(self.fields))
         self._clone_first_key(client, prefix)
 
+    def look_up(self, key: str) -> Request:
+        return ("HGET", key, "field:0")
+
     def read(self, key: str) -> Request:
         return ("HVALS", key)
 
@@ -87,6 +94,8 @@ class Pages(Dataset):
     """Successive generations of pages. Each has its own template, and compresses well only with a dictionary."""
 
     generations: int
+    # Is the load slow enough for the dictionaries to follow the content? That takes long on a busy machine.
+    paced: bool = False
 
     def load(self, client: Client, prefix: str) -> None:
         rng = Random(0)
@@ -96,20 +105,20 @@ class Pages(Dataset):
             page = f"<html>{rng.randbytes(40).hex()}{templates[index * self.generations // self.count]}</html>"
             return ("SET", f"{prefix}data:{index}", page, "EX", TTL_SECONDS)
 
-        # An application writes slowly enough for the dictionaries to follow its content.
         for first in range(0, self.count, 200):
             client.fill(map(request, range(first, min(first + 200, self.count))))
-            wait_for_compression(client)
+            if self.paced:
+                _wait_for_compression(client)
 
 
-def wait_for_compression(client: Client) -> None:
+def _wait_for_compression(client: Client) -> None:
     def is_idle() -> bool:
         memory = client.info("memory")
         return all(
             memory.get(name, "0") == "0" for name in ("compression_pending_bytes", "compression_scan_in_progress")
         )
 
-    wait_until("the compression of the data", is_idle, timeout=30, interval=0.005)
+    wait_until("the compression of the data", is_idle, interval=0.005)
 
 
 def payload(size: int) -> bytes:

@@ -57,6 +57,9 @@ class Session:
     def data_key(self, index: int) -> str:
         return self.key(f"data:{index % self.state.data.count}")
 
+    def lookup_request(self, index: int) -> bytes:
+        return encode(self.state.data.look_up(self.data_key(index)))
+
     def read_request(self, index: int) -> bytes:
         return encode(self.state.data.read(self.data_key(index)))
 

@@ -14,7 +14,7 @@ from russet_bench.launcher import IMMEDIATE_SYNC, Program, Server, connect, free
 
 from . import MB
 from .counts import ServerCounts
-from .datasets import Strings, payload, wait_for_compression
+from .datasets import Strings, payload
 from .state import DEFAULT_WORKING_MEMORY_MB, State, container_bytes
 
 OPTIONS = (*IMMEDIATE_SYNC, "--enable-debug-command", "yes", "--repl-backlog-size", "1mb", "--rdbcompression", "no")
@@ -100,10 +100,11 @@ class Standalone:
 
     def _set_limits(self) -> None:
         state, client = self._state, self._server.client
-        wait_for_compression(client)
         if state.fill is None:
             return
-        plain_bytes = _data_bytes(self._server) + int(client.info("memory").get("compression_saved_bytes", 0))
+        memory = client.info("memory")
+        plain_bytes = int(memory.get("used_memory_uncompressed", memory["used_memory"]))
+        plain_bytes -= int(memory["mem_not_counted_for_evict"])
         maxmemory = self._limits["maxmemory"] = plain_bytes + state.free_bytes
         self._counts.maxmemory_mb = maxmemory / MB
         if state.container:
@@ -178,7 +179,7 @@ class Standalone:
 
 
 def _wait(what: str, condition: Callable[[], bool]) -> None:
-    wait_until(what, condition, timeout=30, interval=0.05)
+    wait_until(what, condition, timeout=60, interval=0.05)
 
 
 def _settled_mb(excess_bytes: Callable[[], int]) -> float:

@@ -1,6 +1,6 @@
 """The state of a server: its data, its limits and the routine operation that accompanies the clients."""
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from random import Random
 from typing import Literal, TypeAlias
 
@@ -51,11 +51,14 @@ class State:
                 policy = rng.choice([*VOLATILE_POLICIES, "volatile-lru", "volatile-lru"])
         elif rng.random() < 0.15:
             data, fill = Strings(100, 1000), rng.choice([0.05, None])
+        operation = rng.choice(OPERATIONS) if focus == "operations" or rng.random() < 0.1 else "none"
+        if isinstance(data, Pages) and operation in ("replica", "full sync", "restart"):
+            data = replace(data, paced=True)
         return cls(
             data,
             fill,
             policy,
-            operation=rng.choice(OPERATIONS) if focus == "operations" or rng.random() < 0.1 else "none",
+            operation,
             container=container and fill is not None,
             # A smaller budget lets smaller clients reach it.
             working_memory_mb=DEFAULT_WORKING_MEMORY_MB if container or rng.random() < 0.2 else 16,
@@ -78,7 +81,8 @@ class State:
 
     def draw_volume(self, rng: Random) -> int:
         """The bytes of a large transfer, from well below the working memory to above it."""
-        return int(rng.choice([0.1, 0.3, 0.55, 0.7, 1.2]) * self.working_memory_mb * MB)
+        parts = [0.3, 0.55, 0.6, 0.7, 1.2] if self.container else [0.1, 0.3, 0.55, 0.7, 1.2]
+        return int(rng.choice(parts) * self.working_memory_mb * MB)
 
 
 def container_bytes(maxmemory: int) -> int:

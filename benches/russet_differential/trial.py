@@ -16,8 +16,8 @@ from .target import Starter, Target
 BUSY_SECONDS = 0.6
 UNSATURATED_SECONDS = 0.15
 # Ends the measurement if the slow commands turn out not to keep the server busy.
-MEASUREMENT_SECONDS_MAX = 10
-TIMEOUT_SECONDS = 60
+MEASUREMENT_SECONDS_MAX = 20
+TIMEOUT_SECONDS = 120
 
 
 def run(start: Starter, scenario: Scenario) -> Outcome:

@@ -30,7 +30,7 @@ class Pipeline(Client):
     def draw(cls, rng: Random, state: State) -> Client:
         size = rng.choice([4000, 10_000, 100_000])
         reads, writes = state.draw_volume(rng) // state.data.value_bytes, state.draw_volume(rng) // size
-        reads, writes = rng.choice([(reads, 0), (0, writes), (reads, writes), (reads, 2 * writes)])
+        reads, writes = rng.choice([(reads, 0), (0, writes), (reads, writes), *[(reads, 2 * writes)] * 3])
         return cls(reads, writes, size, rng.random() < 0.5, rng.random() < 0.8, rng.random() < 0.3)
 
     async def run(self, session: Session) -> None:

@@ -31,7 +31,7 @@ class ConnectPerRequest(Client):
                 async with session.connect() as connection:
                     if self.handshake:
                         await connection.call(encode(("SELECT", 0)))
-                    await connection.call(session.read_request(index))
+                    await connection.call(session.lookup_request(index))
                 await asyncio.sleep(0.015)
 
         await session.ready()
@@ -91,7 +91,7 @@ class Impatient(Client):
         async def visit(connection: Connection) -> None:
             nonlocal visits
             visits += 1
-            await connection.send([session.read_request(visits) if visits % 4 else write], 1)
+            await connection.send([session.lookup_request(visits) if visits % 4 else write], 1)
             with suppress(asyncio.TimeoutError):
                 await asyncio.wait_for(connection.receive(), self.timeout_ms / 1000)
 

@@ -28,7 +28,7 @@ class Pool(Client):
         def request(index: int) -> bytes:
             if index * 37 % 100 < self.write_percent:
                 return encode(("SET", session.key(f"session:{index % 100}"), payload(200), "EX", 3600))
-            return session.read_request(index)
+            return session.lookup_request(index)
 
         await session.pool(self.connections, request, 0.005, session.progress.finished)
 

@@ -69,8 +69,9 @@ def _run(program: Program) -> Outcome:
                 raise BenchError(f"a master of {program.name} is not full")
             for operation in OPERATIONS:
                 time.sleep(INTERVAL_SECONDS)
-                print(f"{program.name}: {operation.__name__}", file=sys.stderr)
+                start = time.monotonic()
                 operation(deployment)
+                print(f"{program.name}, {operation.__name__}: {time.monotonic() - start:.1f} s", file=sys.stderr)
             time.sleep(INTERVAL_SECONDS)
         outcome.server.keys = sum(node.client.integer("DBSIZE") for node in deployment.masters())
         outcome.server.evicted_keys = sum(map(probes.evicted_keys, deployment.nodes))
