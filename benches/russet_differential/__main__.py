@@ -39,7 +39,7 @@ def parse_arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="scripts/differential", description=__doc__)
     add = parser.add_argument
     add("--russet", type=options.program, default=options.RELEASE_BUILD, help=f"default: {options.RELEASE_BUILD.path}")
-    add("--reference", type=options.program, required=True, help="Redis 8.4 or later, or Valkey 9.1 or later")
+    add("--reference", type=options.program, required=True, help="Valkey 9.1 or Redis 8.10")
     mode = parser.add_mutually_exclusive_group(required=True)
     mode.add_argument("--seeds", type=parse_seeds, help="such as 7,1000-1300; a range excludes its end")
     mode.add_argument("--full-cluster", action="store_true", help="redis-py and ioredis on a cluster; needs Valkey")

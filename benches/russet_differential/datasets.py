@@ -91,7 +91,7 @@ class MostlyPersistent(Dataset):
 
 @dataclass(frozen=True)
 class Pages(Dataset):
-    """Successive generations of pages. Each has its own template, and compresses well only with a dictionary."""
+    """Successive generations of pages. Each has its own templates, and compresses well only with a dictionary."""
 
     generations: int
     # Is the load slow enough for the dictionaries to follow the content? That takes long on a busy machine.
@@ -99,10 +99,13 @@ class Pages(Dataset):
 
     def load(self, client: Client, prefix: str) -> None:
         rng = Random(0)
-        templates = [rng.randbytes(self.value_bytes // 2 - 50).hex() for _ in range(self.generations)]
+        templates = [
+            [rng.randbytes(self.value_bytes // 2 - 50).hex() for _ in range(8)] for _ in range(self.generations)
+        ]
 
         def request(index: int) -> Request:
-            page = f"<html>{rng.randbytes(40).hex()}{templates[index * self.generations // self.count]}</html>"
+            template = rng.choice(templates[index * self.generations // self.count])
+            page = f"<html>{rng.randbytes(40).hex()}{template}</html>"
             return ("SET", f"{prefix}data:{index}", page, "EX", TTL_SECONDS)
 
         for first in range(0, self.count, 200):

@@ -52,8 +52,9 @@ class State:
         elif rng.random() < 0.15:
             data, fill = Strings(100, 1000), rng.choice([0.05, None])
         operation = rng.choice(OPERATIONS) if focus == "operations" or rng.random() < 0.1 else "none"
-        if isinstance(data, Pages) and operation in ("replica", "full sync", "restart"):
-            data = replace(data, paced=True)
+        if isinstance(data, Pages) and data.generations > 1 and operation in ("replica", "full sync", "restart"):
+            # Each generation must outlast the training of its dictionary.
+            data = replace(data, count=6000, paced=True)
         return cls(
             data,
             fill,

@@ -72,7 +72,7 @@ def describe(findings: set[Finding]) -> str:
 def _client_harms(russet: ClientCounts, reference: ClientCounts) -> Iterator[str]:
     yield from (f"lost {name}" for name, count in russet.lost.items() if _is_more(count, reference.lost[name]))
     yield from (code for code, count in russet.errors.items() if _is_more(count, reference.errors[code]))
-    if russet.locks == reference.locks and russet.evicted_locks > 1.5 * reference.evicted_locks + russet.locks / 5:
+    if russet.locks == reference.locks and russet.evicted_locks > 1.5 * reference.evicted_locks + russet.locks / 10:
         yield LOCKS
     if russet.misses / max(russet.lookups, 1) > reference.misses / max(reference.lookups, 1) + MISS_RATIO_TOLERANCE:
         yield "more misses"

@@ -1,5 +1,6 @@
 //! Tests against other software: reference servers, client libraries and frameworks.
 
+mod client_mix;
 mod clients;
 mod differential;
 mod frameworks;

@@ -98,12 +98,12 @@ class Queue(Client):
             async with session.connect() as connection:
                 while True:
                     is_last = not is_producing
-                    if (await connection.call(encode(("LPOP", key) if is_last else ("BLPOP", key, "0.1")))) == job_line:
+                    request = ("LPOP", key) if is_last else ("BLPOP", key, "0.1")
+                    if await connection.call(encode(request)) == b"$%d" % self.job_bytes:
                         received += 1
                     elif is_last:
                         return
 
-        job_line = b"$%d" % self.job_bytes
         async with session.connect() as producer:
             await session.ready()
             workers = [asyncio.create_task(work()) for _ in range(self.workers)]
