@@ -8,11 +8,12 @@ from typing import cast
 from .counts import ClientCounts
 
 WRITE_BYTES = 1 << 18
+SILENCE_SECONDS_MAX = 20
 BULK, ARRAY, INTEGER, ERROR = b"$*:-"
 
 
 class Connection(asyncio.Protocol):
-    """Every wait raises `ConnectionError` if the server closes the connection first."""
+    """Every wait raises `ConnectionError` if the server closes the connection first, or stops serving it."""
 
     def __init__(self, counts: ClientCounts) -> None:
         self.requests = self.replies = 0
@@ -92,17 +93,20 @@ class Connection(asyncio.Protocol):
         self._count_replies(replies)
 
     def _count_replies(self, count: int) -> None:
-        if count:
-            self.replies += count
-            self._counts.replies += count
-            self._changed.set()
+        self.replies += count
+        self._counts.replies += count
+        self._changed.set()
 
     async def _wait(self, condition: Callable[[], bool]) -> None:
         while not condition():
             if not self._is_open:
                 raise ConnectionResetError
             self._changed.clear()
-            await self._changed.wait()
+            timer = asyncio.get_running_loop().call_later(SILENCE_SECONDS_MAX, self.transport.abort)
+            try:
+                await self._changed.wait()
+            finally:
+                timer.cancel()
 
 
 class Subscription(Connection):
