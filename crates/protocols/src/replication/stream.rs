@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use smallvec::SmallVec;
 
-/// An argument count or length that no master exceeds. Nothing is allocated before the bytes arrive.
+/// An argument count or length that no master exceeds. Memory is allocated in proportion to the bytes received.
 const COUNT_MAX: u64 = 1 << 36;
 /// Longest line of a length, or of an inline command.
 const LINE_MAX: usize = 64 * 1024;
@@ -107,7 +107,16 @@ impl Stream {
             let Some((length, start)) = self.number(b'$')? else { return Ok(()) };
             let end = start + length as usize;
             match self.bytes.get(end..end + 2) {
-                None => return Ok(()),
+                None => {
+                    // Doubling up to a huge argument would leave as much again in freed buffers, which stay resident.
+                    if end > self.bytes.capacity()
+                        && length as usize > BYTES_KEPT.max(start)
+                        && end / 16 < self.bytes.len()
+                    {
+                        self.bytes.reserve_exact(end + end / 16 - self.bytes.len());
+                    }
+                    return Ok(());
+                }
                 Some(b"\r\n") => {}
                 Some(_) => return Err(Garbled),
             }
