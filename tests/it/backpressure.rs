@@ -15,7 +15,7 @@ fn full_cache(lines: &[(&str, &str)]) -> TestNode {
     let mut node = TestNode::new(&[&[("maxmemory-policy", "volatile-lru"), ("working-memory", "4mb")], lines].concat());
     node.ask("EVAL \"for i = 1, 2000 do redis.call('SETEX', i, 9999, string.rep('v', 10000)) end\" 0");
     node.ask("SETRANGE v 999 v");
-    node.ask(&format!("CONFIG SET maxmemory {}", node.node.server.memory_usage().data + MB / 2));
+    node.ask(&format!("CONFIG SET maxmemory {}", node.node.server.memory_usage().data + MB));
     node
 }
 

@@ -251,9 +251,9 @@ impl Node {
         }
         let Batch { slice_start_us, slice_end_us, slice_input_bytes, .. } = self.batch;
         let spent_us = slice_end_us.max(self.server.clock_us) - slice_start_us;
-        if slice_input_bytes >= rest.len() + SHORT_PIPELINE_BYTES_MAX
-            && spent_us >= time_share::slice_us(&self.server, SHARE_US)
-        {
+        // A queued client waits for all others, as on Redis, whose reads of a busy connection grow to twice the size.
+        let bytes_min = SHORT_PIPELINE_BYTES_MAX * if self.server.overload.is_scheduling { 2 } else { 1 };
+        if slice_input_bytes >= rest.len() + bytes_min && spent_us >= time_share::slice_us(&self.server, SHARE_US) {
             return true;
         }
         // The TTLs and timeouts of the remaining commands must not count from before a slow command.

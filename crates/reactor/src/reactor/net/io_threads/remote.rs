@@ -6,6 +6,7 @@ use crate::base::account::Account;
 use crate::reactor::net::clients::NOT_DRAINED;
 use crate::reactor::net::connection::{Connection, Peer};
 use crate::reactor::net::{MainLoop, WRITES_AT_END, WRITTEN_PER_TURN};
+use crate::server::client::UNREPORTED_BYTES_MAX;
 use crate::server::{ClientFlags, ClientId, ClientIndex};
 use crate::time_share;
 
@@ -159,7 +160,10 @@ impl MainLoop {
                 continue;
             };
             client.bytes_in_flight -= bytes;
-            client.last_interaction = server.now.mono;
+            // Fewer bytes may have been written long ago, and be reported only now with the client's close.
+            if bytes > UNREPORTED_BYTES_MAX {
+                client.last_interaction = server.now.mono;
+            }
             if std::mem::take(&mut remote.awaits_progress) {
                 server.schedule_write(address.index);
             }
