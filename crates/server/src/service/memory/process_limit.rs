@@ -70,9 +70,11 @@ pub(super) fn probe(server: &mut Server) {
     let (high, critical) = (limit - margin, limit - margin / 2);
     let target = high - margin / 2;
     let relieved = server.memory.probe.relieved_bytes.max(high);
+    // A large request is copied for replicas and the AOF before the next probe.
+    let expected = resident + 2 * server.clients.usage().unfinished;
     let may_purge =
-        resident > relieved.min(critical) || server.now.mono.since(server.memory.probe.purged_at) >= PURGE_US;
-    if resident > target && may_purge && alloc::dirty_bytes() >= margin / 8 {
+        expected > relieved.min(critical) || server.now.mono.since(server.memory.probe.purged_at) >= PURGE_US;
+    if expected > target && may_purge && alloc::dirty_bytes() >= margin / 8 {
         alloc::purge();
         server.memory.probe.purged_at = server.now.mono;
         resident = server.host.anonymous_memory();
