@@ -15,10 +15,10 @@ use crate::spec::*;
 
 use super::help;
 
-/// The family.
+/// The commands of this family.
 pub const COMMANDS: &[Command] = &[ACL];
 
-/// Bits of a password of ACL GENPASS, and the most that may be asked for.
+/// The default and maximum password size of ACL GENPASS, in bits.
 const GENPASS_BITS: i64 = 256;
 const GENPASS_BITS_MAX: i64 = 4096;
 /// Entries that ACL LOG shows.
@@ -233,7 +233,7 @@ fn acl_getuser(cx: &mut ServerContext<'_>) -> CommandResult {
     Ok(Outcome::Done)
 }
 
-/// The databases of a selector, where they are limited. That there are none is told by an empty text, not by the rule.
+/// Writes a selector's database restriction, if any. An empty string, not a rule, means that no database is allowed.
 fn write_databases(reply: &mut Reply<'_>, dbs: Option<String>) {
     if let Some(dbs) = dbs {
         reply.bulk(b"databases");
@@ -329,7 +329,7 @@ fn acl_load(cx: &mut ServerContext<'_>) -> CommandResult {
     Ok(if is_lost { Outcome::Close } else { Outcome::Done })
 }
 
-/// Where the users are kept.
+/// The path of the ACL file.
 fn acl_file(server: &Server) -> Result<String, CommandError> {
     if server.config.aclfile.is_empty() {
         return Err(CommandError::err(
@@ -344,7 +344,7 @@ fn acl_file(server: &Server) -> Result<String, CommandError> {
 /// The users of an ACL file.
 ///
 /// # Errors
-/// All that is wrong with it.
+/// Every problem found in the file.
 pub fn users_of_file(acl: &Acl, host: &mut dyn Host, config: &Config, path: &str) -> Result<Vec<User>, String> {
     let content = host
         .read_file(Path::new(path))
@@ -500,7 +500,7 @@ fn acl_whoami(cx: &mut ServerContext<'_>) -> CommandResult {
     Ok(Outcome::Done)
 }
 
-/// Rules hold passwords: none of them is shown anywhere.
+/// Redacts all rules, because they may contain passwords.
 fn redact_all(cx: &mut ServerContext<'_>) {
     (2..cx.argv.len()).for_each(|index| cx.redact(index));
 }

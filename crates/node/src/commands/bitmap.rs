@@ -13,7 +13,7 @@ use crate::storage::{EntryRef, Type};
 use crate::types::bitmap::{self, Field, Overflow, Unit};
 use crate::types::string;
 
-/// The family.
+/// The commands of this family.
 pub const COMMANDS: &[Command] = &[BITCOUNT, BITFIELD, BITFIELD_RO, BITOP, BITPOS, GETBIT, SETBIT];
 
 const BITCOUNT: Command = Command {
@@ -314,7 +314,7 @@ fn bitcount(cx: &mut DataContext<'_>) -> CommandResult {
     };
     let bytes = string_of(cx.db.lookup_read(cx.argv[1]))?;
     let (start, end, unit) = range.unwrap_or((0, -1, Unit::Byte));
-    // Both negative and in the wrong order: nothing, whatever they would be clipped to. (BITPOS clips them.)
+    // Two negative offsets in reverse order give an empty range, regardless of clamping. (BITPOS clamps them.)
     let is_nothing = start < 0 && end < 0 && start > end;
     let range = bitmap::bit_range(bytes.len(), start, end, unit).filter(|_| !is_nothing);
     let count = range.map_or(0, |range| bitmap::count(&bytes, range));
@@ -336,7 +336,7 @@ fn bitpos(cx: &mut DataContext<'_>) -> CommandResult {
     let end = cx.argv.get(4).map(|arg| context::integer(arg)).transpose()?;
     let entry = cx.db.lookup_read(cx.argv[1]);
     if entry.is_none() {
-        // An absent key is an endless row of zeros.
+        // A missing key reads as an infinite sequence of zeros.
         cx.reply.int(if wanted { -1 } else { 0 });
         return Ok(Outcome::Done);
     }

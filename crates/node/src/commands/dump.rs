@@ -16,7 +16,7 @@ use crate::storage::{EntryRef, Object, OwnedEntry, Value};
 
 use super::sketch::MemoryLimit;
 
-/// The family.
+/// The commands of this family.
 pub const COMMANDS: &[Command] = &[DUMP, RESTORE, RESTORE_ASKING];
 
 const DUMP: Command = Command {
@@ -203,7 +203,7 @@ fn restore(cx: &mut DataContext<'_>) -> CommandResult {
     let had = options.replace && cx.db.delete(key);
     if expire.is_some_and(|at| at != cx.now.0 && cx.has_passed(at)) {
         cx.db.invalidate_missing(key);
-        // It would be gone at once: all that is left to do is to delete what was there.
+        // The restored key would already be expired, so only delete the old value.
         if had {
             cx.db.modified(key);
             cx.db.notify(Notify::GENERIC, "del", key);

@@ -1,4 +1,4 @@
-//! What the commands on elements of collections share: the options of a scan of one key, and choosing elements by chance.
+//! Code shared by the collection commands: scan options and random sampling of elements.
 
 use std::fmt::{self, Debug};
 
@@ -96,18 +96,18 @@ pub(super) fn reply_scan(reply: &mut Reply<'_>, cursor: u64, elements: &[Vec<u8>
 /// How many random elements are wanted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum RandomCount {
-    /// So many different ones, or all.
+    /// Up to this many distinct elements.
     Distinct(usize),
-    /// Just so many, each chosen anew.
+    /// Exactly this many elements, sampled with replacement.
     Repeating(usize),
 }
 
-/// The answer to the one integer whose negative is none.
+/// The error for `i64::MIN`, which cannot be negated.
 pub(super) fn beyond_negation() -> CommandError {
     CommandError::err(format!("value is out of range, value must between {} and {}", -i64::MAX, i64::MAX))
 }
 
-/// The count of HRANDFIELD or ZRANDMEMBER, if it is given, and whether `word` follows it: what belongs to each element.
+/// The count of HRANDFIELD or ZRANDMEMBER, if it is given, and whether `word` (WITHVALUES or WITHSCORES) follows it.
 pub(super) fn random_options(argv: &[&[u8]], word: &str) -> Result<(Option<RandomCount>, bool), CommandError> {
     let count = argv.get(2).map(|count| random_count(count)).transpose()?;
     let pairs = match &argv[argv.len().min(3)..] {
@@ -118,7 +118,7 @@ pub(super) fn random_options(argv: &[&[u8]], word: &str) -> Result<(Option<Rando
     if let (true, Some(RandomCount::Distinct(size) | RandomCount::Repeating(size))) = (pairs, count)
         && size > (i64::MAX / 2) as usize
     {
-        // Twice the count must be a number, too.
+        // Twice the count must not overflow.
         return Err(CommandError::err("value is out of range"));
     }
     Ok((count, pairs))
@@ -134,17 +134,18 @@ pub(super) fn random_count(arg: &[u8]) -> Result<RandomCount, CommandError> {
     Ok(if count < 0 { RandomCount::Repeating(size) } else { RandomCount::Distinct(size) })
 }
 
-/// What the commands for random elements answer where there are none.
+/// Writes the reply of a random-element command for a missing key.
 pub(super) fn reply_nothing(reply: &mut Reply<'_>, count: Option<RandomCount>) {
     if count.is_some() { reply.array(0) } else { reply.null() }
 }
 
-/// From so many elements on, which may repeat, a reply is written while it is sent.
+/// A sample with replacement of at least this many elements is generated incrementally as it is sent.
 const LONG_MIN: usize = 1024;
 /// Bytes of the shortest bulk string.
 const BULK_BYTES_MIN: u64 = 6;
 
-/// Writes elements of an entry: asks for the number of each, and tells how long the reply is by then, until there is none.
+/// Writes elements of an entry. It passes the current reply length to a callback, which returns the index of the next
+/// element, or None to stop.
 pub(super) trait Show:
     Fn(EntryRef<'_>, &mut dyn FnMut(usize) -> Option<usize>, &mut Reply<'_>) + 'static
 {
@@ -154,15 +155,15 @@ impl<F> Show for F where F: Fn(EntryRef<'_>, &mut dyn FnMut(usize) -> Option<usi
 
 /// A choice of random elements.
 pub(super) struct RandomChoice {
-    /// Decides.
+    /// The generator that picks the elements.
     pub rng: Rng,
-    /// How many.
+    /// The requested number of elements.
     pub count: RandomCount,
-    /// Of how many, at least one.
+    /// The size of the collection; at least one.
     pub size: usize,
     /// Does a value or a score come with each?
     pub pairs: bool,
-    /// Where the copy goes that a long reply is written from.
+    /// Disposes of the copy from which a long reply is written.
     pub bin: Bin,
 }
 
@@ -196,7 +197,7 @@ impl RandomChoice {
         }
     }
 
-    /// Counts one of the elements that are left, and picks any.
+    /// Decrements `left` and picks a random index.
     fn next(&mut self, left: &mut usize) -> Option<usize> {
         *left = left.checked_sub(1)?;
         Some(self.rng.below(self.size as u64) as usize)
@@ -239,7 +240,7 @@ impl<S: Show> LongReply for LongChoice<S> {
     }
 }
 
-/// A generator for one command, whose history follows from the node's.
+/// A random generator for one command, seeded from the node's.
 pub(super) fn fork_rng(cx: &mut DataContext<'_>) -> Rng {
     Rng::new(cx.db.keyspace().rng.next_u64())
 }

@@ -1,4 +1,4 @@
-//! Places: sorted sets whose scores are geohashes (`types::geo`), and searches among them.
+//! Geospatial indexes: sorted sets whose scores are geohashes (`types::geo`), and searches among them.
 
 use std::ops::Bound;
 
@@ -14,7 +14,7 @@ use crate::spec::*;
 use crate::types::geo::{Point, Shape};
 use crate::types::zset::{Direction, ZsetRef, compare};
 
-/// The family.
+/// The commands of this family.
 pub const COMMANDS: &[Command] = &[
     GEOADD,
     GEOPOS,
@@ -463,7 +463,7 @@ enum Origin {
     Nowhere,
 }
 
-/// What a command of the family leaves to options.
+/// The command variant, which determines the accepted options.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Form {
     /// GEORADIUS and GEORADIUSBYMEMBER.
@@ -473,7 +473,7 @@ enum Form {
     SearchStore,
 }
 
-/// A search taken apart.
+/// A parsed search request.
 struct Search<'a> {
     from: Option<Origin>,
     shape: Option<Shape>,
@@ -482,16 +482,16 @@ struct Search<'a> {
     with_coord: bool,
     with_dist: bool,
     with_hash: bool,
-    /// How many places to return at most; 0: all.
+    /// The maximum number of results; 0 means all.
     count: usize,
-    /// Any places within will do, not the nearest.
+    /// ANY: return the first matches found instead of the nearest.
     any: bool,
     sort: Option<Direction>,
     store: Option<&'a [u8]>,
     store_dist: bool,
 }
 
-/// A place that was found.
+/// A search result.
 struct Found {
     member: Vec<u8>,
     score: f64,
@@ -525,7 +525,7 @@ fn parse_box(args: &mut Args<'_>) -> Result<(Shape, f64), CommandError> {
     Ok((Shape::Box(width * unit, height * unit), unit))
 }
 
-/// The place of a member that must exist if its key does.
+/// The coordinates of a member. If the key exists, the member must exist too.
 fn member_place(zset: Option<ZsetRef<'_>>, member: &[u8]) -> Result<Origin, CommandError> {
     if zset.is_none() {
         return Ok(Origin::Nowhere);
@@ -612,7 +612,7 @@ impl<'a> Search<'a> {
         if self.any && self.count == 0 {
             return Err(CommandError::err("the ANY argument requires COUNT argument"));
         }
-        // The nearest ones are wanted, unless any will do.
+        // COUNT without ANY returns the nearest matches.
         if self.count > 0 && !self.any {
             self.sort = self.sort.or(Some(Direction::Forward));
         }
@@ -623,7 +623,7 @@ impl<'a> Search<'a> {
         (self.shape, self.unit) = (Some(shape), unit);
     }
 
-    /// The places within, in the order asked for.
+    /// The members within the shape, in the requested order.
     fn run(&self, zset: ZsetRef<'_>) -> Vec<Found> {
         let (Some(Origin::Point(centre) | Origin::Member(centre)), Some(shape)) = (self.from, self.shape) else {
             return Vec::new();
@@ -649,7 +649,7 @@ impl<'a> Search<'a> {
                 Direction::Forward => a.distance.total_cmp(&b.distance),
                 Direction::Backward => b.distance.total_cmp(&a.distance),
             };
-            // In what order equally distant places come, and which of them do, is as in Redis.
+            // Matches Redis in the order and selection of equally distant members.
             match self.count {
                 1.. if self.count < found.len() => sort_range(&mut found, 0..self.count, order),
                 _ => found.sort_by(order),
@@ -682,7 +682,7 @@ impl<'a> Search<'a> {
     }
 }
 
-/// Runs a search that was parsed with a look at its key, and shows or stores what it found.
+/// Runs a parsed search, and returns or stores the results.
 fn finish(cx: &mut DataContext<'_>, search: &Search<'_>, key: &[u8], event: &'static str) -> CommandResult {
     let found = cx.db.view(key).and_then(ZsetRef::of).map(|zset| search.run(zset)).unwrap_or_default();
     let Some(destination) = search.store else {
@@ -707,7 +707,7 @@ fn radius(cx: &mut DataContext<'_>, form: Form, is_by_member: bool) -> CommandRe
     });
     let radius_at = if is_by_member { 3 } else { 4 };
     let mut args = Args::new(argv, radius_at);
-    // Around a member of nothing any radius will do.
+    // If the key does not exist, the radius is not validated.
     let is_nowhere = matches!(search.from, Some(Origin::Nowhere));
     search.set_shape(if is_nowhere { (Shape::Circle(0.0), 1.0) } else { parse_circle(&mut args)? });
     search.parse(Args::new(argv, radius_at + 2), zset, form, argv[0])?;

@@ -1,4 +1,4 @@
-//! HyperLogLog: counting what is different in little room.
+//! HyperLogLog: cardinality estimation in little memory.
 
 use crate::base::shown::shown;
 use crate::keyspace::{KeepTtl, Notify};
@@ -9,7 +9,7 @@ use crate::storage::{EntryRef, Type};
 use crate::types::hyperloglog::{self as hll, Invalid, Layout};
 use crate::types::{bitmap, string};
 
-/// The family.
+/// The commands of this family.
 pub const COMMANDS: &[Command] = &[PFADD, PFCOUNT, PFDEBUG, PFMERGE, PFSELFTEST];
 
 const PFADD: Command = Command {
@@ -167,7 +167,7 @@ fn pfadd(cx: &mut DataContext<'_>) -> CommandResult {
     Ok(Outcome::Done)
 }
 
-/// Adds to a dense one without copying it.
+/// Adds to a dense HyperLogLog without copying it.
 fn add_in_place(cx: &mut DataContext<'_>, key: &[u8]) -> bool {
     let elements = &cx.argv[2..];
     let Some(mut entry) = cx.db.lookup_write(key) else { return false };
@@ -280,7 +280,7 @@ fn pfdebug(cx: &mut DataContext<'_>) -> CommandResult {
     Ok(Outcome::Done)
 }
 
-/// Adds the same numbers to a sparse and a dense one and compares registers and estimates.
+/// Adds the same numbers to a sparse and a dense HyperLogLog, and compares registers and estimates.
 fn pfselftest(cx: &mut DataContext<'_>) -> CommandResult {
     let (mut sparse, mut dense) = (hll::new(), hll::new());
     hll::to_dense(&mut dense).map_err(refusal)?;

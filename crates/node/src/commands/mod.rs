@@ -74,7 +74,7 @@ pub const FAMILIES: &[&[Command]] = &[
     zset::COMMANDS,
 ];
 
-/// Commands that a sentinel has as servers do.
+/// Commands available in both Sentinel and server mode.
 const SHARED_WITH_SENTINELS: [&str; 12] = [
     "acl",
     "auth",
@@ -96,7 +96,7 @@ pub fn of_sentinel() -> impl Iterator<Item = &'static Command> {
     shared.filter(|command| SHARED_WITH_SENTINELS.contains(&command.info.name)).chain(sentinel::COMMANDS)
 }
 
-/// Deletes the key that was to hold a result where there is none.
+/// Deletes the destination key of an empty result.
 fn store_nothing(cx: &mut DataContext<'_>, destination: &[u8]) {
     if cx.db.exists(destination) && cx.db.delete(destination) {
         cx.db.modified(destination);

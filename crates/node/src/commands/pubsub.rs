@@ -1,4 +1,4 @@
-//! Publish and subscribe: messages to whoever listens to a channel, a pattern or a shard channel.
+//! Publish and subscribe: messages to the subscribers of a channel, a pattern or a shard channel.
 
 use crate::base::commit::CommitEpoch;
 use crate::base::glob::{self, Case};
@@ -11,7 +11,7 @@ use crate::spec::*;
 
 use super::help;
 
-/// The family.
+/// The commands of this family.
 pub const COMMANDS: &[Command] =
     &[PSUBSCRIBE, PUBLISH, PUBSUB, PUNSUBSCRIBE, SPUBLISH, SSUBSCRIBE, SUBSCRIBE, SUNSUBSCRIBE, UNSUBSCRIBE];
 
@@ -379,7 +379,7 @@ fn forget(clients: &mut Clients, pubsub: &mut Pubsub, id: ClientId, kind: Kind, 
     left
 }
 
-/// Ends all subscriptions without a word (RESET).
+/// Removes all subscriptions without sending confirmations (RESET).
 pub(super) fn unsubscribe_from_all(clients: &mut Clients, pubsub: &mut Pubsub, id: ClientId) {
     for kind in [Kind::Channel, Kind::Pattern, Kind::Shard] {
         let Some(client) = clients.get_mut(id) else { return };
@@ -391,7 +391,7 @@ pub(super) fn unsubscribe_from_all(clients: &mut Clients, pubsub: &mut Pubsub, i
     }
 }
 
-/// Tells the client what it listens to. This is a message, not a reply: CLIENT REPLY does not mute it.
+/// Confirms a subscription change. This is a message, not a reply: CLIENT REPLY does not mute it.
 fn confirm(cx: &mut ServerContext<'_>, label: &[u8], name: Option<&[u8]>, total: usize) {
     messages::send_now(cx.server, cx.client, CommitEpoch::NONE, |reply| {
         reply.push(3);

@@ -1,4 +1,4 @@
-//! Who follows whom: REPLICAOF, what replicas and masters say to each other (REPLCONF, PSYNC, SYNC), ROLE.
+//! Replication commands: REPLICAOF, ROLE, and the protocol between master and replica (REPLCONF, PSYNC, SYNC).
 
 use crate::base::commit::ReplOffset;
 use crate::base::log;
@@ -127,7 +127,7 @@ fn failover_options(argv: &[&[u8]]) -> Result<FailoverOptions, CommandError> {
             (b"to", [host, port, after @ ..]) if options.target.is_none() => {
                 let port = context::integer(port)?;
                 let host = String::from_utf8_lossy(host).into_owned();
-                // No replica has a port beyond the range.
+                // An out-of-range port becomes 0, which matches no replica.
                 options.target = Some(Target { host, port: u16::try_from(port).unwrap_or(0) });
                 rest = after;
             }
@@ -274,7 +274,7 @@ fn acknowledge(cx: &mut ServerContext<'_>, options: &[&[u8]]) {
     }
 }
 
-/// What a replica says of itself before it asks for data.
+/// Records a REPLCONF option that a replica sends before it requests a sync.
 fn note_option(cx: &mut ServerContext<'_>, name: &[u8], value: &[u8]) -> Result<(), CommandError> {
     let now = cx.now.mono;
     let replica = cx.server.replication.replicas.of(cx.client.0, now);
@@ -310,7 +310,7 @@ fn note_option(cx: &mut ServerContext<'_>, name: &[u8], value: &[u8]) -> Result<
             b"replace-stale" => replica.offers.replaces_stale = true,
             b"planned-stop" => replica.offers.follows_planned_stop = true,
             b"recover" => replica.offers.is_recovering = true,
-            // Others may know more.
+            // Ignore unknown capabilities, which other servers may announce.
             _ => {}
         },
         b"version" => {
@@ -412,7 +412,7 @@ fn try_psync(cx: &mut ServerContext<'_>) -> CommandResult {
     Ok(Outcome::Done)
 }
 
-/// The master hands its part over to this replica.
+/// Promotes this replica at its master's request (PSYNC FAILOVER).
 fn take_over(cx: &mut ServerContext<'_>) -> Result<(), CommandError> {
     let replid = String::from_utf8_lossy(cx.argv[1]);
     if !cx.server.is_replica() {
@@ -453,7 +453,7 @@ fn sync(cx: &mut ServerContext<'_>) -> CommandResult {
     Ok(Outcome::Done)
 }
 
-/// May the client become a replica? One that is has nothing more to ask.
+/// May the client become a replica? False if it already is one.
 fn may_sync(cx: &mut ServerContext<'_>) -> Result<bool, CommandError> {
     if cx.client().flags.has(ClientFlags::REPLICA) {
         return Ok(false);

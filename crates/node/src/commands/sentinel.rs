@@ -14,12 +14,12 @@ use crate::spec::*;
 
 use super::{help, pubsub, replication};
 
-/// The family.
+/// The commands of this family.
 pub const COMMANDS: &[Command] = &[PUBLISH, ROLE, SENTINEL];
 
 const PUBLISH: Command = Command { info: pubsub::PUBLISH.info, handler: Handler::Server(publish) };
 
-/// Sentinels take the hello messages of others.
+/// On a sentinel, PUBLISH accepts hello messages from other sentinels.
 fn publish(cx: &mut ServerContext<'_>) -> CommandResult {
     if cx.argv[1] != HELLO_CHANNEL {
         return Err(CommandError::err("Only HELLO messages are accepted by Sentinel instances."));
@@ -218,7 +218,7 @@ const fn since(version: &'static str, command: Command) -> Command {
     Command { info: CommandInfo { since: version, ..command.info }, ..command }
 }
 
-/// The machine, at the command's time.
+/// The Sentinel state machine, with its clock set to the command's time.
 fn sentinel<'a>(cx: &'a mut ServerContext<'_>) -> Result<&'a mut Sentinel, CommandError> {
     let now = cx.now;
     let sentinel = cx.server.sentinel.as_deref_mut();
@@ -231,7 +231,7 @@ fn no_such_master() -> CommandError {
     CommandError::err("No such master with that name")
 }
 
-/// Text of a client, which names, addresses and passwords are.
+/// Parses a name, address or password as UTF-8.
 fn text(word: &[u8]) -> Result<&str, CommandError> {
     std::str::from_utf8(word).map_err(|_| CommandError::err("Only text in UTF-8 may stand here"))
 }
@@ -274,7 +274,7 @@ fn ckquorum(cx: &mut ServerContext<'_>) -> CommandResult {
     Err(CommandError::coded(format!("NOQUORUM {count} usable Sentinels. {why}")))
 }
 
-/// The answer to a change that is in force, but not on disk.
+/// Returns an error if a change was applied but could not be saved to disk.
 fn check_saved(cx: &mut ServerContext<'_>) -> Result<(), CommandError> {
     match sentinel(cx)?.is_saved() {
         true => Ok(()),
@@ -337,7 +337,7 @@ fn config_set(cx: &mut ServerContext<'_>, words: &[&[u8]]) -> CommandResult {
     }
     let sentinel = sentinel(cx)?;
     for (name, value) in pairs {
-        // All were checked; the level of the log is the server's.
+        // All pairs were validated above. The log level is a setting of the server.
         let _ = sentinel.configure(name, value);
     }
     sentinel.flush_config();

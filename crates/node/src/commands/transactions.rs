@@ -6,7 +6,7 @@ use crate::server::client::{tracking, transaction};
 use crate::server::{ClientFlags, ClientIndex, Command, CommandResult, Handler, Outcome, ServerContext};
 use crate::spec::*;
 
-/// The family.
+/// The commands of this family.
 pub const COMMANDS: &[Command] = &[DISCARD, EXEC, MULTI, UNWATCH, WATCH];
 
 fn client_index(cx: &mut ServerContext<'_>) -> Option<ClientIndex> {
@@ -65,7 +65,7 @@ fn exec(cx: &mut ServerContext<'_>) -> CommandResult {
     }
     if is_changed {
         transaction::discard(cx.server, index);
-        // That a key changed may be what could still be lost.
+        // The reply reveals a change to a key, which may not be durable yet.
         cx.server.keyspace.unsynced.see_all();
         cx.reply.null_array();
         return Ok(Outcome::Done);
@@ -74,10 +74,10 @@ fn exec(cx: &mut ServerContext<'_>) -> CommandResult {
     Ok(Outcome::RunQueued)
 }
 
-/// Is a watched key due that was there when it was watched? It counts as changed even before anything deletes it.
+/// Has a watched key expired since WATCH? It counts as changed even before anything deletes it.
 fn a_watched_key_expired(cx: &mut ServerContext<'_>) -> bool {
     let id = cx.client;
-    // They are lent out for the moment, since looking at a key may change what is known of it.
+    // Take the list temporarily, because looking up a key may change its watch state.
     let watched = std::mem::take(&mut cx.client().watched);
     let is_expired = watched.iter().any(|key| {
         cx.server.watches.state(key, id) == Some(Watched::Present)

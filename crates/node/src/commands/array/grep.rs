@@ -1,4 +1,4 @@
-//! ARGREP: elements whose text is, holds or matches something.
+//! ARGREP: finds elements by exact text, substring or pattern.
 
 use std::borrow::Cow;
 use std::ops::ControlFlow;
@@ -57,7 +57,7 @@ pub(super) const ARGREP: Command = Command {
 
 const PREDICATES_MAX: usize = 250;
 
-/// A predicate as it is asked for.
+/// A predicate as given in the request.
 enum Asked<'a> {
     Exact(&'a [u8]),
     Match(&'a [u8]),

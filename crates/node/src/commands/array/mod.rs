@@ -13,7 +13,7 @@ use crate::storage::array::{Array, INDEX_MAX, SliceLimits, TEXT_BYTES_MAX};
 use crate::types::array;
 use crate::types::stream::parse_part;
 
-/// The family.
+/// The commands of this family.
 pub const COMMANDS: &[Command] = &[
     ARSET,
     ARMSET,
@@ -167,8 +167,8 @@ fn check_values(values: &[&[u8]]) -> Result<(), CommandError> {
     if values.iter().any(|value| value.len() > TEXT_BYTES_MAX) { Err(CommandError::StringTooLong) } else { Ok(()) }
 }
 
-/// Runs `write` on the array of a key, which is made if there is none, and tells of the event. `write` leaves an element in the
-/// array, unless it fails and has changed nothing.
+/// Runs `write` on a key's array, creating it if missing, and emits the event. `write` must leave the array non-empty,
+/// unless it fails without changing anything.
 fn write<R>(
     cx: &mut DataContext<'_>,
     event: &'static str,

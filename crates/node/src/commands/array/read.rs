@@ -1,4 +1,4 @@
-//! Arrays: reading elements, and what follows from them.
+//! Arrays: reading and aggregating elements.
 
 use std::ops::{ControlFlow, RangeInclusive};
 
@@ -190,7 +190,7 @@ fn reply_found(reply: &mut Reply<'_>, item: Option<Item<'_>>) {
     }
 }
 
-/// The indexes between two ends, and which way they are gone through.
+/// The indexes between two bounds, and the iteration order.
 pub(super) fn range(start: u64, end: u64) -> (RangeInclusive<u64>, Order) {
     if start <= end { (start..=end, Order::Forward) } else { (end..=start, Order::Backward) }
 }
@@ -428,9 +428,9 @@ fn arinfo(cx: &mut DataContext<'_>) -> CommandResult {
 
 /// An operation of AROP.
 enum Operation<'a> {
-    /// A number that stands for two others.
+    /// Combines two numbers into one.
     Numbers(Joining),
-    /// The same of whole parts.
+    /// Combines the integer parts of two numbers.
     Integers(fn(i64, i64) -> i64),
     Match(&'a [u8]),
     Used,
@@ -443,7 +443,7 @@ enum Joining {
     Greatest,
 }
 
-/// A number: most are integers, which take no time to speak of.
+/// A number, with a fast path for the common case of integers.
 #[derive(Clone, Copy)]
 enum Number {
     Int(i64),

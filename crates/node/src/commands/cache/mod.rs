@@ -11,7 +11,7 @@ use crate::keyspace::{DbIndex, KeepTtl, Keyspace, Notify};
 use crate::server::{Command, Propagation, Server};
 use crate::storage::{NewValue, Type};
 
-/// The family. CACHE.SET must follow CACHE.GET, which checks the permission for it by command number.
+/// The commands of this family. CACHE.SET must follow CACHE.GET, which checks the permission for it by command number.
 pub const COMMANDS: &[Command] =
     &[get::GET, write::SET, write::ABSENT, write::INVALIDATE, write::RELEASE, purge::PURGE, throttle::THROTTLE];
 

@@ -1,4 +1,4 @@
-//! CLUSTER's subcommands that change who is in the cluster, and in which role.
+//! CLUSTER's subcommands that change cluster membership and roles.
 
 use std::net::IpAddr;
 

@@ -1,4 +1,4 @@
-//! CLUSTER's subcommands that tell of nodes, links and the state of the cluster.
+//! CLUSTER's subcommands that report on nodes, links and the state of the cluster.
 
 use super::cluster_of;
 use crate::cluster::node::{MYSELF, Node, NodeFlags, NodeKey};
@@ -394,7 +394,7 @@ fn slots(cx: &mut ServerContext<'_>) -> CommandResult {
     Ok(Outcome::Done)
 }
 
-/// A node in the reply of CLUSTER SLOTS: what is not its preferred name stands in a map.
+/// Writes a node for CLUSTER SLOTS. Endpoints other than the preferred one go into a map.
 fn write_server(reply: &mut Reply<'_>, cluster: &Cluster, node: &Node, transport: ClientTransport) {
     let endpoint = cluster.endpoint(node, transport);
     reply.array(4);

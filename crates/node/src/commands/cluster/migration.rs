@@ -155,7 +155,7 @@ fn migrateslots(cx: &mut ServerContext<'_>) -> CommandResult {
     if let Some(task) = task {
         tasks::check_not_called_off(cx.server, task)?;
     }
-    // The last that begins is listed first.
+    // The migration started last is listed first.
     for (slots, target) in groups.into_iter().rev() {
         export::begin(cx.server, slots, target, task.take());
     }
@@ -280,7 +280,7 @@ fn import(cx: &mut ServerContext<'_>) -> Result<(), CommandError> {
 fn status(cx: &mut ServerContext<'_>, name: Option<&str>) {
     let moves = &cx.server.slot_moves;
     let all = moves.pulls.values().map(|pull| &pull.about).chain(moves.all());
-    // A source knows each attempt of a task by the same name: the newest counts.
+    // On the source, all attempts of a task share its name. Only the newest is reported.
     let most = if name.is_some() { 1 } else { usize::MAX };
     let all: Vec<SlotMigration> =
         all.filter(|about| name.is_none_or(|name| about.is_named(name))).take(most).cloned().collect();
@@ -327,7 +327,7 @@ pub(super) const CLUSTER_SYNCSLOTS: Command = Command {
         summary: "Carries the internal protocol of atomic slot migration between nodes.",
         flags: FLAGS,
         tips: &["nondeterministic_output"],
-        // As Redis tells them. The words of Valkey, which this server understands, are told by none.
+        // The arguments that Redis documents. Valkey's keywords are accepted too, but are not listed.
         arguments: &[oneof(
             "subcommand",
             &[
@@ -353,7 +353,7 @@ fn syncslots(cx: &mut ServerContext<'_>) -> CommandResult {
     let argv = cx.argv;
     if cx.client().flags.has(ClientFlags::MASTER) || cx.server.persistence.loading.is_some() {
         import::replay_word(&mut MigrationContext::of(cx.server), argv)?;
-        // This server's own file must have it, though it changes no key.
+        // The local AOF must record the command, although it changes no key.
         let db = cx.db_index();
         cx.server.propagation.instead(db, argv);
         return Ok(Outcome::Done);
@@ -388,7 +388,7 @@ fn syncslots(cx: &mut ServerContext<'_>) -> CommandResult {
     }
 }
 
-/// A word of a node of Redis 8 that pulls slots from here.
+/// Handles a message from a Redis 8 node that imports slots from this node.
 fn pulled(cx: &mut ServerContext<'_>, word: &[u8]) -> CommandResult {
     let (argv, client) = (cx.argv, cx.client);
     match (word, &argv[3..]) {

@@ -1,5 +1,5 @@
-//! CLUSTER, and how a connection takes part in a cluster. Each subcommand asks or tells `server.cluster`; `dispatch` decides
-//! who is redirected.
+//! CLUSTER, and how a connection takes part in a cluster. Each subcommand queries or updates `server.cluster`;
+//! `dispatch` decides who is redirected.
 
 mod admin;
 mod connection;
@@ -14,7 +14,7 @@ use crate::resp::CommandError;
 use crate::server::{Command, CommandResult, Handler, Outcome, ServerContext, WaitReason};
 use crate::spec::*;
 
-/// The family.
+/// The commands of this family.
 pub const COMMANDS: &[Command] =
     &[connection::ASKING, CLUSTER, scan::CLUSTERSCAN, connection::READONLY, connection::READWRITE, slots::TRIMSLOTS];
 
@@ -68,15 +68,15 @@ const CLUSTER: Command = Command {
     ]),
 };
 
-/// This node's part in the cluster.
+/// This node's cluster state.
 ///
 /// # Errors
-/// If it has none.
+/// If cluster mode is disabled.
 fn cluster_of<'a>(cx: &'a mut ServerContext<'_>) -> Result<&'a mut Cluster, CommandError> {
     cx.server.cluster.as_deref_mut().ok_or(CommandError::err("This instance has cluster support disabled"))
 }
 
-/// The refusal of arguments beyond those that a subcommand takes.
+/// Rejects surplus arguments to a subcommand.
 fn check_count(cx: &ServerContext<'_>, most: usize) -> Result<(), CommandError> {
     if cx.argv.len() > most { Err(CommandError::subcommand_syntax("CLUSTER", cx.argv[1])) } else { Ok(()) }
 }

@@ -1,5 +1,5 @@
-//! CLUSTERSCAN: SCAN through a whole cluster. A cursor is `FINGERPRINT-{TAG}-PLACE`: clients find the node by the slot of the tag, and
-//! a node goes on at the place if the fingerprint is that of its own order of keys, or else begins the slot anew.
+//! CLUSTERSCAN: SCAN through a whole cluster. A cursor is `FINGERPRINT-{TAG}-OFFSET`. Clients route it by the slot of
+//! the tag. A node resumes at the offset if the fingerprint matches its own key order, and otherwise restarts the slot.
 
 use super::cluster_of;
 use crate::base::number::parse_u64;
@@ -37,15 +37,15 @@ pub(super) const CLUSTERSCAN: Command = Command {
     handler: Handler::Server(clusterscan),
 };
 
-/// Where a scan goes on.
+/// The position at which a scan resumes.
 struct Cursor<'a> {
     slot: Slot,
     place: u64,
-    /// Of the node that knows the place.
+    /// Identifies the key order of the node that produced the offset.
     fingerprint: &'a [u8],
 }
 
-/// Understands a cursor. None for `0`, where each scan begins.
+/// Parses a cursor. None for `0`, where each scan begins.
 fn parse_cursor(cursor: &[u8]) -> Result<Option<Cursor<'_>>, CommandError> {
     if cursor == b"0" {
         return Ok(None);
@@ -58,7 +58,7 @@ fn parse_cursor(cursor: &[u8]) -> Result<Option<Cursor<'_>>, CommandError> {
     Ok(Some(Cursor { slot: Slot::of_key(cursor), place, fingerprint: &cursor[..open] }))
 }
 
-/// The only slot in which keys can match a pattern, if it says one: by a tag before its first special character.
+/// The only slot whose keys can match the pattern, if a hash tag precedes its first special character.
 fn slot_of_pattern(pattern: &[u8]) -> Option<Slot> {
     let special = pattern.iter().position(|byte| b"*?[\\".contains(byte));
     let known = &pattern[..special.unwrap_or(pattern.len())];
@@ -155,7 +155,7 @@ fn finish(cx: &mut ServerContext<'_>, walk: Walk<'_>, next: &str) -> CommandResu
     Ok(Outcome::Done)
 }
 
-/// The first slot behind this one that is not owned.
+/// The first slot after this one that is not owned.
 fn end_of_range(owned: &SlotSet, slot: Slot) -> usize {
     (slot.index()..SLOTS).find(|index| !Slot::new(*index as u64).is_some_and(|slot| owned.has(slot))).unwrap_or(SLOTS)
 }
@@ -165,7 +165,7 @@ fn beginning_of(slot: Option<Slot>) -> String {
     slot.map_or("0".to_owned(), |slot| format!("0-{{{}}}-0", slot.tag()))
 }
 
-/// Answers with no key and a slot in which to go on.
+/// Replies with no keys and a cursor for the next slot.
 fn answer(cx: &mut ServerContext<'_>, next: Option<Slot>) -> CommandResult {
     cx.reply.array(2);
     cx.reply.bulk(beginning_of(next).as_bytes());

@@ -1,4 +1,4 @@
-//! CLUSTER's subcommands about slots: whose they are, and which keys lie in them.
+//! CLUSTER's subcommands for slot ownership and the keys in a slot.
 
 use super::{cluster_of, done};
 use crate::base::number::parse_u64;
@@ -159,7 +159,8 @@ fn flushslot(cx: &mut ServerContext<'_>) -> CommandResult {
     {
         return Err(CommandError::Syntax);
     }
-    // Each deletion is told by itself, in words that every replica knows. Another thread frees the values in either case.
+    // Each deletion is propagated as a separate UNLINK, which every replica supports. The values are always freed in
+    // the background.
     cx.server.keyspace.delete_slot(slot, |db, key| cx.server.propagation.instead(db, &[b"UNLINK", key]));
     cx.reply.ok();
     Ok(Outcome::Done)
@@ -194,7 +195,7 @@ fn trimslots(cx: &mut ServerContext<'_>) -> CommandResult {
     if usize::try_from(ranges).ok() != Some((cx.argv.len() - 3) / 2) {
         return Err(CommandError::err("invalid number of ranges"));
     }
-    // A master of Redis 8 tells its replicas so which keys have left.
+    // A Redis 8 master sends this command to its replicas to delete migrated keys.
     let is_told = cx.client().flags.has(ClientFlags::MASTER) || cx.server.persistence.loading.is_some();
     let nodes = cluster_of(cx)?.nodes();
     if let Some(slot) = slots.iter().find(|slot| !is_told && nodes.owner(**slot) == Some(MYSELF)) {
@@ -320,7 +321,7 @@ fn setslot(cx: &mut ServerContext<'_>) -> CommandResult {
         setslot::check_no_atomic_migration(cx.server)?;
         setslot::check_not_pinned(cx.server, slot)?;
     }
-    // Keys that lay here when the slot last left would be taken for those that come.
+    // Keys left over from an earlier export of the slot would be mistaken for imported keys.
     export::end_leftovers(cx.server);
     let (argv, timeout_ms) = split_timeout(argv)?;
     let cluster = cluster_of(cx)?;
@@ -380,8 +381,8 @@ fn setslot(cx: &mut ServerContext<'_>) -> CommandResult {
     if setslot::apply(cx.server, slot, action)? {
         return done(cx);
     }
-    // Without these notes a crash leaves an open slot, which `redis-cli --cluster fix` closes. A thousand slots move in
-    // much less time if only claims wait for the disk.
+    // The reply does not wait for the disk: at worst, a crash leaves an open slot, which `redis-cli --cluster fix`
+    // closes. Resharding is much faster if only ownership claims wait for the disk.
     cx.reply.ok();
     Ok(Outcome::Done)
 }
@@ -409,7 +410,7 @@ fn slots_in(args: &[&[u8]]) -> Result<Vec<Slot>, CommandError> {
     args.iter().map(|arg| slot_in(arg)).collect()
 }
 
-/// The slots of pairs of first and last.
+/// Expands pairs of first and last slot into a list of slots.
 pub(super) fn slots_in_ranges(argv: &[&[u8]], name: &'static str) -> Result<Vec<Slot>, CommandError> {
     let (pairs, rest) = argv[2..].as_chunks::<2>();
     if !rest.is_empty() {
@@ -423,7 +424,7 @@ pub(super) fn slots_in_ranges(argv: &[&[u8]], name: &'static str) -> Result<Vec<
             return Err(CommandError::err(text));
         }
         slots.extend((first.index()..=last.index()).filter_map(|slot| Slot::new(slot as u64)));
-        // A range that is named again and again is an error that need not be seen in full.
+        // This many slots must include duplicates, which is an error, so stop expanding.
         if slots.len() > 2 * crate::base::slot::SLOTS {
             break;
         }

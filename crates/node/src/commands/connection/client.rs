@@ -315,7 +315,7 @@ fn client_list(cx: &mut ServerContext<'_>) -> CommandResult {
     Ok(Outcome::Done)
 }
 
-/// The request in hand counts as input that is not used yet.
+/// Counts the current request as unconsumed input.
 fn note_request(cx: &mut ServerContext<'_>) {
     let digits = |number: usize| number.checked_ilog10().unwrap_or(0) as usize + 1;
     let args: usize = cx.argv.iter().map(|arg| arg.len()).sum();
@@ -514,7 +514,7 @@ fn client_setname(cx: &mut ServerContext<'_>) -> CommandResult {
     Ok(Outcome::Done)
 }
 
-/// May a connection be called this?
+/// Validates a connection name.
 pub(super) fn check_name(name: &[u8]) -> Result<(), CommandError> {
     if is_printable(name) {
         return Ok(());

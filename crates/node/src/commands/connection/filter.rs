@@ -6,7 +6,7 @@ use crate::server::client::describe::flag_letters;
 use crate::server::context::Args;
 use crate::server::{Client, ClientFlags, ClientId, Server, ServerContext};
 
-/// Who is spared unless SKIPME says otherwise.
+/// Whether the calling client is excluded. SKIPME overrides the default.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Skip {
     #[default]
@@ -44,7 +44,7 @@ impl ClientType {
     }
 }
 
-/// Conditions that a connection meets all of. What is None or empty does not matter.
+/// Conditions that a connection must all meet. A field that is None or empty matches any connection.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Filter {
     ids: Vec<ClientId>,
@@ -116,7 +116,7 @@ impl Filter {
         Ok(())
     }
 
-    /// Does a connection meet all conditions? `me` is the one that asks.
+    /// Does a connection meet all conditions? `me` is the calling client.
     pub fn matches(&self, server: &Server, client: &Client, me: ClientId) -> bool {
         let is = |wanted: &Option<Vec<u8>>, value: &[u8]| wanted.as_deref().is_none_or(|wanted| wanted == value);
         let seconds = |since: crate::base::time::MonoTime| (server.now.mono.since(since) / 1_000_000) as i64;

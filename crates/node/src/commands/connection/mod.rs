@@ -1,4 +1,4 @@
-//! Connections: who the client is, in which protocol it speaks, which database it sees.
+//! Connection commands: authentication, protocol version and database selection.
 
 mod client;
 mod filter;
@@ -16,12 +16,12 @@ use crate::spec::*;
 use super::pubsub;
 use super::server::module::write_list as write_modules;
 
-/// The family.
+/// The commands of this family.
 pub const COMMANDS: &[Command] = &[AUTH, client::CLIENT, ECHO, HELLO, PING, QUIT, RESET, SELECT];
 
 const WRONG_PASSWORD: &str = "WRONGPASS invalid username-password pair or user is disabled.";
 
-/// As this user the nodes of a cluster of Redis 8 speak with each other; no user can be called so.
+/// The user name with which Redis 8 cluster nodes authenticate to each other. It is not a valid ACL user name.
 const INTERNAL_CONNECTION: &[u8] = b"internal connection";
 
 const AUTH: Command = Command {
@@ -69,7 +69,7 @@ fn auth(cx: &mut ServerContext<'_>) -> CommandResult {
     Ok(Outcome::Done)
 }
 
-/// Makes the client this user, if the password is right. Without a password any will do.
+/// Authenticates the client as this user. A `nopass` user accepts any password.
 fn authenticate(cx: &mut ServerContext<'_>, user: &[u8], password: &[u8]) -> Result<(), CommandError> {
     if !cx.server.acl.user(user).is_some_and(|user| user.admits(password)) {
         let context = if cx.deny_blocking { Context::Multi } else { Context::Toplevel };
@@ -222,7 +222,7 @@ fn ping(cx: &mut ServerContext<'_>) -> CommandResult {
         return Err(CommandError::Arity("ping".into()));
     }
     let message = cx.argv.get(1).copied();
-    // A script is none, whoever runs it.
+    // A script never counts as a subscriber, even if its client is one.
     let client = cx.client();
     let is_subscriber = client.is_subscriber() && client.own_proto.is_none();
     let is_subscriber = is_subscriber && !cx.reply.is_resp3();

@@ -125,7 +125,8 @@ fn client_tracking(cx: &mut ServerContext<'_>) -> CommandResult {
         ));
     }
     check_prefixes(old.map_or(&BTreeSet::new(), |old| &old.prefixes), &prefixes)?;
-    // Who asks for none is told of all keys, whichever prefixes it has: of some twice then, as in Redis.
+    // BCAST without a prefix tracks all keys. As in Redis, keys that also match an earlier prefix are then invalidated
+    // twice.
     if options.broadcast && prefixes.is_empty() {
         prefixes.push(Vec::new());
     }
@@ -134,8 +135,8 @@ fn client_tracking(cx: &mut ServerContext<'_>) -> CommandResult {
     Ok(Outcome::Done)
 }
 
-/// No prefix may begin with another of the same client: it would be told twice. There may be many: each new one is looked up
-/// among those that the client has, and only the one that is refused is compared with the other new ones.
+/// A client's prefixes must not overlap, or it would receive duplicate invalidations. There may be many, so each new
+/// prefix is looked up among the known ones, and only a rejected prefix is compared with the other new ones.
 fn check_prefixes(known: &BTreeSet<Vec<u8>>, new: &[Vec<u8>]) -> Result<(), CommandError> {
     let Some(index) = first_overlapping(known, new) else { return Ok(()) };
     let prefix = &new[index];
@@ -150,23 +151,23 @@ fn check_prefixes(known: &BTreeSet<Vec<u8>>, new: &[Vec<u8>]) -> Result<(), Comm
     )))
 }
 
-/// The first of the prefixes that a client has that begins with this one, or this one with it.
+/// The first known prefix that overlaps `prefix`: one of the two starts with the other.
 fn overlapping<'a>(known: &'a BTreeSet<Vec<u8>>, prefix: &[u8]) -> Option<&'a Vec<u8>> {
     if let Some(all) = known.first().filter(|first| first.is_empty()) {
         return Some(all);
     }
-    // None of the others begins with another, so that nothing stands between a prefix and what it begins with.
+    // Known prefixes do not overlap each other, so only the neighbours in sort order need checking.
     let root = known.range::<[u8], _>((Bound::Unbounded, Bound::Included(prefix))).next_back();
     let next = || known.range::<[u8], _>((Bound::Excluded(prefix), Bound::Unbounded)).next();
     root.filter(|root| prefix.starts_with(root)).or_else(|| next().filter(|next| next.starts_with(prefix)))
 }
 
-/// The first of the new prefixes that begins with another prefix of the client, or another with it.
+/// The index of the first new prefix that overlaps another prefix of the client.
 fn first_overlapping(known: &BTreeSet<Vec<u8>>, new: &[Vec<u8>]) -> Option<usize> {
     let mut first = new.iter().position(|prefix| overlapping(known, prefix).is_some());
     let mut note = |index: usize| first = Some(first.map_or(index, |first| first.min(index)));
     let mut sorted: Vec<(&Vec<u8>, usize)> = new.iter().enumerate().map(|(index, prefix)| (prefix, index)).collect();
-    // What begins with a prefix stands right behind it.
+    // In sort order, a prefix is directly followed by the strings that start with it.
     sorted.sort_unstable();
     let mut sorted = sorted.into_iter();
     let Some((mut root, mut root_index)) = sorted.next() else { return first };
@@ -225,7 +226,7 @@ fn client_trackinginfo(cx: &mut ServerContext<'_>) -> CommandResult {
     Ok(Outcome::Done)
 }
 
-/// The number of the client that is told: 0 for the client itself, -1 for nobody.
+/// The ID of the client that receives invalidations: 0 for the client itself, -1 if tracking is off.
 fn redirect_number(options: Option<&TrackingOptions>) -> i64 {
     options.map_or(-1, |options| options.redirect.map_or(0, |target| target.0 as i64))
 }

@@ -178,7 +178,7 @@ pub(super) const TTL: Command = Command {
     handler: Handler::Data(ttl),
 };
 
-/// When an expiry is set at all.
+/// The condition for setting an expiry: NX, XX, GT or LT.
 #[derive(Default)]
 struct Condition {
     nx: bool,
@@ -211,7 +211,7 @@ impl Condition {
         Ok(condition)
     }
 
-    /// May `new` take the place of `old`? No expiry counts as an endless one.
+    /// May `new` replace `old`? No expiry counts as an infinite TTL.
     fn allows(&self, old: Option<i64>, new: i64) -> bool {
         match old {
             Some(end) => !self.nx && (!self.lt || new < end) && (!self.gt || new > end),

@@ -149,7 +149,7 @@ fn flush(
         // They hold fragments of the deleted values.
         keyspace.compression.retire_dictionaries();
     }
-    // Replicas are told even if there was nothing here to remove.
+    // Propagate the flush even if it removed nothing here.
     keyspace.dirty += removed as u64 + 1;
     Ok(if !lazy && may_wait { Answer::WhenFreed } else { Answer::Now })
 }
@@ -168,12 +168,12 @@ fn flushall(cx: &mut ServerContext<'_>) -> CommandResult {
     let server = &mut *cx.server;
     let lazy = server.config.lazyfree_lazy_user_flush;
     let answer = flush(&mut server.keyspace, None, cx.argv, lazy, !cx.deny_blocking)?;
-    // What is being saved is not wanted any more; the file is brought in line at once.
+    // A save in progress is now obsolete. Cancel it and update the RDB file immediately.
     if server.persistence.loading.is_none() {
         snapshot::cancel(&mut server.persistence, &mut server.keyspace);
         master::drop_snapshot(&mut ReplicationContext::of(server));
         if !server.config.save.0.is_empty() {
-            // The log tells of a failure, and writes are refused after it.
+            // A failure is logged, and later writes are refused.
             server.persistence.is_ahead = true;
             let _ = snapshot_queue::save_now(server);
             server.persistence.is_ahead = false;
@@ -224,7 +224,7 @@ fn wait(cx: &mut ServerContext<'_>) -> CommandResult {
     Ok(wait_for_replicas(cx, wait, timeout_ms))
 }
 
-/// Lets the client wait, and asks replicas how far they are.
+/// Blocks the client and requests acknowledgements from the replicas.
 fn wait_for_replicas(cx: &mut ServerContext<'_>, wait: ReplicaWait, timeout_ms: u64) -> Outcome {
     cx.server.waiters.replicas.insert(cx.client, wait);
     cx.server.replication.wants_ack = true;

@@ -11,7 +11,7 @@ use crate::server::{Command, CommandResult, Handler, Outcome, ServerContext};
 use crate::service::cluster::migrate;
 use crate::spec::*;
 
-/// Milliseconds of silence allowed where the request names none.
+/// The default I/O timeout, in milliseconds.
 const TIMEOUT_MS: i64 = 1000;
 const MOVED: KeyFlags = KeyFlags::RW.or(KeyFlags::ACCESS).or(KeyFlags::DELETE);
 

@@ -14,7 +14,7 @@ use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::spec::*;
 use crate::storage::{Encoding, NewValue, Object, Shared, Type, Value};
 
-/// The family.
+/// The commands of this family.
 pub const COMMANDS: &[Command] = &[
     COPY,
     DEL,
@@ -219,7 +219,7 @@ pub(super) fn database(cx: &mut DataContext<'_>, arg: &[u8]) -> Result<DbIndex, 
 fn delete(cx: &mut DataContext<'_>, freeing: Freeing) -> CommandResult {
     let mut removed = 0;
     for key in &cx.argv[1..] {
-        // A key whose time has come expires; it is not deleted by this command.
+        // A key past its expiry time counts as expired, not as deleted by this command.
         if cx.db.exists(key) && cx.db.delete_by(key, freeing) {
             cx.db.modified(key);
             cx.db.notify(Notify::GENERIC, "del", key);
@@ -286,7 +286,7 @@ fn rename_key(cx: &mut DataContext<'_>, replace: bool) -> Result<bool, CommandEr
     Ok(true)
 }
 
-/// Tells of the value that a key had before, if it had one.
+/// Emits the keyspace events for an overwritten value, if there was one.
 fn notify_replaced(db: &mut Db<'_>, key: &[u8], replaced: Option<Type>, type_: Type) {
     let Some(replaced) = replaced else { return };
     db.notify(Notify::OVERWRITTEN, "overwritten", key);

@@ -11,7 +11,7 @@ use crate::server::sliced::{Header, SLICED_ELEMENTS_MIN, SlicedReply, Step};
 use crate::server::{Command, CommandResult, DataContext, Handler, Outcome};
 use crate::spec::*;
 
-/// Buckets without keys that are passed over for each key asked for.
+/// The number of empty buckets that may be skipped per requested key.
 const BUCKETS_PER_KEY: i64 = 10;
 
 pub(super) const KEYS: Command = Command {
@@ -131,12 +131,12 @@ pub(in crate::commands) fn expire_separately(propagation: &mut Propagation, is_n
     }
 }
 
-/// A part of a scan over keys: what SCAN and CLUSTERSCAN ask for, and what they have found.
+/// The options and results of one SCAN or CLUSTERSCAN call.
 pub(in crate::commands) struct Walk<'a> {
     pub pattern: Option<&'a [u8]>,
     /// The name of the only type that counts.
     pub type_: Option<&'a [u8]>,
-    /// Keys to be looked at, about.
+    /// The approximate number of keys to visit.
     wanted: i64,
     looked_at: i64,
     buckets: i64,
@@ -166,7 +166,7 @@ impl<'a> Walk<'a> {
         Ok(walk)
     }
 
-    /// Takes the option that comes next, with its value. False if it is none of these.
+    /// Parses the next option with its value. False if it is not a scan option.
     pub fn take_option(&mut self, args: &mut Args<'a>) -> Result<bool, CommandError> {
         if args.take_word("COUNT") {
             self.wanted = args.integer()?;
@@ -183,7 +183,7 @@ impl<'a> Walk<'a> {
         Ok(true)
     }
 
-    /// Is there more to be looked at in this call? Buckets without keys are passed over, up to a bound.
+    /// Should this call keep scanning? Empty buckets are skipped, up to a limit.
     pub fn continues(&self) -> bool {
         self.looked_at < self.wanted && self.buckets < self.wanted.saturating_mul(BUCKETS_PER_KEY)
     }
@@ -220,7 +220,7 @@ impl<'a> Walk<'a> {
     /// Replies with the keys.
     pub fn finish(self, db: &mut Db<'_>, reply: &mut Reply<'_>) {
         for key in self.due {
-            // Looking at a due key deletes it, where keys may be deleted.
+            // The lookup deletes the expired key, if this server may delete keys.
             db.exists(&key);
         }
         reply.array(self.found_lens.len());

@@ -1,4 +1,4 @@
-//! SORT: elements in order of themselves or of other keys, with other keys' values in their place.
+//! SORT: orders elements by their own value or by external keys (BY), and can return external values (GET).
 
 use std::cmp::Ordering;
 
@@ -83,20 +83,20 @@ struct Options<'a> {
     store: Option<&'a [u8]>,
 }
 
-/// The answer to who may not read every key: patterns might name any.
+/// The error for a user who may not read all keys, since a pattern could name any key.
 fn denied(option: &str) -> CommandError {
     CommandError::err(format!("{option} option of SORT denied due to insufficient ACL permissions."))
 }
 
-/// The answer in a cluster to patterns that may lead to keys of other slots.
+/// The cluster-mode error for a pattern that may name keys in other slots.
 fn leaves_slot(option: &str) -> CommandError {
     CommandError::err(format!(
         "{option} option of SORT denied in Cluster mode when keys formed by the pattern may be in different slots."
     ))
 }
 
-/// The slot of all keys that a pattern can form; `None` if they may lie in several. What takes the place of the `*` may hold
-/// braces, so only a hash tag before it counts.
+/// The slot of all keys that a pattern can form; `None` if they may lie in several. The text substituted for `*` may
+/// contain braces, so only a hash tag before it counts.
 fn slot_of_pattern(pattern: &[u8]) -> Option<Slot> {
     let Some(star) = memchr::memchr(b'*', pattern) else { return Some(Slot::of_key(pattern)) };
     let open = memchr::memchr(b'{', &pattern[..star])?;
@@ -105,7 +105,7 @@ fn slot_of_pattern(pattern: &[u8]) -> Option<Slot> {
 }
 
 impl<'a> Options<'a> {
-    /// In a cluster, refuses patterns whose keys may lie elsewhere than the one that is sorted.
+    /// In a cluster, rejects patterns whose keys may be in another slot than the sorted key.
     fn check_slots(&self, key: &[u8]) -> Result<(), CommandError> {
         let stays = |pattern: &[u8]| slot_of_pattern(pattern) == Some(Slot::of_key(key));
         if self.by.is_some_and(|pattern| pattern.contains(&b'*') && !stays(pattern)) {
@@ -182,7 +182,7 @@ fn elements_of(
     Ok((Some(type_), elements))
 }
 
-/// What a pattern leads to for one element: `#` is the element, `a*b` a string key, `a*b->f` a field of a hash.
+/// Resolves a pattern for one element: `#` is the element, `a*b` a string key, `a*b->f` a field of a hash.
 fn look_up(cx: &mut DataContext<'_>, pattern: &[u8], element: &[u8]) -> Option<Vec<u8>> {
     if pattern == b"#" {
         return Some(element.to_vec());
@@ -229,7 +229,7 @@ fn sort_command(cx: &mut DataContext<'_>, may_store: bool) -> CommandResult {
     let is_reversed = options.descending && !is_sorted;
     let direction = if is_reversed { Direction::Backward } else { Direction::Forward };
     let (type_, elements) = elements_of(cx, argv[1], direction)?;
-    // A set has no order of its own; what is stored, or a script sees, must not depend on chance.
+    // A set is unordered, but a result that is stored or passed to a script must be deterministic.
     if (options.store.is_some() || cx.db.keyspace().for_script) && type_ == Some(Type::Set) && !is_sorted {
         (is_sorted, options.alpha, options.by) = (true, true, None);
     }
@@ -254,7 +254,7 @@ fn sort_command(cx: &mut DataContext<'_>, may_store: bool) -> CommandResult {
                 if options.alpha {
                     Weight::Text(text)
                 } else {
-                    // As for strtod, nothing at all is zero.
+                    // As with strtod, an empty string is zero.
                     let number = text
                         .filter(|text| !text.is_empty())
                         .map_or(Some(0.0), |text| parse_f64(&text))
@@ -269,7 +269,7 @@ fn sort_command(cx: &mut DataContext<'_>, may_store: bool) -> CommandResult {
     if is_sorted {
         let is_by = options.by.is_some();
         let order = |a: &_, b: &_| if options.descending { compare(b, a, is_by) } else { compare(a, b, is_by) };
-        // In what order elements of the same text come, and which of them do, is as in Redis.
+        // Matches Redis in the order and selection of elements that compare equal.
         if is_by && (start, end) != (0, count) {
             sort_range(&mut rows, start as usize..end.max(start) as usize, order);
         } else {

@@ -343,7 +343,7 @@ impl Condition {
         words.into_iter().find(|(name, _)| name.eq_ignore_ascii_case(word)).map(|(_, condition)| condition)
     }
 
-    /// Without an expiry a field lives longest.
+    /// No expiry counts as an infinite TTL.
     fn allows(self, old: Option<i64>, new: i64) -> bool {
         match self {
             Condition::Always => true,
@@ -377,7 +377,7 @@ fn parse_fields<'a>(
     Ok(names)
 }
 
-/// Would a field that expires then be gone at once? Not where a master decides.
+/// Would a field with this expiry be deleted immediately? Never when a master controls expiration.
 fn is_past(cx: &mut DataContext<'_>, at: i64) -> bool {
     let decides = cx.db.keyspace().policy.on_due == OnDue::Delete;
     decides && at <= cx.now.0
@@ -393,7 +393,7 @@ fn remove_fields(cx: &mut DataContext<'_>, key: &[u8], names: &[&[u8]]) {
     tell_removed(cx, key, names);
 }
 
-/// Counts fields that were removed because the time set for them has passed, and tells of them.
+/// Counts fields that were removed because the time set for them has passed, and emits the event.
 fn tell_removed(cx: &mut DataContext<'_>, key: &[u8], names: &[&[u8]]) {
     cx.db.keyspace().stats.expired_subkeys += names.len() as u64;
     for name in names {
@@ -402,7 +402,7 @@ fn tell_removed(cx: &mut DataContext<'_>, key: &[u8], names: &[&[u8]]) {
     cx.db.notify_subkeys(Notify::HASH, "hdel", key, || names.iter().map(|name| name.to_vec()).collect());
 }
 
-/// Repeats a change of expiry at an absolute time.
+/// Propagates an expiry change with an absolute time.
 fn propagate_expiry(cx: &mut DataContext<'_>, key: &[u8], at: i64, condition: Option<&[u8]>, names: &[&[u8]]) {
     if !cx.propagates() {
         return;
@@ -437,7 +437,7 @@ fn set_expiry(cx: &mut DataContext<'_>, unit: TimeUnit, name: &'static str) -> C
             let found = HashRef::of(entry.read()).and_then(|hash| hash.get(name)).map(|field| field.expire_at);
             answers.push(match found {
                 None => -2,
-                // A field removed by its earlier mention is gone.
+                // The field is named twice, and its first occurrence deleted it.
                 Some(_) if past && changed.contains(&name) => -2,
                 Some(old) if !condition.unwrap_or(Condition::Always).allows(old, at) => 0,
                 Some(_) => {
@@ -535,7 +535,7 @@ fn tell_persisted(cx: &mut DataContext<'_>, key: &[u8], names: &[&[u8]], answers
     }
 }
 
-/// Writes something of the expiry of each field named: -2 where there is no field, -1 where it does not expire.
+/// Writes `show` applied to the expiry of each field named: -2 where there is no field, -1 where it does not expire.
 fn reply_expiry(cx: &mut DataContext<'_>, show: impl Fn(i64, i64) -> i64) -> CommandResult {
     let (key, now, clock) = (cx.argv[1], cx.now.0, cx.db.field_clock());
     let hash = lookup(&mut cx.db, key)?;
@@ -622,11 +622,11 @@ enum Presence {
     All,
 }
 
-/// A request of HSETEX, taken apart.
+/// A parsed HSETEX request.
 struct SetEx<'a> {
     presence: Presence,
     ttl: FieldTtl,
-    /// Where the unit of the expiry stands, if there is one.
+    /// The argument index of the expiry option, if any.
     unit_at: Option<usize>,
     pairs: &'a [&'a [u8]],
 }

@@ -134,7 +134,7 @@ fn set(cx: &mut ServerContext<'_>) -> CommandResult {
         && let Some(entry) = cx.server.keyspace.db(index).view(key)
     {
         debug_assert!(HashRef::of(entry).is_some());
-        // Replicas and files know no sets of names.
+        // Fieldsets belong to the connection, so replicas and the AOF receive a RESTORE.
         let payload = encode::dump_widely(entry);
         cx.server.propagation.instead(index, &[b"RESTORE", key, b"0", &payload, b"REPLACE"]);
     }

@@ -16,7 +16,7 @@ use crate::storage::{EntryMut, Type};
 use crate::types::Limits;
 use crate::types::hash::{self, FieldTtl, HashRef};
 
-/// The family.
+/// The commands of this family.
 pub const COMMANDS: &[Command] = &[
     HSET,
     HSETNX,
@@ -224,7 +224,7 @@ fn hmset(cx: &mut DataContext<'_>) -> CommandResult {
     Ok(Outcome::Done)
 }
 
-/// Sets one field, which keeps its expiry, and tells of it.
+/// Sets one field, which keeps its expiry, and emits the keyspace event.
 fn set_one(cx: &mut DataContext<'_>, value: &[u8], event: &'static str) -> Result<(), CommandError> {
     let (key, name) = (cx.argv[1], cx.argv[2]);
     let (limits, seed) = (limits(cx), cx.db.keyspace().hash_seed());
@@ -313,7 +313,7 @@ fn hincrbyfloat(cx: &mut DataContext<'_>) -> CommandResult {
     if expires {
         cx.propagate_as(&[b"HSETEX", key, b"KEEPTTL", b"FIELDS", b"1", name, text.as_bytes()]);
     } else {
-        // Servers that know no fields that expire read this one.
+        // HSET also works on servers without field expiration.
         cx.propagate_as(&[b"HSET", key, name, text.as_bytes()]);
     }
     Ok(Outcome::Done)

@@ -1,4 +1,4 @@
-//! Hashes: reading fields, all of them, some by chance, a part at a time.
+//! Hashes: reading, sampling and scanning fields.
 
 use crate::base::time::UnixMillis;
 use crate::commands::elements::{
@@ -200,7 +200,7 @@ pub(super) const HSCAN: Command = Command {
     handler: Handler::Data(hscan),
 };
 
-/// Due fields that HRANDFIELD deletes before it picks; it passes over more of them.
+/// The most expired fields that HRANDFIELD deletes before sampling. Any others are skipped.
 const EXPIRE_FIELDS_MAX: usize = 1024;
 
 /// Is this field to be treated as absent?
@@ -213,7 +213,7 @@ fn has_due(hash: HashRef<'_>, clock: UnixMillis) -> bool {
     hash.next_expiry().is_some_and(|at| clock.0 > at)
 }
 
-/// The field of this name as it lies, if it is not due; due ones go.
+/// Accesses a stored field by name. An expired field is deleted and treated as missing.
 #[inline]
 fn with_field<R>(
     cx: &mut DataContext<'_>,
@@ -261,7 +261,8 @@ fn hmget(cx: &mut DataContext<'_>) -> CommandResult {
     Ok(Outcome::Done)
 }
 
-/// Writes an array of the values of these fields. Due ones are null, and go. `find` is `lookup` or `look_at`.
+/// Writes an array of the values of these fields. Expired fields are deleted and returned as null. `find` is `lookup`
+/// or `look_at`.
 pub(super) fn reply_values(
     cx: &mut DataContext<'_>,
     key: &[u8],
@@ -288,7 +289,7 @@ fn hlen(cx: &mut DataContext<'_>) -> CommandResult {
     Ok(Outcome::Done)
 }
 
-/// The fields that are not due, and how many they are.
+/// The number of unexpired fields, and an iterator over them.
 fn alive(hash: HashRef<'_>, clock: UnixMillis) -> (usize, impl Iterator<Item = Field<'_>>) {
     let filter = has_due(hash, clock);
     let count = if filter { hash.iter().filter(|field| !is_due(field, clock)).count() } else { hash.len() };
@@ -401,7 +402,7 @@ fn hrandfield(cx: &mut DataContext<'_>) -> CommandResult {
         }
         return Ok(Outcome::Done);
     };
-    // Each slice of a long reply would have to list the fields of a large hash of which some are due.
+    // In a large hash with expired fields, each slice of a long reply would otherwise have to list the fields again.
     let copy = |entry: EntryRef<'_>| {
         let mut copy = OwnedEntry::copy_of(entry);
         hash::pop_due(&mut copy.edit(), clock.0.saturating_sub(1), usize::MAX, |_| {});
@@ -425,7 +426,7 @@ fn hrandfield(cx: &mut DataContext<'_>) -> CommandResult {
     Ok(Outcome::Done)
 }
 
-/// The fields of a hash that are not due, by number.
+/// The unexpired fields of a hash, by index.
 struct Alive<'a> {
     hash: HashRef<'a>,
     /// Fields of a large hash are picked directly, unless some are due; this then stays empty.

@@ -15,7 +15,7 @@ use super::{
     wrong_value_type,
 };
 
-/// The family.
+/// The commands of this family.
 pub const COMMANDS: &[Command] = &[JSON_ARRAPPEND, JSON_ARRINDEX, JSON_ARRINSERT, JSON_ARRPOP, JSON_ARRTRIM];
 
 const NOT_AN_ARRAY: &str = " or not an array";

@@ -10,7 +10,7 @@ use super::{
     wrong_value_type,
 };
 
-/// The family.
+/// The commands of this family.
 pub const COMMANDS: &[Command] = &[JSON_ARRLEN, JSON_DEBUG, JSON_OBJKEYS, JSON_OBJLEN, JSON_STRLEN, JSON_TYPE];
 
 const JSON_TYPE: Command = Command {

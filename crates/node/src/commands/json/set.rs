@@ -17,7 +17,7 @@ use super::{
     parse_value, path_at, reply, wrong_arity,
 };
 
-/// The family.
+/// The commands of this family.
 pub const COMMANDS: &[Command] = &[JSON_CLEAR, JSON_DEL, JSON_FORGET, JSON_MERGE, JSON_MSET, JSON_SET];
 
 const WRITE_COMPLEXITY: &str = "O(M+N), M the size of the old values and N that of the new ones";

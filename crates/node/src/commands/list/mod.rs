@@ -17,7 +17,7 @@ use crate::types::list::{self, End, ListRef};
 
 use super::elements::{beyond_negation, reply_element};
 
-/// The family.
+/// The commands of this family.
 pub const COMMANDS: &[Command] = &[
     transfer::BLMOVE,
     transfer::BLMOVEM,
@@ -307,13 +307,13 @@ fn delete_if_empty(db: &mut Db<'_>, key: &[u8]) {
     }
 }
 
-/// The number of the element at an index counted from the end if negative.
+/// Resolves an index, which counts from the end if negative.
 fn number_of(index: i64, len: usize) -> Option<usize> {
     let number = if index < 0 { index + len as i64 } else { index };
     usize::try_from(number).ok().filter(|&number| number < len)
 }
 
-/// The first of the elements between two indexes, and how many they are.
+/// The start and length of the range between two indexes.
 fn clip(start: i64, end: i64, len: usize) -> (usize, usize) {
     let from_end = |index: i64| if index < 0 { index.saturating_add(len as i64) } else { index };
     let (start, end) = (from_end(start).max(0), from_end(end).min(len as i64 - 1));
@@ -368,7 +368,7 @@ fn push_all<V: AsRef<[u8]>>(entry: &mut EntryMut<'_>, end: End, values: &[V], li
     ListRef::of(entry.read()).map_or(0, ListRef::len)
 }
 
-/// The event of adding at an end.
+/// The keyspace event for a push at this end.
 fn pushed(end: End) -> &'static str {
     if end == End::Front { "lpush" } else { "rpush" }
 }
@@ -540,7 +540,7 @@ impl PosOptions {
     }
 }
 
-/// A number that is not negative; what is no number is refused in the same words.
+/// Parses a non-negative integer. Negative and malformed numbers get the same error.
 fn natural(args: &mut Args<'_>, refusal: &'static str) -> Result<usize, CommandError> {
     let number = args.integer().ok().and_then(|number| usize::try_from(number).ok());
     number.ok_or(CommandError::err(refusal))

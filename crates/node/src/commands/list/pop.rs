@@ -134,7 +134,7 @@ pub(super) fn parse_end(arg: &[u8]) -> Result<End, CommandError> {
     }
 }
 
-/// The event of taking from an end.
+/// The keyspace event for a pop at this end.
 pub(super) fn popped(end: End) -> &'static str {
     if end == End::Front { "lpop" } else { "rpop" }
 }

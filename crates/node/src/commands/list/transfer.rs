@@ -167,7 +167,7 @@ pub(super) const RPOPLPUSH: Command = Command {
     handler: Handler::Data(rpoplpush),
 };
 
-/// From where to where elements move.
+/// The source and destination of a move.
 #[derive(Clone, Copy)]
 struct Route<'a> {
     source: &'a [u8],
@@ -196,18 +196,18 @@ impl<'a> Route<'a> {
 enum Arrival {
     /// As if they were moved one by one.
     OneByOne,
-    /// As they stood.
+    /// In their order in the source list.
     Bulk,
 }
 
-/// Moves `count` elements, which are there, and returns them as they now stand.
+/// Moves `count` elements, which must exist, and returns them in their new order.
 fn transfer(
     cx: &mut DataContext<'_>,
     route: Route<'_>,
     count: usize,
     arrival: Arrival,
 ) -> Result<Vec<Vec<u8>>, CommandError> {
-    // Everything that may be refused is, before the first element leaves.
+    // Check everything that can fail before removing the first element.
     len_to_change(&mut cx.db, route.destination)?;
     let limits = limits(cx);
     let mut moved: Vec<Vec<u8>> = Vec::with_capacity(count);
@@ -221,7 +221,7 @@ fn transfer(
             list::shrink(&mut entry, limits);
         }
     }
-    // Pushed one by one, elements arrive as they stood when they are taken from one end and pushed to the other.
+    // Moving elements one by one preserves their order only between opposite ends.
     if arrival == Arrival::Bulk && route.from == route.to {
         moved.reverse();
     }
@@ -238,7 +238,7 @@ fn transfer(
     Ok(moved)
 }
 
-/// Tells of elements that arrived and left.
+/// Emits the keyspace events for the pushed and popped elements.
 fn announce(cx: &mut DataContext<'_>, route: Route<'_>) {
     cx.db.notify(Notify::LIST, pushed(route.to), route.destination);
     cx.db.notify(Notify::LIST, popped(route.from), route.source);
@@ -347,7 +347,7 @@ fn blmovem(cx: &mut DataContext<'_>) -> CommandResult {
     Ok(Outcome::Done)
 }
 
-/// Moves what is there, writes it, and returns how many; None, and nothing is written, if it is not enough.
+/// Moves the elements, replies with them and returns their count. Returns None without replying if there are too few.
 fn move_many(
     cx: &mut DataContext<'_>,
     route: Route<'_>,

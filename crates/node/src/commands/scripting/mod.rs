@@ -15,7 +15,7 @@ use crate::spec::*;
 
 use super::help;
 
-/// The family.
+/// The commands of this family.
 pub const COMMANDS: &[Command] =
     &[EVAL, EVAL_RO, EVALSHA, EVALSHA_RO, functions::FCALL, functions::FCALL_RO, functions::FUNCTION, SCRIPT];
 
@@ -92,7 +92,7 @@ const EVALSHA_RO: Command = Command {
     handler: Handler::Server(|cx| evalsha(cx, true)),
 };
 fn evalsha(cx: &mut ServerContext<'_>, by_read_only: bool) -> CommandResult {
-    // Whatever is no digest names no script, however many keys it says it has.
+    // A malformed digest is reported as an unknown script before the key count is checked.
     let sha = Sha::parse(cx.argv[1]).ok_or_else(unknown_script)?;
     let (keys, args) = keys_and_args(cx.argv)?;
     request(cx, sha, keys, args, by_read_only)
@@ -130,7 +130,7 @@ fn split_keys(argv: &[&[u8]], count: i64) -> Result<KeysAndArgs, CommandError> {
     Ok((Texts::of(keys), Texts::of(args)))
 }
 
-/// The digest of a script that is compiled, by now or before.
+/// Compiles a script unless it is cached, and returns its digest.
 pub(super) fn compile(
     scripting: &mut Scripting,
     process_limit: usize,
@@ -311,7 +311,7 @@ const SCRIPT_KILL: Command = Command {
     handler: Handler::Server(|cx| kill(cx, Kind::Eval)),
 };
 
-/// Lets the script of this kind that runs too long end with an error.
+/// Aborts the busy script of this kind with an error.
 fn kill(cx: &mut ServerContext<'_>, kind: Kind) -> CommandResult {
     let Some(running) = &mut cx.server.scripting.parked else {
         return Err(CommandError::coded("NOTBUSY No scripts in execution right now."));

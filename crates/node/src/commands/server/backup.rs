@@ -1,4 +1,4 @@
-//! BACKUP: a whole copy of the data, base and changes, that the server keeps aside while it goes on.
+//! BACKUP: an online backup, consisting of a base snapshot and the changes since.
 
 use std::os::unix::ffi::OsStrExt;
 

@@ -1,4 +1,4 @@
-//! COMMAND: what the server's commands say of themselves.
+//! COMMAND: introspection of the command table.
 
 use crate::base::glob::{self, Case};
 use crate::resp::{CommandError, Reply};
@@ -446,7 +446,7 @@ fn write_arguments(reply: &mut Reply<'_>, arguments: &[Argument]) {
             ArgKind::OneOf(nested) | ArgKind::Block(nested) => Some(nested),
             _ => None,
         };
-        // What is made of others is not shown by itself.
+        // An argument with nested arguments has no display text.
         if nested.is_none() {
             fields.text("display_text", argument.display.unwrap_or(argument.name));
         }

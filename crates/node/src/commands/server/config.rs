@@ -181,7 +181,8 @@ const CONFIG_SET: Command = Command {
     },
     handler: Handler::Server(config_set),
 };
-/// Brings the append-only file in line with changed directives. It is once its job has carried out the orders that are returned.
+/// Applies changed directives to the AOF. The change is complete once the AOF job has executed the returned number of
+/// orders.
 fn follow_append_only(server: &mut Server, changed: &[&str]) -> Result<Option<u64>, CommandError> {
     let mut orders = None;
     if changed.contains(&"appendfsync") {
@@ -201,7 +202,7 @@ fn follow_append_only(server: &mut Server, changed: &[&str]) -> Result<Option<u6
     Ok(turned.or(orders))
 }
 
-/// Refuses sizes of arrays that do not go together.
+/// Rejects inconsistent array size settings.
 fn check_arrays(directive: &str, config: &Config) -> Result<(), String> {
     let (least, most) = (config.array_sparse_kmin, config.array_sparse_kmax);
     let refusal = match directive {
@@ -256,7 +257,7 @@ fn config_set(cx: &mut ServerContext<'_>) -> CommandResult {
     .map_err(CommandError::coded)?;
     if !changed.is_empty() {
         apply::apply_changes(cx.server, &changed);
-        // Where there are few keys, all have sensible access bits with the reply.
+        // With few keys, all access bits are valid for the new policy by the time of the reply.
         memory::renew_access(&mut cx.server.keyspace, &*cx.server.host);
         snapshot::give_back_claims(&mut cx.server.persistence, &cx.server.config);
         crate::service::sync_replication::follow_config(cx.server, changed.contains(&"sync-replication"));

@@ -36,7 +36,7 @@ pub(super) const DEBUG: Command = Command {
     },
     handler: Handler::Server(debug),
 };
-/// Subcommands whose replies tell of data, and so wait as those of readers do.
+/// Subcommands whose replies reveal data, and are therefore held back like those of reads.
 const TELL_OF_DATA: [&[u8]; 6] = [b"digest", b"digest-value", b"htstats", b"htstats-key", b"listpack", b"object"];
 
 fn debug(cx: &mut ServerContext<'_>) -> CommandResult {
@@ -118,7 +118,7 @@ fn crash(cx: &mut ServerContext<'_>, how: &[u8]) -> CommandError {
     CommandError::err("Failed to crash the server")
 }
 
-/// Saves (unless told not to), forgets everything (unless told not to) and loads it again.
+/// Saves (unless NOSAVE), flushes (unless NOFLUSH) and reloads the dataset.
 fn reload(cx: &mut ServerContext<'_>, options: &[&[u8]]) -> Result<(), CommandError> {
     let (mut save, mut flush, mut on_existing) = (true, true, OnExisting::Refuse);
     for option in options {
@@ -147,7 +147,7 @@ fn reload(cx: &mut ServerContext<'_>, options: &[&[u8]]) -> Result<(), CommandEr
     Ok(())
 }
 
-/// Forgets everything and loads the append-only file.
+/// Flushes the dataset and loads the append-only file.
 fn load_aof(cx: &mut ServerContext<'_>) -> Result<(), CommandError> {
     refuse_while_loading(cx)?;
     load::reload_aof(cx.server)
@@ -157,7 +157,7 @@ fn load_aof(cx: &mut ServerContext<'_>) -> Result<(), CommandError> {
     Ok(())
 }
 
-/// Loading does not begin within loading, whether a client asks for it or the file that is loaded.
+/// Rejects a nested load, whether a client or the file being loaded requests it.
 fn refuse_while_loading(cx: &ServerContext<'_>) -> Result<(), CommandError> {
     match cx.server.persistence.loading {
         Some(_) => Err(CommandError::coded("LOADING Redis is loading the dataset in memory")),
@@ -268,7 +268,7 @@ fn write_help(cx: &mut ServerContext<'_>) {
     );
 }
 
-/// Stops the whole server. What is no number is no time.
+/// Blocks the whole server. A malformed number counts as zero.
 fn sleep(cx: &mut ServerContext<'_>, seconds: &[u8]) {
     let us = (float(seconds).unwrap_or(0.0) * 1e6).clamp(0.0, u32::MAX as f64 * 1e6) as u64;
     cx.server.host.sleep_us(us);
@@ -307,7 +307,7 @@ fn write_digests(cx: &mut ServerContext<'_>, keys: &[&[u8]]) {
     }
 }
 
-/// The entry of a key, due or not.
+/// The entry of a key, even if it has expired.
 fn inspect<'a>(cx: &'a mut ServerContext<'_>, key: &[u8]) -> Result<EntryRef<'a>, CommandError> {
     let index = cx.db_index();
     cx.server.keyspace.inspect(index, key).ok_or(CommandError::NoSuchKey)

@@ -104,7 +104,7 @@ const HOTKEYS_STOP: Command = Command {
     handler: Handler::Server(stop),
 };
 
-/// Keys that are named unless COUNT says otherwise, and at most.
+/// The default and maximum number of keys reported.
 const COUNT_DEFAULT: usize = 10;
 const COUNT_MAX: i64 = 64;
 const DURATION_MAX: i64 = 1_000_000;
@@ -135,7 +135,7 @@ fn parse(server: &Server, argv: &[&[u8]]) -> Result<SessionOptions, CommandError
     let (mut cpu, mut net) = (false, false);
     for _ in 0..count {
         let mismatch = "METRICS count does not match number of metric types provided";
-        // What is not known here may be known to later versions.
+        // Unknown metrics are ignored, because later versions may define them.
         let metric = args.next().ok_or(CommandError::err(mismatch))?;
         for (name, is_asked) in [("CPU", &mut cpu), ("NET", &mut net)] {
             if metric.eq_ignore_ascii_case(name.as_bytes()) && std::mem::replace(is_asked, true) {
@@ -215,7 +215,7 @@ fn reset(cx: &mut ServerContext<'_>) -> CommandResult {
     Ok(Outcome::Done)
 }
 
-/// The slots that a session counts, as runs of neighbours.
+/// The slots that a session counts, as contiguous ranges.
 fn runs(server: &Server, session: &Session) -> Vec<(usize, usize)> {
     let Some(cluster) = &server.cluster else { return vec![(0, SLOTS - 1)] };
     let (owned, chosen) = (cluster.shard_slots(), &session.options.slots);

@@ -52,15 +52,15 @@ fn memory_doctor(cx: &mut ServerContext<'_>) -> CommandResult {
     Ok(Outcome::Done)
 }
 
-/// Below this much memory nothing can be said.
+/// MEMORY DOCTOR gives no diagnosis below this usage.
 const DOCTOR_BYTES_MIN: usize = 5 << 20;
-/// An excess of fewer bytes is no finding, whatever its ratio.
+/// A smaller excess is not reported, whatever its ratio.
 const EXCESS_BYTES_MIN: i64 = 10 << 20;
 const CLIENT_BYTES_MAX: usize = 200 << 10;
 const REPLICA_BYTES_MAX: usize = 10 << 20;
 const SCRIPTS_MAX: usize = 1000;
 
-/// The findings of Redis, by its names and from its thresholds on.
+/// Reports the same findings as Redis, with the same names and thresholds.
 fn diagnosis(server: &Server, memory: &MemoryUse) -> String {
     if memory.used < DOCTOR_BYTES_MIN {
         return "This instance is empty or holds next to nothing: there is nothing to find fault with yet.\n"
@@ -239,7 +239,7 @@ fn memory_stats(cx: &mut ServerContext<'_>) -> CommandResult {
         let db = DbIndex(index as u16);
         let (_, table, expires) = server.keyspace.db_overhead(db);
         let is_empty = server.keyspace.db_size(db).0 == 0;
-        // Of empty databases only the caller's own is told of: it may still hold a table.
+        // Skip empty databases except the caller's, which may still hold a table.
         if is_empty && db != own {
             continue;
         }
@@ -312,7 +312,7 @@ const MEMORY_USAGE: Command = Command {
 fn memory_usage(cx: &mut ServerContext<'_>) -> CommandResult {
     let mut args = Args::new(cx.argv, 3);
     while args.left() > 0 {
-        // What a value takes is known without samples; the number is only checked.
+        // A value's size is known without sampling, so SAMPLES is only validated.
         if !args.take_word("samples") || args.left() == 0 {
             return Err(CommandError::Syntax);
         }

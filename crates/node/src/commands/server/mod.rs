@@ -1,4 +1,4 @@
-//! The server itself: its commands, configuration, state, memory, logs, and its end.
+//! The server itself: its commands, configuration, state, memory, logs, and shutdown.
 
 mod backup;
 mod command;
@@ -20,7 +20,7 @@ use crate::server::{
 use crate::service::shutdown;
 use crate::spec::*;
 
-/// The family.
+/// The commands of this family.
 pub const COMMANDS: &[Command] = &[
     backup::BACKUP,
     persistence::BGREWRITEAOF,
@@ -64,7 +64,7 @@ fn info(cx: &mut ServerContext<'_>) -> CommandResult {
     if cx.client().flags.has(crate::server::ClientFlags::PROXY) {
         text = text::as_standalone(&text);
     }
-    // The codes of errors are bytes that scripts chose.
+    // Error codes can contain arbitrary bytes chosen by scripts.
     let mut bytes = Vec::new();
     crate::base::shown::write_shown(&text, &mut bytes);
     cx.reply.verbatim(b"txt", &bytes);
@@ -131,7 +131,7 @@ fn monitor(cx: &mut ServerContext<'_>) -> CommandResult {
     if cx.deny_blocking {
         return Err(CommandError::err("MONITOR isn't allowed for DENY BLOCKING client"));
     }
-    // Who monitors already is not answered.
+    // A client that is already a monitor gets no reply.
     if cx.client().flags.has(ClientFlags::MONITOR) {
         return Ok(Outcome::Done);
     }
@@ -196,7 +196,7 @@ fn shutdown(cx: &mut ServerContext<'_>) -> CommandResult {
         cx.reply.ok();
         return Ok(Outcome::Done);
     }
-    // With NOSAVE, NOW or FORCE the server ends at once, as in Redis, and hands nothing over.
+    // With NOSAVE, NOW or FORCE the server exits immediately, as in Redis, without a failover.
     let is_patient = !request.nosave && !request.now && !request.force;
     request.failover_by_default = is_patient && cx.server.config.cluster_failover_on_shutdown;
     if let Some(running) = &cx.server.scripting.parked

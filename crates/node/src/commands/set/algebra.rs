@@ -200,7 +200,7 @@ fn lookup_all<'a>(db: &'a mut Db<'_>, keys: &[&[u8]]) -> Result<Vec<Option<SetRe
     Ok(keys.iter().map(|key| db.view(key).and_then(SetRef::of)).collect())
 }
 
-/// Shows the members that all sets share until `show` returns false.
+/// Calls `show` for each member of the intersection until it returns false.
 fn intersect(sets: &[Option<SetRef<'_>>], mut show: impl FnMut(&[u8]) -> bool) {
     let Some(mut sets) = sets.iter().copied().collect::<Option<Vec<SetRef<'_>>>>() else { return };
     sets.sort_by_key(|set| set.len());
@@ -214,7 +214,7 @@ fn intersect(sets: &[Option<SetRef<'_>>], mut show: impl FnMut(&[u8]) -> bool) {
     }
 }
 
-/// Puts the members of all sets together, up to `limit`.
+/// Builds the union of the sets, up to `limit` members.
 fn unite(sets: &[Option<SetRef<'_>>], result: &mut SetBuilder, limit: usize) {
     let mut digits = itoa::Buffer::new();
     let mut count = 0;
@@ -228,7 +228,8 @@ fn unite(sets: &[Option<SetRef<'_>>], result: &mut SetBuilder, limit: usize) {
     }
 }
 
-/// Shows the members of the first set that no other has until `show` returns false, by looking each up in the others.
+/// Calls `show` for each member of the first set that no other set has, until it returns false. Looks each member up in
+/// the other sets.
 fn subtract(sets: &[Option<SetRef<'_>>], mut show: impl FnMut(&[u8]) -> bool) {
     let Some((Some(first), others)) = sets.split_first() else { return };
     // The largest set is the likeliest to have it.
@@ -253,8 +254,8 @@ fn combine(operation: Operation, sets: &[Option<SetRef<'_>>], result: &mut SetBu
         Operation::Diff => {
             let Some(Some(first)) = sets.first() else { return };
             let (count, all) = sets.iter().flatten().fold((0, 0), |(count, all), set| (count + 1, all + set.len()));
-            // Either look every member of the first set up in the others, or remove all members of the others from a copy.
-            // Which it is shows in the encoding of the result.
+            // Either look every member of the first set up in the others, or remove all members of the others from a
+            // copy. The choice affects the encoding of the result.
             if first.len().saturating_mul(count) / 2 <= all {
                 return subtract(sets, |member| {
                     result.add(member);

@@ -17,7 +17,7 @@ use crate::storage::{EntryMut, Object, OwnedEntry, Type};
 use crate::types::Limits;
 use crate::types::set::{self, SetLimits, SetRef};
 
-/// The family.
+/// The commands of this family.
 pub const COMMANDS: &[Command] = &[
     SADD,
     SREM,
@@ -440,7 +440,7 @@ fn pop_all(cx: &mut DataContext<'_>, key: &[u8], size: usize) -> Result<(), Comm
     Ok(())
 }
 
-/// Removes `count` members chosen by chance, fewer than there are (or one), and returns them.
+/// Removes and returns `count` random members. `count` is one, or less than the size of the set.
 fn pop_some(cx: &mut DataContext<'_>, key: &[u8], count: usize) -> Vec<Vec<u8>> {
     let mut rng = fork_rng(cx);
     let mut popped = Vec::with_capacity(count);
@@ -482,7 +482,7 @@ fn srandmember(cx: &mut DataContext<'_>) -> CommandResult {
     let choice = RandomChoice { rng, count, size, pairs: false, bin };
     choice.reply(&mut cx.reply, entry, OwnedEntry::copy_of, |entry, next, reply| {
         let Some(set) = SetRef::of(entry) else { return };
-        // Finding a packed member by its number means walking there: several are better looked up in a list.
+        // Indexing a packed set takes linear time, so collect its members once.
         let listed: Vec<Element<'_>> = if matches!(set, SetRef::Packed(_)) { set.iter().collect() } else { Vec::new() };
         while let Some(index) = next(reply.len()) {
             if let Some(member) = listed.get(index).copied().or_else(|| set.nth(index)) {

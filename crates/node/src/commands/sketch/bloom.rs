@@ -15,7 +15,7 @@ use super::{
     update, wrong_arity,
 };
 
-/// The family.
+/// The commands of this family.
 pub const COMMANDS: &[Command] = &[
     BF_ADD,
     BF_CARD,

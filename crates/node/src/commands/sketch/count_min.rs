@@ -16,7 +16,7 @@ use super::{
     parse_within, reply_fields, reply_ok, update, wrong_arity,
 };
 
-/// The family.
+/// The commands of this family.
 pub const COMMANDS: &[Command] = &[CMS_INCRBY, CMS_INFO, CMS_INITBYDIM, CMS_INITBYPROB, CMS_MERGE, CMS_QUERY];
 
 const READS: Categories = Categories::CMS.or(Categories::READ);

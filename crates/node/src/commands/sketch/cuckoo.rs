@@ -17,7 +17,7 @@ use super::{
     reply_ok, update, wrong_arity,
 };
 
-/// The family.
+/// The commands of this family.
 pub const COMMANDS: &[Command] = &[
     CF_ADD,
     CF_ADDNX,

@@ -14,7 +14,7 @@ use super::{
     wrong_arity,
 };
 
-/// The family.
+/// The commands of this family.
 pub const COMMANDS: &[Command] = &[TOPK_ADD, TOPK_COUNT, TOPK_INCRBY, TOPK_INFO, TOPK_LIST, TOPK_QUERY, TOPK_RESERVE];
 
 const READS: Categories = Categories::TOPK.or(Categories::READ);

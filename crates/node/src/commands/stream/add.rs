@@ -1,4 +1,4 @@
-//! Adding entries, and what a stream remembers of that.
+//! Adding stream entries, and the records that make XADD idempotent.
 
 use crate::base::number::parse_i64;
 use crate::keyspace::Notify;
@@ -118,7 +118,7 @@ pub(super) const XSETID: Command = Command {
 #[derive(Clone, Copy)]
 enum GivenId {
     Auto,
-    /// The next one of this millisecond.
+    /// The next sequence number in this millisecond.
     Next(u64),
     Exact(StreamId),
 }
@@ -149,11 +149,11 @@ impl GivenId {
     }
 }
 
-/// Who adds, and under which name of its own.
+/// The producer and idempotency ID of an XADD.
 #[derive(Clone, Copy)]
 struct Addition<'a> {
     producer: &'a [u8],
-    /// None: a name made of the fields.
+    /// None: the ID is derived from the fields.
     id: Option<&'a [u8]>,
 }
 
@@ -163,7 +163,7 @@ struct AddOptions<'a> {
     trim: TrimOptions,
     addition: Option<Addition<'a>>,
     id: GivenId,
-    /// Where the ID stands.
+    /// The argument index of the entry ID.
     id_at: usize,
 }
 
@@ -220,13 +220,13 @@ impl<'a> AddOptions<'a> {
     }
 }
 
-/// Additions of entries before this time are forgotten.
+/// Idempotency records older than this time have expired.
 pub(super) fn remembered_since(stream: &Stream, now: i64) -> u64 {
     (now.max(0) as u64).saturating_sub(u64::from(stream.idmp_duration) * 1000)
 }
 
-/// The same for a command that may change what is remembered: nothing is forgotten while commands are repeated, as they tell
-/// what was remembered.
+/// As `remembered_since`, for a command that may change the records. None expire during replay, because the replayed
+/// commands determine which records exist.
 fn forgotten_before(stream: &Stream, now: i64, is_repeated: bool) -> u64 {
     if is_repeated { 0 } else { remembered_since(stream, now) }
 }
@@ -309,7 +309,7 @@ fn xadd(cx: &mut DataContext<'_>) -> CommandResult {
     Ok(Outcome::Done)
 }
 
-/// The last ID of the stream at a key, and since when its additions are remembered.
+/// The last ID of a key's stream, and the expiry cutoff of its idempotency records.
 fn read_stream_to_add(cx: &mut DataContext<'_>, key: &[u8]) -> Result<Option<(StreamId, u64)>, CommandError> {
     let (now, is_repeated) = (cx.now.0, cx.is_repeated());
     let Some(mut entry) = write_entry(&mut cx.db, key)? else { return Ok(None) };
@@ -317,7 +317,7 @@ fn read_stream_to_add(cx: &mut DataContext<'_>, key: &[u8]) -> Result<Option<(St
     Ok(stream.map(|stream| (stream.last_id, forgotten_before(stream, now, is_repeated))))
 }
 
-/// The entry of an addition that is remembered, which is counted as a repetition.
+/// Finds the entry that an earlier XADD with the same idempotency ID added, and counts the duplicate.
 fn repeated_addition(
     cx: &mut DataContext<'_>,
     key: &[u8],

@@ -71,24 +71,25 @@ pub(super) const XCLAIM: Command = Command {
     handler: Handler::Data(xclaim),
 };
 
-/// XAUTOCLAIM looks at so many times as many entries as it may give.
+/// XAUTOCLAIM examines at most COUNT times this many entries.
 const ATTEMPTS_FACTOR: usize = 10;
 
-/// What XAUTOCLAIM takes for a number of entries,
+/// The largest COUNT that XAUTOCLAIM parses.
 const COUNT_MAX: i64 = i64::MAX / 16;
-/// and for one that could ever be met.
+/// A larger COUNT is rejected with an out-of-memory error.
 const COUNT_LIKELY_MAX: usize = 1 << 40;
 
-/// A change of a pending entry, to be repeated as what came of it.
+/// A change to a pending entry, which is propagated as its result.
 pub(super) struct Claimed {
     pub id: StreamId,
     pub time: i64,
     pub deliveries: u64,
-    /// Whose it was, of one whose entry is gone: it is no longer pending.
+    /// The former owner, if the stream entry was deleted and is therefore no longer pending.
     pub dropped_from: Option<Name>,
 }
 
-/// Repeats that an entry is pending with this consumer since this time. Where the entry is gone, this makes it be forgotten.
+/// Propagates the owner and delivery time of a pending entry. If the stream entry was deleted, replay removes the
+/// pending entry.
 pub(super) fn propagate_claim(
     cx: &mut DataContext<'_>,
     key: &[u8],
@@ -118,7 +119,7 @@ pub(super) fn propagate_claim(
     ]);
 }
 
-/// Repeats how far a group has read.
+/// Propagates a group's read position.
 pub(super) fn propagate_group(
     cx: &mut DataContext<'_>,
     key: &[u8],
@@ -131,7 +132,7 @@ pub(super) fn propagate_group(
     cx.propagate_as(&[b"XGROUP", b"SETID", key, group, last.as_bytes(), b"ENTRIESREAD", read.as_bytes()]);
 }
 
-/// Tells that a consumer was made by naming it.
+/// Emits the keyspace event for an implicitly created consumer.
 pub(super) fn announce_consumer(cx: &mut DataContext<'_>, key: &[u8]) {
     cx.db.count_changes(1);
     cx.db.notify(Notify::STREAM, "xgroup-createconsumer", key);
@@ -142,7 +143,7 @@ pub(super) fn announce_consumer(cx: &mut DataContext<'_>, key: &[u8]) {
 struct ClaimOptions {
     min_idle: i64,
     ids: Vec<StreamId>,
-    /// When the entries are said to have been delivered.
+    /// The delivery time to record for the entries.
     time: Option<i64>,
     deliveries: Option<u64>,
     force: bool,
@@ -179,7 +180,7 @@ impl ClaimOptions {
                 return Err(CommandError::err(format!("Unrecognized XCLAIM option '{}'", shown(word))));
             }
         }
-        // A time that has not come yet, or never was, is the present.
+        // A future or negative time is replaced by the current time.
         options.time = options.time.filter(|time| (0..=now).contains(time));
         Ok(options)
     }
@@ -190,13 +191,13 @@ fn min_idle(arg: &[u8], command: &str) -> Result<i64, CommandError> {
     min.ok_or_else(|| CommandError::err(format!("Invalid min-idle-time argument for {command}")))
 }
 
-/// Refuses if there is no stream with this group.
+/// Fails unless the stream and the group exist.
 fn group_exists(cx: &mut DataContext<'_>, key: &[u8], group: &[u8]) -> Result<(), CommandError> {
     let stream = read_stream(&mut cx.db, key)?;
     stream.and_then(|stream| stream.group(group)).map(drop).ok_or_else(|| no_group(key, group))
 }
 
-/// What a claim came to.
+/// The results of a claim.
 #[derive(Default)]
 struct Outcomes {
     claimed: Vec<Claimed>,
@@ -206,7 +207,7 @@ struct Outcomes {
     moved_last_id: bool,
 }
 
-/// Names a consumer, who is made if there is none.
+/// Marks a consumer as seen, creating it if missing.
 fn seen_consumer(stream: &mut Stream, group: &[u8], consumer: &[u8], now: i64) -> Option<(Name, bool)> {
     let group = stream.group_mut(group)?;
     let is_new = group.add_consumer(consumer, now);
@@ -285,7 +286,7 @@ fn reply_claimed(cx: &mut DataContext<'_>, key: &[u8], claimed: &[Claimed], just
     }
 }
 
-/// Counts and repeats claims.
+/// Counts and propagates claims.
 fn tell_claims(cx: &mut DataContext<'_>, key: &[u8], group: &[u8], consumer: &[u8], outcomes: &Outcomes) {
     let Outcomes { claimed, last_id, entries_read, .. } = outcomes;
     if outcomes.moved_last_id && claimed.is_empty() {
@@ -344,7 +345,7 @@ fn xautoclaim(cx: &mut DataContext<'_>) -> CommandResult {
     Ok(Outcome::Done)
 }
 
-/// Claims up to `count` entries that lie long enough, from an ID on. Returns where the next call goes on.
+/// Claims up to `count` entries that have reached the minimum idle time, starting at an ID. Returns the next cursor.
 #[allow(clippy::too_many_arguments)]
 fn claim_from(
     stream: &mut Stream,

@@ -1,4 +1,4 @@
-//! Deleting entries: by ID, and from the beginning on.
+//! Deleting entries by ID and by trimming.
 
 use crate::keyspace::Notify;
 use crate::resp::CommandError;
@@ -105,7 +105,7 @@ pub(super) fn tell_deleted(cx: &mut DataContext<'_>, key: &[u8], deleted: u64) {
     }
 }
 
-/// The IDs of XDELEX and XACKDEL, and what becomes of references.
+/// The IDs of XDELEX and XACKDEL, and the policy for pending entries that refer to them.
 pub(super) struct IdsOptions<'a> {
     pub references: References,
     pub ids: &'a [&'a [u8]],
@@ -135,7 +135,7 @@ impl<'a> IdsOptions<'a> {
     }
 }
 
-/// What became of an entry, as a number.
+/// The reply code for the result of a deletion.
 pub(super) fn code(deletion: Deletion) -> i64 {
     match deletion {
         Deletion::Absent => -1,

@@ -174,7 +174,7 @@ impl GroupOptions {
         Ok(options)
     }
 
-    /// What the group has read: never more than was added.
+    /// The group's read count, capped at the number of entries ever added.
     fn entries_read(&self, stream: &Stream) -> Option<u64> {
         u64::try_from(self.entries_read?).ok().map(|count| count.min(stream.entries_added))
     }
@@ -248,7 +248,7 @@ fn xgroup_destroy(cx: &mut DataContext<'_>) -> CommandResult {
         cx.db.discard_part(Box::new(Object::Stream(Box::new(removed))));
         cx.db.count_changes(1);
         cx.db.notify(Notify::STREAM, "xgroup-destroy", key);
-        // Those who wait for this group learn that it is gone.
+        // Wake the clients blocked on this group, so that they get an error.
         cx.db.ready(key);
     }
     cx.reply.int(i64::from(is_removed));

@@ -1,4 +1,4 @@
-//! XINFO: what there is to tell of a stream, its groups and their consumers.
+//! XINFO: information about a stream, its groups and their consumers.
 
 use crate::base::shown::shown;
 use crate::commands::help;
@@ -95,7 +95,7 @@ const XINFO_STREAM: Command = Command {
     handler: Handler::Data(xinfo_stream),
 };
 
-/// Entries, pending entries and the like that XINFO STREAM FULL shows of each kind.
+/// The default number of entries in each list of XINFO STREAM FULL.
 const COUNT: usize = 10;
 
 fn name(reply: &mut Reply<'_>, name: &str) {
@@ -165,7 +165,7 @@ fn radix_nodes(stream: &Stream) -> usize {
     sampled * stream.node_count().max(SAMPLES) / SAMPLES
 }
 
-/// FULL, and how much of each kind is shown then.
+/// Parses FULL and its COUNT.
 fn parse_full(argv: &[&[u8]]) -> Result<Option<usize>, CommandError> {
     match *argv {
         [_, _, _] => Ok(None),
@@ -181,7 +181,7 @@ fn parse_full(argv: &[&[u8]]) -> Result<Option<usize>, CommandError> {
     }
 }
 
-/// What is remembered of additions.
+/// Writes the idempotency settings and counters.
 fn write_additions(reply: &mut Reply<'_>, stream: &Stream, now: i64) {
     let since = remembered_since(stream, now);
     let (mut producers, mut tracked) = (0, 0);

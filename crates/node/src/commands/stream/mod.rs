@@ -21,7 +21,7 @@ use crate::types::stream::{self, parse_id, parse_id_or_end};
 
 use super::elements::reply_element;
 
-/// The family.
+/// The commands of this family.
 pub const COMMANDS: &[Command] = &[
     pending::XACK,
     pending::XACKDEL,
@@ -45,7 +45,7 @@ pub const COMMANDS: &[Command] = &[
     delete::XTRIM,
 ];
 
-/// The keys between STREAMS and as many IDs.
+/// The key spec for STREAMS, which is followed by the keys and an equal number of IDs.
 const fn streams_after(from: i64) -> KeySpec {
     KeySpec {
         flags: KeyFlags::RO.or(KeyFlags::ACCESS).or(KeyFlags::INCOMPLETE),
@@ -84,7 +84,7 @@ fn change<R>(db: &mut Db<'_>, key: &[u8], change: impl FnOnce(&mut Stream) -> R)
     Ok(entry.as_mut().and_then(stream::write).map(change))
 }
 
-/// Notes that a stream has what files of old versions cannot hold.
+/// Records that a stream uses features that older RDB versions cannot store.
 fn note_extras(cx: &mut DataContext<'_>) {
     cx.db.keyspace().has_stream_extras = true;
 }
@@ -98,7 +98,7 @@ fn invalid_id() -> CommandError {
     CommandError::err("Invalid stream ID specified as stream command argument")
 }
 
-/// An ID; `seq` is its number if the argument has none.
+/// Parses an ID. `seq` is the default sequence number.
 fn id(arg: &[u8], seq: u64) -> Result<StreamId, CommandError> {
     parse_id(arg, seq).ok_or_else(invalid_id)
 }

@@ -1,4 +1,4 @@
-//! What groups have pending: acknowledging it, giving it back, looking at it.
+//! The pending entries of groups: acknowledging, releasing and listing them.
 
 use std::ops::Bound;
 
@@ -109,7 +109,7 @@ pub(super) const XPENDING: Command = Command {
     handler: Handler::Data(xpending),
 };
 
-/// The refusal of whoever names a group that is not there.
+/// The error for a missing group.
 pub(super) fn no_group(key: &[u8], group: &[u8]) -> CommandError {
     CommandError::coded(format!("NOGROUP No such key '{}' or consumer group '{}'", shown(key), shown(group)))
 }
@@ -151,7 +151,7 @@ fn xackdel(cx: &mut DataContext<'_>) -> CommandResult {
             }
             let deletion = stream.delete(id, options.references);
             deleted += u64::from(deletion == Deletion::Deleted);
-            // An entry that was gone before is as good as deleted.
+            // An entry that was already missing is reported as deleted.
             code(if deletion == Deletion::Absent { Deletion::Deleted } else { deletion })
         };
         ids.iter().map(|&id| acknowledge(id)).collect::<Vec<_>>()
@@ -173,7 +173,7 @@ enum NackMode {
     /// As if it had not been delivered.
     Silent,
     Fail,
-    /// As if it had been delivered as often as can be.
+    /// Sets the delivery count to its maximum.
     Fatal,
 }
 

@@ -65,27 +65,27 @@ pub(super) const XREADGROUP: Command = Command {
     handler: Handler::Data(xreadgroup),
 };
 
-/// How many pending entries are looked at to tell when the first of them will lie long enough.
+/// The number of pending entries examined to compute when the first becomes claimable.
 const LOOK_AHEAD: usize = 64;
-/// When to look again if none of these has its entry any more.
+/// The retry interval if all examined pending entries have been deleted from the stream.
 const LOOK_AGAIN_MS: i64 = 1000;
 
 /// The options of both commands.
 struct ReadOptions<'a> {
-    /// Entries of each stream.
+    /// The maximum number of entries per stream.
     count: usize,
-    /// Entries of all streams.
+    /// The maximum number of entries across all streams.
     max_count: usize,
-    /// Bytes of the reply from which on nothing is added.
+    /// The reply size in bytes at which no more entries are added.
     max_size: Option<usize>,
     block_ms: Option<u64>,
     group: Option<(&'a [u8], &'a [u8])>,
     noack: bool,
-    /// For how long a pending entry must lie to be claimed.
+    /// The minimum idle time for claiming a pending entry.
     claim: Option<i64>,
     keys: &'a [&'a [u8]],
     ids: &'a [&'a [u8]],
-    /// Where the IDs stand.
+    /// The argument index of the first ID.
     ids_at: usize,
 }
 
@@ -181,7 +181,7 @@ enum Start {
     After(StreamId),
     /// The last entry (`+`).
     Last,
-    /// What the group was not given yet (`>`).
+    /// Entries not yet delivered to the group (`>`).
     New,
 }
 
@@ -208,7 +208,7 @@ impl Start {
     }
 }
 
-/// What the reply may still take.
+/// The remaining limits of the reply.
 struct Budget {
     count: usize,
     size: Option<usize>,
@@ -277,7 +277,7 @@ fn read(cx: &mut DataContext<'_>, command: &str) -> CommandResult {
     })))
 }
 
-/// Looks at all streams before the first is read: types, groups, IDs.
+/// Validates all streams before the first is read: types, groups, IDs.
 fn check_streams(cx: &mut DataContext<'_>, options: &ReadOptions<'_>) -> Result<Vec<Start>, CommandError> {
     let mut froms = Vec::with_capacity(options.keys.len());
     for (key, arg) in options.keys.iter().zip(options.ids) {
@@ -296,7 +296,7 @@ fn check_streams(cx: &mut DataContext<'_>, options: &ReadOptions<'_>) -> Result<
     Ok(froms)
 }
 
-/// The request with what `$` stands for, to be run again when there may be something.
+/// The request with `$` resolved to an ID, for retrying after the client is unblocked.
 fn settled_request(argv: &[&[u8]], options: &ReadOptions<'_>, froms: &[Start]) -> Option<Vec<Vec<u8>>> {
     if !options.ids.contains(&&b"$"[..]) {
         return None;
@@ -310,7 +310,7 @@ fn settled_request(argv: &[&[u8]], options: &ReadOptions<'_>, froms: &[Start]) -
     Some(argv)
 }
 
-/// In how many milliseconds the first pending entry lies long enough to be claimed.
+/// Milliseconds until the first pending entry has been idle long enough to be claimed.
 fn retry_ms(cx: &mut DataContext<'_>, options: &ReadOptions<'_>) -> Option<u64> {
     let ((name, _), min_idle, now) = (options.group?, options.claim?, cx.now.0);
     let mut soonest: Option<i64> = None;
@@ -386,7 +386,7 @@ fn write_entries<'s>(
     true
 }
 
-/// What a consumer was given, to be noted and repeated.
+/// The deliveries to a consumer, to be recorded and propagated.
 #[derive(Default)]
 struct Given {
     /// Entries that are the consumer's from here on.
@@ -409,7 +409,7 @@ fn serve_group(
 ) -> Result<bool, CommandError> {
     let now = cx.now.0;
     let DataContext { db, reply, .. } = cx;
-    // A look that is counted as reading, as in Redis, though what is read is noted in the group.
+    // As in Redis, the lookup counts as a read, although the command updates the group.
     read_stream(db, key)?;
     let Some(mut entry) = write_entry(db, key)? else { return Ok(false) };
     let Some(stream) = stream::write(&mut entry) else { return Ok(false) };
@@ -483,7 +483,7 @@ fn history(
     given
 }
 
-/// Writes what is to be claimed, and what the group was not given yet. None, and nothing is written, if there is neither.
+/// Writes claimable and undelivered entries. Returns None without writing if there are neither.
 fn news(
     reply: &mut Reply<'_>,
     stream: &Stream,
@@ -535,7 +535,7 @@ fn news(
     Some(given)
 }
 
-/// The pending entries that lie long enough, the longest first, with when and how often they were delivered.
+/// The claimable pending entries, longest idle first, with their delivery times and counts.
 fn claimable<'s>(
     stream: &'s Stream,
     group: &'s ConsumerGroup,
@@ -551,7 +551,7 @@ fn claimable<'s>(
     })
 }
 
-/// Writes an entry with, where that is asked for, for how long it lay and how often it was delivered before.
+/// Writes an entry, with its idle time and previous delivery count if requested.
 fn write_delivery(reply: &mut Reply<'_>, entry: Entry<'_>, before: Option<(i64, u64)>) {
     let Some((idle, deliveries)) = before else { return reply_entry(reply, entry) };
     reply.array(4);
@@ -560,7 +560,7 @@ fn write_delivery(reply: &mut Reply<'_>, entry: Entry<'_>, before: Option<(i64, 
     reply.int(deliveries as i64);
 }
 
-/// Notes in the group what its consumer was given.
+/// Records the deliveries to a consumer in its group.
 fn note(stream: &mut Stream, name: &[u8], owner: &Name, given: &Given, from: Start, now: i64) {
     let Some(group) = stream.group_mut(name) else { return };
     for claimed in &given.assigned {
@@ -575,7 +575,7 @@ fn note(stream: &mut Stream, name: &[u8], owner: &Name, given: &Given, from: Sta
     }
 }
 
-/// Counts what was given, and repeats it.
+/// Counts and propagates the deliveries.
 fn repeat(
     cx: &mut DataContext<'_>,
     key: &[u8],
@@ -597,7 +597,7 @@ fn repeat(
         cx.db.count_changes(1);
     }
     if !given.assigned.is_empty() {
-        // Others may wait until these lie long enough.
+        // Other clients may be blocked until these entries become claimable.
         cx.db.ready(key);
     }
 }

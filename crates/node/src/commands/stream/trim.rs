@@ -1,4 +1,4 @@
-//! How XADD and XTRIM are told what to cut off, and how what they cut off is repeated.
+//! The trimming options of XADD and XTRIM, and the propagation of a trim.
 
 use crate::keyspace::Notify;
 use crate::resp::CommandError;
@@ -8,9 +8,9 @@ use crate::storage::stream::{References, Stream, StreamId, Threshold, Trim};
 
 use super::id;
 
-/// Without a limit of its own, an approximate trimming removes the entries of so many full nodes at most.
+/// Without LIMIT, approximate trimming removes at most this many full nodes' worth of entries.
 const NODES_MAX: u64 = 100;
-/// ... and never more entries than this.
+/// The upper bound of that default limit, in entries.
 const LIMIT_MAX: u64 = 1_000_000;
 
 /// MAXLEN or MINID as it was given.
@@ -18,12 +18,12 @@ const LIMIT_MAX: u64 = 1_000_000;
 pub(super) struct Strategy {
     threshold: Threshold,
     is_approximate: bool,
-    /// Where the threshold stands in the request, and whether an operator stands before it.
+    /// The argument index of the threshold, and whether an operator precedes it.
     at: usize,
     has_operator: bool,
 }
 
-/// What stands before the ID of XADD, and all of XTRIM's options.
+/// The trimming options: those before the ID of XADD, or all options of XTRIM.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct TrimOptions {
     strategy: Option<Strategy>,
@@ -32,7 +32,7 @@ pub(super) struct TrimOptions {
 }
 
 impl TrimOptions {
-    /// Takes the option at `at`, if one of these stands there. Returns where the next argument is.
+    /// Parses a trimming option at `at`, if there is one. Returns the index of the next argument.
     pub fn take(&mut self, argv: &[&[u8]], at: usize) -> Result<Option<usize>, CommandError> {
         let word = argv[at].to_ascii_uppercase();
         let has_more = at + 1 < argv.len();
@@ -71,14 +71,14 @@ impl TrimOptions {
         }
     }
 
-    /// Checks what can be wrong between the options.
+    /// Rejects incompatible options.
     pub fn check(&self, is_repeated: bool) -> Result<(), CommandError> {
         let is_approximate = self.strategy.map(|strategy| strategy.is_approximate);
         match (self.limit, is_approximate) {
             (Some(_), None) => {
                 Err(CommandError::err("syntax error, LIMIT cannot be used without specifying a trimming strategy"))
             }
-            // A trimming is repeated with the very length that came of it, beside the limit that led there.
+            // A propagated trim has the exact resulting length but keeps its LIMIT, so replay must accept both.
             (Some(_), Some(false)) if !is_repeated => {
                 Err(CommandError::err("syntax error, LIMIT cannot be used without the special ~ option"))
             }
@@ -100,7 +100,7 @@ impl TrimOptions {
         })
     }
 
-    /// Writes into a request what came of an approximate trimming, so that it comes of it again.
+    /// Rewrites an approximate trim in `argv` to its exact result, so that replay is deterministic.
     pub fn settle(&self, stream: &Stream, argv: &mut [Vec<u8>]) {
         let Some(strategy) = self.strategy.filter(|strategy| strategy.is_approximate) else { return };
         if strategy.has_operator {
@@ -109,14 +109,14 @@ impl TrimOptions {
         argv[strategy.at] = match strategy.threshold {
             Threshold::MaxLen(_) => stream.len().to_string().into_bytes(),
             Threshold::MinId(_) => {
-                // The first entry, though it may be deleted: what stands before it is gone.
+                // Use the first stored entry, even if it is marked deleted: everything before it was trimmed.
                 let first = stream.nodes().next().map_or(StreamId::MAX, |(id, _)| id);
                 first.to_string().into_bytes()
             }
         };
     }
 
-    /// Must the request be rewritten to be repeated?
+    /// Must the request be rewritten for propagation?
     pub fn is_approximate(&self) -> bool {
         self.strategy.is_some_and(|strategy| strategy.is_approximate)
     }
@@ -132,7 +132,7 @@ pub(super) fn references(word: &[u8]) -> Option<References> {
     }
 }
 
-/// Tells of entries that were cut off.
+/// Emits the keyspace event for trimmed entries.
 pub(super) fn announce(cx: &mut DataContext<'_>, key: &[u8], trimmed: u64) {
     if trimmed > 0 {
         cx.db.notify(Notify::STREAM, "xtrim", key);
@@ -140,12 +140,12 @@ pub(super) fn announce(cx: &mut DataContext<'_>, key: &[u8], trimmed: u64) {
     }
 }
 
-/// A request to be repeated in another form.
+/// Copies a request so that it can be rewritten for propagation.
 pub(super) fn owned(argv: &[&[u8]]) -> Vec<Vec<u8>> {
     argv.iter().map(|arg| arg.to_vec()).collect()
 }
 
-/// Repeats this request.
+/// Propagates this request.
 pub(super) fn propagate_owned(cx: &mut DataContext<'_>, argv: &[Vec<u8>]) {
     let argv: Vec<&[u8]> = argv.iter().map(Vec::as_slice).collect();
     cx.propagate_as(&argv);

@@ -4,7 +4,7 @@ use crate::resp::CommandError;
 use crate::storage::{EntryRef, Type};
 use crate::types::string;
 
-/// What must hold of the string there is.
+/// A condition on the current string value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Condition<'a> {
     /// It equals this.
@@ -33,7 +33,7 @@ impl<'a> Condition<'a> {
     /// Does it hold of this entry?
     ///
     /// # Errors
-    /// If the entry is no string, or the digest given is none.
+    /// If the entry is not a string, or the digest is malformed.
     pub fn holds(self, entry: Option<EntryRef<'_>>) -> Result<bool, CommandError> {
         let Some(entry) = entry else {
             return Ok(matches!(self, Condition::Differs(_) | Condition::DigestDiffers(_)));

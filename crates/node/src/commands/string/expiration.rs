@@ -1,10 +1,10 @@
-//! The expiry that options of SET and its kin ask for.
+//! The expiry options of SET and related commands.
 
 use crate::base::time::UnixMillis;
 use crate::resp::CommandError;
 use crate::server::context::{Args, integer};
 
-/// A time to expire at, as written: taken for a number only when it is needed.
+/// An unparsed expiry argument. It is parsed only when needed.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::commands) struct Expiration<'a> {
     text: &'a [u8],
@@ -12,14 +12,14 @@ pub(in crate::commands) struct Expiration<'a> {
     base: Base,
 }
 
-/// What a time counts.
+/// The unit of a time argument.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::commands) enum Unit {
     Seconds,
     Milliseconds,
 }
 
-/// From when a time counts.
+/// Whether a time is relative or absolute.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::commands) enum Base {
     Now,
@@ -55,7 +55,7 @@ impl<'a> Expiration<'a> {
     /// The time, in milliseconds since the epoch. It must lie after the epoch, but may have passed.
     ///
     /// # Errors
-    /// If it is no number, not positive, or beyond the end of time; `command` is named then.
+    /// If the time is not a positive number, or overflows. The error names `command`.
     pub fn at(self, now: UnixMillis, command: &'static str) -> Result<i64, CommandError> {
         let number = integer(self.text)?;
         let ms = match self.unit {

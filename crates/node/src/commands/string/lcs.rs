@@ -121,7 +121,7 @@ fn len_of(range: &RangeInclusive<usize>) -> i64 {
     (range.end() - range.start() + 1) as i64
 }
 
-/// The length of the longest common subsequence of each pair of beginnings.
+/// The length of the longest common subsequence of each pair of prefixes.
 struct Lengths {
     cells: Vec<u32>,
     width: usize,

@@ -18,7 +18,7 @@ use crate::storage::{EntryMut, EntryRef, Object, Type, Value};
 use crate::types;
 use crate::types::bitmap::{change_bytes, new_bytes};
 
-/// The family.
+/// The commands of this family.
 pub const COMMANDS: &[Command] = &[
     APPEND,
     number::DECR,
@@ -187,7 +187,7 @@ const SUBSTR: Command = Command {
     handler: Handler::Data(substr),
 };
 
-/// Writes a string value as it lies.
+/// Replies with a stored string value.
 #[inline]
 pub(super) fn reply_string(reply: &mut Reply<'_>, entry: EntryRef<'_>) {
     match entry.value() {
@@ -270,7 +270,7 @@ fn digest(cx: &mut DataContext<'_>) -> CommandResult {
 /// The length of a string grown to hold `more` bytes from `offset` on.
 ///
 /// # Errors
-/// If no string may be so long.
+/// If the result exceeds the maximum string length.
 fn grown_len(cx: &mut DataContext<'_>, offset: usize, more: usize) -> Result<usize, CommandError> {
     let len = offset.checked_add(more).ok_or(CommandError::StringTooLong)?;
     if cx.allows_string(len as u64) { Ok(len) } else { Err(CommandError::StringTooLong) }

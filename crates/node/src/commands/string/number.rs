@@ -133,7 +133,7 @@ pub(super) const INCREX: Command = Command {
     handler: Handler::Data(increx),
 };
 
-/// The integer that a string is.
+/// Parses a string value as an integer.
 fn integer_of(entry: EntryRef<'_>) -> Result<i64, CommandError> {
     match entry.value() {
         Value::Int(number) => Ok(number),
@@ -143,7 +143,7 @@ fn integer_of(entry: EntryRef<'_>) -> Result<i64, CommandError> {
     }
 }
 
-/// The float that a string is; 0 if it is not there.
+/// Parses a string value as a float; 0 if the key is missing.
 fn float_of(entry: Option<EntryRef<'_>>) -> Result<LongDouble, CommandError> {
     match entry {
         None => Ok(LongDouble::from_i64(0)),
@@ -212,7 +212,7 @@ fn incrbyfloat(cx: &mut DataContext<'_>) -> CommandResult {
     put_text(cx, key, text.as_bytes());
     cx.db.modified(key);
     cx.db.notify(Notify::STRING, "incrbyfloat", key);
-    // Decimal fractions differ between machines: others are told the result.
+    // Floating-point arithmetic differs between machines, so propagate the result.
     cx.propagate_as(&[b"SET", key, text.as_bytes(), b"KEEPTTL"]);
     cx.reply.bulk(text.as_bytes());
     Ok(Outcome::Done)
@@ -231,7 +231,7 @@ fn put_text(cx: &mut DataContext<'_>, key: &[u8], text: &[u8]) {
     }
 }
 
-/// The arguments of INCREX, not yet taken for numbers.
+/// The arguments of INCREX, not yet parsed as numbers.
 #[derive(Default)]
 struct Increx<'a> {
     by: Option<&'a [u8]>,
@@ -284,7 +284,7 @@ impl<'a> Increx<'a> {
     }
 }
 
-/// What INCREX makes of a number.
+/// The result of INCREX.
 enum Sum<N> {
     /// The new number, and by how much it differs.
     New(N, N),
@@ -367,7 +367,7 @@ fn increx_float(cx: &mut DataContext<'_>, options: &Increx<'_>) -> CommandResult
         (_, Some(upper)) if upper.is_less(new) => Some(upper),
         _ => None,
     };
-    // What is said to be added is what the sum, rounded, differs by.
+    // The reported increment is the difference between the rounded sum and the old value.
     let text = |number: LongDouble| Number::Float(number.format());
     let sum = match bound {
         None if new.is_finite() => Sum::New(text(new), text(new.add(old.negated()))),

@@ -353,7 +353,7 @@ impl<'a> Options<'a> {
         Ok(options)
     }
 
-    /// May this condition be added? Only to none, or to one of its kind, which it replaces.
+    /// May this condition be added? Only if there is none yet, or one of the same kind, which it replaces.
     fn may_be_on(&self, condition: Condition<'_>) -> bool {
         match self.when {
             When::Always => true,
@@ -362,7 +362,7 @@ impl<'a> Options<'a> {
         }
     }
 
-    /// As the keyspace takes it.
+    /// Converts the expiry option to the keyspace's `KeepTtl`.
     fn keep_ttl(&self, cx: &DataContext<'_>, command: &'static str) -> Result<KeepTtl, CommandError> {
         Ok(match self.ttl {
             Ttl::Clear => KeepTtl::Clear,
@@ -389,7 +389,7 @@ fn delete_passed(cx: &mut DataContext<'_>, key: &[u8]) {
     }
 }
 
-/// Sets a key that expires at `at`; one that would be gone at once is deleted instead.
+/// Sets a key that expires at `at`; one that is already expired is deleted instead.
 fn set_expiring(cx: &mut DataContext<'_>, key: &[u8], value: usize, at: i64) {
     if cx.has_passed(at) {
         return delete_passed(cx, key);
@@ -658,7 +658,7 @@ fn delex(cx: &mut DataContext<'_>) -> CommandResult {
         [_, _, word, operand] => Some((word, operand)),
         _ => return Err(CommandError::Arity("delex".into())),
     };
-    // The value is read only where it decides.
+    // The lookup counts as a read only if a condition depends on the value.
     let entry = if condition.is_some() { cx.db.lookup_read(key) } else { cx.db.lookup_before_write(key) };
     let holds = match (entry, condition) {
         (None, _) => {

@@ -15,10 +15,10 @@ use super::{GivenVector, MODULE, change, dim_mismatch, invalid_vector, projectio
 const EF_DEFAULT: usize = 200;
 /// A larger `EF` counts as this one: the neighbours that it would find are no better, and other clients wait meanwhile.
 const EF_USEFUL: usize = 1000;
-/// With CAS, a search for neighbours that takes more microseconds than this is another thread's.
+/// With CAS, a search for neighbours that takes more microseconds than this runs on a background thread.
 const SHORT_US: usize = 100;
 const M_DEFAULT: usize = 16;
-/// Numbers that a projection's matrix has at most: files hold it in one string.
+/// The maximum number of values in a projection matrix, which RDB files store in one string.
 const MATRIX_MAX: usize = 1 << 27;
 
 pub const VADD: Command = Command {
@@ -49,9 +49,9 @@ struct Options<'a> {
     quantization: Quantization,
     ef: usize,
     m: usize,
-    /// Empty: none from now on.
+    /// An empty string removes the attributes.
     attributes: Option<&'a [u8]>,
-    /// Where CAS stands, counted from the last argument. With it another thread may look for the neighbours.
+    /// The positions of CAS, counted from the last argument. CAS allows the neighbour search to run in the background.
     cas: Vec<usize>,
 }
 
@@ -84,7 +84,7 @@ impl<'a> Options<'a> {
         Ok(options)
     }
 
-    /// Does a set agree with what the command asks for, or what is usual?
+    /// Checks that an existing set matches the command's options, or their defaults.
     fn check(&self, set: &VectorSet, given: &GivenVector, reduce: Option<usize>) -> Result<(), CommandError> {
         let (shape, given) = (set.shape(), given.components.len());
         if shape.quantization != self.quantization {
@@ -171,7 +171,7 @@ fn vadd(cx: &mut DataContext<'_>) -> CommandResult {
     Ok(Outcome::Done)
 }
 
-/// Propagates the request without CAS, at which Redis ends its process when it loads an append-only file.
+/// Propagates the request without CAS, which makes Redis exit when it loads an append-only file.
 fn propagate(cx: &mut DataContext<'_>, options: &Options<'_>) {
     if options.cas.is_empty() || !cx.propagates() {
         return;

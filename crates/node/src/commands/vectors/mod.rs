@@ -1,4 +1,5 @@
-//! Vector sets. Adding is in `add`, searching in `search`; here is what looks at single elements or at the set as a whole.
+//! Vector sets. Adding is in `add`, searching in `search`; this file has the commands that inspect single elements or
+//! the set as a whole.
 
 mod add;
 mod search;
@@ -15,7 +16,7 @@ use crate::storage::OwnedEntry;
 use crate::storage::vectors::{Quantization, VectorSet};
 use crate::types::vectors::{self, DIM_MAX};
 
-/// The family.
+/// The commands of this family.
 pub const COMMANDS: &[Command] = &[
     add::VADD,
     VCARD,
@@ -198,7 +199,7 @@ fn change<R>(db: &mut Db<'_>, key: &[u8], change: impl FnOnce(&mut VectorSet) ->
     changed
 }
 
-/// The arity's error, in the letters of Redis's name for the command.
+/// The arity error, with the command name capitalized as in Redis.
 fn too_many(name: &'static str) -> CommandError {
     CommandError::Arity(name.into())
 }
@@ -210,7 +211,7 @@ fn invalid_vector() -> CommandError {
 /// A vector as arguments: `FP32` and its bytes, or `VALUES`, how many there are, and numbers.
 struct GivenVector {
     components: Vec<f32>,
-    /// The place of the argument behind it.
+    /// The index of the argument after the vector.
     end: usize,
 }
 

@@ -15,16 +15,16 @@ use super::{GivenVector, MODULE, READS, lookup, similarity};
 
 const EF_DEFAULT: usize = 100;
 const COUNT_DEFAULT: usize = 10;
-/// A search that takes longer than this, in microseconds, is another thread's. Handing over a shorter one costs as much as others
-/// would wait.
+/// A search estimated to take more microseconds than this runs on a background thread. Offloading a shorter one costs
+/// as much as running it.
 const SHORT_US: usize = 200;
-/// The same where the client or the operator wants no threads: what a turn has for requests.
+/// The threshold if the client or the operator disables threads: one turn's time budget for requests.
 const STAYING_US: usize = 500;
 /// Nanoseconds for a step of a filter, beside one for each byte of the attributes.
 const ASK_NS: usize = 100;
-/// A search whose filter may be asked about more elements than this is another thread's.
+/// A search that may evaluate its filter on more elements than this runs on a background thread.
 const ASKED_MAX: usize = 1000;
-/// Elements that a filter is asked about for each that is wanted, if the client does not say otherwise.
+/// The default number of filter evaluations per requested element.
 const EFFORT_PER_ELEMENT: usize = 100;
 
 pub const VSIM: Command = Command {
@@ -58,7 +58,7 @@ struct Query {
     vector: Stored,
     count: usize,
     ef: usize,
-    /// The least similarity, as a part of the way from the opposite to the same direction.
+    /// The maximum distance of a result, from 0 (same direction) to 1 (opposite direction).
     epsilon: Option<f64>,
     filter: Option<Filter>,
     effort: Option<usize>,
@@ -66,7 +66,7 @@ struct Query {
     is_truth: bool,
     with_scores: bool,
     with_attributes: bool,
-    /// Does the client want the search done at once, other clients waiting?
+    /// NOTHREAD: the client asks to run the search on the main thread, blocking other clients.
     stays: bool,
 }
 
@@ -125,7 +125,7 @@ impl Query {
         Ok(query)
     }
 
-    /// How many elements the filter is asked about, at most.
+    /// The maximum number of filter evaluations.
     fn effort(&self) -> usize {
         self.effort.unwrap_or(self.count.saturating_mul(EFFORT_PER_ELEMENT))
     }
@@ -155,7 +155,7 @@ impl Query {
         let compared = if self.is_truth { set.len() } else { set.compared(self.ef.max(self.count)) };
         let compare_ns = set.compare_ns();
         let Some(filter) = &self.filter else { return compared.saturating_mul(compare_ns) / 1000 };
-        // A search goes on until the filter was asked about as many elements as it may be, or has taken enough.
+        // A search continues until it reaches the limit on filter evaluations or has enough matches.
         let effort = if self.is_truth { usize::MAX } else { self.effort() };
         let asked = compared.max(effort).min(set.len());
         if asked > ASKED_MAX {

@@ -256,13 +256,13 @@ impl Aggregate {
         match self {
             Aggregate::Min => a.min(b),
             Aggregate::Max => a.max(b),
-            // Opposite infinities make nothing.
+            // Opposite infinities sum to zero.
             Aggregate::Sum | Aggregate::Count => or_zero(a + b),
         }
     }
 }
 
-/// NaN counts as nothing.
+/// Maps NaN to zero.
 fn or_zero(number: f64) -> f64 {
     if number.is_nan() { 0.0 } else { number }
 }
@@ -293,7 +293,7 @@ impl<'a> Source<'a> {
         }
     }
 
-    /// Shows all members until `show` returns false.
+    /// Calls `show` for each member until it returns false.
     fn each(self, mut show: impl FnMut(&[u8], f64) -> bool) {
         let mut digits = itoa::Buffer::new();
         match self {
@@ -303,7 +303,7 @@ impl<'a> Source<'a> {
     }
 }
 
-/// A request taken apart.
+/// A parsed request.
 struct Request<'a> {
     keys: &'a [&'a [u8]],
     weights: Vec<f64>,
@@ -379,7 +379,7 @@ type Scored = (f64, Member);
 
 fn unite(sources: &[(Option<Source<'_>>, f64)], aggregate: Aggregate) -> Vec<Scored> {
     let mut scores: BTreeMap<Member, f64> = BTreeMap::new();
-    // The smallest first, as in Redis: sums are rounded, so their order shows.
+    // The smallest first, as in Redis: sums are rounded, so the order affects the result.
     let mut sources: Vec<(Source<'_>, f64)> =
         sources.iter().filter_map(|(source, weight)| Some(((*source)?, *weight))).collect();
     sources.sort_by_key(|(source, _)| source.len());
@@ -396,7 +396,7 @@ fn unite(sources: &[(Option<Source<'_>>, f64)], aggregate: Aggregate) -> Vec<Sco
     sorted(scores.into_iter().map(|(member, score)| (score, member)).collect())
 }
 
-/// Shows the members that all sources have, with their scores put together, until `show` returns false.
+/// Calls `show` for each member of the intersection, with its aggregated score, until it returns false.
 fn intersect(sources: &[(Option<Source<'_>>, f64)], aggregate: Aggregate, mut show: impl FnMut(&[u8], f64) -> bool) {
     let sources = sources.iter().map(|(source, weight)| source.map(|source| (source, *weight)));
     let Some(mut sources) = sources.collect::<Option<Vec<(Source<'_>, f64)>>>() else { return };

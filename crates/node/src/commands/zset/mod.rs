@@ -20,7 +20,7 @@ use crate::storage::{EntryMut, OwnedEntry, Type};
 use crate::types::Limits;
 use crate::types::zset::{self, Change, ZsetRef};
 
-/// The family.
+/// The commands of this family.
 pub const COMMANDS: &[Command] = &[
     ZADD,
     ZINCRBY,
@@ -279,13 +279,13 @@ fn delete_if_empty(cx: &mut DataContext<'_>, key: &[u8]) {
 /// Which scores ZADD sets.
 #[derive(Clone, Copy, Default)]
 pub(super) struct AddFlags {
-    /// Only of new members.
+    /// Only add new members.
     pub nx: bool,
-    /// Only of members there.
+    /// Only update existing members.
     pub xx: bool,
-    /// Only to greater ones; new members are added.
+    /// Only increase scores; new members are still added.
     pub gt: bool,
-    /// Only to smaller ones; new members are added.
+    /// Only decrease scores; new members are still added.
     pub lt: bool,
     /// Count changed members, too.
     pub ch: bool,
@@ -362,7 +362,7 @@ fn add_one(
     Ok(())
 }
 
-/// Sets scores of members (pairs of score and member) and tells of it.
+/// Sets scores of members (pairs of score and member) and emits the keyspace event.
 fn add_scores(
     cx: &mut DataContext<'_>,
     key: &[u8],
@@ -539,7 +539,7 @@ fn zrandmember(cx: &mut DataContext<'_>) -> CommandResult {
     let choice = RandomChoice { rng, count, size, pairs: with_scores, bin };
     choice.reply(&mut cx.reply, entry, OwnedEntry::copy_of, move |entry, next, reply| {
         let Some(zset) = ZsetRef::of(entry) else { return };
-        // Finding a packed member by its rank means walking there: several are better looked up in a list.
+        // Finding a packed member by rank takes linear time, so collect the members once.
         let listed: Vec<(Element<'_>, f64)> =
             if matches!(zset, ZsetRef::Packed(_)) { zset.iter().collect() } else { Vec::new() };
         while let Some(index) = next(reply.len()) {

@@ -310,8 +310,8 @@ impl<'a> Bounds<'a> {
     }
 }
 
-/// A score, or one with `(` before it for a bound that is left out. As `strtod` reads it: nothing is zero, and what is too
-/// large for a number is infinite.
+/// Parses a score bound; a leading `(` makes it exclusive. As with `strtod`, an empty string is zero and an overflow is
+/// infinite.
 pub(super) fn parse_score_bound(text: &[u8]) -> Result<Bound<f64>, CommandError> {
     let (is_excluded, digits) = match text {
         [b'(', rest @ ..] => (true, rest),
@@ -336,16 +336,16 @@ fn parse_lex_bound(text: &[u8]) -> Result<LexBound<'_>, CommandError> {
     }
 }
 
-/// What to show of which range.
+/// A parsed range request.
 struct RangeRequest<'a> {
     bounds: Bounds<'a>,
     direction: Direction,
-    /// How many members to pass over, and how many to show at most (negative: all).
+    /// The LIMIT offset and count. A negative count means all.
     limit: (i64, i64),
     with_scores: bool,
 }
 
-/// What a command of the family leaves to options.
+/// The settings that a command variant fixes or leaves to its options.
 #[derive(Clone, Copy)]
 struct Defaults {
     by: Option<By>,
@@ -375,7 +375,7 @@ impl<'a> RangeRequest<'a> {
             }
         }
         let (by, direction) = (by.unwrap_or(By::Rank), direction.unwrap_or(Direction::Forward));
-        // A limit that asks for everything is none, wherever it begins.
+        // A LIMIT with count -1 counts as no limit, whatever its offset.
         if limit.is_some_and(|(_, count)| count != -1) && by == By::Rank {
             let text = "syntax error, LIMIT is only supported in combination with either BYSCORE or BYLEX";
             return Err(CommandError::err(text));
