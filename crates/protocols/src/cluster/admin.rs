@@ -16,7 +16,7 @@ pub enum SlotAction {
     Migrating(NodeKey),
     /// The slot comes from another node.
     Importing(NodeKey),
-    /// It stays where it is.
+    /// The slot is neither migrating nor importing.
     Stable,
     /// It belongs to this node from here on.
     Node(NodeKey),
@@ -55,7 +55,7 @@ impl Cluster {
         self.now = now;
         let id_known = NodeId::parse(id);
         let Some(key) = id_known.and_then(|id| self.nodes.find(&id)) else {
-            // Another node may have told this one already.
+            // Gossip from another node may have removed it already.
             return match id_known.filter(|id| self.banned.contains_key(id)) {
                 Some(_) => Ok(()),
                 None => Err(self.find_node(id).err().unwrap_or(CommandError::Syntax)),
@@ -72,7 +72,7 @@ impl Cluster {
         }
         self.remove_node(key);
         self.save_later(SaveNeed::Synced);
-        // Others hear of it at once.
+        // Notify the other nodes immediately.
         let nodes = self.linked_nodes();
         self.send_pongs(&nodes);
         self.settle();
@@ -82,7 +82,7 @@ impl Cluster {
     /// CLUSTER REPLICATE. `has_keys`: is there any key here?
     ///
     /// # Errors
-    /// If the node is no master, or this one has something to lose.
+    /// If the target is not a master, or this node would lose slots or keys.
     pub fn replicate(&mut self, now: Now, id: &[u8], has_keys: bool) -> Result<(), CommandError> {
         self.now = now;
         let key = self.find_node(id)?;
@@ -115,8 +115,8 @@ impl Cluster {
         self.settle();
     }
 
-    /// CLUSTER RESET: forgets everybody, and with `is_hard` also who this node is. A replica's keys are to be deleted by the
-    /// caller.
+    /// CLUSTER RESET: forgets all other nodes, and with `is_hard` also this node's identity. A replica's keys are to be
+    /// deleted by the caller.
     ///
     /// # Errors
     /// If this is a master with keys.
@@ -151,7 +151,7 @@ impl Cluster {
     /// CLUSTER ADDSLOTS: takes slots that nobody owns.
     ///
     /// # Errors
-    /// If somebody owns one, or it is named twice.
+    /// If a slot already has an owner, or is named twice.
     pub fn add_slots(&mut self, now: Now, slots: &[Slot]) -> Result<(), CommandError> {
         self.now = now;
         self.check_slots(slots, |owner, slot| {
@@ -169,7 +169,7 @@ impl Cluster {
     /// CLUSTER DELSLOTS: forgets who owns these slots.
     ///
     /// # Errors
-    /// If nobody owns one, or it is named twice.
+    /// If a slot has no owner, or is named twice.
     pub fn del_slots(&mut self, now: Now, slots: &[Slot]) -> Result<(), CommandError> {
         self.now = now;
         self.check_slots(slots, |owner, slot| match owner {
@@ -212,7 +212,7 @@ impl Cluster {
         self.settle();
     }
 
-    /// Can this slot change so? `has_keys`: are there keys in it?
+    /// Validates a SETSLOT action. `has_keys`: are there keys in it?
     ///
     /// # Errors
     /// If the slot or the node is not what the action needs.
@@ -262,10 +262,10 @@ impl Cluster {
         Ok(())
     }
 
-    /// May this slot begin to leave this node, or to come to it?
+    /// Checks that this slot may start migrating (`leaves`) or importing.
     ///
     /// # Errors
-    /// If it is another's, or is here already.
+    /// If a slot to migrate belongs to another node, or a slot to import already belongs to this node.
     pub fn check_open(&self, slot: Slot, leaves: bool) -> Result<(), CommandError> {
         match (self.nodes.owner(slot) == Some(MYSELF), leaves) {
             (false, true) => Err(CommandError::err(format!("I'm not the owner of hash slot {slot}"))),
@@ -274,7 +274,7 @@ impl Cluster {
         }
     }
 
-    /// Ends the move of a slot: it belongs to this node.
+    /// Completes a slot's migration by assigning it to `to`.
     fn settle_slot(&mut self, slot: Slot, to: NodeKey, has_keys: bool) {
         let was_mine = self.nodes.owner(slot) == Some(MYSELF);
         if !has_keys {
@@ -294,7 +294,7 @@ impl Cluster {
             }
         }
         if was_importing {
-            // The claim must win against the former owner's. Nobody votes about it: the slot is empty there.
+            // The claim must win against the former owner's. No election is needed: the slot is empty there.
             self.bump();
             self.announce_claim();
         }
@@ -322,7 +322,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// CLUSTER BUMPEPOCH: makes this master's claim the newest. Answers whether that took a new epoch, and the epoch.
+    /// CLUSTER BUMPEPOCH: makes this master's claim the newest. Returns whether that took a new epoch, and the epoch.
     pub fn bump_epoch(&mut self, now: Now) -> (bool, u64) {
         self.now = now;
         let has_bumped = self.bump();
@@ -347,7 +347,7 @@ impl Cluster {
     /// CLUSTER FAILOVER.
     ///
     /// # Errors
-    /// If this is no replica, or its master cannot agree.
+    /// If this node is not a replica, or its master is unavailable for a coordinated failover.
     pub fn failover(&mut self, now: Now, how: Failover) -> Result<(), CommandError> {
         self.now = now;
         let myself = self.nodes.myself();

@@ -1,4 +1,4 @@
-//! Slots that come to this master with their keys, in one step and without the open slots of CLUSTER SETSLOT.
+//! Ownership changes for atomic slot migration, which does not use the open slots of CLUSTER SETSLOT.
 
 use super::node::{MYSELF, Node, NodeKey};
 use super::slots::SlotSet;
@@ -21,7 +21,7 @@ impl Cluster {
         voters >= self.nodes.quorum()
     }
 
-    /// Makes these slots this master's, whose former owner holds writes back. All others are told once the claim is saved.
+    /// Claims these slots while their former owner has paused writes. The claim is broadcast once it is saved.
     pub fn claim_slots(&mut self, now: Now, slots: &SlotSet) {
         self.now = now;
         slots.iter().for_each(|slot| self.nodes.assign(slot, Some(MYSELF)));
@@ -49,9 +49,9 @@ impl Cluster {
         self.settle();
     }
 
-    /// Takes slots back that were granted to another master, of which nobody has heard since. It may have claimed them and crashed
-    /// before it told anybody: this claim wins against that one when it returns. False if no majority has answered since `asked`: then
-    /// others may serve these slots already.
+    /// Reclaims slots granted to a master that has been silent since. It may have claimed them and crashed before
+    /// announcing that, so this claim must win when it returns. False if no majority has answered since `asked`: other
+    /// nodes may already serve the slots.
     pub fn take_slots_back(&mut self, now: Now, asked: MonoTime) -> bool {
         self.now = now;
         let answered =
@@ -60,7 +60,7 @@ impl Cluster {
         if answers < self.nodes.quorum() {
             return false;
         }
-        // The other one has at most claimed them with the next epoch.
+        // The other master can have claimed them with the next epoch at most.
         let highest = self.nodes.iter().map(|(_, node)| node.config_epoch).max().unwrap_or(0);
         self.current_epoch = self.current_epoch.max(highest) + 2;
         self.nodes.myself_mut().config_epoch = self.current_epoch;
@@ -71,7 +71,7 @@ impl Cluster {
         true
     }
 
-    /// Is any slot open (CLUSTER SETSLOT): on its way from this master, or to it?
+    /// Whether any slot is migrating, and whether any is importing (CLUSTER SETSLOT).
     pub fn has_open_slots(&self) -> (bool, bool) {
         (!self.migrating.is_empty(), !self.importing.is_empty())
     }

@@ -1,8 +1,9 @@
 //! The candidate's side of an election: a replica replaces its master by the votes of a majority of the masters with slots.
 //!
-//! The replica with the newest data should win, so each waits the longer the more siblings are ahead of it (its rank).
-//! Siblings that know of the failure say so in their headers, with their offsets: once all have, the first one need not wait.
-//! Masters that fail together would split the votes of one epoch, so their replicas begin one after another.
+//! The replica with the newest data should win, so each replica's delay grows with its rank: the number of siblings
+//! ahead of it. Siblings that know of the failure report it in their headers, with their offsets. Once all have, the
+//! best-ranked replica need not wait. Masters that fail together would split the votes of one epoch, so their replicas
+//! begin one after another.
 
 use std::collections::BTreeSet;
 
@@ -14,14 +15,15 @@ use super::{Cluster, SaveNeed};
 use crate::base::log;
 use crate::base::time::MonoTime;
 
-/// The longest a rank waits, as long as not all siblings have told their offsets.
+/// The maximum delay per rank while some siblings have not reported their offsets.
 const DELAY_US_MAX: u64 = 500_000;
 /// Between the elections of masters that failed together: longer than an epoch takes to become known.
 const STAGGER_US: u64 = 30_000;
 /// How long the first attempt waits for votes. Each further one waits twice as long, up to four node timeouts.
 const FIRST_PATIENCE_US: u64 = 1_000_000;
-/// Epochs by which a replica goes ahead to replace a master that has not agreed. A master takes one or two epochs without votes when
-/// it claims slots, and may crash or be cut off before anybody hears of that. Its return must not win against the successor.
+/// The number of epochs that a replica skips when it replaces a master without its agreement. A master takes one or two
+/// epochs without votes when it claims slots, and may crash or be cut off before anybody hears of that. Its return must
+/// not win against the successor.
 pub(super) const EPOCHS_AHEAD: u64 = 8;
 
 /// How long an early candidate waits for other nodes to object, or to stop as well if the whole cluster is being stopped.
@@ -139,7 +141,7 @@ impl Cluster {
         DELAY_US_MAX.min(self.settings.node_timeout_us() / 30)
     }
 
-    /// When is it this replica's turn, as far as is known?
+    /// When this replica may start its election, given current knowledge.
     fn election_start(&self, master: NodeKey, since: MonoTime, jitter_us: u64) -> MonoTime {
         let is_leaving = |node: &Node| {
             node.flags.has(NodeFlags::FAIL)
@@ -151,7 +153,7 @@ impl Cluster {
         let id = self.nodes.get(master).map(|master| master.id);
         let turn = failed.filter(|(_, node)| Some(node.id) < id).count() as u64;
         let (rank, delay_us) = (self.rank(), self.delay_us());
-        // Whoever lost the last election to another one's leaves the next turn to chance.
+        // After a lost election, the retry is delayed randomly so that it does not collide again.
         let retry_us = if self.election.attempts > 0 { jitter_us } else { 0 };
         let has_heard_all = self.siblings().all(|(_, node)| node.flags.has(NodeFlags::MY_MASTER_FAILED));
         let wait_us = if self.election.is_early() {
@@ -207,7 +209,7 @@ impl Cluster {
         }
     }
 
-    /// A master gives its vote.
+    /// Handles a master's vote.
     pub(super) fn handle_auth_ack(&mut self, sender: NodeKey, header: &Header) {
         // The election may have expired or lost its reason since the last step.
         self.manual_step();
@@ -265,7 +267,7 @@ impl Cluster {
         self.touch(SaveNeed::Synced);
     }
 
-    /// Becomes a replica of this master, or goes on as one of another.
+    /// Becomes a replica of this master, or switches to it from another master.
     pub(super) fn replicate_node(&mut self, master: NodeKey) {
         let Some(shard_id) = self.nodes.get(master).map(|master| master.shard_id) else { return };
         let was_master = self.nodes.myself().is_master();
@@ -281,7 +283,7 @@ impl Cluster {
             self.candidacy.change_shard();
         }
         self.election = Election::default();
-        // What the server has said was about the former master.
+        // The replication state that the server reported refers to the former master.
         (self.local.is_master_link_up, self.local.master_link_down_since) = (false, None);
         (self.readiness.has_complete_stream, self.readiness.has_master_yielded) = (false, false);
         (self.in_sync.is_member, self.in_sync.is_excluded) = (None, false);

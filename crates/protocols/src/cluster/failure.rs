@@ -1,5 +1,5 @@
-//! Who has failed. A node that is silent for the node timeout is `fail?` here; once a majority of the masters with slots say
-//! so it is `fail`, and whoever notices first tells everybody.
+//! Failure detection. A node that is silent for the node timeout is marked `fail?` locally. Once a majority of the
+//! masters with slots agree, it is marked `fail`, and the first node to see that majority broadcasts it.
 //!
 //! A node without slots is `fail?` as soon as its process is gone, so that clients stop using it. A master with slots never is:
 //! `fail` would take the cluster down even if no election can succeed. Its replica is elected without the flag (`candidacy`).
@@ -16,7 +16,7 @@ const COLLECTORS: usize = 3;
 const REFUSED_UNDO_US: u64 = 5_000_000;
 
 impl Cluster {
-    /// Looks for nodes that keep silent.
+    /// Detects unresponsive nodes.
     pub(super) fn failure_cron(&mut self) {
         let now = self.now.mono;
         let timeout_us = self.settings.contact_us();
@@ -78,7 +78,7 @@ impl Cluster {
         self.nodes.others_mut().filter(|(_, node)| node.is_voter()).for_each(|(_, node)| forget_failure(node));
     }
 
-    /// A master says that a node fails, or that it is well.
+    /// Handles a master's report that a node is failing or healthy.
     pub(super) fn handle_report(&mut self, teller: NodeKey, about: NodeKey, flags: NodeFlags) {
         let now = self.now.mono;
         let Some(shown) = self.nodes.get(teller).map(Node::shown) else { return };
@@ -93,7 +93,7 @@ impl Cluster {
         }
     }
 
-    /// How many other masters say that this node fails?
+    /// The number of other masters that report this node as failing.
     pub(super) fn failure_reports(&mut self, key: NodeKey) -> usize {
         let (now, valid_us) = (self.now.mono, self.settings.node_timeout_us().saturating_mul(2));
         let Some(node) = self.nodes.get_mut(key) else { return 0 };
@@ -117,7 +117,7 @@ impl Cluster {
         self.linked_nodes().into_iter().for_each(|to| self.send_to(to, Body::Fail(id)));
     }
 
-    /// Another node has seen a majority.
+    /// Handles a FAIL message: the sender has seen a majority of failure reports.
     pub(super) fn handle_fail(&mut self, teller: NodeKey, id: &NodeId) {
         let Some(key) = self.nodes.find(id).filter(|key| *key != MYSELF) else { return };
         let Some((node, teller)) = self.nodes.get(key).zip(self.nodes.get(teller)) else { return };
@@ -140,7 +140,7 @@ impl Cluster {
         self.touch(SaveNeed::Lazy);
     }
 
-    /// A node has answered.
+    /// Clears a node's failure state, where allowed, after it has answered.
     pub(super) fn clear_failure(&mut self, key: NodeKey) {
         let now = self.now.mono;
         let timeout_us = self.settings.node_timeout_us().saturating_mul(2);

@@ -1,11 +1,11 @@
-//! Pings and their answers: how nodes come to know each other, what each says of itself, and who owns which slot.
+//! Pings and pongs: node discovery, node metadata and slot ownership.
 //!
-//! A master's header is a **claim** to its slots, and its `configEpoch` the claim's version: the higher one wins. Whoever
-//! sees a claim that is out of date answers with an UPDATE about the present owner.
+//! A master's header is a **claim** to its slots, and its `configEpoch` the claim's version: the higher one wins. A
+//! node that sees a claim that is out of date answers with an UPDATE about the present owner.
 //!
-//! Masters ping those with slots twice in a node timeout, and so do the nodes of a shard each other: failovers and claims rest on
-//! that. Any other ping is put off while the node is heard, here or by others. Gossip tells that by another machine's clock, so
-//! it counts for `PINGS_SKIPPED_MAX` pings at most.
+//! Masters ping the masters with slots twice per node timeout, and the nodes of a shard ping each other as often:
+//! failovers and claims depend on that. Any other ping is skipped while the node is heard from, directly or through
+//! gossip. Gossip timestamps come from another machine's clock, so they replace at most `PINGS_SKIPPED_MAX` pings.
 
 use std::sync::Arc;
 
@@ -20,19 +20,19 @@ use crate::base::slot::Slot;
 use crate::base::time::{MonoTime, Now};
 use crate::config::{check_hostname, check_human_nodename};
 
-/// Microseconds between two pings to nodes chosen by chance.
+/// Microseconds between two pings to random nodes.
 const RANDOM_PING_US: u64 = 1_000_000;
-/// Pings in a row that are left out since a node is known to be well.
+/// The most consecutive pings that are skipped because a node is known to be healthy.
 const PINGS_SKIPPED_MAX: u64 = 7;
-/// For how long every message tells of a node that has moved. Others find it by that.
+/// How long every message gossips about a node whose address has changed, so that other nodes find it.
 const MOVED_US: u64 = 10_000_000;
-/// Nodes that wait for a first answer, at most. Each MEET from a stranger adds one.
+/// The maximum number of pending handshakes. Each MEET from an unknown node adds one.
 const HANDSHAKES_MAX: usize = 1000;
-/// Nodes that gossip may add up to: as many as the largest cluster has slots.
+/// Gossip adds no nodes beyond this count, which equals the number of slots.
 const NODES_MAX: usize = crate::base::slot::SLOTS;
 
 impl Cluster {
-    /// Brings what this node says of itself in line with the settings.
+    /// Updates this node's advertised metadata from the settings.
     pub(super) fn describe_myself(&mut self) {
         let settings = &self.settings;
         let announced = |announced: u16, port: u16| if announced != 0 { announced } else { port };
@@ -53,7 +53,7 @@ impl Cluster {
         myself.flags = myself.flags.without(NodeFlags::NOFAILOVER).or(no_failover).or(reads);
     }
 
-    /// The ports of an address in the order of the bus: the one that its own connections would use comes first.
+    /// An address's client ports in wire order: the port that matches the bus's transport (TLS or plain) comes first.
     pub(super) fn wire_ports(&self, address: &Address) -> (u16, u16) {
         if self.settings.tls_cluster { (address.tls_port, address.port) } else { (address.port, address.tls_port) }
     }
@@ -63,7 +63,7 @@ impl Cluster {
         Address { ip, port, tls_port, bus_port }
     }
 
-    /// Pings who is due, and forgets who never answered.
+    /// Sends the pings that are due, and drops handshakes that have timed out.
     pub(super) fn heartbeat_cron(&mut self) {
         let now = self.now.mono;
         self.banned.retain(|_, until| *until > now);
@@ -81,7 +81,7 @@ impl Cluster {
                 }
                 continue;
             }
-            // Of a node that was lost it is to be known soon that it is back.
+            // Ping a suspected node more often, to detect its recovery quickly.
             let interval_us = if node.is_suspect() { interval_us.min(RANDOM_PING_US) } else { interval_us };
             let skipped = if self.is_known_to_be_well(node, interval_us) { PINGS_SKIPPED_MAX } else { 0 };
             let is_due =
@@ -111,7 +111,7 @@ impl Cluster {
         }
     }
 
-    /// Once a second, pings the one of five nodes from which nothing came for the longest time.
+    /// Once a second, samples five nodes and pings the one that has been silent longest.
     fn random_ping(&mut self) {
         if self.now.mono < self.next_random_ping {
             return;
@@ -130,8 +130,8 @@ impl Cluster {
         }
     }
 
-    /// Sends a ping or an unasked pong on the link to a node. A node that was told to meet another sends MEET instead of
-    /// pings until that one has answered: the first one may be lost, and a ping of a stranger is ignored.
+    /// Sends a ping or an unsolicited pong on the link to a node. After CLUSTER MEET, pings are sent as MEET until the
+    /// peer answers: the first MEET may be lost, and a ping from an unknown node is ignored.
     pub(super) fn send_heartbeat(&mut self, key: NodeKey, kind: Kind) {
         let Some(link) = self.open_link_to(key) else { return };
         let is_meeting = self.nodes.get(key).is_some_and(|node| node.flags.has(NodeFlags::MEET));
@@ -145,12 +145,12 @@ impl Cluster {
         }
     }
 
-    /// Tells these nodes at once what has changed here.
+    /// Sends pongs to notify these nodes of a local change immediately.
     pub(super) fn send_pongs(&mut self, keys: &[NodeKey]) {
         keys.iter().for_each(|key| self.send_heartbeat(*key, Kind::Pong));
     }
 
-    /// Tells everybody of this node's new claim, once it is saved.
+    /// Broadcasts this node's new claim, once it is saved.
     pub(super) fn announce_claim(&mut self) {
         for key in self.linked_nodes() {
             let (header, body) = (self.header(), self.heartbeat(Some(key), Kind::Pong));
@@ -171,7 +171,7 @@ impl Cluster {
             return Vec::new();
         }
         let mut header = self.header();
-        // At which offset a paused master stands still is news, which only the machine tells.
+        // Only the state machine may announce a paused master's offset; a cached pong must not.
         header.message_flags = header.message_flags.without(MessageFlags::PAUSED);
         let mut by_dialect: [Option<Arc<[u8]>>; 4] = [const { None }; 4];
         let mut answers = Vec::new();
@@ -217,7 +217,7 @@ impl Cluster {
         extensions
     }
 
-    /// The gossip for a receiver: some nodes chosen by chance, and all nodes that do not answer here or have moved.
+    /// The gossip for a receiver: some random nodes, and all nodes that are unresponsive or have changed address.
     fn gossip_for(&mut self, to: Option<NodeKey>) -> Vec<GossipEntry> {
         let tellable = self.nodes.iter().filter(|(key, node)| {
             let is_nobody = node.link.is_none() && node.slot_count == 0 && !node.is_suspect();
@@ -263,7 +263,7 @@ impl Cluster {
             return;
         }
         let Some(header) = packet.header else {
-            // Only the link tells who sends a light packet.
+            // A light packet has no sender field, so the link identifies the sender.
             let sender = self.links.get(link).and_then(|link| link.node);
             return match (sender, packet.body) {
                 (Some(_), Body::Publish { is_sharded, channel, message }) => {
@@ -303,7 +303,7 @@ impl Cluster {
         }
     }
 
-    /// Takes over what any message says of its sender.
+    /// Records the sender's state from a message header.
     fn note_sender(&mut self, sender: NodeKey, header: &Header) {
         if header.current_epoch > self.current_epoch {
             self.current_epoch = header.current_epoch;
@@ -398,7 +398,7 @@ impl Cluster {
         header.current_epoch < node.config_epoch || header.current_epoch == node.config_epoch && may_be_candidate
     }
 
-    /// Who answers on a link of this node's making? `None` if that is not whom the link was for.
+    /// Identifies the node that answers on an outbound link. `None` if it is not the expected node.
     fn check_identity(
         &mut self,
         link: u64,
@@ -447,7 +447,7 @@ impl Cluster {
         node.ping_sent.get_or_insert(now);
         if !is_by_name {
             node.flags = node.flags.or(NodeFlags::NOADDR);
-            // Its ports go with its name, if it has one.
+            // Keep its ports only if it can still be reached by hostname.
             let ports = if node.hostname.is_empty() { Address::default() } else { node.address.clone() };
             node.address = Address { ip: String::new(), ..ports };
         }
@@ -473,8 +473,8 @@ impl Cluster {
         self.clear_failure(key);
     }
 
-    /// The end of a connection that another node has made tells under which address this one is known. The machine may have
-    /// another one than when nodes.conf was written.
+    /// Learns this node's IP address from the local end of an inbound connection. The address may have changed since
+    /// nodes.conf was written.
     fn learn_own_ip(&mut self, local_ip: &str, kind: Kind, is_known: bool) {
         let is_news = is_known && !self.knows_own_ip;
         self.knows_own_ip |= is_known;
@@ -488,7 +488,7 @@ impl Cluster {
         self.touch(SaveNeed::Lazy);
     }
 
-    /// Begins to make the acquaintance of the node at this address, unless that is going on.
+    /// Starts a handshake with the node at this address, unless one is in progress.
     pub(super) fn begin_handshake(&mut self, address: Address, flags: NodeFlags) {
         let handshakes = self.nodes.iter().filter(|(_, node)| node.flags.has(NodeFlags::HANDSHAKE));
         let (mut count, mut is_going_on) = (0, false);
@@ -516,7 +516,7 @@ impl Cluster {
         }
     }
 
-    /// Follows a node to another address.
+    /// Switches to a node's new address.
     fn update_address(&mut self, key: NodeKey, address: Address) {
         if self.note_address(key, address) {
             self.reconnect(key);
@@ -539,7 +539,7 @@ impl Cluster {
         has_moved
     }
 
-    /// Follows a node that has become a master, a replica, or the replica of another master.
+    /// Records that a node has become a master, a replica, or the replica of another master.
     fn update_role(&mut self, sender: NodeKey, header: &Header) {
         let Some(node) = self.nodes.get(sender) else { return };
         let Some(master_id) = header.master else {
@@ -597,7 +597,7 @@ impl Cluster {
         }
     }
 
-    /// Takes over the claim of a master's header, and corrects one that is out of date.
+    /// Applies the claim in a master's header, and corrects the sender if the claim is stale.
     fn update_claim(&mut self, sender: NodeKey, header: &Header) {
         let Some(node) = self.nodes.get_mut(sender) else { return };
         let is_master = header.master.is_none();
@@ -732,7 +732,7 @@ impl Cluster {
         }
     }
 
-    /// What another node says of a third one.
+    /// Handles a gossip entry about a third node.
     fn handle_gossip(&mut self, teller: NodeKey, entry: &GossipEntry) {
         let Some(key) = self.nodes.find(&entry.id) else { return self.add_by_gossip(entry) };
         if key == MYSELF {
@@ -744,7 +744,7 @@ impl Cluster {
         // A node that does not answer here, but does elsewhere, may have another address.
         let is_well_there = !entry.flags.has(NodeFlags::PFAIL.or(NodeFlags::FAIL).or(NodeFlags::NOADDR));
         let Some(node) = self.nodes.get_mut(key) else { return };
-        // An answer in the future is that of a clock which is ahead.
+        // A pong time in the future comes from a clock that runs ahead.
         let age_us = u64::try_from(self.now.unix_us - i64::from(entry.pong_received) * 1_000_000);
         if let (Ok(age_us), true) = (age_us, is_well_there && entry.ping_sent == 0) {
             node.answered_others = node.answered_others.max(MonoTime(self.now.mono.0.saturating_sub(age_us)));
@@ -758,8 +758,8 @@ impl Cluster {
         }
     }
 
-    /// Is this node not where it was, although another node has heard it since? A node that has told its address itself is
-    /// believed more than others are, for the time that its word needs to reach them.
+    /// Is the node unreachable at its known address, although another node has heard from it since? An address that the
+    /// node announced itself overrides gossip until the announcement has had time to spread.
     fn is_missed(&self, key: NodeKey, entry: &GossipEntry) -> bool {
         let Some(node) = self.nodes.get(key) else { return false };
         let now = self.now.mono;
@@ -794,9 +794,9 @@ impl Cluster {
         }
     }
 
-    /// Takes over what the sender says of itself beyond its header.
+    /// Applies the metadata in the sender's extensions.
     fn take_extensions(&mut self, sender: NodeKey, header: &Header, extensions: Vec<Extension>) {
-        // The first messages between two nodes bear no extensions, whatever there is to tell.
+        // The first messages between two nodes never carry extensions, so their absence means nothing.
         if extensions.is_empty() && header.message_flags.has(MessageFlags::EXTENSIONS) {
             return;
         }
@@ -847,12 +847,12 @@ impl Cluster {
         let Some(secret) = data.first_chunk::<ID_BYTES>().map(|secret| NodeId::from_wire(*secret)) else { return };
         self.secret = Some(self.secret.map_or(secret, |own| own.min(secret)));
         if let Some(node) = self.nodes.get_mut(sender) {
-            // It may have to learn the smallest one from here.
+            // The sender may still need to learn the smallest secret from this node.
             self.has_news |= node.secret.replace(secret) != Some(secret);
         }
     }
 
-    /// Forgets a node since another was told to.
+    /// Forgets a node because a peer has received CLUSTER FORGET for it.
     fn forget_as_told(&mut self, teller: NodeKey, id: NodeId, seconds: u64) {
         let Some(key) = self.nodes.find(&id) else { return };
         if key == MYSELF || key == teller || self.nodes.myself().master == Some(key) || seconds == 0 {
@@ -863,8 +863,8 @@ impl Cluster {
         self.remove_node(key);
     }
 
-    /// The offset that this node tells of itself, by which siblings choose who takes over. Data of another shard count for
-    /// nothing.
+    /// The offset that this node advertises, by which siblings rank themselves for failover. Data from another shard do
+    /// not count.
     pub(super) fn my_offset(&self) -> u64 {
         if self.nodes.myself().is_replica() && !self.candidacy.has_comparable_offset() {
             0
@@ -874,7 +874,7 @@ impl Cluster {
     }
 }
 
-/// May this text stand where an address is shown and saved? Names are allowed, since some clusters announce such.
+/// Is this text safe to display and save as an address? Hostnames are allowed, since some clusters announce them.
 fn is_sound_ip(ip: &str) -> bool {
     !ip.is_empty()
         && ip.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b':' | b'-' | b'%' | b'_'))

@@ -1,5 +1,5 @@
-//! The links of the bus. Each node opens one to every node that it knows, and speaks there; only answers to pings come back on
-//! a link of the other's making.
+//! The links of the bus. Each node sends its messages on an outbound link to every known node. On an inbound link, it
+//! only answers pings.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -19,17 +19,17 @@ const FIRST_RETRY_US: u64 = 30_000;
 const LOOK_UP_US: u64 = 1_000_000;
 /// The least silence after which an abandoned inbound link is closed.
 const ABANDONED_MIN_US: u64 = 10_000_000;
-/// Whoever has not said who it is may send so much at most: a first message with its gossip.
+/// The most bytes accepted from an unidentified peer: enough for a first message with its gossip.
 const STRANGER_BYTES_MAX: usize = 1 << 20;
 
 /// A connection to another node.
 #[derive(Clone, Debug)]
 pub(super) struct Link {
-    /// Whom it leads to. Of a link that was accepted, the first message tells.
+    /// The peer. On an inbound link, the first message identifies it.
     pub(super) node: Option<NodeKey>,
     pub(super) is_inbound: bool,
     pub(super) is_open: bool,
-    /// Was the node looked for by its name?
+    /// Was the link opened by hostname?
     pub(super) is_by_name: bool,
     /// Addresses of both ends, in text; empty until it is open.
     pub(super) peer_ip: String,
@@ -44,7 +44,7 @@ pub(super) struct Link {
     is_established: bool,
     /// The beginning of a packet whose rest has not come.
     received: Vec<u8>,
-    /// Bytes that were given out to be sent and have not left.
+    /// Bytes queued for sending but not yet written.
     pub(super) unsent: usize,
 }
 
@@ -94,7 +94,7 @@ impl Links {
         self.by_number.iter().map(|(number, link)| (*number, link))
     }
 
-    /// The bytes that all links take, with what waits in them.
+    /// The memory used by all links, including their buffers.
     pub(super) fn memory(&self) -> usize {
         let of_link = |link: &Link| size_of::<Link>() + link.received.capacity() + link.unsent;
         self.by_number.values().map(of_link).sum()
@@ -102,7 +102,7 @@ impl Links {
 }
 
 impl Cluster {
-    /// Another node has opened a link to this one. Its number is the answer.
+    /// Registers an inbound link and returns its ID.
     pub fn accept_link(&mut self, now: Now, peer_ip: IpAddr, local_ip: IpAddr) -> LinkId {
         self.now = now;
         let (peer_ip, local_ip) = (shown_ip(peer_ip), shown_ip(local_ip));
@@ -136,7 +136,7 @@ impl Cluster {
         }
         let Some(node) = self.nodes.get_mut(key) else { return };
         node.was_linked = true;
-        // A node that was thought to fail still has to answer: its older ping goes on counting.
+        // A suspected node must still answer, so keep the time of its earlier ping.
         let pending = node.ping_sent;
         self.send_heartbeat(key, Kind::Ping);
         if let Some(node) = self.nodes.get_mut(key) {
@@ -145,14 +145,14 @@ impl Cluster {
         self.settle();
     }
 
-    /// So many bytes have left on a link.
+    /// Records that this many bytes were written to a link.
     pub fn handle_sent(&mut self, link: LinkId, bytes: usize) {
         if let Some(link) = self.links.by_number.get_mut(&link.number) {
             link.unsent = link.unsent.saturating_sub(bytes);
         }
     }
 
-    /// Bytes have come on a link, cut anywhere.
+    /// Handles bytes received on a link, split at any point.
     pub fn handle_received(&mut self, now: Now, link: LinkId, bytes: &[u8]) {
         self.now = now;
         let number = link.number;
@@ -176,10 +176,10 @@ impl Cluster {
         self.settle();
     }
 
-    /// Handles the whole packets that a stream begins with, and answers how many bytes they were.
+    /// Handles the complete packets at the start of a stream, and returns the bytes consumed.
     fn handle_packets(&mut self, number: u64, stream: &[u8]) -> usize {
         let mut done = 0;
-        // A packet may end its link.
+        // Handling a packet may close its link.
         while let Some(link) = self.links.by_number.get(&number) {
             let rest = &stream[done..];
             let length = match wire::frame(rest) {
@@ -230,7 +230,7 @@ impl Cluster {
         }
         node.refusals = if end == LinkEnd::Refused { node.refusals + 1 } else { 0 };
         node.misses += u32::from(!link.is_open);
-        // A silent node is found out by the ping that it does not answer, also where no link lets one leave.
+        // Failure detection relies on an unanswered ping, so record one even if there is no link to send it on.
         node.ping_sent.get_or_insert(now);
         let pause = if node.refusals <= 1 && node.was_linked { FIRST_RETRY_US } else { RETRY_US };
         node.connect_after = if link.is_open && now.mono.since(link.created.mono) > RETRY_US {
@@ -304,7 +304,7 @@ impl Cluster {
         true
     }
 
-    /// Closes a link of this node's making, so that a new one is opened to the node's present address.
+    /// Closes the outbound link, so that a new one is opened to the node's present address.
     pub(super) fn reconnect(&mut self, key: NodeKey) {
         if let Some(number) = self.nodes.get(key).and_then(|node| node.link) {
             self.close_link(number);
@@ -334,7 +334,7 @@ impl Cluster {
         }
     }
 
-    /// Closes links with a node, for tests: the one that this node made, and the one that the other did.
+    /// Closes the outbound or inbound link with a node, or both. For tests.
     pub fn kill_links(&mut self, now: Now, key: NodeKey, outbound: bool, inbound: bool) {
         self.now = now;
         let Some(node) = self.nodes.get(key) else { return };
@@ -375,7 +375,7 @@ impl Cluster {
         self.links.iter().filter(|(_, link)| is_of_peer(link)).map(|(number, _)| number).last()
     }
 
-    /// Notes whose link an accepted one is.
+    /// Records which node an inbound link belongs to.
     pub(super) fn identify_link(&mut self, number: u64, key: NodeKey) {
         let Some(link) = self.links.by_number.get_mut(&number) else { return };
         if !link.is_inbound {
@@ -397,7 +397,7 @@ impl Cluster {
         }
     }
 
-    /// What this node says of itself in every message.
+    /// The header that describes this node in every message.
     pub(super) fn header(&self) -> Header {
         let myself = self.nodes.myself();
         let master = myself.master.and_then(|master| self.nodes.get(master));
@@ -439,7 +439,7 @@ impl Cluster {
         }
     }
 
-    /// As `send_to`, for what must not leave before nodes.conf, as it is now, is on disk.
+    /// As `send_to`, but holds the message until the current nodes.conf is on disk.
     pub(super) fn send_saved(&mut self, key: NodeKey, header: Header, body: Body) {
         self.save_first();
         if let Some(number) = self.open_link_to(key) {
@@ -469,13 +469,13 @@ impl Cluster {
         self.outputs.push_back(Output::Send { link: link_id(number), bytes, after_save });
     }
 
-    /// The link of this node's making to a node, once it is open.
+    /// The outbound link to a node, once it is open.
     pub(super) fn open_link_to(&self, key: NodeKey) -> Option<u64> {
         let number = self.nodes.get(key)?.link?;
         self.links.get(number).filter(|link| link.is_open).map(|_| number)
     }
 
-    /// The nodes that can be spoken to.
+    /// The nodes with an open outbound link.
     pub(super) fn linked_nodes(&self) -> Vec<NodeKey> {
         let nodes = self.nodes.iter().filter(|(key, node)| *key != MYSELF && !node.flags.has(NodeFlags::HANDSHAKE));
         nodes.map(|(key, _)| key).filter(|key| self.open_link_to(*key).is_some()).collect()
@@ -506,7 +506,7 @@ impl Cluster {
     }
 }
 
-/// An address as other nodes name it: IPv4 in IPv6 is IPv4.
+/// Formats an address as other nodes do: an IPv4-mapped IPv6 address becomes IPv4.
 fn shown_ip(ip: IpAddr) -> String {
     ip.to_canonical().to_string()
 }

@@ -1,10 +1,10 @@
-//! CLUSTER FAILOVER: a replica takes over from a master that is well, without losing a write.
+//! CLUSTER FAILOVER: a replica takes over from a healthy master, without losing a write.
 //!
-//! The replica asks its master to hold writes back (MFSTART); the master says at which offset it stands still; once the
-//! replica has reached it, it asks for votes.
+//! The replica asks its master to pause writes (MFSTART). The master reports its final offset, and the replica requests
+//! votes once it has reached that offset.
 //!
-//! A master that is about to end begins this from its side: it sends MFSTART to its best replica, which then goes on as above.
-//! Replicas of other servers ignore that message.
+//! A master that is shutting down starts the failover itself: it sends MFSTART to its best replica, which proceeds as
+//! above. Replicas of other servers ignore that message.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -16,7 +16,7 @@ use super::{Cluster, Event};
 use crate::base::log;
 use crate::base::time::{MonoTime, Now};
 
-/// How long to wait for the server to hold writes back, between two looks.
+/// The polling interval while waiting for the server to pause writes.
 const LOOK_US: u64 = 1000;
 /// How long a replica that was asked to take over may take to begin, before the next one is asked.
 const ANSWER_US: u64 = 1_000_000;
@@ -40,7 +40,7 @@ struct Replica {
     until: MonoTime,
     /// The master's process that was asked to pause.
     master_run: Option<RunId>,
-    /// Where the master stands still.
+    /// The offset at which the master has paused.
     master_offset: Option<u64>,
     can_start: bool,
 }
@@ -57,11 +57,11 @@ struct Master {
 /// A master's attempts to find a successor.
 #[derive(Clone, Debug)]
 struct Leaving {
-    /// Replicas that were asked already, or are not to be.
+    /// Replicas that were already asked, or are ineligible.
     asked: BTreeSet<NodeKey>,
     /// None during `JOINT_STOP_US`.
     last: Option<NodeKey>,
-    /// Until when the last one may begin.
+    /// The deadline for the last replica asked to start its failover.
     until: MonoTime,
 }
 
@@ -74,17 +74,17 @@ pub(super) struct ManualFailover {
 }
 
 impl ManualFailover {
-    /// May this replica ask for votes although its master is well?
+    /// May this replica ask for votes although its master is healthy?
     pub(super) fn can_start(&self) -> bool {
         self.as_replica.is_some_and(|replica| replica.can_start)
     }
 
-    /// Does this replica's master stand still for it?
+    /// Has the master paused writes for this replica?
     pub(super) fn is_agreed(&self) -> bool {
         self.as_replica.is_some_and(|replica| replica.master_offset.is_some())
     }
 
-    /// Holds this master writes back for a replica?
+    /// Has this master paused writes for a replica?
     pub(super) fn is_master_paused(&self) -> bool {
         self.as_master.is_some()
     }
@@ -96,7 +96,7 @@ impl ManualFailover {
 }
 
 impl Cluster {
-    /// Begins as a replica.
+    /// Starts a manual failover on the replica's side.
     pub(super) fn begin_manual_failover(&mut self, master: NodeKey, is_forced: bool) {
         let until = self.now.mono.plus_us(self.settings.manual_failover_timeout_ms.saturating_mul(1000));
         let master_run = self.master_node().and_then(|master| master.process.status.run);
@@ -107,7 +107,7 @@ impl Cluster {
         }
     }
 
-    /// Asks this master's best replica to take over, since this node is about to end. False if none can.
+    /// Asks this master's best replica to take over, since this node is shutting down. False if none can.
     pub fn hand_over(&mut self, now: Now) -> bool {
         self.hand_over_keeping(now, Durability::None)
     }
@@ -125,7 +125,8 @@ impl Cluster {
         self.is_handing_over()
     }
 
-    /// Does this master stand still for a replica? Its slots must stay as they are then: the replica claims those that it knows.
+    /// Is this master paused for a failover? Its slots must not change meanwhile, because the replica claims the slots
+    /// that it knows of.
     pub fn is_failing_over(&self) -> bool {
         self.manual.is_master_paused()
     }
@@ -135,7 +136,7 @@ impl Cluster {
         self.manual.leaving.is_some()
     }
 
-    /// This node does not end after all.
+    /// Cancels the graceful failover because the shutdown was aborted.
     pub fn keep_slots(&mut self, now: Now) {
         self.now = now;
         if self.manual.leaving.take().is_some() {
@@ -166,13 +167,13 @@ impl Cluster {
         true
     }
 
-    /// Can this node speak to enough masters for an election?
+    /// Can this node reach enough masters for an election?
     pub(super) fn has_linked_majority(&self) -> bool {
         let voters = self.nodes.iter().filter(|(_, node)| node.is_voter() && !node.is_suspect());
         voters.filter(|(key, node)| *key == MYSELF || self.is_available(*key, node)).count() >= self.nodes.quorum()
     }
 
-    /// Goes on with the search for a successor.
+    /// Continues the search for a successor.
     fn leaving_step(&mut self) {
         let Some(leaving) = self.manual.leaving.take() else { return };
         if self.nodes.myself().is_replica() {
@@ -194,7 +195,7 @@ impl Cluster {
         }
     }
 
-    /// This replica's master is about to end, and asks it to take over.
+    /// This replica's master is shutting down, and asks it to take over.
     fn succeed(&mut self, master: NodeKey) {
         let is_fit = self.local.is_master_link_up && self.is_willing() && !self.readiness.is_not_durable;
         if is_fit && self.manual.as_replica.is_none() {
@@ -219,7 +220,7 @@ impl Cluster {
         self.tell(Event::PauseWrites { until });
     }
 
-    /// This replica's master says where it stands still.
+    /// Records the offset at which this replica's master has paused.
     pub(super) fn note_paused_master(&mut self, sender: NodeKey, offset: u64) {
         if self.nodes.myself().master == Some(sender)
             && let Some(replica) = &mut self.manual.as_replica
@@ -230,7 +231,7 @@ impl Cluster {
         }
     }
 
-    /// Goes on with what has begun.
+    /// Advances a manual failover in progress.
     pub(super) fn manual_step(&mut self) {
         let now = self.now.mono;
         let master_run = self.master_node().and_then(|master| master.process.status.run);
@@ -271,7 +272,7 @@ impl Cluster {
         self.leaving_step();
     }
 
-    /// Ends what has begun, in whichever way.
+    /// Ends a manual failover, whatever its outcome.
     pub(super) fn end_manual_failover(&mut self) {
         self.manual.as_replica = None;
         if self.manual.as_master.take().is_some() {

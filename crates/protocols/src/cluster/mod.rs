@@ -1,9 +1,9 @@
-//! A node's part in a cluster: who is there, who owns which slot, who has failed, and who takes over. A pure machine that
+//! A node's cluster state: membership, slot ownership, failure detection and failover. A sans-I/O state machine that
 //! speaks the binary bus of Redis 7 and later and of Valkey. Deliberately absent: sockets, files and clocks (the node
-//! carries out each `Output`), the keys themselves, and how a command is redirected (`dispatch`). Called by `commands`,
+//! executes each `Output`), the keys themselves, and how a command is redirected (`dispatch`). Called by `commands`,
 //! `dispatch` and `node`.
 //!
-//! Whoever calls a function that takes `now` polls all outputs afterwards, and `poll_timeout` for the next call of
+//! After any function that takes `now`, the caller must poll all outputs, and `poll_timeout` for the next call of
 //! `handle_timeout`. `local` and `readiness` are brought up to date before each call.
 
 pub mod admin;
@@ -47,21 +47,21 @@ use node::{MYSELF, Node, NodeFlags, NodeId, NodeKey, Nodes};
 use slots::SlotSet;
 use wire::{Durability, Kind, RunId, StatusFlags};
 
-/// Microseconds between two looks at everything.
+/// The interval of the periodic checks, in microseconds.
 const CRON_US: u64 = 100_000;
 
-/// What the machine must know of the server around it.
+/// The server state that the cluster state machine depends on.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LocalState {
     /// The offset of replication: what a master has sent, or a replica has applied.
     pub repl_offset: u64,
-    /// Has this replica at best a part of its master's data, since a full sync is under way or broke off?
+    /// Is this replica's dataset incomplete, because a full sync is in progress or was aborted?
     pub is_incomplete: bool,
-    /// Is this replica in step with its master's stream?
+    /// Is this replica in sync with its master's stream?
     pub is_master_link_up: bool,
     /// Since when the link to the master is down, if it was up before.
     pub master_link_down_since: Option<MonoTime>,
-    /// Are writes held back and no slots about to change hands, so that `repl_offset` and the claim stand still?
+    /// Are writes paused with no slot transfer pending, so that `repl_offset` and the claim cannot change?
     pub is_paused: bool,
 }
 
@@ -107,7 +107,7 @@ pub enum Output {
         bytes: Vec<u8>,
         after_save: bool,
     },
-    /// Close this link, which is forgotten here already.
+    /// Close this link, which the state machine has already removed.
     Close {
         link: LinkId,
     },
@@ -137,7 +137,7 @@ pub enum Event {
     PauseWrites { until: MonoTime },
     /// The manual failover is over.
     ResumeWrites,
-    /// A majority of masters calls this node failed.
+    /// A majority of masters considers this node failed.
     NodeFailed { id: NodeId },
     /// A new process of this replica's master has loaded its files, and waits for its replicas to connect.
     MasterRestarted,
@@ -153,13 +153,14 @@ pub enum Event {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum SaveNeed {
     None,
-    /// Once in a cron. For slots that others serve: while they move one by one, each is news to every node, and gossip repeats it.
+    /// At most once per cron run. Used for other nodes' slots: during resharding, every moved slot changes every node's
+    /// view, and gossip repeats the information.
     Gathered,
     Lazy,
     Synced,
 }
 
-/// The role that the server was last told of by an event.
+/// The role last reported to the server by an event.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Role {
     Master,
@@ -176,7 +177,7 @@ impl MessageCounts {
     }
 }
 
-/// This node's part in the cluster.
+/// This node's cluster state machine.
 pub struct Cluster {
     /// Set before each call.
     pub local: LocalState,
@@ -200,12 +201,12 @@ pub struct Cluster {
     current_epoch: u64,
     /// The last epoch in which this node gave its vote.
     last_vote_epoch: u64,
-    /// By this the nodes of Redis 8 know each other when one connects to another's port for clients. Never drawn from
-    /// `rng`, whose state can be recovered from the node id: see `set_secret`.
+    /// The secret with which Redis 8 nodes authenticate on each other's client port. Never drawn from `rng`, whose
+    /// state can be recovered from the node id: see `set_secret`.
     secret: Option<NodeId>,
-    /// Slots of this master that are on their way to another.
+    /// Slots migrating from this master, with their targets.
     migrating: BTreeMap<Slot, NodeKey>,
-    /// Slots on their way to this master.
+    /// Slots being imported by this master, with their sources.
     importing: BTreeMap<Slot, NodeKey>,
     /// Are this replica's open slots from before its restart or its change of master?
     has_inherited_slots: bool,
@@ -223,40 +224,40 @@ pub struct Cluster {
     state: state::State,
     sent: MessageCounts,
     received: MessageCounts,
-    /// Has another node shown, since this server began, under which address this one is known?
+    /// Has this process learned its own address from another node's connection?
     knows_own_ip: bool,
-    /// Times that a link was closed since too much waited on it.
+    /// The number of links closed for exceeding the send buffer limit.
     pub links_over_limit: u64,
-    /// Messages of this kind are taken for lost, for tests.
+    /// Messages of this kind are dropped, for tests.
     pub dropped_kind: Option<Kind>,
     /// Is the link closed on which a dropped message came?
     pub closes_on_drop: bool,
     outputs: VecDeque<Output>,
     save_need: SaveNeed,
-    /// Does anything that `settle` derives need a new look?
+    /// Must `settle` recompute the derived state?
     has_changed: bool,
     /// Has this node's role or description changed, so that all others are to hear of it without waiting for their next ping?
     has_news: bool,
     /// Was this node a replica without data at the last cron?
     was_loading: bool,
     told_role: Role,
-    /// The slots of this shard that the server was last told of.
+    /// This shard's slots as last reported to the server.
     told_slots: SlotSet,
-    /// The slots of which a request is served here without a further question.
+    /// The slots whose requests are served here without further checks.
     served: SlotSet,
     /// The same for reads of connections in READONLY.
     served_reads: SlotSet,
     next_cron: MonoTime,
     next_gathered_save: MonoTime,
     next_random_ping: MonoTime,
-    /// When to look again before the next cron.
+    /// An extra wake-up time before the next cron run.
     alarm: Option<MonoTime>,
     /// May the answers that `take_answers` gave be out of date?
     has_new_answers: bool,
 }
 
 impl Cluster {
-    /// A new node that knows nobody.
+    /// A new node that knows no peers.
     pub fn new(settings: Settings, now: Now, seed: u64) -> Cluster {
         let mut rng = Rng::new(seed);
         let flags = NodeFlags::MYSELF.or(NodeFlags::MASTER);
@@ -271,7 +272,7 @@ impl Cluster {
     /// The node that wrote this nodes.conf.
     ///
     /// # Errors
-    /// If the text is no nodes.conf.
+    /// If the text is not a valid nodes.conf.
     pub fn restore(text: &[u8], settings: Settings, now: Now, seed: u64) -> Result<Cluster, CorruptNodesConf> {
         let mut rng = Rng::new(seed);
         let file = nodes_conf::parse(text, now, &mut rng)?;
@@ -346,7 +347,7 @@ impl Cluster {
         cluster
     }
 
-    /// Follows directives that were changed.
+    /// Applies changed directives.
     pub fn set_settings(&mut self, now: Now, settings: Settings) {
         self.now = now;
         if settings != self.settings {
@@ -363,7 +364,7 @@ impl Cluster {
         &self.settings
     }
 
-    /// Something to do, if there is anything.
+    /// The next action for the caller to execute, if any.
     pub fn poll_output(&mut self) -> Option<Output> {
         self.outputs.pop_front()
     }
@@ -373,7 +374,7 @@ impl Cluster {
         Some(self.alarm.map_or(self.next_cron, |alarm| alarm.min(self.next_cron)))
     }
 
-    /// Does what is due.
+    /// Runs the timers that are due.
     pub fn handle_timeout(&mut self, now: Now) {
         self.now = now;
         self.alarm = None;
@@ -406,13 +407,13 @@ impl Cluster {
         self.save_need = self.save_need.max(need);
     }
 
-    /// Notes a change of nodes or slots: nodes.conf is written, and what follows from them is derived anew.
+    /// Marks nodes or slots as changed: schedules a write of nodes.conf and a recomputation of the derived state.
     fn touch(&mut self, need: SaveNeed) {
         self.save_later(need);
         self.has_changed = true;
     }
 
-    /// Puts the writing of nodes.conf, if there is need, before what is sent next.
+    /// Queues any pending write of nodes.conf ahead of the next packet.
     fn save_first(&mut self) {
         if self.save_need != SaveNeed::None {
             let text = self.nodes_conf();
@@ -431,7 +432,7 @@ impl Cluster {
         self.outputs.push_back(Output::Event(event));
     }
 
-    /// Ends each call: derives what follows from the changes, and tells the server.
+    /// Runs at the end of each call: recomputes the derived state and emits events for the server.
     fn settle(&mut self) {
         if std::mem::take(&mut self.has_changed) {
             self.follow_open_slots();
@@ -514,15 +515,14 @@ impl Cluster {
         }
     }
 
-    /// Is a request for keys of this slot served here without a further question? That is so where this node is the
-    /// slot's master, the slot stays, and the cluster is well.
+    /// Can a request for this slot be served without further checks? True if this node owns the slot, the slot is not
+    /// migrating, and the cluster is up.
     #[inline]
     pub fn serves(&self, slot: Slot) -> bool {
         self.served.has(slot)
     }
 
-    /// Is a read of a connection in READONLY served here without a further question? That is so at the replicas of the slot's
-    /// master.
+    /// Can a READONLY connection's read be served without further checks? True on the replicas of the slot's master.
     #[inline]
     pub fn serves_reads(&self, slot: Slot) -> bool {
         self.served_reads.has(slot)
@@ -554,7 +554,7 @@ impl Cluster {
         self.secret.as_ref().filter(|_| self.settings.shares_internal_secret).unwrap_or(&NodeId::ZERO)
     }
 
-    /// All secrets by which a node may come: until all agree, each knows its own.
+    /// All secrets that a peer may present. Until the nodes converge, each uses its own.
     pub fn secrets(&self) -> impl Iterator<Item = &NodeId> {
         let known = self.nodes.iter().filter_map(|(_, node)| node.secret.as_ref()).chain(&self.secret);
         known.filter(|_| self.settings.shares_internal_secret)
@@ -565,17 +565,17 @@ impl Cluster {
         &self.nodes
     }
 
-    /// To which node this slot of ours is on its way.
+    /// The node to which this slot is migrating.
     pub fn migrating_to(&self, slot: Slot) -> Option<&Node> {
         self.migrating.get(&slot).and_then(|key| self.nodes.get(*key))
     }
 
-    /// From which node this slot is on its way to this one.
+    /// The node from which this slot is being imported.
     pub fn importing_from(&self, slot: Slot) -> Option<&Node> {
         self.importing.get(&slot).and_then(|key| self.nodes.get(*key))
     }
 
-    /// Panics if what is known contradicts itself.
+    /// Panics if the state is inconsistent.
     pub fn check_invariants(&self) {
         self.nodes.check_invariants();
         let myself = self.nodes.myself();

@@ -18,7 +18,7 @@ pub const ID_BYTES: usize = 40;
 pub struct NodeId([u8; ID_BYTES]);
 
 impl NodeId {
-    /// What stands on the bus where no id is.
+    /// The wire value for a missing id.
     pub const ZERO: NodeId = NodeId([0; ID_BYTES]);
 
     /// A new id.
@@ -32,7 +32,7 @@ impl NodeId {
         id.is_valid().then_some(id)
     }
 
-    /// What stands in the field of a packet, which may be no id (`is_valid`).
+    /// The raw id field of a packet, which may be invalid (see `is_valid`).
     pub fn from_wire(bytes: [u8; ID_BYTES]) -> NodeId {
         NodeId(bytes)
     }
@@ -81,7 +81,7 @@ impl NodeFlags {
     pub const REPLICA: NodeFlags = NodeFlags(2);
     /// It does not answer this node: `fail?`.
     pub const PFAIL: NodeFlags = NodeFlags(4);
-    /// A majority of masters says so: `fail`.
+    /// A majority of masters considers it failed: `fail`.
     pub const FAIL: NodeFlags = NodeFlags(8);
     /// This node itself.
     pub const MYSELF: NodeFlags = NodeFlags(16);
@@ -89,9 +89,9 @@ impl NodeFlags {
     pub const HANDSHAKE: NodeFlags = NodeFlags(32);
     /// Its address is not known.
     pub const NOADDR: NodeFlags = NodeFlags(64);
-    /// It is greeted with MEET, so that it takes this node in.
+    /// It is sent MEET, so that it adds this node to its cluster.
     pub const MEET: NodeFlags = NodeFlags(128);
-    /// A master that had replicas, and takes one over when it has none left.
+    /// A master that has had replicas, and is a target for replica migration when it has none left.
     pub const MIGRATE_TO: NodeFlags = NodeFlags(256);
     /// It starts no failover of its own.
     pub const NOFAILOVER: NodeFlags = NodeFlags(512);
@@ -104,7 +104,7 @@ impl NodeFlags {
     /// A replica that knows that its master has failed.
     pub const MY_MASTER_FAILED: NodeFlags = NodeFlags(8192);
 
-    /// What a node tells of itself in its headers, beside its role.
+    /// The flags that a node advertises in its headers, besides its role.
     pub const TOLD: NodeFlags = NodeFlags(512 | 1024 | 2048 | 4096 | 8192);
 
     /// Both together.
@@ -154,7 +154,7 @@ pub struct Address {
     pub bus_port: u16,
 }
 
-/// What a node wants its clients to be told, where that differs from `Address`. Empty and 0: nothing.
+/// The address that a node announces to clients, where it differs from `Address`. Empty and 0 mean unset.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClientAddress {
     pub ipv4: String,
@@ -164,7 +164,7 @@ pub struct ClientAddress {
     pub availability_zone: String,
 }
 
-/// A node of the cluster. Keys stay the same when the id becomes known, and are never given twice.
+/// A local handle for a node. It stays the same when the node's id becomes known, and is never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct NodeKey(u32);
 
@@ -194,7 +194,7 @@ pub struct Node {
     pub human_name: String,
     pub repl_offset: u64,
     pub created: MonoTime,
-    /// When the ping was sent that waits for an answer.
+    /// When the outstanding ping was sent.
     pub ping_sent: Option<Now>,
     pub pong_received: Option<Now>,
     /// When the node last sent anything.
@@ -203,15 +203,15 @@ pub struct Node {
     pub answered_others: MonoTime,
     /// When the flag `FAIL` was set.
     pub failed_at: MonoTime,
-    /// Masters that say that this node fails, and when they last said so.
+    /// Masters that report this node as failing, with the time of their last report.
     pub failure_reports: BTreeMap<NodeKey, MonoTime>,
-    /// The number of the link that this node made to it.
+    /// The number of the outbound link to it.
     pub link: Option<u64>,
     /// The number of a pending connection to its hostname, which becomes `link` if it opens first.
     pub(super) link_by_name: Option<u64>,
-    /// The number of the link that it made to this node.
+    /// The number of the inbound link from it.
     pub inbound: Option<u64>,
-    /// Before this time no link is asked for.
+    /// The earliest time of the next connection attempt.
     pub connect_after: MonoTime,
     /// Was there a link to it since this server began?
     pub was_linked: bool,
@@ -221,7 +221,7 @@ pub struct Node {
     pub misses: u32,
     /// Before this time its name is not looked up again.
     pub look_up_after: MonoTime,
-    /// When the node itself last told its address.
+    /// When the node itself last announced its address.
     pub told_address_at: Option<MonoTime>,
     /// Has its address changed since it last answered here?
     pub has_moved: bool,
@@ -231,7 +231,7 @@ pub struct Node {
     pub is_refusing: bool,
     /// Since when a master has no replica that works.
     pub orphaned_since: Option<MonoTime>,
-    /// Of a node of Redis 8: the secret that it last told.
+    /// The secret that a Redis 8 node last announced.
     pub secret: Option<NodeId>,
     pub(super) process: Process,
     pub(super) open_vote: Option<OpenVote>,
@@ -331,7 +331,7 @@ impl Node {
         }
     }
 
-    /// Has it a say in failures and elections? Only masters with slots have.
+    /// Does it vote on failures and in elections? Only masters with slots do.
     pub fn is_voter(&self) -> bool {
         self.is_master() && self.slot_count > 0
     }
@@ -361,7 +361,7 @@ impl Node {
         }
     }
 
-    /// As logs name it: its id, and its name for people in parentheses.
+    /// The node's name in logs: its id, and its human-readable name in parentheses.
     pub fn shown(&self) -> String {
         format!("{} ({})", self.id, self.human_name)
     }
@@ -438,7 +438,7 @@ impl Nodes {
         self.by_key.len()
     }
 
-    /// Never: this node is always known.
+    /// Always false: this node is always known.
     pub fn is_empty(&self) -> bool {
         self.by_key.is_empty()
     }
@@ -462,7 +462,7 @@ impl Nodes {
         assert!(before.is_none(), "two nodes with one id");
     }
 
-    /// Forgets a node, with its slots and all that others say of it or that it says of others.
+    /// Removes a node, its slots, and the failure reports by and about it.
     pub fn remove(&mut self, key: NodeKey) -> Option<Node> {
         assert!(key != MYSELF, "this node is never removed");
         let node = self.by_key.remove(&key)?;
@@ -526,12 +526,12 @@ impl Nodes {
         self.iter().filter(move |(_, node)| node.is_replica() && node.master == Some(master))
     }
 
-    /// How many masters have a say: the size of the cluster.
+    /// The cluster size: the number of voting masters.
     pub fn size(&self) -> usize {
         self.by_key.values().filter(|node| node.is_voter()).count()
     }
 
-    /// How many of them are a majority?
+    /// The number of voting masters that form a majority.
     pub fn quorum(&self) -> usize {
         self.size() / 2 + 1
     }

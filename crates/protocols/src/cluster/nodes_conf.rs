@@ -19,7 +19,7 @@ use crate::base::time::{MonoTime, Now};
 /// A nodes.conf that cannot be understood.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CorruptNodesConf {
-    /// The line, counted from 1; 0 if the fault lies in no single one.
+    /// The line number, from 1; 0 if the error concerns no single line.
     pub line: usize,
     /// What is wrong.
     pub why: &'static str,
@@ -40,7 +40,7 @@ pub(super) struct File {
     pub(super) last_vote_epoch: u64,
 }
 
-/// The line of a node, its words not yet understood.
+/// A node's line, split into fields but not fully parsed.
 struct Line<'a> {
     number: usize,
     id: NodeId,
@@ -182,7 +182,7 @@ fn node_of(line: &Line<'_>, now: Now, rng: &mut Rng) -> Result<Node, &'static st
             }
             Some(("nodename", value)) => node.human_name = value.to_owned(),
             Some(("shard-id", value)) => node.shard_id = NodeId::parse(value.as_bytes()).ok_or("invalid shard ID")?,
-            // Other servers may note more.
+            // Ignore unknown fields, which other servers may write.
             _ => {}
         }
     }

@@ -1,7 +1,7 @@
-//! Slots that move key by key: the notes that CLUSTER SETSLOT makes.
+//! Key-by-key slot migration: the migrating and importing states that CLUSTER SETSLOT sets.
 //!
-//! A master sends its notes to its replicas in the replication stream. A replica that takes over goes on with the move, and
-//! redirects readers meanwhile as its master does.
+//! A master sends these states to its replicas in the replication stream. A replica redirects readers as its master
+//! does, and continues the migration if it is promoted.
 
 use std::collections::BTreeMap;
 
@@ -38,7 +38,7 @@ impl Cluster {
         Some(self.nodes.get(self.nodes.owner(slot)?)?.shard_id)
     }
 
-    /// Takes over a change of a slot from the stream of this replica's master, which has checked it.
+    /// Applies a change of a slot from the stream of this replica's master, which has checked it.
     pub fn note_slot(&mut self, now: Now, slot: Slot, action: SlotAction) {
         let Some(master) = self.nodes.myself().master else { return };
         self.now = now;
@@ -174,7 +174,7 @@ impl Cluster {
         }
     }
 
-    /// Lets the notes follow what has become of the nodes: after a failover the new master of the shard takes part in the move.
+    /// Updates the open slots after topology changes: after a failover, the shard's new master continues the migration.
     pub(super) fn follow_open_slots(&mut self) {
         let own = self.nodes.my_master();
         self.accepted.retain(|slot, _| own.is_none() || self.nodes.owner(*slot) != own);

@@ -6,11 +6,11 @@ use super::Cluster;
 use super::node::{MYSELF, NodeFlags, NodeKey};
 use crate::base::log;
 
-/// A master must be without a replica for so long: one that restarts is back by then.
+/// How long a master must be without replicas. A replica that merely restarts is back by then.
 const ORPHANED_US: u64 = 5_000_000;
 
 impl Cluster {
-    /// Moves this replica to an orphaned master, if it is the one to go.
+    /// Moves this replica to an orphaned master, if it is the chosen candidate.
     pub(super) fn migration_cron(&mut self) {
         let mut replicas: BTreeMap<NodeKey, usize> = BTreeMap::new();
         for (_, node) in self.nodes.iter().filter(|(_, node)| node.is_replica() && !node.is_suspect()) {

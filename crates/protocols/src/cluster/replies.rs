@@ -1,4 +1,4 @@
-//! What clients are told of the cluster: where a node is reached, CLUSTER INFO, CLUSTER LINKS.
+//! Cluster information for clients: node endpoints, CLUSTER INFO and CLUSTER LINKS.
 
 use std::fmt::Write;
 
@@ -10,7 +10,7 @@ use crate::config::EndpointType;
 /// Where a client finds a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Endpoint {
-    /// `None` where the client is to take the address that it has; `?` where a name is wanted and there is none.
+    /// `None` if the client should reuse the address that it connected to; `?` if a hostname is preferred but not set.
     pub host: Option<String>,
     /// The port for this client.
     pub port: u16,
@@ -97,7 +97,7 @@ impl Cluster {
         text
     }
 
-    /// The bytes that the links of the bus take, with what waits in them.
+    /// The memory used by bus links, including their buffers.
     pub fn links_memory(&self) -> usize {
         self.links.memory()
     }

@@ -93,8 +93,8 @@ impl Settings {
         self.node_timeout_ms.saturating_mul(1000)
     }
 
-    /// The time within which a master hears from each other master that is well. Pings leave once in a cron at most, however
-    /// short the node timeout is.
+    /// The time within which a master hears from every other healthy master. Pings are sent at most once per cron run,
+    /// however short the node timeout is.
     pub(super) fn contact_us(&self) -> u64 {
         self.node_timeout_us().max(5 * super::CRON_US)
     }

@@ -6,7 +6,7 @@ use crate::base::log;
 use crate::base::slot::SLOTS;
 use crate::base::time::{MonoTime, Now};
 
-/// A master that has just begun waits so long, until others have told it what has changed meanwhile.
+/// How long a newly started master waits to learn of changes made while it was down.
 pub(super) const START_US: u64 = 2_000_000;
 /// A master that was cut off from the majority waits for the node timeout, within these bounds, for the same reason.
 const REJOIN_US: std::ops::RangeInclusive<u64> = 500_000..=5_000_000;
@@ -22,8 +22,9 @@ pub(super) struct State {
 }
 
 impl Cluster {
-    /// Has this master heard nothing from a majority for the node timeout? Others replace it no sooner, since they miss the answer
-    /// to a ping that they sent after that: what it refuses from here on is not lost.
+    /// Has this master heard nothing from a majority for the node timeout? Other nodes cannot replace it sooner,
+    /// because their timeout starts with a later ping. Refusing writes from this point on therefore prevents their
+    /// loss.
     pub(super) fn is_cut_off(&self) -> bool {
         let (now, timeout_us) = (self.now.mono, self.settings.contact_us());
         let is_heard = |key: NodeKey, node: &Node| key == MYSELF || now.since(node.data_received) < timeout_us;

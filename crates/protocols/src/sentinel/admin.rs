@@ -1,4 +1,4 @@
-//! What operators change: which masters are watched, and how.
+//! Operator commands that change which masters are monitored, and how.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -50,7 +50,7 @@ impl Sentinel {
     /// SENTINEL MONITOR: watches one more master.
     ///
     /// # Errors
-    /// What the client did wrong.
+    /// If an argument is invalid, or the name is already in use.
     pub fn monitor(&mut self, name: &str, ip: &str, port: &str, quorum: &str) -> Result<(), MonitorRefusal> {
         let quorum: i64 = quorum.parse().map_err(|_| MonitorRefusal::BadQuorum)?;
         port.parse::<i64>().map_err(|_| MonitorRefusal::NoPort)?;
@@ -58,7 +58,7 @@ impl Sentinel {
         let quorum = usize::try_from(quorum).ok().filter(|quorum| *quorum > 0).ok_or(MonitorRefusal::QuorumTooLow)?;
         let address = Address::parse(ip, "1").filter(|address| self.names.takes(address));
         address.ok_or(MonitorRefusal::BadAddress)?;
-        // A hello message is fields between commas, and the file is lines of words.
+        // Hello messages are comma-separated, and the configuration file is separated by whitespace.
         if name.is_empty() || name.bytes().any(|byte| byte == b',' || byte.is_ascii_control() || byte == b' ') {
             return Err(MonitorRefusal::BadName);
         }
@@ -70,7 +70,7 @@ impl Sentinel {
         Ok(())
     }
 
-    /// Is this a name that may be watched, whose address is not known?
+    /// Is this an allowed hostname whose address is not yet known?
     pub fn wants_ip(&self, host: &str) -> bool {
         self.names.are_taken && host.parse::<IpAddr>().is_err()
     }
@@ -81,7 +81,7 @@ impl Sentinel {
         self.tell(name, "+monitor", &text);
     }
 
-    /// Takes part in what an operator does: call it after a change, before the outputs are polled.
+    /// Completes an operator's change. Call it after the change and before polling the outputs.
     pub fn commit(&mut self) {
         self.settle();
     }
@@ -98,7 +98,7 @@ impl Sentinel {
         true
     }
 
-    /// SENTINEL RESET: learns the replicas and sentinels of the masters whose names match anew. How many those are.
+    /// SENTINEL RESET: rediscovers the replicas and sentinels of the matching masters. Returns the number of matches.
     pub fn reset(&mut self, pattern: &[u8]) -> usize {
         let names: Vec<String> = self
             .names_of_masters()
@@ -110,7 +110,7 @@ impl Sentinel {
             let (address, ids) = (master.address.clone(), master.sentinels.keys().cloned().collect::<Vec<_>>());
             ids.iter().for_each(|id| self.forget_sentinel(name, id));
             self.reset_master(name, &address);
-            // Whoever looks now sees that nothing is known.
+            // Delay the reconnection, so that a query right after the reset sees the empty state.
             let pause_until = self.now.mono.plus_us(RESET_PAUSE_US);
             let key = self.masters.get(name).map_or(0, |master| master.instance);
             self.instances.get_mut(&key).into_iter().for_each(|instance| instance.put_off_links(pause_until));
@@ -125,13 +125,13 @@ impl Sentinel {
     /// SENTINEL SET: changes one option of a master, which must be there.
     ///
     /// # Errors
-    /// What the client did wrong.
+    /// If the option or its value is rejected.
     pub fn set(&mut self, name: &str, option: &str, value: &str) -> Result<(), SetRefusal> {
         self.check_option(option)?;
         self.set_option(name, option, value)?;
         self.follow_credentials(name);
         let text = self.masters.get(name).map(|master| master.text(&self.names)).unwrap_or_default();
-        // Whoever listens to events, or reads the log, need not know how to reach the servers.
+        // Keep the password out of events and the log.
         let shown = if option.eq_ignore_ascii_case("auth-pass") { "******" } else { value };
         self.tell(name, "+set", &format!("{text} {option} {shown}"));
         self.needs_save = true;
@@ -183,7 +183,7 @@ impl Sentinel {
         Ok(())
     }
 
-    /// Gives the servers of a master the password that is set for them.
+    /// Applies the configured password to the connections to a master's servers.
     pub(super) fn follow_credentials(&mut self, name: &str) {
         let Some(master) = self.masters.get(name) else { return };
         let credentials = master.credentials.clone();
@@ -200,7 +200,7 @@ impl Sentinel {
         self.reconnect(&changed);
     }
 
-    /// Gives the other sentinels the password that is set for them.
+    /// Applies the configured password to the connections to other sentinels.
     pub(super) fn follow_sentinel_credentials(&mut self) {
         let credentials = self.sentinel_credentials();
         let mut changed = Vec::new();
@@ -218,7 +218,7 @@ impl Sentinel {
         self.crashes = crashes;
     }
 
-    /// SENTINEL FLUSHCONFIG: has the configuration written anew.
+    /// SENTINEL FLUSHCONFIG: requests a rewrite of the configuration file.
     pub fn flush_config(&mut self) {
         self.needs_save = true;
         self.save_after = self.now.mono;

@@ -11,7 +11,7 @@ use crate::config::words::quote_if_needed;
 
 const PARALLEL_SYNCS: usize = 1;
 
-/// Lines that name no master, with one value. Those of SENTINEL CONFIG are read as it does.
+/// Global options with a single value. Those that SENTINEL CONFIG supports are parsed the same way.
 const GLOBALS: [&str; 8] = [
     "myid",
     "deny-scripts-reconfig",
@@ -31,7 +31,7 @@ const DURATIONS: [&str; 4] = [
     "primary-reboot-down-after-period",
 ];
 
-/// Lines in this order do not depend on others that follow.
+/// A sort key that places each line after the lines that it depends on.
 fn rank(words: &[Vec<u8>]) -> usize {
     let name = words.first().map(|word| word.to_ascii_lowercase()).unwrap_or_default();
     match name.as_slice() {
@@ -46,10 +46,10 @@ const ARGUMENTS: &str = "Unrecognized sentinel configuration statement.";
 const NO_MASTER: &str = "No such master with specified name.";
 
 impl Sentinel {
-    /// The sentinel that these lines tell of, each without the word `sentinel`.
+    /// Restores a sentinel from its configuration lines, each without the word `sentinel`.
     ///
     /// # Errors
-    /// Which line is wrong, by its place, and why.
+    /// The index of the invalid line, and the reason.
     pub fn restore(
         lines: &[Vec<Vec<u8>>],
         settings: Settings,
@@ -68,7 +68,7 @@ impl Sentinel {
             let words = words.ok_or_else(|| (place, "The value must be valid UTF-8.".to_owned()))?;
             sentinel.read_line(&words).map_err(|why| (place, why))?;
         }
-        // Passwords and scripts stood below the masters that they are for.
+        // Passwords and scripts are read after their masters, so apply them now.
         for name in sentinel.names_of_masters() {
             sentinel.follow_credentials(&name);
             sentinel.tell_of_monitor(&name);
@@ -140,7 +140,7 @@ impl Sentinel {
                 if is_config {
                     master.config_epoch = epoch;
                 } else if epoch > 0 {
-                    // For whom the vote was is not written down: it was given, that is what counts.
+                    // The file does not record the candidate. It only matters that a vote was cast in this epoch.
                     master.vote = Some(("*".to_owned(), epoch));
                 }
                 self.current_epoch = self.current_epoch.max(epoch);
@@ -174,7 +174,7 @@ impl Sentinel {
         Ok(())
     }
 
-    /// The lines as they must stand in the file, each without the word `sentinel`.
+    /// The lines to write to the file, each without the word `sentinel`.
     pub fn config_lines(&self) -> Vec<Vec<u8>> {
         let mut lines: Vec<Vec<&str>> = vec![vec!["myid", &self.id]];
         let settings = self.config_fields();
@@ -236,7 +236,7 @@ impl Sentinel {
 
 fn master_lines(master: &Master) -> Vec<Vec<u8>> {
     let name = &master.name;
-    // After a promotion the new master is what a sentinel that is started again must watch.
+    // After a promotion, a restarted sentinel must monitor the new master.
     let address = master.current_address();
     let line = |words: &[&str]| join_quoted(words);
     let mut lines =

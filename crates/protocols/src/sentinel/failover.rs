@@ -1,6 +1,6 @@
-//! From a master that is down to one that serves: a leader is elected, the best replica is promoted, the others follow it.
-//! What servers report in INFO moves the steps on, never their answers to commands. Servers that have the wrong role or the
-//! wrong master are corrected here as well.
+//! Failover: a leader is elected, the best replica is promoted, and the other replicas are reconfigured. Steps advance
+//! on what servers report in INFO, never on their command replies. Servers that have the wrong role or the wrong master
+//! are corrected here as well.
 
 use std::collections::BTreeMap;
 
@@ -11,16 +11,16 @@ use super::master::{Master, Replica, Witness};
 use super::{Address, Crash, EPOCH_MAX, Output, Period, Sentinel};
 use crate::base::time::MonoTime;
 
-/// Microseconds by which a failover is put off at random at most, so that two sentinels rarely want to lead at once.
+/// The maximum random delay of a failover, in microseconds, so that two sentinels rarely stand for election at once.
 const DESYNC_US: u64 = 1_000_000;
 /// A sentinel stands for election after a random part of this time, because all may learn of a failure at the same moment.
 pub(super) const CANDIDACY_DELAY_US: u64 = 200_000;
-/// Replicas of one master that are watched. A server that names more has gone mad.
+/// The maximum number of monitored replicas per master. A server that reports more is faulty.
 const REPLICAS_MAX: usize = 1000;
-/// The candidates' last word is waited for so long at most.
+/// The longest wait for fresh INFO from the candidates.
 const FRESH_INFO_US: u64 = 1_000_000;
 
-/// How far a failover is, in the order of the steps.
+/// The steps of a failover, in order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Step {
     /// Votes are asked for.
@@ -44,7 +44,7 @@ impl Step {
     }
 }
 
-/// How far a replica is on its way to the new master.
+/// The progress of reconfiguring a replica for the new master.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Reconf {
     #[default]
@@ -66,14 +66,14 @@ impl Reconf {
     }
 }
 
-/// What a failover was begun for.
+/// Why a failover was started.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reason {
     /// The master is down: sentinels elect a leader.
     Down,
     /// An operator wants another master. Nobody votes.
     Forced,
-    /// As `Forced`, but the master itself hands over: it stops writes and waits until the replica has them all.
+    /// As `Forced`, but the master fails over gracefully: it stops writes and waits until the replica has them all.
     Coordinated,
 }
 
@@ -96,12 +96,12 @@ pub enum FailoverRefusal {
     NoSuchMaster,
     InProgress,
     NoGoodSlave,
-    /// The master does not know how to hand over.
+    /// The master cannot perform a graceful failover.
     NoGoodPrimary,
 }
 
 impl Sentinel {
-    /// Begins a failover where one is due, and takes one that runs as far as it gets.
+    /// Starts a failover if one is due, and advances a running failover as far as possible.
     pub(super) fn fail_over(&mut self, name: &str) {
         let now = self.now.mono;
         let Some(master) = self.masters.get(name) else { return };
@@ -114,7 +114,7 @@ impl Sentinel {
             self.ask_others(name, true);
         }
         self.restore_only_member(name);
-        // Each step may end the failover or begin the next; a bound holds off mistakes.
+        // Each step may end the failover or start the next step. The bound guards against an infinite loop.
         for _ in 0..8 {
             let Some(before) = self.masters.get(name).and_then(|master| master.failover.as_ref()) else { return };
             let step = before.step;
@@ -155,10 +155,10 @@ impl Sentinel {
         self.tell(name, "+try-failover", &text);
     }
 
-    /// SENTINEL FAILOVER: promotes a replica without asking others. The reason is one that an operator has.
+    /// SENTINEL FAILOVER: promotes a replica without asking other sentinels. `reason` is `Forced` or `Coordinated`.
     ///
     /// # Errors
-    /// If that cannot begin.
+    /// If the failover cannot start.
     pub fn force_failover(&mut self, name: &[u8], reason: Reason) -> Result<(), FailoverRefusal> {
         let name = self.find(name).ok_or(FailoverRefusal::NoSuchMaster)?;
         let master = self.masters.get(&name).ok_or(FailoverRefusal::NoSuchMaster)?;
@@ -178,7 +178,7 @@ impl Sentinel {
         Ok(())
     }
 
-    /// Gives this sentinel's vote to the first who asks in an epoch. Whom it has voted for last is the answer.
+    /// Votes for the first candidate that asks in an epoch. Returns this sentinel's latest vote.
     pub(super) fn vote(&mut self, name: &str, epoch: u64, candidate: &str) -> Option<(String, u64)> {
         if !self.believes(epoch) {
             return self.masters.get(name)?.vote.clone();
@@ -195,7 +195,7 @@ impl Sentinel {
         if last_epoch < epoch && self.current_epoch <= epoch {
             master.vote = Some((candidate.to_owned(), epoch));
             if candidate != self.id {
-                // Time for the one who got the vote.
+                // Give the candidate that got the vote time to complete its failover.
                 master.last_failover = Some(now.plus_us(delay));
             }
             self.needs_save = true;
@@ -204,7 +204,7 @@ impl Sentinel {
         self.masters.get(name)?.vote.clone()
     }
 
-    /// Whom enough sentinels have voted for in this epoch, this one's vote included.
+    /// The candidate with enough votes in this epoch, including this sentinel's vote.
     fn elected(&mut self, name: &str, epoch: u64) -> Option<String> {
         let master = self.masters.get(name)?;
         let needed = master.votes_needed();
@@ -252,7 +252,8 @@ impl Sentinel {
         }
     }
 
-    /// Have enough sentinels voted in this epoch to elect a leader, but so differently that the reachable rest cannot?
+    /// Is the vote split? Enough sentinels have voted in this epoch to elect a leader, but the remaining reachable ones
+    /// cannot give any candidate enough votes.
     fn is_split(&self, name: &str, epoch: u64) -> bool {
         let Some(master) = self.masters.get(name) else { return false };
         let votes = master.sentinels.values().filter_map(|witness| witness.vote.as_ref()).chain(&master.vote);
@@ -292,7 +293,7 @@ impl Sentinel {
         let now = self.now.mono;
         let Some(master) = self.masters.get(name) else { return };
         let (Some(failover), text) = (&master.failover, master.text(&self.names)) else { return };
-        // What a replica said before its master died tells nothing of how much of the data it has.
+        // INFO from before the master failed does not show how much data a replica has.
         let is_stale = |replica: &Replica| {
             let instance = self.instances.get(&replica.instance);
             let is_reached = instance.is_some_and(|instance| instance.command.is_open);
@@ -344,7 +345,7 @@ impl Sentinel {
         }
     }
 
-    /// Has the master hand over to a replica, with its writers held back meanwhile.
+    /// Asks the master to fail over to a replica, with writes paused meanwhile.
     fn send_failover(&mut self, name: &str, to: &Address) -> bool {
         let now = self.now.mono;
         let Some(master) = self.masters.get(name) else { return false };
@@ -367,7 +368,7 @@ impl Sentinel {
         }
     }
 
-    /// Lets the other replicas follow the new master, so many at a time as may be without data, and ends the failover.
+    /// Reconfigures the other replicas for the new master, `parallel-syncs` at a time, and ends the failover.
     fn reconf_slaves(&mut self, name: &str) {
         let now = self.now.mono;
         let reconf_us = self.period_us(Period::SlaveReconf);
@@ -438,7 +439,7 @@ impl Sentinel {
         self.tell(name, event, &text);
     }
 
-    /// The master of this name is another server from here on; the old one is a replica.
+    /// Switches this master name to another server. The old master becomes a replica.
     pub(super) fn switch_master(&mut self, name: &str, to: &Address) {
         let Some(master) = self.masters.get(name) else { return };
         let old = master.address.clone();
@@ -466,7 +467,7 @@ impl Sentinel {
     pub(super) fn reset_master(&mut self, name: &str, to: &Address) {
         let Some(master) = self.masters.get_mut(name) else { return };
         (master.sdown, master.odown, master.failover, master.last_hello) = (None, None, None, None);
-        // The next death of a master is another one.
+        // A later failure of the master is a new incident, and must not be delayed by this one.
         (master.last_failover, master.excluded_at) = (None, None);
         let replicas = std::mem::take(&mut master.replicas);
         let old = std::mem::replace(&mut master.instance, 0);
@@ -512,7 +513,7 @@ impl Sentinel {
         true
     }
 
-    /// A server's INFO has come.
+    /// Handles a server's INFO reply.
     pub(super) fn take_info(&mut self, key: InstanceKey, text: &[u8]) {
         let now = self.now.mono;
         let info = ServerInfo::parse(text);
@@ -566,7 +567,7 @@ impl Sentinel {
         }
     }
 
-    /// Follows what a replica reports, and puts right what is wrong about it.
+    /// Processes a replica's INFO, and corrects a wrong role or master.
     fn correct_replica(&mut self, name: &str, address: &Address, key: InstanceKey, info: &ServerInfo, role: Role) {
         let now = self.now.mono;
         let Some(master) = self.masters.get(name) else { return };
@@ -620,7 +621,7 @@ impl Sentinel {
         }
     }
 
-    /// The chosen replica is a master: clients and other sentinels hear of it at once.
+    /// The chosen replica has become a master. Notifies clients and other sentinels immediately.
     fn note_promotion(&mut self, name: &str, address: &Address) {
         let Some(master) = self.masters.get_mut(name) else { return };
         let Some(failover) = &master.failover else { return };
@@ -636,7 +637,8 @@ impl Sentinel {
         self.call_reconfig_script(name, "leader", &old.1, address);
         self.crash_if_told(Crash::AfterPromotion);
         if is_coordinated {
-            // Both have their roles already. What is left is to write them down, and to send clients to a sentinel.
+            // Both servers already have their roles. They must still persist them, and disconnect their clients so that
+            // these ask a sentinel again.
             let new =
                 self.masters.get(name).and_then(|master| master.replicas.get(address)).map(|replica| replica.instance);
             for key in std::iter::once(old.0).chain(new) {
@@ -650,7 +652,7 @@ impl Sentinel {
         }
     }
 
-    /// Is the master what this sentinel believes it to be, so that others may be made to follow it?
+    /// Is the master healthy and in its expected role, so that replicas may be pointed at it?
     fn is_sane(&self, name: &str) -> bool {
         let now = self.now.mono;
         let Some(master) = self.masters.get(name) else { return false };

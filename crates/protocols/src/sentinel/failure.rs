@@ -1,5 +1,5 @@
-//! Who is down: first in this sentinel's own eyes (sdown), then, for masters, in those of enough sentinels (odown). The same
-//! question that asks others about a master also asks for their vote.
+//! Failure detection: an instance is first subjectively down for this sentinel (sdown). A master is objectively down
+//! (odown) once a quorum agrees. The request for other sentinels' opinions also requests their vote.
 
 use super::failover::{CANDIDACY_DELAY_US, Reason};
 use super::info::Role;
@@ -11,7 +11,7 @@ use crate::base::time::MonoTime;
 use crate::resp::client::Reply;
 
 impl Sentinel {
-    /// Pings and asks everybody who has to do with a master, where it is time.
+    /// Sends the pings and queries that are due to all instances of a master's group.
     pub(super) fn watch(&mut self, name: &str) {
         let now = self.now.mono;
         let Some(master) = self.masters.get(name) else { return };
@@ -41,7 +41,7 @@ impl Sentinel {
         }
     }
 
-    /// Judges who is down.
+    /// Updates the down state of a master's instances.
     pub(super) fn judge(&mut self, name: &str) {
         let now = self.now.mono;
         let info_us = self.period_us(Period::Info);
@@ -50,7 +50,7 @@ impl Sentinel {
         let down_after_us = master.down_after_us();
         let is_silent =
             |key: &InstanceKey| self.instances.get(key).is_some_and(|instance| instance.silent_us(now) > down_after_us);
-        // A master that somebody made a replica is none to its clients.
+        // A master that was turned into a replica is unavailable to its clients.
         let is_demoted = self.instances.get(&master.instance).is_some_and(|instance| {
             instance.role_reported == Role::Replica
                 && now.since(instance.role_since) > down_after_us.saturating_add(2 * info_us)
@@ -90,7 +90,7 @@ impl Sentinel {
         self.judge_together(name);
     }
 
-    /// Do enough sentinels hold the master for down?
+    /// Checks whether enough sentinels consider the master down (odown).
     fn judge_together(&mut self, name: &str) {
         let now = self.now.mono;
         let Some(master) = self.masters.get_mut(name) else { return };
@@ -117,7 +117,7 @@ impl Sentinel {
         let Some(master) = self.masters.get_mut(name) else { return };
         let is_candidate = master.failover.as_ref().is_some_and(|failover| failover.reason == Reason::Down);
         for witness in master.sentinels.values_mut() {
-            // An answer counts for a few periods.
+            // An answer expires after a few periods.
             if witness.opinion.is_some_and(|(at, _)| now.since(at) > 5 * ask_us) {
                 witness.opinion = None;
             }
@@ -153,7 +153,7 @@ impl Sentinel {
         }
     }
 
-    /// What another sentinel says of a master: down or not, whom it has voted for, in which epoch.
+    /// Records another sentinel's reply: whether the master is down, its vote, and the vote's epoch.
     pub(super) fn take_opinion(&mut self, name: &str, key: InstanceKey, parts: &[Reply]) {
         let [Reply::Int(is_down), leader, Reply::Int(epoch)] = parts else { return };
         let now = self.now.mono;
@@ -167,8 +167,8 @@ impl Sentinel {
         self.has_news = true;
     }
 
-    /// Answers SENTINEL IS-MASTER-DOWN-BY-ADDR: is this master down, and whom has this sentinel voted for? A vote is worth
-    /// nothing before it is on disk: the caller sends it when the last `Save` was carried out.
+    /// Answers SENTINEL IS-MASTER-DOWN-BY-ADDR: is this master down, and whom has this sentinel voted for? A vote must
+    /// be on disk first, so the caller sends it only after the last `Save` has completed.
     pub fn is_master_down_by_addr(&mut self, ip: &[u8], port: &[u8], epoch: u64, candidate: &[u8]) -> Opinion {
         let port = parse_u64(port).and_then(|port| u16::try_from(port).ok()).unwrap_or(0);
         let asked = Address::new(&String::from_utf8_lossy(ip), port);
@@ -188,13 +188,13 @@ impl Sentinel {
 /// What a sentinel answers about a master.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Opinion {
-    /// Does it hold the master for down?
+    /// Does it consider the master down?
     pub is_down: bool,
-    /// Whom it has voted for, and in which epoch.
+    /// The candidate that it has voted for, and the epoch.
     pub vote: Option<(String, u64)>,
 }
 
-/// Notes whether somebody is down. The event's name, if that is news.
+/// Records an instance's down state. Returns the event name if the state changed.
 fn change(since: &mut Option<MonoTime>, is_down: bool, now: MonoTime) -> Option<&'static str> {
     match (is_down, since.is_some()) {
         (true, false) => {

@@ -1,5 +1,5 @@
-//! Hello messages: each sentinel tells every two seconds, through all servers and to all sentinels that it knows, where it is
-//! and where it believes the master to be. The newest configuration wins.
+//! Hello messages: every two seconds, each sentinel announces its own address and the master's, through all servers and
+//! to all known sentinels. The newest configuration wins.
 
 use super::failover::{Reason, Step};
 use super::master::{Master, Witness};
@@ -9,7 +9,8 @@ use crate::base::log;
 /// The channel of hello messages.
 pub const HELLO_CHANNEL: &[u8] = b"__sentinel__:hello";
 
-/// Other sentinels of one master that are taken note of. Whoever may publish on a master can name as many as he likes.
+/// The maximum number of other sentinels per master. Any client that may publish on the master could announce
+/// arbitrarily many.
 const SENTINELS_MAX: usize = 1000;
 
 /// One message.
@@ -30,7 +31,7 @@ pub struct Hello {
 }
 
 impl Hello {
-    /// Reads a message. None if it is none.
+    /// Parses a message. None if it is malformed.
     pub fn parse(text: &[u8]) -> Option<Hello> {
         let fields: Vec<&str> = std::str::from_utf8(text).ok()?.split(',').collect();
         let [ip, port, id, current_epoch, name, master_ip, master_port, config_epoch] = fields[..] else { return None };
@@ -56,7 +57,7 @@ impl Hello {
 }
 
 impl Sentinel {
-    /// What this sentinel says of a master to whom reaches it at this address.
+    /// The hello message about a master, for a peer that reaches this sentinel at `local_ip`.
     fn hello(&self, name: &str, local_ip: &str) -> Option<Hello> {
         let master = self.masters.get(name)?;
         let settings = &self.settings;
@@ -72,12 +73,13 @@ impl Sentinel {
         })
     }
 
-    /// Sends hello messages about a master to everybody who has to do with it.
+    /// Sends hello messages about a master to all instances of its group.
     pub(super) fn send_hellos(&mut self, name: &str) {
         let now = self.now.mono;
         let Some(master) = self.masters.get_mut(name) else { return };
         master.last_hello = Some(now);
-        // A master that holds writers back to hand over holds back who publishes too, and all that this link is asked later.
+        // A master that has paused writes for a failover also blocks PUBLISH, and thus every later request on this
+        // link.
         let is_handing_over = master
             .failover
             .as_ref()
@@ -151,7 +153,7 @@ impl Sentinel {
             return;
         }
         self.forget_sentinel(&hello.name, &hello.id);
-        // Whoever was known at this address has got another name, and would count twice among those who must agree.
+        // The sentinel known at this address has a new id, and would otherwise count twice toward the quorum.
         let Some(master) = self.masters.get(&hello.name) else { return };
         let others = master.sentinels.iter().filter(|(_, witness)| witness.address == hello.sentinel);
         for id in others.map(|(id, _)| id.clone()).collect::<Vec<_>>() {

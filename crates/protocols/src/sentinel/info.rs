@@ -40,7 +40,7 @@ pub(super) struct ServerInfo {
     pub(super) priority: u64,
     pub(super) repl_offset: u64,
     pub(super) is_announced: bool,
-    /// Has it the command FAILOVER?
+    /// Does it support the FAILOVER command?
     pub(super) knows_failover: bool,
     /// None if it does not have synchronous replication.
     pub(super) is_sync_on: Option<bool>,

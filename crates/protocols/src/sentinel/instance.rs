@@ -1,5 +1,5 @@
-//! Whoever is watched: a server over two links, one for commands and one for hello messages, another sentinel over one link
-//! that all masters share. Here is how links are opened, used and given up.
+//! Monitored instances, and how their links are opened, used and closed. A server has two links, one for commands and
+//! one for hello messages. Another sentinel has one link, which all masters share.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::IpAddr;
@@ -11,12 +11,12 @@ use crate::base::log;
 use crate::base::time::{MonoTime, Now};
 use crate::resp::client::{REPLY_BYTES_MAX, Reply, write_request};
 
-/// Requests that may wait for their replies on one link. Beyond that nothing more is asked.
+/// The maximum number of outstanding requests on one link. At the limit, no more are sent.
 const ASKED_MAX: usize = 100;
 /// Microseconds from one attempt to open a link to the next, unless pings are more frequent.
 const RETRY_US: u64 = 250_000;
 
-/// What goes along with a change of roles: the server writes it down, and its clients must ask anew who the master is.
+/// Sent with a role change: the server persists its role, and its clients must rediscover the master.
 pub(super) const REWRITE: &[&[u8]] = &[b"CONFIG", b"REWRITE"];
 pub(super) const KILL_NORMAL: &[&[u8]] = &[b"CLIENT", b"KILL", b"TYPE", b"normal"];
 pub(super) const KILL_PUBSUB: &[&[u8]] = &[b"CLIENT", b"KILL", b"TYPE", b"pubsub"];
@@ -31,10 +31,10 @@ pub(super) struct Credentials {
     pub(super) pass: Vec<u8>,
 }
 
-/// What a reply will be the answer to.
+/// The request that an expected reply belongs to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Question {
-    /// Whatever the answer is.
+    /// The answer is ignored.
     Plain,
     Ping,
     Info,
@@ -71,13 +71,13 @@ pub(super) struct Instance {
     /// None for a sentinel.
     pub(super) master: Option<String>,
     pub(super) credentials: Credentials,
-    /// How many masters this sentinel watches as far as this one does too.
+    /// The number of masters that share this sentinel instance.
     pub(super) refs: usize,
     pub(super) command: Connection,
     pub(super) pubsub: Connection,
-    /// The address of this machine by which the instance is reached.
+    /// The local address of the connection to the instance.
     pub(super) local_ip: String,
-    /// Since when a ping is without an answer that tells of a living server, or none can be sent.
+    /// Since when a ping has had no valid reply, or none could be sent.
     pub(super) ping_unanswered_since: Option<MonoTime>,
     pub(super) last_ping: Option<MonoTime>,
     pub(super) last_ok_reply: MonoTime,
@@ -93,7 +93,7 @@ pub(super) struct Instance {
     pub(super) role_since: MonoTime,
     /// Since when its answers say that it loads its data.
     pub(super) loading_since: Option<MonoTime>,
-    /// Was the script that keeps the server busy told to end?
+    /// Was SCRIPT KILL sent to the busy server?
     pub(super) is_script_killed: bool,
 }
 
@@ -132,7 +132,7 @@ impl Instance {
         }
     }
 
-    /// Lets no link be opened before this time.
+    /// Delays new links until this time.
     pub(super) fn put_off_links(&mut self, until: MonoTime) {
         (self.command.retry_at, self.pubsub.retry_at) = (until, until);
     }
@@ -142,7 +142,7 @@ impl Instance {
         self.command.is_open && (self.master.is_none() || self.pubsub.is_open)
     }
 
-    /// For how long nothing has told that the instance lives, in microseconds.
+    /// Microseconds for which the instance has shown no sign of life.
     pub(super) fn silent_us(&self, now: MonoTime) -> u64 {
         self.ping_unanswered_since.map_or(0, |since| now.since(since))
     }
@@ -166,7 +166,7 @@ impl Sentinel {
         self.add_instance(instance)
     }
 
-    /// The other sentinel of this name at this address, for one more master.
+    /// Finds or creates the instance for another sentinel, and adds a reference to it.
     pub(super) fn sentinel_instance(&mut self, id: &str, address: &Address) -> InstanceKey {
         let is_it =
             |instance: &Instance| instance.master.is_none() && instance.run_id == id && instance.address == *address;
@@ -180,7 +180,7 @@ impl Sentinel {
         self.add_instance(instance)
     }
 
-    /// As whom this sentinel speaks to others.
+    /// The credentials with which this sentinel authenticates to other sentinels.
     pub(super) fn sentinel_credentials(&self) -> Credentials {
         let (user, pass) = (self.settings.sentinel_user.clone(), self.settings.sentinel_pass.clone());
         let pass = if pass.is_empty() { self.settings.requirepass.clone() } else { pass };
@@ -193,7 +193,7 @@ impl Sentinel {
         self.next_number
     }
 
-    /// One master less has to do with an instance.
+    /// Releases one master's reference to an instance.
     pub(super) fn release_instance(&mut self, key: InstanceKey) {
         let Some(instance) = self.instances.get_mut(&key) else { return };
         instance.refs -= 1;
@@ -204,7 +204,7 @@ impl Sentinel {
         }
     }
 
-    /// Opens links that are missing, and gives up those on which nothing comes any more.
+    /// Opens missing links, and closes those that have gone silent.
     pub(super) fn keep_links(&mut self, key: InstanceKey, down_after_us: u64) {
         let now = self.now.mono;
         let (reconnect_us, publish_us) = (self.period_us(Period::MinLinkReconnect), self.period_us(Period::Publish));
@@ -262,7 +262,7 @@ impl Sentinel {
         self.outputs.push_back(Output::Close { link: link_id(number) });
     }
 
-    /// Opens the links to these instances anew, as with another password.
+    /// Reopens the links to these instances, for example after a password change.
     pub(super) fn reconnect(&mut self, keys: &[InstanceKey]) {
         for key in keys {
             for channel in [Channel::Command, Channel::Pubsub] {
@@ -285,7 +285,7 @@ impl Sentinel {
         if let Some(host) = host {
             self.learn_name(&host, peer_ip);
         }
-        // Nothing is left of a link to a server that is known by another name.
+        // The link is gone if its server turned out to be a duplicate under another name.
         let Some((key, channel)) = self.links.get(&link.number).copied() else { return };
         let short_id = self.id.chars().take(8).collect::<String>();
         let renamed = self.renamed(key);
@@ -333,13 +333,13 @@ impl Sentinel {
         let has_lookup_failed = connection.lookup_since.is_some() && end != LinkEnd::Refused;
         *connection = Connection { retry_at: connection.retry_at, has_lookup_failed, ..Connection::default() };
         if channel == Channel::Command {
-            // A link may break without its server: the time for an answer begins here, not at the last one.
+            // A link can fail while its server is healthy, so the timeout starts now, not at the last reply.
             instance.ping_unanswered_since.get_or_insert(now.mono);
         }
         self.settle();
     }
 
-    /// Bytes have come on a link, cut anywhere.
+    /// Handles bytes received on a link, split at any point.
     pub fn handle_received(&mut self, now: Now, link: LinkId, bytes: &[u8]) {
         self.now = now;
         let Some((key, channel)) = self.links.get(&link.number).copied() else { return };
@@ -348,7 +348,7 @@ impl Sentinel {
         connection.received.extend_from_slice(bytes);
         let received = std::mem::take(&mut connection.received);
         let (mut done, mut is_broken) = (0, false);
-        // A reply may end its link.
+        // Handling a reply may close its link.
         while self.links.contains_key(&link.number) {
             match Reply::parse(&received[done..]) {
                 Ok(Some((reply, length))) => {
@@ -383,7 +383,7 @@ impl Sentinel {
         if instance.pubsub.asked.pop_front().is_some() {
             return;
         }
-        // Who may not subscribe hears nothing on this link.
+        // SUBSCRIBE was refused, so nothing will arrive on this link.
         if let Reply::Error(_) = reply {
             return self.close_link(key, Channel::Pubsub);
         }
@@ -436,7 +436,7 @@ impl Sentinel {
         }
     }
 
-    /// Sends a request, unless its link is closed or too much waits there.
+    /// Sends a request, unless its link is closed or has too many outstanding requests.
     pub(super) fn ask(&mut self, key: InstanceKey, question: Question, words: &[&[u8]]) -> bool {
         let renamed = self.renamed(key);
         let Some(instance) = self.instances.get_mut(&key) else { return false };
@@ -482,7 +482,8 @@ impl Sentinel {
         }
     }
 
-    /// Makes a server the replica of another, or a master. Its clients are cut, so that they ask a sentinel where to go.
+    /// Makes a server the replica of another, or a master. Its clients are disconnected, so that they ask a sentinel
+    /// where to go.
     pub(super) fn send_slaveof(&mut self, key: InstanceKey, master: Option<&Address>) -> bool {
         let (host, port) = master
             .map_or(("NO".to_owned(), "ONE".to_owned()), |address| (address.host.clone(), address.port.to_string()));
@@ -490,7 +491,7 @@ impl Sentinel {
         self.send_transaction(key, &[slaveof, REWRITE, KILL_NORMAL, KILL_PUBSUB])
     }
 
-    /// Sends requests that a server carries out together, or none of them.
+    /// Sends requests as one transaction.
     pub(super) fn send_transaction(&mut self, key: InstanceKey, requests: &[&[&[u8]]]) -> bool {
         let has_room = |instance: &Instance| {
             instance.command.is_open && instance.command.asked.len() + requests.len() + 3 < ASKED_MAX
@@ -503,7 +504,7 @@ impl Sentinel {
             self.ask_plain(key, words);
         }
         self.ask_plain(key, &[b"EXEC"]);
-        // The server's word for it is its INFO, not its answer.
+        // The change is confirmed by the server's INFO, not by its reply.
         self.ask_info(key);
         true
     }

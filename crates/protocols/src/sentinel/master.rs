@@ -17,13 +17,13 @@ pub(super) struct Replica {
     pub(super) sdown: Option<MonoTime>,
     pub(super) reconf: Reconf,
     pub(super) reconf_at: MonoTime,
-    /// Since when it reports the master that it has.
+    /// Since when it has reported its current master.
     pub(super) master_since: MonoTime,
     /// Is it a former master that has not synced with a successor?
     pub(super) is_demoted: bool,
 }
 
-/// Another sentinel, as far as it has to do with one master.
+/// Another sentinel's state with respect to one master.
 #[derive(Clone, Debug)]
 pub(super) struct Witness {
     pub(super) instance: InstanceKey,
@@ -33,7 +33,7 @@ pub(super) struct Witness {
     pub(super) last_asked: Option<MonoTime>,
     /// When it last said whether the master is down, and what it said.
     pub(super) opinion: Option<(MonoTime, bool)>,
-    /// Whom it has voted for, and in which epoch.
+    /// The candidate that it has voted for, and the epoch.
     pub(super) vote: Option<(String, u64)>,
 }
 
@@ -67,11 +67,11 @@ pub(super) struct Master {
     pub(super) sdown: Option<MonoTime>,
     pub(super) odown: Option<MonoTime>,
     pub(super) replicas: BTreeMap<Address, Replica>,
-    /// By their names.
+    /// Keyed by sentinel id.
     pub(super) sentinels: BTreeMap<String, Witness>,
     pub(super) last_hello: Option<MonoTime>,
     pub(super) failover: Option<Failover>,
-    /// When a failover was last begun, here or by whoever got this sentinel's vote. May lie a little ahead.
+    /// When this sentinel, or the one that it voted for, last started a failover. May be slightly in the future.
     pub(super) last_failover: Option<MonoTime>,
     /// This sentinel starts no election before this time.
     pub(super) stands_at: MonoTime,
@@ -96,13 +96,13 @@ impl Master {
         self.quorum.max(voters / 2 + 1)
     }
 
-    /// Where clients find the master: the promoted replica as soon as it says that it is one.
+    /// Where clients find the master: the promoted replica as soon as it reports the master role.
     pub(super) fn current_address(&self) -> &Address {
         let failover = self.failover.as_ref().filter(|failover| failover.step >= Step::ReconfSlaves);
         failover.and_then(|failover| failover.promoted.as_ref()).unwrap_or(&self.address)
     }
 
-    /// Everybody who has to do with this master.
+    /// All instances of this master's group.
     pub(super) fn instances(&self) -> Vec<InstanceKey> {
         let replicas = self.replicas.values().map(|replica| replica.instance);
         let sentinels = self.sentinels.values().map(|witness| witness.instance);

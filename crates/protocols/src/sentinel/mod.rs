@@ -1,9 +1,9 @@
-//! A sentinel: it watches masters with their replicas, agrees with other sentinels when a master is down, and promotes a
-//! replica. A pure machine that speaks with servers and sentinels of Redis 7 and later, of Valkey and of its own kind.
-//! Deliberately absent: sockets, files and clocks (the node carries out each `Output`), and the commands that clients send
+//! A sentinel: it watches masters with their replicas, agrees with other sentinels when a master is down, and promotes
+//! a replica. A sans-I/O state machine that works with servers and sentinels of Redis 7 and later, Valkey and Russet.
+//! Deliberately absent: sockets, files and clocks (the node executes each `Output`), and the commands that clients send
 //! (`commands`). Called by `commands`, `dispatch` and `node`.
 //!
-//! Whoever calls a function that changes anything polls all outputs afterwards, and `poll_timeout` for the next call of
+//! After any function that changes state, the caller must poll all outputs, and `poll_timeout` for the next call of
 //! `handle_timeout`.
 
 mod admin;
@@ -45,14 +45,15 @@ use master::Master;
 use names::Names;
 use scripts::Script;
 
-/// Microseconds between two looks at everything.
+/// The interval of the periodic checks, in microseconds.
 const CRON_US: u64 = 100_000;
 /// Microseconds until a configuration that could not be written is tried again.
 const SAVE_RETRY_US: u64 = 1_000_000;
 
-/// The highest epoch: the last that replies can tell, and that a file may name.
+/// The highest epoch that fits an integer reply and is accepted in a file.
 const EPOCH_MAX: u64 = i64::MAX as u64;
-/// How far an epoch in a message may be ahead. Each election takes one: a wrong message must not use up those to come.
+/// How far an epoch in a message may be ahead. Each election consumes an epoch, so a bad message must not exhaust the
+/// range.
 const EPOCHS_AHEAD_MAX: u64 = 1 << 32;
 
 /// Where a server or a sentinel listens.
@@ -63,12 +64,12 @@ pub struct Address {
 }
 
 impl Address {
-    /// An address that is known to be one.
+    /// An address that is known to be valid.
     pub fn new(host: &str, port: u16) -> Address {
         Address { host: host.to_owned(), port }
     }
 
-    /// An IP address or what may be a name, and a port above 0.
+    /// Parses an IP address or a plausible hostname, and a port above 0.
     pub fn parse(host: &str, port: &str) -> Option<Address> {
         let port = port.parse().ok().filter(|port| *port != 0)?;
         let is_name = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
@@ -87,7 +88,7 @@ impl fmt::Display for Address {
     }
 }
 
-/// How a master is watched that nobody has said more about.
+/// The default settings of a monitored master.
 const DOWN_AFTER_MS: u64 = 30_000;
 const FAILOVER_TIMEOUT_MS: u64 = 180_000;
 
@@ -133,24 +134,24 @@ pub enum Output {
     Connect { link: LinkId, host: String, port: u16 },
     /// Send these bytes.
     Send { link: LinkId, bytes: Vec<u8> },
-    /// Close this link, which is forgotten here already.
+    /// Close this link, which the state machine has already removed.
     Close { link: LinkId },
-    /// Write the configuration with `config_lines`, and tell `handle_saved`. Nothing that was polled later or is answered to
-    /// a client may leave before.
+    /// Write the configuration with `config_lines`, then call `handle_saved`. Later outputs and client replies must
+    /// wait for the write.
     Save,
     /// Publish this text on the channel of this name, and log it, as a warning if it is grave.
     Event { name: String, text: String, is_grave: bool },
-    /// Start a program with these arguments, and tell `handle_script_started` and `handle_script_ended`.
+    /// Start a program with these arguments, and call `handle_script_started` and `handle_script_ended`.
     StartScript { script: u64, argv: Vec<String> },
     /// Kill a program that runs for too long.
     KillScript { script: u64 },
     /// A server that is monitored under the name `group` asks this process to vote in synchronous replication.
     QuorumRequest { instance: u64, group: String, payload: Vec<u8> },
-    /// End this process, as an operator has asked for to see what others make of it.
+    /// Exit the process, as requested by SENTINEL SIMULATE-FAILURE.
     Crash,
 }
 
-/// Events that an operator only wants to know. All others are grave: `notification-script` hears of them.
+/// Informational events. All others are warnings, and are passed to `notification-script`.
 const LIGHT_EVENTS: [&str; 16] = [
     "+slave",
     "+sentinel",
@@ -195,7 +196,7 @@ pub struct Sentinel {
     total_tilt: u64,
     last_cron: MonoTime,
     next_cron: MonoTime,
-    /// Has something come that may move a failover on?
+    /// Has input arrived that may advance a failover?
     has_news: bool,
     needs_save: bool,
     /// Is all that was to be saved on disk?
@@ -241,7 +242,7 @@ impl Sentinel {
         &self.id
     }
 
-    /// Something to do, if there is anything.
+    /// The next action for the caller to execute, if any.
     pub fn poll_output(&mut self) -> Option<Output> {
         self.outputs.pop_front()
     }
@@ -251,7 +252,7 @@ impl Sentinel {
         self.next_cron
     }
 
-    /// Does what is due.
+    /// Runs the timers that are due.
     pub fn handle_timeout(&mut self, now: Now) {
         self.now = now;
         if now.mono < self.next_cron {
@@ -259,7 +260,7 @@ impl Sentinel {
         }
         self.check_timers();
         self.last_cron = now.mono;
-        // Sentinels that were started together drift apart, and so do their elections.
+        // The jitter desynchronizes sentinels that started together, and thus their elections.
         self.next_cron = now.mono.plus_us(CRON_US - self.rng.below(CRON_US / 5));
         for name in self.names_of_masters() {
             self.watch(&name);
@@ -269,7 +270,7 @@ impl Sentinel {
         self.settle();
     }
 
-    /// Judges a master anew, and does what follows.
+    /// Re-evaluates a master's state and acts on it.
     fn react(&mut self, name: &str) {
         if self.tilt_since.is_some() {
             return;
@@ -280,7 +281,7 @@ impl Sentinel {
         let is_new = !was_down && is_down(self);
         self.ask_others(name, is_new);
         if is_new {
-            // The replicas' last word decides which of them is promoted.
+            // The replicas' latest INFO decides which of them is promoted.
             self.ask_replicas_for_info(name);
         }
         self.fail_over(name);
@@ -291,7 +292,8 @@ impl Sentinel {
         replicas.values().for_each(|replica| self.ask_info(replica.instance));
     }
 
-    /// A process that stood still, or a machine that was busy, takes healthy servers for silent: it only watches for a while.
+    /// Enters TILT mode after a stall of the process or machine, which makes healthy servers look silent. The sentinel
+    /// then only monitors for a while.
     fn check_timers(&mut self) {
         let now = self.now.mono;
         let is_late = now.since(self.last_cron) > self.period_us(Period::TiltTrigger);
@@ -310,9 +312,9 @@ impl Sentinel {
         }
     }
 
-    /// Ends each call: goes on where something has come, and asks for the configuration to be written.
+    /// Runs at the end of each call: reacts to new input, and requests a configuration write if needed.
     fn settle(&mut self) {
-        // Steps of a failover may bring news themselves only through the links: one round is enough.
+        // Failover steps cause new input only through the links, so one round is enough.
         if std::mem::take(&mut self.has_news) {
             for name in self.names_of_masters() {
                 let is_busy = |master: &Master| master.sdown.is_some() || master.failover.is_some();
@@ -324,7 +326,7 @@ impl Sentinel {
         if self.needs_save && self.now.mono >= self.save_after {
             self.needs_save = false;
             self.is_saved = false;
-            // Before what goes out in this call: a vote must be on disk when others hear of it.
+            // Save before this call's other outputs: a vote must be on disk before it is sent.
             self.outputs.push_front(Output::Save);
         }
     }
@@ -349,7 +351,7 @@ impl Sentinel {
         self.is_save_failing
     }
 
-    /// Can the group of sentinels have come to this epoch, which a message names?
+    /// Is this epoch from a message plausible for the group of sentinels?
     fn believes(&self, epoch: u64) -> bool {
         epoch <= self.current_epoch.saturating_add(EPOCHS_AHEAD_MAX).min(EPOCH_MAX)
     }
@@ -366,7 +368,7 @@ impl Sentinel {
         self.periods_ms[period as usize].saturating_mul(1000)
     }
 
-    /// Tells of an event that has to do with a master, or with none if `master` is empty.
+    /// Emits an event about a master, or a global event if `master` is empty.
     fn tell(&mut self, master: &str, event: &str, text: &str) {
         let is_grave = !LIGHT_EVENTS.contains(&event);
         self.outputs.push_back(Output::Event { name: event.to_owned(), text: text.to_owned(), is_grave });

@@ -1,19 +1,19 @@
-//! Servers and sentinels that go by names instead of IP addresses. Which address a name stands for is learnt when a link to it
-//! opens: a name is looked up anew for each link, by whoever opens it.
+//! Hostnames of servers and sentinels. The caller resolves a name for each new link, and its address is recorded when
+//! the link opens.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use super::{Address, Sentinel};
 
-/// Names whose addresses are remembered. Beyond that the first ones are learnt anew.
+/// The maximum number of cached addresses. At the limit, the first entries are dropped and must be learned again.
 const NAMES_MAX: usize = 4096;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Names {
-    /// `resolve-hostnames`: may an address have a name?
+    /// `resolve-hostnames`: may an address be a hostname?
     pub(super) are_taken: bool,
-    /// `announce-hostnames`: are names what others are told?
+    /// `announce-hostnames`: are hostnames announced instead of IP addresses?
     pub(super) are_told: bool,
     ips: BTreeMap<String, String>,
 }
@@ -44,12 +44,12 @@ impl Names {
         self.ips.get(host).map_or(host, String::as_str)
     }
 
-    /// Do both lead to one server?
+    /// Do both addresses refer to the same server?
     pub(super) fn is_same(&self, one: &Address, other: &Address) -> bool {
         one.port == other.port && (one.host == other.host || self.ip(&one.host) == self.ip(&other.host))
     }
 
-    /// The address as others are told it.
+    /// The address in the form in which it is announced.
     pub(super) fn told(&self, address: &Address) -> Address {
         match self.are_told {
             true => address.clone(),
@@ -65,7 +65,7 @@ impl Sentinel {
         self.forget_doubles();
     }
 
-    /// Has each server and sentinel an address, by itself or because its name was reached?
+    /// Does every server and sentinel have an IP address, either configured or resolved?
     pub(super) fn has_addresses(&self) -> bool {
         let has_address = |address: &Address| self.names.ip(&address.host).parse::<IpAddr>().is_ok();
         self.masters.values().all(|master| {
@@ -78,7 +78,7 @@ impl Sentinel {
         })
     }
 
-    /// Puts addresses in the place of names.
+    /// Replaces hostnames with their IP addresses.
     pub(super) fn drop_names(&mut self) {
         let names = &self.names;
         let replace = |address: &mut Address| address.host = names.ip(&address.host).to_owned();
@@ -97,7 +97,7 @@ impl Sentinel {
         self.instances.values_mut().for_each(|instance| replace(&mut instance.address));
     }
 
-    /// Forgets replicas that are another one, or the master, under a second name.
+    /// Removes replicas that duplicate another replica, or the master, under a second name.
     fn forget_doubles(&mut self) {
         for name in self.names_of_masters() {
             let Some(master) = self.masters.get(&name) else { continue };

@@ -1,4 +1,4 @@
-//! What a sentinel tells of itself and of whom it watches, as names and values in the order that clients know.
+//! A sentinel's replies about itself and its monitored instances, as fields in the order that clients expect.
 
 use super::failover::Reason;
 use super::info::Role;
@@ -14,14 +14,14 @@ pub type Fields = Vec<(&'static str, String)>;
 pub struct Usable {
     /// Sentinels that can be reached, this one included.
     pub count: usize,
-    /// Are they as many as must hold the master for down?
+    /// Do they reach the quorum for declaring the master down?
     pub reaches_quorum: bool,
     /// Are they a majority of those that ever watched the master?
     pub reaches_majority: bool,
 }
 
 impl Sentinel {
-    /// Notes the time, which ages are told by.
+    /// Sets the current time, from which ages are computed.
     pub fn set_now(&mut self, now: Now) {
         self.now = now;
     }
@@ -109,7 +109,7 @@ impl Sentinel {
                 ("slave-repl-offset", info.repl_offset.to_string()),
                 ("replica-announced", u8::from(info.is_announced).to_string()),
             ]);
-            // A replica that does not want to be known to clients is not shown to them.
+            // A replica with `replica-announced no` is hidden from clients.
             (info.is_announced || instance.info_at.is_none()).then_some(fields)
         });
         Some(all.collect())

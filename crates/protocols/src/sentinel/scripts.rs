@@ -1,14 +1,14 @@
-//! The programs of operators: `notification-script` hears of grave events, `client-reconfig-script` of new masters. Here is
-//! when each is to run, and again if it fails; the node starts the processes.
+//! Operator scripts: `notification-script` runs for warning events, and `client-reconfig-script` for new masters. This
+//! module schedules and retries them; the node starts the processes.
 
 use super::{Address, Output, Period, Sentinel};
 use crate::base::time::{MonoTime, Now};
 
-/// Scripts that run at a time.
+/// The maximum number of concurrent scripts.
 const RUNNING_MAX: usize = 16;
-/// Scripts that run or wait. Beyond that the one that has waited longest is forgotten.
+/// The maximum number of running and queued scripts. At the limit, the oldest queued script is dropped.
 const SCRIPTS_MAX: usize = 256;
-/// How often one is started until it is given up.
+/// The maximum number of attempts per script.
 const RUNS_MAX: u32 = 10;
 
 /// How a script ended.
@@ -25,7 +25,7 @@ pub enum ScriptEnd {
 pub struct PendingScript {
     /// The path and the arguments.
     pub argv: Vec<String>,
-    /// None: it waits.
+    /// None while the script is queued.
     pub process_id: Option<u32>,
     /// Milliseconds for which it has run, or until it is to run.
     pub ms: u64,
@@ -36,7 +36,7 @@ pub struct PendingScript {
 pub(super) struct Script {
     number: u64,
     argv: Vec<String>,
-    /// When it was started, or is to be.
+    /// When it was started, or is scheduled to start.
     at: MonoTime,
     state: State,
     runs: u32,
@@ -56,7 +56,7 @@ impl Script {
 }
 
 impl Sentinel {
-    /// Has a script called with these arguments, if there is one.
+    /// Queues a script with these arguments, if one is configured.
     pub(super) fn call_script(&mut self, path: &str, arguments: &[&str]) {
         if path.is_empty() {
             return;
@@ -74,7 +74,7 @@ impl Sentinel {
         self.scripts.push(Script { number, argv, at, state: State::Waiting, runs: 0 });
     }
 
-    /// Tells the script that leads clients to a new master, once for each change.
+    /// Queues `client-reconfig-script`, once for each change of master.
     pub(super) fn call_reconfig_script(&mut self, name: &str, role: &str, from: &Address, to: &Address) {
         let Some(path) = self.masters.get(name).map(|master| master.reconfig_script.clone()) else { return };
         let (from, to) = (self.names.told(from), self.names.told(to));
@@ -105,7 +105,7 @@ impl Sentinel {
         }
     }
 
-    /// A script runs as this process.
+    /// Records the process id of a started script.
     pub fn handle_script_started(&mut self, number: u64, process_id: u32) {
         let script = self.scripts.iter_mut().find(|script| script.number == number);
         if let Some(Script { state: State::Running { process_id: known, .. }, .. }) = script {
@@ -119,7 +119,7 @@ impl Sentinel {
         let retry_us = self.period_us(Period::ScriptRetryDelay);
         let Some(place) = self.scripts.iter().position(|script| script.number == number) else { return };
         let script = &mut self.scripts[place];
-        // A script asks for another run by its code 1. Who was killed by a signal was not done either.
+        // A script is retried if it exits with code 1 or is killed by a signal.
         let wants_again = matches!(end, ScriptEnd::Exit(1) | ScriptEnd::Signal(_));
         if wants_again && script.runs < RUNS_MAX {
             script.at = now.mono.plus_us(retry_us.saturating_mul(1 << (script.runs - 1)));

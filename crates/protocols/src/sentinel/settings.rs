@@ -1,10 +1,10 @@
-//! What holds for all masters: how this sentinel is reached, as whom it speaks to others, whether names are taken. SENTINEL CONFIG
-//! shows and changes it.
+//! Global settings: this sentinel's announced address, its credentials and hostname support. SENTINEL CONFIG shows and
+//! changes them.
 
 use super::{Fields, Sentinel};
 use crate::config::Config;
 
-/// What holds for all masters, beside names.
+/// The global settings, except those for hostnames.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Settings {
     /// The port that others reach this sentinel at.
@@ -12,10 +12,10 @@ pub struct Settings {
     pub requirepass: Vec<u8>,
     pub announce_ip: String,
     pub announce_port: u16,
-    /// As whom this sentinel speaks to others.
+    /// The user as which this sentinel authenticates to other sentinels.
     pub sentinel_user: String,
     pub sentinel_pass: Vec<u8>,
-    /// May nobody change the paths of scripts but by the configuration file?
+    /// Can script paths be changed only in the configuration file?
     pub deny_scripts_reconfig: bool,
 }
 
@@ -34,7 +34,7 @@ impl Default for Settings {
 }
 
 impl Settings {
-    /// What the directives of servers say.
+    /// The settings derived from the ordinary server directives.
     pub fn of(config: &Config) -> Settings {
         let port = if config.tls_replication || config.port == 0 { config.tls_port } else { config.port };
         Settings { port, requirepass: config.requirepass.to_vec(), ..Settings::default() }
@@ -77,16 +77,16 @@ impl Sentinel {
         ]
     }
 
-    /// Would `configure` take this?
+    /// Validates a parameter for `configure` without applying it.
     ///
     /// # Errors
-    /// If it would not.
+    /// If the parameter is unknown or the value is invalid.
     pub fn check_config(&self, name: &str, value: &str) -> Result<(), ConfigRefusal> {
         let is_right = match name.to_ascii_lowercase().as_str() {
-            // The file would not open again with names in it that are not taken.
+            // A file that still contains hostnames could not be loaded with resolution disabled.
             "resolve-hostnames" if parse_yes_or_no(value) == Some(false) => self.has_addresses(),
             "resolve-hostnames" | "announce-hostnames" => parse_yes_or_no(value).is_some(),
-            // A hello message is fields between commas.
+            // The fields of a hello message are comma-separated.
             "announce-ip" => !value.bytes().any(|byte| byte == b',' || byte <= b' '),
             "announce-port" => value.parse::<u16>().is_ok(),
             "sentinel-user" | "sentinel-pass" => true,
@@ -98,7 +98,7 @@ impl Sentinel {
     /// SENTINEL CONFIG SET, for one parameter.
     ///
     /// # Errors
-    /// What is wrong about it; nothing is changed then.
+    /// If the parameter or value is invalid. Nothing is changed then.
     pub fn configure(&mut self, name: &str, value: &str) -> Result<(), ConfigRefusal> {
         self.check_config(name, value)?;
         if name.eq_ignore_ascii_case("resolve-hostnames") && parse_yes_or_no(value) == Some(false) {

@@ -20,7 +20,7 @@ struct Server {
     is_alive: bool,
     /// Is SLAVEOF called FOLLOW there?
     is_renamed: bool,
-    /// Does it take bytes and say nothing?
+    /// Does it accept bytes without replying?
     is_stopped: bool,
     is_loading: bool,
     is_closed_to_listeners: bool,
@@ -38,15 +38,15 @@ enum Resolver {
 struct World {
     now: Now,
     sentinels: Vec<Sentinel>,
-    /// Sentinels that are reached by nobody and reach nobody.
+    /// Sentinels that are partitioned from all other nodes.
     cut: Vec<usize>,
     servers: BTreeMap<u16, Server>,
     /// The port that a link of a sentinel leads to.
     links: BTreeMap<(usize, u64), u16>,
     subscribers: Vec<(u16, usize, LinkId)>,
-    /// What each sentinel said: name and text.
+    /// The events of each sentinel: name and text.
     events: Vec<(usize, String, String)>,
-    /// Who has started which scripts.
+    /// The scripts that each sentinel has started.
     scripts: Vec<(usize, Vec<String>)>,
     killed_scripts: usize,
     saves: usize,
@@ -337,7 +337,7 @@ fn a_dead_master_is_replaced_by_the_best_replica() {
         world.run_until(10_000, |world| world.count("+switch-master") == 3, "the end of the failover");
         assert_eq!(world.count("+promoted-slave"), 1, "seed {seed}");
         assert_eq!((world.servers[&3].master, world.servers[&2].master), (None, Some(3)), "seed {seed}");
-        // The old master comes back as what it was.
+        // The old master comes back in the master role.
         world.servers.get_mut(&1).expect("a server").is_alive = true;
         world.run_until(60_000, |world| world.servers[&1].master == Some(3), "the old master's demotion");
         world.run(20_000);
@@ -439,7 +439,7 @@ fn an_epoch_that_nobody_can_have_come_to_is_not_adopted() {
         assert_eq!(sentinel.is_master_down_by_addr(b"127.0.0.1", b"1", epoch, id.as_bytes()).vote, None);
         assert_eq!(sentinel.current_epoch, 0);
     }
-    // Where somebody has gone on to the last one, it stays the last, and the file opens again.
+    // The epoch saturates at its maximum, and the file can still be loaded.
     sentinel.current_epoch = EPOCH_MAX;
     assert_eq!(sentinel.force_failover(b"mymaster", Reason::Forced), Ok(()));
     assert_eq!(restored(sentinel, now).current_epoch, EPOCH_MAX);
@@ -548,7 +548,7 @@ fn scripts_hear_of_grave_events_and_are_run_again_if_they_fail() {
     assert!(calls.contains(&"/bin/tell +sdown master mymaster 127.0.0.1 1".to_owned()), "{calls:?}");
     assert!(calls.contains(&"/bin/lead mymaster leader start 127.0.0.1 1 127.0.0.1 2".to_owned()), "{calls:?}");
     assert!(!calls.iter().any(|call| call.contains("+slave ")), "{calls:?}");
-    // The first asks for another run, which comes later and later; the second is done, the third has no use for another.
+    // The first script is retried with growing delays, the second succeeds, and the third fails without a retry.
     let pending = |world: &World| world.sentinels[0].pending_scripts().len();
     let all = pending(&world);
     let numbers: Vec<u64> = world.sentinels[0].scripts.iter().map(|script| script.number()).collect();
@@ -599,7 +599,7 @@ fn servers_may_go_by_names() {
     sentinel.configure("resolve-hostnames", "yes").expect("a parameter");
     assert_eq!(sentinel.monitor("named", "db.example", "1", "1"), Ok(()));
     world.run(4000);
-    // What others are told is the address that the name was reached at, unless names are to be told.
+    // The resolved address is announced, unless `announce-hostnames` is set.
     let sentinel = &mut world.sentinels[0];
     assert_eq!(sentinel.master_address(b"named"), Some(Address::new("127.0.0.1", 1)));
     sentinel.configure("announce-hostnames", "yes").expect("a parameter");
@@ -626,7 +626,7 @@ fn the_next_master_may_die_soon() {
     let second = world.masters()[0];
     world.run(2000);
     world.kill(second);
-    // Less than twice the failover timeout, which parts two attempts for one master.
+    // Less than twice the failover timeout, which separates two attempts for one master.
     world.run_until(8000, |world| world.masters().iter().all(|port| *port != second), "the second failover");
 }
 
@@ -649,7 +649,7 @@ fn a_master_may_hand_over_itself() {
     assert_eq!(world.sentinels[0].force_failover(b"mymaster", Reason::Coordinated), Ok(()));
     world.run_until(10_000, |world| world.masters() == [2, 2, 2], "the promotion");
     world.run_until(10_000, |world| world.servers[&3].master == Some(2), "the other replica's change");
-    // Nobody had to tell the old master.
+    // The old master needed no reconfiguration.
     assert_eq!((world.servers[&1].master, world.count("+convert-to-slave")), (Some(2), 0));
 }
 

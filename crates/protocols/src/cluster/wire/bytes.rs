@@ -8,7 +8,7 @@ use crate::cluster::slots::{SLOT_SET_BYTES, SlotSet};
 /// the maximum that elections never overflow.
 pub(crate) const EPOCH_MAX: u64 = u64::MAX / 3 * 2;
 
-/// What is left of a packet. Whoever wants more than there is reads `Malformed::Packet`.
+/// The unread part of a packet. Reading past its end returns `Malformed::Packet`.
 pub(super) struct Reader<'a>(&'a [u8]);
 
 impl<'a> Reader<'a> {

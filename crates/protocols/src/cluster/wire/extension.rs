@@ -11,7 +11,7 @@ const HEADER_BYTES: usize = 8;
 pub enum Extension {
     /// The sender's host name.
     Hostname(String),
-    /// The sender's name for people.
+    /// The sender's human-readable name.
     HumanName(String),
     /// A node that is to be forgotten, and for how many more seconds it must not come back.
     Forgotten(NodeId, u64),
@@ -25,7 +25,7 @@ pub enum Extension {
     ClientPort(u16),
     /// The TLS port for clients.
     ClientTlsPort(u16),
-    /// Where the sender stands.
+    /// The sender's availability zone.
     AvailabilityZone(String),
     /// Another kind, with its data.
     Other(u16, Vec<u8>),

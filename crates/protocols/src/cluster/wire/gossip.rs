@@ -1,4 +1,4 @@
-//! What a ping or pong says of another node.
+//! A gossip entry: the report about another node in a ping or pong.
 
 use super::Malformed;
 use super::bytes::{Reader, put_text, put_u16, put_u32};
@@ -8,7 +8,7 @@ use crate::cluster::node::{NodeFlags, NodeId};
 /// One node, as the sender sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GossipEntry {
-    /// The node that is spoken of.
+    /// The node that the entry describes.
     pub id: NodeId,
     /// Unix seconds of the ping that waits for an answer, or 0.
     pub ping_sent: u32,
@@ -22,7 +22,7 @@ pub struct GossipEntry {
     pub other_port: u16,
     /// Its port on the bus.
     pub bus_port: u16,
-    /// Its flags in the sender's eyes.
+    /// Its flags as the sender sees them.
     pub flags: NodeFlags,
 }
 

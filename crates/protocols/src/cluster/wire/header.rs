@@ -1,4 +1,4 @@
-//! The header of a full packet: what the sender says of itself in every message.
+//! The header of a full packet: the sender's state, included in every message.
 
 use super::bytes::{Reader, put_text, put_u16, put_u32, put_u64};
 use super::status::{STATUS_BYTES, Status};
@@ -12,12 +12,12 @@ pub const HEADER_BYTES: usize = 2256;
 pub(super) const IP_BYTES: usize = 46;
 const UNUSED_BYTES: usize = 30 - STATUS_BYTES;
 
-/// What a header says of the message itself.
+/// Header flags that describe the message itself.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct MessageFlags(pub u8);
 
 impl MessageFlags {
-    /// The sender holds writes back, and its offset stands still.
+    /// The sender has paused writes, so its offset is final.
     pub const PAUSED: MessageFlags = MessageFlags(1);
     /// A vote is asked for although the master may be up.
     pub const FORCE_ACK: MessageFlags = MessageFlags(2);
@@ -47,7 +47,7 @@ pub(super) struct Counts {
     pub(super) extensions: u16,
 }
 
-/// What the sender says of itself.
+/// The sender's state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Header {
     /// Its id.
@@ -58,7 +58,7 @@ pub struct Header {
     pub current_epoch: u64,
     /// The version of the claim to `slots`: a master's own, or that of a replica's master.
     pub config_epoch: u64,
-    /// How far it is in the stream of replication.
+    /// Its replication offset.
     pub repl_offset: u64,
     /// The slots of this master, or of this replica's master.
     pub slots: SlotSet,

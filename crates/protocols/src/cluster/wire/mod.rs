@@ -28,12 +28,12 @@ const SIGNATURE: &[u8; 4] = b"RCmb";
 const VERSION: u16 = 1;
 /// Bytes of the header of a light packet.
 const LIGHT_HEADER_BYTES: usize = 16;
-/// Bytes by which `frame` and `is_ping` know a packet.
+/// The number of leading bytes that `frame` and `is_ping` need.
 pub const HEAD_BYTES: usize = LIGHT_HEADER_BYTES;
 /// Set in the type of a light packet.
 const LIGHT: u16 = 0x8000;
 
-/// The longest packet that is no message of a publisher: gossip about every node of the largest cluster fits.
+/// The longest packet other than a Pub/Sub message: gossip about every node of the largest cluster fits.
 const PLAIN_BYTES_MAX: usize = 16 << 20;
 /// The longest packet of all. Channel and message were arguments of a command once, 512 MiB each at most.
 const PACKET_BYTES_MAX: usize = (1 << 30) + HEADER_BYTES + 8;
@@ -78,7 +78,7 @@ impl Kind {
 /// A message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Packet {
-    /// What the sender says of itself; a light packet says nothing.
+    /// The sender's state; None in a light packet.
     pub header: Option<Box<Header>>,
     /// The message itself.
     pub body: Body,
@@ -104,7 +104,7 @@ pub enum Body {
     AuthRequest,
     /// The sender gives its vote.
     AuthAck,
-    /// What a master owns, for somebody who claims some of it.
+    /// A master's slots, sent to a node with a stale claim to some of them.
     Update {
         node: NodeId,
         config_epoch: u64,
@@ -136,19 +136,19 @@ impl Body {
     }
 }
 
-/// Why bytes are no packet.
+/// Why bytes could not be parsed as a packet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Malformed {
-    /// The stream makes no sense from here on: the link is closed.
+    /// The stream's framing is lost, so the link is closed.
     Stream,
-    /// This packet is left out, the next one may be good.
+    /// This packet is skipped; the next one may be valid.
     Packet,
 }
 
-/// The length of the packet that the stream goes on with. `None`: too few bytes to tell.
+/// The length of the next packet in the stream. `None` if more bytes are needed.
 ///
 /// # Errors
-/// `Malformed::Stream` if it is no packet or longer than any may be.
+/// `Malformed::Stream` if the header is invalid or the packet is too long.
 pub fn frame(stream: &[u8]) -> Result<Option<usize>, Malformed> {
     let known = stream.len().min(SIGNATURE.len());
     if stream[..known] != SIGNATURE[..known] {
@@ -166,12 +166,12 @@ pub fn frame(stream: &[u8]) -> Result<Option<usize>, Malformed> {
     if length < shortest || length > longest { Err(Malformed::Stream) } else { Ok(Some(length)) }
 }
 
-/// Is the packet that begins so a ping?
+/// Do these leading bytes belong to a ping packet?
 pub fn is_ping(head: &[u8]) -> bool {
     head.get(12..14) == Some(&(Kind::Ping as u16).to_be_bytes())
 }
 
-/// Is the packet that begins so a request for a manual failover?
+/// Do these leading bytes belong to a manual failover request?
 pub fn is_mfstart(head: &[u8]) -> bool {
     head.get(12..14) == Some(&(Kind::MfStart as u16).to_be_bytes())
 }
@@ -180,7 +180,7 @@ impl Packet {
     /// Reads a packet that `frame` has measured.
     ///
     /// # Errors
-    /// If it does not hold what its kind and its counts promise, to the byte.
+    /// If its length does not exactly match its kind and counts.
     pub fn parse(packet: &[u8]) -> Result<Packet, Malformed> {
         let mut reader = Reader::new(packet);
         reader.take(8)?;
