@@ -1,9 +1,9 @@
 //! The deputy of the loop: a thread that answers the pings of other nodes while a command keeps the loop busy, so that the
 //! cluster does not take a busy node for a dead one.
 //!
-//! It says what the cluster's machine last approved, decides nothing and hears nothing but pings; the loop reads all messages
-//! afterwards. A process that is stopped or gone has no deputy. A loop that hangs is covered for `cluster-busy-timeout` only, and
-//! one that ends its server not at all. Each turn costs the loop two stores.
+//! It only sends the pongs that the cluster state machine last prepared, and makes no decisions; the loop processes all
+//! messages afterwards. A stopped or dead process sends no pongs. A blocked loop is covered for at most
+//! `cluster-busy-timeout`, and not at all during shutdown. Each turn costs the loop two atomic stores.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -16,7 +16,7 @@ use crate::base::log;
 
 use super::net::SharedLine;
 
-/// The deputy looks at the loop so many times in a node timeout, within these bounds.
+/// The deputy checks the loop this many times per node timeout, within these bounds.
 const LOOKS: u64 = 10;
 const LOOK_MS: std::ops::RangeInclusive<u64> = 10..=1000;
 
@@ -25,9 +25,9 @@ const LOOK_MS: std::ops::RangeInclusive<u64> = 10..=1000;
 pub(super) struct Deputy {
     /// Counts the beginnings and the ends of turns: odd while the loop is in a turn.
     turns: AtomicU64,
-    /// Has the deputy used a line since the loop last asked?
+    /// Has the deputy used a link since the loop last checked?
     has_acted: AtomicBool,
-    /// Does the server end?
+    /// Is the server shutting down?
     is_ending: AtomicBool,
     orders: Mutex<Orders>,
 }
@@ -56,33 +56,34 @@ impl Deputy {
         self.turns.store(after, Ordering::Release);
     }
 
-    /// Follows the directives.
+    /// Applies the timeout directives.
     pub(super) fn set_timeouts(&self, node_timeout_ms: u64, busy_timeout_ms: u64) {
         let mut orders = self.orders();
         (orders.node_timeout_ms, orders.busy_timeout_ms) = (node_timeout_ms, busy_timeout_ms);
     }
 
-    /// A line on which another node may ping.
+    /// Registers a link on which another node may ping.
     pub(super) fn watch(&self, id: LinkId, line: SharedLine) {
         self.orders().lines.insert(id, line);
     }
 
-    /// This line is closed.
+    /// Unregisters a closed link.
     pub(super) fn forget(&self, id: LinkId) {
         self.orders().lines.remove(&id);
     }
 
-    /// Has the deputy used lines that the loop has not looked at since?
+    /// Has the deputy used links that the loop has not read since?
     pub(super) fn has_acted(&self) -> bool {
         self.has_acted.load(Ordering::Acquire)
     }
 
-    /// The loop is about to look at all lines, without an event of the poll.
+    /// Called before the loop reads all links without waiting for poll events.
     pub(super) fn take_over(&self) {
         self.has_acted.store(false, Ordering::Release);
     }
 
-    /// The server ends, or goes on after all. While it ends a replica may take over, however long the last save takes.
+    /// Marks the start or cancellation of a shutdown. During shutdown a replica may take over, however long the final
+    /// save takes.
     pub(super) fn set_ending(&self, is_ending: bool) {
         self.is_ending.store(is_ending, Ordering::Release);
     }
@@ -118,7 +119,7 @@ impl Deputy {
             return;
         }
         for line in lines {
-            // The end of the turn needs no answer by this thread: the loop reads the same pings.
+            // Once the turn has ended, the loop answers the same pings itself.
             if self.turns.load(Ordering::Acquire).is_multiple_of(2) || self.is_ending.load(Ordering::Acquire) {
                 return;
             }

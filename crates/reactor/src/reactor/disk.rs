@@ -148,7 +148,7 @@ impl Disk for RealDisk {
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
         match File::open(path)?.sync_all().inspect_err(count_if_full) {
-            // Some file systems cannot sync a folder and return one of these errors.
+            // Some file systems cannot sync a directory and return one of these errors.
             Err(error) if matches!(error.raw_os_error(), Some(libc::EINVAL | libc::EBADF)) => Ok(()),
             result => result,
         }

@@ -135,7 +135,7 @@ fn measure_cycles_per_us() -> u64 {
 pub(super) struct Changes {
     /// All listening sockets.
     pub(super) listeners: Vec<Listener>,
-    /// Are there listeners that the poll does not know yet?
+    /// Are there listeners not yet registered with the poll?
     pub(super) has_new_listeners: bool,
     /// A new TLS configuration for new connections.
     pub(super) tls: Option<Configured>,
@@ -166,8 +166,8 @@ impl RealHost {
     fn listen(&mut self, kind: Kind, config: &Config) -> io::Result<()> {
         let mut changes = self.changes.borrow_mut();
         changes.has_new_listeners = true;
-        // Listeners on the wanted port are closed first: those of this kind, because a wide address overlaps a narrow
-        // one, and those of the other kind if they are about to leave the port.
+        // Listeners on the wanted port are closed first: those of this kind, because a wildcard address overlaps a
+        // specific one, and those of the other kind if they are about to leave the port.
         let leaves = |listener: &Listener| {
             matches!(listener.kind(), Kind::Tcp | Kind::Tls)
                 && kind.ports(config).contains(&listener.port())
@@ -369,7 +369,7 @@ impl Host for RealHost {
                     (None, Some(signal)) => ProgramEnd::Signal(signal),
                     (code, _) => ProgramEnd::Exit(code.unwrap_or(0)),
                 },
-                // Nobody can tell any more how it ended.
+                // The exit status is no longer available.
                 Err(_) => ProgramEnd::Exit(0),
             };
             ended.push((*number, end));
@@ -381,10 +381,10 @@ impl Host for RealHost {
     fn resolve(&mut self, name: &str) -> Option<IpAddr> {
         let (sender, receiver) = std::sync::mpsc::channel();
         let name = name.to_owned();
-        // The system's resolver may take long, and cannot be told to give up.
+        // The system's resolver may take long, and cannot be cancelled.
         let lookup = super::threads::spawn("resolver", move || {
             let found = (name.as_str(), 0).to_socket_addrs().ok().and_then(|mut found| found.next());
-            // Nobody may be waiting any more.
+            // The caller may have stopped waiting.
             let _ = sender.send(found.map(|address| address.ip()));
         });
         lookup.ok()?;

@@ -1,5 +1,5 @@
-//! The reactor: the program's entry, the event loop over mio, sockets, signals, files and threads. It is the only room
-//! that does IO, reads clocks and starts threads. Deliberately absent: anything about commands and keys (`node` and
+//! The reactor: the program's entry, the event loop over mio, sockets, signals, files and threads. It is the only layer
+//! that does I/O, reads clocks and starts threads. Deliberately absent: anything about commands and keys (`node` and
 //! below).
 
 mod affinity;

@@ -53,7 +53,8 @@ mod linux {
     /// Lowers this thread's share of a processor that other threads want too. When the thread becomes ready, it does not
     /// interrupt the thread that is running.
     pub fn lower_priority(niceness: i32) {
-        // SAFETY: a plain call; zero names the calling thread. To ask for less is always allowed; without it, no harm is done.
+        // SAFETY: the arguments are plain integers; zero names the calling thread. Lowering the priority is always
+        // allowed, and a failure is harmless.
         unsafe { libc::setpriority(libc::PRIO_PROCESS, 0, libc::getpriority(libc::PRIO_PROCESS, 0) + niceness) };
         // musl's `sched_setscheduler` always fails, and its `sched_param` has more fields than the kernel's one integer.
         let priority: libc::c_int = 0;
@@ -87,7 +88,7 @@ mod linux {
     /// Lets the calling thread run on these processors only.
     ///
     /// # Errors
-    /// As sched_setaffinity's; unsupported where there is no such call.
+    /// The error of `sched_setaffinity`, or `Unsupported` on systems without it.
     pub fn bind_thread_to(processors: &[usize]) -> io::Result<()> {
         // SAFETY: the set is plain data for which zeros are valid.
         let mut set: libc::cpu_set_t = unsafe { std::mem::zeroed() };

@@ -85,7 +85,7 @@ impl ConfigFiles for RealFiles {
 
     fn expand(&mut self, pattern: &[u8]) -> Vec<Vec<u8>> {
         let pattern = String::from_utf8_lossy(pattern);
-        // As in a shell, a pattern matches hidden files only if it begins with a point.
+        // As in a shell, a pattern matches hidden files only if it begins with a dot.
         let options = glob::MatchOptions { require_literal_leading_dot: true, ..glob::MatchOptions::new() };
         let paths =
             glob::glob_with(&pattern, options).map(|paths| paths.flatten().collect::<Vec<_>>()).unwrap_or_default();
@@ -129,7 +129,7 @@ fn start(
         loaded;
     if role == Role::Sentinel {
         check_sentinel_file(config_file.as_deref())?;
-        // A sentinel has no data. A server's files may lie in its folder.
+        // A sentinel has no data, and must not touch a server's files in the same directory.
         (config.save, config.appendonly, config.cluster_enabled) = (Default::default(), false, false);
         config.save.0.clear();
     }
@@ -317,7 +317,7 @@ fn warn_of_open_bus(node: &Node) {
     }
 }
 
-/// A sentinel writes down what it has promised: without a file it may not begin.
+/// A sentinel must persist its votes, so it cannot start without a configuration file.
 fn check_sentinel_file(path: Option<&Path>) -> Result<(), String> {
     let path = path.ok_or("Sentinel needs a config file, in which it keeps its state. Exiting...")?;
     let opened = std::fs::OpenOptions::new().append(true).open(path);

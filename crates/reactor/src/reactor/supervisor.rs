@@ -45,7 +45,7 @@ impl Supervisor {
         self.name() != "no"
     }
 
-    /// Announces that loading begins. Upstart takes a process that stops itself for ready, and continues it.
+    /// Announces that loading begins. Upstart considers a process ready when it stops itself, and then resumes it.
     pub(super) fn begin(&self) {
         match self.name() {
             "upstart" => {

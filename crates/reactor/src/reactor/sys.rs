@@ -107,7 +107,7 @@ pub(super) fn process_exists(id: u32) -> bool {
 /// Must be called before any thread is started.
 ///
 /// # Errors
-/// As fork's.
+/// If `fork` fails.
 pub fn daemonize() -> std::io::Result<()> {
     // SAFETY: no other thread exists, so the child is a whole copy; the parent leaves without running destructors.
     unsafe {

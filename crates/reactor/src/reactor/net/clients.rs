@@ -21,7 +21,7 @@ use crate::time_share;
 const POOL_MAX: usize = 256;
 const POOL_BUFFER_MAX: usize = 64 * 1024;
 const POOL_BUFFER_FIRST: usize = 1024;
-/// A buffer is kept only if a pool of its like would stay below this size.
+/// A buffer is kept only if a pool of such buffers would stay below this size.
 const POOL_BYTES: usize = 1 << 20;
 /// One client per turn may get this much in one write if that is all its output: a value of 1 MiB and its header.
 const WHOLE_OUTPUT_MAX: usize = 1024 * 1024 + REMAINDER_MAX;

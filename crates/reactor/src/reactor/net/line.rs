@@ -16,12 +16,12 @@ const SLICES: usize = 64;
 const AHEAD_STEP: usize = 16 * 1024;
 const AHEAD_MAX: usize = 1 << 20;
 
-/// A socket and what waits there.
+/// A link's socket and its buffers.
 pub(in crate::reactor) struct Line {
     pub(super) socket: Socket,
     /// All reads and writes of the socket pass through here.
     pub(super) auth: AuthLayer,
-    /// What is to be sent, and how much of its first part was.
+    /// The output queue, and how much of its first buffer has been sent.
     out: VecDeque<Vec<u8>>,
     sent: usize,
     pub(super) queued: usize,
@@ -29,18 +29,18 @@ pub(in crate::reactor) struct Line {
     ahead: VecDeque<u8>,
     /// What the deputy has sent since the loop last wrote.
     sent_beside: usize,
-    /// Where the stream of another node's messages stands. None on all other lines.
+    /// The framing state of another node's message stream. None on all other links.
     messages: Option<Messages>,
-    /// What a ping is answered while the loop is busy.
+    /// The pong to send while the loop is busy.
     answer: Option<Arc<[u8]>>,
 }
 
-/// A line that two threads use.
+/// A `Line` shared by the event loop and the deputy thread.
 #[derive(Clone)]
 pub(in crate::reactor) struct SharedLine(Arc<Mutex<Line>>);
 
 impl SharedLine {
-    /// `is_heard`: do messages of another node come here, whose pings the deputy may answer?
+    /// `is_heard`: does this link carry another node's pings, which the deputy may answer?
     pub(super) fn new(socket: Socket, auth: AuthLayer, is_heard: bool) -> SharedLine {
         SharedLine(Arc::new(Mutex::new(Line {
             socket,
@@ -55,14 +55,14 @@ impl SharedLine {
         })))
     }
 
-    /// The line, once the other thread has let go of it. That takes microseconds.
+    /// Locks the line. The other thread holds the lock only for microseconds.
     pub(in crate::reactor) fn lock(&self) -> MutexGuard<'_, Line> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl Line {
-    /// Reads what has come. What the deputy has read comes first.
+    /// Reads input, starting with any bytes that the deputy has buffered.
     pub(super) fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
         if !self.ahead.is_empty() {
             return io::Read::read(&mut self.ahead, buf);
@@ -74,7 +74,7 @@ impl Line {
         Ok(count)
     }
 
-    /// Adds bytes to those that are to be sent.
+    /// Queues bytes for sending.
     pub(super) fn push(&mut self, bytes: Vec<u8>) {
         self.queued += bytes.len();
         self.out.push_back(bytes);
@@ -85,7 +85,7 @@ impl Line {
         !self.out.is_empty() || self.auth.wants_write() || self.socket.wants_write()
     }
 
-    /// Sends as much as the socket takes, and tells how many bytes have left since the loop last asked.
+    /// Writes as much as the socket accepts. Returns the bytes sent since the loop's last call.
     pub(super) fn write(&mut self) -> (usize, io::Result<()>) {
         let mut written = std::mem::take(&mut self.sent_beside);
         let mut result = self.auth.flush(&mut self.socket);
@@ -109,7 +109,7 @@ impl Line {
         (written, result.or_else(|error| if error.kind() == io::ErrorKind::WouldBlock { Ok(()) } else { Err(error) }))
     }
 
-    /// Forgets what is to be sent: the other end takes nothing any more.
+    /// Discards the queued output, because the peer no longer accepts any.
     pub(super) fn forget_output(&mut self) {
         self.out.clear();
         (self.queued, self.sent) = (0, 0);
@@ -129,7 +129,7 @@ impl Line {
         }
     }
 
-    /// Sets what the deputy answers to pings that come here.
+    /// Sets the pong with which the deputy answers pings on this link.
     pub(super) fn set_answer(&mut self, answer: Arc<[u8]>) {
         self.answer = Some(answer);
     }
@@ -139,8 +139,8 @@ impl Line {
         self.messages.as_ref().is_some_and(|messages| messages.has_mfstart) && !self.ahead.is_empty()
     }
 
-    /// For the deputy: reads ahead, and answers the pings among the messages. An end or a failure of the connection is left
-    /// to the loop, which meets it again.
+    /// For the deputy: reads ahead, and answers the pings among the messages. An EOF or error is left to the loop,
+    /// whose next read sees it again.
     pub(in crate::reactor) fn answer_pings(&mut self) {
         let (Some(answer), Some(messages)) = (self.answer.clone(), &mut self.messages) else { return };
         if self.socket.is_handshaking() {
@@ -154,11 +154,11 @@ impl Line {
             pings += messages.pass(&step[..count]);
             self.ahead.extend(&step[..count]);
         }
-        // A ping may wait behind more than can be kept.
+        // The read-ahead buffer is full, so assume that a ping is waiting behind it.
         if self.ahead.len() >= AHEAD_MAX {
             pings = pings.max(1);
         }
-        // A peer that takes nothing gets no more.
+        // Queue no more pongs for a peer that is not reading.
         if pings > 0 && self.queued <= AHEAD_MAX {
             (0..pings).for_each(|_| self.push(answer.to_vec()));
             self.sent_beside = self.write().0;
@@ -166,21 +166,21 @@ impl Line {
     }
 }
 
-/// Follows a stream of messages, however it is cut.
+/// Tracks message boundaries in a stream that may be split at any point.
 #[derive(Default)]
 struct Messages {
     /// The beginning of the next message, which tells its length and kind.
     head: Vec<u8>,
     /// Bytes of the present message that are still to come.
     left: usize,
-    /// The stream makes no sense: the loop will close the link.
+    /// The stream is malformed: the loop will close the link.
     is_broken: bool,
     /// Was one of the messages MFSTART?
     has_mfstart: bool,
 }
 
 impl Messages {
-    /// Goes on with these bytes, and counts the pings that begin in them.
+    /// Consumes these bytes, and counts the pings that begin in them.
     fn pass(&mut self, mut bytes: &[u8]) -> usize {
         let mut pings = 0;
         while !bytes.is_empty() && !self.is_broken {

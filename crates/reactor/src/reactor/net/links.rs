@@ -26,16 +26,16 @@ use crate::reactor::{descriptors, threads};
 
 /// Tokens of links begin here; those of clients are their indexes, far below.
 pub(super) const FIRST_LINK: usize = 1 << 40;
-/// Reads from one link in a turn, of a buffer each.
+/// The maximum number of reads from one link per turn.
 const READS_PER_TURN: usize = 4;
-/// Microseconds that a connection may take to be there.
+/// The connection timeout, in microseconds.
 const CONNECT_US: u64 = 5_000_000;
 
 /// A connection to or from another server.
 struct Link {
     id: LinkId,
     line: SharedLine,
-    /// Until when the connection must be there, while it is not.
+    /// The connection deadline; None once connected.
     deadline: Option<u64>,
     wants_write: bool,
     /// Close once everything is written.
@@ -45,7 +45,7 @@ struct Link {
     has_ended: bool,
 }
 
-/// A host whose address was looked for.
+/// The result of resolving a hostname.
 struct Resolved {
     id: LinkId,
     port: u16,
@@ -111,7 +111,7 @@ impl Links {
 }
 
 impl MainLoop {
-    /// Begins to connect to another server. The node hears how it ends.
+    /// Begins to connect to another server. The result is reported to the node.
     pub(super) fn connect_link(&mut self, id: LinkId, host: &str, port: u16, is_tls: bool) {
         if id.owner == LinkOwner::Proxy && !descriptors::admits_proxy_link(&self.node.server, self.links.count()) {
             log::verbose("Cannot open a link for the proxy port: too many open files");
@@ -137,7 +137,7 @@ impl MainLoop {
         }
     }
 
-    /// Goes on with links whose host's address was found.
+    /// Continues connecting the links whose hostname lookup has finished.
     pub(super) fn take_resolved(&mut self) {
         while !self.links.resolving.is_empty()
             && let Ok(Resolved { id, port, is_tls, host, address }) = self.links.resolved.try_recv()
@@ -149,7 +149,8 @@ impl MainLoop {
                 Ok(address) => self.connect_to(id, SocketAddr::new(address, port), &host, is_tls),
                 Err(error) => {
                     let text = format!("Unable to look up the address of {host}: {}", reason(&error));
-                    // Names on the bus are for clients perhaps, and are tried again and again.
+                    // Bus hostnames may be resolvable only by clients, and are retried constantly, so log at a lower
+                    // level.
                     if id.owner == LinkOwner::Bus {
                         log::verbose(&text)
                     } else {
@@ -181,7 +182,7 @@ impl MainLoop {
 
     fn add_link(&mut self, id: LinkId, socket: Socket, deadline: Option<u64>) -> io::Result<usize> {
         let wants_write = deadline.is_some();
-        // Pings of the cluster come on links that others made.
+        // Cluster pings arrive on inbound links.
         let is_heard = id.owner == LinkOwner::Bus && !wants_write;
         let auth =
             self.auth_layer(id.owner, if deadline.is_some() { Session::initiator } else { Session::responder })?;
@@ -207,7 +208,7 @@ impl MainLoop {
         registered.map(|()| place)
     }
 
-    /// Takes a connection of another server in.
+    /// Accepts a connection from another server.
     pub(super) fn accept_link(&mut self, stream: TcpStream, address: SocketAddr, is_tls: bool) {
         if !descriptors::admits_link(&self.node.server, self.links.count()) {
             return log::verbose(&format!("Rejecting a cluster bus connection from {address}: too many open files"));
@@ -234,7 +235,7 @@ impl MainLoop {
         }
     }
 
-    /// Something happened to the socket of the link at `place`.
+    /// Handles a poll event for the link at index `place`.
     pub(super) fn handle_link_event(&mut self, place: usize, event: &Event) {
         let Some(link) = self.links.at(place) else { return };
         if link.deadline.is_some() {
@@ -251,7 +252,7 @@ impl MainLoop {
         }
     }
 
-    /// Looks whether a connection is there, and who is at its other end where that is proved.
+    /// Checks whether the connection is established, and verifies the peer if TLS is used.
     fn resume_connecting(&mut self, place: usize, has_failed: bool) {
         let Some(link) = self.links.at(place) else { return };
         let id = link.id;
@@ -290,7 +291,7 @@ impl MainLoop {
         self.write_link(place);
     }
 
-    /// Ends attempts to connect that take too long.
+    /// Aborts connection attempts that have timed out.
     pub(super) fn end_late_links(&mut self, now: u64) {
         if self.links.connecting == 0 {
             return;
@@ -302,7 +303,7 @@ impl MainLoop {
         }
     }
 
-    /// Hands what the cluster answers to pings to the deputy, and takes over what the deputy has left.
+    /// Passes the cluster's current pongs to the deputy, and picks up the I/O that the deputy has left.
     pub(super) fn meet_deputy(&mut self) {
         let Some(cluster) = self.node.server.cluster.as_deref_mut() else { return };
         let answers = cluster.take_answers();
@@ -349,7 +350,7 @@ impl MainLoop {
         }
     }
 
-    /// Reads a buffer from a link, if it may hold more and the node takes it. Could there be yet more?
+    /// Reads one buffer from a link, if it may have input and the node accepts it. Returns whether more may follow.
     fn read_link(&mut self, place: usize) -> bool {
         let Some(link) = self.links.at(place).filter(|link| link.may_hold_more && link.deadline.is_none()) else {
             return false;
@@ -429,7 +430,7 @@ impl MainLoop {
         let (written, result) = line.write();
         let closing = link.closing;
         if result.is_err() && !closing {
-            // What the other end sent before it went may still be here: reading comes to the end after that.
+            // Input that the peer sent before closing may still be buffered. Reading reaches the EOF after it.
             line.forget_output();
             link.may_hold_more = true;
         }
@@ -445,7 +446,7 @@ impl MainLoop {
         }
     }
 
-    /// Has the poll tell when the socket takes more, where something waits for it.
+    /// Registers interest in writability while the link has pending output.
     fn watch_link(&mut self, place: usize) {
         let Some(link) = self.links.places.get_mut(place).and_then(Option::as_mut) else { return };
         let mut line = link.line.lock();
@@ -462,7 +463,7 @@ impl MainLoop {
         }
     }
 
-    /// Closes a link that the node does not want any more, after what it was given to send if `flush`.
+    /// Closes a link at the node's request. With `flush`, its queued output is sent first.
     pub(super) fn close_link(&mut self, id: LinkId, flush: bool) {
         self.links.resolving.remove(&id);
         let Some(&place) = self.links.by_id.get(&id) else { return };
@@ -502,7 +503,7 @@ fn end_of(error: &io::Error) -> LinkEnd {
 fn open_socket(address: SocketAddr, source: &str) -> io::Result<TcpStream> {
     let socket = socket2::Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
     socket.set_nonblocking(true)?;
-    // A reply that waits for more bytes helps nobody; failure costs only latency.
+    // Disable Nagle's algorithm. A failure costs only latency.
     let _ = socket.set_tcp_nodelay(true);
     if let Ok(source) = source.parse::<IpAddr>()
         && source.is_ipv4() == address.is_ipv4()

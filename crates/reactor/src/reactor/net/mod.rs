@@ -54,8 +54,8 @@ const GATHERED_BYTES: usize = 8 * 1024;
 const SLICES: usize = 64;
 /// The most bytes written to a client in one turn: a socket on the same machine would take megabytes at a time.
 const WRITTEN_PER_TURN: usize = 256 * 1024;
-/// How often up to `WRITTEN_PER_TURN` bytes are written to a client when the server ends. Sockets stop taking bytes
-/// earlier.
+/// How often up to `WRITTEN_PER_TURN` bytes are written to a client when the server shuts down. Sockets stop taking
+/// bytes earlier.
 const WRITES_AT_END: u32 = 64;
 /// Microseconds until accepting is tried again after a failure. The next run of cron comes at the latest then.
 const ACCEPT_AGAIN_US: u64 = 50_000;
@@ -173,7 +173,7 @@ impl MainLoop {
         &self.node.server.config
     }
 
-    /// Runs turns until the server must end, and returns the exit code of the process. Tells the supervisor when
+    /// Runs turns until the server shuts down, and returns the exit code of the process. Tells the supervisor when
     /// clients can be served.
     pub(super) fn run(&mut self, supervisor: &Supervisor) -> u8 {
         let mut events = Events::with_capacity(1024);
@@ -250,8 +250,8 @@ impl MainLoop {
                 TurnStep::Act => self.apply_actions(),
                 TurnStep::Ended(name) => {
                     phases.end(name);
-                    // What others have said during a long command comes before any judgement of their silence, and is as new as
-                    // the present moment.
+                    // Process the messages that peers sent during a long command before checking for timeouts, and
+                    // treat them as just received.
                     if name == "command" && self.deputy.has_acted() {
                         self.node.server.catch_up_clocks();
                         self.meet_deputy();

@@ -24,7 +24,7 @@ use crate::config::Config;
 use super::certificate;
 use super::{FILE_BYTES_MAX, certificates};
 
-/// The most bytes read from all files of a folder of authorities together.
+/// The most bytes read from all files of `tls-ca-cert-dir` together.
 const FOLDER_BYTES_MAX: u64 = 8 << 20;
 
 /// The certificates that the configuration trusts.
@@ -50,7 +50,7 @@ impl Authority {
 }
 
 impl Trusted {
-    /// Reads the file, and every file of the folder that could be a certificate.
+    /// Reads the file, and every file of the directory that could be a certificate.
     ///
     /// # Errors
     /// What is wrong, for the log.
@@ -79,7 +79,7 @@ impl Trusted {
                 if bytes > FOLDER_BYTES_MAX {
                     return Err(failed(format!("{path}: the certificate directory is too large")));
                 }
-                // Such folders also contain keys and lists of revoked certificates, which are skipped.
+                // Such directories also contain keys and lists of revoked certificates, which are skipped.
                 let name = file.display().to_string();
                 for certificate in certificates(&name).unwrap_or_default() {
                     let _ = trusted.add(&name, certificate);
