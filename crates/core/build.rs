@@ -31,7 +31,7 @@ fn main() {
     let lua_sources = locate_lua(&out.join("lua-probe"));
     println!("cargo::metadata=lua_sources={}", lua_sources.display());
     let build = out.join("jemalloc");
-    // What an interrupted build left would be taken for whole.
+    // Files left by an interrupted build would be mistaken for complete.
     let _ = std::fs::remove_dir_all(&build);
     std::fs::create_dir_all(&build).expect("a folder for the build");
     configure(&locate_jemalloc(&lua_sources), &build);
@@ -109,13 +109,13 @@ fn configure(sources: &Path, build: &Path) {
 }
 
 fn make(build: &Path) {
-    // This header prefixes the names of jemalloc's own functions, for programs with two jemallocs in them. To learn the names,
-    // make would compile every file once more. Empty, and older than nothing, it is left as it is.
+    // This header prefixes the names of jemalloc's own functions, for programs with two jemallocs in them. To learn the
+    // names, make would compile every file once more. An empty header, marked as up to date with `-o`, avoids that.
     let names = "include/jemalloc/internal/private_namespace.gen.h";
     std::fs::write(build.join(names), "").expect("a header");
     let is_bsd = env::consts::OS.ends_with("bsd") || env::consts::OS == "dragonfly";
     let mut command = Command::new(if is_bsd { "gmake" } else { "make" });
-    // Only the archive that is linked; cargo's own limit of jobs counts.
+    // Build only the archive that is linked, within Cargo's job limit.
     command.current_dir(build).args(["-o", names, "lib/libjemalloc_pic.a"]);
     match env::var_os("CARGO_MAKEFLAGS") {
         Some(flags) => command.env("MAKEFLAGS", flags),

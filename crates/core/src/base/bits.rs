@@ -1,4 +1,4 @@
-//! Sets of flags with names: one macro, for flags that have words of their own on the wire.
+//! A macro that declares sets of flags, each with its name on the wire.
 
 #[macro_export]
 macro_rules! bits {

@@ -1,8 +1,8 @@
 //! CRC-64/Jones, the checksum of RDB files and DUMP payloads: polynomial 0xad93d23594c935a9, reflected in and out,
 //! initial value 0, no final xor. Eight bytes are folded a step by eight tables made at compile time.
 
-/// Bytes of each of the three stretches that are summed side by side: each step waits for the one before it, and three
-/// that do not wait for each other keep the processor busy.
+/// The size of each of three blocks that are checksummed in parallel. Each step depends on the previous one, so three
+/// independent chains keep the CPU busy.
 const STRETCH: usize = 512;
 
 /// The checksum of the bytes summed up in `crc` followed by `bytes`. Start with 0.
@@ -42,7 +42,7 @@ fn fold(crc: u64, word: [u8; 8]) -> u64 {
         ^ TABLES[0][x[7] as usize]
 }
 
-/// The checksum of as many zeros as a stretch has bytes.
+/// Advances the checksum over `STRETCH` zero bytes.
 fn advance(crc: u64) -> u64 {
     crc.to_le_bytes().iter().zip(&ADVANCE).fold(0, |sum, (&byte, table)| sum ^ table[byte as usize])
 }
@@ -79,8 +79,8 @@ const fn make_tables() -> [[u64; 256]; 8] {
     tables
 }
 
-/// `ADVANCE[n][b]` is the checksum `b << 8n` followed by a stretch of zeros. A checksum of zeros is linear in what came
-/// before: each bit is followed on its way once, a byte is the sum of its bits.
+/// `ADVANCE[n][b]` is the checksum `b << 8n` followed by a stretch of zeros. Advancing over zeros is linear, so each
+/// bit is advanced once, and a byte's entry is the XOR of its bits' entries.
 static ADVANCE: [[u64; 256]; 8] = make_advance();
 
 const fn make_advance() -> [[u64; 256]; 8] {

@@ -1,5 +1,5 @@
-//! The disk, as far as persistence may touch it: few verbs, so that a simulator can answer for them and lose what was not
-//! synced. The reactor answers for the real one.
+//! The disk interface of persistence. It has few operations, so that a simulator can implement it and lose unsynced
+//! data. The reactor implements it for the real disk.
 
 use std::collections::BTreeMap;
 use std::io::{self, Read};
@@ -7,33 +7,33 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// A file that is written from its end on. Several threads may hold it: one appends while another syncs.
+/// An append-only file handle. Several threads may hold it: one appends while another syncs.
 pub trait DiskFile: Send + Sync {
     /// Writes at the end. Returns how much of it was written, which may be less than asked for.
     ///
     /// # Errors
-    /// As the system's; nothing was written then.
+    /// Any I/O error; nothing was written then.
     fn append(&self, bytes: &[u8]) -> io::Result<usize>;
 
     /// Returns once all that was appended so far is on the disk.
     ///
     /// # Errors
-    /// As the system's. What was not on the disk before may never get there: the file is not to be trusted again.
+    /// Any I/O error. What was not on the disk before may never get there: the file is not to be trusted again.
     fn sync(&self) -> io::Result<()>;
 
     /// Lets the system begin to write what was appended, without waiting.
     fn start_sync(&self) {}
 
-    /// Cuts the file to this length.
+    /// Truncates the file to this length.
     ///
     /// # Errors
-    /// As the system's.
+    /// Any I/O error.
     fn truncate(&self, len: u64) -> io::Result<()>;
 
     /// Reads so many bytes from this offset on.
     ///
     /// # Errors
-    /// As the system's, or if the file is shorter.
+    /// On an I/O error, or if the file is shorter.
     fn read_at(&self, offset: u64, len: usize) -> io::Result<Vec<u8>>;
 }
 
@@ -61,85 +61,85 @@ pub type FileLock = Box<dyn Send>;
 
 /// A disk. Relative paths start at the working directory.
 pub trait Disk: Send + Sync {
-    /// The path as it is from anywhere, so that work on another thread does not depend on the working directory.
+    /// The absolute path, so that work on another thread does not depend on the working directory.
     fn absolute(&self, path: &Path) -> PathBuf;
 
     /// A new, empty file; one that was there is emptied.
     ///
     /// # Errors
-    /// As the system's.
+    /// Any I/O error.
     fn create(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>>;
 
-    /// A file to go on writing; created if there is none.
+    /// Opens a file for appending, creating it if missing.
     ///
     /// # Errors
-    /// As the system's.
+    /// Any I/O error.
     fn open_append(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>>;
 
     /// A file to read from its beginning.
     ///
     /// # Errors
-    /// As the system's.
+    /// Any I/O error.
     fn open(&self, path: &Path) -> io::Result<Box<dyn Read + Send>>;
 
     /// As `open`, from this offset on.
     ///
     /// # Errors
-    /// As the system's.
+    /// Any I/O error.
     fn open_at(&self, path: &Path, offset: u64) -> io::Result<Box<dyn Read + Send>>;
 
     /// Returns once the content of a file, whoever wrote it, is on the disk.
     ///
     /// # Errors
-    /// As the system's.
+    /// Any I/O error.
     fn sync(&self, path: &Path) -> io::Result<()>;
 
     /// Bytes of a file.
     ///
     /// # Errors
-    /// As the system's.
+    /// Any I/O error.
     fn size(&self, path: &Path) -> io::Result<u64>;
 
-    /// Cuts a file to this length.
+    /// Truncates a file to this length.
     ///
     /// # Errors
-    /// As the system's.
+    /// Any I/O error.
     fn truncate(&self, path: &Path, len: u64) -> io::Result<()>;
 
     /// Gives a file another name; one of that name is replaced.
     ///
     /// # Errors
-    /// As the system's.
+    /// Any I/O error.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
 
-    /// Gives a file a second name; the content is shared.
+    /// Creates a hard link to a file.
     ///
     /// # Errors
-    /// As the system's.
+    /// Any I/O error.
     fn link(&self, from: &Path, to: &Path) -> io::Result<()>;
 
     /// Removes a file.
     ///
     /// # Errors
-    /// As the system's.
+    /// Any I/O error.
     fn remove(&self, path: &Path) -> io::Result<()>;
 
-    /// Takes a file's name away. What it holds is there until what is returned is dropped, which may take long.
+    /// Unlinks a file. Its content is freed when the returned value is dropped, which may take long.
     ///
     /// # Errors
-    /// As the system's.
+    /// Any I/O error.
     fn unlink(&self, path: &Path) -> io::Result<Unlinked>;
 
-    /// Makes a directory, if there is none of that name. Returns whether it is new: then its name is to be brought to the disk.
+    /// Creates a directory if it is missing. Returns whether it is new, in which case its parent must be synced.
     ///
     /// # Errors
-    /// As the system's.
+    /// Any I/O error.
     fn create_dir(&self, path: &Path) -> io::Result<bool>;
 
     /// Returns once names in a directory (new, changed, removed) are on the disk.
     ///
     /// # Errors
-    /// As the system's.
+    /// Any I/O error.
     fn sync_dir(&self, path: &Path) -> io::Result<()>;
 
     /// Locks a file, which is made if there is none, against other processes. None where files cannot be locked.
@@ -163,7 +163,7 @@ pub trait Disk: Send + Sync {
     /// Names of the files of a directory, sorted.
     ///
     /// # Errors
-    /// As the system's.
+    /// Any I/O error.
     fn list(&self, dir: &Path) -> io::Result<Vec<PathBuf>>;
 }
 
@@ -175,20 +175,20 @@ pub fn parent(path: &Path) -> &Path {
 /// The whole content of a file.
 ///
 /// # Errors
-/// As the system's.
+/// Any I/O error.
 pub fn read_all(disk: &dyn Disk, path: &Path) -> io::Result<Vec<u8>> {
     let mut content = Vec::new();
     disk.open(path)?.read_to_end(&mut content)?;
     Ok(content)
 }
 
-/// Why something failed, as the C library words it, without std's number.
+/// The C library's message for an error, without std's `(os error N)` suffix.
 pub fn reason(error: &io::Error) -> String {
     let text = error.to_string();
     text.split(" (os error").next().unwrap_or(&text).to_owned()
 }
 
-/// A disk of nothing but memory, for tests. Clones are the same disk. It can fail, and it can lose what was not synced.
+/// An in-memory disk, for tests. Clones are the same disk. It can fail, and it can lose what was not synced.
 #[derive(Clone, Default)]
 pub struct MemoryDisk {
     files: Files,
@@ -211,7 +211,7 @@ struct Content {
 
 #[derive(Default)]
 struct Faults {
-    /// Is room limited, to the bytes in `room`?
+    /// Is free space limited to `room` bytes?
     is_limited: AtomicBool,
     room: AtomicU64,
     full_errors: AtomicU64,
@@ -299,7 +299,7 @@ impl MemoryDisk {
         locked(&self.files).get(path).cloned().ok_or_else(|| io::ErrorKind::NotFound.into())
     }
 
-    /// Lets writes fail for want of room, or lets them succeed again.
+    /// Makes writes fail with a full disk, or succeed again.
     pub fn set_full(&self, full: bool) {
         self.faults.room.store(0, Ordering::Relaxed);
         self.faults.is_limited.store(full, Ordering::Relaxed);
@@ -333,7 +333,7 @@ impl MemoryDisk {
         if fails { Err(io::Error::other("Input/output error")) } else { Ok(()) }
     }
 
-    /// Lets files get no other name, or lets them again. Manifests are excepted, so that they can be written.
+    /// Makes renames fail, or succeed again. Manifests are exempt, so that they can be written.
     pub fn fail_renames(&self, fail: bool) {
         self.faults.fails_renames.store(fail, Ordering::Relaxed);
     }

@@ -12,7 +12,7 @@ pub enum Case {
     Ignored,
 }
 
-/// So many stars that do not end the pattern are tried; at the next one the text is taken not to match, as in Redis.
+/// The maximum number of non-trailing stars. As in Redis, the match fails beyond that.
 const STARS_MAX: usize = 1000;
 
 /// Whether the whole of `text` matches `pattern`. Stars match the empty text too, where Redis lets only an empty
@@ -170,7 +170,7 @@ mod tests {
         assert!(!matches(&pattern, &"a".repeat(4000)));
     }
 
-    /// The definition, exponential: what `is_match` must agree with.
+    /// A reference implementation with exponential time, which `is_match` must agree with.
     fn model(pattern: &[u8], text: &[u8], case: Case) -> bool {
         match (pattern, text) {
             ([], _) => text.is_empty(),

@@ -1,6 +1,7 @@
-//! Shortest decimal digits of a double, by Grisu2 (Florian Loitsch, "Printing Floating-Point Numbers Quickly and Accurately
-//! with Integers", PLDI 2010). Redis prints doubles so: the digits always read back to the same double, and in one of some
-//! hundred cases there is a shorter text that would, too. An exact shortest printer would differ there.
+//! Shortest decimal digits of a double, by Grisu2 (Florian Loitsch, "Printing Floating-Point Numbers Quickly and
+//! Accurately with Integers", PLDI 2010). Redis prints doubles this way: the digits always read back to the same
+//! double, and once in a few hundred cases there is a shorter text that would, too. An exact shortest printer would
+//! differ there.
 
 /// A number `mantissa * 2^exponent`.
 #[derive(Clone, Copy)]
@@ -30,7 +31,7 @@ pub(super) fn digits(value: f64) -> (Vec<u8>, i32) {
     let lower = Wide { mantissa: (own.mantissa << shift) - 1, exponent: own.exponent - shift }.at(upper.exponent);
     let (power, ten_exponent) = scaling_power(upper.exponent);
     let (own, upper, lower) = (own.normalized().times(power), upper.times(power), lower.times(power));
-    // One unit less on either side, for what multiplying rounded.
+    // Narrow the interval by one unit on each side, to cover the multiplication's rounding error.
     let (digits, kappa) = generate(own.mantissa, lower.mantissa + 1, upper.mantissa - 1, -upper.exponent as u32);
     (digits, kappa - ten_exponent)
 }
@@ -104,7 +105,7 @@ fn generate(own: u64, lower: u64, upper: u64, point: u32) -> (Vec<u8>, i32) {
     }
 }
 
-/// Lowers the last digit while that comes nearer to the number and stays in the room.
+/// Decrements the last digit while that moves closer to the exact number and stays within the rounding interval.
 fn round_last(digits: &mut [u8], room: u64, mut rest: u64, unit: u64, to_own: u64) {
     let Some(last) = digits.last_mut() else { return };
     while rest < to_own && room - rest >= unit && (rest + unit < to_own || to_own - rest > rest + unit - to_own) {

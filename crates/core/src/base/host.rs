@@ -1,5 +1,5 @@
-//! What a node asks of the machine it runs on. The reactor answers for the real one, the simulator and the tests for
-//! theirs; no other room touches files, sockets or the process.
+//! A node's interface to the operating system. The reactor implements it for the real machine; the simulator and the
+//! tests have their own. No other layer touches files, sockets or the process.
 
 use std::io;
 use std::net::IpAddr;
@@ -29,12 +29,12 @@ pub enum ProgramEnd {
     Signal(i32),
 }
 
-/// The machine, as far as a node may touch it.
+/// The operating system services available to a node.
 pub trait Host {
     /// The content of a file.
     ///
     /// # Errors
-    /// As the system's.
+    /// Any I/O error.
     fn read_file(&mut self, path: &Path) -> io::Result<Vec<u8>>;
 
     /// Does a process have this id? None if the host cannot tell. By default it asks procfs, if there is one.
@@ -46,19 +46,19 @@ pub trait Host {
     /// Replaces a file's content so that either the old or the new one is there after a crash.
     ///
     /// # Errors
-    /// As the system's; the old content is still there.
+    /// Any I/O error; the old content is still there.
     fn replace_file(&mut self, path: &Path, content: &[u8]) -> io::Result<()>;
 
     /// Brings sockets, limits and process properties in line with changed directives (by name).
     ///
     /// # Errors
-    /// What CONFIG SET answers; nothing has changed then.
+    /// The error for CONFIG SET. Nothing has changed then.
     fn apply(&mut self, directives: &[&str], config: &dyn std::any::Any) -> Result<(), String>;
 
-    /// Fills these bytes so that nobody can guess them.
+    /// Fills the buffer with cryptographically secure random bytes.
     ///
     /// # Errors
-    /// If the system has no source of such.
+    /// If the system has no secure random source.
     fn fill_secret(&mut self, into: &mut [u8]) -> io::Result<()>;
 
     /// Facts about the process.
@@ -80,10 +80,10 @@ pub trait Host {
     /// The disk.
     fn disk(&self) -> Arc<dyn Disk>;
 
-    /// Runs a job beside this node until it is done.
+    /// Runs a job in the background until it is done.
     ///
     /// # Errors
-    /// If the system gives no thread.
+    /// If no thread can be started.
     fn spawn(&mut self, name: &'static str, job: Box<dyn Job>) -> io::Result<()>;
 
     /// Wakes this node's owner; for jobs.
@@ -92,7 +92,7 @@ pub trait Host {
     /// Sleeps; for jobs.
     fn sleep(&self) -> Sleep;
 
-    /// Gives way to the node; for jobs.
+    /// A callback with which jobs yield the CPU to the node.
     fn breathe(&self) -> Breathe;
 
     /// For the statistics of jobs. A simulated host need not count.
@@ -100,23 +100,24 @@ pub trait Host {
         || 0
     }
 
-    /// Gives way for a moment to a job that shares the node's processor and is behind.
+    /// Briefly yields to a lagging job that shares the node's CPU.
     fn give_way(&mut self);
 
-    /// Lets jobs go on, until one wakes this node or a few milliseconds have passed. For commands that wait for a job.
+    /// Lets jobs run until one wakes this node or a few milliseconds have passed. For commands that wait for a job.
     fn wait_for_jobs(&mut self);
 
-    /// As `wait_for_jobs`, but for so many microseconds at most. For what a job does sooner than others would miss this node.
+    /// As `wait_for_jobs`, with a timeout in microseconds. For work that finishes before the pause would affect other
+    /// clients.
     fn wait_for_jobs_at_most(&mut self, us: u64);
 
     /// Is there a file that this process may run?
     fn is_program(&mut self, path: &str) -> bool;
 
-    /// Starts a program beside this process, and tells its process id. The number names it until `ended_programs` has told of
-    /// its end.
+    /// Starts a child process and returns its process id. `number` identifies it until `ended_programs` has reported
+    /// its exit.
     ///
     /// # Errors
-    /// As the system's; nothing was started then.
+    /// Any I/O error; nothing was started then.
     fn start_program(&mut self, number: u64, argv: &[String]) -> io::Result<u32>;
 
     /// Kills a program that was started.
@@ -125,11 +126,11 @@ pub trait Host {
     /// The programs that have ended since the last call, and how.
     fn ended_programs(&mut self) -> Vec<(u64, ProgramEnd)>;
 
-    /// The address that a name stands for. Waits a second for it at most.
+    /// Resolves a hostname, waiting at most one second.
     fn resolve(&mut self, name: &str) -> Option<IpAddr>;
 
-    /// The server ends, or goes on after all. While it ends nothing beside it tells other servers that it is well, however long
-    /// its last save takes.
+    /// Marks the start or cancellation of a shutdown. During shutdown no background thread answers other servers'
+    /// pings, however long the final save takes.
     fn set_ending(&mut self, _is_ending: bool) {}
 
     /// Closes the TCP and TLS ports for clients. Open connections stay.
@@ -138,7 +139,7 @@ pub trait Host {
     /// Undoes `refuse_clients`, if it was called.
     fn accept_clients(&mut self, _config: &dyn std::any::Any) {}
 
-    /// Stops the process until somebody lets it continue, for tests.
+    /// Stops the process until it receives SIGCONT, for tests.
     fn stop_process(&mut self) {}
 
     /// The server became a replica or a master. Its log lines and its `oom-score-adj` depend on the role.

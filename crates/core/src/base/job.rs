@@ -1,6 +1,6 @@
-//! Work that goes on beside the reactor: saving, loading, syncing. A job owns no keyspace; it talks to the node by
-//! channels and wakes it. The reactor gives each job a thread; tests and the simulator run jobs step by step instead, so
-//! that one seed replays one history.
+//! Background work: saving, loading, syncing. A job owns no keyspace; it talks to the node by channels and wakes it.
+//! The reactor gives each job a thread; tests and the simulator run jobs step by step instead, so that one seed replays
+//! one history.
 
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, TryRecvError};
@@ -23,14 +23,14 @@ pub enum Progress {
     Idle,
 }
 
-/// How a job's claim to a processor compares with that of others.
+/// A job's CPU scheduling priority.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Urgency {
-    /// It works for moments, for which somebody waits: it goes before who has had a processor for long.
+    /// Short, latency-sensitive work. It runs ahead of threads that have had the CPU for long.
     Prompt,
-    /// As any other.
+    /// Normal priority.
     Usual,
-    /// Nobody waits for it: it leaves a processor that is wanted to commands.
+    /// Nothing waits for the job, so it yields a contended CPU to commands.
     Low,
 }
 
@@ -39,7 +39,7 @@ pub trait Job: Send {
     /// Does what there is to do. With `Wait::Block` it returns only when it is done.
     fn run(&mut self, wait: Wait) -> Progress;
 
-    /// Its claim to a processor.
+    /// The job's scheduling priority.
     fn urgency(&self) -> Urgency {
         Urgency::Usual
     }
@@ -56,17 +56,17 @@ pub type Wake = Arc<dyn Fn() + Send + Sync>;
 /// Sleeps so many microseconds (delays that tests ask for).
 pub type Sleep = Arc<dyn Fn(u64) + Send + Sync>;
 
-/// Gives way for a moment to whoever wants this job's processor, the node or its clients. A job of low urgency calls it at
-/// least at each hundred microseconds of work, so that commands need not wait for it longer than that.
+/// Briefly yields the job's CPU to the node or its clients. A low-urgency job calls it at least every 100 microseconds,
+/// which bounds the delay for commands.
 pub type Breathe = Arc<dyn Fn() + Send + Sync>;
 
 /// The CPU time of the calling thread, in microseconds.
 pub type CpuClock = fn() -> u64;
 
-/// What a job was sent.
+/// The result of receiving from a job's channel.
 #[derive(Debug)]
 pub enum Received<T> {
-    /// This.
+    /// A message.
     Item(T),
     /// Nothing yet.
     Empty,

@@ -28,7 +28,7 @@ pub struct LinkId {
     pub number: u64,
 }
 
-/// Why a link that was asked for is not there (any more).
+/// Why a link failed to open, or was closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LinkEnd {
     /// The connection was refused: nothing listens at the address, or a firewall rejects it.

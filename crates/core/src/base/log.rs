@@ -43,12 +43,12 @@ pub fn log(level: Level, text: &str) {
     }
 }
 
-/// Something that deserves the operator's eye.
+/// Logs a problem that needs the operator's attention.
 pub fn warning(text: &str) {
     log(Level::Warning, text);
 }
 
-/// Something that production wants to know.
+/// Logs a normal event of interest in production.
 pub fn notice(text: &str) {
     log(Level::Notice, text);
 }

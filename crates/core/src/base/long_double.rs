@@ -104,8 +104,8 @@ impl LongDouble {
             }
             _ => return other,
         };
-        // The operand with the larger exponent gets 62 bits of room below it; what the other loses under them is
-        // remembered in its lowest bit, far beneath the place where rounding looks.
+        // The operand with the larger exponent gets 62 guard bits. Bits that the other operand loses below them are
+        // kept in a sticky bit, far below the rounding position.
         let (big, small) = if e1 >= e2 {
             ((self.negative, m1, e1), (other.negative, m2, e2))
         } else {
@@ -250,7 +250,7 @@ impl LongDouble {
     }
 }
 
-/// The first `count` of these digits, rounded by the others, ties to even: one more if the number got longer by that.
+/// Rounds to the first `count` digits, ties to even. A carry may add one digit.
 fn round_digits(digits: &[u8], count: usize) -> String {
     let (kept, rest) = digits.split_at(count.min(digits.len()));
     let mut kept = kept.to_vec();

@@ -7,7 +7,7 @@
 //! LLLooooo oooooooo            copy L + 2 bytes (L from 1 to 6) from `o` + 1 bytes back
 //! 111ooooo LLLLLLLL oooooooo   copy L + 9 bytes from `o` + 1 bytes back
 //! ```
-//! A copy may overlap what it makes.
+//! A copy may overlap its own output.
 
 /// A stream that is not LZF, or does not unpack to the promised length.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -124,7 +124,7 @@ fn fill(out: &mut Vec<u8>, last_seen: &mut [u32], base: u32, bits: u32, input: &
             return false;
         }
         let end = position + len;
-        // The last two triples of the copy are worth knowing, those within it rarely are.
+        // Index only the last two triples of the copy; earlier ones rarely help.
         for p in (end - 2..end).filter(|p| p + 3 <= input.len()) {
             last_seen[hash_of(triple_at(input, p), bits)] = base + p as u32;
         }
@@ -134,8 +134,8 @@ fn fill(out: &mut Vec<u8>, last_seen: &mut [u32], base: u32, bits: u32, input: &
     out.len() <= len_max
 }
 
-/// Unpacks a stream that must make exactly `len` bytes, after what `out` holds already. Memory grows with what is made, not
-/// with what is promised. On failure some of it may have been made.
+/// Appends the decompressed stream, which must be exactly `len` bytes, to `out`. Memory grows with the actual output,
+/// not with `len`. A failure may leave partial output.
 pub fn decompress_to(input: &[u8], len: usize, out: &mut Vec<u8>) -> Result<(), BadLzf> {
     let begin = out.len();
     let end = begin.checked_add(len).ok_or(BadLzf)?;

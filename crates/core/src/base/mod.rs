@@ -1,6 +1,5 @@
-//! The ground: time, chance, hashing, numbers, patterns, checksums, and the traits by which a node touches the machine.
-//! Deliberately absent: IO, clocks, anything that
-//! knows of Redis commands. Everybody calls it.
+//! The base layer: time, randomness, hashing, numbers, patterns, checksums, and the traits by which a node touches the
+//! machine. Deliberately absent: IO, clocks, anything that knows of Redis commands. Called by all other modules.
 
 pub mod account;
 pub mod bits;

@@ -1,8 +1,8 @@
 //! Sorting the part of a slice that is wanted, by the quicksort of Bentley and McIlroy ("Engineering a Sort Function", 1993).
 //!
-//! Redis sorts so where a LIMIT or COUNT asks for less than all, and in which order elements that compare as equal come out
-//! is part of its replies. What comes out here is the same; only for input made to let the algorithm degenerate
-//! another takes over, so that the work is bounded.
+//! Redis uses this algorithm when LIMIT or COUNT asks for a part of the result, and the order of equal elements is
+//! visible in its replies. This implementation produces the same order, except that adversarial input switches to
+//! another algorithm to bound the work.
 
 use std::cmp::Ordering;
 use std::ops::Range;
@@ -12,7 +12,7 @@ const INSERTION_MAX: usize = 6;
 /// From so many elements on the pivot is the median of nine, not of three.
 const NINE_MIN: usize = 41;
 
-/// Puts those elements in place that belong into `wanted` of the sorted slice.
+/// Sorts just enough that the range `wanted` holds the same elements as after a full sort.
 pub fn sort_range<T>(items: &mut [T], wanted: Range<usize>, compare: impl Fn(&T, &T) -> Ordering) {
     // Twice the depth of a perfect partition, with room for small slices.
     let depth_max = 2 * (items.len().max(2).ilog2() as usize) + 8;
@@ -45,7 +45,8 @@ fn sort_by_insertion<T>(items: &mut [T], compare: &impl Fn(&T, &T) -> Ordering) 
     }
 }
 
-/// Puts what is less than a pivot before, and what is greater behind, all that equals it. Returns how many these are.
+/// Partitions into elements less than, equal to and greater than a pivot. Returns the numbers of lesser and greater
+/// elements.
 fn partition<T>(items: &mut [T], compare: &impl Fn(&T, &T) -> Ordering) -> (usize, usize) {
     let len = items.len();
     items.swap(0, pivot(items, compare));

@@ -1,5 +1,6 @@
-//! POSIX's extended regular expressions with the extensions that Redis's ARGREP takes: Perl's classes, `\b`, `\<`, `\>`, `\x41`,
-//! `\Q..\E`, `(?i)`, lazy repetition. They are put into the words of the `regex` package, whose time to match is linear.
+//! POSIX's extended regular expressions with the extensions that Redis's ARGREP takes: Perl's classes, `\b`, `\<`,
+//! `\>`, `\x41`, `\Q..\E`, `(?i)`, lazy repetition. They are translated to the syntax of the `regex` crate, whose time
+//! to match is linear.
 //!
 //! The text is bytes: a letter beyond ASCII is several. Only whether something matches counts, so lazy repetition and the order
 //! of alternatives change nothing.
@@ -24,7 +25,7 @@ impl PosixRegex {
     /// Compiles an expression that is one of `count` in a request.
     ///
     /// # Errors
-    /// ARGREP's complaint about the expression.
+    /// ARGREP's error message for the expression.
     pub fn new(pattern: &[u8], ignore_case: bool, count: usize) -> Result<PosixRegex, &'static str> {
         let mut translation = Translation { rest: pattern, out: String::new(), groups: 0, is_literal: false };
         translation.alternatives(0)?;
@@ -46,7 +47,7 @@ impl PosixRegex {
     }
 }
 
-/// An expression on its way into other words.
+/// The state of translating an expression to the `regex` crate's syntax.
 struct Translation<'a> {
     rest: &'a [u8],
     out: String,
@@ -193,7 +194,7 @@ impl Translation<'_> {
             b'?' => "?".to_owned(),
             _ => self.bounds()?,
         };
-        // A question mark behind it asks for few repetitions; other signs have nothing to repeat.
+        // A trailing question mark makes the repetition lazy. Other quantifiers have nothing to repeat.
         while self.take(b"?") {}
         if matches!(self.rest.first(), Some(b'*' | b'+')) {
             return Err("Invalid use of repetition operators");
@@ -208,7 +209,7 @@ impl Translation<'_> {
         Ok(())
     }
 
-    /// The numbers in braces, whose first is read.
+    /// Parses the numbers in braces, after the opening brace.
     fn bounds(&mut self) -> Result<String, &'static str> {
         const INVALID: &str = "Invalid contents of {}";
         let end = memchr::memchr(b'}', self.rest).ok_or("Missing '}'")?;
@@ -305,7 +306,7 @@ impl Translation<'_> {
         Ok(u8::try_from(code).ok())
     }
 
-    /// A class in brackets, whose first is read.
+    /// Translates a character class, after the opening bracket.
     fn class(&mut self) -> Result<(), &'static str> {
         const MISSING: &str = "Missing ']'";
         let is_negated = self.take(b"^");
@@ -347,7 +348,7 @@ impl Translation<'_> {
     }
 }
 
-/// The complaint of `PosixRegex::new` about an expression that refers back to a group, as `(a)\\1` does.
+/// The error of `PosixRegex::new` for an expression that refers back to a group, as `(a)\\1` does.
 pub const BACKREFERENCE: &str = "backreferences are not supported";
 
 #[cfg(test)]

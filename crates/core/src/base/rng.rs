@@ -1,5 +1,5 @@
-//! The seeded generator that a node is given at birth. Same seed, same history.
-//! xoshiro256++ (Blackman and Vigna, <https://prng.di.unimi.it/>), seeded by splitmix64.
+//! A node's random generator. The same seed gives the same sequence. xoshiro256++ (Blackman and Vigna,
+//! <https://prng.di.unimi.it/>), seeded by splitmix64.
 
 use std::collections::BTreeSet;
 

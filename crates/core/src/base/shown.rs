@@ -1,5 +1,5 @@
-//! Bytes that a client sent, inside a text that is shown to it again. Texts are `String`s, while what clients send need not be
-//! UTF-8 and is to come back unchanged: a byte that is part of no character stands as a character of a private range.
+//! Embeds a client's bytes in a message that is sent back to it. Messages are `String`s, but the bytes need not be
+//! UTF-8 and must come back unchanged, so each invalid byte is mapped to a private-use character.
 
 use std::fmt::Write;
 
@@ -25,7 +25,7 @@ pub fn shown(bytes: &[u8]) -> String {
     text
 }
 
-/// Appends a text with the bytes that it shows.
+/// Appends a text, converting private-use characters back to the original bytes.
 pub fn write_shown(text: &str, out: &mut Vec<u8>) {
     // All private characters begin with this byte.
     if !text.as_bytes().contains(&0xf4) {

@@ -16,7 +16,7 @@ impl Slot {
         (number < SLOTS as u64).then_some(Slot(number as u16))
     }
 
-    /// The slot that the lowest bits tell.
+    /// The slot given by the lowest bits.
     #[inline]
     pub fn of_bits(bits: u64) -> Slot {
         Slot((bits % SLOTS as u64) as u16)
@@ -70,11 +70,11 @@ static TAGS: LazyLock<Vec<String>> = LazyLock::new(|| {
     tags
 });
 
-/// Is there a `{` in the key? Most have none; a search made for long texts has a long way in.
+/// Is there a `{` in the key? Most have none; a general-purpose search has too much setup cost for short keys.
 #[inline]
 fn has_brace(key: &[u8]) -> bool {
     const LOWEST: u64 = u64::from_ne_bytes([1; 8]);
-    // A byte that is zero once the brace is taken out of each has its highest bit set by the borrow.
+    // XOR turns each brace into a zero byte, whose highest bit the subtraction's borrow then sets.
     let is_in = |word: &[u8; 8]| {
         let word = u64::from_ne_bytes(*word) ^ (LOWEST * b'{' as u64);
         word.wrapping_sub(LOWEST) & !word & LOWEST << 7 != 0

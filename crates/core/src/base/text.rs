@@ -5,7 +5,7 @@ const UTF_8: &[u8] = b"\xef\xbb\xbf";
 /// The text of a file without the byte-order mark that editors on Windows put before it.
 ///
 /// # Errors
-/// The error for a file in UTF-16, which its mark tells, or a first letter of which one byte is zero.
+/// If the file is in UTF-16, as shown by its byte-order mark or by a zero byte in its first character.
 pub fn without_mark(content: &[u8]) -> Result<&[u8], &'static str> {
     if matches!(content, [0xff, 0xfe, ..] | [0xfe, 0xff, ..] | [0, 1..=255, ..] | [1..=255, 0, ..]) {
         return Err("the file is UTF-16: save it as UTF-8");

@@ -1,8 +1,8 @@
-//! Byte strings in one piece of memory, which is used again when they are cleared.
+//! A list of byte strings in one buffer, which is reused after clearing.
 
 use smallvec::SmallVec;
 
-/// See the file's head.
+/// See the module documentation.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Texts {
     bytes: Vec<u8>,

@@ -40,7 +40,7 @@ macro_rules! choices {
     )*};
 }
 
-/// The refusal that lists what would be taken.
+/// The error message that lists the accepted values.
 pub(super) fn not_one_of(shape: &Shape) -> String {
     match shape {
         Shape::Choice(names) => format!("argument(s) must be one of the following: {}", names.join(", ")),
@@ -67,7 +67,7 @@ choices! {
     LogTimestampFormat { Legacy = "legacy", Iso8601 = "iso8601", Milliseconds = "milliseconds" }
     /// The least important line that is logged.
     LogLevel { Debug = "debug", Verbose = "verbose", Notice = "notice", Warning = "warning", Nothing = "nothing" }
-    /// What goes when memory is full.
+    /// Which keys are evicted when memory is full.
     MaxmemoryPolicy {
         VolatileLru = "volatile-lru", VolatileLfu = "volatile-lfu", VolatileRandom = "volatile-random",
         VolatileTtl = "volatile-ttl", VolatileLrm = "volatile-lrm", AllkeysLru = "allkeys-lru",

@@ -1,4 +1,4 @@
-//! What the table says of one directive, and the macro that turns the table into a struct with typed fields.
+//! The metadata of one directive, and the macro that turns the table into a struct with typed fields.
 
 use super::setting::{Line, Origin, Setting, Shape};
 use super::special::MemoryOrPercent;
@@ -24,9 +24,10 @@ impl Flags {
     pub const SENSITIVE: Flags = Flags(8);
     /// CONFIG SET waits until the data is loaded.
     pub const DENY_LOADING: Flags = Flags(16);
-    /// Setting it has an effect even where the value stays the same: it names what may have changed meanwhile.
+    /// Setting it has an effect even if the value is unchanged, because it names a resource, such as a file, that may
+    /// have changed.
     pub const VOLATILE: Flags = Flags(32);
-    /// Nothing depends on it: it is taken so that files of other servers load.
+    /// Has no effect. It is accepted so that other servers' configuration files load.
     pub const UNUSED: Flags = Flags(64);
     /// The directive asks for a feature that this server does not have. CONFIG SET refuses any value but the default; at the start
     /// such a value is left out with a warning.
@@ -53,7 +54,7 @@ pub struct Directive {
     pub names: &'static [&'static str],
     /// What it does, in one line.
     pub doc: &'static str,
-    /// The subject it stands under.
+    /// The section that it is listed in.
     pub section: &'static str,
     /// Who may change and see it.
     pub flags: Flags,
@@ -74,7 +75,7 @@ impl Directive {
         DIRECTIVES.iter().find(|directive| directive.names.iter().any(is_named))
     }
 
-    /// The name by which files and replies know it first.
+    /// The canonical name in files and replies.
     pub fn name(&self) -> &'static str {
         self.names[0]
     }
@@ -125,7 +126,7 @@ impl Directive {
         unused.filter(|directive| !directive.is_equal(config, &default)).map(Directive::name).collect()
     }
 
-    /// Why `is_in_vain` is refused.
+    /// The error message for a value for which `is_in_vain` is true.
     pub fn refusal(&self) -> &'static str {
         match self.name() {
             name if name.starts_with("rdma-") => "No RDMA building support.",

@@ -16,7 +16,7 @@ use super::words::{quote, split_words};
 use std::fmt::Write as _;
 use std::io;
 
-/// The world as the loader needs it.
+/// The file system operations that the loader needs.
 pub trait ConfigFiles {
     /// The content of a file.
     fn read(&mut self, path: &[u8]) -> io::Result<Vec<u8>>;
@@ -46,7 +46,7 @@ pub struct Sources<'a> {
     pub options: &'a [u8],
 }
 
-/// A line that other rooms interpret, with what an error about it needs.
+/// A line that another module interprets, with the context for error messages.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
     /// Line number in its file, from 1. None for an option where there is no file.
@@ -135,7 +135,7 @@ impl LoadError {
     }
 }
 
-/// Where a sentinel listens that was not told otherwise.
+/// The default port of a sentinel.
 const SENTINEL_PORT: u16 = 26_379;
 
 /// Reads all sources in order: file, standard input, command line.
@@ -144,7 +144,7 @@ pub fn load(sources: Sources<'_>, role: Role, files: &mut dyn ConfigFiles) -> Re
     let mut loader =
         Loader { loaded: Loaded::default(), seen: Vec::new(), role, has_file, files_left: FILES_MAX, files };
     if role == Role::Sentinel {
-        // Clients look for sentinels there, and a sentinel serves other machines by its nature.
+        // Clients expect sentinels on this port, and a sentinel must be reachable from other machines.
         (loader.loaded.config.port, loader.loaded.config.protected_mode) = (SENTINEL_PORT, false);
     }
     let mut text = Vec::new();
@@ -162,7 +162,7 @@ pub fn load(sources: Sources<'_>, role: Role, files: &mut dyn ConfigFiles) -> Re
         }
         text.extend(text_of("standard input", stdin)?);
     }
-    // The options follow a line end of their own, so that errors name the lines that they name in Redis.
+    // Add a newline before the options, so that errors report the same line numbers as Redis.
     text.push(b'\n');
     text.extend_from_slice(sources.options);
     loader.read_lines(&text, 0)?;
@@ -235,12 +235,12 @@ pub fn parse_command_line(arguments: &[&[u8]]) -> CommandLine {
     line
 }
 
-/// Files read for one configuration, so that one including itself twice comes to an end.
+/// The most files read for one configuration. It stops a file that includes itself twice.
 const FILES_MAX: usize = 1000;
-/// Files including files.
+/// The maximum nesting depth of `include`.
 const DEPTH_MAX: usize = 32;
 
-/// Names that older servers knew and that mean nothing: taken with one value.
+/// Obsolete directives of older servers. They are accepted with one value, and ignored.
 const FORGOTTEN: [&[u8]; 3] = [b"list-max-ziplist-entries", b"list-max-ziplist-value", b"lua-replicate-commands"];
 
 /// Prefixes of the directives that are skipped unless the table has them: those of Redis's modules, and of Valkey 9.2.
@@ -349,7 +349,7 @@ impl Loader<'_> {
         let paths = if is_pattern { self.files.expand(pattern) } else { vec![pattern.to_vec()] };
         for path in paths {
             let content = match self.open(&path) {
-                // `..data` and its like: there are no lines in a folder.
+                // Skip directories such as `..data`.
                 Err(LoadError::Open { error, .. }) if error.kind() == io::ErrorKind::IsADirectory => continue,
                 content => content?,
             };
@@ -388,7 +388,7 @@ impl Loader<'_> {
     }
 }
 
-/// Sets what asks for something that this server does not have back to the default, and tells what that was.
+/// Resets directives that request unsupported features to their defaults, and returns them.
 fn leave_out_absent(config: &mut Config) -> Vec<&'static Directive> {
     let default = Config::default();
     let in_vain: Vec<&Directive> = DIRECTIVES.iter().filter(|directive| directive.is_in_vain(config)).collect();
@@ -399,17 +399,17 @@ fn leave_out_absent(config: &mut Config) -> Vec<&'static Directive> {
     in_vain
 }
 
-/// The text of a file. An editor may have put a mark before it.
+/// The text of a file, without any byte-order mark.
 fn text_of(name: &str, content: &[u8]) -> Result<Vec<u8>, LoadError> {
     let text = without_mark(content).map_err(|why| LoadError::Whole(format!("Reading '{name}': {why}")))?;
     Ok(text.to_vec())
 }
 
-/// What stands behind a directive's name in a file, as the words that its field reads.
+/// Converts a directive's arguments in a file to the words that its field parses.
 pub(super) fn words_of<'a>(directive: &Directive, values: &'a [Vec<u8>]) -> Result<Vec<&'a [u8]>, String> {
     match values {
         [] if directive.is_list && matches!(directive.shape, Shape::Choice(_)) => Err(not_one_of(&directive.shape)),
-        // No save point at all may be written as nothing at all.
+        // `save` without arguments means no save points.
         [] if directive.name() == "save" => Ok(vec![b""]),
         [] => Err("wrong number of arguments".to_owned()),
         [value] if directive.is_list => Ok(value.split(|byte| *byte == b' ').collect()),

@@ -34,7 +34,7 @@ pub const DEFRAG_IGNORE_BYTES_DEFAULT: u64 = 100 << 20;
 const BUS_SECRET_BYTES_MIN: usize = 16;
 
 impl Config {
-    /// Pulls values to where the server can honour them: what Redis takes and silently bounds.
+    /// Clamps values to the supported range, where Redis also accepts and silently clamps them.
     pub(crate) fn settle(&mut self) {
         self.hz = self.hz.clamp(1, 500);
         self.repl_backlog_size = self.repl_backlog_size.max(16 << 10);

@@ -23,15 +23,15 @@ pub enum Extent {
     All,
 }
 
-/// All lines of one name that other rooms own, each without the name: `user`, `sentinel`, `loadmodule`.
+/// All lines of one name that other modules own, each without the name: `user`, `sentinel`, `loadmodule`.
 #[derive(Clone, Debug)]
 pub struct Owned<'a> {
     /// The name.
     pub name: &'a str,
     /// Its lines as they must be; none removes those in the file.
     pub lines: Vec<Vec<u8>>,
-    /// How many of so many words after the name say what a line is about. A line replaces one about the same; if none of its
-    /// words say so, the next one.
+    /// Given the number of words after the name, returns how many form the line's key. A new line replaces the old line
+    /// with the same key, or the next old line if the key is empty.
     pub key: fn(usize) -> usize,
 }
 
@@ -67,7 +67,7 @@ fn rewrite(old: &[u8], config: &Config, owned: &[Owned<'_>], extent: Extent) -> 
     file.into_bytes()
 }
 
-/// The lines that say a directive's value.
+/// The lines that express a directive's value.
 pub(super) fn lines_of(directive: &Directive, config: &Config, default: &Config) -> Vec<Line> {
     let is_moot = directive.name() == "replicaof" && config.cluster_enabled;
     if is_moot { Vec::new() } else { directive.lines(config, default) }
@@ -113,8 +113,7 @@ impl OldFile {
         &mut self.places[index].1
     }
 
-    /// Puts lines in the places of old ones about the same, and blanks those about which nothing is said any more. The lines for
-    /// which there was no place.
+    /// Replaces old lines that have the same key, and blanks obsolete ones. Returns the lines that replaced none.
     fn put_known(&mut self, name: &str, lines: &[Vec<u8>], key: fn(usize) -> usize) -> Vec<Vec<u8>> {
         let subject = |line: &[u8], skipped: usize| {
             let mut words = split_words(line).unwrap_or_default().split_off(skipped);
@@ -137,7 +136,7 @@ impl OldFile {
 
     /// Puts the lines of one name in the places of its old ones, appends what is left over, blanks what is surplus.
     fn put_all(&mut self, name: &str, lines: Vec<Line>, extent: Extent) {
-        // Lines that follow one that is in the file add to it: without them it would say something else.
+        // If the file has one line of this directive, all must be written, because they form the value together.
         let is_present = !self.places_of(name.as_bytes()).is_empty();
         for line in lines {
             let text = [name.as_bytes(), &line.words].join(&b' ');

@@ -52,7 +52,7 @@ fn sample(head: &str, lines_of: impl Fn(&Directive, &Config) -> Vec<String>) -> 
             out += &format!("# {takes}\n");
         }
         if directive.name() == "replicaof" {
-            // Its default is to have no line at all: no value in a file says "no master" better than silence.
+            // The default, no master, is expressed by omitting the line, so show an example value.
             let example =
                 Config { replicaof: ReplicaOf { host: Text::from("192.0.2.1"), port: 6379 }, ..config.clone() };
             lines_of(directive, &example)
@@ -67,7 +67,7 @@ fn sample(head: &str, lines_of: impl Fn(&Directive, &Config) -> Vec<String>) -> 
     out
 }
 
-/// What may stand there, where the default does not show it.
+/// Describes the accepted values, where the default does not make them obvious.
 fn takes(shape: &Shape) -> String {
     match shape {
         Shape::Choice(names) => format!("One of: {}.", names.join(", ")),

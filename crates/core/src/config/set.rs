@@ -41,9 +41,9 @@ pub struct Permit {
 }
 
 /// Sets several directives, all or none: first every name is checked, then every value read into a copy, then the copy
-/// becomes the configuration and `apply` is told of each directive that changed or is volatile. If `apply` refuses one, the old
-/// configuration is put back and `apply` is told again of those it had taken and of the one it refused. The error is the whole text of
-/// the reply after the `-`.
+/// becomes the configuration and `apply` is called for each directive that changed or is volatile. If `apply` refuses
+/// one, the old configuration is put back and `apply` is called again for those it had accepted and for the one it
+/// refused. The error is the whole text of the reply after the `-`.
 pub fn set(
     config: &mut Config,
     pairs: &[(&[u8], &[u8])],
@@ -76,7 +76,7 @@ pub fn set(
     let taken: Vec<&'static Directive> = changed().take(count + 1).map(|(directive, _)| *directive).collect();
     *config = before;
     for directive in taken {
-        // Going back to a value that was in force a moment ago: there is nobody left to tell of a failure.
+        // This restores a value that was just in force. A second failure could not be reported.
         let _ = apply(directive, config);
     }
     Err(error)

@@ -74,7 +74,7 @@ pub trait Setting: Clone + PartialEq {
     /// The value as CONFIG GET shows it.
     fn show(&self, shape: &Shape) -> Vec<u8>;
 
-    /// The lines that say the value in a file.
+    /// The lines that express the value in a file.
     fn lines(&self, default: &Self, shape: &Shape) -> Vec<Line> {
         vec![Line { words: self.show(shape), is_forced: self != default }]
     }
@@ -147,7 +147,7 @@ number_settings! {
     u64, true;
 }
 
-/// Reads a number and holds it against its bounds. Unsigned fields word a negative value differently.
+/// Parses a number and checks its bounds. Unsigned fields have a different error for negative values.
 fn read_number(word: &[u8], shape: &Shape, is_unsigned: bool) -> Result<i64, String> {
     let (value, min, max) = match *shape {
         Shape::MemoryOrShareOfProcess => {

@@ -36,7 +36,7 @@ pub struct SavePoint {
 pub struct SavePoints(pub Vec<SavePoint>);
 
 impl SavePoints {
-    /// After an hour if anything changed, sooner the more did.
+    /// The default: save after an hour if anything changed, and sooner after more changes.
     pub fn usual() -> SavePoints {
         SavePoints(
             [(3600, 1), (300, 100), (60, 10_000)].map(|(seconds, changes)| SavePoint { seconds, changes }).to_vec(),
@@ -325,7 +325,7 @@ impl Setting for Notify {
 pub struct ShutdownFlags(pub u8);
 
 impl ShutdownFlags {
-    /// The names; the first is no bit, each other the bit of its place less one.
+    /// The flag names. The first has no bit; the name at index `i` has bit `i - 1`.
     const NAMES: &[&str] = &["default", "save", "nosave", "now", "force", "safe", "failover"];
     /// Save even if no save point says so.
     pub const SAVE: ShutdownFlags = ShutdownFlags(1);
@@ -333,7 +333,7 @@ impl ShutdownFlags {
     pub const NOSAVE: ShutdownFlags = ShutdownFlags(2);
     /// Do not wait for lagging replicas.
     pub const NOW: ShutdownFlags = ShutdownFlags(4);
-    /// Go on even if saving fails.
+    /// Shut down even if saving fails.
     pub const FORCE: ShutdownFlags = ShutdownFlags(8);
     /// Refuse when it would lose data.
     pub const SAFE: ShutdownFlags = ShutdownFlags(16);

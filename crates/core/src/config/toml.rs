@@ -36,7 +36,7 @@ struct Pair {
     at: Entry,
 }
 
-/// All pairs in order of the document, not of the alphabet: for most that is the same, for `dir` and `include` it is not.
+/// All pairs in document order, not alphabetical order. That matters for `dir` and `include`.
 fn pairs(content: &[u8]) -> Result<Vec<Pair>, LoadError> {
     let text = std::str::from_utf8(content)
         .map_err(|error| entry_at(content, error.valid_up_to()).error("a TOML file must be UTF-8"))?;
@@ -55,8 +55,8 @@ fn pairs(content: &[u8]) -> Result<Vec<Pair>, LoadError> {
     Ok(pairs)
 }
 
-/// What stands for these lines of redis.conf (each without its name) behind a key. None if there are none, or if they
-/// hold what is not UTF-8 and has no form in TOML.
+/// The TOML value for these redis.conf lines, each without its name. None if there are none, or if they hold what is
+/// not UTF-8 and has no form in TOML.
 pub(super) fn value_of(name: &str, lines: &[&[u8]]) -> Option<String> {
     let values: Option<Vec<String>> = lines.iter().map(|line| words_value(line)).collect();
     match values?.as_slice() {
@@ -114,7 +114,7 @@ fn lines_of(name: &str, value: &Spanned<DeValue<'_>>, at: &Entry) -> Result<Vec<
         return Ok(vec![or_empty_word(words?)]);
     }
     if elements.is_empty() {
-        // No rules at all is a statement of its own for directives, and nothing for users and the like.
+        // An empty array is an explicit empty value for a directive, and produces no lines for `user` and similar keys.
         let is_directive = Directive::find(name.as_bytes()).is_some();
         return Ok(if is_directive { vec![vec![Vec::new()]] } else { Vec::new() });
     }

@@ -13,7 +13,7 @@ pub fn split_words(line: &[u8]) -> Result<Vec<Vec<u8>>, Unbalanced> {
     let mut rest = line;
     loop {
         rest = rest.trim_ascii_start();
-        // A vertical tab is a space to C; a NUL ends a line of C.
+        // As in C, a vertical tab is whitespace and a NUL ends the line.
         match rest {
             [] | [0, ..] => return Ok(words),
             [0x0b, tail @ ..] => rest = tail,

@@ -11,7 +11,7 @@ pub enum Reply {
     Array(Vec<Reply>),
 }
 
-/// The bytes are no reply, or one beyond all bounds.
+/// The reply is malformed or exceeds the limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BrokenReply;
 

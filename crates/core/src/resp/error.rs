@@ -1,4 +1,4 @@
-//! What can be the client's fault, with Redis's texts. Dispatch writes them to the wire; nobody else writes `-`.
+//! Client errors, with Redis's texts. Dispatch writes them to the wire; nobody else writes `-`.
 
 use crate::base::shown::shown;
 use crate::types::json;
@@ -16,7 +16,7 @@ pub enum CommandError {
     NotInteger,
     /// An argument should be a floating point number.
     NotFloat,
-    /// An index lies outside.
+    /// An index is out of range.
     OutOfRange,
     /// The key must exist.
     NoSuchKey,
@@ -24,17 +24,17 @@ pub enum CommandError {
     Arity(Cow<'static, str>),
     /// The result of an addition does not fit 64 bits.
     IncrOverflow,
-    /// An expiry that lies outside of time, for this command.
+    /// An expiry time is out of range for this command.
     InvalidExpire(&'static str),
     /// A string would exceed proto-max-bulk-len.
     StringTooLong,
-    /// A value that must not be negative is.
+    /// A value is negative, but must not be.
     NotPositive,
     /// A timeout that is not a number.
     TimeoutNotFloat,
     /// A timeout below zero.
     TimeoutNegative,
-    /// A timeout that lies outside of time.
+    /// A timeout is out of range.
     TimeoutRange,
     /// `ERR` and a text.
     Err(Cow<'static, str>),

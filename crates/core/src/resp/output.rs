@@ -1,5 +1,5 @@
-//! What waits to be sent to one client: bytes, long values that are sent from where they lie, and replies without end that
-//! are written as the client takes them.
+//! A client's output queue: plain bytes, long values that are sent without copying, and unbounded replies that are
+//! generated as the client reads them.
 
 mod detached;
 
@@ -15,8 +15,8 @@ use crate::storage::{Shared, alloc};
 const LENT_MIN: usize = 1024;
 /// Up to this size a buffer is lent to clients in turn.
 const LENT_MAX: usize = 16 * 1024;
-/// When more of the tail than this is sent and something is left, the tail becomes a piece, which goes once it is sent whole:
-/// nothing that waits is ever moved.
+/// Once more than this much of a partly sent tail has been sent, the tail becomes a piece, which is freed when fully
+/// sent. Pending bytes are thus never moved.
 const SENT_MAX: usize = 64 * 1024;
 /// A long output is a chain of chunks of this size. One buffer would need up to three times the memory while it doubles.
 const CHUNK_BYTES: usize = 64 * 1024;
@@ -293,7 +293,7 @@ impl Output {
         self.pieces.push_back(Piece::Long(long));
     }
 
-    /// Is a long reply next, of which nothing more is written?
+    /// Is the next piece a long reply whose next slice has yet to be generated?
     pub fn awaits_writing(&self) -> bool {
         matches!(self.pieces.front(), Some(Piece::Long(_)))
     }
@@ -490,7 +490,7 @@ mod tests {
             out.advance(100_000);
             assert_eq!((address(&out) - start, out.len()), (sent, LEN - sent));
         }
-        // What follows finds its place behind.
+        // Later output is appended after it.
         out.tail().extend_from_slice(b"next");
         out.advance(LEN - LEN / 100_000 * 100_000 + 1);
         assert_eq!((out.to_vec(), out.position()), (b"ext".to_vec(), LEN as u64 + 4));

@@ -1,5 +1,5 @@
-//! The request parser. It is incremental: fed the bytes of an unfinished request again with more behind them, it goes
-//! on where it stopped, so a request that trickles in costs no more than one that comes at once.
+//! The request parser. It is incremental: called again with more bytes of an unfinished request, it resumes where it
+//! stopped, so a request that trickles in costs no more than one that comes at once.
 
 use std::fmt;
 use std::ops::Range;
@@ -14,7 +14,7 @@ const UNAUTHENTICATED_BULK_MAX: i64 = 16 * 1024;
 /// An unfinished argument of at least this size is read into an allocation of its own.
 pub const BIG_ARG: usize = 32 * 1024;
 
-/// A request that cannot be one. The connection is closed after the reply.
+/// A malformed request. The connection is closed after the reply.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ProtocolError {
     InvalidMultibulkLength,
@@ -77,12 +77,12 @@ pub enum Status {
     Nothing { consumed: usize },
     /// More bytes are needed.
     Incomplete,
-    /// All `consumed` bytes up to the argument's first are parsed; the argument of `len` bytes and its line end
-    /// should be collected in an allocation of its own. `Parser::big_done` goes on from there.
+    /// All `consumed` bytes up to the argument's first are parsed; the argument of `len` bytes and its line end should
+    /// be collected in an allocation of its own. `Parser::big_done` continues from there.
     Big { consumed: usize, len: usize },
 }
 
-/// The state of one request in the making.
+/// The state of a partly parsed request.
 #[derive(Clone, Debug, Default)]
 pub struct Parser {
     /// The arguments found so far.
@@ -129,10 +129,10 @@ impl Parser {
         self.left == 0 && !self.args.is_empty()
     }
 
-    /// Parses on in `buf`, which starts at the request's first byte and holds at least what it held last time.
+    /// Continues parsing `buf`, which starts at the request's first byte and holds at least what it held last time.
     ///
     /// # Errors
-    /// When the bytes are no request; the connection must be closed.
+    /// When the bytes are not a valid request; the connection must be closed.
     pub fn parse(&mut self, buf: &[u8], limits: RequestLimits) -> Result<Status, ProtocolError> {
         if self.left == 0 {
             match buf.first() {
@@ -268,7 +268,8 @@ fn any_number_line(
     Ok(Some((strict_integer(&rest[..end]), at + end + 2)))
 }
 
-/// Where a line ends. As in Redis, one that holds a NUL has no end, and is too long at some point.
+/// Finds the end of a line. As in Redis, a line that contains a NUL never ends, and eventually exceeds the length
+/// limit.
 fn line_end(end: u8, bytes: &[u8]) -> Option<usize> {
     memchr2(end, 0, bytes).filter(|&at| bytes[at] == end)
 }
@@ -335,7 +336,7 @@ pub fn split_args(line: &[u8]) -> Option<Vec<Vec<u8>>> {
     }
 }
 
-/// Appends what stands up to the closing quote; returns where the text goes on.
+/// Appends the text up to the closing quote, and returns the offset after it.
 fn unquote(line: &[u8], mut at: usize, quote: u8, word: &mut Vec<u8>) -> Option<usize> {
     loop {
         let byte = *line.get(at)?;

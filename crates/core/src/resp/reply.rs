@@ -121,7 +121,7 @@ impl<'a> Reply<'a> {
         write_bulk(self.out.reserve(bytes.len() + FRAMING_BYTES_MAX), bytes);
     }
 
-    /// A bulk string that is a text with the bytes that it shows.
+    /// A bulk string from a text, with the bytes embedded by `base::shown` restored.
     pub fn bulk_shown(&mut self, text: &str) {
         let mut bytes = Vec::with_capacity(text.len());
         write_shown(text, &mut bytes);
@@ -134,7 +134,7 @@ impl<'a> Reply<'a> {
         self.bulk(digits.format(number).as_bytes());
     }
 
-    /// A bulk string that is sent from where it lies when it is long.
+    /// A bulk string that is shared instead of copied if it is long.
     pub fn bulk_shared(&mut self, blob: &Shared<Vec<u8>>) {
         if blob.len() < SHARE_MIN {
             return self.bulk(blob);

@@ -1,4 +1,4 @@
-//! Key specifications: where in a request the keys stand. <https://redis.io/docs/latest/develop/reference/key-specs/>
+//! Key specifications: where in a request the keys are. <https://redis.io/docs/latest/develop/reference/key-specs/>
 
 use std::ops::Range;
 
@@ -38,13 +38,13 @@ pub enum Find {
     /// Up to `last` (relative to the beginning; negative: from the end of the request; -1 with `limit` n: only the
     /// first 1/n of the rest), every `step`.
     Range { last: i64, step: i64, limit: i64 },
-    /// An argument `index` places on holds the number of keys, which begin `first` places on.
+    /// The argument at relative position `index` holds the number of keys, which start at relative position `first`.
     KeyNum { index: i64, first: i64, step: i64 },
     /// Only the command itself knows.
     Unknown,
 }
 
-/// One place where keys stand.
+/// The specification of one group of key arguments.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct KeySpec {
     /// What is done with them.
@@ -176,7 +176,7 @@ pub(super) fn store_of_sort(argv: &[&[u8]]) -> Option<usize> {
 
 /// Where GEORADIUS and GEORADIUSBYMEMBER store their result: after the last STORE or STOREDIST.
 pub(super) fn store_of_georadius(argv: &[&[u8]]) -> Option<usize> {
-    // No option stands before the fifth place, where the unit of GEORADIUS is.
+    // Options cannot appear before index 5, the unit argument of GEORADIUS.
     let mut at = 5;
     let mut store = None;
     while let Some(word) = argv.get(at) {

@@ -1,6 +1,6 @@
-//! What a command says of itself: arity, flags, categories, where its keys stand, its arguments. COMMAND, ACL and the
-//! cluster's redirects read it. Deliberately absent: what a command does (`commands`) and the table of names (`server`).
-//! The words are those of COMMAND DOCS and COMMAND INFO: <https://redis.io/docs/latest/commands/command-docs/>.
+//! Command metadata: arity, flags, categories, key positions and arguments. COMMAND, ACL and the cluster's redirects
+//! read it. Deliberately absent: what a command does (`commands`) and the table of names (`server`). The words are
+//! those of COMMAND DOCS and COMMAND INFO: <https://redis.io/docs/latest/commands/command-docs/>.
 
 pub mod argument;
 pub mod key;
@@ -159,7 +159,7 @@ impl Arity {
     }
 }
 
-/// What a command says of itself.
+/// A command's metadata.
 #[derive(Clone, Copy, Debug)]
 pub struct CommandInfo {
     /// Lower case. A subcommand's own name, without its container's.
@@ -178,7 +178,7 @@ pub struct CommandInfo {
     pub flags: Flags,
     /// ACL categories beyond those that follow from the flags (`all_categories`).
     pub categories: Categories,
-    /// Where its keys stand.
+    /// Its key specifications.
     pub keys: &'static [KeySpec],
     /// Its arguments, for COMMAND DOCS.
     pub arguments: &'static [Argument],
@@ -253,13 +253,13 @@ impl CommandInfo {
         }
         match self.name {
             "sort" => found.extend(key::store_of_sort(argv).map(|at| (at, OVERWRITE))),
-            // Of several words the last counts.
+            // If the keyword is repeated, the last occurrence counts.
             "georadius" | "georadiusbymember" => {
                 found.extend(key::store_of_georadius(argv).map(|at| (at, OVERWRITE)));
             }
             // The word may also be the name of a group or consumer.
             "xread" | "xreadgroup" => found.extend(key::streams_of_read(argv)?.map(|at| (at, READ))),
-            // With an empty key the keys follow a word.
+            // If the key argument is empty, the keys follow the KEYS keyword.
             "migrate" if argv.get(3).is_some_and(|key| key.is_empty()) => {
                 found = key::keys_of_migrate(argv).map(|at| (at, self.keys[0].flags)).collect();
             }

@@ -260,8 +260,8 @@ fn publish(balance: i64) {
     });
 }
 
-/// Takes `bytes` more (or fewer, if negative) out of what `used_memory` tells: memory that was asked for and holds
-/// nothing yet, and so has no pages.
+/// Excludes `bytes` more (or fewer, if negative) from `used_memory`. For memory that is allocated but untouched, and so
+/// not resident.
 pub fn set_aside(bytes: i64) {
     if IS_SIMULATOR.get() {
         return ELSEWHERE.set(ELSEWHERE.get() + bytes);
@@ -283,8 +283,8 @@ pub fn measure<T>(work: impl FnOnce() -> T) -> (T, i64) {
     (result, thread_balance() - before)
 }
 
-/// Lets this thread's balance begin at `bytes`, as far as `used_memory` tells. For a simulator that runs several nodes on one
-/// thread: each goes on from what it used before.
+/// Sets this thread's balance to `bytes` for `used_memory`. A simulator that runs several nodes on one thread restores
+/// each node's usage this way.
 pub fn count_from(bytes: i64) {
     IS_SIMULATOR.set(true);
     ELSEWHERE.set(thread_balance() - bytes);
@@ -343,19 +343,19 @@ pub fn allocator_stats() -> AllocatorStats {
     AllocatorStats::default()
 }
 
-/// The run of pages in which an allocation stands with others of its size. An allocation with pages of its own is alone there.
+/// The run of pages (slab) that an allocation shares with others of its size class. A large allocation has its own run.
 #[repr(C)]
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Run {
-    /// Places that are free.
+    /// The number of free regions.
     pub free: usize,
-    /// All places; zero if the allocator does not know.
+    /// The total number of regions; zero if the allocator does not know.
     pub places: usize,
     /// Bytes of the run.
     pub bytes: usize,
 }
 
-/// Tells the runs of some allocations, by their addresses.
+/// Looks up the runs of some allocations, by their addresses.
 ///
 /// # Safety
 /// Each must be the address of an allocation that is not freed yet.
@@ -392,11 +392,12 @@ pub(super) unsafe fn runs_of<const N: usize>(_: &[usize; N]) -> [Run; N] {
 /// memory it stays.
 ///
 /// # Safety
-/// The pointer must be an allocation of this layout, with an alignment of at most 8. The caller goes on with the new pointer.
+/// The pointer must be an allocation of this layout, with an alignment of at most 8. The caller must use only the
+/// returned pointer afterwards.
 #[cfg(not(any(miri, fuzzing)))]
 pub(super) unsafe fn relocate(pointer: NonNull<u8>, layout: Layout) -> NonNull<u8> {
     debug_assert!(layout.align() <= PLAIN_ALIGN_MAX);
-    // Past the thread's own cache, which would hand out what was just freed in a run that is to be emptied.
+    // Bypass the thread cache, which would return memory just freed in a run that is being emptied.
     let flags = ffi::MALLOCX_TCACHE_NONE;
     // SAFETY: the size is positive.
     let new = unsafe { ffi::mallocx(layout.size(), flags) }.cast::<u8>();
@@ -409,7 +410,7 @@ pub(super) unsafe fn relocate(pointer: NonNull<u8>, layout: Layout) -> NonNull<u
     new
 }
 
-/// Without jemalloc an allocation moves all the same, so that Miri sees what follows.
+/// Without jemalloc the allocation is still moved, so that Miri checks the callers.
 ///
 /// # Safety
 /// As above.
@@ -447,10 +448,10 @@ pub fn purge() {
     }
 }
 
-/// Lets jemalloc give unused pages back on a thread of its own, or on the threads that free memory, in between.
+/// Chooses whether jemalloc returns unused pages on a background thread, or inline on the threads that free memory.
 ///
 /// # Errors
-/// The thread cannot be started or stopped; everything goes on as before then.
+/// The thread cannot be started or stopped; nothing changes then.
 #[cfg(not(any(miri, fuzzing)))]
 pub fn set_background_thread(runs: bool) -> Result<(), std::io::Error> {
     let mut runs = runs;

@@ -5,8 +5,8 @@
 //! ```text
 //! | refs u32 | capacity u32 | content: capacity bytes, always initialised ... |
 //! ```
-//! The content may hold pointers to bytes out of line (see `large`). `Contents` is told when the bytes were copied
-//! and when they are about to go, so that it can count those pointers.
+//! The content may hold pointers to bytes out of line (see `large`). `Contents` is told when the bytes were copied and
+//! when they are about to be freed, so that it can count those pointers.
 
 use std::alloc::{Layout, alloc, alloc_zeroed, dealloc, handle_alloc_error};
 use std::marker::PhantomData;
@@ -21,7 +21,7 @@ use super::prefetch;
 pub trait Contents {
     /// `bytes` is a fresh copy of another block's content: take a reference to all that it points to.
     fn copied(bytes: &[u8]);
-    /// `bytes` is about to be freed: give back all that it points to.
+    /// `bytes` is about to be freed: release all that it points to.
     fn freed(bytes: &mut [u8]);
 }
 
@@ -117,7 +117,7 @@ impl<C: Contents> Block<C> {
         self.header().refs.load(Ordering::Acquire) == 1
     }
 
-    /// Moves the bytes if nobody else holds them and it is worth it. Returns them, writable, if nobody else holds them.
+    /// Defragments the block if it is unshared and worth moving. Returns the writable bytes if it is unshared.
     pub(super) fn relocate(&mut self, mover: &mut Mover) -> Option<&mut [u8]> {
         if !self.is_unique() {
             return None;
@@ -132,7 +132,7 @@ impl<C: Contents> Block<C> {
         HEADER_BYTES + self.capacity()
     }
 
-    /// Asks the processor for the first `bytes` of the content.
+    /// Prefetches the first `bytes` of the content.
     #[inline]
     pub fn prefetch(&self, bytes: usize) {
         for line in 0..(HEADER_BYTES + bytes).div_ceil(64) {

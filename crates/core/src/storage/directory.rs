@@ -22,7 +22,7 @@ pub trait Segment: Clone {
     fn count(&self) -> usize;
     /// Bytes of its allocations.
     fn memory_bytes(&self) -> usize;
-    /// Asks the processor for what cloning it will write: its reference count.
+    /// Prefetches what cloning it will write: its reference count.
     fn prefetch_refs(&self);
     /// Moves its allocations, if nobody else holds them.
     fn relocate(&mut self, mover: &mut Mover);
@@ -58,7 +58,7 @@ struct Node<S: Segment> {
 
 impl<S: Segment> Clone for Node<S> {
     fn clone(&self) -> Node<S> {
-        // Counting references one after the other would wait for memory at each of up to 256 children.
+        // Without prefetching, each of up to 256 reference count increments would wait for a cache miss.
         self.children.iter().for_each(Child::prefetch_refs);
         Node {
             depth: self.depth,
@@ -108,7 +108,7 @@ impl<S: Segment> Directory<S> {
         }
     }
 
-    /// The segment that covers `hash`, writable. Whoever changes its count says so to `adjust`.
+    /// The segment that covers `hash`, writable. The caller must report any change of its count to `adjust`.
     #[inline]
     pub fn segment_mut(&mut self, hash: u64) -> &mut S {
         let mut child = &mut self.root;
@@ -204,7 +204,7 @@ impl<S: Segment> Directory<S> {
         })
     }
 
-    /// Shows all segments, and lets go of each as soon as it was shown: those that nobody else holds are freed on the way.
+    /// Visits all segments and releases each after its visit, which frees the unshared ones.
     pub fn consume(self, visit: &mut impl FnMut(&S)) {
         self.root.consume(visit);
     }
@@ -375,7 +375,7 @@ impl<S: Segment> Node<S> {
         (self.child_depth(neighbour) == depth).then_some(neighbour)
     }
 
-    /// Takes child `index` out and gives its slots to `heir`; returns it and where `heir` lies then.
+    /// Takes child `index` out and gives its slots to `heir`; returns it and the new index of `heir`.
     fn take(&mut self, index: usize, heir: usize) -> (Child<S>, usize) {
         let last = self.children.len() - 1;
         let child = self.children.swap_remove(index);
@@ -426,7 +426,7 @@ impl<S: Segment> Child<S> {
             Child::Node(node) => node,
         };
         for index in (0..node.children.len()).rev() {
-            // Who shared the node at first may have made a copy of it meanwhile.
+            // The node may have become unique, if its other owner has copied it meanwhile.
             let child = match node.get_mut() {
                 Some(node) => {
                     node.children.truncate(index + 1);

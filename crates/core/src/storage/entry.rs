@@ -58,7 +58,7 @@ const HOT: u8 = 32;
 const REFERENCED: u8 = 64;
 const HEADER: usize = 5;
 
-/// The raw pointer of an entry, as buckets hold it. Who holds it owns the entry: the table.
+/// The raw pointer of an entry, as buckets hold it. Its holder, the table, owns the entry.
 pub(super) type RawEntry = NonNull<u8>;
 
 /// Where the parts of an entry lie.
@@ -361,7 +361,8 @@ impl<'a> EntryRef<'a> {
         self.flags() & REFERENCED != 0
     }
 
-    /// Did a snapshot take this entry before the walk came to it, or was it born after the snapshot began? The table's to know.
+    /// Was this entry copied by the snapshot ahead of the scan, or created after the snapshot began? The table
+    /// maintains this flag.
     #[inline]
     pub(super) fn is_taken(self) -> bool {
         self.flags() & TAKEN != 0
@@ -481,7 +482,7 @@ impl<'a> EntryMut<'a> {
         unsafe { std::ptr::copy_nonoverlapping(bytes.as_ptr(), self.slot.as_ptr().add(1), 3) };
     }
 
-    /// Notes whether a snapshot has taken the entry. The table's to decide.
+    /// Notes whether a snapshot has taken the entry. Only the table calls this.
     #[inline]
     pub(super) fn set_taken(&mut self, taken: bool) {
         self.set_flag(TAKEN, taken);
@@ -510,7 +511,7 @@ impl<'a> EntryMut<'a> {
         self.set_flag(REFERENCED, is_referenced);
     }
 
-    /// Sets or removes the expiry. The expiry index is the keyspace's to update.
+    /// Sets or removes the expiry. The keyspace must update the expiry index.
     pub fn set_expire(&mut self, expire: Option<i64>) {
         let had = self.read().expire_at().is_some();
         match expire {
@@ -582,7 +583,7 @@ impl<'a> EntryMut<'a> {
         Some(unsafe { &mut *reference.object_ptr() })
     }
 
-    /// Moves some nodes of a boxed value, and returns where to go on; none at the end, or if there are none.
+    /// Defragments some nodes of a boxed value, and returns the next cursor; none at the end, or if there are none.
     pub(super) fn move_nodes(&mut self, place: NodePlace, mover: &mut Mover) -> Option<NodePlace> {
         let reference = self.read();
         if !reference.encoding().is_object() {
@@ -610,8 +611,8 @@ impl<'a> EntryMut<'a> {
         InlineRegion { slot: self.slot, len_at: at, long, len }
     }
 
-    /// Opens or closes a gap anywhere in the entry, moving it to another size class when needed. Flags and lengths
-    /// are the caller's to mend, before anyone reads the entry again.
+    /// Opens or closes a gap anywhere in the entry, moving it to another size class when needed. The caller must fix
+    /// the flags and lengths before the entry is read again.
     fn splice_raw(&mut self, at: usize, remove: usize, insert: usize) {
         let used = self.read().used();
         splice_entry(self.slot, used, at, remove, insert);

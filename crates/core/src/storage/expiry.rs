@@ -40,7 +40,7 @@ impl ExpiryIndex {
         self.len == 0 && self.joined.is_empty()
     }
 
-    /// Takes on all records of another index, however many there are. `merge` puts them in their places.
+    /// Adopts all records of another index without moving them. `merge` integrates them later.
     pub fn join(&mut self, mut other: ExpiryIndex) {
         self.joined.append(&mut other.joined);
         if other.len > 0 {
@@ -53,7 +53,7 @@ impl ExpiryIndex {
         !self.joined.is_empty()
     }
 
-    /// Puts records that came by `join` in their places: one leaf of them.
+    /// Integrates one leaf of the records adopted by `join`.
     pub fn merge(&mut self) {
         let Some(other) = self.joined.last_mut() else { return };
         let leaf = other.leaves.pop_first();

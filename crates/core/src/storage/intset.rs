@@ -125,7 +125,7 @@ pub fn remove_range<R: ByteRegion>(region: &mut R, index: usize, n: usize) -> us
 /// Checks every byte of an intset that comes from outside, and returns the number of its members.
 ///
 /// # Errors
-/// Says where the first offence is: an unknown width, a length that differs from the bytes, members out of order.
+/// The location of the first error: an unknown width, a length that differs from the bytes, members out of order.
 pub fn validate(bytes: &[u8]) -> Result<usize, Malformed> {
     let fail = |offset, what| Err(Malformed { offset, what });
     if bytes.len() < HEADER {

@@ -70,7 +70,7 @@ pub unsafe fn at_mut(at: &mut [u8]) -> &mut LargeEntry {
     // SAFETY: as the caller says.
     let mut entry = unsafe { held(at) };
     let writable = std::ptr::from_mut(entry.make_mut());
-    // It may be another one by now.
+    // `make_mut` may have replaced the pointer.
     put(at, ManuallyDrop::into_inner(entry));
     // SAFETY: the bytes alone hold the entry, and the result keeps them borrowed.
     unsafe { &mut *writable }
@@ -108,7 +108,7 @@ pub unsafe fn release(at: &[u8]) {
     drop(ManuallyDrop::into_inner(unsafe { held(at) }));
 }
 
-/// The reference that the pointer at the start of `at` owns, and goes on owning.
+/// The reference that the pointer at the start of `at` owns, without taking it over.
 ///
 /// # Safety
 /// As for `at`.

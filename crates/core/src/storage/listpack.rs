@@ -255,7 +255,7 @@ pub fn clear<R: ByteRegion>(region: &mut R) {
 pub fn insert_at<R: ByteRegion>(region: &mut R, at: usize, element: Element<'_>) {
     let bytes = entry_bytes(element);
     let len = region.bytes().len();
-    // An append grows the region at its very end and writes the end mark anew, rather than moving it.
+    // An append grows the region at its very end and rewrites the end mark, rather than moving it.
     let gap = if at + 1 == len { len } else { at };
     region.splice(gap, 0, bytes);
     let lp = region.bytes_mut();
@@ -410,7 +410,7 @@ pub fn copy_between(lp: &[u8], from: usize, to: usize, elements: usize) -> Vec<u
 /// Checks every byte of a listpack that comes from outside, and returns the number of its elements.
 ///
 /// # Errors
-/// Says where the first offence is: sizes that disagree, an entry beyond the end, a backlen that does not match.
+/// The location of the first error: sizes that disagree, an entry beyond the end, a backlen that does not match.
 pub fn validate(bytes: &[u8]) -> Result<usize, Malformed> {
     let fail = |offset, what| Err(Malformed { offset, what });
     if bytes.len() < EMPTY.len() {

@@ -1,10 +1,10 @@
-//! Moving allocations together, so that pages which few of them hold on to are free as a whole.
+//! Defragmentation: moves allocations out of sparsely used pages, so that whole pages become free.
 //!
 //! The allocator keeps allocations of one size in runs of pages, and places a new one in the oldest run that has room. An
 //! allocation moves if its run is emptier than those of its size are on the average: the oldest runs fill up, the others empty.
 //!
-//! **What is shared stays where it is**: a node of a large collection that a snapshot or a reply holds too has no single place that
-//! points to it. Deliberately absent: time, and the way through the tables (`table::defrag`).
+//! **Shared allocations never move**: a node that a snapshot or a reply also holds has more than one pointer to it.
+//! Deliberately absent: time, and table traversal (`table::defrag`).
 
 use std::alloc::Layout;
 use std::mem::ManuallyDrop;
@@ -14,7 +14,7 @@ use super::alloc::{self, Run, runs_of};
 
 /// Of runs that are fuller than this, in percent, nothing is moved.
 const FULL_PERCENT: usize = 90;
-/// The average of a size follows its last so many allocations.
+/// The window of each size class's moving average, in allocations.
 const WEIGHT: u32 = 256;
 const SIZES: usize = 64;
 
@@ -52,7 +52,7 @@ impl Default for Mover {
 }
 
 impl Mover {
-    /// Moves whatever it is shown: for tests, which look at what becomes of the rest.
+    /// A mover that relocates every allocation. For tests.
     pub fn of_everything() -> Mover {
         Mover { of_everything: true, ..Mover::default() }
     }
@@ -132,7 +132,7 @@ impl Mover {
     }
 }
 
-/// Where an average is: there are four sizes a doubling, and fewer below 64.
+/// The index of a size's average. There are four size classes per doubling, and fewer below 64 bytes.
 fn place_of(bytes: usize) -> usize {
     let last = bytes.max(8) - 1;
     let doubling = last.ilog2() as usize;
@@ -147,7 +147,7 @@ pub struct TreePath(u64);
 impl TreePath {
     const LEVELS: u32 = u64::BITS / 8;
 
-    /// Which child the way takes at a node of this level; below the last level always the first.
+    /// The child that the path selects at this level. Below the last level it is always the first.
     pub(super) fn child(self, level: u32) -> usize {
         if level < Self::LEVELS { usize::from(self.0.to_be_bytes()[level as usize]) } else { 0 }
     }
@@ -167,7 +167,7 @@ impl TreePath {
     }
 }
 
-/// How far the nodes of a value are moved: which of its trees, and where in it.
+/// A defragmentation cursor within a value: a tree, and a path in that tree.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct NodePlace {
     pub(super) tree: u32,
@@ -175,7 +175,7 @@ pub struct NodePlace {
 }
 
 impl NodePlace {
-    /// The place that follows a step in a value of so many trees, where `next` follows it in its tree.
+    /// The cursor after one step in a value with `trees` trees. `next` is the next path in the current tree, if any.
     pub(super) fn after(self, next: Option<TreePath>, trees: u32) -> Option<NodePlace> {
         match next {
             Some(path) => Some(NodePlace { path, ..self }),

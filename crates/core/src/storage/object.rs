@@ -42,8 +42,8 @@ impl Object {
         self.clone_for_snapshot()
     }
 
-    /// Moves some of its nodes out of nearly empty pages, a few tens of KiB at most, and returns where to go on; none at the end.
-    /// Nodes that a snapshot or a reply holds too stay.
+    /// Moves some of its nodes out of nearly empty pages, a few tens of KiB at most, and returns the next cursor; none
+    /// at the end. Nodes that a snapshot or a reply holds too stay.
     pub(super) fn move_nodes(&mut self, place: NodePlace, mover: &mut Mover) -> Option<NodePlace> {
         match self {
             Object::Blob(blob) => {

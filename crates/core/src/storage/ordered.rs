@@ -27,7 +27,7 @@ pub struct OrderedMap<K, V> {
 #[derive(Clone)]
 enum Node<K, V> {
     Leaf(Vec<(K, V)>),
-    /// Children, each with a key that none below it is less than.
+    /// Children, each with a lower bound of its keys.
     Inner(Vec<Child<K, V>>),
 }
 
@@ -80,7 +80,7 @@ impl<K: Ord + Clone, V: Clone> OrderedMap<K, V> {
     where
         K: Borrow<Q>,
     {
-        // What is not there must not make a shared branch be copied.
+        // A missing key must not cause a shared branch to be copied.
         self.get(key)?;
         let mut node = self.root.as_mut()?;
         loop {
@@ -248,8 +248,8 @@ impl<K: Ord + Clone, V: Clone> OrderedMap<K, V> {
         }
     }
 
-    /// Moves the nodes on this path that are met for the first time, and shows so many values of its leaf to `value`, which moves
-    /// what they hold. Returns the path to the next values, if there are any.
+    /// Moves the nodes on this path that are met for the first time, and passes up to `values` values of its leaf to
+    /// `value`, which moves their allocations. Returns the path to the next values, if there are any.
     pub(super) fn move_nodes(
         &mut self,
         path: TreePath,
@@ -319,7 +319,7 @@ fn move_nodes<K, V>(
                 mover.relocate_vec(children);
             }
             let child = &mut children.get_mut(path.child(level))?.1;
-            // A type of its own for each level would have no end.
+            // Use `dyn`, because a distinct closure type for each level would recurse infinitely at compile time.
             let value: &mut dyn FnMut(&mut V, &mut Mover) = &mut value;
             move_nodes(child, path, level + 1, values, mover, value).or_else(|| path.next(level, children.len()))
         }
@@ -340,7 +340,7 @@ fn reserve<T>(items: &mut Vec<T>) {
     }
 }
 
-/// Inserts an item; what does not fit any more is returned, to stand behind.
+/// Inserts an item. On overflow, returns the items for a new right sibling.
 fn place<T>(items: &mut Vec<T>, at: usize, item: T) -> Option<Vec<T>> {
     if items.len() < FANOUT {
         reserve(items);
@@ -391,7 +391,7 @@ impl<K: Ord + Clone, V: Clone> Node<K, V> {
         }
     }
 
-    /// Returns what the key had, and what belongs behind this node because it would be too wide with it.
+    /// Returns the key's previous value, and a new right sibling if this node was split.
     fn insert(&mut self, key: K, value: V) -> (Option<V>, Option<Child<K, V>>) {
         match self {
             Node::Leaf(items) => match items.binary_search_by(|item| item.0.cmp(&key)) {

@@ -59,7 +59,7 @@ impl OwnedEntry {
         raw
     }
 
-    /// Gives up the entry for its value, which is shown to be stored elsewhere.
+    /// Consumes the entry and passes its value to `store`.
     pub fn into_value<R>(mut self, store: impl FnOnce(NewValue<'_>) -> R) -> R {
         let (type_, encoding) = (self.read().type_(), self.read().encoding());
         let taken = match self.read().value() {

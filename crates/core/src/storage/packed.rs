@@ -86,7 +86,7 @@ impl<'a> Item<'a> {
         }
     }
 
-    /// The item as an element of text; none for a float, whose text is not ours to choose.
+    /// The item as an element of text; None for a float, which the caller must format.
     #[inline]
     pub fn element(self) -> Option<Element<'a>> {
         match self {

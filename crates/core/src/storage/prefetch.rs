@@ -1,4 +1,4 @@
-//! Asking the processor for memory before it is read, so that several waits for memory pass at once.
+//! Prefetches memory before it is read, so that cache misses overlap.
 
 /// Asks for the cache line at `address`, which may be any.
 #[inline]

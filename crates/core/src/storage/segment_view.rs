@@ -14,7 +14,7 @@ use super::mover::Mover;
 /// Bytes of the head.
 pub const HEAD: usize = 8;
 
-/// The packed bytes, read. `C` says what follows the head; its file adds the methods that know.
+/// A read-only view of the packed bytes. `C` is the layout after the head; its module adds the layout-specific methods.
 pub struct View<'a, C> {
     /// All of the block's content.
     pub bytes: &'a [u8],
@@ -61,7 +61,7 @@ impl<'a, C> View<'a, C> {
 /// # Safety
 /// `for_each_large` shows each pointer to an element out of line (see `large`) that the bytes hold, once, and nothing else.
 pub unsafe trait Layout {
-    /// Shows where pointers to elements out of line begin.
+    /// Calls `visit` with the position of each pointer to an out-of-line element.
     fn for_each_large(bytes: &[u8], visit: impl FnMut(&[u8]));
 }
 

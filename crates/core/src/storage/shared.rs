@@ -57,7 +57,7 @@ impl<T> Shared<T> {
         (self.inner().refs.load(Ordering::Acquire) & !FROZEN) as usize
     }
 
-    /// Asks the processor for the reference count, which cloning writes.
+    /// Prefetches the reference count, which cloning writes.
     #[inline]
     pub fn prefetch_refs(&self) {
         prefetch(self.inner.as_ptr().cast());

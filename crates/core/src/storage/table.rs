@@ -13,9 +13,9 @@
 //! merging segments never changes which side of the cursor an entry is on. Against a table that doubles: no step is
 //! ever larger than one segment (some 400 entries), no second table lives during growth, and memory grows smoothly.
 //!
-//! **An entry is away from its home only as long as all buckets in between are full.** Whoever makes a gap in a bucket that
-//! entries passed over fetches one of them back, and closes the gap that this leaves. So a table after any history is as one
-//! that was just filled.
+//! **An entry is away from its home only as long as all buckets in between are full.** A deletion from a bucket that
+//! entries have overflowed moves one of them back, and repeats that for the new gap. So past deletions never degrade
+//! the table.
 //!
 //! Deliberately absent: expiry (the keyspace looks at it) and the bookkeeping of a snapshot beyond the bits of buckets (`snapshot`).
 
@@ -65,7 +65,7 @@ pub struct Table {
     pub resizing: bool,
     /// The parity bit of buckets that have been walked: it changes with each snapshot. A segment that is rebuilt or split hands on its own.
     parity: u8,
-    /// Is a snapshot going on?
+    /// Is a snapshot running?
     snapshotting: bool,
 }
 
@@ -119,7 +119,7 @@ impl Table {
         (segment, segment.home(hash, depth))
     }
 
-    /// Asks the processor for the bucket of this hash, ahead of its use.
+    /// Prefetches the bucket of this hash, ahead of its use.
     #[inline]
     pub fn prefetch_bucket(&self, hash: u64) {
         let (segment, home) = self.home_of(hash);
@@ -244,7 +244,7 @@ impl Table {
     }
 
     /// The entry of a key if there is one and `judge` accepts it (it may change what it is shown); otherwise the table
-    /// comes back, so that the caller can go on without a second borrow.
+    /// comes back, so that the caller can continue without a second borrow.
     #[inline]
     pub fn lookup(&mut self, hash: u64, key: &[u8], judge: impl FnOnce(&mut EntryMut<'_>) -> bool) -> Lookup<'_> {
         let Some(position) = self.find(hash, |entry| entry.key() == key) else { return Lookup::Absent(self) };
@@ -338,8 +338,8 @@ impl Table {
         Some(raw)
     }
 
-    /// Fetches an entry that passed over the bucket of this free slot back into it, then one into the slot that this leaves,
-    /// and so on. `near` is the hash of an entry of the segment.
+    /// Fills this free slot with an entry that overflowed its bucket, and repeats that for each slot that this frees.
+    /// `near` is the hash of an entry of the segment.
     fn close_gap(&mut self, near: u64, mut gap: Position) {
         let segment = gap.segment;
         loop {
@@ -349,7 +349,7 @@ impl Table {
                 return;
             }
             let Some((from, home)) = self.find_passed(near, gap) else {
-                // The count was too high to be lowered, and nobody is left that it counted.
+                // The overflow count had saturated, and none of the entries that it counted is left.
                 bucket.meta &= PARITY;
                 return;
             };

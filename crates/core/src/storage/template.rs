@@ -12,9 +12,9 @@ use xxhash_rust::xxh3::xxh3_64;
 const TEMPLATES_MAX: usize = 4096;
 /// Bytes of the names of all templates.
 const BYTES_MAX: usize = 16 << 20;
-/// Names that hashes from elsewhere must have in common so often before they become a template.
+/// How many loaded hashes must share their field names before those become a template.
 const SEEN_MIN: u32 = 64;
-/// Sets of names that are counted until then.
+/// The maximum number of candidate name sets that are counted.
 const CANDIDATES_MAX: usize = 4096;
 
 static TEMPLATES: [OnceLock<Template>; TEMPLATES_MAX] = [const { OnceLock::new() }; TEMPLATES_MAX];

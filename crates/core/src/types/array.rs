@@ -1,4 +1,4 @@
-//! What arrays mean: where a ring goes on, which elements were the last, what the directives say of slices.
+//! Array semantics: ring buffers, the most recent elements, and the slice settings.
 
 use crate::config::Config;
 use crate::storage::array::{Array, INDEX_MAX, Item, SliceLimits};

@@ -1,4 +1,4 @@
-//! Strings as rows of bits, and as rows of integers of any width.
+//! Strings as sequences of bits, and as sequences of integers of any width.
 
 use std::ops::Range;
 
@@ -57,8 +57,8 @@ pub fn change_bytes<R>(entry: &mut EntryMut<'_>, len_min: usize, edit: impl FnOn
     edit(region.bytes_mut())
 }
 
-/// Lengthens a string with zeros. One that grows step by step finds room for its next steps, though never much of it: what
-/// is spare counts as used memory. A new one has just its length.
+/// Extends a string with zeros. A growing string gets a little spare capacity, which counts as used memory. A new
+/// string gets none.
 fn grow(bytes: &mut Vec<u8>, len: usize) {
     if bytes.capacity() < len {
         let spare = if bytes.is_empty() || len <= SPARE_FROM { good_size(len) - len } else { len.min(SPARE_MAX) };
@@ -266,12 +266,13 @@ impl Field {
         }
     }
 
-    /// A number made to fit; None if it does not and must not be made to. An unsigned field sees it as unsigned.
+    /// Applies the overflow policy to a number; None if it overflows under FAIL. An unsigned field treats it as
+    /// unsigned.
     pub fn fit(self, number: i64, overflow: Overflow) -> Option<i64> {
         self.clip(if self.is_signed { i128::from(number) } else { i128::from(number as u64) }, overflow)
     }
 
-    /// A sum made to fit; None if it does not and must not be made to.
+    /// Adds under the overflow policy; None if the sum overflows under FAIL.
     pub fn add(self, number: i64, by: i64, overflow: Overflow) -> Option<i64> {
         self.clip(i128::from(number) + i128::from(by), overflow)
     }

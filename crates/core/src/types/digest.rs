@@ -1,4 +1,4 @@
-//! DEBUG DIGEST: a SHA-1 of what keys hold that does not depend on the order of what has no order, nor on encodings.
+//! DEBUG DIGEST: a SHA-1 of the dataset that is independent of encodings and of the order within unordered collections.
 //! Two servers with the same data answer the same, whichever of them is Redis.
 
 use sha1::{Digest as _, Sha1};
@@ -15,20 +15,20 @@ use super::{array, module, stream, string};
 pub struct Digest([u8; 20]);
 
 impl Digest {
-    /// Adds a part whose place among others does not matter.
+    /// Adds a part whose order does not matter.
     pub fn add(&mut self, part: &[u8]) {
         let hash = Sha1::digest(part);
         self.0.iter_mut().zip(hash).for_each(|(byte, other)| *byte ^= other);
     }
 
-    /// Adds a part that comes after what is there.
+    /// Adds a part whose order matters.
     pub fn chain(&mut self, part: &[u8]) {
         self.add(part);
         let hash = Sha1::digest(self.0);
         self.0.copy_from_slice(&hash);
     }
 
-    /// Adds another digest, as a part whose place among others does not matter.
+    /// Adds another digest, as a part whose order does not matter.
     pub fn merge(&mut self, other: Digest) {
         self.add(&other.0);
     }

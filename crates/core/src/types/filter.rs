@@ -1,19 +1,20 @@
-//! The expressions of VSIM FILTER: `.year > 1980 and .genre in ["action", "drama"]`, asked of the JSON attributes of elements.
+//! The expressions of VSIM FILTER: `.year > 1980 and .genre in ["action", "drama"]`, evaluated on the JSON attributes
+//! of elements.
 //!
-//! An expression becomes a list of steps in postfix order, so that neither reading nor asking recurses. An attribute is looked
-//! for in the first level of the JSON object, without parsing the rest. Where it is missing, or an object, the whole expression
-//! is false.
+//! An expression becomes a list of steps in postfix order, so that neither parsing nor evaluation recurses. An
+//! attribute is looked for in the first level of the JSON object, without parsing the rest. Where it is missing, or an
+//! object, the whole expression is false.
 
 use std::borrow::Cow;
 
 use crate::base::number::parse_f64;
 
-/// An expression, ready to be asked.
+/// A compiled expression.
 #[derive(Clone, Debug)]
 pub struct Filter(Vec<Step>);
 
 impl Filter {
-    /// How many steps it takes to answer.
+    /// The number of evaluation steps.
     pub fn steps(&self) -> usize {
         self.0.len()
     }
@@ -88,7 +89,7 @@ impl Operator {
 struct Parser<'a> {
     left: &'a [u8],
     steps: Vec<Step>,
-    /// Operators that wait for what stands to their right.
+    /// Operators that are waiting for their right operand.
     waiting: Vec<Operator>,
     /// Does a value stand to the left?
     has_value: bool,
@@ -132,7 +133,7 @@ impl Filter {
 }
 
 impl Parser<'_> {
-    /// None where the expression is wrong. `left` is empty then if no single place is to blame.
+    /// None on a syntax error. `left` is then empty if the error has no single position.
     fn run(&mut self) -> Option<()> {
         loop {
             self.skip_space();
@@ -208,7 +209,7 @@ impl Parser<'_> {
         Some(())
     }
 
-    /// Lets the operators to the left have the value between them and the next one, if they bind as tightly as that.
+    /// Emits the waiting operators whose precedence is at least `binding`.
     fn apply_down_to(&mut self, binding: u8) {
         while let Some(operator) = self.waiting.pop_if(|operator| operator.binding() >= binding) {
             self.steps.push(Step::Apply(operator));
@@ -217,20 +218,20 @@ impl Parser<'_> {
 
     fn operator(&mut self) -> Option<()> {
         let Some(&(text, operator, binding)) = OPERATORS.iter().find(|(text, ..)| self.left.starts_with(text)) else {
-            // A word is passed over before it is found to be none that is known.
+            // The whole word is consumed before it is checked against the known operators.
             let is_part = |byte: &u8| byte.is_ascii_alphabetic() || !byte.is_ascii() || b"+-*%/!<>=|&".contains(byte);
             let len = self.left.iter().take_while(|byte| is_part(byte)).count();
             self.step_over(len);
             return None;
         };
         self.step_over(text.len());
-        // What negates comes before its value, all others behind one.
+        // Negation is a prefix operator; all others follow a value.
         if (operator == Operator::Not) == self.has_value {
             return self.misfit();
         }
         match operator {
             Operator::Not => {}
-            // The one that takes its right side first.
+            // Exponentiation is right-associative.
             Operator::Power => self.apply_down_to(binding + 1),
             _ => self.apply_down_to(binding),
         }
@@ -354,7 +355,7 @@ impl Operator {
             Operator::Divide => return Value::Number(a / b),
             Operator::Remainder => return Value::Number(a % b),
             Operator::Power => return Value::Number(a.powf(b)),
-            // These are no operators of two values.
+            // These are not binary operators.
             Operator::Not | Operator::Open => false,
         };
         Value::truth(is_true)
@@ -440,7 +441,7 @@ fn json_value(text: &[u8]) -> Option<Value<'_>> {
     let (mut left, mut items) = (text[1..].trim_ascii_start(), Vec::new());
     while left.first()? != &b']' {
         if left.first() == Some(&b'[') {
-            // A list in a list can be equal to nothing.
+            // A nested list never equals any value.
             items.push(Value::List(Vec::new()));
             left = skip_value(left)?;
         } else {

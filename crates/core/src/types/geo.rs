@@ -161,7 +161,7 @@ impl Shape {
         let moves = [(0, 0), (0, 1), (0, -1), (1, 0), (-1, 0), (1, 1), (-1, 1), (1, -1), (-1, -1)];
         let cells = moves.into_iter().filter(|&(east, north)| is_needed(east, north));
         let mut ranges: Vec<Range<u64>> = cells.map(|(east, north)| cell.moved(east, north).scores()).collect();
-        // Neighbours meet at the back of the globe.
+        // Neighbouring cells can coincide when they wrap around the globe.
         ranges.dedup();
         ranges
     }

@@ -1,5 +1,6 @@
-//! Hashes. Small ones are packed inline in the entry: pairs of field and value, or, once a field expires, triples of field,
-//! value and expiry in order of expiry (fields that do not expire last). Large ones are a `Dict`. A hash never goes back.
+//! Hashes. Small ones are packed inline in the entry: pairs of field and value, or, once a field expires, triples of
+//! field, value and expiry in order of expiry (fields that do not expire last). Large ones are a `Dict`. A large hash
+//! is never packed again.
 //!
 //! Small hashes whose names many others have may leave the names to a template (`storage/template.rs`). Such a hash gets names of
 //! its own with the first change of its fields beyond a new value.
@@ -60,9 +61,9 @@ impl<'a> From<FieldRef<'a>> for Field<'a> {
 /// What becomes of the expiry of a field that is set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FieldTtl {
-    /// It goes.
+    /// The expiry is removed.
     Clear,
-    /// It stays.
+    /// The expiry is kept.
     Keep,
     /// It becomes this time.
     At(i64),
@@ -71,7 +72,7 @@ pub enum FieldTtl {
 /// Bytes of the number of a template before the values.
 const TEMPLATE_BYTES: usize = size_of::<u16>();
 
-/// The value of a key without fields, from which `set` goes on.
+/// An empty hash, for `set` to add fields to.
 pub const NEW: NewValue<'static> = NewValue::Bytes(Encoding::Packed, &packed::EMPTY);
 
 impl<'a> HashRef<'a> {
@@ -277,8 +278,8 @@ pub fn remove(entry: &mut EntryMut<'_>, name: &[u8]) -> bool {
     true
 }
 
-/// Makes a small hash ready for fields that expire, as every command that may set an expiry does, whether it then sets one
-/// or not: what OBJECT ENCODING says shows it.
+/// Converts a small hash to the encoding with expiries. Every command that may set an expiry does this, even if it sets
+/// none, which is visible in OBJECT ENCODING.
 pub fn make_expirable(entry: &mut EntryMut<'_>) {
     make_pairs(entry);
     if entry.encoding() == Encoding::Packed {
@@ -369,7 +370,7 @@ fn insert_triple<R: ByteRegion>(region: &mut R, name: &[u8], value: &[u8], expir
             at = packed::skip(bytes, at, Stride::Triple as usize);
         }
     }
-    // Zero stands for none, and no expiry is zero: it would lie in the past and delete the field.
+    // Zero means no expiry. A real expiry is never zero: it would be in the past and delete the field.
     let items = [Item::from_text(name), Item::from_text(value), Item::Int(expire_at.map_or(0, |at| at.max(1)))];
     packed::insert_at(region, at, &items);
 }
@@ -387,7 +388,7 @@ fn set_in_template(entry: &mut EntryMut<'_>, name: &[u8], value: &[u8]) -> bool 
     at.is_some()
 }
 
-/// Gives a hash of a template names of its own.
+/// Converts a template hash to one that stores its own field names.
 fn make_pairs(entry: &mut EntryMut<'_>) {
     if entry.encoding() != Encoding::Template {
         return;
@@ -399,7 +400,7 @@ fn make_pairs(entry: &mut EntryMut<'_>) {
     entry.set_value(Type::Hash, NewValue::Bytes(Encoding::Packed, &pairs));
 }
 
-/// Shows `write` the value of a hash of these fields, which come in the order of templates and differ.
+/// Builds a hash value and passes it to `write`. The fields must be distinct and in template order.
 pub fn with_value<'p>(
     pairs: impl Iterator<Item = (&'p [u8], &'p [u8])> + Clone,
     limits: Limits,

@@ -1,4 +1,4 @@
-//! HyperLogLog in Redis's string format, so that values go both ways.
+//! HyperLogLog in Redis's string format, so that values can be exchanged with Redis.
 //!
 //! ```text
 //! "HYLL"  encoding (0 dense, 1 sparse)  3 zero bytes  8 bytes cached cardinality, little endian, top bit: stale
@@ -24,7 +24,7 @@ const HASH_SEED: u64 = 0xadc8_3b19;
 /// The bytes are no HyperLogLog, or a broken one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Invalid {
-    /// Not one at all.
+    /// The value is not a HyperLogLog.
     NotHyperLogLog,
     /// The registers do not add up.
     Corrupted,

@@ -146,7 +146,8 @@ pub fn push(entry: &mut EntryMut<'_>, end: End, value: &[u8], limits: NodeLimits
     }
 }
 
-/// Takes the element at an end and returns what `read` makes of it; None if there is none. `shrink` is the caller's to call.
+/// Takes the element at an end and returns what `read` makes of it; None if there is none. The caller must call
+/// `shrink`.
 #[inline]
 pub fn pop<R>(entry: &mut EntryMut<'_>, end: End, read: impl FnOnce(Entry<'_>) -> R) -> Option<R> {
     if let Some(object) = entry.object_mut() {

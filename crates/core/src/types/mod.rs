@@ -19,7 +19,7 @@ pub mod string;
 pub mod vectors;
 pub mod zset;
 
-/// Up to where a collection is packed.
+/// The size limits of a packed collection.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
     /// Elements.

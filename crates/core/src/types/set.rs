@@ -1,5 +1,5 @@
-//! Sets. Small ones lie inline in the entry: integers alone as an intset, others packed. Large ones are a `Dict` whose values
-//! are empty. A set never goes back.
+//! Sets. Small ones lie inline in the entry: integers alone as an intset, others packed. Large ones are a `Dict` whose
+//! values are empty. A set never returns to a smaller encoding.
 
 use crate::base::hash::HashSeed;
 use crate::storage::decimal::parse_canonical;
@@ -11,7 +11,7 @@ use crate::storage::{ByteRegion, Encoding, EntryMut, EntryRef, NewValue, Object,
 
 use super::{Limits, PACKED_BYTES_MAX};
 
-/// Up to where a set is small.
+/// The size limits of the small set encodings.
 #[derive(Clone, Copy, Debug)]
 pub struct SetLimits {
     /// Members of an intset.
@@ -121,7 +121,7 @@ pub fn reserve(entry: &mut EntryMut<'_>, count: usize, limits: SetLimits, seed: 
     }
 }
 
-/// Adds a member. False if it was one.
+/// Adds a member. False if it was already present.
 #[inline]
 pub fn add(entry: &mut EntryMut<'_>, member: &[u8], limits: SetLimits, seed: HashSeed) -> bool {
     loop {
@@ -137,7 +137,7 @@ pub fn add(entry: &mut EntryMut<'_>, member: &[u8], limits: SetLimits, seed: Has
     }
 }
 
-/// Removes a member. False if it was none. The caller deletes a set without members.
+/// Removes a member. False if it was not present. The caller deletes a set without members.
 pub fn remove(entry: &mut EntryMut<'_>, member: &[u8]) -> bool {
     match entry.encoding() {
         Encoding::Intset => parse_canonical(member).is_some_and(|number| intset::remove(&mut entry.region(), number)),
@@ -154,7 +154,7 @@ pub fn remove(entry: &mut EntryMut<'_>, member: &[u8]) -> bool {
     }
 }
 
-/// A set in the making, to be stored or read.
+/// A set under construction, to be stored or read.
 #[derive(Debug)]
 pub struct SetBuilder {
     set: Building,
@@ -174,7 +174,7 @@ impl SetBuilder {
         SetBuilder { set: Building::Small(Encoding::Intset, intset::EMPTY.to_vec()), limits, seed }
     }
 
-    /// Adds a member. False if it was one.
+    /// Adds a member. False if it was already present.
     pub fn add(&mut self, member: &[u8]) -> bool {
         loop {
             match &mut self.set {
@@ -190,7 +190,7 @@ impl SetBuilder {
         }
     }
 
-    /// Removes a member. False if it was none.
+    /// Removes a member. False if it was not present.
     pub fn remove(&mut self, member: &[u8]) -> bool {
         match &mut self.set {
             Building::Small(Encoding::Intset, bytes) => {
@@ -220,7 +220,7 @@ impl SetBuilder {
         }
     }
 
-    /// Shows the finished set as a value to be stored.
+    /// Passes the finished set to `store` as a value.
     pub fn store<R>(self, store: impl FnOnce(NewValue<'_>) -> R) -> R {
         match self.set {
             Building::Small(encoding, bytes) => store(NewValue::Bytes(encoding, &bytes)),

@@ -1,4 +1,4 @@
-//! What streams mean: their IDs as text, and what can be told of how far a group has read.
+//! Stream semantics: parsing IDs, and computing a group's read count and lag.
 
 use crate::base::number::parse_u64;
 use crate::storage::stream::{ConsumerGroup, NodeLimits, Stream, StreamId};
@@ -37,18 +37,18 @@ pub fn node_limits(bytes: u64, entries: i64) -> NodeLimits {
     NodeLimits { bytes, entries: usize::try_from(entries).unwrap_or(usize::MAX) }
 }
 
-/// For how many seconds, and how many of each producer, a stream remembers additions if nobody says otherwise.
+/// The default lifetime of idempotency records in seconds, and their default number per producer.
 pub const IDMP_DEFAULTS: (u32, u32) = (100, 100);
 
-/// Has this stream something that was not known before Redis 8.6: additions that it remembers, or for how long, entries that
-/// were given back?
+/// Does this stream use features unknown before Redis 8.6: idempotency records or settings, or released pending
+/// entries?
 pub fn has_extras(stream: &Stream) -> bool {
     (stream.idmp_duration, stream.idmp_maxsize) != IDMP_DEFAULTS
         || stream.additions.is_some()
         || stream.groups().any(|(_, group)| group.given_back().next().is_some())
 }
 
-/// An ID in full, or the beginning of one with `seq` as its number.
+/// Parses an ID. `seq` is the sequence number if the text has none.
 pub fn parse_id(text: &[u8], seq: u64) -> Option<StreamId> {
     if text.len() > ID_BYTES_MAX {
         return None;
@@ -82,7 +82,7 @@ pub fn has_tombstones(stream: &Stream, from: StreamId, to: StreamId) -> bool {
     !stream.is_empty() && deleted != StreamId::MIN && from <= deleted && deleted <= to
 }
 
-/// How many entries were ever added up to this ID; None if that cannot be told.
+/// How many entries were ever added up to this ID; None if that cannot be determined.
 pub fn entries_before(stream: &Stream, id: StreamId) -> Option<u64> {
     if stream.entries_added == 0 {
         return Some(0);
@@ -107,7 +107,7 @@ pub fn entries_before(stream: &Stream, id: StreamId) -> Option<u64> {
     }
 }
 
-/// How many entries a group has still to read; None if that cannot be told.
+/// How many entries a group has still to read; None if that cannot be determined.
 pub fn lag(stream: &Stream, group: &ConsumerGroup) -> Option<i64> {
     let added = stream.entries_added;
     if added == 0 || stream.is_empty() {
@@ -124,8 +124,8 @@ pub fn lag(stream: &Stream, group: &ConsumerGroup) -> Option<i64> {
     read.map(|read| added.wrapping_sub(read) as i64)
 }
 
-/// What a group that was given `last` and has read so many is to have read when it is given this entry, the next one. It can
-/// only be counted on from an entry that is there.
+/// A group's read count after it is delivered `id`, the entry after `last`. The count can only be incremented from an
+/// entry that still exists.
 pub fn count_read(stream: &Stream, last: StreamId, entries_read: Option<u64>, id: StreamId) -> Option<u64> {
     match entries_read {
         Some(read)
@@ -138,8 +138,8 @@ pub fn count_read(stream: &Stream, last: StreamId, entries_read: Option<u64>, id
     }
 }
 
-/// How many nodes a radix tree of these keys has, as Redis counts them: leaves are none of their own, what has no branches
-/// is one.
+/// How many nodes a radix tree of these keys has, as Redis counts them: leaves are not separate nodes, and a path
+/// without branches is one node.
 pub fn radix_nodes(mut keys: impl Iterator<Item = StreamId>) -> usize {
     const KEY_BYTES: usize = 16;
     let Some(first) = keys.next() else { return 1 };
@@ -171,7 +171,7 @@ pub fn radix_nodes(mut keys: impl Iterator<Item = StreamId>) -> usize {
     nodes + edge(None, to)
 }
 
-/// A name for an addition that was given none: the same for the same fields and values in any order.
+/// An idempotency ID derived from the fields and values, regardless of their order.
 pub fn content_id(pairs: &[&[u8]]) -> Vec<u8> {
     let mut sum = 0u128;
     for pair in pairs.chunks(2) {

@@ -1,5 +1,5 @@
-//! Sorted sets. Small ones are packed inline in the entry: pairs of member and score in order of (score, member). Large ones
-//! are a `Zset`. A sorted set never goes back.
+//! Sorted sets. Small ones are packed inline in the entry: pairs of member and score in order of (score, member). Large
+//! ones are a `Zset`. A large sorted set is never packed again.
 
 use std::cmp::Ordering;
 use std::ops::{Bound, Range};
@@ -35,7 +35,7 @@ pub enum LexBound<'a> {
     Max,
     /// This member.
     Included(&'a [u8]),
-    /// Next to this member.
+    /// Up to this member, excluding it.
     Excluded(&'a [u8]),
 }
 
@@ -175,7 +175,7 @@ impl<'a> ZsetRef<'a> {
         self.range(0..self.len(), Direction::Forward)
     }
 
-    /// The member that `rank` others come before, and its score.
+    /// The member with this zero-based rank, and its score.
     pub fn nth(self, rank: usize) -> Option<(Element<'a>, f64)> {
         match self {
             ZsetRef::Packed(_) => self.range(rank..rank + 1, Direction::Forward).next(),
@@ -184,7 +184,7 @@ impl<'a> ZsetRef<'a> {
     }
 }
 
-/// In which order members are shown.
+/// In which order members are returned.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Direction {
     /// From the least score on.
@@ -271,7 +271,7 @@ pub fn remove_range(entry: &mut EntryMut<'_>, ranks: Range<usize>) {
     packed::remove(&mut region, at, ranks.len() * STRIDE);
 }
 
-/// Shows a value of these members, which must be in order of (score, member) and each there once.
+/// Builds a value from these members for the caller to store. They must be distinct and sorted by (score, member).
 pub fn store_sorted<M: AsRef<[u8]>, R>(
     members: &[(f64, M)],
     limits: Limits,

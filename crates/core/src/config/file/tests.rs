@@ -147,7 +147,7 @@ fn errors_read_as_those_of_redis() {
     let whole = "\n*** FATAL CONFIG FILE ERROR (Redis 8.2.3) ***\nreplicaof directive not allowed in cluster mode\n";
     assert_eq!(refusal("cluster-enabled yes\nreplicaof a 1", &[]), whole);
     assert!(refusal("include loop", &[]).contains("nested too deeply"));
-    // Where there is no file there is no line of one.
+    // Without a file, the error has no line number.
     let sources = Sources { options: b"port abc", ..Sources::default() };
     let said = load(sources, Role::Server, &mut Memory::new(&[])).map_err(|error| error.report("Russet 1.2.3"));
     let expected = "\n*** FATAL CONFIG FILE ERROR (Russet 1.2.3) ***\nReading the command line\n>>> 'port abc'\n\
@@ -193,7 +193,7 @@ fn a_file_that_windows_saved_is_read_or_refused_by_name() {
     let said =
         "\n*** FATAL CONFIG FILE ERROR (Russet) ***\nReading 'wide.conf': the file is UTF-16: save it as UTF-8\n";
     assert_eq!(read("wide.conf", None), Err(said.to_owned()));
-    // CONFIG REWRITE changes the line behind the mark where it stands.
+    // CONFIG REWRITE changes the line after the byte-order mark in place.
     let changed = Config { port: 2, ..Config::default() };
     for (path, old, new) in [("a", "\u{feff}port 1\n", "port 2\n"), ("a.toml", "\u{feff}port = 1\n", "port = 2\n")] {
         let rewritten = rewrite_file(path.as_bytes(), old.as_bytes(), &changed, &[], Extent::Needed);
@@ -295,7 +295,7 @@ fn noise_is_refused_or_read_but_never_a_panic() {
             load(Sources { path: Some(path.as_bytes()), ..Sources::default() }, Role::Server, &mut files)
         {
             loaded.config.check_invariants();
-            // All of it anew, and the file it came from with some of it changed.
+            // Write a complete new file, and rewrite the original file with some values changed.
             let changed = Config { maxclients: 77, save: Config::default().save, ..loaded.config.clone() };
             let old = files.files.get(path.as_bytes()).cloned().unwrap_or_default();
             for (config, old, extent) in [(&loaded.config, &[][..], Extent::All), (&changed, &old, Extent::Needed)] {

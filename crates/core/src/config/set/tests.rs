@@ -149,7 +149,7 @@ fn what_get_shows_set_takes() {
             Ok(())
         });
         assert_eq!(result, Ok(()), "{}", directive.name());
-        // Only what names something that may have changed follows from the same value.
+        // Setting the same value is applied only for volatile directives.
         assert_eq!(is_applied, directive.flags.contains(Flags::VOLATILE), "{}", directive.name());
     }
     assert_eq!(config, before);

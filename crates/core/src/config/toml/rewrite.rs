@@ -46,7 +46,7 @@ pub fn rewrite(old: &[u8], config: &Config, owned: &[Owned<'_>], extent: Extent)
     Ok(file.into_bytes())
 }
 
-/// Do these lines say what is in force?
+/// Do these lines already express the current value?
 fn says(pairs: &[&Pair], directive: &Directive, config: &Config) -> bool {
     let mut said = Config::default();
     let mut origin = Origin::FirstLine;
@@ -134,7 +134,7 @@ mod tests {
         load(sources, Role::Server, &mut files).unwrap_or_else(|error| panic!("{}\n{text}", error.report("x"))).config
     }
 
-    /// Loads the file, changes the configuration, rewrites, and holds what the new file says against it.
+    /// Loads the file, changes the configuration, rewrites, and compares the new file with the configuration.
     fn rewritten(old: &str, change: impl Fn(&mut Config), extent: Extent) -> String {
         let mut config = loaded(old);
         change(&mut config);

@@ -6,7 +6,7 @@
 //! 10  a text of up to seven bytes, its length in bits 2 to 4
 //! 11  a double whose two lowest bits are zero
 //! ```
-//! What is read is the text that was written, byte for byte: a number is kept as a number only if its digits come back so.
+//! Reads return exactly the bytes that were written: a text is stored as a number only if it round-trips.
 
 use std::alloc::Layout;
 use std::borrow::Cow;
@@ -28,9 +28,10 @@ const FLOAT: usize = 3;
 const SHORT_MAX: usize = 7;
 /// The range of integers that a cell holds.
 const INT_LIMIT: i64 = 1 << 61;
-/// No text of more digits is a double that comes back as it was written.
+/// No longer text round-trips through a double.
 const FLOAT_TEXT_MAX: usize = 24;
-/// Doubles that are no whole numbers are kept as such between these sizes, where every reader of files writes them alike.
+/// Non-integers are stored as doubles only in this range of magnitudes, where all readers of the files format them
+/// alike.
 const FRACTIONS: std::ops::Range<f64> = 0.001..1e15;
 const WHOLE_MAX: f64 = (1u64 << 62) as f64;
 
@@ -46,7 +47,7 @@ struct Head {
 
 /// From so many bytes on, the length of a text takes four bytes more.
 const LONG: usize = u16::MAX as usize;
-/// No text is shared by more cells: the next one gets a text of its own.
+/// The most cells that share one text. A further clone gets its own copy.
 const REFS_MAX: u16 = u16::MAX / 2;
 /// The alignment of texts, which leaves the two lowest bits of a pointer free.
 const ALIGN: usize = 8;
@@ -231,7 +232,7 @@ impl Clone for Cell {
         if let Some(head) = self.head()
             && head.refs.fetch_add(1, Ordering::Relaxed) >= REFS_MAX
         {
-            // This cell holds a reference too, so the text does not go here.
+            // This cell holds a reference too, so the text is not freed here.
             head.refs.fetch_sub(1, Ordering::Relaxed);
             return self.read().map_or(Cell::EMPTY, |item| Cell::new(&item.text()));
         }

@@ -1,5 +1,6 @@
-//! `Array`: elements by index, up to 2^64 - 1 of them, most of which may be missing. The indexes are cut into slices of a fixed
-//! size. A slice with few elements keeps them beside their places, others have a window of eight bytes for each index.
+//! `Array`: elements by index, up to 2^64 - 1 of them, most of which may be missing. The indexes are cut into slices of
+//! a fixed size. A slice with few elements stores them with their offsets; the others have a window of eight bytes for
+//! each index.
 //!
 //! Slices are shared nodes in an ordered map: cloning an array takes one reference, and a later writer copies the slice that it
 //! changes. Deliberately absent: what commands make of an array (`types::array`).
@@ -42,7 +43,7 @@ pub struct Array {
     /// Long texts, and the bytes of their allocations.
     long: u64,
     long_bytes: u64,
-    /// The index of the last element that was added behind others (ARINSERT, ARRING), or what ARSEEK put in its place.
+    /// The index of the last element that ARINSERT or ARRING appended, or the position that ARSEEK set.
     pub cursor: Option<u64>,
 }
 
@@ -226,7 +227,7 @@ impl Array {
         let mut show = |number: u64, (place, cell): (usize, &Cell)| {
             cell.read().map_or(ControlFlow::Continue(()), |item| visit(number * size + place as u64, item))
         };
-        // What breaks in one slice breaks off the whole visit.
+        // A break in one slice ends the whole visit.
         let _ = match order {
             Order::Forward => {
                 let slices = self.slices.iter_from(Bound::Included(&first)).take_while(|(number, _)| **number <= last);
@@ -264,7 +265,7 @@ impl Array {
         *self = kept;
     }
 
-    /// Moves a slice that nobody shares with all that it holds, and returns where to go on.
+    /// Moves a slice that nobody shares with all that it holds, and returns the next cursor.
     pub(super) fn move_nodes(&mut self, place: NodePlace, mover: &mut Mover) -> Option<NodePlace> {
         let next = self.slices.move_nodes(place.path, 1, mover, |slice, mover| {
             let Some(slice) = slice.relocate(mover) else { return };
@@ -307,7 +308,7 @@ impl Array {
     }
 }
 
-/// Takes an element that goes out of the sums.
+/// Subtracts a removed element from the totals.
 fn forget(cell: &Cell, long: &mut u64, long_bytes: &mut u64) {
     if let Some(bytes) = cell.heap_bytes() {
         (*long, *long_bytes) = (*long - 1, *long_bytes - bytes as u64);

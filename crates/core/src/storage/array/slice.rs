@@ -1,5 +1,5 @@
-//! A slice of an array: the elements of one run of indexes. Few elements lie beside their places; from more on there is a window
-//! of cells, which grows by doubling and never leaves the slice.
+//! A slice of an array: the elements of one run of indexes. A sparse slice stores its elements with their offsets. A
+//! dense slice has a window of cells, which grows by doubling and never leaves the slice.
 
 use std::ops::RangeInclusive;
 
@@ -14,7 +14,7 @@ pub struct SliceLimits {
     pub dense_min: usize,
 }
 
-/// The room of a new sparse slice.
+/// The capacity of a new sparse slice.
 const SPARSE_ROOM: usize = 4;
 /// The cells of the smallest window.
 const WINDOW_MIN: usize = 8;
@@ -103,7 +103,7 @@ impl Slice {
         Some(old)
     }
 
-    /// Takes away the elements of these places, showing each.
+    /// Removes the elements at these offsets, passing each to `gone`.
     pub fn remove_range(&mut self, places: RangeInclusive<usize>, limits: SliceLimits, mut gone: impl FnMut(&Cell)) {
         match self {
             Slice::Sparse(items) => items.retain(|(place, cell)| {
@@ -153,7 +153,7 @@ impl Slice {
         sparse.iter_mut().map(|item| &mut item.1).chain(dense)
     }
 
-    /// Places that there is room for.
+    /// The capacity, in elements.
     pub fn room(&self) -> usize {
         match self {
             Slice::Sparse(items) => items.capacity(),
@@ -196,7 +196,7 @@ impl Slice {
         *self = Slice::Sparse(items);
     }
 
-    /// Doubles the window until it covers a place: towards that place, the other end stays.
+    /// Doubles the window towards `place` until it covers that offset. The other end stays fixed.
     fn widen(&mut self, place: usize, size: usize) {
         let Slice::Dense { start, cells, .. } = self else { return };
         let (mut first, mut window) = (*start, cells.len());

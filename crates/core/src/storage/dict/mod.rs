@@ -19,7 +19,7 @@ pub use entry::FieldRef;
 
 /// Segments without a field to return that one call of `scan` passes at most, beyond the count asked for.
 const SCAN_EMPTY_MAX: usize = 16;
-/// The earliest expiry kept as given; earlier ones become this. The number below it means none to a segment.
+/// The earliest expiry kept as given; earlier ones become this. Segments reserve the next lower number for "no expiry".
 const EXPIRY_MIN: i64 = i64::MIN + 1;
 const POSITION_SHIFT: u32 = 64 - DEPTH_MAX;
 
@@ -162,13 +162,13 @@ impl Dict {
         }
     }
 
-    /// Shows all fields and lets go of them on the way: see `Directory::consume`.
+    /// Visits all fields, releasing them along the way: see `Directory::consume`.
     pub fn consume(self, mut visit: impl FnMut(FieldRef<'_>)) {
         drop(self.due);
         self.directory.consume(&mut |segment| segment.iter().for_each(&mut visit));
     }
 
-    /// Visits about `count` fields from `cursor` on and returns the cursor to go on from; 0 begins and 0 ends. A field
+    /// Visits about `count` fields from `cursor` on and returns the cursor to resume from; 0 begins and 0 ends. A field
     /// that is there all through a scan is visited, whatever is added or removed meanwhile.
     ///
     /// The cursor is a position in the order of hashes: their 48 leading bits. All fields of smaller positions have
@@ -249,7 +249,7 @@ impl Dict {
             let is_it =
                 |e: FieldRef<'_>| e.expire_at.is_some_and(|e| e as f64 == at) && self.seed.hash(e.field) == hash;
             let Some(index) = segment.iter().position(is_it) else {
-                // Two fields of one hash and one expiry share their place in the list; the second comes here.
+                // Two fields with the same hash and expiry share one index entry; the second takes this path.
                 due.remove(at, &eight);
                 continue;
             };
@@ -260,7 +260,7 @@ impl Dict {
         popped
     }
 
-    /// Moves some nodes, and returns where to go on; none at the end.
+    /// Defragments some nodes, and returns the next cursor; none at the end.
     pub(super) fn move_nodes(&mut self, place: NodePlace, mover: &mut Mover) -> Option<NodePlace> {
         let next = match (place.tree, &mut self.due) {
             (0, _) => self.directory.move_nodes(place.path, mover),

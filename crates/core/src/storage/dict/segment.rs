@@ -46,7 +46,7 @@ pub enum Upsert {
     Full,
 }
 
-/// The packed entries; see the file's head.
+/// The packed entries; see the module documentation.
 #[derive(Clone)]
 pub struct DictSegment {
     block: Block<Entries>,
@@ -239,7 +239,8 @@ impl DictSegment {
         }
     }
 
-    /// Leaves the entries here whose hash has bit `bit` (from the most significant) clear and returns the others.
+    /// Splits by hash bit `bit`, counted from the most significant. Keeps the entries with that bit clear, and returns
+    /// the others.
     pub fn part(&mut self, bit: u32, seed: HashSeed) -> DictSegment {
         // Sole ownership first: the entries' references move from here to the two new segments.
         self.block.bytes_mut();
@@ -272,7 +273,7 @@ impl DictSegment {
         set_large(other.block.bytes_mut(), 0);
     }
 
-    /// Is it worth asking whether the neighbour would fit in here too?
+    /// Is the segment sparse enough to try merging it with its neighbour?
     pub fn is_sparse(&self) -> bool {
         self.count() <= ENTRIES_MAX / 4
     }
@@ -284,7 +285,7 @@ impl DictSegment {
         count <= ENTRIES_MAX / 2 && HEAD + 3 * count + a.end() + b.end() <= BYTES_MAX / 2
     }
 
-    /// Appends an entry in its packed form; the room is reserved, and a reference of its moves here with it.
+    /// Appends a packed entry, taking over any reference that it holds. The space must be reserved.
     fn push_packed(&mut self, tag: u8, entry: &[u8]) {
         let bytes = self.block.bytes_mut();
         let view = View::of(bytes);
@@ -311,7 +312,7 @@ impl DictSegment {
         self.count_large(isize::from(new.is_large));
     }
 
-    /// Gives back what the entry at `index` holds out of line and makes it an entry that holds nothing.
+    /// Releases the out-of-line data of the entry at `index`, and marks the entry as holding none.
     fn release_large(&mut self, index: usize) {
         let range = self.view().entry_range(index);
         let bytes = self.block.bytes_mut();
@@ -367,7 +368,7 @@ impl DictSegment {
         self.become_moved(new);
     }
 
-    /// Takes the place of `self`, whose references `new` has by now.
+    /// Replaces `self` with `new`, which has already taken over its references.
     fn become_moved(&mut self, new: DictSegment) {
         set_large(self.block.bytes_mut(), 0);
         *self = new;

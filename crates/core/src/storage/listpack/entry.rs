@@ -110,7 +110,8 @@ fn body_bytes(element: Element<'_>) -> usize {
     }
 }
 
-/// The bytes of a backlen. The steps are those of Redis, one short of what 7-bit groups could hold from the second on.
+/// The size of a backlen. The thresholds match Redis: from the second on, each is one less than 7-bit groups could
+/// hold.
 #[inline]
 pub(super) fn backlen_bytes(body: usize) -> usize {
     match body {

@@ -1,4 +1,4 @@
-//! Walking a quicklist, by element or by node. Each node is found from the root anew: that costs far less than the
+//! Walking a quicklist, by element or by node. Each node is found from the root again: that costs far less than the
 //! node's elements do.
 
 use super::node::Node;
@@ -17,7 +17,7 @@ pub struct Iter<'a> {
     border: usize,
 }
 
-/// What is left of the node in hand.
+/// The remaining elements of the current node.
 #[derive(Clone, Debug)]
 enum Run<'a> {
     Packed(listpack::Iter<'a>),
@@ -36,7 +36,7 @@ impl<'a> Iter<'a> {
         Iter { list, order, run: Run::Plain(None), border }
     }
 
-    /// Takes the next node in hand; false at the end of the list.
+    /// Advances to the next node; false at the end of the list.
     fn advance(&mut self) -> bool {
         if self.border == self.list.border(self.order) {
             return false;

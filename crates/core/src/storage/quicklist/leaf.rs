@@ -1,5 +1,5 @@
 //! Changes within one leaf of a quicklist's spine: a run of nodes that are split, merged and replaced together. The
-//! spine counts anew and balances afterwards. Nodes are merged with neighbours of their own leaf only.
+//! spine recounts and rebalances afterwards. Nodes are merged with neighbours of their own leaf only.
 
 use super::NodeLimits;
 use super::node::Node;

@@ -325,7 +325,7 @@ impl Quicklist {
     pub fn remove_values(&mut self, value: &[u8], count: usize, order: Order, limits: NodeLimits) -> usize {
         let needle = Needle::new(value);
         let mut removed = 0;
-        // How many elements, counted from the end where the walk began, are behind us.
+        // The number of elements already visited, counted from the starting end.
         let mut passed = 0;
         while removed < count && passed < self.len {
             let index = match order {
@@ -333,7 +333,7 @@ impl Quicklist {
                 Order::Backward => self.len - 1 - passed,
             };
             let (node, offset) = self.locate(index);
-            // A node that was merged may reach into what is behind us; there is no match left in that part.
+            // A node that was merged may reach into the visited elements; there is no match left in that part.
             let ahead = match order {
                 Order::Forward => node.count() - offset,
                 Order::Backward => offset + 1,
@@ -354,7 +354,7 @@ impl Quicklist {
         removed
     }
 
-    /// Moves some nodes, and returns where to go on; none at the end.
+    /// Defragments some nodes, and returns the next cursor; none at the end.
     pub(super) fn move_nodes(&mut self, place: NodePlace, mover: &mut Mover) -> Option<NodePlace> {
         if place == NodePlace::default() {
             let ends = [&mut self.head, &mut self.tail];

@@ -211,7 +211,7 @@ impl Node {
 /// What an element is taken to need beside its text when a node decides whether it still fits, as in Redis.
 const ENTRY_OVERHEAD: usize = 8;
 
-/// Buffers up to this size are not given back in part.
+/// Buffers up to this size are never shrunk.
 const SMALL: usize = 128;
 
 /// The offset of element number `index` of a node that has it.

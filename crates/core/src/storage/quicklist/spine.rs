@@ -31,7 +31,7 @@ impl Slot {
         Slot { count: node.count() as u32, node }
     }
 
-    /// Changes the node, copying it first if it is shared, and takes its count anew.
+    /// Changes the node, copying it first if it is shared, and updates its count.
     pub(super) fn change<R>(&mut self, change: impl FnOnce(&mut Node) -> R) -> R {
         let node = self.node.make_mut();
         let result = change(node);
@@ -220,7 +220,7 @@ impl Branch {
         }
     }
 
-    /// See [`Spine::edit`]. Returns what belongs behind this branch because it would be too wide with it.
+    /// See [`Spine::edit`]. Returns a new right sibling if this branch was split.
     fn edit<R>(&mut self, index: usize, change: impl FnOnce(&mut Vec<Slot>, usize, usize) -> R) -> (R, Option<Child>) {
         match self {
             Branch::Leaf(slots) => {

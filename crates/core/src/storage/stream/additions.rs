@@ -1,5 +1,5 @@
-//! Additions that are remembered, so that whoever repeats one does not add its entry twice: for each producer, the IDs that
-//! it gave its additions, with the entries that came of them.
+//! Idempotency records, which keep a retried XADD from adding its entry twice. For each producer, they map idempotency
+//! IDs to entry IDs.
 
 use std::ops::Bound;
 
@@ -7,15 +7,15 @@ use super::{Name, StreamId};
 use crate::storage::ordered::OrderedMap;
 use crate::storage::shared::Shared;
 
-/// How many forgotten additions one new one may drop beyond its own producer's.
+/// The most expired records of another producer that one sweep drops.
 const SWEEP_MAX: usize = 16;
 
-/// The additions of all producers.
+/// The idempotency records of all producers.
 #[derive(Clone, Default)]
 pub struct Additions {
-    /// How many were ever remembered.
+    /// The number of records ever added.
     pub added: u64,
-    /// How many were repeated.
+    /// The number of duplicates detected.
     pub duplicates: u64,
     producers: OrderedMap<Name, Shared<Producer>>,
     /// The producer that was swept last.
@@ -45,7 +45,7 @@ impl Producer {
         true
     }
 
-    /// Drops up to `max` of those whose entry is of a time before `since`.
+    /// Drops up to `max` records whose entry is older than `since`.
     fn drop_before(&mut self, since: u64, max: usize) {
         let mut left = max;
         while left > 0 && self.in_order.first().is_some_and(|(_, (_, entry))| entry.ms < since) {
@@ -56,14 +56,13 @@ impl Producer {
 }
 
 impl Additions {
-    /// The entry that an addition made, unless it is of a time before `since`.
+    /// The entry recorded for an idempotency ID, unless it is older than `since`.
     pub fn find(&self, producer: &[u8], id: &[u8], since: u64) -> Option<StreamId> {
         let (_, entry) = self.producers.get(producer)?.by_id.get(id)?;
         (entry.ms >= since).then_some(*entry)
     }
 
-    /// Remembers an addition; its producer's oldest go where there are more than `max`, and some that are of a time before
-    /// `since`.
+    /// Records an addition. Drops the producer's oldest records beyond `max`, and some that are older than `since`.
     pub fn remember(&mut self, producer: &[u8], id: &[u8], entry: StreamId, since: u64, max: usize) {
         if !self.producers.contains(producer) {
             self.producers.insert(Name::new(producer), Shared::default());
@@ -80,8 +79,8 @@ impl Additions {
         self.sweep(since);
     }
 
-    /// Drops some old additions of the next producer in turn: two of them for each new one, so that those who fell silent are
-    /// forgotten.
+    /// Drops some expired records of the next two producers, round-robin, so that idle producers are eventually
+    /// removed.
     fn sweep(&mut self, since: u64) {
         for _ in 0..2 {
             let from = self.swept.as_ref().map_or(Bound::Unbounded, |name| Bound::Excluded(name.bytes()));
@@ -98,12 +97,12 @@ impl Additions {
         }
     }
 
-    /// Forgets all additions, but not how many there were.
+    /// Clears all records, but keeps the counters.
     pub fn forget(&mut self) {
         *self = Additions { added: self.added, duplicates: self.duplicates, ..Additions::default() };
     }
 
-    /// The producers, with the additions of each that are not of a time before `since`, the oldest first.
+    /// The producers, with the additions of each that are not older than `since`, the oldest first.
     pub fn producers(
         &self,
         since: u64,

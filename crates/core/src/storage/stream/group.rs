@@ -1,7 +1,7 @@
-//! A consumer group: how far it has read, what its consumers were given and have not acknowledged.
+//! A consumer group: its read position, its consumers, and their unacknowledged entries.
 //!
-//! Pending entries stand in the group by their IDs, with their owner; in another map by time of delivery, for whoever looks
-//! for those that lie long; and in each consumer's set of IDs. All of them change together, in `put` and `remove`.
+//! Pending entries are indexed three ways: by ID with their owner, by delivery time to find idle entries, and in each
+//! consumer's set of IDs. All of them change together, in `put` and `remove`.
 
 use std::borrow::Borrow;
 use std::cmp::Ordering;
@@ -12,7 +12,7 @@ use crate::storage::mover::{Mover, TreePath};
 use crate::storage::ordered::OrderedMap;
 use crate::storage::shared::Shared;
 
-/// A group moves at a stroke. One that has more allocations, as `free_effort` estimates them, stays where it is.
+/// A group is defragmented in one step. It is skipped if `free_effort` estimates more allocations than this.
 const MOVED_EFFORT_MAX: usize = 250;
 
 /// The name of a group or consumer, shared by all that mention it.
@@ -60,17 +60,17 @@ impl Borrow<[u8]> for Name {
 /// An entry that was delivered and is not acknowledged.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Pending {
-    /// Whose it is; None when its consumer gave it back.
+    /// The owner; None if its consumer has released it (XNACK).
     pub consumer: Option<Name>,
-    /// When it was delivered last, in milliseconds since the epoch; of one that was given back its place in their line,
-    /// which comes before all times.
+    /// The last delivery time, in milliseconds since the epoch. For a released entry, its position in the queue of
+    /// released entries, which sorts before all times.
     pub time: i64,
     /// How often it was delivered.
     pub deliveries: u64,
 }
 
 impl Pending {
-    /// When it was delivered last; 0 if it was given back.
+    /// When it was delivered last; 0 if it was released.
     pub fn delivered_at(&self) -> i64 {
         if self.consumer.is_some() { self.time } else { 0 }
     }
@@ -79,9 +79,9 @@ impl Pending {
 /// A consumer.
 #[derive(Clone)]
 pub struct Consumer {
-    /// When it asked last.
+    /// The time of its last attempted read or claim.
     pub seen_time: i64,
-    /// When it was given something last.
+    /// The time of its last successful read or claim.
     pub active_time: Option<i64>,
     pending: OrderedMap<StreamId, ()>,
 }
@@ -98,7 +98,7 @@ impl Consumer {
 pub struct ConsumerGroup {
     /// The last ID that was delivered.
     pub last_id: StreamId,
-    /// How many entries it has read; None if that cannot be told.
+    /// How many entries it has read; None if that cannot be determined.
     pub entries_read: Option<u64>,
     pending: OrderedMap<StreamId, Pending>,
     by_time: OrderedMap<(i64, StreamId), ()>,
@@ -173,7 +173,7 @@ impl ConsumerGroup {
         self.consumers.at_or_before(consumer).map(|(name, _)| name.clone()).filter(|name| name.bytes() == consumer)
     }
 
-    /// Makes an entry pending for this consumer, which must exist, or changes what it is.
+    /// Makes an entry pending for this consumer, which must exist, or updates the pending entry.
     pub fn assign(&mut self, id: StreamId, consumer: Name, time: i64, deliveries: u64) {
         self.put(id, Pending { consumer: Some(consumer), time: time.max(0), deliveries });
     }
@@ -200,7 +200,8 @@ impl ConsumerGroup {
         self.pending.insert(id, pending);
     }
 
-    /// Takes a pending entry from its owner, or makes one that has none. It stands last in the line of those.
+    /// Releases a pending entry from its owner, or creates one without an owner. It goes last in the queue of released
+    /// entries.
     pub fn give_back(&mut self, id: StreamId, deliveries: u64) {
         self.remove(id);
         let line = self.by_time.iter_back_from(Bound::Excluded(&(0, StreamId::MIN))).next();
@@ -208,7 +209,7 @@ impl ConsumerGroup {
         self.put(id, Pending { consumer: None, time, deliveries });
     }
 
-    /// The IDs of the entries that were given back, as they stand in line.
+    /// The IDs of the released entries, in queue order.
     pub fn given_back(&self) -> impl Iterator<Item = StreamId> {
         self.by_time.iter().map(|((time, id), ())| (*time, *id)).take_while(|(time, _)| *time < 0).map(|(_, id)| id)
     }

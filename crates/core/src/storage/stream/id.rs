@@ -40,7 +40,7 @@ impl StreamId {
         }
     }
 
-    /// The sixteen bytes under which Redis files it, in the order of the IDs.
+    /// The 16-byte key under which Redis stores the ID. Byte order equals ID order.
     pub fn to_bytes(self) -> [u8; 16] {
         (u128::from(self.ms) << 64 | u128::from(self.seq)).to_be_bytes()
     }

@@ -36,15 +36,15 @@ pub struct Stream {
     pub max_deleted_id: StreamId,
     /// How many entries were ever added.
     pub entries_added: u64,
-    /// For how many seconds additions are remembered, and how many of each producer.
+    /// The lifetime of idempotency records in seconds, and their maximum number per producer.
     pub idmp_duration: u32,
     pub idmp_maxsize: u32,
-    /// The remembered additions, once there were any.
+    /// The idempotency records, allocated on first use.
     pub additions: Option<Box<Additions>>,
     groups: OrderedMap<Name, Shared<ConsumerGroup>>,
 }
 
-/// How far a stream is cut off at its beginning.
+/// How far a stream is trimmed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Threshold {
     /// To so many entries.
@@ -58,13 +58,13 @@ pub enum Threshold {
 pub enum References {
     /// They stay.
     Keep,
-    /// They go, too.
+    /// They are deleted too.
     Delete,
     /// The entry stays until every group has read and acknowledged it.
     Acknowledged,
 }
 
-/// What deleting one entry came to.
+/// The result of deleting one entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Deletion {
     /// There is no such entry.
@@ -84,7 +84,7 @@ pub struct Trim {
 }
 
 impl Stream {
-    /// A stream without entries that remembers additions for so many seconds, and so many of each producer.
+    /// An empty stream with these limits for idempotency records.
     pub fn new(idmp_duration: u32, idmp_maxsize: u32) -> Stream {
         Stream { idmp_duration, idmp_maxsize, ..Stream::default() }
     }
@@ -121,7 +121,7 @@ impl Stream {
         self.range(id, id).next()
     }
 
-    /// Moves some nodes, and returns where to go on; none at the end.
+    /// Defragments some nodes, and returns the next cursor; none at the end.
     pub(super) fn move_nodes(&mut self, place: NodePlace, mover: &mut Mover) -> Option<NodePlace> {
         let next = match place.tree {
             0 => self.nodes.move_nodes(place.path, NODES_MOVED, mover, Node::relocate),
@@ -218,11 +218,11 @@ impl Stream {
         }
     }
 
-    /// Cuts entries off at the beginning. Returns how many.
+    /// Trims the oldest entries. Returns how many were removed.
     pub fn trim(&mut self, trim: Trim) -> u64 {
         let mut trimmed = 0;
         let mut next = self.nodes.first().map(|(id, _)| *id);
-        // What a group has not read it needs: behind there is nothing to be cut off.
+        // Entries that a group has not read are still needed, so trimming stops there.
         let needed = self.groups().map(|(_, group)| group.last_id).min();
         let needed = needed.filter(|_| trim.references == References::Acknowledged);
         while let Some(first) = next.filter(|first| needed.is_none_or(|needed| *first <= needed)) {
@@ -234,7 +234,8 @@ impl Stream {
                 Threshold::MinId(id) if first >= id => break,
                 Threshold::MinId(id) => node.entries(first).next_back().is_none_or(|last| last.id < id),
             };
-            // Where pending entries matter each entry is looked at anyway: only the limit tells this from an exact trimming.
+            // If pending entries matter, each entry is examined anyway, so only the limit distinguishes this from exact
+            // trimming.
             if let Some(limit) = trim.approximate
                 && ((!goes_whole && trim.references == References::Keep) || (limit > 0 && trimmed + count > limit))
             {
@@ -319,8 +320,8 @@ impl Stream {
         true
     }
 
-    /// Removes a group. Returns it, as all there is of a stream, so that the caller decides which thread frees it; None if
-    /// there is none of this name.
+    /// Removes a group. Returns it, wrapped in an otherwise empty stream, so that the caller decides which thread frees
+    /// it; None if there is none of this name.
     pub fn remove_group(&mut self, name: &[u8]) -> Option<Stream> {
         let group = self.groups.remove(name)?;
         let mut removed = Stream::default();
@@ -336,7 +337,7 @@ impl Stream {
 
     /// Bytes of all allocations: exact up to some nodes, above that an estimate from as many.
     pub fn memory_bytes(&self) -> usize {
-        // Those at either end: what is added now may be longer than what was.
+        // Sample both ends, because new entries may be longer than old ones.
         let all = self.nodes.len();
         let (first, last) = (all.min(MEMORY_SAMPLES), all.saturating_sub(MEMORY_SAMPLES).min(MEMORY_SAMPLES));
         let from_end = self.nodes.iter_back_from(Bound::Unbounded::<&StreamId>).take(last);

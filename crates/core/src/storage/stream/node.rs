@@ -8,8 +8,8 @@
 //! content, else         = number of fields, then name and value of each
 //! ```
 //!
-//! A deleted entry keeps its bytes; a node whose last entry is deleted goes. Deliberately absent: which node an entry
-//! belongs to (`Stream` knows).
+//! A deleted entry keeps its bytes; a node whose last entry is deleted is removed. Deliberately absent: which node an
+//! entry belongs to (`Stream` knows).
 
 use super::StreamId;
 use crate::storage::block::{Block, Contents, capacity_for};
@@ -77,7 +77,7 @@ impl Node {
     /// with it.
     ///
     /// # Errors
-    /// Where the bytes are no node.
+    /// If the bytes are not a valid node.
     pub fn from_listpack(id: StreamId, lp: &[u8]) -> Result<(Node, u64), Malformed> {
         listpack::validate(lp)?;
         let count = check(id, lp)?;
@@ -139,7 +139,7 @@ impl Node {
             let flags = Cursor { lp: region.bytes(), at }.int();
             listpack::replace(&mut region, at, Element::Int(flags | DELETED));
         }
-        // The counts go last: they may come to take a byte more or less, which moves all that follows.
+        // Update the counts last: their encoded size may change, which shifts all later offsets.
         listpack::replace(&mut region, listpack::HEADER, Element::Int(head.count - gone));
         let second = listpack::behind(region.bytes(), listpack::HEADER);
         listpack::replace(&mut region, second, Element::Int(head.deleted + gone));

@@ -1,12 +1,12 @@
-//! The way through a table on which entries, and the nodes of large values, move out of nearly empty pages (see `mover`).
-//! Where an entry stands in the table stays the same, and so does what it holds: for a snapshot, nothing changes.
+//! Defragments a table: moves entries and the nodes of large values out of nearly empty pages (see `mover`). An entry's
+//! position and content stay the same, so a running snapshot is unaffected.
 
 use super::super::alloc::runs_of;
 use super::super::entry;
 use super::super::mover::{Mover, NodePlace};
 use super::{EntryMut, SLOTS, Table};
 
-/// A large value whose nodes have not all been shown to the mover: the hash of its key, and where to go on.
+/// A partly defragmented large value: the hash of its key, and the cursor to resume from.
 #[derive(Clone, Copy, Debug)]
 pub struct Unfinished {
     hash: u64,
@@ -14,8 +14,8 @@ pub struct Unfinished {
 }
 
 impl Table {
-    /// Moves those entries of one bucket that are worth it, the one that holds the cursor, and returns the cursor of the next
-    /// (0 at the end). Large values begin to move with their entries; `move_nodes` goes on with those that are `unfinished`.
+    /// Defragments the entries of the bucket at the cursor, and returns the next cursor (0 at the end). Large values
+    /// that need more steps are added to `unfinished`, for `move_nodes`.
     pub fn move_entries(&mut self, cursor: u64, mover: &mut Mover, unfinished: &mut Vec<Unfinished>) -> u64 {
         let hash = cursor << 16;
         let (segment, depth) = self.places.find(hash);
@@ -23,7 +23,7 @@ impl Table {
         // SAFETY: the segment is live and exclusively held by `&mut self`.
         let bucket = unsafe { &mut *segment.bucket(index) };
         if let Some(any) = bucket.slots.iter().flatten().next().copied() {
-            // The allocator may be asked about allocations only.
+            // The allocator accepts only addresses of live allocations, so empty slots repeat one.
             let addresses: [usize; SLOTS] = bucket.slots.map(|slot| slot.unwrap_or(any).addr().get());
             // SAFETY: entries in slots are live allocations.
             for (slot, run) in bucket.slots.iter_mut().zip(unsafe { runs_of(&addresses) }) {
@@ -44,7 +44,7 @@ impl Table {
         self.cursor_behind(hash, segment, depth, index)
     }
 
-    /// Goes on moving the nodes of a large value. Returns what is left of it, if anything.
+    /// Continues moving the nodes of a large value. Returns what is left of it, if anything.
     pub fn move_nodes(&mut self, unfinished: Unfinished, mover: &mut Mover) -> Option<Unfinished> {
         let hash = unfinished.hash;
         let place = self.get_mut_by_hash(hash)?.move_nodes(unfinished.place, mover)?;

@@ -18,13 +18,13 @@ impl Table {
         if self.len > 0 || self.snapshotting || count <= RESERVE_PER_SEGMENT {
             return;
         }
-        // Most segments get no more than the mean and its root; the others grow by one size.
+        // Most segments get no more than the mean plus its square root; the others grow by one size.
         let size_for_mean = |mean: usize| {
             let is_enough = |size: &u8| usize::from(*size) * SLOTS * 9 / 10 > mean + mean.isqrt();
             SIZES.iter().copied().find(is_enough).unwrap_or(SIZES[SIZES.len() - 1])
         };
         if let Places::BySlot(slots) = &mut self.places {
-            // Which slots will have keys is not known: each is given room with its first.
+            // It is not known which slots will have keys, so each is allocated with its first key.
             return slots.set_first_buckets(size_for_mean(count / HASH_SLOTS));
         }
         let depth = count.div_ceil(RESERVE_PER_SEGMENT).next_power_of_two().ilog2().min(RESERVE_DEPTH_MAX);
@@ -56,14 +56,15 @@ impl Table {
     /// Gives a slot without keys its first segment.
     fn begin_slot(&mut self, hash: u64, buckets: u8) {
         let new = SegmentPtr::allocate(buckets, SLOT_BITS);
-        // A snapshot that is going on has nothing to take here: the slot had no keys when it began, or all were taken as they went.
+        // A running snapshot needs nothing here: the slot was empty when it began, or its keys were copied before their
+        // deletion.
         mark_parity(new, self.parity);
         self.places.replace(hash, SLOT_BITS, new);
         self.segment_count += 1;
         self.bucket_count += usize::from(buckets);
     }
 
-    /// Frees what is left of a slot whose last key went.
+    /// Frees the segments of a slot whose last key was removed.
     #[cold]
     pub(super) fn end_slot(&mut self, hash: u64) {
         for segment in self.places.vacate(hash) {
@@ -157,7 +158,7 @@ impl Table {
                 self.merge(hash, segment, buddy, depth);
                 return;
             }
-            // A child never falls below half of what it was born with, so that the next write does not grow it at once.
+            // A segment that came from a split keeps a minimum size, so that the next write does not grow it again.
             return self.shrink_to_fit(hash, segment, count, 16);
         }
         self.shrink_to_fit(hash, segment, count, 1);

@@ -3,7 +3,7 @@
 //! A table has one directory, or one for each hash slot of a cluster, where the slot leads the hash. One directory for
 //! all slots would not do: it is as deep as its deepest segment, and a hash tag can bring a million keys into one slot.
 //! A slot with few keys has a single segment and no directory. All slots without keys share one segment that is never
-//! written to, so that nobody who looks something up need ask whether there is a segment.
+//! written to, so that lookups need not check whether there is a segment.
 
 use super::super::prefetch::prefetch;
 use super::{SIZES, SegmentPtr};
@@ -76,7 +76,7 @@ impl Places {
         }
     }
 
-    /// Makes places of their own for the two halves of the segment of this hash.
+    /// Gives each half of this hash's segment its own directory entries.
     pub(super) fn part(&mut self, hash: u64) {
         let (segment, depth) = self.find(hash);
         match self {
@@ -101,7 +101,7 @@ impl Places {
         }
     }
 
-    /// Counts a key that came.
+    /// Counts an inserted key.
     #[inline]
     pub(super) fn count_in(&mut self, hash: u64) {
         if let Places::BySlot(slots) = self {
@@ -118,7 +118,7 @@ impl Places {
         }
     }
 
-    /// Counts keys that went. True if the last one of a slot was among them.
+    /// Counts removed keys. True if the last one of a slot was among them.
     #[inline]
     pub(super) fn count_out(&mut self, hash: u64, keys: usize) -> bool {
         let Places::BySlot(slots) = self else { return false };
@@ -407,7 +407,7 @@ impl Directory {
     }
 
     fn halve(&mut self, len: usize) {
-        // Halving walks the directory: worth a look only when there are few keys for it.
+        // Halving scans the directory, so try it only when the directory is large for the number of keys.
         if self.segments.len() <= 16 || len >= self.segments.len() * 8 {
             return;
         }

@@ -54,7 +54,7 @@ impl SegmentPtr {
         SegmentPtr(header.map_addr(|address| address | usize::from(buckets)))
     }
 
-    /// A segment that counts as full and has no entries: who wants to add one makes another segment first.
+    /// An empty segment that counts as full, so that an insertion allocates a real segment first.
     pub(super) fn vacant() -> SegmentPtr {
         let segment = SegmentPtr::allocate(SIZES[0], SLOT_BITS);
         // SAFETY: freshly allocated, exclusively ours.
@@ -155,13 +155,13 @@ pub(super) fn mark_parity(segment: SegmentPtr, parity: u8) {
     }
 }
 
-/// An entry that had passed over the buckets from `home` up to this one does so no more.
+/// Decrements the overflow counts of the buckets from `home` up to `bucket`, after a displaced entry has left.
 pub(super) fn lower_overflow(segment: SegmentPtr, home: usize, bucket: usize) {
     let mut index = home;
     while index != bucket {
         // SAFETY: the caller holds the live segment exclusively.
         let passed = unsafe { &mut *segment.bucket(index) };
-        // A count that reached its end is never lowered: it only costs a look at the next bucket.
+        // A saturated count is never decremented. That only costs a probe of the next bucket.
         if passed.meta & OVERFLOW != OVERFLOW {
             passed.meta -= 1;
         }

@@ -6,7 +6,7 @@ use super::{EntryRef, Table, prefetch, tag_of};
 use crate::base::hash::{KeyHasher, SLOT_BITS};
 use crate::base::slot::Slot;
 
-/// How many buckets ahead the processor is asked for entries.
+/// The prefetch distance, in buckets.
 const AHEAD: usize = 3;
 
 /// The first hash of a slot.
@@ -22,7 +22,7 @@ impl Table {
         table
     }
 
-    /// A table like `other` as to snapshots, so that keys can pass from one to the other without a look at each.
+    /// An empty table with the snapshot parity of `other`, so that keys can move between them without being visited.
     pub fn like(other: &Table) -> Table {
         let mut table = Table::with_pinned_slot(other.hasher, other.pinned_slot);
         table.parity = other.parity;
@@ -47,8 +47,8 @@ impl Table {
         }
     }
 
-    /// Shows the entries of the segment of this hash, each with its own hash, until `visit` says false. Returns the first hash of the
-    /// slot's next segment, or none after the last; this hash again if `visit` said false.
+    /// Visits the entries of the segment of this hash, each with its own hash, until `visit` says false. Returns the
+    /// first hash of the slot's next segment, or none after the last; this hash again if `visit` said false.
     pub fn visit_segment(&self, hash: u64, mut visit: impl FnMut(u64, EntryRef<'_>) -> bool) -> Option<u64> {
         let (segment, depth) = self.places.find(hash);
         let buckets = usize::from(segment.buckets());
@@ -72,7 +72,7 @@ impl Table {
         hash_after(hash, depth).filter(|next| next >> (64 - SLOT_BITS) == hash >> (64 - SLOT_BITS))
     }
 
-    /// Shows all entries of exactly this hash: hardly ever more than one.
+    /// Visits all entries of exactly this hash: hardly ever more than one.
     pub fn visit_hash(&self, hash: u64, mut visit: impl FnMut(EntryRef<'_>)) {
         let (segment, home) = self.home_of(hash);
         self.find_from(segment, home, tag_of(hash), |entry| {

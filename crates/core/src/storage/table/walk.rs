@@ -1,5 +1,5 @@
-//! Ways through a table: scans, samples, random entries, slots, and emptying it in slices. Buckets stand in the order of hashes, and
-//! a cursor is a position in that order.
+//! Table traversal: scans, samples, random entries, slots, and emptying it in slices. Buckets stand in the order of
+//! hashes, and a cursor is a position in that order.
 
 use std::ops::RangeInclusive;
 
@@ -74,7 +74,8 @@ impl Table {
             let bucket = unsafe { &*segment.bucket(index) };
             let is_home = index == home;
             for (raw, tag) in bucket.slots.iter().zip(bucket.tags) {
-                // In its home are the entries that are not away; elsewhere only their hash tells where they belong.
+                // In the home bucket, the entries without `AWAY` belong there. In later buckets, only the hash shows an
+                // entry's home.
                 let Some(raw) = raw.filter(|_| (tag & AWAY == 0) == is_home) else { continue };
                 // SAFETY: entries in slots are live.
                 let entry = unsafe { EntryRef::from_raw(raw) };
@@ -121,7 +122,8 @@ impl Table {
         let area = self.places.random_area(rng);
         loop {
             let (segment, depth) = self.places.find(area.random_hash(rng));
-            // A segment is met in proportion to 2^-depth and one of its slots to 1/buckets: even both out.
+            // A segment is picked with probability 2^-depth, and one of its slots in proportion to 1/buckets. Rejection
+            // sampling corrects both.
             let buckets = u64::from(segment.buckets());
             let chance = (1u64 << 40 >> (area.depth_max - depth).min(40)) / area.buckets_max * buckets;
             if rng.below(1 << 40) >= chance {
@@ -136,14 +138,14 @@ impl Table {
         }
     }
 
-    /// A random place for `sample`, whose bucket the processor is asked for. There must be a key.
+    /// Picks a random position for `sample` and prefetches its bucket. The table must not be empty.
     pub fn random_place(&self, rng: &mut Rng) -> u64 {
         let place = self.places.random_area(rng).random_hash(rng);
         self.prefetch_bucket(place);
         place
     }
 
-    /// Asks the processor for the entries of a place, whose bucket was asked for before.
+    /// Prefetches the entries at a position whose bucket was already prefetched.
     pub fn prefetch_place(&self, place: u64) {
         let (segment, home) = self.home_of(place);
         // SAFETY: buckets of a directory's segment are live; this only reads.
@@ -151,8 +153,8 @@ impl Table {
         bucket.slots.iter().flatten().for_each(|entry| prefetch(entry.as_ptr()));
     }
 
-    /// Visits the entries of a place, any hash, and of buckets behind it until there were `count`. The last bucket is visited
-    /// whole: where in its bucket an entry stands decides nothing.
+    /// Visits about `count` entries, starting at the bucket of the hash `place`. The last bucket is visited whole, so
+    /// that an entry's position in its bucket causes no bias.
     pub fn sample(&self, place: u64, count: usize, mut visit: impl FnMut(EntryRef<'_>)) {
         if self.len == 0 {
             return;

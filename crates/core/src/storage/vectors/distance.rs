@@ -9,13 +9,13 @@ use super::halves::{self, Half, Halves};
 pub enum Quantization {
     /// Four bytes each, in two halves.
     F32 = 0,
-    /// One byte each: 127ths of the greatest of the vector.
+    /// One byte each, in units of 1/127 of the vector's largest magnitude.
     Int8 = 1,
     /// One bit each: the sign.
     Binary = 2,
 }
 
-/// The product of two quantized vectors: of bytes that of their numbers, of bits how many differ.
+/// The product of two quantized vectors: the dot product for bytes, the Hamming distance for bits.
 pub(super) type Product = fn(&[u8], &[u8]) -> f32;
 /// The dot product of two vectors of floats, or the sum of their squared differences.
 pub(super) type FloatProduct = fn(&[u8], Halves<'_>) -> f32;

@@ -1,8 +1,9 @@
 //! The graph of a vector set: a hierarchical navigable small world (Malkov and Yashunin, <https://arxiv.org/abs/1603.09320>).
 //!
-//! Each link has its counterpart in the other direction. An element therefore knows all who link to it, and its removal touches
-//! its neighbours alone. An element whose links are full gives up one that the new neighbour makes dispensable: from `s` to `x`
-//! where the new one is nearer to `x` than `s` is. If `x` would be left with few links, it gets one to the new element.
+//! Each link has its counterpart in the other direction. An element therefore knows all its incoming links, and its
+//! removal touches its neighbours alone. An element whose links are full gives up one that the new neighbour makes
+//! dispensable: from `s` to `x` where the new one is nearer to `x` than `s` is. If `x` would be left with few links, it
+//! gets one to the new element.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -21,7 +22,7 @@ const CHOICES: usize = 512;
 const DISTANCES_MAX: usize = 20_000;
 /// Of the neighbours of a removed element, each is offered so many others to link to.
 const REPAIR_CHOICES: usize = 64;
-/// Bytes of a vector that are fetched ahead; the processor goes on by itself.
+/// The bytes of a vector to prefetch. The hardware prefetcher handles the rest.
 const FETCHED_BYTES: usize = 256;
 /// The sign bit of a float.
 const SIGN: u32 = 1 << 31;
@@ -49,8 +50,8 @@ impl Near {
     }
 }
 
-/// Where in the graph a new element belongs. Finding it is most of the work of adding the element, and changes nothing: another
-/// thread can do that in a clone of the set.
+/// The insertion point of a new element in the graph. Finding it is most of the work of adding the element, and changes
+/// nothing: another thread can do that in a clone of the set.
 #[derive(Debug)]
 pub struct Site {
     pub(super) vector: Stored,
@@ -63,7 +64,7 @@ pub struct Site {
     len: usize,
 }
 
-/// Which elements a walk has met.
+/// The elements that a search has visited.
 pub(super) struct Visited(Vec<u64>);
 
 impl Visited {
@@ -87,7 +88,7 @@ impl Visited {
     }
 }
 
-/// Which elements a search may return, and how many it may ask about.
+/// Which elements a search may return, and how many it may test.
 pub struct Filter<'a> {
     /// Is this element wanted?
     pub accepts: &'a mut dyn FnMut(u32) -> bool,
@@ -230,7 +231,7 @@ impl VectorSet {
             && site.near.iter().enumerate().all(|(level, near)| near.iter().all(|near| is_there(near, level)))
     }
 
-    /// Changes when elements may have got other numbers.
+    /// Changes whenever elements may have been renumbered.
     fn numbering(&self) -> (u64, u64) {
         (self.uid, self.added.wrapping_sub(self.len() as u64))
     }
@@ -242,7 +243,7 @@ impl VectorSet {
 
     /// Links an element that has no links yet to those near to it.
     pub(super) fn connect(&mut self, id: u32, site: &Site) {
-        // Elements that came since the site was found are often of the same batch, and the most similar of all.
+        // Elements added since the site was found often come from the same batch, and are the most similar.
         let newer = (site.len as u32..id).rev().take(CHOICES);
         for (level, near) in site.near.iter().enumerate() {
             let newer = newer.clone().filter(|&other| self.level(other) >= level);
@@ -283,7 +284,7 @@ impl VectorSet {
         if chosen.is_empty()
             && let Some(&nearest) = near.first()
         {
-            // All are full of nearer neighbours: the element takes its place between two of them.
+            // Every candidate's links are full of nearer neighbours, so splice the element into an existing link.
             let farthest = self.nearest_links(nearest.id(), level).last().copied();
             if let Some(farthest) = farthest {
                 self.unlink(nearest.id(), farthest.id(), level);
@@ -396,7 +397,7 @@ impl VectorSet {
     }
 }
 
-/// Asks the processor for the beginning of a vector.
+/// Prefetches the beginning of a vector.
 #[inline]
 fn fetch(vector: &[u8]) {
     vector[..vector.len().min(FETCHED_BYTES)].chunks(64).for_each(|line| prefetch(line.as_ptr()));

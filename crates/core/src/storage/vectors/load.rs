@@ -1,4 +1,4 @@
-//! A vector set out of a file: elements come with the links that they had, by numbers of the file's own.
+//! Loads a vector set from a file, in which links refer to elements by the file's own numbering.
 
 use super::graph::NONE;
 use super::{Quantization, Shape, Stored, VectorSet, halves};
@@ -48,7 +48,7 @@ impl Loader {
         self.numbers.push((place, id));
         for (level, neighbours) in neighbours.iter().enumerate() {
             let links = self.set.links_mut(id, level);
-            // Redis lets an element have more links than it should for a while: the last of them go.
+            // Redis lets an element exceed its link limit temporarily. The surplus links are dropped.
             links
                 .iter_mut()
                 .zip(neighbours.iter().filter_map(|&other| short(other)))
@@ -57,8 +57,8 @@ impl Loader {
         true
     }
 
-    /// The set. None if two elements have one number. Nobody who makes a file may know the salt: it hides which links cancel each other
-    /// out where links are compared with their counterparts.
+    /// The set. None if two elements have one number. The salt must be secret, or a crafted file could make unpaired
+    /// links cancel out in the symmetry check.
     pub fn finish(mut self, salt: u64) -> Option<VectorSet> {
         self.numbers.sort_unstable();
         if self.numbers.windows(2).any(|pair| pair[0].0 == pair[1].0) {
@@ -67,7 +67,7 @@ impl Loader {
         let numbers = &self.numbers;
         let least = numbers.first().map_or(0, |pair| pair.0);
         let place = |number: u32| {
-            // Where no number is missing, a number tells its place.
+            // If the numbering has no gaps, a number gives the index directly.
             let guess = number.checked_sub(least)? as usize;
             match numbers.get(guess) {
                 Some(&(found, id)) if found == number => Some(id),
@@ -103,7 +103,7 @@ impl Loader {
     }
 }
 
-/// A number for a link: those of all links cancel each other out where each has its counterpart.
+/// A hash of a link. The hashes of all links cancel out if each link has its reverse.
 fn mix(salt: u64, low: u32, high: u32, level: usize) -> u128 {
     const ODD: u128 = 0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835;
     let odd = ODD ^ u128::from(salt) << 1;

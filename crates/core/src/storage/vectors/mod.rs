@@ -37,7 +37,7 @@ pub use projection::Projection;
 use records::{RECORDS_MAX, Records};
 pub use unnamed::UnnamedSet;
 
-/// Up to so many elements for each that a search keeps in hand, it compares all instead of following the graph.
+/// With at most this many elements per `ef`, a search scans all elements instead of following the graph.
 const SCANNED_PER_EF: usize = 16;
 /// Elements looked at to estimate the memory of names and attributes.
 const MEMORY_SAMPLES: usize = 64;
@@ -154,7 +154,7 @@ impl VectorSet {
         self.added
     }
 
-    /// Tells this set from all others that this process made.
+    /// Distinguishes this set from all others that this process made.
     pub fn uid(&self) -> u64 {
         self.uid
     }
@@ -206,7 +206,7 @@ impl VectorSet {
         Stored { bytes: self.vectors.get(id).to_vec(), length: self.items.get(id)[0].length }
     }
 
-    /// The direction of an element's vector, to look for others. What was lost in storing it may have changed the length.
+    /// An element's normalized vector, for use as a query. Quantization may have changed its length.
     pub fn direction(&self, id: u32) -> Stored {
         self.shape.store(&self.shape.components(&self.stored(id)))
     }
@@ -224,7 +224,7 @@ impl VectorSet {
             Kernel::F32(measure) => measure.distance(vector, halves::of(other)),
             Kernel::Int8(product) => {
                 let ((a, a_greatest), (b, b_greatest)) = (split_greatest(vector), split_greatest(other));
-                // Rounded as Redis does it, so that scores are its to the last digit.
+                // Rounded as Redis does it, so that scores match to the last digit.
                 clamp_cosine(1.0 - product(a, b) * ((a_greatest / 127.0) * (b_greatest / 127.0)))
             }
             Kernel::Binary(product) => clamp_cosine(product(vector, other) * 2.0 / self.shape.dim as f32),
@@ -253,7 +253,7 @@ impl VectorSet {
         compare_ns(self.shape.quantization.bytes(self.shape.dim))
     }
 
-    /// About how many elements a search compares that keeps `ef` in hand.
+    /// The approximate number of elements that a search with this `ef` compares.
     pub fn compared(&self, ef: usize) -> usize {
         self.len().min(ef.saturating_mul(24))
     }
@@ -302,7 +302,7 @@ impl VectorSet {
         self.items.swap_remove(id);
     }
 
-    /// The `count` elements nearest to a vector, in order, as far as a search finds them that keeps the `ef` nearest in hand.
+    /// The approximate `count` nearest neighbours of a vector, in order, found with a candidate list of size `ef`.
     pub fn search(&self, vector: &Stored, count: usize, ef: usize, filter: Option<Filter<'_>>) -> Vec<Near> {
         let ef = ef.max(count);
         if self.len() <= ef.saturating_mul(SCANNED_PER_EF) {
@@ -330,7 +330,7 @@ impl VectorSet {
             }
             return nearest.into_sorted_vec();
         };
-        // Asking is dearer than comparing: the nearest are asked about first.
+        // The filter costs more than a comparison, so test the nearest elements first.
         let mut in_order: BinaryHeap<_> = all.map(std::cmp::Reverse).collect();
         let in_order = std::iter::from_fn(|| in_order.pop()).map(|near| near.0);
         in_order.take(filter.effort).filter(|near| (filter.accepts)(near.id())).take(count).collect()

@@ -1,7 +1,8 @@
 //! Random projection: vectors of many components become ones of fewer, whose angles are about the same.
 //!
-//! The matrix is that of Redis, so that the same vectors come out on both: its rows are the first of a Walsh-Hadamard matrix,
-//! divided by the root of the number of components. A fast transform multiplies by it without the matrix being anywhere.
+//! The matrix is that of Redis, so that the same vectors come out on both: its rows are the first of a Walsh-Hadamard
+//! matrix, divided by the root of the number of components. A fast transform multiplies by it without storing the
+//! matrix.
 
 use crate::storage::shared::Shared;
 

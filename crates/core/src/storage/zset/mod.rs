@@ -53,12 +53,13 @@ impl Zset {
         self.tree.is_empty()
     }
 
-    /// A clone that shows its members in order and can find none by its name, whose score whoever goes on writing need not copy.
+    /// A clone that supports ordered iteration but no lookup by member. It omits the score index, so later writes need
+    /// not copy that.
     pub fn clone_in_order(&self) -> Zset {
         Zset { tree: self.tree.clone(), index: ScoreIndex::new(), seed: self.seed }
     }
 
-    /// Shows all members, the greatest first: see `ScoreTree::consume_backward`.
+    /// Visits all members, the greatest first: see `ScoreTree::consume_backward`.
     pub fn consume_backward(self, visit: impl FnMut(f64, &[u8])) {
         drop(self.index);
         self.tree.consume_backward(visit);
@@ -107,8 +108,8 @@ impl Zset {
         Some(score)
     }
 
-    /// Removes the members of these ranks, calling `removed` for each in order. Returns how many there were. The work grows
-    /// with the range: whoever must not stall takes it in slices.
+    /// Removes the members of these ranks, calling `removed` for each in order. Returns how many there were. The work
+    /// grows with the range: a caller that must not block removes it in slices.
     pub fn remove_range(&mut self, ranks: Range<u64>, mut removed: impl FnMut(f64, &[u8])) -> u64 {
         let Zset { tree, index, seed } = self;
         tree.remove_range(ranks, |score, member| {
@@ -117,14 +118,14 @@ impl Zset {
         })
     }
 
-    /// Visits about `count` members from `cursor` on and returns the cursor to go on from; 0 begins and 0 ends. A member that
-    /// is there all through a scan is visited, whatever is added, removed or changed meanwhile.
+    /// Visits about `count` members from `cursor` on and returns the cursor to resume from; 0 begins and 0 ends. A
+    /// member that is there all through a scan is visited, whatever is added, removed or changed meanwhile.
     ///
-    /// The cursor is a position in the order of the members' fingerprints, which no change moves. The index tells the scores
-    /// of those that come next; a member is then found by its hash among those of its score. Where many share a score that
-    /// costs as much as there are, so as many more are visited at once as make it worth the effort: a whole scan takes at
-    /// most `SCAN_EFFORT` steps a member. (Walking such members by rank instead would miss one whose score changes from one
-    /// large group, not walked yet, to another that was.)
+    /// The cursor is a position in the order of the members' fingerprints, which no change moves. The index tells the
+    /// scores of those that come next; a member is then found by its hash among those of its score. That takes time
+    /// linear in the number of members with the score, so the batch is enlarged to amortize it: a whole scan takes at
+    /// most `SCAN_EFFORT` steps a member. (Walking such members by rank instead would miss one whose score changes from
+    /// one large group, not walked yet, to another that was.)
     pub fn scan(&self, cursor: u64, count: usize, mut visit: impl FnMut(f64, &[u8])) -> u64 {
         let mut wanted: Vec<(u32, f64)> = Vec::new();
         let (mut position, mut target) = (Some(cursor as u32), count.max(1));
@@ -149,8 +150,8 @@ impl Zset {
         position.map_or(0, u64::from)
     }
 
-    /// Adds entries of the index from a fingerprint on to `wanted`, until there are `target`; those of one fingerprint together.
-    /// Returns the fingerprint to go on from, if any is left.
+    /// Adds entries of the index from a fingerprint on to `wanted`, until there are `target`; those of one fingerprint
+    /// together. Returns the fingerprint to resume from, if any is left.
     fn gather(&self, from: u32, target: usize, wanted: &mut Vec<(u32, f64)>) -> Option<u32> {
         let (mut position, mut passed) = (from, 0);
         while wanted.len() < target && passed < target.saturating_add(SCAN_EMPTY_MAX) {
@@ -172,7 +173,7 @@ impl Zset {
         self.tree.score_range(Bound::Included(score), Bound::Included(score))
     }
 
-    /// Moves some nodes, and returns where to go on; none at the end.
+    /// Defragments some nodes, and returns the next cursor; none at the end.
     pub(super) fn move_nodes(&mut self, place: NodePlace, mover: &mut Mover) -> Option<NodePlace> {
         let next = match place.tree {
             0 => self.tree.move_nodes(place.path, mover),

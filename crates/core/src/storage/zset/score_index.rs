@@ -2,8 +2,8 @@
 //!
 //! Extendible hashing (`directory`) over segments of (fingerprint, score). The fingerprint is the leading half of the
 //! member's hash, so a segment can split without knowing its members. Different members may share a fingerprint: what
-//! the index yields are candidates, and `Zset` looks (score, member) up in its tree to know. In a segment of depth d
-//! a stranger matches with probability 2^(d-32) per entry: one lookup in 3000 meets one in a set of a million.
+//! the index yields are candidates, and `Zset` looks (score, member) up in its tree to know. In a segment of depth d an
+//! unrelated member matches with probability 2^(d-32) per entry: one lookup in 3000 meets one in a set of a million.
 //!
 //! ```text
 //! | count u16 | width u16 | fingerprints: slots x u32 | scores: slots x width | slack below one slot |
@@ -112,7 +112,7 @@ impl ScoreIndex {
         true
     }
 
-    /// Moves some nodes: see `Directory::move_nodes`.
+    /// Defragments some nodes: see `Directory::move_nodes`.
     pub(crate) fn move_nodes(&mut self, path: TreePath, mover: &mut Mover) -> Option<TreePath> {
         self.directory.move_nodes(path, mover)
     }

@@ -25,7 +25,7 @@ const IS_LARGE: u16 = 1 << 15;
 
 const _: () = assert!(BYTES_MAX < IS_LARGE as usize && MEMBERS_MAX <= u8::MAX as usize);
 
-/// The packed members; see the file's head.
+/// The packed members; see the module documentation.
 #[derive(Clone)]
 pub struct ScoreLeaf {
     block: Block<Members>,
@@ -122,7 +122,7 @@ impl ScoreLeaf {
         (view.score(index), view.member(index))
     }
 
-    /// Asks the processor for the head and the scores.
+    /// Prefetches the head and the scores.
     #[inline]
     pub fn prefetch(&self) {
         self.block.prefetch(HEAD + 6 * MEMBERS_MAX);
@@ -133,7 +133,7 @@ impl ScoreLeaf {
         segment_view::relocate(&mut self.block, mover);
     }
 
-    /// Asks the processor for what cloning writes: the reference count.
+    /// Prefetches what cloning writes: the reference count.
     #[inline]
     pub fn prefetch_refs(&self) {
         self.block.prefetch(0);
@@ -292,7 +292,7 @@ impl ScoreLeaf {
         count <= MEMBERS_MAX * 3 / 4 && HEAD + 10 * count + a.end() + b.end() <= BYTES_MAX * 3 / 4
     }
 
-    /// Takes the place of `self`, whose references `new` has by now.
+    /// Replaces `self` with `new`, which has already taken over its references.
     fn become_moved(&mut self, new: ScoreLeaf) {
         self.block.bytes_mut()[7] = 0;
         *self = new;

@@ -42,7 +42,7 @@ struct Inner {
 
 impl Clone for Inner {
     fn clone(&self) -> Inner {
-        // Counting references one after the other would wait for memory at each child.
+        // Without prefetching, each child's reference count increment would wait for a cache miss.
         for child in &self.children {
             match child {
                 Node::Leaf(leaf) => leaf.prefetch_refs(),
@@ -168,7 +168,7 @@ impl ScoreTree {
         }
     }
 
-    /// The member that `rank` others come before.
+    /// The member with this zero-based rank.
     pub fn select(&self, rank: u64) -> Option<(f64, &[u8])> {
         let (leaf, index) = self.leaf_at(rank)?;
         Some(leaf.entry(index))
@@ -244,8 +244,7 @@ impl ScoreTree {
         self.range(0..self.len)
     }
 
-    /// Shows all members, the greatest first, and lets go of them on the way: leaves that nobody else holds are freed as soon as
-    /// they were shown.
+    /// Visits all members in descending order. Each unshared leaf is freed right after its visit.
     pub fn consume_backward(self, mut visit: impl FnMut(f64, &[u8])) {
         self.root.consume_backward(&mut visit);
     }
@@ -425,7 +424,7 @@ impl Node {
             Node::Inner(inner) => inner,
         };
         for index in (0..inner.children.len()).rev() {
-            // Who shared the node at first may have made a copy of it meanwhile.
+            // The node may have become unique, if its other owner has copied it meanwhile.
             let child = match inner.get_mut() {
                 Some(inner) => {
                     inner.children.truncate(index + 1);
@@ -548,7 +547,7 @@ impl Inner {
         node
     }
 
-    /// Puts `right`, which split off from child `index` when it took a member, after it; splits when that is too many.
+    /// Inserts `right`, which was split from child `index`, after that child. Splits this node if it overflows.
     fn place(&mut self, index: usize, separator: Separator, right: Node) -> Inserted {
         self.counts[index] = self.children[index].count();
         self.counts.insert(index + 1, right.count());

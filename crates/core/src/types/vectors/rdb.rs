@@ -17,7 +17,7 @@ use super::{DIM_MAX, M_MAX, M_MIN};
 
 const IS_PROJECTED: u64 = 1;
 const HAS_ATTRIBUTES: u64 = 2;
-/// Redis's: the worst link follows each list of links.
+/// A flag set by Redis: each list of links is followed by its worst link.
 const TELLS_WORST: u64 = 1 << 24;
 
 pub(super) fn write(out: &mut dyn FieldWriter, set: &VectorSet) {
@@ -34,7 +34,7 @@ pub(super) fn write(out: &mut dyn FieldWriter, set: &VectorSet) {
         out.string(&matrix);
     }
     let mut parameters = Vec::new();
-    // The last first, as Redis has it: the greatest number is known at the beginning.
+    // Write in reverse order, as Redis does, so that the greatest number comes first.
     for id in (0..set.len() as u32).rev() {
         out.string(set.name(id));
         if has_attributes {
@@ -142,7 +142,7 @@ fn read_parameters(reader: &mut dyn FieldReader, m: usize) -> Result<Parameters,
         }
     }
     let last = next(reader)?;
-    // Later versions may tell more.
+    // Skip parameters that later versions may add.
     while left > 0 {
         reader.number()?;
         left -= 1;
