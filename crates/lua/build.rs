@@ -60,7 +60,7 @@ fn compile_lua(sources: &Path, out: &Path) {
         .define("luaall_c", None)
         .define("LUA_USE_POSIX", None)
         .flag("-fvisibility=hidden");
-    // Below this limit GCC calls the function that finds a place of the stack from every function of Lua's interface.
+    // With a lower limit, GCC does not inline the stack index lookup that every Lua API function calls.
     build.flag_if_supported("-finline-limit=200");
     // `unpack` looks for an overflow after it has happened, which an optimizer may otherwise take for impossible. Tests get the
     // same code as releases.

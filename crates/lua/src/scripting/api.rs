@@ -1,4 +1,4 @@
-//! What scripts find beside Lua's own: `redis` and `server`, the libraries, and the functions of `string` that need a bound.
+//! The script API beyond standard Lua: `redis` and `server`, the libraries, and bounded versions of `string` functions.
 
 use mlua::{Function, Lua, MultiValue, Result, Table, Value};
 
@@ -20,7 +20,7 @@ use super::{bit, bounds, cjson, cmsgpack, convert, functions, patterns, structs,
 const REPL_AOF: i64 = 1;
 const REPL_REPLICA: i64 = 2;
 
-/// The table that the prelude begins with.
+/// The table of native functions that is passed to the prelude.
 pub(super) fn natives(lua: &Lua, versions: Versions, random: Random) -> Result<Table> {
     let native = lua.create_table()?;
     native.raw_set("value_of", lua.create_function(raise::value_of)?)?;
@@ -60,7 +60,8 @@ pub(super) fn natives(lua: &Lua, versions: Versions, random: Random) -> Result<T
     Ok(native)
 }
 
-/// Raises the complaint of a function of the prelude: of which argument, what it expected, and all that it got.
+/// Raises an argument error for a prelude function, given the argument's index, the expected type and the actual
+/// arguments.
 fn bad_argument(lua: &Lua, args: MultiValue) -> Result<()> {
     let index = integer_arg(lua, &args, 0)?;
     let mut what = string_arg(lua, &args, 1)?.to_string_lossy();
@@ -81,7 +82,7 @@ fn bad_argument(lua: &Lua, args: MultiValue) -> Result<()> {
         })
         .unwrap_or_default();
     let text = match index {
-        // What a method is called on is no argument.
+        // A method's receiver does not count as an argument.
         1 if is_method => format!("{at}calling '{name}' on bad self ({what})"),
         _ => format!("{at}bad argument #{} to '{name}' ({what})", index - i64::from(is_method)),
     };
@@ -91,7 +92,7 @@ fn bad_argument(lua: &Lua, args: MultiValue) -> Result<()> {
 /// `math.random`.
 fn random_number(lua: &Lua, args: &MultiValue, random: &Random) -> Result<f64> {
     let max = f64::from(i32::MAX);
-    // One is drawn even if the arguments will not do.
+    // A number is drawn even if the arguments are invalid.
     let part = (random.next() % (i32::MAX as u64)) as f64 / max;
     let (low, high) = match args.len() {
         0 => (None, 0.0),
@@ -122,7 +123,7 @@ fn constants(lua: &Lua, table: &Table, versions: Versions, words: Words) -> Resu
     table.raw_set("log", lua.create_function(move |lua, args: MultiValue| write_log(lua, &args, words))?)
 }
 
-/// What a library finds while it is loaded.
+/// The API available to a library while it is being loaded.
 fn loading(lua: &Lua, versions: Versions, words: Words) -> Result<Table> {
     let table = lua.create_table()?;
     constants(lua, &table, versions, words)?;
@@ -131,7 +132,7 @@ fn loading(lua: &Lua, versions: Versions, words: Words) -> Result<Table> {
     Ok(table)
 }
 
-/// The table `redis` or `server`, without what needs the server.
+/// The table `redis` or `server`, without the functions that need the server.
 fn commands(lua: &Lua, versions: Versions, words: Words) -> Result<Table> {
     let table = lua.create_table()?;
     constants(lua, &table, versions, words)?;
@@ -182,11 +183,11 @@ fn sha1hex(lua: &Lua, args: MultiValue) -> Result<mlua::LuaString> {
     lua.create_string(sha1_hex(&text))
 }
 
-/// What reads as a number, cut off towards zero.
+/// Coerces a value to a number, truncated towards zero.
 fn whole_number(lua: &Lua, value: Option<&Value>) -> Result<Option<i64>> {
     Ok(match value {
         Some(value @ (Value::Integer(_) | Value::Number(_) | Value::String(_))) => {
-            // What is no number is as far off as can be.
+            // NaN becomes `i64::MIN`.
             lua.coerce_number(value.clone())?.map(|number| if number.is_nan() { i64::MIN } else { number as i64 })
         }
         _ => None,
@@ -269,7 +270,7 @@ pub(super) fn call_of(lua: &Lua, args: &MultiValue, words: Words) -> Result<Call
     Ok(Call { exchange: Box::new(Exchange { argv, reply: Vec::new() }), proto, repeated, words })
 }
 
-/// The value of a call that failed before it was made, where failures are values.
+/// Converts an error that occurred before a command ran to a return value, as `pcall` requires.
 pub(super) fn caught(lua: &Lua, error: mlua::Error) -> Result<Value> {
     match error.downcast_ref::<Raised>() {
         Some(Raised::Table { err, is_counted }) => Ok(Value::Table(error_table(lua, err, *is_counted)?)),

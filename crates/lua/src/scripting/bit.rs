@@ -24,7 +24,7 @@ pub fn library(lua: &Lua) -> Result<Table> {
     for (name, f) in many {
         let all = move |lua: &Lua, args: MultiValue| {
             let mut result = bits_arg(lua, &args, 0)?;
-            // From the last on: that decides which bad one is told.
+            // Iterate backwards: the order determines which invalid argument is reported.
             for index in (1..args.len()).rev() {
                 result = f(result, bits_arg(lua, &args, index)?);
             }

@@ -1,6 +1,6 @@
-//! Bounds on what functions of ours do for a script. Lua's own instructions are counted by its hook; a few bytes of a script can
-//! make one of our functions walk a table that holds itself over and over, or repeat a long string without end. Such functions
-//! count their steps, stand still every so often as the script itself does, and build no more than so much.
+//! Limits on the work of native functions. Lua's hook counts only VM instructions, but a tiny script can make a native
+//! function traverse a cyclic table or repeat a long string endlessly. Such functions count their steps, yield
+//! periodically like the script itself, and limit the size of their results.
 
 use mlua::{Error, Function, Lua, Result};
 
@@ -9,13 +9,13 @@ use super::ffi::machine;
 use super::engine::{self, mode_of};
 use super::raise::{Raised, fail_from};
 
-/// Bytes that are built at once, at most, and where this is looked at first.
+/// The maximum size of a result in bytes, and the size from which the limit is checked.
 const BUILT_MAX: usize = 1 << 30;
 const LOOKED_AT: usize = 1 << 20;
-/// Steps between two ticks, and how many of them a value takes that is built.
+/// The steps between two ticks, and the steps charged for building one value.
 const TICK_STEPS: u32 = 100_000;
 const VALUE_STEPS: u32 = 16;
-/// A step is as much work as so many bytes.
+/// The cost of one step, in bytes of work.
 const STEP_WORK: usize = machine::WORK_MAX / TICK_STEPS as usize;
 
 /// How much memory a Lua state may use.
@@ -26,7 +26,7 @@ pub(super) fn set_memory_max(lua: &Lua, bytes: usize) {
     lua.set_app_data(MemoryMax(bytes));
 }
 
-/// Bytes that may be built at once: a string, a reply, the arguments of a command. No more than the state itself may use.
+/// The size limit of one string, reply or argument list. It never exceeds the state's memory limit.
 pub(super) fn built_max(lua: &Lua) -> usize {
     lua.app_data_ref::<MemoryMax>().map_or(BUILT_MAX, |max| max.0.min(BUILT_MAX))
 }
@@ -42,7 +42,7 @@ pub(super) fn made(lua: &Lua, bytes: usize) -> Result<()> {
 /// The steps of one function.
 pub(super) struct Bounds<'a> {
     lua: &'a Lua,
-    /// The level at which the caller is found.
+    /// The caller's level on the Lua stack.
     level: usize,
     steps: u32,
 }
@@ -67,10 +67,10 @@ impl<'a> Bounds<'a> {
         if self.steps < TICK_STEPS { Ok(()) } else { self.tick() }
     }
 
-    /// Counts the steps of one more value, when so many bytes are built by now.
+    /// Counts the steps for one more value. `built` is the size of the result so far.
     ///
     /// # Errors
-    /// The script was killed, or these are too many.
+    /// If the script was killed, or the result is too large.
     #[inline]
     pub(super) fn step_of(&mut self, built: usize) -> Result<()> {
         if built > LOOKED_AT && built > built_max(self.lua) {
@@ -87,14 +87,15 @@ impl<'a> Bounds<'a> {
     }
 }
 
-/// What has come to no tick counts for what comes next, as one function may be called many times without an instruction.
+/// Carries leftover steps over to later work, since a function may be called many times without a VM instruction in
+/// between.
 impl Drop for Bounds<'_> {
     fn drop(&mut self) {
         machine::note_work(self.steps as usize * STEP_WORK);
     }
 }
 
-/// Lets the script stand still.
+/// Suspends the script.
 ///
 /// # Errors
 /// The script was killed.
@@ -104,10 +105,10 @@ pub(super) fn pause(lua: &Lua) -> Result<()> {
     killed(lua)
 }
 
-/// Fails in a script that is to end.
+/// Fails if the script has been killed.
 ///
 /// # Errors
-/// What it is to end with.
+/// The error that terminates the script.
 pub(super) fn killed(lua: &Lua) -> Result<()> {
     match mode_of(lua).borrow().killed() {
         Some(why) => Err(Error::external(Raised::Table { err: why.into(), is_counted: false })),

@@ -1,4 +1,4 @@
-//! The scripts that EVALSHA finds. Those that only EVAL brought are kept as long as they are among the last few hundred used.
+//! The script cache for EVALSHA. Scripts added only by EVAL are evicted in LRU order beyond a few hundred.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -51,7 +51,7 @@ pub struct CachedScript {
     pub slot: Slot,
     /// Its digest, as errors name it.
     pub id: Arc<[u8]>,
-    /// When it was last used, if it may be forgotten.
+    /// When it was last used, if it may be evicted.
     used: Option<u64>,
 }
 
@@ -62,11 +62,11 @@ impl CachedScript {
     }
 }
 
-/// All of them.
+/// All cached scripts.
 #[derive(Clone, Debug, Default)]
 pub struct ScriptCache {
     scripts: BTreeMap<Sha, CachedScript>,
-    /// Those that may be forgotten, by when they were last used.
+    /// The evictable scripts, by last use.
     by_use: BTreeMap<u64, Sha>,
     uses: u64,
     bytes: usize,
@@ -89,14 +89,14 @@ impl ScriptCache {
         }
     }
 
-    /// Keeps a script for good.
+    /// Exempts a script from eviction.
     pub fn keep(&mut self, sha: &Sha) {
         if let Some(used) = self.scripts.get_mut(sha).and_then(|script| script.used.take()) {
             self.by_use.remove(&used);
         }
     }
 
-    /// Takes a script in, for good or for the time being. Returns where one was that must go for it.
+    /// Adds a script. Returns the slot of the script that it evicts, if any.
     pub fn add(&mut self, sha: Sha, body: &[u8], shebang: Shebang, slot: Slot, stay: Stay) -> Option<Slot> {
         let is_one_too_many = stay == Stay::ForNow && self.by_use.len() >= EVALUATED_MAX;
         let oldest = if is_one_too_many { self.by_use.pop_first() } else { None };

@@ -12,7 +12,7 @@ use super::bounds::Bounds;
 use super::convert::{up_to_nul, whole};
 use super::raise::{BEHIND, bad_argument, bad_argument_from, fail_from, number_arg, string_arg, type_name};
 
-/// Tables within tables, whatever the options say.
+/// The maximum nesting depth of tables, regardless of the options.
 const DEPTH_MAX: usize = 5000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -61,7 +61,7 @@ pub fn library(lua: &Lua) -> Result<Table> {
     table.raw_set("_VERSION", "2.1.0")?;
     table.raw_set("null", Value::NULL)?;
     table.raw_set("new", lua.create_function(|lua, _: MultiValue| library(lua))?)?;
-    // Set once an option was: the functions of `storage` know only how they are at first.
+    // Set once any option has changed, because the fast paths in `ffi` support only the defaults.
     let changed = lua.create_sequence_from([false])?;
     let own = options.clone();
     let at_length = lua.create_function(move |lua, args: MultiValue| encode(lua, &args, own.get()))?;
@@ -99,7 +99,7 @@ pub fn library(lua: &Lua) -> Result<Table> {
             changed.raw_set(1, true)?;
             let mut options = own.get();
             let result = set(lua, &args, &mut options);
-            // What comes before a bad argument counts.
+            // Options before an invalid argument still take effect.
             own.set(options);
             result
         })?;
@@ -147,10 +147,10 @@ fn integer(lua: &Lua, args: &MultiValue, index: usize, (min, max): (i64, i64), v
     if !is_given(args, index) {
         return Ok(());
     }
-    // As C takes a number for one of 32 bits.
+    // Truncate to 32 bits, like a C cast.
     let given = i64::from(whole(number_arg(lua, args, index)?) as i32);
     if !(min..=max).contains(&given) {
-        // Whichever it is: the first is blamed.
+        // The error always names the first argument.
         return bad_argument(lua, 1, format!("expected integer between {min} and {max}"));
     }
     *value = given;
@@ -561,7 +561,7 @@ fn unicode_escape(text: &[u8]) -> Option<(char, usize)> {
     char::from_u32(0x10000 + ((high & 0x3ff) << 10) + (low & 0x3ff)).map(|unicode| (unicode, 12))
 }
 
-/// Does a number that C reads, and JSON does not have, begin here?
+/// Does the text start with a number that C accepts but JSON does not?
 fn is_invalid_number(text: &[u8]) -> bool {
     let is_word = |text: &[u8]| {
         text.get(..3).is_some_and(|word| word.eq_ignore_ascii_case(b"inf") || word.eq_ignore_ascii_case(b"nan"))

@@ -9,9 +9,9 @@ use super::raise::{
     BEHIND, Raised, bad_argument, bad_argument_from, fail_from, integer_arg, optional_integer, string_arg, type_name,
 };
 
-/// Tables within tables that are packed; what lies deeper is nil.
+/// The maximum nesting depth when packing. Deeper tables are packed as nil.
 const NESTING_MAX: usize = 16;
-/// Arrays and maps within one another that are unpacked.
+/// The maximum nesting depth when unpacking.
 const DEPTH_MAX: usize = 3900;
 /// Values that are unpacked at once, at most.
 const RESULTS_MAX: usize = 7900;
@@ -159,7 +159,8 @@ fn write_header(out: &mut Vec<u8>, count: usize, kinds: [u8; 3]) {
     }
 }
 
-/// Unpacks so many values from here on, and tells where the next is; without both it unpacks all. `level` is that of the caller.
+/// Unpacks `limit` values from `offset`, and also returns the next offset. If both are zero, unpacks all values.
+/// `level` is the caller's stack level.
 fn unpack(lua: &Lua, level: usize, args: &MultiValue, (limit, offset): (i64, i64)) -> Result<MultiValue> {
     let is_all = limit == 0 && offset == 0;
     let fail = |text: String| fail_from(lua, level, text);
@@ -233,7 +234,7 @@ impl<'a> Reader<'a> {
             0xc0 => Value::Nil,
             0xc2 | 0xc3 => Value::Boolean(kind == 0xc3),
             0xcc..=0xce => Value::Number(self.unsigned(1 << (kind - 0xcc))? as f64),
-            // What has the highest bit is negative here.
+            // A uint64 with the highest bit set becomes negative.
             0xcf => Value::Number(self.signed(8)? as f64),
             0xd0..=0xd3 => Value::Number(self.signed(1 << (kind - 0xd0))? as f64),
             0xca => Value::Number(f64::from(f32::from_bits(self.unsigned(4)? as u32))),

@@ -11,16 +11,16 @@ use super::bounds::{self, Bounds};
 use super::engine::End;
 use super::raise::{Raised, error_table};
 
-/// Tables within tables that a reply may have.
+/// The maximum nesting depth of tables in a reply.
 const DEPTH_MAX: usize = 7900;
 /// Whole numbers up to here are written with all their digits.
 const INTEGER_MAX: f64 = 4_611_686_018_427_387_904.0;
-/// Bytes of a list that is written at a stroke.
+/// The size limit for a list that is written without yielding.
 const LIST_BYTES_MAX: usize = 64 << 10;
-/// Arrays within arrays that the reply to a command may have.
+/// The maximum nesting depth of arrays in a command's reply.
 const REPLY_DEPTH_MAX: usize = 1000;
 
-/// The value that a command's reply is for a script. An error is raised, or else is a value too.
+/// Converts a command's reply to a Lua value. An error reply is raised if `raises`, and returned otherwise.
 pub(super) fn from_reply(lua: &Lua, reply: &[u8], raises: bool) -> Result<Value> {
     if let Some(line) = reply.strip_prefix(b"-")
         && raises
@@ -112,7 +112,7 @@ impl<'a> Reader<'a> {
                 self.named("set", Value::Table(table))
             }
             (b'|', Some(count)) => {
-                // What a reply tells beside itself is no value.
+                // Skip RESP3 attributes, which have no Lua value.
                 for _ in 0..count.saturating_mul(2).min(count_max) {
                     self.value(depth + 1)?;
                 }
@@ -137,7 +137,7 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// A number as a script's integer: cut off towards zero; what does not fit is the least.
+/// Truncates a number towards zero. An out-of-range number becomes `i64::MIN`.
 pub(super) fn whole(number: f64) -> i64 {
     if (-9_223_372_036_854_775_808.0..9_223_372_036_854_775_808.0).contains(&number) { number as i64 } else { i64::MIN }
 }
@@ -153,7 +153,7 @@ pub(super) fn number_text(number: f64) -> Vec<u8> {
     format_shortest(number).into_bytes()
 }
 
-/// A number as a reply of its own kind.
+/// Formats a number for a double reply.
 fn double_text(number: f64) -> Vec<u8> {
     match number {
         _ if number.is_nan() => b"nan".to_vec(),
@@ -162,7 +162,7 @@ fn double_text(number: f64) -> Vec<u8> {
     }
 }
 
-/// What a script returned, for a client of this protocol. `is_resp3`: the script spoke the newer one.
+/// Converts a script's result to a reply in the client's protocol. `is_resp3`: the script has selected RESP3.
 pub(super) fn to_reply(lua: &Lua, value: &Value, proto: Proto, is_resp3: bool) -> End {
     if let Value::Table(table) = value
         && let Ok(Value::String(err)) = table.raw_get::<Value>("err")
@@ -180,7 +180,7 @@ pub(super) fn to_reply(lua: &Lua, value: &Value, proto: Proto, is_resp3: bool) -
     }
 }
 
-/// What a script returned that is no table.
+/// Converts a script's result that is not a table.
 pub(super) fn simple_reply(value: &Returned<'_>, proto: Proto, is_resp3: bool) -> Vec<u8> {
     let mut out = Output::default();
     write_simple(&mut Reply::new(&mut out, proto), value, is_resp3);
@@ -220,7 +220,7 @@ fn one_line(text: &[u8]) -> Vec<u8> {
     text.iter().map(|&byte| if matches!(byte, b'\r' | b'\n') { b' ' } else { byte }).collect()
 }
 
-/// An error loses the line ends at its end.
+/// Strips trailing line endings from an error.
 fn error_line(text: &[u8]) -> Vec<u8> {
     let text = up_to_nul(text);
     let end = text.iter().rposition(|byte| !matches!(byte, b'\r' | b'\n')).map_or(0, |last| last + 1);
@@ -306,7 +306,7 @@ impl Writer<'_> {
                 return Ok(());
             }
         }
-        // The elements up to the first that is not there.
+        // The elements up to the first nil.
         let mark = self.reply.mark();
         let mut count = 0;
         for index in 1.. {

@@ -1,8 +1,7 @@
-//! One Lua state and the stack it runs on. A script runs as a coroutine of native code: where it asks something of the server, and
-//! each ten thousand instructions (more often where single ones may take long), it stands still and gives a `Step` to whoever
-//! drives it, who may take as long as he likes and do anything meanwhile but start another script. No call goes the other way
-//! round, so that nothing that a script does is nested in it: a script that runs too long is simply left standing while the
-//! server takes its turns.
+//! One Lua state and the stack it runs on. A script runs in a native coroutine. It suspends and yields a `Step`
+//! whenever it calls the server, and every ten thousand instructions (more often if single instructions may be slow).
+//! The driver may then do anything, for any time, except start another script. The engine never calls back into the
+//! server, so no command is nested in a script: a long script simply stays suspended while the event loop runs.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -34,7 +33,7 @@ pub enum Kind {
     Functions,
 }
 
-/// How the server calls itself.
+/// The server versions that scripts see.
 #[derive(Clone, Copy, Debug)]
 pub struct Versions {
     pub redis: &'static str,
@@ -57,11 +56,11 @@ pub struct Run {
     pub keys: Texts,
     /// ARGV.
     pub args: Texts,
-    /// What its result is written for.
+    /// The protocol version of its result.
     pub proto: Proto,
 }
 
-/// Where the changes of a script's commands are repeated, as `set_repl` says.
+/// Where the changes of a script's commands are propagated, as `set_repl` says.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Repeated {
     #[default]
@@ -78,9 +77,9 @@ pub struct Call {
     pub exchange: Box<Exchange>,
     /// The protocol of the reply.
     pub proto: Proto,
-    /// Where what it changes is repeated.
+    /// Where its changes are propagated.
     pub repeated: Repeated,
-    /// The words of errors about it.
+    /// The wording of its errors: Redis's or Valkey's.
     pub words: Words,
 }
 
@@ -150,20 +149,22 @@ enum Pause {
 const TABLES: [Words; 2] = [Words::Redis, Words::Valkey];
 /// The reply to a call whose script was ended meanwhile.
 const ENDED: &[u8] = b"-ERR The script was ended\r\n";
-/// Instructions between two looks at a script, and looks between two ticks.
+/// Instructions between two hook checks, and checks between two ticks.
 const LOOK_INSTRUCTIONS: u32 = 1000;
 const TICK_LOOKS: u32 = 10;
-/// Memory that a script may use until it is watched more closely. One instruction may walk all of what is there: it compares two
-/// strings, or moves the elements of a table. With more memory than this each look is a tick, and they come the more often.
+/// The memory use above which a script is checked more often. One instruction can take time proportional to memory,
+/// such as a string comparison or a table move. Above this size every check is a tick, and the interval shrinks as
+/// memory grows.
 pub(super) const CALM_BYTES: usize = 8 << 20;
 const LOOK_INSTRUCTIONS_MIN: usize = 10;
-/// Garbage that scripts leave until all of it is collected, if they may use much more.
+/// The amount of garbage that triggers a full collection, if the memory limit is much higher.
 const GARBAGE_MAX: usize = 64 << 20;
 /// The same bound for a small state. Garbage takes its share of the working memory from clients and snapshots.
 const GARBAGE_SMALL_MAX: usize = 8 << 20;
 /// Garbage that may be left by scripts that leave little each.
 const GARBAGE_MIN: usize = 128 << 10;
-/// Scripts run or compiled between two collections of some garbage, and steps of one: two kilobytes each.
+/// The scripts run or compiled between two incremental collections, and the steps of each collection (two kilobytes per
+/// step).
 const COLLECT_EVERY: u32 = 50;
 const COLLECT_STEPS: usize = 64;
 /// Address space for the stack; it is backed by memory as far as it was used. Debug builds have larger frames.
@@ -185,7 +186,7 @@ impl Engine {
     /// A fresh state, which may use so much memory. None if the system has no room for its stack.
     pub fn new(kind: Kind, memory_max: usize, versions: Versions, random: Random) -> Option<Engine> {
         let machine = Machine::new(STACK_BYTES, move |yielder: &Yielder<Order, Pause>, order: Order| {
-            // Nothing is left of a state that cannot be made: `resume` answers for it.
+            // If the state cannot be created, the coroutine ends and `resume` reports the failure.
             if let Err(error) = live(yielder, order, kind, memory_max, (versions, random)) {
                 crate::base::log::warning(&format!("Cannot create a Lua state: {error}"));
             }
@@ -248,13 +249,13 @@ impl Engine {
         self.resume(Order::Run(run.into()))
     }
 
-    /// Begins to load a library; what it registers counts only once it is adopted.
+    /// Begins to load a library; its functions take effect only after `adopt`.
     pub fn load(&mut self, code: &[u8]) -> Step {
         self.allocated += alloc::good_size(code.len()) as i64;
         self.resume(Order::Load(code.to_vec()))
     }
 
-    /// Takes over the functions of the library that was loaded last, which are so many. Returns where, in their order.
+    /// Adopts the `count` functions of the last loaded library. Returns their slots, in order.
     pub fn adopt(&mut self, count: usize) -> Vec<Slot> {
         let slots: Vec<Slot> = (0..count).map(|_| self.free_slot()).collect();
         self.execute(Order::Adopt(slots.clone()));
@@ -286,7 +287,7 @@ impl Engine {
         self.resume(Order::Kill(why))
     }
 
-    /// Carries out an order that runs nothing of a script's, but may meet the end of ten thousand instructions.
+    /// Executes an order that runs no script code, but may still trigger the instruction hook.
     fn execute(&mut self, order: Order) -> End {
         let mut step = self.resume(order);
         loop {
@@ -325,7 +326,7 @@ impl Engine {
 
 impl Drop for Engine {
     fn drop(&mut self) {
-        // The stack holds frames of C: a script must come to its own end before the stack goes.
+        // The stack holds C frames, so the script must finish before the stack is freed.
         while self.is_running {
             self.resume(Order::Kill("ERR The script was ended with its Lua state"));
         }
@@ -335,7 +336,7 @@ impl Drop for Engine {
     }
 }
 
-/// What is known of the script that runs, for the functions that it calls.
+/// The state of the running script, for the functions that it calls.
 #[derive(Debug)]
 pub(super) struct Mode {
     pub(super) proto: Proto,
@@ -346,16 +347,16 @@ pub(super) struct Mode {
     pub(super) registered: Vec<Registration>,
     /// Set once the script is to end with this error.
     killed: Option<&'static str>,
-    /// Where it was then.
+    /// The script's source position when it was killed.
     killed_at: Option<(String, usize)>,
     /// Whether the interrupt hook has a changed interval, which is reset when the script ends.
     is_watched_closely: bool,
 }
 
-/// What is known of the script that runs, as a Lua state keeps it.
+/// The running script's state, as stored in a Lua state.
 pub(super) type SharedMode = Rc<RefCell<Mode>>;
 
-/// What is known of the script that runs.
+/// The state of the running script.
 pub(super) fn mode_of(lua: &Lua) -> SharedMode {
     lua.app_data_ref::<SharedMode>().map(|mode| SharedMode::clone(&mode)).unwrap_or_default()
 }
@@ -376,13 +377,13 @@ impl Default for Mode {
 }
 
 impl Mode {
-    /// What the script is to end with, if it is to end.
+    /// The error that terminates the script, if it was killed.
     pub(super) fn killed(&self) -> Option<&'static str> {
         self.killed
     }
 }
 
-/// The life of a Lua state, on its own stack: from one order to the next.
+/// The main loop of a Lua state, which executes orders on its own stack.
 fn live(
     yielder: &Yielder<Order, Pause>,
     mut order: Order,
@@ -457,7 +458,7 @@ fn live(
         for name in ["register", "call", "index"] {
             lua.set_named_registry_value(&format!("russet.{name}"), parts.raw_get::<Function>(name)?)?;
         }
-        // What making the state took is not to be part of it.
+        // Exclude the garbage from initialization from the state's memory.
         lua.gc_collect()?;
         parts.raw_get::<Function>("watch_garbage")?.call::<()>(lua.named_registry_value::<Function>("russet.tick")?)?;
         lua.set_memory_limit(memory_max)?;
@@ -471,7 +472,7 @@ fn live(
             loop {
                 uncollected += match order {
                     Order::Compile { .. } | Order::Run(_) => 1,
-                    // A library leaves all of its code behind.
+                    // Loading a library leaves its source code behind as garbage.
                     Order::Load(_) => 2,
                     _ => 0,
                 };
@@ -519,7 +520,7 @@ fn live(
     })
 }
 
-/// The prelude's side of the orders.
+/// The prelude functions that execute orders.
 struct Parts {
     compile: Function,
     forget: Function,
@@ -530,7 +531,7 @@ struct Parts {
     tidy: Function,
 }
 
-/// The server, as the functions of `storage` reach it.
+/// The server interface for the fast paths in `ffi`.
 struct Server<'a> {
     lua: &'a Lua,
     mode: &'a SharedMode,
@@ -564,7 +565,8 @@ impl machine::Outside for Server<'_> {
     }
 }
 
-/// Stands still. Is the script to end? Touches nothing of Lua but its hook: an instruction may be in its middle.
+/// Suspends the script, and returns whether it was killed. May run in the middle of an instruction, so it touches only
+/// Lua's hook.
 fn stand_still(lua: &Lua, yielder: &Yielder<Order, Pause>) -> bool {
     let mode = mode_of(lua);
     if mode.borrow().killed.is_some() {
@@ -577,7 +579,7 @@ fn stand_still(lua: &Lua, yielder: &Yielder<Order, Pause>) -> bool {
         let mut mode = mode.borrow_mut();
         (mode.killed, mode.killed_at) = (Some(why), place);
     }
-    // From here on each instruction fails, so that nothing that catches errors holds it up.
+    // From now on every instruction fails, so that `pcall` cannot keep the script alive.
     let watcher = lua.app_data_ref::<Rc<Watch>>().map(|watcher| Rc::clone(&watcher));
     if is_killed
         && let Some(watcher) = watcher
@@ -588,7 +590,7 @@ fn stand_still(lua: &Lua, yielder: &Yielder<Order, Pause>) -> bool {
     is_killed
 }
 
-/// How closely a script is watched.
+/// How often the hook checks a script.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Pace {
     look_instructions: u32,
@@ -599,7 +601,7 @@ impl Pace {
     const CALM: Pace = Pace { look_instructions: LOOK_INSTRUCTIONS, tick_looks: TICK_LOOKS };
     const KILLED: Pace = Pace { look_instructions: 1, tick_looks: 1 };
 
-    /// That of a script that uses so much memory.
+    /// The pace for a script that uses this much memory.
     fn of(bytes: usize) -> Pace {
         if bytes <= CALM_BYTES {
             return Pace::CALM;
@@ -609,16 +611,16 @@ impl Pace {
     }
 }
 
-/// Who looks at scripts.
+/// The state of the instruction hook.
 struct Watch {
-    /// Looks since the last tick.
+    /// Hook checks since the last tick.
     looks: Cell<u32>,
     /// Memory that was in use when the script began, and after all garbage was collected the last time.
     before: Cell<usize>,
     collected: Cell<usize>,
 }
 
-/// Has scripts looked at at this pace, and stand still, again and again.
+/// Installs the hook that checks and suspends scripts at this pace.
 fn watch(lua: &Lua, watcher: Rc<Watch>, pace: Pace) -> mlua::Result<()> {
     let triggers = HookTriggers::new().every_nth_instruction(pace.look_instructions);
     lua.set_global_hook(triggers, move |lua, _| {
@@ -634,19 +636,19 @@ fn watch(lua: &Lua, watcher: Rc<Watch>, pace: Pace) -> mlua::Result<()> {
             tick.call::<()>(())?;
         }
         let Some(why) = killed(lua) else {
-            // The tick has seen to it that one who uses much is looked at closely.
+            // The tick has already raised the check rate for a script that uses much memory.
             if used <= CALM_BYTES && pace != Pace::CALM {
                 watch(lua, watcher.clone(), Pace::CALM)?;
             }
             return Ok(VmState::Continue);
         };
-        // From here on each instruction fails, so that nothing that catches errors holds it up.
+        // From now on every instruction fails, so that `pcall` cannot keep the script alive.
         change_pace(lua, watcher.clone(), Pace::KILLED)?;
         Err(mlua::Error::external(Raised::Table { err: why.into(), is_counted: false }))
     })
 }
 
-/// Has the script looked at more closely if it uses much, as when a function has made something large.
+/// Raises the check rate if the script uses much memory, for example after a large allocation.
 pub(super) fn look_at_memory(lua: &Lua) -> mlua::Result<()> {
     let Some(watcher) = lua.app_data_ref::<Rc<Watch>>().map(|watcher| Rc::clone(&watcher)) else { return Ok(()) };
     let used = lua.used_memory().saturating_sub(watcher.before.get());
@@ -654,7 +656,7 @@ pub(super) fn look_at_memory(lua: &Lua) -> mlua::Result<()> {
     if used > CALM_BYTES && !is_killed { change_pace(lua, watcher, Pace::of(used)) } else { Ok(()) }
 }
 
-/// Changes the pace until the script ends. Of several coroutines the one that runs is meant, and those that it makes.
+/// Changes the pace until the script ends. It applies to the running Lua coroutine and to those that it creates.
 fn change_pace(lua: &Lua, watcher: Rc<Watch>, pace: Pace) -> mlua::Result<()> {
     mode_of(lua).borrow_mut().is_watched_closely = true;
     watch(lua, watcher, pace)
@@ -674,13 +676,13 @@ fn collect_some(lua: &Lua, watcher: &Watch) {
     }
 }
 
-/// Collects all garbage, and stands still now and then meanwhile. What was garbage when the first round began goes in the second.
+/// Runs a full collection, yielding periodically. The second cycle frees the garbage that existed when the first began.
 fn collect_all(lua: &Lua) -> mlua::Result<()> {
     for _ in 0..2 {
         let mut steps = 0;
         while !lua.gc_step()? {
             steps += 1;
-            // A tick that finds no memory is left out.
+            // Skip the tick if it runs out of memory.
             if steps % COLLECT_STEPS == 0
                 && let Ok(tick) = lua.named_registry_value::<Function>("russet.tick")
                 && tick.call::<()>(()).is_err()
@@ -700,13 +702,13 @@ fn begin(lua: &Lua, mode: &SharedMode, watcher: &Watch) {
 
 /// Makes ready for the next script.
 fn finish(lua: &Lua, mode: &SharedMode, engine: &Parts, watcher: &Rc<Watch>, memory_max: usize) {
-    // From here on nothing can be killed: a tick below that is answered so must not end the next script.
+    // Nothing can be killed from here on: a kill in reply to a tick below must not affect the next script.
     let was_watched_closely = mode.take().is_watched_closely;
     if was_watched_closely && let Err(error) = watch(lua, watcher.clone(), Pace::CALM) {
         crate::base::log::warning(&format!("Cannot install the Lua hook that interrupts scripts: {error}"));
     }
-    // What a script leaves behind must not keep the next one from its memory: Lua itself collects only at its own pace. Half of
-    // what is not kept is never left to garbage.
+    // One script's garbage must not starve the next of memory, and Lua collects only at its own pace. Garbage never
+    // gets more than half of the memory that live data leave free.
     let kept = watcher.collected.get();
     let garbage_max =
         kept.clamp(GARBAGE_SMALL_MAX, GARBAGE_MAX).min(memory_max.saturating_sub(kept) / 2).min(memory_max / 4);
@@ -719,7 +721,7 @@ fn finish(lua: &Lua, mode: &SharedMode, engine: &Parts, watcher: &Rc<Watch>, mem
     }
 }
 
-/// Looks after what no script can have changed but by a function that writes without asking, or where memory ran out.
+/// Restores state that a script can have changed only through a raw write, or by running out of memory.
 fn tidy(engine: &Parts) {
     if engine.tidy.call::<()>(()).is_err() {
         crate::base::log::warning("Cannot reset the read-only Lua tables after a script");
@@ -765,14 +767,14 @@ fn load_library(lua: &Lua, mode: &SharedMode, engine: &Parts, code: &[u8]) -> ml
     Ok(End::Loaded(registered))
 }
 
-/// The end of a script that was killed, whatever it made of that.
+/// The result of a killed script, however it handled the error.
 fn killed_end(mode: &SharedMode, id: Option<&[u8]>) -> Option<End> {
     let mode = mode.borrow();
     let place = mode.killed_at.as_ref().map(|(source, line)| (source.as_bytes(), *line));
     Some(End::Failed { line: with_place(mode.killed?.as_bytes(), place, id), is_counted: false })
 }
 
-/// The end of a script that raised this. What names it is told where it is known.
+/// The result of a script that raised this value. The error includes the script's id, if known.
 fn failure(value: &Value, id: Option<&[u8]>) -> End {
     let field = |name: &str| value.as_table().and_then(|table| table.raw_get::<Value>(name).ok());
     let mut is_counted = false;
@@ -817,7 +819,7 @@ fn text_of(lua: &Lua, error: mlua::Error) -> Vec<u8> {
     }
 }
 
-/// The end of a script whose failure nothing in Lua caught.
+/// The result of a script whose error was not caught in Lua.
 fn failed(lua: &Lua, error: mlua::Error) -> End {
     End::Failed { line: [b"ERR ".as_slice(), &text_of(lua, error)].concat(), is_counted: false }
 }

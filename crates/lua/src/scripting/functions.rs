@@ -9,7 +9,7 @@ use super::engine::{Registration, Slot};
 use super::shebang::ScriptFlags;
 use super::words::Words;
 
-/// The complaint about a name.
+/// The error message for an invalid name.
 pub const BAD_NAME: &str =
     "Library names can only contain letters, numbers, or underscores(_) and must be at least one character long";
 
@@ -73,7 +73,7 @@ pub fn parse_metadata(code: &[u8]) -> Result<(Vec<u8>, &[u8]), String> {
 #[derive(Clone, Debug, Default)]
 pub struct Libraries {
     libraries: BTreeMap<Vec<u8>, Library>,
-    /// The library of each function, whose name counts in lower case.
+    /// The library of each function, keyed by the function's lower-case name.
     owners: BTreeMap<Vec<u8>, Vec<u8>>,
     bytes: usize,
 }
@@ -90,12 +90,12 @@ impl Libraries {
         library.functions.iter().find(|function| function.name.eq_ignore_ascii_case(name))
     }
 
-    /// The function of this name that a library other than `but` has.
+    /// Does a library other than `but` have a function of this name?
     pub fn has_function_elsewhere(&self, name: &[u8], but: &[u8]) -> bool {
         self.owners.get(&name.to_ascii_lowercase()).is_some_and(|owner| owner != but)
     }
 
-    /// Takes a library in, in place of the one of its name. Returns that one.
+    /// Adds a library. Returns the library of the same name that it replaces, if any.
     pub fn insert(&mut self, library: Library) -> Option<Library> {
         let old = self.remove(&library.name);
         for function in &library.functions {
@@ -147,7 +147,7 @@ impl Libraries {
     }
 }
 
-/// A library of what its code registered, with where that is kept.
+/// Builds a library from its registered functions and their slots.
 pub fn library_of(name: &[u8], code: &[u8], registered: Vec<Registration>, slots: Vec<Slot>) -> Library {
     let functions = registered
         .into_iter()

@@ -1,7 +1,6 @@
-//! Scripts and functions: the Lua engine with its libraries, the cache of scripts, the libraries of functions. The engine is a
-//! machine: it is started with a script, and stops each time the script wants something of the server, so that whoever drives
-//! it decides when it goes on. Deliberately absent: commands, clients, replies to them, and the clock. Called by `dispatch`,
-//! `commands`.
+//! Scripts and functions: the Lua engine with its libraries, the cache of scripts, the libraries of functions. The
+//! engine suspends whenever a script needs the server, and its driver decides when to resume it. Deliberately absent:
+//! commands, clients, replies to them, and the clock. Called by `dispatch`, `commands`.
 
 mod api;
 pub mod bit;

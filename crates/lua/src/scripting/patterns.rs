@@ -1,6 +1,6 @@
-//! The functions of `string` that search by patterns, `rep`, and those that change each byte. Lua's own know no bound: a pattern of a few bytes may keep them at
-//! work for years, a long one may overflow their stack. These let the script stand still now and then, so that it can be
-//! killed, and refuse what is nested too deeply.
+//! The functions of `string` that search by patterns, `rep`, and those that change each byte. Lua's own are unbounded:
+//! a pattern of a few bytes may keep them at work for years, a long one may overflow their stack. These suspend the
+//! script periodically, so that it can be killed, and refuse what is nested too deeply.
 
 use mlua::{Function, Lua, LuaString, MultiValue, Result, Table, Value};
 
@@ -13,13 +13,13 @@ use super::raise::{BEHIND, bad_argument, fail_from, integer_arg, optional_intege
 
 /// Captures of a pattern.
 const CAPTURES_MAX: usize = 32;
-/// Parts of a pattern that depend on one another at a time.
+/// The maximum recursion depth of a pattern match.
 const DEPTH_MAX: usize = 10_000;
 
 /// What is done to each byte of a text.
 type Change = fn(&mut [u8]);
 
-/// What stands in place of Lua's own in `string`.
+/// The replacements for Lua's own `string` functions.
 pub(super) fn library(lua: &Lua) -> Result<Table> {
     let table = lua.create_table()?;
     let changes: [(&str, Change); 3] = [
@@ -89,16 +89,16 @@ struct Matcher<'a> {
     count: usize,
     bounds: Bounds<'a>,
     depth: usize,
-    /// The level at which the caller is found.
+    /// The caller's level on the Lua stack.
     level: usize,
 }
 
-/// A pattern that is none is the script's fault; it is told with the place of the call.
+/// A malformed pattern is a script error, reported with the position of the call.
 type Matched = Result<Option<usize>>;
 
 impl<'a> Matcher<'a> {
     fn new(lua: &'a Lua, level: usize, text: &'a [u8], pattern: &'a [u8]) -> Matcher<'a> {
-        // As C takes it.
+        // As in C, the pattern ends at the first NUL.
         let pattern = up_to_nul(pattern);
         let (captures, bounds) = ([Capture::default(); CAPTURES_MAX], Bounds::at(lua, level));
         Matcher { lua, text, pattern, captures, count: 0, bounds, depth: 0, level }
@@ -477,7 +477,7 @@ fn gsub(lua: &Lua, args: MultiValue) -> Result<(LuaString, usize)> {
     Ok((lua.create_string(result)?, count))
 }
 
-/// Calls something of the script's, and raises what it raises.
+/// Calls a function of the script, and propagates its errors.
 fn protected(lua: &Lua, function: &str, args: impl Iterator<Item = Value>) -> Result<Value> {
     let function: Function = lua.named_registry_value(function)?;
     let (ok, value): (bool, Value) = function.call(args.collect::<MultiValue>())?;

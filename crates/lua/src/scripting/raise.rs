@@ -8,7 +8,7 @@ use mlua::{Error, Lua, MultiValue, Result, Table, Value};
 /// What was raised.
 #[derive(Clone, Debug)]
 pub(super) enum Raised {
-    /// A message, which tells where if that is known.
+    /// A message, with the source position if known.
     Text(Vec<u8>),
     /// A table with `err`; was it counted among the error replies already?
     Table { err: Vec<u8>, is_counted: bool },
@@ -28,7 +28,7 @@ pub(super) fn fail<T>(lua: &Lua, text: impl AsRef<[u8]>) -> Result<T> {
     fail_from(lua, 1, text)
 }
 
-/// The level at which a function finds its caller that scripts call by way of one of `scripting::ffi::lua_bounded`.
+/// The caller's stack level for a function that is called through a wrapper in `scripting::ffi::lua_bounded`.
 pub(super) const BEHIND: usize = 2;
 
 /// The same for a caller at this level.
@@ -48,7 +48,7 @@ pub(super) fn fail_table<T>(err: impl Into<Vec<u8>>) -> Result<T> {
     Err(Error::external(Raised::Table { err: err.into(), is_counted: false }))
 }
 
-/// Raises the complaint about argument `index` of the function that runs.
+/// Raises an error about argument `index` of the running function.
 pub(super) fn bad_argument<T>(lua: &Lua, index: usize, what: impl AsRef<[u8]>) -> Result<T> {
     bad_argument_from(lua, 1, index, what)
 }
@@ -62,14 +62,14 @@ pub(super) fn bad_argument_from<T>(lua: &Lua, level: usize, index: usize, what: 
     let (name, is_method) = names.unwrap_or_default();
     let name = name.as_deref().unwrap_or("?");
     let text = match index - usize::from(is_method && index > 0) {
-        // What a method is called on is no argument.
+        // A method's receiver does not count as an argument.
         0 if is_method => format!("calling '{name}' on bad self ("),
         index => format!("bad argument #{index} to '{name}' ("),
     };
     fail_from(lua, level, [text.as_bytes(), what.as_ref(), b")"].concat())
 }
 
-/// The complaint about an argument that should be `expected`.
+/// Raises a type error for an argument that should be `expected`.
 pub(super) fn expected<T>(lua: &Lua, index: usize, expected: &str, value: Option<&Value>) -> Result<T> {
     let got = value.map_or("no value", type_name);
     bad_argument(lua, index, format!("{expected} expected, got {got}"))
@@ -90,7 +90,7 @@ pub(super) fn type_name(value: &Value) -> &'static str {
     }
 }
 
-/// What a script sees of an error.
+/// Converts an error to the value that a script sees.
 pub(super) fn value_of(lua: &Lua, value: Value) -> Result<Value> {
     let Value::Error(error) = value else { return Ok(value) };
     match error.downcast_ref::<Raised>() {
@@ -103,8 +103,8 @@ pub(super) fn value_of(lua: &Lua, value: Value) -> Result<Value> {
     }
 }
 
-/// What Lua itself raised where a function of ours ran, as in a tick that finds no room on the stack: without the trace of
-/// calls that comes with it.
+/// The text of an error that Lua raised inside a native function, such as a stack overflow during a tick, without the
+/// traceback.
 fn text_of(error: &Error) -> String {
     let raised = error.chain().find_map(|link| match link.downcast_ref::<Error>() {
         Some(Error::RuntimeError(text)) => Some(text),
@@ -124,7 +124,7 @@ pub(super) fn error_table(lua: &Lua, err: &[u8], is_counted: bool) -> Result<Tab
     Ok(table)
 }
 
-/// Where the script is that runs: the innermost function that is its own, not one of ours.
+/// The source position of the innermost function that belongs to the running script, not to the server.
 pub(super) fn place_of_script(lua: &Lua, from: usize) -> Option<(String, usize)> {
     for level in from.. {
         let found = lua.inspect_stack(level, |at| {
@@ -163,12 +163,12 @@ pub(super) fn number_arg(lua: &Lua, args: &MultiValue, index: usize) -> Result<f
     }
 }
 
-/// An argument as a whole number, cut off towards zero.
+/// An argument as a whole number, truncated towards zero.
 pub(super) fn integer_arg(lua: &Lua, args: &MultiValue, index: usize) -> Result<i64> {
     Ok(number_arg(lua, args, index)? as i64)
 }
 
-/// The same, with what stands for an argument that is not there.
+/// As `integer_arg`, with a default for a missing argument.
 pub(super) fn optional_integer(lua: &Lua, args: &MultiValue, index: usize, or: i64) -> Result<i64> {
     match args.get(index) {
         None | Some(Value::Nil) => Ok(or),
@@ -176,7 +176,7 @@ pub(super) fn optional_integer(lua: &Lua, args: &MultiValue, index: usize, or: i
     }
 }
 
-/// What a script raised, to be raised once more.
+/// Wraps a value that a script raised, so that it can be raised again.
 pub(super) fn raise_again(lua: &Lua, value: Value) -> Result<Error> {
     let value = value_of(lua, value)?;
     if let Value::Table(table) = &value

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// What it begins with.
+/// The initial seed.
 const SEED: u64 = 0x1234_abcd_330e;
 
 /// A generator that all Lua states of a server share, one at a time.
@@ -17,7 +17,7 @@ impl Default for Random {
 }
 
 impl Random {
-    /// Begins anew.
+    /// Reseeds the generator.
     pub fn seed(&self, seed: u64) {
         self.0.store(((seed & 0xffff_ffff) << 16) | 0x330e, Ordering::Relaxed);
     }

@@ -5,7 +5,7 @@ use crate::base::shown::shown;
 use crate::resp::parser::split_args;
 
 bits! {
-    /// What a script says of itself, as FUNCTION LIST shows it.
+    /// The flags that a script declares, as FUNCTION LIST shows them.
     ScriptFlags: u32 {
         NO_WRITES = 0, "no-writes";
         ALLOW_OOM = 1, "allow-oom";

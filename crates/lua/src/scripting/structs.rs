@@ -7,7 +7,7 @@ use super::raise::{bad_argument, expected, fail, integer_arg, number_arg, string
 
 /// Bytes of an integer, at most.
 const INTEGER_MAX: usize = 32;
-/// Bytes to which `!` aligns by itself.
+/// The default alignment of `!`.
 const ALIGN: usize = 8;
 /// Values that `unpack` returns at most.
 const RESULTS_MAX: usize = 7900;
@@ -76,7 +76,7 @@ impl<'a> Format<'a> {
         }
     }
 
-    /// An option that stands for nothing but says how what follows is laid out.
+    /// Applies an option that has no value, but controls the layout of later fields.
     fn control(&mut self, option: u8) -> Result<()> {
         match option {
             b' ' => {}
@@ -121,7 +121,7 @@ fn pack(lua: &Lua, args: MultiValue) -> Result<LuaString> {
     let mut out = Vec::new();
     let mut bounds = Bounds::new(lua);
     let mut arg = 1;
-    // What is missing is nil here.
+    // A missing argument is reported as nil.
     let is_there = |arg: usize, kind: &str| match args.get(arg) {
         None => expected(lua, arg + 1, kind, Some(&Value::Nil)),
         Some(_) => Ok(()),
@@ -166,7 +166,7 @@ fn pack(lua: &Lua, args: MultiValue) -> Result<LuaString> {
     lua.create_string(out)
 }
 
-/// A number as 64 bits, cut off towards zero.
+/// A number as 64 bits, truncated towards zero.
 fn bits_of(number: f64) -> u64 {
     match number {
         _ if number.is_nan() => 1 << 63,

@@ -1,12 +1,12 @@
-//! How scripts use the globals, found by their bytecode. Most see each table of functions behind a proxy, which refuses what would
-//! change it and costs two more look-ups at each use. A script that only takes functions out of these tables cannot change them, and
-//! gets the tables themselves. One that also takes single values out of KEYS and ARGV and does nothing else with them cannot keep
-//! these tables, so that they serve again for the next one.
+//! Bytecode analysis of how a script uses the globals. By default a script sees each library table through a read-only
+//! proxy, which costs two more lookups per use. A script that only reads functions from these tables cannot change
+//! them, and gets the real tables. If it also only reads single elements of KEYS and ARGV, it cannot retain those
+//! tables, so they are reused for the next script.
 
 /// The tables of functions.
 const LIBRARIES: [&[u8]; 11] =
     [b"string", b"math", b"table", b"coroutine", b"os", b"bit", b"struct", b"cmsgpack", b"cjson", b"redis", b"server"];
-/// Globals by which a script gets hold of the others, or compiles code that nobody has looked at.
+/// Globals through which a script can reach other globals, or compile unanalysed code.
 const WAYS_AROUND: [&[u8]; 3] = [b"_G", b"load", b"loadstring"];
 
 const GETGLOBAL: u32 = 5;
@@ -14,7 +14,7 @@ const GETTABLE: u32 = 6;
 const SETGLOBAL: u32 = 7;
 const LEN: u32 = 20;
 
-/// Functions within functions that are looked at.
+/// The maximum nesting depth of analysed functions.
 const DEPTH_MAX: usize = 100;
 
 /// How far a script may use the globals, the least first.
@@ -28,9 +28,9 @@ pub(super) enum Use {
     Any,
 }
 
-/// How does this chunk, as `string.dump` writes it, use the globals? In any way, if there is any doubt.
+/// How does this chunk, as `string.dump` writes it, use the globals? `Use::Any` if in doubt.
 pub(super) fn use_of(dump: &[u8]) -> Use {
-    // The mark of Lua 5.1 for the sizes and the order of bytes of this machine.
+    // The Lua 5.1 bytecode header for this machine's type sizes and byte order.
     let Some(rest) = dump.strip_prefix(b"\x1bLua\x51\x00\x01\x04\x08\x04\x08\x00") else { return Use::Any };
     function(&mut Reader { rest }, 0).unwrap_or(Use::Any)
 }
@@ -64,7 +64,7 @@ fn function(reader: &mut Reader<'_>, depth: usize) -> Option<Use> {
         return None;
     }
     reader.text()?;
-    // The lines where it begins and ends, and four numbers of values.
+    // The first and last line, and four one-byte fields.
     reader.take(4 + 4 + 4)?;
     let count = reader.count()?;
     let code = reader.take(count.checked_mul(4)?)?;
@@ -90,7 +90,7 @@ fn function(reader: &mut Reader<'_>, depth: usize) -> Option<Use> {
     for _ in 0..reader.count()? {
         all = all.max(function(reader, depth + 1)?);
     }
-    // What errors need: lines, local variables, and the names of what is taken from outside.
+    // Debug information: lines, local variables and upvalue names.
     let lines = reader.count()?;
     reader.take(lines.checked_mul(4)?)?;
     for _ in 0..reader.count()? {
@@ -103,7 +103,7 @@ fn function(reader: &mut Reader<'_>, depth: usize) -> Option<Use> {
     Some(all)
 }
 
-/// How an instruction uses the globals, by the one after it.
+/// How an instruction uses the globals, judging by the next instruction.
 fn use_by(word: u32, next: Option<&u32>, constants: &[Option<&[u8]>]) -> Use {
     let (operation, register) = (word & 0x3f, word >> 6 & 0xff);
     match operation {
@@ -113,7 +113,7 @@ fn use_by(word: u32, next: Option<&u32>, constants: &[Option<&[u8]>]) -> Use {
             if WAYS_AROUND.contains(name) {
                 return Use::Any;
             }
-            // A table is only read from, and what is read takes its place at once.
+            // The table is only indexed, and the result immediately overwrites it in its register.
             let takes = |next: &u32, by: &[u32]| {
                 by.contains(&(next & 0x3f)) && next >> 6 & 0xff == register && next >> 23 == register
             };

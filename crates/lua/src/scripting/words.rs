@@ -1,9 +1,9 @@
-//! Whose words a script reads when it errs. What it calls on `redis` answers in Redis's; `server` is a name that only Valkey
-//! has, and what is called on it answers in Valkey's. Everything else is the same in both tables.
+//! The wording of script errors. Calls through `redis` get Redis's messages. Only Valkey has `server`, so calls through
+//! it get Valkey's. The two tables are otherwise identical.
 
 use super::engine::Kind;
 
-/// The table that a script spoke to, and so the server whose words it expects.
+/// The API table that a script called, which selects the wording of errors.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Words {
     /// `redis`.
@@ -54,7 +54,7 @@ impl Words {
         }
     }
 
-    /// A call with what is neither text nor number.
+    /// A call with an argument that is neither a string nor a number.
     pub(super) fn bad_argument(self) -> &'static str {
         match self {
             Words::Redis => "ERR Lua redis lib command arguments must be strings or integers",
@@ -62,7 +62,7 @@ impl Words {
         }
     }
 
-    /// The end of a script, or of a function that was registered with this table, that is killed.
+    /// The error for a killed script, or for a killed function that was registered through this table.
     pub fn killed(self, kind: Kind) -> &'static str {
         match (self, kind) {
             (Words::Valkey, Kind::Functions) => "ERR Script killed by user with FUNCTION KILL.",

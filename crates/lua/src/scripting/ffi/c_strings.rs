@@ -10,15 +10,15 @@ use super::machine::note_work;
 
 /// Whole numbers below this are written by `%.14g` with all their digits.
 const WHOLE_MAX: c_double = 1e14;
-/// Bytes that are compared at a stroke. Instructions that compare no more are counted, and that is enough.
+/// The bytes compared without yielding. For shorter comparisons, the instruction count is a sufficient bound.
 const PART_BYTES: usize = 4 << 10;
-/// Texts below this length are read as numbers at a stroke.
+/// Texts below this length are read as numbers without yielding.
 const NUMBER_BYTES: usize = 4 << 10;
-/// A call of a function, and a byte that is read as a number, are as much work as so many bytes.
+/// The cost of a function call, and of parsing one byte of a number, in bytes of work.
 const CALL_WORK: usize = 64;
 const DIGIT_WORK: usize = 8;
 
-/// Which of two strings comes first? What this says in a machine that is to end does not matter any more.
+/// Compares two strings. The result is arbitrary if the script has been killed.
 ///
 /// # Safety
 /// Both end with a zero byte.
@@ -68,7 +68,8 @@ unsafe extern "C" fn russet_write_whole(out: *mut c_char, number: c_double) -> c
     text.len() as c_int
 }
 
-/// Reads the number that a text begins with; `end` is where it ends. In a machine that is to end it may be none.
+/// Reads the number that a text begins with; `end` is where it ends. If the script has been killed, it may parse
+/// nothing.
 ///
 /// # Safety
 /// The text ends with a zero byte, and `end` is null or can be written to.

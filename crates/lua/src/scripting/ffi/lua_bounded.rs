@@ -8,7 +8,7 @@ use mlua::{Function, Lua, Result, ffi};
 
 use super::machine;
 
-/// What a function needs to be looked at for.
+/// The kind of wrapped function, which determines how its work is estimated.
 #[derive(Clone, Copy, Debug)]
 pub enum Kind {
     /// `string.rep`.
@@ -31,7 +31,7 @@ const PATTERN_MAX: usize = 256;
 const REPLACED_MAX: usize = 1 << 20;
 /// Comparisons of a byte with a part of a pattern, at worst.
 const COMPARISONS_MAX: u64 = 1 << 20;
-/// A comparison, and an element that is joined, are as much work as copying so many bytes.
+/// The cost of one comparison, and of one concatenated element, in bytes copied.
 const COMPARISON_WORK: usize = 16;
 const ELEMENT_WORK: usize = 64;
 /// Elements of a table that are looked at before they are joined.
@@ -40,7 +40,7 @@ const ELEMENTS_MAX: usize = 1024;
 /// `own` is Lua's own function, `at_length` the one that can be interrupted.
 ///
 /// # Errors
-/// There is no memory.
+/// If memory is exhausted.
 pub fn bounded(lua: &Lua, kind: Kind, own: Function, at_length: Function) -> Result<Function> {
     let function = match kind {
         Kind::Rep => rep,
@@ -49,16 +49,17 @@ pub fn bounded(lua: &Lua, kind: Kind, own: Function, at_length: Function) -> Res
         Kind::Replace => replace,
         Kind::Concat => concat,
     };
-    // SAFETY: two values are on the stack, and become what the closure holds, which takes their place.
+    // SAFETY: two values are on the stack, and become the upvalues of the closure that replaces them.
     unsafe { lua.exec_raw((own, at_length), |state| ffi::lua_pushcclosure(state, function, 2)) }
 }
 
-/// Lets Lua's own function do `work` (as much as copying so many bytes) in the frame that runs, or the other function if that is None.
+/// Calls Lua's own function in the current frame and charges `work`, in bytes copied. If `work` is None, calls the
+/// interruptible function instead.
 ///
 /// # Safety
 /// A closure made by `bounded` must be running. No frame up to it may hold anything to be dropped.
 unsafe fn delegate(state: *mut ffi::lua_State, work: Option<usize>) -> c_int {
-    // A script that is to end meets its end at its next instruction.
+    // A killed script terminates at its next instruction.
     let is_little = work.is_some();
     machine::note_work(work.unwrap_or(0));
     // SAFETY: by the contract. Lua's own function has no upvalues of its own, and finds its arguments where it looks for them.
@@ -73,7 +74,7 @@ unsafe fn delegate(state: *mut ffi::lua_State, work: Option<usize>) -> c_int {
     }
 }
 
-/// An argument as a string, as which numbers count. None if it is anything else, which is for the complaint of Lua's own function.
+/// An argument as a string; numbers are converted. None for other types, for which Lua's own function raises the error.
 ///
 /// # Safety
 /// The string must stay on the stack as long as what is returned.
@@ -119,7 +120,7 @@ unsafe extern "C-unwind" fn replace(state: *mut ffi::lua_State) -> c_int {
     // SAFETY: as in `rep`.
     unsafe {
         let Some(work) = search_work(state, Caret::Anchors) else { return delegate(state, None) };
-        // Each match may be replaced by all of this, in which each part of the match may stand again.
+        // In the worst case, each match expands to the whole replacement, and each part of that to a capture.
         let made = match (text(state, 1), text(state, 3)) {
             (Some(searched), Some(with)) => (searched.len() + 1).saturating_mul(with.len()),
             _ => 0,
@@ -133,7 +134,7 @@ unsafe extern "C-unwind" fn replace(state: *mut ffi::lua_State) -> c_int {
 enum Caret {
     /// The match begins where the search does.
     Anchors,
-    /// Itself, in `gmatch`.
+    /// A literal character, as in `gmatch`.
     IsText,
 }
 
@@ -165,7 +166,7 @@ fn comparisons(text_len: usize, pattern: &[u8], caret: Caret) -> Option<u64> {
             b'*' | b'+' | b'-' => count = len.checked_mul(count)?,
             b'?' => count = count.checked_mul(2)?,
             b'%' => match rest.next() {
-                // What is balanced, or equal to a capture, takes as long as the text.
+                // A balanced match or a back-reference can scan the whole text.
                 Some(b'b') => {
                     count = len.checked_mul(count)?;
                     rest.nth(1);

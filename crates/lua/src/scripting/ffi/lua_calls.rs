@@ -13,24 +13,24 @@ use super::machine::{self, Exchange};
 use crate::base::number::{format_shortest, parse_i64};
 use crate::base::texts::Texts;
 
-/// Bytes of arguments up to which a call is the usual case.
+/// The maximum size of the arguments on the fast path.
 const USUAL_BYTES: usize = 64 << 10;
 /// The buffer of a reply is kept for the next one if that had no more bytes.
 const KEPT_MAX: usize = 64 << 10;
-/// A reply of more bytes than this is noted.
+/// A larger reply is reported as memory growth.
 const LARGE_BYTES: usize = 1 << 20;
 /// Whole numbers up to here are written with all their digits.
 const WHOLE_MAX: f64 = 4_611_686_018_427_387_904.0;
-/// Strings up to which a table of KEYS or ARGV serves again.
+/// KEYS and ARGV tables with at most this many strings are reused.
 const LENT_MAX: usize = 64;
-/// Arrays within arrays that the reply to a command may have.
+/// The maximum nesting depth of arrays in a command's reply.
 const DEPTH_MAX: usize = 1000;
 
 /// The buffers of the last call, for the next one to use again. The Lua state owns them.
 type Kept = Option<Box<Exchange>>;
 
 impl Exchange {
-    /// Takes the arguments that are on the stack. False if they are not the usual ones.
+    /// Takes the arguments that are on the stack. False if they need the slow path.
     ///
     /// # Safety
     /// Lua must have called with this state the function that runs.
@@ -68,13 +68,13 @@ impl Exchange {
     }
 }
 
-/// The function of a table (see `machine::Outside`) that calls commands. `at_length` serves what is unusual; `raises`: an error reply
-/// is raised, not returned.
+/// The function of a table (see `machine::Outside`) that calls commands. `at_length` is the slow path for uncommon
+/// cases; `raises`: an error reply is raised, not returned.
 ///
 /// # Errors
-/// There is no memory.
+/// If memory is exhausted.
 pub fn caller(lua: &Lua, table: usize, at_length: Function, raises: bool) -> Result<Function> {
-    // SAFETY: four values are on the stack in the end, and become what the closure holds, which takes their place.
+    // SAFETY: four values are on the stack in the end, and become the upvalues of the closure that replaces them.
     unsafe {
         lua.exec_raw((at_length, raises, table as f64), |state| {
             push_owned::<Kept>(state);
@@ -86,7 +86,8 @@ pub fn caller(lua: &Lua, table: usize, at_length: Function, raises: bool) -> Res
 /// Pushes a value that belongs to Lua, and is dropped with it. Only functions of C are to reach it.
 ///
 /// # Safety
-/// There must be room for three values on the stack, and no frame up to what catches errors may hold anything to be dropped.
+/// There must be room for three values on the stack, and no frame up to the enclosing protected call may hold anything
+/// that needs dropping.
 pub(super) unsafe fn push_owned<T: Default>(state: *mut ffi::lua_State) {
     const { assert!(align_of::<T>() <= 8) };
     unsafe extern "C-unwind" fn drop_owned<T>(state: *mut ffi::lua_State) -> c_int {
@@ -105,8 +106,8 @@ pub(super) unsafe fn push_owned<T: Default>(state: *mut ffi::lua_State) {
 }
 
 unsafe extern "C-unwind" fn call_command(state: *mut ffi::lua_State) -> c_int {
-    // SAFETY: Lua calls this with its arguments and room for twenty values on the stack. The last upvalue holds what is kept, which
-    // nobody else uses: a script that calls stands still until the reply is here.
+    // SAFETY: Lua calls this with its arguments and room for twenty values on the stack. The last upvalue holds what is
+    // kept, which nobody else uses: a script that calls is suspended until the reply arrives.
     unsafe {
         let kept = ffi::lua_touserdata(state, ffi::lua_upvalueindex(4)).cast::<Kept>();
         let Some(reply) = serve(state, kept) else { return call_at_length(state, 1) };
@@ -129,10 +130,11 @@ unsafe extern "C-unwind" fn call_command(state: *mut ffi::lua_State) -> c_int {
     }
 }
 
-/// Hands all arguments to the function in this upvalue, which serves what is unusual.
+/// Hands all arguments to the function in this upvalue, which is the slow path for uncommon cases.
 ///
 /// # Safety
-/// A closure with such an upvalue must be running, and no frame up to what catches errors may hold anything to be dropped.
+/// A closure with such an upvalue must be running, and no frame up to the enclosing protected call may hold anything
+/// that needs dropping.
 pub(super) unsafe fn call_at_length(state: *mut ffi::lua_State, upvalue: c_int) -> c_int {
     // SAFETY: by the contract.
     unsafe {
@@ -143,7 +145,7 @@ pub(super) unsafe fn call_at_length(state: *mut ffi::lua_State, upvalue: c_int) 
     }
 }
 
-/// Carries out the call on the stack, if it is a usual one. The reply is kept until the next call.
+/// Executes the call on the stack, if it qualifies for the fast path. The reply is kept until the next call.
 ///
 /// # Safety
 /// See `call_command`.
@@ -164,7 +166,7 @@ unsafe fn serve(state: *mut ffi::lua_State, kept: *mut Kept) -> Option<*const [u
     Some(reply.as_slice())
 }
 
-/// Pushes the value that a reply of RESP2 is for a script. Returns what follows it.
+/// Pushes a RESP2 reply as a Lua value. Returns the remaining bytes.
 ///
 /// # Safety
 /// There must be room for four more values on the stack.
@@ -176,7 +178,7 @@ unsafe fn push_reply(state: *mut ffi::lua_State, reply: &[u8], depth: usize) -> 
         // SAFETY: by the contract.
         unsafe { ffi::lua_pushlstring(state, text.as_ptr().cast(), text.len()) };
     };
-    // SAFETY: by the contract. What raises an error leaves nothing behind.
+    // SAFETY: by the contract. A Lua error skips no destructor.
     unsafe {
         match reply.first() {
             Some(b'$') => {
@@ -252,7 +254,7 @@ pub enum Returned<'a> {
     Text(&'a [u8]),
     /// Anything else.
     Other(Value),
-    /// The script did not come to its end: this was raised.
+    /// The script raised this error.
     Raised(Value),
 }
 
@@ -260,21 +262,21 @@ pub enum Returned<'a> {
 pub struct Runner {
     state: *mut ffi::lua_State,
     function: c_int,
-    /// Keeps `function` in the registry, and the state from going.
+    /// Keeps `function` in the registry, and the state alive.
     _kept: Function,
-    /// Holds what is no simple value, until it is taken.
+    /// Holds a non-scalar result until it is taken.
     other: Table,
     /// Where the registry has `other`.
     other_place: c_int,
 }
 
 impl Runner {
-    /// Runs those in `functions`, with `report` as what handles errors. They find their keys and arguments in `globals`, or in `quick`
-    /// or `lending` where that is their environment; the tables in `lending` serve again and again. If there are no `globals`, they get
-    /// them as arguments.
+    /// A runner for the scripts in `functions`, with `report` as the error handler. They find their keys and arguments
+    /// in `globals`, or in `quick` or `lending` where that is their environment; the tables in `lending` are reused. If
+    /// there are no `globals`, they get them as arguments.
     ///
     /// # Errors
-    /// There is no memory.
+    /// If memory is exhausted.
     pub fn new(
         lua: &Lua,
         globals: Option<Table>,
@@ -284,8 +286,8 @@ impl Runner {
     ) -> Result<Runner> {
         let other = lua.create_sequence_from([false])?;
         let (mut state, mut function, mut other_place) = (std::ptr::null_mut(), 0, 0);
-        // SAFETY: eight values are on the stack, and become what the closure holds, which takes their place. It is kept in the registry,
-        // and returned.
+        // SAFETY: eight values are on the stack, and become the upvalues of the closure that replaces them. It is kept
+        // in the registry, and returned.
         let kept = unsafe {
             lua.exec_raw((globals, functions, report, &other, quick, "KEYS", "ARGV", lending), |own| {
                 ffi::lua_pushvalue(own, -5);
@@ -302,11 +304,11 @@ impl Runner {
         Ok(Runner { state, function, _kept: kept, other, other_place })
     }
 
-    /// Runs a script, and hands on what it returned: to `list` if that is a table, and to `with` if `list` has no use for it, or if it
-    /// is no table.
+    /// Runs a script. A table result is offered to `list`. Any other result, or a table that `list` declines, goes to
+    /// `with`.
     ///
     /// # Errors
-    /// There is no memory.
+    /// If memory is exhausted.
     pub fn run<R>(
         &self,
         run: &Run<'_>,
@@ -400,12 +402,12 @@ unsafe extern "C-unwind" fn run_script(state: *mut ffi::lua_State) -> c_int {
     }
 }
 
-/// Puts strings into the table of this name in the environment at 3, in place of what is there. False if a new one is to be made.
+/// Refills the named table of the environment at stack index 3 with these strings. False if a new table is needed.
 ///
 /// # Safety
 /// There must be room for four more values on the stack.
 unsafe fn fill_again(state: *mut ffi::lua_State, name: c_int, texts: &Texts) -> bool {
-    // SAFETY: by the contract. Nothing here is to be dropped when Lua raises an error.
+    // SAFETY: by the contract. Nothing here needs dropping when Lua raises an error.
     unsafe {
         ffi::lua_pushvalue(state, name);
         let is_there = ffi::lua_rawget(state, 3) == ffi::LUA_TTABLE;
@@ -431,7 +433,7 @@ unsafe fn fill_again(state: *mut ffi::lua_State, name: c_int, texts: &Texts) -> 
 /// # Safety
 /// There must be room for four more values on the stack.
 unsafe fn push_texts(state: *mut ffi::lua_State, texts: &Texts) {
-    // SAFETY: by the contract. Nothing here is to be dropped when Lua raises an error.
+    // SAFETY: by the contract. Nothing here needs dropping when Lua raises an error.
     unsafe {
         ffi::lua_createtable(state, c_int::try_from(texts.len()).unwrap_or(0), 0);
         for (index, text) in (1..).zip(texts.iter()) {

@@ -15,35 +15,35 @@ use crate::base::number::format_g;
 const BYTES_MAX: usize = 256 << 10;
 /// A buffer of this size is kept for the next call.
 const KEPT_MAX: usize = 64 << 10;
-/// To write a byte is as much work as to copy so many, and to walk a table as so many: it may have many empty places.
+/// The cost of writing one byte, and of traversing a table, in bytes copied. A table may have many empty slots.
 const BYTE_WORK: usize = 16;
 const TABLE_WORK: usize = 64 << 10;
-/// Tables within tables.
+/// The maximum nesting depth of tables.
 const DEPTH_MAX: usize = 100;
-/// Numbers up to here have no more digits than are written.
+/// Integers up to this value are written without losing digits.
 const WHOLE_MAX: f64 = 99_999_999_999_999.0;
 const DIGITS: usize = 14;
 /// An array may have this many positions, or twice as many as elements.
 const SPARSE_SAFE: i64 = 10;
 
-/// `at_length` serves what is unusual, and everything once `options[1]` is true.
+/// `at_length` is the slow path for uncommon cases, and everything once `options[1]` is true.
 ///
 /// # Errors
-/// There is no memory.
+/// If memory is exhausted.
 pub fn encoder(lua: &Lua, options: &Table, at_length: Function) -> Result<Function> {
     closure(lua, options, at_length, encode)
 }
 
-/// The same for reading.
+/// As `encoder`, for decoding.
 ///
 /// # Errors
-/// There is no memory.
+/// If memory is exhausted.
 pub fn decoder(lua: &Lua, options: &Table, at_length: Function) -> Result<Function> {
     closure(lua, options, at_length, decode)
 }
 
 fn closure(lua: &Lua, options: &Table, at_length: Function, function: ffi::lua_CFunction) -> Result<Function> {
-    // SAFETY: three values are on the stack in the end, and become what the closure holds, which takes their place.
+    // SAFETY: three values are on the stack in the end, and become the upvalues of the closure that replaces them.
     unsafe {
         lua.exec_raw((options, at_length), |state| {
             push_owned::<Vec<u8>>(state);
@@ -52,7 +52,7 @@ fn closure(lua: &Lua, options: &Table, at_length: Function, function: ffi::lua_C
     }
 }
 
-/// Is there one argument, and are the options as they were?
+/// Is there one argument, and are the options still the defaults?
 ///
 /// # Safety
 /// A closure of this file must be running.
@@ -87,7 +87,7 @@ unsafe extern "C-unwind" fn encode(state: *mut ffi::lua_State) -> c_int {
     }
 }
 
-/// Writes the value on top of the stack. False if it is unusual: then more may be on the stack than before.
+/// Writes the value on top of the stack. False if it needs the slow path: then more may be on the stack than before.
 ///
 /// # Safety
 /// `out` must be a buffer that nobody else uses.
@@ -159,7 +159,7 @@ fn write_text(out: &mut Vec<u8>, text: &[u8]) {
     out.push(b'"');
 }
 
-/// The number of positions of the table on top of the stack, if it is an array. None if it is unusual.
+/// The number of positions of the table on top of the stack, if it is an array. None if it needs the slow path.
 ///
 /// # Safety
 /// There must be room for two more values on the stack.
@@ -172,7 +172,7 @@ unsafe fn array_len(state: *mut ffi::lua_State) -> Option<i64> {
             ffi::lua_settop(state, -2);
             let index = if ffi::lua_type(state, -1) == ffi::LUA_TNUMBER { ffi::lua_tonumber(state, -1) } else { 0.0 };
             if !(1.0..=BYTES_MAX as f64).contains(&index) || index.trunc() != index {
-                // An index beyond these is rare enough to be told apart by the function for what is unusual.
+                // Larger indexes are rare, so leave them to the slow path.
                 ffi::lua_settop(state, -2);
                 return (index <= BYTES_MAX as f64).then_some(0);
             }
@@ -275,7 +275,8 @@ fn blanks(text: &[u8], mut at: usize) -> usize {
     at
 }
 
-/// Pushes the value that begins here, and returns where it ends. None if it is unusual: then more may be on the stack than before.
+/// Pushes the value that begins here, and returns where it ends. None if it needs the slow path: then more may be on
+/// the stack than before.
 ///
 /// # Safety
 /// `scratch` must be a buffer that nobody else uses, and there must be room for a value on the stack.
@@ -286,7 +287,7 @@ unsafe fn read_value(
     at: usize,
     depth: usize,
 ) -> Option<usize> {
-    // SAFETY: by the contract. What raises an error leaves nothing behind.
+    // SAFETY: by the contract. A Lua error skips no destructor.
     unsafe {
         match text.get(at)? {
             b'"' => read_text(state, scratch, text, at),

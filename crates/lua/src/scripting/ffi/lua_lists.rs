@@ -8,7 +8,7 @@ use mlua::ffi;
 
 use super::lua_calls::Returned;
 
-/// Lists within lists.
+/// The maximum nesting depth of lists.
 const DEPTH_MAX: c_int = 10;
 /// Values on the stack at once for each list: itself, a key, and a value.
 const SLOTS: c_int = 3;
@@ -38,7 +38,7 @@ impl List<'_> {
         List { state, _stack: PhantomData }
     }
 
-    /// Shows all that the list holds. False if there is something that belongs into no list, or if `see` does not want more.
+    /// Visits the list's contents. False if it is not a plain list, or if `see` returns false.
     pub fn walk(&self, see: &mut dyn FnMut(Item<'_>) -> bool) -> bool {
         // SAFETY: by the contract of `on`.
         unsafe {
@@ -50,7 +50,7 @@ impl List<'_> {
     }
 }
 
-/// Shows the table on top of the stack. More may be on the stack afterwards.
+/// Visits the table on top of the stack. More may be on the stack afterwards.
 ///
 /// # Safety
 /// See `List::on`.
@@ -65,7 +65,7 @@ unsafe fn walk(state: *mut ffi::lua_State, depth: c_int, see: &mut dyn FnMut(Ite
         ffi::lua_pushnil(state);
         while ffi::lua_next(state, -2) != 0 {
             count += 1;
-            // Whatever has another key than the next number belongs into no list.
+            // Any key other than the next index means that this is not a plain list.
             if ffi::lua_type(state, -2) != ffi::LUA_TNUMBER || ffi::lua_tonumber(state, -2) != f64::from(count) {
                 return false;
             }

@@ -12,19 +12,19 @@ use super::machine;
 
 /// Bytes of a text that is read here.
 const BYTES_MAX: usize = 256 << 10;
-/// To read a byte is as much work as to copy so many.
+/// The cost of reading one byte, in bytes copied.
 const BYTE_WORK: usize = 16;
-/// Arrays and maps within one another.
+/// The maximum nesting depth of arrays and maps.
 const DEPTH_MAX: usize = 100;
-/// Values that a text may hold side by side.
+/// The maximum number of top-level values.
 const VALUES_MAX: usize = 100;
 
-/// `at_length` serves what is unusual.
+/// `at_length` is the slow path for uncommon cases.
 ///
 /// # Errors
-/// There is no memory.
+/// If memory is exhausted.
 pub fn unpacker(lua: &Lua, at_length: Function) -> Result<Function> {
-    // SAFETY: one value is on the stack, and becomes what the closure holds, which takes its place.
+    // SAFETY: one value is on the stack, and becomes the upvalue of the closure that replaces it.
     unsafe { lua.exec_raw(at_length, |state| ffi::lua_pushcclosure(state, unpack, 1)) }
 }
 
@@ -67,8 +67,8 @@ fn number(rest: &[u8], bytes: usize) -> Option<(u64, &[u8])> {
     Some((taken.iter().fold(0, |number, byte| number << 8 | u64::from(*byte)), rest))
 }
 
-/// Pushes the value that a text begins with, and returns what follows it. None if it is unusual: then more may be on the stack than
-/// before.
+/// Pushes the value that a text begins with, and returns what follows it. None if it needs the slow path: then more may
+/// be on the stack than before.
 ///
 /// # Safety
 /// There must be room for a value on the stack.
@@ -113,7 +113,7 @@ unsafe fn read(state: *mut ffi::lua_State, text: &[u8], depth: usize) -> Option<
             // SAFETY: by the contract.
             return unsafe { read_table(state, rest, count as usize, kind >= 0xde, depth + 1) };
         }
-        // Numbers of eight bytes, short ones with a fraction, and what is no value.
+        // 64-bit integers, 32-bit floats and invalid types take the slow path.
         _ => return None,
     }
     Some(rest)
@@ -141,13 +141,13 @@ unsafe fn read_table(
     is_map: bool,
     depth: usize,
 ) -> Option<&[u8]> {
-    // SAFETY: by the contract, and there is room for a few values more. What raises an error leaves nothing behind.
+    // SAFETY: by the contract, and there is room for a few values more. A Lua error skips no destructor.
     unsafe {
         // A value takes a byte at least.
         if depth > DEPTH_MAX || count > rest.len() || ffi::lua_checkstack(state, 8) == 0 {
             return None;
         }
-        // A table grows as it does in Redis, so that scripts meet its keys in the same order, and find it as long.
+        // A table grows as it does in Redis, so that scripts see the same key order and length.
         ffi::lua_createtable(state, 0, 0);
         for index in 1..=count {
             if is_map {

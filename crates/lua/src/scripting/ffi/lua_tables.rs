@@ -11,54 +11,54 @@ use super::machine;
 #[doc(hidden)]
 pub use super::released::{lists, moving};
 
-/// Elements up to which Lua's own sorts. At worst it compares some millions of times.
+/// Lua's own sort handles up to this many elements. At worst it makes a few million comparisons.
 const FEW: usize = 5000;
-/// Bytes of a text up to which Lua's own changes each.
+/// Lua's own per-byte functions handle strings of up to this length.
 const SHORT_BYTES: usize = 64 << 10;
-/// Sorting some thousand elements is as much work for each as copying so many bytes.
+/// The cost per element of sorting a few thousand elements, in bytes copied.
 const SORT_WORK: usize = 1024;
-/// Moving an element is as much work as so many bytes.
+/// The cost of moving one element, in bytes copied.
 const MOVE_WORK: usize = 64;
 
-/// `quickly` is Lua's own function, `slowly` one that can be interrupted. `counted` makes of a function that compares one whose
-/// instructions count.
+/// `quickly` is Lua's own function, `slowly` one that can be interrupted. `counted` wraps a comparison function so that
+/// its instructions are counted.
 ///
 /// # Errors
-/// There is no memory.
+/// If memory is exhausted.
 pub fn sort(lua: &Lua, quickly: Function, slowly: Function, counted: Function) -> Result<Function> {
-    // SAFETY: three values are on the stack, and become what the closure holds, which takes their place.
+    // SAFETY: three values are on the stack, and become the upvalues of the closure that replaces them.
     unsafe { lua.exec_raw((quickly, slowly, counted), |state| ffi::lua_pushcclosure(state, sort_either, 3)) }
 }
 
 /// `quickly` is Lua's own function of a text, `slowly` one that counts what it makes.
 ///
 /// # Errors
-/// There is no memory.
+/// If memory is exhausted.
 pub fn of_text(lua: &Lua, quickly: Function, slowly: Function) -> Result<Function> {
-    // SAFETY: two values are on the stack, and become what the closure holds, which takes their place.
+    // SAFETY: two values are on the stack, and become the upvalues of the closure that replaces them.
     unsafe { lua.exec_raw((quickly, slowly), |state| ffi::lua_pushcclosure(state, by_length, 2)) }
 }
 
-/// `function` is Lua's `table.insert`, which moves what stands behind a position if it is given one. Tables that are keys of `readonly` it
-/// refuses with `refusal`.
+/// Wraps Lua's `table.insert`, which shifts elements if given a position. Raises `refusal` for tables that are keys of
+/// `readonly`.
 ///
 /// # Errors
-/// There is no memory.
+/// If memory is exhausted.
 pub fn inserting(lua: &Lua, function: Function, readonly: Table, refusal: Value) -> Result<Function> {
-    // SAFETY: three values are on the stack, and become what the closure holds, which takes their place.
+    // SAFETY: three values are on the stack, and become the upvalues of the closure that replaces them.
     unsafe { lua.exec_raw((function, readonly, refusal), |state| ffi::lua_pushcclosure(state, insert, 3)) }
 }
 
-/// `function` is Lua's `table.remove`, which moves what stands behind a position if it is given one.
+/// Wraps Lua's `table.remove`, which shifts elements if given a position.
 ///
 /// # Errors
-/// There is no memory.
+/// If memory is exhausted.
 pub fn removing(lua: &Lua, function: Function) -> Result<Function> {
-    // SAFETY: one value is on the stack, and becomes what the closure holds, which takes its place.
+    // SAFETY: one value is on the stack, and becomes the upvalue of the closure that replaces it.
     unsafe { lua.exec_raw(function, |state| ffi::lua_pushcclosure(state, remove, 1)) }
 }
 
-/// Nothing here is to be dropped, so that errors may pass as Lua raises them.
+/// Nothing here needs dropping, so that errors may pass as Lua raises them.
 unsafe extern "C-unwind" fn insert(state: *mut ffi::lua_State) -> c_int {
     // SAFETY: Lua calls this with its arguments. The second upvalue is a table.
     unsafe {
@@ -80,18 +80,18 @@ unsafe extern "C-unwind" fn insert(state: *mut ffi::lua_State) -> c_int {
     }
 }
 
-/// Nothing here is to be dropped, so that errors may pass as Lua raises them.
+/// Nothing here needs dropping, so that errors may pass as Lua raises them.
 unsafe extern "C-unwind" fn remove(state: *mut ffi::lua_State) -> c_int {
     // SAFETY: Lua calls this with its arguments.
     unsafe { count_moves_and_delegate(state, 2) }
 }
 
-/// Counts the work of moving elements, which is done if there are so many arguments, and lets Lua's own function do it.
+/// Charges the cost of shifting elements if there are at least `given` arguments, then calls Lua's own function.
 ///
 /// # Safety
 /// A closure must be running whose first upvalue is Lua's function. That has no upvalues of its own and may run in this frame.
 pub(super) unsafe fn count_moves_and_delegate(state: *mut ffi::lua_State, given: c_int) -> c_int {
-    // SAFETY: by the contract. Standing still touches nothing of Lua.
+    // SAFETY: by the contract. Suspending touches nothing of Lua.
     unsafe {
         if ffi::lua_gettop(state) >= given && ffi::lua_type(state, 1) == ffi::LUA_TTABLE {
             machine::note_work(ffi::lua_objlen(state, 1).saturating_mul(MOVE_WORK));
@@ -132,7 +132,8 @@ unsafe extern "C-unwind" fn sort_either(state: *mut ffi::lua_State) -> c_int {
     }
 }
 
-/// Sorts the table at 1, if it holds so many numbers and nothing else. Lua's own asks for both elements at each comparison.
+/// Sorts the table at stack index 1 if it holds exactly `len` numbers. Lua's own sort would fetch both elements for
+/// each comparison.
 ///
 /// # Safety
 /// There must be room for one more value on the stack.
@@ -159,7 +160,7 @@ unsafe fn sort_numbers(state: *mut ffi::lua_State, len: usize) -> bool {
     true
 }
 
-/// Nothing here is to be dropped, so that errors may pass as Lua raises them.
+/// Nothing here needs dropping, so that errors may pass as Lua raises them.
 unsafe extern "C-unwind" fn by_length(state: *mut ffi::lua_State) -> c_int {
     // SAFETY: Lua calls this with its arguments and room for twenty values on the stack. The first upvalue is Lua's own function, which has
     // no upvalues of its own and may run in this frame.

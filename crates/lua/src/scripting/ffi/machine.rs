@@ -9,14 +9,14 @@ use corosensei::{Coroutine, CoroutineResult, Yielder};
 
 use crate::base::texts::Texts;
 
-/// See the file's head. What goes in and what comes out may cross threads; all else stays on its stack.
+/// See the module documentation. What goes in and what comes out may cross threads; all else stays on its stack.
 pub struct Machine<In: Send, Out: Send> {
     coroutine: Coroutine<In, Out, ()>,
-    /// How it rests, while it stands still.
+    /// The machine's `REST` pointer, saved while it is suspended.
     rest: Option<Rest>,
 }
 
-/// A command that a script calls, and the reply to it. It goes to the server and comes back as a whole, and serves again.
+/// A command that a script calls, and the reply to it. It is passed to the server and back, and its buffers are reused.
 #[derive(Clone, Debug, Default)]
 pub struct Exchange {
     /// The request.
@@ -25,12 +25,12 @@ pub struct Exchange {
     pub reply: Vec<u8>,
 }
 
-/// What the code of a machine can ask for wherever it is.
+/// The services available to code anywhere inside a machine.
 pub trait Outside {
-    /// Lets the machine that runs stand still. Is it to end?
+    /// Suspends the running machine. Returns whether it must terminate.
     fn rest(&self) -> bool;
 
-    /// Calls a command for a script that spoke to this table.
+    /// Calls a command that a script invoked through this API table (`redis` or `server`).
     ///
     /// # Errors
     /// The given exchange, if its command cannot be called this way. Nothing was done then.
@@ -43,12 +43,12 @@ pub trait Outside {
 type Rest = NonNull<dyn Outside>;
 
 thread_local! {
-    /// Of the machine that runs on this thread. It is there as long as `interruptible` is at work in that machine.
+    /// The `Outside` of the machine running on this thread. It is set while that machine is inside `interruptible`.
     static REST: Cell<Option<Rest>> = const { Cell::new(None) };
     static WORK: Cell<usize> = const { Cell::new(0) };
 }
 
-/// Work between two rests: so many bytes that are compared or copied.
+/// The work between two suspensions, in bytes compared or copied.
 pub const WORK_MAX: usize = 16 << 20;
 
 /// Runs `body`, a part of a machine, in which `stand_still` and `call` ask `outside`.
@@ -59,23 +59,23 @@ pub fn interruptible<R>(outside: &dyn Outside, body: impl FnOnce() -> R) -> R {
             replace_rest(self.0);
         }
     }
-    // SAFETY: only the lifetime is another. The pointer is gone from `REST` when `_until` is dropped, before the lifetime ends; a machine
-    // that stands still meanwhile takes it along, and its frames, to which it points, stay as they are.
+    // SAFETY: only the lifetime changes. Dropping `_until` removes the pointer from `REST` before the lifetime ends. A
+    // machine that suspends meanwhile takes the pointer along, and the frames that it points to stay in place.
     let outside = unsafe { std::mem::transmute::<NonNull<dyn Outside + '_>, Rest>(NonNull::from(outside)) };
     let _until = Until(replace_rest(Some(outside)));
     body()
 }
 
-/// Where a thread keeps this is looked up at each call: a machine that goes on on another thread has another one there.
+/// The thread-local's address must be looked up at each call, because a machine may resume on another thread.
 #[inline(never)]
 fn replace_rest(rest: Option<Rest>) -> Option<Rest> {
     REST.replace(rest)
 }
 
-/// Lets the machine that runs stand still, if one does. Is it to end?
+/// Suspends the running machine, if any. Returns whether it must terminate.
 #[inline(never)]
 pub fn stand_still() -> bool {
-    // SAFETY: it is there as long as it stands in `REST`: see `interruptible`.
+    // SAFETY: the pointer is valid while it is in `REST`: see `interruptible`.
     REST.get().is_some_and(|outside| unsafe { outside.as_ref().rest() })
 }
 
@@ -92,22 +92,22 @@ pub fn note_growth() {
 #[inline(never)]
 ///
 /// # Errors
-/// As there.
+/// See `Outside::call`.
 pub fn call(table: usize, exchange: Box<Exchange>) -> Result<Box<Exchange>, Box<Exchange>> {
     let Some(outside) = REST.get() else { return Err(exchange) };
     // SAFETY: as in `stand_still`.
     unsafe { outside.as_ref().call(table, exchange) }
 }
 
-// SAFETY: `body` is Send, and so is all that is handed in and out, so that what its stack and the memory behind it hold was made by
-// itself and is reached from nowhere else: it goes along as a whole. By the contract of `new` it holds nothing that belongs to a
-// thread while it stands still.
+// SAFETY: `body` and all inputs and outputs are Send. Everything else reachable from the stack was created by the
+// machine, is not reachable from outside, and moves with it. By the contract of `new`, it holds nothing bound to a
+// thread while it is suspended.
 unsafe impl<In: Send, Out: Send> Send for Machine<In, Out> {}
 
 impl<In: Send + 'static, Out: Send + 'static> Machine<In, Out> {
-    /// A machine that will run `body` with the first thing it is handed. It takes so much address space for its stack, backed by
-    /// memory as far as that is used. `body` must hold nothing of a thread's own (a guard of a lock, a reference to a thread-local)
-    /// while it stands still.
+    /// A machine that will run `body` with its first input. Its stack is reserved as address space, and backed by
+    /// memory only as it is used. `body` must hold nothing bound to a thread, such as a lock guard or a reference to a
+    /// thread-local, while it is suspended.
     ///
     /// # Errors
     /// If the system has no room for the stack.
@@ -124,7 +124,7 @@ impl<In: Send + 'static, Out: Send + 'static> Machine<In, Out> {
         self.coroutine.done()
     }
 
-    /// Goes on until it hands something out, or to its end (None).
+    /// Runs until the machine yields a value, or finishes (None).
     pub fn resume(&mut self, input: In) -> Option<Out> {
         if self.is_done() {
             return None;
@@ -139,7 +139,7 @@ impl<In: Send + 'static, Out: Send + 'static> Machine<In, Out> {
     }
 }
 
-/// Notes work, and lets the machine that runs stand still after much of it. Is it to end?
+/// Counts work, and suspends the running machine after `WORK_MAX`. Returns whether it must terminate.
 #[inline(never)]
 pub fn note_work(work: usize) -> bool {
     let done = WORK.get().saturating_add(work);
