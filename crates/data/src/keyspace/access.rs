@@ -19,12 +19,12 @@ impl Keyspace {
         let before = std::mem::replace(&mut self.policy.access, access);
         self.renew_access_since(before);
         if before == AccessPolicy::Queues && access != before {
-            // Another thread frees what was remembered of evicted keys: two bytes for each key that there was.
+            // Free the ghost queue in the background: it takes two bytes per key.
             self.garbage.push_other(std::mem::take(&mut self.queues), 0);
         }
     }
 
-    /// Keys are there whose access bits were written while this policy was in force.
+    /// Handles existing keys whose access bits were written under the policy `before`.
     pub fn renew_access_since(&mut self, before: AccessPolicy) {
         let is_time = |access| matches!(access, AccessPolicy::Lru | AccessPolicy::Lrm);
         if before != self.policy.access && !(is_time(before) && is_time(self.policy.access)) {
@@ -135,7 +135,7 @@ mod tests {
         assert!(keyspace.flush(None, false) > 0 && !keyspace.is_renewing_access());
         keyspace.set_access(AccessPolicy::Lru);
         while keyspace.renew_access() {}
-        // Dates stay dates.
+        // LRU and LRM both store times, so no reset is needed.
         keyspace.set_access(AccessPolicy::Lrm);
         assert!(!keyspace.is_renewing_access());
     }

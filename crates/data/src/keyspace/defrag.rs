@@ -1,4 +1,5 @@
-//! Active defragmentation: entries that keep nearly empty pages from being given back move together, a few buckets at a time.
+//! Active defragmentation: moves entries out of nearly empty pages, a few buckets at a time, so that the pages can be
+//! released.
 //!
 //! Deliberately absent: time, and whether it is worth it (`dispatch::memory` decides both).
 
@@ -7,10 +8,10 @@ use crate::storage::table::defrag::Unfinished;
 
 use super::Keyspace;
 
-/// Bytes that are moved after which a call ends before its steps are done, so that its caller looks at the clock.
+/// A call returns early after moving this many bytes, so that its caller can check the clock.
 const CALL_BYTES: u64 = 32 * 1024;
 
-/// How far the moving is, and what `dispatch::memory` notes of it.
+/// The progress of defragmentation, and the scheduling state that `dispatch::memory` keeps for it.
 #[derive(Debug, Default)]
 pub struct Defrag {
     pub mover: Mover,
@@ -19,22 +20,22 @@ pub struct Defrag {
     /// Large values of the last bucket that are moved in part, and the database that they are in.
     unfinished: Vec<Unfinished>,
     unfinished_db: usize,
-    /// The share of time that it takes, in percent; zero when it rests.
+    /// Its share of the time, in percent; zero while inactive.
     pub running_percent: u32,
     /// When the next slice of time begins, on the monotonic clock.
     pub next_at_us: u64,
-    /// When the allocator is next asked whether it is worth it.
+    /// When the allocator's fragmentation is next checked.
     pub look_at_us: u64,
-    /// Since when it runs, and how long it did before.
+    /// When the current run began, and the total duration of earlier runs.
     pub since_us: u64,
     pub total_us: u64,
-    /// Allocations that were moved, and that stayed, when the walk in hand began.
+    /// The counts of moved and skipped allocations at the start of the current pass.
     pub before_walk: (u64, u64),
 }
 
 impl Keyspace {
-    /// Moves entries in so many steps, of a bucket each or of a node or a few of a large value, or in fewer if these move much.
-    /// True at the end of all databases; the next call begins anew.
+    /// Runs up to `steps` steps, each over one bucket or a few nodes of a large value. Stops early after `CALL_BYTES`.
+    /// True at the end of all databases; the next call starts over.
     pub fn move_entries(&mut self, steps: usize) -> bool {
         let Defrag { mover, db, cursor, unfinished, unfinished_db, .. } = &mut self.defrag;
         let bytes_max = mover.moved_bytes + CALL_BYTES;

@@ -1,4 +1,4 @@
-//! Eviction: which key goes when memory is short, by Redis's policies and sampling.
+//! Eviction: chooses a key to delete when memory is short, by Redis's policies and sampling.
 //!
 //! For the LRU, LFU and TTL policies a few keys are sampled and the best candidates kept in a pool between rounds. The
 //! expiry index knows the exact order of TTLs, but that order would evict every short-lived lock as soon as it is taken.
@@ -43,7 +43,7 @@ pub struct EvictionPolicy {
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Candidate {
-    /// The greater, the sooner it goes.
+    /// A greater score is evicted sooner.
     pub score: u64,
     pub db: DbIndex,
     /// The hash of its key, by which the table finds it again.
@@ -56,9 +56,9 @@ pub struct Pool {
     candidates: Vec<Candidate>,
     /// Victims that may still be chosen before the next batch of samples.
     victims_left: usize,
-    /// Where each database is sampled next and after that: known ahead, so that the processor has what stands there by then.
+    /// The next two sampling positions of each database, chosen in advance so that they can be prefetched.
     places: Vec<[u64; 2]>,
-    /// The key that goes, in a buffer that is used again.
+    /// The victim's key, in a reused buffer.
     key: Vec<u8>,
 }
 
@@ -75,7 +75,7 @@ impl Pool {
         place
     }
 
-    /// Keeps the key that goes.
+    /// Stores the victim's key.
     pub(super) fn hold_key(&mut self, key: &[u8]) {
         self.key.clear();
         self.key.extend_from_slice(key);
@@ -106,7 +106,7 @@ pub(super) fn offer(candidates: &mut Vec<Candidate>, score: u64, db: DbIndex, ha
 }
 
 impl EvictionPolicy {
-    /// How soon an entry goes: the greater, the sooner.
+    /// The eviction score of an entry. A greater score is evicted sooner.
     fn score(self, entry: EntryRef<'_>, keep: &KeyspacePolicy, now: UnixMillis) -> u64 {
         match self.order {
             VictimOrder::Lru => lru::idle_ms(entry.lru(), now),
@@ -169,7 +169,7 @@ impl Keyspace {
         false
     }
 
-    /// Samples every database into the pool; false if none holds a key that may go.
+    /// Samples every database into the pool; false if none holds an evictable key.
     fn fill_pool(&mut self, policy: EvictionPolicy) -> bool {
         let mut any = false;
         let (now, keep) = (self.now, self.policy);

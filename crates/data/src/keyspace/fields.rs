@@ -22,8 +22,8 @@ impl Db<'_> {
         self.add_to_change(key, Type::Hash, hash::NEW, None).change(fill)
     }
 
-    /// The time with which field expiries are compared. While a master's commands or a file are repeated it is so early
-    /// that no field has expired.
+    /// The time with which field expiries are compared. While a master's commands or a file are replayed, it is so
+    /// early that no field has expired.
     #[inline]
     pub fn field_clock(&self) -> UnixMillis {
         if self.keyspace.policy.on_due == OnDue::Ignore { UnixMillis(i64::MIN) } else { self.keyspace.now }

@@ -6,10 +6,10 @@ use crate::types::stream;
 use super::state::Expiries;
 use super::{DbIndex, DbState, Keyspace};
 
-/// How many keys ahead the processor is asked for the place of a key.
+/// The prefetch distance, in keys.
 const AHEAD: usize = 8;
 
-/// A key with everything that its place in a database follows from.
+/// A loaded key, with the precomputed values needed to insert it.
 pub struct LoadedKey {
     /// Its database.
     pub db: DbIndex,
@@ -22,7 +22,7 @@ pub struct LoadedKey {
 }
 
 impl LoadedKey {
-    /// Looks at an entry made for this database.
+    /// Wraps an entry for this database, and reads its expiry times.
     pub fn new(db: DbIndex, hash: u64, entry: OwnedEntry) -> LoadedKey {
         LoadedKey { db, hash, expiries: Expiries::of(entry.read()), entry }
     }
@@ -34,14 +34,14 @@ pub struct Aside(Vec<DbState>);
 /// What becomes of a key that exists already.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OnExisting {
-    /// Loading ends there: the file has the key twice.
+    /// Loading fails, because the file has a duplicate key.
     Refuse,
     /// The loaded one takes its place.
     Replace,
 }
 
 impl Keyspace {
-    /// As many databases as there are, without keys, that nobody sees yet.
+    /// A full set of empty databases that clients cannot see yet.
     pub fn aside(&self) -> Aside {
         Aside(self.empty_databases())
     }
@@ -58,7 +58,7 @@ impl Keyspace {
         result
     }
 
-    /// All databases give way to these. Another thread frees what they held.
+    /// Replaces all databases with these. Another thread frees what they held.
     pub fn replace_by(&mut self, aside: Aside) {
         self.flush(None, true);
         self.occupied.insert_all(&self.dbs);
@@ -67,8 +67,7 @@ impl Keyspace {
             *db = new;
             db.set_resizing(resizing);
         }
-        // A database that was emptied and has other keys since is as one that was exchanged: who watches or waits for a key may
-        // find it there.
+        // Treat each replaced database as swapped: a key that a client watches or is blocked on may now exist.
         (0..self.dbs.len() as u16).map(DbIndex).for_each(|db| self.events.swapped(db, db));
     }
 
@@ -77,7 +76,7 @@ impl Keyspace {
         aside.0.into_iter().filter(|db| !db.table().is_empty()).for_each(|db| self.garbage.push_db(db));
     }
 
-    /// Gives a database an empty table with room, made on another thread, unless it has keys, is being saved or is
+    /// Gives a database an empty table, preallocated on another thread, unless it has keys, is being saved or is
     /// pinned.
     pub fn adopt_table(&mut self, db: DbIndex, table: Table) {
         let state = &mut self.dbs[usize::from(db.0)];
@@ -87,7 +86,7 @@ impl Keyspace {
         }
     }
 
-    /// Looks at a value that comes from elsewhere: whether files of old versions cannot hold it in full.
+    /// Records whether a loaded value needs a newer RDB version.
     pub(super) fn note_type(&mut self, entry: &OwnedEntry) {
         self.has_arrays |= entry.read().type_() == Type::Array;
         if entry.read().type_() == Type::Stream {
@@ -95,7 +94,7 @@ impl Keyspace {
         }
     }
 
-    /// Puts keys into their databases. Nobody is told: these keys were always there.
+    /// Inserts loaded keys into their databases, without emitting events.
     ///
     /// # Errors
     /// The first key that exists already, if that is refused; the keys after it are dropped.
@@ -108,7 +107,7 @@ impl Keyspace {
             let (LoadedKey { expiries, entry, .. }, (db, hash)) = (key, places[index]);
             self.note_type(&entry);
             if let Some(state) = self.arrivals.db_for(hash, db) {
-                // Its slot is on its way to this server.
+                // The key's slot is being imported.
                 if state.table().get(hash, entry.read().key()).is_some() {
                     return Err((db, entry.read().key().to_vec()));
                 }

@@ -175,7 +175,7 @@ pub struct Keyspace {
     snapshot_pieces: Vec<SnapshotPiece>,
     /// Number of calls of `flush`.
     flushes: u64,
-    /// Keys of slots that are on their way to this server.
+    /// Keys of slots that are being imported.
     arrivals: slot_import::Arrivals,
     seed: HashSeed,
     hasher: KeyHasher,

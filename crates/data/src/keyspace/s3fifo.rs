@@ -19,13 +19,13 @@ const USES: u32 = 3;
 const MAIN: u32 = 4;
 const TICK_SHIFT: u32 = 3;
 const TICKS: u32 = (1 << 21) - 1;
-/// A queue's clock goes on after so many entries: this part of all keys.
+/// A queue's clock ticks each time this fraction of all keys has entered it.
 const TICKS_A_TURN: usize = 1024;
 /// The small queue's share of all keys, in 65,536ths.
 const SMALL_SHARE: u32 = 65_536 / 10;
-/// The estimate of the share follows the last so many samples.
+/// The window of the share's moving average, in samples.
 const WEIGHT: u32 = 256;
-/// After so many keys that were granted another round, one goes whatever its uses.
+/// After this many keys were granted another round, the next is evicted regardless of its use count.
 const GRANTS_MAX: usize = 20;
 const ROUNDS_MAX: usize = 64;
 
@@ -36,7 +36,7 @@ struct Clock {
     entered: usize,
 }
 
-/// What is known of both queues beside the bits of their keys.
+/// The state of both queues, apart from the access bits of their keys.
 #[derive(Debug, Default)]
 pub struct Queues {
     small: Clock,
@@ -45,9 +45,9 @@ pub struct Queues {
     tick_keys: usize,
     /// The small queue's share of the keys, as samples tell, in 65,536ths.
     small_share: u32,
-    /// Keys that went from the small queue, by their hashes; nothing before the first.
+    /// The ghost queue: hashes of keys evicted from the small queue. Empty until the first eviction.
     gone: Vec<u16>,
-    /// The oldest keys of each queue that were met, the oldest last.
+    /// The oldest sampled keys of each queue, the oldest last.
     oldest_small: Vec<Candidate>,
     oldest_main: Vec<Candidate>,
 }
@@ -93,7 +93,7 @@ impl Queues {
         self.main.enter(self.tick_keys) | MAIN | uses
     }
 
-    /// The place and the content of what is remembered of a key.
+    /// A key's index and fingerprint in the ghost queue.
     fn memory_of(&self, hash: u64) -> (usize, u16) {
         (hash as usize & (self.gone.len() - 1), (hash >> 32) as u16 | 1)
     }
@@ -113,13 +113,13 @@ impl Queues {
         self.gone[place] = what;
     }
 
-    /// Bytes that are taken to remember keys.
+    /// The memory of the ghost queue, in bytes.
     #[cfg(test)]
     pub(super) fn memory_bytes(&self) -> usize {
         self.gone.capacity() * size_of::<u16>()
     }
 
-    /// Forgets the candidates; keys change their databases, or their bits their meaning.
+    /// Clears the candidates, because keys have changed databases or their bits have changed meaning.
     pub(super) fn forget_candidates(&mut self) {
         self.oldest_small.clear();
         self.oldest_main.clear();
@@ -159,7 +159,7 @@ impl Keyspace {
             let bits = entry.lru();
             let clock = if is_small { &queues.small } else { &queues.main };
             if (bits & MAIN == 0) != is_small || clock.age(bits) < score {
-                // It has entered a queue since it was met.
+                // The key has re-entered a queue since it was sampled.
                 continue;
             }
             self.evict_pool.hold_key(entry.key());

@@ -22,15 +22,15 @@ const STEP_BYTES: usize = 256 * 1024;
 /// A running walk.
 pub(super) struct SlotWalk {
     slot: Slot,
-    /// The first place that is not walked: the number of a database, and a hash.
+    /// The first position not yet scanned: a database number and a hash.
     next: (u16, u64),
-    /// Places behind it whose entries were taken already, or born since.
+    /// Later positions whose entries were already copied, or were created after the scan began.
     taken: BTreeSet<(u16, u64)>,
     now: i64,
     pieces: Pieces,
 }
 
-/// What has expired is as gone: the one who deletes it tells so.
+/// An expired key counts as absent; its deletion is propagated separately.
 fn is_there(entry: EntryRef<'_>, now: i64) -> bool {
     entry.expire_at().is_none_or(|at| at >= now)
 }
@@ -58,7 +58,7 @@ impl SlotWalk {
 }
 
 impl Keyspace {
-    /// Begins the walk through a slot. One goes on at a time. Only for a keyspace in the order of slots.
+    /// Begins the walk through a slot. Only one can run at a time. Only for a keyspace in the order of slots.
     pub fn begin_slot_walk(&mut self, slot: Slot) {
         let snapshot = self.snapshot.get_or_insert_with(|| Box::new(SnapshotState::idle(&self.snapshot_in_flight)));
         assert!(snapshot.slot.is_none(), "a walk ends before the next begins");
@@ -159,7 +159,7 @@ mod tests {
             }
             let (expected, mut seen) = (model.clone(), Vec::new());
             keyspace.begin_slot_walk(slot);
-            // A snapshot of everything begins and ends at any time.
+            // A full snapshot may begin and end at any time during the walk.
             let cut_at = rng.below(20);
             for step in 0.. {
                 for _ in 0..rng.below(40) {

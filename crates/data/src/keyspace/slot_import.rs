@@ -9,7 +9,7 @@ use super::{DbIndex, DbState, Freeing, Keyspace};
 use crate::base::hash::KeyHasher;
 use crate::base::slot::Slot;
 
-/// Keys that come together.
+/// The keys of one slot import.
 struct Arrival {
     slots: Vec<Slot>,
     dbs: Vec<DbState>,
@@ -32,7 +32,7 @@ impl Arrivals {
         all.filter(|(_, _, state)| !state.table().is_empty())
     }
 
-    /// A database of an arrival that goes on.
+    /// A database of an import in progress.
     pub(super) fn db(&mut self, number: u64, db: DbIndex) -> &mut DbState {
         let arrival = self.all.get_mut(&number);
         &mut arrival.expect("a snapshot lets go of an arrival before it ends").dbs[usize::from(db.0)]
@@ -59,7 +59,7 @@ impl Arrivals {
 }
 
 impl Keyspace {
-    /// Makes room for the keys of these slots, of which no other arrival has any. Only for a keyspace in the order of slots.
+    /// Starts an import of these slots, which no other import may include. Only for a keyspace in the order of slots.
     pub fn begin_arrival(&mut self, number: u64, slots: Vec<Slot>) {
         self.arrivals.by_slot.extend(slots.iter().map(|slot| (*slot, number)));
         let dbs = self.dbs.iter().map(DbState::beside).collect();
@@ -71,14 +71,14 @@ impl Keyspace {
         self.arrivals.by_slot.get(&slot).copied()
     }
 
-    /// Is any slot on its way to this server?
+    /// Is any slot being imported?
     #[inline]
     pub fn has_arrivals(&self) -> bool {
         !self.arrivals.by_slot.is_empty()
     }
 
-    /// Exchanges the databases that clients see with those of an arrival, for one command from where the keys come. A second call
-    /// exchanges them back.
+    /// Exchanges the databases that clients see with those of an arrival, for one command from the migration's source.
+    /// A second call exchanges them back.
     pub fn exchange_arrival(&mut self, number: u64) {
         let Some(arrival) = self.arrivals.all.get_mut(&number) else { return };
         std::mem::swap(&mut self.dbs, &mut arrival.dbs);
@@ -88,7 +88,7 @@ impl Keyspace {
         }
     }
 
-    /// These slots belong to this server from here on, and their keys are seen.
+    /// Completes an import: this server now owns the slots, and their keys become visible.
     pub fn take_arrival(&mut self, number: u64) {
         self.end_snapshot_of_arrival(number);
         self.complete_key_scans(None);
@@ -116,7 +116,7 @@ impl Keyspace {
         }
     }
 
-    /// Gives an arrival up. Another thread frees its keys.
+    /// Aborts an import. Another thread frees its keys.
     pub fn drop_arrival(&mut self, number: u64) {
         let Some(arrival) = self.arrivals.all.remove(&number) else { return };
         self.arrivals.by_slot.retain(|_, of| *of != number);
@@ -127,7 +127,7 @@ impl Keyspace {
         }
     }
 
-    /// Puts some expiry times of keys that arrived in order. False if there are none left.
+    /// Merges some expiry records of imported keys into the index. False if there are none left.
     pub fn merge_expiries(&mut self) -> bool {
         self.dbs.iter_mut().any(DbState::merge_expiries)
     }
@@ -189,7 +189,7 @@ mod tests {
             let all = 4000 + usize::from(snapshot == "during");
             assert_eq!(keyspace.total_keys(), all);
             assert!(keyspace.inspect(DB, b"{tag}:1").is_some() && !keyspace.has_arrivals());
-            // Expiry goes on, whether the times are in order or not.
+            // Expiry works whether or not the records have been merged.
             keyspace.now = UnixMillis(2001);
             while keyspace.active_expire_slice(100) == 100 {
                 keyspace.merge_expiries();

@@ -9,12 +9,12 @@ use crate::base::slot::Slot;
 const FLUSH_KEYS: usize = 256;
 
 impl Keyspace {
-    /// Number of keys of a database in this slot, also if the slot is on its way to this server.
+    /// Number of keys of a database in this slot, also if the slot is being imported.
     pub fn count_in_slot(&self, db: DbIndex, slot: Slot) -> usize {
         self.state_of_slot(db, slot).table().count_in_slot(slot)
     }
 
-    /// Up to `max` keys of a database in this slot, also if the slot is on its way to this server.
+    /// Up to `max` keys of a database in this slot, also if the slot is being imported.
     pub fn keys_in_slot(&self, db: DbIndex, slot: Slot, max: usize) -> Vec<Vec<u8>> {
         self.state_of_slot(db, slot).table().keys_in_slot(slot, max)
     }

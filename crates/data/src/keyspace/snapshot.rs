@@ -70,7 +70,7 @@ struct Part {
 
 enum Place {
     At(DbIndex),
-    /// In the database of this number that an arrival has.
+    /// In this database of the slot import with this number.
     Arriving(u64, DbIndex),
     Flushed(Box<DbState>, Charge),
 }
@@ -95,7 +95,7 @@ pub(crate) struct SnapshotState {
     /// The walk through a single slot.
     pub(super) slot: Option<SlotWalk>,
     pub(super) key_scans: KeyScans,
-    /// The arrival whose databases have taken the place of all others for a moment.
+    /// The slot import whose databases are temporarily swapped in.
     pub(super) within: Option<u64>,
 }
 
@@ -113,7 +113,7 @@ impl SnapshotState {
         }
     }
 
-    /// Is it of no use any more?
+    /// Is no snapshot, slot walk or key scan using this state?
     pub(super) fn is_idle(&self) -> bool {
         !self.is_running && self.slot.is_none() && self.key_scans.is_empty()
     }
@@ -189,7 +189,7 @@ impl Keyspace {
         // The walk begins with the last part, so reversed parts are walked in the order of the databases.
         snapshot.parts.reverse();
         if with_arrivals {
-            // These go first: they may soon pass to the others.
+            // Imported keys are copied first, because they may soon be merged into the visible databases.
             for (number, db, state) in self.arrivals.with_keys() {
                 state.begin_snapshot();
                 let (keys, expiring) = (state.table().len(), state.expiring());
@@ -223,7 +223,7 @@ impl Keyspace {
         }
     }
 
-    /// Keeps a database of an arrival that is given up, if the snapshot still needs it. Otherwise returns it.
+    /// Keeps a database of an aborted import, if the snapshot still needs it. Otherwise returns it.
     pub(super) fn keep_arrived_for_snapshot(&mut self, number: u64, db: DbIndex, state: DbState) -> Option<DbState> {
         let is_it = |part: &&mut Part| matches!(part.place, Place::Arriving(of, at) if (of, at) == (number, db));
         let Some(part) = self.snapshot.as_mut().and_then(|snapshot| snapshot.parts.iter_mut().find(is_it)) else {

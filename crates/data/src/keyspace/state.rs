@@ -200,20 +200,20 @@ impl DbState {
         self.table.move_entries(cursor, mover, unfinished)
     }
 
-    /// Goes on with a large value of which `move_entries` moved a part. Returns what is left of it.
+    /// Continues defragmenting a large value of which `move_entries` moved a part. Returns what is left of it.
     pub(super) fn move_nodes(&mut self, unfinished: Unfinished, mover: &mut Mover) -> Option<Unfinished> {
         self.table.move_nodes(unfinished, mover)
     }
 
-    /// A database without keys, into which the keys of slots can come that pass to `other` later.
+    /// An empty database for imported keys that will later be merged into `other`.
     pub(super) fn beside(other: &DbState) -> DbState {
         let mut state = DbState { table: Table::like(&other.table), indexes: Indexes::default() };
         state.table.resizing = other.table.resizing;
         state
     }
 
-    /// Takes over all keys of `other`, which lie in these slots; there are none in them here. Records of expiry times come
-    /// as they are: `merge_expiries` puts them in order later.
+    /// Takes over all keys of `other`, which belong to these slots. The slots must be empty here. Expiry records are
+    /// adopted unmerged; `merge_expiries` integrates them later.
     pub(super) fn adopt(&mut self, mut other: DbState, slots: &[Slot]) {
         slots.iter().for_each(|slot| self.table.adopt_slot(&mut other.table, *slot));
         assert!(other.table.is_empty(), "keys would lose their indexes");
@@ -222,7 +222,7 @@ impl DbState {
         self.indexes.keys_at_sum += other.indexes.keys_at_sum;
     }
 
-    /// Puts some records that `adopt` brought in their places. False if there are none.
+    /// Merges some expiry records that `adopt` added. False if there are none.
     pub(super) fn merge_expiries(&mut self) -> bool {
         let Indexes { keys, fields, .. } = &mut self.indexes;
         let has_any = keys.is_joined() || fields.is_joined();
@@ -284,7 +284,7 @@ impl<'s> Keys<'s> {
         self.table.take_before_change(hash, visit);
     }
 
-    /// Shows the entries of this hash.
+    /// Visits the entries of this hash.
     pub(super) fn visit_hash(&self, hash: u64, visit: impl FnMut(EntryRef<'_>)) {
         self.table.visit_hash(hash, visit);
     }
