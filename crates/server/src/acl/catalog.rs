@@ -1,4 +1,4 @@
-//! The commands as rules speak of them: by their original names, with their subcommands and categories.
+//! The commands that ACL rules can name: by their original names, with their subcommands and categories.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +15,7 @@ pub struct CatalogEntry {
     pub subcommands: Vec<u16>,
 }
 
-/// All commands; an entry's place is its number in the server's table. Behind those of the table there may be others.
+/// All commands, indexed by their number in the server's table. Commands that the server lacks may follow.
 #[derive(Clone, Debug, Default)]
 pub struct Catalog {
     entries: Vec<CatalogEntry>,

@@ -1,11 +1,11 @@
-//! May this user do that?
+//! Checks a request against a user's permissions.
 
 use super::selector::{KeyAccess, Selector};
 use super::user::User;
 
 pub use super::selector::KeyAccess as Access;
 
-/// A request, as far as rules speak of it. Numbers are positions in `argv`.
+/// The parts of a request that ACL rules check. Numbers are positions in `argv`.
 #[derive(Clone, Debug, Default)]
 pub struct Request<'a> {
     /// The number of the command or subcommand.
@@ -40,10 +40,10 @@ pub enum Denied {
 }
 
 impl User {
-    /// May it do this?
+    /// Checks whether the user may run this request.
     ///
     /// # Errors
-    /// What is denied: by the selector that got furthest.
+    /// The denial from the selector that got furthest.
     pub fn check(&self, request: &Request<'_>) -> Result<(), Denied> {
         let mut furthest = None;
         for selector in self.all_selectors() {

@@ -14,7 +14,7 @@ use super::{Acl, is_name};
 /// The users of a file.
 ///
 /// # Errors
-/// All that is wrong with it, in one line. `name` is what the file is called there.
+/// All errors in the file, in one line. `name` is the file's name in that message.
 pub fn parse(acl: &Acl, name: &str, content: &[u8], new: NewChannels) -> Result<Vec<User>, String> {
     let content = without_mark(content).map_err(|why| format!("Error loading ACLs from '{name}': {why}"))?;
     let (mut users, mut seen, mut errors) = (Vec::new(), BTreeSet::new(), String::new());
@@ -49,10 +49,10 @@ pub fn parse(acl: &Acl, name: &str, content: &[u8], new: NewChannels) -> Result<
     Err(errors)
 }
 
-/// A user as a line of a file makes it: from nothing.
+/// Builds a new user from the rules on one line of a file.
 ///
 /// # Errors
-/// The first rule that cannot be.
+/// The first invalid rule.
 pub fn parse_user(acl: &Acl, name: &[u8], words: &[&[u8]], new: NewChannels) -> Result<User, RuleError> {
     let mut user = User::new(name, &acl.catalog, new);
     for rule in rules::merge(words)? {
@@ -81,7 +81,7 @@ pub fn config_lines(acl: &Acl) -> Vec<Vec<u8>> {
     acl.users().map(|user| as_arguments(&user.file_text())).collect()
 }
 
-/// Words so that a configuration file means them: in quotes where they have such.
+/// Quotes words where necessary, so that a configuration file parses them unchanged.
 fn as_arguments(words: &[u8]) -> Vec<u8> {
     let word = |word: &[u8]| match word.iter().any(|byte| matches!(byte, b'"' | b'\'')) {
         true => quoted(word).into_bytes(),

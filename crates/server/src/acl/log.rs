@@ -1,4 +1,4 @@
-//! The log of refusals (ACL LOG): the newest first, like ones counted together.
+//! The log of denials (ACL LOG), newest first. Similar denials share an entry.
 
 use std::collections::VecDeque;
 
@@ -7,7 +7,7 @@ use crate::base::time::UnixMillis;
 /// Refusals of one kind within so many milliseconds are one entry.
 const SAME_MS: i64 = 60_000;
 
-/// Why somebody was turned away.
+/// Why access was denied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reason {
     Auth,
@@ -51,7 +51,7 @@ impl Context {
     }
 }
 
-/// What happened.
+/// The details of a denial.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Refusal {
     pub reason: Reason,
@@ -64,21 +64,21 @@ pub struct Refusal {
 /// One entry.
 #[derive(Clone, Debug)]
 pub struct Entry {
-    /// What.
+    /// What was denied.
     pub refusal: Refusal,
     /// How often.
     pub count: u64,
     /// Its number.
     pub id: u64,
-    /// When first and when last.
+    /// The times of the first and the last occurrence.
     pub created: UnixMillis,
     /// See `created`.
     pub updated: UnixMillis,
-    /// The client that was turned away last, as CLIENT LIST shows it.
+    /// The client that was denied last, as CLIENT LIST shows it.
     pub client: String,
 }
 
-/// See the file's head.
+/// See the module documentation.
 #[derive(Debug, Default)]
 pub struct Log {
     entries: VecDeque<Entry>,

@@ -20,13 +20,13 @@ pub use rules::RuleError;
 pub use selector::NewChannels;
 pub use user::User;
 
-/// The user of a connection that has not said who it is.
+/// The user of a connection that has not authenticated.
 pub const DEFAULT_USER: &[u8] = b"default";
 
-/// All users, and who was turned away lately.
+/// All users, and the log of recent denials.
 pub struct Acl {
     users: BTreeMap<Vec<u8>, User>,
-    /// The commands that rules speak of.
+    /// The commands that rules can name.
     pub catalog: Catalog,
     /// Refusals.
     pub log: Log,
@@ -57,7 +57,7 @@ impl Acl {
         self.users.values()
     }
 
-    /// Adds a user, or puts it in the place of the one of the same name.
+    /// Adds a user, replacing any user of the same name.
     pub fn put(&mut self, user: User) {
         self.users.insert(user.name.clone(), user);
     }
@@ -67,13 +67,13 @@ impl Acl {
         name != DEFAULT_USER && self.users.remove(name).is_some()
     }
 
-    /// Puts these users in the place of all. Without a default user among them the present one stays.
+    /// Replaces all users. Without a default user among them the present one stays.
     pub fn replace_all(&mut self, users: Vec<User>) {
         let default = self.users.remove(DEFAULT_USER);
         self.users = default.into_iter().chain(users).map(|user| (user.name.clone(), user)).collect();
     }
 
-    /// Makes this the one password of the default user; an empty one: it needs none (requirepass).
+    /// Sets the default user's only password (`requirepass`). An empty password means that none is needed.
     pub fn set_default_password(&mut self, password: &[u8]) {
         if let Some(user) = self.users.get_mut(DEFAULT_USER) {
             user.set_only_password(password);
@@ -83,7 +83,7 @@ impl Acl {
     /// A copy of this user, or a new one, with these rules applied.
     ///
     /// # Errors
-    /// The first rule that cannot be, and why. Nothing has changed.
+    /// The first invalid rule, and why. Nothing has changed.
     pub fn edited(&self, name: &[u8], rules: &[&[u8]], new: NewChannels) -> Result<User, RuleError> {
         let merged = rules::merge(rules)?;
         let mut user = self.users.get(name).cloned().unwrap_or_else(|| User::new(name, &self.catalog, new));
@@ -94,7 +94,7 @@ impl Acl {
     }
 }
 
-/// May a user be called so? A name has no spaces and no zero bytes.
+/// Is this a valid user name? A name has no spaces and no zero bytes.
 pub fn is_name(name: &[u8]) -> bool {
     !name.iter().any(|byte| byte.is_ascii_whitespace() || matches!(byte, 0 | 0x0b))
 }

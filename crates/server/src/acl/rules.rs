@@ -11,7 +11,7 @@ use super::catalog::{self, Catalog};
 use super::selector::{Grant, KeyAccess, NewChannels, Selector};
 use super::user::User;
 
-/// Why a rule cannot be.
+/// Why a rule is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Why {
     Syntax,
@@ -25,7 +25,7 @@ pub enum Why {
 }
 
 impl Why {
-    /// As users read it.
+    /// The error message.
     pub fn text(self) -> &'static str {
         match self {
             Why::Syntax => "Syntax error",
@@ -48,10 +48,10 @@ impl Why {
     }
 }
 
-/// A rule that cannot be.
+/// An invalid rule.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RuleError {
-    /// This one, for this reason.
+    /// The rule, and the reason why it is invalid.
     Rule(Vec<u8>, Why),
     /// A parenthesis that is not closed, in the words from here on.
     Unmatched(Vec<u8>),
@@ -120,7 +120,7 @@ impl User {
     /// Applies one rule (see `merge`).
     ///
     /// # Errors
-    /// Why it cannot be; the user may be half changed then.
+    /// If the rule is invalid. The user may then be partly changed.
     pub fn apply(&mut self, rule: &[u8], catalog: &Catalog, new: NewChannels) -> Result<(), RuleError> {
         self.apply_word(rule, catalog, new).map_err(|why| RuleError::Rule(rule.to_vec(), why))
     }
@@ -155,7 +155,7 @@ impl User {
                 if new == NewChannels::All {
                     selector.set_all_channels();
                 }
-                // A quote that is not closed leaves nothing.
+                // An unclosed quote yields no rules.
                 for word in split_args(up_to_nul(inner)).unwrap_or_default() {
                     apply_to_selector(&mut selector, &word, catalog)?;
                 }
@@ -191,7 +191,7 @@ fn hash_text(hash: &[u8]) -> Result<String, Why> {
 fn apply_to_selector(selector: &mut Selector, rule: &[u8], catalog: &Catalog) -> Result<(), Why> {
     let word = up_to_nul(rule);
     let is = |other: &str| word.eq_ignore_ascii_case(other.as_bytes());
-    // Patterns are looked at as a whole, so that none with a zero byte is taken.
+    // Patterns are not truncated at a zero byte, so that one containing it is rejected.
     let is_pattern = matches!(rule, [b'~' | b'%' | b'&', ..]) && !is("~*") && !is("&*");
     match if is_pattern { rule } else { word } {
         _ if is("allkeys") || is("~*") => selector.set_all_keys(),

@@ -1,5 +1,5 @@
-//! A selector: which commands, on which keys, channels and databases. A user has one, and may have more: what one of them
-//! allows as a whole is allowed.
+//! A selector: which commands, on which keys, channels and databases. A user has one, and may have more: a request is
+//! allowed if a single selector allows all of it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,7 +22,7 @@ pub struct KeyAccess {
 pub struct KeyPattern {
     /// As a glob.
     pub pattern: Vec<u8>,
-    /// In this way.
+    /// The permitted access.
     pub access: KeyAccess,
 }
 
@@ -40,14 +40,14 @@ pub enum NewChannels {
     None,
 }
 
-/// See the file's head.
+/// See the module documentation.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Selector {
     /// One bit for each command and subcommand.
     allowed: Vec<u64>,
     /// All commands, also those that do not exist yet.
     all_commands: bool,
-    /// Began the rules with all commands (or with none)?
+    /// Did the rules start from all commands, rather than from none?
     from_all: bool,
     /// The rules since then that are not superseded, as they are shown.
     rules: Vec<String>,
@@ -57,7 +57,7 @@ pub struct Selector {
     all_keys: bool,
     channels: Vec<Vec<u8>>,
     all_channels: bool,
-    /// The only databases; none: all.
+    /// The allowed databases; None allows all.
     dbs: Option<BTreeSet<i64>>,
 }
 
@@ -67,7 +67,7 @@ impl Selector {
         Selector { allowed: vec![0; catalog.len().div_ceil(64)], ..Selector::default() }
     }
 
-    /// Is nothing kept from it?
+    /// Does it allow everything?
     pub fn is_unrestricted(&self) -> bool {
         self.all_commands && self.all_keys && self.all_channels && self.dbs.is_none()
     }
@@ -89,7 +89,7 @@ impl Selector {
         self.first_args.remove(&number);
     }
 
-    /// Sets a command with its subcommands; leaves no word about it.
+    /// Grants or revokes a command and its subcommands, without recording a rule.
     fn set_with_subcommands(&mut self, catalog: &Catalog, number: u16, grant: Grant) {
         self.set_bit(number, grant);
         let subcommands = catalog.entry(number).map(|entry| entry.subcommands.as_slice()).unwrap_or_default();
@@ -129,7 +129,7 @@ impl Selector {
         }
     }
 
-    /// Notes a rule in the place of those that it supersedes: that of the same name, and those of parts of it.
+    /// Records a rule, and removes those that it supersedes: the rule of the same name, and those for its subcommands.
     fn note_rule(&mut self, name: &str, grant: Grant) {
         self.rules.retain(|rule| {
             let rest = rule[1..].strip_prefix(name);
@@ -179,7 +179,7 @@ impl Selector {
         }
     }
 
-    /// May this key be touched so?
+    /// Is this access to the key allowed?
     pub fn allows_key(&self, key: &[u8], access: KeyAccess) -> bool {
         let is_enough = |given: KeyAccess| (given.reads || !access.reads) && (given.writes || !access.writes);
         self.all_keys
@@ -208,7 +208,7 @@ impl Selector {
         self.all_keys || self.keys.iter().any(|known| known.access.writes)
     }
 
-    /// May every key be touched so?
+    /// Is this access allowed for every key?
     pub fn allows_every_key(&self, access: KeyAccess) -> bool {
         let is_enough = |given: KeyAccess| (given.reads || !access.reads) && (given.writes || !access.writes);
         self.all_keys || self.keys.iter().any(|known| is_enough(known.access) && known.pattern == b"*")
@@ -246,7 +246,7 @@ impl Selector {
         self.all_channels || self.channels.iter().any(fits)
     }
 
-    /// Limits it to these databases, or to none of them (`None`).
+    /// Restricts it to these databases. `None` removes the restriction.
     pub fn set_dbs(&mut self, dbs: Option<BTreeSet<i64>>) {
         self.dbs = dbs;
     }
@@ -304,7 +304,7 @@ impl Selector {
         Some(format!("db={}", dbs.iter().map(i64::to_string).collect::<Vec<_>>().join(",")))
     }
 
-    /// All of it as rules, from which an equal one can be made.
+    /// The rules that recreate this selector.
     pub fn text(&self) -> Vec<u8> {
         let mut parts = Vec::new();
         if self.all_keys || !self.keys.is_empty() {
@@ -321,7 +321,7 @@ impl Selector {
         parts.join(&b' ')
     }
 
-    /// The same in quotes where words would end the parentheses around them, or be taken for quoted.
+    /// As `text`, but quotes words that would close the enclosing parentheses or be parsed as quoted.
     pub fn quoted_text(&self) -> Vec<u8> {
         let text = self.text();
         let words = text.split(|&byte| byte == b' ').map(|word| {

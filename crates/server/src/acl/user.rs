@@ -1,20 +1,20 @@
-//! A user: how it says who it is, and what its selectors allow.
+//! A user: its credentials and its selectors.
 
 use crate::base::sha;
 
 use super::catalog::Catalog;
 use super::selector::{Grant, KeyAccess, NewChannels, Selector};
 
-/// See the file's head.
+/// See the module documentation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct User {
     /// The name.
     pub name: Vec<u8>,
     /// May it log in?
     pub is_on: bool,
-    /// Does any password do?
+    /// Is any password accepted (`nopass`)?
     pub no_password: bool,
-    /// Does its flag say that payloads it restores need not be looked through? They are all the same: it is only kept and shown.
+    /// The `skip-sanitize-payload` flag. It is only stored and shown: payloads are always validated.
     pub skips_sanitizing: bool,
     /// SHA-256 of its passwords, in lower-case hexadecimal digits.
     pub passwords: Vec<String>,
@@ -72,7 +72,7 @@ impl User {
 
     /// Is this the right password, and may the user log in at all?
     pub fn admits(&self, password: &[u8]) -> bool {
-        // All are compared, so that the time tells nothing.
+        // All passwords are compared, so that timing reveals nothing.
         let hash = sha::sha256_hex(password);
         let known = self.passwords.iter().fold(false, |known, each| known | is_same(each.as_bytes(), hash.as_bytes()));
         self.is_on && (self.no_password || known)
@@ -83,7 +83,7 @@ impl User {
         std::iter::once(&self.root).chain(&self.selectors)
     }
 
-    /// Is nothing kept from it?
+    /// Is the user allowed everything?
     pub fn is_unrestricted(&self) -> bool {
         self.all_selectors().any(Selector::is_unrestricted)
     }
@@ -114,7 +114,7 @@ impl User {
         self.text_with(Selector::text)
     }
 
-    /// The same for a file, which makes an equal user again whatever the patterns in parentheses are made of.
+    /// As `text`, but quoted for a file, so that any pattern in a selector round-trips.
     pub fn file_text(&self) -> Vec<u8> {
         self.text_with(Selector::quoted_text)
     }

@@ -258,7 +258,7 @@ fn note_own_keys(replication: &mut Replication, keyspace: &Keyspace, db: DbIndex
     }
 }
 
-/// Looks at what a call cost its keys. A script costs as much as its commands do.
+/// Attributes a call's cost to its keys. A script costs as much as its commands do.
 #[cold]
 fn note_hotkeys(
     server: &mut Server,

@@ -26,7 +26,7 @@ pub(super) enum Verdict {
     Postpone,
     /// The client was closed at one of the gates.
     Stop,
-    /// The client is another master whose slots come here.
+    /// The client is a master that is migrating slots to this node.
     Import,
     /// The proxy port forwards the request.
     Forward,
@@ -454,7 +454,7 @@ fn cannot_persist(server: &Server, index: ClientIndex, id: CommandId, argv: &[&[
     (is_ping || is_of_kind(server, index, id, argv, Flags::WRITE)).then_some(refusal)
 }
 
-/// The error for writes while the disk does not keep them.
+/// The error for writes while persistence is failing.
 #[cold]
 pub fn disk_refusal(server: &Server) -> Option<CommandError> {
     let persistence = &server.persistence;

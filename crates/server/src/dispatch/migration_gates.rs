@@ -100,7 +100,7 @@ pub(super) fn awaits_queries(search: &mut Search, commands: &CommandTable, id: C
     continues_migration && search.holds.postpones()
 }
 
-/// May this connection of another node send this request? It is no user: it moves slots and does nothing else.
+/// May this connection of another node send this request? It has no ACL user, and may only migrate slots.
 pub(super) fn admits(full_name: &str) -> bool {
     matches!(full_name, "cluster|syncslots" | "auth" | "ping" | "quit")
 }

@@ -39,7 +39,7 @@ use gates::Verdict;
 /// What the connection does after a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Flow {
-    /// Goes on with the next request.
+    /// Continues with the next request.
     Next,
     /// Takes no further request for now: it waits for keys, or is closing.
     Stop,
@@ -243,7 +243,7 @@ pub(crate) fn reject(server: &mut Server, index: ClientIndex, id: Option<Command
     write_error(server, index, &error.to_string());
 }
 
-/// A request that does not run spoils its transaction, and needs nothing that was prepared for it.
+/// A refused request fails its transaction, and any work prepared for it is discarded.
 fn note_refusal(clients: &mut Clients, index: ClientIndex) {
     let Some(client) = clients.at(index) else { return };
     client.prepared = None;

@@ -111,7 +111,7 @@ fn owned(argv: &[&[u8]]) -> Vec<Vec<u8>> {
     argv.iter().map(|arg| arg.to_vec()).collect()
 }
 
-/// Are the data loaded while nobody is served? Then scripts come from a file.
+/// Is a load in progress that blocks clients? Scripts then come from a file.
 fn is_replaying(server: &Server) -> bool {
     server.persistence.loading.as_ref().is_some_and(|loading| !loading.serves())
 }
@@ -161,7 +161,7 @@ fn drive(
             Step::End(end) => break Some(end),
             Step::Call(mut call) => {
                 call_command(server, index, running, &mut call);
-                // The script's time stands still even if a command has moved the clocks.
+                // The script's time stays frozen even if a command has moved the clocks.
                 turn = turn.plus_us(server.now.mono.since(turn.mono));
                 server.now = running.now;
                 running.engine.answer(call.exchange)
@@ -417,7 +417,7 @@ fn may_execute(
     if running.is_read_only && gates::leaves_something(server, info, argv) {
         return refuse("Write commands are not allowed from read-only scripts.");
     }
-    // A script that has written is not torn in two by a replica or a disk that fails while it is parked.
+    // A script that has already written is not aborted halfway because a replica or the disk fails while it is parked.
     if info.flags.has(Flags::WRITE)
         && server.limits_writes
         && (!running.has_written || server.is_replica())

@@ -18,7 +18,7 @@ use super::call::{self, Called};
 use super::deliver::after_command;
 use super::{find_command, gates, migration_gates, redirect, reject, sync_replication_gate};
 
-/// The most rounds that one command can cause. Serving a client may make another key ready; the limit ends circles.
+/// The most rounds that one command can cause. Serving a client may make another key ready; the limit breaks cycles.
 const ROUNDS_MAX: usize = 1_000_000;
 /// The retry delay for a blocked client if another key of its command is being migrated.
 const MOVING_KEY_RETRY_US: u64 = 1000;
@@ -153,7 +153,7 @@ fn run_again(server: &mut Server, id: ClientId) -> Supply {
     Supply::Remains
 }
 
-/// Lets a client wait on, in its place of the queue.
+/// Keeps a client blocked, at the same position in the queue.
 fn wait_on(
     clients: &mut Clients,
     blocking: &mut Blocking,

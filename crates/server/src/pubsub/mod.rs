@@ -144,7 +144,7 @@ impl Pubsub {
         self.of(kind).iter().map(|(name, all)| (name.as_slice(), all.len()))
     }
 
-    /// Does anyone listen to anything? If not, publishing is done.
+    /// Are there no subscriptions? Publishing then has nothing to do.
     pub fn is_empty(&self) -> bool {
         self.channels.is_empty() && self.patterns.is_empty() && self.shard_channels.is_empty()
     }

@@ -47,7 +47,7 @@ impl DataContext<'_> {
     }
 
     /// Has this expiry time passed, so that the key can be deleted at once? False while commands of an append-only file
-    /// or a master are repeated: later commands may count on the key.
+    /// or a master are replayed: later commands may count on the key.
     pub fn has_passed(&mut self, at: i64) -> bool {
         at <= self.now.0 && self.db.keyspace().policy.on_due != OnDue::Ignore
     }

@@ -28,7 +28,7 @@ pub struct ScriptRequest {
     pub by_read_only: bool,
     /// Whether the error of a killed script has Redis's or Valkey's wording.
     pub words: Words,
-    /// The script's digest, if it may be forgotten unless it is used.
+    /// The script's digest, if it can be evicted from the cache when unused.
     pub touched: Option<Sha>,
 }
 

@@ -36,7 +36,7 @@ struct Order {
     work: LongWork,
 }
 
-/// A reply that was found.
+/// A reply that a worker has computed.
 pub struct Found {
     /// The client that waits for the reply.
     pub client: ClientId,
@@ -49,11 +49,11 @@ pub struct Found {
 
 struct Worker {
     orders: Sender<Order>,
-    /// Orders that it has not carried out.
+    /// The number of its unfinished orders.
     pending: usize,
 }
 
-/// The threads, and what they are at.
+/// The worker threads and their pending work.
 #[derive(Default)]
 pub struct LongWorks {
     workers: Vec<Worker>,
@@ -66,7 +66,7 @@ impl LongWorks {
     /// Gives a thread this work. Returns the number of the work.
     ///
     /// # Errors
-    /// The work, if the system gives no thread.
+    /// Returns the work if no thread can be started.
     pub fn begin(
         &mut self,
         host: &mut dyn Host,
@@ -76,7 +76,7 @@ impl LongWorks {
     ) -> Result<u64, LongWork> {
         let are_busy = self.workers.iter().all(|worker| worker.pending > 0);
         if are_busy && self.workers.len() < WORKERS_MAX {
-            // If the system gives no more threads, those that are there have more to do.
+            // If no further thread can be started, the existing threads take the work.
             let _ = self.add_worker(host);
         }
         let Some(worker) = self.workers.iter_mut().min_by_key(|worker| worker.pending) else { return Err(work) };
@@ -87,11 +87,11 @@ impl LongWorks {
         Ok(number)
     }
 
-    /// Lets `poll` tell of a work without a reply that no thread has taken.
+    /// Makes `poll` report an empty result for work that no thread has taken.
     pub fn skip(&mut self, client: ClientId) {
         self.begun += 1;
         let found = Found { client, number: self.begun, reply: Vec::new(), worker: None };
-        // The receiver lies beside the sender.
+        // This cannot fail, because the receiver is stored with the sender.
         let _ = self.found.get_or_insert_with(channel).0.send(found);
     }
 
@@ -104,12 +104,12 @@ impl LongWorks {
         Ok(())
     }
 
-    /// Is there work of which `poll` has not told?
+    /// Is there work whose result `poll` has not returned yet?
     pub fn is_busy(&self) -> bool {
         self.done < self.begun
     }
 
-    /// The next reply that was found.
+    /// The next completed reply.
     pub fn poll(&mut self) -> Option<Found> {
         let (_, found) = self.found.as_ref().filter(|_| self.is_busy())?;
         let found = found.try_recv().ok()?;

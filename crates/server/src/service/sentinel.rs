@@ -1,4 +1,4 @@
-//! Carries out the outputs of Sentinel's state machine: links, events for subscribers, and its configuration file.
+//! Executes the outputs of Sentinel's state machine: links, events for subscribers, and its configuration file.
 
 use std::path::Path;
 
@@ -22,7 +22,7 @@ const NOT_STARTED: i32 = 2;
 /// The code of a process that SENTINEL SIMULATE-FAILURE ends.
 const CRASHED: u8 = 99;
 
-/// Does everything that is asked for. What is sent leaves when the turn ends, and so after the configuration is written.
+/// Executes all pending outputs. Messages are sent at the end of the turn, and thus after the configuration is written.
 pub fn apply_outputs(server: &mut Server) {
     while let Some(output) = server.sentinel.as_mut().and_then(|sentinel| sentinel.poll_output()) {
         match output {
@@ -96,7 +96,7 @@ fn write_config(
     let Some(sentinel) = sentinel else { return Ok(()) };
     let lines = sentinel.config_lines();
     let old = host.read_file(path).map_err(|error| reason(&error))?;
-    // A sentinel has no data: that it saves none is no choice of the operator.
+    // A sentinel's empty `save` setting is not the operator's choice, so it is not written.
     let config = Config { save: Config::default().save, ..config.clone() };
     let mut owned = vec![Owned { name: "sentinel", lines, key: option_and_master }];
     // With an ACL file the users are kept there.
@@ -112,7 +112,7 @@ fn option_and_master(words: usize) -> usize {
     words.saturating_sub(1).min(2)
 }
 
-/// What is wrong about the path of a script, if this option of a master is one.
+/// The error for an invalid script path, if this option names a script.
 pub fn refuse_script(host: &mut dyn Host, option: &str, path: &str) -> Option<&'static str> {
     if !is_script_option(option) || path.is_empty() || host.is_program(path) {
         return None;

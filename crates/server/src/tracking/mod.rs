@@ -1,6 +1,6 @@
-//! Client-side caching: who has read which key and wants to hear when it changes, and who wants to hear of all keys with some
-//! prefix. Deliberately absent: what clients said of it (`server::Client`), telling them (`server::client::tracking` writes the messages).
-//! Called by that. <https://redis.io/docs/latest/develop/reference/client-side-caching/>
+//! Client-side caching: which clients have read which keys, and which have subscribed to which prefixes. Deliberately
+//! absent: each client's options (`server::Client`) and the invalidation messages. Called by
+//! `server::client::tracking`, which sends them. <https://redis.io/docs/latest/develop/reference/client-side-caching/>
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,20 +25,20 @@ struct Prefix {
     changed: BTreeMap<Vec<u8>, Option<Reader>>,
 }
 
-/// Something to tell the readers of a prefix.
+/// A pending invalidation for the readers of a prefix.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Broadcast {
-    /// Who listens.
+    /// The subscribed clients.
     pub readers: Vec<Reader>,
     /// Which keys changed, and who changed them.
     pub changed: Vec<(Vec<u8>, Option<Reader>)>,
 }
 
-/// Who has read what. Keys of all databases are one: a message names no database.
+/// The tracking table. It does not distinguish databases, because invalidation messages name none.
 #[derive(Debug)]
 pub struct Tracking {
     seed: HashSeed,
-    /// In the order of their hashes, so that a random one is soon found.
+    /// Ordered by hash, so that a random key can be picked quickly.
     keys: Keys,
     items: usize,
     /// Bytes of the names in `keys`.
@@ -55,7 +55,7 @@ pub struct Tracking {
 }
 
 impl Tracking {
-    /// Nobody tracks anything.
+    /// An empty table.
     pub fn new(seed: u64) -> Tracking {
         Tracking {
             seed: HashSeed::new(seed),
@@ -70,7 +70,7 @@ impl Tracking {
         }
     }
 
-    /// Does anybody want to hear of changes?
+    /// Does any client need invalidations?
     pub fn is_active(&self) -> bool {
         self.clients > 0 || !self.keys.is_empty()
     }
@@ -109,14 +109,14 @@ impl Tracking {
         }
         if readers.len() == readers.capacity() {
             self.items -= readers.extract_if(.., |other| !is_connected(*other)).count();
-            // The free space pays for the next pass.
+            // The spare capacity amortizes the next pruning pass.
             readers.reserve(readers.len());
         }
         readers.insert(readers.partition_point(|&other| other < reader), reader);
         self.items += 1;
     }
 
-    /// A key changes: those who have read it, to be told; they are forgotten.
+    /// Removes and returns the readers of a changed key, for invalidation.
     pub fn take_readers(&mut self, key: &[u8]) -> Vec<Reader> {
         if self.keys.is_empty() {
             return Vec::new();
@@ -128,7 +128,7 @@ impl Tracking {
         readers
     }
 
-    /// Forgets some key, any equally likely, if there are more than `max`: its readers are to be told.
+    /// Evicts a random key if there are more than `max`. Returns it with the readers to notify.
     pub fn take_any_beyond(&mut self, max: usize, rng: &mut Rng) -> Option<(Vec<u8>, Vec<Reader>)> {
         if self.keys.len() <= max {
             return None;
@@ -142,18 +142,18 @@ impl Tracking {
         Some((place.1, readers))
     }
 
-    /// Forgets all keys, and gives what was known of them to be freed elsewhere.
+    /// Removes all keys, and returns them to be freed on another thread.
     pub fn take_keys(&mut self) -> Keys {
         (self.items, self.key_bytes) = (0, 0);
         std::mem::take(&mut self.keys)
     }
 
-    /// Bytes of memory that a client's prefix takes: here, with a set for who listens, and in what is known of the client.
+    /// The memory of a client's prefix: its entry and reader set here, and the client's own copy.
     pub fn prefix_bytes(prefix: &[u8]) -> usize {
         2 * (size_of::<Vec<u8>>() + prefix.len()) + size_of::<Prefix>() + READERS_BYTES
     }
 
-    /// Notes that a client wants to hear of keys with this prefix.
+    /// Subscribes a client to invalidations for this prefix.
     pub fn add_prefix(&mut self, prefix: &[u8], reader: Reader) {
         if !self.prefixes.contains_key(prefix) {
             *self.lengths.entry(prefix.len()).or_default() += 1;
@@ -161,7 +161,7 @@ impl Tracking {
         self.prefixes.entry(prefix.to_vec()).or_default().readers.insert(reader);
     }
 
-    /// Forgets that.
+    /// Unsubscribes a client from a prefix.
     pub fn remove_prefix(&mut self, prefix: &[u8], reader: Reader) {
         let Some(known) = self.prefixes.get_mut(prefix) else { return };
         known.readers.remove(&reader);
@@ -177,7 +177,7 @@ impl Tracking {
         }
     }
 
-    /// A key changes, by the doing of a client or nobody's: notes it for the next broadcast.
+    /// Records a changed key for the next broadcast. `by` is the client that changed it, if any.
     pub fn note_change(&mut self, key: &[u8], by: Option<Reader>) {
         let Tracking { prefixes, lengths, changed, .. } = self;
         for prefix in lengths.keys().filter_map(|&length| key.get(..length)) {

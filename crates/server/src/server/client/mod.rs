@@ -168,7 +168,7 @@ pub struct Client {
     pub tracking: Option<Box<TrackingOptions>>,
     /// Field names that HIMPORT PREPARE has stated.
     pub fieldsets: Option<Box<Fieldsets>>,
-    /// The result of the work that another thread does for the request in hand.
+    /// The result of the work that another thread does for the current request.
     pub prepared: Option<Prepared>,
     /// Does the client follow a replica's REDIRECT to the master (CLIENT CAPA)?
     pub capa_redirect: bool,

@@ -9,7 +9,7 @@ use crate::server::Server;
 pub enum PauseCause {
     /// CLIENT PAUSE.
     Client,
-    /// The server is to end when its replicas have everything.
+    /// A shutdown is waiting for the replicas to catch up.
     Shutdown,
     /// A replica is to take over.
     Failover,
@@ -28,7 +28,7 @@ const CAUSES: [(PauseCause, &str); 4] = [
 /// What is held back, and how long.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Pause {
-    /// When to look again whether anything is held back; `None`: nothing is.
+    /// When the pause must next be re-evaluated; `None` if nothing is paused.
     pub until: Option<MonoTime>,
     /// Are only writes held back?
     pub writes_only: bool,
@@ -83,12 +83,12 @@ impl Server {
         self.update_write_restrictions();
     }
 
-    /// Ends the pause of a cause. The turn's end lets clients go on that nothing else holds back.
+    /// Ends the pause of a cause. Clients resume at the end of the turn, unless another cause holds them.
     pub fn end_pause_of(&mut self, cause: PauseCause) {
         self.pause.end(self.now.mono, cause);
     }
 
-    /// Looks at what holds requests back once a pause is over. False if none is.
+    /// Recomputes the pause state after a pause has ended. False if none has.
     pub fn follow_pause(&mut self) -> bool {
         if self.pause.until.is_none_or(|until| self.now.mono < until) {
             return false;

@@ -72,7 +72,7 @@ impl ReplicaWait {
         }
     }
 
-    /// Have enough servers the client's writes?
+    /// Do enough servers have the client's writes?
     pub fn is_over(self, server: &Server) -> bool {
         let (offset, replicas) = (server.replication.offset_of(self.offset), &server.replication.replicas);
         match self.place {
@@ -207,7 +207,7 @@ pub fn wait_for_freeing(
     }
 }
 
-/// Makes a client wait until the server ends, or does not.
+/// Blocks a client until the shutdown completes or fails.
 pub fn wait_for_end(clients: &mut Clients, index: ClientIndex) {
     wait_for(clients, index, TimeoutReply::ShuttingDown);
 }
@@ -257,7 +257,7 @@ pub fn prepare(clients: &Clients, long_works: &mut LongWorks, host: &mut dyn Hos
     }
 }
 
-/// Sends what other threads have found to those who wait for it.
+/// Sends the replies computed by worker threads to their waiting clients.
 pub fn wake_found(server: &mut Server) {
     while let Some(found) = server.long_works.poll() {
         let reply = TimeoutReply::Found { number: found.number };
@@ -280,7 +280,7 @@ pub fn wait_for_orders(clients: &mut Clients, waiters: &mut Waiters, index: Clie
     }
 }
 
-/// Answers the clients whose orders are carried out.
+/// Answers the clients whose AOF orders have been executed.
 pub fn wake_aof_waiters(server: &mut Server, done: u64) {
     while let Some(&(orders, id)) = server.waiters.aof_orders.front()
         && done >= orders
@@ -327,7 +327,7 @@ pub fn wake_nodes_saved(server: &mut Server, id: ClientId, error: Option<&str>) 
     answer(server, id, TimeoutReply::NodesSaved, error);
 }
 
-/// Answers a client whose keys were on their way to another server, with `error` if it is given.
+/// Answers a client whose keys were being migrated to another server, with `error` if it is given.
 pub fn wake_migrated(server: &mut Server, id: ClientId, number: u64, error: Option<&str>) {
     answer(server, id, TimeoutReply::Migrated { number }, error);
 }

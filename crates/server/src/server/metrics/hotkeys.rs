@@ -19,9 +19,9 @@ use crate::server::metrics::Metrics;
 use super::slot_stats;
 use crate::server::{CommandId, Server};
 
-/// Of how many requests one is looked at, on average.
+/// On average, one in this many requests is sampled.
 const SAMPLE_RATIO: u64 = 64;
-/// Keys that a sketch holds before it forgets the lesser half.
+/// Keys that a sketch holds before it drops the lighter half.
 const KEYS_MAX: usize = 1024;
 /// Bytes that are kept of a key.
 const KEY_BYTES_MAX: usize = 128;
@@ -97,7 +97,7 @@ impl Sketch {
         self.totals[measure]
     }
 
-    /// The keys with the most of a measure, the first one first.
+    /// The top keys by one measure, in descending order.
     pub fn top(&self, measure: usize, count: usize) -> Vec<&HotKey> {
         // Most commands take less than the microsecond that the clock counts: the other measure tells such keys apart.
         let weights = |key: &HotKey| Reverse((key.weights[measure], key.weights[1 - measure]));
@@ -114,13 +114,13 @@ pub struct SessionOptions {
     /// Count microseconds, count bytes?
     pub cpu: bool,
     pub net: bool,
-    /// Keys to name.
+    /// The number of keys to report.
     pub count: usize,
     /// When the session ends by itself.
     pub duration_us: Option<u64>,
-    /// Of how many requests one is counted.
+    /// One in this many requests is counted.
     pub sample_ratio: u64,
-    /// The slots whose keys count; all without any.
+    /// The slots whose keys are counted; empty means all.
     pub slots: Vec<Slot>,
 }
 
@@ -182,7 +182,7 @@ impl Session {
 /// The server's view of its hot keys.
 #[derive(Debug)]
 pub struct HotKeys {
-    /// Requests until one is looked at.
+    /// Requests left until the next sample.
     left: u64,
     rng: Rng,
     /// Requests and bytes of this period and of the one before.
@@ -206,14 +206,14 @@ impl HotKeys {
         }
     }
 
-    /// Counts a request. True if it is to be looked at.
+    /// Counts a request. True if it is to be sampled.
     #[inline(always)]
     pub fn is_next(&mut self) -> bool {
         self.left = self.left.wrapping_sub(1);
         self.left == 0
     }
 
-    /// Looks at the next request: the configuration or a session has changed.
+    /// Samples the next request, because the configuration or a session has changed.
     pub fn look_again(&mut self) {
         self.left = 1;
     }
@@ -231,21 +231,21 @@ impl HotKeys {
     }
 }
 
-/// Chooses the next request to look at. Is a session counting?
+/// Chooses the next request to sample. Returns whether a session is active.
 pub fn pass(metrics: &mut Metrics, config: &Config, now: MonoTime) -> bool {
     let is_tracking = config.hotkeys_tracking;
     let hotkeys = &mut metrics.hotkeys;
     let is_in_session = hotkeys.session.as_ref().is_some_and(|session| session.end(now).is_none());
     hotkeys.left = match (is_in_session, is_tracking) {
         (true, _) => 1,
-        // A fixed distance would see always the same part of a load that repeats itself.
+        // A fixed interval would always sample the same part of a periodic load.
         (false, true) => 1 + hotkeys.rng.below(2 * SAMPLE_RATIO - 1),
         (false, false) => u64::MAX,
     };
     is_in_session
 }
 
-/// Looks at a request that was executed: it took `us` microseconds, and its reply has `reply_bytes`.
+/// Records a sampled request: it took `us` microseconds, and its reply has `reply_bytes`.
 #[cold]
 #[inline(never)]
 pub fn note(server: &mut Server, id: CommandId, db: DbIndex, argv: &[&[u8]], us: u64, reply_bytes: u64) {
@@ -253,7 +253,7 @@ pub fn note(server: &mut Server, id: CommandId, db: DbIndex, argv: &[&[u8]], us:
     let is_tracking = server.config.hotkeys_tracking;
     let is_in_session = pass(&mut server.metrics, &server.config, server.now.mono);
     let hotkeys = &mut server.metrics.hotkeys;
-    // In a session each request is looked at, and each counts for itself.
+    // During a session every request is sampled, so its weight is one.
     let weight = if is_in_session { 1 } else { SAMPLE_RATIO };
     let positions = server.commands.entry(id).info().find_keys(argv).unwrap_or_default();
     let bytes = slot_stats::request_bytes(argv) as u64 + reply_bytes;
@@ -356,7 +356,7 @@ mod tests {
     #[test]
     fn the_heaviest_keys_of_a_million_are_found() {
         let (mut rng, seed, mut sketch) = (Rng::new(5), HashSeed::new(5), Sketch::default());
-        // The chance of key n is as 1/n: half of all requests are for a thousandth of the keys.
+        // The probability of key n is proportional to 1/n: half of all requests are for a thousandth of the keys.
         let all = 1_000_000f64;
         for _ in 0..40_000 {
             let rank = (all.ln() * rng.unit()).exp() as u64;

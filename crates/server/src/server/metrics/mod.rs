@@ -19,7 +19,7 @@ pub struct Metrics {
     pub commandlog: commandlog::CommandLog,
     pub(crate) history: Option<Box<history::History>>,
     pub latency: latency::Latency,
-    /// Which keys are in much use.
+    /// The most heavily used keys.
     pub hotkeys: hotkeys::HotKeys,
     /// What the requests for each slot cost.
     pub slot_stats: slot_stats::SlotStats,

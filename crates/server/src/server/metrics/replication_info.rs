@@ -37,7 +37,7 @@ pub(crate) fn write(server: &Server, out: &mut String) {
     }
     // Replicas that got a snapshot on one connection and did not ask for the stream on the other one yet.
     fields! { out; "replicas_waiting_psync": waiting; }
-    // Replicas that are gone, and what the log keeps for the one that lacks most.
+    // Disconnected replicas, and the log bytes retained for the one furthest behind.
     fields! { out; "lost_replicas": lost; }
     fields! { out; "lost_replicas_bytes": lost_bytes; }
     let (replication, config) = (&server.replication, &server.config);
@@ -69,7 +69,7 @@ fn write_master(server: &Server, master: &Master, now: MonoTime, out: &mut Strin
     fields! { out; "master_sync_refused": u8::from(master.is_refused(now)); }
     fields! { out; "slave_read_repl_offset": offset + (master.stream.len() + master.early.bytes()) as u64; }
     fields! { out; "slave_repl_offset": offset; }
-    // Of a full sync over two connections: Redis's names, and Valkey's.
+    // The buffer of a dual-channel full sync, under both Redis's and Valkey's field names.
     fields! { out; "replica_full_sync_buffer_size": master.early.bytes(); }
     fields! { out; "replica_full_sync_buffer_peak": master.early.peak; }
     fields! { out; "replicas_repl_buffer_size": master.early.bytes(); }

@@ -32,7 +32,7 @@ impl Usage {
     }
 }
 
-/// The slots that the request in hand has used.
+/// The slots that the current request has used.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Touched {
     #[default]
@@ -47,9 +47,9 @@ pub struct SlotStats {
     /// Empty until something is counted.
     usage: Vec<Usage>,
     touched: Touched,
-    /// Bytes of the request in hand, if it is not an array of its arguments.
+    /// The size of the current request, if it is an inline command.
     pub inline_bytes: Option<usize>,
-    /// What the transaction in hand has cost before its first command.
+    /// What the current transaction has cost before its first command.
     pub transaction: Usage,
 }
 
@@ -59,7 +59,7 @@ impl SlotStats {
         self.usage.get(slot.index()).copied().unwrap_or_default()
     }
 
-    /// Begins to count a slot anew, because its owner has changed.
+    /// Resets a slot's counters, because its owner has changed.
     pub fn forget(&mut self, slot: Slot) {
         if let Some(usage) = self.usage.get_mut(slot.index()) {
             *usage = Usage::default();

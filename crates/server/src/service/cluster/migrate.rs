@@ -20,9 +20,9 @@ use crate::server::{Action, Server};
 
 use crate::dispatch::deliver;
 
-/// Bytes of values that may be on the way at a time. A longer value goes alone.
+/// Bytes of values that may be in flight at a time. A longer value goes alone.
 const WINDOW_BYTES: usize = 1 << 20;
-/// Keys that may be on the way at a time: their values are encoded in one turn.
+/// Keys that may be in flight at a time: their values are encoded in one turn.
 const WINDOW_KEYS: usize = 256;
 /// Longest reply of the other server: it answers in one line.
 const REPLY_BYTES_MAX: usize = 64 << 10;
@@ -77,7 +77,7 @@ fn connect(migrations: &Migrations, actions: &mut Vec<Action>, config: &Config, 
     actions.push(Action::Connect { link: link(number), host, port, is_tls: config.tls_cluster });
 }
 
-/// The connection is there.
+/// Handles an established connection.
 pub fn link_opened(server: &mut Server, number: u64) {
     let now = server.now.mono;
     if let Some(way) = server.migrations.ways.get_mut(&number) {
@@ -87,7 +87,7 @@ pub fn link_opened(server: &mut Server, number: u64) {
     resume(server, number);
 }
 
-/// Bytes have left.
+/// Handles bytes written to the socket.
 pub fn link_sent(migrations: &mut Migrations, now: MonoTime, number: u64) {
     if let Some(way) = migrations.ways.get_mut(&number) {
         way.active_at = now;
@@ -113,7 +113,7 @@ fn resume(server: &mut Server, number: u64) {
                 way.sent.push_back(Sent::Select(transfer.target_db));
             }
         }
-        // Keys follow when the database is known to be the right one.
+        // Keys are sent only after the target has confirmed the database selection.
         let is_greeted = way.sent.iter().all(|sent| matches!(sent, Sent::Restore { .. }));
         if is_greeted && transfer.error.is_none() && !server.migrations.is_resting {
             let (now, is_deposed) = (server.now.unix(), server.lacks_lease());
@@ -160,7 +160,7 @@ fn answer(server: &mut Server, transfer: &Transfer) {
     }
 }
 
-/// Lets the clients try again that waited for keys in flight. One that waits until there are none has its turn before more keys
+/// Retries the clients that waited for keys in flight. A client that needs no key to be in flight runs before more keys
 /// are sent.
 fn follow_locks(server: &mut Server) {
     server.update_write_restrictions();
@@ -170,7 +170,7 @@ fn follow_locks(server: &mut Server) {
     }
 }
 
-/// Sends further keys after the clients that waited until none was in flight. Called at the end of a turn.
+/// Resumes sending keys after the clients that needed none in flight have run. Called at the end of a turn.
 pub fn end_rest(server: &mut Server) {
     if server.migrations.is_resting && !server.migrations.in_flight.has_any() {
         server.migrations.is_resting = false;
@@ -223,7 +223,7 @@ fn send_keys(
     }
 }
 
-/// Replies came.
+/// Handles replies from the target.
 pub fn link_received(server: &mut Server, number: u64, bytes: &[u8]) {
     let now = server.now.mono;
     let Some(way) = server.migrations.ways.get_mut(&number) else { return };
@@ -249,7 +249,7 @@ pub fn link_received(server: &mut Server, number: u64, bytes: &[u8]) {
     resume(server, number);
 }
 
-/// Does the other server not know the form of a value?
+/// Does this reply mean that the target does not support the payload's format?
 fn is_foreign(reply: &[u8]) -> bool {
     reply.starts_with(b"-ERR DUMP payload version") || reply.starts_with(b"-ERR Bad data format")
 }
@@ -264,7 +264,7 @@ fn take_reply(server: &mut Server, number: u64, sent: Sent, line: &[u8]) {
     match sent {
         Sent::Select(db) if error.is_none() => way.selected = db,
         Sent::Restore { key, is_wide: false, .. } if is_foreign(line) => {
-            // The other server is older, or of the other house. The key is sent again.
+            // The target is older, or uses the other RDB dialect (Redis or Valkey). Send the key again.
             let (db, number) = (transfer.db, transfer.number);
             transfer.keys.push_front(key.clone());
             way.wants_wide = true;
@@ -299,7 +299,7 @@ fn take_reply(server: &mut Server, number: u64, sent: Sent, line: &[u8]) {
 pub fn link_closed(server: &mut Server, number: u64, end: LinkEnd) {
     let Some(way) = server.migrations.ways.get_mut(&number) else { return };
     if way.is_reused && !way.transfers.is_empty() && way.received.is_empty() {
-        // The other server closes connections that were idle for long. A new one gets the same keys.
+        // The target may have closed an idle connection. Send the same keys on a new one.
         let (sent, mut freed) = (std::mem::take(&mut way.sent), Vec::new());
         if let Some(transfer) = way.transfers.front_mut() {
             for sent in sent.into_iter().rev() {
