@@ -6,12 +6,15 @@ use crate::base::account::Account;
 use crate::reactor::net::clients::NOT_DRAINED;
 use crate::reactor::net::connection::{Connection, Peer};
 use crate::reactor::net::{MainLoop, WRITES_AT_END, WRITTEN_PER_TURN};
+use crate::resp::output::SLICE_BYTES;
 use crate::server::client::UNREPORTED_BYTES_MAX;
 use crate::server::{ClientFlags, ClientId, ClientIndex};
 use crate::time_share;
 
 /// No further output is passed to a thread while it holds this much of a client's.
 const WINDOW_BYTES: usize = WRITTEN_PER_TURN;
+/// Short pieces are copied into the batch, shared messages too. Beyond this many, each client adds only one slice.
+const COPIED_BYTES_MAX: usize = 1 << 20;
 
 #[derive(Clone, Copy)]
 pub(super) struct Remote {
@@ -196,10 +199,13 @@ impl MainLoop {
             }
             return false;
         }
+        let is_batch_full = outbound.output.copied.len() >= COPIED_BYTES_MAX && !server.is_over;
         if client.bytes_in_flight < window {
             client.out.write_on();
             let first = outbound.output.chunks.len() as u32;
-            let bytes = client.out.detach(client.sendable(), window - client.bytes_in_flight, &mut outbound.output);
+            let step = if is_batch_full { SLICE_BYTES } else { WINDOW_BYTES };
+            let bytes =
+                client.out.detach(client.sendable(), step.min(window - client.bytes_in_flight), &mut outbound.output);
             if bytes > 0 {
                 outbound.orders.push((address, Order::Write(first..outbound.output.chunks.len() as u32)));
                 client.bytes_in_flight += bytes;
@@ -215,9 +221,12 @@ impl MainLoop {
             self.reclaim(index);
         } else if is_empty && client.bytes_in_flight == 0 {
             self.close(index, address.client);
-        } else if is_empty || client.bytes_in_flight >= window {
+        } else if is_empty
+            || client.bytes_in_flight >= window
+            || is_batch_full && client.sendable() > 0 && client.bytes_in_flight > 0
+        {
             remote.await_progress(address, &mut outbound.orders);
-        } else if client.out.awaits_writing() {
+        } else if client.out.awaits_writing() || client.sendable() > 0 {
             server.schedule_write(address.index);
             return true;
         }
