@@ -131,3 +131,24 @@ fn near_the_process_limit_only_a_client_that_has_stopped_reading_is_closed() {
     wait_with_reader(&mut node, index);
     assert_eq!((is_open(&node, stuck), is_open(&node, slow), evicted(&mut node)), (false, true, 0));
 }
+
+#[test]
+fn at_the_process_limit_a_write_waits_for_its_client_to_read_or_leave() {
+    for leaves in [false, true] {
+        let mut node = full_cache(&[("process-memory-limit", "64mb")]);
+        node.host.resident_overhead.set(Some(58 * MB - alloc::used_memory()));
+        node.advance_ms(200);
+        let (id, index) = non_reader(&mut node, &format!("{}INCR n\r\n", "GET v\r\n".repeat(20_000)));
+        node.advance_ms(3000);
+        assert_eq!((is_paused(&node, id), node.ask("EXISTS n").as_str()), (true, "(int) 0"));
+        if leaves {
+            node.node.detach(id);
+        }
+        for _ in 0..30 {
+            node.node.server.clients.at(index).into_iter().for_each(|client| client.out.advance(client.out.len()));
+            russet::dispatch::backpressure::note_output_sent(&mut node.node.server, index);
+            node.turn();
+        }
+        assert_eq!((is_open(&node, id), node.ask("GET n").as_str()), (!leaves, "1"));
+    }
+}

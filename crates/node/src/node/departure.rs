@@ -4,7 +4,7 @@
 
 use super::Node;
 use super::request_class::{self, Class};
-use crate::dispatch::{memory, transaction, unblock};
+use crate::dispatch::{backpressure, memory, transaction, unblock};
 use crate::pubsub::Kind;
 use crate::server::client::tracking;
 use crate::server::overload::Lane;
@@ -41,13 +41,15 @@ impl Node {
         let Some(index) = self.server.clients.index_of(id) else { return };
         let is_delayed = self.has_delayed_requests(index);
         let Some(client) = self.server.clients.at(index) else { return };
-        // Only reads wait behind unread replies. A blocked command is worth completing only for the requests behind it.
-        let is_pointless = client.flags.has(ClientFlags::OUTPUT_PAUSED)
+        // Paused reads need not execute. A blocked command is worth completing only for the requests behind it.
+        let is_pointless = client.flags.of(ClientFlags::OUTPUT_PAUSED.or(ClientFlags::WRITE_WAITS))
+            == ClientFlags::OUTPUT_PAUSED
             || client.flags.has(ClientFlags::BLOCKED) && client.partial.is_none();
         if !is_delayed || is_pointless || client.flags.has(ClientFlags::PEER.or(ClientFlags::SCRIPT)) {
             return self.disconnect(id);
         }
         client.flags = client.flags.or(ClientFlags::DETACHED).or(ClientFlags::REPLY_OFF);
+        backpressure::note_output_sent(&mut self.server, index);
         self.note_eof(index);
     }
 
@@ -167,11 +169,10 @@ impl Node {
             !blocked.block.timeout_reply.may_end_early()
         } else if flags.has(ClientFlags::PAUSED) {
             flags.has(ClientFlags::DELAYED) || client.prepared.is_some() || !flags.has(ClientFlags::EOF_IN_PAUSE)
-        } else if flags.has(ClientFlags::OUTPUT_PAUSED) {
-            !flags.has(ClientFlags::DETACHED)
         } else {
-            flags.has(ClientFlags::SCRIPT.or(ClientFlags::INPUT_LEFT).or(ClientFlags::QUEUED))
-                || client.partial.is_some() && server.unblocked.contains(&client.id)
+            flags.has(
+                ClientFlags::SCRIPT.or(ClientFlags::OUTPUT_PAUSED).or(ClientFlags::INPUT_LEFT).or(ClientFlags::QUEUED),
+            ) || client.partial.is_some() && server.unblocked.contains(&client.id)
         }
     }
 }

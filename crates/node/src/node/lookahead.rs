@@ -3,7 +3,9 @@
 //!
 //! Positions count the bytes that a client has sent, as `net_input_bytes` does.
 
-use super::{Node, request_class};
+use super::Node;
+use super::request_class::{self, Class};
+use crate::dispatch::backpressure;
 use crate::server::client::Partial;
 use crate::server::{ClientFlags, ClientIndex};
 
@@ -14,8 +16,8 @@ const WINDOW_BYTES: usize = 256 * 1024;
 pub(super) const EXAMINED: ClientFlags = ClientFlags::OUTPUT_PAUSED.or(ClientFlags::WRITE_WAITS);
 
 impl Node {
-    /// Ends a client's pause if a write is waiting, and prevents another until that write has executed. Returns whether
-    /// the pause has ended.
+    /// Ends a client's pause if a write is waiting, and prevents another until that write has executed. Only the
+    /// process's limit overrides that. Returns whether the pause has ended.
     #[cold]
     pub(super) fn look_ahead(&mut self, index: ClientIndex) -> bool {
         let Some(client) = self.server.clients.at(index) else { return false };
@@ -29,13 +31,15 @@ impl Node {
         }
         let (read_bytes, has_write) = self.skip_reads(index, reads_end.saturating_sub(executed) as usize);
         self.reads_ends.insert(id, executed + read_bytes as u64);
-        if has_write && let Some(client) = self.server.clients.at(index) {
-            client.flags = client.flags.or(ClientFlags::WRITE_WAITS);
-            russet_server::internal::resume_output(&mut self.server.clients, index);
-        } else if read_bytes > 0 && reads_end <= executed {
-            self.server.stats.client_output_pauses += 1;
+        let Some(client) = self.server.clients.at(index) else { return false };
+        if !has_write {
+            client.flags = client.flags.without(ClientFlags::WRITE_WAITS);
+            self.server.stats.client_output_pauses += u64::from(read_bytes > 0 && reads_end <= executed);
+            return false;
         }
-        has_write
+        client.flags = client.flags.or(ClientFlags::WRITE_WAITS);
+        russet_server::internal::resume_output(&mut self.server.clients, index);
+        !backpressure::pause_if_backlogged(&mut self.server, index)
     }
 
     /// Advances an offset in the unexecuted input past all complete reads. Also returns whether a write follows them.
@@ -52,7 +56,7 @@ impl Node {
             while let Some((class, length)) =
                 request_class::parse_first(&self.server, &mut self.scheduler.parser, index, rest)
             {
-                if !class.is_discardable() {
+                if !class.is_discardable() && class != Class::ReadOnlyScript {
                     return (offset, true);
                 }
                 (offset, rest) = (offset + length, &rest[length..]);

@@ -16,6 +16,8 @@ pub(super) enum Class {
     Monitoring,
     /// Has no effect but its reply.
     Read,
+    /// `EVAL_RO` and its kin, which the scheduler orders like writes.
+    ReadOnlyScript,
     Admin,
     /// May change data or reach other clients.
     Write,
@@ -77,6 +79,7 @@ fn classify(server: &Server, id: CommandId) -> Class {
         _ if info.flags.has(Flags::BLOCKING) && matches!(info.group, Group::List | Group::SortedSet) => {
             Class::BlockingPop
         }
+        "eval_ro" | "evalsha_ro" | "fcall_ro" => Class::ReadOnlyScript,
         _ if info.flags.has(Flags::WRITE.or(Flags::SCRIPT_RUNNER)) => Class::Write,
         // One connection carries all the searches of another shard.
         _ if name.starts_with('_') => Class::Other,

@@ -186,7 +186,7 @@ impl Node {
         let (class, length) = request_class::parse_first(&self.server, &mut self.scheduler.parser, index, bytes)?;
         let debt_us = self.scheduler.urgent_due.0.saturating_sub(self.server.clock_us);
         let is_urgent = match class {
-            Class::Write | Class::BlockingPop => false,
+            Class::Write | Class::ReadOnlyScript | Class::BlockingPop => false,
             Class::Admin | Class::Monitoring => {
                 has_priority || is_occasional && debt_us < URGENT_BURST_US || !is_limited && debt_us == 0
             }

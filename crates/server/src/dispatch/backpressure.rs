@@ -6,8 +6,9 @@ use crate::base::account::Account;
 use crate::keyspace::DbIndex;
 use crate::server::client::messages::BACKLOG_MIN;
 use crate::server::memory::Memory;
-use crate::server::{ClientFlags, ClientId, ClientIndex, Clients, CommandId, Server};
+use crate::server::{Client, ClientFlags, ClientId, ClientIndex, Clients, CommandId, Server};
 use crate::spec::{CommandInfo, Flags};
+use crate::storage::alloc;
 
 use super::{gates, script};
 
@@ -40,9 +41,18 @@ fn must_pause(server: &Server, index: ClientIndex) -> bool {
     let clients = &server.clients;
     clients.get_at(index).is_some_and(|client| {
         client.usage.unread >= BACKLOG_MIN
-            && !client.flags.has(ClientFlags::WRITE_WAITS)
+            && !client.flags.has(ClientFlags::DETACHED)
+            && (!client.flags.has(ClientFlags::WRITE_WAITS) || may_hold_writes(server, client))
             && server.memory_budget().pauses_reader(client.usage.unread, clients.usage().unread, clients.len())
     })
+}
+
+/// At the process's limit, further replies would cost the client its connection, and its writes with it. A delay is
+/// cheaper, unless the waiting requests take the memory instead.
+fn may_hold_writes(server: &Server, client: &Client) -> bool {
+    let input_max = server.working_allowance() / 8;
+    client.usage.input < input_max
+        && server.memory.allocatable.is_some_and(|bytes| bytes < alloc::used_memory() + input_max)
 }
 
 /// Must this request wait, because it would add to a backlog that is at its budget? If so, the client is noted.

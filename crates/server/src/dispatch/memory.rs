@@ -130,6 +130,10 @@ pub(super) fn evict(server: &mut Server, request_bytes: usize) -> Room {
         note_left_over(&mut server.stats, &mut server.eviction, server.now.mono, 0);
         return Room::Enough;
     }
+    if used.bytes > used.data {
+        // Buffers rarely fit into the gaps of evicted keys, so the process grows although the allocator's total stays.
+        server.memory.probe.above = 0;
+    }
     let policy = eviction_policy(server);
     let (start, slice_us) = (server.host.mono_us(), slice_us(server.config.maxmemory_eviction_tenacity));
     let before = server.eviction;

@@ -238,16 +238,21 @@ impl Server {
     /// that clients have caused and that cannot wait.
     #[inline]
     pub(crate) fn displacing_bytes(&self, usage: &Usage) -> usize {
-        if usage.working <= self.working_allowance() {
+        let allowance = self.working_allowance();
+        // Readers are paused at half of the allowance, before they displace anything.
+        let allowance_min = allowance / 8 * 5;
+        if usage.working <= allowance_min {
             return 0;
         }
+        // In a tight container eviction begins earlier, because it lowers the resident memory only slowly.
+        let spare = self.memory.process_limit.checked_sub(self.memory.data_limit).unwrap_or(UNLIMITED);
         let (all, paused) = (self.clients.usage(), self.clients.paused_usage());
         // The strings that replies share take memory only once their keys are gone.
         let replies = (all.replies - paused.replies)
             .max(all.unread - paused.unread)
             .min(usage.of(Account::ClientOutput) - paused.replies);
         let bytes = all.unfinished + replies + usage.of(Account::Pushes) + usage.of(Account::Connections);
-        bytes.saturating_sub(self.working_allowance())
+        bytes.saturating_sub((spare / 4).clamp(allowance_min, allowance))
     }
 
     /// Derives the limits from the configuration and the host's limit.

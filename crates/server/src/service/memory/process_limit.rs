@@ -93,7 +93,7 @@ pub(super) fn probe(server: &mut Server) {
     let excess = close_cursors(&mut server.search, resident - target);
     let Server { clients, actions, stats, memory, .. } = server;
     let mut excess = close_clients(clients, actions, stats, excess, |client| {
-        client.flags.has(ClientFlags::OUTPUT_PAUSED)
+        client.flags.of(ClientFlags::OUTPUT_PAUSED.or(ClientFlags::WRITE_WAITS)) == ClientFlags::OUTPUT_PAUSED
             && (memory.stalled.contains(client) || client.usage.input > allowance)
     });
     let (is_capped, has_grown) = (relieved > high, resident > relieved + margin / 16);
