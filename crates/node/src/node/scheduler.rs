@@ -9,7 +9,7 @@ use crate::dispatch::memory;
 use crate::resp::Parser;
 use crate::server::client::QueuedRead;
 use crate::server::overload::{Lane, Ticket, UserIndex};
-use crate::server::{Client, ClientFlags, ClientId, ClientIndex, Server};
+use crate::server::{ClientFlags, ClientId, ClientIndex, Server};
 use crate::time_share::{self, TURN_US};
 
 /// While all input is queued, a turn has separate budgets for reading and executing. Reading must keep up, because the
@@ -25,6 +25,8 @@ const SOCKET_US: u64 = 4;
 const SOCKET_BYTES_PER_US: usize = 4096;
 /// Under overload, a client is read until this much of its input waits, so that its writes and its close are seen.
 const READ_AHEAD_BYTES_MAX: usize = 64 * 1024;
+/// A client of the proxy port is read until this much of its input waits to be forwarded.
+const UNFORWARDED_BYTES_MAX: usize = 4 << 20;
 /// A handshake command bypasses the queue within the first bytes of a connection, or after the client was idle.
 const HANDSHAKE_BYTES_MAX: u64 = 1024;
 const PROBE_IDLE_US: u64 = 50_000;
@@ -89,8 +91,8 @@ impl Node {
 
     /// Must further input of this client stay in its socket? If so, `poll_readable` returns the client when that ends.
     pub fn pause_reading(&mut self, index: ClientIndex) -> bool {
-        let is_shedding = self.is_shedding_load();
-        let client = self.server.clients.at(index).filter(|client| !accepts_input(client, is_shedding));
+        let accepts_input = self.accepts_input(index);
+        let client = self.server.clients.at(index).filter(|_| !accepts_input);
         client.map(|client| client.flags = client.flags.or(ClientFlags::READ_PAUSED)).is_some()
     }
 
@@ -222,10 +224,10 @@ impl Node {
             }
         }
         self.update_ticket(index);
-        let is_shedding = self.is_shedding_load();
+        let accepts_input = self.accepts_input(index);
         let Some(client) = self.server.clients.at(index) else { return };
         self.server.overload.users.charge(client, self.server.now.mono);
-        if client.flags.has(ClientFlags::READ_PAUSED) && accepts_input(client, is_shedding) {
+        if client.flags.has(ClientFlags::READ_PAUSED) && accepts_input {
             client.flags = client.flags.without(ClientFlags::READ_PAUSED);
             self.scheduler.readable.push((index, client.id));
         }
@@ -336,12 +338,19 @@ impl Node {
         self.server.clock_us = self.server.host.mono_us();
         MonoTime(self.server.clock_us)
     }
-}
 
-fn accepts_input(client: &Client, is_shedding: bool) -> bool {
-    !client.flags.has(ClientFlags::DELAYED)
-        && client.queued_bytes() <= read_ahead_bytes(is_shedding)
-        && (!client.flags.has(ClientFlags::INPUT_LEFT) || is_shedding)
+    fn accepts_input(&self, index: ClientIndex) -> bool {
+        let Some(client) = self.server.clients.get_at(index) else { return true };
+        let is_shedding = self.is_shedding_load();
+        // Forwarding is slower than reading, and continues without the client unless its replies are paused.
+        let outruns_proxy = client.flags.of(ClientFlags::PAUSED.or(ClientFlags::OUTPUT_PAUSED)) == ClientFlags::PAUSED
+            && client.query_bytes() > UNFORWARDED_BYTES_MAX
+            && self.server.proxy.busy_session(index).is_some_and(|session| !session.needs_client());
+        !client.flags.has(ClientFlags::DELAYED)
+            && !outruns_proxy
+            && client.queued_bytes() <= read_ahead_bytes(is_shedding)
+            && (!client.flags.has(ClientFlags::INPUT_LEFT) || is_shedding)
+    }
 }
 
 fn read_ahead_bytes(is_shedding: bool) -> usize {
