@@ -171,11 +171,16 @@ pub(super) fn to_reply(lua: &Lua, value: &Value, proto: Proto, is_resp3: bool) -
         return End::Failed { line: error_line(&err.as_bytes()), is_counted };
     }
     let mut out = Output::default();
+    // Joining the chunks of a huge reply would need its memory twice. Capacity that stays unused is never resident.
+    const LARGE_HEAP_BYTES: usize = 8 << 20;
+    if let heap_bytes @ LARGE_HEAP_BYTES.. = lua.used_memory() {
+        out.lend(Vec::with_capacity(heap_bytes));
+    }
     let mut writer = Writer { reply: Reply::new(&mut out, proto), is_resp3, bounds: Bounds::new(lua) };
     let written = writer.write(value, 0);
     drop(writer);
     match written {
-        Ok(()) => End::Reply(out.to_vec()),
+        Ok(()) => End::Reply(out.into_vec().into_boxed_slice().into()),
         Err(_) => End::Failed { line: b"ERR The reply of the script is too long".to_vec(), is_counted: false },
     }
 }
