@@ -136,3 +136,15 @@ fn slots_under_writes_move_to_and_fro_and_no_write_is_lost_or_doubled() {
         at(1000)
     );
 }
+
+#[test]
+fn the_data_of_a_full_cache_migrate_to_a_slightly_smaller_one() {
+    let mut six = Six::start_with(&["--maxmemory", "8mb", "--maxmemory-policy", "allkeys-lru"]);
+    for key in 0..1000 {
+        six.ask::<()>(2, &format!("SET {{{}}}{key} {}", TAGS[0], "v".repeat(10_000)));
+    }
+    let keys = six.key_count(2);
+    six.ask::<()>(0, "CONFIG SET maxmemory 7500kb");
+    six.move_slots(SLOTS, 2, 0);
+    six.until("the target evicts the excess", |six| (keys * 3 / 4..keys).contains(&six.key_count(0)));
+}

@@ -407,7 +407,7 @@ fn take_write(server: &mut Server, index: ClientIndex, number: u64, id: CommandI
         );
     }
     let is_from_redis = import.fetch.is_some();
-    if info.flags.has(Flags::DENYOOM) && memory::make_room(server) == memory::Room::None {
+    if info.flags.has(Flags::DENYOOM) && memory::make_room(server) == memory::Room::None && !may_overshoot(server) {
         return give_up(&mut MigrationContext::of(server), number, "OOM: the target has no memory for further keys");
     }
     let dirty = server.keyspace.dirty;
@@ -430,6 +430,15 @@ fn take_write(server: &mut Server, index: ClientIndex, number: u64, id: CommandI
         let name = String::from_utf8_lossy(argv[0]).into_owned();
         give_up(&mut MigrationContext::of(server), number, &format!("The target has refused '{name}': {error}"));
     }
+}
+
+/// Imported keys can be evicted only once their slots are served. A cache may exceed its limit a little until then, or
+/// the data of a full shard would never fit into another of the same size.
+fn may_overshoot(server: &Server) -> bool {
+    let limit = server.memory.data_limit;
+    memory::eviction_policy(server).is_some_and(|policy| !policy.volatile_only)
+        && server.memory.data_cap.is_none()
+        && server.memory_usage().data.saturating_sub(limit) <= server.working_allowance().min(limit / 4)
 }
 
 /// Executes a command on the hidden keys of an import. Clients cannot see these keys, so there are no keyspace events.
