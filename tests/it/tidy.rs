@@ -435,11 +435,11 @@ fn links_of_the_documents_lead_to_pages_and_headings() {
 #[test]
 fn each_page_can_be_found_from_the_readme_or_the_map() {
     let documents = documents();
-    let linked: Vec<&str> =
-        documents.iter().filter(|(path, _)| !path.starts_with("docs")).flat_map(|(_, text)| links(text)).collect();
+    let indexes = documents.iter().filter(|(path, _)| !path.starts_with("docs") || path.ends_with("README.md"));
+    let target = |path: &Path, link: &str| path.with_file_name(link.split('#').next().unwrap_or(link));
+    let linked: Vec<PathBuf> = indexes.flat_map(|(path, text)| links(text).map(|link| target(path, link))).collect();
     for (path, _) in documents.iter().filter(|(path, _)| path.starts_with("docs")) {
-        let name = path.display().to_string();
-        assert!(linked.iter().any(|link| link.split('#').next() == Some(&name)), "nothing at the root links to {name}");
+        assert!(linked.contains(path), "no index links to {}", path.display());
     }
 }
 
