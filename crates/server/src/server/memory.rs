@@ -244,15 +244,18 @@ impl Server {
         if usage.working <= allowance_min {
             return 0;
         }
-        // In a tight container eviction begins earlier, because it lowers the resident memory only slowly.
-        let spare = self.memory.process_limit.checked_sub(self.memory.data_limit).unwrap_or(UNLIMITED);
         let (all, paused) = (self.clients.usage(), self.clients.paused_usage());
         // The strings that replies share take memory only once their keys are gone.
         let replies = (all.replies - paused.replies)
             .max(all.unread - paused.unread)
             .min(usage.of(Account::ClientOutput) - paused.replies);
         let bytes = all.unfinished + replies + usage.of(Account::Pushes) + usage.of(Account::Connections);
-        bytes.saturating_sub((spare / 4).clamp(allowance_min, allowance))
+        if bytes + paused.replies <= allowance_min {
+            return 0;
+        }
+        // In a tight container eviction begins earlier, because it lowers the resident memory only slowly.
+        let spare = self.memory.allocatable.map_or(UNLIMITED, |total| total.saturating_sub(usage.data + usage.working));
+        bytes.saturating_sub(allowance.min(spare / 2))
     }
 
     /// Derives the limits from the configuration and the host's limit.

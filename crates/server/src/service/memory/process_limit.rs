@@ -83,7 +83,8 @@ pub(super) fn probe(server: &mut Server) {
     purge_beyond_budget(&mut server.memory, &mut server.keyspace, server.now.mono, allowance, resident);
     let used = alloc::used_memory();
     server.memory.probe.above = used + margin.min(allowance) / 8;
-    server.memory.allocatable = Some((used + high).saturating_sub(resident));
+    let copied = if server.propagation.enabled { server.clients.usage().unfinished } else { 0 };
+    server.memory.allocatable = Some((used + high).saturating_sub(resident + copied));
     if resident <= high {
         server.memory.probe.relieved_bytes = 0;
         let allowed = capped_bytes(server) + target.saturating_sub(resident);
