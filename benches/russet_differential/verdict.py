@@ -46,6 +46,10 @@ DELIBERATE_DIFFERENCES = [
             "Impatient" in reference.clients and (finding.harm in (SHARE, WAIT) or finding.victim == "HalfClosing")
         ),
     ),
+    DeliberateDifference(
+        "A value above maxmemory is always refused. The reference admits it if evicting every key takes a while.",
+        lambda finding, reference: finding == Finding("LargeValue", "OOM") and _is_overrun(reference.server),
+    ),
 ]
 
 
@@ -117,3 +121,8 @@ def _is_more(count: int, reference_count: int) -> bool:
 
 def _fills_container(counts: ServerCounts, part: float) -> bool:
     return 0 < part * counts.container_mb < counts.peak_mb
+
+
+def _is_overrun(counts: ServerCounts) -> bool:
+    """Has a write left the server above its limit, or nearly emptied it?"""
+    return counts.above_maxmemory_mb > MEMORY_TOLERANCE_MB or counts.evicted_keys > 10 * counts.keys
