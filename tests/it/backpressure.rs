@@ -135,7 +135,7 @@ fn near_the_process_limit_only_a_client_that_has_stopped_reading_is_closed() {
 #[test]
 fn at_the_process_limit_a_write_waits_for_its_client_to_read_or_leave() {
     for leaves in [false, true] {
-        let mut node = full_cache(&[("process-memory-limit", "64mb")]);
+        let mut node = full_cache(&[("process-memory-limit", "64mb"), ("timeout", "1")]);
         node.host.resident_overhead.set(Some(58 * MB - alloc::used_memory()));
         node.advance_ms(200);
         let (id, index) = non_reader(&mut node, &format!("{}INCR n\r\n", "GET v\r\n".repeat(20_000)));

@@ -282,6 +282,7 @@ impl Node {
             server.overload.users.charge(client, now);
             let spared = ClientFlags::BLOCKED
                 .or(ClientFlags::DELAYED)
+                .or(ClientFlags::WRITE_WAITS)
                 .or(ClientFlags::MONITOR)
                 .or(ClientFlags::PEER)
                 .or(ClientFlags::PROXY_LINK);

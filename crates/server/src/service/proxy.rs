@@ -86,8 +86,9 @@ fn serve(server: &mut Server, index: ClientIndex) {
     } else if session.postponed.take_if(|until| is_idle || has_window && *until == Until::Window).is_some() {
         client.flags = client.flags.without(ClientFlags::PAUSED);
         server.unblocked.push(id);
-    } else if client.flags.has(ClientFlags::EOF) {
-        // Resuming closes a departed client that has nothing left to execute.
+    } else if client.flags.has(ClientFlags::EOF) || client.flags.has(ClientFlags::READ_PAUSED) && session.needs_client()
+    {
+        // Resuming closes a departed client that has nothing left to execute, or reads its socket to see a close.
         server.unblocked.push(id);
     }
     note_output_at(server, index);
