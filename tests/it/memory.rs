@@ -296,7 +296,8 @@ fn senders_are_closed_only_if_the_process_keeps_growing_at_its_limit() {
             assert_eq!(node.node.server.stats.evicted_clients > 0, are_closed);
         }
         let evicted_bytes = (before - keys(&node)) * VALUE_BYTES;
-        assert!((2 * MB..6 * MB).contains(&evicted_bytes), "{evicted_bytes} of {before} keys");
+        // Redis evicts for all bytes of the requests.
+        assert!((2 * MB..=clients * bytes).contains(&evicted_bytes), "{evicted_bytes} of {before} keys");
     }
 }
 
