@@ -1,5 +1,6 @@
 //! Searches the waiting requests of a client that is paused for its unread replies. The pause may delay only reads: a
-//! write would be lost if the client left, or wait in memory for as long as the client keeps sending.
+//! write would be lost if the client left, or wait in memory for as long as the client keeps sending. The exception is
+//! a process at its limit (`dispatch::backpressure`).
 //!
 //! Positions count the bytes that a client has sent, as `net_input_bytes` does.
 

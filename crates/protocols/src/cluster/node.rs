@@ -89,7 +89,7 @@ impl NodeFlags {
     pub const HANDSHAKE: NodeFlags = NodeFlags(32);
     /// Its address is not known.
     pub const NOADDR: NodeFlags = NodeFlags(64);
-    /// It is sent MEET, so that it adds this node to its cluster.
+    /// The peer is sent MEET, so that it adds this node to its cluster.
     pub const MEET: NodeFlags = NodeFlags(128);
     /// A master that has had replicas, and is a target for replica migration when it has none left.
     pub const MIGRATE_TO: NodeFlags = NodeFlags(256);

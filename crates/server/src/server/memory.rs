@@ -235,7 +235,7 @@ impl Server {
     }
 
     /// The part of the working memory that displaces data, as in Redis: the excess over `working-memory` of everything
-    /// that clients have caused and that cannot wait.
+    /// that clients have caused and that cannot wait. The threshold is lower when the process has little room.
     #[inline]
     pub(crate) fn displacing_bytes(&self, usage: &Usage) -> usize {
         let allowance = self.working_allowance();

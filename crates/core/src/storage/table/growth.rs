@@ -24,7 +24,7 @@ impl Table {
             SIZES.iter().copied().find(is_enough).unwrap_or(SIZES[SIZES.len() - 1])
         };
         if let Places::BySlot(slots) = &mut self.places {
-            // It is not known which slots will have keys, so each is allocated with its first key.
+            // The slots that will have keys are unknown, so each is allocated with its first key.
             return slots.set_first_buckets(size_for_mean(count / HASH_SLOTS));
         }
         let depth = count.div_ceil(RESERVE_PER_SEGMENT).next_power_of_two().ilog2().min(RESERVE_DEPTH_MAX);

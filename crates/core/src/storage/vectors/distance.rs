@@ -9,7 +9,7 @@ use super::halves::{self, Half, Halves};
 pub enum Quantization {
     /// Four bytes each, in two halves.
     F32 = 0,
-    /// One byte each, in units of 1/127 of the vector's largest magnitude.
+    /// Each component is one byte, in units of 1/127 of the vector's largest magnitude.
     Int8 = 1,
     /// One bit each: the sign.
     Binary = 2,

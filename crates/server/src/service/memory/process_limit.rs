@@ -155,7 +155,7 @@ fn lowered_cap(server: &Server, excess: usize, spare: usize) -> usize {
     let usage = server.memory_usage();
     let draining = [Account::Snapshots, Account::Aof, Account::SlotMigration, Account::LazyFree];
     let draining: usize = draining.into_iter().map(|account| usage.of(account)).sum();
-    // A paused client either reads its replies or is closed.
+    // A paused client's replies no longer grow, so they evict nothing while the process has room.
     let replies = if spare > 0 { server.clients.paused_usage().replies } else { 0 };
     let draining = draining + replies + server.replication.excess_bytes(&server.config);
     let cap = (server.memory.resident_data + draining.min(excess + spare / 2)).saturating_sub(excess);
