@@ -5,9 +5,9 @@ use std::process::Command;
 use crate::environment;
 
 /// In order: keyspace events in a slot migration, a multiplexed connection among slow commands, a burst to 200
-/// subscribers, locks under `volatile-ttl`, a half-closing probe behind a long queue, a writer that never reads, and a
-/// long pipeline in a container.
-const SEEDS: &str = "2,4,10,26,39,61,209";
+/// subscribers, locks under `volatile-ttl`, a half-closing probe behind a long queue, a writer that never reads, a
+/// long pipeline in a container, and a huge value in a container with a replica.
+const SEEDS: &str = "2,4,10,26,39,61,209,5120";
 
 #[test]
 fn no_client_fares_worse_than_on_valkey() {

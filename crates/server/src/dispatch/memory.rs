@@ -34,6 +34,9 @@ const DEFRAG_STEPS: usize = 2;
 const BUSY_US: u64 = 500_000;
 const DEFRAG_BUSY_PERCENT: u32 = 10;
 
+/// Evicting this many keys costs about as much as a purge.
+const PURGE_KEYS_MIN: u32 = 16;
+
 /// The lease table displaces keys from at most a quarter of `maxmemory`.
 const LEASE_TABLE_DIVISOR: usize = 4;
 
@@ -135,7 +138,11 @@ pub(super) fn evict(server: &mut Server, request_bytes: usize) -> Room {
         server.memory.probe.above = 0;
     }
     let policy = eviction_policy(server);
-    let (start, slice_us) = (server.host.mono_us(), slice_us(server.config.maxmemory_eviction_tenacity));
+    // A huge request is copied while it executes. If the process lacks room for that, later eviction would be too late.
+    let is_urgent = request_bytes > limit / 4
+        && server.memory.allocatable.is_some_and(|total| total < alloc::used_memory() + request_bytes);
+    let slice_us = if is_urgent { u64::MAX } else { slice_us(server.config.maxmemory_eviction_tenacity) };
+    let start = server.host.mono_us();
     let before = server.eviction;
     let (mut evicted, mut has_compressed) = (0u32, false);
     let room = loop {
@@ -186,6 +193,9 @@ pub(super) fn evict(server: &mut Server, request_bytes: usize) -> Room {
             break Room::Enough;
         }
     };
+    if is_urgent && evicted > PURGE_KEYS_MIN {
+        alloc::purge();
+    }
     server.eviction.spent_us += server.host.mono_us() - start;
     note_left_over(
         &mut server.stats,

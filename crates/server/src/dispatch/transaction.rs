@@ -17,7 +17,8 @@ use super::{deliver, script, write_error};
 pub(super) fn run_queued(server: &mut Server, index: ClientIndex, argv: &[&[u8]]) -> bool {
     let Some(client) = server.clients.at(index) else { return true };
     let exec = client.last_command;
-    let queue = client.multi.take().map(|multi| multi.queue).unwrap_or_default();
+    let (queue, bytes) = client.multi.take().map(|multi| (multi.queue, multi.allocated)).unwrap_or_default();
+    server.propagation.expect(bytes);
     client.flags = client.flags.without(ClientFlags::MULTI.or(ClientFlags::DIRTY_EXEC).or(ClientFlags::DIRTY_CAS));
     client.flags = client.flags.or(ClientFlags::DENY_BLOCKING);
     let (position, begun_us) = (client.out.position(), server.clock_us);

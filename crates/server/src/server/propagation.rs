@@ -156,6 +156,13 @@ impl Propagation {
         self.bytes.capacity() + self.instead.capacity()
     }
 
+    /// Allocates the buffer for a huge transaction at once. Doubling would leave its earlier allocations resident.
+    pub(crate) fn expect(&mut self, bytes: usize) {
+        if self.enabled && bytes > BYTES_KEPT {
+            self.bytes.reserve(bytes + bytes / 16);
+        }
+    }
+
     /// Propagates this command instead of the request. Several calls propagate all their commands.
     pub fn instead(&mut self, db: DbIndex, argv: &[&[u8]]) {
         if self.enabled {
