@@ -52,6 +52,8 @@ class Connection(asyncio.Protocol):
 
     def stop_reading(self) -> None:
         """Leaves the replies with the server until the next `receive`."""
+        if self.transport.is_closing():
+            return
         # The kernel would otherwise hold an amount that depends on the machine.
         self.transport.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 1 << 17)
         self.transport.pause_reading()
@@ -125,6 +127,9 @@ class Subscription(Connection):
 
         for word in self.occurrences:
             self.occurrences[word] += count(word)
-        if self.replies < self.requests:
+        if self.replies == 0 and data.startswith(b"-"):
+            # The subscription was refused, so its messages are lost.
+            self.transport.abort()
+        elif self.replies < self.requests:
             self._count_replies(count(b"\npong" if self.replies else b"subscribe"))
         self._tail = (self._tail + data[-64:])[-64:]
