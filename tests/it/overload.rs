@@ -117,6 +117,19 @@ fn the_newest_reads_go_first_only_while_clients_time_out() {
 }
 
 #[test]
+fn no_time_goes_to_the_oldest_read_while_each_oldest_times_out() {
+    let mut node = overloaded(&[]);
+    time_out_some_reads(&mut node);
+    (0..200).for_each(|number| deliver(&mut node, &number.to_string(), "GET k"));
+    for oldest in 0..80 {
+        node.turn();
+        let is_served = node.read(&oldest.to_string()).is_some();
+        assert!(!is_served || oldest < 20, "{oldest}");
+        half_close(&mut node, &oldest.to_string());
+    }
+}
+
+#[test]
 fn a_closed_connection_is_discarded_only_if_it_only_reads() {
     let cases = [
         ("GET k; PING; SELECT 1; CACHE.GET k", ""),

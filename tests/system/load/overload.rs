@@ -4,6 +4,8 @@ use std::io::{Read, Write};
 use std::net::{Shutdown, TcpStream};
 
 use super::io_threads::{ask, request, send, wait_for, with_each_count};
+use crate::server::signal;
+use crate::wait::wait_until;
 
 #[test]
 fn a_backlog_of_departed_clients_loses_its_reads_and_keeps_its_writes() {
@@ -78,5 +80,35 @@ fn writes_that_are_still_in_the_socket_survive_its_reset() {
         ask(server, "CONFIG SET user-limit \"\"");
         wait_for(server, "INFO clients", "connected_clients:1\r");
         assert_eq!(ask(server, "INCRBY n 0"), ":3000");
+    });
+}
+
+#[test]
+fn new_connections_wait_for_their_share_only_under_overload() {
+    let options = ["--max-new-connections-per-cycle", "1000", "--enable-debug-command", "yes", "--io-threads", "1"];
+    let server = super::ours(&options);
+    let mut watcher = super::Client::new(&server);
+    // How many of 100 waiting connections are accepted before the first of them is served.
+    let mut accepted_at_once = || {
+        let before = watcher.info("total_connections_received");
+        signal("STOP", server.process.id());
+        let mut first = super::Client(send(&server, "INFO stats\r\n"));
+        let _others: Vec<TcpStream> = (1..100).map(|_| server.connect()).collect();
+        signal("CONT", server.process.id());
+        let accepted = first.info("total_connections_received") - before;
+        wait_until("all are accepted", || watcher.info("total_connections_received") >= before + 100);
+        accepted
+    };
+    wait_until("one turn accepts all", || accepted_at_once() == 100);
+    let request = "DEBUG SLEEP 0.001\r\n";
+    std::thread::scope(|scope| {
+        for mut client in (0..50).map(|_| server.connect()) {
+            scope.spawn(move || {
+                (0..200).all(|_| client.write_all(request.as_bytes()).is_ok() && client.read_exact(&mut [0; 5]).is_ok())
+            });
+        }
+        wait_for(&server, "INFO stats", "overloaded:1");
+        wait_until("accepting yields", || accepted_at_once() < 100);
+        signal("KILL", server.process.id());
     });
 }

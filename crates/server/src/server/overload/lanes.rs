@@ -11,7 +11,8 @@ const ABANDONED_WEIGHT: u32 = 100;
 const TIMEOUT_SCORE: u32 = 5 * ABANDONED_WEIGHT;
 /// The newest reads go first for this long after that evidence.
 const NEWEST_FIRST_US: u64 = 1_000_000;
-/// Meanwhile, one read in this many is the oldest.
+/// Meanwhile, one read in this many is the oldest, if it has been so for the whole period. A read that has only just
+/// become the oldest is about to time out, as the one before it did.
 const OLDEST_PERIOD: u32 = 20;
 /// Ordered requests may take this multiple of the reads' time. They execute even after a timeout, so delaying them
 /// saves nothing.
@@ -41,6 +42,8 @@ pub(super) struct Lanes {
     abandoned_score: u32,
     newest_first_until: MonoTime,
     reads_served: u32,
+    /// The oldest read at the start of the current `OLDEST_PERIOD`.
+    patient: Option<Arrival>,
     /// The time of ordered requests less the weighted time of reads.
     balance_us: i64,
 }
@@ -74,7 +77,9 @@ impl Lanes {
             self.oldest()
         } else if self.balance_us <= 0 && !self.ordered.is_empty() {
             self.ordered.first_key_value()
-        } else if self.reads_served.is_multiple_of(OLDEST_PERIOD) {
+        } else if self.reads_served.is_multiple_of(OLDEST_PERIOD)
+            && self.patient.is_none_or(|patient| self.reads.contains_key(&patient))
+        {
             self.reads.first_key_value()
         } else {
             self.reads.last_key_value()
@@ -84,6 +89,9 @@ impl Lanes {
 
     pub(super) fn note_served(&mut self, lane: Lane, us: u64) {
         self.abandoned_score = self.abandoned_score.saturating_sub(1);
+        if lane == Lane::Reads && self.reads_served.is_multiple_of(OLDEST_PERIOD) {
+            self.patient = self.reads.keys().next().copied();
+        }
         self.reads_served = self.reads_served.wrapping_add(u32::from(lane == Lane::Reads));
         let weight = if lane == Lane::Reads { -ORDERED_WEIGHT } else { 1 };
         self.balance_us = (self.balance_us + weight * us as i64).clamp(-BALANCE_US_MAX, BALANCE_US_MAX);
@@ -92,6 +100,7 @@ impl Lanes {
     pub(super) fn note_abandoned(&mut self, now: MonoTime) {
         self.abandoned_score = (self.abandoned_score + ABANDONED_WEIGHT).min(TIMEOUT_SCORE);
         if self.abandoned_score == TIMEOUT_SCORE {
+            self.patient.take_if(|_| now >= self.newest_first_until);
             self.newest_first_until = now.plus_us(NEWEST_FIRST_US);
         }
     }
