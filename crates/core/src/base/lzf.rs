@@ -17,6 +17,14 @@ const LITERALS_MAX: usize = 32;
 const OFFSET_MAX: usize = 1 << 13;
 const COPY_MAX: usize = 264;
 const HASH_BITS: u32 = 13;
+/// The positions that one step of the search tests, from one load of eight bytes.
+const STEP: usize = 5;
+/// After this many bytes without a match, the search skips one more byte per step, so incompressible data cost little.
+const SKIP_BYTES: usize = 64;
+/// Items are copied in whole blocks, which may extend beyond them. A copy of a constant size needs no call.
+const BLOCK: usize = 32;
+/// The output of a stream grows by at most this much at a time, so a false length allocates little.
+const GROWTH_BYTES: usize = 1 << 20;
 
 /// Compresses `input`, if that takes at most `len_max` bytes. For many inputs a `Compressor` is faster.
 pub fn compress(input: &[u8], len_max: usize) -> Option<Vec<u8>> {
@@ -26,15 +34,19 @@ pub fn compress(input: &[u8], len_max: usize) -> Option<Vec<u8>> {
 
 /// Compresses one input after the other without clearing its table in between.
 pub struct Compressor {
-    /// `base` plus the position of the last triple with each hash. What lies below `base` is of earlier inputs.
-    last_seen: Vec<u32>,
+    /// `base` plus the position of the last four bytes with each hash. Those of earlier inputs are out of a copy's reach.
+    last_seen: Box<[u32; 1 << HASH_BITS]>,
     base: u32,
+    /// Only grows. The latest stream is at its start.
     out: Vec<u8>,
 }
 
+/// The distance in `last_seen` between the end of an input and the start of the next.
+const GAP: u32 = OFFSET_MAX as u32 + 1;
+
 impl Default for Compressor {
     fn default() -> Compressor {
-        Compressor { last_seen: vec![0; 1 << HASH_BITS], base: 1, out: Vec::new() }
+        Compressor { last_seen: Box::new([0; _]), base: GAP, out: Vec::new() }
     }
 }
 
@@ -45,25 +57,22 @@ impl Compressor {
         if input.len() < 4 || input.len() > i32::MAX as usize {
             return None;
         }
-        if self.base.checked_add(input.len() as u32).is_none() {
-            self.last_seen.fill(0);
-            self.base = 1;
-        }
-        self.out.clear();
-        // A short input touches a part of the table only, which stays in the nearest cache.
-        let bits = (input.len().ilog2() + 2).min(HASH_BITS);
-        let fits = fill(&mut self.out, &mut self.last_seen, self.base, bits, input, len_max);
-        self.base += input.len() as u32;
-        fits.then_some(&self.out)
+        Some(self.compress_chunk(input)).filter(|packed| packed.len() <= len_max)
     }
 
     /// Compresses a chunk of less than 2 GiB, even if that enlarges it. The streams of consecutive chunks form one stream.
     pub fn compress_chunk(&mut self, chunk: &[u8]) -> &[u8] {
-        if self.compress(chunk, usize::MAX).is_none() {
-            self.out.clear();
-            push_literals(&mut self.out, chunk);
+        if self.base.checked_add(chunk.len() as u32 + GAP).is_none() {
+            self.last_seen.fill(0);
+            self.base = GAP;
         }
-        &self.out
+        let capacity = chunk.len() + chunk.len() / LITERALS_MAX + 2 * BLOCK;
+        if self.out.len() < capacity {
+            self.out = vec![0; capacity];
+        }
+        let len = pack(&mut self.out, &mut self.last_seen, self.base, chunk);
+        self.base += chunk.len() as u32 + GAP;
+        &self.out[..len]
     }
 }
 
@@ -103,35 +112,71 @@ impl<'a> Decompressor<'a> {
     }
 }
 
-/// Writes the stream of `input`; false if it takes more than `len_max` bytes.
-fn fill(out: &mut Vec<u8>, last_seen: &mut [u32], base: u32, bits: u32, input: &[u8], len_max: usize) -> bool {
-    let (mut position, mut literals_from) = (0, 0);
-    while position + 3 <= input.len() {
-        let triple = triple_at(input, position);
-        let slot = &mut last_seen[hash_of(triple, bits)];
-        let candidate = std::mem::replace(slot, base + position as u32);
-        let from = candidate.wrapping_sub(base) as usize;
-        let is_copy = candidate >= base && position - from <= OFFSET_MAX && triple_at(input, from) == triple;
-        if !is_copy {
-            position += 1;
+/// Writes the stream of `input`, and returns its length. Matches of three bytes save too little to be searched for.
+fn pack(out: &mut [u8], last_seen: &mut [u32; 1 << HASH_BITS], base: u32, input: &[u8]) -> usize {
+    let (mut position, mut literals_from, mut written) = (0, 0, 0);
+    while let Some(words) = array_at(input, position).map(u64::from_le_bytes) {
+        let found = (0..STEP).find_map(|index| {
+            let (word, position) = ((words >> (8 * index)) as u32, position + index);
+            let (here, hash) = (base + position as u32, word.wrapping_mul(0x9e37_79b1) >> (32 - HASH_BITS));
+            let back = (here - std::mem::replace(&mut last_seen[hash as usize], here)) as usize;
+            (back <= OFFSET_MAX && array_at(input, position - back) == Some(word.to_le_bytes()))
+                .then_some((index, back))
+        });
+        let Some((index, back)) = found else {
+            position += STEP + (position - literals_from) / SKIP_BYTES;
             continue;
-        }
-        let ahead = &input[position..input.len().min(position + COPY_MAX)];
-        let len = 3 + ahead[3..].iter().zip(&input[from + 3..]).take_while(|(a, b)| a == b).count();
-        push_literals(out, &input[literals_from..position]);
-        push_copy(out, position - from - 1, len);
-        if out.len() > len_max {
-            return false;
-        }
-        let end = position + len;
-        // Index only the last two triples of the copy; earlier ones rarely help.
-        for p in (end - 2..end).filter(|p| p + 3 <= input.len()) {
-            last_seen[hash_of(triple_at(input, p), bits)] = base + p as u32;
-        }
-        (position, literals_from) = (end, end);
+        };
+        position += index;
+        let len = match_len(input, position - back, position);
+        written = write_literals(out, written, &input[literals_from..], position - literals_from);
+        written = write_copy(out, written, back - 1, len);
+        position += len;
+        literals_from = position;
     }
-    push_literals(out, &input[literals_from..]);
-    out.len() <= len_max
+    write_literals(out, written, &input[literals_from..], input.len() - literals_from)
+}
+
+/// The length of a match whose first four bytes are known to be equal.
+#[inline(always)]
+fn match_len(input: &[u8], from: usize, position: usize) -> usize {
+    let mut len = 4;
+    while let (Some(earlier), Some(later)) = (array_at(input, from + len), array_at(input, position + len)) {
+        let difference = u64::from_le_bytes(earlier) ^ u64::from_le_bytes(later);
+        if difference != 0 || len >= COPY_MAX {
+            return COPY_MAX.min(len + difference.trailing_zeros() as usize / 8);
+        }
+        len += 8;
+    }
+    COPY_MAX.min(len + input[position + len..].iter().zip(&input[from + len..]).take_while(|(a, b)| a == b).count())
+}
+
+/// Writes the first `count` bytes of `input` as literals. Returns the new length of the stream.
+#[inline(always)]
+fn write_literals(out: &mut [u8], mut written: usize, input: &[u8], count: usize) -> usize {
+    if let Some(block) = input.first_chunk::<BLOCK>().filter(|_| count <= LITERALS_MAX) {
+        let item = &mut out[written..][..=BLOCK];
+        item[0] = (count as u8).wrapping_sub(1);
+        item[1..].copy_from_slice(block);
+        return written + count + usize::from(count > 0);
+    }
+    for run in input[..count].chunks(LITERALS_MAX) {
+        out[written] = run.len() as u8 - 1;
+        out[written + 1..][..run.len()].copy_from_slice(run);
+        written += 1 + run.len();
+    }
+    written
+}
+
+/// Writes a copy of `len` bytes from `offset` + 1 bytes back. Returns the new length of the stream.
+#[inline(always)]
+fn write_copy(out: &mut [u8], written: usize, offset: usize, len: usize) -> usize {
+    debug_assert!(offset < OFFSET_MAX && (3..=COPY_MAX).contains(&len));
+    let (item, is_long) = (&mut out[written..][..3], usize::from(len > 8));
+    item[0] = ((len - 2).min(7) << 5 | offset >> 8) as u8;
+    item[1] = (len as u8).wrapping_sub(9);
+    item[1 + is_long] = offset as u8;
+    written + 2 + is_long
 }
 
 /// Appends the decompressed stream, which must be exactly `len` bytes, to `out`. Memory grows with the actual output,
@@ -141,9 +186,54 @@ pub fn decompress_to(input: &[u8], len: usize, out: &mut Vec<u8>) -> Result<(), 
     let end = begin.checked_add(len).ok_or(BadLzf)?;
     let mut rest = input;
     while !rest.is_empty() && out.len() <= end {
-        rest = unpack_item(rest, out, begin)?;
+        let done = out.len();
+        if end - done > BLOCK {
+            out.resize(end.min(done + GROWTH_BYTES), 0);
+            let written = unpack_blocks(&mut rest, &mut out[begin..], done - begin);
+            out.truncate(begin + written);
+        }
+        if !rest.is_empty() {
+            rest = unpack_item(rest, out, begin)?;
+        }
     }
     if out.len() == end { Ok(()) } else { Err(BadLzf) }
+}
+
+/// Unpacks items to `out[written..]`, until one is malformed or does not fit. Returns the new value of `written`.
+fn unpack_blocks(input: &mut &[u8], out: &mut [u8], mut written: usize) -> usize {
+    let mut rest = *input;
+    while let [control, second, third, ..] = *rest {
+        let control = usize::from(control);
+        if control < LITERALS_MAX {
+            let (source, target) = (&rest[1..], &mut out[written..]);
+            match source.len().min(target.len()) {
+                BLOCK.. => target[..BLOCK].copy_from_slice(&source[..BLOCK]),
+                available if control < available => target[..=control].copy_from_slice(&source[..=control]),
+                _ => break,
+            }
+            (written, rest) = (written + control + 1, &rest[control + 2..]);
+            continue;
+        }
+        let is_long = control >> 5 == 7;
+        let len = (control >> 5) + 2 + usize::from(is_long) * usize::from(second);
+        let back = ((control & 0x1f) << 8 | usize::from(std::hint::select_unpredictable(is_long, third, second))) + 1;
+        let Some(from) = written.checked_sub(back) else { break };
+        let end = written + len;
+        if len <= back.min(BLOCK / 2) && written + BLOCK / 2 <= out.len() {
+            out.copy_within(from..from + BLOCK / 2, written);
+        } else if end <= out.len() {
+            while written < end {
+                let count = (written - from).min(end - written);
+                out.copy_within(from..from + count, written);
+                written += count;
+            }
+        } else {
+            break;
+        }
+        (written, rest) = (end, &rest[2 + usize::from(is_long)..]);
+    }
+    *input = rest;
+    written
 }
 
 /// Appends the first item of `input`, and returns the rest. A copy may refer to `out` from `begin` on.
@@ -171,38 +261,9 @@ fn unpack_item<'a>(input: &'a [u8], out: &mut Vec<u8>, begin: usize) -> Result<&
     Ok(rest)
 }
 
-/// Three bytes as a number. Four are read where there are so many: that is one load.
-#[inline]
-fn triple_at(input: &[u8], at: usize) -> u32 {
-    match input[at..].first_chunk::<4>() {
-        Some(four) => u32::from_le_bytes(*four) & 0x00ff_ffff,
-        None => u32::from_le_bytes([input[at], input[at + 1], input[at + 2], 0]),
-    }
-}
-
-#[inline]
-fn hash_of(triple: u32, bits: u32) -> usize {
-    (triple.wrapping_mul(0x9e37_79b1) >> (32 - bits)) as usize
-}
-
-fn push_literals(out: &mut Vec<u8>, literals: &[u8]) {
-    for run in literals.chunks(LITERALS_MAX) {
-        out.push(run.len() as u8 - 1);
-        out.extend_from_slice(run);
-    }
-}
-
-/// Appends a copy of `len` bytes (3 to 264) from `offset` + 1 bytes back.
-fn push_copy(out: &mut Vec<u8>, offset: usize, len: usize) {
-    debug_assert!(offset < OFFSET_MAX && (3..=COPY_MAX).contains(&len));
-    let high = (offset >> 8) as u8;
-    if len <= 8 {
-        out.push(((len - 2) << 5) as u8 | high);
-    } else {
-        out.push(7 << 5 | high);
-        out.push((len - 9) as u8);
-    }
-    out.push(offset as u8);
+#[inline(always)]
+fn array_at<const N: usize>(input: &[u8], at: usize) -> Option<[u8; N]> {
+    input.get(at..at + N)?.try_into().ok()
 }
 
 #[cfg(test)]
