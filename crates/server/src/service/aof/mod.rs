@@ -43,9 +43,9 @@ const SECOND_US: u64 = 1_000_000;
 /// at most `GATHERING_MAX_US`.
 const GATHERING_PART: u64 = 4;
 const GATHERING_MAX_US: u64 = 1000;
-/// The longest time that a turn waits for its own sync under `always`, so that its replies go out without another turn.
-/// A fast disk may finish sooner than the thread can return through the poll and be rescheduled.
-const SYNC_WAIT_MAX_US: u64 = 300;
+/// A turn waits this long for its own sync under `always`, so that its replies need not wait for another turn. Unless
+/// requests are queued, it waits as long as it has worked.
+const SYNC_WAIT_US: std::ops::Range<u64> = 300..1000;
 /// After a sync exceeds that limit, turns stop waiting for a backoff period, which doubles with each consecutive slow
 /// sync.
 const SYNC_WAIT_PAUSES_US: RangeInclusive<u64> = 1000..=128_000;
@@ -157,21 +157,28 @@ pub fn open_at_start(server: &mut Server) -> io::Result<()> {
 pub fn wait_for_quick_sync(server: &mut Server) -> bool {
     let now = server.now.mono;
     let aof = &server.persistence.aof;
-    if server.held.is_empty() || !aof.holds_replies || aof.syncing_since != Some(now) || now < aof.slow_until {
+    let is_done = |server: &Server| server.persistence.aof.background.as_ref().is_none_or(|job| job.waiting() == 0);
+    if server.held.is_empty()
+        || !aof.holds_replies
+        || aof.syncing_since != Some(now)
+        || now < aof.slow_until && !is_done(server)
+    {
         return false;
     }
-    let is_done = |server: &Server| server.persistence.aof.background.as_ref().is_none_or(|job| job.waiting() == 0);
     let start = server.host.mono_us();
+    let turn_us =
+        if server.overload.detector.recent_delay_us() < SYNC_WAIT_US.start { start.saturating_sub(now.0) } else { 0 };
+    let wait_us = turn_us.clamp(SYNC_WAIT_US.start, SYNC_WAIT_US.end);
     while !is_done(server) {
         let waited = server.host.mono_us().saturating_sub(start);
-        if waited >= SYNC_WAIT_MAX_US {
+        if waited >= wait_us {
             let aof = &mut server.persistence.aof;
             let pause = aof.sync_wait_pause_us.max(*SYNC_WAIT_PAUSES_US.start());
             aof.slow_until = now.plus_us(pause);
             aof.sync_wait_pause_us = (pause * 2).min(*SYNC_WAIT_PAUSES_US.end());
             return false;
         }
-        server.host.wait_for_jobs_at_most(SYNC_WAIT_MAX_US - waited);
+        server.host.wait_for_jobs_at_most(wait_us - waited);
     }
     server.persistence.aof.sync_wait_pause_us = 0;
     settle(server);
