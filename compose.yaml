@@ -8,7 +8,7 @@ x-node: &node
   build: .
   profiles: [cluster]
   network_mode: host
-  stop_grace_period: 15s
+  stop_grace_period: 10m
   read_only: true
   cap_drop: [ALL]
 services:
@@ -18,7 +18,7 @@ services:
       - "127.0.0.1:6379:6379"
     volumes:
       - data:/data
-    stop_grace_period: 15s
+    stop_grace_period: 10m
     read_only: true
     cap_drop: [ALL]
   node-7000:

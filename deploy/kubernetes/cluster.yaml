@@ -50,7 +50,7 @@ spec:
       labels: { app: russet }
       annotations: { prometheus.io/scrape: "true", prometheus.io/port: "9121" }
     spec:
-      terminationGracePeriodSeconds: 60
+      terminationGracePeriodSeconds: 600
       securityContext: { fsGroup: 1000, runAsNonRoot: true, runAsUser: 1000 }
       topologySpreadConstraints:
         - maxSkew: 1

@@ -118,6 +118,8 @@ topologySpreadConstraints: []
 # These replace the defaults: user 1000, a read-only root and no capabilities.
 podSecurityContext: {}
 securityContext: {}
+# The time for a failover and the final save. A pod that needs less exits earlier.
+terminationGracePeriodSeconds: 600
 # Timing of the probes, such as `periodSeconds: 10`.
 livenessProbe: {}
 readinessProbe: {}

@@ -112,7 +112,7 @@ template:
       {{- $scrape := dict "prometheus.io/scrape" "true" "prometheus.io/port" "9121" "prometheus.io/scheme" $scheme }}
       {{- mergeOverwrite $scrape $values.podAnnotations | toYaml | nindent 6 }}
   spec:
-    terminationGracePeriodSeconds: 60
+    terminationGracePeriodSeconds: {{ $values.terminationGracePeriodSeconds | default 600 | int }}
     affinity: {{ toJson .affinity }}
     topologySpreadConstraints:
       {{- $byHost := dict "maxSkew" 1 "topologyKey" "kubernetes.io/hostname" "whenUnsatisfiable" "ScheduleAnyway" }}
