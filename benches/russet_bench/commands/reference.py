@@ -1,7 +1,8 @@
 """A full cluster master with a replica.
 
 The master has `maxmemory 100mb` and `allkeys-lru`, and is full. redis-benchmark runs 50 clients. Every SET has a TTL
-and adds a key, which evicts another; GET reads existing keys. CPU time is that of all the master's threads per request,
+and, unless it overwrites, adds a key, which evicts another; GET reads existing keys.
+CPU time is that of all the master's threads per request,
 until the replica has caught up. The master has one core; the replica and the load share another. The standalone rows
 have no replica or `maxmemory`. With `io-threads 2`, 200 clients read 64-byte values and nothing is pinned. For BGSAVE,
 the only client sends PING every millisecond, for as long without a save as with one.
@@ -103,7 +104,11 @@ def plan(
         }
         return partial(full_shard, size=200), rows(loads)
     if case == "large":
-        loads = {"GET 10 KB": Load(40_000, reads(10_000)), "SET 10 KB": Load(30_000, writes(10_000))}
+        loads = {
+            "GET 10 KB": Load(40_000, reads(10_000)),
+            "SET 10 KB": Load(30_000, writes(10_000)),
+            "SET 10 KB, half overwrite": Load(30_000, writes(10_000, names=2 * MAXMEMORY // 10_500)),
+        }
         return partial(full_shard, size=10_000), rows(loads)
     if case == "standalone":
         load = Load(60_000, "-P 4 -r 4000 GET key:__rand_int__")
@@ -123,8 +128,8 @@ def reads(size: int) -> str:
     return f"-r {readable_keys(size)} GET key:__rand_int__"
 
 
-def writes(size: int) -> str:
-    return f"-r 2000000000 SET new:__rand_int__ {'x' * size} EX 3600"
+def writes(size: int, names: int = 2_000_000_000) -> str:
+    return f"-r {names} SET new:__rand_int__ {'x' * size} EX 3600"
 
 
 @contextmanager
