@@ -1,7 +1,10 @@
 //! Operations for the other crates that are not part of the `russet` library.
 
+use crate::resp::Reply;
 use crate::storage::dict::Dict;
 use crate::storage::expiry::ExpiryIndex;
+
+pub use crate::storage::prefetch::prefetch;
 
 /// See `Dict::shrink_to_fit`.
 pub fn shrink_dict(dict: &mut Dict) {
@@ -11,4 +14,20 @@ pub fn shrink_dict(dict: &mut Dict) {
 /// See `ExpiryIndex::select`.
 pub fn select_expiries(index: &ExpiryIndex, indexes: Vec<usize>) -> impl Iterator<Item = (i64, u64)> {
     index.select(indexes)
+}
+
+/// See `Reply::bulks`.
+pub fn reply_bulks(reply: &mut Reply<'_>, bytes: &[u8], lens: &[usize]) {
+    reply.bulks(bytes, lens);
+}
+
+/// See `ExpiryIndex::forget`.
+#[inline]
+pub fn forget_expiry(index: &mut ExpiryIndex, at: i64, hash: u64) {
+    index.forget(at, hash);
+}
+
+/// See `ExpiryIndex::insert_all`.
+pub fn insert_expiries(index: &mut ExpiryIndex, records: &[(i64, u64)]) {
+    index.insert_all(records);
 }

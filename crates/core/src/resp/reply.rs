@@ -121,6 +121,13 @@ impl<'a> Reply<'a> {
         write_bulk(self.out.reserve(bytes.len() + FRAMING_BYTES_MAX), bytes);
     }
 
+    /// One bulk string for each of `lens`, from consecutive parts of `bytes`.
+    pub(crate) fn bulks(&mut self, mut bytes: &[u8], lens: &[usize]) {
+        for part in lens.iter().map_while(|&len| bytes.split_off(..len)) {
+            write_bulk(self.out.reserve(part.len() + FRAMING_BYTES_MAX), part);
+        }
+    }
+
     /// A bulk string from a text, with the bytes embedded by `base::shown` restored.
     pub fn bulk_shown(&mut self, text: &str) {
         let mut bytes = Vec::with_capacity(text.len());

@@ -5,13 +5,17 @@
 //! milliseconds since the leaf's base (24 bits) and the hash bits. Adding and removing cost a search among leaves and a
 //! look through one; due records are taken leaf by leaf, from the first.
 
+mod leaves;
+
 use std::cell::Cell;
-use std::collections::BTreeMap;
 
 use super::alloc::good_size;
-use super::prefetch::prefetch;
+use super::prefetch::{prefetch, prefetch_slice};
+use leaves::{BATCH_MAX, FIRST, Key, Leaf, Leaves, Position};
 
 const LEAF_MAX: usize = 256;
+/// An index of fewer leaves is probably in the CPU cache.
+const UNCACHED_LEAVES_MIN: usize = if cfg!(test) { 2 } else { 512 };
 const SPAN_BITS: u32 = 24;
 const SPAN: i64 = 1 << SPAN_BITS;
 const HASH_BITS: u32 = 40;
@@ -20,7 +24,9 @@ const MEMORY_SAMPLES: usize = 256;
 /// An ordered multiset of (expiry in ms, 40 hash bits).
 #[derive(Debug, Default)]
 pub struct ExpiryIndex {
-    leaves: BTreeMap<(i64, u64), Vec<u64>>,
+    leaves: Leaves,
+    /// Records that `forget` has left in their leaves, which are never the first. They do not count in `len`.
+    forgotten: Vec<Key>,
     len: usize,
     /// The earliest expiry, if it is known: looking for it means going through the first leaf.
     first: Cell<Option<i64>>,
@@ -42,6 +48,7 @@ impl ExpiryIndex {
 
     /// Adopts all records of another index without moving them. `merge` integrates them later.
     pub fn join(&mut self, mut other: ExpiryIndex) {
+        other.settle();
         self.joined.append(&mut other.joined);
         if other.len > 0 {
             self.joined.push(other);
@@ -56,52 +63,112 @@ impl ExpiryIndex {
     /// Integrates one leaf of the records adopted by `join`.
     pub fn merge(&mut self) {
         let Some(other) = self.joined.last_mut() else { return };
-        let leaf = other.leaves.pop_first();
+        let leaf = other.leaves.remove(FIRST);
         other.first.set(None);
-        other.len -= leaf.as_ref().map_or(0, |(_, leaf)| leaf.len());
+        other.len -= leaf.records.len();
         if other.len == 0 {
             self.joined.pop();
         }
-        if let Some((key, leaf)) = leaf {
-            leaf.into_iter().map(|record| unpack(record, key.0)).for_each(|(at, hash)| self.insert(at, hash));
-        }
+        unpack_all(&leaf).for_each(|(at, hash)| self.insert(at, hash));
     }
 
-    fn leaf_of(&mut self, at: i64, hash: u64) -> Option<((i64, u64), &mut Vec<u64>)> {
-        // With one TTL for all keys, new records belong to the last leaf.
-        let (key, leaf) = match *self.leaves.last_key_value()?.0 {
-            last if last <= (at, hash) => (last, self.leaves.last_entry()?.into_mut()),
-            _ => self.leaves.range_mut(..=(at, hash)).next_back().map(|(&key, leaf)| (key, leaf))?,
-        };
-        (at.abs_diff(key.0) >> SPAN_BITS == 0).then_some((key, leaf))
+    /// The leaf to which a record belongs, and the record as that leaf packs it.
+    #[inline]
+    fn locate(&self, at: i64, hash: u64) -> Option<(Position, u64)> {
+        self.pack(self.leaves.find((at, hash))?, at, hash)
+    }
+
+    #[inline]
+    fn pack(&self, position: Position, at: i64, hash: u64) -> Option<(Position, u64)> {
+        let base = self.leaves[position].key.0;
+        (at.abs_diff(base) >> SPAN_BITS == 0).then(|| (position, record(at, base, hash)))
     }
 
     /// Notes that a key expires at `at`. `hash` holds 40 bits.
     pub fn insert(&mut self, at: i64, hash: u64) {
+        self.insert_at(self.leaves.find((at, hash)), at, hash);
+    }
+
+    /// Inserts records in random order, faster than one by one.
+    pub(crate) fn insert_all(&mut self, records: &[Key]) {
+        self.settle();
+        for batch in records.chunks(BATCH_MAX) {
+            let leaf_count = self.leaves.len();
+            let positions = self.leaves.find_all(batch, |leaf| prefetch(leaf.as_ptr_range().end.cast()));
+            for (&(at, hash), position) in batch.iter().zip(positions) {
+                let position = if self.leaves.len() == leaf_count { position } else { self.leaves.find((at, hash)) };
+                self.insert_at(position, at, hash);
+            }
+        }
+    }
+
+    #[inline]
+    fn insert_at(&mut self, position: Option<Position>, at: i64, hash: u64) {
         debug_assert!(hash >> HASH_BITS == 0);
         if self.len == 0 || self.first.get().is_some_and(|first| at < first) {
             self.first.set(Some(at));
         }
         self.len += 1;
-        let Some((key, leaf)) = self.leaf_of(at, hash) else {
+        let packed = position.and_then(|position| self.pack(position, at, hash));
+        match packed.map(|(position, record)| (&mut self.leaves[position].records, record)) {
+            Some((records, record)) if records.len() < LEAF_MAX => push(records, record),
+            _ => self.insert_with_new_leaf(at, hash),
+        }
+    }
+
+    #[cold]
+    fn insert_with_new_leaf(&mut self, at: i64, hash: u64) {
+        self.settle();
+        let Some((position, packed)) = self.locate(at, hash) else {
             // The leaf before may hold records up to the end of its span.
-            let before = self.leaves.range(..=(at, hash)).next_back().map_or(i64::MIN, |(key, _)| key.0 + SPAN);
-            let base = (at >> SPAN_BITS << SPAN_BITS).max(before);
-            self.leaves.insert((base, 0), vec![record(at, base, hash)]);
-            return;
+            let before = self.leaves.find((at, hash));
+            let base_min = before.map_or(i64::MIN, |before| self.leaves[before].key.0 + SPAN);
+            let base = (at >> SPAN_BITS << SPAN_BITS).max(base_min);
+            return self.leaves.insert(before, Leaf { key: (base, 0), records: vec![record(at, base, hash)] });
         };
-        if leaf.len() == leaf.capacity() {
-            leaf.reserve_exact(good_size((leaf.len() + 3) * 8) / 8 - leaf.len());
+        let Leaf { key: (base, _), records } = &mut self.leaves[position];
+        push(records, packed);
+        if records.len() > LEAF_MAX {
+            let key = unpack(*records.select_nth_unstable(LEAF_MAX / 2).1, *base);
+            let right = records.drain(LEAF_MAX / 2..).map(|packed| unpack(packed, *base));
+            let right = right.map(|(at, hash)| record(at, key.0, hash)).collect();
+            records.shrink_to_fit();
+            self.leaves.insert(Some(position), Leaf { key, records: right });
         }
-        leaf.push(record(at, key.0, hash));
-        if leaf.len() > LEAF_MAX {
-            leaf.select_nth_unstable(LEAF_MAX / 2);
-            let right = leaf.split_off(LEAF_MAX / 2);
-            leaf.shrink_to_fit();
-            let (first_at, first_hash) = unpack(right[0], key.0);
-            let right = right.into_iter().map(|r| unpack(r, key.0)).map(|(at, hash)| record(at, first_at, hash));
-            self.leaves.insert((first_at, first_hash), right.collect());
+    }
+
+    /// Removes a record that exists. In a large index, several are collected, so that their cache misses overlap.
+    pub(crate) fn forget(&mut self, at: i64, hash: u64) {
+        let may_wait = self.leaves.len() >= UNCACHED_LEAVES_MIN
+            && self.joined.is_empty()
+            && self.leaves.after(FIRST).is_some_and(|second| self.leaves[second].key <= (at, hash));
+        if !may_wait {
+            let was_there = self.remove(at, hash);
+            return debug_assert!(was_there, "only existing records are forgotten");
         }
+        self.forgotten.push((at, hash));
+        self.len -= 1;
+        if self.forgotten.len() == BATCH_MAX {
+            self.settle();
+        }
+    }
+
+    /// Completes `forget`. Must precede a split, and any removal from the first leaf.
+    #[inline]
+    fn settle(&mut self) {
+        if self.forgotten.is_empty() {
+            return;
+        }
+        let leaf_count = self.leaves.len();
+        for (index, position) in (0..self.forgotten.len()).zip(self.leaves.find_all(&self.forgotten, prefetch_slice)) {
+            let (at, hash) = self.forgotten[index];
+            let position = if self.leaves.len() == leaf_count { position } else { self.leaves.find((at, hash)) };
+            let was_there = position
+                .is_some_and(|position| self.remove_from(position, record(at, self.leaves[position].key.0, hash)));
+            debug_assert!(was_there, "only existing records are forgotten");
+            self.len += usize::from(!was_there);
+        }
+        self.forgotten.clear();
     }
 
     /// Forgets one record; false if there is none such.
@@ -117,15 +184,9 @@ impl ExpiryIndex {
     }
 
     fn remove_own(&mut self, at: i64, hash: u64) -> bool {
-        let Some((key, leaf)) = self.leaf_of(at, hash) else { return false };
-        let wanted = record(at, key.0, hash);
-        let Some(index) = position(leaf, wanted) else { return false };
-        leaf.swap_remove(index);
-        if leaf.is_empty() {
-            self.leaves.remove(&key);
-        } else if leaf.len() < leaf.capacity() / 2 {
-            leaf.shrink_to(leaf.len() + leaf.len() / 4);
-            self.join_next(key);
+        self.settle();
+        if !self.locate(at, hash).is_some_and(|(position, record)| self.remove_from(position, record)) {
+            return false;
         }
         if self.first.get() == Some(at) {
             self.first.set(None);
@@ -134,17 +195,32 @@ impl ExpiryIndex {
         true
     }
 
+    fn remove_from(&mut self, position: Position, record: u64) -> bool {
+        let records = &mut self.leaves[position].records;
+        let Some(index) = index_of(records, record) else { return false };
+        records.swap_remove(index);
+        if records.is_empty() {
+            self.leaves.remove(position);
+        } else if records.len() < records.capacity() / 2 {
+            records.shrink_to(records.len() + records.len() / 4);
+            self.join_next(position);
+        }
+        true
+    }
+
     /// Takes the records of the next leaf into this one where both are small, so that many removals leave no trail of leaves.
-    fn join_next(&mut self, key: (i64, u64)) {
-        let mut leaves = self.leaves.range_mut(key..);
-        let (Some((_, leaf)), Some((&next_key, next))) = (leaves.next(), leaves.next()) else { return };
-        let last = next.iter().max().map_or(next_key.0, |&record| unpack(record, next_key.0).0);
-        if leaf.len() + next.len() > LEAF_MAX / 2 || last.abs_diff(key.0) >> SPAN_BITS != 0 {
+    fn join_next(&mut self, position: Position) {
+        let Some(next) = self.leaves.after(position) else { return };
+        let base = self.leaves[position].key.0;
+        if self.leaves[position].records.len() + self.leaves[next].records.len() > LEAF_MAX / 2
+            || unpack_all(&self.leaves[next]).any(|(at, _)| at.abs_diff(base) >> SPAN_BITS != 0)
+        {
             return;
         }
-        leaf.reserve_exact(next.len());
-        leaf.extend(next.iter().map(|&r| unpack(r, next_key.0)).map(|(at, hash)| record(at, key.0, hash)));
-        self.leaves.remove(&next_key);
+        // A removal moves only later leaves.
+        let (next, records) = (self.leaves.remove(next), &mut self.leaves[position].records);
+        records.reserve_exact(next.records.len());
+        records.extend(unpack_all(&next).map(|(at, hash)| record(at, base, hash)));
     }
 
     /// The earliest expiry.
@@ -168,20 +244,20 @@ impl ExpiryIndex {
     /// The first record.
     pub fn first(&self) -> Option<(i64, u64)> {
         // Records begin with the time.
-        let own = self.leaves.first_key_value();
-        let own = own.and_then(|(key, leaf)| leaf.iter().min().map(|&record| unpack(record, key.0)));
+        let own = self.leaves.iter().next().and_then(|leaf| Some(unpack(*leaf.records.iter().min()?, leaf.key.0)));
         self.joined.iter().filter_map(ExpiryIndex::first).chain(own).min()
     }
 
     /// The records at these indexes, which must be ascending. Takes time in proportion to the number of leaves.
     pub(crate) fn select(&self, indexes: impl IntoIterator<Item = usize>) -> impl Iterator<Item = (i64, u64)> {
-        let mut leaves = self.joined.iter().chain([self]).flat_map(|index| &index.leaves).peekable();
+        let mut leaves = self.joined.iter().chain([self]).flat_map(|index| index.leaves.iter()).peekable();
         let mut passed = 0;
         indexes.into_iter().filter_map(move |index| {
-            while let Some((_, leaf)) = leaves.next_if(|(_, leaf)| passed + leaf.len() <= index) {
-                passed += leaf.len();
+            while let Some(leaf) = leaves.next_if(|leaf| passed + leaf.records.len() <= index) {
+                passed += leaf.records.len();
             }
-            leaves.peek().map(|(key, leaf)| unpack(leaf[index - passed], key.0))
+            let selected = leaves.peek().map(|leaf| unpack(leaf.records[index - passed], leaf.key.0));
+            selected.filter(|selected| !self.forgotten.contains(selected)).or_else(|| self.first())
         })
     }
 
@@ -197,14 +273,15 @@ impl ExpiryIndex {
 
     fn pop_own_due(&mut self, now: i64, limit: usize, due: &mut Vec<(i64, u64)>) {
         let mut left = limit;
-        while left > 0 {
-            let Some(mut first) = self.leaves.first_entry() else { return };
-            let base = first.key().0;
+        self.settle();
+        while left > 0 && self.len > 0 {
+            let first = &mut self.leaves[FIRST];
+            let base = first.key.0;
             if base > now {
                 return;
             }
             let before = due.len();
-            first.get_mut().retain(|&r| {
+            first.records.retain(|&r| {
                 let (at, hash) = unpack(r, base);
                 let take = at <= now && left > 0;
                 if take {
@@ -213,8 +290,8 @@ impl ExpiryIndex {
                 }
                 !take
             });
-            if first.get().is_empty() {
-                first.remove();
+            if first.records.is_empty() {
+                self.leaves.remove(FIRST);
             }
             if due.len() == before {
                 return;
@@ -227,32 +304,36 @@ impl ExpiryIndex {
     /// Bytes of the index's own allocations: exact up to a few hundred leaves, above that an estimate from as many.
     pub fn memory_bytes(&self) -> usize {
         let samples = self.leaves.len().min(MEMORY_SAMPLES);
-        let bytes: usize = self.leaves.values().take(samples).map(|leaf| leaf.capacity() * 8 + 48).sum();
+        let bytes: usize = self.leaves.iter().take(samples).map(|leaf| leaf.records.capacity() * 8 + 48).sum();
         let own = if samples == 0 { 0 } else { (bytes as u128 * self.leaves.len() as u128 / samples as u128) as usize };
         own + self.joined.iter().map(ExpiryIndex::memory_bytes).sum::<usize>()
     }
 
     /// Panics unless every record lies in its leaf's interval.
     pub fn check_invariants(&self) {
-        let keys: Vec<_> = self.leaves.keys().copied().collect();
-        let mut total = 0;
-        for (index, (&key, leaf)) in self.leaves.iter().enumerate() {
-            assert!(!leaf.is_empty() && leaf.len() <= LEAF_MAX);
-            total += leaf.len();
-            for &r in leaf {
-                let whole = unpack(r, key.0);
-                assert!(whole >= key && keys.get(index + 1).is_none_or(|next| whole < *next));
-            }
+        self.leaves.check_invariants();
+        let mut later = self.leaves.iter().skip(1);
+        for leaf in self.leaves.iter() {
+            assert!((1..=LEAF_MAX).contains(&leaf.records.len()));
+            let end = later.next().map(|next| next.key);
+            assert!(unpack_all(leaf).all(|whole| whole >= leaf.key && end.is_none_or(|end| whole < end)));
         }
-        assert_eq!(total, self.len);
+        let total: usize = self.leaves.iter().map(|leaf| leaf.records.len()).sum();
+        assert_eq!(total, self.len + self.forgotten.len());
         assert!(self.joined.iter().all(|other| other.len > 0 && other.joined.is_empty()));
         self.joined.iter().for_each(ExpiryIndex::check_invariants);
     }
 }
 
-/// Finds a record in a leaf, which is usually not in the CPU cache.
-fn position(leaf: &[u64], wanted: u64) -> Option<usize> {
-    leaf.chunks(8).for_each(|line| prefetch(line.as_ptr().cast()));
+#[inline]
+fn push(records: &mut Vec<u64>, record: u64) {
+    if records.len() == records.capacity() {
+        records.reserve_exact(good_size((records.len() + 3) * 8) / 8 - records.len());
+    }
+    records.push(record);
+}
+
+fn index_of(leaf: &[u64], wanted: u64) -> Option<usize> {
     let lacks = |line: &&[u64; 8]| line.iter().fold(true, |lacks, &record| lacks & (record != wanted));
     let start = 8 * leaf.as_chunks().0.iter().take_while(lacks).count();
     leaf[start..].iter().position(|&record| record == wanted).map(|index| start + index)
@@ -262,6 +343,10 @@ fn record(at: i64, base: i64, hash: u64) -> u64 {
     let delta = at.wrapping_sub(base) as u64;
     debug_assert!(delta >> SPAN_BITS == 0);
     delta << HASH_BITS | hash
+}
+
+fn unpack_all(leaf: &Leaf) -> impl Iterator<Item = (i64, u64)> {
+    leaf.records.iter().map(|&record| unpack(record, leaf.key.0))
 }
 
 fn unpack(record: u64, base: i64) -> (i64, u64) {
@@ -294,7 +379,12 @@ mod tests {
                         let pick = model.range((at, hash)..).next().map(|(&key, _)| key);
                         let (at, hash) = pick.unwrap_or((at, hash));
                         let had = model.get(&(at, hash)).copied().unwrap_or(0);
-                        assert_eq!(index.remove(at, hash), had > 0);
+                        if had > 0 && step % 3 > 0 {
+                            index.forget(at, hash);
+                            assert!(step % 64 > 0 || index.select(0..index.len()).all(|other| other != (at, hash)));
+                        } else {
+                            assert_eq!(index.remove(at, hash), had > 0);
+                        }
                         match had {
                             0 => {}
                             1 => {
@@ -359,10 +449,11 @@ mod tests {
         let (mut index, mut rng) = (ExpiryIndex::default(), Rng::new(5));
         let count = if cfg!(miri) { 2000 } else { 100_000 };
         let mut left: Vec<(i64, u64)> = (0..count).map(|n| (n * 1000, rng.below(1 << HASH_BITS))).collect();
-        left.iter().for_each(|&(at, hash)| index.insert(at, hash));
+        left.sort_by_key(|&(_, hash)| hash);
+        index.insert_all(&left);
         while left.len() > count as usize / 50 {
             let (at, hash) = left.swap_remove(rng.below(left.len() as u64) as usize);
-            assert!(index.remove(at, hash));
+            index.forget(at, hash);
         }
         index.check_invariants();
         let bytes = index.memory_bytes() / left.len();

@@ -27,7 +27,7 @@ pub mod ordered;
 pub mod owned;
 pub mod packed;
 pub mod paged;
-mod prefetch;
+pub(crate) mod prefetch;
 pub mod quicklist;
 pub mod region;
 mod released;

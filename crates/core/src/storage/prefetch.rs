@@ -2,7 +2,8 @@
 
 /// Asks for the cache line at `address`, which may be any.
 #[inline]
-pub(super) fn prefetch(address: *const u8) {
+#[allow(clippy::not_unsafe_ptr_arg_deref, reason = "a prefetch does not dereference")]
+pub fn prefetch(address: *const u8) {
     #[cfg(all(target_arch = "x86_64", not(miri)))]
     // SAFETY: a prefetch has no effect but on caches, whatever the address.
     unsafe {
@@ -14,6 +15,13 @@ pub(super) fn prefetch(address: *const u8) {
         std::arch::asm!("prfm pldl1keep, [{}]", in(reg) address, options(nostack, readonly, preserves_flags));
     }
     let _ = address;
+}
+
+/// Asks for every cache line of a slice.
+#[inline]
+pub(super) fn prefetch_slice<T>(slice: &[T]) {
+    let (start, end) = (slice.as_ptr().cast::<u8>(), slice.as_ptr_range().end.addr());
+    (start.addr() & !63..end).step_by(64).for_each(|line| prefetch(start.with_addr(line)));
 }
 
 /// Requests the start of a buffer that is about to be filled into the second-level cache. A fresh allocation is usually the

@@ -131,8 +131,10 @@ impl Table {
     pub fn prefetch_entry(&self, hash: u64) {
         if let Some(entry) = self.likely_entry(hash) {
             prefetch(entry.as_ptr());
-            // The key or its value often continues in the next cache line.
+            // The key or its value often continues in the next cache lines.
             prefetch(entry.as_ptr().wrapping_add(64));
+            prefetch(entry.as_ptr().wrapping_add(128));
+            prefetch(entry.as_ptr().wrapping_add(192));
         } else {
             prefetch(self.places.find(hash).0.header().as_ptr().cast());
             self.places.prefetch_count(hash);

@@ -99,30 +99,51 @@ impl Keyspace {
     /// # Errors
     /// The first key that exists already, if that is refused; the keys after it are dropped.
     pub fn insert_loaded(&mut self, keys: Vec<LoadedKey>, on_existing: OnExisting) -> Result<(), (DbIndex, Vec<u8>)> {
-        let places: Vec<(DbIndex, u64)> = keys.iter().map(|key| (key.db, self.hash_in(key.db, key.hash))).collect();
-        for (index, key) in keys.into_iter().enumerate() {
-            if let Some(&(db, hash)) = places.get(index + AHEAD) {
-                self.dbs[usize::from(db.0)].table().prefetch_bucket(hash);
+        let mut unindexed = Vec::with_capacity(keys.len());
+        let mut keys = keys.into_iter();
+        while let Some(key) = keys.next() {
+            if let Some(LoadedKey { db, hash, entry, .. }) = keys.as_slice().get(AHEAD) {
+                russet_core::internal::prefetch(std::ptr::without_provenance(entry.read().address()));
+                self.dbs[usize::from(db.0)].table().prefetch_bucket(self.hash_in(*db, *hash));
             }
-            let (LoadedKey { expiries, entry, .. }, (db, hash)) = (key, places[index]);
-            self.note_type(&entry);
-            if let Some(state) = self.arrivals.db_for(hash, db) {
-                // The key's slot is being imported.
-                if state.table().get(hash, entry.read().key()).is_some() {
-                    return Err((db, entry.read().key().to_vec()));
-                }
-                state.keys().insert_owned(hash, expiries, entry);
-                continue;
+            let db = key.db;
+            let result = self.insert_one(key, on_existing, &mut unindexed);
+            if result.is_err() || keys.as_slice().first().is_none_or(|next| next.db != db) {
+                self.dbs[usize::from(db.0)].index_expiries(&mut unindexed);
             }
-            self.before_change(db, hash, entry.read().key());
-            if self.dbs[usize::from(db.0)].table().get(hash, entry.read().key()).is_some() {
-                if on_existing == OnExisting::Refuse {
-                    return Err((db, entry.read().key().to_vec()));
-                }
-                drop(self.db(db).take(entry.read().key()));
-            }
-            self.dbs[usize::from(db.0)].keys().insert_owned(hash, expiries, entry);
+            result.map_err(|key| (db, key))?;
         }
+        Ok(())
+    }
+
+    /// Inserts a key, and leaves its expiry time to the caller in `unindexed`, which concerns the key's database.
+    fn insert_one(
+        &mut self,
+        key: LoadedKey,
+        on_existing: OnExisting,
+        unindexed: &mut Vec<(i64, u64)>,
+    ) -> Result<(), Vec<u8>> {
+        let LoadedKey { db, hash, mut expiries, entry } = key;
+        let hash = self.hash_in(db, hash);
+        self.note_type(&entry);
+        if let Some(state) = self.arrivals.db_for(hash, db) {
+            // The key's slot is being imported.
+            if state.table().get(hash, entry.read().key()).is_some() {
+                return Err(entry.read().key().to_vec());
+            }
+            state.keys().insert_owned(hash, expiries, entry);
+            return Ok(());
+        }
+        self.before_change(db, hash, entry.read().key());
+        if self.dbs[usize::from(db.0)].table().get(hash, entry.read().key()).is_some() {
+            if on_existing == OnExisting::Refuse {
+                return Err(entry.read().key().to_vec());
+            }
+            self.dbs[usize::from(db.0)].index_expiries(unindexed);
+            drop(self.db(db).take(entry.read().key()));
+        }
+        unindexed.extend(expiries.key.take().map(|at| (at, hash)));
+        self.dbs[usize::from(db.0)].keys().insert_owned(hash, expiries, entry);
         Ok(())
     }
 }

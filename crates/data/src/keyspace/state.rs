@@ -127,6 +127,16 @@ impl DbState {
         records.filter_map(|(at, prefix)| self.table.find_by_prefix(prefix, |entry| entry.expire_at() == Some(at)))
     }
 
+    /// Indexes keys that were inserted without their expiry times. Takes each time with its key's hash.
+    pub(super) fn index_expiries(&mut self, keys: &mut Vec<(i64, u64)>) {
+        for (at, hash) in keys.iter_mut() {
+            self.indexes.keys_at_sum += i128::from(*at);
+            *hash = prefix_of_hash(*hash);
+        }
+        russet_core::internal::insert_expiries(&mut self.indexes.keys, keys);
+        keys.clear();
+    }
+
     /// The earliest time at which a hash field expires.
     pub(super) fn next_field_due(&self) -> Option<i64> {
         self.indexes.fields.next_due()
@@ -351,8 +361,7 @@ impl Indexes {
 fn follow(index: &mut ExpiryIndex, hash: u64, old: Option<i64>, new: Option<i64>) {
     let prefix = prefix_of_hash(hash);
     if let Some(at) = old {
-        let was_there = index.remove(at, prefix);
-        debug_assert!(was_there, "the index holds all that expires");
+        russet_core::internal::forget_expiry(index, at, prefix);
     }
     if let Some(at) = new {
         index.insert(at, prefix);

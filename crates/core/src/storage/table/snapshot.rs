@@ -13,6 +13,8 @@ use super::{
 
 /// The prefetch distance, in buckets.
 const AHEAD: usize = 3;
+/// The CPU prefetches the rest of a longer entry by itself.
+const PREFETCHED_MAX: usize = 512;
 /// A segment with more bytes of entries than this is scanned in several steps: copying it at once would take too long.
 const STEP_BYTES: usize = 256 * 1024;
 /// One step scans small segments until it has covered this many buckets.
@@ -129,7 +131,7 @@ impl Table {
     /// (0 at the end). A segment with large entries is visited in part; the returned cursor is then within that
     /// segment, and never zero.
     pub fn take_segments(&mut self, mut cursor: u64, mut visit: impl FnMut(EntryRef<'_>)) -> u64 {
-        let (mut shown, mut walked) = (0, 0);
+        let (mut shown, mut walked, mut has_long_entries) = (0, 0, false);
         loop {
             let hash = cursor << 16;
             let (segment, depth) = self.places.find(hash);
@@ -142,8 +144,19 @@ impl Table {
                         let bucket = unsafe { &*segment.bucket(index) };
                         bucket.slots.iter().flatten().for_each(|entry| prefetch(entry.as_ptr()));
                     }
+                    if let Some(next) = index.checked_sub(AHEAD - 1).filter(|&next| has_long_entries && next < buckets)
+                    {
+                        // SAFETY: as in walk_bucket.
+                        for &raw in unsafe { &*segment.bucket(next) }.slots.iter().flatten() {
+                            // SAFETY: entries in slots are live.
+                            let len = unsafe { EntryRef::from_raw(raw) }.used().min(PREFETCHED_MAX);
+                            (64..len + 32).step_by(64).for_each(|offset| prefetch(raw.as_ptr().wrapping_add(offset)));
+                        }
+                    }
                     if let Some(behind) = index.checked_sub(AHEAD) {
-                        shown += self.walk_bucket(segment, behind, &mut visit);
+                        let bytes = self.walk_bucket(segment, behind, &mut visit);
+                        shown += bytes;
+                        has_long_entries |= bytes > super::SLOTS * 64;
                         if shown >= STEP_BYTES && behind + 1 < buckets {
                             self.walk_back(segment, behind + 1);
                             // A segment spans many cursors.

@@ -224,10 +224,6 @@ impl<'a> Walk<'a> {
             db.exists(&key);
         }
         reply.array(self.found_lens.len());
-        let mut start = 0;
-        for len in self.found_lens {
-            reply.bulk(&self.found[start..start + len]);
-            start += len;
-        }
+        russet_core::internal::reply_bulks(reply, &self.found, &self.found_lens);
     }
 }
