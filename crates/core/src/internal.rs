@@ -4,6 +4,7 @@ use crate::resp::Reply;
 use crate::storage::dict::Dict;
 use crate::storage::expiry::ExpiryIndex;
 
+pub use crate::storage::arena::{advance_decay, advise_data_arena, keep_unused_pages, use_data_arena};
 pub use crate::storage::prefetch::prefetch;
 
 /// See `Dict::shrink_to_fit`.

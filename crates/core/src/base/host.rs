@@ -74,6 +74,11 @@ pub trait Host {
         self.process_facts().rss
     }
 
+    /// The number of CPUs that the process can keep busy, within its affinity and its cgroup's quota.
+    fn cpu_count(&self) -> usize {
+        1
+    }
+
     /// Stops the whole server for a while (DEBUG SLEEP).
     fn sleep_us(&mut self, us: u64);
 

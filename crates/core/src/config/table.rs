@@ -290,8 +290,8 @@ directives! {
         "oom-score-adj" => oom_score_adj: OomScoreAdj = OomScoreAdj::No, MODIFIABLE;
         /// OOM score adjustments for a master, a replica and a child process (unused: Russet does not fork).
         "oom-score-adj-values" => oom_score_adj_values: OomScoreAdjValues = OomScoreAdjValues([0, 200, 800]), MODIFIABLE;
-        /// Turn transparent huge pages off for the process.
-        "disable-thp" => disable_thp: bool = true, IMMUTABLE;
+        /// Never use transparent huge pages. By default, a dataset above 128 MB uses them.
+        "disable-thp" => disable_thp: bool = false, IMMUTABLE;
         /// Enable active defragmentation.
         "activedefrag" => activedefrag: bool = true, MODIFIABLE;
         /// Minimum fragmented memory at which defragmentation starts.

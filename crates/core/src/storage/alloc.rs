@@ -16,7 +16,7 @@ use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
 
 /// What is used of jemalloc's interface, under the prefix that build.rs gives it.
 #[allow(non_snake_case)]
-mod ffi {
+pub(super) mod ffi {
     #[cfg(not(any(miri, fuzzing)))]
     use libc::c_char;
     use libc::{c_int, c_void, size_t};

@@ -4,6 +4,7 @@
 #![allow(unsafe_code)]
 
 pub mod alloc;
+pub(crate) mod arena;
 pub mod array;
 pub mod block;
 pub mod compressed;

@@ -297,6 +297,10 @@ impl Host for RealHost {
         sys::anonymous_bytes()
     }
 
+    fn cpu_count(&self) -> usize {
+        std::thread::available_parallelism().map_or(1, usize::from)
+    }
+
     fn process_exists(&mut self, id: u32) -> Option<bool> {
         Some(sys::process_exists(id))
     }

@@ -11,6 +11,7 @@ mod descriptors;
 pub mod disk;
 mod freeing;
 pub mod host;
+mod huge_pages;
 mod jobs;
 mod logging;
 mod net;

@@ -143,10 +143,26 @@ mod linux {
         usize::try_from(result).map_err(|_| io::Error::last_os_error())
     }
 
-    /// Keeps transparent huge pages away from this process.
-    pub fn disable_thp() {
+    /// Allows or forbids new transparent huge pages in this process. Returns whether they were allowed before.
+    pub fn allow_huge_pages(is_allowed: bool) -> bool {
+        let (is_disabled, zero) = (libc::c_ulong::from(!is_allowed), libc::c_ulong::MIN);
         // SAFETY: prctl with these constants takes plain integers.
-        unsafe { libc::prctl(libc::PR_SET_THP_DISABLE, 1, 0, 0, 0) };
+        unsafe {
+            let was_allowed = libc::prctl(libc::PR_GET_THP_DISABLE, zero, zero, zero, zero) == 0;
+            libc::prctl(libc::PR_SET_THP_DISABLE, is_disabled, zero, zero, zero) == 0 && was_allowed
+        }
+    }
+
+    /// Asks for huge pages in a mapping, whenever the process may have them.
+    pub fn advise_huge_pages(address: usize, len: usize) {
+        // SAFETY: this advice changes no content, whatever the range.
+        unsafe { libc::madvise(std::ptr::without_provenance_mut(address), len, libc::MADV_HUGEPAGE) };
+    }
+
+    /// How often a thread of any process has waited for the kernel to compact memory; zero if unknown.
+    pub fn compaction_stalls() -> u64 {
+        let text = fs::read_to_string("/proc/vmstat").unwrap_or_default();
+        text.lines().find_map(|line| line.strip_prefix("compact_stall ")?.parse().ok()).unwrap_or(0)
     }
 
     /// Does the processor count cycles at one rate, whatever its frequency and idle states?
@@ -332,7 +348,15 @@ mod portable {
         false
     }
 
-    pub(crate) fn disable_thp() {}
+    pub(crate) fn allow_huge_pages(_is_allowed: bool) -> bool {
+        false
+    }
+
+    pub(crate) fn advise_huge_pages(_address: usize, _len: usize) {}
+
+    pub(crate) fn compaction_stalls() -> u64 {
+        0
+    }
 
     pub(crate) fn has_steady_cycles() -> bool {
         false
@@ -422,11 +446,11 @@ mod tests {
         ($($name:ident)*) => { const _: () = { $(let _ = [$name, portable::$name];)* }; };
     }
     same_types! {
-        MPTCP lower_priority shorten_slice current_cpu bind_thread_to start_sync disable_thp has_steady_cycles
+        MPTCP lower_priority shorten_slice current_cpu bind_thread_to start_sync has_steady_cycles
         thread_id executable_start is_main_thread is_sent_by_process thread_cpu_seconds resident_bytes anonymous_bytes
         physical_bytes oom_score set_oom_score argument_bounds mark_socket abstract_address
         allows_scheduling_hints CAN_SPLICE SEND_MORE resize_pipe lend_pages splice replace_pages set_low_watermark
-        attach_filter detach_filter
+        attach_filter detach_filter allow_huge_pages advise_huge_pages compaction_stalls
     }
 
     #[test]

@@ -168,9 +168,7 @@ fn start(
     check_modules(&load_modules, &module_settings, &skipped)?;
     crate::storage::alloc::track_other_threads();
     adjust_open_files(&mut config);
-    if config.disable_thp {
-        sys::disable_thp();
-    }
+    let huge_pages = super::huge_pages::HugePages::start(&config);
     if config.zero_copy_replies {
         super::net::zero_copy::enable();
     }
@@ -234,7 +232,7 @@ fn start(
     affinity::bind_thread("server-cpulist", &main_loop.config().server_cpulist.display());
     main_loop.start_io_threads(&waker).map_err(|error| format!("Cannot start the I/O threads: {}", reason(&error)))?;
     main_loop.load();
-    let code = main_loop.run(&supervisor);
+    let code = main_loop.run(&supervisor, huge_pages);
     supervisor.stopping();
     Ok(code)
 }

@@ -175,12 +175,15 @@ impl MainLoop {
 
     /// Runs turns until the server shuts down, and returns the exit code of the process. Tells the supervisor when
     /// clients can be served.
-    pub(super) fn run(&mut self, supervisor: &Supervisor) -> u8 {
+    pub(super) fn run(&mut self, supervisor: &Supervisor, mut huge_pages: super::huge_pages::HugePages) -> u8 {
         let mut events = Events::with_capacity(1024);
         let mut is_ready = false;
         loop {
             if let Some(code) = self.exit_code {
                 self.finish_io_threads();
+                // The process exits without waiting for each key to be freed.
+                self.node.server.keyspace.flush(None, true);
+                self.freeing.send(self.node.take_garbage());
                 return code;
             }
             if !is_ready && self.node.server.persistence.loading.is_none() && !self.node.server.is_over {
@@ -203,12 +206,14 @@ impl MainLoop {
                 log::warning(&format!("poll failed: {}", reason(&error)));
             }
             self.deputy.turn(true);
-            self.turn(&events);
+            let turn_us = self.turn(&events);
             self.deputy.turn(false);
+            huge_pages.handle_turn(&self.node.server, turn_us);
         }
     }
 
-    fn turn(&mut self, events: &Events) {
+    /// Runs one turn, and returns its duration in microseconds.
+    fn turn(&mut self, events: &Events) -> u64 {
         let start = self.clock.now();
         self.turns += 1;
         self.node.begin_turn(start);
@@ -287,12 +292,13 @@ impl MainLoop {
             self.apply_bus_policy(start.mono.0);
         }
         self.submit_to_io_threads();
-        self.finish_turn(start.mono.0, phases);
+        let us = phases.last - start.mono.0;
+        self.finish_turn(us, phases);
+        us
     }
 
-    fn finish_turn(&mut self, start: u64, phases: Phases) {
+    fn finish_turn(&mut self, us: u64, phases: Phases) {
         let server = &mut self.node.server;
-        let us = phases.last - start;
         server.stats.eventloop_duration_sum_us += us;
         server.stats.eventloop_duration_max_us = server.stats.eventloop_duration_max_us.max(us);
         if us >= STALL_US {

@@ -1,0 +1,93 @@
+//! The allocator's arena that holds the data. It is the main thread's; other threads have their own for their buffers.
+
+use std::ffi::{CStr, c_uint, c_void};
+use std::ptr::null_mut;
+use std::sync::OnceLock;
+
+type Alloc = unsafe extern "C" fn(*mut Hooks, *mut c_void, usize, usize, *mut bool, *mut bool, c_uint) -> *mut c_void;
+/// Receives the address and the length of a mapping. It must not allocate.
+type Advise = fn(usize, usize);
+
+/// jemalloc's `extent_hooks_t`.
+#[repr(C)]
+#[derive(Clone, Copy)]
+struct Hooks {
+    alloc: Alloc,
+    others: [Option<unsafe extern "C" fn()>; 8],
+}
+
+/// The installed hooks, the allocator's own `alloc`, and what follows it.
+static HOOKS: OnceLock<(Hooks, Alloc, Advise)> = OnceLock::new();
+
+/// Makes the calling thread allocate from the data's arena, so that later writes can reuse the pages of loaded keys.
+pub fn use_data_arena() {
+    // SAFETY: the control takes the index of an arena.
+    unsafe { control::<c_uint>(c"thread.arena", null_mut(), &mut 0) };
+}
+
+/// Chooses whether the arena returns unused pages within hours, or within seconds. `alloc::purge` still returns them.
+pub fn keep_unused_pages(keeps: bool) {
+    // With no decay at all, every freed page would wake the allocator's background thread.
+    let mut decay_ms: isize = 6 * 3600 * 1000;
+    // SAFETY: both controls have the type `ssize_t`.
+    unsafe {
+        if keeps || control(c"opt.dirty_decay_ms", &mut decay_ms, null_mut()) {
+            control(c"arena.0.dirty_decay_ms", null_mut(), &mut decay_ms);
+        }
+    }
+}
+
+/// Advances the arena's decay, which wakes the background thread if it would sleep for too long.
+pub fn advance_decay() {
+    // SAFETY: the control has no value.
+    unsafe { control::<()>(c"arena.0.decay", null_mut(), null_mut()) };
+}
+
+/// Passes every further mapping of the data's arena to `advise`. False if the allocator refuses.
+pub fn advise_data_arena(advise: fn(usize, usize)) -> bool {
+    const NAME: &CStr = c"arena.0.extent_hooks";
+    let mut defaults: *const Hooks = std::ptr::null();
+    // SAFETY: the control reads or writes a pointer to hooks that live as long as the process.
+    unsafe {
+        control(NAME, &mut defaults, null_mut()) && {
+            let (hooks, ..) = HOOKS.get_or_init(|| (Hooks { alloc, ..*defaults }, (*defaults).alloc, advise));
+            control(NAME, null_mut(), &mut std::ptr::from_ref(hooks))
+        }
+    }
+}
+
+unsafe extern "C" fn alloc(
+    hooks: *mut Hooks,
+    address: *mut c_void,
+    size: usize,
+    alignment: usize,
+    zero: *mut bool,
+    commit: *mut bool,
+    arena: c_uint,
+) -> *mut c_void {
+    let Some((_, default, advise)) = HOOKS.get() else { return null_mut() };
+    // SAFETY: these are the arguments with which the allocator would have called its own function.
+    let mapping = unsafe { default(hooks, address, size, alignment, zero, commit, arena) };
+    if !mapping.is_null() {
+        advise(mapping.addr(), size);
+    }
+    mapping
+}
+
+/// Reads a control into `old`, and sets it to `new`. Either may be null.
+///
+/// # Safety
+/// `T` must be the type of the control, and the new value must be valid for it.
+#[cfg(not(any(miri, fuzzing)))]
+unsafe fn control<T>(name: &CStr, old: *mut T, new: *mut T) -> bool {
+    let (mut old_len, new_len) = (size_of::<T>(), if new.is_null() { 0 } else { size_of::<T>() });
+    let old_len = if old.is_null() { null_mut() } else { &raw mut old_len };
+    // SAFETY: each pointer is null or refers to a `T`.
+    unsafe { super::alloc::ffi::mallctl(name.as_ptr(), old.cast(), old_len, new.cast(), new_len) == 0 }
+}
+
+/// Without jemalloc there are no controls.
+#[cfg(any(miri, fuzzing))]
+unsafe fn control<T>(_: &CStr, _: *mut T, _: *mut T) -> bool {
+    false
+}

@@ -1,0 +1,123 @@
+//! Decides when the data may get transparent huge pages. They save most page faults and TLB misses of a large heap, and
+//! without a fork nothing copies them. Forbidding them keeps those that exist. See docs/design/memory.md.
+
+use crate::config::Config;
+use crate::server::Server;
+use crate::storage::alloc;
+
+use super::sys;
+
+const HEAP_BYTES_MIN: usize = 128 << 20;
+/// The resident memory may exceed the allocated by an eighth and this much. Beyond that, the kernel would fill the gaps
+/// that deleted keys have left.
+const SLACK_BYTES: usize = 32 << 20;
+/// An eighth of the process's limit must be free, and at least this much.
+const HEADROOM_MIN: usize = 96 << 20;
+/// Returning an unused page splits the huge page around it, so up to this fraction of the heap is kept for reuse.
+const UNUSED_DIVISOR: usize = 32;
+const CHECK_US: u64 = 100_000;
+/// A turn that takes this long while the heap grows and the kernel compacts memory has probably waited for a huge page.
+const STALL_US: u64 = 5000;
+const PAUSE_US: u64 = 10_000_000;
+
+#[derive(Default)]
+pub(super) struct HugePages {
+    is_allowed: bool,
+    keeps_unused: bool,
+    check_at_us: u64,
+    paused_until_us: u64,
+    /// Has a turn since the last check stalled clients?
+    has_stalled: bool,
+    last: Sample,
+}
+
+#[derive(Clone, Copy, Default)]
+struct Sample {
+    used: usize,
+    resident: usize,
+    compaction_stalls: u64,
+}
+
+impl HugePages {
+    /// Forbids huge pages for now, and for good if the configuration or the parent process does.
+    pub(super) fn start(config: &Config) -> HugePages {
+        let is_available = sys::allow_huge_pages(false)
+            && !config.disable_thp
+            && russet_core::internal::advise_data_arena(sys::advise_huge_pages);
+        HugePages { check_at_us: if is_available { 0 } else { u64::MAX }, ..HugePages::default() }
+    }
+
+    #[inline]
+    pub(super) fn handle_turn(&mut self, server: &Server, turn_us: u64) {
+        self.has_stalled |= turn_us >= STALL_US && server.persistence.loading.is_none();
+        if server.now.mono.0 >= self.check_at_us {
+            self.check(server.now.mono.0, server.memory.process_limit);
+        }
+    }
+
+    #[cold]
+    fn check(&mut self, now_us: u64, limit: usize) {
+        self.check_at_us = now_us + CHECK_US;
+        let mut sample = Sample { used: alloc::used_memory(), ..self.last };
+        if sample.used >= HEAP_BYTES_MIN {
+            sample.resident = sys::anonymous_bytes();
+        }
+        if sample.resident > self.last.resident {
+            sample.compaction_stalls = sys::compaction_stalls();
+        }
+        let was_allowed = self.is_allowed;
+        if self.decide(now_us, limit, sample) != was_allowed {
+            sys::allow_huge_pages(self.is_allowed);
+        }
+        // The lower threshold for keeping them again lets a decay that has begun make progress.
+        let unused_max = sample.used / UNUSED_DIVISOR / if self.keeps_unused { 1 } else { 2 };
+        let keeps_unused = self.is_allowed && alloc::dirty_bytes() <= unused_max;
+        if std::mem::replace(&mut self.keeps_unused, keeps_unused) != keeps_unused {
+            russet_core::internal::keep_unused_pages(keeps_unused);
+        }
+        russet_core::internal::advance_decay();
+    }
+
+    fn decide(&mut self, now_us: u64, limit: usize, sample: Sample) -> bool {
+        let Sample { used, resident, compaction_stalls } = sample;
+        if std::mem::take(&mut self.has_stalled) && self.is_allowed && compaction_stalls > self.last.compaction_stalls {
+            self.paused_until_us = now_us + PAUSE_US;
+        }
+        self.last = sample;
+        self.is_allowed = used >= HEAP_BYTES_MIN
+            && resident <= used + used / 8 + SLACK_BYTES
+            && resident + HEADROOM_MIN.max(limit / 8) <= limit
+            && now_us >= self.paused_until_us;
+        self.is_allowed
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn sample(used_mb: usize, resident_mb: usize, compaction_stalls: u64) -> Sample {
+        Sample { used: used_mb << 20, resident: resident_mb << 20, compaction_stalls }
+    }
+
+    #[test]
+    fn only_a_large_dense_heap_far_from_its_limit_gets_huge_pages() {
+        let decide = |used_mb, resident_mb| HugePages::default().decide(0, 1 << 30, sample(used_mb, resident_mb, 0));
+        assert!(decide(768, 800));
+        assert!(!decide(100, 100));
+        assert!(!decide(400, 800));
+        assert!(!decide(900, 910));
+    }
+
+    #[test]
+    fn only_a_long_turn_during_compaction_pauses_huge_pages() {
+        let mut pages = HugePages::default();
+        let mut decide = |now_us, has_stalled, compaction_stalls| {
+            pages.has_stalled = has_stalled;
+            pages.decide(now_us, 1 << 30, sample(500, 500, compaction_stalls))
+        };
+        assert!(decide(0, true, 7) && decide(1, true, 7) && decide(2, false, 8));
+        assert!(!decide(3, true, 9) && !decide(PAUSE_US, true, 10));
+        assert!(decide(PAUSE_US + 3, false, 10));
+    }
+}
