@@ -18,7 +18,9 @@ const LAYERS: &[&[&[&str]]] = &[
 ];
 /// The layers within `service`, lowest first.
 const SERVICE_LAYERS: &[&[&str]] = &[
-    &["event", "persistence_context", "decoder", "pinned", "slot_migration", "search", "proxy"],
+    &["persistence_context"],
+    &["workers", "progress"],
+    &["event", "decoder", "pinned", "slot_migration", "search", "proxy"],
     &["epoch"],
     &["snapshot"],
     &["aof"],

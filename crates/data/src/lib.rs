@@ -5,6 +5,7 @@
 //! `russet-node` and the offline file tools call it.
 #![forbid(unsafe_code)]
 
+pub mod internal;
 pub mod keyspace;
 pub mod persistence;
 

@@ -2,6 +2,8 @@
 
 use crate::server::{ClientIndex, Clients};
 
+pub use crate::service::progress::log_progress;
+
 /// See `Clients::resume_output`.
 pub fn resume_output(clients: &mut Clients, index: ClientIndex) {
     clients.resume_output(index);

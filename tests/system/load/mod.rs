@@ -2,6 +2,7 @@
 
 mod full_cache;
 mod io_threads;
+mod large_node;
 mod overload;
 mod zero_copy;
 

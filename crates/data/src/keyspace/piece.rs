@@ -77,6 +77,18 @@ impl SnapshotPiece {
         self.entries.is_empty()
     }
 
+    /// The database of all entries and their approximate size, if they have one database and no large value.
+    pub(crate) fn db_and_bytes(&self) -> Option<(DbIndex, usize)> {
+        let [(db, _)] = self.runs[..] else { return None };
+        (self.shared < SHARED_MAX).then_some((db, self.entries.bytes() + self.shared))
+    }
+
+    /// Takes the content, and leaves an empty piece.
+    pub(crate) fn take(&mut self) -> SnapshotPiece {
+        let (entries, hold) = (EntryCopies::default(), self.hold.clone());
+        std::mem::replace(self, SnapshotPiece { runs: Vec::new(), entries, shared: 0, hold, queued: None })
+    }
+
     /// The entries whose values are shared with their keys, or compressed.
     pub(crate) fn shared_entries(&self) -> impl Iterator<Item = EntryRef<'_>> {
         let count = if self.shared == 0 { 0 } else { self.len() };

@@ -242,15 +242,17 @@ impl Keyspace {
         let SnapshotState { parts, pieces, discarding, .. } = &mut **snapshot;
         if let Some(Part { db, place, cursor }) = parts.last_mut() {
             let state = match place {
-                Place::At(at) => &mut self.dbs[usize::from(at.0)],
-                Place::Arriving(number, at) => self.arrivals.db(*number, *at),
-                Place::Flushed(state, _) => &mut **state,
+                Place::At(at) => Some(&mut self.dbs[usize::from(at.0)]),
+                Place::Arriving(number, at) => Some(self.arrivals.db(*number, *at)),
+                // No later snapshot will see this table, so its marks need not be cleared.
+                Place::Flushed(state, _) => (!*discarding).then_some(&mut **state),
             };
-            *cursor = state.take_segments(*cursor, |entry| {
+            let visit = |entry: crate::storage::EntryRef<'_>| {
                 if !*discarding {
                     pieces.push(&mut self.garbage.retention, *db, entry);
                 }
-            });
+            };
+            *cursor = state.map_or(0, |state| state.take_segments(*cursor, visit));
             if *cursor == 0
                 && let Some(Part { place: Place::Flushed(state, charge), .. }) = parts.pop()
             {

@@ -1,5 +1,6 @@
 //! Loading: another thread decodes the files, and the reactor inserts the results into the keyspace.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, TryRecvError, TrySendError, sync_channel};
@@ -14,6 +15,7 @@ use crate::types::compression::Codec;
 use super::aof::loader::FileToLoad;
 use super::aof::reader::CommandBatch;
 use super::rdb::load::{Item, LoadError, LoadReport, RdbLoader};
+use super::workers::{Pending, Workers};
 
 /// The maximum number of keys per batch.
 const BATCH_KEYS: usize = 512;
@@ -77,12 +79,17 @@ pub struct RdbSource {
     loader: RdbLoader<'static>,
     /// The item that ended a partial batch of keys, to be returned next.
     next: Option<Loaded>,
+    pub(crate) workers: Option<Workers>,
+    /// Keys that the workers decode. Later keys may overtake them, but no other item does.
+    pending: VecDeque<Pending<Decoded>>,
 }
+
+type Decoded = Result<(Vec<LoadedKey>, LoadReport), LoadError>;
 
 impl RdbSource {
     /// All keys of this loader.
     pub fn new(loader: RdbLoader<'static>) -> RdbSource {
-        RdbSource { loader, next: None }
+        RdbSource { loader, next: None, workers: None, pending: VecDeque::new() }
     }
 
     /// AUX fields that were read so far.
@@ -99,15 +106,44 @@ impl RdbSource {
     pub fn into_loader(self) -> RdbLoader<'static> {
         self.loader
     }
+
+    /// Passes the next keys to the workers, if possible. True if enough are pending.
+    fn submit(&mut self) -> bool {
+        let Some(workers) = &self.workers else { return false };
+        while self.pending.len() < workers.pending_max() {
+            let Some(mut part) = self.loader.split_off(BATCH_KEYS, BATCH_BYTES / 2) else { return false };
+            self.pending.push_back(workers.submit(move || {
+                russet_core::internal::use_data_arena();
+                let mut keys = Vec::with_capacity(BATCH_KEYS + 1);
+                while let Some(Item::Key(key)) = part.next_item()? {
+                    keys.push(key);
+                }
+                Ok((keys, part.report()))
+            }));
+        }
+        true
+    }
+
+    /// The oldest pending keys, together with `others`. None if there are neither.
+    fn join(&mut self, others: Vec<LoadedKey>) -> Option<Loaded> {
+        let Some((workers, pending)) = self.workers.as_ref().zip(self.pending.pop_front()) else {
+            return (!others.is_empty()).then_some(Loaded::Keys(others));
+        };
+        Some(workers.join(pending).map_err(LoadError::Io).flatten().map_or_else(
+            Loaded::Failed,
+            |(mut keys, report)| {
+                self.loader.add_counts(&report);
+                keys.extend(others);
+                Loaded::Keys(keys)
+            },
+        ))
+    }
 }
 
 impl LoadSource for RdbSource {
     fn next(&mut self) -> Loaded {
-        if let Some(next) = self.next.take() {
-            return next;
-        }
-        let (mut keys, mut bytes) = (Vec::with_capacity(BATCH_KEYS), 0);
-        while keys.len() < BATCH_KEYS && bytes < BATCH_BYTES {
+        let (mut keys, mut bytes) = (Vec::new(), 0);
+        while self.next.is_none() && keys.len() < BATCH_KEYS && bytes < BATCH_BYTES && !self.submit() {
             let other = match self.loader.next_item() {
                 Ok(Some(Item::Key(key))) => {
                     bytes += key.entry.read().shared_bytes();
@@ -124,16 +160,16 @@ impl LoadSource for RdbSource {
                 Ok(Some(Item::Arrival(name, ranges))) => Loaded::Arrival(name, ranges),
                 // These items were not requested.
                 Ok(Some(Item::Aux(..) | Item::Selected(_))) => continue,
-                Ok(None) => Loaded::End(self.loader.report()),
+                Ok(None) => Loaded::End(LoadReport::default()),
                 Err(error) => Loaded::Failed(error),
             };
-            if keys.is_empty() {
-                return other;
-            }
             self.next = Some(other);
-            break;
         }
-        Loaded::Keys(keys)
+        self.join(keys).unwrap_or_else(|| match self.next.take() {
+            // The report is complete only now that no keys are pending.
+            Some(Loaded::End(_)) => Loaded::End(self.loader.report()),
+            other => other.unwrap_or(Loaded::Keys(Vec::new())),
+        })
     }
 
     fn bytes(&self) -> u64 {
@@ -259,6 +295,9 @@ impl LoadJob {
 
 impl Job for LoadJob {
     fn run(&mut self, wait: Wait) -> Progress {
+        if wait == Wait::Block {
+            russet_core::internal::use_data_arena();
+        }
         loop {
             let loaded = match self.unsent.take() {
                 Some(loaded) => loaded,

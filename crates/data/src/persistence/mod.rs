@@ -15,6 +15,7 @@ pub mod slot_stream;
 pub mod snapshot;
 pub mod state;
 pub mod state_file;
+pub(crate) mod workers;
 
 pub use backup::Backup;
 pub use state::Persistence;

@@ -206,7 +206,9 @@ impl Node {
         if self.cron.last.is_some_and(|last| now.mono.since(last) < self.cron_period_us()) {
             return;
         }
-        self.cron.last = Some(now.mono);
+        if let Some(last) = self.cron.last.replace(now.mono) {
+            russet_server::internal::log_progress(&self.server, last);
+        }
         let server = &mut self.server;
         if cfg!(debug_assertions) {
             server.check_invariants();

@@ -3,6 +3,7 @@
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
+use crate::base::job::Urgency;
 use crate::base::time::MonoTime;
 use crate::config::{Config, RdbVersionCheck};
 use crate::keyspace::DbIndex;
@@ -49,7 +50,9 @@ pub fn begin_rdb(server: &mut Server, path: &Path, on_existing: OnExisting) -> R
     };
     let stream = disk.open(path).map_err(LoadError::Io)?;
     let loader = RdbLoader::new(Reader::of_stream(stream, Some(size)), load_options(server));
-    begin(server, Box::new(RdbSource::new(loader)), LoadedFrom::Rdb, size, on_existing)?;
+    let workers = super::workers::for_file(&mut *server.host, &server.config, size, Urgency::Usual);
+    let source = russet_data::internal::parallel_rdb_source(RdbSource::new(loader), workers);
+    begin(server, Box::new(source), LoadedFrom::Rdb, size, on_existing)?;
     Ok(true)
 }
 

@@ -6,6 +6,7 @@ use std::path::Path;
 
 use crate::base::disk::{self, parent, reason};
 use crate::base::host::Host;
+use crate::base::job::Urgency;
 use crate::base::log;
 use crate::base::time::MonoTime;
 use crate::keyspace::load::OnExisting;
@@ -60,7 +61,9 @@ fn begin_aof(server: &mut Server) -> Result<bool, LoadError> {
     };
     // Expired keys are kept until all commands are replayed: a later command may extend a key's TTL.
     let options = LoadOptions { drop_before: None, ..load_options(server) };
-    let source = Box::new(AofSource::new(disk, files, options, torn_end, server.config.proto_max_bulk_len));
+    let source = AofSource::new(disk, files, options, torn_end, server.config.proto_max_bulk_len);
+    let workers = super::workers::for_file(&mut *server.host, &server.config, total_bytes, Urgency::Usual);
+    let source = Box::new(russet_data::internal::parallel_aof_source(source, workers));
     server.persistence.aof.loaded_checksum = source.checksum();
     begin(server, source, LoadedFrom::Aof, total_bytes, OnExisting::Refuse)?;
     Ok(true)

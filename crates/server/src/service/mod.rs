@@ -17,6 +17,7 @@ pub mod load;
 pub mod memory;
 mod persistence_context;
 pub mod pinned;
+pub(crate) mod progress;
 mod propagation_error;
 pub mod proxy;
 pub mod replication;
@@ -27,5 +28,6 @@ pub mod slot_migration;
 pub mod snapshot;
 pub mod snapshot_queue;
 pub mod sync_replication;
+mod workers;
 
 pub use persistence_context::PersistenceContext;

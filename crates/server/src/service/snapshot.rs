@@ -8,7 +8,7 @@ use crate::base::disk::reason;
 use crate::base::host::Host;
 use crate::base::job::Urgency;
 use crate::base::log;
-use crate::base::time::Now;
+use crate::base::time::{MonoTime, Now};
 use crate::config::{Config, RdbDialect};
 use crate::keyspace::{AccessPolicy, Keyspace, SnapshotSize, SnapshotStep};
 use crate::persistence::Persistence;
@@ -27,8 +27,8 @@ use crate::server::{REDIS_VERSION, Server, VALKEY_VERSION};
 use crate::service::PersistenceContext;
 use crate::storage::module::Fidelity;
 
-use super::epoch;
 use super::event::Event;
+use super::{epoch, progress, workers};
 
 // The paths of version 0.2.0.
 #[doc(hidden)]
@@ -61,6 +61,12 @@ pub fn begin_rdb(server: &mut Server) -> Result<(), SaveRefusal> {
 pub(super) enum Waiting {
     Yes,
     No,
+}
+
+impl Waiting {
+    fn urgency(self) -> Urgency {
+        if self == Waiting::Yes { Urgency::Usual } else { Urgency::Low }
+    }
 }
 
 pub(super) fn begin(server: &mut Server, how: Waiting) -> Result<(), SaveRefusal> {
@@ -129,16 +135,8 @@ pub(super) fn start(
     let config = cx.config;
     let options = SnapshotOptions {
         key_delay_us: config.rdb_key_save_delay,
-        urgency: match how {
-            Waiting::Yes => Urgency::Usual,
-            Waiting::No => Urgency::Low,
-        },
-        processors: match purpose {
-            Purpose::AofRewrite => ("aof-rewrite-cpulist", config.aof_rewrite_cpulist.display().into_owned()),
-            Purpose::Rdb | Purpose::Replicas | Purpose::SafetyCopy => {
-                ("bgsave-cpulist", config.bgsave_cpulist.display().into_owned())
-            }
-        },
+        urgency: how.urgency(),
+        processors: workers::cpu_list(config, purpose),
     };
     let buffers = cx.keyspace.ledger().charge(Account::Snapshots, 0);
     let (snapshot, job) = Snapshot::with_charge(sink, buffers, options, cx.host.wake(), cx.host.sleep());
@@ -177,7 +175,7 @@ fn rdb_sink(cx: &mut PersistenceContext<'_>, mut options: RdbOptions, how: Waiti
         // The data does not match the offset: after a restart, a replica could resume and miss the remaining writes.
         options.aux.retain(|(name, _)| !name.starts_with("repl-"));
     }
-    Box::new(RdbWriter::new(options, Box::new(file)))
+    workers::for_writer(cx, RdbWriter::new(options, Box::new(file)), Purpose::Rdb, how.urgency())
 }
 
 fn path_of(name: &str) -> PathBuf {
@@ -302,7 +300,10 @@ pub(super) fn complete_save(cx: &mut PersistenceContext<'_>) -> Result<(), SaveR
 
 /// Scans the rest of the snapshot while all clients are blocked.
 fn take_all(cx: &mut PersistenceContext<'_>) -> Option<Event> {
+    let mut before = MonoTime(cx.host.mono_us());
     while !all_is_taken(cx.persistence) {
+        let now = MonoTime(cx.host.mono_us());
+        progress::log_snapshot(cx.persistence, std::mem::replace(&mut before, now), now);
         if awaits_replicas(cx.persistence, cx.sharing) {
             // Nothing is sent while the event loop is blocked, so the rest of the snapshot would pile up in memory.
             return finish(cx, SnapshotEnd::Failed("a foreground save cannot wait for a slow replica".to_owned()));

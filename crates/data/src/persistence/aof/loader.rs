@@ -119,6 +119,7 @@ pub struct AofSource {
     /// Does the checksum prove `position`?
     is_intact: bool,
     checksum: SharedChecksum,
+    pub(crate) workers: Option<crate::persistence::workers::Workers>,
 }
 
 impl AofSource {
@@ -142,6 +143,7 @@ impl AofSource {
             position: None,
             is_intact: false,
             checksum: SharedChecksum::default(),
+            workers: None,
         }
     }
 
@@ -188,7 +190,9 @@ impl AofSource {
             "Reading RDB preamble from AOF file..."
         });
         let loader = RdbLoader::new(Reader::of_stream(stream, Some(size)), self.options);
-        Ok(Current::Rdb { source: Box::new(RdbSource::new(loader)), size })
+        let mut source = Box::new(RdbSource::new(loader));
+        source.workers.clone_from(&self.workers);
+        Ok(Current::Rdb { source, size })
     }
 
     fn commands_of(

@@ -27,6 +27,9 @@ const VERSION_CHECKSUM: u32 = 5;
 /// The most keys to preallocate for when the file size is unknown. Beyond that, tables grow on demand.
 const ROOM_MAX: u64 = 1 << 20;
 
+/// A shorter run of keys is not worth passing to another thread.
+const PART_BYTES_MIN: usize = 2048;
+
 /// Why a file was not loaded to its end.
 #[derive(Debug)]
 pub enum LoadError {
@@ -256,6 +259,8 @@ pub struct RdbLoader<'a> {
     doing: Doing,
     /// The type byte of the current value; initially that of a string.
     kind: Option<u8>,
+    /// The offset before which `split_off` would find nothing.
+    unsplit_until: u64,
 }
 
 impl<'a> RdbLoader<'a> {
@@ -276,6 +281,7 @@ impl<'a> RdbLoader<'a> {
             tells_all: false,
             doing: Doing::Start,
             kind: Some(code::STRING),
+            unsplit_until: 0,
         }
     }
 
@@ -346,6 +352,39 @@ impl<'a> RdbLoader<'a> {
             (Err(_), Some(failure)) => Err(LoadError::Io(failure)),
             (result, _) => result,
         }
+    }
+
+    /// Moves the next keys to a loader of their own, if enough of them are buffered. Its counts return by `add_counts`.
+    pub(crate) fn split_off(&mut self, keys_max: usize, bytes_max: usize) -> Option<RdbLoader<'static>> {
+        let Notes { expire: None, access: AccessNotes { idle_seconds: None, frequency: None } } = self.notes else {
+            return None;
+        };
+        if !self.begun || self.reader.offset() < self.unsplit_until {
+            return None;
+        }
+        let (mut ahead, mut len, mut bytes) = (self.reader.lookahead(), 0, 0usize);
+        for _ in 0..keys_max {
+            let Some(more) = super::skip::key(&mut ahead).filter(|_| bytes < bytes_max) else { break };
+            (len, bytes) = (ahead.offset() as usize, bytes.saturating_add(more));
+        }
+        drop(ahead);
+        if len < PART_BYTES_MIN {
+            self.unsplit_until = self.reader.offset() + len as u64;
+            return None;
+        }
+        // Without a header its version is zero, so no checksum follows its end.
+        let part = RdbLoader::new(self.reader.split_off(len, opcode::EOF), self.options);
+        Some(RdbLoader { begun: true, db: self.db, has_replicas: self.has_replicas, ..part })
+    }
+
+    /// Adds the report of a loader that `split_off` returned.
+    pub(crate) fn add_counts(&mut self, part: &LoadReport) {
+        let report = &mut self.report;
+        report.keys_loaded += part.keys_loaded;
+        report.keys_expired += part.keys_expired;
+        report.empty_keys_skipped += part.empty_keys_skipped;
+        report.notes_idle |= part.notes_idle;
+        report.notes_frequency |= part.notes_frequency;
     }
 
     fn header(&mut self) -> Result<(), LoadError> {

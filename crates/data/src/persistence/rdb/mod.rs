@@ -14,6 +14,7 @@ pub mod module;
 pub mod reader;
 mod released;
 pub mod save;
+mod skip;
 pub mod sliced_dump;
 mod stream;
 pub mod writer;

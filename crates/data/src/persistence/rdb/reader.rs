@@ -60,6 +60,18 @@ impl<'a> Reader<'a> {
         Reader { source: Some(source), window: Cow::Owned(Vec::new()), end: size, ..Reader::of_bytes(&[]) }
     }
 
+    /// A second reader of the bytes that are buffered.
+    pub(super) fn lookahead(&self) -> Reader<'_> {
+        Reader::of_bytes(&self.window[self.at..])
+    }
+
+    /// Moves `count` buffered bytes to a reader of their own, in which `last` follows them.
+    pub(super) fn split_off(&mut self, count: usize, last: u8) -> Reader<'static> {
+        let (start, window) = (self.offset(), [&self.window[self.at..][..count], &[last]].concat());
+        self.at += count;
+        Reader { start, end: Some(self.offset() + 1), window: Cow::Owned(window), ..Reader::of_bytes(&[]) }
+    }
+
     /// The offset of the next byte.
     pub fn offset(&self) -> u64 {
         self.start + self.at as u64
@@ -156,6 +168,7 @@ impl<'a> Reader<'a> {
     ///
     /// # Errors
     /// If fewer than `count` bytes remain.
+    #[inline]
     pub fn take(&mut self, count: usize) -> Result<&[u8], BadFormat> {
         if self.window.len() - self.at < count {
             self.fill(count)?;
@@ -185,6 +198,7 @@ impl<'a> Reader<'a> {
         Ok(array)
     }
 
+    #[inline]
     fn length(&mut self) -> Result<Length, BadFormat> {
         let [first] = self.array()?;
         Ok(match (first >> 6, first) {
@@ -264,6 +278,17 @@ impl<'a> Reader<'a> {
         };
         out.extend_from_slice(itoa::Buffer::new().format(number).as_bytes());
         Ok(())
+    }
+
+    /// Skips a string without checking its content. Returns its declared length.
+    pub(super) fn skip_string(&mut self) -> Result<usize, BadFormat> {
+        let (stored, plain) = match self.length()? {
+            Length::Plain(len) => (len as usize, len as usize),
+            Length::Encoded(width @ 0..3) => (1 << width, 1 << width),
+            Length::Encoded(3) => (self.size()?, self.size()?),
+            Length::Encoded(_) => return Err(self.bad("unknown string encoding")),
+        };
+        self.take(stored).map(|_| plain)
     }
 
     /// A string of at most `len_max` bytes, unpacked without a contiguous copy.

@@ -22,13 +22,15 @@ pub struct FileSink {
     incremental_sync: bool,
     unsynced: u64,
     breathe: Breathe,
+    /// The file that `commit` has replaced. Freeing gigabytes of it takes seconds, which the save need not wait for.
+    replaced: Option<std::sync::Mutex<Box<dyn io::Read + Send>>>,
 }
 
 impl FileSink {
     /// A file that will be `path` and is `temp` until then. `incremental_sync` is rdb-save-incremental-fsync.
     pub fn new(disk: Arc<dyn Disk>, temp: &Path, path: &Path, incremental_sync: bool, breathe: Breathe) -> FileSink {
         let (temp, path) = (disk.absolute(temp), disk.absolute(path));
-        FileSink { disk, temp, path, file: None, incremental_sync, unsynced: 0, breathe }
+        FileSink { disk, temp, path, file: None, incremental_sync, unsynced: 0, breathe, replaced: None }
     }
 
     fn file(&mut self) -> io::Result<&Arc<dyn DiskFile>> {
@@ -64,13 +66,17 @@ impl ByteSink for FileSink {
 
     fn commit(&mut self) -> io::Result<()> {
         self.file()?.sync()?;
+        if self.disk.size(&self.path).is_ok_and(|size| size > SYNC_STEP_BYTES) {
+            self.replaced = self.disk.open(&self.path).ok().map(Into::into);
+        }
         self.disk.rename(&self.temp, &self.path)?;
         self.file = None;
         self.disk.sync_dir(parent(&self.path))
     }
 
     fn abandon(&mut self) {
-        if self.file.take().is_some() {
+        // Closed last, so that this thread frees the content even if the event loop removes the name.
+        if let Some(_file) = self.file.take() {
             // A leftover file is harmless: no other save uses its name.
             let _ = self.disk.remove(&self.temp);
         }

@@ -10,17 +10,19 @@
 //! ```
 //! Databases may alternate: a snapshot first takes the keys that are about to change, in any database.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
+use crate::base::account::{Account, Charge, Ledger};
 use crate::base::time::UnixMillis;
 use crate::base::{crc, log, lzf};
 use crate::keyspace::{DbIndex, KeyspacePolicy, SnapshotPiece, SnapshotSize, lru};
 use crate::persistence::pinned;
 use crate::persistence::snapshot::{BUFFERED_STRING_MAX, PieceSink};
+use crate::persistence::workers::{Pending, Workers};
 use crate::search::catalog::Catalog;
 use crate::storage::module::Fidelity;
 use crate::storage::{Encoding, EntryCopy, Type};
@@ -32,7 +34,7 @@ use super::{
 };
 
 /// The buffer is flushed at this size: a few hundred microseconds of work at most, since the sink yields only then.
-const SPILL_BYTES: usize = 16 * 1024;
+const SPILL_BYTES: usize = 32 * 1024;
 
 /// A string above `BUFFERED_STRING_MAX` is written in chunks of this size.
 const CHUNK_BYTES: usize = 128 * 1024;
@@ -127,6 +129,38 @@ pub struct RdbWriter {
     begun: bool,
     /// Keys that are not in the file, by the name of their type.
     left_out: BTreeMap<&'static str, usize>,
+    pub(crate) workers: Option<(Workers, Ledger)>,
+    /// Pieces that the workers encode. Later ones may overtake them, because keys have no order.
+    pending: VecDeque<Pending<(DbIndex, Vec<u8>, Charge)>>,
+}
+
+/// The options that apply to each key.
+#[derive(Clone, Copy)]
+struct KeyOptions {
+    form: Form,
+    compression: Compression,
+    fidelity: Fidelity,
+    access: AccessNote,
+    policy: KeyspacePolicy,
+    now: UnixMillis,
+}
+
+/// The keys of one piece, as a worker writes them.
+struct Encoded {
+    bytes: Vec<u8>,
+    lzf: lzf::Compressor,
+}
+
+impl Out for Encoded {
+    fn buffer(&mut self) -> &mut Vec<u8> {
+        &mut self.bytes
+    }
+
+    fn spill(&mut self) {}
+
+    fn compressed(&mut self, bytes: &[u8]) -> bool {
+        encode::compress_to(&mut self.bytes, &mut self.lzf, bytes)
+    }
 }
 
 impl Out for RdbWriter {
@@ -177,6 +211,8 @@ impl RdbWriter {
             db: None,
             begun: false,
             left_out: BTreeMap::new(),
+            workers: None,
+            pending: VecDeque::new(),
         }
     }
 
@@ -199,14 +235,20 @@ impl RdbWriter {
     }
 
     fn flush(&mut self) {
-        if self.options.checksum {
-            self.crc = crc::crc64(self.crc, &self.buffer);
-        }
-        if self.failed.is_none() {
-            self.written.fetch_add(self.buffer.len() as u64, Relaxed);
-            self.failed = self.sink.write(&self.buffer).err();
-        }
+        let buffer = std::mem::take(&mut self.buffer);
+        self.write(&buffer);
+        self.buffer = buffer;
         self.buffer.clear();
+    }
+
+    fn write(&mut self, bytes: &[u8]) {
+        if self.options.checksum {
+            self.crc = crc::crc64(self.crc, bytes);
+        }
+        if self.failed.is_none() && !bytes.is_empty() {
+            self.written.fetch_add(bytes.len() as u64, Relaxed);
+            self.failed = self.sink.write(bytes).err();
+        }
     }
 
     fn outcome(&mut self) -> io::Result<()> {
@@ -243,6 +285,9 @@ impl RdbWriter {
     }
 
     fn select(&mut self, db: DbIndex) {
+        if self.db == Some(db) {
+            return;
+        }
         self.buffer.push(opcode::SELECT_DB);
         encode::length(self, u64::from(db.0));
         if let Some(place) = self.options.size.dbs.iter().position(|(index, ..)| *index == db) {
@@ -254,29 +299,66 @@ impl RdbWriter {
         self.db = Some(db);
     }
 
-    fn entry(&mut self, copy: &mut EntryCopy<'_>) {
+    /// Passes a piece to the workers. False if there are none, or if it has a value that must be written in parts.
+    fn submit(&mut self, piece: &mut SnapshotPiece, options: KeyOptions) -> bool {
+        let (Some((workers, ledger)), Some((db, bytes))) = (&self.workers, piece.db_and_bytes()) else { return false };
+        if self.options.omits_module_types {
+            return false;
+        }
+        let (mut piece, mut charge) = (piece.take(), ledger.charge(Account::Snapshots, 0));
+        self.pending.push_back(workers.submit(move || {
+            // The compressor's buffers are about as large as the output.
+            charge.add(2 * bytes);
+            let mut out = Encoded { bytes: Vec::with_capacity(bytes), lzf: lzf::Compressor::default() };
+            piece.iter_mut().for_each(|(_, mut copy)| options.write(&mut out, &mut copy));
+            drop(out.lzf);
+            charge.set(out.bytes.capacity());
+            (db, out.bytes, charge)
+        }));
+        true
+    }
+
+    /// Writes the oldest pending pieces, until `count_max` are left.
+    fn write_pending(&mut self, count_max: usize) -> io::Result<()> {
+        while self.pending.len() > count_max
+            && let (Some((workers, _)), Some(pending)) = (&self.workers, self.pending.pop_front())
+        {
+            let (db, bytes, _charge) = workers.join(pending)?;
+            self.select(db);
+            self.flush();
+            self.write(&bytes);
+        }
+        self.outcome()
+    }
+}
+
+impl KeyOptions {
+    fn of(&RdbOptions { form, compression, fidelity, access, policy, now, .. }: &RdbOptions) -> KeyOptions {
+        KeyOptions { form, compression, fidelity, access, policy, now }
+    }
+
+    fn write(&self, out: &mut impl Out, copy: &mut EntryCopy<'_>) {
         let entry = copy.entry();
         if let Some(at) = entry.expire_at() {
-            self.buffer.push(opcode::EXPIRE_MS);
-            self.buffer.extend_from_slice(&at.to_le_bytes());
+            out.buffer().push(opcode::EXPIRE_MS);
+            out.buffer().extend_from_slice(&at.to_le_bytes());
         }
-        match self.options.access {
+        match self.access {
             AccessNote::None => {}
             AccessNote::Idle => {
-                self.buffer.push(opcode::IDLE);
-                encode::length(self, lru::idle_ms(entry.lru(), self.options.now) / 1000);
+                out.buffer().push(opcode::IDLE);
+                encode::length(out, lru::idle_ms(entry.lru(), self.now) / 1000);
             }
             AccessNote::Frequency => {
-                let counter = lru::lfu_counter(entry.lru(), &self.options.policy, self.options.now);
-                self.buffer.extend_from_slice(&[opcode::FREQUENCY, counter]);
+                let counter = lru::lfu_counter(entry.lru(), &self.policy, self.now);
+                out.buffer().extend_from_slice(&[opcode::FREQUENCY, counter]);
             }
         }
-        let kind = encode::kind_of(entry, self.options.form);
-        self.buffer.push(kind);
-        let compression = self.options.compression;
-        encode::string(self, entry.key(), compression);
-        encode::value_of_copy(self, copy, kind, compression, self.options.fidelity);
-        self.spill();
+        let kind = encode::kind_of(entry, self.form);
+        out.buffer().push(kind);
+        encode::string(out, entry.key(), self.compression);
+        encode::value_of_copy(out, copy, kind, self.compression, self.fidelity);
+        out.spill();
     }
 }
 
@@ -287,15 +369,18 @@ impl PieceSink for RdbWriter {
 
     fn piece(&mut self, piece: &mut SnapshotPiece, after_key: &mut dyn FnMut()) -> io::Result<()> {
         self.begin();
+        let (options, keys) = (KeyOptions::of(&self.options), piece.len());
+        if self.submit(piece, options) {
+            (0..keys).for_each(|_| after_key());
+            return self.write_pending(self.workers.as_ref().map_or(0, |(workers, _)| workers.pending_max()));
+        }
         for (db, mut copy) in piece.iter_mut() {
-            if self.db != Some(db) {
-                self.select(db);
-            }
+            self.select(db);
             let is_optional = copy.entry().encoding() == Encoding::Module && copy.entry().type_() != Type::Json;
             if self.options.omits_module_types && is_optional {
                 *self.left_out.entry(copy.entry().type_().name()).or_default() += 1;
             } else {
-                self.entry(&mut copy);
+                options.write(self, &mut copy);
             }
             after_key();
         }
@@ -304,6 +389,7 @@ impl PieceSink for RdbWriter {
 
     fn finish(&mut self) -> io::Result<u64> {
         self.begin();
+        self.write_pending(0)?;
         for (name, count) in &self.left_out {
             log::warning(&format!("Omitted {count} keys of type {name}, which the target format does not support."));
         }

@@ -10,6 +10,7 @@ use std::path::PathBuf;
 
 use crate::base::disk::{parent, reason};
 use crate::base::host::Host;
+use crate::base::job::Urgency;
 use crate::base::log;
 use crate::base::time::Now;
 use crate::config::Config;
@@ -25,6 +26,7 @@ use crate::persistence::rdb::writer::RdbWriter;
 use crate::persistence::snapshot::{PieceSink, SnapshotEnd};
 use crate::persistence::state::{Purpose, Running};
 use crate::server::Server;
+use crate::service::workers;
 
 use super::backup;
 use crate::service::slot_migration::import;
@@ -123,7 +125,8 @@ fn try_begin(server: &mut Server) -> Result<(), String> {
     let sink: Box<dyn PieceSink> = if base_is_rdb {
         let mut options = snapshot::rdb_options(server, size.clone(), true);
         options.arrivals = import::arrivals(server);
-        Box::new(RdbWriter::new(options, file))
+        let cx = &mut PersistenceContext::of(server);
+        workers::for_writer(cx, RdbWriter::new(options, file), Purpose::AofRewrite, Urgency::Low)
     } else {
         let now = server.config.aof_timestamp_enabled.then_some(server.now.unix().seconds());
         let mut sink = CommandSink::new(file, now, server.scripting.libraries.codes())

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use crate::base::commit::ReplOffset;
 use crate::base::disk::{Disk, parent, reason};
 use crate::base::host::Host;
+use crate::base::job::Urgency;
 use crate::base::log;
 use crate::config::{Config, ReplDisklessLoad};
 use crate::keyspace::load::OnExisting;
@@ -30,7 +31,7 @@ use crate::service::sync_replication::SyncContext;
 use super::{master, replica};
 use crate::dispatch::{deliver, script_libraries};
 use crate::service::slot_migration::{MigrationContext, import};
-use crate::service::{aof, decoder, snapshot, sync_replication};
+use crate::service::{aof, decoder, snapshot, sync_replication, workers};
 
 /// The AUX field in which a master that started without data lists every replication ID it has had since. A replica
 /// whose ID is listed got its data from this process, so the master did not lose them in a restart. Empty if the
@@ -251,13 +252,17 @@ fn load_options(server: &Server) -> LoadOptions {
 }
 
 /// Starts loading the snapshot. The old data are kept until its first key is decoded, or until all of it is loaded.
-fn begin_loading(server: &mut Server, source: Box<dyn LoadSource>, size: u64) {
+fn begin_loading(server: &mut Server, mut source: Box<SnapshotSource>, size: u64) {
     let incoming = server.replication.master.as_ref().and_then(|master| master.incoming.as_ref());
     let Some(incoming) = incoming else { return };
     // Old data of the same history are an earlier state of the new data, so clients may read them during the load.
     let serves = incoming.replid == server.replication.replid && server.replication.has_history;
     let keeps_old = incoming.keeps_old;
     log::notice("MASTER <-> REPLICA sync: Loading DB in memory");
+    // The size of a streamed snapshot is unknown.
+    let bytes = if size == 0 { u64::MAX } else { size };
+    let workers = workers::for_file(&mut *server.host, &server.config, bytes, Urgency::Low);
+    source.source = russet_data::internal::parallel_rdb_source(source.source, workers);
     if let Err(error) = decoder::begin(server, source, LoadedFrom::Master, size, OnExisting::Replace) {
         return fail(server, &error);
     }

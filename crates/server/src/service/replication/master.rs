@@ -10,6 +10,7 @@ use crate::base::account::Account;
 use crate::base::commit::ReplOffset;
 use crate::base::disk::reason;
 use crate::base::host::Host;
+use crate::base::job::Urgency;
 use crate::base::log;
 use crate::base::time::MonoTime;
 use crate::config::RdbDialect;
@@ -27,6 +28,7 @@ use crate::server::client::wake::unblock_client;
 use crate::server::sync_replication::SyncReplication;
 use crate::server::{Action, ClientFlags, ClientId, ClientIndex, Clients, Server};
 use crate::service::replication::ReplicationContext;
+use crate::service::workers;
 use crate::storage::module::Fidelity;
 
 use super::{dual_channel, full_sync, retention, spill};
@@ -779,7 +781,11 @@ pub fn begin_snapshot(server: &mut Server) {
         options.aux.push((full_sync::BEGAN_EMPTY, began_empty(server).into_bytes()));
     }
     let writer = RdbWriter::new(options, Box::new(ToReplicas(sink)));
-    let writer: Box<dyn PieceSink> = if wants.1 { Box::new(writer) } else { Box::new(WithoutKeys(writer)) };
+    let writer: Box<dyn PieceSink> = if wants.1 {
+        workers::for_writer(&mut PersistenceContext::of(server), writer, Purpose::Replicas, Urgency::Low)
+    } else {
+        Box::new(WithoutKeys(writer))
+    };
     if let Err(why) =
         snapshot::start(&mut PersistenceContext::of(server), writer, Purpose::Replicas, Waiting::No, &size, dirty)
     {

@@ -1,0 +1,26 @@
+//! Operations for the other crates that are not part of the `russet` library.
+
+use crate::base::account::Ledger;
+use crate::persistence::aof::loader::AofSource;
+use crate::persistence::load::RdbSource;
+use crate::persistence::rdb::writer::RdbWriter;
+
+pub use crate::persistence::workers::Workers;
+
+/// Lets `workers` encode the pieces of a snapshot. Their buffers are charged to `ledger`.
+pub fn parallel_writer(mut writer: RdbWriter, workers: Option<Workers>, ledger: &Ledger) -> RdbWriter {
+    writer.workers = workers.map(|workers| (workers, ledger.clone()));
+    writer
+}
+
+/// Lets `workers` decode the keys of an RDB file.
+pub fn parallel_rdb_source(mut source: RdbSource, workers: Option<Workers>) -> RdbSource {
+    source.workers = workers;
+    source
+}
+
+/// Lets `workers` decode the keys of an AOF's base file.
+pub fn parallel_aof_source(mut source: AofSource, workers: Option<Workers>) -> AofSource {
+    source.workers = workers;
+    source
+}
