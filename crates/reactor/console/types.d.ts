@@ -47,6 +47,7 @@ interface NodeStatus {
   version: string | null;
   keys: number | null;
   used_memory: number | null;
+  data_memory: number | null;
   maxmemory: number | null;
   ops_per_sec: number | null;
   lag_bytes: number | null;

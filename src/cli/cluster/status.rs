@@ -65,7 +65,7 @@ fn sync_row(master: &NodeStatus) -> Option<Vec<String>> {
 
 fn row(shard: &Shard, node: &NodeStatus) -> Vec<String> {
     let is_master = node.role == "master";
-    let memory = node.used_memory.map(|used| match used.saturating_mul(100).checked_div(node.maxmemory.unwrap_or(0)) {
+    let memory = node.data_memory.map(|used| match used.saturating_mul(100).checked_div(node.maxmemory.unwrap_or(0)) {
         Some(percent) => format!("{} {percent}%", size(used)),
         None => size(used),
     });

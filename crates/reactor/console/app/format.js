@@ -47,3 +47,23 @@ export const counted = (count, noun) => `${integer(count)} ${noun}${count === 1 
 
 /** @param {string} text */
 export const clip = (text, lengthMax = 300) => (text.length > lengthMax ? `${text.slice(0, lengthMax)}…` : text);
+
+/** Deeper levels are not indented further, because the output would grow quadratically. */
+const INDENT_LEVELS_MAX = 20;
+
+/** Indents a JSON object or array; null for other text. Tokens are copied, so long numbers keep their digits. @param {string} text */
+export function indentJson(text) {
+  try {
+    if (!(JSON.parse(text) instanceof Object)) return null;
+  } catch {
+    return null;
+  }
+  let depth = 0;
+  const newline = (/** @type {number} */ level) => `\n${"  ".repeat(Math.min(level, INDENT_LEVELS_MAX))}`;
+  return text.replace(/"(?:\\.|[^"\\])*"|[[{]\s*[\]}]|[[\]{},:]|\s+/g, (token) => {
+    if (token === "{" || token === "[") return token + newline(++depth);
+    if (token === "}" || token === "]") return newline(--depth) + token;
+    if (token === ",") return token + newline(depth);
+    return token === ":" ? ": " : token.trim();
+  });
+}

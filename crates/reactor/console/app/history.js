@@ -66,7 +66,9 @@ export function combine(histories, timesMs, shards = 1) {
     const sum = (value) => samples.reduce((total, sample) => total + value(sample), 0);
     return Object.fromEntries([
       ...COUNTERS.map((name) => [name, sum((sample) => (sample[name] * 1000) / sample.elapsed_ms)]),
-      ...["used_memory", "clients"].map((name) => [name, sum((sample) => sample[name])]),
+      ["clients", sum((sample) => sample.clients)],
+      // Earlier releases record only the total.
+      ["data_memory", sum((sample) => sample.data_memory ?? sample.used_memory)],
       ["maxmemory", sum((sample) => sample.maxmemory || NaN)],
       ["missing_shards", Math.max(0, Math.min(...samples.map((sample) => sample.shards ?? shards)) - samples.length)],
       ...["p50_ns", "p99_ns", "queue_delay_usec"].map((name) => [

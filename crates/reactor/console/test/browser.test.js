@@ -144,6 +144,37 @@ test("a JSON document is shown, and a large one by path", async () => {
   assert.equal(await value.inputValue(), '[\n  "Zoë"\n]');
 });
 
+test("a name that looks like a pattern is found, and its JSON string is formatted without loss", async () => {
+  const stored = '{"id":12345678901234567890,"tags":[],"text":"a, \\"b\\": {"}';
+  await cli("SET", "a:[1]", stored);
+  await openKey("a:[1]");
+  assert.equal(
+    await page.getByLabel("Formatted JSON").inputValue(),
+    '{\n  "id": 12345678901234567890,\n  "tags": [],\n  "text": "a, \\"b\\": {"\n}',
+  );
+  await press("Edit as stored");
+  assert.equal(await page.getByLabel("String value").inputValue(), stored);
+});
+
+test("adding an element does not revive a key that expires before or during the save", async () => {
+  for (const isDuringSave of [false, true]) {
+    await cli("HSET expiring a b");
+    await openKey("expiring");
+    await press("Add field");
+    await cli(`PEXPIRE expiring ${isDuringSave ? 1000 : 0}`);
+    await page.route("**/api/commands", async (route) => {
+      if (route.request().postData()?.includes("HSETNX"))
+        await eventually(async () => assert.equal(await cli("EXISTS expiring"), "0"));
+      await route.continue();
+    });
+    await press("Save", "dialog");
+    await see("has expired", "dialog");
+    await page.unrouteAll({ behavior: "wait" });
+    await press("Cancel");
+    assert.equal(await cli("EXISTS expiring"), "0");
+  }
+});
+
 test("keys of the common types are created and edited, and grouped by prefix", async () => {
   /** @param {Record<string, string>} fields */
   const submit = async (fields, error = "") => {

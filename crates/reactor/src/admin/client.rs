@@ -113,6 +113,24 @@ impl Fields {
         })
     }
 
+    /// The part of INFO's `used_memory` that counts toward `maxmemory`.
+    pub fn data_memory(&self) -> u64 {
+        self.number("used_memory").saturating_sub(self.number("mem_not_counted_for_evict"))
+    }
+
+    /// The number of keys in INFO that these values of `maxmemory-policy` and `maxmemory-exempt-databases` can evict.
+    pub fn evictable_keys(&self, policy: &str, exempt_databases: &str) -> u64 {
+        let evictable = |(db, keys): (&str, u64)| match policy.split('-').next() {
+            _ if exempt_databases.split(' ').any(|exempt| exempt == db) => None,
+            Some("allkeys") => Some(keys),
+            Some("volatile") => {
+                self.text(&format!("db{db}")).split(',').find_map(|field| field.strip_prefix("expires=")?.parse().ok())
+            }
+            _ => None,
+        };
+        self.databases().filter_map(evictable).fold(0, u64::saturating_add)
+    }
+
     pub fn key_count(&self) -> u64 {
         self.databases().fold(0, |sum, (_, keys)| sum.saturating_add(keys))
     }

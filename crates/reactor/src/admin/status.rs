@@ -37,6 +37,8 @@ pub struct NodeStatus {
     pub version: Option<String>,
     pub keys: Option<u64>,
     pub used_memory: Option<u64>,
+    /// The part of `used_memory` that counts toward `maxmemory`.
+    pub data_memory: Option<u64>,
     pub maxmemory: Option<u64>,
     pub ops_per_sec: Option<u64>,
     pub lag_bytes: Option<u64>,
@@ -102,6 +104,7 @@ impl NodeStatus {
             version: info.map(|_| format!("{product} {version}")),
             keys: info.map(|info| info.key_count()),
             used_memory: number("used_memory"),
+            data_memory: info.map(|info| info.data_memory()),
             maxmemory: number("maxmemory"),
             ops_per_sec: number("instantaneous_ops_per_sec"),
             lag_bytes: survey.lag_bytes(node),

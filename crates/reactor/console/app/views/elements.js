@@ -13,6 +13,7 @@ import { button, code } from "../widgets.js";
  */
 
 export const CHANGED = "Not saved: the key has changed since it was loaded.";
+const GONE = "Not saved: the key has expired or was deleted.";
 
 /** @type {Record<string, Writer>} */
 export const WRITERS = {
@@ -58,11 +59,14 @@ export const WRITERS = {
 };
 
 /** @param {Writer} writer @param {import("./value.js").KeyActions} actions */
-export function addButton({ noun, fields, add }, { run, may, saved }) {
+export function addButton({ noun, fields, add, remove }, { run, may, saved }) {
   const open = () => {
     const inputs = labelledInputs(fields);
     editDialog(`Add ${noun}`, inputs.elements, async () => {
-      if (!(await run(...add(inputs.read())))) throw new Error(`This ${noun} already exists.`);
+      const values = inputs.read();
+      // XADD replies with the ID of its entry. Every other element is named by its first value.
+      const undo = (/** @type {Reply} */ reply) => remove([typeof reply === "string" ? reply : values[0], values[0]]);
+      if (!(await writeExisting(run, add(values), undo))) throw new Error(`This ${noun} already exists.`);
       await saved();
     });
   };
@@ -78,7 +82,7 @@ export function rowButtons({ noun, edit, remove }, { run, may, change, saved }, 
     editDialog(`Edit ${noun}`, [code(name), inputs.elements], async () => {
       const current = await run(read, name);
       if (current === null || text(current) !== original) throw new Error(CHANGED);
-      await run(...write(row, inputs.read()[0]));
+      await writeExisting(run, write(row, inputs.read()[0]), () => remove(row));
       await saved();
     });
   };
@@ -91,4 +95,24 @@ export function rowButtons({ noun, edit, remove }, { run, may, change, saved }, 
     may(removal[0]) &&
       button("Remove", () => change(question, "Remove", () => run(...removal), `${removal.at(-1)}`), "caution"),
   );
+}
+
+/**
+ * Runs a write that would create a missing key, without its TTL. The console has no transactions, so the write is
+ * undone if the key expires between the check and the write.
+ * @param {import("./value.js").Run} run
+ * @param {Write} write
+ * @param {(reply: Reply) => Write} undo
+ */
+async function writeExisting(run, write, undo) {
+  const startMs = performance.now();
+  // The user may lack PTTL.
+  const ttlMs = await run("PTTL").then(Number, () => -1);
+  if (text(await run("TYPE")) === "none") throw new Error(GONE);
+  const reply = await run(...write);
+  if (reply && ttlMs >= 0 && ttlMs <= performance.now() - startMs && Number(await run("PTTL")) === -1) {
+    await run(...undo(reply));
+    throw new Error(GONE);
+  }
+  return reply;
 }

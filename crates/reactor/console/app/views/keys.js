@@ -161,11 +161,11 @@ function resultList(signal, { query, type, db, isTree }, open) {
     wanted = isRunning ? 0 : seen.size + pageSize;
     if (!isRunning) load();
   };
-  // An exact name is found at once, however many keys there are.
+  // An exact name is found at once, however many keys there are, and even if it looks like a pattern.
   const findExact = async () => {
-    if (!query || type || WILDCARD.test(query)) return;
+    if (!query) return;
     const { node, reply } = await routed(server.members[0].address, ["TYPE", parseEscapes(query)], db);
-    if (!errorOf(reply)) add(node, parseEscapes(query), text(reply));
+    if (!errorOf(reply) && (!type || type === text(reply))) add(node, parseEscapes(query), text(reply));
   };
   findExact().then(load, load);
   return [status, rows, h("footer", "note", count, more)];

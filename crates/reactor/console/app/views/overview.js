@@ -36,11 +36,11 @@ const CHARTS = [
   },
   {
     title: "Memory",
-    note: "and maxmemory",
+    note: "data and maxmemory",
     format: size,
     isSum: true,
     lines: [
-      { label: "used", color: 2, value: (s) => s.used_memory },
+      { label: "data", color: 2, value: (s) => s.data_memory },
       { label: "limit", color: 4, isLimit: true, value: (s) => s.maxmemory },
     ],
   },

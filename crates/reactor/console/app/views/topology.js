@@ -109,7 +109,7 @@ async function cluster() {
       "Shards",
       counted(all.length, "node"),
       table(
-        ["Shard", "Node", "Role", "State", ">Keys", ">Memory", ">Requests/s", ">Lag", "Version"],
+        ["Shard", "Node", "Role", "State", ">Keys", ">Data", ">Requests/s", ">Lag", "Version"],
         shards.flatMap((shard, index) => shardRows(shard, index, overloads)),
       ),
     ),
@@ -203,7 +203,7 @@ function shardRows({ nodes, slot_count }, index, overloads) {
       overloads.get(node.address),
     ),
     integer(node.keys),
-    [size(node.used_memory), node.maxmemory ? h("span", "note", ` of ${size(node.maxmemory)}`) : null],
+    [size(node.data_memory), node.maxmemory ? h("span", "note", ` of ${size(node.maxmemory)}`) : null],
     compact(node.ops_per_sec),
     size(node.lag_bytes),
     h("span", "note", node.version ?? "–"),

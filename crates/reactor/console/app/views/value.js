@@ -4,7 +4,7 @@ import { checked, errorOf, list, pairs, permissions, routed, text } from "../api
 import { encode } from "../bytes.js";
 import { fill, h } from "../dom.js";
 import { BINARY_HINT, bytesInput } from "../editor.js";
-import { duration, integer, size } from "../format.js";
+import { duration, indentJson, integer, size } from "../format.js";
 import { JSON_TYPE, typeName } from "../key-types.js";
 import {
   button,
@@ -262,7 +262,21 @@ function stringEditor(original, { run, may, change }) {
     });
     if (reply === null) throw new Error(CHANGED);
   };
-  return valueForm(area, isBinary ? BINARY_HINT : "UTF-8 text. Saving keeps the TTL.", change, save);
+  const editor = valueForm(area, isBinary ? BINARY_HINT : "UTF-8 text. Saving keeps the TTL.", change, save);
+  const formatted = !isBinary && indentJson(area.value);
+  if (!formatted) return editor;
+  // Only the stored text is editable, so that saving never reformats an application's value.
+  const view = h("div");
+  const showStored = () => {
+    fill(view, editor);
+    area.focus();
+  };
+  fill(
+    view,
+    h("div", "body", h("textarea", { value: formatted, rows: 16, readOnly: true, ariaLabel: "Formatted JSON" })),
+    h("footer", "note", "Formatted as JSON.", button(area.readOnly ? "Show as stored" : "Edit as stored", showStored)),
+  );
+  return view;
 }
 
 /** @param {HTMLTextAreaElement} area @param {string} hint @param {Change} change @param {() => Promise<void>} save */

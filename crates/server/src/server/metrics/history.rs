@@ -8,7 +8,7 @@ use crate::base::time::MonoTime;
 use crate::server::{KeyPlace, Server};
 
 /// `requests` to `errors` count the events of the `elapsed_ms` before `unix_ms`.
-const COLUMNS: [&str; 15] = [
+const COLUMNS: [&str; 16] = [
     "unix_ms",
     "elapsed_ms",
     "requests",
@@ -24,6 +24,7 @@ const COLUMNS: [&str; 15] = [
     "p99_ns",
     "is_master",
     "shards",
+    "data_memory",
 ];
 
 pub(crate) struct History {
@@ -111,6 +112,7 @@ impl Series {
             latency.percentile_ns(99.0),
             u64::from(!server.is_replica()),
             server.cluster.as_ref().map_or(1, |cluster| cluster.nodes().size() as u64),
+            server.memory_usage().data as u64,
         ]);
     }
 
