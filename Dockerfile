@@ -13,6 +13,8 @@ COPY scripts/build-pgo scripts/
 RUN program=$(scripts/build-pgo) && strip --strip-debug -o /russet "$program"
 
 FROM debian:bookworm-slim
+# `russet cli` and `russet migrate` verify managed services against the public CAs.
+COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
 RUN useradd --system --home-dir /data --create-home russet
 COPY --from=build /russet /usr/local/bin/russet
 COPY scripts/cluster /usr/local/bin/russet-cluster

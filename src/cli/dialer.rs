@@ -1,18 +1,18 @@
 //! Connection options, and the connector that applies them.
 
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use clap::{Args, value_parser};
 use futures_util::future::BoxFuture;
-use rustls::pki_types::ServerName;
 use tokio::net::{TcpStream, UnixStream};
-use tokio_rustls::TlsConnector;
 
-use super::config_file;
 use super::endpoint::Endpoint;
 use super::output::PathContext;
+use super::tls::TlsClient;
+use super::{config_file, local, secrets};
 use crate::admin::address::Address;
 use crate::admin::client::Connector;
 use crate::admin::connection::{Connection, Stream};
@@ -21,7 +21,6 @@ use crate::base::disk::reason;
 use crate::base::text::without_mark;
 use crate::config::file::Role;
 use crate::config::{Config, Text};
-use crate::reactor::TlsSettings;
 
 #[derive(Args)]
 #[command(next_help_heading = "Connection options")]
@@ -43,13 +42,18 @@ pub(super) struct ConnectionOptions {
     /// Read the password from a file
     #[arg(long, global = true, value_name = "FILE")]
     password_file: Option<PathBuf>,
+    /// Prompt for the password
+    #[arg(long, global = true, conflicts_with = "password_file")]
+    askpass: bool,
+    #[arg(skip)]
+    typed_password: OnceLock<Result<Vec<u8>>>,
     /// A server's configuration file, which supplies the password and TLS settings
     #[arg(long, global = true, value_name = "FILE")]
     pub(super) config: Option<PathBuf>,
     /// Use TLS; implied by the other TLS options
     #[arg(long, global = true)]
     tls: bool,
-    /// CA certificate that signed the nodes' certificates
+    /// CA certificate that signed the nodes' certificates [default: the system's CAs]
     #[arg(long, global = true, value_name = "FILE")]
     cacert: Option<PathBuf>,
     /// Certificate to present
@@ -61,6 +65,9 @@ pub(super) struct ConnectionOptions {
     /// Require this name in the nodes' certificates
     #[arg(long, global = true, value_name = "NAME")]
     peer_name: Option<String>,
+    /// Server name to send in the TLS handshake [default: the hostname]
+    #[arg(long, global = true, value_name = "NAME")]
+    sni: Option<String>,
     /// Time limit for connecting and for each reply
     #[arg(long, global = true, value_name = "SECONDS", default_value_t = 5, value_parser = value_parser!(u32).range(1..))]
     timeout: u32,
@@ -70,25 +77,26 @@ impl ConnectionOptions {
     /// The file of `--config`, or the defaults.
     pub(super) fn server_config(&self) -> Result<Config> {
         let load = |role| config_file::load(self.config.as_deref(), b"", role);
-        Ok(load(Role::Server).or_else(|error| load(Role::Sentinel).map_err(|_| error))?.config)
+        let mut config = load(Role::Server).or_else(|error| load(Role::Sentinel).map_err(|_| error))?.config;
+        if let Some(path) = &self.config {
+            local::refresh_credentials(path, &mut config);
+        }
+        Ok(config)
     }
 
     /// The password from an option or from `RUSSET_PASSWORD`.
     pub(super) fn password(&self) -> Result<Option<Vec<u8>>> {
-        let Some(path) = &self.password_file else {
-            return Ok(self.password.clone().filter(|password| !password.is_empty()).map(String::into_bytes));
+        let password = match &self.password_file {
+            Some(path) => read_password_file(path)?,
+            None if self.askpass => self.typed_password.get_or_init(|| secrets::ask("Password")).clone()?,
+            None => self.password.clone().unwrap_or_default().into_bytes(),
         };
-        let content = std::fs::read(path).at(path)?;
-        let mut password = without_mark(&content).map_err(|cause| format!("{}: {cause}", path.display()))?.to_vec();
-        while password.pop_if(|byte| matches!(byte, b'\r' | b'\n')).is_some() {}
-        if password.is_empty() {
-            bail!("{}: the password file is empty", path.display());
-        }
-        Ok(Some(password))
+        Ok(Some(password).filter(|password| !password.is_empty()))
     }
 
     pub(super) fn uses_tls(&self, config: &Config) -> bool {
-        let is_requested = self.tls || self.cacert.is_some() || self.cert.is_some() || self.peer_name.is_some();
+        let has_name = self.peer_name.is_some() || self.sni.is_some();
+        let is_requested = self.tls || self.cacert.is_some() || self.cert.is_some() || has_name;
         is_requested || config.tls_cluster || (config.port == 0 && config.tls_port != 0)
     }
 
@@ -124,6 +132,9 @@ impl ConnectionOptions {
         let default_user = || b"default".to_vec();
         let user = named_user.clone().unwrap_or_else(default_user);
         let masteruser = if config.masteruser.is_empty() { default_user() } else { config.masteruser.to_vec() };
+        // ACL rules may have disabled the default user, or replaced the password of `requirepass`.
+        let has_fallback = password.is_none() && named_user.is_none() && !config.masterauth.is_empty();
+        let fallback = has_fallback.then(|| (masteruser.clone(), config.masterauth.to_vec()));
         let credentials = match password {
             Some(password) => Some((user, password)),
             None if user == b"default" && !config.requirepass.is_empty() => Some((user, config.requirepass.to_vec())),
@@ -138,13 +149,22 @@ impl ConnectionOptions {
         let (mut config, mut tls) = (config.clone(), None);
         self.apply_tls(&mut config)?;
         if self.uses_tls(&config) || endpoints.iter().any(|endpoint| endpoint.tls) {
-            if config.tls_ca_cert_file.is_empty() && config.tls_ca_cert_dir.is_empty() {
-                bail!("TLS requires --cacert, the certificate that signed the nodes' certificates");
-            }
-            tls = Some(TlsConnector::from(TlsSettings::read(&config)?.client()?));
+            let seed_host = endpoints.first().map(|endpoint| endpoint.address.host.as_str());
+            tls = Some(TlsClient::new(config, self.sni.as_deref(), seed_host)?);
         }
-        Ok(Dialer { credentials, tls, unix_socket: None, timeout: Duration::from_secs(self.timeout.into()) })
+        let fallbacks = fallback.into_iter().filter(|fallback| Some(fallback) != credentials.as_ref()).collect();
+        Ok(Dialer { credentials, fallbacks, tls, unix_socket: None, timeout: Duration::from_secs(self.timeout.into()) })
     }
+}
+
+pub(super) fn read_password_file(path: &Path) -> Result<Vec<u8>> {
+    let content = std::fs::read(path).at(path)?;
+    let mut password = without_mark(&content).map_err(|cause| format!("{}: {cause}", path.display()))?.to_vec();
+    while password.pop_if(|byte| matches!(byte, b'\r' | b'\n')).is_some() {}
+    if password.is_empty() {
+        bail!("{}: the password file is empty", path.display());
+    }
+    Ok(password)
 }
 
 /// User and password.
@@ -153,7 +173,9 @@ pub(super) type Credentials = Option<(Vec<u8>, Vec<u8>)>;
 #[derive(Clone)]
 pub(super) struct Dialer {
     pub(super) credentials: Credentials,
-    tls: Option<TlsConnector>,
+    /// Further users and passwords, for a node that denies the login.
+    pub(super) fallbacks: Vec<(Vec<u8>, Vec<u8>)>,
+    tls: Option<TlsClient>,
     /// Replaces every address.
     pub(super) unix_socket: Option<PathBuf>,
     pub(super) timeout: Duration,
@@ -161,7 +183,7 @@ pub(super) struct Dialer {
 
 impl Dialer {
     pub(super) fn with_credentials(&self, credentials: Credentials) -> Dialer {
-        Dialer { credentials, ..self.clone() }
+        Dialer { credentials, fallbacks: Vec::new(), ..self.clone() }
     }
 
     pub(super) fn uses_tls(&self) -> bool {
@@ -175,7 +197,7 @@ impl Dialer {
         let stream = TcpStream::connect((address.host.as_str(), address.port)).await?;
         stream.set_nodelay(true)?;
         let Some(tls) = &self.tls else { return Ok(Box::new(stream)) };
-        Ok(Box::new(tls.connect(ServerName::from(stream.peer_addr()?.ip()), stream).await?))
+        Ok(Box::new(tls.connect(&address.host, stream).await?))
     }
 }
 
@@ -195,10 +217,30 @@ impl Connector for Dialer {
                 Error { kind, message: format!("cannot connect to {target}{transport}: {}", reason(&error)) }
             })?;
             let mut connection = Connection::new(address.clone(), stream, self.timeout);
-            if let Some((user, password)) = &self.credentials {
-                connection.call_bytes(&[b"AUTH", user, password]).await?;
+            let mut denial = None;
+            for (user, password) in self.credentials.iter().chain(&self.fallbacks) {
+                match log_in(&mut connection, user, password).await {
+                    Err(error) if error.kind == ErrorKind::Denied => denial = denial.or(Some(error)),
+                    result => return result.map(|()| connection),
+                }
             }
-            Ok(connection)
+            denial.map_or(Ok(connection), Err)
         })
     }
+}
+
+/// Redis 5 and many proxies accept AUTH only without a user. A superfluous password is not an error.
+async fn log_in(connection: &mut Connection, user: &[u8], password: &[u8]) -> Result<()> {
+    if user == b"default" {
+        match connection.call_bytes(&[b"AUTH", password]).await {
+            // A certificate may have logged the connection in as another user.
+            Err(error) if error.message.contains("without any password configured") => {}
+            Err(error) if error.message.contains("no password is set") => return Ok(()),
+            Err(error) if error.message.ends_with("ERR invalid password") => {
+                return Err(Error { kind: ErrorKind::Denied, ..error });
+            }
+            result => return result.map(drop),
+        }
+    }
+    connection.call_bytes(&[b"AUTH", user, password]).await.map(drop)
 }

@@ -9,6 +9,7 @@ mod config_file;
 mod dialer;
 mod endpoint;
 mod estimate;
+mod key_scan;
 mod local;
 mod migrate;
 mod output;
@@ -18,6 +19,7 @@ mod reply;
 mod secrets;
 mod session;
 mod subcommands;
+mod tls;
 mod tools;
 
 use std::ffi::OsString;

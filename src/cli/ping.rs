@@ -40,10 +40,11 @@ pub(super) struct Arguments {
 }
 
 pub(super) async fn run(arguments: &Arguments) -> Result<Outcome> {
-    let (mut dialer, address) = locate(&arguments.connection, arguments.address.as_ref())?;
+    let config = arguments.connection.server_config()?;
+    let (mut dialer, address) = locate(&arguments.connection, &config, arguments.address.as_ref())?;
     dialer.unix_socket = arguments.socket.clone().or(dialer.unix_socket);
     if arguments.live {
-        dialer.credentials = None;
+        dialer = dialer.with_credentials(None);
     }
     let (client, deadline) = (Client::new(Box::new(dialer)), Deadline::after(arguments.wait));
     loop {
@@ -63,14 +64,20 @@ pub(super) async fn run(arguments: &Arguments) -> Result<Outcome> {
 }
 
 /// How to reach the given server, or else the one of `--config`.
-pub(super) fn locate(options: &ConnectionOptions, given: Option<&Endpoint>) -> Result<(Dialer, Address)> {
-    let config = options.server_config()?;
-    let port = if options.uses_tls(&config) && config.tls_port != 0 { config.tls_port } else { config.port };
-    let address = given.map_or_else(|| own_address(&config, port), |given| given.address.clone());
-    let mut dialer = options.dialer(&config, given.as_slice())?;
+pub(super) fn locate(
+    options: &ConnectionOptions,
+    config: &Config,
+    given: Option<&Endpoint>,
+) -> Result<(Dialer, Address)> {
+    let address = given.map_or_else(|| configured_address(options, config), |given| given.address.clone());
+    let mut dialer = options.dialer(config, given.as_slice())?;
     let socket = Path::new(OsStr::from_bytes(&config.dir)).join(OsStr::from_bytes(&config.unixsocket));
     dialer.unix_socket = (address.port == 0).then_some(socket);
     Ok((dialer, address))
+}
+
+pub(super) fn configured_address(options: &ConnectionOptions, config: &Config) -> Address {
+    own_address(config, if options.uses_tls(config) && config.tls_port != 0 { config.tls_port } else { config.port })
 }
 
 /// Where a server with this configuration is reachable from its own machine.

@@ -1,6 +1,29 @@
-//! Keeps passwords out of messages and the client's history.
+//! Keeps passwords off the terminal, and out of messages and the client's history.
 
+use std::io::{self, BufRead, Write};
+
+use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
+
+use crate::admin::Result;
+use crate::base::disk::reason;
 use crate::config::{Directive, Flags};
+
+/// Reads a line from standard input. A terminal shows the prompt, but not the answer.
+pub(super) fn ask(prompt: &str) -> Result<Vec<u8>> {
+    let (stdin, mut line) = (io::stdin(), Vec::new());
+    let mut read = || {
+        let Ok(original) = tcgetattr(&stdin) else { return stdin.lock().read_until(b'\n', &mut line) };
+        let mut silent = original.clone();
+        silent.local_modes = (silent.local_modes - LocalModes::ECHO) | LocalModes::ECHONL;
+        tcsetattr(&stdin, OptionalActions::Now, &silent)?;
+        let result = write!(io::stderr(), "{prompt}: ").and_then(|()| stdin.lock().read_until(b'\n', &mut line));
+        tcsetattr(&stdin, OptionalActions::Now, &original)?;
+        result
+    };
+    read().map_err(|error| format!("cannot read the password: {}", reason(&error)))?;
+    while line.pop_if(|byte| matches!(byte, b'\r' | b'\n')).is_some() {}
+    Ok(line)
+}
 
 /// Hides the credentials in a message that may quote the command line, which need not be valid.
 pub(super) fn redact(message: &str, arguments: &[String]) -> String {
@@ -8,7 +31,7 @@ pub(super) fn redact(message: &str, arguments: &[String]) -> String {
     for argument in arguments {
         let rest = argument.split_once("://").map(|(_, rest)| rest);
         match (rest.unwrap_or(argument).rsplit_once('@'), rest) {
-            (Some((credentials, host)), _) if !host.contains('?') => {
+            (Some((credentials, host)), _) if !host.contains('?') && !credentials.contains("password=") => {
                 message = message.replace(&format!("{credentials}@{host}"), &format!("***@{host}"));
             }
             (_, Some(rest)) if rest.contains([':', '?']) => message = message.replace(&format!("://{rest}"), "://***"),

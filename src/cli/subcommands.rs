@@ -157,7 +157,7 @@ fn parse(arguments: Vec<OsString>) -> std::result::Result<Tool, u8> {
     let usage_code = match (words[0].as_str(), command) {
         ("cli", _) => 1,
         ("cluster", Some("check")) => cluster::UNKNOWN,
-        ("cluster", Some("call")) if cluster::has_ambiguous_argument(&arguments) => {
+        ("cluster", Some("call" | "set-user")) if cluster::has_ambiguous_argument(&arguments) => {
             output::note("error: put -- before a command whose arguments start with a dash, and a space after -a");
             return Err(2);
         }
@@ -189,6 +189,8 @@ fn with_missing_option(error: Error) -> Error {
         error.with_hint("Set RUSSET_PASSWORD, or pass --password-file or --config.")
     } else if error.message.contains("CertificateRequired") {
         error.with_hint("The server requires a client certificate; pass --cert and --key.")
+    } else if error.message.contains("UnknownIssuer") {
+        error.with_hint("Pass --cacert, the certificate that signed the server's certificate.")
     } else {
         error
     }

@@ -20,6 +20,53 @@ use crate::resp::parser::split_args;
 /// How long `--pipe` waits for a reply after its input has ended, perhaps in the middle of a command.
 const PIPE_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(30);
 
+/// Commands that inspect or administer one node. In a script they run on the node that the operator named. All others
+/// continue where the last redirect led, as WAIT, MULTI and EVALSHA require.
+const NODE_COMMANDS: &[&str] = &[
+    "ACL",
+    "BACKUP",
+    "BGREWRITEAOF",
+    "BGSAVE",
+    "CLIENT KILL",
+    "CLIENT LIST",
+    "CLIENT PAUSE",
+    "CLIENT UNBLOCK",
+    "CLIENT UNPAUSE",
+    "CLUSTER",
+    "COMMANDLOG",
+    "CONFIG",
+    "DBSIZE",
+    "DEBUG",
+    "FAILOVER",
+    "FLUSHALL",
+    "FLUSHDB",
+    "FUNCTION DELETE",
+    "FUNCTION FLUSH",
+    "FUNCTION KILL",
+    "FUNCTION RESTORE",
+    "HOTKEYS",
+    "INFO",
+    "KEYS",
+    "LASTSAVE",
+    "LATENCY",
+    "MEMORY DOCTOR",
+    "MEMORY PURGE",
+    "MEMORY STATS",
+    "MODULE",
+    "MONITOR",
+    "READONLY",
+    "REPLICAOF",
+    "ROLE",
+    "SAVE",
+    "SCAN",
+    "SCRIPT FLUSH",
+    "SCRIPT KILL",
+    "SHUTDOWN",
+    "SLAVEOF",
+    "SLOWLOG",
+    "SWAPDB",
+];
+
 pub(super) async fn command(link: &mut Link, printer: &Printer<'_>, arguments: &Arguments) -> Result<()> {
     let mut words: Vec<Vec<u8>> = arguments.command.iter().map(|word| word.as_bytes().to_vec()).collect();
     if let Some(path) = &arguments.eval {
@@ -32,7 +79,7 @@ pub(super) async fn command(link: &mut Link, printer: &Printer<'_>, arguments: &
         io::stdin().read_to_end(&mut input).map_err(input_error)?;
         words.push(input);
     }
-    for round in 0..u64::try_from(arguments.repeat).unwrap_or(u64::MAX) {
+    for round in 0..u64::try_from(arguments.repeat.unwrap_or(1)).unwrap_or(u64::MAX) {
         if let Some(interval) = arguments.interval.filter(|_| round > 0) {
             tokio::time::sleep(interval).await;
         }
@@ -43,15 +90,35 @@ pub(super) async fn command(link: &mut Link, printer: &Printer<'_>, arguments: &
 
 /// Runs a command per line of standard input.
 pub(super) async fn lines(link: &mut Link, printer: &Printer<'_>) -> Result<()> {
+    let (address, socket) = (link.address.clone(), link.dialer.unix_socket.clone());
     for (line, number) in io::stdin().lock().split(b'\n').zip(1u64..) {
         let Some(words) = split_args(&line.map_err(input_error)?) else { bail!("line {number} has unbalanced quotes") };
         match words.first().map(|name| name.to_ascii_lowercase()).as_deref() {
             None => {}
             Some(b"quit" | b"exit") => break,
-            Some(_) => link.run(printer, &words).await?,
+            Some(_) => {
+                if let Some(name) = node_command(&words).filter(|_| link.address != address) {
+                    if link.is_in_transaction() {
+                        bail!(
+                            "line {number}: {name} is meant for {address}, but the transaction is on {}",
+                            link.address
+                        );
+                    }
+                    note(&format!("-> Returned to {address} for {name}"));
+                    link.disconnect();
+                    (link.address, link.dialer.unix_socket) = (address.clone(), socket.clone());
+                }
+                link.run(printer, &words).await?;
+            }
         }
     }
     Ok(())
+}
+
+fn node_command(words: &[Vec<u8>]) -> Option<&'static str> {
+    let has =
+        |(index, part): (usize, &str)| words.get(index).is_some_and(|word| word.eq_ignore_ascii_case(part.as_bytes()));
+    NODE_COMMANDS.iter().copied().find(|name| name.split(' ').enumerate().all(has))
 }
 
 pub(super) async fn scan(link: &mut Link, printer: &Printer<'_>, arguments: &Arguments) -> Result<()> {

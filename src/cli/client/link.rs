@@ -63,6 +63,15 @@ impl Link {
         Ok(connection)
     }
 
+    /// The next command reconnects.
+    pub(super) fn disconnect(&mut self) {
+        (self.connection, self.is_in_multi, self.is_watching) = (None, false, false);
+    }
+
+    pub(super) fn is_in_transaction(&self) -> bool {
+        self.is_in_multi || self.is_watching
+    }
+
     pub(super) fn prompt(&self) -> String {
         let server =
             self.dialer.unix_socket.as_ref().map_or(self.address.to_string(), |path| path.display().to_string());
@@ -76,8 +85,8 @@ impl Link {
         let name = String::from_utf8_lossy(words[0]).to_uppercase();
         match self.converse(printer, &name, &words).await {
             Err(error) if error.kind == ErrorKind::Connection => {
-                let was_in_transaction = self.is_in_multi || self.is_watching;
-                (self.connection, self.is_in_multi, self.is_watching) = (None, false, false);
+                let was_in_transaction = self.is_in_transaction();
+                self.disconnect();
                 // A successful SHUTDOWN has no reply.
                 if name == "SHUTDOWN" && error.message.contains(" closed ") {
                     return Ok(());
@@ -120,12 +129,12 @@ impl Link {
                 reply = Reply::read(connection).await?;
             }
             // On another connection, the command would run outside its transaction.
-            let may_follow = self.follows_redirects && !self.is_in_multi && !self.is_watching;
+            let may_follow = self.follows_redirects && !self.is_in_transaction();
             let error = reply.error().filter(|_| may_follow).unwrap_or_default();
             let [kind @ ("MOVED" | "ASK"), slot, target] = error.split(' ').collect::<Vec<_>>()[..] else {
                 return Ok(reply);
             };
-            let host = if target.starts_with(':') { &self.address.host } else { "" };
+            let host = if target.rfind(':') == Some(0) { &self.address.host } else { "" };
             let Ok(address) = format!("{host}{target}").parse() else { return Ok(reply) };
             if printer.format == Format::Terminal {
                 note(&format!("-> Redirected to slot [{slot}] located at {address}"));
@@ -150,14 +159,16 @@ impl Link {
             ("EXEC" | "DISCARD", _) => (self.is_in_multi, self.is_watching) = (false, false),
             ("RESET", _) => {
                 (self.is_in_multi, self.is_watching) = (false, false);
-                (self.db, self.is_resp3, self.dialer.credentials) = (0, false, None);
+                (self.db, self.is_resp3, self.dialer) = (0, false, self.dialer.with_credentials(None));
             }
             _ if self.is_in_multi => {}
             ("MULTI", _) => self.is_in_multi = true,
             ("WATCH" | "UNWATCH", _) => self.is_watching = name == "WATCH",
             ("SELECT", [db]) => self.db = String::from_utf8_lossy(db).parse().unwrap_or(self.db),
-            ("AUTH", [password]) => self.dialer.credentials = Some((b"default".to_vec(), password.to_vec())),
-            ("AUTH", [user, password]) => self.dialer.credentials = Some((user.to_vec(), password.to_vec())),
+            ("AUTH", [password]) => self.track(name, &[b"AUTH", b"default", password], reply),
+            ("AUTH", [user, password]) => {
+                self.dialer = self.dialer.with_credentials(Some((user.to_vec(), password.to_vec())))
+            }
             ("HELLO", [version, options @ ..]) => {
                 self.is_resp3 = version == b"3";
                 if let Some(auth) = options.windows(3).find(|option| option[0].eq_ignore_ascii_case(b"AUTH")) {

@@ -1,18 +1,20 @@
 //! `russet cli`: a client with the common options and the output of redis-cli. Deliberately absent: redis-cli's
-//! diagnostic modes, and `--cluster`, which `cluster` replaces. Called by `subcommands`.
+//! `--cluster`, which `cluster` replaces. Called by `subcommands`.
 
 mod batch;
+mod big_keys;
 mod format;
 mod help;
 mod link;
 mod prompt;
+mod watch;
 
 use std::ffi::OsString;
 use std::io::{self, IsTerminal};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::{ArgAction, Args};
+use clap::{ArgAction, ArgGroup, Args};
 
 use super::dialer::ConnectionOptions;
 use super::endpoint::{DEFAULT_PORT, Endpoint};
@@ -26,6 +28,9 @@ use link::Link;
 #[command(
     disable_help_flag = true,
     args_override_self = true,
+    group(ArgGroup::new("report").conflicts_with_all(["command", "scan", "pipe", "eval"])),
+    group(ArgGroup::new("scanning").args(["scan", "bigkeys", "memkeys"])),
+    group(ArgGroup::new("repeatable").args(["command", "stat"])),
     override_usage = "russet cli [ADDR] [OPTIONS] [COMMAND [ARG]...]",
     mut_arg("timeout", |option| option.short('t').help("Time limit for connecting"))
 )]
@@ -57,10 +62,10 @@ pub(super) struct Arguments {
     /// Print redirects instead of following them
     #[arg(long)]
     no_redirect: bool,
-    /// Run the command this often; -1 is forever
-    #[arg(short, value_name = "COUNT", default_value_t = 1, allow_negative_numbers = true, requires = "command")]
-    repeat: i64,
-    /// Pause between repetitions, and between the steps of --scan
+    /// Run the command, or print a line of --stat, this often; -1 is forever
+    #[arg(short, value_name = "COUNT", allow_negative_numbers = true, requires = "repeatable")]
+    repeat: Option<i64>,
+    /// Pause between repetitions, steps of a scan or lines of --stat; the duration of --latency in a script
     #[arg(short, value_name = "SECONDS", value_parser = parse_seconds)]
     interval: Option<Duration>,
     /// Read the last argument from standard input
@@ -87,11 +92,23 @@ pub(super) struct Arguments {
     /// List the keys of this node
     #[arg(long, conflicts_with_all = ["command", "pipe", "eval"])]
     scan: bool,
-    /// The keys that --scan lists
-    #[arg(long, default_value = "*", requires = "scan")]
+    /// Find this node's longest key of each type
+    #[arg(long, group = "report")]
+    bigkeys: bool,
+    /// Find this node's key of each type that uses the most memory
+    #[arg(long, group = "report")]
+    memkeys: bool,
+    /// Print keys, memory, clients and requests every second
+    #[arg(long, group = "report")]
+    stat: bool,
+    /// Measure the round-trip time of PING, in milliseconds
+    #[arg(long, group = "report")]
+    latency: bool,
+    /// The keys that --scan, --bigkeys or --memkeys covers
+    #[arg(long, default_value = "*", requires = "scanning")]
     pattern: OsString,
-    /// Keys per step of --scan
-    #[arg(long, default_value_t = 100, requires = "scan")]
+    /// Keys per step of a scan
+    #[arg(long, default_value_t = 100, requires = "scanning")]
     count: u32,
     /// Send standard input as one pipeline, and count the replies
     #[arg(long, conflicts_with_all = ["command", "eval"])]
@@ -140,6 +157,12 @@ pub(super) async fn run(arguments: &Arguments) -> Result<Outcome> {
         Printer { format: arguments.format(), delimiter: &arguments.delimiter, errors_fail: arguments.exit_on_error };
     if arguments.scan {
         batch::scan(&mut link, &printer, arguments).await?;
+    } else if arguments.bigkeys || arguments.memkeys {
+        return big_keys::run(link.connection().await?, arguments).await;
+    } else if arguments.stat {
+        watch::stat(&mut link, arguments).await?;
+    } else if arguments.latency {
+        watch::latency(link.connection().await?, arguments).await?;
     } else if arguments.pipe {
         return batch::pipe(link).await;
     } else if arguments.eval.is_some() || !arguments.command.is_empty() {
@@ -154,16 +177,19 @@ pub(super) async fn run(arguments: &Arguments) -> Result<Outcome> {
 
 impl Arguments {
     fn link(&self) -> Result<Link> {
-        let (mut dialer, mut address) = ping::locate(&self.connection, self.url.as_ref())?;
+        let (config, mut endpoint) = (self.connection.server_config()?, self.url.clone());
         if self.host.is_some() || self.port.is_some() {
-            address.host = self.host.clone().unwrap_or(address.host);
+            let address =
+                &mut endpoint.get_or_insert(ping::configured_address(&self.connection, &config).into()).address;
+            address.host = self.host.as_ref().unwrap_or(&address.host).trim_matches(['[', ']']).to_owned();
             address.port = self.port.unwrap_or(if address.port == 0 { DEFAULT_PORT } else { address.port });
-            dialer.unix_socket = None;
         }
+        let (mut dialer, address) = ping::locate(&self.connection, &config, endpoint.as_ref())?;
         dialer.unix_socket = self.socket.clone().or(dialer.unix_socket);
         let mut link = Link::new(dialer, address);
         link.db = self.db.or(self.url.as_ref().and_then(|url| url.db)).unwrap_or(0);
-        link.is_resp3 = self.resp3 || (self.json && !self.resp2);
+        let is_report = self.bigkeys || self.memkeys || self.stat || self.latency;
+        link.is_resp3 = !is_report && (self.resp3 || (self.json && !self.resp2));
         link.follows_redirects = !self.no_redirect;
         Ok(link)
     }

@@ -3,7 +3,12 @@
 use std::borrow::Cow;
 use std::env;
 use std::path::PathBuf;
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
+use futures_util::future::{Either, select};
 use rustyline::completion::Completer;
 use rustyline::error::ReadlineError;
 use rustyline::highlight::Highlighter;
@@ -22,6 +27,7 @@ use crate::cli::secrets::is_secret_command;
 use crate::resp::parser::split_args;
 
 const HISTORY_LINES_MAX: usize = 1000;
+const INTERRUPT_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 pub(super) async fn run(link: &mut Link, printer: &Printer<'_>) -> Result<()> {
     let config = Config::builder().completion_type(CompletionType::List).max_history_size(HISTORY_LINES_MAX);
@@ -31,12 +37,15 @@ pub(super) async fn run(link: &mut Link, printer: &Printer<'_>) -> Result<()> {
     // The client works without a history file, for example in a read-only container.
     let history = history_path();
     let _ = history.as_ref().map(|path| editor.load_history(path));
+    let interrupted = Arc::new(AtomicBool::new(false));
+    signal_hook::flag::register(libc::SIGINT, interrupted.clone()).map_err(|error| terminal_error(error.into()))?;
     loop {
         let input = match editor.readline(&link.prompt()) {
             Err(ReadlineError::Interrupted) => continue,
             Err(ReadlineError::Eof) => return Ok(()),
             result => result.map_err(terminal_error)?,
         };
+        interrupted.store(false, Ordering::Relaxed);
         // Pasted text may have several lines.
         for line in input.lines() {
             let Some(words) = split_args(line.as_bytes()) else {
@@ -54,7 +63,7 @@ pub(super) async fn run(link: &mut Link, printer: &Printer<'_>) -> Result<()> {
                 b"help" | b"?" if let Some(help) = editor.helper() => {
                     write(help.describe(&String::from_utf8_lossy(&words[1..].join(&b' '))).as_bytes())?;
                 }
-                _ if let Err(error) = link.run(printer, &words).await => {
+                _ if let Err(error) = run_interruptibly(link, printer, &words, &interrupted).await => {
                     note(&format!("error: {error}"));
                     break;
                 }
@@ -65,6 +74,27 @@ pub(super) async fn run(link: &mut Link, printer: &Printer<'_>) -> Result<()> {
             }
         }
     }
+}
+
+/// Ctrl-C closes the connection, which cancels a subscription or a blocked command.
+async fn run_interruptibly(
+    link: &mut Link,
+    printer: &Printer<'_>,
+    words: &[Vec<u8>],
+    interrupted: &AtomicBool,
+) -> Result<()> {
+    let interrupt = async {
+        while !interrupted.load(Ordering::Relaxed) {
+            tokio::time::sleep(INTERRUPT_POLL_INTERVAL).await;
+        }
+    };
+    if let Either::Right((result, _)) = select(pin!(interrupt), pin!(link.run(printer, words))).await {
+        return result;
+    }
+    note("");
+    let remark = if link.is_in_transaction() { "; MULTI and WATCH no longer apply" } else { "" };
+    link.disconnect();
+    Err(format!("interrupted{remark}").into())
 }
 
 /// Uses its own connection, because the link may use RESP3.

@@ -132,6 +132,12 @@ impl Deployment {
         Ok(Deployment { dir: dir.to_owned(), layout })
     }
 
+    /// The deployment whose shared configuration is this file.
+    pub(super) fn of_config(path: &Path) -> Option<Deployment> {
+        let layout: Layout = serde_json::from_slice(&fs::read(path.with_extension("json")).ok()?).ok()?;
+        Some(Deployment { dir: path.parent()?.to_owned(), layout: layout.validate().ok()? })
+    }
+
     /// Excludes other commands while the result lives. None if the directory does not exist.
     pub(super) fn lock(&self) -> Result<Option<File>> {
         if !self.dir.exists() {

@@ -45,6 +45,13 @@ pub(super) fn merge(dir: &Path, generated: &[u8], role: Role, is_given: &dyn Fn(
     Ok(lines.flatten().copied().collect())
 }
 
+/// Applies `adopt_credentials` if `path` is the shared file of a local deployment, which only `start` writes.
+pub(in crate::cli) fn refresh_credentials(path: &Path, shared: &mut Config) {
+    if let Some(deployment) = Deployment::of_config(path) {
+        adopt_credentials(&deployment, shared);
+    }
+}
+
 /// Copies the credentials into the shared configuration if they were changed to the same values on all servers.
 pub(super) fn adopt_credentials(deployment: &Deployment, shared: &mut Config) {
     let credentials = |port, name| {

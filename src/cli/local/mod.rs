@@ -25,6 +25,7 @@ use crate::admin::address::Address;
 use crate::admin::client::Fields;
 use crate::admin::{Result, bail};
 use deployment::{Deployment, Layout};
+pub(super) use edits::refresh_credentials;
 
 /// The role of a node that was removed from the cluster, or has not joined it.
 const OUTSIDE: &str = "outside";

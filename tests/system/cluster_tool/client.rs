@@ -1,6 +1,8 @@
 //! `russet cli`, and URLs.
 
 use std::fs::{self, File};
+use std::io::Read;
+use std::net::TcpListener;
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 
@@ -68,7 +70,7 @@ fn the_output_equals_that_of_redis_cli() {
     input(&lab, "return {KEYS[1], ARGV[1]}");
     assert_eq!(lab.ok("cli @0 --eval input key , -a"), "key\n-a\n");
     lab.fails("cli @0 -e INCR h", "WRONGTYPE");
-    lab.fails("cli --bigkeys", "--bigkeys is not supported");
+    lab.fails("cli --hotkeys", "--hotkeys is not supported");
     assert_eq!(lab.ok("cli @0 SHUTDOWN NOSAVE"), "");
 }
 
@@ -79,6 +81,10 @@ fn redirects_are_followed_except_in_a_transaction() {
     expect(lab.tool("-p @0 GET foo").arg0("redis-cli"), 0, "MOVED");
     expect(lab.tool("cli @0").stdin(input(&lab, "MULTI\nINCR foo\nEXEC")), 0, "EXECABORT");
     assert_eq!(expect(lab.tool("-c -p @0 GET foo").arg0("redis-cli"), 0, ""), "1\n");
+    let script = input(&lab, "GET foo\nMULTI\nINCR foo\nEXEC\nCONFIG GET port");
+    let output = expect(lab.tool("cli @0").stdin(script), 0, "Returned to");
+    assert_eq!(output, format!("1\nOK\nQUEUED\n2\nport\n{}\n", lab.port(0)));
+    expect(lab.tool("cli @0").stdin(input(&lab, "GET foo\nMULTI\nFLUSHALL\nEXEC")), 1, "FLUSHALL is meant for");
     let [first, second] = [0, 1].map(|node| lab.call::<String>(node, "CLUSTER MYID"));
     lab.call::<()>(0, &format!("CLUSTER SETSLOT 12182 IMPORTING {second}"));
     lab.call::<()>(1, &format!("CLUSTER SETSLOT 12182 MIGRATING {first}"));
@@ -100,9 +106,10 @@ fn urls_supply_credentials_that_are_never_printed() {
         ("cluster backup redis://:hunter2/@localhost:@0 backup", 0, "Saved"),
         ("cluster restore redis://:hunter2/@localhost:@0/3 backup --flush", 1, "remove /3"),
         ("ping redis://:hunter2@localhost:@0", 1, "WRONGPASS"),
-        ("ping rediss://:hunter2@localhost:@0", 1, "--cacert"),
+        ("ping rediss://:hunter2@localhost:@0 --timeout 1", 1, "TLS"),
         ("ping redis://:hunter2@localhost:x", 2, "invalid value"),
-        ("ping redis://localhost:@0?password=hunter2", 2, "invalid value"),
+        ("ping redis://localhost:@0?password=hunter2/&timeout=5", 0, "PONG"),
+        ("ping redis://localhost:x?password=a@hunter2", 2, "invalid value"),
         ("ping @0 redis://:hunter2@localhost:@0", 2, "unexpected"),
         ("cli -p @0 redis://:hunter2@localhost:@0", 1, "first argument"),
         ("pnig redis://:hunter2@localhost:@0", 1, "russet ping"),
@@ -120,8 +127,72 @@ fn urls_supply_credentials_that_are_never_printed() {
 fn the_prompt_has_completion_help_and_a_history_without_passwords() {
     let lab = server("--requirepass hunter2");
     let mut terminal = Command::new("python3");
-    terminal.args(["-c", include_str!("prompt.py"), RUSSET]).args(lab.words("cli @0"));
+    terminal.args(["-c", include_str!("prompt.py"), RUSSET]).args(lab.words("cli @0 --askpass"));
     expect(terminal.env("RUSSET_HISTORY", lab.dir.join("history")).env("TERM", "xterm"), 0, "");
     let history = fs::read_to_string(lab.dir.join("history")).expect("a history");
     assert!(history.contains("hincrbyfloat h") && !history.contains("hunter2"), "{history}");
+}
+
+#[test]
+fn reports_show_the_largest_keys_the_load_and_the_latency() {
+    let lab = server("");
+    for line in ["RPUSH long a b c", &format!("RPUSH heavy {}", "x".repeat(1000)), "SET text ab", "JSON.SET json $ 1"] {
+        lab.call::<()>(0, line);
+    }
+    let lengths = lab.json("cli @0 --bigkeys --count 1");
+    assert!(lengths["list"]["largest_key"] == "long" && lengths["list"]["total"] == 4, "{lengths}");
+    assert_eq!(lengths["ReJSON-RL"]["unit"], "bytes");
+    assert!(lab.ok("cli @0 --memkeys").contains("\"heavy\""));
+    assert!(!lab.ok("cli @0 --memkeys --pattern l*").contains("heavy"));
+    let stat = lab.ok("cli @0 --stat -r 2 -i 0");
+    assert!(stat.lines().nth(2).is_some_and(|line| line.starts_with("4 ") && line.contains("(+1)")), "{stat}");
+    assert_eq!(lab.json("cli @0 --latency -i 0")["count"], 1);
+}
+
+#[test]
+fn a_certificate_from_a_system_ca_must_name_the_host() {
+    let mut lab = Lab::new();
+    let identity = rcgen::generate_simple_self_signed(["localhost".to_owned()]).expect("a certificate");
+    let other = rcgen::generate_simple_self_signed(["localhost".to_owned()]).expect("a certificate");
+    for (name, pem) in
+        [("crt", identity.cert.pem()), ("key", identity.signing_key.serialize_pem()), ("other", other.cert.pem())]
+    {
+        fs::write(lab.dir.join(name), pem).expect("a file");
+    }
+    lab.start(
+        0,
+        RUSSET,
+        "--cluster-enabled no --tls-port @1 --tls-cert-file ../crt --tls-key-file ../key --tls-auth-clients no",
+    );
+    lab.ok("ping @1 --cacert crt --wait 60");
+    for (line, bundle, code, text) in [
+        ("ping rediss://localhost:@1", "crt", 0, "PONG"),
+        ("cli -h localhost -p @1 --tls PING", "crt", 0, "PONG"),
+        ("ping @1 --sni localhost", "crt", 0, "PONG"),
+        ("ping @1 --peer-name localhost", "crt", 0, "PONG"),
+        ("ping @1 --tls", "crt", 1, "not valid for name"),
+        ("ping localhost:@1 --sni other", "crt", 1, "not valid for name"),
+        ("ping rediss://localhost:@1", "other", 1, "invalid peer certificate"),
+    ] {
+        expect(lab.tool(line).env("SSL_CERT_FILE", bundle), code, text);
+    }
+    for (line, name) in [("ping localhost:@2 --cacert crt", "localhost"), ("ping @2 --cacert crt --sni shop", "shop")] {
+        assert!(first_request(&lab, line).contains(name));
+    }
+}
+
+#[test]
+fn the_default_user_logs_in_with_one_argument() {
+    let lab = server("");
+    assert_eq!(first_request(&lab, "ping @2 -a pw"), "*2\r\n$4\r\nAUTH\r\n$2\r\npw\r\n");
+    lab.ok("ping @0 -a superfluous");
+}
+
+/// The first bytes that the tool sends to the port `@2`.
+fn first_request(lab: &Lab, line: &str) -> String {
+    let (listener, mut bytes) = (TcpListener::bind(("127.0.0.1", lab.port(2))).expect("a port"), [0; 4096]);
+    let mut tool = lab.spawn(line);
+    let length = listener.accept().and_then(|(mut stream, _)| stream.read(&mut bytes)).expect("a request");
+    tool.wait().expect("the tool exits");
+    String::from_utf8_lossy(&bytes[..length]).into_owned()
 }

@@ -1,0 +1,74 @@
+//! Walks the keys of one node, and queries each page of them in a pipeline. Called by `estimate` and `client`.
+
+use crate::admin::connection::{Connection, Frame, FrameExt};
+use crate::admin::{ErrorKind, Result};
+use crate::resp::client::write_request;
+
+/// Enables reads on a cluster's replica, and preserves the eviction order, as far as the server supports either.
+pub(super) async fn prepare(connection: &mut Connection, is_cluster: bool) -> Result<()> {
+    if is_cluster {
+        connection.call(&["READONLY"]).await?;
+    }
+    match connection.call(&["CLIENT", "NO-TOUCH", "ON"]).await {
+        Err(error) if error.kind == ErrorKind::Connection => Err(error),
+        _ => Ok(()),
+    }
+}
+
+/// The cursor of SCAN, HSCAN, SSCAN or ZSCAN.
+#[derive(Default)]
+pub(super) struct Cursor(Option<Frame>);
+
+impl Cursor {
+    /// Sends the cursor between `command` and `options`. None after the last page.
+    pub(super) async fn next_page(
+        &mut self,
+        connection: &mut Connection,
+        command: &[&[u8]],
+        options: &[&[u8]],
+    ) -> Result<Option<Vec<Frame>>> {
+        let cursor = match self.0.as_ref().map(Frame::bytes) {
+            Some(b"0") => return Ok(None),
+            cursor => cursor.unwrap_or(b"0"),
+        };
+        let reply = connection.call_bytes(&[command, &[cursor], options].concat()).await?;
+        let [next, page] = reply.elements() else { return Err(connection.failure("invalid reply to SCAN")) };
+        self.0 = Some(next.clone());
+        Ok(Some(page.elements().to_vec()))
+    }
+}
+
+/// Runs commands on keys. A key that has migrated or changed its type yields null, like a deleted key.
+pub(super) async fn pipeline(
+    connection: &mut Connection,
+    commands: impl Iterator<Item = Vec<&[u8]>>,
+) -> Result<Vec<Frame>> {
+    let (mut count, mut requests, mut replies) = (0, Vec::new(), Vec::new());
+    for words in commands {
+        write_request(&mut requests, &words);
+        count += 1;
+    }
+    connection.send(&requests).await?;
+    for _ in 0..count {
+        replies.push(match connection.reply().await {
+            Err(error) if [": MOVED ", ": ASK ", ": WRONGTYPE "].iter().any(|code| error.message.contains(code)) => {
+                Frame::Null
+            }
+            reply => reply?,
+        });
+    }
+    Ok(replies)
+}
+
+/// The command that returns the length of a key of this type, and the unit of that length.
+pub(super) fn length_command(kind: &[u8]) -> Option<(&'static [u8], &'static str)> {
+    Some(match kind {
+        b"string" => (b"STRLEN", "bytes"),
+        b"list" => (b"LLEN", "items"),
+        b"hash" => (b"HLEN", "fields"),
+        b"set" => (b"SCARD", "members"),
+        b"zset" => (b"ZCARD", "members"),
+        b"stream" => (b"XLEN", "entries"),
+        _ => return None,
+    })
+}
