@@ -49,6 +49,24 @@ fn estimates_from_a_file_and_from_a_sample_agree_with_the_server() {
 }
 
 #[test]
+fn a_small_sample_accounts_for_every_large_key() {
+    let mut lab = Lab::new();
+    lab.start(0, RUSSET, "--cluster-enabled no");
+    lab.ok("ping @0 --ready --wait 60");
+    for (command, arguments) in [("HSET", "i,e"), ("ZADD", "i,e"), ("SADD", "e"), ("RPUSH", "e")] {
+        let script = format!(
+            "for i=1,6000 do local e=i..string.rep('x',400) redis.call('{command}','{command}',{arguments}) end"
+        );
+        expect(lab.tool("cli @0 -e EVAL").args([&script, "0"]), 0, "");
+    }
+    ["DEBUG POPULATE 20000", "DEBUG POPULATE 5 large 900000", "SAVE"].into_iter().for_each(|line| lab.call(0, line));
+    let (expected, live) =
+        (number(&lab.json("estimate 0/dump.rdb"), "plain_bytes"), lab.json("estimate @0 --samples 1000"));
+    assert!(number(&live, "plain_bytes").abs_diff(expected) < expected / 20, "{expected}: {live}");
+    assert_eq!(live["unmeasured_keys"], 0);
+}
+
+#[test]
 fn estimate_rejects_an_invalid_source() {
     let lab = Lab::new();
     fs::write(lab.dir.join("text"), "not a snapshot").expect("a file");
@@ -87,6 +105,8 @@ fn check_reports_a_replica_that_does_not_compress() {
     (3..6).for_each(|replica| lab.call(replica, "CONFIG SET value-compression no"));
     wait_until(is_reported);
     // Replicas serve the sample too.
-    wait_until(|| (3..6).any(|replica| lab.json(&format!("estimate @{replica}"))["keys"] == 3000));
-    assert!(lab.ok("estimate @0").contains("this node only"));
+    lab.fill(100, "value");
+    wait_until(|| lab.json("estimate @4")["keys"] == 3100);
+    assert_eq!(lab.json("estimate @1")["keys"], 3100);
+    assert!(lab.ok("estimate @0 --single-node").contains("this node only"));
 }
