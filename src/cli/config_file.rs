@@ -1,13 +1,17 @@
-//! Reads a server's configuration without changing the working directory.
+//! Reads a server's configuration without changing the working directory, and replaces a secret in it.
 
 use std::ffi::OsStr;
-use std::io;
+use std::fs;
+use std::io::{self, Write};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, fchown};
 use std::path::{Path, PathBuf};
 
 use super::output::PathContext;
-use crate::admin::Result;
+use crate::admin::{Result, bail};
+use crate::config::Directive;
 use crate::config::file::{self, ConfigFiles, Loaded, Role, Sources};
+use crate::config::words::quote_if_needed;
 use crate::reactor::start::{PRODUCT, RealFiles};
 
 /// Loads a file and then the lines in `options`. The paths of the ACL file and of TLS files become absolute.
@@ -36,6 +40,37 @@ pub(super) fn load_with_dirs(path: Option<&Path>, options: &[u8], role: Role) ->
     }
     config.dir.0 = files.dir.into_os_string().into_vec();
     Ok((loaded, files.entered))
+}
+
+/// Moves the directive to the end of the file, where it overrides included files. The owner and mode are kept.
+pub(super) fn replace_secret(path: &Path, name: &str, value: &[u8]) -> Result<()> {
+    let is_other = |line: &&[u8]| {
+        let word = line.trim_ascii_start().split(|byte| b" \t=".contains(byte)).next();
+        word.and_then(Directive::find).is_none_or(|directive| directive.name() != name)
+    };
+    let (old, metadata) = (fs::read(path).at(path)?, path.metadata().at(path)?);
+    let kept: Vec<u8> = old.split_inclusive(|byte| *byte == b'\n').filter(is_other).flatten().copied().collect();
+    if kept == old && metadata.mode() & 0o004 != 0 {
+        bail!("{name} was not added to {}, which every user can read", path.display());
+    }
+    let value = match path.extension().is_some_and(|extension| extension == "toml") {
+        true => format!("= {}", serde_json::Value::from(String::from_utf8_lossy(value))).into_bytes(),
+        false => quote_if_needed(value),
+    };
+    let replace = || {
+        let target = path.canonicalize()?;
+        let temporary = target.with_added_extension(format!("{}.tmp", std::process::id()));
+        let mut file = fs::File::options().write(true).create_new(true).mode(0o600).open(&temporary)?;
+        fchown(&file, Some(metadata.uid()), Some(metadata.gid()))
+            .and_then(|()| file.set_permissions(metadata.permissions()))
+            .and_then(|()| {
+                file.write_all(&[kept.trim_ascii_end(), b"\n", name.as_bytes(), b" ", &value, b"\n"].concat())
+            })
+            .and_then(|()| file.sync_all())
+            .and_then(|()| fs::rename(&temporary, target))
+            .inspect_err(|_| drop(fs::remove_file(&temporary)))
+    };
+    replace().at(path)
 }
 
 /// Removes the heading of a server's start-up error.

@@ -71,6 +71,9 @@ pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<
         let weights: Vec<(&Node, f64)> = survey.owners().chain(joining).map(|node| (node, 1.0)).collect();
         moves = migrate::plan(session, &weights, Scope::All { threshold: 0.0 }, &arguments.migration).await?;
     }
+    for planned in &moves {
+        planned.require_access(session).await?;
+    }
     let mut plan: Vec<String> = masters.iter().map(|node| format!("add {} as a master", node.address)).collect();
     plan.extend(replicas.iter().map(|(replica, master)| join::describe_replica(replica, master)));
     plan.extend(moves.iter().map(ToString::to_string));

@@ -7,7 +7,7 @@ use clap::Args;
 use futures_util::future::join_all;
 use serde_json::{Value, json};
 
-use super::Seed;
+use super::{Seed, eviction};
 use crate::admin::connection::{Frame, FrameExt};
 use crate::admin::survey::Node;
 use crate::admin::{Result, bail};
@@ -47,7 +47,10 @@ pub(in crate::cli) struct Arguments {
 /// Would clap take an argument of the command for short options? It reads the ACL rule `-append` as `-a ppend`, and
 /// `-hset` as a request for help.
 pub(in crate::cli) fn has_ambiguous_argument(arguments: &[OsString]) -> bool {
-    let pairs = arguments.windows(2).skip_while(|pair| pair[0] != "call").take_while(|pair| pair[1] != "--");
+    let pairs = arguments
+        .windows(2)
+        .skip_while(|pair| pair[0] != "call" && pair[0] != "set-user")
+        .take_while(|pair| pair[1] != "--");
     pairs
         .filter(|pair| pair[0] != "-a" && pair[0] != "--password")
         .any(|pair| matches!(pair[1].as_bytes(), [b'-', b'a' | b'h' | b'y', _, ..]))
@@ -72,10 +75,16 @@ pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<
         bail!("no node has the selected role");
     }
     let request: Vec<&[u8]> = words.iter().map(|word| word.as_bytes()).collect();
-    if is_write || session.options.dry_run || DISRUPTIVE.iter().any(|known| *known == name || *known == subcommand) {
+    let mut warnings = Vec::new();
+    if subcommand == "config|set" {
+        warnings = eviction::warnings(client, &nodes, words.get(2..).unwrap_or_default().as_chunks().0).await;
+    }
+    let is_disruptive = DISRUPTIVE.iter().any(|known| *known == name || *known == subcommand);
+    if is_write || session.options.dry_run || is_disruptive || !warnings.is_empty() {
         let shown = if is_secret_command(&request) { format!("{} ***", words[0]) } else { words.join(" ") };
         let mut plan = vec![format!("run `{shown}` on")];
         plan.extend(nodes.iter().map(|node| format!("  {}", node.address)));
+        plan.extend(warnings);
         if let Some(dry_run) = session.options.confirm(&plan)? {
             return Ok(dry_run);
         }

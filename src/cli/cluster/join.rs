@@ -6,6 +6,8 @@ use super::placement::{Location, place};
 use crate::admin::address::Address;
 use crate::admin::check::{differences, pinning_conflict};
 use crate::admin::client::Fields;
+use crate::admin::peer_access::{self, Purpose, shares_bus_secret};
+use crate::admin::settings::Settings;
 use crate::admin::survey::{Node, Survey};
 use crate::admin::{ErrorKind, Result, bail};
 use crate::cli::output::counted;
@@ -83,7 +85,6 @@ pub(in crate::cli) async fn check_settings(
     nodes: &[&Node],
     replicas: &[(&Node, &Node)],
 ) -> Result<()> {
-    const SECRETS: [&str; 2] = ["cluster-bus-secret", "cluster-bus-previous-secret"];
     if let Some(conflict) = pinning_conflict(nodes.iter().copied()) {
         bail!("{conflict}");
     }
@@ -103,11 +104,7 @@ pub(in crate::cli) async fn check_settings(
         let command = ["CONFIG", "GET", "requirepass", "masterauth", "tls-cluster", "cluster-bus-*"];
         let Ok(config) = session.client.fields(&node.address, &command).await else { continue };
         if let Some((first, reference)) = configs.first() {
-            let mut secrets = SECRETS.iter().map(|name| config.text(name)).filter(|secret| !secret.is_empty());
-            let shares_secret = secrets.any(|secret| SECRETS.iter().any(|name| reference.text(name) == secret));
-            if !shares_secret
-                && [&config, reference].iter().any(|config| config.text("cluster-bus-require-auth") == "yes")
-            {
+            if !shares_bus_secret(&config, reference) {
                 bail!("{} and {} need the same cluster-bus-secret", first.address, node.address);
             }
             if (config.text("tls-cluster") == "yes") != (reference.text("tls-cluster") == "yes") {
@@ -123,6 +120,18 @@ pub(in crate::cli) async fn check_settings(
         if is_set(master, "requirepass") == Some(true) && is_set(replica, "masterauth") == Some(false) {
             bail!("{} needs masterauth, because its master {} has a password", replica.address, master.address);
         }
+        require_access(session, replica, master, Purpose::Replication).await?;
+    }
+    Ok(())
+}
+
+/// Fails if `to` would reject the login or the commands of `from`. Nodes that hide their settings are not checked.
+pub(super) async fn require_access(session: &Session<'_>, from: &Node, to: &Node, purpose: Purpose) -> Result<()> {
+    if let Ok(from) = Settings::fetch(&session.client, from).await
+        && let Ok(to) = Settings::fetch(&session.client, to).await
+        && let Some(obstacle) = peer_access::obstacle(&from, &to, purpose)
+    {
+        bail!("{obstacle}\nNothing was changed. docs/security.md lists the permissions that masteruser needs.");
     }
     Ok(())
 }

@@ -15,6 +15,7 @@ use crate::admin::address::Address;
 use crate::admin::check::pinning_conflict;
 use crate::admin::connection::FrameExt;
 use crate::admin::migration::{Dialect, Migration};
+use crate::admin::peer_access::Purpose;
 use crate::admin::survey::{Node, Survey};
 use crate::admin::topology::{View, abbreviate};
 use crate::admin::{Error, ErrorKind, Result, bail};
@@ -50,6 +51,17 @@ pub(super) struct Move<'a> {
     target: &'a Node,
     slots: SlotSet,
     keys: u64,
+}
+
+impl Move<'_> {
+    /// Redis pulls slots with an internal secret instead of `masterauth`.
+    pub(super) async fn require_access(&self, session: &Session<'_>) -> Result<()> {
+        if [self.source, self.target].iter().any(|node| node.product().0 == "Redis") {
+            return Ok(());
+        }
+        let purpose = if self.keys == 0 { Purpose::EmptySlotMigration } else { Purpose::SlotMigration };
+        super::join::require_access(session, self.source, self.target, purpose).await
+    }
 }
 
 impl fmt::Display for Move<'_> {

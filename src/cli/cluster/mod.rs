@@ -7,6 +7,7 @@ mod balance;
 mod call;
 mod check;
 pub(super) mod create;
+mod eviction;
 pub(super) mod failover;
 mod fix;
 pub(super) mod join;
@@ -18,7 +19,11 @@ pub(super) mod rdb_file;
 mod rebalance;
 mod remove_node;
 mod restore;
+mod rollout;
+mod rotate_password;
+mod set_config;
 pub(super) mod status;
+mod users;
 
 use clap::{Args, Subcommand};
 use futures_util::future::LocalBoxFuture;
@@ -55,6 +60,14 @@ pub(super) enum Command {
     Fix(fix::Arguments),
     /// Run a command on every node
     Call(call::Arguments),
+    /// Set directives on every node, and save them
+    SetConfig(set_config::Arguments),
+    /// Create or change an ACL user on every node, and save it
+    SetUser(users::SetArguments),
+    /// Delete an ACL user on every node
+    DeleteUser(users::Target),
+    /// Change a password and masterauth on every node, without interrupting clients or replication
+    RotatePassword(rotate_password::Arguments),
     /// Save an RDB file per shard or of one server, and a manifest with checksums
     Backup(backup::Arguments),
     /// Load a backup or RDB files into a running cluster of any size, or into one server
@@ -87,6 +100,10 @@ impl Command {
             | Command::Rebalance(rebalance::Arguments { seed, .. })
             | Command::Fix(fix::Arguments { seed, .. })
             | Command::Call(call::Arguments { seed, .. })
+            | Command::SetConfig(set_config::Arguments { seed, .. })
+            | Command::SetUser(users::SetArguments { target: users::Target { seed, .. }, .. })
+            | Command::DeleteUser(users::Target { seed, .. })
+            | Command::RotatePassword(rotate_password::Arguments { seed, .. })
             | Command::Backup(backup::Arguments { seed, .. })
             | Command::Restore(restore::Arguments { seed, .. }) => vec![&seed.endpoint],
         }
@@ -111,6 +128,10 @@ pub(super) async fn run(command: &Command, options: &Options) -> Result<Outcome>
         Command::Failover(arguments) => Box::pin(failover::run(session, arguments)),
         Command::Fix(arguments) => Box::pin(fix::run(session, arguments)),
         Command::Call(arguments) => Box::pin(call::run(session, arguments)),
+        Command::SetConfig(arguments) => Box::pin(set_config::run(session, arguments)),
+        Command::SetUser(arguments) => Box::pin(users::set(session, arguments)),
+        Command::DeleteUser(target) => Box::pin(users::delete(session, target)),
+        Command::RotatePassword(arguments) => Box::pin(rotate_password::run(session, arguments)),
         Command::Backup(arguments) => Box::pin(backup::run(session, arguments)),
         Command::Restore(arguments) => Box::pin(restore::run(session, arguments)),
     };

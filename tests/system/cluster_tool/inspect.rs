@@ -10,7 +10,8 @@ use super::harness::{Lab, RUSSET, expect, wait_until};
 #[test]
 fn check_reports_each_problem_with_its_severity() {
     let mut lab = Lab::cluster(3, 1, "--cluster-replica-no-failover yes");
-    let healthy = lab.ok("cluster check @0");
+    expect(&mut lab.tool("cluster check @0"), 1, "[no-failover]");
+    let healthy = lab.ok("cluster check @0 --ignore no-failover");
     assert!(
         healthy.starts_with("OK") && healthy.contains("[single-host]") && healthy.contains("[open-bus]"),
         "{healthy}"
@@ -48,6 +49,51 @@ fn check_reports_each_problem_with_its_severity() {
     lab.ok("cluster call @0 --masters PING");
     lab.call::<()>(3, "CLUSTER RESET SOFT");
     expect(&mut lab.tool("cluster check @0"), 2, "[disagreement]");
+}
+
+#[test]
+fn check_finds_what_would_fail_the_next_failover_or_write() {
+    let lab = Lab::cluster(3, 1, "");
+    let everywhere = |line: &str| (0..6).for_each(|node| lab.call(node, line));
+    everywhere("ACL SETUSER peer on >hunter2 +psync +replconf +ping");
+    everywhere("CONFIG SET masteruser peer masterauth hunter2");
+    lab.fill(30, "value");
+    for (harm, remedy, code, text) in [
+        ("CONFIG SET masterauth stale", "CONFIG SET masterauth hunter2", 1, "masterauth is not a password"),
+        ("CONFIG SET masteruser nobody", "CONFIG SET masteruser peer", 1, "does not exist"),
+        ("ACL SETUSER peer off", "ACL SETUSER peer on", 1, "is disabled"),
+        ("ACL SETUSER peer -@admin", "ACL SETUSER peer +@all", 1, "lacks +psync +replconf"),
+        ("CONFIG SET min-replicas-to-write 1", "CONFIG SET min-replicas-to-write 0", 1, "would refuse writes"),
+        ("CONFIG SET min-replicas-to-write 2", "CONFIG SET min-replicas-to-write 0", 2, "refuses writes"),
+        ("CLIENT PAUSE 600000 WRITE", "CLIENT UNPAUSE", 1, "CLIENT PAUSE blocks"),
+        ("CONFIG SET maxmemory-policy volatile-lru maxmemory 1", "CONFIG SET maxmemory 0", 1, "cannot evict"),
+        ("CONFIG SET repl-ping-replica-period 60", "CONFIG SET repl-ping-replica-period 10", 1, "is idle"),
+        (
+            "CONFIG SET cluster-preferred-endpoint-type hostname",
+            "CONFIG SET cluster-preferred-endpoint-type ip",
+            1,
+            "no hostname",
+        ),
+    ] {
+        lab.ok("cluster check @0 --wait 60");
+        everywhere(harm);
+        assert!(!expect(&mut lab.tool("cluster check @0 --json"), code, text).contains("hunter2"));
+        everywhere(remedy);
+    }
+    let _clients: Vec<_> = (0..40).map(|_| lab.connect(0)).collect();
+    (3..6).for_each(|replica| lab.call(replica, "CONFIG SET maxclients 40"));
+    expect(&mut lab.tool("cluster check @0"), 1, "[maxclients]");
+}
+
+#[test]
+fn status_compares_only_the_data_with_maxmemory() {
+    let lab = Lab::cluster(1, 1, "--maxmemory 4mb --maxmemory-policy allkeys-lru --repl-backlog-size 8mb");
+    lab.fill(800, &"x".repeat(10_000));
+    assert!(lab.shards()[0]["nodes"][0]["used_memory"].as_u64() > Some(8 << 20));
+    let status = lab.ok("cluster status @0");
+    let percent = status.split_whitespace().find_map(|word| word.strip_suffix('%')?.parse::<u32>().ok());
+    assert!(matches!(percent, Some(80..=102)), "{status}");
+    lab.ok("cluster check @0 --ignore few-masters --wait 60");
 }
 
 #[test]

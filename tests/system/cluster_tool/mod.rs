@@ -9,3 +9,4 @@ mod local;
 mod migrate;
 mod pinned;
 mod scale;
+mod settings;

@@ -1,13 +1,17 @@
 //! Finds problems in a cluster, each with its remedy. Findings never contain secrets or password hashes.
 
+mod failover;
+mod writes;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use futures_util::future::join_all;
 use serde::Serialize;
 
-use super::client::{Client, Fields};
+use super::client::Client;
 use super::connection::FrameExt;
+use super::settings::{SHARED_DIRECTIVES, SHARED_SECRETS, Settings};
 use super::survey::{Node, Survey};
 use super::topology::abbreviate;
 use super::{ErrorKind, Result};
@@ -15,7 +19,7 @@ use crate::base::slot::Slot;
 use Severity::{Critical, Notice, Warning};
 
 /// The stable names of all findings.
-pub const CODES: [&str; 24] = [
+pub const CODES: [&str; 30] = [
     "unreachable",
     "cluster-down",
     "uncovered-slots",
@@ -27,6 +31,12 @@ pub const CODES: [&str; 24] = [
     "few-masters",
     "empty-master",
     "no-replica",
+    "no-failover",
+    "peer-access",
+    "min-replicas",
+    "paused",
+    "maxclients",
+    "certificate",
     "replica-down",
     "replica-lag",
     "replica-uncompressed",
@@ -41,32 +51,6 @@ pub const CODES: [&str; 24] = [
     "open-bus",
     "not-checked",
 ];
-
-/// Directives that change what clients see after a failover or a slot migration if they differ between nodes.
-const SHARED_DIRECTIVES: &[&str] = &[
-    "appendfsync",
-    "appendonly",
-    "cluster-allow-reads-when-down",
-    "cluster-bus-require-auth",
-    "cluster-databases",
-    "cluster-node-timeout",
-    "cluster-require-full-coverage",
-    "maxmemory",
-    "maxmemory-exempt-databases",
-    "maxmemory-policy",
-    "min-replicas-max-lag",
-    "min-replicas-to-write",
-    "min-sync-replicas",
-    "notify-keyspace-events",
-    "proto-max-bulk-len",
-    "save",
-    "sync-replication",
-    "sync-replication-timeout",
-    "timeout",
-    "tls-cluster",
-    "tls-replication",
-];
-const SHARED_SECRETS: &[&str] = &["cluster-bus-secret", "masterauth", "masteruser"];
 
 /// This key exists while a restore is incomplete, and holds the fingerprint of its files. It lets the same restore run again
 /// although the cluster has keys.
@@ -106,10 +90,13 @@ pub async fn check(client: &Client, survey: &Survey) -> Vec<Finding> {
     survey.nodes.iter().for_each(|node| checker.node(node));
     survey.masters().for_each(|master| checker.shard(master));
     if let Some(Err(error)) = results.iter().find(|result| result.is_err()) {
-        let message = format!("configuration and users were not checked on every node: {error}");
+        let message =
+            format!("configuration, users and the logins between nodes were not checked on every node: {error}");
         checker.add(Notice, "not-checked", message, "Grant +config|get and +acl|list to this user.");
     }
     let settings: Vec<&Settings<'_>> = results.iter().flatten().collect();
+    checker.failover(&settings);
+    checker.writes(&settings);
     checker.directives(&settings);
     checker.users(&settings);
     checker.bus(&settings);
@@ -157,32 +144,6 @@ pub(crate) async fn is_restore_incomplete(client: &Client, survey: &Survey) -> R
     let Some(owner) = owner else { return Ok(false) };
     // Unlike EXISTS, this does not count as a keyspace miss.
     Ok(client.call(&owner.address, &["MEMORY", "USAGE", RESTORE_MARKER]).await?.count() > 0)
-}
-
-struct Settings<'a> {
-    node: &'a Node,
-    config: Fields,
-    /// The rules of each ACL user.
-    users: Fields,
-}
-
-impl<'a> Settings<'a> {
-    async fn fetch(client: &Client, node: &'a Node) -> Result<Settings<'a>> {
-        let command = [&["CONFIG", "GET", "bind"], SHARED_DIRECTIVES, SHARED_SECRETS].concat();
-        let mut config = client.fields(&node.address, &command).await?;
-        // A server without this directive evicts from every database.
-        config.0.entry("maxmemory-exempt-databases".to_owned()).or_default();
-        let mut users = Fields::default();
-        for line in client.call(&node.address, &["ACL", "LIST"]).await?.elements().iter().map(FrameExt::text) {
-            // Servers differ in which defaults they list, and the order of passwords has no meaning.
-            let mut words = line.split(' ').skip(1);
-            let name = words.next().unwrap_or_default();
-            let mut rules: Vec<&str> = words.filter(|word| !matches!(*word, "sanitize-payload" | "alldbs")).collect();
-            rules.sort_by_key(|rule| rule.strip_prefix('#'));
-            users.0.insert(name.to_owned(), rules.join(" "));
-        }
-        Ok(Settings { node, config, users })
-    }
 }
 
 struct Checker<'a> {
@@ -320,13 +281,6 @@ impl Checker<'_> {
             let remedy = "Read its log; check the free space and permissions of its directory.";
             self.add(impact, "persistence", format!("{address} reports {field}:err"), remedy);
         }
-        if info.text("maxmemory_policy") == "noeviction"
-            && let counted = info.number("used_memory").saturating_sub(info.number("mem_not_counted_for_evict"))
-            && let Some(percent @ 90..) = counted.saturating_mul(100).checked_div(info.number("maxmemory"))
-        {
-            let message = format!("{address} uses {percent} % of maxmemory and cannot evict");
-            self.add(Warning, "memory", message, "Raise maxmemory, set maxmemory-policy, or add a shard.");
-        }
     }
 
     fn compression(&mut self, node: &Node) {
@@ -428,7 +382,7 @@ impl Checker<'_> {
                     false => format!("{value:?} on {}", list(nodes)),
                 };
                 let values: Vec<String> = groups.iter().map(describe).collect();
-                let remedy = format!("Run `russet cluster call ADDR CONFIG SET {name} VALUE`, and update the files.");
+                let remedy = format!("Run `russet cluster set-config ADDR {name} VALUE`.");
                 self.add(Warning, "config-differs", format!("{name} differs: {}", values.join("; ")), &remedy);
             }
         }
@@ -440,7 +394,8 @@ impl Checker<'_> {
             let groups = group_by(all, &|settings| Some(settings.users.text(name).to_owned()));
             if let Some(minority) = groups.values().min_by_key(|nodes| nodes.len()).filter(|_| groups.len() > 1) {
                 let message = format!("user {name:?} differs between {} and the other nodes", list(minority));
-                let remedy = "Users are not replicated. Compare them with `russet cluster call ADDR ACL LIST`.";
+                let remedy = "Users are not replicated. Compare them with `russet cluster call ADDR ACL LIST`, and \
+                              correct them with `russet cluster set-user`.";
                 self.add(Warning, "acl-differs", message, remedy);
             }
         }

@@ -7,6 +7,8 @@ pub mod check;
 pub mod client;
 pub mod connection;
 pub mod migration;
+pub mod peer_access;
+pub mod settings;
 pub mod status;
 pub mod survey;
 pub mod topology;

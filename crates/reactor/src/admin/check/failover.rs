@@ -1,0 +1,150 @@
+//! The reasons for which the next failover would fail although every node is running and connected.
+
+use std::collections::BTreeMap;
+
+use super::Checker;
+use super::Severity::{Notice, Warning};
+use crate::admin::peer_access;
+use crate::admin::settings::Settings;
+use crate::admin::survey::Node;
+
+const DAY_SECONDS: u64 = 86_400;
+const CERTIFICATE_NOTICE_DAYS: u64 = 7;
+const OBSTACLES_SHOWN_MAX: usize = 6;
+
+impl Checker<'_> {
+    pub(super) fn failover(&mut self, all: &[&Settings<'_>]) {
+        self.quorum();
+        self.survey.owners().for_each(|master| self.candidates(master));
+        for obstacle in peer_access::obstacles(all).into_iter().take(OBSTACLES_SHOWN_MAX) {
+            let remedy = "Existing links work only until they reconnect. Correct this with `russet cluster set-config`, \
+                          `set-user` or `rotate-password`.";
+            self.add(Warning, "peer-access", obstacle, remedy);
+        }
+        for settings in all {
+            self.promotion(settings);
+            self.certificates(settings);
+        }
+    }
+
+    /// An election needs a majority of the masters.
+    fn quorum(&mut self) {
+        let (mut hosts, total) = (BTreeMap::<&str, usize>::new(), self.survey.owners().count());
+        for master in self.survey.owners().filter(|master| !master.address.is_loopback()) {
+            *hosts.entry(&master.address.host).or_default() += 1;
+        }
+        for (host, count) in hosts.into_iter().filter(|(_, count)| total >= 3 && 2 * count >= total) {
+            let message =
+                format!("{count} of {total} masters run on {host}; without that host, no replica can be elected");
+            let remedy = "Spread the masters over at least three hosts, for example with `russet cluster failover`.";
+            self.add(Warning, "single-host", message, remedy);
+        }
+    }
+
+    fn candidates(&mut self, master: &Node) {
+        let (unwilling, willing): (Vec<&Node>, Vec<&Node>) =
+            self.survey.replicas_of(master).partition(|replica| replica.member.has_flag("nofailover"));
+        let shares_host =
+            |replica: &&Node| !master.address.is_loopback() && replica.address.host == master.address.host;
+        if !unwilling.is_empty() && willing.iter().all(shares_host) {
+            let scope = if willing.is_empty() { "" } else { " on another host" };
+            let message = format!("no replica of {}{scope} may be promoted automatically", master.address);
+            self.add(
+                Warning,
+                "no-failover",
+                message,
+                "Run `russet cluster set-config ADDR cluster-replica-no-failover no`.",
+            );
+        }
+    }
+
+    fn promotion(&mut self, Settings { node, config, .. }: &Settings<'_>) {
+        let address = &node.address;
+        if config.text("cluster-preferred-endpoint-type") == "hostname" && node.member.hostname.is_none() {
+            let message = format!("redirects name hosts, but {address} announces no hostname");
+            self.add(Warning, "no-failover", message, "Set cluster-announce-hostname on that node.");
+        }
+        if !node.member.is_master()
+            && (1..=config.number("repl-ping-replica-period")).contains(&config.number("repl-timeout"))
+        {
+            let message = format!("replica {address} disconnects whenever its master is idle");
+            self.add(Warning, "no-failover", message, "Raise repl-timeout above repl-ping-replica-period.");
+        }
+    }
+
+    fn certificates(&mut self, Settings { node, certificates, .. }: &Settings<'_>) {
+        let kinds = ["server", "client", "ca"]
+            .into_iter()
+            .filter(|kind| !matches!(certificates.text(&format!("tls_{kind}_cert_serial")), "" | "none"));
+        for kind in kinds {
+            let (severity, state) =
+                match certificates.number(&format!("tls_{kind}_cert_expires_in_seconds")).div_ceil(DAY_SECONDS) {
+                    // INFO reports the earliest date among the CAs, and that CA may no longer be in use.
+                    0 => (if kind == "ca" { Notice } else { Warning }, "has expired"),
+                    1..=CERTIFICATE_NOTICE_DAYS => (Notice, "expires within a week"),
+                    _ => continue,
+                };
+            let message = format!("the {kind} certificate of {} {state}", node.address);
+            self.add(severity, "certificate", message, "Renew it as docs/tls.md describes; new connections need it.");
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::admin::client::Fields;
+    use crate::admin::survey::Survey;
+    use crate::admin::topology::Member;
+
+    fn fields(pairs: &[(&str, &str)]) -> Fields {
+        Fields(pairs.iter().map(|(name, value)| (name.to_string(), value.to_string())).collect())
+    }
+
+    /// The warnings for masters on these hosts, which all have these directives and INFO fields.
+    fn warnings(hosts: &[u8], values: &[(&str, &str)]) -> String {
+        let nodes = hosts.iter().zip(7000..).map(|(host, port)| {
+            let address = format!("192.0.2.{host}:{port}").parse().expect("an address");
+            let mut member = Member::standalone(&address);
+            member.id = format!("{port}");
+            Node { address, member, error: None, info: Fields::default(), view: Vec::new(), migrations: Vec::new() }
+        });
+        let survey = Survey { nodes: nodes.collect() };
+        let settings = Vec::from_iter(survey.nodes.iter().map(|node| Settings {
+            node,
+            config: fields(&[&[("port", "1"), ("proxy-port", "2")], values].concat()),
+            users: fields(&[("default", "on nopass +@all"), ("peer", "on >secret +psync +replconf")]),
+            masterauth: fields(values).text("masterauth").into(),
+            certificates: fields(values),
+        }));
+        let mut checker = Checker { survey: &survey, findings: Vec::new() };
+        checker.failover(&Vec::from_iter(&settings));
+        checker
+            .findings
+            .into_iter()
+            .filter(|finding| finding.severity == Warning)
+            .map(|finding| finding.message)
+            .collect()
+    }
+
+    #[test]
+    fn no_host_may_run_half_of_the_masters() {
+        assert!(warnings(&[1, 1, 2, 3], &[]).contains("2 of 4 masters"));
+        assert_eq!(warnings(&[1, 1, 2, 2, 3], &[]), "");
+    }
+
+    #[test]
+    fn settings_that_reject_new_connections_are_reported() {
+        let certificate = |seconds| [("tls_server_cert_serial", "1"), ("tls_server_cert_expires_in_seconds", seconds)];
+        assert_eq!(warnings(&[1, 2, 3], &certificate("1")), "");
+        for (values, cause) in [
+            (&certificate("0")[..], "has expired"),
+            (&[("protected-mode", "yes")], "only loopback"),
+            (&[("tls-cluster", "yes")], "selects tls-port"),
+            (&[("masterauth", "secret")], "has no password"),
+            (&[("masteruser", "peer"), ("masterauth", "secret")], "lacks +_proxy|hello +acl|setuser"),
+        ] {
+            assert!(warnings(&[1, 2, 3], values).contains(cause), "{cause}");
+        }
+    }
+}

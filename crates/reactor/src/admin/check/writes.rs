@@ -1,0 +1,87 @@
+//! The reasons for which a node refuses writes, now or after its promotion. They follow the gates of `dispatch`.
+
+use super::Checker;
+use super::Severity::{Critical, Warning};
+use crate::admin::settings::Settings;
+use crate::admin::survey::Node;
+
+impl Checker<'_> {
+    pub(super) fn writes(&mut self, all: &[&Settings<'_>]) {
+        for node in self.survey.reachable() {
+            let settings = all.iter().find(|settings| settings.node.id() == node.id());
+            self.memory(node, settings.map_or("", |settings| settings.config.text("maxmemory-exempt-databases")));
+            self.clients(node);
+        }
+        all.iter().for_each(|settings| self.min_replicas(settings));
+    }
+
+    fn memory(&mut self, Node { address, info, .. }: &Node, exempt_databases: &str) {
+        let has_victims = info.evictable_keys(info.text("maxmemory_policy"), exempt_databases) > 0;
+        for (used, field, limit) in [
+            (info.data_memory(), "maxmemory", "maxmemory"),
+            (info.number("used_memory_rss"), "process_memory_limit", "its process's memory limit"),
+        ] {
+            if !has_victims && let Some(percent) = percent_if_nearly_full(used, info.number(field)) {
+                let message = format!("{address} uses {percent} % of {limit} and cannot evict");
+                self.add(Warning, "memory", message, &format!("Raise {limit}, set maxmemory-policy, or add a shard."));
+            }
+        }
+    }
+
+    fn clients(&mut self, node: &Node) {
+        let (address, info) = (&node.address, &node.info);
+        if info.text("paused_reason") == "client_pause" {
+            let seconds = info.number("paused_timeout_milliseconds").div_ceil(1000);
+            let message = format!("CLIENT PAUSE blocks writes on {address} for another {seconds} s");
+            self.add(Warning, "paused", message, "Wait, or run CLIENT UNPAUSE on that node.");
+        }
+        // A promoted replica receives its master's clients.
+        let inherited = self.survey.master_of(node).map_or(0, |master| master.info.number("connected_clients"));
+        let count = info.number("connected_clients").max(inherited).saturating_add(info.number("cluster_connections"));
+        if let Some(percent) = percent_if_nearly_full(count, info.number("maxclients")) {
+            let message = format!("the clients of its shard need {percent} % of maxclients on {address}");
+            self.add(Warning, "maxclients", message, "Raise maxclients and the limit on open files.");
+        }
+    }
+
+    fn min_replicas(&mut self, settings: &Settings<'_>) {
+        let (survey, Settings { node, config, .. }) = (self.survey, settings);
+        let master = survey.master_of(node).unwrap_or(node);
+        if master.member.slots.is_empty() || node.member.has_flag("nofailover") && !node.member.is_master() {
+            return;
+        }
+        let in_sync = node.info.text("sync_replication_set").matches(',').count() as u64;
+        for (directive, applies, present) in [
+            (
+                "min-replicas-to-write",
+                config.number("min-replicas-max-lag") > 0,
+                node.info.number("min_slaves_good_slaves"),
+            ),
+            ("min-sync-replicas", settings.is_enabled("sync-replication"), in_sync),
+        ] {
+            let (severity, refuses, available) = match node.member.is_master() {
+                true => (Critical, "refuses writes", present),
+                false => (
+                    Warning,
+                    "would refuse writes after replacing its master",
+                    survey.replicas_of(master).count().saturating_sub(1) as u64,
+                ),
+            };
+            let required = config.number(directive);
+            if applies && available < required {
+                let message =
+                    format!("{} {refuses}: {directive} is {required}, with {available} available", node.address);
+                self.add(
+                    severity,
+                    "min-replicas",
+                    message,
+                    &format!("Add a replica to the shard, or lower {directive}."),
+                );
+            }
+        }
+    }
+}
+
+fn percent_if_nearly_full(used: u64, limit: u64) -> Option<u64> {
+    used.saturating_mul(100).checked_div(limit).filter(|percent| *percent >= 90)
+}

@@ -1,0 +1,134 @@
+//! A node's directives and users. A copy can be edited, to find out what a change would break before it is made.
+
+use std::sync::LazyLock;
+
+use super::Result;
+use super::client::{Client, Fields};
+use super::connection::FrameExt;
+use super::survey::Node;
+use crate::acl::{Access, Catalog, NewChannels, User, rules};
+use crate::commands::FAMILIES;
+use crate::server::{CommandTable, permission};
+
+/// Directives that change what clients see after a failover or a slot migration if they differ between nodes.
+pub(super) const SHARED_DIRECTIVES: &[&str] = &[
+    "appendfsync",
+    "appendonly",
+    "cluster-allow-reads-when-down",
+    "cluster-bus-require-auth",
+    "cluster-databases",
+    "cluster-node-timeout",
+    "cluster-require-full-coverage",
+    "maxmemory",
+    "maxmemory-exempt-databases",
+    "maxmemory-policy",
+    "min-replicas-max-lag",
+    "min-replicas-to-write",
+    "min-sync-replicas",
+    "notify-keyspace-events",
+    "proto-max-bulk-len",
+    "save",
+    "sync-replication",
+    "sync-replication-timeout",
+    "timeout",
+    "tls-cluster",
+    "tls-replication",
+];
+pub(super) const SHARED_SECRETS: &[&str] = &["cluster-bus-secret", "masterauth", "masteruser"];
+
+const OTHER_DIRECTIVES: &[&str] = &[
+    "aclfile",
+    "bind",
+    "cluster-bus-previous-secret",
+    "cluster-preferred-endpoint-type",
+    "port",
+    "protected-mode",
+    "proxy-port",
+    "repl-ping-replica-period",
+    "repl-timeout",
+    "requirepass",
+    "tls-auth-clients-user",
+    "tls-port",
+    "tls-proxy-port",
+];
+
+static CATALOG: LazyLock<Catalog> = LazyLock::new(|| permission::catalog(&CommandTable::new(FAMILIES)));
+
+#[derive(Clone)]
+pub struct Settings<'a> {
+    pub node: &'a Node,
+    pub config: Fields,
+    /// The rules of each ACL user.
+    pub users: Fields,
+    /// Unlike `config`, this preserves bytes that are not UTF-8.
+    pub masterauth: Vec<u8>,
+    /// INFO's TLS section.
+    pub(super) certificates: Fields,
+}
+
+impl<'a> Settings<'a> {
+    pub async fn fetch(client: &Client, node: &'a Node) -> Result<Settings<'a>> {
+        let command = [&["CONFIG", "GET"], OTHER_DIRECTIVES, SHARED_DIRECTIVES, SHARED_SECRETS].concat();
+        let reply = client.call(&node.address, &command).await?;
+        let masterauth = reply.elements().as_chunks().0.iter().find(|[name, _]| name.bytes() == b"masterauth");
+        let masterauth = masterauth.map(|[_, value]| value.bytes().to_vec()).unwrap_or_default();
+        let mut config = Fields::parse(&reply);
+        // A server without this directive evicts from every database.
+        config.0.entry("maxmemory-exempt-databases".to_owned()).or_default();
+        let mut users = Fields::default();
+        for line in client.call(&node.address, &["ACL", "LIST"]).await?.elements().iter().map(FrameExt::text) {
+            // Servers differ in which defaults they list, and the order of passwords has no meaning.
+            let mut words = line.split(' ').skip(1);
+            let name = words.next().unwrap_or_default();
+            let mut rules: Vec<&str> = words.filter(|word| !matches!(*word, "sanitize-payload" | "alldbs")).collect();
+            rules.sort_by_key(|rule| rule.strip_prefix('#'));
+            users.0.insert(name.to_owned(), rules.join(" "));
+        }
+        let certificates = client.fields(&node.address, &["INFO", "tls"]).await?;
+        Ok(Settings { node, config, users, masterauth, certificates })
+    }
+
+    /// The user as which this node logs in to other nodes, if it has `masterauth`.
+    pub fn masteruser(&self) -> &str {
+        Some(self.config.text("masteruser")).filter(|name| !name.is_empty()).unwrap_or("default")
+    }
+
+    pub fn is_enabled(&self, directive: &str) -> bool {
+        self.config.text(directive).eq_ignore_ascii_case("yes")
+    }
+
+    /// Can a client's certificate replace its password?
+    pub fn has_certificate_login(&self) -> bool {
+        !matches!(self.config.text("tls-auth-clients-user"), "" | "off")
+    }
+
+    pub fn user(&self, name: &str) -> Option<User> {
+        let words: Vec<&[u8]> = self.users.0.get(name)?.split(' ').map(str::as_bytes).collect();
+        Some(with_rules(User::new(name.as_bytes(), &CATALOG, NewChannels::None), &words))
+    }
+
+    /// Models ACL SETUSER.
+    pub fn edit_user(&mut self, name: &str, rules: &[&[u8]]) {
+        let user = self.user(name).unwrap_or_else(|| User::new(name.as_bytes(), &CATALOG, NewChannels::None));
+        self.users.0.insert(name.to_owned(), String::from_utf8_lossy(&with_rules(user, rules).text()).into_owned());
+    }
+}
+
+/// The ACL rules that the user lacks to run these commands, such as `+psync +config|set`.
+pub fn missing_rules(user: &User, commands: &[&str]) -> Option<String> {
+    let is_denied = |number| !user.all_selectors().any(|selector| selector.allows_command(number, None));
+    let missing = commands.iter().filter(|name| CATALOG.find(name.as_bytes()).is_some_and(is_denied));
+    missing.map(|name| format!("+{name}")).reduce(|all, rule| format!("{all} {rule}"))
+}
+
+pub(super) fn writes_every_key(user: &User) -> bool {
+    user.all_selectors().any(|selector| selector.allows_every_key(Access { reads: false, writes: true }))
+}
+
+fn with_rules(mut user: User, words: &[&[u8]]) -> User {
+    for rule in rules::merge(words).unwrap_or_default() {
+        // Another server may know commands that Russet lacks.
+        let _ = user.apply(&rule, &CATALOG, NewChannels::None);
+    }
+    user
+}

@@ -1,0 +1,189 @@
+//! Changes the settings of all nodes and saves them: one node at a time, replicas first. A node that cannot be reached is
+//! skipped and reported. A node that rejects the change stops the rollout.
+
+use clap::Args;
+use serde_json::json;
+
+use crate::admin::address::Address;
+use crate::admin::client::Fields;
+use crate::admin::connection::Connection;
+use crate::admin::settings::Settings;
+use crate::admin::survey::Survey;
+use crate::admin::{Error, ErrorKind, Result, bail, peer_access};
+use crate::cli::output::{Outcome, counted};
+use crate::cli::session::{Deadline, Session};
+
+#[derive(Args)]
+pub(super) struct RolloutOptions {
+    /// Change only the running nodes, not their files
+    #[arg(long)]
+    pub(super) no_persist: bool,
+}
+
+/// Selects the files to save.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Subject {
+    Directives,
+    Users,
+    Both,
+}
+
+/// The commands for one node.
+pub(super) type Commands<'w> = Vec<Vec<&'w [u8]>>;
+
+pub(super) struct Rollout<'a> {
+    session: &'a Session<'a>,
+    /// None if nothing is saved.
+    subject: Option<Subject>,
+    /// The nodes that have completed every step, with their settings from before the first.
+    pub(super) nodes: Vec<Settings<'a>>,
+    missed: Vec<(&'a Address, Error)>,
+}
+
+impl<'a> Rollout<'a> {
+    pub(super) async fn prepare(
+        session: &'a Session<'a>,
+        survey: &'a Survey,
+        subject: Subject,
+        options: &RolloutOptions,
+    ) -> Result<Rollout<'a>> {
+        let subject = (!options.no_persist).then_some(subject);
+        let mut rollout = Rollout { session, subject, nodes: Vec::new(), missed: Vec::new() };
+        for node in &survey.nodes {
+            if let Some(error) = &node.error {
+                rollout.missed.push((&node.address, error.clone()));
+                continue;
+            }
+            let settings = Settings::fetch(&session.client, node).await?;
+            if rollout.save_commands(&settings).contains(&["CONFIG", "REWRITE"])
+                && node.info.text("config_file").is_empty()
+            {
+                bail!(
+                    "{} has no configuration file; pass --no-persist for a change that lasts until its restart",
+                    node.address
+                );
+            }
+            rollout.nodes.push(settings);
+        }
+        rollout.nodes.sort_by_key(|settings| settings.node.member.is_master());
+        Ok(rollout)
+    }
+
+    /// Returns the settings after `edit`. Fails if more connections between nodes would be refused than now.
+    pub(super) fn preview(&self, edit: &dyn Fn(&mut Settings<'a>)) -> Result<Vec<Settings<'a>>> {
+        let mut edited = self.nodes.clone();
+        edited.iter_mut().for_each(edit);
+        let [before, after] = [&self.nodes, &edited].map(|nodes| peer_access::obstacles(&Vec::from_iter(nodes)));
+        if after.len() > before.len()
+            && let Some(obstacle) = after.iter().find(|obstacle| !before.contains(obstacle))
+        {
+            bail!(
+                "after this change, {obstacle}\nNothing was changed. For a new password, use `russet cluster rotate-password`."
+            );
+        }
+        Ok(edited)
+    }
+
+    /// Like `Options::confirm`. Then saves the unchanged settings, which proves that every node can write its files.
+    pub(super) async fn confirm(&self, mut plan: Vec<String>, warnings: Vec<String>) -> Result<Option<Outcome>> {
+        plan.push(
+            if self.subject.is_some() { "apply and save this on" } else { "apply this, until their restart, on" }
+                .to_owned(),
+        );
+        plan.extend(self.nodes.iter().map(|settings| format!("  {}", settings.node.address)));
+        plan.extend(
+            self.missed.iter().map(|(_, error)| format!("warning: a node will be missed: {error}")).chain(warnings),
+        );
+        if let Some(dry_run) = self.session.options.confirm(&plan)? {
+            return Ok(Some(dry_run));
+        }
+        for settings in &self.nodes {
+            let hint = "Nothing was changed. If the node's files are read-only, pass --no-persist.";
+            self.change(settings, Vec::new()).await.map_err(|error| error.with_hint(hint))?;
+        }
+        Ok(None)
+    }
+
+    pub(super) async fn apply<'w>(&mut self, commands: &dyn Fn(&Settings<'a>) -> Commands<'w>) {
+        let mut is_rejected = false;
+        for settings in std::mem::take(&mut self.nodes) {
+            let address = &settings.node.address;
+            if is_rejected {
+                self.missed.push((address, format!("{address}: not attempted").into()));
+            } else if let Err(error) = self.change(&settings, commands(&settings)).await {
+                is_rejected = error.kind != ErrorKind::Connection;
+                self.missed.push((address, error));
+            } else {
+                self.nodes.push(settings);
+            }
+        }
+    }
+
+    pub(super) fn is_complete(&self) -> bool {
+        self.missed.is_empty()
+    }
+
+    /// `action` starts the summary, as in "Set maxmemory".
+    pub(super) fn outcome(&self, action: &str) -> Outcome {
+        let changed: Vec<&Address> = self.nodes.iter().map(|settings| &settings.node.address).collect();
+        let missed: Vec<_> =
+            self.missed.iter().map(|(address, error)| json!({ "address": address, "error": error.message })).collect();
+        let summary = format!("{action} on {} of {}.", changed.len(), counted(changed.len() + missed.len(), "node"));
+        let mut outcome = Outcome::message(summary.clone()).with("changed", json!(changed)).with("missed", missed);
+        if self.is_complete() {
+            return outcome;
+        }
+        outcome.text += " Missed:\n";
+        outcome.text.extend(self.missed.iter().map(|(_, error)| format!("  {error}\n")));
+        outcome.text += "Remove the cause, and repeat the command.";
+        Outcome { exit_code: 1, ..outcome.with("error", summary) }
+    }
+
+    async fn change(&self, settings: &Settings<'_>, commands: Commands<'_>) -> Result<()> {
+        // One connection stays logged in through a change of its own password.
+        let mut connection = self.session.transfer_connection(&settings.node.address).await?;
+        for words in &commands {
+            connection.call_bytes(words).await.map_err(|error| without_passwords(error, words))?;
+        }
+        if !settings.is_enabled("appendonly") || settings.node.info.number("aof_base_size") == 0 {
+            await_first_aof(&mut connection).await?;
+        }
+        for words in self.save_commands(settings) {
+            connection.call(&words).await?;
+        }
+        Ok(())
+    }
+
+    fn save_commands(&self, settings: &Settings<'_>) -> Vec<[&'static str; 2]> {
+        match (self.subject, settings.config.text("aclfile").is_empty()) {
+            (None, _) => Vec::new(),
+            (Some(Subject::Directives), _) | (_, true) => vec![["CONFIG", "REWRITE"]],
+            (Some(Subject::Users), false) => vec![["ACL", "SAVE"]],
+            (Some(Subject::Both), false) => vec![["ACL", "SAVE"], ["CONFIG", "REWRITE"]],
+        }
+    }
+}
+
+/// A node whose file says `appendonly yes` before its first AOF is complete may restart without its data.
+async fn await_first_aof(connection: &mut Connection) -> Result<()> {
+    let deadline = Deadline::after(u32::MAX);
+    loop {
+        let info = Fields::parse(&connection.call(&["INFO", "persistence"]).await?);
+        let is_rewriting = info.number("aof_rewrite_in_progress") == 1;
+        if info.number("aof_enabled") == 0 || !is_rewriting && info.number("aof_rewrite_scheduled") == 0 {
+            return Ok(());
+        }
+        if !is_rewriting && info.text("aof_last_bgrewrite_status") == "err" {
+            return Err(connection.error_reply("the AOF cannot be written; read the node's log"));
+        }
+        deadline.pause("the AOF is being written").await?;
+    }
+}
+
+/// The error of ACL SETUSER quotes the rule.
+fn without_passwords(mut error: Error, words: &[&[u8]]) -> Error {
+    for rule in words.iter().filter(|word| matches!(word, [b'>' | b'<', _, ..])) {
+        error.message = error.message.replace(&*String::from_utf8_lossy(rule), "***");
+    }
+    error
+}

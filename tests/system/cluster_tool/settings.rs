@@ -1,0 +1,169 @@
+//! Commands that change directives, users and passwords on all nodes.
+
+use std::fs;
+use std::sync::mpsc::{self, RecvTimeoutError, Sender};
+use std::thread::{self, JoinHandle};
+use std::time::Duration;
+
+use redis::Commands;
+use redis::cluster::ClusterClient;
+use rustix::process::Signal;
+
+use super::harness::{Lab, RUSSET, expect};
+
+/// Increments counters over ever new connections, until the sender is dropped. Any error fails the test.
+fn load(lab: &Lab, password: &'static str) -> (Sender<()>, JoinHandle<()>) {
+    let client = ClusterClient::new([format!("redis://:{password}@127.0.0.1:{}", lab.port(1))]).expect("a client");
+    let (stop, stopped) = mpsc::channel();
+    let thread = thread::spawn(move || {
+        for round in 1u64.. {
+            let mut connection = client.get_connection().expect("a login");
+            for key in 0..10 {
+                assert_eq!(connection.incr::<_, _, u64>(format!("{password}{key}"), 1).expect("a write"), round);
+            }
+            if stopped.recv_timeout(Duration::from_millis(10)) != Err(RecvTimeoutError::Timeout) {
+                return;
+            }
+        }
+    });
+    (stop, thread)
+}
+
+fn finish((stop, thread): (Sender<()>, JoinHandle<()>)) {
+    drop(stop);
+    thread.join().expect("no request fails");
+}
+
+/// A master and its replica, each with a configuration file. Only the replica has an ACL file.
+fn shard_with_files() -> Lab {
+    let mut lab = Lab::new();
+    for (node, users) in [(0, ""), (1, "aclfile users.acl")] {
+        let (dir, port) = (lab.dir.join(node.to_string()), lab.port(node));
+        let config = format!(
+            "port {port}\nbind 127.0.0.1\ndir {}\nlogfile log\ncluster-enabled yes\nrepl-diskless-sync-delay 0\n\
+             requirepass old\nmasterauth old\n{users}",
+            dir.display()
+        );
+        fs::create_dir(&dir).and_then(|()| fs::write(dir.join("conf"), config)).expect("a file");
+        fs::write(dir.join("users.acl"), "user default on >old ~* &* +@all").expect("a file");
+        lab.launch(node, lab.tool(&format!("{node}/conf")));
+    }
+    lab.ok("cluster create @0 @1 --replicas 1 -a old --yes --wait 60");
+    lab
+}
+
+#[test]
+fn a_rotation_under_load_causes_no_error_through_failovers() {
+    let (lab, config) = (Lab::new(), "--config .cluster/@0.conf");
+    lab.ok("cluster local start --port @0 -a old --appendonly no");
+    fs::write(lab.dir.join("password"), "hunter2").expect("a file");
+    let rotate = "cluster rotate-password @0 --new-password-file password -a old --yes";
+    let fail_over = || {
+        lab.ok(&format!("cluster failover @0 {config} --yes"));
+        lab.ok(&format!("cluster check @0 {config} --wait 60"));
+    };
+    let old_clients = load(&lab, "old");
+    assert!(lab.ok(rotate).contains("still valid"));
+    let new_clients = load(&lab, "hunter2");
+    fail_over();
+    finish(old_clients);
+    lab.ok(&format!("{rotate} --revoke-old"));
+    fail_over();
+    finish(new_clients);
+    lab.ok(&format!("{rotate} --revoke-old"));
+    lab.ok("cluster local stop");
+    lab.ok("cluster local start");
+    lab.ok(&format!("cluster check @0 {config} --wait 60"));
+    for node in 0..6 {
+        lab.fails(&format!("ping @{node} -a old"), "WRONGPASS");
+        lab.ok(&format!("ping --config .cluster/@{node}/node.conf"));
+    }
+}
+
+#[test]
+fn a_change_names_the_missed_node_and_is_completed_by_repeating_it() {
+    let mut lab = shard_with_files();
+    fs::write(lab.dir.join("copy.toml"), "requirepass = 'old'\n").expect("a file");
+    fs::write(lab.dir.join("password"), "a \"new\" one").expect("a file");
+    let command = |line: &str| format!("cluster --config copy.toml --yes {line}");
+    lab.ok(&command("set-user @0 former on"));
+    lab.ok(&command("set-user @0 shop on >first"));
+    lab.stop(1, Signal::KILL);
+    let changes = [
+        "set-config @0 timeout 300 maxmemory 75%",
+        "set-user @0 shop -- <first >second +@all -flushall (+get ~a)",
+        "delete-user @0 former",
+        "rotate-password @0 --new-password-file password --revoke-old",
+    ];
+    for line in changes {
+        lab.fails(&command(line), &format!("Missed:\n  cannot connect to 127.0.0.1:{}", lab.port(1)));
+    }
+    assert_eq!(lab.ok("cli @0 -a old CONFIG GET masterauth"), "masterauth\nold\n");
+    lab.launch(1, lab.tool("1/conf"));
+    lab.ok("ping @1 -a old --ready --wait 60");
+    changes.iter().for_each(|line| assert!(lab.ok(&command(line)).contains("2 of 2")));
+    lab.restart(0..2);
+    lab.ok(&command("check @0 --ignore few-masters --wait 60"));
+    assert_eq!(lab.ok("cli @1 --user shop -a second ACL USERS"), "default\nshop\n");
+    assert!(fs::read_to_string(lab.dir.join("1/conf")).expect("a file").contains("maxmemory 75%"));
+}
+
+#[test]
+fn a_change_that_would_lock_out_the_nodes_or_the_tool_is_refused() {
+    let lab = shard_with_files();
+    let command = |line: &str| format!("cluster --config 0/conf --yes {line}");
+    for (line, cause) in [
+        ("set-config @0 requirepass new", "rotate-password"),
+        ("set-config @0 primaryauth new", "could not replicate"),
+        ("set-config @0 cluster-announce-ip 127.0.0.1", "each node"),
+        ("set-config @0 cluster-bus-secret 0123456789abcdef cluster-bus-require-auth yes", "partition"),
+        ("set-config @0 timeout never", "not attempted"),
+        ("set-config @0 save 60 1", "one value"),
+        ("set-user @0 default resetpass >new", "could not replicate"),
+        ("set-user @0 default -- -acl", "lock itself out"),
+        ("rotate-password @0", "is empty"),
+    ] {
+        lab.fails(&command(line), cause);
+    }
+    assert!(!lab.ok(&command("set-user @0 admin on >hunter2 --dry-run")).contains("hunter2"));
+    lab.ok(&command("set-user @0 admin on >hunter2 ~* +@all"));
+    lab.ok(&command("set-config @0 masteruser admin masterauth hunter2"));
+    lab.fails(&command("delete-user @0 admin"), "does not exist");
+    lab.ok(&command("set-user @0 default off --user admin"));
+    lab.ok(&command("check @0 --ignore few-masters --wait 60"));
+}
+
+#[test]
+fn call_asks_only_before_most_keys_are_evicted() {
+    let lab = Lab::cluster(1, 0, "--maxmemory-policy allkeys-lru");
+    lab.fill(1000, &"x".repeat(10_000));
+    for harmful in ["maxmemory 75", "timeout 0 MAXMEMORY 2mb"] {
+        lab.fails(&format!("cluster call @0 CONFIG SET {harmful}"), "would evict");
+    }
+    for harmless in ["maxmemory 75%", "maxmemory 0", "maxmemory-policy volatile-lru maxmemory 75"] {
+        lab.ok(&format!("cluster call @0 CONFIG SET {harmless}"));
+    }
+    lab.fails("cluster call @0 CONFIG SET maxmemory-policy allkeys-lfu", "would evict");
+    lab.fails("cluster set-config @0 maxmemory-policy allkeys-lfu", "--no-persist");
+    expect(
+        &mut lab.tool("cluster set-config @0 maxmemory-policy allkeys-lfu --no-persist --dry-run"),
+        0,
+        "would evict",
+    );
+    assert_eq!(lab.key_count(), 1000);
+    lab.ok("cluster call @0 CONFIG SET maxmemory 8mb maxmemory-policy allkeys-lru");
+    lab.ok("cluster call @0 CONFIG SET maxmemory 75 --yes");
+}
+
+#[test]
+fn add_node_checks_the_rights_of_masteruser_before_it_joins() {
+    let options = "--masteruser peer --masterauth secret --user peer on >secret +ping";
+    let mut lab = Lab::cluster(1, 0, options);
+    lab.fill(100, "value");
+    lab.start(1, RUSSET, options);
+    lab.fails("cluster add-node @0 @1 --as-replica --yes --wait 60", "lacks +psync +replconf");
+    lab.fails("cluster add-node @0 @1 --yes", "lacks +cluster|syncslots");
+    assert_eq!(lab.call::<String>(1, "CLUSTER NODES").lines().count(), 1);
+    lab.call::<()>(1, "ACL SETUSER peer ~* +@all");
+    lab.ok("cluster add-node @0 @1 --yes");
+}
