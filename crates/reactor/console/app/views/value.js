@@ -273,7 +273,7 @@ function stringEditor(original, { run, may, change }) {
   };
   fill(
     view,
-    h("div", "body", h("textarea", { value: formatted, rows: 16, readOnly: true, ariaLabel: "Formatted JSON" })),
+    h("div", "body", h("textarea", { value: formatted, rows: 12, readOnly: true, ariaLabel: "Formatted JSON" })),
     h("footer", "note", "Formatted as JSON.", button(area.readOnly ? "Show as stored" : "Edit as stored", showStored)),
   );
   return view;
