@@ -18,6 +18,7 @@ mod node;
 mod open_slots;
 mod pinned;
 mod proxy;
+mod proxy_departures;
 mod purge;
 mod replicas;
 mod search;

@@ -8,7 +8,11 @@ use crate::{CONFIG, ask, is_whole, make_cluster, request};
 
 /// The keys `b`, `c` and `d` belong to the masters 0, 1 and 2.
 fn cluster(config: &[(&str, &str)]) -> World {
-    let mut world = World::new(1, 6, &[CONFIG, &[("proxy-port", &PROXY_PORT.to_string())], config].concat());
+    cluster_of_seed(1, config)
+}
+
+pub fn cluster_of_seed(seed: u64, config: &[(&str, &str)]) -> World {
+    let mut world = World::new(seed, 6, &[CONFIG, &[("proxy-port", &PROXY_PORT.to_string())], config].concat());
     make_cluster(&mut world);
     world.run_for(3000);
     world
@@ -20,13 +24,17 @@ fn connect(world: &mut World) -> u64 {
 }
 
 /// Sends a pipeline, and returns the lines that arrive within 100 ms.
-fn call(world: &mut World, client: u64, requests: &str) -> String {
-    let bytes = requests.split("; ").flat_map(|words| request(&words.split(' ').collect::<Vec<_>>()));
-    world.send(client, &bytes.collect::<Vec<_>>());
+pub fn call(world: &mut World, client: u64, requests: &str) -> String {
+    send(world, client, requests);
     read(world, client, 100)
 }
 
-fn read(world: &mut World, client: u64, ms: u64) -> String {
+pub fn send(world: &mut World, client: u64, requests: &str) {
+    let bytes = requests.split("; ").flat_map(|words| request(&words.split(' ').collect::<Vec<_>>()));
+    world.send(client, &bytes.collect::<Vec<_>>());
+}
+
+pub fn read(world: &mut World, client: u64, ms: u64) -> String {
     world.run_for(ms);
     let text = String::from_utf8(world.inboxes.remove(&client).unwrap_or_default()).unwrap();
     text.lines().filter(|line| !line.starts_with('$')).collect::<Vec<_>>().join(" ")

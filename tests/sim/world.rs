@@ -25,7 +25,7 @@ use russet::config::file::{self, ConfigFiles, Role, Sources};
 use russet::dispatch::backpressure;
 use russet::node::{LinkAddresses, NewConnection, Node, Turn, TurnStep};
 use russet::replication::sync_replication;
-use russet::server::{Action, ClientId};
+use russet::server::{Action, ClientFlags, ClientId};
 use russet::service::replication::{ReplicationContext, in_sync, master};
 use russet::storage::alloc;
 
@@ -582,7 +582,10 @@ impl World {
                     }
                 });
             }
-            (End::Client(index, client), _) => self.with_node(index, |node| node.disconnect(client)),
+            (End::Client(index, client), _) => self.with_node(index, |node| {
+                // As in the reactor, forwarding continues after a close.
+                if has_flag(node, client, ClientFlags::PROXY) { node.detach(client) } else { node.disconnect(client) }
+            }),
         }
         true
     }
@@ -710,6 +713,9 @@ impl World {
             Action::Close { client, .. } => {
                 // The client as which a master's stream is executed has no connection.
                 if !self.network.is_open(End::Client(index, client)) {
+                    if self.node(index).is_some_and(|node| has_flag(node, client, ClientFlags::DETACHED)) {
+                        self.counted_for(index, |node| node.disconnect(client));
+                    }
                     return;
                 }
                 let resets = self.node(index).is_some_and(|node| is_tracked(node, client));
@@ -800,4 +806,8 @@ fn take_actions(node: &mut Node, actions: &mut Vec<Action>) {
         }
         uncounted(|| actions.push(action.clone()));
     }
+}
+
+fn has_flag(node: &Node, client: ClientId, flag: ClientFlags) -> bool {
+    node.server.clients.get(client).is_some_and(|client| client.flags.has(flag))
 }

@@ -114,6 +114,10 @@ impl Load {
 
     /// Moves all clients to the proxy port of random nodes, and adds two that pipeline.
     pub fn use_proxy_port(&mut self, world: &mut World) {
+        for index in 0..self.servers {
+            world.edit_config(index, |text| format!("{text}\nproxy-port {PROXY_PORT}\n"));
+            world.node(index).expect("a running node").server.config.proxy_port = PROXY_PORT;
+        }
         self.port = PROXY_PORT;
         self.clients.iter_mut().for_each(|client| client.move_to(world, None, self.servers));
         self.pipelines.resize_with(2, Pipeline::default);

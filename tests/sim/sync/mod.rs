@@ -16,7 +16,7 @@ use russet::config::file::Role;
 
 use crate::episodes::Files;
 use crate::history::KEYS;
-use crate::world::{PORT, PROXY_PORT, World};
+use crate::world::{PORT, World};
 use crate::{ask, make_cluster};
 use linearizability::Load;
 
@@ -48,10 +48,7 @@ fn sentinel_config(name: &str, master: Ipv4Addr, quorum: usize) -> String {
 impl Scene {
     /// Three shards. Node N belongs to shard N % 3, which has the list `KEYS[N % 3]`. Most clients use the list `focus`.
     pub fn cluster(seed: u64, files: Files, replicas: usize, focus: usize) -> Scene {
-        let config = format!(
-            "cluster-enabled yes\ncluster-node-timeout 2000\nproxy-port {PROXY_PORT}\n{}",
-            server_config(files)
-        );
+        let config = format!("cluster-enabled yes\ncluster-node-timeout 2000\n{}", server_config(files));
         let servers = 3 + 3 * replicas;
         let mut world = World::of(seed, &vec![(Role::Server, config); servers]);
         make_cluster(&mut world);
