@@ -20,8 +20,10 @@ const LAYERS: &[&[&[&str]]] = &[
 const SERVICE_LAYERS: &[&[&str]] = &[
     &["persistence_context"],
     &["workers", "progress"],
-    &["event", "decoder", "pinned", "slot_migration", "search", "proxy"],
-    &["epoch"],
+    &["event", "decoder", "pinned", "slot_migration", "task", "proxy"],
+    &["sweep"],
+    &["search"],
+    &["cache_purge", "epoch"],
     &["snapshot"],
     &["aof"],
     &["history"],

@@ -13,6 +13,7 @@ pub mod memory;
 pub mod metrics;
 pub mod migrate;
 pub mod overload;
+pub(crate) mod peer;
 pub mod permission;
 pub mod propagation;
 pub mod proxy;

@@ -6,6 +6,7 @@
 //! by returning an `event::Event`, which `commit::route` delivers.
 
 pub mod aof;
+pub mod cache_purge;
 pub mod cluster;
 pub mod commit;
 mod decoder;
@@ -27,7 +28,9 @@ pub mod shutdown;
 pub mod slot_migration;
 pub mod snapshot;
 pub mod snapshot_queue;
+mod sweep;
 pub mod sync_replication;
+mod task;
 mod workers;
 
 pub use persistence_context::PersistenceContext;

@@ -17,7 +17,7 @@ use crate::keyspace::DbIndex;
 use crate::resp::Proto;
 use crate::resp::reply::write_command;
 use crate::scripting::Sha;
-use crate::server::{ClientId, ClientIndex};
+use crate::server::{ClientId, ClientIndex, peer};
 
 /// With this many unwritten bytes or unanswered parts, further parts wait in their sessions.
 const BACKLOG_BYTES_MAX: usize = 4 << 20;
@@ -118,9 +118,7 @@ enum Awaited {
 impl Link {
     pub fn new(view: View<'_>, node: NodeKey, id: NodeId, identity: Rc<Identity>, charge: Charge) -> Link {
         let (config, mut handshake, mut awaited) = (view.config, Vec::new(), VecDeque::new());
-        if !config.masterauth.is_empty() {
-            let words = [b"AUTH", &config.masteruser[..], &config.masterauth[..]];
-            write_command(&mut handshake, &words.into_iter().filter(|word| !word.is_empty()).collect::<Vec<_>>());
+        if peer::write_auth(config, &mut handshake) {
             awaited.push_back(Awaited::Auth);
         }
         let db = identity.db.0.to_string();
@@ -322,8 +320,7 @@ impl Link {
                 let answer = self.refusal.take().unwrap_or(Answer::Reply(abort.map_or(whole, Cow::Owned)));
                 report(Event::Answer(*ticket, answer));
             }
-            // A node without a password rejects AUTH, and accepts the handshake all the same.
-            Awaited::Auth if !frame::is_error(reply) || reply.starts_with(b"-ERR AUTH") => {}
+            Awaited::Auth if !frame::is_error(reply) || peer::needs_no_password(frame::text(reply)) => {}
             Awaited::Hello if reply == b"+OK\r\n" => self.is_ready = true,
             Awaited::Auth | Awaited::Hello => return Err(handshake_failure(frame::text(reply))),
             Awaited::Resume(slot) => _ = self.fenced.remove(slot),
@@ -380,7 +377,7 @@ fn handshake_failure(error: &[u8]) -> Failure {
     let error = String::from_utf8_lossy(&error[..error.len().min(200)]).replace(char::is_control, " ");
     Failure::Rejected(match error.split(' ').next() {
         Some("TRYAGAIN") => return Failure::Lost,
-        Some("NOAUTH" | "WRONGPASS" | "NOPERM") => format!("check masteruser and masterauth ({error})"),
+        _ if peer::denies_access(&error) => format!("check masteruser and masterauth ({error})"),
         _ if error.starts_with("ERR unknown command") => "it runs Redis, Valkey or an older Russet".to_owned(),
         _ => error.trim_start_matches("ERR ").to_owned(),
     })

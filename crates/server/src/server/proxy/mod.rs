@@ -5,7 +5,6 @@
 //! waking clients (`service::proxy`). Called by these two and by `node`.
 
 pub mod cursor;
-mod frame;
 mod link;
 mod merge;
 mod part;
@@ -17,7 +16,7 @@ mod scripts;
 mod session;
 mod writes;
 
-pub use frame::REFUSAL_MARKER;
+pub use super::peer::frame::REFUSAL_MARKER;
 pub use merge::Aggregate;
 pub use part::Condition;
 pub use plan::slot_of;
@@ -28,6 +27,7 @@ pub use session::{Session, Until};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
+use super::peer::frame;
 use super::{Action, Client, ClientFlags, ClientId, ClientIndex, CommandId, CommandTable};
 use crate::base::account::{Account, Ledger};
 use crate::base::rng::Rng;

@@ -9,8 +9,8 @@ use super::link::{Identity, Link};
 use super::part::Lane;
 use crate::base::account::{Account, Ledger};
 use crate::base::link::{LinkId, LinkOwner};
-use crate::cluster::node::{MYSELF, NodeKey};
-use crate::server::Action;
+use crate::cluster::node::{Address, MYSELF, NodeKey};
+use crate::server::{Action, peer};
 
 /// An unused link frees its buffers, and is closed, after so many microseconds.
 const SHRINK_US: u64 = 1_000_000;
@@ -67,17 +67,14 @@ impl Pool {
         if let Some(number) = if lane == Lane::Shared { group.shared } else { group.idle.pop() } {
             return Some(number);
         }
-        let (host, port, tls_port) = match key {
-            MYSELF => (&self.local_ip, view.config.port, view.config.tls_port),
-            _ => (&node.address.ip, node.address.port, node.address.tls_port),
-        };
-        if host.is_empty() || lane != Lane::Shared && self.links.len() >= view.config.maxclients as usize {
+        if lane != Lane::Shared && self.links.len() >= view.config.maxclients as usize {
             return None;
         }
+        let own =
+            Address { ip: self.local_ip.clone(), port: view.config.port, tls_port: view.config.tls_port, bus_port: 0 };
         self.last_number += 1;
-        let (number, is_tls) = (self.last_number, view.config.tls_cluster || port == 0);
-        let port = if is_tls { tls_port } else { port };
-        self.actions.push(Action::Connect { link: id(number), host: host.clone(), port, is_tls });
+        let number = self.last_number;
+        self.actions.push(peer::connect(view.config, id(number), if key == MYSELF { &own } else { &node.address })?);
         let charge = self.ledger.charge(Account::Proxy, 0);
         self.links.insert(number, Box::new(Link::new(view, key, node.id, identity.clone(), charge)));
         if lane == Lane::Shared {

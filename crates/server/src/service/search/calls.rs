@@ -8,8 +8,8 @@ use crate::cluster::Cluster;
 use crate::cluster::node::{Node, NodeId};
 use crate::config::Config;
 use crate::resp::CommandError;
-use crate::server::Server;
 use crate::server::search::{Inbox, Step};
+use crate::server::{Server, peer};
 use crate::service::search::SearchContext;
 
 use super::protocol::{self, Failure, Request, Response};
@@ -25,7 +25,7 @@ const OLDER_VERSION: &str = ", which runs an older version; upgrade every master
 
 /// Requests in flight.
 #[derive(Default)]
-pub(super) struct Calls(Vec<(NodeId, Call)>);
+pub(crate) struct Calls(Vec<(NodeId, Call)>);
 
 enum Call {
     Local(Box<Execution>),
@@ -34,7 +34,7 @@ enum Call {
 }
 
 /// The outcome of each request.
-pub(super) type Results = Vec<(NodeId, Result<Response, Failure>)>;
+pub(crate) type Results = Vec<(NodeId, Result<Response, Failure>)>;
 
 impl Calls {
     /// Sends one request to each of these nodes.
@@ -44,7 +44,7 @@ impl Calls {
         calls
     }
 
-    pub(super) fn add(&mut self, cx: &mut SearchContext<'_>, nodes: &[NodeId], request: &Request) {
+    pub(crate) fn add(&mut self, cx: &mut SearchContext<'_>, nodes: &[NodeId], request: &Request) {
         let myself = cx.cluster.map(|cluster| cluster.nodes().myself().id);
         let (name, payload) = (if request.writes() { "_FT.WRITE" } else { "_FT.READ" }, protocol::encode(request));
         for &node in nodes {
@@ -62,7 +62,7 @@ impl Calls {
     }
 
     /// Is done when every request has a result. After `deadline`, the missing ones fail.
-    pub(super) fn step(&mut self, server: &mut Server, deadline: MonoTime) -> Step<Results> {
+    pub(crate) fn step(&mut self, server: &mut Server, deadline: MonoTime) -> Step<Results> {
         let (now, mut state) = (server.now.mono, Step::Done(()));
         // No reply wakes the task when a postponed local write can continue.
         let has_local = self.0.iter().any(|(_, call)| matches!(call, Call::Local(_)));
@@ -187,7 +187,7 @@ pub(super) fn cluster_of(cluster: Option<&Cluster>) -> Result<&Cluster, Failure>
 }
 
 /// The failure for a response of the wrong kind.
-pub(super) fn unexpected() -> Failure {
+pub(crate) fn unexpected() -> Failure {
     CommandError::err("A shard has sent the response to another request").into()
 }
 
@@ -213,7 +213,7 @@ fn unavailable(cluster: Option<&Cluster>, node: NodeId, why: &str) -> Failure {
 fn refusal(server: &Server, node: NodeId, line: &str) -> Failure {
     let name = name_of(server.cluster.as_deref(), node);
     let error = match line.split(' ').next() {
-        Some("NOAUTH" | "WRONGPASS" | "NOPERM") => {
+        _ if peer::denies_access(line) => {
             format!("ERR {name} refuses this node's search requests; check masteruser and masterauth ({line})")
         }
         Some("ERR") if line.starts_with("ERR unknown command") => {

@@ -17,14 +17,14 @@ pub struct SearchContext<'a> {
     pub(super) keyspace: &'a mut Keyspace,
     pub(super) propagation: &'a mut Propagation,
     pub(super) actions: &'a mut Vec<Action>,
-    pub(super) cluster: Option<&'a Cluster>,
+    pub(crate) cluster: Option<&'a Cluster>,
     pub(super) persistence: &'a Persistence,
     pub(super) acl: &'a Acl,
     pub(super) commands: &'a CommandTable,
     pub(super) migrations: &'a Migrations,
     pub(super) host: &'a dyn Host,
-    pub(super) config: &'a Config,
-    pub(super) now: Now,
+    pub(crate) config: &'a Config,
+    pub(crate) now: Now,
 }
 
 impl SearchContext<'_> {

@@ -6,8 +6,9 @@ use std::rc::Rc;
 use crate::base::account::Account;
 use crate::base::link::{LinkId, LinkOwner};
 use crate::cluster::node::NodeId;
-use crate::resp::client::{Reply, write_request};
+use crate::resp::reply::write_command;
 use crate::server::Action;
+use crate::server::peer::{self, frame};
 use crate::server::search::{Inbox, Link, Search};
 use crate::service::search::SearchContext;
 
@@ -17,6 +18,8 @@ const LINKS_PER_NODE_MAX: usize = 16;
 const IDLE_US: u64 = 30_000_000;
 /// The largest response.
 const RESPONSE_BYTES_MAX: usize = 1 << 30;
+/// The longest status or error.
+const LINE_BYTES_MAX: usize = 4 << 20;
 
 /// Sends a request for the current task. None if the node's address is unknown.
 pub(super) fn send(cx: &mut SearchContext<'_>, node: NodeId, request: &[&[u8]]) -> Option<Inbox> {
@@ -31,10 +34,10 @@ pub(super) fn send(cx: &mut SearchContext<'_>, node: NodeId, request: &[&[u8]]) 
     link.awaited.push_back(Some((cx.search.current, inbox.clone())));
     link.active_at = cx.now.mono;
     match &mut link.unsent {
-        Some(unsent) => write_request(unsent, request),
+        Some(unsent) => write_command(unsent, request),
         None => {
             let mut bytes = Vec::new();
-            write_request(&mut bytes, request);
+            write_command(&mut bytes, request);
             cx.actions.push(Action::Send { link: id(number), bytes });
         }
     }
@@ -53,21 +56,29 @@ pub fn received(cx: &mut SearchContext<'_>, number: u64, bytes: &[u8]) {
     link.charge.set(link.received.capacity());
     link.active_at = cx.now.mono;
     while let Some(link) = cx.search.links.get_mut(&number) {
-        let (reply, len) = match Reply::parse_up_to(&link.received, RESPONSE_BYTES_MAX) {
-            Ok(Some(parsed)) => parsed,
-            Ok(None) => return,
-            Err(_) => return close(cx.search, cx.actions, number, "protocol error"),
+        let bytes_max = match link.received.first() {
+            Some(b'$') => RESPONSE_BYTES_MAX,
+            Some(b'+' | b'-') => LINE_BYTES_MAX,
+            _ => 0,
+        };
+        let len = match frame::Scanner::default().scan(&link.received) {
+            Ok(Some(len)) if len <= bytes_max => len,
+            Ok(None) if link.received.len() <= bytes_max => return,
+            _ => return close(cx.search, cx.actions, number, "protocol error"),
+        };
+        let text = frame::text(&link.received[..len]);
+        let result = if frame::is_error(&link.received) {
+            Err(String::from_utf8_lossy(text).into_owned())
+        } else {
+            Ok(text.to_vec())
         };
         link.received = link.received.split_off(len);
         link.charge.set(link.received.capacity());
-        let result = match reply {
-            Reply::Error(line) if line.starts_with(b"NOAUTH") => {
-                return close(cx.search, cx.actions, number, &String::from_utf8_lossy(&line));
-            }
-            Reply::Error(line) => Err(String::from_utf8_lossy(&line).into_owned()),
-            Reply::Bulk(payload) | Reply::Simple(payload) => Ok(payload),
-            _ => return close(cx.search, cx.actions, number, "protocol error"),
-        };
+        if let Err(line) = &result
+            && line.starts_with("NOAUTH")
+        {
+            return close(cx.search, cx.actions, number, line);
+        }
         match (link.awaited.pop_front(), result) {
             (Some(Some((task, inbox))), result) => {
                 if let (Some(running), Ok(payload)) = (cx.search.tasks.get(&task), &result) {
@@ -77,8 +88,7 @@ pub fn received(cx: &mut SearchContext<'_>, number: u64, bytes: &[u8]) {
                 cx.search.wake(task);
             }
             (Some(None), Ok(_)) => {}
-            // A node without a password rejects AUTH, and serves the link all the same.
-            (Some(None), Err(line)) if line.starts_with("ERR AUTH") => {}
+            (Some(None), Err(line)) if peer::needs_no_password(line.as_bytes()) => {}
             (Some(None), Err(line)) => return close(cx.search, cx.actions, number, &line),
             (None, Err(line)) => return close(cx.search, cx.actions, number, &line),
             (None, Ok(_)) => return close(cx.search, cx.actions, number, "protocol error"),
@@ -104,14 +114,10 @@ pub(super) fn close_unused(cx: &mut SearchContext<'_>) {
 fn connect(cx: &mut SearchContext<'_>, node: NodeId) -> Option<u64> {
     let nodes = cx.cluster?.nodes();
     let (address, config) = (&nodes.get(nodes.find(&node)?)?.address, cx.config);
-    let host = Some(address.ip.clone()).filter(|ip| !ip.is_empty())?;
-    let port = if config.tls_cluster { address.tls_port } else { address.port };
     let number = cx.search.next_number();
-    cx.actions.push(Action::Connect { link: id(number), host, port, is_tls: config.tls_cluster });
+    cx.actions.push(peer::connect(config, id(number), address)?);
     let (mut unsent, mut awaited) = (Vec::new(), VecDeque::new());
-    if !config.masterauth.is_empty() {
-        let words = [b"AUTH", &config.masteruser[..], &config.masterauth[..]];
-        write_request(&mut unsent, &words.into_iter().filter(|word| !word.is_empty()).collect::<Vec<_>>());
+    if peer::write_auth(config, &mut unsent) {
         awaited.push_back(None);
     }
     let (masteruser, masterauth) = (config.masteruser.to_vec(), config.masterauth.to_vec());

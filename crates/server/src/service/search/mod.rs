@@ -1,11 +1,9 @@
 //! Search commands as tasks that run in steps, on this node and on the other shards (docs/design/search.md).
 //! CACHE.PURGE uses the same scheduler and links (docs/design/leases.md).
 //! Deliberately absent: the indexes and the query language (`search`), and keeping indexes current (`keyspace::indexes`).
-//! Called by `commands::search`, `commands::cache` and, for scheduling and links, by `node`.
+//! Called by `commands::search`, `cache_purge` and, for scheduling and links, by `node`.
 
-pub mod access;
-pub mod cache_purge;
-mod calls;
+pub(super) mod calls;
 pub mod catalog_sync;
 mod context;
 pub mod cursor;
@@ -18,11 +16,11 @@ pub mod purge;
 pub mod query;
 pub mod scheduler;
 pub mod shard;
-mod sweep;
-mod writes;
 
+pub use super::task::access;
 pub use context::SearchContext;
 
+use super::task::writes;
 use crate::base::slot::SLOTS;
 use crate::server::Server;
 
@@ -36,7 +34,7 @@ macro_rules! ready {
         }
     };
 }
-use ready;
+pub(super) use ready;
 
 /// Does this server answer search commands without asking another?
 pub fn is_alone(server: &Server) -> bool {
@@ -53,3 +51,7 @@ pub fn cron(server: &mut Server) {
     links::close_unused(&mut SearchContext::of(server));
     catalog_sync::cron(&mut SearchContext::of(server));
 }
+
+// Released names.
+#[doc(hidden)]
+pub use super::cache_purge;

@@ -2,19 +2,17 @@
 //! the protocol version, and the response is a bulk string. Both are in the postcard format, so a change of these types needs a
 //! new `VERSION`, unless it appends a variant: an older node then refuses only that message.
 
-use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::slot::Slot;
-use crate::cluster::slots::SlotSet;
 use crate::keyspace::indexes::Origin;
 use crate::resp::CommandError;
 use crate::search::catalog::{Encoded, Stamp};
 use crate::search::plan::{Kind, Partial};
 
 use super::access::Caller;
+pub use crate::service::sweep::{Prefix, SweepRequest, Swept};
 
 pub const VERSION: &[u8] = b"1";
 
@@ -70,33 +68,6 @@ pub struct Moved {
     pub except: Vec<Vec<u8>>,
 }
 
-/// The keys that CACHE.PURGE deletes.
-#[derive(Clone, Serialize, Deserialize)]
-pub struct Prefix {
-    pub caller: Caller,
-    pub db: u16,
-    pub bytes: Vec<u8>,
-}
-
-/// A shard's part of CACHE.PURGE.
-#[derive(Clone, Serialize, Deserialize)]
-pub struct SweepRequest {
-    pub prefix: Prefix,
-    pub slots: Vec<u16>,
-    /// The ID of a master that has swept these slots while it was migrating them to this shard.
-    pub source: Option<Vec<u8>>,
-}
-
-/// The result of a `SweepRequest`. The coordinator requests the unlisted slots again.
-#[derive(Serialize, Deserialize)]
-pub struct Swept {
-    pub deleted: u64,
-    /// The slots that are complete.
-    pub slots: Vec<u16>,
-    /// The slots that the target of their migration must sweep next, by the target's ID.
-    pub migrating: BTreeMap<Vec<u8>, Vec<u16>>,
-}
-
 #[derive(Serialize, Deserialize)]
 pub enum Response {
     /// The result for these slots, except for their keys that have moved.
@@ -145,11 +116,6 @@ impl From<Failure> for CommandError {
             Failure::Error(line) => CommandError::coded(line),
         }
     }
-}
-
-/// The valid slots among these numbers.
-pub(super) fn slot_set(numbers: &[u16]) -> SlotSet {
-    numbers.iter().filter_map(|number| Slot::new(u64::from(*number))).collect()
 }
 
 pub fn encode(message: &impl Serialize) -> Vec<u8> {

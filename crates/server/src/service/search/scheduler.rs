@@ -66,7 +66,7 @@ pub(super) fn out_of_memory() -> CommandError {
 }
 
 /// Starts a task that no client waits for. Returns its number.
-pub(super) fn spawn(search: &mut Search, keyspace: &Keyspace, task: impl Task + 'static) -> u64 {
+pub(crate) fn spawn(search: &mut Search, keyspace: &Keyspace, task: impl Task + 'static) -> u64 {
     let number = search.next_number();
     let (task, out) = (Box::new(task), Output::default());
     let charge = keyspace.ledger().charge(Account::Queries, 0);

@@ -20,8 +20,8 @@ use super::calls::cluster_of;
 use super::local_query::{Coverage, LocalQuery, timed_out};
 use super::protocol::{self, Failure, Moved, Query, Request, Response, Rule};
 use super::purge::Purge;
-use super::sweep::Sweep;
 use super::{access, definitions, writes};
+use crate::service::sweep::{Sweep, slot_set};
 
 /// After so many restarts, a query postpones further migration commands.
 const RESTARTS_BEFORE_HOLD: u32 = 2;
@@ -166,7 +166,7 @@ impl ShardQuery {
         let plan = Plan::parse(query.kind, schema, &query.args.iter().map(Vec::as_slice).collect::<Vec<_>>())?;
         let local = LocalQuery::new(cx.keyspace, cx.now.mono, &schema.name, plan, Shards::Several);
         let slots = match &query.moved {
-            Some(moved) => protocol::slot_set(&moved.slots),
+            Some(moved) => slot_set(&moved.slots),
             None => cluster_of(cx.cluster)?.nodes().myself().slots.clone(),
         };
         Ok(ShardQuery { local, slots, view: None, restarts: 0, hold: None })

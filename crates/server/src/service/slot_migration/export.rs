@@ -34,7 +34,7 @@ use crate::time_share;
 use super::{export_redis, import, import_redis, tasks};
 use crate::dispatch::{deliver, lookup_command};
 use crate::server::apply::follow_consumers;
-use crate::server::slot_transfer;
+use crate::server::{peer, slot_transfer};
 
 /// Time budget per turn for scanning slots, in microseconds.
 const SLICE_US: u64 = 200;
@@ -42,8 +42,6 @@ const SLICE_US: u64 = 200;
 const DELETE_US: u64 = 200;
 /// Limit on the unsent bytes queued on the link.
 const UNSENT_MAX: usize = 1 << 20;
-/// Maximum length of a reply line.
-const LINE_MAX: usize = 64 << 10;
 const SECOND_US: u64 = 1_000_000;
 
 pub(crate) const LOST_TARGET: &str =
@@ -59,24 +57,16 @@ pub(crate) fn link(number: u64) -> LinkId {
 /// Opens a link to a node's client port. Returns `None` if its address is unknown.
 pub(crate) fn connect(cx: &mut MigrationContext<'_>, to: NodeKey) -> Option<u64> {
     let node = cx.cluster.as_ref()?.nodes().get(to)?;
-    let is_tls = cx.config.tls_cluster;
-    let port = if is_tls { node.address.tls_port } else { node.address.port };
-    let host = Some(node.address.ip.clone()).filter(|ip| !ip.is_empty())?;
     let number = cx.slot_moves.next_number();
-    cx.actions.push(Action::Connect { link: link(number), host, port, is_tls });
+    cx.actions.push(peer::connect(cx.config, link(number), &node.address)?);
     Some(number)
 }
 
-/// Sends the first request on a link, preceded by AUTH if `masterauth` is set. Returns the number of expected replies.
-pub(crate) fn greet(actions: &mut Vec<Action>, config: &Config, number: u64, request: &[&[u8]]) -> usize {
-    let (mut bytes, mut replies) = (Vec::new(), 1);
-    if !config.masterauth.is_empty() {
-        let words: [&[u8]; 3] = [b"AUTH", &config.masteruser, &config.masterauth];
-        let words = if config.masteruser.is_empty() { vec![words[0], words[2]] } else { words.to_vec() };
-        write_request(&mut bytes, &words);
-        replies += 1;
-    }
-    write_request(&mut bytes, request);
+/// Authenticates a link and sends its first requests. Returns the number of expected replies.
+pub(crate) fn greet(actions: &mut Vec<Action>, config: &Config, number: u64, requests: &[&[&[u8]]]) -> usize {
+    let mut bytes = Vec::new();
+    let replies = usize::from(peer::write_auth(config, &mut bytes)) + requests.len();
+    requests.iter().for_each(|request| write_request(&mut bytes, request));
     actions.push(Action::Send { link: link(number), bytes });
     replies
 }
@@ -200,7 +190,7 @@ pub fn link_opened(cx: &mut MigrationContext<'_>, number: u64) {
         words.extend([import::PINNED_OPTION.to_vec(), pinned.to_string().into_bytes()]);
     }
     let words: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
-    let replies_due = greet(cx.actions, cx.config, number, &words);
+    let replies_due = greet(cx.actions, cx.config, number, &[&words]);
     if let Some(export) = cx.slot_moves.exports.get_mut(&number) {
         (export.replies_due, export.about.state) = (replies_due, MoveState::AwaitingAnswer);
     }
@@ -236,23 +226,6 @@ pub fn link_closed(server: &mut Server, number: u64, end: LinkEnd) {
     }
 }
 
-/// Consumes status replies from the front of `line`. Fails with the text of an error reply, unless that reply arrives
-/// while exactly `forgiven` replies are outstanding.
-pub(crate) fn take_replies(line: &mut Vec<u8>, due: &mut usize, forgiven: usize) -> Result<(), String> {
-    while *due > 0
-        && let Some(end) = memchr::memchr(b'\n', line)
-    {
-        let text = String::from_utf8_lossy(&line[..=end]).into_owned();
-        line.drain(..=end);
-        match text.as_bytes().first() {
-            Some(b'+') => *due -= 1,
-            _ if *due == forgiven => *due -= 1,
-            _ => return Err(text),
-        }
-    }
-    if *due > 0 && line.len() > LINE_MAX { Err("no reply".to_owned()) } else { Ok(()) }
-}
-
 /// Handles replies and requests received on a link.
 pub fn link_received(server: &mut Server, number: u64, bytes: &[u8]) {
     let now = server.now;
@@ -262,7 +235,7 @@ pub fn link_received(server: &mut Server, number: u64, bytes: &[u8]) {
     export.heard_at = now.mono;
     export.about.acknowledged = now.unix().0;
     export.line.extend_from_slice(bytes);
-    if let Err(text) = take_replies(&mut export.line, &mut export.replies_due, 0) {
+    if let Err(text) = peer::take_statuses(&mut export.line, &mut export.replies_due, |_, _| false) {
         // The first of two replies is the reply to AUTH.
         let message = match export.replies_due > 1 {
             true => format!("Failed to AUTH to target node: {text}"),

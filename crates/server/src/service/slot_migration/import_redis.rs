@@ -7,12 +7,13 @@ use crate::base::slot::Slot;
 use crate::cluster::node::{NodeId, NodeKey};
 use crate::cluster::slots::SlotSet;
 use crate::replication::master_link::write_request;
+use crate::server::peer;
 use crate::server::slot_migration::{Fetch, FetchLink, MoveState, SlotMigrations};
 use crate::server::{Action, Client, ClientFlags, ClientId, Clients, Server};
 use crate::service::slot_migration::MigrationContext;
 use crate::time_share;
 
-use super::export::{close, connect, link, take_replies};
+use super::export::{close, connect, link};
 use super::import::{self, Proposal, give_up};
 
 /// Time budget per turn for executing received commands, in microseconds.
@@ -127,7 +128,7 @@ pub(crate) fn link_received(cx: &mut MigrationContext<'_>, from: u64, bytes: &[u
         false => link.stream.push(bytes),
     }
     if was_due {
-        if let Err(text) = take_replies(&mut link.line, &mut link.replies_due, 0) {
+        if let Err(text) = peer::take_statuses(&mut link.line, &mut link.replies_due, |_, _| false) {
             return give_up(cx, number, &format!("The source has refused: {}", text.trim_end()));
         }
         if link.replies_due > 0 {

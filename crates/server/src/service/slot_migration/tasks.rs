@@ -7,6 +7,7 @@ use crate::cluster::node::{Node, NodeId, NodeKey};
 use crate::cluster::slots::SlotSet;
 use crate::replication::master_link::write_request;
 use crate::resp::CommandError;
+use crate::server::peer;
 use crate::server::slot_migration::{MoveState, Pull, SlotMigration};
 use crate::server::{Action, Server};
 use crate::service::slot_migration::MigrationContext;
@@ -76,7 +77,7 @@ pub(crate) fn pull_opened(cx: &mut MigrationContext<'_>, number: u64) {
     // Valkey nodes reject the task name, and give the migration a name of their own.
     let task = pull.about.name.clone();
     let naming: [&[u8]; 5] = [b"CLUSTER", b"SYNCSLOTS", b"CONF", b"TASK-ID", task.as_bytes()];
-    let replies_due = export::greet(cx.actions, cx.config, number, &naming) + 1;
+    let replies_due = export::greet(cx.actions, cx.config, number, &[&naming]) + 1;
     let mut bytes = Vec::new();
     write_request(&mut bytes, &words);
     cx.actions.push(Action::Send { link: export::link(number), bytes });
@@ -90,7 +91,7 @@ pub(crate) fn pull_received(cx: &mut MigrationContext<'_>, number: u64, bytes: &
         return import_redis::link_received(cx, number, bytes);
     };
     pull.line.extend_from_slice(bytes);
-    if let Err(text) = export::take_replies(&mut pull.line, &mut pull.replies_due, 2) {
+    if let Err(text) = peer::take_statuses(&mut pull.line, &mut pull.replies_due, |_, due| due == 2) {
         end_pull(cx, number, MoveState::Failed, &text);
     }
 }

@@ -12,8 +12,8 @@ use crate::resp::CommandError;
 use crate::search::schema::Schema;
 use crate::server::{CommandTable, ServerContext};
 
-pub(super) const READ: KeyAccess = KeyAccess { reads: true, writes: false };
-pub(super) const WRITE: KeyAccess = KeyAccess { reads: true, writes: true };
+pub(crate) const READ: KeyAccess = KeyAccess { reads: true, writes: false };
+pub(crate) const WRITE: KeyAccess = KeyAccess { reads: true, writes: true };
 const DELETE: KeyAccess = KeyAccess { reads: false, writes: true };
 
 /// The user and the command that an index or a prefix is accessed for, by names that every node knows.
@@ -29,7 +29,7 @@ impl Caller {
     }
 
     /// Checks that one selector allows the command, and this access to every key that the index can contain.
-    pub(super) fn check(
+    pub(crate) fn check(
         &self,
         acl: &Acl,
         commands: &CommandTable,

@@ -3,6 +3,8 @@
 
 use std::collections::BTreeMap;
 
+use serde::{Deserialize, Serialize};
+
 use crate::base::account::{Account, Charge};
 use crate::base::hash::{KeyHasher, SLOT_BITS};
 use crate::base::slot::Slot;
@@ -18,13 +20,42 @@ use crate::server::migrate::InFlight;
 use crate::server::slot_migration::MoveState;
 use crate::server::{Propagation, Server};
 
-use super::protocol::{self, Prefix, SweepRequest, Swept};
-use super::writes;
+use super::task::access::Caller;
+use super::task::writes;
 
 /// Estimated nanoseconds to examine a key or an empty bucket.
 const EXAMINE_NS: usize = 50;
 /// Records of the lease table that one step examines.
 const STEP_RECORDS: usize = 128;
+
+// These three types are part of `search::protocol`, whose rules for changes apply.
+
+/// The keys that CACHE.PURGE deletes.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct Prefix {
+    pub caller: Caller,
+    pub db: u16,
+    pub bytes: Vec<u8>,
+}
+
+/// A shard's part of CACHE.PURGE.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct SweepRequest {
+    pub prefix: Prefix,
+    pub slots: Vec<u16>,
+    /// The ID of a master that has swept these slots while it was migrating them to this shard.
+    pub source: Option<Vec<u8>>,
+}
+
+/// The result of a `SweepRequest`. The coordinator requests the unlisted slots again.
+#[derive(Serialize, Deserialize)]
+pub struct Swept {
+    pub deleted: u64,
+    /// The slots that are complete.
+    pub slots: Vec<u16>,
+    /// The slots that the target of their migration must sweep next, by the target's ID.
+    pub migrating: BTreeMap<Vec<u8>, Vec<u16>>,
+}
 
 pub(super) struct Sweep {
     prefix: Prefix,
@@ -70,7 +101,7 @@ impl Sweep {
     /// A sweep of some slots.
     pub(super) fn of_shard(keyspace: &Keyspace, request: &SweepRequest) -> Result<Sweep, CommandError> {
         Ok(Sweep {
-            slots: Some(protocol::slot_set(&request.slots)),
+            slots: Some(slot_set(&request.slots)),
             source: request.source.as_deref().and_then(NodeId::parse),
             ..Sweep::new(keyspace, request.prefix.clone())?
         })
@@ -221,6 +252,11 @@ impl Sweep {
         let slots = self.slots.as_ref().map_or(0, |slots| slots.len() * size_of::<u16>());
         size_of::<Sweep>() + 2 * self.prefix.bytes.len() + slots + self.targets.len() * size_of::<(Slot, NodeId)>()
     }
+}
+
+/// The valid slots among these numbers.
+pub(super) fn slot_set(numbers: &[u16]) -> SlotSet {
+    numbers.iter().filter_map(|number| Slot::new(u64::from(*number))).collect()
 }
 
 /// The error if this server no longer acts as a master. In a cluster, another node may replace it.

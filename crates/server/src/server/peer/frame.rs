@@ -7,11 +7,11 @@ pub const REFUSAL_MARKER: u8 = b'@';
 
 /// The bytes are not a reply.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Malformed;
+pub struct Malformed;
 
 /// Finds the end of a reply that arrives in pieces, in linear time.
 #[derive(Debug, Default)]
-pub(super) struct Scanner {
+pub struct Scanner {
     offset: usize,
     /// The elements that follow the one at `offset`.
     remaining: u64,
@@ -19,7 +19,7 @@ pub(super) struct Scanner {
 
 impl Scanner {
     /// The length of the reply at the start of `bytes`. After None, the next call must get the same bytes and more.
-    pub(super) fn scan(&mut self, bytes: &[u8]) -> Result<Option<usize>, Malformed> {
+    pub fn scan(&mut self, bytes: &[u8]) -> Result<Option<usize>, Malformed> {
         loop {
             let rest = &bytes[self.offset..];
             let Some(newline) = memchr::memchr(b'\n', rest) else { return Ok(None) };
@@ -45,23 +45,23 @@ impl Scanner {
     }
 }
 
-/// The elements of a complete array or push. Any other reply has none.
-pub(super) fn elements(reply: &[u8]) -> impl Iterator<Item = &[u8]> {
-    let mut rest = if matches!(reply, [b'*' | b'>', ..]) { after_header(reply) } else { &[] };
+/// The elements of a complete array, map or push. Any other reply has none.
+pub fn elements(reply: &[u8]) -> impl Iterator<Item = &[u8]> {
+    let mut rest = if matches!(reply, [b'*' | b'%' | b'>', ..]) { after_header(reply) } else { &[] };
     std::iter::from_fn(move || rest.split_off(..Scanner::default().scan(rest).ok()??))
 }
 
 /// The text of a one-line reply, or the content of a bulk string.
-pub(super) fn text(reply: &[u8]) -> &[u8] {
+pub fn text(reply: &[u8]) -> &[u8] {
     let rest = if reply.starts_with(b"$") { after_header(reply) } else { reply.get(1..).unwrap_or_default() };
     rest.strip_suffix(b"\r\n").unwrap_or_default()
 }
 
-pub(super) fn is_error(reply: &[u8]) -> bool {
+pub fn is_error(reply: &[u8]) -> bool {
     reply.starts_with(b"-")
 }
 
-pub(super) fn is_null(reply: &[u8]) -> bool {
+pub fn is_null(reply: &[u8]) -> bool {
     matches!(reply, b"_\r\n" | b"$-1\r\n" | b"*-1\r\n")
 }
 

@@ -10,10 +10,11 @@ use crate::resp::{CommandError, Reply};
 use crate::server::search::{Step, Task};
 use crate::server::{CommandResult, Outcome, Server, ServerContext};
 
-use super::calls::{self, Calls, Results};
-use super::protocol::{self, Failure, Prefix, Request, Response, SweepRequest};
-use super::sweep::Sweep;
-use super::{SearchContext, ready, scheduler, writes};
+use super::search::calls::{self, Calls, Results};
+use super::search::protocol::{Failure, Request, Response};
+use super::search::{SearchContext, ready, scheduler};
+use super::sweep::{self, Prefix, Sweep, SweepRequest};
+use super::task::writes;
 
 /// A purge is refused while this many tasks run without a client. The other tasks are bounded by `maxclients`.
 const DETACHED_TASKS_MAX: usize = 256;
@@ -127,7 +128,7 @@ impl Rounds {
             match result {
                 Ok(Response::Swept(swept)) => {
                     self.deleted = self.deleted.saturating_add(swept.deleted);
-                    self.left = self.left.without(&protocol::slot_set(&swept.slots));
+                    self.left = self.left.without(&sweep::slot_set(&swept.slots));
                     for (target, slots) in swept.migrating {
                         self.ask(cx, NodeId::parse(&target).ok_or_else(calls::unexpected)?, slots, Some(node));
                     }

@@ -8,32 +8,32 @@ use crate::server::Server;
 use crate::server::search::Step;
 
 /// Microseconds after which a postponed write is tried again.
-pub(super) const RETRY_US: u64 = 10_000;
+pub(crate) const RETRY_US: u64 = 10_000;
 /// Estimated nanoseconds to delete a key and propagate that, without the upkeep of indexes.
-pub(super) const DELETE_NS: usize = 1000;
+pub(crate) const DELETE_NS: usize = 1000;
 
 /// Would the gates of a master postpone a write?
-pub(super) fn must_postpone(server: &Server) -> bool {
+pub(crate) fn must_postpone(server: &Server) -> bool {
     server.keyspace.policy.on_due != OnDue::Delete || server.lacks_lease()
 }
 
 /// As `must_postpone`, for the deletion of keys, which MIGRATE may be sending or a backlog would retain.
-pub(super) fn must_postpone_deletions(server: &Server) -> bool {
+pub(crate) fn must_postpone_deletions(server: &Server) -> bool {
     must_postpone(server) || server.migrations.in_flight.has_any() || server.memory.delays_writers()
 }
 
 /// The step of a task whose write is postponed.
-pub(super) fn wait(server: &Server) -> Step<()> {
+pub(crate) fn wait(server: &Server) -> Step<()> {
     Step::Wait(server.now.mono.plus_us(RETRY_US))
 }
 
 /// Fails if the server refuses writes.
-pub(super) fn check(server: &Server) -> Result<(), CommandError> {
+pub(crate) fn check(server: &Server) -> Result<(), CommandError> {
     gates::disk_refusal(server).or_else(|| gates::not_writable(server)).map_or(Ok(()), Err)
 }
 
 /// Runs `write` on a master, unless the server refuses writes.
-pub(super) fn run<T, E: From<CommandError>>(
+pub(crate) fn run<T, E: From<CommandError>>(
     server: &mut Server,
     write: impl FnOnce(&mut Server) -> Result<T, E>,
 ) -> Result<T, E> {
