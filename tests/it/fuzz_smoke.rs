@@ -56,6 +56,17 @@ fn smoke_changed(target: &str, driver: fn(&[u8]), samples: &[&[u8]], rounds: u64
 }
 
 #[test]
+fn replies_of_other_nodes_end_where_they_should() {
+    let samples: [&[u8]; 4] = [
+        b"*3\r\n$2\r\nab\r\n*2\r\n:1\r\n$-1\r\n-ERR x\r\n+OK\r\n",
+        b">3\r\n%1\r\n+k\r\n~0\r\n|1\r\n+a\r\n#t\r\n,1.5\r\n=5\r\ntxt:\n\r\n",
+        b"@12 1 \r\n-MOVED\r\n",
+        b"$4\r\n\r\n@\n\r\n",
+    ];
+    smoke_changed("reply_scanner", drivers::reply_scanner::run, &samples, 3000);
+}
+
+#[test]
 fn structures_agree_with_their_models() {
     let all: [fn(&[u8]); 13] = [
         drivers::array,

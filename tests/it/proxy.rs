@@ -4,11 +4,14 @@ use russet::base::disk::MemoryDisk;
 use russet::base::link::{LinkEnd, LinkId, LinkOwner};
 use russet::node::LinkAddresses;
 use russet::resp::parser::split_args;
-use russet::server::Action;
+use russet::server::{Action, Handler};
+use russet_server::internal::proxy::classify;
 
 use crate::runner::{Target, TestNode, Where, encode, run};
 
 const PROXY_PORT: u16 = 7379;
+/// The refusals at which transcripts end: the test, the database, the request and the exact reply.
+const REFUSALS: &str = include_str!("../data/proxy-refusals.tsv");
 
 /// Clients connect to node 0, which owns only slot 15495, that of the key `a`. Node 1 has `b` and `c`, and node 2 has `d`.
 pub struct Proxied {
@@ -181,6 +184,15 @@ impl Target for Proxied {
         self.nodes[0].client_id(client)
     }
 
+    fn is_expected_refusal(&self, request: &str, reply: &str) -> bool {
+        let row = [std::thread::current().name().unwrap_or_default(), self.db, request, reply].join("\t");
+        let is_listed = REFUSALS.lines().any(|line| line == row);
+        if !is_listed && reply.contains("(error)") {
+            println!("If this refusal is documented, add it to tests/data/proxy-refusals.tsv:\n{row}");
+        }
+        is_listed
+    }
+
     fn advance(&mut self, ms: u64) {
         self.nodes.iter_mut().for_each(|node| node.advance_ms(ms));
         self.settle();
@@ -202,9 +214,9 @@ pub fn check_standalone(config: &[(&str, &str)], transcript: &str) {
     }
 }
 
-/// Does a transcript apply to the proxy port at this request? Not if it inspects one node, or meets a documented limit.
-pub fn applies(request: &str, reply: Option<&str>) -> bool {
-    const OF_ONE_NODE: [&str; 13] = [
+/// Does a transcript apply to the proxy port at this request? Not if it inspects one node.
+pub fn applies(request: &str) -> bool {
+    const OF_ONE_NODE: [&str; 12] = [
         "INFO",
         "SLOWLOG",
         "COMMANDLOG",
@@ -212,17 +224,13 @@ pub fn applies(request: &str, reply: Option<&str>) -> bool {
         "CLIENT LIST",
         "CLIENT INFO",
         "CLIENT KILL",
-        "PUBSUB SHARD",
         "MEMORY",
         "ACL LOG",
         "SCAN",
         "SELECT",
         "RESET",
     ];
-    const LIMITS: [&str; 6] =
-        ["proxy port", "non local key", "the same slot", "cluster mode", "Cluster mode", "pinned"];
     !OF_ONE_NODE.iter().any(|start| request.to_ascii_uppercase().starts_with(start))
-        && !reply.is_some_and(|reply| LIMITS.iter().any(|limit| reply.contains(limit)))
 }
 
 #[test]
@@ -240,6 +248,7 @@ fn a_pipeline_keeps_the_order_of_local_forwarded_and_rejected_requests() {
 #[test]
 fn a_pipeline_is_forwarded_in_batches() {
     let mut cluster = Proxied::new(&[], "0");
+    cluster.nodes[1].node.server.stats.total_reads_processed = 0;
     assert!(cluster.pipeline(&["INCR b"; 1000].join("; ")).ends_with("(int) 999; (int) 1000"));
     assert!(cluster.nodes[1].node.server.stats.total_reads_processed < 20);
 }
@@ -384,4 +393,47 @@ fn an_open_slot_delays_a_flush_but_not_a_script_without_keys() {
     assert_eq!(cluster.pipeline("EVAL return 0; DBSIZE; FLUSHALL"), "(nil); (int) 1");
     set_slot(&mut cluster, "STABLE");
     assert_eq!(cluster.pipeline("DBSIZE"), "OK; (int) 0");
+}
+
+#[test]
+fn every_command_is_classified() {
+    let node = TestNode::new(&[]);
+    let commands = node.node.server.commands.iter().map(|(_, entry)| entry);
+    let missing = commands.filter(|entry| {
+        !matches!(entry.command.handler, Handler::Container(_)) && classify(&entry.full_name, entry.info()).is_none()
+    });
+    assert_eq!(missing.map(|entry| &entry.full_name[..]).collect::<Vec<_>>(), [""; 0]);
+}
+
+#[test]
+fn a_script_that_would_cover_one_shard_fails_before_it_changes_anything() {
+    let (mut spread, mut pinned) = (Proxied::new(&[], "0"), Proxied::new(&[], "1"));
+    spread.pipeline("MSET a 1 b 2");
+    for (call, keys) in [("'KEYS', '*'", "0"), ("'FLUSHDB'", "0"), ("'DEL', 'a'", "0"), ("'SCAN', 0", "1 b")] {
+        let request = format!("EVAL \"redis.call({call})\" {keys}");
+        assert!(spread.pipeline(&request).contains("a pinned database"), "{request}");
+        assert!(spread.pipeline(&format!("MULTI; {request}; EXEC")).contains("a pinned database"), "{request}");
+        assert_eq!(pinned.pipeline(&request), "(nil)");
+    }
+    assert!(pinned.pipeline("EVAL \"redis.call('FLUSHALL')\" 0").contains("Use FLUSHDB"));
+    assert_eq!(spread.pipeline("EVAL \"return #redis.call('TIME')\" 0; DBSIZE"), "(int) 2; (int) 2");
+}
+
+#[test]
+fn a_long_pipeline_is_read_only_as_fast_as_it_is_forwarded() {
+    let mut cluster = Proxied::new(&[], "0");
+    cluster.pipeline("GET b");
+    let megabyte = encode(&[b"SET".to_vec(), b"b".to_vec(), vec![b'x'; 10_000]]).repeat(100);
+    let is_read = |node: &mut TestNode| {
+        let index = node.client("a");
+        !node.node.pause_reading(index)
+    };
+    let entry = &mut cluster.nodes[0];
+    let read = (0..10).take_while(|_| {
+        entry.send("a", &megabyte);
+        is_read(entry)
+    });
+    assert!((4..=6).contains(&read.count()));
+    cluster.settle();
+    assert!(is_read(&mut cluster.nodes[0]));
 }

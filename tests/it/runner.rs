@@ -11,7 +11,7 @@
 //! > CLIENT KILL ID $b  `$b` is the number of that client's connection, in replies too
 //! !sockets ends: why        from here on in-process only (as from where the clock moves on)
 //! !sockets differs: why     the next reply is another over TCP
-//! !proxy ends: why          from here on not through the proxy port
+//! !proxy ends: why          from here on not through the proxy port, whose refusals are in tests/data/proxy-refusals.tsv
 //! !reference ends: why      from here on not on the reference server
 //! !reference differs: why   the next reply is another there
 //! ```
@@ -434,6 +434,11 @@ pub trait Target {
     fn client_id(&mut self, client: &str) -> String;
 
     fn advance(&mut self, ms: u64);
+
+    /// Does the transcript end at this reply, because the server is known to refuse the request?
+    fn is_expected_refusal(&self, _request: &str, _reply: &str) -> bool {
+        false
+    }
 }
 
 impl Target for TestNode {
@@ -550,7 +555,13 @@ pub fn run(target: &mut dyn Target, transcript: &str) {
                 let (client, request) = asked.take().unwrap_or_else(|| panic!("a reply without a request: {expected}"));
                 let got = target.reply(&client, expected);
                 if target.place() == Where::Reference && is_too_new(&request, got.as_deref())
-                    || target.place() == Where::Proxy && !crate::proxy::applies(&request, got.as_deref())
+                    || target.place() == Where::Proxy && !crate::proxy::applies(&request)
+                {
+                    return;
+                }
+                if let Some(got) = &got
+                    && !fits(got, expected)
+                    && target.is_expected_refusal(&request, got)
                 {
                     return;
                 }

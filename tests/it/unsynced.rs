@@ -270,6 +270,7 @@ const OTHERS: &[&str] = &[
     "_PROXY BEGIN",
     "_PROXY END",
     "_PROXY HELLO",
+    "_PROXY KEYSPACE",
     "_PROXY LOAD",
     "_PROXY RESUME",
     "_PROXY SCAN",

@@ -5,6 +5,7 @@
 #![forbid(unsafe_code)]
 
 pub mod cluster;
+pub mod internal;
 pub mod replication;
 pub mod sentinel;
 

@@ -59,6 +59,19 @@ fn caches_and_queues_work_through_failovers_and_rebalances() {
 }
 
 #[test]
+fn the_adapter_of_socket_io_works_over_two_nodes() {
+    let mut six = Six::start_with(OPTIONS.as_flattened());
+    six.until_all_know(ENTRY, 0);
+    let ports = [1, ENTRY].map(|node| six.ask::<(String, u16)>(node, "CONFIG GET proxy-port").1);
+    for db in [0, 1] {
+        let mut node = scripts::node("interop/frameworks/proxy_socket_io.cjs", "RUSSET_TEST_FRAMEWORKS_NODE_DIR");
+        let output =
+            node.args(ports.map(|port| format!("redis://127.0.0.1:{port}/{db}"))).output().expect("node starts");
+        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    }
+}
+
+#[test]
 fn a_replicated_write_is_not_repeated_when_its_master_dies_before_the_reply() {
     let mut six = Six::start_with(SYNC_OPTIONS.as_flattened());
     let (key, master, replica) = ("c", 1, 4);

@@ -1,5 +1,7 @@
 //! `_PROXY`: the internal commands on a link from the proxy port of a node. docs/design/proxy.md has the protocol.
 
+use russet_server::internal::proxy;
+
 use super::cluster::scan;
 use super::scripting::compile;
 use crate::base::number::parse_u64;
@@ -21,7 +23,7 @@ pub const COMMANDS: &[Command] = &[Command {
         flags: Flags::NONE,
         ..PART
     },
-    handler: Handler::Container(&[BEGIN, END, HELLO, LOAD, RESUME, SCAN]),
+    handler: Handler::Container(&[BEGIN, END, HELLO, KEYSPACE, LOAD, RESUME, SCAN]),
 }];
 
 const INTERNAL: Flags = Flags::ADMIN.or(Flags::NOSCRIPT).or(Flags::NO_MULTI);
@@ -81,13 +83,16 @@ fn hello(cx: &mut ServerContext<'_>) -> CommandResult {
     if cx.server.keyspace.pinned_slot(db).is_some() != has("PINNED") {
         return Err(CommandError::err("The nodes disagree on cluster-pinned-databases"));
     }
-    permission::log_in(cx.server, cx.client, user);
     let client = cx.client();
     let flags = [("NO-TOUCH", ClientFlags::NO_TOUCH), ("ASYNC", ClientFlags::ASYNC_REPLICATION)];
     let flags = flags.into_iter().filter(|(option, _)| has(option)).map(|(_, flag)| flag);
     client.flags = flags.fold(client.flags.or(ClientFlags::PROXY_LINK).or(ClientFlags::NO_EVICT), ClientFlags::or);
     (client.db, client.proto) = (db, if has("RESP3") { Proto::Resp3 } else { Proto::Resp2 });
     client.name = b"proxy-link".to_vec();
+    permission::log_in(cx.server, cx.client, user);
+    if has("MESSAGES") {
+        proxy::return_messages(&mut cx.server.proxy, cx.client);
+    }
     cx.reply.ok();
     Ok(Outcome::Done)
 }
@@ -126,6 +131,20 @@ const RESUME: Command = Command {
     handler: Handler::Server(|cx| {
         let slot = parse_slot(cx.argv[2])?;
         change_guard(cx, |guard| _ = guard.fenced.remove(&slot))
+    }),
+};
+
+const KEYSPACE: Command = Command {
+    info: CommandInfo {
+        name: "keyspace",
+        arity: Arity::Exactly(2),
+        complexity: "O(N) where N is the number of databases",
+        summary: "Reports this node's share of INFO keyspace.",
+        ..PART
+    },
+    handler: Handler::Server(|cx| {
+        cx.reply.bulk(proxy::keyspace_lines(cx.server).as_bytes());
+        Ok(Outcome::Done)
     }),
 };
 

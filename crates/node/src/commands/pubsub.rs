@@ -1,5 +1,7 @@
 //! Publish and subscribe: messages to the subscribers of a channel, a pattern or a shard channel.
 
+use russet_server::internal::proxy;
+
 use crate::base::commit::CommitEpoch;
 use crate::base::glob::{self, Case};
 use crate::pubsub::{Kind, Pubsub};
@@ -132,6 +134,10 @@ const PUBSUB_NUMPAT: Command = Command {
     handler: Handler::Server(pubsub_numpat),
 };
 fn pubsub_numpat(cx: &mut ServerContext<'_>) -> CommandResult {
+    // The proxy counts the distinct patterns of all nodes.
+    if is_for_proxy(cx) {
+        return list(cx, Kind::Pattern);
+    }
     cx.reply.int(cx.server.pubsub.names(Kind::Pattern).len() as i64);
     Ok(Outcome::Done)
 }
@@ -424,7 +430,17 @@ fn count(cx: &mut ServerContext<'_>, kind: Kind) -> CommandResult {
     cx.reply.array((cx.argv.len() - 2) * 2);
     for name in &cx.argv[2..] {
         cx.reply.bulk(name);
-        cx.reply.int(cx.server.pubsub.listeners(kind, name).len() as i64);
+        let count = if is_for_proxy(cx) {
+            proxy::subscriber_count(cx.server, kind, name)
+        } else {
+            cx.server.pubsub.listeners(kind, name).len()
+        };
+        cx.reply.int(count as i64);
     }
     Ok(Outcome::Done)
+}
+
+/// Will a proxy port merge this reply with those of the other nodes?
+fn is_for_proxy(cx: &mut ServerContext<'_>) -> bool {
+    !cx.deny_blocking && cx.client().flags.has(ClientFlags::PROXY_LINK)
 }

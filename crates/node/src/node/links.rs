@@ -96,9 +96,7 @@ impl Node {
 
     pub(super) fn with_proxy(&mut self, handle: impl FnOnce(&mut Proxy, View<'_>)) {
         let server = &mut self.server;
-        if let Some(view) =
-            View::of(server.cluster.as_deref(), &server.config, server.now).filter(|_| server.proxy.is_active())
-        {
+        if let Some(view) = View::of(server.cluster.as_deref(), &server.config, server.now) {
             handle(&mut server.proxy, view);
         }
     }

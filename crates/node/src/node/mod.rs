@@ -24,6 +24,8 @@ pub use turn::{Turn, TurnStep};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
+use russet_server::internal::proxy;
+
 use crate::acl::{Acl, DEFAULT_USER};
 use crate::base::hash::KeyOrder;
 use crate::base::host::Host;
@@ -242,6 +244,10 @@ impl Node {
             .ok()
             .filter(|laddr| server.cluster.is_some() && laddr.port() != 0 && proxy_ports.contains(&laddr.port()));
         if proxy_address.is_some() {
+            if proxy::has_left_cluster(server) {
+                server.stats.rejected_connections += 1;
+                return Err("-CLUSTERDOWN This node has left the cluster; connect to another node\r\n".to_owned());
+            }
             flags = flags.or(ClientFlags::PROXY);
         }
         let proto =

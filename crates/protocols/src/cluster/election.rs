@@ -247,7 +247,9 @@ impl Cluster {
             slots.insert(slot);
         }
         let assignments = std::mem::take(&mut self.accepted);
+        let is_graceful = self.manual.has_caught_up(self.local.repl_offset);
         self.become_master();
+        self.manual.predecessor = self.nodes.get(master).map(|master| master.id).filter(|_| is_graceful);
         self.nodes.myself_mut().config_epoch = config_epoch;
         slots.iter().for_each(|slot| self.nodes.assign(slot, Some(MYSELF)));
         self.touch(SaveNeed::Synced);
@@ -257,6 +259,7 @@ impl Cluster {
 
     /// Becomes a master, without slots so far.
     pub(super) fn become_master(&mut self) {
+        self.manual.predecessor = None;
         let myself = self.nodes.myself_mut();
         myself.flags = myself.flags.without(NodeFlags::REPLICA).or(NodeFlags::MASTER).or(NodeFlags::MIGRATE_TO);
         myself.master = None;

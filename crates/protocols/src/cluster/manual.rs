@@ -10,7 +10,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use super::failure::can_take_over;
-use super::node::{MYSELF, Node, NodeKey};
+use super::node::{MYSELF, Node, NodeId, NodeKey};
 use super::wire::{Body, Durability, Kind, RunId, Status, StatusFlags};
 use super::{Cluster, Event};
 use crate::base::log;
@@ -71,6 +71,8 @@ pub(super) struct ManualFailover {
     as_replica: Option<Replica>,
     as_master: Option<Master>,
     leaving: Option<Leaving>,
+    /// The master whose complete stream this node had at its last promotion.
+    pub(super) predecessor: Option<NodeId>,
 }
 
 impl ManualFailover {
@@ -82,6 +84,11 @@ impl ManualFailover {
     /// Has the master paused writes for this replica?
     pub(super) fn is_agreed(&self) -> bool {
         self.as_replica.is_some_and(|replica| replica.master_offset.is_some())
+    }
+
+    /// Has this replica, at `offset`, applied all writes of its paused master?
+    pub(super) fn has_caught_up(&self, offset: u64) -> bool {
+        self.as_replica.is_some_and(|replica| replica.master_offset.is_some_and(|last| last <= offset))
     }
 
     /// Has this master paused writes for a replica?
@@ -96,6 +103,10 @@ impl ManualFailover {
 }
 
 impl Cluster {
+    pub(crate) fn predecessor(&self) -> Option<NodeId> {
+        self.manual.predecessor
+    }
+
     /// Starts a manual failover on the replica's side.
     pub(super) fn begin_manual_failover(&mut self, master: NodeKey, is_forced: bool) {
         let until = self.now.mono.plus_us(self.settings.manual_failover_timeout_ms.saturating_mul(1000));

@@ -18,6 +18,12 @@ pub(super) fn check(server: &mut Server, index: ClientIndex, id: CommandId, argv
         return Verdict::Refuse(error);
     }
     let is_local = |id| matches!(server.commands.entry(id).route, Route::Local | Route::Anywhere);
+    let publishes_elsewhere = |id| {
+        let pinned =
+            proxy::publishing_slot(server.keyspace.pinned_slot(client.db), client).zip(server.cluster.as_ref());
+        server.commands.entry(id).full_name == "publish" && pinned.is_some_and(|(slot, cluster)| !cluster.serves(slot))
+    };
+    let queued = || client.multi.iter().flat_map(|multi| &multi.queue).map(|queued| queued.id);
     match entry.route {
         Route::Cluster => return Verdict::Refuse(CommandError::err("This instance has cluster support disabled")),
         Route::Unsupported => {
@@ -42,8 +48,13 @@ pub(super) fn check(server: &mut Server, index: ClientIndex, id: CommandId, argv
         }
         Route::Exec if !in_multi || client.flags.has(ClientFlags::DIRTY_EXEC) => {}
         Route::Exec
-            if !session.is_watching()
-                && client.multi.iter().flat_map(|multi| &multi.queue).all(|queued| is_local(queued.id)) => {}
+            if queued().any(publishes_elsewhere)
+                && queued().all(|id| server.commands.entry(id).route != Route::Local) =>
+        {
+            return Verdict::Forward;
+        }
+        Route::Exec if !session.is_watching() && queued().all(is_local) => {}
+        Route::Anywhere if publishes_elsewhere(id) => return Verdict::Forward,
         Route::Watch if in_multi => {}
         Route::Subscribe(kind) if session.is_idle() => {
             let view = View::of(server.cluster.as_deref(), &server.config, server.now);
@@ -79,7 +90,7 @@ pub(super) fn forward(server: &mut Server, index: ClientIndex, id: CommandId, ar
     let view = View::of(server.cluster.as_deref(), &server.config, server.now);
     let (Some(view), Some(client)) = (view, server.clients.at(index)) else { return Flow::Stop };
     let (pinned, commands) = (server.keyspace.pinned_slot(client.db), &server.commands);
-    match server.proxy.submit(view, &Call { index, client, pinned, commands, id, argv }) {
+    match server.proxy.submit(view.with_pubsub(&server.pubsub), &Call { index, client, pinned, commands, id, argv }) {
         Submission::Postponed => return Flow::Postpone,
         Submission::Rejected(error) => reject(server, index, Some(id), &error),
         Submission::Accepted => {

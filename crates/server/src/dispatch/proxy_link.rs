@@ -1,11 +1,14 @@
 //! A master's side of a link from a proxy port: conditions, and the fence that keeps requests in order across retries.
 
+use russet_protocols::internal::predecessor;
+
 use super::gates::Verdict;
 use super::redirect::Refusal;
-use crate::base::slot::Slot;
+use crate::base::slot::{SLOTS, Slot};
 use crate::cluster::Cluster;
-use crate::resp::CommandError;
-use crate::server::proxy::{self, Condition, Proxy, REFUSAL_MARKER};
+use crate::resp::{CommandError, Proto, Reply};
+use crate::server::proxy::{self, Condition, Proxy, REFUSAL_MARKER, Route};
+use crate::server::scripting::Running;
 use crate::server::table::CommandEntry;
 use crate::server::{Client, ClientFlags, ClientIndex, CommandId, Server};
 use crate::spec::{Flags, Group};
@@ -37,13 +40,53 @@ pub(super) fn check(server: &Server, index: ClientIndex, id: CommandId, argv: &[
         let is_unsafe = |slot| is_flush || cluster.migrating_to(slot).is_some_and(|node| node.slot_count == 0);
         entry.info().group != Group::Scripting && cluster.open_slots().into_iter().any(|(slot, ..)| is_unsafe(slot))
     };
+    // The source of a migration still has the keys for a moment. DBSIZE subtracts them.
+    let may_repeat_keys =
+        || server.slot_moves.has_leftovers && matches!(entry.full_name.as_str(), "keys" | "randomkey");
     let holds = guard.scope.as_ref().is_none_or(|(_, condition)| match condition {
         Condition::Any => true,
         Condition::Owner if entry.full_name == "_proxy|scan" => cluster.serves(slot),
         Condition::Owner => cluster.is_ok() && myself.slots.has(slot),
-        shard => cluster.is_ok() && *shard == Condition::of_shard(myself) && !may_miss_keys(),
+        Condition::Shard(id) if entry.route == Route::Wait => {
+            myself.is_master() && predecessor(cluster).is_some_and(|node| node.as_str() == id)
+        }
+        shard => cluster.is_ok() && *shard == Condition::of_shard(myself) && !may_miss_keys() && !may_repeat_keys(),
     });
     (!holds || guard.fenced.contains(&slot)).then(|| CommandError::coded("TRYAGAIN The slot is changing its master"))
+}
+
+/// The error if a script's command would cover this shard where the application means the database.
+pub(super) fn check_script_call(server: &Server, running: &Running, id: CommandId) -> Option<CommandError> {
+    let (entry, nodes) = (server.commands.entry(id), server.cluster.as_ref()?.nodes());
+    let (name, uses_data) = (&entry.full_name, entry.info().flags.has(Flags::READONLY.or(Flags::WRITE)));
+    let reason = match entry.route {
+        _ if nodes.myself().slot_count == SLOTS && (uses_data || nodes.len() == 1) => return None,
+        Route::AllMasters(_) if uses_data => "it would cover one shard. Use FLUSHDB in a pinned database",
+        Route::AllMasters(_) => "it would cover one node. Send it outside the script",
+        _ if server.keyspace.pinned_slot(running.before.db).is_some() => return None,
+        Route::Database(_) | Route::Scan => "it would cover one shard. Use a pinned database",
+        Route::Anywhere => return None,
+        _ if uses_data && running.request.run.keys.iter().next().is_none() => {
+            "the script declares no key. Declare its keys, or use a pinned database"
+        }
+        _ => return None,
+    };
+    Some(CommandError::err(format!("A script cannot call '{name}' on the proxy port: {reason}")))
+}
+
+/// Puts the message of a script's PUBLISH before the script's reply, if the link has asked for that. Returns the reply to
+/// PUBLISH. Within a transaction, the reply to EXEC has already begun.
+pub(super) fn return_message(server: &Server, running: &mut Running, id: CommandId, argv: &[&[u8]]) -> Option<Vec<u8>> {
+    if server.commands.entry(id).full_name != "publish"
+        || running.before.flags.has(ClientFlags::DENY_BLOCKING)
+        || !server.proxy.returning_links.contains(&running.client)
+    {
+        return None;
+    }
+    let mut push = Reply::new(&mut running.before.out, Proto::Resp3);
+    push.push(2);
+    argv[1..].iter().for_each(|word| push.bulk(word));
+    Some(format!(":{}\r\n", server.pubsub.receiver_count(argv[1])).into_bytes())
 }
 
 /// The slot of a refused request that a proxy link may retry.

@@ -22,7 +22,7 @@ use crate::server::{ClientFlags, ClientIndex, CommandId, Server, Stats, permissi
 use crate::spec::{CommandInfo, Flags};
 
 use super::call::{self, Mode};
-use super::{deliver, gates, lookup_command, memory, redirect, transaction, write_error};
+use super::{deliver, gates, lookup_command, memory, proxy_link, redirect, transaction, write_error};
 
 /// Microseconds that a parked script gets in each turn.
 const SLICE_US: u64 = 1000;
@@ -334,6 +334,12 @@ fn call_command(server: &mut Server, index: ClientIndex, running: &mut Running, 
             return;
         }
     };
+    if running.before.flags.has(ClientFlags::PROXY_LINK)
+        && let Some(count) = proxy_link::return_message(server, running, id, &argv)
+    {
+        *reply = count;
+        return;
+    }
     if server.commands.entry(id).info().flags.has(Flags::WRITE) {
         running.has_written = true;
     }
@@ -433,6 +439,11 @@ fn may_execute(
         return Err((Some(id), error));
     }
     if server.cluster.is_some() {
+        if running.before.flags.has(ClientFlags::PROXY_LINK)
+            && let Some(error) = proxy_link::check_script_call(server, running, id)
+        {
+            return Err((Some(id), error));
+        }
         // A script without a `#!` line may use several slots of this node.
         let is_bound = running.request.flags.is_some_and(|flags| !flags.has(ScriptFlags::ALLOW_CROSS_SLOT_KEYS));
         let slot = redirect::check_call(

@@ -139,6 +139,12 @@ impl Pubsub {
         hits.map(|(pattern, all)| (pattern.clone(), all.iter().copied().collect())).collect()
     }
 
+    /// The number of subscriptions that match a channel.
+    pub(crate) fn receiver_count(&self, channel: &[u8]) -> usize {
+        self.listeners(Kind::Channel, channel).len()
+            + self.matching(channel).iter().map(|(_, listeners)| listeners.len()).sum::<usize>()
+    }
+
     /// Names of this kind that have listeners, with their numbers.
     pub fn names(&self, kind: Kind) -> impl ExactSizeIterator<Item = (&[u8], usize)> {
         self.of(kind).iter().map(|(name, all)| (name.as_slice(), all.len()))

@@ -3,11 +3,14 @@
 use super::{DebugSwitches, Server};
 use crate::base::slot::Slot;
 use crate::cluster::Cluster;
+use crate::cluster::node::Node;
 use crate::cluster::node::NodeId;
 use crate::cluster::slots::SlotSet;
 use crate::config::Config;
+use crate::persistence::rdb::functions;
 use crate::replication::sync_replication::Rule;
 use crate::replication::sync_replication::record::{Transfer, TransferStep};
+use crate::scripting::Libraries;
 use crate::server::sync_replication::SyncReplication;
 
 /// Does a migration to this node change the slots' owner through the records?
@@ -74,4 +77,10 @@ fn entries(sync: Option<&SyncReplication>) -> impl Iterator<Item = &Transfer> {
     let records =
         sync.into_iter().flat_map(|sync| sync.proposer.committed().into_iter().chain(sync.stored.own().active()));
     records.flat_map(|record| &record.transfers)
+}
+
+/// The payload of FUNCTION RESTORE for a master that is about to get its first slots, and so may have missed FUNCTION LOAD.
+pub(crate) fn functions_for(libraries: &Libraries, target: &Node) -> Option<Vec<u8>> {
+    let codes = libraries.iter().map(|library| library.code.as_slice());
+    (target.slot_count == 0 && !libraries.is_empty()).then(|| functions::dump(codes))
 }

@@ -4,7 +4,8 @@ use crate::base::account::Account;
 use crate::base::commit::CommitEpoch;
 use crate::base::log;
 use crate::dispatch::{backpressure, write_error};
-use crate::server::client::messages::{BACKLOG_MIN, note_output_at, send};
+use crate::pubsub::Kind;
+use crate::server::client::messages::{BACKLOG_MIN, note_output_at, publish, send};
 use crate::server::proxy::{Until, View};
 use crate::server::{ClientFlags, ClientIndex, Server};
 
@@ -18,6 +19,13 @@ pub fn run(server: &mut Server) {
     while let Some(index) = server.proxy.poll_ready(server.now.mono) {
         serve(server, index);
     }
+    // As in Redis, a message follows the publisher's reply. No client has resumed yet.
+    for message in server.proxy.take_due_messages() {
+        publish(server, Kind::Channel, &message.channel, &message.payload, CommitEpoch::NONE);
+        if let Some(cluster) = &mut server.cluster {
+            cluster.publish(server.now, &message.channel, &message.payload, false);
+        }
+    }
     let is_large = server.keyspace.ledger().bytes(Account::Proxy) > UNCHECKED_BYTES_MAX;
     server.proxy.is_short_of_memory = false;
     // A shared link must be read whatever one client does, and the size of a reply is unknown until it arrives.
@@ -25,14 +33,8 @@ pub fn run(server: &mut Server) {
         let (budget, proxy) = (server.memory_budget(), &mut server.proxy);
         let (used, free_limit) = (budget.usage.of(Account::Proxy), budget.free_limit_of(Account::Proxy));
         proxy.is_short_of_memory = budget.is_near(Account::Proxy) || used > free_limit / 4;
-        // A single request cannot wait, so it may use the process's free memory. Merging its reply takes as much again.
-        let victim = if used > free_limit / 2 {
-            proxy.abort_largest_request(view)
-        } else if used > budget.bytes {
-            proxy.largest_backlog()
-        } else {
-            None
-        };
+        // Replies that cannot be requested again may use the process's free memory. Merging them takes as much again.
+        let victim = (used > free_limit / 2).then(|| proxy.abort_largest_request(view)).flatten();
         let Some((bytes, index, id)) = victim else { break };
         log::warning(&format!(
             "Closing client id={}: its {bytes} bytes in the proxy exceed the available memory",
@@ -76,8 +78,12 @@ fn serve(server: &mut Server, index: ClientIndex) {
     let (Some(client), Some(session)) = (server.clients.at(index), server.proxy.session(index)) else { return };
     session.recount();
     let (is_idle, has_window) = (session.is_idle(), session.has_window(is_short_of_memory));
+    let must_unpark = session.has_due_parked_parts() && !client.flags.has(ClientFlags::OUTPUT_PAUSED);
     if session.is_broken {
         log::verbose(&format!("Closing client id={}: the outcome of its forwarded write is unknown", id.0));
+        server.proxy.remove_client(index, id);
+        server.close_client(id, true);
+    } else if client.flags.has(ClientFlags::EOF) && session.needs_client() {
         server.proxy.remove_client(index, id);
         server.close_client(id, true);
     } else if let Some(error) = session.protocol_error.take_if(|_| is_idle) {
@@ -90,6 +96,9 @@ fn serve(server: &mut Server, index: ClientIndex) {
     {
         // Resuming closes a departed client that has nothing left to execute, or reads its socket to see a close.
         server.unblocked.push(id);
+    }
+    if must_unpark {
+        server.proxy.wake_at(index, server.now.mono);
     }
     note_output_at(server, index);
 }

@@ -2,6 +2,8 @@
 
 use std::net::IpAddr;
 
+use russet_server::internal::proxy;
+
 use super::{check_count, cluster_of, done};
 use crate::base::number::parse_i64;
 use crate::base::shown::shown;
@@ -212,6 +214,9 @@ fn reset(cx: &mut ServerContext<'_>) -> CommandResult {
     let cluster = cluster_of(cx)?;
     let was_replica = cluster.nodes().myself().is_replica();
     cluster.reset(now, is_hard, has_keys)?;
+    for client in proxy::handle_reset(&mut cx.server.proxy) {
+        cx.server.close_client(client, true);
+    }
     if was_replica {
         replica::drop_copy(cx.server);
     }

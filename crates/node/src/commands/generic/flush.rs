@@ -1,11 +1,13 @@
 //! Whole databases, and waiting for replicas.
 
+use russet_server::internal::proxy;
+
 use crate::keyspace::{DbIndex, Keyspace};
 use crate::persistence::aof::AofState;
 use crate::resp::CommandError;
 use crate::server::client::blocking::{Block, ReplicaWait, TimeoutReply, WaitPlace};
 use crate::server::context;
-use crate::server::{Command, CommandResult, DataContext, Handler, Outcome, ServerContext, WaitReason};
+use crate::server::{ClientFlags, Command, CommandResult, DataContext, Handler, Outcome, ServerContext, WaitReason};
 use crate::service::replication::{ReplicationContext, master};
 use crate::service::{aof, snapshot, snapshot_queue};
 use crate::spec::*;
@@ -23,7 +25,7 @@ pub(super) const DBSIZE: Command = Command {
         tips: &["request_policy:all_shards", "response_policy:agg_sum"],
         ..INFO
     },
-    handler: Handler::Data(dbsize),
+    handler: Handler::Server(dbsize),
 };
 pub(super) const FLUSHALL: Command = Command {
     info: CommandInfo {
@@ -113,8 +115,10 @@ pub(super) const WAITAOF: Command = Command {
     handler: Handler::Server(waitaof),
 };
 
-fn dbsize(cx: &mut DataContext<'_>) -> CommandResult {
-    let size = cx.db.len();
+fn dbsize(cx: &mut ServerContext<'_>) -> CommandResult {
+    let db = cx.db_index();
+    let migrated = if cx.client().flags.has(ClientFlags::PROXY_LINK) { proxy::migrated_keys(cx.server, db) } else { 0 };
+    let size = cx.server.keyspace.db(db).len().saturating_sub(migrated);
     cx.reply.int(size as i64);
     Ok(Outcome::Done)
 }

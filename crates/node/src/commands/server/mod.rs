@@ -11,6 +11,8 @@ pub(in crate::commands) mod module;
 mod persistence;
 mod slowlog;
 
+use russet_server::internal::proxy;
+
 use crate::dispatch::gates;
 use crate::resp::CommandError;
 use crate::server::metrics::info as text;
@@ -62,7 +64,7 @@ const INFO_COMMAND: Command = Command {
 fn info(cx: &mut ServerContext<'_>) -> CommandResult {
     let mut text = text::text(cx.server, &cx.argv[1..]);
     if cx.client().flags.has(crate::server::ClientFlags::PROXY) {
-        text = text::as_standalone(&text);
+        text = proxy::info(cx.server, &text);
     }
     // Error codes can contain arbitrary bytes chosen by scripts.
     let mut bytes = Vec::new();

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::lanes::{Arrival, Lane, Lanes};
 use crate::base::time::MonoTime;
 use crate::config::{UserLimit, UserLimits};
-use crate::server::{Client, ClientFlags, ClientIndex};
+use crate::server::{Client, ClientFlags, ClientId, ClientIndex};
 
 /// A user that was idle may consume its allowance for this period at once.
 const BURST_US: u64 = 1_000_000;
@@ -46,6 +46,8 @@ pub struct Users {
 #[derive(Debug, Default)]
 struct User {
     connections: u64,
+    /// The connections that are links of a proxy port. Their clients count toward the limit where they have connected.
+    links: BTreeSet<ClientId>,
     lanes: Lanes,
     /// The execution time that the user has had.
     virtual_us: u64,
@@ -77,7 +79,9 @@ impl Users {
     /// May a client that now counts for `current` become a connection of this user?
     pub fn admits(&self, name: &[u8], current: UserIndex) -> bool {
         let user = self.by_name.get(name).filter(|&&index| index != current).map(|&index| self.user(index));
-        user.is_none_or(|user| user.limit.connections == 0 || user.connections < user.limit.connections)
+        user.is_none_or(|user| {
+            user.limit.connections == 0 || user.connections - (user.links.len() as u64) < user.limit.connections
+        })
     }
 
     /// Counts a client for the user that it is authenticated as.
@@ -91,6 +95,9 @@ impl Users {
         let user = &mut self.users[client.user_index.0 as usize];
         self.connected_count += usize::from(user.connections == 0);
         user.connections += 1;
+        if client.flags.has(ClientFlags::PROXY_LINK) {
+            user.links.insert(client.id);
+        }
         if user.limit.commands_per_second > 0 || user.limit.bytes_per_second > 0 {
             client.flags = client.flags.or(ClientFlags::RATE_LIMITED);
             // The requests behind an AUTH must not pass those that already wait for this user.
@@ -107,6 +114,7 @@ impl Users {
         if let UserIndex(index @ 1..) = std::mem::take(&mut client.user_index) {
             let user = &mut self.users[index as usize];
             user.connections -= 1;
+            user.links.remove(&client.id);
             self.connected_count -= usize::from(user.connections == 0);
         }
     }

@@ -5,14 +5,16 @@ use std::collections::{BTreeSet, VecDeque};
 use std::rc::Rc;
 
 use super::frame::{self, REFUSAL_MARKER, Scanner};
-use super::part::{Part, allocated};
+use super::part::{Lane, Part, allocated};
 use super::scripts::Scripts;
 use super::{PROTOCOL_VERSION, View};
+use crate::acl::DEFAULT_USER;
 use crate::base::account::Charge;
 use crate::base::number::parse_u64;
 use crate::base::slot::Slot;
 use crate::base::time::MonoTime;
 use crate::cluster::node::{NodeId, NodeKey};
+use crate::config::Config;
 use crate::keyspace::DbIndex;
 use crate::resp::Proto;
 use crate::resp::reply::write_command;
@@ -30,6 +32,11 @@ const LOADED_SCRIPTS_MAX: usize = 256;
 const SOCKET_BYTES: usize = 1024;
 const TLS_SESSION_BYTES: usize = 16 * 1024;
 
+/// After this many microseconds without an awaited byte, the requests of a departed client make no progress.
+const SILENCE_US_MAX: u64 = 500_000;
+const PROGRESS_BYTES_MIN: usize = 32 * 1024;
+pub(super) const LACKS_PROXY: &str = "it runs Redis, Valkey or an older Russet";
+
 /// The state of a client that a master must reproduce. Clients with equal identities share links.
 #[derive(Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Identity {
@@ -39,6 +46,10 @@ pub(super) struct Identity {
     pub no_touch: bool,
     pub is_async: bool,
     pub user: Vec<u8>,
+    /// Does this node publish the messages of transactions and scripts, instead of the master?
+    pub returns_messages: bool,
+    /// Does the link serve this node itself instead of clients?
+    pub is_internal: bool,
 }
 
 /// Names a part of a session.
@@ -52,6 +63,9 @@ pub(super) struct Ticket {
 pub(super) enum Event<'a> {
     Answer(Ticket, Answer<'a>),
     Push(ClientIndex, &'a [u8]),
+    /// The channel and the payload of a message that the script of this part has published.
+    Message(Ticket, &'a [u8], &'a [u8]),
+    Census(&'a [u8]),
 }
 
 /// The result of sending a part.
@@ -75,6 +89,10 @@ pub(super) struct Link {
     pub identity: Rc<Identity>,
     /// When a byte last arrived, or the link stopped being idle.
     pub active_at: MonoTime,
+    /// For how long the link has awaited a byte, without the time in which this node was busy.
+    pub silent_us: u64,
+    /// The lane of the latest part.
+    pub lane: Lane,
     /// Since when the link has been silent while its node seems to have failed.
     pub doubted_since: Option<MonoTime>,
     /// Has the node had slots during the life of the link? Otherwise it may be importing its first.
@@ -102,6 +120,8 @@ pub(super) struct Link {
     refusal: Option<Answer<'static>>,
     first_error: Option<Vec<u8>>,
     loaded_scripts: BTreeSet<Sha>,
+    /// Has the master refused `_PROXY KEYSPACE`, as older releases do?
+    lacks_census: bool,
     socket_bytes: usize,
     counted_capacity: usize,
     charge: Charge,
@@ -111,8 +131,17 @@ enum Awaited {
     Auth,
     Hello,
     Ignored,
+    Census,
     Resume(Slot),
     Part { ticket: Ticket, replies: usize },
+}
+
+impl Identity {
+    pub fn of_node(config: &Config) -> Identity {
+        let is_default = config.masteruser.is_empty() || config.masterauth.is_empty();
+        let user = if is_default { DEFAULT_USER.to_vec() } else { config.masteruser.to_vec() };
+        Identity { user, is_internal: true, ..Identity::default() }
+    }
 }
 
 impl Link {
@@ -129,6 +158,7 @@ impl Link {
             ("RESP3", identity.proto == Proto::Resp3),
             ("NO-TOUCH", identity.no_touch),
             ("ASYNC", identity.is_async),
+            ("MESSAGES", identity.returns_messages),
         ];
         hello.extend(options.iter().filter(|(_, is_set)| *is_set).map(|(name, _)| name.as_bytes()));
         write_command(&mut handshake, &hello);
@@ -138,7 +168,10 @@ impl Link {
             identity,
             active_at: view.now,
             doubted_since: None,
-            had_slots: false,
+            silent_us: 0,
+            lane: Lane::Shared,
+            lacks_census: false,
+            had_slots: view.nodes.get(node).is_some_and(|node| node.slot_count > 0),
             is_dirty: false,
             is_ready: false,
             fenced: BTreeSet::new(),
@@ -165,6 +198,16 @@ impl Link {
         self.awaited.is_empty()
     }
 
+    pub fn is_silent(&self) -> bool {
+        self.silent_us > SILENCE_US_MAX
+    }
+
+    pub fn tickets(&self) -> impl Iterator<Item = Ticket> {
+        self.awaited
+            .iter()
+            .filter_map(|awaited| if let Awaited::Part { ticket, .. } = awaited { Some(*ticket) } else { None })
+    }
+
     pub fn is_full(&self) -> bool {
         self.output.len() + self.batch_bytes >= BACKLOG_BYTES_MAX || self.awaited.len() >= AWAITED_MAX
     }
@@ -174,6 +217,7 @@ impl Link {
         if self.is_idle() {
             self.active_at = now;
         }
+        self.lane = part.lane;
         for sha in part.options.iter().flat_map(|options| &options.scripts) {
             if self.loaded_scripts.len() >= LOADED_SCRIPTS_MAX {
                 self.loaded_scripts.clear();
@@ -201,6 +245,15 @@ impl Link {
         self.expect(Awaited::Ignored);
     }
 
+    /// Requests the master's lines of INFO keyspace, unless they are awaited already.
+    pub fn push_census(&mut self, now: MonoTime) {
+        if !matches!(self.awaited.back(), Some(Awaited::Census)) {
+            self.active_at = now;
+            write_command(&mut self.output, &[if self.lacks_census { b"INFO" } else { b"_PROXY" }, b"KEYSPACE"]);
+            self.expect(Awaited::Census);
+        }
+    }
+
     /// Adds a command that is answered by a push. The reply to the second command shows that it was executed.
     pub fn push_subscription(&mut self, argv: &[&[u8]]) {
         write_command(&mut self.output, argv);
@@ -225,6 +278,10 @@ impl Link {
     }
 
     pub fn handle_sent(&mut self, bytes: usize) {
+        // The socket of a frozen master still takes short requests.
+        if bytes >= PROGRESS_BYTES_MIN {
+            self.silent_us = 0;
+        }
         self.written_bytes += bytes;
         while let Some(size) = self.batches.pop_front_if(|size| *size <= self.written_bytes) {
             self.written_bytes -= size;
@@ -240,7 +297,7 @@ impl Link {
         bytes: &[u8],
         mut report: impl FnMut(Event<'_>),
     ) -> Result<(), Failure> {
-        (self.active_at, self.doubted_since) = (now, None);
+        (self.active_at, self.silent_us, self.doubted_since) = (now, 0, None);
         let mut rest = bytes;
         if !self.input.is_empty() {
             let buffered = self.input.len();
@@ -303,6 +360,12 @@ impl Link {
         let is_expected = self.awaited.len() > self.unflushed;
         match self.awaited.front_mut().filter(|_| is_expected).ok_or(Failure::Lost)? {
             Awaited::Part { .. } if reply[0] == REFUSAL_MARKER => return self.handle_refusal(frame::text(reply)),
+            Awaited::Part { ticket, .. } if reply[0] == b'>' => {
+                let mut texts = frame::elements(reply).map(frame::text);
+                let (channel, payload) = texts.next().zip(texts.next()).ok_or(Failure::Lost)?;
+                report(Event::Message(*ticket, channel, payload));
+                return Ok(());
+            }
             Awaited::Part { replies: replies @ 2.., .. } => {
                 *replies -= 1;
                 if frame::is_error(reply) {
@@ -323,6 +386,8 @@ impl Link {
             Awaited::Auth if !frame::is_error(reply) || peer::needs_no_password(frame::text(reply)) => {}
             Awaited::Hello if reply == b"+OK\r\n" => self.is_ready = true,
             Awaited::Auth | Awaited::Hello => return Err(handshake_failure(frame::text(reply))),
+            Awaited::Census if frame::is_error(reply) => self.lacks_census = true,
+            Awaited::Census => report(Event::Census(reply)),
             Awaited::Resume(slot) => _ = self.fenced.remove(slot),
             Awaited::Ignored if frame::is_error(reply) => self.loaded_scripts.clear(),
             Awaited::Ignored => {}
@@ -378,7 +443,7 @@ fn handshake_failure(error: &[u8]) -> Failure {
     Failure::Rejected(match error.split(' ').next() {
         Some("TRYAGAIN") => return Failure::Lost,
         _ if peer::denies_access(&error) => format!("check masteruser and masterauth ({error})"),
-        _ if error.starts_with("ERR unknown command") => "it runs Redis, Valkey or an older Russet".to_owned(),
+        _ if error.starts_with("ERR unknown command") => LACKS_PROXY.to_owned(),
         _ => error.trim_start_matches("ERR ").to_owned(),
     })
 }

@@ -1,5 +1,7 @@
 //! Combines the replies of a request's parts into the reply of a standalone server.
 
+use std::collections::BTreeSet;
+
 use super::frame::{elements, is_error, is_null, text};
 use crate::base::number::parse_i64;
 use crate::base::rng::Rng;
@@ -29,6 +31,14 @@ pub(super) enum Merge {
     Interleave(Vec<usize>),
     /// An array with a reply for each command, merged from the next element of each of its parts.
     Transaction(Vec<(Merge, Vec<usize>)>),
+    /// The reply to PUBLISH: the number of receivers on this node.
+    Receivers(usize),
+    /// The distinct elements of all arrays.
+    Union,
+    /// The number of distinct elements. Older nodes reply with their own number instead.
+    UnionSize,
+    /// The sum for each name, from arrays in which names and counts alternate.
+    Counts,
 }
 
 impl Merge {
@@ -36,7 +46,7 @@ impl Merge {
 
     pub(super) fn memory_bytes(&self) -> usize {
         match self {
-            Merge::Aggregate(_) => 0,
+            Merge::Aggregate(_) | Merge::Receivers(_) | Merge::Union | Merge::UnionSize | Merge::Counts => 0,
             Merge::Interleave(parts) => parts.capacity() * size_of::<usize>(),
             Merge::Transaction(commands) => {
                 let nested =
@@ -59,7 +69,31 @@ impl Merge {
             error if is_error(error) => error,
             _ => arrays[part].next().unwrap_or(UNEXPECTED),
         };
+        let distinct = || replies.iter().flat_map(|reply| elements(reply)).collect::<BTreeSet<_>>();
         match self {
+            Merge::Receivers(count) => out.int(*count as i64),
+            Merge::Union => {
+                let names = distinct();
+                out.array(names.len());
+                names.iter().for_each(|name| out.raw(name));
+            }
+            Merge::UnionSize => {
+                let counts = replies.iter().filter(|reply| reply.starts_with(b":")).map(|reply| integer(reply));
+                out.int(counts.fold(distinct().len() as i64, i64::saturating_add));
+            }
+            Merge::Counts => {
+                let names = replies.iter().map(|reply| elements(reply).step_by(2).collect::<Vec<_>>());
+                let names = names.max_by_key(Vec::len).unwrap_or_default();
+                out.array(2 * names.len());
+                for name in names {
+                    out.raw(name);
+                    out.int(
+                        arrays.iter_mut().filter_map(|array| array.nth(1)).map(integer).fold(0, i64::saturating_add),
+                    );
+                }
+            }
+            // A watched key has changed.
+            Merge::Transaction(_) if is_null(replies[0]) => out.raw(replies[0]),
             Merge::Aggregate(aggregate) => aggregate.write(out, rng, replies),
             Merge::Interleave(parts) => {
                 out.array(parts.len());
@@ -77,7 +111,6 @@ impl Merge {
 
 impl Aggregate {
     fn write(self, out: &mut Reply<'_>, rng: &mut Rng, replies: &[&[u8]]) {
-        let integer = |reply: &[u8]| parse_i64(text(reply)).unwrap_or(0);
         let all = || replies.iter().copied();
         let first = all().find(|reply| !is_error(reply)).unwrap_or(UNEXPECTED);
         match self {
@@ -100,4 +133,8 @@ impl Aggregate {
             }
         }
     }
+}
+
+fn integer(reply: &[u8]) -> i64 {
+    parse_i64(text(reply)).unwrap_or(0)
 }

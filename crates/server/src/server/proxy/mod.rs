@@ -4,14 +4,19 @@
 //! A sans-I/O state machine. Deliberately absent: admission and the master's side of a link (`dispatch::proxy`), and
 //! waking clients (`service::proxy`). Called by these two and by `node`.
 
+mod blocking;
+mod census;
 pub mod cursor;
+pub(crate) mod handlers;
 mod link;
 mod merge;
+mod outages;
+mod outbox;
 mod part;
 mod plan;
 mod pool;
 mod relay;
-mod route;
+pub(crate) mod route;
 mod scripts;
 mod session;
 mod writes;
@@ -36,15 +41,18 @@ use crate::base::time::{MonoTime, Now};
 use crate::cluster::Cluster;
 use crate::cluster::node::{MYSELF, Node, NodeKey, Nodes};
 use crate::config::Config;
-use crate::pubsub::Kind;
+use crate::pubsub::{Kind, Pubsub};
 use crate::resp::CommandError;
+use crate::spec::Flags;
+use census::Census;
 use link::{Answer, Event, Failure, Identity, Ticket};
+use outbox::{Message, Outbox};
 use part::Lane;
 use plan::Planner;
 use pool::Pool;
 use relay::Relay;
 use scripts::Scripts;
-use session::Disposal;
+use session::{Disposal, Origin};
 
 /// The version of `_PROXY`.
 pub const PROTOCOL_VERSION: &[u8] = b"1";
@@ -56,6 +64,10 @@ pub struct Proxy {
     pub guards: BTreeMap<ClientId, Guard>,
     /// Is the account near its budget? Then all windows are narrow.
     pub is_short_of_memory: bool,
+    /// The links of other nodes that publish the messages of their scripts themselves.
+    pub(crate) returning_links: BTreeSet<ClientId>,
+    was_reset: bool,
+    census: Census,
     forwarded_before_turn: u64,
     gathering_since: Option<MonoTime>,
     sessions: Sessions,
@@ -89,6 +101,7 @@ pub struct ProxyStats {
 pub struct View<'a> {
     nodes: &'a Nodes,
     config: &'a Config,
+    pubsub: Option<&'a Pubsub>,
     now: MonoTime,
 }
 
@@ -120,11 +133,13 @@ struct Sessions {
 /// The state that all sessions share.
 struct Backend {
     pool: Pool,
+    ledger: Ledger,
     scripts: Scripts,
     /// The owner of each slot when it was last used, and the number of changes.
     owners: Vec<Option<NodeKey>>,
     generation: u64,
-    failed_at: writes::Failures,
+    failures: writes::Failures,
+    outbox: Outbox,
     stats: ProxyStats,
 }
 
@@ -132,7 +147,15 @@ impl<'a> View<'a> {
     /// None outside a cluster.
     #[inline]
     pub fn of(cluster: Option<&'a Cluster>, config: &'a Config, now: Now) -> Option<View<'a>> {
-        Some(View { nodes: cluster?.nodes(), config, now: now.mono })
+        Some(View { nodes: cluster?.nodes(), config, pubsub: None, now: now.mono })
+    }
+
+    pub(crate) fn with_pubsub(self, pubsub: &'a Pubsub) -> View<'a> {
+        View { pubsub: Some(pubsub), ..self }
+    }
+
+    fn receivers(self, channel: &[u8]) -> usize {
+        self.pubsub.map_or(0, |pubsub| pubsub.receiver_count(channel))
     }
 
     fn masters(self) -> impl Iterator<Item = (NodeKey, &'a Node)> {
@@ -152,20 +175,32 @@ impl Proxy {
         Proxy {
             guards: BTreeMap::new(),
             is_short_of_memory: false,
+            returning_links: BTreeSet::new(),
+            was_reset: false,
+            census: Census::default(),
             forwarded_before_turn: 0,
             gathering_since: None,
             sessions: Sessions::default(),
             timers: BTreeSet::new(),
             subscribers: BTreeSet::new(),
             masters: Vec::new(),
-            backend: Backend { pool, scripts, owners: Vec::new(), generation: 0, failed_at: BTreeMap::new(), stats },
+            backend: Backend {
+                pool,
+                ledger: ledger.clone(),
+                scripts,
+                owners: Vec::new(),
+                generation: 0,
+                failures: Default::default(),
+                outbox: Outbox::default(),
+                stats,
+            },
         }
     }
 
-    /// Has any client ever connected to the proxy port?
+    /// Has any client ever connected to the proxy port, or was a link opened without one?
     #[inline]
     pub fn is_active(&self) -> bool {
-        !self.sessions.by_index.is_empty()
+        !self.sessions.by_index.is_empty() || self.backend.pool.is_used()
     }
 
     pub fn add_client(&mut self, index: ClientIndex, id: ClientId, local_ip: String) {
@@ -180,6 +215,7 @@ impl Proxy {
     /// Drops the client's unsent requests, and ends its waits.
     pub fn remove_client(&mut self, index: ClientIndex, id: ClientId) {
         self.guards.remove(&id);
+        self.returning_links.remove(&id);
         if let Some(session) = self
             .sessions
             .by_index
@@ -187,6 +223,7 @@ impl Proxy {
             .and_then(|session| session.take_if(|session| session.client == id))
         {
             session.own_links().for_each(|link| drop(self.backend.pool.close(link)));
+            self.backend.outbox.handle_departure(id, session.shared_parts_in_flight());
             self.backend.stats.unknown_outcomes += u64::from(session.is_broken);
         }
     }
@@ -211,23 +248,27 @@ impl Proxy {
         let (Some(session), backend) = (self.sessions.at(call.index), &mut self.backend) else {
             return Submission::Postponed;
         };
+        let entry = call.commands.entry(call.id);
         if session.is_idle() {
             update_identity(&mut session.identity, call);
-        } else if !session.has_window(self.is_short_of_memory) {
+        } else if !(session.has_window(self.is_short_of_memory)
+            || entry.info().flags.has(Flags::WRITE) && session.has_window_for_write(self.is_short_of_memory))
+        {
             session.postponed = Some(Until::Window);
             return Submission::Postponed;
         }
-        let entry = call.commands.entry(call.id);
-        let is_lost = entry.route == Route::Wait && session.writes.may_be_lost(view.nodes, &backend.failed_at);
-        let mut planner = Planner { view, session, scripts: &mut backend.scripts };
+        let mut planner = Planner { view, session, backend };
         let plan = match entry.route {
             Route::Exec => {
                 planner.transaction(call.commands, call.client.multi.as_ref().map_or(&[], |multi| &multi.queue))
             }
-            _ if is_lost => Err(CommandError::coded(plan::UNCONFIRMED[1..].trim_end())),
             _ => planner.command(entry, call.argv),
         };
-        let is_pipelined = plan.as_ref().is_ok_and(|plan| plan.parts.iter().any(|part| part.lane == Lane::Shared));
+        // A message follows the earlier writes of its connection.
+        let may_overtake = |slot| entry.info().flags.has(Flags::PUBSUB) && session.has_writes_outside(slot);
+        let is_pipelined = plan
+            .as_ref()
+            .is_ok_and(|plan| plan.parts.iter().any(|part| part.lane == Lane::Shared && !may_overtake(part.slot)));
         if !is_pipelined && !session.is_idle() {
             session.postponed = Some(Until::Idle);
             return Submission::Postponed;
@@ -240,6 +281,9 @@ impl Proxy {
         if entry.route == Route::Exec {
             session.watch = None;
         }
+        if matches!(entry.route, Route::AllMasters(_)) {
+            backend.offer_definitions(view, &session.identity, call);
+        }
         backend.stats.forwarded += 1;
         let is_muted = call.client.flags.has(ClientFlags::REPLY_OFF.or(ClientFlags::REPLY_SKIP));
         if !session.submit(backend, view, plan, is_muted) {
@@ -251,7 +295,7 @@ impl Proxy {
     /// Notes for WAIT that the client has executed a write on this node.
     pub fn note_local_write(&mut self, view: View<'_>, index: ClientIndex) {
         if let Some(session) = self.sessions.at(index) {
-            session.writes.add(view.nodes, &self.backend.failed_at, view.now, MYSELF);
+            session.writes.add(view.nodes, &self.backend.failures, view.now, MYSELF);
         }
     }
 
@@ -324,21 +368,34 @@ impl Proxy {
     }
 
     pub fn handle_received(&mut self, view: View<'_>, number: u64, bytes: &[u8]) {
-        let Backend { pool, failed_at, .. } = &mut self.backend;
+        let Backend { pool, failures, outbox, ledger, .. } = &mut self.backend;
         let Some(link) = pool.writable(number) else { return };
         let (node, mut freed) = (link.node, None);
+        let origin = Origin { node, since: view.now, is_short_of_memory: self.is_short_of_memory };
         let result = link.handle_received(view.now, bytes, |event| {
             let (ticket, answer) = match event {
                 Event::Answer(ticket, answer) => (ticket, answer),
+                Event::Message(ticket, channel, payload) => {
+                    return outbox.handle_returned(ticket, Message::new(ledger, channel, payload));
+                }
+                Event::Census(reply) => return self.census.handle_reply(view, node, reply),
                 Event::Push(index, push) => {
                     return self.sessions.relay(index).into_iter().for_each(|relay| relay.handle_push(node, push));
                 }
             };
-            let Some(session) = self.sessions.wake_holder(ticket) else { return };
-            if matches!(answer, Answer::Reply(_)) && session.is_write(ticket.part) {
-                session.writes.add(view.nodes, failed_at, view.now, node);
+            if outbox.holds_any()
+                && matches!(&answer, Answer::Reply(reply) if !frame::is_error(reply) && !frame::is_null(reply))
+            {
+                outbox.commit(ticket);
             }
-            freed = session.handle_answer(view, ticket.part, answer);
+            let Some(session) = self.sessions.wake_holder(ticket) else { return outbox.handle_orphan(ticket) };
+            if matches!(answer, Answer::Reply(_)) && session.is_write(ticket.part) {
+                session.writes.add(view.nodes, failures, view.now, node);
+            }
+            freed = session.handle_answer(view, origin, ticket.part, answer);
+            if outbox.holds_any() {
+                session.release_messages(outbox);
+            }
         });
         link.subscriber.into_iter().for_each(|index| _ = self.sessions.wake(index));
         match (result, freed) {
@@ -354,11 +411,24 @@ impl Proxy {
     }
 
     pub fn cron(&mut self, view: View<'_>) {
+        if view.config.proxy_port != 0 || view.config.tls_proxy_port != 0 {
+            self.census.poll(&mut self.backend.pool, view);
+        }
+        if !self.is_active() {
+            return;
+        }
         for number in self.backend.pool.check(view) {
             self.fail_link(view, number, Failure::Lost);
         }
-        let failed = view.nodes.iter().filter(|(_, node)| !node.is_master() || node.is_suspect());
-        self.backend.failed_at.extend(failed.map(|(key, _)| (key, view.now)));
+        let silent = self.backend.pool.iter().filter(|(_, link)| link.is_silent());
+        for ticket in silent.flat_map(|(_, link)| link.tickets()) {
+            if let Some(session) = self.sessions.at(ticket.index).filter(|session| session.client == ticket.client)
+                && !std::mem::replace(&mut session.awaits_silent_link, true)
+            {
+                self.sessions.wake(ticket.index);
+            }
+        }
+        self.backend.failures.observe(view.nodes, view.now);
         let masters = view.masters().map(|(key, node)| (key, node.slot_count)).collect();
         let has_changed = std::mem::replace(&mut self.masters, masters) != self.masters;
         self.subscribers.retain(|&index| {
@@ -375,7 +445,8 @@ impl Proxy {
 
     /// When `poll_ready` or `flush` next has work.
     pub fn poll_timeout(&self) -> Option<MonoTime> {
-        let is_due = !self.sessions.ready.is_empty() || self.backend.pool.must_flush();
+        let is_due =
+            !self.sessions.ready.is_empty() || self.backend.pool.must_flush() || !self.backend.outbox.due.is_empty();
         if is_due { Some(MonoTime(0)) } else { self.timers.first().map(|&(at, _)| at) }
     }
 
@@ -392,9 +463,24 @@ impl Proxy {
 
     /// Sends the client's parts that are due for a retry.
     pub fn retry(&mut self, view: View<'_>, rng: &mut Rng, index: ClientIndex) {
-        if let Some(at) = self.sessions.at(index).and_then(|session| session.retry(&mut self.backend, view, rng)) {
+        let Some(session) = self.sessions.at(index) else { return };
+        let retry_at = session.retry(&mut self.backend, view, rng).or_else(|| session.poll_pipeline_end(view.now));
+        if self.backend.outbox.holds_any() {
+            session.release_messages(&mut self.backend.outbox);
+        }
+        if let Some(at) = retry_at {
             self.wake_at(index, at);
         }
+    }
+
+    /// The messages that this node must publish before it resumes any client.
+    pub(crate) fn take_due_messages(&mut self) -> Vec<Message> {
+        std::mem::take(&mut self.backend.outbox.due)
+    }
+
+    /// Sends a command to a node as `masteruser`, and ignores its outcome.
+    pub(crate) fn offer(&mut self, view: View<'_>, node: NodeKey, argv: &[&[u8]]) {
+        self.backend.pool.offer(view, node, &Rc::new(Identity::of_node(view.config)), argv);
     }
 
     /// Replaces the session's timer.
@@ -468,14 +554,21 @@ impl Proxy {
         if let Some(relay) = link.subscriber.and_then(|index| self.sessions.relay(index)) {
             (relay.is_incomplete, relay.rejection) = (true, error.clone());
         } else if link.is_ready {
-            self.backend.failed_at.insert(link.node, view.now);
+            self.backend.failures.note(view.nodes, link.node, view.now);
         }
+        let lacks_proxy = error.as_ref().is_some_and(|error| error.ends_with(link::LACKS_PROXY));
         let error = error.map(|error| format!("-{error}\r\n"));
+        // On other links, silence is no sign of an outage.
+        let since = if link.lane == Lane::Shared || !link.is_ready { link.active_at } else { view.now };
+        let origin = Origin { node: link.node, since, is_short_of_memory: self.is_short_of_memory };
         for (ticket, answer) in link.into_unanswered() {
-            if let Some(session) = self.sessions.wake_holder(ticket) {
-                let answer = error.as_ref().map_or(answer, |error| Answer::Reply(error.as_bytes().into()));
-                session.handle_answer(view, ticket.part, answer);
-            }
+            let Some(session) = self.sessions.wake_holder(ticket) else {
+                self.backend.outbox.handle_orphan(ticket);
+                continue;
+            };
+            let error = error.as_ref().filter(|_| !(lacks_proxy && session.counts_subscribers()));
+            let answer = error.map_or(answer, |error| Answer::Reply(error.as_bytes().into()));
+            session.handle_answer(view, origin, ticket.part, answer);
         }
     }
 }
@@ -505,6 +598,18 @@ impl Sessions {
 }
 
 impl Backend {
+    /// Passes scripts and functions to the masters that the request does not wait for.
+    fn offer_definitions(&mut self, view: View<'_>, identity: &Rc<Identity>, call: &Call<'_>) {
+        let is_omitted = |node: &Node| match call.commands.entry(call.id).full_name.as_str() {
+            "script|load" => node.slot_count > 0 && call.pinned.is_some_and(|slot| !node.slots.has(slot)),
+            "function|load" | "function|delete" | "function|flush" | "function|restore" => node.slot_count == 0,
+            _ => false,
+        };
+        for (key, _) in view.nodes.iter().filter(|(_, node)| node.is_master() && is_omitted(node)) {
+            self.pool.offer(view, key, identity, call.argv);
+        }
+    }
+
     fn observe(&mut self, view: View<'_>, slot: Slot) {
         let owner = view.nodes.owner(slot);
         let previous = std::mem::replace(&mut self.owners[slot.index()], owner);
@@ -512,12 +617,29 @@ impl Backend {
     }
 }
 
+/// The slot whose master publishes a client's messages, which gives those of a pinned database one order. None if this node
+/// does: a subscriber must get its own message after the reply.
+#[inline]
+pub(crate) fn publishing_slot(pinned: Option<Slot>, client: &Client) -> Option<Slot> {
+    pinned.filter(|_| client.subscriptions.is_none())
+}
+
 /// The commands that change an identity wait until the session is idle, so it is constant while parts are in flight.
 fn update_identity(identity: &mut Rc<Identity>, call: &Call<'_>) {
     let Client { db, proto, flags, ref user, .. } = *call.client;
     let (no_touch, is_async) = (flags.has(ClientFlags::NO_TOUCH), flags.has(ClientFlags::ASYNC_REPLICATION));
     let current = (identity.db, identity.proto, identity.no_touch, identity.is_async, &identity.user);
-    if current != (db, proto, no_touch, is_async, user) {
-        *identity = Rc::new(Identity { db, pinned: call.pinned, proto, no_touch, is_async, user: user.clone() });
+    let returns_messages = publishing_slot(call.pinned, call.client).is_none();
+    if current != (db, proto, no_touch, is_async, user) || identity.returns_messages != returns_messages {
+        *identity = Rc::new(Identity {
+            db,
+            pinned: call.pinned,
+            proto,
+            no_touch,
+            is_async,
+            user: user.clone(),
+            returns_messages,
+            is_internal: false,
+        });
     }
 }

@@ -1,5 +1,6 @@
 //! A part: the commands of one request that go to one master, and that succeed or are retried together.
 
+use super::blocking::Timeout;
 use crate::base::sha::sha1_hex;
 use crate::base::slot::Slot;
 use crate::cluster::node::{Node, NodeKey};
@@ -34,6 +35,11 @@ pub(super) struct Options {
     pub scripts: Vec<Sha>,
     /// The CACHE.GET that waits, if this one finds the lease taken.
     pub lease_wait: Option<Vec<u8>>,
+    /// The XREAD that waits, after this one has resolved its `$`.
+    pub stream_wait: Option<Vec<u8>>,
+    pub timeout: Option<Timeout>,
+    /// May a broadcast omit the masters that have failed?
+    pub skips_failed: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -42,6 +48,8 @@ pub(super) enum State {
     Unsent,
     /// In flight on this link.
     Sent(u64),
+    /// To be sent when its request is the oldest.
+    Parked,
     Done,
 }
 
@@ -70,7 +78,7 @@ pub enum Condition {
     Any,
     /// The master owns the slot.
     Owner,
-    /// The master's slots have this digest.
+    /// The master's slots have this digest. For WAIT, the master has gracefully replaced the node with this ID.
     Shard(String),
 }
 
@@ -111,8 +119,8 @@ impl Part {
 
     pub fn memory_bytes(&self) -> usize {
         let options = self.options.as_ref().map_or(0, |options| {
-            let lease_wait = options.lease_wait.as_ref().map_or(0, Vec::capacity);
-            size_of::<Options>() + options.scripts.capacity() * size_of::<Sha>() + lease_wait
+            let wait = options.lease_wait.as_ref().or(options.stream_wait.as_ref()).map_or(0, Vec::capacity);
+            size_of::<Options>() + options.scripts.capacity() * size_of::<Sha>() + wait
         });
         allocated(self.bytes.capacity()) + allocated(options)
     }

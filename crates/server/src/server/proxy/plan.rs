@@ -4,14 +4,15 @@ use std::collections::BTreeMap;
 
 use smallvec::{SmallVec, smallvec};
 
+use super::blocking::{self, Timeout};
 use super::merge::{Aggregate, Merge};
+use super::outbox::Message;
 use super::part::{Condition, Destination, Lane, Part};
-use super::scripts::Scripts;
 use super::session::Session;
-use super::{Route, View, cursor};
+use super::{Backend, Route, View, cursor};
 use crate::base::number::{parse_i64, parse_u64};
 use crate::base::slot::Slot;
-use crate::cluster::node::{MYSELF, Nodes};
+use crate::cluster::node::{MYSELF, Node, NodeFlags, Nodes};
 use crate::resp::{CommandError, Proto};
 use crate::scripting::Sha;
 use crate::server::client::QueuedCommand;
@@ -19,24 +20,38 @@ use crate::server::table::CommandEntry;
 use crate::server::{CommandTable, KeyPlace};
 use crate::spec::{Flags, Group, KeyFlags};
 
-pub(super) const UNCONFIRMED: &str =
+const UNCONFIRMED: &str =
     "-ERR Earlier writes of this connection cannot be confirmed: their master has failed or was replaced\r\n";
+
+/// The reply to PUBSUB for a node that has failed, or that cannot have a proxy port.
+pub(super) const NO_SUBSCRIBERS: &str = "*0\r\n";
+
+/// A part with more commands or keys gets a link of its own, so that its reply harms no other client.
+const SHARED_ELEMENTS_MAX: usize = 1024;
 
 pub(super) struct Plan {
     pub parts: SmallVec<[Part; 1]>,
     pub merge: Merge,
     /// The model of the parts, if there is one for each master.
     pub broadcast: Option<Box<Part>>,
+    /// The messages that this node publishes after the parts have executed.
+    pub messages: Vec<Message>,
 }
 
 pub(super) struct Planner<'a> {
     pub view: View<'a>,
     pub session: &'a Session,
-    pub scripts: &'a mut Scripts,
+    pub backend: &'a mut Backend,
 }
 
 /// A command, or its share for one slot.
 type Share<'a> = (Slot, Vec<&'a [u8]>);
+
+impl Plan {
+    fn new(parts: SmallVec<[Part; 1]>, merge: Merge) -> Plan {
+        Plan { parts, merge, broadcast: None, messages: Vec::new() }
+    }
+}
 
 impl Planner<'_> {
     pub fn command(&mut self, entry: &CommandEntry, argv: &[&[u8]]) -> Result<Plan, CommandError> {
@@ -49,16 +64,27 @@ impl Planner<'_> {
             (Route::Split { step, aggregate }, None) if argv.len() > 1 + usize::from(step) => {
                 let (shares, merge) = split(argv, step, aggregate);
                 let parts = shares.iter().map(|(slot, argv)| Part::new(*slot, argv, writes(entry))).collect();
-                return Ok(Plan { parts, merge, broadcast: None });
+                return Ok(Plan::new(parts, merge));
+            }
+            (Route::AllMasters(_), _) if entry.info().group == Group::Pubsub => return Ok(self.pubsub(entry, argv)),
+            (Route::AllMasters(_), Some(slot)) if needs_no_failed_master(entry) => {
+                let mut part = keyless(slot, argv);
+                self.note_script(&mut part, entry, argv);
+                part
+            }
+            (Route::Anywhere, Some(slot)) => {
+                let part = Part { lane: Lane::Shared, ..keyless(slot, argv) };
+                return Ok(Plan::new(smallvec![part], Merge::Receivers(self.view.receivers(argv[1]))));
             }
             (Route::Database(aggregate), None) | (Route::AllMasters(aggregate), _) => {
                 let mut model = keyless(Slot::default(), argv);
                 self.note_script(&mut model, entry, argv);
                 model.options().node = (entry.info().group == Group::Scripting).then_some(MYSELF);
+                model.options().skips_failed = needs_no_failed_master(entry);
                 let parts = for_each_master(self.view, &model).into();
-                return Ok(Plan { parts, merge: Merge::Aggregate(aggregate), broadcast: Some(Box::new(model)) });
+                return Ok(Plan { broadcast: Some(Box::new(model)), ..Plan::new(parts, Merge::Aggregate(aggregate)) });
             }
-            (Route::Wait, _) => return Ok(self.wait(argv)),
+            (Route::Wait, _) => return self.wait(argv),
             (Route::Database(_) | Route::AnyMaster, _) => keyless(self.default_slot(), argv),
             (Route::FirstMaster, _) => keyless(first_slot(self.view.nodes), argv),
             (Route::Scan, _) => {
@@ -67,7 +93,7 @@ impl Planner<'_> {
             }
             _ => self.keyed(entry, argv)?,
         };
-        Ok(Plan { parts: smallvec![part], merge: Merge::FIRST, broadcast: None })
+        Ok(Plan::new(smallvec![part], Merge::FIRST))
     }
 
     pub fn transaction(&mut self, commands: &CommandTable, queue: &[QueuedCommand]) -> Result<Plan, CommandError> {
@@ -84,10 +110,19 @@ impl Planner<'_> {
         let mut parts: SmallVec<[Part; 1]> = smallvec![begin(slot)];
         let (mut indexes, mut merges) = (BTreeMap::from([(slot, 0)]), Vec::new());
         let mut may_split = self.view.config.proxy_split_transactions && watched.is_none();
-        for (entry, (mut shares, merge), argv) in planned {
+        let mut messages = Vec::new();
+        for (entry, (mut shares, mut merge), argv) in planned {
+            if entry.full_name == "publish" {
+                merge = Merge::Receivers(self.view.receivers(argv[1]));
+                if self.session.identity.returns_messages {
+                    messages.push(Message::new(&self.backend.ledger, argv[1], argv[2]));
+                    merges.push((merge, Vec::new()));
+                    continue;
+                }
+            }
             may_split &= entry.route != Route::Script;
             if shares.is_empty() {
-                // A command without keys, such as PUBLISH, follows the previous command.
+                // A command without keys, such as PING, follows the previous command.
                 shares.push((slot, argv));
             }
             let mut sources = Vec::new();
@@ -111,13 +146,14 @@ impl Planner<'_> {
             ));
         }
         parts.iter_mut().for_each(|part| part.push(&[b"EXEC"]));
-        if watched.is_some() {
+        if watched.is_some() || parts.len() == 1 && queue.len() > SHARED_ELEMENTS_MAX {
             parts[0].lane = Lane::Exclusive;
             let aborted = if self.session.identity.proto == Proto::Resp3 { "_\r\n" } else { "*-1\r\n" };
             self.follow_watch(&mut parts[0], aborted)?;
         }
-        let merge = if parts.len() > 1 { Merge::Transaction(merges) } else { Merge::FIRST };
-        Ok(Plan { parts, merge, broadcast: None })
+        let publishes = merges.iter().any(|(merge, _)| matches!(merge, Merge::Receivers(_)));
+        let merge = if parts.len() > 1 || publishes { Merge::Transaction(merges) } else { Merge::FIRST };
+        Ok(Plan { messages, ..Plan::new(parts, merge) })
     }
 
     /// The shares of a queued command. A command without keys has none.
@@ -146,9 +182,18 @@ impl Planner<'_> {
         let find = |word: &[u8], start: usize| (start..argv.len()).rfind(|&at| argv[at].eq_ignore_ascii_case(word));
         match entry.route {
             Route::Script => self.note_script(&mut part, entry, argv),
-            Route::Blocking if !entry.full_name.starts_with("xread") || find(b"BLOCK", 1).is_some() => {
-                part.lane = Lane::Blocking
+            Route::Blocking if !entry.full_name.starts_with("xread") || blocking::may_block(argv) => {
+                if entry.full_name == "xread"
+                    && let Some(request) = blocking::last_entries_request(argv)
+                {
+                    let waiting = part.bytes;
+                    part = Part::new(part.slot, &request, part.writes);
+                    part.options().stream_wait = Some(waiting);
+                }
+                part.lane = Lane::Blocking;
+                part.options().timeout = Timeout::of(&entry.full_name, argv, self.view.now);
             }
+            Route::Split { .. } if argv.len() > SHARED_ELEMENTS_MAX => part.lane = Lane::Exclusive,
             Route::Watch => {
                 part.lane = Lane::Watch;
                 self.follow_watch(&mut part, "+OK\r\n")?;
@@ -162,6 +207,7 @@ impl Planner<'_> {
                     let waiting = part.bytes;
                     part = Part::new(part.slot, &immediate, part.writes);
                     part.options().lease_wait = Some(waiting);
+                    part.options().timeout = Timeout::of(&entry.full_name, argv, self.view.now);
                 }
             }
             _ => {}
@@ -169,18 +215,37 @@ impl Planner<'_> {
         Ok(part)
     }
 
-    fn wait(&self, argv: &[&[u8]]) -> Plan {
-        let mut masters: Vec<_> = self.session.writes.masters().collect();
-        if masters.is_empty() {
-            masters.extend(self.view.masters().map(|(key, _)| key));
+    fn wait(&self, argv: &[&[u8]]) -> Result<Plan, CommandError> {
+        let nodes = self.view.nodes;
+        let witnesses = self.session.writes.witnesses(nodes, &self.backend.failures);
+        let mut witnesses = witnesses.ok_or_else(|| CommandError::coded(UNCONFIRMED[1..].trim_end()))?;
+        if witnesses.is_empty() {
+            let is_used = |node: &Node| self.session.identity.pinned.is_none_or(|slot| node.slots.has(slot));
+            witnesses.extend(self.view.masters().filter(|(_, node)| is_used(node)).map(|(key, _)| (key, key)));
         }
-        let part = |node| {
-            let mut part = Part::new(Slot::default(), argv, false).with_condition(Condition::Any);
-            part.options().fixed = Some((Destination::Node(node), UNCONFIRMED));
+        let part = |(master, witness)| {
+            let replaced = nodes.get(master).filter(|_| master != witness);
+            let condition = replaced.map_or(Condition::Any, |node| Condition::Shard(node.id.to_string()));
+            let mut part = Part::new(Slot::default(), argv, false).with_condition(condition);
+            part.options().fixed = Some((Destination::Node(witness), UNCONFIRMED));
             Part { lane: Lane::Blocking, ..part }
         };
-        let merge = Merge::Aggregate(Aggregate::Minimum);
-        Plan { parts: masters.into_iter().map(part).collect(), merge, broadcast: None }
+        Ok(Plan::new(witnesses.into_iter().map(part).collect(), Merge::Aggregate(Aggregate::Minimum)))
+    }
+
+    fn pubsub(&self, entry: &CommandEntry, argv: &[&[u8]]) -> Plan {
+        let members = self.view.nodes.iter().filter(|(_, node)| !node.flags.has(NodeFlags::HANDSHAKE));
+        let parts = members.map(|(key, _)| {
+            let mut part = Part { lane: Lane::Exclusive, ..Part::new(Slot::default(), argv, false) };
+            part.options().fixed = Some((Destination::Node(key), NO_SUBSCRIBERS));
+            part
+        });
+        let merge = match entry.info().name {
+            "numpat" => Merge::UnionSize,
+            "numsub" | "shardnumsub" => Merge::Counts,
+            _ => Merge::Union,
+        };
+        Plan::new(parts.collect(), merge)
     }
 
     /// Binds a part to the link on which the client watches keys, if there is one.
@@ -199,19 +264,24 @@ impl Planner<'_> {
 
     fn note_script(&mut self, part: &mut Part, entry: &CommandEntry, argv: &[&[u8]]) {
         match entry.full_name.as_str() {
-            "eval" | "eval_ro" => self.scripts.insert(argv[1]),
+            "eval" | "eval_ro" => self.backend.scripts.insert(argv[1]),
             "evalsha" | "evalsha_ro" => part.options().scripts.extend(Sha::parse(argv[1])),
-            "script|load" => self.scripts.insert(argv[2]),
-            "script|flush" => self.scripts.clear(),
+            "script|load" => self.backend.scripts.insert(argv[2]),
+            "script|flush" => self.backend.scripts.clear(),
             _ => {}
         }
     }
 
-    /// The slot for a command without keys: one of this node's shard, which spreads such commands over the cluster.
+    /// The slot for a command without keys: if possible one of this node's shard, which spreads such commands.
     fn default_slot(&self) -> Slot {
         let nodes = self.view.nodes;
-        let own = || nodes.get(nodes.my_master()?)?.slots.iter().next();
-        self.session.identity.pinned.or_else(own).unwrap_or_else(|| first_slot(nodes))
+        let candidates = nodes
+            .my_master()
+            .and_then(|key| nodes.get(key))
+            .into_iter()
+            .chain(self.view.masters().map(|(_, node)| node));
+        let healthy = || candidates.filter(|node| !node.is_suspect()).find_map(|node| node.slots.iter().next());
+        self.session.identity.pinned.or_else(healthy).unwrap_or_else(|| first_slot(nodes))
     }
 }
 
@@ -233,7 +303,8 @@ pub fn slot_of(pinned: Option<Slot>, entry: &CommandEntry, argv: &[&[u8]]) -> Re
 
 /// A copy of `model` for each master with slots. Without any, `model` itself waits for one.
 pub(super) fn for_each_master(view: View<'_>, model: &Part) -> Vec<Part> {
-    let parts = view.masters().filter_map(|(key, node)| {
+    let skips_failed = model.options.as_ref().is_some_and(|options| options.skips_failed);
+    let parts = view.masters().filter(|(_, node)| !(skips_failed && node.is_suspect())).filter_map(|(key, node)| {
         let mut part = Part { slot: node.slots.iter().next()?, ..model.clone() };
         part.options().node.iter_mut().for_each(|master| *master = key);
         Some(part.with_condition(Condition::of_shard(node)))
@@ -259,6 +330,15 @@ fn split<'a>(argv: &[&'a [u8]], step: u8, aggregate: Aggregate) -> (Vec<Share<'a
         order.push(index);
     }
     (shares, if aggregate == Aggregate::Concatenation { Merge::Interleave(order) } else { Merge::Aggregate(aggregate) })
+}
+
+/// Does the command concern only the masters that can run the client's scripts now? Any other gets a script with its first
+/// EVALSHA.
+fn needs_no_failed_master(entry: &CommandEntry) -> bool {
+    matches!(
+        entry.full_name.as_str(),
+        "script|load" | "script|exists" | "script|show" | "script|kill" | "function|kill"
+    )
 }
 
 /// Could a second execution of the command have another effect?

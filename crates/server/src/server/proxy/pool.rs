@@ -9,6 +9,7 @@ use super::link::{Identity, Link};
 use super::part::Lane;
 use crate::base::account::{Account, Ledger};
 use crate::base::link::{LinkId, LinkOwner};
+use crate::base::time::MonoTime;
 use crate::cluster::node::{Address, MYSELF, NodeKey};
 use crate::server::{Action, peer};
 
@@ -18,6 +19,8 @@ const IDLE_US: u64 = 60_000_000;
 /// The time in which a replaced or failing master may still answer, and so save its writers from a disconnection.
 const GRACE_US: u64 = 1_000_000;
 const HANDSHAKE_US: u64 = 5_000_000;
+/// A longer time between two checks may be a pause of this node, and does not count as silence of a master.
+const CHECK_US_MAX: u64 = 110_000;
 
 #[derive(Default)]
 pub(super) struct Pool {
@@ -27,6 +30,7 @@ pub(super) struct Pool {
     links: BTreeMap<u64, Box<Link>>,
     groups: BTreeMap<(NodeKey, Rc<Identity>), Group>,
     last_number: u64,
+    checked_at: MonoTime,
     dirty: Vec<u64>,
     actions: Vec<Action>,
 }
@@ -38,8 +42,9 @@ struct Group {
 }
 
 impl Pool {
+    /// The number of links that serve clients.
     pub fn len(&self) -> usize {
-        self.links.len()
+        self.links.values().filter(|link| !link.identity.is_internal).count()
     }
 
     pub fn get(&mut self, number: u64) -> Option<&mut Link> {
@@ -75,12 +80,29 @@ impl Pool {
         self.last_number += 1;
         let number = self.last_number;
         self.actions.push(peer::connect(view.config, id(number), if key == MYSELF { &own } else { &node.address })?);
-        let charge = self.ledger.charge(Account::Proxy, 0);
+        let charge = self.ledger.charge(if identity.is_internal { Account::Connections } else { Account::Proxy }, 0);
         self.links.insert(number, Box::new(Link::new(view, key, node.id, identity.clone(), charge)));
         if lane == Lane::Shared {
             group.shared = Some(number);
         }
         Some(number)
+    }
+
+    /// Sends a command at most once, and ignores its outcome.
+    pub fn offer(&mut self, view: View<'_>, key: NodeKey, identity: &Rc<Identity>, argv: &[&[u8]]) {
+        let link = self.acquire(view, key, identity, Lane::Shared).and_then(|number| self.writable(number));
+        if let Some(link) = link.filter(|link| !link.is_full()) {
+            if link.is_idle() {
+                link.active_at = view.now;
+            }
+            link.push_command(argv);
+        }
+    }
+
+    /// Has this node ever opened a link?
+    #[inline]
+    pub fn is_used(&self) -> bool {
+        self.last_number > 0
     }
 
     pub fn release(&mut self, number: u64) {
@@ -133,10 +155,14 @@ impl Pool {
                 _ => {}
             }
         }
+        let passed_us = view.now.since(std::mem::replace(&mut self.checked_at, view.now)).min(CHECK_US_MAX);
         for (&number, link) in &mut self.links {
-            let node = view.nodes.get(link.node).filter(|node| node.is_master() && !node.is_suspect());
+            link.silent_us += if link.is_idle() { 0 } else { passed_us };
+            let node = view.nodes.get(link.node).filter(|node| !node.is_suspect());
             link.had_slots |= node.is_some_and(|node| node.slot_count > 0);
-            let is_doubted = node.is_none_or(|node| link.had_slots && node.slot_count == 0);
+            // A former master still completes a long command, such as CACHE.PURGE.
+            let is_working = link.lane == Lane::Exclusive && !link.is_idle();
+            let is_doubted = node.is_none_or(|node| link.had_slots && node.slot_count == 0 && !is_working);
             link.doubted_since = is_doubted.then(|| link.doubted_since.unwrap_or(view.now));
             if link.doubted_since.is_some_and(|since| view.now.since(since.max(link.active_at)) >= GRACE_US)
                 || !link.is_ready && view.now.since(link.active_at) >= HANDSHAKE_US

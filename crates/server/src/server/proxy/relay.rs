@@ -91,7 +91,11 @@ impl Relay {
             self.topic_bytes += topic.1.len() + ENTRY_BYTES;
             self.request(pool, view, &topic);
         }
-        masters_of(view, &topic).iter().all(|master| {
+        // A failed master has no notifications, and `repair` subscribes when it returns.
+        let is_needed = |master: &&NodeKey| {
+            topic.0 == Kind::Shard || view.nodes.get(**master).is_some_and(|node| !node.is_suspect())
+        };
+        masters_of(view, &topic).iter().filter(is_needed).all(|master| {
             let feed = self.feeds.get(master).filter(|feed| feed.topics.contains(&topic));
             feed.and_then(|feed| pool.get(feed.link)).is_some_and(|link| link.is_idle())
         })

@@ -1,8 +1,11 @@
 //! Where each command executes if it arrives on the proxy port.
 
+use std::collections::BTreeMap;
+use std::sync::LazyLock;
+
 use super::merge::Aggregate;
 use crate::pubsub::Kind;
-use crate::spec::{Categories, CommandInfo, Flags};
+use crate::spec::{CommandInfo, Flags};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Route {
@@ -39,51 +42,72 @@ pub enum Route {
     Unsupported,
 }
 
+/// The route of every command that does not simply follow its keys. A container stands for its unlisted subcommands.
+const TABLE: &[(Route, &str)] = &[
+    // These concern the connection, or have the same answer on every node.
+    (Route::Local, "auth hello quit reset select multi discard role command unsubscribe punsubscribe sunsubscribe"),
+    (Route::Local, "client|async-replication client|capa client|getname client|getredir client|id client|info"),
+    (Route::Local, "client|no-evict client|no-touch client|reply client|setinfo client|setname client|trackinginfo"),
+    (Route::Local, "acl|cat acl|dryrun acl|genpass acl|getuser acl|list acl|users acl|whoami config|get module|list"),
+    // These concern the process. Only the keyspace section of INFO covers the cluster.
+    (Route::Local, "info lastsave slowlog commandlog latency acl|log client|list client|kill"),
+    (Route::Local, "memory|doctor memory|malloc-stats memory|purge memory|stats"),
+    (Route::Anywhere, "ping echo time publish unwatch lolwut"),
+    (Route::Subscribe(Kind::Channel), "subscribe"),
+    (Route::Subscribe(Kind::Pattern), "psubscribe"),
+    (Route::Subscribe(Kind::Shard), "ssubscribe"),
+    (Route::Split { step: 1, aggregate: Aggregate::Concatenation }, "mget"),
+    (Route::Split { step: 2, aggregate: Aggregate::First }, "mset"),
+    (Route::Split { step: 1, aggregate: Aggregate::Sum }, "del unlink exists touch"),
+    // `blocking::Timeout` must know the arguments of each.
+    (Route::Blocking, "blmove blmovem blmpop blpop brpop brpoplpush bzmpop bzpopmax bzpopmin xread xreadgroup"),
+    (Route::CacheGet, "cache.get"),
+    (Route::Script, "eval eval_ro evalsha evalsha_ro fcall fcall_ro"),
+    (Route::Watch, "watch"),
+    (Route::Exec, "exec"),
+    (Route::Scan, "scan"),
+    (Route::Wait, "wait waitaof"),
+    (Route::Database(Aggregate::Concatenation), "keys"),
+    (Route::Database(Aggregate::Sum), "dbsize"),
+    (Route::Database(Aggregate::Random), "randomkey"),
+    (Route::Database(Aggregate::First), "flushdb"),
+    (Route::AllMasters(Aggregate::First), "flushall script|flush script|load"),
+    (Route::AllMasters(Aggregate::First), "function|delete function|flush function|load function|restore"),
+    (Route::AllMasters(Aggregate::Minimum), "script|exists"),
+    (Route::AllMasters(Aggregate::AnySuccess), "script|kill script|show function|kill"),
+    // Replicas have subscribers too, so these go to all nodes.
+    (Route::AllMasters(Aggregate::Concatenation), "pubsub|channels pubsub|shardchannels"),
+    (Route::AllMasters(Aggregate::Sum), "pubsub|numpat pubsub|numsub pubsub|shardnumsub"),
+    (Route::AnyMaster, "cache.purge function|dump function|list function|stats"),
+    (Route::AnyMaster, "ft.aliasadd ft.aliasdel ft.aliaslist ft.aliasupdate ft.alter ft.create ft.drop ft.dropindex"),
+    (Route::AnyMaster, "ft.info ft.search ft.tagvals ft._list ft._aliasaddifnx ft._aliasdelifx ft._alterifnx"),
+    (Route::AnyMaster, "ft._createifnx ft._dropifx ft._dropindexifx ft._restoreifnx"),
+    (Route::FirstMaster, "ft.aggregate ft.cursor"),
+    (Route::Cluster, "cluster clusterscan asking readonly readwrite"),
+    (Route::Unsupported, "migrate restore-asking himport swapdb trimslots client|caching client|tracking script|debug"),
+    (Route::Unsupported, "acl|deluser acl|load acl|save acl|setuser client|pause client|unblock client|unpause"),
+    (Route::Unsupported, "backup bgrewriteaof bgsave config debug failover hotkeys module monitor pfdebug pfselftest"),
+    (Route::Unsupported, "psync replconf replicaof save shutdown slaveof sync"),
+];
+
+static BY_NAME: LazyLock<BTreeMap<&str, Route>> = LazyLock::new(|| {
+    TABLE.iter().flat_map(|&(route, names)| names.split(' ').map(move |name| (name, route))).collect()
+});
+
 impl Route {
-    /// `name` is the full name, such as `script|load`.
+    /// An unclassified command is refused, so that it cannot act on one shard by accident.
     pub(in crate::server) fn of(name: &str, info: &CommandInfo) -> Route {
-        let (command, subcommand) = name.split_once('|').unwrap_or((name, ""));
-        match (command, subcommand) {
-            ("cluster" | "clusterscan" | "asking" | "readonly" | "readwrite", _) => Route::Cluster,
-            ("migrate" | "restore-asking" | "himport", _)
-            | ("client", "tracking" | "caching")
-            | ("script", "debug") => Route::Unsupported,
-            ("ping" | "echo" | "time" | "publish" | "unwatch" | "lolwut", _) => Route::Anywhere,
-            ("slowlog" | "commandlog" | "latency", _)
-            | ("sunsubscribe", _)
-            | ("config", "get")
-            | ("module", "list")
-            | ("client", "list" | "kill" | "no-evict")
-            | ("acl", "list" | "users" | "getuser" | "dryrun" | "log")
-            | (_, "help") => Route::Local,
-            ("mget", _) => Route::Split { step: 1, aggregate: Aggregate::Concatenation },
-            ("mset", _) => Route::Split { step: 2, aggregate: Aggregate::First },
-            ("del" | "unlink" | "exists" | "touch", _) => Route::Split { step: 1, aggregate: Aggregate::Sum },
-            ("subscribe", _) => Route::Subscribe(Kind::Channel),
-            ("psubscribe", _) => Route::Subscribe(Kind::Pattern),
-            ("ssubscribe", _) => Route::Subscribe(Kind::Shard),
-            ("cache.get", _) => Route::CacheGet,
-            ("watch", _) => Route::Watch,
-            ("exec", _) => Route::Exec,
-            ("scan", _) => Route::Scan,
-            ("wait" | "waitaof", _) => Route::Wait,
-            ("keys", _) => Route::Database(Aggregate::Concatenation),
-            ("dbsize", _) => Route::Database(Aggregate::Sum),
-            ("randomkey", _) => Route::Database(Aggregate::Random),
-            ("flushdb", _) => Route::Database(Aggregate::First),
-            ("script", "exists") => Route::AllMasters(Aggregate::Minimum),
-            ("script" | "function", "kill" | "show") => Route::AllMasters(Aggregate::AnySuccess),
-            ("function", "list" | "dump" | "stats") | ("cache.purge", _) => Route::AnyMaster,
-            ("flushall" | "script" | "function", _) => Route::AllMasters(Aggregate::First),
-            ("ft.aggregate" | "ft.cursor", _) => Route::FirstMaster,
-            _ if info.flags.has(Flags::ADMIN) || command.starts_with('_') => Route::Unsupported,
-            _ if info.categories.has(Categories::SEARCH) => Route::AnyMaster,
-            _ if info.flags.has(Flags::SCRIPT_RUNNER) => Route::Script,
-            _ if info.flags.has(Flags::BLOCKING) => Route::Blocking,
-            _ if !info.keys.is_empty() => Route::Keys,
-            // A command for data must never act on one shard by accident.
-            _ if info.flags.has(Flags::READONLY.or(Flags::WRITE)) => Route::Unsupported,
-            _ => Route::Local,
-        }
+        classify(name, info).unwrap_or(Route::Unsupported)
+    }
+}
+
+/// The route of the command with this full name, such as `script|load`. None if the table lacks it.
+pub fn classify(name: &str, info: &CommandInfo) -> Option<Route> {
+    let (command, subcommand) = name.split_once('|').unwrap_or((name, ""));
+    let is_plain = !info.keys.is_empty() && !info.flags.has(Flags::ADMIN.or(Flags::BLOCKING).or(Flags::SCRIPT_RUNNER));
+    match BY_NAME.get(name).or_else(|| BY_NAME.get(command)).copied() {
+        route if subcommand == "help" && route != Some(Route::Cluster) => Some(Route::Local),
+        None if command.starts_with('_') => Some(Route::Unsupported),
+        route => route.or(is_plain.then_some(Route::Keys)),
     }
 }

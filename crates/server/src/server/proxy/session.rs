@@ -1,18 +1,21 @@
 //! The forwarded requests of one client, in the order of their replies.
 //!
-//! Parts are normally sent as they arrive. After a refusal the session *stalls*: it admits no request, waits for the parts
-//! in flight, and then sends one part per slot at a time until all are answered.
+//! Parts are normally sent as they arrive. After a refusal the session *stalls*: it waits for the parts in flight,
+//! and then sends one part per slot at a time until all are answered. It admits requests only if the stall persists.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::borrow::Cow;
+use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 
 use super::link::{Answer, Identity, Ticket};
 use super::merge::Merge;
-use super::part::{Destination, Lane, Part, State};
-use super::plan::{Plan, for_each_master};
+use super::outages::Outages;
+use super::outbox::Outbox;
+use super::part::{Destination, Lane, Options, Part, State};
+use super::plan::{NO_SUBSCRIBERS, Plan, for_each_master};
 use super::relay::Relay;
 use super::writes::Writes;
-use super::{Backend, View, frame};
+use super::{Backend, View, blocking, frame};
 use crate::base::account::{Account, Charge};
 use crate::base::rng::Rng;
 use crate::base::slot::Slot;
@@ -25,16 +28,23 @@ use crate::server::{ClientId, ClientIndex};
 use crate::storage::Shared;
 
 /// The window of a pipeline: its requests, and the bytes of these and of their expected replies.
-const WINDOW_REQUESTS_MAX: usize = 128;
+const WINDOW_REQUESTS_MAX: usize = 1024;
 pub(super) const WINDOW_BYTES_MAX: usize = 1 << 20;
+/// An idle session keeps the memory for so many requests.
+const IDLE_CAPACITY: usize = 128;
 /// The window while the account is near its budget.
 const NARROW_WINDOW_BYTES: usize = WINDOW_BYTES_MAX / 8;
-/// The replies of a new pipeline may be longer than earlier ones, so it starts with at most 32 requests.
+/// The replies of a new pipeline may be longer than earlier ones, so it starts with at most 32 requests, or as many
+/// as the previous pipeline had.
 const START_ESTIMATE_MIN: usize = WINDOW_BYTES_MAX / 32;
 /// A longer reply is shared with the client's output, as a value of this node would be, so that it displaces no data.
 const COPIED_BYTES_MAX: usize = 64 * 1024;
 /// Retries back off from a millisecond to this.
 const RETRY_US_MAX: u64 = 50_000;
+/// After so many fruitless attempts, a stalled session admits requests, which may need only other slots.
+const PERSISTENT_ATTEMPTS: u32 = 2;
+/// After so many, which take about 100 ms, the requests of a departed client are dropped.
+const DEPARTED_ATTEMPTS_MAX: u32 = 7;
 /// A blocking command that a master has kept for this long was served, so a later refusal restarts `proxy-timeout`.
 const SERVED_US: u64 = 1_000_000;
 /// The errors with which a master ends a wait that it can no longer serve.
@@ -67,8 +77,12 @@ pub struct Session {
     /// The first part's lane, if the only request must complete before the next one begins.
     alone: Option<Lane>,
     broadcast: Option<Box<Part>>,
-    /// The tickets of CACHE.GET parts that are to wait for a lease.
-    lease_waits: Vec<u64>,
+    /// Is a part in flight on a silent link, without a reply for any other since that was noticed?
+    pub(super) awaits_silent_link: bool,
+    parked: usize,
+    /// The first part whose reply was dropped for lack of memory. It and all later ones are reads, and are repeated.
+    rereads_from: Option<u64>,
+    outages: Outages,
     stall: Option<Stall>,
     /// Did the last attempt fail only because its link was full? Such an attempt is not counted.
     is_congested: bool,
@@ -76,6 +90,8 @@ pub struct Session {
     generation: u64,
     /// A decaying maximum of the replies' lengths. The first request of a connection is sent alone.
     reply_estimate: Option<usize>,
+    /// The replies of the current pipeline so far.
+    delivered: usize,
     part_bytes: usize,
     charge: Charge,
 }
@@ -96,6 +112,15 @@ pub(super) struct Watch {
     pub identity: Rc<Identity>,
 }
 
+/// The circumstances of an answer.
+#[derive(Clone, Copy)]
+pub(super) struct Origin {
+    pub node: NodeKey,
+    /// The time of the answer, or since which a failed link was unresponsive.
+    pub since: MonoTime,
+    pub is_short_of_memory: bool,
+}
+
 pub(super) enum Disposal {
     Reuse,
     Close,
@@ -110,14 +135,13 @@ struct Request {
 /// Restarts whenever a part completes, unless that part may be repeated.
 #[derive(Clone, Copy)]
 struct Stall {
-    since: MonoTime,
     retry_at: MonoTime,
     attempts: u32,
 }
 
 impl Stall {
     fn new(now: MonoTime) -> Stall {
-        Stall { since: now, retry_at: now, attempts: 0 }
+        Stall { retry_at: now, attempts: 0 }
     }
 }
 
@@ -143,11 +167,15 @@ impl Session {
             unsent: 0,
             alone: None,
             broadcast: None,
-            lease_waits: Vec::new(),
+            awaits_silent_link: false,
+            parked: 0,
+            rereads_from: None,
+            outages: Outages::default(),
             stall: None,
             is_congested: false,
             generation: 0,
             reply_estimate: None,
+            delivered: 0,
             part_bytes: 0,
             charge,
         };
@@ -164,35 +192,47 @@ impl Session {
     }
 
     /// Must the requests be dropped if the client disconnects? A pop would lose its element, and a write that has waited
-    /// for a failover could undo the writes that the client has made since it timed out.
+    /// for a master could undo the writes that the client has made since it timed out.
     pub fn needs_client(&self) -> bool {
-        self.alone == Some(Lane::Blocking) || self.stall.is_some_and(|stall| stall.attempts > 4)
+        self.alone == Some(Lane::Blocking)
+            || self.awaits_silent_link
+            || self.stall.is_some_and(|stall| stall.attempts > DEPARTED_ATTEMPTS_MAX)
     }
 
     pub fn has_window(&self, is_short_of_memory: bool) -> bool {
+        let is_delayed = self.stall.is_some() || self.awaits_silent_link;
+        self.has_window_for(is_short_of_memory, if is_delayed { START_ESTIMATE_MIN } else { WINDOW_BYTES_MAX })
+    }
+
+    /// Writes have short replies, so they need not wait for the first reply of a connection.
+    pub(super) fn has_window_for_write(&self, is_short_of_memory: bool) -> bool {
+        self.has_window_for(is_short_of_memory, START_ESTIMATE_MIN)
+    }
+
+    fn has_window_for(&self, is_short_of_memory: bool, first_estimate: usize) -> bool {
         let bytes_max = if is_short_of_memory { NARROW_WINDOW_BYTES } else { WINDOW_BYTES_MAX };
         self.alone.is_none()
-            && self.stall.is_none()
+            && self.rereads_from.is_none()
+            && self.stall.is_none_or(|stall| stall.attempts >= PERSISTENT_ATTEMPTS && !self.is_congested)
             && self.requests.len() < WINDOW_REQUESTS_MAX
-            && self.part_bytes + self.requests.len() * self.reply_estimate.unwrap_or(bytes_max) < bytes_max
+            && self.part_bytes + self.requests.len() * self.reply_estimate.unwrap_or(first_estimate) < bytes_max
     }
 
     /// Writes the oldest request's reply. False if it is incomplete.
     pub fn poll_reply(&mut self, out: &mut Output, rng: &mut Rng, retention: &mut Retention) -> bool {
-        while self.parts.get(self.done_prefix).is_some_and(|part| part.state == State::Done) {
-            self.done_prefix += 1;
-        }
+        self.extend_done_prefix();
         let Some(request) = self.requests.pop_front_if(|request| request.part_count <= self.done_prefix) else {
             return false;
         };
         let count = request.part_count;
-        let mut reply = (count != 1).then(|| {
-            let replies: Vec<_> = self.parts.range(..count).map(|part| &part.bytes[..]).collect();
-            let mut merged = Output::default();
-            merged.lend(Vec::with_capacity(32 + replies.iter().map(|reply| reply.len()).sum::<usize>()));
-            request.merge.write(&mut Reply::new(&mut merged, self.identity.proto), rng, &replies);
-            merged.into_vec()
-        });
+        let mut reply =
+            (count != 1 || !matches!(request.merge, Merge::Aggregate(_) | Merge::Interleave(_))).then(|| {
+                let replies: Vec<_> = self.parts.range(..count).map(|part| &part.bytes[..]).collect();
+                let mut merged = Output::default();
+                merged.lend(Vec::with_capacity(32 + replies.iter().map(|reply| reply.len()).sum::<usize>()));
+                request.merge.write(&mut Reply::new(&mut merged, self.identity.proto), rng, &replies);
+                merged.into_vec()
+            });
         for _ in 0..count {
             let Some(part) = self.parts.pop_front() else { break };
             self.part_bytes -= part.memory_bytes();
@@ -202,7 +242,10 @@ impl Session {
         let reply = reply.unwrap_or_default();
         let decayed = self.reply_estimate.map_or(0, |estimate| estimate - estimate / 16);
         let has_ended = self.is_idle() && self.postponed.is_none();
-        self.reply_estimate = Some(reply.len().max(decayed).max(if has_ended { START_ESTIMATE_MIN } else { 0 }));
+        self.delivered += 1;
+        let floor =
+            if has_ended { START_ESTIMATE_MIN.min(WINDOW_BYTES_MAX / std::mem::take(&mut self.delivered)) } else { 0 };
+        self.reply_estimate = Some(reply.len().max(decayed).max(floor));
         match reply.len() {
             _ if request.is_muted => {}
             ..=COPIED_BYTES_MAX => Reply::new(out, Proto::Resp2).raw(&reply),
@@ -217,8 +260,15 @@ impl Session {
         self.done_prefix -= count;
         if self.is_idle() {
             debug_assert_eq!((self.in_flight, self.unsent, self.part_bytes), (0, 0, 0), "an idle session has no parts");
-            (self.alone, self.broadcast, self.stall) = (None, None, None);
-            self.parts.shrink_to(WINDOW_REQUESTS_MAX);
+            if self.stall.take().is_some() {
+                self.outages.end_stall();
+            }
+            if has_ended {
+                self.outages.end_pipeline();
+            }
+            (self.alone, self.broadcast, self.rereads_from, self.awaits_silent_link) = (None, None, None, false);
+            self.parts.shrink_to(IDLE_CAPACITY);
+            self.requests.shrink_to(IDLE_CAPACITY);
         }
         true
     }
@@ -258,6 +308,10 @@ impl Session {
         self.broadcast = plan.broadcast;
         self.part_bytes += plan.merge.memory_bytes();
         self.requests.push_back(Request { part_count, merge: plan.merge, is_muted });
+        if !plan.messages.is_empty() {
+            let first = self.first_part + self.parts.len() as u64;
+            backend.outbox.hold(self.client, first..=first + part_count as u64 - 1, plan.messages);
+        }
         for part in plan.parts {
             backend.observe(view, part.slot);
             if self.in_flight == 0 {
@@ -265,23 +319,29 @@ impl Session {
             }
             self.push_part(part);
             // After a change of owner, the part could overtake one that is in flight to the previous owner.
-            if self.generation == backend.generation {
+            if self.generation == backend.generation && self.stall.is_none() {
                 self.send(backend, view, self.parts.len() - 1);
             }
         }
         if self.unsent > 0 {
-            self.stall = Some(Stall::new(view.now));
+            self.stall.get_or_insert(Stall::new(view.now)).retry_at = view.now;
         }
         self.recount();
         self.parts.back().is_some_and(|part| matches!(part.state, State::Sent(_))) && self.stall.is_none()
     }
 
     /// Records the answer for a part. Returns what becomes of its link, unless that stays in use.
-    pub(super) fn handle_answer(&mut self, view: View<'_>, number: u64, answer: Answer<'_>) -> Option<Disposal> {
+    pub(super) fn handle_answer(
+        &mut self,
+        view: View<'_>,
+        origin: Origin,
+        number: u64,
+        answer: Answer<'_>,
+    ) -> Option<Disposal> {
         let at = number.checked_sub(self.first_part)? as usize;
         let part = self.parts.get_mut(at)?;
         let (State::Sent(link), lane) = (part.state, part.lane) else { return None };
-        let (importer, fixed) = (part.importer.take(), part.fixed());
+        let (importer, fixed, slot) = (part.importer.take(), part.fixed(), part.slot);
         (part.state, self.in_flight, self.unsent) = (State::Unsent, self.in_flight - 1, self.unsent + 1);
         let ends_wait = |reply: &[u8]| lane == Lane::Blocking && WAIT_ENDINGS.iter().any(|end| reply.starts_with(end));
         match (answer, fixed) {
@@ -289,13 +349,13 @@ impl Session {
                 if lane == Lane::Watch && !frame::is_error(&reply) {
                     self.watch = Some(Watch { slot: part.slot, link, importer, identity: self.identity.clone() });
                 }
-                if part.options.as_ref().is_some_and(|options| options.lease_wait.is_some()) && is_lease_taken(&reply) {
-                    self.lease_waits.push(number);
-                } else {
-                    self.complete(at, reply);
-                }
-                if self.broadcast.is_none() {
-                    self.stall = self.stall.map(|_| Stall::new(view.now));
+                self.handle_reply(at, reply, origin);
+                self.awaits_silent_link = false;
+                if let Some(stall) = &mut self.stall {
+                    self.outages.end(slot);
+                    if self.broadcast.is_none() {
+                        *stall = Stall::new(view.now);
+                    }
                 }
             }
             (Answer::Unknown, _) if part.writes => self.is_broken = true,
@@ -308,7 +368,10 @@ impl Session {
                     part.importer = view.nodes.find(&id);
                 }
                 let was_waiting = lane == Lane::Blocking && !matches!(answer, Answer::Refused(_));
-                self.stall.take_if(|stall| was_waiting && view.now.since(stall.retry_at) > SERVED_US);
+                if self.stall.take_if(|stall| was_waiting && view.now.since(stall.retry_at) > SERVED_US).is_some() {
+                    self.outages.end(slot);
+                }
+                self.outages.note_failure(slot, Some(origin.node), origin.since);
                 self.stall.get_or_insert(Stall::new(view.now));
             }
         }
@@ -318,10 +381,14 @@ impl Session {
 
     /// Sends the parts that are due. Returns the time of the next attempt, unless an answer will cause it.
     pub(super) fn retry(&mut self, backend: &mut Backend, view: View<'_>, rng: &mut Rng) -> Option<MonoTime> {
-        for number in std::mem::take(&mut self.lease_waits) {
-            self.begin_lease_wait(backend, view, (number - self.first_part) as usize);
+        let may_retry = |session: &Session| {
+            session.unsent > 0 && (session.in_flight == 0 || session.awaits_silent_link && session.alone.is_none())
+        };
+        if self.has_due_parked_parts() {
+            self.unpark(backend, view);
         }
-        let stall = self.stall.as_mut().filter(|_| self.in_flight == 0 && self.unsent > 0 && !self.is_broken)?;
+        let is_due = may_retry(self) && !self.is_broken;
+        let stall = self.stall.as_mut().filter(|_| is_due)?;
         if view.now < stall.retry_at {
             return Some(stall.retry_at);
         }
@@ -329,21 +396,63 @@ impl Session {
         let backoff_us = RETRY_US_MAX.min(1000 << stall.attempts.min(16));
         stall.retry_at = view.now.plus_us(backoff_us - rng.below(backoff_us / 2));
         stall.attempts = stall.attempts.saturating_add(u32::from(!self.is_congested));
-        let (retry_at, has_timed_out) = (stall.retry_at, view.now.since(stall.since) >= view.timeout_us());
+        let retry_at = stall.retry_at;
         self.replan_broadcast(view);
-        let mut slots = BTreeSet::new();
+        // Only the oldest part of a slot is sent. The value tells whether the slot has timed out instead.
+        let in_flight =
+            self.parts.iter().filter(|part| matches!(part.state, State::Sent(_)) && part.lane == Lane::Shared);
+        let mut slots: BTreeMap<Slot, bool> = in_flight.map(|part| (part.slot, false)).collect();
         for at in self.done_prefix..self.parts.len() {
             let Part { slot, state: State::Unsent, .. } = self.parts[at] else { continue };
-            if has_timed_out {
+            let is_oldest = !slots.contains_key(&slot);
+            if *slots.entry(slot).or_insert_with(|| self.outages.expire(view, slot)) {
                 backend.stats.timeouts += 1;
                 let error = format!("-CLUSTERDOWN No master served slot {slot} within proxy-timeout\r\n");
                 self.complete(at, error);
-            } else if slots.insert(slot) {
+            } else if is_oldest {
                 backend.stats.retries += 1;
                 self.send(backend, view, at);
             }
         }
-        (self.in_flight == 0 && self.unsent > 0).then_some(retry_at)
+        may_retry(self).then_some(retry_at)
+    }
+
+    /// After a timeout, the time at which to check again whether the pipeline has ended. Its last requests may be local.
+    #[inline]
+    pub(super) fn poll_pipeline_end(&mut self, now: MonoTime) -> Option<MonoTime> {
+        if self.is_idle() {
+            self.outages.end_pipeline();
+        }
+        self.outages.has_timeouts().then(|| now.plus_us(RETRY_US_MAX))
+    }
+
+    /// Does the oldest request have parked parts?
+    #[inline]
+    pub(crate) fn has_due_parked_parts(&self) -> bool {
+        self.parked > 0 && self.parts.range(..self.requests[0].part_count).any(|part| part.state == State::Parked)
+    }
+
+    /// Releases the messages of the requests that have completed, as have all before them.
+    pub(super) fn release_messages(&mut self, outbox: &mut Outbox) {
+        self.extend_done_prefix();
+        outbox.release(self.client, self.first_part + self.done_prefix as u64);
+    }
+
+    /// The numbers of the parts whose answers will arrive even if the session ends.
+    pub(super) fn shared_parts_in_flight(&self) -> impl Iterator<Item = u64> {
+        let numbered = self.parts.iter().zip(self.first_part..);
+        numbered
+            .filter(|(part, _)| matches!(part.state, State::Sent(_)) && part.lane == Lane::Shared)
+            .map(|(_, number)| number)
+    }
+
+    /// Could a request for this slot overtake an earlier write?
+    pub(super) fn has_writes_outside(&self, slot: Slot) -> bool {
+        self.parts.iter().any(|part| part.writes && part.slot != slot)
+    }
+
+    pub(super) fn counts_subscribers(&self) -> bool {
+        self.parts.front().and_then(Part::fixed).is_some_and(|(_, reply)| reply == NO_SUBSCRIBERS)
     }
 
     pub(super) fn is_write(&self, number: u64) -> bool {
@@ -360,6 +469,14 @@ impl Session {
     }
 
     fn send(&mut self, backend: &mut Backend, view: View<'_>, at: usize) {
+        if self.parts[at].lane == Lane::Blocking {
+            self.change_part(at, |part| {
+                let timeout = part.options().timeout.filter(|_| part.options().stream_wait.is_none());
+                if let Some(request) = timeout.and_then(|timeout| timeout.shorten(&part.bytes, view.now)) {
+                    part.bytes = request;
+                }
+            });
+        }
         let part = &mut self.parts[at];
         let mut acquire = |node| backend.pool.acquire(view, node, &self.identity, part.lane);
         let number = match part.fixed() {
@@ -371,6 +488,17 @@ impl Session {
         let may_overtake = self.in_flight > 0 && self.stall.is_none();
         let link = number.and_then(|number| backend.pool.writable(number));
         self.is_congested = link.as_ref().is_some_and(|link| link.is_full());
+        // After a timeout, the rest of the pipeline does not wait for another handshake with that master.
+        let link = link.filter(|link| {
+            link.is_ready || part.lane != Lane::Shared || !self.outages.has_timed_out(view.now, Some(link.node))
+        });
+        match &link {
+            Some(link) => self.awaits_silent_link |= link.is_silent(),
+            None if part.fixed().is_none() => {
+                self.outages.note_failure(part.slot, view.nodes.owner(part.slot), view.now)
+            }
+            None => {}
+        }
         let link = link.filter(|link| {
             part.lane != Lane::Shared || !(self.is_congested || may_overtake && link.fenced.contains(&part.slot))
         });
@@ -381,6 +509,13 @@ impl Session {
         let ticket = Ticket { index: self.index, client: self.client, part: self.first_part + at as u64 };
         link.push_part(view.now, &backend.scripts, ticket, part);
         (part.state, self.in_flight, self.unsent) = (State::Sent(number), self.in_flight + 1, self.unsent - 1);
+    }
+
+    #[inline]
+    fn extend_done_prefix(&mut self) {
+        while self.parts.get(self.done_prefix).is_some_and(|part| part.state == State::Done) {
+            self.done_prefix += 1;
+        }
     }
 
     fn push_part(&mut self, part: Part) {
@@ -399,16 +534,56 @@ impl Session {
         self.recount();
     }
 
-    /// Later requests proceed during this wait: on a shared connection, one of them may be the fill that ends it.
-    fn begin_lease_wait(&mut self, backend: &mut Backend, view: View<'_>, at: usize) {
-        let part = &mut self.parts[at];
-        self.part_bytes -= part.memory_bytes();
-        (part.lane, part.bytes) = (Lane::Blocking, part.options().lease_wait.take().unwrap_or_default());
-        self.part_bytes += part.memory_bytes();
-        self.send(backend, view, at);
-        if self.parts[at].state == State::Unsent {
+    /// Completes a part, or parks it if it needs another exchange.
+    #[inline]
+    fn handle_reply(&mut self, at: usize, reply: Cow<'_, [u8]>, origin: Origin) {
+        match self.parts[at].options.as_deref() {
+            Some(Options { stream_wait: Some(_), .. }) => self.change_part(at, |part| {
+                part.bytes = blocking::resolve(&part.options().stream_wait.take().unwrap_or_default(), &reply);
+            }),
+            // Later requests proceed during this wait: on a shared connection, one of them may be the fill that ends it.
+            Some(Options { lease_wait: Some(_), .. }) if is_lease_taken(&reply) => self.change_part(at, |part| {
+                (part.lane, part.bytes) = (Lane::Blocking, part.options().lease_wait.take().unwrap_or_default());
+            }),
+            None if self.must_reread(at, reply.len(), origin) => {
+                let number = self.first_part + at as u64;
+                self.rereads_from = Some(self.rereads_from.map_or(number, |first| first.min(number)));
+            }
+            _ => return self.complete(at, reply),
+        }
+        self.reply_estimate.get_or_insert(START_ESTIMATE_MIN);
+        (self.parts[at].state, self.unsent, self.parked) = (State::Parked, self.unsent - 1, self.parked + 1);
+    }
+
+    /// Must a reply be dropped? A shared link cannot pause, but a read that only reads follow can be repeated later. Those
+    /// are then repeated too, or they could return older values.
+    #[inline]
+    fn must_reread(&self, at: usize, reply_bytes: usize, origin: Origin) -> bool {
+        let is_excess = origin.is_short_of_memory
+            && reply_bytes > START_ESTIMATE_MIN
+            && self.part_bytes + reply_bytes > WINDOW_BYTES_MAX;
+        (self.rereads_from.is_some_and(|first| first < self.first_part + at as u64)
+            || is_excess && self.parts.range(at..).all(|part| !part.writes && part.options.is_none()))
+            && at >= self.requests[0].part_count
+    }
+
+    fn unpark(&mut self, backend: &mut Backend, view: View<'_>) {
+        for at in 0..self.requests[0].part_count {
+            if self.parts[at].state == State::Parked {
+                (self.parts[at].state, self.unsent, self.parked) = (State::Unsent, self.unsent + 1, self.parked - 1);
+                self.send(backend, view, at);
+            }
+        }
+        if self.unsent > 0 {
             self.stall.get_or_insert(Stall::new(view.now));
         }
+    }
+
+    fn change_part(&mut self, at: usize, change: impl FnOnce(&mut Part)) {
+        let part = &mut self.parts[at];
+        self.part_bytes -= part.memory_bytes();
+        change(part);
+        self.part_bytes += part.memory_bytes();
     }
 
     /// Keeps the replies of the shards whose slots are unchanged, so that the parts cover each slot once.

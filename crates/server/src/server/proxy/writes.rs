@@ -5,8 +5,13 @@ use std::collections::BTreeMap;
 use crate::base::time::MonoTime;
 use crate::cluster::node::{NodeKey, Nodes};
 
-/// When each node was last unreachable or no master. It may have lost the writes before that time.
-pub(super) type Failures = BTreeMap<NodeKey, MonoTime>;
+#[derive(Default)]
+pub(super) struct Failures {
+    /// When each node was last unreachable or no master. It may have lost the writes before that time.
+    latest: BTreeMap<NodeKey, MonoTime>,
+    /// The same, up to the moment at which another node of its shard replaced it.
+    before_replacement: BTreeMap<NodeKey, MonoTime>,
+}
 
 #[derive(Default)]
 pub(super) struct Writes {
@@ -19,22 +24,56 @@ pub(super) struct Writes {
 impl Writes {
     pub fn add(&mut self, nodes: &Nodes, failures: &Failures, now: MonoTime, master: NodeKey) {
         if std::mem::take(&mut self.is_reported) {
-            self.masters.retain(|&write| !is_in_doubt(nodes, failures, write));
+            self.masters.retain_mut(|write| match failures.witness(nodes, *write) {
+                Some(node) if node != write.0 => {
+                    *write = (node, now);
+                    true
+                }
+                witness => witness.is_some(),
+            });
+            self.masters.sort_unstable();
+            self.masters.dedup_by_key(|write| write.0);
         }
-        if self.masters().all(|known| known != master) {
+        if self.masters.iter().all(|&(known, _)| known != master) {
             self.masters.push((master, now));
         }
     }
 
-    pub fn masters(&self) -> impl Iterator<Item = NodeKey> {
-        self.masters.iter().map(|&(master, _)| master)
-    }
-
-    pub fn may_be_lost(&self, nodes: &Nodes, failures: &Failures) -> bool {
-        self.masters.iter().any(|&write| is_in_doubt(nodes, failures, write))
+    /// Each master, and the node that can confirm its writes. None if some may be lost.
+    pub fn witnesses(&self, nodes: &Nodes, failures: &Failures) -> Option<Vec<(NodeKey, NodeKey)>> {
+        self.masters.iter().map(|&write| Some((write.0, failures.witness(nodes, write)?))).collect()
     }
 }
 
-fn is_in_doubt(nodes: &Nodes, failures: &Failures, (master, since): (NodeKey, MonoTime)) -> bool {
-    nodes.get(master).is_none_or(|node| !node.is_master()) || failures.get(&master).is_some_and(|&at| at >= since)
+impl Failures {
+    pub fn note(&mut self, nodes: &Nodes, key: NodeKey, now: MonoTime) {
+        self.latest.insert(key, now);
+        if nodes.get(key).is_some_and(|node| node.slot_count > 0) {
+            self.before_replacement.insert(key, now);
+        }
+    }
+
+    pub fn observe(&mut self, nodes: &Nodes, now: MonoTime) {
+        for (key, node) in nodes.iter() {
+            if !node.is_master() || node.is_suspect() {
+                self.latest.insert(key, now);
+            }
+            if let Some(&at) = self.latest.get(&key).filter(|_| node.slot_count > 0) {
+                self.before_replacement.insert(key, at);
+            }
+        }
+    }
+
+    /// The master itself, or its successor, which must still attest that the failover was graceful.
+    fn witness(&self, nodes: &Nodes, (key, since): (NodeKey, MonoTime)) -> Option<NodeKey> {
+        let master = nodes.get(key)?;
+        let is_intact = |failures: &BTreeMap<NodeKey, MonoTime>| failures.get(&key).is_none_or(|&at| at < since);
+        if master.slot_count == 0
+            && let Some((successor, _)) =
+                nodes.iter().find(|(_, node)| node.slot_count > 0 && node.shard_id == master.shard_id)
+        {
+            return is_intact(&self.before_replacement).then_some(successor);
+        }
+        (master.is_master() && is_intact(&self.latest)).then_some(key)
+    }
 }

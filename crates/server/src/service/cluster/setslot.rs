@@ -12,6 +12,8 @@ use crate::replication::replicas::Replica;
 use crate::resp::CommandError;
 use crate::server::client::blocking::{Block, SlotChange, TimeoutReply};
 use crate::server::client::wake::{change_wait, unblock_client, waits_for};
+use crate::server::proxy::View;
+use crate::server::slot_transfer::functions_for;
 use crate::server::sync_replication::SyncReplication;
 use crate::server::{ClientId, Propagation, Server};
 use crate::service::sync_replication;
@@ -98,6 +100,13 @@ pub fn apply(server: &mut Server, slot: Slot, action: SlotAction) -> Result<bool
     let Some(cluster) = server.cluster.as_deref_mut() else { return Ok(false) };
     let is_involved = cluster.nodes().owner(slot) == Some(MYSELF) || cluster.importing_from(slot).is_some();
     cluster.set_slot(now, slot, action, has_keys)?;
+    if let SlotAction::Migrating(to) = action
+        && cluster.nodes().myself().is_master()
+        && let Some(payload) = cluster.nodes().get(to).and_then(|node| functions_for(&server.scripting.libraries, node))
+        && let Some(view) = View::of(Some(cluster), &server.config, now)
+    {
+        server.proxy.offer(view, to, &[b"FUNCTION", b"RESTORE", &payload, b"REPLACE"]);
+    }
     server.keyspace.leases.invalidate_slot(slot);
     if is_involved || !matches!(action, SlotAction::Node(_)) {
         let Server { sync_replication, cluster, propagation, keyspace, .. } = server;

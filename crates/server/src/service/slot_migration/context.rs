@@ -7,6 +7,7 @@ use crate::cluster::Cluster;
 use crate::config::Config;
 use crate::keyspace::Keyspace;
 use crate::replication::Replication;
+use crate::scripting::Libraries;
 use crate::server::client::output::{self, OutputContext};
 use crate::server::memory::Memory;
 use crate::server::slot_migration::SlotMigrations;
@@ -27,6 +28,7 @@ pub struct MigrationContext<'a> {
     pending_writes: &'a mut Vec<ClientIndex>,
     stats: &'a mut Stats,
     memory: &'a Memory,
+    pub(super) libraries: &'a Libraries,
     pub(super) config: &'a Config,
     pub(super) now: Now,
 }
@@ -48,6 +50,7 @@ impl MigrationContext<'_> {
             pending_writes: &mut server.pending_writes,
             stats: &mut server.stats,
             memory: &server.memory,
+            libraries: &server.scripting.libraries,
             config: &server.config,
             now: server.now,
         }

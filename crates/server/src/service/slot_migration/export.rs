@@ -1,7 +1,7 @@
 //! The source of an atomic slot migration. It uses Valkey's CLUSTER SYNCSLOTS protocol, on one link to the target's
 //! client port:
 //!
-//! 1. ESTABLISH names the slots. The target replies OK.
+//! 1. ESTABLISH names the slots. The target replies OK. A target without slots first gets the functions.
 //! 2. Each slot follows as commands: its snapshot (`keyspace::slot_export`), then its later writes. SNAPSHOT-EOF
 //!    follows the last.
 //! 3. The target sends REQUEST-PAUSE. When little is left to send, the source pauses writes to the slots, sends the
@@ -190,7 +190,13 @@ pub fn link_opened(cx: &mut MigrationContext<'_>, number: u64) {
         words.extend([import::PINNED_OPTION.to_vec(), pinned.to_string().into_bytes()]);
     }
     let words: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
-    let replies_due = greet(cx.actions, cx.config, number, &[&words]);
+    let target = cx.cluster.as_ref().and_then(|cluster| cluster.nodes().get(cluster.nodes().find(&about.target)?));
+    let replies_due = match target.and_then(|target| slot_transfer::functions_for(cx.libraries, target)) {
+        Some(payload) => {
+            greet(cx.actions, cx.config, number, &[&[b"FUNCTION", b"RESTORE", &payload, b"REPLACE"], &words])
+        }
+        None => greet(cx.actions, cx.config, number, &[&words]),
+    };
     if let Some(export) = cx.slot_moves.exports.get_mut(&number) {
         (export.replies_due, export.about.state) = (replies_due, MoveState::AwaitingAnswer);
     }
@@ -226,6 +232,16 @@ pub fn link_closed(server: &mut Server, number: u64, end: LinkEnd) {
     }
 }
 
+/// The last reply but one answers FUNCTION RESTORE or, without functions, AUTH. Only AUTH must succeed.
+fn tolerate_refused_functions(reply: &str, due: usize) -> bool {
+    let is_tolerated = due == 2
+        && !["-WRONGPASS", "-ERR AUTH", "-ERR max number", "-DENIED"].iter().any(|start| reply.starts_with(start));
+    if is_tolerated {
+        log::warning(&format!("Cannot copy the functions to the target node: {}", log::user_data(reply.trim_end())));
+    }
+    is_tolerated
+}
+
 /// Handles replies and requests received on a link.
 pub fn link_received(server: &mut Server, number: u64, bytes: &[u8]) {
     let now = server.now;
@@ -235,8 +251,8 @@ pub fn link_received(server: &mut Server, number: u64, bytes: &[u8]) {
     export.heard_at = now.mono;
     export.about.acknowledged = now.unix().0;
     export.line.extend_from_slice(bytes);
-    if let Err(text) = peer::take_statuses(&mut export.line, &mut export.replies_due, |_, _| false) {
-        // The first of two replies is the reply to AUTH.
+    if let Err(text) = peer::take_statuses(&mut export.line, &mut export.replies_due, tolerate_refused_functions) {
+        // The reply to ESTABLISH is the last.
         let message = match export.replies_due > 1 {
             true => format!("Failed to AUTH to target node: {text}"),
             false if text.starts_with("-ERR syntax") && !server.keyspace.pinned_databases().is_empty() => {

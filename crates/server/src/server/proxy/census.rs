@@ -1,0 +1,77 @@
+//! The keyspace section of INFO for the whole cluster. A node with a proxy port polls the masters, so INFO never waits.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use super::link::Identity;
+use super::part::Lane;
+use super::pool::Pool;
+use super::{View, frame};
+use crate::base::time::MonoTime;
+use crate::cluster::node::{MYSELF, NodeId, NodeKey};
+
+/// Microseconds between polls: at least a second, and so many for each master.
+const PERIOD_US_MIN: u64 = 1_000_000;
+const PERIOD_US_PER_MASTER: u64 = 100_000;
+
+/// The fields `keys`, `expires`, `avg_ttl` and `subexpiry` of each database.
+type Figures = BTreeMap<u16, [u64; 4]>;
+
+#[derive(Default)]
+pub(super) struct Census {
+    /// By shard ID, so that the figures survive a failover.
+    shards: BTreeMap<NodeId, Figures>,
+    next_at: MonoTime,
+}
+
+impl Census {
+    pub fn poll(&mut self, pool: &mut Pool, view: View<'_>) {
+        if view.now < self.next_at {
+            return;
+        }
+        self.next_at = view.now.plus_us(PERIOD_US_MIN.max(view.masters().count() as u64 * PERIOD_US_PER_MASTER));
+        self.shards = view.masters().filter_map(|(_, node)| self.shards.remove_entry(&node.shard_id)).collect();
+        let identity = Rc::new(Identity::of_node(view.config));
+        for (master, _) in view.masters().filter(|&(key, _)| key != MYSELF) {
+            if let Some(link) = pool.acquire(view, master, &identity, Lane::Shared).and_then(|link| pool.writable(link))
+            {
+                link.push_census(view.now);
+            }
+        }
+    }
+
+    pub fn handle_reply(&mut self, view: View<'_>, node: NodeKey, reply: &[u8]) {
+        if let Some(node) = view.nodes.get(node) {
+            self.shards.insert(node.shard_id, parse(&String::from_utf8_lossy(frame::text(reply))));
+        }
+    }
+
+    /// The lines of the section, given those of this node.
+    pub fn total(&self, view: View<'_>, own: &str) -> String {
+        let (own, mut totals) = (parse(own), BTreeMap::<u16, [u128; 4]>::new());
+        let shards = view
+            .masters()
+            .filter_map(|(key, node)| if key == MYSELF { Some(&own) } else { self.shards.get(&node.shard_id) });
+        for (&db, figures) in shards.flatten() {
+            let [keys, expires, avg_ttl, subexpiry] = figures.map(u128::from);
+            for (total, value) in
+                totals.entry(db).or_default().iter_mut().zip([keys, expires, avg_ttl * expires, subexpiry])
+            {
+                *total = total.saturating_add(value);
+            }
+        }
+        let line = |(db, [keys, expires, ttl, subexpiry]): (u16, [u128; 4])| {
+            format!("db{db}:keys={keys},expires={expires},avg_ttl={},subexpiry={subexpiry}\r\n", ttl / expires.max(1))
+        };
+        totals.into_iter().map(line).collect()
+    }
+}
+
+fn parse(section: &str) -> Figures {
+    let parse_line = |line: &str| {
+        let (db, fields) = line.strip_prefix("db")?.split_once(':')?;
+        let mut values = fields.split(',').map(|field| field.split_once('=')?.1.parse().ok());
+        Some((db.parse().ok()?, [(); 4].map(|()| values.next().flatten().unwrap_or(0))))
+    };
+    section.lines().filter_map(parse_line).collect()
+}

@@ -1,0 +1,78 @@
+//! The interface of the proxy port for command handlers, whose replies differ for its clients and links.
+
+use std::fmt::Write;
+
+use super::{Proxy, View, is_relayed};
+use crate::keyspace::DbIndex;
+use crate::pubsub::Kind;
+use crate::server::metrics::info;
+use crate::server::{ClientFlags, ClientId, Server};
+
+/// The text of INFO for a client of the proxy port.
+pub fn info(server: &Server, text: &str) -> String {
+    const HEADING: &str = "# Keyspace\r\n";
+    let mut text = info::as_standalone(text);
+    if let Some(start) = text.find(HEADING).map(|at| at + HEADING.len())
+        && let Some(view) = View::of(server.cluster.as_deref(), &server.config, server.now)
+    {
+        let len: usize =
+            text[start..].split_inclusive('\n').take_while(|line| line.starts_with("db")).map(str::len).sum();
+        text.replace_range(start..start + len, &server.proxy.census.total(view, &keyspace_lines(server)));
+    }
+    text
+}
+
+/// This node's lines of INFO keyspace, without the keys of slots that have migrated.
+pub fn keyspace_lines(server: &Server) -> String {
+    let mut lines = String::new();
+    for db in (0..server.keyspace.databases()).map(|db| DbIndex(db as u16)) {
+        let (stored, expires, avg_ttl) = server.keyspace.db_size(db);
+        if stored > 0
+            && let keys @ 1.. = stored.saturating_sub(migrated_keys(server, db))
+        {
+            // Expiries are not counted by slot.
+            let share = |count: usize| count as u128 * keys as u128 / stored as u128;
+            let (db, expires, subexpiry) = (db.0, share(expires), share(server.keyspace.keys_with_field_expiry(db)));
+            let _ = write!(lines, "db{db}:keys={keys},expires={expires},avg_ttl={avg_ttl},subexpiry={subexpiry}\r\n");
+        }
+    }
+    lines
+}
+
+/// The number of keys that another master has imported, and that this one has not deleted yet.
+pub fn migrated_keys(server: &Server, db: DbIndex) -> usize {
+    let Some(cluster) = server.cluster.as_ref().filter(|_| server.slot_moves.has_leftovers) else { return 0 };
+    let migrated = server.slot_moves.leftovers.without(&cluster.nodes().myself().slots);
+    migrated.iter().map(|slot| server.keyspace.count_in_slot(db, slot)).sum()
+}
+
+/// This node's share of a channel's subscribers. A subscription that is repeated on all masters counts at its client.
+pub fn subscriber_count(server: &Server, kind: Kind, name: &[u8]) -> usize {
+    let listeners = server.pubsub.listeners(kind, name);
+    if kind == Kind::Shard || !is_relayed(kind, name) {
+        return listeners.len();
+    }
+    let direct = listeners.iter().filter_map(|&id| server.clients.get(ClientId(id)));
+    let relayed = server.proxy.subscribers.iter().filter_map(|&index| server.clients.get_at(index));
+    let relayed =
+        relayed.filter(|client| client.flags.has(ClientFlags::PROXY)).flat_map(|client| &client.subscriptions);
+    direct.filter(|client| !client.flags.has(ClientFlags::PROXY_LINK)).count()
+        + relayed.filter(|all| all.channels.contains(name)).count()
+}
+
+/// Makes the scripts of a link return their messages instead of publishing them.
+pub fn return_messages(proxy: &mut Proxy, link: ClientId) {
+    proxy.returning_links.insert(link);
+}
+
+/// Notes CLUSTER RESET. Returns the clients to disconnect, so that they find a node of the cluster.
+pub fn handle_reset(proxy: &mut Proxy) -> Vec<ClientId> {
+    proxy.was_reset = true;
+    proxy.sessions.by_index.iter().flatten().map(|session| session.client).collect()
+}
+
+/// Has this node left its cluster, and not joined or formed one since?
+pub fn has_left_cluster(server: &Server) -> bool {
+    let nodes = server.cluster.as_ref().map(|cluster| cluster.nodes());
+    server.proxy.was_reset && nodes.is_some_and(|nodes| nodes.len() == 1 && nodes.myself().slot_count == 0)
+}

@@ -1,0 +1,61 @@
+//! The time for which a session's slots have been unavailable, which `proxy-timeout` limits.
+
+use std::collections::BTreeMap;
+
+use super::View;
+use crate::base::slot::Slot;
+use crate::base::time::MonoTime;
+use crate::cluster::node::NodeKey;
+
+/// Requests that were queued behind a timeout follow it within so many microseconds.
+const QUEUED_US_MAX: u64 = 1_000_000;
+
+#[derive(Default)]
+pub(super) struct Outages {
+    /// The node of the last failed attempt, and the time of the first.
+    slots: BTreeMap<Slot, (Option<NodeKey>, MonoTime)>,
+    /// When a request of this pipeline last timed out on each master. The rest of the pipeline has waited with it.
+    timeouts: BTreeMap<Option<NodeKey>, MonoTime>,
+}
+
+impl Outages {
+    pub fn note_failure(&mut self, slot: Slot, node: Option<NodeKey>, since: MonoTime) {
+        self.slots.entry(slot).or_insert((node, since)).0 = node;
+    }
+
+    pub fn end(&mut self, slot: Slot) {
+        self.slots.remove(&slot);
+    }
+
+    /// Must the waiting parts of this slot fail? Not before its present master was tried.
+    pub fn expire(&mut self, view: View<'_>, slot: Slot) -> bool {
+        let Some(&(node, since)) = self.slots.get(&slot) else { return false };
+        let has_expired = node == view.nodes.owner(slot)
+            && (view.now.since(since) >= view.timeout_us() || self.has_timed_out(view.now, node));
+        if has_expired {
+            self.timeouts.insert(node, view.now);
+            self.end(slot);
+        }
+        has_expired
+    }
+
+    pub fn has_timed_out(&self, now: MonoTime, node: Option<NodeKey>) -> bool {
+        self.timeouts.get(&node).is_some_and(|&at| now.since(at) < QUEUED_US_MAX)
+    }
+
+    #[inline]
+    pub fn has_timeouts(&self) -> bool {
+        !self.timeouts.is_empty()
+    }
+
+    pub fn end_stall(&mut self) {
+        self.slots.clear();
+    }
+
+    #[inline]
+    pub fn end_pipeline(&mut self) {
+        if self.has_timeouts() {
+            self.timeouts.clear();
+        }
+    }
+}
