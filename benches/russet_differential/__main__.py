@@ -13,8 +13,9 @@ from functools import partial
 from russet_bench import BenchError, options
 from russet_bench.deployment import is_russet
 
-from . import full_cluster, standalone, verdict
+from . import full_cluster, proxy, standalone, verdict
 from .search import Search
+from .target import Starter
 
 
 def main() -> None:
@@ -43,11 +44,15 @@ def parse_arguments() -> argparse.Namespace:
     mode = parser.add_mutually_exclusive_group(required=True)
     mode.add_argument("--seeds", type=parse_seeds, help="such as 7,1000-1300; a range excludes its end")
     mode.add_argument("--full-cluster", action="store_true", help="redis-py and ioredis on a cluster; needs Valkey")
+    add("--proxy", choices=["pinned", "0"], help="run the seeds in this database, on the proxy port of a cluster")
     add("--jobs", type=options.at_least(1), default=1, help="seeds that run concurrently (default: %(default)s)")
     add("--confirmations", type=options.at_least(0), default=2, help="reruns of a finding (default: %(default)s)")
     add("--no-shrink", action="store_true", help="report a failing seed with all its clients")
     add("--verbose", action="store_true", help="also print the counts of seeds that pass")
-    return parser.parse_args()
+    args = parser.parse_args()
+    if args.proxy and args.full_cluster:
+        parser.error("--proxy needs --seeds")
+    return args
 
 
 def parse_seeds(text: str) -> list[int]:
@@ -61,7 +66,10 @@ def parse_seeds(text: str) -> list[int]:
 
 
 def check_seeds(args: argparse.Namespace) -> bool:
-    russet, reference = (partial(standalone.start, program) for program in (args.russet, args.reference))
+    russet: Starter = partial(standalone.start, args.russet)
+    if args.proxy:
+        russet = partial(proxy.start, args.russet, proxy.PINNED_DATABASE if args.proxy == "pinned" else 0)
+    reference = partial(standalone.start, args.reference)
     search = Search(russet, reference, args.confirmations, shrinks=not args.no_shrink)
     failed, start = [], time.monotonic()
     with multiprocessing.Pool(args.jobs, prepare_worker) as pool:

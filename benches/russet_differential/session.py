@@ -1,10 +1,12 @@
 """What a client uses during a trial: connections whose losses are counted, and the trial's progress."""
 
 import asyncio
+import socket
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 
+from russet_bench import BenchError
 from russet_bench.client import HOST, encode
 
 from .connection import Connection
@@ -41,6 +43,8 @@ class Session:
     is_ready: bool = False
     # Set by a job that stays connected after its work.
     is_done: bool = False
+    # Set by a client whose commands need the port of an operator.
+    is_operator: bool = False
 
     async def ready(self) -> None:
         """Ends the client's preparation, and waits for that of the others."""
@@ -67,7 +71,7 @@ class Session:
     async def connect(self, protocol: Connection | None = None) -> AsyncIterator[Connection]:
         """A disconnection is counted, and aborts only the block."""
         connection = protocol or Connection(self.counts)
-        await asyncio.get_running_loop().create_connection(lambda: connection, HOST, self.target.port)
+        await asyncio.get_running_loop().create_connection(lambda: connection, sock=await self._open_socket())
         try:
             yield connection
         except ConnectionError:
@@ -120,3 +124,14 @@ class Session:
             if received >= sent or idle_polls == IDLE_POLLS_MAX:
                 return sent - received
             await asyncio.sleep(POLL_SECONDS)
+
+    async def _open_socket(self) -> socket.socket:
+        """Selects the target's database before any reply is counted."""
+        loop, stream = asyncio.get_running_loop(), socket.socket(proto=socket.IPPROTO_TCP)
+        stream.setblocking(False)
+        await loop.sock_connect(stream, (HOST, self.target.operator_port if self.is_operator else self.target.port))
+        if self.target.database:
+            await loop.sock_sendall(stream, encode(("SELECT", self.target.database)))
+            if (reply := await loop.sock_recv(stream, 256)) != b"+OK\r\n":
+                raise BenchError(f"SELECT has failed: {reply!r}")
+        return stream

@@ -31,6 +31,8 @@ def start(program: Program, state: State) -> Iterator["Standalone"]:
 
 
 class Standalone:
+    database = 0
+
     def __init__(self, program: Program, state: State, stack: ExitStack) -> None:
         self._program, self._state, self._stack = program, state, stack
         self._counts = ServerCounts()
@@ -52,13 +54,18 @@ class Standalone:
     def port(self) -> int:
         return self._server.port
 
+    @property
+    def operator_port(self) -> int:
+        return self.port
+
+    def configure(self, name: str, value: str) -> None:
+        self._server.client.call("CONFIG", "SET", name, value)
+
     def cpu_seconds(self) -> float:
         return probes.main_thread_cpu_seconds(self._server)
 
     def received_calls(self, command: str) -> int:
-        with connect(self.port) as client:
-            statistics = client.info("commandstats").get(f"cmdstat_{command.lower()}", "")
-        return sum(map(int, re.findall(r"\b(?:rejected_)?calls=(\d+)", statistics)))
+        return received_calls(self.port, command)
 
     def operate(self) -> None:
         match self._state.operation:
@@ -77,7 +84,7 @@ class Standalone:
         counts, server = self._counts, self._server
         counts.peak_mb = peak_anonymous_bytes(server) / MB
         if maxmemory := self._limits.get("maxmemory"):
-            counts.above_maxmemory_mb = _settled_mb(lambda: _data_bytes(server) - maxmemory)
+            counts.above_maxmemory_mb = above_maxmemory_mb(server, maxmemory)
         if self._state.operation in ("replica", "full sync"):
             self._measure_replica()
         counts.keys, counts.evicted_keys = server.client.integer("DBSIZE"), probes.evicted_keys(server)
@@ -92,20 +99,14 @@ class Standalone:
             options += ["--cluster-enabled", "yes", "--cluster-port", str(free_port())]
         if is_russet(self._program):
             # The reference's I/O threads would busy-wait, and distort its shares on a machine with few cores.
-            options += ["--io-threads", str(state.io_threads)]
-            options += ["--value-compression", "yes" if state.compression else "no"]
-            if state.working_memory_mb != DEFAULT_WORKING_MEMORY_MB:
-                options += ["--working-memory", f"{state.working_memory_mb}mb"]
+            options += russet_options(state)
         return self._stack.enter_context(launch(self._program, options))
 
     def _set_limits(self) -> None:
         state, client = self._state, self._server.client
         if state.fill is None:
             return
-        memory = client.info("memory")
-        plain_bytes = int(memory.get("used_memory_uncompressed", memory["used_memory"]))
-        plain_bytes -= int(memory["mem_not_counted_for_evict"])
-        maxmemory = self._limits["maxmemory"] = plain_bytes + state.free_bytes
+        maxmemory = self._limits["maxmemory"] = plain_bytes(self._server) + state.free_bytes
         self._counts.maxmemory_mb = maxmemory / MB
         if state.container:
             self._counts.container_mb = container_bytes(maxmemory) / MB
@@ -126,15 +127,7 @@ class Standalone:
         self._counts.missing_keys = max(keys - _keys_with_evicted(new), 0)
 
     def _wait_for_job(self, status_field: str) -> None:
-        def is_done() -> bool:
-            fields = self._server.client.info("persistence")
-            return all(
-                fields[name] == "0"
-                for name in ("rdb_bgsave_in_progress", "aof_rewrite_scheduled", "aof_rewrite_in_progress")
-            )
-
-        _wait(f"the {self._state.operation}", is_done)
-        self._counts.failed_operations += self._server.client.info("persistence")[status_field] != "ok"
+        self._counts.failed_operations += not job_succeeds(self._server, status_field)
 
     def _attach_replica(self) -> None:
         self._peer.client.call("REPLICAOF", HOST, self.port)
@@ -176,6 +169,42 @@ class Standalone:
             "the slot migration",
             lambda: owned_slot_count(destination) == 2 and source.integer("CLUSTER", "COUNTKEYSINSLOT", slot) == 0,
         )
+
+
+def russet_options(state: State) -> list[str]:
+    options = ["--io-threads", str(state.io_threads)]
+    options += ["--value-compression", "yes" if state.compression else "no"]
+    if state.working_memory_mb != DEFAULT_WORKING_MEMORY_MB:
+        options += ["--working-memory", f"{state.working_memory_mb}mb"]
+    return options
+
+
+def received_calls(port: int, command: str) -> int:
+    with connect(port) as client:
+        statistics = client.info("commandstats").get(f"cmdstat_{command.lower()}", "")
+    return sum(map(int, re.findall(r"\b(?:rejected_)?calls=(\d+)", statistics)))
+
+
+def plain_bytes(server: Server) -> int:
+    """The size of the data without compression."""
+    memory = server.client.info("memory")
+    return int(memory.get("used_memory_uncompressed", memory["used_memory"])) - int(memory["mem_not_counted_for_evict"])
+
+
+def job_succeeds(server: Server, status_field: str) -> bool:
+    def is_done() -> bool:
+        fields = server.client.info("persistence")
+        return all(
+            fields[name] == "0"
+            for name in ("rdb_bgsave_in_progress", "aof_rewrite_scheduled", "aof_rewrite_in_progress")
+        )
+
+    _wait("the save or rewrite", is_done)
+    return server.client.info("persistence")[status_field] == "ok"
+
+
+def above_maxmemory_mb(server: Server, maxmemory: int) -> float:
+    return _settled_mb(lambda: _data_bytes(server) - maxmemory)
 
 
 def _wait(what: str, condition: Callable[[], bool]) -> None:

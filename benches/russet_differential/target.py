@@ -13,6 +13,17 @@ class Target(Protocol):
     def port(self) -> int:
         """Behaves like one standalone server."""
 
+    @property
+    def database(self) -> int:
+        """The database that clients select."""
+
+    @property
+    def operator_port(self) -> int:
+        """Accepts DEBUG for a server that has data."""
+
+    def configure(self, name: str, value: str) -> None:
+        """Sets a directive on every server. Called before the operation."""
+
     def cpu_seconds(self) -> float:
         """The CPU time of the thread that executes commands. Must not wait for the server."""
 

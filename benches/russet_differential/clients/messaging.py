@@ -11,7 +11,7 @@ from russet_bench.client import Request, encode
 from .. import MB
 from ..connection import Subscription
 from ..datasets import payload
-from ..session import Session
+from ..session import IDLE_POLLS_MAX, POLL_SECONDS, Session
 from ..state import State
 from . import Client
 
@@ -48,6 +48,7 @@ class PubSub(Client):
                 subscription.stop_reading()
             await session.ready()
             await publisher.call(burst, self.messages + 2 * self.transaction)
+            await _await_messages(subscriptions, b"message", publisher.integers)
         received = sum(subscription.occurrences[b"message"] for subscription in subscriptions)
         session.counts.lost["messages"] += publisher.integers * self.subscribers - received
 
@@ -65,13 +66,14 @@ class KeyspaceEvents(Client):
     async def run(self, session: Session) -> None:
         changed, deleted = b"\nsetrange", b"\ndel"
         subscriptions = [Subscription(session.counts, [changed, deleted]) for _ in range(self.subscribers)]
-        request = ("PSUBSCRIBE", "__keyspace@0__:*data:*")
+        request = ("PSUBSCRIBE", f"__keyspace@{session.target.database}__:*data:*")
         async with _subscribed(session, subscriptions, request), session.connect() as writer:
-            await writer.call(encode(("CONFIG", "SET", "notify-keyspace-events", "KA")))
+            session.target.configure("notify-keyspace-events", "KA")
             await session.ready()
             while session.is_running:
                 await writer.call(encode(("SETRANGE", session.key("data:version"), 0, "1")))
                 await asyncio.sleep(0.01)
+            await _await_messages(subscriptions, changed, writer.integers)
         for subscription in subscriptions:
             session.counts.lost["messages"] += writer.integers - subscription.occurrences[changed]
             session.counts.errors["false del event"] += subscription.occurrences[deleted]
@@ -115,6 +117,19 @@ class Queue(Client):
         may_be_evicted = session.state.fill is not None and session.state.policy.startswith("allkeys")
         if not may_be_evicted:
             session.counts.lost["jobs"] += producer.integers * batch_size - received
+
+
+async def _await_messages(subscriptions: Sequence[Subscription], word: bytes, count: int) -> None:
+    """Waits while messages arrive. In a cluster, they can reach a subscriber's node after the publisher's reply."""
+    for subscription in subscriptions:
+        subscription.transport.resume_reading()
+    received = idle_polls = 0
+    while idle_polls < IDLE_POLLS_MAX:
+        previous, received = received, sum(subscription.occurrences[word] for subscription in subscriptions)
+        if received >= count * len(subscriptions):
+            return
+        idle_polls = idle_polls + 1 if received == previous else 0
+        await asyncio.sleep(POLL_SECONDS)
 
 
 @asynccontextmanager

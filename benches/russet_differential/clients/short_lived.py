@@ -29,7 +29,8 @@ class ConnectPerRequest(Client):
         async def work(index: int) -> None:
             while session.is_running:
                 async with session.connect() as connection:
-                    if self.handshake:
+                    # In another database, every connection begins with SELECT.
+                    if self.handshake and not session.target.database:
                         await connection.call(encode(("SELECT", 0)))
                     await connection.call(session.lookup_request(index))
                 await asyncio.sleep(0.015)

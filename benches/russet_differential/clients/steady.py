@@ -96,7 +96,7 @@ class SlowCommands(Client):
             progress.slept_seconds += seconds
             return encode(("DEBUG", "SLEEP", str(seconds)))
 
-        progress.is_saturated = True
+        progress.is_saturated = session.is_operator = True
         await session.pool(self.connections, request, 0, progress.measured)
 
 
