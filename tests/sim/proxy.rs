@@ -309,6 +309,18 @@ fn the_messages_of_a_connection_keep_their_order_and_follow_its_writes() {
 }
 
 #[test]
+fn a_message_behind_a_forwarded_request_does_not_wait_for_the_next_timer() {
+    let world = &mut cluster(&[]);
+    let (client, subscriber) = (connect(world), world.connect_to(3, PROXY_PORT).unwrap());
+    call(world, subscriber, "SUBSCRIBE n");
+    call(world, client, "GET b");
+    for _ in 0..10 {
+        send(world, client, "GET b; PUBLISH n m");
+        assert_eq!(read(world, subscriber, 15), "*3 message n m");
+    }
+}
+
+#[test]
 fn wait_confirms_writes_across_a_graceful_failover_only() {
     for (options, reply) in [(&[][..], ":2 :1"), (&["FORCE"], ":2 -ERR Earlier writes")] {
         let world = &mut cluster(&[]);

@@ -7,3 +7,9 @@ use crate::cluster::node::NodeId;
 pub fn predecessor(cluster: &Cluster) -> Option<NodeId> {
     cluster.predecessor()
 }
+
+/// Would `Cluster::poll_output` return anything?
+#[inline]
+pub fn has_output(cluster: &Cluster) -> bool {
+    cluster.has_output()
+}

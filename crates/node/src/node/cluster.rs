@@ -52,7 +52,9 @@ impl Node {
 
     /// The next time at which the cluster's state machine has work to do.
     pub(super) fn cluster_wakes_at(&self) -> Option<MonoTime> {
-        self.server.cluster.as_ref()?.poll_timeout()
+        let cluster = self.server.cluster.as_ref()?;
+        // A client that resumes late in a turn can publish after `run_cluster`.
+        if russet_protocols::internal::has_output(cluster) { Some(MonoTime(0)) } else { cluster.poll_timeout() }
     }
 
     /// Runs the cluster's state machine if its time has come, and carries out its orders.

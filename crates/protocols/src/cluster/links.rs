@@ -42,6 +42,8 @@ pub(super) struct Link {
     pub(super) run: Option<RunId>,
     /// Has an inbound link carried more than the one packet of a handshake?
     is_established: bool,
+    /// Has it carried a published message?
+    has_published: bool,
     /// The beginning of a packet whose rest has not come.
     received: Vec<u8>,
     /// Bytes queued for sending but not yet written.
@@ -64,6 +66,7 @@ impl Link {
             has_answered: false,
             run: None,
             is_established: false,
+            has_published: false,
         }
     }
 }
@@ -120,6 +123,7 @@ impl Cluster {
             has_answered: false,
             run: None,
             is_established: false,
+            has_published: false,
         };
         link_id(self.links.add(link))
     }
@@ -497,8 +501,13 @@ impl Cluster {
             if is_sharded && Some(key) != shard && (node.master.is_none() || node.master != shard) {
                 continue;
             }
-            let bytes = if node.flags.has(NodeFlags::LIGHT_PUBLISH) { light.clone() } else { full.clone() };
-            if let Some(number) = self.open_link_to(key) {
+            let reads_light = node.flags.has(NodeFlags::LIGHT_PUBLISH);
+            if let Some(number) = self.open_link_to(key)
+                && let Some(link) = self.links.by_number.get_mut(&number)
+            {
+                // A peer that learned of this node after the link's last heartbeat needs a header to identify the link.
+                let is_identified = std::mem::replace(&mut link.has_published, true);
+                let bytes = if reads_light && is_identified { light.clone() } else { full.clone() };
                 self.sent.count(packet.body.kind());
                 self.send_bytes(number, bytes, false);
             }

@@ -374,6 +374,11 @@ impl Cluster {
         Some(self.alarm.map_or(self.next_cron, |alarm| alarm.min(self.next_cron)))
     }
 
+    #[inline]
+    pub(crate) fn has_output(&self) -> bool {
+        !self.outputs.is_empty()
+    }
+
     /// Runs the timers that are due.
     pub fn handle_timeout(&mut self, now: Now) {
         self.now = now;
