@@ -8,7 +8,7 @@ use super::part::Lane;
 use super::pool::Pool;
 use super::{View, frame};
 use crate::base::time::MonoTime;
-use crate::cluster::node::{MYSELF, NodeId, NodeKey};
+use crate::cluster::node::{MYSELF, Node, NodeKey};
 
 /// Microseconds between polls: at least a second, and so many for each master.
 const PERIOD_US_MIN: u64 = 1_000_000;
@@ -19,8 +19,8 @@ type Figures = BTreeMap<u16, [u64; 4]>;
 
 #[derive(Default)]
 pub(super) struct Census {
-    /// By shard ID, so that the figures survive a failover.
-    shards: BTreeMap<NodeId, Figures>,
+    /// One report per shard, by its sender, because a shard ID is provisional until the bus has carried it.
+    reports: BTreeMap<NodeKey, Figures>,
     next_at: MonoTime,
 }
 
@@ -30,7 +30,6 @@ impl Census {
             return;
         }
         self.next_at = view.now.plus_us(PERIOD_US_MIN.max(view.masters().count() as u64 * PERIOD_US_PER_MASTER));
-        self.shards = view.masters().filter_map(|(_, node)| self.shards.remove_entry(&node.shard_id)).collect();
         let identity = Rc::new(Identity::of_node(view.config));
         for (master, _) in view.masters().filter(|&(key, _)| key != MYSELF) {
             if let Some(link) = pool.acquire(view, master, &identity, Lane::Shared).and_then(|link| pool.writable(link))
@@ -41,9 +40,17 @@ impl Census {
     }
 
     pub fn handle_reply(&mut self, view: View<'_>, node: NodeKey, reply: &[u8]) {
-        if let Some(node) = view.nodes.get(node) {
-            self.shards.insert(node.shard_id, parse(&String::from_utf8_lossy(frame::text(reply))));
-        }
+        let Some(sender) = view.nodes.get(node) else { return };
+        self.reports.retain(|&key, _| {
+            view.nodes.get(key).is_some_and(|other| other.shard_id != sender.shard_id || other.slot_count > 0)
+        });
+        self.reports.insert(node, parse(&String::from_utf8_lossy(frame::text(reply))));
+    }
+
+    /// The figures of a master or, just after a failover, those of its predecessor.
+    fn figures_of(&self, view: View<'_>, key: NodeKey, master: &Node) -> Option<&Figures> {
+        let shard = view.nodes.iter().filter(|(_, node)| node.shard_id == master.shard_id).map(|(key, _)| key);
+        std::iter::once(key).chain(shard).find_map(|key| self.reports.get(&key))
     }
 
     /// The lines of the section, given those of this node.
@@ -51,7 +58,7 @@ impl Census {
         let (own, mut totals) = (parse(own), BTreeMap::<u16, [u128; 4]>::new());
         let shards = view
             .masters()
-            .filter_map(|(key, node)| if key == MYSELF { Some(&own) } else { self.shards.get(&node.shard_id) });
+            .filter_map(|(key, node)| if key == MYSELF { Some(&own) } else { self.figures_of(view, key, node) });
         for (&db, figures) in shards.flatten() {
             let [keys, expires, avg_ttl, subexpiry] = figures.map(u128::from);
             for (total, value) in
