@@ -363,6 +363,14 @@ fn load_users(node: &mut Node, users: &[Entry]) -> Result<(), StartError> {
             read.map_err(|why| StartError::logged(&format!("Aborting startup because of ACL errors: {why}")))?;
         server.acl.replace_all(users);
     }
+    let (password, default) = (&server.config.requirepass, server.acl.default_user());
+    if !password.is_empty() && default.is_on && (default.no_password || !default.admits(password)) {
+        let origin = if path.is_empty() { "the 'user default' line" } else { "the ACL file" };
+        let effect = if default.no_password { "clients need no password" } else { "another password applies" };
+        log::warning(&format!(
+            "WARNING: requirepass is ignored because {origin} overrides it, so {effect}. Set the password there."
+        ));
+    }
     Ok(())
 }
 
