@@ -186,6 +186,10 @@ impl Dialer {
         Dialer { credentials, fallbacks: Vec::new(), ..self.clone() }
     }
 
+    pub(super) fn without_tls(self) -> Dialer {
+        Dialer { tls: None, ..self }
+    }
+
     pub(super) fn uses_tls(&self) -> bool {
         self.tls.is_some()
     }

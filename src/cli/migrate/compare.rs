@@ -8,8 +8,10 @@ use futures_util::future::try_join;
 use indicatif::ProgressBar;
 
 use super::compatibility::indexes;
-use super::keys::Database;
+use super::fingerprint::Depth;
+use super::keys::{Database, Scan, databases, describe};
 use super::sync::catch_up;
+use super::throttle::Throttle;
 use super::{Migration, fingerprint};
 use crate::admin::client::Fields;
 use crate::admin::connection::FrameExt;
@@ -44,7 +46,7 @@ pub(super) async fn all(migration: &Migration<'_>) -> Result<u64> {
         "{pos} of {len} keys",
     );
     for pair in pairs() {
-        for (db, _) in pair.keyspace(pair.master).await?.databases() {
+        for db in databases(&pair.keyspace(pair.master).await?) {
             pair.compare_keys(db, &bar).await?;
         }
         pair.require_no_extra_keys().await?;
@@ -61,12 +63,14 @@ pub(super) async fn all(migration: &Migration<'_>) -> Result<u64> {
 }
 
 impl Pair<'_> {
-    async fn compare_keys(&self, db: &str, bar: &ProgressBar) -> Result<()> {
-        let mut sides = [
-            Database::open(self.session, self.master, db).await?,
-            Database::open(self.session, self.target, db).await?,
-        ];
-        while let Some(keys) = sides[0].scan().await? {
+    async fn compare_keys(&self, db: u16, bar: &ProgressBar) -> Result<()> {
+        let open =
+            || [self.master, self.target].map(|node| Database::new(self.session, std::slice::from_ref(node), db));
+        let (mut sides, mut paused_sides) = (open(), open());
+        // A pause has time for few round trips.
+        paused_sides.iter_mut().for_each(|side| side.page_bytes *= 8);
+        let mut scan = Scan::default();
+        while let Some(keys) = scan.next(&mut sides[0]).await? {
             let mut suspects = differing(&mut sides, &keys).await?;
             for _ in 0..ATTEMPTS {
                 if !suspects.is_empty() {
@@ -77,11 +81,11 @@ impl Pair<'_> {
             for mut suspects in suspects.chunks(KEYS_PER_PAUSE).map(<[Bytes]>::to_vec) {
                 for _ in 0..ATTEMPTS {
                     if !suspects.is_empty() {
-                        suspects = self.paused(differing(&mut sides, &suspects)).await?;
+                        suspects = self.paused(differing(&mut paused_sides, &suspects)).await?;
                     }
                 }
                 if let Some(key) = suspects.first() {
-                    return Err(self.mismatch(&format!("the key \"{}\" of database {db}", key.escape_ascii())));
+                    return Err(self.mismatch(&describe(db, key)));
                 }
             }
             bar.inc(keys.len() as u64);
@@ -128,7 +132,15 @@ impl Pair<'_> {
     }
 }
 
-async fn differing([master, target]: &mut [Database; 2], keys: &[Bytes]) -> Result<Vec<Bytes>> {
-    let (expected, actual) = try_join(fingerprint::of(master, keys), fingerprint::of(target, keys)).await?;
-    Ok((0..keys.len()).filter(|index| expected[*index] != actual[*index]).map(|index| keys[index].clone()).collect())
+async fn differing([master, target]: &mut [Database<'_>; 2], keys: &[Bytes]) -> Result<Vec<Bytes>> {
+    let unlimited = &Throttle::new(None);
+    let (expected, actual) = try_join(
+        fingerprint::of(master, keys, Depth::Sample, unlimited),
+        fingerprint::of(target, keys, Depth::Sample, unlimited),
+    )
+    .await?;
+    Ok((0..keys.len())
+        .filter(|index| !expected[*index].matches(&actual[*index], 0))
+        .map(|index| keys[index].clone())
+        .collect())
 }

@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
-use super::keys::Database;
-use super::layout::Shard;
-use super::{Findings, Migration};
+use super::keys::{Database, Scan, databases, shared};
+use super::layout::{Shard, version};
+use super::{Findings, Migration, capacity};
 use crate::admin::connection::{Frame, FrameExt};
 use crate::admin::survey::Node;
 use crate::admin::{ErrorKind, Result};
@@ -14,7 +14,7 @@ use crate::cli::output::{bar, counted};
 use crate::cli::session::Session;
 
 /// What TYPE replies, and a command of the servers that can load the type.
-const TYPES: [(&str, &str); 15] = [
+pub(super) const TYPES: [(&str, &str); 15] = [
     ("string", "get"),
     ("list", "llen"),
     ("set", "scard"),
@@ -75,10 +75,43 @@ pub(super) async fn check(migration: &Migration<'_>, shard: &Shard, findings: &m
             .warnings
             .push(format!("the cached scripts of {} do not move; clients must handle NOSCRIPT", master.address));
     }
+    if master.product().0 != "Russet" && capacity::backlog_would_evict(&master.info) {
+        findings.warnings.push(format!("{} is full, and its replication backlog will take memory from keys; lower repl-backlog-size, or use --copy", master.address));
+    }
     if !shard.old_replicas.is_empty() && !shard.has_new_replica() {
         findings.warnings.push(format!("all replicas of {} will be old servers", successor.address));
     }
     Ok(())
+}
+
+/// What a migration in the opposite direction will need.
+pub(super) fn needs_of_return(migration: &Migration<'_>, shard: &Shard) -> Vec<String> {
+    let (old, Some(new)) = (&shard.master, shard.successor()) else { return Vec::new() };
+    let ((product, release), info, mut needs) = (old.product(), &old.info, Vec::new());
+    if product != "Russet" {
+        needs.push(format!("clients that use only the commands and types of {product} {release}"));
+    }
+    if version(old) < (7, 2) {
+        needs.push("rdb-dialect redis-7.0 on the new servers, if the old ones are to load their files".to_owned());
+    }
+    if migration.arguments.no_persist || shard.old_servers().any(|node| node.info.text("config_file").is_empty()) {
+        needs.push("--no-persist, unless every old server has a writable configuration file".to_owned());
+    }
+    if new.compresses_values() && !old.compresses_values() {
+        needs.push(format!(
+            "memory for the uncompressed data on {}, which as a replica can grow to several times its maxmemory",
+            old.address
+        ));
+    }
+    if info.number("maxmemory") > 0
+        && (capacity::used(info) > capacity::limit(info) / 10 * 9 || info.text("maxmemory_policy") != "noeviction")
+    {
+        needs.push(
+            "a higher maxmemory on the old servers, or --allow-eviction for a cache, once the new ones are full"
+                .to_owned(),
+        );
+    }
+    needs
 }
 
 /// The names of a server's search indexes, except for skipped ones.
@@ -178,21 +211,25 @@ async fn stored_features(migration: &Migration<'_>, master: &Node) -> Result<Vec
             "delete these keys",
         );
     }
-    let mut counters = master.info.databases().flat_map(|(db, _)| master.info.text(&format!("db{db}")).split(','));
-    if counters.any(|counter| matches!(counter.split_once('='), Some(("subexpiry" | "keys_with_volatile_items", count)) if count != "0")) {
+    if has_field_ttls(master) {
         add("the TTLs of hash fields".to_owned(), "hpersist", "remove them with HPERSIST");
     }
     Ok(features)
 }
 
+pub(super) fn has_field_ttls(node: &Node) -> bool {
+    let mut counters = node.info.databases().flat_map(|(db, _)| node.info.text(&format!("db{db}")).split(','));
+    counters.any(|counter| matches!(counter.split_once('='), Some(("subexpiry" | "keys_with_volatile_items", count)) if count != "0"))
+}
+
 /// The number of keys of each type, and one of them.
 async fn count_types(session: &Session<'_>, master: &Node) -> Result<BTreeMap<Bytes, (u64, String)>> {
     let (mut types, bar) = (BTreeMap::new(), bar("inspecting", master.info.key_count(), "{pos} of {len} keys"));
-    for (db, _) in master.info.databases() {
-        let mut database = Database::open(session, master, db).await?;
-        while let Some(keys) = database.scan().await? {
+    for db in databases(&master.info) {
+        let (mut database, mut scan) = (Database::new(session, std::slice::from_ref(master), db), Scan::default());
+        while let Some(keys) = scan.next(&mut database).await? {
             for (name, key) in
-                database.each("TYPE _", &keys).await?.into_iter().zip(&keys).filter(|(name, _)| name != "none")
+                database.each("TYPE", &keys).await?.iter().map(shared).zip(&keys).filter(|(name, _)| name != "none")
             {
                 types.entry(name).or_insert_with(|| (0, format!("\"{}\" in database {db}", key.escape_ascii()))).0 += 1;
             }

@@ -1,79 +1,165 @@
-//! Hashes keys so that equal data have equal hashes on every server. DUMP depends on the encoding, and DEBUG DIGEST is
-//! usually disabled. Only a bounded part of a large value is read, so that the server is not blocked.
+//! Hashes values so that equal data have equal hashes on every server, however they are split into pages. DUMP depends on
+//! the encoding, and DEBUG DIGEST is usually disabled.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 use bytes::Bytes;
 
 use super::keys::Database;
+use super::throttle::Throttle;
+use super::value::{self, MISSING, Pages, Value};
+use super::{capacity, stream};
 use crate::admin::Result;
+use crate::admin::connection::{Frame, FrameExt};
 
-/// The memory of the values in one pipeline. On a full Redis, unread replies evict keys.
-const BATCH_BYTES: u64 = 256 << 10;
+const SAMPLE_BYTES: u64 = 1 << 20;
+const SAMPLE_ELEMENTS: u64 = 10_000;
+const DOCUMENT_BYTES_MAX: u64 = 4 << 20;
 
-/// For each key, a hash of its type, expiry time, length and content.
-pub(super) async fn of(database: &mut Database, keys: &[Bytes]) -> Result<Vec<u64>> {
-    let types = database.each("TYPE _", keys).await?;
-    let expiry_times = database.each("PEXPIRETIME _", keys).await?;
-    let memory = database.each("MEMORY USAGE _", keys).await?;
-    let commands: Vec<_> = types.iter().map(|name| length_command(name)).zip(keys).collect();
-    let lengths = database.query(&commands).await?;
-    let (mut hashes, mut batch, mut batch_bytes) = (Vec::new(), Vec::new(), 0u64);
-    let length = |index: usize| lengths[index].scalars().next().unwrap_or_default();
-    for (index, key) in keys.iter().enumerate() {
-        batch.push((content_command(&types[index], parse(&length(index)).unwrap_or(0)), key));
-        batch_bytes = batch_bytes.saturating_add(parse(&memory[index]).unwrap_or(0));
-        if batch_bytes < BATCH_BYTES && index + 1 < keys.len() {
-            continue;
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Depth {
+    /// The beginning of a large value, which can be read while writes are paused.
+    Sample,
+    /// Everything except the hash fields that expire before this Unix time.
+    Full { horizon_ms: i64 },
+}
+
+pub(super) struct Fingerprint {
+    pub(super) expire_at: i64,
+    /// The type and the length.
+    shape: u64,
+    /// None if the content was not read.
+    pub(super) content: Option<u64>,
+}
+
+#[derive(Default)]
+struct Digest {
+    ordered: DefaultHasher,
+    unordered: u64,
+    has_pages: bool,
+}
+
+impl Fingerprint {
+    pub(super) fn matches(&self, other: &Fingerprint, tolerance_ms: u64) -> bool {
+        self.shape == other.shape
+            && self.expire_at.abs_diff(other.expire_at) <= tolerance_ms
+            && self.content.zip(other.content).is_none_or(|(one, other)| one == other)
+    }
+}
+
+pub(super) async fn of(
+    database: &mut Database<'_>,
+    keys: &[Bytes],
+    depth: Depth,
+    throttle: &Throttle,
+) -> Result<Vec<Fingerprint>> {
+    let (values, mut all) = (value::measure(database, keys).await?, Vec::with_capacity(keys.len()));
+    for batch in value::batches(&values, database.page_bytes) {
+        let contents = hash_contents(database, batch, depth, throttle).await?;
+        for (value, content) in batch.iter().zip(contents) {
+            let length = (depth == Depth::Sample || value.kind != "hash").then_some(value.length);
+            all.push(Fingerprint { expire_at: MISSING, shape: hash((&value.kind, length)), content });
         }
-        for content in database.query(&std::mem::take(&mut batch)).await? {
-            let index = hashes.len();
-            let content = hash_content(&types[index], &content.scalars().collect::<Vec<_>>());
-            hashes.push(hash((&types[index], &expiry_times[index], length(index), content)));
+    }
+    for (fingerprint, expire_at) in all.iter_mut().zip(value::run_with_expiry(database, &values).await?.1) {
+        fingerprint.expire_at = expire_at;
+    }
+    Ok(all)
+}
+
+async fn hash_contents(
+    database: &mut Database<'_>,
+    values: &[Value],
+    depth: Depth,
+    throttle: &Throttle,
+) -> Result<Vec<Option<u64>>> {
+    let mut digests: Vec<Option<Digest>> = values.iter().map(|_| None).collect();
+    let mut readers = Vec::new();
+    for (value, digest) in values.iter().zip(&mut digests) {
+        if let Some(end) = extent(database, value, depth) {
+            readers.push((value, Pages::new(value, database.page_bytes, end), digest.insert(Digest::default())));
         }
-        batch_bytes = 0;
     }
-    Ok(hashes)
+    while !readers.is_empty() {
+        readers.iter_mut().for_each(|(_, pages, _)| pages.request(database));
+        let replies = database.run().await?;
+        throttle.spend(replies.iter().map(value::size).sum()).await;
+        let pages =
+            readers.iter_mut().zip(replies).map(|((value, pages, _), reply)| (*value, pages.handle_reply(reply)));
+        let pages: Vec<_> = pages.collect();
+        let (field_expiry, horizon_ms) = match depth {
+            Depth::Full { horizon_ms } => (value::field_expiry(database, &pages).await?, horizon_ms),
+            Depth::Sample => (vec![Vec::new(); pages.len()], 0),
+        };
+        for (((value, pages, digest), (_, page)), expiry) in readers.iter_mut().zip(pages).zip(field_expiry) {
+            digest.add_page(&value.kind, &page, &expiry, horizon_ms);
+            if pages.is_done && value.kind == "stream" && depth != Depth::Sample {
+                digest.add_groups(database, &value.key).await?;
+            }
+        }
+        readers.retain(|(_, pages, _)| !pages.is_done);
+    }
+    Ok(digests.iter().map(|digest| digest.as_ref().map(|digest| digest.ordered.finish() ^ digest.unordered)).collect())
 }
 
-fn length_command(type_name: &[u8]) -> &'static str {
-    match type_name {
-        b"string" => "STRLEN _",
-        b"list" => "LLEN _",
-        b"set" => "SCARD _",
-        b"zset" => "ZCARD _",
-        b"hash" => "HLEN _",
-        b"stream" => "XLEN _",
-        b"array" => "ARCOUNT _",
-        b"vectorset" => "VCARD _",
-        b"MBbloom--" => "BF.CARD _",
-        _ => "EXISTS _",
+/// How many elements to read.
+fn extent(database: &Database<'_>, value: &Value, depth: Depth) -> Option<u64> {
+    match (&value.kind[..], depth) {
+        (b"ReJSON-RL", _) => {
+            let bytes_max = capacity::reply_bytes_max(&database.nodes[database.owner(&value.key)].info);
+            (value.bytes <= bytes_max.min(DOCUMENT_BYTES_MAX)).then_some(1)
+        }
+        _ if !value.has_pages() => None,
+        (_, Depth::Full { .. }) => Some(value.length),
+        (b"string", _) => Some(value.length.min(SAMPLE_BYTES)),
+        (b"set" | b"hash", _) => (value.length <= SAMPLE_ELEMENTS).then_some(value.length),
+        _ => Some(value.length.min(SAMPLE_ELEMENTS)),
     }
 }
 
-fn content_command(type_name: &[u8], length: u64) -> &'static str {
-    match (type_name, length) {
-        (b"string", _) => "GETRANGE _ 0 1048575",
-        (b"list", _) => "LRANGE _ 0 9999",
-        (b"zset", _) => "ZRANGE _ 0 9999 WITHSCORES",
-        (b"stream", _) => "XRANGE _ - + COUNT 10000",
-        (b"set", ..=10_000) => "SMEMBERS _",
-        (b"hash", ..=10_000) => "HGETALL _",
-        (b"ReJSON-RL", _) => "JSON.GET _",
-        _ => "EXISTS _",
+impl Digest {
+    fn add_page(&mut self, kind: &[u8], page: &[Frame], field_expiry: &[i64], horizon_ms: i64) {
+        let is_first = !std::mem::replace(&mut self.has_pages, true);
+        let mut add = |element: u64| self.unordered = self.unordered.wrapping_add(element);
+        match (kind, page) {
+            // PFCOUNT caches its result in bytes 8 to 15 of a HyperLogLog, even on a replica.
+            (b"string", [Frame::BulkString(text)]) if is_first && text.len() >= 16 && text.starts_with(b"HYLL") => {
+                self.ordered.write(&text[..8]);
+                self.ordered.write(&text[16..]);
+            }
+            (b"string", [text]) => self.ordered.write(text.bytes()),
+            (b"set", _) => page.iter().for_each(|member| add(hash(member.bytes()))),
+            (b"hash", _) => {
+                for (index, [field, value]) in page.as_chunks().0.iter().enumerate() {
+                    let expire_at = field_expiry.get(index).copied().unwrap_or(-1);
+                    if expire_at == -1 || expire_at >= horizon_ms {
+                        add(hash((field.bytes(), value.bytes(), expire_at)));
+                    }
+                }
+            }
+            // Servers differ in how they print floats. Adding zero turns -0 into 0.
+            (b"zset", _) => page.as_chunks().0.iter().for_each(|[member, score]| {
+                add(hash((member.bytes(), parse(score).map(|score: f64| (score + 0.0).to_bits()))))
+            }),
+            (b"ReJSON-RL", [text]) if let Some(document) = parse::<serde_json::Value>(text) => add(hash(document)),
+            _ => page.iter().for_each(|element| self.add_element(element)),
+        }
     }
-}
 
-/// Servers differ in the order of members and in how they print floats.
-fn hash_content(type_name: &[u8], elements: &[Bytes]) -> u64 {
-    // Adding zero turns -0 into 0.
-    let scored = |[member, score]: &[Bytes; 2]| hash((member, parse(score).map(|score: f64| (score + 0.0).to_bits())));
-    match (type_name, elements) {
-        (b"set", _) => elements.iter().map(hash).fold(0, u64::wrapping_add),
-        (b"hash", _) => elements.chunks(2).map(hash).fold(0, u64::wrapping_add),
-        (b"zset", _) => elements.as_chunks().0.iter().map(scored).fold(0, u64::wrapping_add),
-        (b"ReJSON-RL", [text]) if let Some(document) = parse::<serde_json::Value>(text) => hash(document),
-        _ => hash(elements),
+    fn add_element(&mut self, element: &Frame) {
+        (element.bytes(), element.elements().len()).hash(&mut self.ordered);
+        element.elements().iter().for_each(|element| self.add_element(element));
+    }
+
+    async fn add_groups(&mut self, database: &mut Database<'_>, key: &[u8]) -> Result<()> {
+        stream::field(&database.call("XINFO STREAM", key, &[]).await?, "last-generated-id").hash(&mut self.ordered);
+        for mut group in stream::groups(database, key).await? {
+            (&group.name, &group.last_id, &group.consumers).hash(&mut self.ordered);
+            while let Some(entries) = group.pending(database, key).await? {
+                entries.iter().for_each(|[id, consumer, _, count]| (id, consumer, count).hash(&mut self.ordered));
+            }
+        }
+        Ok(())
     }
 }
 
@@ -83,6 +169,6 @@ fn hash(value: impl Hash) -> u64 {
     hasher.finish()
 }
 
-fn parse<T: std::str::FromStr>(text: &[u8]) -> Option<T> {
-    str::from_utf8(text).ok()?.parse().ok()
+fn parse<T: std::str::FromStr>(text: &Frame) -> Option<T> {
+    str::from_utf8(text.bytes()).ok()?.parse().ok()
 }

@@ -1,65 +1,261 @@
-//! Reads the keys of one database in pipelined batches.
+//! Sends pipelined commands to the servers that hold their keys, and scans a database.
 
-use bytes::Bytes;
+use std::time::{Duration, Instant};
 
-use crate::admin::connection::Connection;
+use bytes::{Buf, Bytes};
+
+use super::capacity;
+use crate::admin::client::Fields;
+use crate::admin::connection::{Connection, Frame, FrameExt};
 use crate::admin::survey::Node;
-use crate::admin::{ErrorKind, Result};
-use crate::cli::reply::Reply;
+use crate::admin::{Error, ErrorKind, Result};
+use crate::base::number::parse_i64;
+use crate::base::pinned::PinnedDatabases;
 use crate::cli::session::Session;
-use crate::resp::client::write_request;
 
-pub(super) struct Database {
-    connection: Connection,
-    /// None at the end of the scan.
-    cursor: Option<Bytes>,
+/// Less than the shortest `timeout` of a server.
+const IDLE_UNTESTED_MAX: Duration = Duration::from_millis(900);
+const DEPTH_MAX: usize = 16;
+const SCAN_COUNT_MAX: usize = 1000;
+/// Error replies that a failover, a restart or a slot migration causes.
+const UNAVAILABLE: [&str; 9] =
+    ["MOVED", "ASK", "TRYAGAIN", "CLUSTERDOWN", "LOADING", "READONLY", "MASTERDOWN", "NOREPLICAS", "BUSY"];
+
+/// One database of one server, or of all masters of a cluster. It must be dropped after an error.
+pub(super) struct Database<'a> {
+    session: &'a Session<'a>,
+    pub(super) nodes: &'a [Node],
+    pub(super) db: u16,
+    /// The bytes that one pipeline may read.
+    pub(super) page_bytes: u64,
+    /// Were all keys of the last batch strings?
+    pub(super) expects_strings: bool,
+    pinned: PinnedDatabases,
+    links: Vec<Link>,
+    /// The link of each queued command.
+    queued: Vec<usize>,
 }
 
-impl Database {
-    pub(super) async fn open(session: &Session<'_>, node: &Node, db: &str) -> Result<Database> {
-        let mut connection = session.transfer_connection(&node.address).await?;
-        connection.call(&["SELECT", db]).await?;
-        if !node.is_standalone() {
-            connection.call(&["READONLY"]).await?;
-        }
-        // Reading every key must not change which keys are evicted. Redis 7.0 lacks this command.
-        match connection.call(&["CLIENT", "NO-TOUCH", "ON"]).await {
-            Err(error) if error.kind != ErrorKind::Reply => Err(error),
-            _ => Ok(Database { connection, cursor: Some("0".into()) }),
+#[derive(Default)]
+struct Link {
+    /// With its database and the time of its last use.
+    open: Option<(Connection, u16, Instant)>,
+    requests: Vec<u8>,
+}
+
+#[derive(Default)]
+pub(super) struct Scan {
+    node: usize,
+    cursor: Option<Bytes>,
+    count: usize,
+}
+
+impl<'a> Database<'a> {
+    pub(super) fn new(session: &'a Session<'a>, nodes: &'a [Node], db: u16) -> Database<'a> {
+        Database {
+            session,
+            nodes,
+            db,
+            page_bytes: nodes.iter().map(capacity::page_bytes).min().unwrap_or_default(),
+            expects_strings: false,
+            pinned: PinnedDatabases::parse(nodes[0].pinned_databases().as_bytes()).unwrap_or_default(),
+            links: nodes.iter().map(|_| Link::default()).collect(),
+            queued: Vec::new(),
         }
     }
 
-    pub(super) async fn scan(&mut self) -> Result<Option<Vec<Bytes>>> {
-        let Some(cursor) = self.cursor.take() else { return Ok(None) };
-        let replies = self.query(&[("SCAN _ COUNT 500", &cursor)]).await?;
-        let mut scalars = replies[0].scalars();
-        self.cursor = scalars.next().filter(|cursor| cursor != "0");
-        Ok(Some(scalars.collect()))
-    }
-
-    /// Runs the same command for each key, and returns the first element of each reply.
-    pub(super) async fn each(&mut self, command: &str, keys: &[Bytes]) -> Result<Vec<Bytes>> {
-        let replies = self.query(&keys.iter().map(|key| (command, key)).collect::<Vec<_>>()).await?;
-        Ok(replies.iter().map(|reply| reply.scalars().next().unwrap_or_default()).collect())
-    }
-
-    /// Runs commands in which `_` stands for a key. The only errors that are returned as replies are those of a key
-    /// whose type has changed.
-    pub(super) async fn query(&mut self, commands: &[(&str, &Bytes)]) -> Result<Vec<Reply>> {
-        let (mut requests, mut replies) = (Vec::new(), Vec::new());
-        for (command, key) in commands {
-            let words: Vec<&[u8]> =
-                command.split(' ').map(|word| if word == "_" { key } else { word.as_bytes() }).collect();
-            write_request(&mut requests, &words);
+    /// An index into `nodes`.
+    pub(super) fn owner(&self, key: &[u8]) -> usize {
+        if self.nodes.len() == 1 {
+            return 0;
         }
-        self.connection.send(&requests).await?;
-        for _ in commands {
-            let reply = Reply::read(&mut self.connection).await?;
-            if let Some(message) = reply.error().filter(|message| !message.starts_with("WRONGTYPE")) {
-                return Err(self.connection.error_reply(&message));
+        let slot = self.pinned.slot_in(self.db, key);
+        self.nodes.iter().position(|node| node.member.slots.has(slot)).unwrap_or(0)
+    }
+
+    /// Queues a command, which may have a subcommand.
+    pub(super) fn push(&mut self, command: &str, key: &[u8], arguments: &[&[u8]]) {
+        match command.split_once(' ') {
+            Some((name, sub)) => self.push_to(self.owner(key), &[name.as_bytes(), sub.as_bytes(), key], arguments),
+            None => self.push_to(self.owner(key), &[command.as_bytes(), key], arguments),
+        }
+    }
+
+    pub(super) fn push_to(&mut self, node: usize, command: &[&[u8]], arguments: &[&[u8]]) {
+        let out = &mut self.links[node].requests;
+        write_header(out, b'*', command.len() + arguments.len());
+        for word in command.iter().chain(arguments) {
+            write_header(out, b'$', word.len());
+            out.reserve(word.len() + 2);
+            out.extend_from_slice(word);
+            out.extend_from_slice(b"\r\n");
+        }
+        self.queued.push(node);
+    }
+
+    /// Runs the same command for each key.
+    pub(super) async fn each(&mut self, command: &str, keys: &[Bytes]) -> Result<Vec<Frame>> {
+        keys.iter().for_each(|key| self.push(command, key, &[]));
+        self.run().await
+    }
+
+    /// Runs the queued commands and this one, and returns its reply.
+    pub(super) async fn call(&mut self, command: &str, key: &[u8], arguments: &[&[u8]]) -> Result<Frame> {
+        self.push(command, key, arguments);
+        Ok(self.run().await?.pop().unwrap_or(Frame::Null))
+    }
+
+    /// Runs the queued commands. The only errors that are returned as replies are those of a key that has just been
+    /// deleted or replaced.
+    pub(super) async fn run(&mut self) -> Result<Vec<Frame>> {
+        self.run_tolerating(&["WRONGTYPE", "NOGROUP", "ERR no such key", "Existing key has wrong"]).await
+    }
+
+    /// Like `run`, but returns the error replies with these prefixes.
+    pub(super) async fn run_tolerating(&mut self, prefixes: &[&str]) -> Result<Vec<Frame>> {
+        for (link, node) in self.links.iter_mut().zip(self.nodes).filter(|(link, _)| !link.requests.is_empty()) {
+            link.send(self.session, node, self.db).await?;
+        }
+        let mut replies = Vec::with_capacity(self.queued.len());
+        for node in self.queued.drain(..) {
+            let (connection, ..) = self.links[node].open.as_mut().expect("the request was sent");
+            let reply = read_reply(connection).await?;
+            if let Frame::Error(message) = &reply {
+                if UNAVAILABLE.contains(&message.split(' ').next().unwrap_or_default()) {
+                    return Err(connection.failure(message));
+                } else if !prefixes.iter().any(|prefix| message.starts_with(prefix)) {
+                    return Err(connection.error_reply(message));
+                }
             }
             replies.push(reply);
         }
         Ok(replies)
+    }
+}
+
+impl Link {
+    async fn send(&mut self, session: &Session<'_>, node: &Node, db: u16) -> Result<()> {
+        if let Some((connection, _, used_at)) = &mut self.open
+            && used_at.elapsed() > IDLE_UNTESTED_MAX
+            && connection.call(&["PING"]).await.is_err()
+        {
+            self.open = None;
+        }
+        let (mut connection, selected) = match self.open.take() {
+            Some((connection, selected, _)) => (connection, selected),
+            None => (connect(session, node).await?, 0),
+        };
+        if selected != db {
+            connection.call(&["SELECT", &db.to_string()]).await?;
+        }
+        connection.send(&self.requests).await?;
+        self.requests.clear();
+        self.requests.shrink_to(2 * capacity::PAGE_BYTES_MAX as usize);
+        self.open = Some((connection, db, Instant::now()));
+        Ok(())
+    }
+}
+
+impl Scan {
+    /// None at the end of the last server.
+    pub(super) async fn next(&mut self, database: &mut Database<'_>) -> Result<Option<Vec<Bytes>>> {
+        if self.node == database.nodes.len() {
+            return Ok(None);
+        }
+        let (cursor, count) = (self.cursor.as_deref().unwrap_or(b"0"), self.count.max(10));
+        database.push_to(self.node, &[b"SCAN", cursor], &[b"COUNT", count.to_string().as_bytes()]);
+        let replies = database.run().await?;
+        let [cursor, keys] = replies[0].elements() else {
+            return Err(format!("{}: invalid reply to SCAN", database.nodes[self.node].address).into());
+        };
+        let keys: Vec<Bytes> = keys.elements().iter().map(shared).collect();
+        self.cursor = Some(shared(cursor)).filter(|cursor| cursor != "0");
+        self.node += usize::from(self.cursor.is_none());
+        let key_bytes = keys.iter().map(Bytes::len).max().unwrap_or(0) + 32;
+        self.count = (database.page_bytes as usize / key_bytes).min(4 * count).min(SCAN_COUNT_MAX);
+        Ok(Some(keys))
+    }
+}
+
+/// The indexes of the databases that have keys.
+pub(super) fn databases(info: &Fields) -> impl Iterator<Item = u16> {
+    info.databases().filter_map(|(db, _)| db.parse().ok())
+}
+
+/// The bytes of a string reply, without a copy.
+pub(super) fn shared(reply: &Frame) -> Bytes {
+    if let Frame::SimpleString(bytes) | Frame::BulkString(bytes) = reply { bytes.clone() } else { Bytes::new() }
+}
+
+pub(super) fn describe(db: u16, key: &[u8]) -> String {
+    format!("the key \"{}\" of database {db}", key.escape_ascii())
+}
+
+/// None if the server lacks or forbids the command.
+pub(super) fn optional<T>(result: Result<T>) -> Result<Option<T>> {
+    match result {
+        Err(Error { kind: ErrorKind::Reply | ErrorKind::Denied, .. }) => Ok(None),
+        result => result.map(Some),
+    }
+}
+
+async fn connect(session: &Session<'_>, node: &Node) -> Result<Connection> {
+    let mut connection = session.transfer_connection(&node.address).await?;
+    if Fields::parse(&connection.call(&["INFO", "server"]).await?).text("run_id") != node.info.text("run_id") {
+        return Err(connection.failure("the server has restarted"));
+    }
+    // A master with slots must redirect once it has been demoted.
+    if node.member.slots.is_empty() {
+        connection.call(&["READONLY"]).await?;
+    }
+    // Reading every key must not change which keys are evicted. Redis 7.0 lacks this command.
+    optional(connection.call(&["CLIENT", "NO-TOUCH", "ON"]).await)?;
+    Ok(connection)
+}
+
+fn write_header(out: &mut Vec<u8>, kind: u8, number: usize) {
+    out.push(kind);
+    out.extend_from_slice(itoa::Buffer::new().format(number).as_bytes());
+    out.extend_from_slice(b"\r\n");
+}
+
+/// Unlike `Connection::reply`, this accepts values of any size, parses once, and allocates only for arrays.
+async fn read_reply(connection: &mut Connection) -> Result<Frame> {
+    let mut open = Vec::<(Vec<Frame>, usize)>::new();
+    loop {
+        let input = &mut connection.input;
+        let Some(end) = input.iter().position(|byte| *byte == b'\n').map(|index| index + 1) else {
+            connection.fill().await?;
+            continue;
+        };
+        let [kind, text @ .., b'\r', b'\n'] = &input[..end] else { return Err(connection.failure("invalid reply")) };
+        let (mut frame, consumed) = match (kind, parse_i64(text)) {
+            (b'+', _) if text == b"OK" => (Frame::SimpleString("OK".into()), end),
+            (b'+', _) => (Frame::SimpleString(Bytes::copy_from_slice(text)), end),
+            (b'-', _) => (Frame::Error(String::from_utf8_lossy(text).into_owned().into()), end),
+            (b':', Some(number)) => (Frame::Integer(number), end),
+            (b'$' | b'*', Some(-1)) => (Frame::Null, end),
+            (b'*', Some(0)) => (Frame::Array(Vec::new()), end),
+            (b'*', Some(count @ 1..)) if open.len() < DEPTH_MAX => {
+                input.advance(end);
+                open.push((Vec::new(), count as usize));
+                continue;
+            }
+            (b'$', Some(length @ 0..)) => {
+                input.advance(end);
+                while connection.input.len() < length as usize + 2 {
+                    connection.fill().await?;
+                }
+                (Frame::BulkString(connection.input.split_to(length as usize).freeze()), 2)
+            }
+            _ => return Err(connection.failure("invalid reply")),
+        };
+        connection.input.advance(consumed);
+        loop {
+            let Some((elements, _)) = open.last_mut() else { return Ok(frame) };
+            elements.push(frame);
+            let Some((elements, _)) = open.pop_if(|(elements, count)| elements.len() == *count) else { break };
+            frame = Frame::Array(elements);
+        }
     }
 }

@@ -1,7 +1,7 @@
 //! Finds the old servers, and assigns each target to a shard. A deployment without cluster mode is one shard.
 
 use super::sentinel::Sentinel;
-use super::{Arguments, Findings};
+use super::{Arguments, Findings, files};
 use crate::admin::address::Address;
 use crate::admin::connection::FrameExt;
 use crate::admin::survey::{Node, Survey};
@@ -10,6 +10,10 @@ use crate::cli::cluster::join;
 use crate::cli::cluster::migrate::settled;
 use crate::cli::output::counted;
 use crate::cli::session::Session;
+
+/// Advice to empty or reset a target would destroy production if the operator has swapped the arguments.
+pub(super) const SWAP_HINT: &str = "Are the source and the target swapped? The server that has the data comes first.";
+pub(super) const COPY_HINT: &str = "Pass --copy to copy the keys instead of replicating them.";
 
 pub(super) struct Layout {
     pub(super) shards: Vec<Shard>,
@@ -46,12 +50,12 @@ impl Layout {
         let mut nodes = Vec::new();
         for address in targets {
             let node = query(session, address).await?;
-            if node.is_sentinel() || node.is_standalone() != source.is_standalone() {
+            if node.is_sentinel() {
+                bail!("the target {address} is a sentinel\n{SWAP_HINT}");
+            }
+            if node.is_standalone() != source.is_standalone() {
                 let mode = if source.is_standalone() { "no" } else { "yes" };
-                bail!(
-                    "{address} must be a server with cluster-enabled {mode}, like {}; `russet cluster backup` and `restore` move data between the modes",
-                    source.address
-                );
+                bail!("{address} must be a server with cluster-enabled {mode}, like {}\n{COPY_HINT}", source.address);
             }
             if let Some(other) =
                 nodes.iter().chain(sentinel.is_none().then_some(&source)).find(|other| is_same(other, &node))
@@ -62,15 +66,24 @@ impl Layout {
             let is_promoted = is_same(&source, &node) || follows(&source, &node);
             if is_master(&node) && !is_promoted && is_monitored(session, &node).await? {
                 bail!(
-                    "sentinels monitor the target {address}, and would fail it over during the sync; remove its group with SENTINEL REMOVE"
+                    "sentinels monitor the target {address}, and would fail it over during the sync; use a server that they do not monitor\n{SWAP_HINT}"
                 );
             }
             nodes.push(node);
+        }
+        // A target that has loaded the source's files is not empty, but emptying it would damage them.
+        let new_files = files::inspect(session, nodes.iter().collect()).await?;
+        files::require_separate(arguments, &files::inspect(session, vec![&source]).await?, &new_files)?;
+        if !source.is_standalone() && source.info.number("cluster_slots_assigned") == 0 {
+            bail!("the cluster of {} has no slots\n{SWAP_HINT}", source.address);
         }
         let shards = match source.is_standalone() {
             true => vec![standalone(session, source, nodes, findings).await?],
             false => cluster(session, &source.address, targets, findings).await?,
         };
+        let old = shards.iter().flat_map(|shard| shard.old_replicas.iter().chain([&shard.master])).collect();
+        let new = shards.iter().flat_map(|shard| &shard.targets).collect();
+        files::require_separate(arguments, &files::inspect(session, old).await?, &files::inspect(session, new).await?)?;
         Ok(Layout { shards, sentinel })
     }
 
@@ -132,6 +145,12 @@ pub(super) fn is_master(node: &Node) -> bool {
     node.info.text("role") == "master"
 }
 
+/// The major and minor version of Redis that the server is compatible with.
+pub(super) fn version(node: &Node) -> (u32, u32) {
+    let mut parts = node.info.text("redis_version").split('.').map(|part| part.parse().unwrap_or(0));
+    (parts.next().unwrap_or(0), parts.next().unwrap_or(0))
+}
+
 pub(super) fn is_failing_over(node: &Node) -> bool {
     !matches!(node.info.text("master_failover_state"), "" | "no-failover")
 }
@@ -149,7 +168,10 @@ fn follows(replica: &Node, master: &Node) -> bool {
 fn require_unused(target: &Node) -> Result<()> {
     let info = &target.info;
     if is_master(target) && (info.key_count() > 0 || info.number("number_of_libraries") > 0 || target.is_loading()) {
-        bail!("{} has keys or functions, which a sync would delete; a target must be empty", target.address);
+        bail!(
+            "{} has keys or functions, which a sync would delete; a target must be empty\n{SWAP_HINT}",
+            target.address
+        );
     }
     Ok(())
 }
@@ -164,9 +186,8 @@ async fn query(session: &Session<'_>, address: &Address) -> Result<Node> {
     let deadline = session.options.deadline();
     loop {
         let node = Node::query_any(&session.client, address).await?;
-        let version = node.info.text("redis_version");
-        if !node.is_sentinel() && !matches!(version.split('.').next().map(str::parse::<u32>), Some(Ok(7..))) {
-            bail!("{address} runs Redis {version}, but 7.0 is required; migrate its files instead");
+        if !node.is_sentinel() && version(&node) < (7, 0) {
+            bail!("{address} runs Redis {}, but 7.0 is required\n{COPY_HINT}", node.product().1);
         }
         if !is_failing_over(&node) {
             return Ok(node);
@@ -217,7 +238,7 @@ async fn standalone(
         require_unused(target)?;
         let mut known = targets.iter().filter(|other| is_master(other)).chain(&old_replicas).chain([&master]);
         if let Some(address) = upstream(target).filter(|_| !known.any(|known| follows(target, known))) {
-            bail!("{} is a replica of another server, {address}; a target must be empty", target.address);
+            bail!("{} is a replica of another server, {address}; a target must be empty\n{SWAP_HINT}", target.address);
         }
     }
     // A target that syncs over loopback is listed at a loopback address, which the old replicas then get as their master.
@@ -246,7 +267,7 @@ async fn cluster(
         let is_foreign = target.view.iter().any(|known| survey.node(&known.id).is_none() && !is_target(&known.id));
         if survey.node(target.id()).is_none() && (is_foreign || !target.member.slots.is_empty()) {
             bail!(
-                "{} belongs to another cluster; the targets must be new nodes, or cleared with CLUSTER RESET",
+                "{} belongs to another cluster; the targets must be new nodes, unless you pass --copy\n{SWAP_HINT}",
                 target.address
             );
         }

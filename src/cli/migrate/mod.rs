@@ -1,21 +1,31 @@
-//! `russet migrate`: moves a server, a Sentinel group or a cluster to other servers by replication.
+//! `russet migrate`: moves a server, a Sentinel group or a cluster to other servers by replication, or with `copy`.
 //!
 //! The servers swap roles themselves, with FAILOVER or CLUSTER FAILOVER, so a shard has at most one master that accepts
 //! writes whenever the tool is killed. Each run derives its plan from the servers' state. Deliberately absent: deleting
 //! data, and stopping the old servers, which remain replicas. Called by `subcommands`.
 
+mod capacity;
 mod compare;
 mod compatibility;
+mod copy;
+mod files;
 mod fingerprint;
 mod keys;
 mod layout;
 mod login;
 mod sentinel;
 mod settings;
+mod stream;
 mod switch;
 mod sync;
+mod throttle;
+mod value;
+
+use std::collections::BTreeSet;
+use std::pin::pin;
 
 use clap::Args;
+use futures_util::future::{Either, select};
 use serde_json::json;
 
 use super::endpoint::{Endpoint, addresses};
@@ -23,14 +33,15 @@ use super::output::{Outcome, counted, note};
 use super::session::{Options, Session};
 use crate::admin::survey::Node;
 use crate::admin::{Result, bail};
-use layout::Layout;
+use layout::{COPY_HINT, Layout};
 use settings::Changes;
 
 #[derive(Args)]
 pub(super) struct Arguments {
     /// The master, one of its sentinels, or any node of the cluster: HOST:PORT, a URL, or a port of this machine
     source: Endpoint,
-    /// The running, empty servers. Without cluster mode, the first becomes the master and the others its replicas
+    /// The running, empty servers. Without cluster mode, the first becomes the master and the others its replicas.
+    /// With --copy: a master, or any node of a complete cluster
     #[arg(value_name = "TARGET", required = true)]
     targets: Vec<Endpoint>,
     /// The group to move, if the sentinel monitors several
@@ -51,9 +62,15 @@ pub(super) struct Arguments {
     /// Switch over even if the data exceed a target's maxmemory, so that it evicts keys
     #[arg(long)]
     allow_eviction: bool,
+    #[command(flatten)]
+    copy: copy::CopyArguments,
 }
 
 impl Arguments {
+    fn rewrites_files(&self) -> bool {
+        !self.no_persist && !self.copy.is_requested
+    }
+
     fn skips(&self, name: &str) -> bool {
         self.skip.iter().any(|skipped| skipped == name)
     }
@@ -67,6 +84,17 @@ struct Findings {
     warnings: Vec<String>,
 }
 
+impl Findings {
+    /// Completes a plan with the warnings, or fails with the obstacles.
+    fn conclude(self, mut plan: Vec<String>) -> Result<Vec<String>> {
+        if !self.obstacles.is_empty() {
+            bail!("cannot migrate, and nothing was changed:\n  {}", self.obstacles.join("\n  "));
+        }
+        plan.extend(self.warnings.iter().map(|warning| format!("warning: {warning}")));
+        Ok(plan)
+    }
+}
+
 struct Migration<'a> {
     session: &'a Session<'a>,
     arguments: &'a Arguments,
@@ -74,6 +102,17 @@ struct Migration<'a> {
 }
 
 pub(super) async fn run(arguments: &Arguments, options: &Options) -> Result<Outcome> {
+    if arguments.copy.is_requested {
+        return Box::pin(copy::run(arguments, options)).await;
+    }
+    replicate(arguments, options).await.map_err(|error| {
+        let restrictions =
+            ["unknown command", "NOPERM", "no permissions", "' not found", "may replicate", "'auth' command"];
+        if restrictions.iter().any(|text| error.message.contains(text)) { error.with_hint(COPY_HINT) } else { error }
+    })
+}
+
+async fn replicate(arguments: &Arguments, options: &Options) -> Result<Outcome> {
     let (session, mut findings) = (&login::session(arguments, options)?, Findings::default());
     let layout = Layout::discover(session, arguments, &addresses(&arguments.targets), &mut findings).await?;
     let migration = Migration { session, arguments, layout };
@@ -82,12 +121,7 @@ pub(super) async fn run(arguments: &Arguments, options: &Options) -> Result<Outc
         compatibility::check(&migration, shard, &mut findings).await?;
         changes.extend(settings::plan(&migration, shard, &mut findings).await?);
     }
-    if !findings.obstacles.is_empty() {
-        bail!("cannot migrate, and nothing was changed:\n  {}", findings.obstacles.join("\n  "));
-    }
-    let mut plan = settings::describe(&changes);
-    plan.extend(migration.describe());
-    plan.extend(findings.warnings.iter().map(|warning| format!("warning: {warning}")));
+    let plan = findings.conclude([settings::describe(&changes), migration.describe()].concat())?;
     if let Some(dry_run) = options.confirm(&plan)? {
         return Ok(dry_run);
     }
@@ -126,6 +160,9 @@ impl Migration<'_> {
         if !arguments.no_persist {
             plan.push("save the changes in the configuration and ACL files of the old and new servers".to_owned());
         }
+        let needs: BTreeSet<_> =
+            layout.shards.iter().flat_map(|shard| compatibility::needs_of_return(self, shard)).collect();
+        plan.extend(needs.iter().map(|need| format!("going back will need {need}")));
         if !layout.has_elections()
             && !arguments.no_switch
             && let Some(successor) = layout.shards[0].successor()
@@ -149,13 +186,10 @@ impl Migration<'_> {
         for change in changes {
             change.apply(self).await?;
         }
-        note("Replicating...");
-        sync::replicate(self).await?;
-        let mut compared = 0;
-        if !arguments.no_compare {
-            note("Comparing the data...");
-            compared = compare::all(self).await?;
-        }
+        let compared = match select(pin!(self.sync_and_compare()), pin!(sync::detect_sync_loop(self))).await {
+            Either::Left((Ok(compared), _)) => compared,
+            Either::Left((Err(error), _)) | Either::Right((error, _)) => return Err(sync::suspend(self, error).await),
+        };
         for shard in shards {
             switch::require_ready(self, shard).await?;
         }
@@ -178,6 +212,17 @@ impl Migration<'_> {
             .with("masters", json!(masters))
             .with("compared_keys", compared)
             .with("warnings", warnings))
+    }
+
+    /// Returns the number of compared keys.
+    async fn sync_and_compare(&self) -> Result<u64> {
+        note("Replicating...");
+        sync::replicate(self).await?;
+        if self.arguments.no_compare {
+            return Ok(0);
+        }
+        note("Comparing the data...");
+        compare::all(self).await
     }
 
     fn summary(&self) -> String {

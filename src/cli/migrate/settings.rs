@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::layout::Shard;
-use super::{Findings, Migration, list, login};
+use super::{Findings, Migration, capacity, list, login};
 use crate::admin::client::Connector;
 use crate::admin::connection::{Connection, FrameExt};
 use crate::admin::survey::Node;
@@ -58,6 +58,9 @@ pub(super) async fn plan<'a>(
         let own = Settings::fetch(&mut connection).await?;
         let mut changes = Changes { node, is_target: true, directives: missing_login(&own), users: Vec::new() };
         changes.add_directives(migration, &source, &own, findings);
+        let is_copied = changes.directives.iter().any(|(name, _)| *name == "maxmemory");
+        let maxmemory = if is_copied { master } else { node }.info.number("maxmemory");
+        capacity::check(arguments, master, node, maxmemory, findings);
         changes.add_users(migration, &source, &own, findings);
         changes.validate(&mut connection, findings).await?;
         all.push(changes);
@@ -189,12 +192,28 @@ impl Changes<'_> {
         findings: &mut Findings,
     ) {
         let (defaults, address) = (Config::default(), &self.node.address);
+        let exceeds_process = |bytes: &[u8]| {
+            String::from_utf8_lossy(bytes)
+                .parse()
+                .is_ok_and(|bytes: u64| bytes > capacity::process_capacity(&self.node.info))
+        };
         for name in COPIED.split(' ').filter(|name| !migration.arguments.skips(name)) {
             let Some(value) = source.directives.get(name) else { continue };
             let is_default =
                 Directive::find(name.as_bytes()).is_some_and(|directive| directive.show(&defaults) == *value);
             match own.directives.get(name) {
                 Some(kept) if kept == value => {}
+                Some(_)
+                    if name == "maxmemory"
+                        && let Some(percent) = capacity::maxmemory_percent(&self.node.info) =>
+                {
+                    findings
+                        .warnings
+                        .push(format!("{address} keeps maxmemory {percent}%; the source has {}", value.escape_ascii()))
+                }
+                Some(kept) if name == "maxmemory" && kept != b"0" && exceeds_process(value) => findings
+                    .warnings
+                    .push(format!("{address} keeps its maxmemory; the source's exceeds the limit of its process")),
                 Some(kept) if is_default => findings.warnings.push(format!(
                     "{address} keeps {name} \"{}\"; the source has the default, \"{}\"",
                     kept.escape_ascii(),
@@ -220,6 +239,9 @@ impl Changes<'_> {
             if sets_password || own.users.get(name) != Some(rules) {
                 self.users.push((name.clone(), rules.clone()));
             }
+        }
+        for name in own.users.keys().filter(|name| !source.users.contains_key(*name)) {
+            findings.warnings.push(format!("{address} keeps the user {}, which the source lacks; a deleted user would return, so remove it with ACL DELUSER", name.escape_ascii()));
         }
         if source.is_open() && !own.is_open() {
             findings.obstacles.push(format!(

@@ -2,10 +2,10 @@
 
 use indicatif::HumanBytes;
 
-use super::Migration;
 use super::layout::{Shard, is_failing_over, is_master, is_same};
 use super::settings::{Candidacy, persist, set_candidacy};
 use super::sync::{catch_up, follow};
+use super::{Migration, capacity};
 use crate::admin::address::Address;
 use crate::admin::survey::Node;
 use crate::admin::{ErrorKind, Result, bail};
@@ -36,12 +36,16 @@ pub(super) async fn require_ready(migration: &Migration<'_>, shard: &Shard) -> R
     {
         bail!("{address} reports {field}:err; see its log");
     }
-    let used = info.number("used_memory").saturating_sub(info.number("mem_not_counted_for_evict"));
+    let used = capacity::used(info);
     let can_evict = info.text("maxmemory_policy") != "noeviction";
     if (1..used).contains(&info.number("maxmemory")) && !(can_evict && migration.arguments.allow_eviction) {
         let (used, limit) = (HumanBytes(used), HumanBytes(info.number("maxmemory")));
         let alternative = if can_evict { ", or pass --allow-eviction" } else { "" };
         bail!("{address} needs {used}, but its maxmemory is {limit}; raise it and pass --skip maxmemory{alternative}");
+    }
+    if used > capacity::process_capacity(info) && !(can_evict && migration.arguments.allow_eviction) {
+        let (used, limit) = (HumanBytes(used), HumanBytes(info.number("process_memory_limit")));
+        bail!("{address} needs {used} for the data alone, but its process is limited to {limit}; give it more memory");
     }
     Ok(())
 }

@@ -1,19 +1,22 @@
 //! Makes the targets replicas, and waits until they have the data.
 
+use std::time::Duration;
+
 use indicatif::HumanBytes;
 
-use super::Migration;
 use super::layout::{Shard, is_master};
 use super::settings::{Candidacy, set_candidacy};
+use super::{Migration, list};
 use crate::admin::address::Address;
 use crate::admin::survey::Node;
-use crate::admin::{Result, bail};
+use crate::admin::{Error, Result, bail};
 use crate::cli::cluster::join;
 use crate::cli::output::bar;
 use crate::cli::session::Session;
 
 /// Per target. More mean that the syncs keep failing.
 const FULL_SYNCS_MAX: u64 = 4;
+const WATCH_INTERVAL: Duration = Duration::from_millis(200);
 
 pub(super) async fn replicate(migration: &Migration<'_>) -> Result<()> {
     let (session, shards) = (migration.session, &migration.layout.shards);
@@ -36,7 +39,7 @@ pub(super) async fn replicate(migration: &Migration<'_>) -> Result<()> {
     join::introduce(session, &nodes, nodes.len() - joining.len(), &joining).await?;
     for shard in shards {
         for target in &shard.targets {
-            let hint = format!("See the log of {}. It keeps trying to sync until you stop it.", target.address);
+            let hint = format!("See the log of {}.", target.address);
             await_sync(session, shard, target).await.map_err(|error| error.with_hint(&hint))?;
         }
     }
@@ -47,6 +50,63 @@ pub(super) async fn replicate(migration: &Migration<'_>) -> Result<()> {
             .await?;
     }
     Ok(())
+}
+
+/// Returns when a master keeps repeating full syncs, for each of which Redis forks.
+pub(super) async fn detect_sync_loop(migration: &Migration<'_>) -> Error {
+    const LIMIT: &str = "client-output-buffer-limit";
+    const OVERFLOWS: &str = "client_output_buffer_limit_disconnections";
+    let client = &migration.session.client;
+    loop {
+        tokio::time::sleep(WATCH_INTERVAL).await;
+        for Shard { master, targets, .. } in migration.layout.shards.iter().filter(|shard| !shard.targets.is_empty()) {
+            let Ok(stats) = client.fields(&master.address, &["INFO", "stats"]).await else { continue };
+            let added = |field| stats.number(field).saturating_sub(master.info.number(field));
+            if added("sync_full") <= FULL_SYNCS_MAX * targets.len() as u64 {
+                continue;
+            }
+            let error = Error::from(format!(
+                "{} cannot sync with {}: the full sync keeps failing",
+                list(targets),
+                master.address
+            ));
+            let certainty = match (stats.text(OVERFLOWS), added(OVERFLOWS)) {
+                ("", _) => "probably ",
+                (_, 0) => return error.with_hint("See their logs."),
+                _ => "",
+            };
+            let config = client.fields(&master.address, &["CONFIG", "GET", LIMIT]).await.unwrap_or_default();
+            return error.with_hint(&format!(
+                "The source's replica buffer {certainty}overflows. Raise its {LIMIT} for replicas (now \"{}\"), or use --copy.",
+                config.text(LIMIT)
+            ));
+        }
+    }
+}
+
+/// Keeps the targets from requesting further full syncs after a failure. A cluster replica cannot be detached, so they
+/// get a login that fails. The next run restores it, like any login that differs from the source's.
+pub(super) async fn suspend(migration: &Migration<'_>, mut error: Error) -> Error {
+    let client = &migration.session.client;
+    let can_restore = !migration.arguments.skips("masteruser") && !migration.arguments.skips("masterauth");
+    for shard in migration.layout.shards.iter().filter(|shard| !shard.is_switched) {
+        let Ok(master) = shard.current_master(migration.session).await else { continue };
+        let full_syncs = master.info.number("sync_full").saturating_sub(shard.master.info.number("sync_full"));
+        // A target that was in sync before this run may be needed for a failover.
+        for Node { address, .. } in shard.targets.iter().filter(|target| full_syncs > 0 && !target.is_link_up()) {
+            if full_syncs <= shard.targets.len() as u64
+                && Node::query_any(client, address).await.is_ok_and(|node| node.is_link_up())
+            {
+                continue;
+            }
+            let login = ["CONFIG", "SET", "masteruser", "suspended-by-russet-migrate", "masterauth", "none"];
+            error = error.with_hint(&match can_restore && client.call(address, &login).await.is_ok() {
+                true => format!("To spare the source, {address} starts no further sync until the next run."),
+                false => format!("{address} keeps trying to sync until you stop it."),
+            });
+        }
+    }
+    error
 }
 
 /// Does nothing if the server already is a replica of this address.
@@ -98,9 +158,8 @@ async fn await_sync(session: &Session<'_>, shard: &Shard, target: &Node) -> Resu
         if current.is_link_up() && !is_rewriting && info.number("aof_rewrite_scheduled") == 0 {
             return catch_up(session, &master, target).await;
         }
-        let full_syncs = master.info.number("sync_full").saturating_sub(shard.master.info.number("sync_full"));
         let cause = format!("{address} cannot sync with {} {reason}", master.address);
-        if reason == "unsupported-snapshot" || full_syncs > FULL_SYNCS_MAX * shard.targets.len() as u64 {
+        if reason == "unsupported-snapshot" {
             bail!("{}", cause.trim_end());
         }
         if current.is_loading() || is_rewriting || master.info.number("rdb_bgsave_in_progress") == 1 {

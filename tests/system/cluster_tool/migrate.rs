@@ -231,7 +231,110 @@ fn a_remote_replica_is_not_directed_to_a_loopback_address() {
     lab.fails("migrate @0 @1 --yes", "give its network address");
 }
 
-fn start(lab: &mut Lab, nodes: Range<u16>, program: &str, directives: &str) {
+#[test]
+fn a_target_must_not_share_files_with_the_source() {
+    let mut lab = Lab::new();
+    start(&mut lab, 0..1, RUSSET, "appendonly yes");
+    admin(&lab, 0, "SET a 1");
+    start(&mut lab, 1..2, RUSSET, "dir ../0\ndbfilename other.rdb");
+    lab.fails("migrate @0 @1 --yes", "0/appendonlydir");
+    lab.fails("migrate @0 @1 --copy --yes", "0/appendonlydir");
+    let included = format!("include ../0/server.conf\nport {}", lab.port(2));
+    start(&mut lab, 2..3, RUSSET, &included);
+    lab.fails("migrate @0 @2 --yes", "0/server.conf");
+    lab.launch(3, lab.tool("0/server.conf --port @3"));
+    lab.ok("ping @3 --wait 60");
+    lab.fails("migrate @0 @3 --yes", "0/server.conf");
+    lab.ok("migrate @0 @3 --no-persist --dry-run");
+    start(&mut lab, 4..5, RUSSET, "dir ../0\ndbfilename third.rdb\nappenddirname other");
+    lab.ok("migrate @0 @4 --dry-run");
+    lab.fails("migrate @4 @0 --yes", "swapped?");
+}
+
+#[test]
+fn a_target_keeps_its_percentage_and_must_hold_the_data() {
+    let mut lab = Lab::new();
+    start(&mut lab, 0..1, RUSSET, "maxmemory 100mb\nmaxmemory-policy allkeys-lru");
+    start(
+        &mut lab,
+        1..2,
+        RUSSET,
+        "process-memory-limit 48mb\nmaxmemory 60%\nuser former on nopass\nvalue-compression yes",
+    );
+    let plan = lab.ok("migrate @0 @1 --dry-run");
+    for text in ["keeps maxmemory 60%", "keeps the user former", "going back will need memory for the uncompressed"] {
+        assert!(plan.contains(text), "{text}: {plan}");
+    }
+    admin(&lab, 1, "CONFIG SET value-compression no");
+    admin(&lab, 0, "SETRANGE large 60000000 x");
+    lab.fails("migrate @0 @1 --yes", "cannot hold the data");
+    admin(&lab, 0, "DEL large");
+    lab.ok("migrate @0 @1 --yes");
+    let path = lab.dir.join("1/server.conf");
+    let saved = fs::read_to_string(&path).expect("a file");
+    assert!(saved.contains("maxmemory 60%"), "{saved}");
+
+    fs::write(&path, saved + "\nrequirepass later").expect("a file");
+    assert!(lab.ok("check-config 1/server.conf").contains("warning: requirepass is ignored"));
+    lab.restart(1..2);
+    wait_until(|| fs::read_to_string(lab.dir.join("1/log")).is_ok_and(|log| log.contains("requirepass is ignored")));
+    fs::write(&path, "requirepass same\nuser default on >same").expect("a file");
+    assert!(!lab.ok("check-config 1/server.conf").contains("ignored"));
+}
+
+#[test]
+fn a_full_source_keeps_its_keys_and_pfcount_is_no_difference() {
+    let Some(redis) = reference_server("RUSSET_TEST_REDIS_8_10") else { return };
+    let mut lab = Lab::new();
+    start(&mut lab, 0..1, &redis, "maxmemory-policy volatile-lru");
+    start(&mut lab, 1..3, RUSSET, "");
+    fill(&lab, 0, 200, 10_000);
+    cmd("RPUSH").arg("list").arg(vec!["x".repeat(3000); 700]).exec(&mut lab.connect(0)).expect("a list");
+    admin(&lab, 0, "PFADD visitors a b");
+    lab.ok("migrate @0 @1 --no-switch --no-compare --yes");
+    admin(&lab, 1, "PFCOUNT visitors");
+    let used: u64 = lab.call::<redis::InfoDict>(0, "INFO memory").get("used_memory").expect("a field");
+    admin(&lab, 0, &format!("CONFIG SET maxmemory {used}"));
+    lab.ok("migrate @0 @1 --no-switch --skip maxmemory --yes");
+    lab.ok("migrate @0 @2 --copy --idle 0 --yes");
+    let kept: u32 = lab.call(0, "DBSIZE");
+    assert!(kept >= 140, "{kept} keys: the replies and connections have taken more than 600 KB");
+}
+
+#[test]
+fn an_overflowing_replica_buffer_is_named_and_the_syncs_stop() {
+    let Some(redis) = reference_server("RUSSET_TEST_REDIS_7") else { return };
+    let mut lab = Lab::new();
+    start(
+        &mut lab,
+        0..1,
+        &redis,
+        "client-output-buffer-limit replica 32kb 0 0\nrepl-backlog-size 16kb\nrdb-key-save-delay 300000\nsave \"\"",
+    );
+    start(&mut lab, 1..2, RUSSET, "");
+    fill(&lab, 0, 2, 100_000);
+    thread::scope(|scope| {
+        let tool = scope.spawn(|| lab.fails("migrate @0 @1 --yes", "Raise its client-output-buffer-limit"));
+        wait_until(|| {
+            fill(&lab, 0, 2, 100_000);
+            tool.is_finished()
+        });
+    });
+    assert!(admin(&lab, 1, "CONFIG GET masteruser").contains("suspended"));
+    admin(&lab, 0, "CONFIG SET rdb-key-save-delay 0");
+    admin(&lab, 0, "CLIENT KILL TYPE replica");
+    lab.ok("migrate @0 @1 --yes");
+}
+
+pub(super) fn fill(lab: &Lab, node: u16, count: usize, bytes: usize) {
+    let (mut pipeline, value) = (redis::pipe(), "x".repeat(bytes));
+    for index in 0..count {
+        pipeline.set_ex(format!("key:{index}"), &value, 9999);
+    }
+    pipeline.exec(&mut lab.connect(node)).expect("the keys are written");
+}
+
+pub(super) fn start(lab: &mut Lab, nodes: Range<u16>, program: &str, directives: &str) {
     for node in nodes {
         let (dir, port) = (lab.dir.join(node.to_string()), lab.port(node));
         let common = format!("port {port}\nbind 127.0.0.1\nlogfile log\nrepl-diskless-sync-delay 0\n");

@@ -3,6 +3,7 @@
 mod backup;
 mod client;
 mod compression;
+mod copy;
 pub mod harness;
 mod inspect;
 mod local;

@@ -1,0 +1,80 @@
+//! How much memory a server has for data and for replies, according to INFO.
+
+use indicatif::HumanBytes;
+
+use super::{Arguments, Findings};
+use crate::admin::client::Fields;
+use crate::admin::survey::Node;
+
+pub(super) const PAGE_BYTES_MAX: u64 = 512 << 10;
+pub(super) const PAGE_BYTES_MIN: u64 = 8 << 10;
+
+/// The memory that counts against `maxmemory`.
+pub(super) fn used(info: &Fields) -> u64 {
+    info.number("used_memory").saturating_sub(info.number("mem_not_counted_for_evict"))
+}
+
+/// An estimate of what the source's data need on the target.
+pub(super) fn needed(source: &Node, target: &Node) -> u64 {
+    let info = &source.info;
+    let overhead = ["used_memory_startup", "mem_replication_backlog", "mem_clients_normal"];
+    let saved = if target.compresses_values() { 0 } else { info.number("compression_saved_bytes") };
+    overhead.iter().fold(used(info).saturating_add(saved), |bytes, field| bytes.saturating_sub(info.number(field)))
+}
+
+/// The data that fit into the process's limit, near which Russet evicts regardless of `maxmemory`.
+pub(super) fn process_capacity(info: &Fields) -> u64 {
+    const OVERHEAD_BYTES: u64 = 4 << 20;
+    match info.number("process_memory_limit") {
+        0 => u64::MAX,
+        limit => (limit / 10 * 9).saturating_sub(OVERHEAD_BYTES),
+    }
+}
+
+/// The value of `used` above which the server evicts keys or refuses writes.
+pub(super) fn limit(info: &Fields) -> u64 {
+    Some(info.number("maxmemory")).filter(|bytes| *bytes > 0).unwrap_or(u64::MAX).min(process_capacity(info))
+}
+
+/// A buffer of this size evicts at most 1 % of the data.
+pub(super) fn reply_bytes_max(info: &Fields) -> u64 {
+    limit(info).saturating_sub(used(info)).saturating_add(limit(info) / 100)
+}
+
+pub(super) fn page_bytes(node: &Node) -> u64 {
+    (limit(&node.info) / 4096).clamp(PAGE_BYTES_MIN, PAGE_BYTES_MAX)
+}
+
+/// Would the replication backlog, which a first replica creates and fills, evict more than 1 % of the data?
+pub(super) fn backlog_would_evict(info: &Fields) -> bool {
+    info.number("repl_backlog_size").saturating_sub(info.number("repl_backlog_histlen")) > reply_bytes_max(info)
+}
+
+/// The percentage of the process's limit that `maxmemory` was set to. CONFIG GET reports only the resulting bytes.
+pub(super) fn maxmemory_percent(info: &Fields) -> Option<u64> {
+    let (limit, maxmemory) = (info.number("process_memory_limit"), info.number("maxmemory"));
+    (1..=100).find(|percent| maxmemory > 0 && limit.saturating_mul(*percent) / 100 == maxmemory)
+}
+
+/// Checks a target that is about to become a replica with this `maxmemory`. Only the sync shows its exact need.
+pub(super) fn check(arguments: &Arguments, source: &Node, target: &Node, maxmemory: u64, findings: &mut Findings) {
+    let (needed, address) = (needed(source, target), &target.address);
+    let form = if source.compresses_values() && !target.compresses_values() { " uncompressed" } else { "" };
+    let problem = format!("{address} cannot hold the{form} data, about {}", HumanBytes(needed));
+    let may_shrink = target.compresses_values() && !source.compresses_values();
+    if needed > process_capacity(&target.info)
+        && !may_shrink
+        && !target.is_link_up()
+        && !arguments.skips("process-memory-limit")
+    {
+        let limit = HumanBytes(target.info.number("process_memory_limit"));
+        findings.obstacles.push(format!(
+            "{problem}, in a process of {limit}; give it more memory, or pass --skip process-memory-limit to try the sync"
+        ));
+    } else if (1..needed).contains(&maxmemory) {
+        findings.warnings.push(format!(
+            "{problem}, within a maxmemory of {}, unless it stores them more compactly",
+            HumanBytes(maxmemory)
+        ));
+    }
+}

@@ -1,0 +1,180 @@
+//! The bounded set of keys that must be copied again, and how notifications and replicated commands add to it. No I/O.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use bytes::{Buf, Bytes, BytesMut};
+
+use super::scope::Scope;
+use crate::base::number::parse_i64;
+use crate::server::table::CommandTable;
+use crate::spec::Flags;
+
+/// Beyond this, the keys are forgotten and the source is scanned again.
+const SET_BYTES_MAX: usize = 16 << 20;
+const ENTRY_BYTES: usize = 64;
+/// Longer words are skipped. If they are keys, the verification finds them.
+const WORD_BYTES_MAX: usize = 64 << 10;
+/// A command with more is treated as a change of unknown keys.
+const MESSAGE_BYTES_MAX: usize = 16 << 20;
+
+pub(super) struct Changes {
+    scope: Arc<Scope>,
+    /// By the source's database. A resumed replication stream may not have named it yet.
+    keys: BTreeMap<Option<u16>, BTreeSet<Bytes>>,
+    bytes: usize,
+    /// Why changes may have been missed.
+    pub(super) gap: Option<&'static str>,
+    /// Grows with the writes of clients, but not with expiry and eviction.
+    pub(super) writes: u64,
+}
+
+/// Splits a stream into arrays of strings, without buffering large values.
+#[derive(Default)]
+pub(super) struct Parser {
+    words: Vec<Bytes>,
+    missing_words: usize,
+    message_bytes: usize,
+    bytes_to_skip: usize,
+}
+
+impl Changes {
+    pub(super) fn new(scope: Arc<Scope>) -> Changes {
+        Changes { scope, keys: BTreeMap::new(), bytes: 0, gap: None, writes: 0 }
+    }
+
+    pub(super) fn take_keys(&mut self) -> BTreeMap<Option<u16>, BTreeSet<Bytes>> {
+        self.bytes = 0;
+        std::mem::take(&mut self.keys)
+    }
+
+    pub(super) fn handle_notification(&mut self, channel: &[u8], message: &[u8]) {
+        let Some(end) = memchr::memmem::find(channel, b"__:") else { return };
+        let (db, key, event) = match channel[..end].split_at_checked("__keyspace@".len()) {
+            Some((b"__keyspace@", db)) => (db, &channel[end + 3..], message),
+            Some((b"__keyevent@", db)) => (db, message, &channel[end + 3..]),
+            _ => return,
+        };
+        if event != b"keymiss" && self.insert(parse_db(db), key) {
+            self.writes += u64::from(!matches!(event, b"expired" | b"evicted" | b"hexpired"));
+        }
+    }
+
+    /// `db` is the database that the replication stream has selected.
+    pub(super) fn handle_command(&mut self, table: &CommandTable, db: &mut Option<u16>, words: &[&[u8]]) {
+        let name = words.first().map_or(Vec::new(), |name| name.to_ascii_lowercase());
+        let mut destination = None;
+        match (&name[..], words) {
+            (b"select", [_, index]) => *db = parse_db(index),
+            (b"move", [_, _, index, ..]) => destination = parse_db(index),
+            (b"copy", [_, _, _, options @ ..]) => destination = options.iter().rev().find_map(|word| parse_db(word)),
+            (b"" | b"eval" | b"evalsha", _) => self.gap = Some("a command has changed unknown keys"),
+            _ => {}
+        }
+        let id = table.lookup(&name).map(|id| words.get(1).and_then(|sub| table.lookup_sub(id, sub)).unwrap_or(id));
+        let info = id.map(|id| table.entry(id).info()).filter(|info| info.arity.allows(words.len()));
+        if info.is_some_and(|info| !info.flags.has(Flags::WRITE)) {
+            return;
+        }
+        let keys = match info.and_then(|info| info.find_keys(words)) {
+            Some(keys) => keys.iter().filter_map(|(index, _)| words.get(*index)).collect(),
+            // Copying a key that has not changed or does not exist is harmless.
+            None => Vec::from_iter(words.iter().skip(1)),
+        };
+        for key in keys {
+            if self.insert(*db, key) | (destination.is_some() && self.insert(destination, key)) {
+                // Expiry and eviction are replicated as these commands.
+                self.writes += u64::from(!matches!(&name[..], b"del" | b"unlink" | b"hdel"));
+            }
+        }
+    }
+
+    /// Returns whether the key is in the scope.
+    fn insert(&mut self, db: Option<u16>, key: &[u8]) -> bool {
+        if !self.scope.has_key(key) || db.is_some_and(|db| self.scope.target_db(db).is_none()) {
+            return false;
+        }
+        if self.gap.is_none() && self.keys.entry(db).or_default().insert(Bytes::copy_from_slice(key)) {
+            self.bytes += key.len() + ENTRY_BYTES;
+        }
+        if self.bytes > SET_BYTES_MAX {
+            self.take_keys();
+            self.gap = Some("keys change faster than they are copied");
+        }
+        true
+    }
+}
+
+impl Parser {
+    /// None if more input is needed. A skipped word is empty, and so is an oversized message.
+    pub(super) fn next(&mut self, input: &mut BytesMut) -> Result<Option<Vec<Bytes>>, &'static str> {
+        const INVALID: &str = "protocol error in the stream of changes";
+        loop {
+            let skipped = self.bytes_to_skip.min(input.len());
+            input.advance(skipped);
+            self.bytes_to_skip -= skipped;
+            if self.bytes_to_skip == 0 && self.missing_words == 0 && self.message_bytes > 0 {
+                self.message_bytes = 0;
+                return Ok(Some(std::mem::take(&mut self.words)));
+            }
+            let Some(end) = memchr::memchr(b'\n', input).map(|index| index + 1) else {
+                return if input.len() > WORD_BYTES_MAX { Err(INVALID) } else { Ok(None) };
+            };
+            let number = parse_i64(input[1..end].trim_ascii_end()).and_then(|number| usize::try_from(number).ok());
+            match (input[0], number, self.missing_words) {
+                (b'\n', _, 0) => self.bytes_to_skip = end,
+                (b'*', Some(count), 0) => (self.missing_words, self.bytes_to_skip) = (count, end),
+                (b'$', Some(length), 1..) => {
+                    let kept = if length > WORD_BYTES_MAX { 0 } else { length };
+                    let Some(word) = input.get(end..end + kept) else { return Ok(None) };
+                    self.words.push(Bytes::copy_from_slice(word));
+                    self.message_bytes += kept + ENTRY_BYTES;
+                    if self.message_bytes > MESSAGE_BYTES_MAX {
+                        self.words.clear();
+                    }
+                    self.missing_words -= 1;
+                    self.bytes_to_skip = end + length + 2;
+                }
+                _ => return Err(INVALID),
+            }
+        }
+    }
+}
+
+fn parse_db(text: &[u8]) -> Option<u16> {
+    parse_i64(text)?.try_into().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::resp::client::write_request;
+
+    #[test]
+    fn an_overflow_becomes_a_gap() {
+        let mut changes = Changes::new(Arc::default());
+        let mut change = |index: usize| {
+            changes.handle_notification(b"__keyevent@0__:set", &index.to_le_bytes().repeat(8192));
+            changes.gap.is_some()
+        };
+        assert!(!(0..300).any(|_| change(0)), "a key counts once");
+        assert!((0..300).any(change));
+        assert!(changes.take_keys().is_empty());
+    }
+
+    #[test]
+    fn a_stream_is_parsed_however_it_is_split() {
+        let mut stream = b"\n".to_vec();
+        write_request(&mut stream, &[b"MSET", b"a\n", &vec![b'\n'; WORD_BYTES_MAX + 1], b"b", b""]);
+        write_request(&mut stream, &[b"PING"]);
+        for size in [1, 7, stream.len()] {
+            let (mut parser, mut input, mut messages) = (Parser::default(), BytesMut::new(), Vec::new());
+            for chunk in stream.chunks(size) {
+                input.extend_from_slice(chunk);
+                messages.extend(std::iter::from_fn(|| parser.next(&mut input).expect("a valid stream")));
+                assert!(input.len() < 20);
+            }
+            assert_eq!(messages, [&["MSET", "a\n", "", "b", ""][..], &["PING"]]);
+        }
+    }
+}

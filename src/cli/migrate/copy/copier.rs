@@ -1,0 +1,260 @@
+//! Runs the copy for as long as the masters stay the same: scans, copies changed keys again, and verifies. The first
+//! copy, a resumption, the repair of a gap and the verification are all the same scan.
+
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use futures_util::future::{join, join_all};
+
+use super::feed::{Feed, Readers};
+use super::headroom::Headroom;
+use super::lane::{Lane, Task};
+use super::progress::Name;
+use super::side::{Masters, key_count};
+use super::{Job, TICK, functions};
+use crate::admin::survey::Node;
+use crate::admin::{Error, Result, bail};
+use crate::base::slot::{SLOTS, Slot};
+use crate::cli::migrate::compatibility::has_field_ttls;
+use crate::cli::migrate::keys::{Database, Scan, describe};
+use crate::cli::output::{bar, counted, note};
+
+/// While one lane waits for the source, others write to the target.
+const LANES: usize = 4;
+/// The pages of SCAN that are distributed over the lanes at once.
+const ROUND_PAGES: usize = 8;
+const BATCH_KEYS_MAX: usize = 1000;
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// The first scan may have to repair changes that were not reported.
+const VERIFICATION_SCANS_MAX: usize = 3;
+
+struct Copier<'a> {
+    job: &'a Job<'a>,
+    masters: &'a Masters,
+    lanes: Vec<Lane<'a>>,
+    readers: Readers,
+    /// The source's masters at the last poll, and their counters of the commands that notifications omit.
+    sources: Vec<Node>,
+    flushes: Option<Vec<String>>,
+    poll_at: Instant,
+    copy_changes_at: Instant,
+}
+
+#[derive(Default)]
+struct Scanned {
+    keys: u64,
+    /// One of the keys that were repaired.
+    difference: Option<String>,
+}
+
+/// Returns the number of verified keys, unless `--no-switch` is given.
+pub(super) async fn run(job: &Job<'_>, masters: &Masters, feed: &Feed) -> Result<Option<u64>> {
+    let (headroom, clock) =
+        (Headroom::new(&job.target.session.client, &masters.target), job.source.clock(&masters.source[0]).await?);
+    let mut copier = Copier {
+        job,
+        masters,
+        lanes: (0..LANES).map(|_| Lane::new(job, masters, &headroom, &clock)).collect(),
+        readers: feed.start(job, &masters.source).await?,
+        sources: Vec::new(),
+        flushes: None,
+        poll_at: Instant::now(),
+        copy_changes_at: Instant::now(),
+    };
+    note("Copying...");
+    let started = Instant::now();
+    let keys = copier.scan("copying").await?.keys;
+    note(&format!("Copied {} in {:.1} s.", counted(keys, "key"), started.elapsed().as_secs_f64()));
+    job.restarts.set(0);
+    if job.arguments.no_switch {
+        return Ok(None);
+    }
+    loop {
+        copier.follow().await?;
+        note("Verifying...");
+        if let Some(keys) = copier.verify().await? {
+            return Ok(Some(keys));
+        }
+        job.should_verify.store(false, Ordering::Relaxed);
+        note("warning: clients have written to the source during the verification");
+    }
+}
+
+impl Copier<'_> {
+    /// Returns when the writers are said to have stopped.
+    async fn follow(&mut self) -> Result<()> {
+        let idle = self.job.arguments.copy.idle.map(u64::from);
+        note(&match idle {
+            Some(seconds) => {
+                format!("Stop the source's writers now. The verification starts after {seconds} s without a write.")
+            }
+            None => {
+                format!("Stop the source's writers now. Then press Enter, or run: kill -USR1 {}", std::process::id())
+            }
+        });
+        let (mut writes, mut written_at) = (self.writes(), Instant::now());
+        while !self.job.should_verify.load(Ordering::Relaxed)
+            && idle.is_none_or(|seconds| written_at.elapsed().as_secs() < seconds)
+        {
+            tokio::time::sleep(TICK).await;
+            self.keep_up().await?;
+            let gap = self.readers.lock().changes.gap;
+            if let Some(cause) = gap {
+                note(&format!("Scanning again, because {cause}..."));
+                self.scan("copying").await?;
+            }
+            if self.writes() != writes {
+                (writes, written_at) = (self.writes(), Instant::now());
+            }
+        }
+        Ok(())
+    }
+
+    /// Succeeds with a scan that finds no difference. None if clients write meanwhile.
+    async fn verify(&mut self) -> Result<Option<u64>> {
+        self.catch_up().await?;
+        let (writes, mut difference) = (self.writes(), String::new());
+        for _ in 0..VERIFICATION_SCANS_MAX {
+            let scanned = self.scan("verifying").await?;
+            self.job.target.await_replicas(&self.masters.target).await?;
+            self.catch_up().await?;
+            if self.writes() != writes || self.readers.lock().changes.gap.is_some() {
+                return Ok(None);
+            }
+            let Some(key) = scanned.difference else { return Ok(Some(scanned.keys)) };
+            note(&format!("Repaired differences, such as in {key}."));
+            difference = key;
+        }
+        bail!("the target still differs in {difference}; is a client writing to the source or to the target?")
+    }
+
+    /// Makes the target equal to the source in every key that does not change meanwhile. Deletions come first, to free memory.
+    async fn scan(&mut self, label: &'static str) -> Result<Scanned> {
+        let (job, masters, mut scanned) = (self.job, self.masters, Scanned::default());
+        // From here on, a change is either recorded or a new gap.
+        self.readers.lock().changes.gap = None;
+        let targets = self.poll().await?;
+        functions::copy(job, masters).await?;
+        let targets = if job.progress.borrow().claimed > 0 { &targets[..] } else { &[] };
+        let steps = [(Task::Sweep, job.scope.pairs(targets)), (Task::Reconcile, job.scope.pairs(&self.sources))];
+        let bars = [("finding deletions", key_count(targets)), (label, key_count(&self.sources))];
+        for ((task, pairs), (label, total)) in steps.into_iter().zip(bars) {
+            let bar = bar(label, total, "{pos} of {len} keys");
+            for (from, to) in pairs {
+                let (mut database, mut scan) = match task {
+                    Task::Sweep => (Database::new(&job.target.session, &masters.target, to), Scan::default()),
+                    _ => (Database::new(&job.source.session, &masters.source, from), Scan::default()),
+                };
+                let mut round = next_round(job, &mut scan, &mut database).await?;
+                while let Some(mut keys) = round {
+                    let count = keys.len() as u64;
+                    if let Task::Sweep = task {
+                        keys.retain(|key| job.progress.borrow().owns(Name::key(to, key)));
+                    } else {
+                        keys.retain(|key| job.scope.has_key(key));
+                        scanned.keys += keys.len() as u64;
+                    }
+                    let (next, difference) =
+                        join(next_round(job, &mut scan, &mut database), self.distribute(task, (from, to), keys)).await;
+                    scanned.difference = difference?.map(|key| describe(from, &key)).or(scanned.difference);
+                    round = next?;
+                    bar.inc(count);
+                    self.keep_up().await?;
+                }
+            }
+        }
+        job.progress.borrow_mut().sync()?;
+        self.poll().await?;
+        Ok(scanned)
+    }
+
+    /// Changed keys get at most half of the time, so that a large key that keeps changing cannot starve a scan.
+    async fn keep_up(&mut self) -> Result<()> {
+        if self.poll_at <= Instant::now() {
+            self.poll().await?;
+        }
+        let started = Instant::now();
+        if self.copy_changes_at <= started {
+            self.copy_changes().await?;
+            self.copy_changes_at = Instant::now() + started.elapsed().max(TICK);
+        }
+        Ok(())
+    }
+
+    /// Copies every change that has been made so far.
+    async fn catch_up(&mut self) -> Result<()> {
+        self.poll().await?;
+        self.readers.catch_up(&self.sources).await?;
+        self.copy_changes().await
+    }
+
+    async fn copy_changes(&mut self) -> Result<()> {
+        let (scope, changed) = (&self.job.scope, self.readers.lock().changes.take_keys());
+        for (db, keys) in changed {
+            let known = db.and_then(|db| Some([(db, scope.target_db(db)?)].into()));
+            for pair in known.unwrap_or_else(|| scope.pairs(&self.sources)) {
+                self.distribute(Task::Copy, pair, keys.iter().cloned().collect()).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// No lane is cancelled when another fails, because it may have claims to release.
+    async fn distribute(&mut self, task: Task, (from, to): (u16, u16), keys: Vec<Bytes>) -> Result<Option<Bytes>> {
+        let key_bytes = keys.iter().map(Bytes::len).max().unwrap_or(0) + 32;
+        let mut shares = vec![Vec::new(); LANES];
+        keys.into_iter().for_each(|key| shares[Slot::of_key(&key).index() * LANES / SLOTS].push(key));
+        let runs = self.lanes.iter_mut().zip(shares).map(async |(lane, mut keys)| {
+            // SCAN may repeat a key, and the second write would ignore that the first has found a foreign key.
+            keys.sort_unstable();
+            keys.dedup();
+            (lane.source.db, lane.target.db) = (from, to);
+            let mut difference = None;
+            for batch in keys.chunks((lane.source.page_bytes as usize / key_bytes).clamp(1, BATCH_KEYS_MAX)) {
+                difference = lane.run(task, batch).await?.or(difference);
+            }
+            Ok::<_, Error>(difference)
+        });
+        join_all(runs).await.into_iter().try_fold(None, |found, difference| Ok(difference?.or(found)))
+    }
+
+    /// Looks for what the feed does not report. Returns the current state of the target's masters.
+    async fn poll(&mut self) -> Result<Vec<Node>> {
+        let (job, mut flushes) = (self.job, Vec::new());
+        self.readers.require_connected()?;
+        for node in &self.masters.source {
+            let stats = job.source.session.client.fields(&node.address, &["INFO", "commandstats"]).await?;
+            flushes.extend(
+                ["flushall", "flushdb", "swapdb"].map(|name| stats.text(&format!("cmdstat_{name}")).to_owned()),
+            );
+        }
+        if self.flushes.replace(flushes.clone()).is_some_and(|old| old != flushes) {
+            self.readers.lock().changes.gap = Some("a database was flushed or swapped");
+        }
+        let sources = job.source.refresh(&self.masters.source).await?;
+        // This counter includes writes without a notification, but also other keys, and on some servers expired fields.
+        let changes = |node: &Node| node.info.number("rdb_changes_since_last_save");
+        if job.scope.covers(&sources)
+            && self.sources.iter().zip(&sources).any(|(old, new)| changes(new) > changes(old) && !has_field_ttls(old))
+        {
+            self.readers.lock().changes.writes += 1;
+        }
+        (self.sources, self.poll_at) = (sources, Instant::now() + POLL_INTERVAL);
+        job.target.refresh(&self.masters.target).await
+    }
+
+    fn writes(&self) -> u64 {
+        self.readers.lock().changes.writes
+    }
+}
+
+async fn next_round(job: &Job<'_>, scan: &mut Scan, database: &mut Database<'_>) -> Result<Option<Vec<Bytes>>> {
+    let Some(mut keys) = scan.next(database).await? else { return Ok(None) };
+    // Under a rate limit, a long round would delay the changed keys.
+    for _ in (1..ROUND_PAGES).filter(|_| job.arguments.copy.rate.is_none()) {
+        keys.extend(scan.next(database).await?.unwrap_or_default());
+    }
+    job.throttle.spend(keys.iter().map(|key| key.len() as u64).sum()).await;
+    Ok(Some(keys))
+}

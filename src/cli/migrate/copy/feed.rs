@@ -1,0 +1,321 @@
+//! Receives the names of changed keys from each master of the source, as a subscriber or as a replica that stores nothing.
+
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use bytes::Buf;
+use clap::ValueEnum;
+use tokio::task::JoinSet;
+
+use super::changes::{Changes, Parser};
+use super::{Job, TICK};
+use crate::admin::address::Address;
+use crate::admin::client::{Client, Fields};
+use crate::admin::connection::{Connection, FrameExt};
+use crate::admin::survey::Node;
+use crate::admin::{Error, Result, bail};
+use crate::cli::migrate::capacity;
+use crate::cli::migrate::keys::optional;
+use crate::cli::output::note;
+use crate::cli::reply::send;
+use crate::server::table::CommandTable;
+
+const DIRECTIVE: &str = "notify-keyspace-events";
+/// As CONFIG GET prints it.
+const ALL_EVENTS: &str = "AE";
+const SUBSCRIBE: [&str; 2] = ["PSUBSCRIBE", "__key*@*__:*"];
+const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(200);
+/// How long the plan waits for a notification if it cannot read the directive.
+const LISTEN_TIME: Duration = Duration::from_millis(500);
+
+#[derive(Clone, Copy, PartialEq, ValueEnum)]
+pub(super) enum Method {
+    Notifications,
+    Replication,
+    None,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Notifications {
+    Forbidden,
+    /// They are off, incomplete or unknown, but the operator may enable them.
+    Doubtful,
+    /// Some have arrived, but the directive is unknown.
+    Observed,
+    /// The tool may enable them.
+    Off,
+    On,
+}
+
+pub(super) struct Feed {
+    method: Method,
+    notifications: Notifications,
+    enabled_on: RefCell<BTreeSet<Address>>,
+}
+
+/// Dropping this closes the connections.
+pub(super) struct Readers {
+    method: Method,
+    shared: Arc<Mutex<Shared>>,
+    tasks: JoinSet<Result<()>>,
+}
+
+pub(super) struct Shared {
+    pub(super) changes: Changes,
+    /// For each master, the replication offset, or the `barrier` that a PING has returned.
+    positions: Vec<u64>,
+    barrier: u64,
+}
+
+impl Feed {
+    /// Prefers notifications, which need no snapshot and carry no values.
+    pub(super) async fn choose(job: &Job<'_>, masters: &[Node]) -> Result<Feed> {
+        let (client, mut notifications, mut can_replicate) = (&job.source.session.client, Notifications::On, true);
+        let is_ours = job.progress.borrow().has_enabled_notifications;
+        for probe in
+            futures_util::future::join_all(masters.iter().map(|node| probe_notifications(client, &node.address))).await
+        {
+            notifications = notifications.min(probe?);
+        }
+        if is_ours {
+            notifications = notifications.min(Notifications::Off);
+        }
+        let requested = job.arguments.copy.changes;
+        for node in masters.iter().filter(|_| requested.is_none() && notifications < Notifications::Off) {
+            can_replicate &= may_replicate(client, node).await?;
+        }
+        let method = match (requested, notifications) {
+            (Some(Method::Notifications), Notifications::Forbidden) => {
+                bail!("the source forbids {}", SUBSCRIBE.join(" "))
+            }
+            (Some(method), _) => method,
+            _ if notifications < Notifications::Off && can_replicate => Method::Replication,
+            (None, Notifications::Forbidden) => Method::None,
+            (None, _) => Method::Notifications,
+        };
+        let enabled_on = masters.iter().filter(|_| is_ours).map(|node| node.address.clone()).collect();
+        Ok(Feed { method, notifications, enabled_on: RefCell::new(enabled_on) })
+    }
+
+    pub(super) fn describe(&self) -> String {
+        const FOLLOW: &str = "copy changed keys again, as";
+        const BLIND: &str = "warning: later writes are not copied until the verification finds them";
+        match (self.method, self.notifications) {
+            (Method::Replication, _) => {
+                format!("{FOLLOW} the replication stream names them; the source may take a snapshot for it")
+            }
+            (Method::None, _) => BLIND.to_owned(),
+            (_, Notifications::On) => format!("{FOLLOW} keyspace notifications name them"),
+            (_, Notifications::Off) => format!(
+                "{FOLLOW} keyspace notifications name them; set {DIRECTIVE} {ALL_EVENTS} on the source until the end"
+            ),
+            (_, Notifications::Observed) => {
+                format!("{FOLLOW} keyspace notifications name them; check that the source has {DIRECTIVE} {ALL_EVENTS}")
+            }
+            _ => format!("{BLIND}, unless the source has {DIRECTIVE} {ALL_EVENTS}"),
+        }
+    }
+
+    /// Every change after this returns is reported.
+    pub(super) async fn start(&self, job: &Job<'_>, masters: &[Node]) -> Result<Readers> {
+        let shared = Shared { changes: Changes::new(job.scope.clone()), positions: vec![0; masters.len()], barrier: 0 };
+        let mut readers = Readers { method: self.method, shared: Arc::new(shared.into()), tasks: JoinSet::new() };
+        for (index, Node { address, .. }) in masters.iter().enumerate().filter(|_| self.method != Method::None) {
+            let mut connection = job.source.session.transfer_connection(address).await?;
+            if self.method == Method::Replication {
+                let offset = attach(&mut connection)
+                    .await
+                    .map_err(|error| error.with_hint("--changes selects another method."))?;
+                readers.lock().positions[index] = offset;
+            } else {
+                if self.notifications == Notifications::Off
+                    && directive(&job.source.session.client, address).await?.as_deref() == Some("")
+                {
+                    job.progress.borrow_mut().record_notifications_enabled()?;
+                    self.enabled_on.borrow_mut().insert(address.clone());
+                    connection.call(&["CONFIG", "SET", DIRECTIVE, ALL_EVENTS]).await?;
+                }
+                connection.call(&SUBSCRIBE).await?;
+            }
+            readers.tasks.spawn(read(connection, self.method, index, readers.shared.clone()));
+        }
+        Ok(readers)
+    }
+
+    /// Disables the notifications that this copy has enabled.
+    pub(super) async fn restore_source(&self, job: &Job<'_>) {
+        let (client, addresses) = (&job.source.session.client, self.enabled_on.take());
+        let mut is_restored = !addresses.is_empty();
+        for address in &addresses {
+            let restore = async {
+                if directive(client, address).await?.as_deref() == Some(ALL_EVENTS) {
+                    client.call(address, &["CONFIG", "SET", DIRECTIVE, ""]).await?;
+                }
+                Ok::<(), Error>(())
+            };
+            if let Err(error) = restore.await {
+                note(&format!("warning: {DIRECTIVE} is not reset to \"\": {error}"));
+                is_restored = false;
+            }
+        }
+        if is_restored && let Err(error) = job.progress.borrow_mut().record_notifications_restored() {
+            note(&format!("warning: {error}"));
+        }
+    }
+}
+
+impl Readers {
+    pub(super) fn lock(&self) -> MutexGuard<'_, Shared> {
+        self.shared.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn require_connected(&mut self) -> Result<()> {
+        self.tasks.try_join_next().map_or(Ok(()), |ended| ended.map_err(|error| error.to_string())?)
+    }
+
+    /// Waits for the changes that the masters had made when they were queried.
+    pub(super) async fn catch_up(&mut self, masters: &[Node]) -> Result<()> {
+        self.lock().barrier += 1;
+        for (index, node) in masters.iter().enumerate() {
+            let goal = match self.method {
+                Method::Notifications => self.lock().barrier,
+                Method::Replication => node.info.number("master_repl_offset"),
+                Method::None => 0,
+            };
+            while self.lock().positions[index] < goal {
+                self.require_connected()?;
+                tokio::time::sleep(TICK).await;
+            }
+        }
+        Ok(())
+    }
+}
+
+async fn directive(client: &Client, address: &Address) -> Result<Option<String>> {
+    Ok(optional(client.fields(address, &["CONFIG", "GET", DIRECTIVE]).await)?
+        .and_then(|mut config| config.0.remove(DIRECTIVE)))
+}
+
+async fn probe_notifications(client: &Client, address: &Address) -> Result<Notifications> {
+    let mut connection = client.connect(address).await?;
+    if optional(connection.call(&SUBSCRIBE).await)?.is_none() {
+        return Ok(Notifications::Forbidden);
+    }
+    Ok(match directive(client, address).await?.as_deref() {
+        Some(flags) if flags.contains('A') && flags.contains(['K', 'E']) => Notifications::On,
+        // Other values are left alone: the applications that use them would receive events that they do not expect.
+        Some("") if optional(client.call(address, &["CONFIG", "SET", DIRECTIVE, ""]).await)?.is_some() => {
+            Notifications::Off
+        }
+        None if matches!(tokio::time::timeout(LISTEN_TIME, connection.reply()).await, Ok(Ok(_))) => {
+            Notifications::Observed
+        }
+        _ => Notifications::Doubtful,
+    })
+}
+
+/// Is another replica both permitted and harmless? It would count for `min-replicas-to-write`, and a new backlog evicts.
+async fn may_replicate(client: &Client, node: &Node) -> Result<bool> {
+    let info = &node.info;
+    if node.sync_state().is_some()
+        || info.0.contains_key("min_slaves_good_slaves")
+        || capacity::backlog_would_evict(info)
+    {
+        return Ok(false);
+    }
+    let mut connection = client.connect(&node.address).await?;
+    let exists = connection.call(&["PSYNC"]).await.is_err_and(|error| error.message.contains("wrong number"));
+    let user = optional(connection.call(&["ACL", "WHOAMI"]).await)?.map_or(String::new(), |user| user.text());
+    let verdict = optional(connection.call(&["ACL", "DRYRUN", &user, "PSYNC", "?", "-1"]).await)?;
+    Ok(exists
+        && verdict.is_none_or(|verdict| verdict.bytes() == b"OK")
+        && optional(connection.call(&["REPLCONF", "capa", "eof"]).await)?.is_some())
+}
+
+/// Starts the replication stream, and returns its offset. If the master has a backlog, it takes no snapshot.
+async fn attach(connection: &mut Connection) -> Result<u64> {
+    async fn line(connection: &mut Connection) -> Result<String> {
+        loop {
+            match connection.line().await? {
+                line if line.starts_with('-') => return Err(connection.error_reply(&line[1..])),
+                line if line.is_empty() => {}
+                line => return Ok(line),
+            }
+        }
+    }
+    connection.call(&["REPLCONF", "capa", "eof"]).await?;
+    let info = Fields::parse(&connection.call(&["INFO", "replication"]).await?);
+    let offset = info.number("master_repl_offset");
+    send(
+        connection,
+        &[b"PSYNC", info.text("master_replid").as_bytes(), offset.saturating_add(1).to_string().as_bytes()],
+    )
+    .await?;
+    let reply = line(connection).await?;
+    if reply.starts_with("+CONTINUE") {
+        return Ok(offset);
+    }
+    let header = line(connection).await?;
+    let (mark, mut remaining) = match (header.strip_prefix("$EOF:"), header.strip_prefix('$').map(str::parse)) {
+        (Some(mark), _) => (mark.as_bytes(), usize::MAX),
+        (_, Some(Ok(length))) => (&[][..], length),
+        _ => return Err(connection.failure("invalid reply to PSYNC")),
+    };
+    loop {
+        let length = connection.input.len().saturating_sub(mark.len()).min(remaining);
+        connection.input.advance(length);
+        remaining -= length;
+        if remaining == 0 || (!mark.is_empty() && connection.input == mark) {
+            connection.input.advance(mark.len());
+            return reply
+                .split(' ')
+                .nth(2)
+                .and_then(|offset| offset.parse().ok())
+                .ok_or_else(|| connection.failure(&reply));
+        }
+        connection.fill().await?;
+    }
+}
+
+/// Runs until the connection fails.
+async fn read(mut connection: Connection, method: Method, index: usize, shared: Arc<Mutex<Shared>>) -> Result<()> {
+    let (table, mut parser, mut db) = (CommandTable::new(crate::commands::FAMILIES), Parser::default(), None);
+    let (mut heartbeat_at, mut received_at) = (Instant::now(), Instant::now());
+    loop {
+        let barrier = {
+            let (mut shared, buffered) =
+                (shared.lock().unwrap_or_else(PoisonError::into_inner), connection.input.len());
+            while let Some(words) = parser.next(&mut connection.input).map_err(|cause| connection.failure(cause))? {
+                match (method, &words.iter().map(|word| &word[..]).collect::<Vec<_>>()[..]) {
+                    (Method::Replication, words) => shared.changes.handle_command(&table, &mut db, words),
+                    (_, [b"pmessage", _, channel, message]) => shared.changes.handle_notification(channel, message),
+                    (_, [b"pong", barrier]) => {
+                        shared.positions[index] = String::from_utf8_lossy(barrier).parse().unwrap_or(0)
+                    }
+                    _ => {}
+                }
+            }
+            if method == Method::Replication {
+                shared.positions[index] += (buffered - connection.input.len()) as u64;
+            }
+            shared.barrier
+        };
+        if heartbeat_at <= Instant::now() {
+            heartbeat_at = Instant::now() + HEARTBEAT_INTERVAL;
+            match method {
+                // The true offset would satisfy WAIT, although the tool stores nothing.
+                Method::Replication => send(&mut connection, &[b"REPLCONF", b"ACK", b"0"]).await?,
+                _ => send(&mut connection, &[b"PING", barrier.to_string().as_bytes()]).await?,
+            }
+        }
+        match tokio::time::timeout_at(heartbeat_at.into(), connection.fill()).await {
+            Ok(filled) => received_at = filled.map(|()| Instant::now())?,
+            Err(_) if received_at.elapsed() > connection.timeout => {
+                return Err(connection.failure("the stream of changes has stalled"));
+            }
+            Err(_) => {}
+        }
+    }
+}

@@ -1,0 +1,49 @@
+//! Stops the copy before a master of the target would evict keys or refuse its clients' writes.
+
+use std::cell::Cell;
+
+use indicatif::HumanBytes;
+
+use crate::admin::client::{Client, Fields};
+use crate::admin::survey::Node;
+use crate::admin::{Result, bail};
+use crate::cli::migrate::capacity;
+
+/// The memory that is assumed for a key besides its name and value.
+pub(super) const KEY_BYTES: u64 = 32;
+const CREDIT_BYTES_MAX: u64 = 32 << 20;
+
+pub(super) struct Headroom<'a> {
+    client: &'a Client,
+    masters: &'a [Node],
+    /// What each master may receive until it is measured again.
+    credits: Vec<Cell<u64>>,
+}
+
+impl<'a> Headroom<'a> {
+    pub(super) fn new(client: &'a Client, masters: &'a [Node]) -> Headroom<'a> {
+        Headroom { client, masters, credits: vec![Cell::new(0); masters.len()] }
+    }
+
+    pub(super) async fn reserve(&self, master: usize, bytes: u64) -> Result<()> {
+        let (credit, address) = (&self.credits[master], &self.masters[master].address);
+        if let Some(rest) = credit.get().checked_sub(bytes) {
+            credit.set(rest);
+            return Ok(());
+        }
+        let info = self.client.fields(address, &["INFO", "memory"]).await?;
+        let Some(rest) = free_bytes(&info).checked_sub(bytes) else {
+            let (used, limit) = (HumanBytes(capacity::used(&info)), HumanBytes(capacity::limit(&info)));
+            bail!("{address} is too small: it uses {used} of {limit}; raise its maxmemory, or add shards");
+        };
+        // Sizes are estimates, and other clients may write too.
+        credit.set((rest / 8).min(CREDIT_BYTES_MAX));
+        Ok(())
+    }
+}
+
+/// Leaves a margin for the writes in flight.
+pub(super) fn free_bytes(info: &Fields) -> u64 {
+    let limit = capacity::limit(info);
+    limit.saturating_sub(capacity::used(info)).saturating_sub((limit / 50).clamp(256 << 10, 32 << 20))
+}

@@ -1,0 +1,216 @@
+//! Compares and copies batches of keys over one set of connections. A key always takes the same lane, so an older value
+//! cannot overtake a newer one.
+
+use bytes::Bytes;
+use futures_util::future::try_join;
+use indicatif::HumanBytes;
+
+use super::headroom::{Headroom, KEY_BYTES};
+use super::progress::Name;
+use super::side::{Clock, Masters};
+use super::{Job, pieces};
+use crate::admin::connection::{Frame, FrameExt};
+use crate::admin::{Result, bail};
+use crate::cli::migrate::capacity;
+use crate::cli::migrate::fingerprint::{self, Depth};
+use crate::cli::migrate::keys::{Database, describe};
+use crate::cli::migrate::throttle::Throttle;
+use crate::cli::migrate::value::{self, MISSING, Value};
+
+/// What expires within this time may be present on one side only.
+const EXPIRY_HORIZON_MS: i64 = 3000;
+/// For expiry times that were computed from a TTL.
+const EXPIRY_TOLERANCE_MS: u64 = 250;
+const EXISTS: &str = "BUSYKEY";
+
+pub(super) struct Lane<'a> {
+    pub(super) job: &'a Job<'a>,
+    pub(super) headroom: &'a Headroom<'a>,
+    clock: &'a Clock,
+    pub(super) source: Database<'a>,
+    pub(super) target: Database<'a>,
+}
+
+#[derive(Clone, Copy)]
+pub(super) enum Task {
+    /// The keys have changed.
+    Copy,
+    /// The keys were found on the source.
+    Reconcile,
+    /// The keys were found on the target, and are deleted if the source lacks them.
+    Sweep,
+}
+
+impl<'a> Lane<'a> {
+    pub(super) fn new(
+        job: &'a Job<'a>,
+        masters: &'a Masters,
+        headroom: &'a Headroom<'a>,
+        clock: &'a Clock,
+    ) -> Lane<'a> {
+        let mut source = Database::new(&job.source.session, &masters.source, 0);
+        let target = Database::new(&job.target.session, &masters.target, 0);
+        let smooth = job.arguments.copy.rate.map_or(u64::MAX, |rate| (rate / 8).max(capacity::PAGE_BYTES_MIN));
+        source.page_bytes = source.page_bytes.min(target.page_bytes).min(smooth);
+        Lane { job, headroom, clock, source, target }
+    }
+
+    /// Returns a key in which the target may have differed.
+    pub(super) async fn run(&mut self, task: Task, keys: &[Bytes]) -> Result<Option<Bytes>> {
+        let (mut suspects, mut stale): (Vec<Bytes>, Vec<Bytes>) = match task {
+            Task::Copy => (Vec::new(), keys.to_vec()),
+            Task::Reconcile => keys.iter().cloned().partition(|key| self.owns(key)),
+            Task::Sweep => {
+                let found = keys.iter().zip(self.source.each("EXISTS", keys).await?);
+                (found.filter(|(_, exists)| exists.count() == 0).map(|(key, _)| key.clone()).collect(), Vec::new())
+            }
+        };
+        let incomparable = self.retain_differing(&mut suspects).await?;
+        stale.append(&mut suspects);
+        self.copy(&stale).await?;
+        self.copy(&incomparable).await?;
+        Ok(stale.pop())
+    }
+
+    /// Returns the keys that seem equal, but whose content cannot be compared or is about to expire.
+    async fn retain_differing(&mut self, keys: &mut Vec<Bytes>) -> Result<Vec<Bytes>> {
+        let horizon = || self.clock.now_ms().saturating_add(EXPIRY_HORIZON_MS);
+        let (depth, unlimited) = (Depth::Full { horizon_ms: horizon() }, Throttle::new(None));
+        let tolerance_ms = if value::has_exact_expiry(&self.source) { 0 } else { EXPIRY_TOLERANCE_MS };
+        let (expected, actual) = try_join(
+            fingerprint::of(&mut self.source, keys, depth, &self.job.throttle),
+            fingerprint::of(&mut self.target, keys, depth, &unlimited),
+        )
+        .await?;
+        let (horizon_ms, mut incomparable) = (horizon(), Vec::new());
+        for (key, (expected, actual)) in std::mem::take(keys).into_iter().zip(expected.iter().zip(&actual)) {
+            let is_expiring = [expected, actual].iter().all(|side| side.expire_at != -1 && side.expire_at < horizon_ms);
+            match expected.matches(actual, tolerance_ms) {
+                true if expected.content.and(actual.content).is_some() => {}
+                false if !is_expiring => keys.push(key),
+                _ => incomparable.push(key),
+            }
+        }
+        Ok(incomparable)
+    }
+
+    async fn copy(&mut self, keys: &[Bytes]) -> Result<()> {
+        let (values, page_bytes) = (value::measure(&mut self.source, keys).await?, self.source.page_bytes);
+        for batch in value::batches(&values, page_bytes) {
+            if let [large] = batch
+                && large.bytes > page_bytes
+            {
+                if pieces::copy(self, large).await? {
+                    continue;
+                }
+                self.require_memory_for_dump(large).await?;
+            }
+            for (value, cause) in self.copy_whole(batch).await? {
+                if !pieces::copy(self, value).await? {
+                    let (key, kind) = (describe(self.source.db, &value.key), value.kind.escape_ascii());
+                    bail!("the target cannot load {key}, of type {kind}: {cause}; omit it with --exclude-prefix");
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the values whose DUMP payload the target cannot read. Strings avoid DUMP, which compresses them.
+    async fn copy_whole<'v>(&mut self, values: &'v [Value]) -> Result<Vec<(&'v Value, String)>> {
+        for value in values {
+            let command = match &value.kind[..] {
+                b"string" => "GET",
+                // The key may have been created since, with any size.
+                b"none" => "EXISTS",
+                _ => "DUMP",
+            };
+            self.source.push(command, &value.key, &[]);
+        }
+        let (contents, expiry) = value::run_with_expiry(&mut self.source, values).await?;
+        self.job.throttle.spend(contents.iter().map(value::size).sum()).await;
+        let (mut needed, mut written) = (vec![0u64; self.target.nodes.len()], Vec::with_capacity(values.len()));
+        for value in values.iter().filter(|value| value.kind != "none") {
+            let bytes = &mut needed[self.target.owner(&value.key)];
+            *bytes = bytes.saturating_add(value.bytes).saturating_add(value.key.len() as u64 + KEY_BYTES);
+        }
+        for (master, bytes) in needed.into_iter().enumerate() {
+            self.headroom.reserve(master, bytes).await?;
+        }
+        for ((value, content), expire_at) in values.iter().zip(contents).zip(expiry) {
+            match content {
+                Frame::BulkString(content) if expire_at != MISSING => {
+                    written.push((value, self.push_write(value, &content, expire_at)))
+                }
+                _ if self.owns(&value.key) => {
+                    self.target.push("UNLINK", &value.key, &[]);
+                    written.push((value, false));
+                }
+                _ => {}
+            }
+        }
+        self.job.progress.borrow_mut().flush()?;
+        let replies = self.target.run_tolerating(&[EXISTS, "ERR DUMP payload", "ERR Bad data"]).await?;
+        let (mut unreadable, mut result) = (Vec::new(), Ok(()));
+        for ((value, is_new), reply) in written.into_iter().zip(replies) {
+            match reply {
+                Frame::Error(cause) if !cause.starts_with(EXISTS) => {
+                    if is_new {
+                        self.job.progress.borrow_mut().release(Name::key(self.target.db, &value.key));
+                    }
+                    unreadable.push((value, cause.to_string()));
+                }
+                Frame::Error(_) | Frame::Null => result = self.refuse_foreign(&value.key),
+                Frame::SimpleString(_) => self.job.copied_keys.update(|count| count + 1),
+                _ => {}
+            }
+        }
+        result.map(|()| unreadable)
+    }
+
+    /// Returns the result of `claim`.
+    fn push_write(&mut self, value: &Value, content: &[u8], expire_at: i64) -> bool {
+        let (key, must_be_new, mut buffer) = (&value.key, self.claim(&value.key), itoa::Buffer::new());
+        let time = buffer.format(expire_at.max(0)).as_bytes();
+        match (value.kind == "string", expire_at > 0, must_be_new) {
+            (true, true, true) => self.target.push("SET", key, &[content, b"PXAT", time, b"NX"]),
+            (true, true, false) => self.target.push("SET", key, &[content, b"PXAT", time]),
+            (true, false, true) => self.target.push("SET", key, &[content, b"NX"]),
+            (true, false, false) => self.target.push("SET", key, &[content]),
+            (false, _, true) => self.target.push("RESTORE", key, &[time, content, b"ABSTTL"]),
+            (false, _, false) => self.target.push("RESTORE", key, &[time, content, b"ABSTTL", b"REPLACE"]),
+        }
+        must_be_new
+    }
+
+    pub(super) fn owns(&self, key: &[u8]) -> bool {
+        self.job.progress.borrow().owns(Name::key(self.target.db, key))
+    }
+
+    /// Returns whether the write must fail if the key exists.
+    pub(super) fn claim(&self, key: &[u8]) -> bool {
+        self.job.progress.borrow_mut().claim(Name::key(self.target.db, key)) && !self.job.arguments.copy.replace
+    }
+
+    pub(super) fn refuse_foreign(&self, key: &[u8]) -> Result<()> {
+        let mut progress = self.job.progress.borrow_mut();
+        progress.release(Name::key(self.target.db, key));
+        progress.flush()?;
+        bail!(
+            "the target already has {}; omit it with --exclude-prefix, or overwrite it with --replace",
+            describe(self.target.db, key)
+        )
+    }
+
+    async fn require_memory_for_dump(&self, value: &Value) -> Result<()> {
+        let address = &self.source.nodes[self.source.owner(&value.key)].address;
+        if value.bytes
+            > capacity::reply_bytes_max(&self.job.source.session.client.fields(address, &["INFO", "memory"]).await?)
+        {
+            let (key, size) = (describe(self.source.db, &value.key), HumanBytes(value.bytes));
+            bail!(
+                "{key} cannot be read in pieces, and {address} lacks {size} for the reply; raise its maxmemory, or pass --exclude-prefix"
+            );
+        }
+        Ok(())
+    }
+}

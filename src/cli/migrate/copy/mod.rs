@@ -1,0 +1,171 @@
+//! `russet migrate --copy`: copies keys as an ordinary client, between any two topologies. docs/design/copy.md explains
+//! why the result is correct. Deliberately absent: users, directives, search indexes, and moving the clients. Called by
+//! `migrate`.
+
+mod changes;
+mod copier;
+mod feed;
+mod functions;
+mod headroom;
+mod lane;
+mod pieces;
+mod plan;
+mod progress;
+mod scope;
+mod side;
+
+use std::cell::{Cell, RefCell};
+use std::io::{self, IsTerminal};
+use std::path::PathBuf;
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use clap::Args;
+use futures_util::future::select;
+
+use super::Arguments;
+use super::throttle::Throttle;
+use crate::admin::{ErrorKind, Result, bail};
+use crate::cli::output::{Outcome, counted, note};
+use crate::cli::session::Options;
+use feed::Feed;
+use progress::Progress;
+use scope::Scope;
+use side::{Masters, Side};
+
+/// How often the copy may start again without completing a scan.
+const RESTARTS_MAX: u32 = 10;
+/// The interval at which flags and changed keys are polled.
+const TICK: Duration = Duration::from_millis(50);
+
+#[derive(Args)]
+#[command(next_help_heading = "Copy options")]
+#[group(requires = "is_requested")]
+pub(super) struct CopyArguments {
+    /// Copy the keys instead of replicating: from a managed service, from Redis 5 or 6, or to another topology
+    #[arg(long = "copy", conflicts_with_all = ["no_compare", "allow_eviction"])]
+    pub(super) is_requested: bool,
+    /// Copy only keys with this prefix; can be repeated
+    #[arg(long)]
+    prefix: Vec<String>,
+    /// Do not copy keys with this prefix; can be repeated
+    #[arg(long, value_name = "PREFIX")]
+    exclude_prefix: Vec<String>,
+    /// Copy only these databases, optionally into others, as in 0,3:1
+    #[arg(long, value_name = "FROM[:TO],...", value_delimiter = ',', value_parser = scope::parse_mapping)]
+    db: Vec<(u16, u16)>,
+    /// Read at most this much per second from the source, such as 20mb
+    #[arg(long, value_name = "BYTES", value_parser = parse_rate)]
+    rate: Option<u64>,
+    /// Overwrite keys and function libraries that the target already has
+    #[arg(long)]
+    replace: bool,
+    /// Verify and exit once the source has had no write for this long, instead of waiting for Enter or SIGUSR1
+    #[arg(long, value_name = "SECONDS")]
+    idle: Option<u32>,
+    /// How to learn of changed keys [default: the first that the source offers]
+    #[arg(long, value_name = "METHOD")]
+    changes: Option<feed::Method>,
+    /// The record of the copied keys, which is needed to resume
+    #[arg(long, value_name = "FILE", default_value = "russet-copy.progress")]
+    progress_file: PathBuf,
+}
+
+/// The state that outlasts a failover.
+struct Job<'a> {
+    arguments: &'a Arguments,
+    scope: Arc<Scope>,
+    source: Side<'a>,
+    target: Side<'a>,
+    progress: RefCell<Progress>,
+    throttle: Throttle,
+    /// Has the operator declared that the writers have stopped?
+    should_verify: Arc<AtomicBool>,
+    /// A key counts each time that it is written.
+    copied_keys: Cell<u64>,
+    restarts: Cell<u32>,
+}
+
+pub(super) async fn run(arguments: &Arguments, options: &Options) -> Result<Outcome> {
+    let (copy, [target]) = (&arguments.copy, &arguments.targets[..]) else {
+        bail!("--copy takes one target: a master, or any node of a complete cluster");
+    };
+    let scope = Arc::new(Scope::new(copy)?);
+    let source = Side::new(options, &arguments.source, target, arguments.master_name.as_deref())?;
+    let target = Side::new(options, target, &arguments.source, None)?;
+    let masters = Masters::find(&source, &target).await?;
+    let job = Job {
+        arguments,
+        progress: Progress::open(&copy.progress_file, masters.addresses.clone(), &scope)?.into(),
+        scope,
+        source,
+        target,
+        throttle: Throttle::new(copy.rate),
+        should_verify: flag(&[libc::SIGUSR1]),
+        copied_keys: Cell::new(0),
+        restarts: Cell::new(0),
+    };
+    let feed = Feed::choose(&job, &masters.source).await?;
+    if let Some(dry_run) = options.confirm(&plan::make(&job, &masters, &feed).await?)? {
+        return Ok(dry_run);
+    }
+    job.progress.borrow_mut().create()?;
+    if copy.idle.is_none() && io::stdin().is_terminal() {
+        let flag = job.should_verify.clone();
+        tokio::task::spawn_blocking(move || {
+            io::stdin().lines().map_while(io::Result::ok).for_each(|_| flag.store(true, Ordering::Relaxed))
+        });
+    }
+    let result = select(pin!(interruption()), pin!(job.copy(masters, &feed))).await.factor_first().0;
+    feed.restore_source(&job).await;
+    let verified = result.map_err(|error| {
+        error.with_hint("The copy is incomplete. Keep the clients on the source, and repeat the command to continue.")
+    })?;
+    let text = match verified {
+        Some(count) => {
+            job.progress.borrow_mut().complete()?;
+            format!("Copied and verified {}. Point the clients at {}.", counted(count, "key"), job.target.seed)
+        }
+        None => "The keys are copied, but not verified. Repeat the command without --no-switch to finish.".to_owned(),
+    };
+    Ok(Outcome::message(text).with("copied_keys", job.copied_keys.get()).with("compared_keys", verified.unwrap_or(0)))
+}
+
+impl Job<'_> {
+    /// Returns the number of verified keys, unless `--no-switch` is given.
+    async fn copy(&self, mut masters: Masters, feed: &Feed) -> Result<Option<u64>> {
+        loop {
+            match copier::run(self, &masters, feed).await {
+                Err(error) if error.kind == ErrorKind::Connection && self.restarts.get() < RESTARTS_MAX => {
+                    note(&format!("warning: {error}; reconnecting, and scanning again"));
+                }
+                result => return result,
+            }
+            tokio::time::sleep(TICK * (1 << self.restarts.replace(self.restarts.get() + 1))).await;
+            masters = masters.find_again(&self.source, &self.target).await?;
+        }
+    }
+}
+
+async fn interruption<T>() -> Result<T> {
+    let is_interrupted = flag(&[libc::SIGINT, libc::SIGTERM]);
+    while !is_interrupted.load(Ordering::Relaxed) {
+        tokio::time::sleep(TICK).await;
+    }
+    bail!("interrupted")
+}
+
+fn flag(signals: &[libc::c_int]) -> Arc<AtomicBool> {
+    let flag = Arc::<AtomicBool>::default();
+    for signal in signals {
+        let _ = signal_hook::flag::register(*signal, flag.clone());
+    }
+    flag
+}
+
+fn parse_rate(text: &str) -> std::result::Result<u64, &'static str> {
+    let bytes = crate::base::number::parse_memory(text.as_bytes());
+    bytes.ok().filter(|bytes| *bytes >= 1000).ok_or("expected a size of at least 1k, such as 20mb")
+}

@@ -1,0 +1,139 @@
+//! Builds a key from pages under a temporary name in its slot, so that no client sees a part of it.
+
+use super::lane::Lane;
+use crate::admin::Result;
+use crate::admin::connection::{Frame, FrameExt};
+use crate::base::slot::Slot;
+use crate::cli::migrate::keys::Database;
+use crate::cli::migrate::stream::{self, field};
+use crate::cli::migrate::value::{self, MISSING, Pages, Value};
+
+/// Returns false if commands cannot reproduce the value.
+pub(super) async fn copy(lane: &mut Lane<'_>, value: &Value) -> Result<bool> {
+    if !value.has_pages() {
+        return Ok(false);
+    }
+    let id = lane.job.progress.borrow().id();
+    let temporary = &format!("russet-copy:{id:016x}:{{{}}}", Slot::of_key(&value.key).tag()).into_bytes();
+    // If the tool is killed, the next run deletes this key like any other that the source lacks.
+    lane.claim(temporary);
+    lane.job.progress.borrow_mut().flush()?;
+    lane.target.call("UNLINK", temporary, &[]).await?;
+    let mut pages = Pages::new(value, lane.source.page_bytes, value.length);
+    while !pages.is_done {
+        let page = [(value, pages.next(&mut lane.source).await?)];
+        let field_expiry = value::field_expiry(&mut lane.source, &page).await?;
+        let bytes = page[0].1.iter().map(value::size).sum();
+        lane.job.throttle.spend(bytes).await;
+        lane.headroom.reserve(lane.target.owner(temporary), bytes).await?;
+        push_page(&mut lane.target, temporary, &value.kind, &page[0].1, &field_expiry[0]);
+        lane.target.run_tolerating(&[]).await?;
+    }
+    let is_complete = value.kind != "stream" || copy_groups(lane, &value.key, temporary).await?;
+    if is_complete {
+        rename(lane, value, temporary).await?;
+    } else {
+        lane.target.call("UNLINK", temporary, &[]).await?;
+    }
+    Ok(is_complete)
+}
+
+fn push_page(target: &mut Database<'_>, key: &[u8], kind: &[u8], page: &[Frame], field_expiry: &[i64]) {
+    let mut words: Vec<&[u8]> = page.iter().map(Frame::bytes).collect();
+    match kind {
+        _ if page.is_empty() => {}
+        b"string" => target.push("APPEND", key, &words),
+        b"list" => target.push("RPUSH", key, &words),
+        b"set" => target.push("SADD", key, &words),
+        b"zset" => {
+            words.chunks_mut(2).for_each(<[_]>::reverse);
+            target.push("ZADD", key, &words);
+        }
+        b"hash" => {
+            target.push("HSET", key, &words);
+            for (field, expire_at) in words.iter().step_by(2).zip(field_expiry) {
+                match *expire_at {
+                    MISSING => target.push("HDEL", key, &[field]),
+                    ..0 => {}
+                    _ => target.push("HPEXPIREAT", key, &[expire_at.to_string().as_bytes(), b"FIELDS", b"1", field]),
+                }
+            }
+        }
+        _ => {
+            for [id, fields] in page.iter().filter_map(|entry| entry.elements().first_chunk()) {
+                target.push(
+                    "XADD",
+                    key,
+                    &[id].into_iter().chain(fields.elements()).map(Frame::bytes).collect::<Vec<_>>(),
+                );
+            }
+        }
+    }
+}
+
+/// Returns false for what no command creates: idempotency records, and pending entries without an entry or a consumer.
+async fn copy_groups(Lane { source, target, .. }: &mut Lane<'_>, key: &[u8], temporary: &[u8]) -> Result<bool> {
+    let info = source.call("XINFO STREAM", key, &[]).await?;
+    let Some(last_id) = field(&info, "last-generated-id") else { return Ok(true) };
+    // This creates an empty stream.
+    target.push("XGROUP CREATE", temporary, &[b"", b"0", b"MKSTREAM"]);
+    target.push("XGROUP DESTROY", temporary, &[b""]);
+    match field(&info, "entries-added").zip(field(&info, "max-deleted-entry-id")) {
+        Some((added, deleted)) => {
+            target.push("XSETID", temporary, &[&last_id, b"ENTRIESADDED", &added, b"MAXDELETEDID", &deleted])
+        }
+        None => target.push("XSETID", temporary, &[&last_id]),
+    }
+    // XSETID fails if the stream has been replaced meanwhile.
+    if matches!(target.run_tolerating(&["ERR"]).await?.last(), Some(Frame::Error(_)))
+        || field(&info, "pids-tracked").is_some_and(|count| count != "0")
+    {
+        return Ok(false);
+    }
+    for mut group in stream::groups(source, key).await? {
+        let (name, entries_read) = (group.name.clone(), group.entries_read.as_deref().unwrap_or(b"-1"));
+        target.push("XGROUP CREATE", temporary, &[&name, &group.last_id, b"ENTRIESREAD", entries_read]);
+        group.consumers.iter().for_each(|consumer| target.push("XGROUP CREATECONSUMER", temporary, &[&name, consumer]));
+        target.run().await?;
+        while let Some(entries) = group.pending(source, key).await? {
+            for [id, consumer, idle, count] in &entries {
+                target.push(
+                    "XCLAIM",
+                    temporary,
+                    &[&name, consumer, b"0", id, b"IDLE", idle, b"RETRYCOUNT", count, b"FORCE", b"JUSTID"],
+                );
+            }
+            for ([id, consumer, ..], claimed) in entries.iter().zip(target.run().await?) {
+                // An entry that only the source has is a change, which causes another copy.
+                if consumer.is_empty()
+                    || (claimed.elements().is_empty()
+                        && source.call("XRANGE", key, &[id, id]).await?.elements().is_empty())
+                {
+                    return Ok(false);
+                }
+            }
+        }
+    }
+    Ok(true)
+}
+
+async fn rename(lane: &mut Lane<'_>, value: &Value, temporary: &[u8]) -> Result<()> {
+    let key = &value.key;
+    match value::run_with_expiry(&mut lane.source, std::slice::from_ref(value)).await?.1[0] {
+        MISSING => lane.target.push("UNLINK", temporary, &[]),
+        ..0 => {}
+        expire_at => lane.target.push("PEXPIREAT", temporary, &[expire_at.to_string().as_bytes()]),
+    }
+    if lane.target.call("EXISTS", temporary, &[]).await?.count() == 0 {
+        // The key has been deleted or has expired.
+        return if lane.owns(key) { lane.target.call("UNLINK", key, &[]).await.map(drop) } else { Ok(()) };
+    }
+    let must_be_new = lane.claim(key);
+    lane.job.progress.borrow_mut().flush()?;
+    if lane.target.call(if must_be_new { "RENAMENX" } else { "RENAME" }, temporary, &[key]).await? == Frame::Integer(0)
+    {
+        return lane.refuse_foreign(key).and(lane.target.call("UNLINK", temporary, &[]).await.map(drop));
+    }
+    lane.job.copied_keys.update(|count| count + 1);
+    Ok(())
+}

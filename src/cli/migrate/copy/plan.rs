@@ -1,0 +1,243 @@
+//! Checks what can be known before the copy, and describes it. It only reads.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use indicatif::HumanBytes;
+
+use super::feed::Feed;
+use super::headroom::{KEY_BYTES, free_bytes};
+use super::progress::Name;
+use super::scope::used_databases;
+use super::side::{Masters, key_count};
+use super::{Job, functions};
+use crate::admin::Result;
+use crate::admin::client::Fields;
+use crate::admin::connection::FrameExt;
+use crate::admin::survey::Node;
+use crate::base::slot::SLOTS;
+use crate::cli::migrate::compatibility::{TYPES, has_field_ttls};
+use crate::cli::migrate::keys::{Database, Scan, describe, optional};
+use crate::cli::migrate::layout::{SWAP_HINT, version};
+use crate::cli::migrate::{Findings, capacity, files, list, value};
+use crate::cli::output::{bar, counted};
+
+/// Expiry times are absolute, so a target whose clock is ahead would delete keys early.
+const CLOCK_SKEW_MS_MAX: u64 = 2000;
+
+pub(super) async fn make(job: &Job<'_>, masters: &Masters, feed: &Feed) -> Result<Vec<String>> {
+    let mut findings = Findings::default();
+    let old = files::inspect(&job.source.session, masters.source.iter().collect()).await?;
+    files::require_separate(
+        job.arguments,
+        &old,
+        &files::inspect(&job.target.session, masters.target.iter().collect()).await?,
+    )?;
+    check_servers(job, masters, &mut findings).await?;
+    if findings.obstacles.is_empty() {
+        let owned = check_target_keys(job, masters, &mut findings).await?;
+        check_source_keys(job, masters, &owned, &mut findings).await?;
+    }
+    let mut plan = describe_keys(job, masters);
+    if !functions::differences(job, masters).await?.is_empty() {
+        plan.push("copy the function libraries".to_owned());
+    }
+    plan.push(feed.describe());
+    if !job.arguments.no_switch {
+        plan.push("once you have stopped the writers, verify all keys and deletions".to_owned());
+    }
+    let indexes = optional(job.source.session.client.call(&masters.source[0].address, &["FT._LIST"]).await)?;
+    for index in indexes.iter().flat_map(|names| names.elements()) {
+        findings.warnings.push(format!("the search index {} is not copied; create it on the target", index.text()));
+    }
+    findings.warnings.push("users, directives and cached scripts are not copied".to_owned());
+    if masters.source[0].is_standalone() && !masters.target[0].is_standalone() {
+        findings.warnings.push("clients need cluster support, or the target's proxy port".to_owned());
+    }
+    findings.warnings.push(
+        "clients must not write to the copied keys on the target until the end; going back then needs another copy"
+            .to_owned(),
+    );
+    findings.conclude(plan)
+}
+
+fn describe_keys(job: &Job<'_>, Masters { source, target, .. }: &Masters) -> Vec<String> {
+    let (scope, copy, (product, release)) = (&job.scope, &job.arguments.copy, source[0].product());
+    let keys = counted(key_count(source), "key");
+    let mut plan = vec![format!("copy {} ({product} {release}, {keys}) to {}", list(source), list(target))];
+    plan.extend(used_databases(source).into_iter().map(|from| match scope.target_db(from) {
+        Some(to) => format!("  database {from} to database {to}"),
+        None => format!("  omit database {from}"),
+    }));
+    plan.extend(scope.prefixes.iter().map(|prefix| format!("  keys that start with {prefix:?}")));
+    plan.extend(scope.excluded_prefixes.iter().map(|prefix| format!("  omit keys that start with {prefix:?}")));
+    plan.extend(copy.rate.map(|rate| format!("  at most {} per second", HumanBytes(rate))));
+    plan.push(match job.progress.borrow().claimed {
+        0 => format!("record the copied keys in {}", copy.progress_file.display()),
+        _ => format!(
+            "resume from {}: overwrite or delete the copied keys that differ from the source",
+            copy.progress_file.display()
+        ),
+    });
+    plan
+}
+
+async fn check_servers(job: &Job<'_>, Masters { source, target, .. }: &Masters, findings: &mut Findings) -> Result<()> {
+    let (obstacles, reference) = (&mut findings.obstacles, job.source.clock(&source[0]).await?);
+    if key_count(source) == 0 && key_count(target) > 0 {
+        obstacles.push(format!("the source is empty, and the target is not. {SWAP_HINT}"));
+    }
+    let sides = [(&job.source, source, 5, ["SCAN", "DUMP"]), (&job.target, target, 7, ["SCAN", "RESTORE"])];
+    for (side, nodes, major, commands) in sides {
+        for node @ Node { address, .. } in nodes {
+            if version(node) < (major, 0) {
+                obstacles.push(format!("{address} runs Redis {}, but {major}.0 is required", node.product().1));
+            }
+            for command in commands {
+                if optional(side.has_command(node, command).await)? == Some(false) {
+                    obstacles.push(format!("{address} lacks the command {command}"));
+                }
+            }
+            let clock = side.clock(node).await?;
+            let skew_ms = clock.now_ms().abs_diff(reference.now_ms());
+            if skew_ms > CLOCK_SKEW_MS_MAX + clock.error_ms + reference.error_ms {
+                obstacles.push(format!(
+                    "the clocks of {} and {address} differ by {skew_ms} ms, which would shift expiry times",
+                    source[0].address
+                ));
+            }
+        }
+    }
+    for node @ Node { address, .. } in target {
+        let mut connection = job.target.session.client.connect(address).await?;
+        for db in job.scope.pairs(source).into_values().filter(|db| *db > 0) {
+            if optional(connection.call(&["SELECT", &db.to_string()]).await)?.is_none() {
+                let directive = if node.is_standalone() { "databases" } else { "cluster-databases" };
+                obstacles.push(format!(
+                    "{address} has no database {db}; raise its {directive}, or select and map databases with --db"
+                ));
+            }
+        }
+        if job.scope.covers(source)
+            && source.iter().any(has_field_ttls)
+            && !job.target.has_command(node, "hpexpireat").await?
+        {
+            obstacles.push(format!("{address} does not support the TTLs of hash fields"));
+        }
+    }
+    Ok(())
+}
+
+/// Looks for collisions. Returns how many keys of each master belong to this copy.
+async fn check_target_keys(job: &Job<'_>, masters: &Masters, findings: &mut Findings) -> Result<Vec<u64>> {
+    let (mut owned, mut collisions, mut example) = (vec![0; masters.target.len()], 0u64, None);
+    let (total, used) = (key_count(&masters.target), used_databases(&masters.source));
+    let (bar, mut foreign) = (bar("inspecting the target", total, "{pos} of {len} keys"), 0u64);
+    for (from, to) in job.scope.pairs(&masters.target) {
+        let mut source = Database::new(&job.source.session, &masters.source, from);
+        let (mut target, mut scan) = (Database::new(&job.target.session, &masters.target, to), Scan::default());
+        while let Some(keys) = scan.next(&mut target).await? {
+            bar.inc(keys.len() as u64);
+            let (own, mut others): (Vec<_>, Vec<_>) =
+                keys.into_iter().partition(|key| job.progress.borrow().owns(Name::key(to, key)));
+            own.iter().for_each(|key| owned[target.owner(key)] += 1);
+            foreign += others.len() as u64;
+            others.retain(|key| used.contains(&from) && job.scope.has_key(key));
+            for (key, _) in
+                others.iter().zip(source.each("EXISTS", &others).await?).filter(|(_, exists)| exists.count() > 0)
+            {
+                owned[target.owner(key)] += 1;
+                collisions += 1;
+                example.get_or_insert_with(|| describe(to, key));
+            }
+        }
+    }
+    if let Some(example) = example {
+        let problem = format!("the target already has {} of the source, such as {example}", counted(collisions, "key"));
+        match job.arguments.copy.replace {
+            true => findings.warnings.push(format!("{problem}; they are overwritten")),
+            false => {
+                findings.obstacles.push(format!("{problem}. {SWAP_HINT} If not, use --exclude-prefix or --replace"))
+            }
+        }
+    }
+    if foreign > collisions {
+        findings
+            .warnings
+            .push(format!("the target keeps {} that the copy has not written", counted(foreign - collisions, "key")));
+    }
+    if owned.iter().sum::<u64>() / 2 > key_count(&masters.source) && !job.arguments.copy.replace {
+        findings.obstacles.push(
+            "the source has lost most of the copied keys; to delete them from the target too, pass --replace"
+                .to_owned(),
+        );
+    }
+    Ok(owned)
+}
+
+/// Scans the source only if INFO leaves a doubt about the types or the size.
+async fn check_source_keys(job: &Job<'_>, masters: &Masters, owned: &[u64], findings: &mut Findings) -> Result<()> {
+    let (source, target) = (&masters.source, &masters.target);
+    let available = target.iter().zip(owned).map(|(node, owned)| {
+        let reusable = (capacity::needed(node, node) / node.info.key_count().max(1)).saturating_mul(*owned);
+        if job.arguments.skips("maxmemory") { u64::MAX } else { free_bytes(&node.info).saturating_add(reusable) }
+    });
+    let available: Vec<u64> = available.collect();
+    let mut is_doubtful = target.iter().zip(&available).any(|(node, available)| {
+        let total = source.iter().map(|source| capacity::needed(source, node)).fold(0, u64::saturating_add);
+        // Hash tags and large keys make the shards unequal.
+        total / SLOTS as u64 * node.member.slots.iter().count() as u64 > available / 2
+    });
+    let mut supported = vec!["none"];
+    for (name, command) in TYPES {
+        if optional(job.target.has_command(&target[0], command).await)? != Some(false) {
+            supported.push(name);
+        } else {
+            is_doubtful |= optional(job.source.has_command(&source[0], command).await)? != Some(false);
+        }
+    }
+    let modules = optional(job.source.session.client.call(&source[0].address, &["MODULE", "LIST"]).await)?;
+    let is_known = |name: &str| ["lua", "vectorset", "ReJSON", "json", "bf", "search"].contains(&name);
+    is_doubtful |=
+        modules.iter().flat_map(|list| list.elements()).any(|module| !is_known(Fields::parse(module).text("name")));
+    if !is_doubtful {
+        return Ok(());
+    }
+    let (types, needed) = measure_source(job, masters).await?;
+    for (name, example) in types.iter().filter(|(name, _)| !supported.iter().any(|known| known == *name)) {
+        findings.obstacles.push(format!(
+            "the target does not support the type {}, as of {example}; omit such keys with --exclude-prefix",
+            name.escape_ascii()
+        ));
+    }
+    for ((node, needed), available) in
+        target.iter().zip(needed).zip(available).filter(|((_, needed), available)| needed > available)
+    {
+        findings.obstacles.push(format!(
+            "{} is too small: it has {} for about {}; raise its maxmemory, add shards, or pass --skip maxmemory to copy until it is full",
+            node.address, HumanBytes(available), HumanBytes(needed)
+        ));
+    }
+    Ok(())
+}
+
+/// A key of each type, and the bytes for each master of the target.
+async fn measure_source(job: &Job<'_>, masters: &Masters) -> Result<(BTreeMap<Bytes, String>, Vec<u64>)> {
+    let (mut types, mut needed) = (BTreeMap::new(), vec![0u64; masters.target.len()]);
+    let bar = bar("inspecting the source", key_count(&masters.source), "{pos} of {len} keys");
+    for (from, to) in job.scope.pairs(&masters.source) {
+        let (mut source, mut scan) = (Database::new(&job.source.session, &masters.source, from), Scan::default());
+        let target = Database::new(&job.target.session, &masters.target, to);
+        while let Some(mut keys) = scan.next(&mut source).await? {
+            bar.inc(keys.len() as u64);
+            job.throttle.spend(keys.iter().map(|key| key.len() as u64).sum()).await;
+            keys.retain(|key| job.scope.has_key(key));
+            for value in value::measure(&mut source, &keys).await? {
+                let bytes = &mut needed[target.owner(&value.key)];
+                *bytes = bytes.saturating_add(value.memory()).saturating_add(value.key.len() as u64 + KEY_BYTES);
+                types.entry(value.kind).or_insert_with(|| describe(from, &value.key));
+            }
+        }
+    }
+    Ok((types, needed))
+}

@@ -1,0 +1,193 @@
+//! Finds the masters of the source and of the target, and notices when they change.
+
+use std::time::Instant;
+
+use crate::admin::address::Address;
+use crate::admin::client::Client;
+use crate::admin::connection::FrameExt;
+use crate::admin::survey::Node;
+use crate::admin::{Error, ErrorKind, Result, bail};
+use crate::cli::endpoint::Endpoint;
+use crate::cli::migrate::layout::{SWAP_HINT, is_master, is_same};
+use crate::cli::migrate::sentinel::Sentinel;
+use crate::cli::migrate::value::unix_ms;
+use crate::cli::session::{Options, Session};
+
+pub(super) struct Side<'a> {
+    pub(super) session: Session<'a>,
+    pub(super) seed: &'a Address,
+    master_name: Option<&'a str>,
+}
+
+pub(super) struct Masters {
+    pub(super) source: Vec<Node>,
+    pub(super) target: Vec<Node>,
+    /// Where the source and the target can be found again: the seed, and all nodes of a cluster.
+    pub(super) addresses: [Vec<Address>; 2],
+}
+
+/// A server's clock. The tool's own may be wrong.
+pub(super) struct Clock {
+    unix_ms: i64,
+    read_at: Instant,
+    pub(super) error_ms: u64,
+}
+
+impl Masters {
+    pub(super) async fn find(source: &Side<'_>, target: &Side<'_>) -> Result<Masters> {
+        Masters::new(source.find(source.seed).await?, target.find(target.seed).await?)
+    }
+
+    pub(super) async fn find_again(&self, source: &Side<'_>, target: &Side<'_>) -> Result<Masters> {
+        let found =
+            Masters::new(source.await_any(&self.addresses[0]).await?, target.await_any(&self.addresses[1]).await?)?;
+        for new in found.source.iter().filter(|new| !self.source.iter().any(|old| is_same(old, new))) {
+            if self
+                .source
+                .iter()
+                .any(|old| old.member.slots == new.member.slots && 2 * new.info.key_count() < old.info.key_count())
+            {
+                bail!(
+                    "{} has lost most of its keys in a restart or failover; continuing would delete them from the target too",
+                    new.address
+                );
+            }
+        }
+        Ok(found)
+    }
+
+    fn new((source, from): (Vec<Node>, Vec<Address>), (target, to): (Vec<Node>, Vec<Address>)) -> Result<Masters> {
+        if let Some(node) = source.iter().find(|node| target.iter().any(|other| is_same(node, other))) {
+            bail!("the source and the target are the same server, {}", node.address);
+        }
+        Ok(Masters { source, target, addresses: [from, to] })
+    }
+}
+
+impl<'a> Side<'a> {
+    /// A URL's credentials go only to its own side. If only the other side has a TLS URL, the TLS options are for that.
+    pub(super) fn new(
+        options: &'a Options,
+        own: &'a Endpoint,
+        other: &Endpoint,
+        master_name: Option<&'a str>,
+    ) -> Result<Side<'a>> {
+        if let Some(db @ 1..) = own.db {
+            bail!("remove /{db} from the URL, and select or map databases with --db");
+        }
+        let mut dialer = options.connection.dialer(&options.connection.server_config()?, &[own])?;
+        if other.tls && !own.tls {
+            dialer = dialer.without_tls();
+        }
+        let session = Session { options, client: Client::new(Box::new(dialer.clone())), dialer };
+        Ok(Side { session, seed: &own.address, master_name })
+    }
+
+    /// Queries the masters again, and fails if keys may now be elsewhere.
+    pub(super) async fn refresh(&self, masters: &[Node]) -> Result<Vec<Node>> {
+        let mut all = Vec::new();
+        for old in masters {
+            let new = Node::query_any(&self.session.client, &old.address).await?;
+            if !is_same(old, &new) || !is_stable_master(&new) || old.member.slots != new.member.slots {
+                return Err(unavailable(format!("{} has restarted, failed over or migrated slots", old.address)));
+            }
+            all.push(new);
+        }
+        Ok(all)
+    }
+
+    pub(super) async fn clock(&self, node: &Node) -> Result<Clock> {
+        let asked_at = Instant::now();
+        let unix_ms = unix_ms(&self.session.client.call(&node.address, &["TIME"]).await?);
+        Ok(Clock { unix_ms, read_at: Instant::now(), error_ms: asked_at.elapsed().as_millis() as u64 })
+    }
+
+    pub(super) async fn has_command(&self, node: &Node, name: &str) -> Result<bool> {
+        let reply = self.session.client.call(&node.address, &["COMMAND", "INFO", name]).await?;
+        Ok(reply.elements().iter().any(|command| !command.elements().is_empty()))
+    }
+
+    /// Waits until the connected replicas have acknowledged all writes.
+    pub(super) async fn await_replicas(&self, masters: &[Node]) -> Result<()> {
+        let deadline = self.session.options.deadline();
+        for Node { address, mut info, .. } in self.refresh(masters).await? {
+            let goal = info.number("master_repl_offset");
+            let lags = |line: &String| {
+                line.split(',').any(|field| {
+                    field.strip_prefix("offset=").is_some_and(|offset| offset.parse().unwrap_or(0u64) < goal)
+                })
+            };
+            while (0..).map_while(|index| info.0.get(&format!("slave{index}"))).any(lags) {
+                deadline.pause(&format!("a replica of {address} has not caught up")).await?;
+                info = self.session.client.fields(&address, &["INFO", "replication"]).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn await_any(&self, seeds: &[Address]) -> Result<(Vec<Node>, Vec<Address>)> {
+        let (deadline, mut seeds) = (self.session.options.deadline(), seeds.iter().cycle());
+        loop {
+            self.session.client.close_idle();
+            match self.find(seeds.next().unwrap_or(self.seed)).await {
+                Err(error) => deadline.retry(error).await?,
+                found => return found,
+            }
+        }
+    }
+
+    async fn find(&self, seed: &Address) -> Result<(Vec<Node>, Vec<Address>)> {
+        let (session, mut addresses) = (&self.session, vec![seed.clone()]);
+        let mut masters = vec![Node::query_any(&session.client, seed).await?];
+        if masters[0].is_sentinel() {
+            let address = Sentinel::find(session, seed, self.master_name).await?.master(session).await?;
+            masters[0] = Node::query_any(&session.client, &address).await?;
+        } else if !masters[0].is_standalone() {
+            let survey = session.survey(seed).await?;
+            if !survey.uncovered_slots().is_empty() {
+                return Err(unavailable(format!(
+                    "the cluster of {seed} does not cover all slots; new nodes need `russet cluster create`"
+                )));
+            }
+            addresses.extend(survey.reachable().map(|node| node.address.clone()));
+            masters = survey.nodes.into_iter().filter(|node| !node.member.slots.is_empty()).collect();
+        }
+        for node in &masters {
+            node.require_reachable()?;
+            if !is_master(node) {
+                return Err(unavailable(format!(
+                    "{} is a replica, but both sides must be masters\n{SWAP_HINT}",
+                    node.address
+                )));
+            } else if !is_stable_master(node) {
+                return Err(unavailable(format!(
+                    "{} is loading or migrating slots, or its cluster is down",
+                    node.address
+                )));
+            }
+        }
+        Ok((masters, addresses))
+    }
+}
+
+impl Clock {
+    pub(super) fn now_ms(&self) -> i64 {
+        self.unix_ms.saturating_add(self.read_at.elapsed().as_millis() as i64)
+    }
+}
+
+pub(super) fn key_count(nodes: &[Node]) -> u64 {
+    nodes.iter().map(|node| node.info.key_count()).fold(0, u64::saturating_add)
+}
+
+fn is_stable_master(node: &Node) -> bool {
+    is_master(node)
+        && node.is_cluster_up()
+        && !node.is_loading()
+        && node.member.open_slots().is_empty()
+        && node.migrations.is_empty()
+}
+
+fn unavailable(message: String) -> Error {
+    Error { kind: ErrorKind::Connection, message }
+}

@@ -1,0 +1,227 @@
+//! Measures values, and reads them in pages that are bounded by bytes. On a full Redis, a large reply evicts keys.
+
+use bytes::Bytes;
+
+use super::keys::{Database, shared};
+use super::layout::version;
+use super::stream;
+use crate::admin::Result;
+use crate::admin::connection::{Frame, FrameExt};
+
+/// Limits the excess when large elements follow small ones.
+const PAGE_ELEMENTS_MAX: u64 = 256;
+/// The protocol's overhead for an element.
+const FRAMING_BYTES: u64 = 16;
+/// Assumed if the server forbids MEMORY USAGE.
+const ELEMENT_BYTES: u64 = 4096;
+
+/// A key as it was when it was measured.
+pub(super) struct Value {
+    pub(super) key: Bytes,
+    /// What TYPE replies.
+    pub(super) kind: Bytes,
+    /// The bytes of a string, or the number of elements.
+    pub(super) length: u64,
+    /// An estimate for the reply that holds the whole value.
+    pub(super) bytes: u64,
+    /// What MEMORY USAGE replies, if it was needed and permitted.
+    usage: u64,
+}
+
+/// A cursor in a value. If the value changes meanwhile, the pages are inconsistent but finite.
+pub(super) struct Pages<'a> {
+    value: &'a Value,
+    page_bytes: u64,
+    /// How many elements have been read, and the limit.
+    offset: u64,
+    end: u64,
+    count: u64,
+    cursor: Bytes,
+    pub(super) is_done: bool,
+}
+
+pub(super) async fn measure(database: &mut Database<'_>, keys: &[Bytes]) -> Result<Vec<Value>> {
+    let string = |key: &Bytes| Value { key: key.clone(), kind: "string".into(), length: 0, bytes: 0, usage: 0 };
+    let mut values: Vec<Value> = keys.iter().map(string).collect();
+    // One command suffices for a string, but other types make it count as an error in the server's statistics.
+    if database.expects_strings {
+        for (value, length) in values.iter_mut().zip(database.each("STRLEN", keys).await?) {
+            (value.length, value.bytes) = (length.count(), length.count());
+        }
+    }
+    let mut rest: Vec<&mut Value> = values.iter_mut().filter(|value| value.length == 0).collect();
+    rest.iter().for_each(|value| database.push("TYPE", &value.key, &[]));
+    for (value, kind) in rest.iter_mut().zip(database.run().await?) {
+        value.kind = shared(&kind);
+    }
+    rest.retain(|value| value.kind != "none");
+    rest.iter().for_each(|value| database.push(length_command(&value.kind), &value.key, &[]));
+    for (value, length) in rest.iter_mut().zip(database.run().await?) {
+        (value.length, value.bytes) = (length.count(), length.count());
+    }
+    rest.retain(|value| value.kind != "string");
+    rest.iter().for_each(|value| database.push("MEMORY USAGE", &value.key, &[b"SAMPLES", b"10000"]));
+    for (value, memory) in rest.iter_mut().zip(database.run_tolerating(&["ERR", "NOPERM"]).await?) {
+        let per_element = if matches!(memory, Frame::Error(_)) { ELEMENT_BYTES } else { FRAMING_BYTES };
+        let elements = if value.has_pages() { value.length } else { 1 };
+        value.usage = memory.count();
+        value.bytes = memory.count().saturating_add(elements.saturating_mul(per_element));
+    }
+    database.expects_strings = rest.is_empty();
+    Ok(values)
+}
+
+/// Splits values into runs that fit into a page. A larger value is alone in its run.
+pub(super) fn batches(values: &[Value], page_bytes: u64) -> impl Iterator<Item = &[Value]> {
+    let mut rest = values;
+    std::iter::from_fn(move || {
+        let mut total = 0u64;
+        let fitting = rest.iter().take_while(|value| {
+            total = total.saturating_add(value.bytes).saturating_add(value.key.len() as u64 + FRAMING_BYTES);
+            total <= page_bytes
+        });
+        rest.split_off(..fitting.count().max(1))
+    })
+}
+
+/// Before Redis 7.0, an expiry time must be computed from the TTL and the clock.
+pub(super) fn has_exact_expiry(database: &Database<'_>) -> bool {
+    database.nodes.iter().all(|node| version(node) >= (7, 0))
+}
+
+/// Runs the queued commands, and returns their replies and each key's expiry time as PEXPIRETIME reports it.
+pub(super) async fn run_with_expiry(database: &mut Database<'_>, values: &[Value]) -> Result<(Vec<Frame>, Vec<i64>)> {
+    let is_exact = has_exact_expiry(database);
+    for Value { key, .. } in values {
+        database.push(if is_exact { "PEXPIRETIME" } else { "PTTL" }, key, &[]);
+        if !is_exact {
+            database.push_to(database.owner(key), &[b"TIME"], &[]);
+        }
+    }
+    let (mut replies, width) = (database.run().await?, if is_exact { 1 } else { 2 });
+    let times = replies.split_off(replies.len() - width * values.len());
+    let times = times.chunks(width).map(|replies| match replies {
+        [Frame::Integer(ttl @ 0..), time] => ttl.saturating_add(unix_ms(time)),
+        _ => expiry(&replies[0]),
+    });
+    Ok((replies, times.collect()))
+}
+
+/// The expiry time of a key or a field that does not exist. One without a TTL has -1.
+pub(super) const MISSING: i64 = -2;
+
+fn expiry(reply: &Frame) -> i64 {
+    if let Frame::Integer(time) = reply { *time } else { MISSING }
+}
+
+/// Converts the reply to TIME.
+pub(super) fn unix_ms(time: &Frame) -> i64 {
+    let part = |index| time.elements().get(index).and_then(|part: &Frame| part.text().parse().ok()).unwrap_or(0i64);
+    part(0).saturating_mul(1000).saturating_add(part(1) / 1000)
+}
+
+/// For each page, the expiry times of its hash fields. They are empty for other types, and if the server has none.
+pub(super) async fn field_expiry(database: &mut Database<'_>, pages: &[(&Value, Vec<Frame>)]) -> Result<Vec<Vec<i64>>> {
+    let is_supported = database.nodes.iter().any(|node| match node.product() {
+        ("Valkey", version) => !version.starts_with(['7', '8']),
+        _ => version(node) >= (7, 4),
+    });
+    let has_fields = |(value, page): &(&Value, Vec<Frame>)| is_supported && value.kind == "hash" && !page.is_empty();
+    for (value, page) in pages.iter().filter(|page| has_fields(page)) {
+        let count = (page.len() / 2).to_string();
+        let words = [b"FIELDS", count.as_bytes()].into_iter().chain(page.iter().step_by(2).map(Frame::bytes));
+        database.push("HPEXPIRETIME", &value.key, &words.collect::<Vec<_>>());
+    }
+    let mut replies = database.run_tolerating(&["WRONGTYPE", "ERR unknown command"]).await?.into_iter();
+    let replies = pages.iter().map(|page| has_fields(page).then(|| replies.next()).flatten().unwrap_or(Frame::Null));
+    Ok(replies.map(|reply| reply.elements().iter().map(expiry).collect()).collect())
+}
+
+impl Value {
+    pub(super) fn memory(&self) -> u64 {
+        if self.usage > 0 { self.usage } else { self.length }
+    }
+
+    pub(super) fn has_pages(&self) -> bool {
+        matches!(&self.kind[..], b"string" | b"list" | b"set" | b"zset" | b"hash" | b"stream")
+    }
+}
+
+impl<'a> Pages<'a> {
+    /// Reads the first `end` elements of an ordered value, and all elements of a set or a hash.
+    pub(super) fn new(value: &'a Value, page_bytes: u64, end: u64) -> Pages<'a> {
+        let count = if value.bytes <= page_bytes || value.kind == "string" { page_bytes } else { 1 };
+        Pages { value, page_bytes, offset: 0, end, count, cursor: "0".into(), is_done: false }
+    }
+
+    pub(super) async fn next(&mut self, database: &mut Database<'_>) -> Result<Vec<Frame>> {
+        self.request(database);
+        Ok(self.handle_reply(database.run().await?.pop().unwrap_or(Frame::Null)))
+    }
+
+    /// Queues one command.
+    pub(super) fn request(&mut self, database: &mut Database<'_>) {
+        self.count = self.count.min(self.end.saturating_sub(self.offset)).max(1);
+        let [first, last, count] = &mut [itoa::Buffer::new(); 3];
+        let (first, last) =
+            (first.format(self.offset).as_bytes(), last.format(self.offset + self.count - 1).as_bytes());
+        let (key, count) = (&self.value.key, count.format(self.count).as_bytes());
+        match (&self.value.kind[..], self.value.bytes <= self.page_bytes) {
+            (b"string", _) => database.push("GETRANGE", key, &[first, last]),
+            (b"list", _) => database.push("LRANGE", key, &[first, last]),
+            (b"zset", _) => database.push("ZRANGE", key, &[first, last, b"WITHSCORES"]),
+            (b"stream", _) => database.push("XRANGE", key, &[&self.cursor, b"+", b"COUNT", count]),
+            (b"set", true) => database.push("SMEMBERS", key, &[]),
+            (b"set", false) => database.push("SSCAN", key, &[&self.cursor, b"COUNT", count]),
+            (b"hash", true) => database.push("HGETALL", key, &[]),
+            (b"hash", false) => database.push("HSCAN", key, &[&self.cursor, b"COUNT", count]),
+            _ => database.push("JSON.GET", key, &[]),
+        }
+    }
+
+    /// Returns the page's elements. A part of a string is one element.
+    pub(super) fn handle_reply(&mut self, reply: Frame) -> Vec<Frame> {
+        let (value, mut page) = match reply {
+            Frame::Array(elements) => (self.value, elements),
+            Frame::BulkString(_) => (self.value, vec![reply]),
+            _ => (self.value, Vec::new()),
+        };
+        if let [Frame::BulkString(cursor), Frame::Array(elements)] = &mut page[..] {
+            (self.cursor, self.is_done) = (cursor.clone(), *cursor == "0");
+            page = std::mem::take(elements);
+        } else {
+            self.offset += self.count;
+            self.is_done = page.is_empty() || self.offset >= self.end;
+        }
+        if let Some([id, _]) = page.last().map(Frame::elements) {
+            match stream::next_id(id) {
+                Some(next) => self.cursor = next.into(),
+                None => self.is_done = true,
+            }
+        }
+        if !self.is_done && value.kind != "string" {
+            let element_bytes = page.iter().map(size).fold(value.bytes / value.length.max(1), u64::max).max(1);
+            self.count = (self.page_bytes / element_bytes).min(2 * self.count).min(PAGE_ELEMENTS_MAX);
+        }
+        page
+    }
+}
+
+pub(super) fn size(reply: &Frame) -> u64 {
+    FRAMING_BYTES + reply.bytes().len() as u64 + reply.elements().iter().map(size).sum::<u64>()
+}
+
+fn length_command(kind: &[u8]) -> &'static str {
+    match kind {
+        b"string" => "STRLEN",
+        b"list" => "LLEN",
+        b"set" => "SCARD",
+        b"zset" => "ZCARD",
+        b"hash" => "HLEN",
+        b"stream" => "XLEN",
+        b"array" => "ARCOUNT",
+        b"vectorset" => "VCARD",
+        b"MBbloom--" => "BF.CARD",
+        _ => "EXISTS",
+    }
+}

@@ -1,0 +1,285 @@
+//! `russet migrate --copy`.
+
+use std::fs;
+use std::process::{Child, ExitStatus, Stdio};
+
+use redis::{Commands, Value, cmd};
+
+use super::harness::{Lab, RUSSET, expect, wait_until};
+use super::migrate::{fill, start};
+use crate::environment::reference_server;
+use crate::server::signal;
+use crate::wait::{TIMEOUT, wait_for};
+
+const DEBUG: &str = "enable-debug-command yes\nsave \"\"\n";
+/// Makes a page 8 KiB, so that small values count as large.
+const SMALL: &str = "maxmemory 16mb\nmaxmemory-policy allkeys-lru\nrepl-backlog-size 16kb\n";
+const FAR: &str = "9999999999999";
+
+#[test]
+fn a_managed_redis_moves_into_a_cluster_despite_a_failover() {
+    let Some(redis) = reference_server("RUSSET_TEST_REDIS_8_10") else { return };
+    let mut lab = Lab::cluster(3, 1, "");
+    let renamed =
+        ["CONFIG", "ACL", "PSYNC", "SYNC", "REPLICAOF", "MIGRATE"].map(|name| format!("rename-command {name} \"\"\n"));
+    start(&mut lab, 6..7, &redis, &format!("{DEBUG}{SMALL}{}notify-keyspace-events KAm", renamed.concat()));
+    start(&mut lab, 7..8, &redis, DEBUG);
+    fill_types(&lab, 6);
+    run(
+        &lab,
+        6,
+        &[
+            "VADD vectors VALUES 2 1 2 a",
+            &format!("HPEXPIREAT hash:1 {FAR} FIELDS 1 1"),
+            &format!("HPEXPIREAT hash:400 {FAR} FIELDS 1 7"),
+        ],
+    );
+    let library = "#!lua name=shop\nredis.register_function('answer', function() return 42 end)";
+    cmd("FUNCTION").arg("LOAD").arg(library).exec(&mut lab.connect(6)).expect("a library");
+
+    let copy = Running::start(&lab, "@6 @0");
+    run(&lab, 6, &["RENAME list:400 renamed", "DEL set:400"]);
+    let mut client = lab.client();
+    wait_until(|| client.exists("renamed") == Ok(true) && client.exists("set:400") == Ok(false));
+    run(&lab, 3, &["CLUSTER FAILOVER"]);
+    copy.await_log("reconnecting", 1);
+    copy.await_log("Stop the", 2);
+    // XACK has no notification.
+    run(&lab, 6, &["XACK stream:400 group 2-1", "APPEND string:400 more", "PERSIST zset:400"]);
+    assert!(copy.finish().contains("Repaired"));
+    lab.fails("migrate --copy @6 @0 --yes --idle 0", "has finished");
+
+    lab.ok("migrate --copy @1 @7 --yes --idle 0 --progress-file back");
+    assert_equal(&lab, 6, 7, &["FCALL answer 0", "VCARD vectors", "DEL vectors", "HPEXPIRETIME hash:400 FIELDS 2 7 8"]);
+    assert_equal(
+        &lab,
+        6,
+        7,
+        &["DEBUG DIGEST", "PEXPIRETIME renamed", "XINFO GROUPS stream:400", "XPENDING stream:400 group"],
+    );
+}
+
+#[test]
+fn both_feeds_follow_every_kind_of_change() {
+    let Some(valkey) = reference_server("RUSSET_TEST_VALKEY") else { return };
+    for (method, client_type) in [("notifications", "pubsub"), ("replication", "replica")] {
+        let mut lab = Lab::new();
+        start(&mut lab, 0..2, &valkey, DEBUG);
+        run(&lab, 0, &["MSET a 1 b 2 c 3", "RPUSH list 2 1"]);
+        let copy = Running::start(&lab, &format!("@0 @1 --changes {method}"));
+        let gap = format!("CLIENT KILL TYPE {client_type}");
+        for lines in [
+            &["MOVE a 1", "COPY b d DB 2", "SORT list STORE sorted", "PEXPIRE c 1"][..],
+            &["SWAPDB 0 1"],
+            &[&gap, "DEL a"],
+            &["SET e 1"],
+            &["FLUSHALL", "SET f 1"],
+        ] {
+            run(&lab, 0, lines);
+            wait_until(|| lab.call::<String>(0, "DEBUG DIGEST") == lab.call::<String>(1, "DEBUG DIGEST"));
+        }
+        let written: (bool, u32) =
+            redis::pipe().set("g", 1).cmd("WAIT").arg(1).arg(250).query(&mut lab.connect(0)).expect("replies");
+        assert_eq!(written, (true, 0), "the tool acknowledges nothing");
+        assert!(!copy.finish().contains("Repaired"));
+        assert_equal(&lab, 0, 1, &["DEBUG DIGEST", "CONFIG GET notify-keyspace-events"]);
+    }
+}
+
+#[test]
+fn a_killed_copy_resumes_and_spares_foreign_keys() {
+    let mut lab = Lab::new();
+    start(&mut lab, 0..2, RUSSET, SMALL);
+    run(&lab, 0, &["MSET a:1 1 a:2 2 a:3 3 a:tmp 1 b 1"]);
+    let (line, target) =
+        ("@0 @1 --prefix a: --exclude-prefix a:tmp --db 0:2", |line: &str| lab.ok(&format!("cli @1 -n 2 {line}")));
+    target("SET b foreign");
+    let copy = Running::start(&lab, &format!("{line} --rate 10kb"));
+    lab.fails(&format!("migrate --copy {line} --yes"), "another copy running");
+    run(&lab, 0, &["SETRANGE a:large 2000000 x"]);
+    wait_until(|| target("KEYS *").contains("russet-copy"));
+    assert_eq!(target("EXISTS a:large"), "0\n");
+    drop(copy);
+
+    run(&lab, 0, &["DEL a:1 a:large", "SET a:2 changed"]);
+    target("SET a:other foreign");
+    lab.fails("migrate --copy @0 @1 --yes", "belongs to another copy");
+    for write in ["SET a:other 1", "SADD a:other 1", "SETRANGE a:other 50000 x"] {
+        let mut copy = Running::start(&lab, line);
+        run(&lab, 0, &[write]);
+        copy.await_log("already has the key", 1);
+        assert_eq!(copy.wait_for_exit().code(), Some(1));
+        lab.fails(&format!("migrate --copy {line} --yes"), "nothing was changed");
+        run(&lab, 0, &["DEL a:other"]);
+    }
+    assert_eq!(target("MGET a:2 a:3 a:other b") + &target("DBSIZE"), "changed\n3\nforeign\nforeign\n4\n");
+    run(&lab, 0, &["SET a:other new"]);
+    assert_eq!(lab.json(&format!("migrate --copy {line} --yes --idle 0 --replace"))["copied_keys"], 1);
+    assert_eq!(target("MGET a:other b"), "new\nforeign\n");
+    assert_equal(&lab, 0, 1, &["CONFIG GET notify-keyspace-events"]);
+}
+
+#[test]
+fn a_progress_file_of_version_1_resumes() {
+    let mut lab = Lab::new();
+    start(&mut lab, 0..2, RUSSET, "");
+    // The sample claims a:kept, a:deleted and the library shop, releases a:foreign, and ends in a torn record.
+    let mut parts = include_bytes!("../../data/copy-v1.progress").splitn(3, |byte| *byte == b'\n');
+    let [signature, header, records] = [(); 3].map(|()| parts.next().expect("three parts"));
+    let header = lab.words(&String::from_utf8_lossy(header).replace("27110", "@0").replace("27111", "@1")).concat();
+    let write = |signature: &[u8]| {
+        fs::write(lab.dir.join("russet-copy.progress"), [signature, header.as_bytes(), records].join(&b'\n'))
+            .expect("a file")
+    };
+    run(&lab, 0, &["SET a:kept new"]);
+    lab.ok("cli @1 -n 2 MSET a:kept old a:deleted old a:foreign old");
+    let library = "#!lua name=shop\nredis.register_function('f', function() end)";
+    cmd("FUNCTION").arg("LOAD").arg(library).exec(&mut lab.connect(1)).expect("a library");
+    let line = "migrate --copy @0 @1 --prefix a: --exclude-prefix a:tmp --db 0:2 --yes --idle 0";
+    write(b"russet-copy 2");
+    lab.fails(line, "format version 2");
+    write(signature);
+    lab.ok(line);
+    assert_eq!(lab.ok("cli @1 -n 2 MGET a:kept a:deleted a:foreign"), "new\n\nold\n");
+    assert_equal(&lab, 0, 1, &["FUNCTION LIST"]);
+    lab.fails(line, "has finished");
+}
+
+#[test]
+fn payloads_that_the_target_cannot_read_are_rebuilt_without_a_feed() {
+    let (Some(valkey), Some(redis)) = (reference_server("RUSSET_TEST_VALKEY"), reference_server("RUSSET_TEST_REDIS_7"))
+    else {
+        return;
+    };
+    let mut lab = Lab::new();
+    start(
+        &mut lab,
+        0..1,
+        &valkey,
+        &format!("{DEBUG}user default on nopass ~* +@all -psync -config -acl -replconf -memory"),
+    );
+    start(&mut lab, 1..2, &redis, DEBUG);
+    fill_types(&lab, 0);
+    lab.fails("migrate @0 @1 --yes", "--copy");
+    let copy = Running::start(&lab, "@0 @1");
+    copy.await_log("later writes are not copied", 1);
+    run(&lab, 0, &["DEL set:1", "LSET list:400 399 changed", "HSET hash:400 9 changed"]);
+    copy.finish();
+    assert_equal(&lab, 0, 1, &["DEBUG DIGEST", "XPENDING stream:400 group"]);
+}
+
+#[test]
+fn writes_during_the_verification_and_an_emptied_source_prevent_success() {
+    let mut lab = Lab::new();
+    start(&mut lab, 0..2, RUSSET, DEBUG);
+    run(&lab, 0, &["SETRANGE kept 5000 x"]);
+    let copy = Running::start(&lab, "@0 @1 --rate 20kb");
+    run(&lab, 1, &["SETRANGE kept 5000 y"]);
+    wait_until(|| {
+        run(&lab, 0, &["INCR counter"]);
+        if !copy.log().contains("Verifying") {
+            signal("USR1", copy.process.id());
+        }
+        copy.log().contains("during the verification")
+    });
+    lab.restart(0..1);
+    copy.await_log("lost most of its keys", 1);
+    drop(copy);
+    lab.fails("migrate --copy @0 @1 --yes", "the source is empty");
+    assert_eq!(lab.call::<String>(1, "GETRANGE kept -1 -1"), "x");
+}
+
+#[test]
+fn collisions_and_a_small_target_are_refused() {
+    let mut lab = Lab::new();
+    start(&mut lab, 0..1, RUSSET, "");
+    start(&mut lab, 1..2, RUSSET, "maxmemory 2mb\nmaxmemory-policy allkeys-lru\ndatabases 1");
+    fill(&lab, 0, 300, 7000);
+    lab.ok("cli @0 -n 1 SET a 1");
+    for (line, cause) in [
+        ("@0 localhost:@0", "same server"),
+        ("@1 @0", "swapped"),
+        ("@0 @1", "no database 1"),
+        ("@0 @1 --db 0,1:0", "would collide"),
+        ("@0 @1 --db 0", "too small: it has"),
+    ] {
+        lab.fails(&format!("migrate --copy {line} --yes"), cause);
+    }
+    lab.ok("migrate --copy @0 @1 --db 0 --prefix key:1 --dry-run");
+    expect(&mut lab.tool("migrate @0 @1 --prefix key:1 --yes"), 2, "--copy");
+    assert!(!lab.dir.join("russet-copy.progress").exists());
+    assert_eq!(lab.call::<u32>(1, "DBSIZE"), 0);
+    lab.fails("migrate --copy @0 @1 --db 0 --skip maxmemory --yes", "too small: it uses");
+    assert!(lab.call::<String>(1, "INFO stats").contains("evicted_keys:0\r"));
+}
+
+struct Running {
+    process: Child,
+    log: std::path::PathBuf,
+}
+
+impl Running {
+    /// Returns after the first scan.
+    fn start(lab: &Lab, line: &str) -> Running {
+        let (mut command, log) = (lab.tool(&format!("migrate --copy {line} --yes")), lab.dir.join("copy.log"));
+        command.stdout(Stdio::null()).stderr(fs::File::create(&log).expect("a log"));
+        let copy = Running { process: command.spawn().expect("the tool starts"), log };
+        copy.await_log("Stop the", 1);
+        copy
+    }
+
+    fn log(&self) -> String {
+        fs::read_to_string(&self.log).expect("a log")
+    }
+
+    fn await_log(&self, text: &str, count: usize) {
+        wait_until(|| self.log().matches(text).count() >= count || self.log().contains("error: "));
+        assert!(self.log().matches(text).count() >= count, "{text}: {}", self.log());
+    }
+
+    fn wait_for_exit(&mut self) -> ExitStatus {
+        wait_for(TIMEOUT, || self.process.try_wait().expect("a status").ok_or_else(|| self.log()))
+    }
+
+    fn finish(mut self) -> String {
+        signal("USR1", self.process.id());
+        assert!(self.wait_for_exit().success(), "{}", self.log());
+        self.log()
+    }
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        let _ = self.process.kill().and_then(|()| self.process.wait());
+    }
+}
+
+/// A small and a large key of each type, with expiry times.
+fn fill_types(lab: &Lab, node: u16) {
+    let mut lines = vec!["XGROUP CREATE empty group $ MKSTREAM".to_owned(), "PFADD visitors a b".to_owned()];
+    for size in [1, 400] {
+        for index in 1..=size {
+            let element = format!("{index:0100}");
+            lines.extend(["APPEND string", "RPUSH list", "SADD set"].map(|start| format!("{start}:{size} {element}")));
+            lines.extend(["ZADD zset", "HSET hash"].map(|start| format!("{start}:{size} {index} {element}")));
+            lines.push(format!("XADD stream:{size} {index}-1 field {element}"));
+        }
+        lines.push(format!("XGROUP CREATE stream:{size} group 0"));
+        lines.push(format!("XREADGROUP GROUP group reader COUNT 250 STREAMS stream:{size} >"));
+        lines.extend(["string", "list", "zset"].map(|name| format!("PEXPIREAT {name}:{size} {FAR}")));
+    }
+    run(lab, node, &lines.iter().map(String::as_str).collect::<Vec<_>>());
+}
+
+fn run(lab: &Lab, node: u16, lines: &[&str]) {
+    let mut pipeline = redis::pipe();
+    for line in lines {
+        pipeline.add_command(redis::Cmd::new()).arg(line.split(' ').collect::<Vec<_>>());
+    }
+    pipeline.exec(&mut lab.connect(node)).expect("the commands succeed");
+}
+
+#[track_caller]
+fn assert_equal(lab: &Lab, one: u16, other: u16, lines: &[&str]) {
+    lines.iter().for_each(|line| assert_eq!(lab.call::<Value>(one, line), lab.call::<Value>(other, line), "{line}"));
+}
