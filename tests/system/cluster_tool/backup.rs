@@ -185,7 +185,7 @@ fn eviction_during_a_restore_is_an_error() {
     std::thread::scope(|scope| {
         scope.spawn(|| lab.fails(&restore, "has evicted"));
         wait_until(is_waiting);
-        lab.ok("cluster call @0 --masters CONFIG SET maxmemory 1");
+        lab.ok("cluster call @0 --yes --masters CONFIG SET maxmemory 1");
         wait_until(|| lab.key_count() == 0);
         lab.ok("cluster call @0 --masters CONFIG SET maxmemory 0");
         lab.call::<()>(3, "CLIENT UNPAUSE");
