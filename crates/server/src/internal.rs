@@ -1,6 +1,7 @@
 //! Operations for the other crates that are not part of the `russet` library.
 
 use crate::server::{ClientIndex, Clients};
+use crate::service::{PersistenceContext, commit, snapshot_queue};
 
 pub use crate::service::progress::log_progress;
 
@@ -18,4 +19,10 @@ pub mod frame {
 pub mod proxy {
     pub use crate::server::proxy::handlers::*;
     pub use crate::server::proxy::route::classify;
+}
+
+/// See `snapshot_queue::abort_obsolete`.
+pub fn abort_obsolete_snapshot(cx: &mut crate::server::context::ServerContext<'_>) {
+    let event = snapshot_queue::abort_obsolete(&mut PersistenceContext::of(cx.server));
+    commit::route(cx.server, event);
 }

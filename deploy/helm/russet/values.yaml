@@ -78,6 +78,7 @@ config: ""
 persistence:
   # false keeps the data only in memory and on the replicas. These values cannot be changed later.
   enabled: true
+  # A save needs space for two files, so allow twice maxmemory or more.
   size: 4Gi
   storageClass: ""
 

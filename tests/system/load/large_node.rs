@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use super::io_threads::{ask, wait_for};
+use super::io_threads::{ask, send, wait_for};
 use super::ours;
 use crate::server::Server;
 use crate::wait::wait_until;
@@ -53,4 +53,27 @@ fn huge_pages_are_allowed_only_for_a_large_dataset() {
     ask(&servers[1], "FLUSHALL");
     wait_until("huge pages are forbidden", || !is_allowed(servers[1].process.id()));
     assert!(!is_allowed(servers[0].process.id()));
+}
+
+#[test]
+fn a_flush_or_shutdown_does_not_wait_for_an_obsolete_snapshot() {
+    let start = || {
+        let options = "--save|3600 1|--appendonly|yes|--repl-diskless-sync-delay|0|--enable-debug-command|yes";
+        let server = ours(&options.split('|').collect::<Vec<_>>());
+        ask(&server, "DEBUG POPULATE 1000\r\nCONFIG SET rdb-key-save-delay 1000000");
+        server
+    };
+    let mut server = start();
+    assert!(
+        ask(&server, "BGREWRITEAOF\r\nFLUSHALL ASYNC\r\nCONFIG SET rdb-key-save-delay 0\r\nINCR n").ends_with(":1")
+    );
+    wait_for(&server, "INFO persistence", "aof_rewrite_in_progress:0\r\naof_rewrite_scheduled:0");
+    assert_eq!(ask(&server, "DEBUG LOADAOF\r\nDBSIZE"), "+OK\r\n:1");
+    for commands in ["FLUSHALL ASYNC", "CONFIG SET rdb-key-save-delay 0"] {
+        server = start();
+        let _replica = ours(&["--replicaof", "127.0.0.1", &server.port().to_string()]);
+        wait_for(&server, "INFO persistence", "current_save_keys_total:1000");
+        let _client = send(&server, format!("{commands}\r\nSHUTDOWN NOW\r\n"));
+        assert!(server.process.wait_for_exit().success());
+    }
 }

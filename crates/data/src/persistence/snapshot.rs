@@ -172,7 +172,16 @@ impl Snapshot {
         let shared = Arc::new(Shared::default());
         shared.key_delay_us.store(i64::from(options.key_delay_us) as u64, Ordering::Relaxed);
         let written_bytes = sink.written_bytes();
-        let job = SnapshotJob { orders, sink: Some(sink), buffers, shared: shared.clone(), options, wake, sleep };
+        let job = SnapshotJob {
+            orders,
+            sink: Some(sink),
+            aborted: None,
+            buffers,
+            shared: shared.clone(),
+            options,
+            wake,
+            sleep,
+        };
         (Snapshot { orders: sender, written_bytes, shared }, Box::new(job))
     }
 
@@ -217,6 +226,8 @@ struct SnapshotJob {
     orders: Receiver<Order>,
     /// None after a failure: further pieces are dropped.
     sink: Option<Box<dyn PieceSink>>,
+    /// Dropped after the queued pieces, for which the next snapshot waits: closing a large file takes long.
+    aborted: Option<Box<dyn PieceSink>>,
     buffers: Charge,
     shared: Arc<Shared>,
     options: SnapshotOptions,
@@ -243,6 +254,7 @@ impl SnapshotJob {
             && let Some(mut sink) = self.sink.take()
         {
             sink.abandon();
+            self.aborted = Some(sink);
         }
     }
 

@@ -77,6 +77,7 @@ fn end(
     argv: &[&[u8]],
     (position, begun_us): (u64, u64),
 ) {
+    server.propagation.free_unused();
     // As a script's, the time of EXEC includes that of its commands.
     let us = server.clock_us.saturating_sub(begun_us);
     if let Some(exec) = exec {

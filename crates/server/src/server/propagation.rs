@@ -163,6 +163,13 @@ impl Propagation {
         }
     }
 
+    /// Frees what `expect` has allocated, if nothing was written.
+    pub(crate) fn free_unused(&mut self) {
+        if self.bytes.is_empty() && self.bytes.capacity() > BYTES_KEPT {
+            self.bytes = Vec::new();
+        }
+    }
+
     /// Propagates this command instead of the request. Several calls propagate all their commands.
     pub fn instead(&mut self, db: DbIndex, argv: &[&[u8]]) {
         if self.enabled {

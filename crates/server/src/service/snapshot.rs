@@ -389,6 +389,12 @@ pub(super) fn fail_as_stopped(cx: &mut PersistenceContext<'_>, us: u64) -> Optio
     finish(cx, SnapshotEnd::Failed(why))
 }
 
+/// Fails a snapshot for replicas, which then request another.
+#[must_use]
+pub(super) fn abort_full_sync(cx: &mut PersistenceContext<'_>, why: &str) -> Option<Event> {
+    cx.persistence.is_running(Purpose::Replicas).then(|| finish(cx, SnapshotEnd::Failed(why.to_owned())))?
+}
+
 /// Aborts the snapshot, because the process is near its memory limit. The disk is not at fault, so a save is retried
 /// later. Until then it counts as in progress.
 #[must_use]

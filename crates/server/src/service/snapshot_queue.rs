@@ -55,6 +55,18 @@ pub fn save_now(server: &mut Server) -> Result<(), SaveRefusal> {
     snapshot::complete_save(&mut PersistenceContext::of(server))
 }
 
+/// Aborts a full sync or an AOF rewrite of data that were flushed, so that `save_now` need not wait for it.
+#[must_use]
+pub(crate) fn abort_obsolete(cx: &mut PersistenceContext<'_>) -> Option<super::event::Event> {
+    // Otherwise the AOF or a backup depends on this very rewrite.
+    let is_optional = cx.persistence.aof.rewrite.as_ref().is_some_and(|rewrite| !rewrite.incremental_is_temp);
+    if is_optional && !cx.persistence.backup.state.needs_files() {
+        rewrite::abandon(cx);
+        cx.persistence.aof.rewrite_scheduled = true;
+    }
+    snapshot::abort_full_sync(cx, "the data were flushed")
+}
+
 /// Completes the running snapshot, unless it is an RDB save, while all clients wait. No data may be loading.
 pub(super) fn wait_until_free(server: &mut Server) {
     while let Some(event) = snapshot::wait_for_other(&mut PersistenceContext::of(server)) {

@@ -27,8 +27,11 @@ pub(super) fn for_writer(
     purpose: Purpose,
     urgency: Urgency,
 ) -> Box<RdbWriter> {
-    // Beside commands, the workers' buffers must leave most of the budget to the values that the snapshot retains.
-    let bytes_max = if urgency == Urgency::Low { cx.memory.budget_bytes } else { usize::MAX };
+    // Beside commands, the workers' buffers must leave most of `working-memory` to the values that the snapshot retains.
+    let bytes_max = match cx.config.working_memory {
+        bytes @ 1.. if urgency == Urgency::Low => bytes as usize,
+        _ => usize::MAX,
+    };
     let bytes = alloc::used_memory().min(bytes_max) as u64;
     let workers = start(cx.host, cx.config, bytes, urgency, cpu_list(cx.config, purpose));
     Box::new(parallel_writer(writer, workers, cx.keyspace.ledger()))

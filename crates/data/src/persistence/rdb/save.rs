@@ -75,8 +75,8 @@ impl ByteSink for FileSink {
     }
 
     fn abandon(&mut self) {
-        // Closed last, so that this thread frees the content even if the event loop removes the name.
-        if let Some(_file) = self.file.take() {
+        // The file stays open, so that its content is freed when this sink is dropped.
+        if self.file.is_some() {
             // A leftover file is harmless: no other save uses its name.
             let _ = self.disk.remove(&self.temp);
         }

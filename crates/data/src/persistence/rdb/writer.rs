@@ -130,7 +130,7 @@ pub struct RdbWriter {
     /// Keys that are not in the file, by the name of their type.
     left_out: BTreeMap<&'static str, usize>,
     pub(crate) workers: Option<(Workers, Ledger)>,
-    /// Pieces that the workers encode. Later ones may overtake them, because keys have no order.
+    /// Pieces that the workers encode.
     pending: VecDeque<Pending<(DbIndex, Vec<u8>, Charge)>>,
 }
 
@@ -374,6 +374,7 @@ impl PieceSink for RdbWriter {
             (0..keys).for_each(|_| after_key());
             return self.write_pending(self.workers.as_ref().map_or(0, |(workers, _)| workers.pending_max()));
         }
+        self.write_pending(0)?;
         for (db, mut copy) in piece.iter_mut() {
             self.select(db);
             let is_optional = copy.entry().encoding() == Encoding::Module && copy.entry().type_() != Type::Json;

@@ -177,10 +177,11 @@ fn flushall(cx: &mut ServerContext<'_>) -> CommandResult {
         snapshot::cancel(&mut server.persistence, &mut server.keyspace);
         master::drop_snapshot(&mut ReplicationContext::of(server));
         if !server.config.save.0.is_empty() {
+            russet_server::internal::abort_obsolete_snapshot(cx);
             // A failure is logged, and later writes are refused.
-            server.persistence.is_ahead = true;
-            let _ = snapshot_queue::save_now(server);
-            server.persistence.is_ahead = false;
+            cx.server.persistence.is_ahead = true;
+            let _ = snapshot_queue::save_now(cx.server);
+            cx.server.persistence.is_ahead = false;
         }
     }
     if answer == Answer::WhenFreed {

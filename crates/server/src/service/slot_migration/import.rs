@@ -177,7 +177,9 @@ pub fn establish(
         return Err(CommandError::err("The migration was canceled on the target"));
     }
     // Keys left over from an earlier export of these slots would be mistaken for imported keys.
-    export::end_leftovers(server);
+    if proposal.slots.iter().any(|slot| server.slot_moves.leftovers.has(slot)) {
+        export::end_leftovers(server);
+    }
     export::follow_flushes(server);
     begin(&mut MigrationContext::of(server), proposal, Some(client));
     propagate_word(&mut server.propagation, argv);
