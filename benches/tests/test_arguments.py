@@ -18,6 +18,7 @@ DOCUMENTED = [
     "io-threads --threads 8 --load-threads 4 --requests 1000 --program p --also q",
     "json --binary p --module m --redis r --preload l --scale 0.5",
     "large-commands a=p b=q --elements 9 --pin --preload l",
+    "large-node --gigabytes 0.5 --value 10000 --steps save,restart --program p",
     "many-nodes --nodes 6 --kill 1 --timeout 900 --idle 0 --writers 2 p q",
     "move --other q --binary p --megabytes 9 --writers 2 --preload l",
     "overload --cases users,tls --seconds 1 --read-us 50 --threads 2 --program p --also q --alone",
