@@ -192,13 +192,14 @@ impl<'a> Reader<'a> {
     ///
     /// # Errors
     /// As `take`.
+    #[inline]
     pub fn array<const N: usize>(&mut self) -> Result<[u8; N], BadFormat> {
         let mut array = [0; N];
         array.copy_from_slice(self.take(N)?);
         Ok(array)
     }
 
-    #[inline]
+    #[inline(always)]
     fn length(&mut self) -> Result<Length, BadFormat> {
         let [first] = self.array()?;
         Ok(match (first >> 6, first) {
