@@ -2,6 +2,8 @@
 
 use crate::cluster::Cluster;
 use crate::cluster::node::NodeId;
+use crate::replication::master_link::Master;
+use crate::replication::replicas::Replica;
 
 /// The master that this node has replaced, if its last promotion was a graceful failover.
 pub fn predecessor(cluster: &Cluster) -> Option<NodeId> {
@@ -12,4 +14,19 @@ pub fn predecessor(cluster: &Cluster) -> Option<NodeId> {
 #[inline]
 pub fn has_output(cluster: &Cluster) -> bool {
     cluster.has_output()
+}
+
+/// Chooses whether the next handshake asks for an uncompressed snapshot.
+pub fn set_loads_directly(master: &mut Master, loads_directly: bool) {
+    master.loads_directly = loads_directly;
+}
+
+/// Has the replica asked for an uncompressed snapshot?
+pub fn rdb_no_compress(replica: &Replica) -> bool {
+    replica.rdb_no_compress
+}
+
+/// Records `REPLCONF rdb-no-compress`.
+pub fn set_rdb_no_compress(replica: &mut Replica, rdb_no_compress: bool) {
+    replica.rdb_no_compress = rdb_no_compress;
 }

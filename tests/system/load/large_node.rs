@@ -77,3 +77,17 @@ fn a_flush_or_shutdown_does_not_wait_for_an_obsolete_snapshot() {
         assert!(server.process.wait_for_exit().success());
     }
 }
+
+#[test]
+fn only_a_replica_that_loads_from_the_socket_gets_an_uncompressed_snapshot() {
+    let master = ours(&["--enable-debug-command", "yes", "--repl-diskless-sync-delay", "0"]);
+    ask(&master, "DEBUG POPULATE 100 page 10000");
+    for (mode, bytes) in [("disabled", 1..100_000), ("on-empty-db", 1_000_000..1_100_000)] {
+        let replica = ours(&["--repl-diskless-load", mode, "--replicaof", "127.0.0.1", &master.port().to_string()]);
+        wait_for(&replica, "INFO replication", "master_link_status:up");
+        assert_eq!(ask(&replica, "DBSIZE"), ":100");
+        let stats = ask(&replica, "INFO stats");
+        let received = stats.lines().find_map(|line| line.strip_prefix("total_net_repl_input_bytes:")?.parse().ok());
+        assert!(bytes.contains(&received.unwrap()), "{mode}: {received:?}");
+    }
+}

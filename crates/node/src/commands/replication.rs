@@ -321,6 +321,9 @@ fn note_option(cx: &mut ServerContext<'_>, name: &[u8], value: &[u8]) -> Result<
             replica.version = Some(version.map_err(|_| refusal())?);
         }
         b"rdb-only" => replica.rdb_only = context::integer(value)? != 0,
+        b"rdb-no-compress" => russet_protocols::internal::set_rdb_no_compress(replica, context::integer(value)? != 0),
+        // The checksum is cheap, so it is sent anyway.
+        b"rdb-no-checksum" => _ = context::integer(value)?,
         b"rdb-channel" => {
             let is_snapshot = context::integer(value)? != 0;
             replica.channel = if is_snapshot { Channel::Snapshot(None) } else { Channel::Both };

@@ -169,6 +169,8 @@ pub struct Master {
     repairs: u32,
     /// Did the master answer the last PSYNC with `-TRYAGAIN`, because it is taking over the in-sync set?
     is_nearly_ready: bool,
+    /// Would a snapshot be loaded from the socket? Compression then costs more time than it saves.
+    pub(crate) loads_directly: bool,
     /// Does the master close this link cleanly only when this replica has all acknowledged writes
     /// (`service::replication::in_sync`)?
     pub proves_sync: bool,
@@ -233,6 +235,7 @@ impl Master {
             foreign_syncs: 0,
             repairs: 0,
             is_nearly_ready: false,
+            loads_directly: false,
             proves_sync: false,
             has_eof: false,
             has_complete_stream: false,

@@ -88,6 +88,8 @@ pub struct Replica {
     pub uses_sync: bool,
     /// Does it want the snapshot and no stream?
     pub rdb_only: bool,
+    /// Has it asked for an uncompressed snapshot?
+    pub(crate) rdb_no_compress: bool,
     /// Does it want the functions, and the keys?
     pub wants: (bool, bool),
     /// The offset of the stream that it gets next.
@@ -145,6 +147,7 @@ impl Replica {
             version: None,
             uses_sync: false,
             rdb_only: false,
+            rdb_no_compress: false,
             wants: (true, true),
             cursor: ReplOffset::ZERO,
             log_end_seen: ReplOffset::MAX,

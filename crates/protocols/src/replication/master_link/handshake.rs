@@ -98,7 +98,7 @@ impl Master {
                     return Some(Step::GiveUp);
                 }
                 log::notice("Master replied to PING, replication can continue...");
-                let (text, left) = greet(greeting);
+                let (text, left) = greet(greeting, self.loads_directly);
                 self.phase = Phase::Greeted { auth: !greeting.password.is_empty(), left };
                 Some(Step::Send(text))
             }
@@ -377,7 +377,7 @@ fn greet_again(greeting: &Greeting, way: Way) -> (Vec<u8>, usize) {
 }
 
 /// The pipelined requests that follow the reply to PING, and the number of replies to expect.
-fn greet(greeting: &Greeting) -> (Vec<u8>, usize) {
+fn greet(greeting: &Greeting, loads_directly: bool) -> (Vec<u8>, usize) {
     let mut out = Vec::new();
     let mut replies = 0;
     let mut request = |argv: &[&[u8]]| {
@@ -390,6 +390,9 @@ fn greet(greeting: &Greeting) -> (Vec<u8>, usize) {
     request(&[b"REPLCONF", b"listening-port", greeting.port.to_string().as_bytes()]);
     if !greeting.announced_ip.is_empty() {
         request(&[b"REPLCONF", b"ip-address", &greeting.announced_ip]);
+    }
+    if loads_directly {
+        request(&[b"REPLCONF", b"rdb-no-compress", b"1"]);
     }
     let mut capabilities: Vec<&[u8]> = vec![b"REPLCONF", b"capa", b"eof", b"capa", b"psync2", b"capa", b"russet"];
     let (redis, valkey) = greeting.second_connection;

@@ -123,7 +123,7 @@ impl LoadSource for SnapshotSource {
 }
 
 /// Is a snapshot loaded while it is being received? Otherwise it is written to a file first.
-fn is_loaded_directly(keyspace: &mut Keyspace, config: &Config) -> bool {
+pub(super) fn is_loaded_directly(keyspace: &mut Keyspace, config: &Config) -> bool {
     match config.repl_diskless_load {
         ReplDisklessLoad::Disabled => false,
         ReplDisklessLoad::OnEmptyDb => !has_keys(keyspace),

@@ -15,7 +15,7 @@ use crate::base::log;
 use crate::base::time::MonoTime;
 use crate::config::RdbDialect;
 use crate::keyspace::{DbIndex, SnapshotPiece};
-use crate::persistence::rdb::encode::Form;
+use crate::persistence::rdb::encode::{Compression, Form};
 use crate::persistence::rdb::writer::{ByteSink, RdbWriter};
 use crate::persistence::snapshot::{PieceSink, SnapshotEnd};
 use crate::persistence::state::Purpose;
@@ -743,6 +743,8 @@ pub fn begin_snapshot(server: &mut Server) {
     let wants = all[0].wants;
     let knows_arrivals = all.iter().all(|replica| replica.capa_russet || replica.version >= Some([9, 0, 0]));
     let all_know_it = all.iter().all(|replica| replica.capa_russet);
+    // A snapshot that is not streamed is first written to the disk.
+    let skips_compression = waits && all.iter().all(|replica| russet_protocols::internal::rdb_no_compress(replica));
     // Only Valkey replicas report their version.
     let is_valkey = |replica: &Replica| replica.version.is_some() && !replica.capa_russet;
     let for_valkey = is_valkey(all[0]);
@@ -766,6 +768,9 @@ pub fn begin_snapshot(server: &mut Server) {
     let (spool, sink) = Spool::new(disk, path, queue, delivery);
     let mut options = snapshot::rdb_options(server, size.clone(), false);
     options.form = form;
+    if skips_compression {
+        options.compression = Compression::None;
+    }
     options.fidelity = if all_know_it { Fidelity::Exact } else { Fidelity::Settled };
     options.omits_module_types = for_valkey;
     options.arrivals = import::arrivals(server);

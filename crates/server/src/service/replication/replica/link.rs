@@ -61,6 +61,8 @@ pub fn link_opened(server: &mut Server, link: LinkId) {
         return server.actions.push(Action::Send { link, bytes });
     }
     let Some(master) = master_of(&mut server.replication, link) else { return };
+    let loads_directly = full_sync::is_loaded_directly(&mut server.keyspace, &server.config);
+    russet_protocols::internal::set_loads_directly(master, loads_directly);
     let step = master.handle_opened(now, &greeting);
     apply_step(server, link, step);
 }
