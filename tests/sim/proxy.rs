@@ -237,7 +237,7 @@ fn keys_that_have_migrated_count_once() {
 
 #[test]
 fn a_master_gets_the_functions_with_its_first_slot() {
-    for is_atomic in [true, false] {
+    for method in ["atomic", "denied", "key by key", "assigned"] {
         let world = &mut cluster(&[]);
         let client = connect(world);
         world.send(
@@ -254,15 +254,26 @@ fn a_master_gets_the_functions_with_its_first_slot() {
             assert_eq!(ask(world, 4, words).as_deref(), Some("+OK"));
         }
         world.run_for(5000);
-        if is_atomic {
+        if method == "atomic" {
             migrate_b(world, 0, 4);
+        } else if method == "denied" {
+            ask(world, 4, &["ACL", "SETUSER", "default", "-function|restore"]);
+            migrate_b(world, 0, 4);
+        } else if method == "assigned" {
+            let target = id(world, 4);
+            for node in [4, 0] {
+                ask(world, node, &["CLUSTER", "SETSLOT", "3300", "NODE", &target]);
+            }
+            ask(world, 4, &["CLUSTER", "BUMPEPOCH"]);
+            world.run_for(2000);
         } else {
             let ids = [0, 4].map(|node| id(world, node));
             ask(world, 4, &["CLUSTER", "SETSLOT", "3300", "IMPORTING", &ids[0]]);
             ask(world, 0, &["CLUSTER", "SETSLOT", "3300", "MIGRATING", &ids[1]]);
             world.run_for(100);
         }
-        assert_eq!(call(world, client, "FCALL f 1 b"), ":7");
+        let expected = if method == "denied" { "-ERR Function not found" } else { ":7" };
+        assert_eq!(call(world, client, "FCALL f 1 b"), expected, "{method}");
     }
 }
 
@@ -365,6 +376,25 @@ fn a_blocked_client_counts_once_toward_its_users_limit() {
         call(world, worker, "AUTH app x; BLPOP b 0") == "+OK"
     });
     assert_eq!(admitted, [true, true, false]);
+}
+
+#[test]
+fn a_user_cannot_escape_its_limit_by_declaring_a_link() {
+    let world = &mut cluster(&[]);
+    ask(world, 0, &["ACL", "SETUSER", "app", "on", "nopass", "+@all", "-acl"]);
+    ask(world, 0, &["CONFIG", "SET", "user-limit", "app 0 0 1"]);
+    let ([first, second], node) = ([(); 2].map(|()| world.connect(0).unwrap()), id(world, 0));
+    assert_eq!(call(world, first, &format!("AUTH app x; _PROXY HELLO 1 {node} app 0")), "+OK +OK");
+    assert!(call(world, second, "AUTH app x").contains("user-limit"));
+}
+
+#[test]
+fn pubsub_fails_if_a_running_node_cannot_be_asked() {
+    let world = &mut cluster(&[]);
+    let (client, subscriber) = (connect(world), world.connect(4).unwrap());
+    call(world, subscriber, "CONFIG SET maxclients 1; SUBSCRIBE n");
+    let reply = call(world, client, "PUBSUB NUMSUB n");
+    assert!(reply.contains("maxclients"), "{reply}");
 }
 
 #[test]

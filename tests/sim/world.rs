@@ -609,7 +609,9 @@ impl World {
         };
         let Some(end) = accepted else {
             let delay = self.network.delay_us();
-            return self.after(delay, Event::ConnectFailed { attempt, is_refused: true });
+            // A node at `maxclients` accepts the connection, and resets it.
+            let is_reset = port == PORT && verdicts.0.is_none() && target.is_some_and(|to| self.node(to).is_some());
+            return self.after(delay, Event::ConnectFailed { attempt, is_refused: !is_reset });
         };
         self.machines[from].connecting.remove(&link);
         self.network.establish(self.now_us, End::Link(from, link), end, port);

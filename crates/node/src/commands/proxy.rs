@@ -69,10 +69,12 @@ fn hello(cx: &mut ServerContext<'_>) -> CommandResult {
     if let Some(name) = ["multi", "exec", "unwatch", "asking"].into_iter().find(is_renamed) {
         return Err(CommandError::err(format!("'{name}' must not be changed by rename-command")));
     }
-    // Acting for another user is no escalation for a user who could change that user's password.
-    if cx.client().user != user {
-        require(cx, "acl|setuser", &[b"acl", b"setuser", user])?;
-    }
+    // Acting for another user, or outside `user-limit`, is no escalation for a user who could change any user.
+    let trust = match require(cx, "acl|setuser", &[b"acl", b"setuser", user]) {
+        Ok(()) => ClientFlags::TRUSTED_LINK,
+        Err(_) if cx.client().user == user => ClientFlags::NONE,
+        Err(error) => return Err(error),
+    };
     if !cx.server.acl.user(user).is_some_and(|user| user.is_on) {
         return Err(CommandError::err(format!("User '{}' does not exist on that node, or is off", shown(user))));
     }
@@ -85,7 +87,7 @@ fn hello(cx: &mut ServerContext<'_>) -> CommandResult {
     }
     let client = cx.client();
     let flags = [("NO-TOUCH", ClientFlags::NO_TOUCH), ("ASYNC", ClientFlags::ASYNC_REPLICATION)];
-    let flags = flags.into_iter().filter(|(option, _)| has(option)).map(|(_, flag)| flag);
+    let flags = flags.into_iter().filter(|(option, _)| has(option)).map(|(_, flag)| flag).chain([trust]);
     client.flags = flags.fold(client.flags.or(ClientFlags::PROXY_LINK).or(ClientFlags::NO_EVICT), ClientFlags::or);
     (client.db, client.proto) = (db, if has("RESP3") { Proto::Resp3 } else { Proto::Resp2 });
     client.name = b"proxy-link".to_vec();

@@ -260,7 +260,7 @@ impl Node {
         repair::cron(&mut self.server);
         export::cron(&mut self.server);
         search::cron(&mut self.server);
-        self.with_proxy(|proxy, view| proxy.cron(view));
+        self.proxy_cron();
         let server = &mut self.server;
         server.stats.eventloop_duration_cron_sum_us += server.host.mono_us().saturating_sub(start);
     }

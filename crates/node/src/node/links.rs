@@ -3,6 +3,8 @@
 
 use std::net::{IpAddr, SocketAddr};
 
+use russet_server::internal::proxy;
+
 use crate::base::link::{LinkEnd, LinkId, LinkOwner};
 use crate::base::time::Now;
 use crate::cluster::Cluster;
@@ -81,7 +83,7 @@ impl Node {
             LinkOwner::Sentinel => self.with_sentinel(|sentinel, now| sentinel.handle_closed(now, link, end)),
             LinkOwner::Migration => migrate::link_closed(&mut self.server, link.number, end),
             LinkOwner::Slots => export::link_closed(&mut self.server, link.number, end),
-            LinkOwner::Proxy => self.with_proxy(|proxy, view| proxy.handle_closed(view, link.number)),
+            LinkOwner::Proxy => self.with_proxy(|proxy, view| proxy::handle_link_end(proxy, view, link.number, end)),
             LinkOwner::Search => search::links::closed(&mut self.server.search, link.number),
         }
     }
@@ -94,7 +96,15 @@ impl Node {
         Some(link)
     }
 
-    pub(super) fn with_proxy(&mut self, handle: impl FnOnce(&mut Proxy, View<'_>)) {
+    pub(super) fn proxy_cron(&mut self) {
+        let server = &mut self.server;
+        if let Some(view) = View::of(server.cluster.as_deref(), &server.config, server.now) {
+            proxy::offer_functions(&mut server.proxy, view, &server.scripting.libraries);
+            server.proxy.cron(view);
+        }
+    }
+
+    fn with_proxy(&mut self, handle: impl FnOnce(&mut Proxy, View<'_>)) {
         let server = &mut self.server;
         if let Some(view) = View::of(server.cluster.as_deref(), &server.config, server.now) {
             handle(&mut server.proxy, view);

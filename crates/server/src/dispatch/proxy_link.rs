@@ -71,7 +71,8 @@ pub(super) fn check_script_call(server: &Server, running: &Running, id: CommandI
         }
         _ => return None,
     };
-    Some(CommandError::err(format!("A script cannot call '{name}' on the proxy port: {reason}")))
+    // The position in the script follows the full stop.
+    Some(CommandError::err(format!("A script cannot call '{name}' on the proxy port: {reason}.")))
 }
 
 /// Puts the message of a script's PUBLISH before the script's reply, if the link has asked for that. Returns the reply to

@@ -109,6 +109,7 @@ bits! {
         PROXY_LINK = 45, "";
         PROXY_GUARDED = 46, "";
         WRITE_WAITS = 47, "";
+        TRUSTED_LINK = 48, "";
     }
 }
 

@@ -95,7 +95,7 @@ impl Users {
         let user = &mut self.users[client.user_index.0 as usize];
         self.connected_count += usize::from(user.connections == 0);
         user.connections += 1;
-        if client.flags.has(ClientFlags::PROXY_LINK) {
+        if client.flags.has(ClientFlags::TRUSTED_LINK) {
             user.links.insert(client.id);
         }
         if user.limit.commands_per_second > 0 || user.limit.bytes_per_second > 0 {

@@ -1,10 +1,15 @@
-//! The interface of the proxy port for command handlers, whose replies differ for its clients and links.
+//! The interface of the proxy port for the node and its command handlers, whose replies differ for its clients and links.
 
 use std::fmt::Write;
 
+use super::link::Failure;
 use super::{Proxy, View, is_relayed};
+use crate::base::link::LinkEnd;
+use crate::cluster::node::MYSELF;
 use crate::keyspace::DbIndex;
+use crate::persistence::rdb::functions;
 use crate::pubsub::Kind;
+use crate::scripting::Libraries;
 use crate::server::metrics::info;
 use crate::server::{ClientFlags, ClientId, Server};
 
@@ -75,4 +80,26 @@ pub fn handle_reset(proxy: &mut Proxy) -> Vec<ClientId> {
 pub fn has_left_cluster(server: &Server) -> bool {
     let nodes = server.cluster.as_ref().map(|cluster| cluster.nodes());
     server.proxy.was_reset && nodes.is_some_and(|nodes| nodes.len() == 1 && nodes.myself().slot_count == 0)
+}
+
+/// Handles a link that has broken, or could not be opened.
+pub fn handle_link_end(proxy: &mut Proxy, view: View<'_>, number: u64, end: LinkEnd) {
+    proxy.fail_link(view, number, if end == LinkEnd::Refused { Failure::Absent } else { Failure::Lost });
+}
+
+/// Offers this master's functions to those that have just got their first slots, perhaps without a migration. A master
+/// that has any of the libraries refuses them all.
+pub fn offer_functions(proxy: &mut Proxy, view: View<'_>, libraries: &Libraries) {
+    let were_empty = std::mem::take(&mut proxy.empty_masters);
+    if libraries.is_empty() || !view.has_proxy_port() || view.nodes.myself().slot_count == 0 {
+        return;
+    }
+    for (key, node) in view.nodes.iter().filter(|&(key, node)| key != MYSELF && !node.is_replica()) {
+        if node.slot_count == 0 {
+            proxy.empty_masters.push(key);
+        } else if were_empty.contains(&key) {
+            let payload = functions::dump(libraries.iter().map(|library| library.code.as_slice()));
+            proxy.offer(view, key, &[b"FUNCTION", b"RESTORE", &payload]);
+        }
+    }
 }

@@ -10,6 +10,7 @@ use super::scripts::Scripts;
 use super::{PROTOCOL_VERSION, View};
 use crate::acl::DEFAULT_USER;
 use crate::base::account::Charge;
+use crate::base::log;
 use crate::base::number::parse_u64;
 use crate::base::slot::Slot;
 use crate::base::time::MonoTime;
@@ -35,6 +36,8 @@ const TLS_SESSION_BYTES: usize = 16 * 1024;
 /// After this many microseconds without an awaited byte, the requests of a departed client make no progress.
 const SILENCE_US_MAX: u64 = 500_000;
 const PROGRESS_BYTES_MIN: usize = 32 * 1024;
+/// Older releases lack `_PROXY KEYSPACE`.
+const CENSUS_COMMANDS: &[&[u8]] = &[b"_PROXY", b"INFO"];
 pub(super) const LACKS_PROXY: &str = "it runs Redis, Valkey or an older Russet";
 
 /// The state of a client that a master must reproduce. Clients with equal identities share links.
@@ -80,6 +83,8 @@ pub(super) enum Answer<'a> {
 /// Why a link cannot be used any more.
 pub(super) enum Failure {
     Lost,
+    /// The node does not run at its address.
+    Absent,
     /// The master has rejected the handshake, for a reason that only an operator can remove.
     Rejected(String),
 }
@@ -120,8 +125,8 @@ pub(super) struct Link {
     refusal: Option<Answer<'static>>,
     first_error: Option<Vec<u8>>,
     loaded_scripts: BTreeSet<Sha>,
-    /// Has the master refused `_PROXY KEYSPACE`, as older releases do?
-    lacks_census: bool,
+    /// Those of `CENSUS_COMMANDS` that the master has not refused.
+    census_commands: &'static [&'static [u8]],
     socket_bytes: usize,
     counted_capacity: usize,
     charge: Charge,
@@ -170,7 +175,7 @@ impl Link {
             doubted_since: None,
             silent_us: 0,
             lane: Lane::Shared,
-            lacks_census: false,
+            census_commands: CENSUS_COMMANDS,
             had_slots: view.nodes.get(node).is_some_and(|node| node.slot_count > 0),
             is_dirty: false,
             is_ready: false,
@@ -247,9 +252,11 @@ impl Link {
 
     /// Requests the master's lines of INFO keyspace, unless they are awaited already.
     pub fn push_census(&mut self, now: MonoTime) {
-        if !matches!(self.awaited.back(), Some(Awaited::Census)) {
+        if !matches!(self.awaited.back(), Some(Awaited::Census))
+            && let Some(command) = self.census_commands.first()
+        {
             self.active_at = now;
-            write_command(&mut self.output, &[if self.lacks_census { b"INFO" } else { b"_PROXY" }, b"KEYSPACE"]);
+            write_command(&mut self.output, &[command, b"KEYSPACE"]);
             self.expect(Awaited::Census);
         }
     }
@@ -386,7 +393,16 @@ impl Link {
             Awaited::Auth if !frame::is_error(reply) || peer::needs_no_password(frame::text(reply)) => {}
             Awaited::Hello if reply == b"+OK\r\n" => self.is_ready = true,
             Awaited::Auth | Awaited::Hello => return Err(handshake_failure(frame::text(reply))),
-            Awaited::Census if frame::is_error(reply) => self.lacks_census = true,
+            Awaited::Census if reply.starts_with(b"-NOPERM") || reply.starts_with(b"-ERR unknown") => {
+                self.census_commands.split_off_first();
+                if self.census_commands.is_empty() {
+                    log::warning("INFO keyspace on the proxy port omits an older master: grant +info to masteruser");
+                }
+                self.awaited.pop_front();
+                self.push_census(self.active_at);
+                return Ok(());
+            }
+            Awaited::Census if frame::is_error(reply) => {}
             Awaited::Census => report(Event::Census(reply)),
             Awaited::Resume(slot) => _ = self.fenced.remove(slot),
             Awaited::Ignored if frame::is_error(reply) => self.loaded_scripts.clear(),
@@ -441,7 +457,7 @@ impl Link {
 fn handshake_failure(error: &[u8]) -> Failure {
     let error = String::from_utf8_lossy(&error[..error.len().min(200)]).replace(char::is_control, " ");
     Failure::Rejected(match error.split(' ').next() {
-        Some("TRYAGAIN") => return Failure::Lost,
+        Some("TRYAGAIN") => return Failure::Absent,
         _ if peer::denies_access(&error) => format!("check masteruser and masterauth ({error})"),
         _ if error.starts_with("ERR unknown command") => LACKS_PROXY.to_owned(),
         _ => error.trim_start_matches("ERR ").to_owned(),

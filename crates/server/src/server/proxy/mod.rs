@@ -68,6 +68,8 @@ pub struct Proxy {
     pub(crate) returning_links: BTreeSet<ClientId>,
     was_reset: bool,
     census: Census,
+    /// The masters that had no slots in the last run of cron.
+    empty_masters: Vec<NodeKey>,
     forwarded_before_turn: u64,
     gathering_since: Option<MonoTime>,
     sessions: Sessions,
@@ -162,6 +164,10 @@ impl<'a> View<'a> {
         self.nodes.iter().filter(|(_, node)| node.slot_count > 0)
     }
 
+    fn has_proxy_port(self) -> bool {
+        self.config.proxy_port != 0 || self.config.tls_proxy_port != 0
+    }
+
     fn timeout_us(self) -> u64 {
         (self.config.proxy_timeout as u64).saturating_mul(1000)
     }
@@ -178,6 +184,7 @@ impl Proxy {
             returning_links: BTreeSet::new(),
             was_reset: false,
             census: Census::default(),
+            empty_masters: Vec::new(),
             forwarded_before_turn: 0,
             gathering_since: None,
             sessions: Sessions::default(),
@@ -411,7 +418,7 @@ impl Proxy {
     }
 
     pub fn cron(&mut self, view: View<'_>) {
-        if view.config.proxy_port != 0 || view.config.tls_proxy_port != 0 {
+        if view.has_proxy_port() {
             self.census.poll(&mut self.backend.pool, view);
         }
         if !self.is_active() {
@@ -544,6 +551,11 @@ impl Proxy {
 
     fn fail_link(&mut self, view: View<'_>, number: u64, failure: Failure) {
         let Some(link) = self.backend.pool.close(number) else { return };
+        let has_no_subscribers = match &failure {
+            Failure::Lost => view.nodes.get(link.node).is_none_or(Node::is_suspect),
+            Failure::Absent => true,
+            Failure::Rejected(why) => why == link::LACKS_PROXY,
+        };
         let error = match (failure, view.nodes.get(link.node)) {
             (Failure::Rejected(why), Some(Node { address, .. })) => {
                 let port = if address.port == 0 { address.tls_port } else { address.port };
@@ -556,18 +568,21 @@ impl Proxy {
         } else if link.is_ready {
             self.backend.failures.note(view.nodes, link.node, view.now);
         }
-        let lacks_proxy = error.as_ref().is_some_and(|error| error.ends_with(link::LACKS_PROXY));
         let error = error.map(|error| format!("-{error}\r\n"));
         // On other links, silence is no sign of an outage.
         let since = if link.lane == Lane::Shared || !link.is_ready { link.active_at } else { view.now };
         let origin = Origin { node: link.node, since, is_short_of_memory: self.is_short_of_memory };
+        let was_ready = link.is_ready;
         for (ticket, answer) in link.into_unanswered() {
             let Some(session) = self.sessions.wake_holder(ticket) else {
                 self.backend.outbox.handle_orphan(ticket);
                 continue;
             };
-            let error = error.as_ref().filter(|_| !(lacks_proxy && session.counts_subscribers()));
-            let answer = error.map_or(answer, |error| Answer::Reply(error.as_bytes().into()));
+            // Only a new connection shows whether the node still runs.
+            let answer = if was_ready && session.counts_subscribers() { Answer::Unknown } else { answer };
+            let is_empty = has_no_subscribers && session.counts_subscribers();
+            let reply = if is_empty { Some(plan::NO_SUBSCRIBERS) } else { error.as_deref() };
+            let answer = reply.map_or(answer, |reply| Answer::Reply(reply.as_bytes().into()));
             session.handle_answer(view, origin, ticket.part, answer);
         }
     }

@@ -25,6 +25,8 @@ const UNCONFIRMED: &str =
 
 /// The reply to PUBSUB for a node that has failed, or that cannot have a proxy port.
 pub(super) const NO_SUBSCRIBERS: &str = "*0\r\n";
+pub(super) const UNCOUNTED: &str =
+    "-ERR The proxy port cannot count the subscribers of a node. Check its maxclients and its network\r\n";
 
 /// A part with more commands or keys gets a link of its own, so that its reply harms no other client.
 const SHARED_ELEMENTS_MAX: usize = 1024;
@@ -234,10 +236,12 @@ impl Planner<'_> {
     }
 
     fn pubsub(&self, entry: &CommandEntry, argv: &[&[u8]]) -> Plan {
-        let members = self.view.nodes.iter().filter(|(_, node)| !node.flags.has(NodeFlags::HANDSHAKE));
+        let members = self.view.nodes.iter().filter(|(_, node)| {
+            !node.flags.has(NodeFlags::HANDSHAKE) && !node.is_suspect() && !node.flags.has(NodeFlags::NOADDR)
+        });
         let parts = members.map(|(key, _)| {
             let mut part = Part { lane: Lane::Exclusive, ..Part::new(Slot::default(), argv, false) };
-            part.options().fixed = Some((Destination::Node(key), NO_SUBSCRIBERS));
+            part.options().fixed = Some((Destination::Node(key), UNCOUNTED));
             part
         });
         let merge = match entry.info().name {

@@ -12,7 +12,7 @@ use super::merge::Merge;
 use super::outages::Outages;
 use super::outbox::Outbox;
 use super::part::{Destination, Lane, Options, Part, State};
-use super::plan::{NO_SUBSCRIBERS, Plan, for_each_master};
+use super::plan::{Plan, UNCOUNTED, for_each_master};
 use super::relay::Relay;
 use super::writes::Writes;
 use super::{Backend, View, blocking, frame};
@@ -359,7 +359,7 @@ impl Session {
                 }
             }
             (Answer::Unknown, _) if part.writes => self.is_broken = true,
-            (_, Some((_, reply))) => {
+            (answer, Some((_, reply))) if reply != UNCOUNTED || !matches!(answer, Answer::Unknown) => {
                 self.complete(at, reply);
                 return Some(Disposal::Close);
             }
@@ -452,7 +452,7 @@ impl Session {
     }
 
     pub(super) fn counts_subscribers(&self) -> bool {
-        self.parts.front().and_then(Part::fixed).is_some_and(|(_, reply)| reply == NO_SUBSCRIBERS)
+        self.parts.front().and_then(Part::fixed).is_some_and(|(_, reply)| reply == UNCOUNTED)
     }
 
     pub(super) fn is_write(&self, number: u64) -> bool {
