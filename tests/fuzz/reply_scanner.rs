@@ -7,8 +7,14 @@ use russet_server::internal::frame::{Scanner, elements, text};
 pub fn run(data: &[u8]) {
     let whole = Scanner::default().scan(data);
     for step in [1, 7] {
-        let mut scanner = Scanner::default();
-        let mut results = (0..data.len()).step_by(step).chain([data.len()]).map(|len| scanner.scan(&data[..len]));
+        let (mut scanner, mut start) = (Scanner::default(), 0);
+        let mut results = (0..data.len()).step_by(step).chain([data.len()]).map(|end| {
+            let len = scanner.scan(&data[start..end])?.map(|len| start + len);
+            if end % 3 == 0 {
+                start += scanner.consume(end - start);
+            }
+            Ok(len)
+        });
         assert_eq!(results.find(|result| *result != Ok(None)).unwrap_or(Ok(None)), whole);
     }
     let Ok(Some(len)) = whole else { return };

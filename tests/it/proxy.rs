@@ -1,5 +1,6 @@
 //! The proxy port on three masters in one process. Transcripts also run here, as far as they apply.
 
+use russet::base::account::Account;
 use russet::base::disk::MemoryDisk;
 use russet::base::link::{LinkEnd, LinkId, LinkOwner};
 use russet::node::LinkAddresses;
@@ -10,6 +11,8 @@ use russet_server::internal::proxy::classify;
 use crate::runner::{Target, TestNode, Where, encode, run};
 
 const PROXY_PORT: u16 = 7379;
+/// The most that a node reads from a link in one turn.
+const READ_BYTES: usize = 200_001;
 /// The refusals at which transcripts end: the test, the database, the request and the exact reply.
 const REFUSALS: &str = include_str!("../data/proxy-refusals.tsv");
 
@@ -19,6 +22,8 @@ pub struct Proxied {
     links: Vec<Link>,
     /// The database that new clients select.
     db: &'static str,
+    /// The highest value of the account of node 0 between two turns.
+    peak_bytes: usize,
 }
 
 /// From a node to a client connection, or to an inbound bus link, of another node.
@@ -26,6 +31,7 @@ struct Link {
     from: (usize, LinkId),
     to: usize,
     bus: Option<LinkId>,
+    unread: Vec<u8>,
 }
 
 impl Link {
@@ -57,7 +63,7 @@ impl Proxied {
             node.links = Some(Vec::new());
             node
         };
-        let mut this = Proxied { nodes: (0..3).map(start).collect(), links: Vec::new(), db };
+        let mut this = Proxied { nodes: (0..3).map(start).collect(), links: Vec::new(), db, peak_bytes: 0 };
         for step in 1..=4 {
             this.pass_time(1_000_000);
             // Transcripts expect the date of a new node.
@@ -105,6 +111,7 @@ impl Proxied {
         let mut quiet_rounds = 0;
         while quiet_rounds < 2 {
             quiet_rounds += 1;
+            self.peak_bytes = self.peak_bytes.max(self.nodes[0].node.server.keyspace.ledger().bytes(Account::Proxy));
             for index in 0..self.nodes.len() {
                 self.nodes[index].turn();
                 for action in self.nodes[index].links.replace(Vec::new()).unwrap() {
@@ -112,8 +119,10 @@ impl Proxied {
                     self.apply(index, action);
                 }
             }
-            self.links.retain(|link| {
-                let bytes = self.nodes[link.to].read_raw(&link.client());
+            self.links.retain_mut(|link| {
+                link.unread.extend(self.nodes[link.to].read_raw(&link.client()));
+                let len = if self.nodes[link.from.0].node.takes_from(link.from.1) { READ_BYTES } else { 0 };
+                let bytes: Vec<u8> = link.unread.drain(..len.min(link.unread.len())).as_slice().to_vec();
                 let is_open = link.bus.is_some() || self.nodes[link.to].is_connected(&link.client());
                 if !bytes.is_empty() {
                     quiet_rounds = 0;
@@ -132,7 +141,7 @@ impl Proxied {
         match action {
             Action::Connect { link, host, .. } => {
                 let to = host.rsplit('.').next().unwrap().parse::<usize>().unwrap() - 1;
-                let mut new = Link { from: (index, link), to, bus: None };
+                let mut new = Link { from: (index, link), to, bus: None, unread: Vec::new() };
                 match link.owner {
                     LinkOwner::Bus => {
                         new.bus = self.nodes[to].node.accept_link(LinkAddresses { peer: ip(index), local: ip(to) })
@@ -436,4 +445,93 @@ fn a_long_pipeline_is_read_only_as_fast_as_it_is_forwarded() {
     assert!((4..=6).contains(&read.count()));
     cluster.settle();
     assert!(is_read(&mut cluster.nodes[0]));
+}
+
+/// The entry node has the smallest budget, and evicts nothing.
+fn short_of_memory(db: &'static str) -> Proxied {
+    let mut cluster = Proxied::new(&[("proxy-split-transactions", "yes")], db);
+    cluster.nodes[0].send("operator", b"CONFIG SET maxmemory 1mb working-memory 4mb\r\n");
+    cluster
+}
+
+#[test]
+fn a_long_request_is_stored_once() {
+    let value: Vec<u8> = b"0123456".repeat(1_000_000);
+    let set = encode(&[b"SET".to_vec(), b"b".to_vec(), value.clone()]);
+    let appends = encode(&[b"APPEND".to_vec(), b"b".to_vec(), value[..70_000].to_vec()]).repeat(100);
+    let transaction = |commands: &[u8]| [b"MULTI\r\n", commands, b"EXEC\r\n"].concat();
+    for request in [transaction(&set), transaction(&appends), set] {
+        let mut cluster = Proxied::new(&[], "0");
+        cluster.send("writer", &request);
+        assert!(cluster.peak_bytes < 11_000_000, "{}", cluster.peak_bytes);
+        cluster.send("a", b"GET b\r\n");
+        assert!(cluster.nodes[0].take_bulk("a") == value);
+    }
+}
+
+#[test]
+fn a_long_reply_is_streamed_while_memory_is_short() {
+    let keys: Vec<_> = (0..2500).map(|n| format!("k{n}")).collect();
+    let padding = "x".repeat(5000);
+    let values: String = keys.iter().map(|key| format!("${}\r\n{key}{padding}\r\n", key.len() + 5000)).collect();
+    let pairs = keys.iter().flat_map(|key| [key.clone(), format!("{key}{padding}")]);
+    let mset = encode(&["MSET".to_owned()].into_iter().chain(pairs).map(String::into_bytes).collect::<Vec<_>>());
+    for db in ["0", "1"] {
+        let mut cluster = short_of_memory(db);
+        cluster.send("writer", &mset);
+        (0..10).for_each(|_| cluster.pass_time(50_000));
+        assert_eq!(cluster.nodes[0].read_raw("writer"), b"+OK\r\n");
+        cluster.peak_bytes = 0;
+        for request in [format!("MGET {}", keys.join(" ")), format!("MULTI\r\nGET {}\r\nEXEC", keys.join("\r\nGET "))] {
+            cluster.send("a", format!("{request}\r\nPING\r\n").as_bytes());
+            (0..10).for_each(|_| cluster.pass_time(5000));
+            assert!(cluster.nodes[0].read_raw("a").ends_with(format!("*2500\r\n{values}+PONG\r\n").as_bytes()));
+            assert!(cluster.peak_bytes < 8_000_000, "{}", cluster.peak_bytes);
+        }
+    }
+}
+
+#[test]
+fn an_unread_long_reply_waits_on_its_master_and_harms_no_other_client() {
+    for ending in ["another request", "departure", "failure"] {
+        let mut cluster = short_of_memory("0");
+        assert_eq!(cluster.pipeline("SETRANGE b 11999999 x"), "(int) 12000000");
+        cluster.send("reader", b"");
+        let (id, index) = cluster.nodes[0].stop_reading("reader");
+        cluster.nodes[0].node.receive(index, b"GET b\r\n");
+        cluster.settle();
+        let paused = cluster.links.iter().position(|link| link.unread.len() > 4_000_000).expect("an unread link");
+        match ending {
+            "departure" => cluster.nodes[0].node.disconnect(id),
+            "failure" => cluster.nodes[0].node.link_closed(cluster.links.remove(paused).from.1, LinkEnd::Lost),
+            _ => {}
+        }
+        assert_eq!(cluster.pipeline("INCR c"), "(int) 1", "{ending}");
+        assert_eq!(cluster.nodes[0].node.server.proxy.busy_session(index).is_some(), ending == "another request");
+    }
+}
+
+#[test]
+fn a_transaction_that_cannot_fit_is_refused_while_it_is_queued() {
+    let set = encode(&[b"SET".to_vec(), b"b".to_vec(), vec![b'x'; 1_000_000]]);
+    for (count, ending) in [(3, "+OK\r\n"), (8, "previous errors.\r\n")] {
+        let mut cluster = short_of_memory("0");
+        cluster.nodes[0].node.server.memory.process_limit = 10_000_000;
+        cluster.send("a", &[b"MULTI\r\n", &set.repeat(count)[..], b"EXEC\r\n"].concat());
+        let replies = String::from_utf8(cluster.nodes[0].read_raw("a")).unwrap();
+        assert!(replies.ends_with(ending) && replies.contains("-OOM") == (count == 8), "{replies}");
+    }
+}
+
+#[test]
+fn a_long_transaction_needs_no_link_on_the_master_of_its_pinned_database() {
+    let set = encode(&[b"SET".to_vec(), b"b".to_vec(), vec![b'x'; 1 << 20]]);
+    let mut cluster = Proxied::new(&[], "1");
+    for node in &mut cluster.nodes {
+        node.connect("a", PROXY_PORT);
+        node.send("a", &[b"SELECT 1\r\nMULTI\r\n", &set[..], b"DEL b d\r\nEXEC\r\n"].concat());
+    }
+    cluster.settle();
+    assert!(cluster.nodes.iter_mut().all(|node| node.read_raw("a").ends_with(b"*2\r\n+OK\r\n:1\r\n")));
+    assert_eq!(cluster.nodes.iter().map(|node| node.node.server.proxy.stats().forwarded).sum::<u64>(), 2);
 }

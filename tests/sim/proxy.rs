@@ -308,8 +308,11 @@ fn the_messages_of_a_connection_keep_their_order_and_follow_its_writes() {
         call(world, client, &format!("SELECT {db}; MULTI; SET c 1; PUBLISH n 1; EXEC; PUBLISH n 2"));
         call(world, client, "EVAL redis.call('PUBLISH','n',3) 1 c; MULTI; PUBLISH n 4; EXEC");
         assert!(call(world, client, "WATCH c; DEL c; MULTI; SET c 1; PUBLISH n 5; EXEC").ends_with("*-1"));
+        let script = "EVAL redis.call('PUBLISH','n',7);return(9) 1 c";
+        let replies = call(world, client, &format!("MULTI; PUBLISH n 6; {script}; PUBLISH n 8; EXEC; PUBLISH n 9"));
+        assert!(replies.ends_with("*3 :0 :9 :0 :0"), "{replies}");
         world.heal();
-        assert_eq!(read(world, subscriber, 1500).replace("*3 message n ", ""), "1 2 3 4");
+        assert_eq!(read(world, subscriber, 1500).replace("*3 message n ", ""), "1 2 3 4 6 7 8 9");
     }
     call(world, client, "GET b");
     world.pause(0, 1200);

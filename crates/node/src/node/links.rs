@@ -124,7 +124,8 @@ impl Node {
         match link.owner {
             LinkOwner::Master => replica::takes_from(&self.server, link),
             LinkOwner::Slots => import_redis::takes_from(&self.server, link.number),
-            LinkOwner::Bus | LinkOwner::Sentinel | LinkOwner::Migration | LinkOwner::Search | LinkOwner::Proxy => true,
+            LinkOwner::Bus | LinkOwner::Sentinel | LinkOwner::Migration | LinkOwner::Search => true,
+            LinkOwner::Proxy => proxy::takes_from(&self.server.proxy, link.number),
         }
     }
 }

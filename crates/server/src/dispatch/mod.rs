@@ -85,7 +85,7 @@ fn execute(server: &mut Server, index: ClientIndex, argv: &[&[u8]], bigs: &[BigA
         Verdict::Postpone => return Dispatched::Done(Flow::Postpone),
         Verdict::Stop => return Dispatched::Done(Flow::Stop),
         Verdict::Import => return Dispatched::Import(id),
-        Verdict::Forward => return Dispatched::Done(proxy::forward(server, index, id, argv)),
+        Verdict::Forward => return Dispatched::Done(proxy::forward(server, index, id, argv, bigs)),
         verdict @ (Verdict::Refuse(_) | Verdict::Redirect(_)) => return refuse(server, index, Some(id), argv, verdict),
     }
     server.propagation.begin_unit();

@@ -3,8 +3,10 @@
 use super::gates::{self, Verdict};
 use super::{Flow, proxy_link, reject, transaction};
 use crate::resp::CommandError;
+use crate::server::context::BigArg;
 use crate::server::proxy::{self, Call, Route, Submission, View};
-use crate::server::{ClientFlags, ClientIndex, CommandId, Server};
+use crate::server::table::CommandEntry;
+use crate::server::{Client, ClientFlags, ClientIndex, CommandId, CommandTable, Server};
 use crate::spec::Flags;
 
 /// Replaces the gates after authentication and ACL. The state of this node does not matter to a forwarded request.
@@ -31,13 +33,25 @@ pub(super) fn check(server: &mut Server, index: ClientIndex, id: CommandId, argv
                 "'{name}' is not supported on the proxy port. Use the ordinary port of each node"
             )));
         }
-        _ if in_multi && !gates::NEVER_QUEUED.contains(&name) => return Verdict::Queue,
-        Route::Keys | Route::Split { .. } if session.is_idle() => {
-            let slot = proxy::slot_of(server.keyspace.pinned_slot(client.db), entry, argv).ok().flatten();
+        _ if in_multi && !gates::NEVER_QUEUED.contains(&name) => {
+            // The masters see a transaction only at EXEC, too late for their own limit to protect this node.
+            let (bytes, limit) = (client.multi.as_ref().map_or(0, |multi| multi.allocated), server.memory.data_limit);
+            if limit == 0 || bytes <= limit.max(server.memory.process_limit / 2) {
+                return Verdict::Queue;
+            }
+            server.clients.at(index).into_iter().for_each(|client| client.multi = Some(Box::default()));
+            return Verdict::Refuse(CommandError::coded("OOM command not allowed when used memory > 'maxmemory'."));
+        }
+        route
+            if matches!(route, Route::Keys | Route::Split { .. }) && session.is_idle()
+                || route == Route::Exec && !session.is_watching() && is_long_and_plain(&server.commands, client) =>
+        {
+            let pinned = server.keyspace.pinned_slot(client.db);
+            let slot = if in_multi { pinned } else { proxy::slot_of(pinned, entry, argv).ok().flatten() };
             if !slot.zip(server.cluster.as_ref()).is_some_and(|(slot, cluster)| cluster.serves(slot)) {
                 return Verdict::Forward;
             }
-            let writes = entry.info().flags.has(Flags::WRITE);
+            let writes = in_multi || entry.info().flags.has(Flags::WRITE);
             let verdict = gates::check_state(server, index, id, argv);
             if let (Verdict::Pass, true) = (&verdict, writes)
                 && let Some(view) = View::of(server.cluster.as_deref(), &server.config, server.now)
@@ -85,12 +99,26 @@ pub(super) fn check(server: &mut Server, index: ClientIndex, id: CommandId, argv
     gates::check_state(server, index, id, argv)
 }
 
+/// May a transaction execute without a link, which would double its memory, if its pinned database is on this node?
+fn is_long_and_plain(commands: &CommandTable, client: &Client) -> bool {
+    const LONG_BYTES_MIN: usize = 1 << 20;
+    let is_plain = |entry: &CommandEntry| {
+        matches!(entry.route, Route::Keys | Route::Split { .. }) && !entry.info().flags.has(Flags::PUBSUB)
+    };
+    !client.flags.has(ClientFlags::DIRTY_EXEC)
+        && client.multi.as_ref().is_some_and(|multi| {
+            multi.bytes >= LONG_BYTES_MIN && multi.queue.iter().all(|queued| is_plain(commands.entry(queued.id)))
+        })
+}
+
 #[inline(never)]
-pub(super) fn forward(server: &mut Server, index: ClientIndex, id: CommandId, argv: &[&[u8]]) -> Flow {
+pub(super) fn forward(server: &mut Server, index: ClientIndex, id: CommandId, argv: &[&[u8]], bigs: &[BigArg]) -> Flow {
     let view = View::of(server.cluster.as_deref(), &server.config, server.now);
     let (Some(view), Some(client)) = (view, server.clients.at(index)) else { return Flow::Stop };
     let (pinned, commands) = (server.keyspace.pinned_slot(client.db), &server.commands);
-    match server.proxy.submit(view.with_pubsub(&server.pubsub), &Call { index, client, pinned, commands, id, argv }) {
+    let queue = client.multi.take().map(|multi| multi.queue).unwrap_or_default();
+    let call = Call { index, client, pinned, commands, id, argv };
+    match server.proxy.forward(view.with_pubsub(&server.pubsub), &call, bigs, queue) {
         Submission::Postponed => return Flow::Postpone,
         Submission::Rejected(error) => reject(server, index, Some(id), &error),
         Submission::Accepted => {

@@ -76,17 +76,14 @@ pub(super) fn check_script_call(server: &Server, running: &Running, id: CommandI
 }
 
 /// Puts the message of a script's PUBLISH before the script's reply, if the link has asked for that. Returns the reply to
-/// PUBLISH. Within a transaction, the reply to EXEC has already begun.
+/// PUBLISH. Within a transaction, the reply to EXEC has already begun, so the message is an attribute, not a push.
 pub(super) fn return_message(server: &Server, running: &mut Running, id: CommandId, argv: &[&[u8]]) -> Option<Vec<u8>> {
-    if server.commands.entry(id).full_name != "publish"
-        || running.before.flags.has(ClientFlags::DENY_BLOCKING)
-        || !server.proxy.returning_links.contains(&running.client)
-    {
+    if server.commands.entry(id).full_name != "publish" || !server.proxy.returning_links.contains(&running.client) {
         return None;
     }
-    let mut push = Reply::new(&mut running.before.out, Proto::Resp3);
-    push.push(2);
-    argv[1..].iter().for_each(|word| push.bulk(word));
+    let mut out = Reply::new(&mut running.before.out, Proto::Resp3);
+    out.raw(if running.before.flags.has(ClientFlags::DENY_BLOCKING) { b"|1\r\n" } else { b">2\r\n" });
+    argv[1..].iter().for_each(|word| out.bulk(word));
     Some(format!(":{}\r\n", server.pubsub.receiver_count(argv[1])).into_bytes())
 }
 

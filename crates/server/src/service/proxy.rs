@@ -26,15 +26,17 @@ pub fn run(server: &mut Server) {
             cluster.publish(server.now, &message.channel, &message.payload, false);
         }
     }
-    let is_large = server.keyspace.ledger().bytes(Account::Proxy) > UNCHECKED_BYTES_MAX;
     server.proxy.is_short_of_memory = false;
     // A shared link must be read whatever one client does, and the size of a reply is unknown until it arrives.
-    while is_large && let Some(view) = View::of(server.cluster.as_deref(), &server.config, server.now) {
+    while server.keyspace.ledger().bytes(Account::Proxy) > UNCHECKED_BYTES_MAX
+        && let Some(view) = View::of(server.cluster.as_deref(), &server.config, server.now)
+    {
         let (budget, proxy) = (server.memory_budget(), &mut server.proxy);
         let (used, free_limit) = (budget.usage.of(Account::Proxy), budget.free_limit_of(Account::Proxy));
         proxy.is_short_of_memory = budget.is_near(Account::Proxy) || used > free_limit / 4;
-        // Replies that cannot be requested again may use the process's free memory. Merging them takes as much again.
-        let victim = (used > free_limit / 2).then(|| proxy.abort_largest_request(view)).flatten();
+        // Replies that cannot be requested again may use the process's free memory.
+        let is_exhausted = used > free_limit && server.memory.probe.relieved_bytes > 0;
+        let victim = (used > free_limit / 2).then(|| proxy.abort_largest(view, is_exhausted)).flatten();
         let Some((bytes, index, id)) = victim else { break };
         log::warning(&format!(
             "Closing client id={}: its {bytes} bytes in the proxy exceed the available memory",
@@ -66,7 +68,12 @@ fn serve(server: &mut Server, index: ClientIndex) {
             server.proxy.wake_at(index, server.now.mono.plus_us(PAUSED_US));
             break;
         }
-        if !session.poll_reply(&mut client.out, &mut server.rng, &mut server.keyspace.garbage.retention) {
+        let (out, rng, retention) = (&mut client.out, &mut server.rng, &mut server.keyspace.garbage.retention);
+        // A subscriber could get a message in the middle of an incomplete reply.
+        let may_begin = is_short_of_memory && client.subscriptions.is_none();
+        let has_written = session.poll_reply(out, rng, retention)
+            || session.may_have_long_reply() && session.poll_long_reply(out, rng, retention, may_begin);
+        if !has_written {
             break;
         }
         client.last_interaction = server.now.mono;
@@ -80,7 +87,7 @@ fn serve(server: &mut Server, index: ClientIndex) {
     let (is_idle, has_window) = (session.is_idle(), session.has_window(is_short_of_memory));
     let must_unpark = session.has_due_parked_parts() && !client.flags.has(ClientFlags::OUTPUT_PAUSED);
     if session.is_broken {
-        log::verbose(&format!("Closing client id={}: the outcome of its forwarded write is unknown", id.0));
+        log::verbose(&format!("Closing client id={}: its link failed during a write or a long reply", id.0));
         server.proxy.remove_client(index, id);
         server.close_client(id, true);
     } else if client.flags.has(ClientFlags::EOF) && session.needs_client() {

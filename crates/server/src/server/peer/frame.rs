@@ -15,13 +15,18 @@ pub struct Scanner {
     offset: usize,
     /// The elements that follow the one at `offset`.
     remaining: u64,
+    /// Does the reply end at `offset`?
+    is_last: bool,
 }
 
 impl Scanner {
     /// The length of the reply at the start of `bytes`. After None, the next call must get the same bytes and more.
     pub fn scan(&mut self, bytes: &[u8]) -> Result<Option<usize>, Malformed> {
         loop {
-            let rest = &bytes[self.offset..];
+            let Some(rest) = bytes.get(self.offset..) else { return Ok(None) };
+            if self.is_last {
+                return Ok(Some(std::mem::take(self).offset));
+            }
             let Some(newline) = memchr::memchr(b'\n', rest) else { return Ok(None) };
             let [kind, text @ .., b'\r'] = &rest[..newline] else { return Err(Malformed) };
             let number = || parse_i64(text).filter(|number| (-1..1 << 40).contains(number)).ok_or(Malformed);
@@ -33,22 +38,38 @@ impl Scanner {
                 b'|' => (0, 2 * number()? + 1),
                 _ => return Err(Malformed),
             };
-            if rest.len() <= newline + body {
-                return Ok(None);
-            }
             self.offset += newline + 1 + body;
             match self.remaining.saturating_add(children.max(0) as u64).checked_sub(1) {
                 Some(remaining) => self.remaining = remaining,
-                None => return Ok(Some(std::mem::take(self).offset)),
+                None => self.is_last = true,
             }
         }
+    }
+
+    /// After None for `len` bytes: how many of these the next call of `scan` must omit.
+    pub fn consume(&mut self, len: usize) -> usize {
+        let consumed = self.offset.min(len);
+        self.offset -= consumed;
+        consumed
     }
 }
 
 /// The elements of a complete array, map or push. Any other reply has none.
 pub fn elements(reply: &[u8]) -> impl Iterator<Item = &[u8]> {
-    let mut rest = if matches!(reply, [b'*' | b'%' | b'>', ..]) { after_header(reply) } else { &[] };
+    let mut rest = body(reply);
     std::iter::from_fn(move || rest.split_off(..Scanner::default().scan(rest).ok()??))
+}
+
+/// The bytes of all `elements`.
+pub fn body(reply: &[u8]) -> &[u8] {
+    if matches!(reply, [b'*' | b'%' | b'>', ..]) { after_header(reply) } else { &[] }
+}
+
+/// Removes an attribute with one field from the start of a reply, and returns the field's name and value.
+pub fn take_attribute<'a>(reply: &mut &'a [u8]) -> Option<(&'a [u8], &'a [u8])> {
+    *reply = reply.strip_prefix(b"|1\r\n")?;
+    let mut next = || reply.split_off(..Scanner::default().scan(reply).ok()??).map(text);
+    next().zip(next())
 }
 
 /// The text of a one-line reply, or the content of a bulk string.

@@ -103,3 +103,8 @@ pub fn offer_functions(proxy: &mut Proxy, view: View<'_>, libraries: &Libraries)
         }
     }
 }
+
+/// May more bytes be read from this link?
+pub fn takes_from(proxy: &Proxy, number: u64) -> bool {
+    proxy.backend.pool.peek(number).is_none_or(|link| !proxy.sessions.pauses(link))
+}

@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::collections::{BTreeSet, VecDeque};
 use std::rc::Rc;
 
+use super::chain::{CHUNK_BYTES, Chain};
 use super::frame::{self, REFUSAL_MARKER, Scanner};
 use super::part::{Lane, Part, allocated};
 use super::scripts::Scripts;
@@ -27,6 +28,8 @@ const BACKLOG_BYTES_MAX: usize = 4 << 20;
 const AWAITED_MAX: usize = 64 * 1024;
 /// A larger buffer is freed as soon as it is no longer needed.
 const BUFFER_BYTES_KEPT: usize = 256 * 1024;
+/// A long request is copied for the socket in batches of this size, at most two at a time.
+const BATCH_BYTES_MAX: usize = 1 << 20;
 /// A master keeps only 500 scripts of EVAL.
 const LOADED_SCRIPTS_MAX: usize = 256;
 /// An estimate of the memory of a link's socket and table entries, and of a TLS session.
@@ -65,9 +68,11 @@ pub(super) struct Ticket {
 
 pub(super) enum Event<'a> {
     Answer(Ticket, Answer<'a>),
+    /// The next bytes of a long reply. After the last, the answer is an empty reply.
+    Chunk(Ticket, Vec<u8>),
     Push(ClientIndex, &'a [u8]),
-    /// The channel and the payload of a message that the script of this part has published.
-    Message(Ticket, &'a [u8], &'a [u8]),
+    /// A message of a script in this part: the script's index in its transaction, the channel and the payload.
+    Message(Ticket, usize, &'a [u8], &'a [u8]),
     Census(&'a [u8]),
 }
 
@@ -111,6 +116,8 @@ pub(super) struct Link {
     /// The client whose subscriptions the link carries.
     pub subscriber: Option<ClientIndex>,
     handshake: Vec<u8>,
+    /// The bytes before `output`, if these include a long request.
+    backlog: Chain,
     output: Vec<u8>,
     awaited: VecDeque<Awaited>,
     /// How many entries at the end of `awaited` are still in `output`.
@@ -121,6 +128,8 @@ pub(super) struct Link {
     written_bytes: usize,
     input: Vec<u8>,
     scanner: Scanner,
+    /// The part whose reply is arriving in chunks.
+    chunked: Option<Ticket>,
     /// The first refusal and the first error among the replies to the oldest part.
     refusal: Option<Answer<'static>>,
     first_error: Option<Vec<u8>>,
@@ -138,7 +147,7 @@ enum Awaited {
     Ignored,
     Census,
     Resume(Slot),
-    Part { ticket: Ticket, replies: usize },
+    Part { ticket: Ticket, replies: usize, embeds_messages: bool },
 }
 
 impl Identity {
@@ -182,6 +191,7 @@ impl Link {
             fenced: BTreeSet::new(),
             subscriber: None,
             handshake,
+            backlog: Chain::default(),
             output: Vec::new(),
             awaited,
             unflushed: 0,
@@ -190,6 +200,7 @@ impl Link {
             written_bytes: 0,
             input: Vec::new(),
             scanner: Scanner::default(),
+            chunked: None,
             refusal: None,
             first_error: None,
             loaded_scripts: BTreeSet::new(),
@@ -213,8 +224,13 @@ impl Link {
             .filter_map(|awaited| if let Awaited::Part { ticket, .. } = awaited { Some(*ticket) } else { None })
     }
 
+    pub fn has_backlog(&self) -> bool {
+        !self.backlog.is_empty()
+    }
+
     pub fn is_full(&self) -> bool {
-        self.output.len() + self.batch_bytes >= BACKLOG_BYTES_MAX || self.awaited.len() >= AWAITED_MAX
+        self.backlog.len() + self.output.len() + self.batch_bytes >= BACKLOG_BYTES_MAX
+            || self.awaited.len() >= AWAITED_MAX
     }
 
     /// Adds a part to the next batch.
@@ -237,8 +253,13 @@ impl Link {
         if part.importer.is_some() {
             self.push_command(&[b"ASKING"]);
         }
+        if let Some(long) = &part.long {
+            self.backlog.push(std::mem::take(&mut self.output));
+            long.request.chunks().for_each(|chunk| self.backlog.push_shared(chunk.clone()));
+        }
         self.output.extend_from_slice(&part.bytes);
-        self.expect(Awaited::Part { ticket, replies: part.command_count });
+        let embeds_messages = part.options.as_ref().is_some_and(|options| options.embeds_messages);
+        self.expect(Awaited::Part { ticket, replies: part.command_count, embeds_messages });
         if part.condition().is_some() {
             self.push_command(&[b"_PROXY", b"END"]);
         }
@@ -274,6 +295,12 @@ impl Link {
     }
 
     pub fn poll_transmit(&mut self) -> Option<Vec<u8>> {
+        if self.is_ready && self.has_backlog() {
+            self.backlog.push(std::mem::take(&mut self.output));
+            self.unflushed = 0;
+            let batch = (self.batch_bytes <= BATCH_BYTES_MAX).then(|| self.backlog.read(BATCH_BYTES_MAX));
+            return batch.map(|batch| self.note_batch(batch));
+        }
         if !self.is_ready || self.output.is_empty() {
             return None;
         }
@@ -306,10 +333,11 @@ impl Link {
     ) -> Result<(), Failure> {
         (self.active_at, self.silent_us, self.doubted_since) = (now, 0, None);
         let mut rest = bytes;
-        if !self.input.is_empty() {
+        if !self.input.is_empty() || self.chunked.is_some() {
             let buffered = self.input.len();
             self.input.extend_from_slice(bytes);
             let Some(len) = self.scanner.scan(&self.input).map_err(|_| Failure::Lost)? else {
+                self.report_chunk(&mut report);
                 self.recount();
                 return Ok(());
             };
@@ -317,7 +345,14 @@ impl Link {
             let mut reply = std::mem::take(&mut self.input);
             reply.truncate(len);
             reply.shrink_to_fit();
-            self.handle_reply(reply.into(), &mut report)?;
+            if let Some(ticket) = self.chunked.take() {
+                self.first_error = None;
+                self.awaited.pop_front();
+                report(Event::Chunk(ticket, reply));
+                report(Event::Answer(ticket, Answer::Reply(Cow::default())));
+            } else {
+                self.handle_reply(reply.into(), &mut report)?;
+            }
             rest = &bytes[len - buffered..];
         }
         while let Some(len) = self.scanner.scan(rest).map_err(|_| Failure::Lost)? {
@@ -329,12 +364,18 @@ impl Link {
         Ok(())
     }
 
-    /// The length so far of the reply that is arriving, and its part.
+    /// The length so far of a reply that the link must buffer whole, and its part.
     pub fn incomplete_reply(&self) -> Option<(usize, Ticket)> {
         match self.awaited.front()? {
             Awaited::Part { ticket, .. } => Some((self.input.len(), *ticket)),
             _ => None,
         }
+    }
+
+    /// The part whose reply is arriving in chunks, unless another client awaits a reply too.
+    #[inline]
+    pub fn sole_receiver(&self) -> Option<Ticket> {
+        self.chunked.filter(|first| self.tickets().all(|ticket| ticket.client == first.client))
     }
 
     /// Frees the buffers of a burst.
@@ -354,6 +395,22 @@ impl Link {
         })
     }
 
+    /// Passes on the beginning of a long reply, if the link itself need not examine it.
+    fn report_chunk(&mut self, report: &mut impl FnMut(Event<'_>)) {
+        if self.input.len() >= CHUNK_BYTES
+            && let Some(&Awaited::Part { ticket, replies: 1, embeds_messages: false }) = self.awaited.front()
+            && (self.chunked.is_some() || b"$=*%~".contains(&self.input[0]))
+            && self.refusal.is_none()
+            && self.awaited.len() > self.unflushed
+            && let len @ 1.. = self.scanner.consume(self.input.len())
+        {
+            let mut rest = Vec::with_capacity(CHUNK_BYTES);
+            rest.extend(self.input.drain(len..));
+            self.chunked = Some(ticket);
+            report(Event::Chunk(ticket, std::mem::replace(&mut self.input, rest)));
+        }
+    }
+
     fn handle_reply(&mut self, whole: Cow<'_, [u8]>, report: &mut impl FnMut(Event<'_>)) -> Result<(), Failure> {
         let reply = &*whole;
         match (self.subscriber.filter(|_| self.is_ready), reply[0]) {
@@ -370,7 +427,7 @@ impl Link {
             Awaited::Part { ticket, .. } if reply[0] == b'>' => {
                 let mut texts = frame::elements(reply).map(frame::text);
                 let (channel, payload) = texts.next().zip(texts.next()).ok_or(Failure::Lost)?;
-                report(Event::Message(*ticket, channel, payload));
+                report(Event::Message(*ticket, 0, channel, payload));
                 return Ok(());
             }
             Awaited::Part { replies: replies @ 2.., .. } => {
@@ -380,14 +437,15 @@ impl Link {
                 }
                 return Ok(());
             }
-            Awaited::Part { ticket, .. } => {
+            Awaited::Part { ticket, embeds_messages, .. } => {
                 if reply.starts_with(b"-NOSCRIPT") {
                     self.loaded_scripts.clear();
                 }
                 // The client has seen QUEUED for all commands, so EXEC must report why the master rejected one.
                 let cause = self.first_error.take().filter(|_| frame::is_error(reply));
                 let abort = cause.map(|cause| [b"-EXECABORT Transaction discarded because of: ", &cause[..]].concat());
-                let answer = self.refusal.take().unwrap_or(Answer::Reply(abort.map_or(whole, Cow::Owned)));
+                let changed = abort.or_else(|| embeds_messages.then(|| extract_messages(*ticket, reply, report)));
+                let answer = self.refusal.take().unwrap_or(Answer::Reply(changed.map_or(whole, Cow::Owned)));
                 report(Event::Answer(*ticket, answer));
             }
             Awaited::Auth if !frame::is_error(reply) || peer::needs_no_password(frame::text(reply)) => {}
@@ -443,15 +501,28 @@ impl Link {
         batch
     }
 
-    fn recount(&mut self) {
+    pub fn recount(&mut self) {
         self.counted_capacity = self.output.capacity() + self.awaited.capacity();
         let tables = self.awaited.capacity() * size_of::<Awaited>() + self.loaded_scripts.len() * 2 * size_of::<Sha>();
         let buffers = allocated(self.output.capacity()) + allocated(self.input.capacity()) + self.batch_bytes;
-        let bytes = (size_of::<Link>() + self.socket_bytes + tables) * 5 / 4 + buffers;
+        let bytes = (size_of::<Link>() + self.socket_bytes + tables) * 5 / 4 + buffers + self.backlog.unshared_bytes();
         if bytes != self.charge.bytes() {
             self.charge.set(bytes);
         }
     }
+}
+
+/// Reports the messages in a reply to EXEC, and returns the reply without them.
+#[cold]
+fn extract_messages(ticket: Ticket, reply: &[u8], report: &mut impl FnMut(Event<'_>)) -> Vec<u8> {
+    let mut plain = reply[..reply.len() - frame::body(reply).len()].to_vec();
+    for (index, mut element) in frame::elements(reply).enumerate() {
+        while let Some((channel, payload)) = frame::take_attribute(&mut element) {
+            report(Event::Message(ticket, index, channel, payload));
+        }
+        plain.extend_from_slice(element);
+    }
+    plain
 }
 
 fn handshake_failure(error: &[u8]) -> Failure {

@@ -7,7 +7,7 @@ use crate::base::number::parse_i64;
 use crate::base::rng::Rng;
 use crate::resp::Reply;
 
-const UNEXPECTED: &[u8] = b"-ERR A shard sent an unexpected reply\r\n";
+pub(super) const UNEXPECTED: &[u8] = b"-ERR A shard sent an unexpected reply\r\n";
 
 /// A way to combine replies whose order does not matter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,6 +43,24 @@ pub(super) enum Merge {
 
 impl Merge {
     pub(super) const FIRST: Merge = Merge::Aggregate(Aggregate::First);
+
+    /// The length of the reply, if it is an array whose elements can be merged one by one.
+    pub(super) fn array_len(&self) -> Option<usize> {
+        match self {
+            Merge::Interleave(parts) => Some(parts.len()),
+            Merge::Transaction(commands) => Some(commands.len()),
+            _ => None,
+        }
+    }
+
+    /// The rule for one element of such an array, and the parts whose next elements it takes.
+    pub(super) fn element(&self, index: usize) -> Option<(&Merge, &[usize])> {
+        match self {
+            Merge::Interleave(parts) => Some((&Merge::FIRST, parts.get(index..=index)?)),
+            Merge::Transaction(commands) => commands.get(index).map(|(merge, parts)| (merge, &parts[..])),
+            _ => None,
+        }
+    }
 
     pub(super) fn memory_bytes(&self) -> usize {
         match self {

@@ -6,6 +6,7 @@
 
 mod blocking;
 mod census;
+mod chain;
 pub mod cursor;
 pub(crate) mod handlers;
 mod link;
@@ -16,6 +17,7 @@ mod part;
 mod plan;
 mod pool;
 mod relay;
+mod released;
 pub(crate) mod route;
 mod scripts;
 mod session;
@@ -32,6 +34,8 @@ pub use session::{Session, Until};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
+use super::client::QueuedCommand;
+use super::context::BigArg;
 use super::peer::frame;
 use super::{Action, Client, ClientFlags, ClientId, ClientIndex, CommandId, CommandTable};
 use crate::base::account::{Account, Ledger};
@@ -45,7 +49,7 @@ use crate::pubsub::{Kind, Pubsub};
 use crate::resp::CommandError;
 use crate::spec::Flags;
 use census::Census;
-use link::{Answer, Event, Failure, Identity, Ticket};
+use link::{Answer, Event, Failure, Identity, Link, Ticket};
 use outbox::{Message, Outbox};
 use part::Lane;
 use plan::Planner;
@@ -232,6 +236,11 @@ impl Proxy {
             session.own_links().for_each(|link| drop(self.backend.pool.close(link)));
             self.backend.outbox.handle_departure(id, session.shared_parts_in_flight());
             self.backend.stats.unknown_outcomes += u64::from(session.is_broken);
+            if session.has_long_parts() {
+                // The links now own the chunks that they have yet to send.
+                drop(session);
+                self.backend.pool.iter_mut().filter(|link| link.has_backlog()).for_each(Link::recount);
+            }
         }
     }
 
@@ -251,7 +260,14 @@ impl Proxy {
         session.map(|session| session.postponed = Some(Until::Idle)).is_some()
     }
 
-    pub fn submit(&mut self, view: View<'_>, call: &Call<'_>) -> Submission {
+    /// `queue` holds the commands of EXEC, which is never postponed, because MULTI has waited for an idle session.
+    pub(crate) fn forward(
+        &mut self,
+        view: View<'_>,
+        call: &Call<'_>,
+        bigs: &[BigArg],
+        queue: Vec<QueuedCommand>,
+    ) -> Submission {
         let (Some(session), backend) = (self.sessions.at(call.index), &mut self.backend) else {
             return Submission::Postponed;
         };
@@ -264,18 +280,16 @@ impl Proxy {
             session.postponed = Some(Until::Window);
             return Submission::Postponed;
         }
-        let mut planner = Planner { view, session, backend };
+        let mut planner = Planner { view, session, backend, bigs };
         let plan = match entry.route {
-            Route::Exec => {
-                planner.transaction(call.commands, call.client.multi.as_ref().map_or(&[], |multi| &multi.queue))
-            }
+            Route::Exec => planner.transaction(call.commands, queue),
             _ => planner.command(entry, call.argv),
         };
         // A message follows the earlier writes of its connection.
         let may_overtake = |slot| entry.info().flags.has(Flags::PUBSUB) && session.has_writes_outside(slot);
-        let is_pipelined = plan
-            .as_ref()
-            .is_ok_and(|plan| plan.parts.iter().any(|part| part.lane == Lane::Shared && !may_overtake(part.slot)));
+        let is_pipelined = plan.as_ref().is_ok_and(|plan| {
+            !plan.is_paced() && plan.parts.iter().any(|part| part.lane == Lane::Shared && !may_overtake(part.slot))
+        });
         if !is_pipelined && !session.is_idle() {
             session.postponed = Some(Until::Idle);
             return Submission::Postponed;
@@ -371,7 +385,7 @@ impl Proxy {
     }
 
     pub fn handle_sent(&mut self, number: u64, bytes: usize) {
-        self.backend.pool.get(number).into_iter().for_each(|link| link.handle_sent(bytes));
+        self.backend.pool.handle_sent(number, bytes);
     }
 
     pub fn handle_received(&mut self, view: View<'_>, number: u64, bytes: &[u8]) {
@@ -382,8 +396,14 @@ impl Proxy {
         let result = link.handle_received(view.now, bytes, |event| {
             let (ticket, answer) = match event {
                 Event::Answer(ticket, answer) => (ticket, answer),
-                Event::Message(ticket, channel, payload) => {
-                    return outbox.handle_returned(ticket, Message::new(ledger, channel, payload));
+                Event::Message(ticket, position, channel, payload) => {
+                    return outbox.handle_returned(ticket, Message::new(ledger, position, channel, payload));
+                }
+                Event::Chunk(ticket, chunk) => {
+                    if let Some(session) = self.sessions.wake_holder(ticket) {
+                        session.handle_chunk(ticket.part, chunk);
+                    }
+                    return;
                 }
                 Event::Census(reply) => return self.census.handle_reply(view, node, reply),
                 Event::Push(index, push) => {
@@ -413,16 +433,15 @@ impl Proxy {
         }
     }
 
-    pub fn handle_closed(&mut self, view: View<'_>, number: u64) {
-        self.fail_link(view, number, Failure::Lost);
-    }
-
     pub fn cron(&mut self, view: View<'_>) {
         if view.has_proxy_port() {
             self.census.poll(&mut self.backend.pool, view);
         }
         if !self.is_active() {
             return;
+        }
+        for link in self.backend.pool.iter_mut().filter(|link| self.sessions.pauses(link)) {
+            (link.active_at, link.silent_us) = (view.now, 0);
         }
         for number in self.backend.pool.check(view) {
             self.fail_link(view, number, Failure::Lost);
@@ -516,14 +535,15 @@ impl Proxy {
         largest.filter(|&(bytes, ..)| bytes > 2 * session::WINDOW_BYTES_MAX)
     }
 
-    /// As `largest_backlog`, but a single request counts too. If its reply is still arriving, this closes its link.
-    pub fn abort_largest_request(&mut self, view: View<'_>) -> Option<(usize, ClientIndex, ClientId)> {
-        let sessions = self
-            .sessions
-            .by_index
-            .iter()
-            .flatten()
-            .map(|session| (session.memory_bytes(), session.index, session.client, None));
+    /// The client to close once the account takes half of the free memory. Until that `is_exhausted`, only a reply that
+    /// must be copied is a danger. If a link holds that reply, this closes the link.
+    pub(crate) fn abort_largest(
+        &mut self,
+        view: View<'_>,
+        is_exhausted: bool,
+    ) -> Option<(usize, ClientIndex, ClientId)> {
+        let sessions = self.sessions.by_index.iter().flatten().filter(|session| is_exhausted || session.copies_reply());
+        let sessions = sessions.map(|session| (session.abortable_bytes(), session.index, session.client, None));
         let links = self.backend.pool.iter().filter_map(|(number, link)| {
             link.incomplete_reply().map(|(bytes, ticket)| (bytes, ticket.index, ticket.client, Some(number)))
         });
@@ -592,6 +612,15 @@ impl Sessions {
     #[inline]
     fn at(&mut self, index: ClientIndex) -> Option<&mut Session> {
         self.by_index.get_mut(index.as_usize())?.as_deref_mut()
+    }
+
+    /// Must a link stay unread until its only client has read more of a long reply?
+    #[inline]
+    fn pauses(&self, link: &Link) -> bool {
+        link.sole_receiver().is_some_and(|ticket| {
+            let session = self.by_index.get(ticket.index.as_usize()).and_then(Option::as_deref);
+            session.is_some_and(|session| session.client == ticket.client && session.is_backed_up(ticket.part))
+        })
     }
 
     fn relay(&mut self, index: ClientIndex) -> Option<&mut Relay> {

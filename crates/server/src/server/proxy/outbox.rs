@@ -12,6 +12,8 @@ use crate::server::ClientId;
 pub(crate) struct Message {
     pub channel: Vec<u8>,
     pub payload: Vec<u8>,
+    /// How many forwarded commands of its transaction precede the one that published it.
+    position: usize,
     _charge: Charge,
 }
 
@@ -34,9 +36,14 @@ struct Batch {
 }
 
 impl Message {
-    pub(super) fn new(ledger: &Ledger, channel: &[u8], payload: &[u8]) -> Message {
+    pub(super) fn new(ledger: &Ledger, position: usize, channel: &[u8], payload: &[u8]) -> Message {
         let bytes = 2 * size_of::<Message>() + allocated(channel.len()) + allocated(payload.len());
-        Message { channel: channel.to_vec(), payload: payload.to_vec(), _charge: ledger.charge(Account::Proxy, bytes) }
+        Message {
+            channel: channel.to_vec(),
+            payload: payload.to_vec(),
+            position,
+            _charge: ledger.charge(Account::Proxy, bytes),
+        }
     }
 }
 
@@ -55,7 +62,8 @@ impl Outbox {
     /// Holds a message that precedes the reply of a script.
     pub fn handle_returned(&mut self, ticket: Ticket, message: Message) {
         let batch = Batch { first_part: ticket.part, messages: Vec::new(), is_committed: true, orphaned_parts: 0 };
-        self.held.entry((ticket.client, ticket.part)).or_insert(batch).messages.push(message);
+        let messages = &mut self.held.entry((ticket.client, ticket.part)).or_insert(batch).messages;
+        messages.insert(messages.partition_point(|earlier| earlier.position <= message.position), message);
     }
 
     /// Notes that a part of a transaction has executed.

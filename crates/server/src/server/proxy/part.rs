@@ -1,11 +1,15 @@
 //! A part: the commands of one request that go to one master, and that succeed or are retried together.
 
+use std::io::Write;
+
 use super::blocking::Timeout;
+use super::chain::{CHUNK_BYTES, Chain};
 use crate::base::sha::sha1_hex;
 use crate::base::slot::Slot;
 use crate::cluster::node::{Node, NodeKey};
 use crate::resp::reply::write_command;
 use crate::scripting::Sha;
+use crate::server::context::BigArg;
 use crate::storage::alloc::good_size;
 
 #[derive(Clone, Debug, Default)]
@@ -21,6 +25,16 @@ pub(super) struct Part {
     /// The node that imports the slot, if the owner has answered ASK.
     pub importer: Option<NodeKey>,
     pub options: Option<Box<Options>>,
+    pub long: Option<Box<Long>>,
+}
+
+/// The chunks of a part whose request or reply is long.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Long {
+    /// These precede `Part::bytes`.
+    pub request: Chain,
+    /// The undelivered bytes so far. If a reply arrives in chunks, none of it is in `Part::bytes`.
+    pub reply: Chain,
 }
 
 /// The properties that few parts have.
@@ -38,6 +52,8 @@ pub(super) struct Options {
     /// The XREAD that waits, after this one has resolved its `$`.
     pub stream_wait: Option<Vec<u8>>,
     pub timeout: Option<Timeout>,
+    /// Is it a transaction whose scripts return their messages within the reply to EXEC?
+    pub embeds_messages: bool,
     /// May a broadcast omit the masters that have failed?
     pub skips_failed: bool,
 }
@@ -94,6 +110,60 @@ impl Part {
         self.command_count += 1;
     }
 
+    /// As `new`, for a command that is never rewritten.
+    #[inline]
+    pub fn chunked(slot: Slot, argv: &[&[u8]], bigs: &[BigArg], writes: bool) -> Part {
+        let mut part = Part { slot, writes, ..Part::default() };
+        part.push_chunked(argv, bigs);
+        part
+    }
+
+    /// As `push`, but shares the arguments that are among `bigs`, and moves a long request into chunks.
+    #[inline]
+    pub fn push_chunked(&mut self, argv: &[&[u8]], bigs: &[BigArg]) {
+        if bigs.iter().all(|(_, big)| big.len() < CHUNK_BYTES) {
+            self.push(argv);
+        } else {
+            self.push_sharing(argv, bigs);
+        }
+        if self.bytes.len() >= CHUNK_BYTES {
+            self.seal();
+        }
+    }
+
+    #[cold]
+    fn push_sharing(&mut self, argv: &[&[u8]], bigs: &[BigArg]) {
+        let mut bigs = bigs.iter().map(|(_, big)| big);
+        let _ = write!(self.bytes, "*{}\r\n", argv.len());
+        for &arg in argv {
+            let _ = write!(self.bytes, "${}\r\n", arg.len());
+            // The share of a split command has other indexes, but the same order.
+            match (arg.len() >= CHUNK_BYTES).then(|| bigs.find(|big| std::ptr::eq(&big[..], arg))).flatten() {
+                Some(big) => self.seal().push_shared(big.clone()),
+                None => self.bytes.extend_from_slice(arg),
+            }
+            self.bytes.extend_from_slice(b"\r\n");
+        }
+        self.command_count += 1;
+    }
+
+    #[cold]
+    fn seal(&mut self) -> &mut Chain {
+        let request = &mut self.long.get_or_insert_default().request;
+        request.push(std::mem::take(&mut self.bytes));
+        request
+    }
+
+    /// The length of the reply's undelivered chunks.
+    #[inline]
+    pub fn chunked_reply_len(&self) -> usize {
+        self.long.as_ref().map_or(0, |long| long.reply.len())
+    }
+
+    pub fn take_chunked_reply(&mut self) -> Chain {
+        self.long.as_mut().map(|long| std::mem::take(&mut long.reply)).unwrap_or_default()
+    }
+
     pub fn options(&mut self) -> &mut Options {
         self.options.get_or_insert_default()
     }
@@ -122,7 +192,8 @@ impl Part {
             let wait = options.lease_wait.as_ref().or(options.stream_wait.as_ref()).map_or(0, Vec::capacity);
             size_of::<Options>() + options.scripts.capacity() * size_of::<Sha>() + wait
         });
-        allocated(self.bytes.capacity()) + allocated(options)
+        let long = self.long.as_ref().map_or(0, |long| long.request.memory_bytes() + long.reply.memory_bytes());
+        allocated(self.bytes.capacity()) + allocated(options) + long
     }
 }
 

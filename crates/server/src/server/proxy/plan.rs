@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use smallvec::{SmallVec, smallvec};
 
 use super::blocking::{self, Timeout};
+use super::chain::CHUNK_BYTES;
 use super::merge::{Aggregate, Merge};
 use super::outbox::Message;
 use super::part::{Condition, Destination, Lane, Part};
@@ -16,9 +17,11 @@ use crate::cluster::node::{MYSELF, Node, NodeFlags, Nodes};
 use crate::resp::{CommandError, Proto};
 use crate::scripting::Sha;
 use crate::server::client::QueuedCommand;
+use crate::server::context::BigArg;
 use crate::server::table::CommandEntry;
 use crate::server::{CommandTable, KeyPlace};
 use crate::spec::{Flags, Group, KeyFlags};
+use crate::storage::Shared;
 
 const UNCONFIRMED: &str =
     "-ERR Earlier writes of this connection cannot be confirmed: their master has failed or was replaced\r\n";
@@ -44,6 +47,7 @@ pub(super) struct Planner<'a> {
     pub view: View<'a>,
     pub session: &'a Session,
     pub backend: &'a mut Backend,
+    pub bigs: &'a [BigArg],
 }
 
 /// A command, or its share for one slot.
@@ -52,6 +56,12 @@ type Share<'a> = (Slot, Vec<&'a [u8]>);
 impl Plan {
     fn new(parts: SmallVec<[Part; 1]>, merge: Merge) -> Plan {
         Plan { parts, merge, broadcast: None, messages: Vec::new() }
+    }
+
+    /// Are its reads so many that they are sent only as the replies progress?
+    #[inline]
+    pub fn is_paced(&self) -> bool {
+        self.parts.len() > SHARED_ELEMENTS_MAX && self.merge.array_len().is_some() && self.messages.is_empty()
     }
 }
 
@@ -65,7 +75,8 @@ impl Planner<'_> {
         let part = match (entry.route, pinned) {
             (Route::Split { step, aggregate }, None) if argv.len() > 1 + usize::from(step) => {
                 let (shares, merge) = split(argv, step, aggregate);
-                let parts = shares.iter().map(|(slot, argv)| Part::new(*slot, argv, writes(entry))).collect();
+                let parts =
+                    shares.iter().map(|(slot, argv)| Part::chunked(*slot, argv, self.bigs, writes(entry))).collect();
                 return Ok(Plan::new(parts, merge));
             }
             (Route::AllMasters(_), _) if entry.info().group == Group::Pubsub => return Ok(self.pubsub(entry, argv)),
@@ -98,14 +109,18 @@ impl Planner<'_> {
         Ok(Plan::new(smallvec![part], Merge::FIRST))
     }
 
-    pub fn transaction(&mut self, commands: &CommandTable, queue: &[QueuedCommand]) -> Result<Plan, CommandError> {
-        let mut planned = Vec::with_capacity(queue.len());
-        for queued in queue {
-            let (entry, argv) = (commands.entry(queued.id), queued.argv.iter().map(Vec::as_slice).collect::<Vec<_>>());
-            planned.push((entry, self.queued(entry, &argv)?, argv));
-        }
-        let watched = self.session.watch.as_ref().map(|watch| watch.slot);
-        let first = planned.iter().find_map(|(_, (shares, _), _)| Some(shares.first()?.0)).or(watched);
+    /// Frees each command once it is encoded.
+    pub fn transaction(&mut self, commands: &CommandTable, queue: Vec<QueuedCommand>) -> Result<Plan, CommandError> {
+        let (watched, count) = (self.session.watch.as_ref().map(|watch| watch.slot), queue.len());
+        let first = queue.iter().find_map(|queued| {
+            let argv: SmallVec<[&[u8]; 8]> = queued.argv.iter().map(Vec::as_slice).collect();
+            let (entry, pinned) = (commands.entry(queued.id), self.session.identity.pinned);
+            match entry.route {
+                Route::Split { .. } => pinned.or_else(|| Some(Slot::of_key(argv[1]))),
+                _ => slot_of(pinned, entry, &argv).ok()?,
+            }
+        });
+        let first = first.or(watched);
         let condition = if first.is_some() { Condition::Any } else { Condition::Owner };
         let begin = |slot| Part::new(slot, &[b"MULTI"], false).with_condition(condition.clone());
         let mut slot = first.unwrap_or_else(|| self.default_slot());
@@ -113,16 +128,25 @@ impl Planner<'_> {
         let (mut indexes, mut merges) = (BTreeMap::from([(slot, 0)]), Vec::new());
         let mut may_split = self.view.config.proxy_split_transactions && watched.is_none();
         let mut messages = Vec::new();
-        for (entry, (mut shares, mut merge), argv) in planned {
+        for mut queued in queue {
+            let long = queued.argv.iter_mut().enumerate().filter(|(_, arg)| arg.len() >= CHUNK_BYTES);
+            let bigs: Vec<BigArg> = long.map(|(at, arg)| (at, Shared::new(std::mem::take(arg)))).collect();
+            let mut argv: Vec<_> = queued.argv.iter().map(Vec::as_slice).collect();
+            bigs.iter().for_each(|(at, big)| argv[*at] = big);
+            let entry = commands.entry(queued.id);
+            let (mut shares, mut merge) = self.queued(entry, &argv)?;
             if entry.full_name == "publish" {
                 merge = Merge::Receivers(self.view.receivers(argv[1]));
                 if self.session.identity.returns_messages {
-                    messages.push(Message::new(&self.backend.ledger, argv[1], argv[2]));
+                    messages.push(Message::new(&self.backend.ledger, parts[0].command_count - 1, argv[1], argv[2]));
                     merges.push((merge, Vec::new()));
                     continue;
                 }
             }
-            may_split &= entry.route != Route::Script;
+            if entry.route == Route::Script {
+                may_split = false;
+                parts[0].options().embeds_messages = self.session.identity.returns_messages;
+            }
             if shares.is_empty() {
                 // A command without keys, such as PING, follows the previous command.
                 shares.push((slot, argv));
@@ -134,7 +158,7 @@ impl Planner<'_> {
                 if index == parts.len() {
                     parts.push(begin(slot));
                 }
-                parts[index].push(&argv);
+                parts[index].push_chunked(&argv, &bigs);
                 parts[index].writes |= writes(entry);
                 self.note_script(&mut parts[index], entry, &argv);
                 sources.push(index);
@@ -148,7 +172,7 @@ impl Planner<'_> {
             ));
         }
         parts.iter_mut().for_each(|part| part.push(&[b"EXEC"]));
-        if watched.is_some() || parts.len() == 1 && queue.len() > SHARED_ELEMENTS_MAX {
+        if watched.is_some() || parts.len() == 1 && count > SHARED_ELEMENTS_MAX {
             parts[0].lane = Lane::Exclusive;
             let aborted = if self.session.identity.proto == Proto::Resp3 { "_\r\n" } else { "*-1\r\n" };
             self.follow_watch(&mut parts[0], aborted)?;
@@ -178,7 +202,10 @@ impl Planner<'_> {
 
     fn keyed(&mut self, entry: &CommandEntry, argv: &[&[u8]]) -> Result<Part, CommandError> {
         let mut part = match slot_of(self.session.identity.pinned, entry, argv)? {
-            Some(slot) => Part::new(slot, argv, writes(entry)),
+            Some(slot) if matches!(entry.route, Route::Blocking | Route::CacheGet) => {
+                Part::new(slot, argv, writes(entry))
+            }
+            Some(slot) => Part::chunked(slot, argv, self.bigs, writes(entry)),
             None => Part::new(self.default_slot(), argv, writes(entry)).with_condition(Condition::Owner),
         };
         let find = |word: &[u8], start: usize| (start..argv.len()).rfind(|&at| argv[at].eq_ignore_ascii_case(word));

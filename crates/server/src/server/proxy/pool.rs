@@ -51,6 +51,14 @@ impl Pool {
         self.links.get_mut(&number).map(|link| &mut **link)
     }
 
+    pub fn peek(&self, number: u64) -> Option<&Link> {
+        self.links.get(&number).map(|link| &**link)
+    }
+
+    pub fn iter_mut(&mut self) -> impl Iterator<Item = &mut Link> {
+        self.links.values_mut().map(|link| &mut **link)
+    }
+
     pub fn iter(&self) -> impl Iterator<Item = (u64, &Link)> {
         self.links.iter().map(|(&number, link)| (number, &**link))
     }
@@ -124,6 +132,14 @@ impl Pool {
     pub fn handle_opened(&mut self, number: u64) {
         if let Some(bytes) = self.get(number).map(Link::handle_opened) {
             self.actions.push(Action::Send { link: id(number), bytes });
+        }
+    }
+
+    pub fn handle_sent(&mut self, number: u64, bytes: usize) {
+        let Some(link) = self.get(number) else { return };
+        link.handle_sent(bytes);
+        if link.has_backlog() {
+            self.writable(number);
         }
     }
 

@@ -3,10 +3,14 @@
 //! Parts are normally sent as they arrive. After a refusal the session *stalls*: it waits for the parts in flight,
 //! and then sends one part per slot at a time until all are answered. It admits requests only if the stall persists.
 
+mod long_reply;
+
 use std::borrow::Cow;
 use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
 use std::rc::Rc;
 
+use super::chain::Chain;
 use super::link::{Answer, Identity, Ticket};
 use super::merge::Merge;
 use super::outages::Outages;
@@ -26,6 +30,7 @@ use crate::pubsub::Subscriptions;
 use crate::resp::{Output, Proto, Reply};
 use crate::server::{ClientId, ClientIndex};
 use crate::storage::Shared;
+use long_reply::Progress;
 
 /// The window of a pipeline: its requests, and the bytes of these and of their expected replies.
 const WINDOW_REQUESTS_MAX: usize = 1024;
@@ -34,11 +39,13 @@ pub(super) const WINDOW_BYTES_MAX: usize = 1 << 20;
 const IDLE_CAPACITY: usize = 128;
 /// The window while the account is near its budget.
 const NARROW_WINDOW_BYTES: usize = WINDOW_BYTES_MAX / 8;
-/// The replies of a new pipeline may be longer than earlier ones, so it starts with at most 32 requests, or as many
-/// as the previous pipeline had.
+/// The replies of a new pipeline may be longer than earlier ones, so it starts with at most 32 requests, or twice as
+/// many as the previous pipeline had.
 const START_ESTIMATE_MIN: usize = WINDOW_BYTES_MAX / 32;
 /// A longer reply is shared with the client's output, as a value of this node would be, so that it displaces no data.
 const COPIED_BYTES_MAX: usize = 64 * 1024;
+/// The reads of a paced request run ahead of its reply by so many parts.
+const PACED_PARTS_MAX: usize = 512;
 /// Retries back off from a millisecond to this.
 const RETRY_US_MAX: u64 = 50_000;
 /// After so many fruitless attempts, a stalled session admits requests, which may need only other slots.
@@ -55,7 +62,7 @@ pub struct Session {
     pub postponed: Option<Until>,
     /// The error that follows the last reply, after which the connection closes.
     pub protocol_error: Option<String>,
-    /// Has a write an unknown outcome? Then the connection must close.
+    /// Has a write an unknown outcome, or is the rest of a reply lost? Then the connection must close.
     pub is_broken: bool,
     pub(super) index: ClientIndex,
     pub(super) client: ClientId,
@@ -80,6 +87,9 @@ pub struct Session {
     /// Is a part in flight on a silent link, without a reply for any other since that was noticed?
     pub(super) awaits_silent_link: bool,
     parked: usize,
+    /// If the only request is paced, the first part that may be parked.
+    paced_from: Option<usize>,
+    progress: Option<Box<Progress>>,
     /// The first part whose reply was dropped for lack of memory. It and all later ones are reads, and are repeated.
     rereads_from: Option<u64>,
     outages: Outages,
@@ -139,6 +149,14 @@ struct Stall {
     attempts: u32,
 }
 
+impl Request {
+    /// Is the reply that of its only part?
+    #[inline]
+    fn is_verbatim(&self) -> bool {
+        self.part_count == 1 && matches!(self.merge, Merge::Aggregate(_) | Merge::Interleave(_))
+    }
+}
+
 impl Stall {
     fn new(now: MonoTime) -> Stall {
         Stall { retry_at: now, attempts: 0 }
@@ -169,6 +187,8 @@ impl Session {
             broadcast: None,
             awaits_silent_link: false,
             parked: 0,
+            paced_from: None,
+            progress: None,
             rereads_from: None,
             outages: Outages::default(),
             stall: None,
@@ -221,18 +241,24 @@ impl Session {
     /// Writes the oldest request's reply. False if it is incomplete.
     pub fn poll_reply(&mut self, out: &mut Output, rng: &mut Rng, retention: &mut Retention) -> bool {
         self.extend_done_prefix();
-        let Some(request) = self.requests.pop_front_if(|request| request.part_count <= self.done_prefix) else {
+        let Some(request) = self.requests.front().filter(|request| request.part_count <= self.done_prefix) else {
             return false;
         };
-        let count = request.part_count;
-        let mut reply =
-            (count != 1 || !matches!(request.merge, Merge::Aggregate(_) | Merge::Interleave(_))).then(|| {
-                let replies: Vec<_> = self.parts.range(..count).map(|part| &part.bytes[..]).collect();
-                let mut merged = Output::default();
-                merged.lend(Vec::with_capacity(32 + replies.iter().map(|reply| reply.len()).sum::<usize>()));
-                request.merge.write(&mut Reply::new(&mut merged, self.identity.proto), rng, &replies);
-                merged.into_vec()
-            });
+        let (count, is_verbatim, mut written) = (request.part_count, request.is_verbatim(), 0);
+        let may_be_long = if is_verbatim { self.parts[0].long.is_some() } else { self.may_have_long_reply() };
+        if may_be_long {
+            self.poll_long_reply(out, rng, retention, true);
+            written = self.progress.take().map_or(0, |progress| progress.bytes);
+        }
+        let Some(request) = self.requests.pop_front() else { return false };
+        let mut reply = (!is_verbatim && written == 0).then(|| {
+            (0..count).for_each(|at| self.join_chunks(at));
+            let replies: Vec<_> = self.parts.range(..count).map(|part| &part.bytes[..]).collect();
+            let mut merged = Output::default();
+            merged.lend(Vec::with_capacity(32 + replies.iter().map(|reply| reply.len()).sum::<usize>()));
+            request.merge.write(&mut Reply::new(&mut merged, self.identity.proto), rng, &replies);
+            merged.into_vec()
+        });
         for _ in 0..count {
             let Some(part) = self.parts.pop_front() else { break };
             self.part_bytes -= part.memory_bytes();
@@ -243,11 +269,14 @@ impl Session {
         let decayed = self.reply_estimate.map_or(0, |estimate| estimate - estimate / 16);
         let has_ended = self.is_idle() && self.postponed.is_none();
         self.delivered += 1;
-        let floor =
-            if has_ended { START_ESTIMATE_MIN.min(WINDOW_BYTES_MAX / std::mem::take(&mut self.delivered)) } else { 0 };
-        self.reply_estimate = Some(reply.len().max(decayed).max(floor));
+        let floor = if has_ended {
+            START_ESTIMATE_MIN.min(WINDOW_BYTES_MAX / 2 / std::mem::take(&mut self.delivered))
+        } else {
+            0
+        };
+        self.reply_estimate = Some((written + reply.len()).max(decayed).max(floor));
         match reply.len() {
-            _ if request.is_muted => {}
+            _ if request.is_muted || written > 0 => {}
             ..=COPIED_BYTES_MAX => Reply::new(out, Proto::Resp2).raw(&reply),
             _ => {
                 let shared = Shared::new(reply);
@@ -267,6 +296,7 @@ impl Session {
                 self.outages.end_pipeline();
             }
             (self.alone, self.broadcast, self.rereads_from, self.awaits_silent_link) = (None, None, None, false);
+            self.paced_from = None;
             self.parts.shrink_to(IDLE_CAPACITY);
             self.requests.shrink_to(IDLE_CAPACITY);
         }
@@ -297,14 +327,27 @@ impl Session {
         self.parts.range(oldest..).filter(|part| part.state == State::Done).map(Part::memory_bytes).sum()
     }
 
-    pub(super) fn memory_bytes(&self) -> usize {
-        self.charge.bytes()
+    /// The memory that closing the client would help to free. A request that progresses will soon be freed anyway.
+    pub(super) fn abortable_bytes(&self) -> usize {
+        let reply =
+            |part: &Part| if part.state == State::Done { part.memory_bytes() } else { part.chunked_reply_len() };
+        if self.needs_client() { self.charge.bytes() } else { self.parts.iter().map(reply).sum() }
+    }
+
+    pub(super) fn has_long_parts(&self) -> bool {
+        self.parts.iter().any(|part| part.long.is_some())
     }
 
     /// Adds a request and sends its parts. Returns whether all are in flight.
-    pub(super) fn submit(&mut self, backend: &mut Backend, view: View<'_>, plan: Plan, is_muted: bool) -> bool {
+    pub(super) fn submit(&mut self, backend: &mut Backend, view: View<'_>, mut plan: Plan, is_muted: bool) -> bool {
         let part_count = plan.parts.len();
         self.alone = plan.parts.first().map(|part| part.lane).filter(|&lane| lane != Lane::Shared);
+        if plan.is_paced() {
+            (self.alone, self.paced_from) = (Some(Lane::Shared), Some(PACED_PARTS_MAX));
+            for part in plan.parts[PACED_PARTS_MAX..].iter_mut().filter(|part| !part.writes) {
+                (part.state, self.parked) = (State::Parked, self.parked + 1);
+            }
+        }
         self.broadcast = plan.broadcast;
         self.part_bytes += plan.merge.memory_bytes();
         self.requests.push_back(Request { part_count, merge: plan.merge, is_muted });
@@ -317,9 +360,10 @@ impl Session {
             if self.in_flight == 0 {
                 self.generation = backend.generation;
             }
+            let is_due = part.state == State::Unsent;
             self.push_part(part);
             // After a change of owner, the part could overtake one that is in flight to the previous owner.
-            if self.generation == backend.generation && self.stall.is_none() {
+            if is_due && self.generation == backend.generation && self.stall.is_none() {
                 self.send(backend, view, self.parts.len() - 1);
             }
         }
@@ -339,7 +383,11 @@ impl Session {
         answer: Answer<'_>,
     ) -> Option<Disposal> {
         let at = number.checked_sub(self.first_part)? as usize;
-        let part = self.parts.get_mut(at)?;
+        if self.parts.get(at)?.long.is_some() && !matches!(answer, Answer::Reply(_)) {
+            self.change_part(at, Part::take_chunked_reply);
+            self.is_broken |= at == 0 && self.is_relaying();
+        }
+        let part = &mut self.parts[at];
         let (State::Sent(link), lane) = (part.state, part.lane) else { return None };
         let (importer, fixed, slot) = (part.importer.take(), part.fixed(), part.slot);
         (part.state, self.in_flight, self.unsent) = (State::Unsent, self.in_flight - 1, self.unsent + 1);
@@ -358,7 +406,7 @@ impl Session {
                     }
                 }
             }
-            (Answer::Unknown, _) if part.writes => self.is_broken = true,
+            (Answer::Unknown, _) if part.writes || self.is_broken => self.is_broken = true,
             (answer, Some((_, reply))) if reply != UNCOUNTED || !matches!(answer, Answer::Unknown) => {
                 self.complete(at, reply);
                 return Some(Disposal::Close);
@@ -426,10 +474,10 @@ impl Session {
         self.outages.has_timeouts().then(|| now.plus_us(RETRY_US_MAX))
     }
 
-    /// Does the oldest request have parked parts?
+    /// Does the oldest request have parked parts that can be sent now?
     #[inline]
     pub(crate) fn has_due_parked_parts(&self) -> bool {
-        self.parked > 0 && self.parts.range(..self.requests[0].part_count).any(|part| part.state == State::Parked)
+        self.parked > 0 && self.parts.range(self.due_range()).any(|part| part.state == State::Parked)
     }
 
     /// Releases the messages of the requests that have completed, as have all before them.
@@ -529,6 +577,9 @@ impl Session {
         debug_assert_eq!(part.state, State::Unsent, "a part completes once");
         self.part_bytes -= part.memory_bytes();
         (part.state, part.bytes) = (State::Done, reply.into());
+        if let Some(long) = &mut part.long {
+            long.request = Chain::default();
+        }
         self.part_bytes += part.memory_bytes();
         self.unsent -= 1;
         self.recount();
@@ -539,6 +590,7 @@ impl Session {
     fn handle_reply(&mut self, at: usize, reply: Cow<'_, [u8]>, origin: Origin) {
         match self.parts[at].options.as_deref() {
             Some(Options { stream_wait: Some(_), .. }) => self.change_part(at, |part| {
+                let reply = if reply.is_empty() { part.take_chunked_reply().read(usize::MAX).into() } else { reply };
                 part.bytes = blocking::resolve(&part.options().stream_wait.take().unwrap_or_default(), &reply);
             }),
             // Later requests proceed during this wait: on a shared connection, one of them may be the fill that ends it.
@@ -546,6 +598,7 @@ impl Session {
                 (part.lane, part.bytes) = (Lane::Blocking, part.options().lease_wait.take().unwrap_or_default());
             }),
             None if self.must_reread(at, reply.len(), origin) => {
+                self.change_part(at, Part::take_chunked_reply);
                 let number = self.first_part + at as u64;
                 self.rereads_from = Some(self.rereads_from.map_or(number, |first| first.min(number)));
             }
@@ -560,15 +613,24 @@ impl Session {
     #[inline]
     fn must_reread(&self, at: usize, reply_bytes: usize, origin: Origin) -> bool {
         let is_excess = origin.is_short_of_memory
-            && reply_bytes > START_ESTIMATE_MIN
+            && reply_bytes + self.parts[at].chunked_reply_len() > START_ESTIMATE_MIN
             && self.part_bytes + reply_bytes > WINDOW_BYTES_MAX;
         (self.rereads_from.is_some_and(|first| first < self.first_part + at as u64)
             || is_excess && self.parts.range(at..).all(|part| !part.writes && part.options.is_none()))
             && at >= self.requests[0].part_count
     }
 
+    /// The parts that need not stay parked.
+    fn due_range(&self) -> Range<usize> {
+        let count = self.requests[0].part_count;
+        let reached = self.progress.as_ref().map_or(self.done_prefix, |progress| progress.offsets.len());
+        self.paced_from.map_or(0..count, |first| first..count.min(reached + PACED_PARTS_MAX))
+    }
+
     fn unpark(&mut self, backend: &mut Backend, view: View<'_>) {
-        for at in 0..self.requests[0].part_count {
+        let due = self.due_range();
+        self.paced_from = self.paced_from.and(Some(due.end));
+        for at in due {
             if self.parts[at].state == State::Parked {
                 (self.parts[at].state, self.unsent, self.parked) = (State::Unsent, self.unsent + 1, self.parked - 1);
                 self.send(backend, view, at);
@@ -579,11 +641,12 @@ impl Session {
         }
     }
 
-    fn change_part(&mut self, at: usize, change: impl FnOnce(&mut Part)) {
+    fn change_part<T>(&mut self, at: usize, change: impl FnOnce(&mut Part) -> T) -> T {
         let part = &mut self.parts[at];
         self.part_bytes -= part.memory_bytes();
-        change(part);
+        let result = change(part);
         self.part_bytes += part.memory_bytes();
+        result
     }
 
     /// Keeps the replies of the shards whose slots are unchanged, so that the parts cover each slot once.
