@@ -462,7 +462,9 @@ fn a_long_request_is_stored_once() {
     let transaction = |commands: &[u8]| [b"MULTI\r\n", commands, b"EXEC\r\n"].concat();
     for request in [transaction(&set), transaction(&appends), set] {
         let mut cluster = Proxied::new(&[], "0");
+        cluster.pipeline("GET b");
         cluster.send("writer", &request);
+        assert_eq!(cluster.nodes[0].node.server.proxy.link_count(), 2, "the shared link stays free");
         assert!(cluster.peak_bytes < 11_000_000, "{}", cluster.peak_bytes);
         cluster.send("a", b"GET b\r\n");
         assert!(cluster.nodes[0].take_bulk("a") == value);
@@ -534,4 +536,15 @@ fn a_long_transaction_needs_no_link_on_the_master_of_its_pinned_database() {
     cluster.settle();
     assert!(cluster.nodes.iter_mut().all(|node| node.read_raw("a").ends_with(b"*2\r\n+OK\r\n:1\r\n")));
     assert_eq!(cluster.nodes.iter().map(|node| node.node.server.proxy.stats().forwarded).sum::<u64>(), 2);
+}
+
+#[test]
+fn a_script_for_a_local_slot_needs_no_link_and_follows_the_same_rules() {
+    let mut cluster = Proxied::new(&[], "0");
+    let [one, two] = ["return(1)", "return(2)"].map(|script| russet::base::sha::sha1_hex(script.as_bytes()));
+    assert_eq!(cluster.pipeline(&format!("EVAL return(1) 1 a; EVALSHA {one} 1 a")), "(int) 1; (int) 1");
+    assert!(cluster.pipeline("EVAL \"redis.call('FLUSHDB')\" 1 a").contains("a pinned database"));
+    assert_eq!(cluster.nodes[0].node.server.proxy.link_count(), 0);
+    assert_eq!(cluster.pipeline(&format!("EVALSHA {one} 1 b; EVAL return(2) 1 b")), "(int) 1; (int) 2");
+    assert_eq!(cluster.pipeline(&format!("EVALSHA {two} 1 a")), "(int) 2");
 }

@@ -3,6 +3,7 @@
 use super::gates::{self, Verdict};
 use super::{Flow, proxy_link, reject, transaction};
 use crate::resp::CommandError;
+use crate::scripting::Sha;
 use crate::server::context::BigArg;
 use crate::server::proxy::{self, Call, Route, Submission, View};
 use crate::server::table::CommandEntry;
@@ -44,6 +45,7 @@ pub(super) fn check(server: &mut Server, index: ClientIndex, id: CommandId, argv
         }
         route
             if matches!(route, Route::Keys | Route::Split { .. }) && session.is_idle()
+                || route == Route::Script && session.is_idle() && client.subscriptions.is_none()
                 || route == Route::Exec && !session.is_watching() && is_long_and_plain(&server.commands, client) =>
         {
             let pinned = server.keyspace.pinned_slot(client.db);
@@ -51,7 +53,17 @@ pub(super) fn check(server: &mut Server, index: ClientIndex, id: CommandId, argv
             if !slot.zip(server.cluster.as_ref()).is_some_and(|(slot, cluster)| cluster.serves(slot)) {
                 return Verdict::Forward;
             }
-            let writes = in_multi || entry.info().flags.has(Flags::WRITE);
+            let flags = entry.info().flags;
+            let mut writes = in_multi || flags.has(Flags::WRITE);
+            if route == Route::Script {
+                writes = !flags.has(Flags::READONLY);
+                let is_loaded = || Sha::parse(argv[1]).is_some_and(|sha| server.scripting.scripts.get(&sha).is_some());
+                match name {
+                    "eval" | "eval_ro" => server.proxy.note_local_script(argv[1]),
+                    "evalsha" | "evalsha_ro" if !is_loaded() => return Verdict::Forward,
+                    _ => {}
+                }
+            }
             let verdict = gates::check_state(server, index, id, argv);
             if let (Verdict::Pass, true) = (&verdict, writes)
                 && let Some(view) = View::of(server.cluster.as_deref(), &server.config, server.now)

@@ -439,7 +439,7 @@ fn may_execute(
         return Err((Some(id), error));
     }
     if server.cluster.is_some() {
-        if running.before.flags.has(ClientFlags::PROXY_LINK)
+        if running.before.flags.has(ClientFlags::PROXY_LINK.or(ClientFlags::PROXY))
             && let Some(error) = proxy_link::check_script_call(server, running, id)
         {
             return Err((Some(id), error));

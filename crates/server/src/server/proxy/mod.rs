@@ -553,6 +553,11 @@ impl Proxy {
         Some((bytes, index, id))
     }
 
+    /// Keeps the source of a script that executes on this node, for an EVALSHA on another shard.
+    pub(crate) fn note_local_script(&mut self, source: &[u8]) {
+        self.backend.scripts.insert(source);
+    }
+
     pub fn forget_scripts(&mut self) {
         self.backend.scripts.clear();
     }

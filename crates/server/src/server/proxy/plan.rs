@@ -33,6 +33,8 @@ pub(super) const UNCOUNTED: &str =
 
 /// A part with more commands or keys gets a link of its own, so that its reply harms no other client.
 const SHARED_ELEMENTS_MAX: usize = 1024;
+/// So does a longer request, which would delay the other clients while it is sent.
+const SHARED_BYTES_MAX: usize = 4 << 20;
 
 pub(super) struct Plan {
     pub parts: SmallVec<[Part; 1]>,
@@ -172,7 +174,7 @@ impl Planner<'_> {
             ));
         }
         parts.iter_mut().for_each(|part| part.push(&[b"EXEC"]));
-        if watched.is_some() || parts.len() == 1 && count > SHARED_ELEMENTS_MAX {
+        if watched.is_some() || parts.len() == 1 && (count > SHARED_ELEMENTS_MAX || is_too_long_to_share(&parts[0])) {
             parts[0].lane = Lane::Exclusive;
             let aborted = if self.session.identity.proto == Proto::Resp3 { "_\r\n" } else { "*-1\r\n" };
             self.follow_watch(&mut parts[0], aborted)?;
@@ -208,6 +210,9 @@ impl Planner<'_> {
             Some(slot) => Part::chunked(slot, argv, self.bigs, writes(entry)),
             None => Part::new(self.default_slot(), argv, writes(entry)).with_condition(Condition::Owner),
         };
+        if is_too_long_to_share(&part) {
+            part.lane = Lane::Exclusive;
+        }
         let find = |word: &[u8], start: usize| (start..argv.len()).rfind(|&at| argv[at].eq_ignore_ascii_case(word));
         match entry.route {
             Route::Script => self.note_script(&mut part, entry, argv),
@@ -379,6 +384,11 @@ fn writes(entry: &CommandEntry) -> bool {
     flags.has(Flags::WRITE.or(Flags::PUBSUB))
         || flags.has(Flags::SCRIPT_RUNNER) && !flags.has(Flags::READONLY)
         || entry.route == Route::FirstMaster && entry.full_name == "ft.cursor"
+}
+
+#[inline]
+fn is_too_long_to_share(part: &Part) -> bool {
+    part.long.as_ref().is_some_and(|long| long.request.len() > SHARED_BYTES_MAX)
 }
 
 fn first_slot(nodes: &Nodes) -> Slot {

@@ -6,6 +6,7 @@ use crate::base::account::Account;
 use crate::base::rng::Rng;
 use crate::keyspace::retention::Retention;
 use crate::resp::{Output, Reply};
+use crate::server::proxy::chain::Chain;
 use crate::server::proxy::frame::{self, Scanner};
 use crate::server::proxy::merge::UNEXPECTED;
 use crate::server::proxy::part::{Part, State};
@@ -66,7 +67,14 @@ impl Session {
     pub(in crate::server::proxy) fn handle_chunk(&mut self, number: u64, chunk: Vec<u8>) {
         let at = number.wrapping_sub(self.first_part) as usize;
         if at < self.parts.len() {
-            self.change_part(at, |part| part.long.get_or_insert_default().reply.push(chunk));
+            self.change_part(at, |part| {
+                let long = part.long.get_or_insert_default();
+                long.reply.push(chunk);
+                // A write that has executed is never sent again.
+                if part.writes {
+                    long.request = Chain::default();
+                }
+            });
             self.awaits_silent_link = false;
             self.recount();
         }
