@@ -54,14 +54,11 @@ pub(super) async fn run(estimate: &mut Estimate, endpoint: &Endpoint, arguments:
         bail!("{seed} is a sentinel; pass the address of a master or a replica");
     }
     let (is_cluster, mut nodes) = (info.number("cluster_enabled") == 1, vec![(seed.clone(), info.clone())]);
-    let partial = format!("{seed} is a cluster node; the estimate covers this node only.");
-    if is_cluster && arguments.single_node {
-        estimate.notes.push(partial);
+    if is_cluster && arguments.cluster {
+        nodes = node_per_shard(&client, seed, &info).await?;
     } else if is_cluster {
-        match node_per_shard(&client, seed, &info).await {
-            Ok(all) => nodes = all,
-            Err(error) => estimate.notes.push(format!("{partial} The other shards cannot be read: {error}")),
-        }
+        estimate.notes.push(format!("{seed} is a cluster node; the estimate covers this node only."));
+        estimate.notes.push("Pass --cluster to cover every shard.".to_owned());
     }
     if let Some((address, _)) = nodes.iter().find(|(_, info)| info.number("loading") == 1) {
         bail!("{address} is loading data; repeat the command when it is ready");

@@ -28,15 +28,15 @@ const PIPELINE_BYTES_MAX: u64 = 1 << 20;
 
 #[derive(Args)]
 pub(super) struct Arguments {
-    /// An RDB file, or a running server or cluster: HOST:PORT, a URL, or a port of this machine
+    /// An RDB file, or a running server: HOST:PORT, a URL, or a port of this machine
     #[arg(value_parser = parse_source, value_hint = clap::ValueHint::FilePath)]
     source: Source,
     /// Read about this many values of a server
     #[arg(long, value_name = "COUNT", default_value_t = 100_000, value_parser = value_parser!(u64).range(1000..))]
     samples: u64,
-    /// In a cluster, cover only this node
+    /// Cover every shard of the node's cluster
     #[arg(long)]
-    single_node: bool,
+    cluster: bool,
     /// Print the result as JSON
     #[arg(long)]
     pub(super) json: bool,

@@ -105,8 +105,9 @@ fn check_reports_a_replica_that_does_not_compress() {
     (3..6).for_each(|replica| lab.call(replica, "CONFIG SET value-compression no"));
     wait_until(is_reported);
     // Replicas serve the sample too.
+    wait_until(|| (3..6).any(|replica| lab.json(&format!("estimate @{replica}"))["keys"] == 3000));
     lab.fill(100, "value");
-    wait_until(|| lab.json("estimate @4")["keys"] == 3100);
-    assert_eq!(lab.json("estimate @1")["keys"], 3100);
-    assert!(lab.ok("estimate @0 --single-node").contains("this node only"));
+    wait_until(|| lab.json("estimate @4 --cluster")["keys"] == 3100);
+    assert_eq!(lab.json("estimate @1 --cluster")["keys"], 3100);
+    assert!(lab.ok("estimate @0").contains("this node only"));
 }
