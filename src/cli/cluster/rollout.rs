@@ -33,6 +33,7 @@ pub(super) type Commands<'w> = Vec<Vec<&'w [u8]>>;
 
 pub(super) struct Rollout<'a> {
     session: &'a Session<'a>,
+    survey: &'a Survey,
     /// None if nothing is saved.
     subject: Option<Subject>,
     /// The nodes that have completed every step, with their settings from before the first.
@@ -48,7 +49,7 @@ impl<'a> Rollout<'a> {
         options: &RolloutOptions,
     ) -> Result<Rollout<'a>> {
         let subject = (!options.no_persist).then_some(subject);
-        let mut rollout = Rollout { session, subject, nodes: Vec::new(), missed: Vec::new() };
+        let mut rollout = Rollout { session, survey, subject, nodes: Vec::new(), missed: Vec::new() };
         for node in &survey.nodes {
             if let Some(error) = &node.error {
                 rollout.missed.push((&node.address, error.clone()));
@@ -73,15 +74,29 @@ impl<'a> Rollout<'a> {
     pub(super) fn preview(&self, edit: &dyn Fn(&mut Settings<'a>)) -> Result<Vec<Settings<'a>>> {
         let mut edited = self.nodes.clone();
         edited.iter_mut().for_each(edit);
-        let [before, after] = [&self.nodes, &edited].map(|nodes| peer_access::obstacles(&Vec::from_iter(nodes)));
-        if after.len() > before.len()
-            && let Some(obstacle) = after.iter().find(|obstacle| !before.contains(obstacle))
-        {
+        if let Some(obstacle) = self.new_obstacle(&edited) {
             bail!(
                 "after this change, {obstacle}\nNothing was changed. For a new password, use `russet cluster rotate-password`."
             );
         }
         Ok(edited)
+    }
+
+    /// A connection between nodes that the edited settings would refuse. An unreachable node is assumed to have the
+    /// settings of a reachable one.
+    pub(super) fn new_obstacle(&self, edited: &[Settings<'a>]) -> Option<String> {
+        let [before, after] = [&self.nodes[..], edited].map(|reachable| {
+            let mut all = reachable.to_vec();
+            for (node, model) in
+                self.survey.nodes.iter().filter(|node| node.error.is_some()).zip(reachable.iter().cycle())
+            {
+                let mut assumed = model.clone();
+                assumed.node = node;
+                all.push(assumed);
+            }
+            peer_access::obstacles(&Vec::from_iter(&all))
+        });
+        after.iter().find(|obstacle| after.len() > before.len() && !before.contains(obstacle)).cloned()
     }
 
     /// Like `Options::confirm`. Then saves the unchanged settings, which proves that every node can write its files.

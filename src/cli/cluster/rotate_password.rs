@@ -105,7 +105,7 @@ fn plan(
     password: &[u8],
     options: &ConnectionOptions,
 ) -> Result<Vec<String>> {
-    let (name, mut is_announced) = (&arguments.name, true);
+    let (name, mut is_announced, mut has_other_rotation) = (&arguments.name, true, true);
     for settings in &rollout.nodes {
         let address = &settings.node.address;
         let Some(user) = settings.user(name) else {
@@ -117,8 +117,17 @@ fn plan(
                  Pass --revoke-old when the clients have it and every node is reachable."
             );
         }
-        is_announced &= user.passwords.contains(&sha256_hex(password));
+        let is_known = user.passwords.contains(&sha256_hex(password));
+        is_announced &= is_known;
+        has_other_rotation &= !is_known && user.passwords.len() > 1;
     }
+    if arguments.revoke_old && has_other_rotation {
+        bail!(
+            "user {name:?} has several passwords, and this is none of them; is it mistyped?\n\
+             Nothing was changed. To add it, run the command without --revoke-old first."
+        );
+    }
+    require_peer_access(rollout, name, password)?;
     let mut plan = vec![format!("add the new password to user {name:?}")];
     if rollout.nodes.iter().any(|settings| logs_in_as(settings, name)) {
         plan.push("set masterauth to it".to_owned());
@@ -134,6 +143,21 @@ fn plan(
         }
     }
     Ok(plan)
+}
+
+/// A node without `masterauth` connects as the default user, whatever its `masteruser` is.
+fn require_peer_access(rollout: &Rollout<'_>, name: &str, password: &[u8]) -> Result<()> {
+    let mut edited = rollout.nodes.clone();
+    for settings in &mut edited {
+        settings.edit_user(name, &[format!("#{}", sha256_hex(password)).as_bytes()]);
+        if logs_in_as(settings, name) {
+            settings.masterauth = password.to_vec();
+        }
+    }
+    if let Some(obstacle) = rollout.new_obstacle(&edited) {
+        bail!("after this change, {obstacle}\nNothing was changed. Correct masteruser and masterauth first.");
+    }
+    Ok(())
 }
 
 /// Does this node log in to its peers with this user's password?

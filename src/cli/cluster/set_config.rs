@@ -60,7 +60,9 @@ fn parse(words: &[String]) -> Result<Vec<[&str; 2]>> {
         if name == "requirepass" {
             bail!("change requirepass with `russet cluster rotate-password`, which also updates masterauth");
         }
-        if name == "port" || name.contains("-announce-") && !matches!(value.as_str(), "" | "0") {
+        if ["port", "tls-port", "bind", "bind-source-addr"].contains(&name)
+            || name.contains("-announce-") && !matches!(value.as_str(), "" | "0")
+        {
             bail!("{name} is part of a node's address; set it on each node with `russet cli`");
         }
         changes.push([name, value]);

@@ -45,6 +45,10 @@ pub(in crate::cli) struct SetArguments {
 }
 
 pub(super) async fn set(session: &Session<'_>, SetArguments { target, rules }: &SetArguments) -> Result<Outcome> {
+    // The plan and the node's error would quote a password among several rules.
+    if rules.iter().any(|rule| !rule.starts_with(['>', '<']) && [" >", " <"].iter().any(|mark| rule.contains(mark))) {
+        bail!("pass each rule as a separate argument");
+    }
     let (name, survey) = (&target.name, session.survey(target.seed.address()).await?);
     let mut rollout = Rollout::prepare(session, &survey, Subject::Users, &target.rollout).await?;
     let words: Vec<&[u8]> = rules.iter().map(String::as_bytes).collect();

@@ -64,6 +64,8 @@ fn a_rotation_under_load_causes_no_error_through_failovers() {
     };
     let old_clients = load(&lab, "old");
     assert!(lab.ok(rotate).contains("still valid"));
+    fs::write(lab.dir.join("typo"), "hunter3").expect("a file");
+    lab.fails("cluster rotate-password @0 --new-password-file typo -a old --yes --revoke-old", "mistyped");
     let new_clients = load(&lab, "hunter2");
     fail_over();
     finish(old_clients);
@@ -89,6 +91,7 @@ fn a_change_names_the_missed_node_and_is_completed_by_repeating_it() {
     lab.ok(&command("set-user @0 former on"));
     lab.ok(&command("set-user @0 shop on >first"));
     lab.stop(1, Signal::KILL);
+    lab.fails(&command("set-config @0 masterauth wrong"), "could not replicate");
     let changes = [
         "set-config @0 timeout 300 maxmemory 75%",
         "set-user @0 shop -- <first >second +@all -flushall (+get ~a)",
@@ -117,6 +120,7 @@ fn a_change_that_would_lock_out_the_nodes_or_the_tool_is_refused() {
         ("set-config @0 primaryauth new", "could not replicate"),
         ("set-config @0 cluster-announce-ip 127.0.0.1", "each node"),
         ("set-config @0 cluster-bus-secret 0123456789abcdef cluster-bus-require-auth yes", "partition"),
+        ("set-config @0 bind 127.0.0.2", "each node"),
         ("set-config @0 timeout never", "not attempted"),
         ("set-config @0 save 60 1", "one value"),
         ("set-user @0 default resetpass >new", "could not replicate"),
@@ -126,11 +130,23 @@ fn a_change_that_would_lock_out_the_nodes_or_the_tool_is_refused() {
         lab.fails(&command(line), cause);
     }
     assert!(!lab.ok(&command("set-user @0 admin on >hunter2 --dry-run")).contains("hunter2"));
+    expect(lab.tool(&command("set-user @0 admin")).arg("~* on >hunter2"), 1, "separate argument");
     lab.ok(&command("set-user @0 admin on >hunter2 ~* +@all"));
     lab.ok(&command("set-config @0 masteruser admin masterauth hunter2"));
     lab.fails(&command("delete-user @0 admin"), "does not exist");
     lab.ok(&command("set-user @0 default off --user admin"));
     lab.ok(&command("check @0 --ignore few-masters --wait 60"));
+}
+
+#[test]
+fn a_first_password_must_not_lock_out_the_replicas() {
+    let lab = Lab::cluster(1, 1, "--masteruser peer");
+    fs::write(lab.dir.join("password"), "hunter2").expect("a file");
+    let rotate = "cluster rotate-password @0 --new-password-file password --revoke-old --no-persist --yes";
+    lab.fails(rotate, "masterauth is not set");
+    lab.ok("cluster set-config @0 masteruser default --no-persist --yes");
+    lab.ok(rotate);
+    lab.ok("cluster check @0 -a hunter2 --ignore few-masters --wait 60");
 }
 
 #[test]
