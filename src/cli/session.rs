@@ -11,7 +11,7 @@ use super::dialer::{ConnectionOptions, Dialer};
 use super::endpoint::Endpoint;
 use super::output::{Outcome, note};
 use crate::admin::address::Address;
-use crate::admin::client::Client;
+use crate::admin::client::{Client, Fields};
 use crate::admin::connection::{Connection, FrameExt};
 use crate::admin::survey::{Node, Survey};
 use crate::admin::{Error, ErrorKind, Result, bail};
@@ -20,6 +20,8 @@ use crate::config::Config;
 const DEFAULT_WAIT_SECONDS: u32 = 60;
 /// The minimum timeout of transfers, which may wait for a large key or a slow disk.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(120);
+/// The time for a large node to save or free its data, as in the systemd unit and the chart.
+pub(super) const SAVE_SECONDS: u32 = 600;
 /// A shorter argument is a port rather than the prefix of a node ID.
 const ID_PREFIX_MIN: usize = 6;
 const ID_LENGTH: usize = 40;
@@ -74,6 +76,11 @@ impl Options {
         Deadline::after(self.wait.unwrap_or(DEFAULT_WAIT_SECONDS))
     }
 
+    /// For nodes that save their data before they exit.
+    pub(super) fn shutdown_deadline(&self) -> Deadline {
+        Deadline::after(self.wait.unwrap_or(SAVE_SECONDS))
+    }
+
     /// Expires at once unless `--wait` is given.
     pub(super) fn explicit_deadline(&self) -> Deadline {
         Deadline::after(self.wait.unwrap_or(0))
@@ -105,8 +112,8 @@ impl Session<'_> {
         Ok(node.is_standalone().then(|| Survey { nodes: vec![node] }))
     }
 
-    /// Surveys the cluster until `obstacle` finds nothing to wait for. The time limit is suspended while a node loads data
-    /// or migrates slots.
+    /// Surveys the cluster until `obstacle` finds nothing to wait for. The time limit is suspended while a node loads data,
+    /// syncs or migrates slots, and while replicas reduce their lag.
     pub(super) async fn survey_until(
         &self,
         seed: &Address,
@@ -114,15 +121,21 @@ impl Session<'_> {
     ) -> Result<Survey> {
         let (mut deadline, mut reported_at) = (self.options.deadline(), Instant::now());
         loop {
-            let survey = self.survey(seed).await?;
+            let survey = match self.survey(seed).await {
+                // The node may be freeing its old data before a full sync.
+                Err(error) if error.message.contains("no reply within") => {
+                    deadline.retry(error).await?;
+                    continue;
+                }
+                survey => survey?,
+            };
             let Some(cause) = obstacle(&survey)? else { return Ok(survey) };
             if reported_at.elapsed() > Duration::from_secs(5) {
                 note(&format!("Waiting: {cause}"));
                 reported_at = Instant::now();
             }
-            if survey.nodes.iter().any(|node| node.is_loading() || !node.migrations.is_empty()) {
-                deadline.extend();
-            }
+            deadline.approach(survey.nodes.iter().filter_map(|node| survey.lag_bytes(node)).max().unwrap_or(0));
+            deadline.observe_nodes(&survey.nodes);
             deadline.pause(&cause).await?;
         }
     }
@@ -170,16 +183,47 @@ pub(super) struct Deadline {
     started: Instant,
     extended: Instant,
     limit: Duration,
+    /// The least remaining work that `approach` has seen since the last other progress.
+    remaining: u64,
 }
 
 impl Deadline {
     pub(super) fn after(seconds: u32) -> Deadline {
-        Deadline { started: Instant::now(), extended: Instant::now(), limit: Duration::from_secs(seconds.into()) }
+        Deadline {
+            started: Instant::now(),
+            extended: Instant::now(),
+            limit: Duration::from_secs(seconds.into()),
+            remaining: u64::MAX,
+        }
     }
 
     /// Restarts the time limit, because there was progress.
     pub(super) fn extend(&mut self) {
-        self.extended = Instant::now();
+        (self.extended, self.remaining) = (Instant::now(), u64::MAX);
+    }
+
+    /// Restarts the time limit if less work remains than ever before.
+    pub(super) fn approach(&mut self, remaining: u64) {
+        if remaining < self.remaining {
+            (self.extended, self.remaining) = (Instant::now(), remaining);
+        }
+    }
+
+    /// Restarts the time limit if INFO shows a load or a full sync. Only the master reports a sync that waits for a save.
+    pub(super) fn observe(&mut self, info: &Fields) {
+        if ["loading", "master_sync_in_progress"].iter().any(|field| info.number(field) == 1)
+            || replica_fields(info, "state=").any(|state| state != "online")
+        {
+            self.extend();
+        }
+    }
+
+    /// Like `observe`, and also for slot migrations.
+    pub(super) fn observe_nodes(&mut self, nodes: &[Node]) {
+        nodes.iter().for_each(|node| self.observe(&node.info));
+        if nodes.iter().any(|node| !node.migrations.is_empty()) {
+            self.extend();
+        }
     }
 
     /// Sleeps until the next attempt, or fails with `cause`.
@@ -203,13 +247,52 @@ impl Deadline {
         self.pause(&error.message).await
     }
 
-    /// Repeats an idempotent command while the node rejects it.
-    pub(super) async fn call(&self, client: &Client, address: &Address, words: &[&str]) -> Result<()> {
+    /// Repeats an idempotent command while the node rejects it. The node may be loading or deleting its data, and the
+    /// command may free them.
+    pub(super) async fn call(&mut self, session: &Session<'_>, address: &Address, words: &[&str]) -> Result<()> {
         loop {
-            match client.call(address, words).await {
-                Err(error) if error.kind == ErrorKind::Reply => self.pause(&error.message).await?,
+            match session.transfer_connection(address).await?.call(words).await {
+                Err(error) if error.kind == ErrorKind::Reply => {
+                    let info = session.client.fields(address, &["INFO"]).await?;
+                    self.approach(info.key_count());
+                    self.observe(&info);
+                    self.pause(&error.message).await?;
+                }
                 result => return result.map(drop),
             }
+        }
+    }
+}
+
+/// How far the slowest replica in a master's INFO is from this offset.
+pub(super) fn unacknowledged_bytes(info: &Fields, goal: u64) -> u64 {
+    replica_fields(info, "offset=").map(|offset| goal.saturating_sub(offset.parse().unwrap_or(0))).max().unwrap_or(0)
+}
+
+fn replica_fields<'a>(info: &'a Fields, prefix: &'a str) -> impl Iterator<Item = &'a str> {
+    let lines = (0..).map_while(|index| info.0.get(&format!("slave{index}")));
+    lines.filter_map(move |line| line.split(',').find_map(|field| field.strip_prefix(prefix)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_progress_extends_a_deadline() {
+        let (mut deadline, past) = (Deadline::after(1), Instant::now() - Duration::from_secs(1));
+        for (replica, is_progress) in [
+            ("state=wait_bgsave,offset=0", true),
+            ("state=wait_bgsave,offset=0", true),
+            ("state=online,offset=10", true),
+            ("state=online,offset=10", false),
+            ("state=online,offset=20", true),
+        ] {
+            let info = Fields([("slave0".to_owned(), replica.to_owned())].into());
+            deadline.extended = past;
+            deadline.approach(unacknowledged_bytes(&info, 100));
+            deadline.observe(&info);
+            assert_eq!(deadline.extended > past, is_progress, "{replica}");
         }
     }
 }

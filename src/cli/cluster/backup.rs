@@ -151,7 +151,11 @@ async fn collect(session: &Session<'_>, mut survey: Survey, dir: &Path) -> Resul
             return Ok(files);
         }
         let cause = format!("slots {} are not saved yet: {cause}", abbreviate(&missing));
-        deadline.get_or_insert_with(|| session.options.deadline()).pause(&cause).await?;
+        let deadline = deadline.get_or_insert_with(|| session.options.deadline());
+        if survey.owners().any(Node::is_loading) {
+            deadline.extend();
+        }
+        deadline.pause(&cause).await?;
         if cause != reported {
             note(&format!("Retrying: {cause}"));
             reported = cause;

@@ -2,6 +2,7 @@
 
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
+use std::time::Duration;
 
 use clap::Args;
 use futures_util::future::join_all;
@@ -14,7 +15,7 @@ use crate::admin::{Result, bail};
 use crate::cli::output::Outcome;
 use crate::cli::reply::{self, Reply, Token};
 use crate::cli::secrets::is_secret_command;
-use crate::cli::session::Session;
+use crate::cli::session::{SAVE_SECONDS, Session};
 
 /// Serializers and parsers of JSON are recursive, so deeper arrays are flattened.
 const JSON_DEPTH_MAX: usize = 100;
@@ -28,6 +29,9 @@ const DISRUPTIVE: [&str; 6] = [
     "cluster|delslotsrange",
     "cluster|failover",
 ];
+
+/// Commands whose duration grows with the node's data.
+const SLOW: [&str; 7] = ["save", "shutdown", "flushall", "flushdb", "cluster|reset", "debug|reload", "debug|digest"];
 
 #[derive(Args)]
 pub(in crate::cli) struct Arguments {
@@ -79,8 +83,8 @@ pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<
     if subcommand == "config|set" {
         warnings = eviction::warnings(client, &nodes, words.get(2..).unwrap_or_default().as_chunks().0).await;
     }
-    let is_disruptive = DISRUPTIVE.iter().any(|known| *known == name || *known == subcommand);
-    if is_write || session.options.dry_run || is_disruptive || !warnings.is_empty() {
+    let is_among = |commands: &[&str]| commands.iter().any(|known| *known == name || *known == subcommand);
+    if is_write || session.options.dry_run || is_among(&DISRUPTIVE) || !warnings.is_empty() {
         let shown = if is_secret_command(&request) { format!("{} ***", words[0]) } else { words.join(" ") };
         let mut plan = vec![format!("run `{shown}` on")];
         plan.extend(nodes.iter().map(|node| format!("  {}", node.address)));
@@ -92,6 +96,9 @@ pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<
     let replies = join_all(nodes.iter().map(async |node| {
         node.require_reachable()?;
         let mut connection = client.connect(&node.address).await?;
+        if is_among(&SLOW) {
+            connection.timeout = connection.timeout.max(Duration::from_secs(SAVE_SECONDS.into()));
+        }
         reply::send(&mut connection, &request).await?;
         match Reply::read(&mut connection).await {
             // A successful SHUTDOWN has no reply.

@@ -151,9 +151,9 @@ pub(in crate::cli) async fn introduce(
             client.call(&node.address, &["CLUSTER", "MEET", &ip, &port, &bus_port]).await?;
         }
     }
-    let deadline = session.options.deadline();
+    let mut deadline = session.options.deadline();
     for (replica, master) in replicas {
-        let attached = deadline.call(client, &replica.address, &["CLUSTER", "REPLICATE", master.id()]).await;
+        let attached = deadline.call(session, &replica.address, &["CLUSTER", "REPLICATE", master.id()]).await;
         attached.map_err(|error| error.with_hint("Check that the nodes reach each other's bus ports."))?;
     }
     Ok(())

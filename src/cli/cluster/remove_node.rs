@@ -120,7 +120,7 @@ async fn detach(session: &Session<'_>, survey: &Survey, leaving: &[&str], seed: 
     removed.sort_by_key(|node| node.member.is_master());
     for node in &removed {
         // A drained master may still be deleting the migrated keys.
-        session.options.deadline().call(client, &node.address, &["CLUSTER", "RESET", "SOFT"]).await?;
+        session.options.deadline().call(session, &node.address, &["CLUSTER", "RESET", "SOFT"]).await?;
     }
     lost_shard::forget(session, remaining, leaving, seed).await?;
     // The old IDs are banned for a minute. With new ones, the nodes can be added again at once.

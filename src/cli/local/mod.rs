@@ -200,7 +200,7 @@ async fn stop(deployment: &Deployment, options: &Options) -> Result<Outcome> {
         return Ok(dry_run);
     }
     let _lock = deployment.lock()?;
-    let count = process::stop(&deployment.node_dirs(), Signal::TERM, &options.deadline()).await?;
+    let count = process::stop(&deployment.node_dirs(), Signal::TERM, &options.shutdown_deadline()).await?;
     Ok(Outcome::message(format!("Stopped {} in {}.", counted(count, "node"), deployment.dir.display()))
         .with("stopped", count))
 }

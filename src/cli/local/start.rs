@@ -64,7 +64,7 @@ pub(super) async fn run(deployment: &Deployment, directives: &[OsString], option
     let launcher = Launcher { session, is_given, deployment, loaded: &loaded, stopped, http_ports, proxy_ports };
     if let Err(error) = launcher.start().await {
         let started: Vec<PathBuf> = launcher.stopped.iter().map(|port| deployment.node_dir(*port)).collect();
-        let stopped = process::stop(&started, Signal::TERM, &options.deadline()).await;
+        let stopped = process::stop(&started, Signal::TERM, &options.shutdown_deadline()).await;
         return Err(error.with_hint(
             &stopped.map_or_else(|error| error.message, |_| format!("The logs are in {}.", dir.display())),
         ));
@@ -199,11 +199,14 @@ impl Launcher<'_> {
     }
 
     async fn await_ready(&self, servers: &[Address]) -> Result<()> {
-        let (client, deadline) = (&self.session.client, self.session.options.deadline());
+        let (client, mut deadline) = (&self.session.client, self.session.options.deadline());
         for address in servers {
             let is_removed = self.deployment.layout.is_cluster()
                 && client.fields(address, &["CLUSTER", "INFO"]).await?.number("cluster_slots_assigned") == 0;
             while !is_removed && let Err(error) = require_ready(client, address).await {
+                for server in servers {
+                    deadline.observe(&client.fields(server, &["INFO"]).await.unwrap_or_default());
+                }
                 deadline.retry(error).await?;
             }
         }

@@ -114,7 +114,7 @@ pub(super) async fn follow(session: &Session<'_>, replica: &Node, master: &Addre
     let (client, port) = (&session.client, master.port.to_string());
     let info = client.fields(&replica.address, &["INFO", "replication"]).await?;
     if (info.text("master_host"), info.text("master_port")) != (&master.host, &port) {
-        session.options.deadline().call(client, &replica.address, &["REPLICAOF", &master.host, &port]).await?;
+        session.options.deadline().call(session, &replica.address, &["REPLICAOF", &master.host, &port]).await?;
     }
     Ok(())
 }
@@ -122,7 +122,7 @@ pub(super) async fn follow(session: &Session<'_>, replica: &Node, master: &Addre
 /// Waits until the replica has every write that the master has now.
 pub(super) async fn catch_up(session: &Session<'_>, master: &Node, replica: &Node) -> Result<()> {
     let state = async |node: &Node| session.client.fields(&node.address, &["INFO", "replication"]).await;
-    let (goal, deadline) = (state(master).await?, session.options.deadline());
+    let (goal, mut deadline) = (state(master).await?, session.options.deadline());
     loop {
         // Writes may be paused, and the replica is usually less than a round trip behind.
         for _ in 0..3 {
@@ -133,6 +133,8 @@ pub(super) async fn catch_up(session: &Session<'_>, master: &Node, replica: &Nod
             {
                 return Ok(());
             }
+            deadline.approach(goal.number("master_repl_offset").saturating_sub(own.number("slave_repl_offset")));
+            deadline.observe(&own);
         }
         deadline.pause(&format!("{} has not caught up with {}", replica.address, master.address)).await?;
     }
@@ -165,6 +167,7 @@ async fn await_sync(session: &Session<'_>, shard: &Shard, target: &Node) -> Resu
         if current.is_loading() || is_rewriting || master.info.number("rdb_bgsave_in_progress") == 1 {
             deadline.extend();
         }
+        deadline.observe(&master.info);
         bar.set_prefix(format!("{} received", HumanBytes(info.number("master_sync_read_bytes"))));
         bar.set_position(info.key_count());
         deadline.pause(cause.trim_end()).await?;

@@ -97,6 +97,13 @@ fn status_compares_only_the_data_with_maxmemory() {
 }
 
 #[test]
+fn a_slow_save_outlasts_the_timeout_of_call() {
+    let lab = Lab::cluster(1, 0, "--rdb-key-save-delay 120000");
+    lab.fill(10, "value");
+    lab.ok("cluster call @0 SAVE --timeout 1");
+}
+
+#[test]
 fn a_loading_server_is_live_but_not_ready() {
     let mut lab = Lab::new();
     lab.start(0, RUSSET, "--cluster-enabled no --unixsocket socket");

@@ -21,7 +21,7 @@ use crate::admin::{ErrorKind, Result, bail};
 use crate::base::pinned::PinnedDatabases;
 use crate::base::slot::{SLOTS, Slot};
 use crate::cli::output::{BYTES, Outcome, bar, counted};
-use crate::cli::session::Session;
+use crate::cli::session::{Session, unacknowledged_bytes};
 use crate::search::catalog;
 use source::Source;
 use writer::{Writer, encode_payload};
@@ -308,12 +308,15 @@ async fn write_keys(session: &Session<'_>, survey: &Survey, source: &Source, arg
         writer.drain().await?;
     }
     for writer in &mut writers {
-        let (master, deadline) = (writer.master, session.options.deadline());
+        let (master, mut deadline) = (writer.master, session.options.deadline());
         let replicas = match master.is_standalone() {
             true => master.online_replicas().len(),
             false => survey.replicas_of(master).filter(|replica| replica.is_link_up()).count(),
         };
         while !writer.is_replicated(replicas).await? {
+            let info = session.client.fields(&master.address, &["INFO", "replication"]).await?;
+            deadline.approach(unacknowledged_bytes(&info, info.number("master_repl_offset")));
+            deadline.observe(&info);
             deadline.pause(&format!("the replicas of {} have not received all keys", master.address)).await?;
         }
         check_eviction(master).await?;
