@@ -191,9 +191,16 @@ pub(super) fn describe(db: u16, key: &[u8]) -> String {
     format!("the key \"{}\" of database {db}", key.escape_ascii())
 }
 
+/// Did a failover, a restart, a slot migration or a slow script cause this error?
+pub(super) fn is_unavailable(error: &Error) -> bool {
+    let code = error.message.split(' ').nth(1).unwrap_or_default();
+    error.kind == ErrorKind::Connection || error.kind == ErrorKind::Reply && UNAVAILABLE.contains(&code)
+}
+
 /// None if the server lacks or forbids the command.
 pub(super) fn optional<T>(result: Result<T>) -> Result<Option<T>> {
     match result {
+        Err(error) if is_unavailable(&error) => Err(error),
         Err(Error { kind: ErrorKind::Reply | ErrorKind::Denied, .. }) => Ok(None),
         result => result.map(Some),
     }

@@ -120,6 +120,65 @@ fn a_killed_copy_resumes_and_spares_foreign_keys() {
 }
 
 #[test]
+fn an_interrupted_copy_leaves_nothing_behind() {
+    let mut lab = Lab::new();
+    start(&mut lab, 0..2, RUSSET, SMALL);
+    run(&lab, 0, &["SET kept 1"]);
+    for name in ["QUIT", "TSTP"] {
+        let mut copy = Running::start(&lab, "@0 @1 --rate 10kb");
+        signal("HUP", copy.process.id());
+        run(&lab, 0, &["SETRANGE large 2000000 x"]);
+        wait_until(|| lab.call::<u32>(1, "DBSIZE") == 2);
+        signal(name, copy.process.id());
+        assert_eq!(copy.wait_for_exit().code(), Some(1));
+        run(&lab, 0, &["DEL large"]);
+        assert_equal(&lab, 0, 1, &["KEYS *", "CONFIG GET notify-keyspace-events"]);
+    }
+    drop(Running::start(&lab, "@0 @1"));
+    run(&lab, 0, &["FLUSHALL"]);
+    lab.fails("migrate --copy @0 @1 --yes", "the source is empty");
+    assert_equal(&lab, 0, 1, &["CONFIG GET notify-keyspace-events"]);
+}
+
+#[test]
+fn keys_that_the_target_loses_are_noticed() {
+    let mut lab = Lab::new();
+    start(&mut lab, 0..2, RUSSET, SMALL);
+    run(&lab, 0, &["SET kept 1"]);
+    let copy = Running::start(&lab, "@0 @1");
+    run(&lab, 1, &["FLUSHALL"]);
+    wait_until(|| lab.call(1, "EXISTS kept"));
+    run(&lab, 1, &["CONFIG SET maxmemory 1"]);
+    copy.await_log("has evicted keys", 1);
+}
+
+#[test]
+fn a_busy_source_is_awaited_and_an_old_snapshot_deletes_nothing() {
+    let mut lab = Lab::new();
+    start(&mut lab, 0..2, RUSSET, "save \"\"\nbusy-reply-threshold 10");
+    run(&lab, 0, &["SET old 1", "SAVE"]);
+    let copy = Running::start(&lab, "@0 @1");
+    let mut script = lab.connect(0);
+    script.send_packed_command(&cmd("EVAL").arg("while true do end").arg(0).get_packed_command()).expect("a request");
+    copy.await_log("reconnecting", 1);
+    run(&lab, 0, &["SCRIPT KILL"]);
+    copy.await_log("Stop the", 2);
+    run(&lab, 0, &["MSET a 1 b 2 c 3", "SWAPDB 1 2"]);
+    copy.await_log("Scanning again", 1);
+    wait_until(|| lab.call::<u32>(1, "DBSIZE") == 4);
+    lab.restart(0..1);
+    copy.await_log("lost most of its keys", 1);
+    assert_eq!(lab.call::<u32>(1, "DBSIZE"), 4);
+}
+
+#[test]
+fn a_proxy_port_is_refused() {
+    let mut lab = Lab::cluster(1, 0, "--proxy-port @2");
+    start(&mut lab, 1..2, RUSSET, "");
+    lab.fails("migrate --copy @1 @2 --dry-run", "is a proxy port");
+}
+
+#[test]
 fn a_progress_file_of_version_1_resumes() {
     let mut lab = Lab::new();
     start(&mut lab, 0..2, RUSSET, "");

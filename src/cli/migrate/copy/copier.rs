@@ -1,7 +1,6 @@
 //! Runs the copy for as long as the masters stay the same: scans, copies changed keys again, and verifies. The first
 //! copy, a resumption, the repair of a gap and the verification are all the same scan.
 
-use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -11,7 +10,7 @@ use super::feed::{Feed, Readers};
 use super::headroom::Headroom;
 use super::lane::{Lane, Task};
 use super::progress::Name;
-use super::side::{Masters, key_count};
+use super::side::{Holding, Masters, key_count};
 use super::{Job, TICK, functions};
 use crate::admin::survey::Node;
 use crate::admin::{Error, Result, bail};
@@ -34,8 +33,9 @@ struct Copier<'a> {
     masters: &'a Masters,
     lanes: Vec<Lane<'a>>,
     readers: Readers,
-    /// The source's masters at the last poll, and their counters of the commands that notifications omit.
+    /// The source's masters at the last poll.
     sources: Vec<Node>,
+    /// Both sides' counters of the commands that replace whole databases.
     flushes: Option<Vec<String>>,
     poll_at: Instant,
     copy_changes_at: Instant,
@@ -76,7 +76,7 @@ pub(super) async fn run(job: &Job<'_>, masters: &Masters, feed: &Feed) -> Result
         if let Some(keys) = copier.verify().await? {
             return Ok(Some(keys));
         }
-        job.should_verify.store(false, Ordering::Relaxed);
+        job.controls.discard_signal();
         note("warning: clients have written to the source during the verification");
     }
 }
@@ -85,6 +85,7 @@ impl Copier<'_> {
     /// Returns when the writers are said to have stopped.
     async fn follow(&mut self) -> Result<()> {
         let idle = self.job.arguments.copy.idle.map(u64::from);
+        self.job.controls.discard_enter();
         note(&match idle {
             Some(seconds) => {
                 format!("Stop the source's writers now. The verification starts after {seconds} s without a write.")
@@ -94,8 +95,7 @@ impl Copier<'_> {
             }
         });
         let (mut writes, mut written_at) = (self.writes(), Instant::now());
-        while !self.job.should_verify.load(Ordering::Relaxed)
-            && idle.is_none_or(|seconds| written_at.elapsed().as_secs() < seconds)
+        while !self.job.controls.should_verify() && idle.is_none_or(|seconds| written_at.elapsed().as_secs() < seconds)
         {
             tokio::time::sleep(TICK).await;
             self.keep_up().await?;
@@ -223,11 +223,13 @@ impl Copier<'_> {
     async fn poll(&mut self) -> Result<Vec<Node>> {
         let (job, mut flushes) = (self.job, Vec::new());
         self.readers.require_connected()?;
-        for node in &self.masters.source {
-            let stats = job.source.session.client.fields(&node.address, &["INFO", "commandstats"]).await?;
-            flushes.extend(
-                ["flushall", "flushdb", "swapdb"].map(|name| stats.text(&format!("cmdstat_{name}")).to_owned()),
-            );
+        for (side, nodes) in [(&job.source, &self.masters.source), (&job.target, &self.masters.target)] {
+            for node in nodes {
+                let stats = side.session.client.fields(&node.address, &["INFO", "commandstats"]).await?;
+                flushes.extend(
+                    ["flushall", "flushdb", "swapdb"].map(|name| stats.text(&format!("cmdstat_{name}")).to_owned()),
+                );
+            }
         }
         if self.flushes.replace(flushes.clone()).is_some_and(|old| old != flushes) {
             self.readers.lock().changes.gap = Some("a database was flushed or swapped");
@@ -240,8 +242,15 @@ impl Copier<'_> {
         {
             self.readers.lock().changes.writes += 1;
         }
+        job.polled_sources.replace(Holding::of(&sources));
         (self.sources, self.poll_at) = (sources, Instant::now() + POLL_INTERVAL);
-        job.target.refresh(&self.masters.target).await
+        let targets = job.target.refresh(&self.masters.target).await?;
+        for (old, new) in self.masters.target.iter().zip(&targets) {
+            if new.info.number("evicted_keys") > old.info.number("evicted_keys") {
+                bail!("{} is too small: it has evicted keys; raise its maxmemory, or add shards", new.address);
+            }
+        }
+        Ok(targets)
     }
 
     fn writes(&self) -> u64 {

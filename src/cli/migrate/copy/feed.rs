@@ -10,6 +10,7 @@ use clap::ValueEnum;
 use tokio::task::JoinSet;
 
 use super::changes::{Changes, Parser};
+use super::side::Masters;
 use super::{Job, TICK};
 use crate::admin::address::Address;
 use crate::admin::client::{Client, Fields};
@@ -71,7 +72,7 @@ pub(super) struct Shared {
 
 impl Feed {
     /// Prefers notifications, which need no snapshot and carry no values.
-    pub(super) async fn choose(job: &Job<'_>, masters: &[Node]) -> Result<Feed> {
+    pub(super) async fn choose(job: &Job<'_>, Masters { source: masters, addresses, .. }: &Masters) -> Result<Feed> {
         let (client, mut notifications, mut can_replicate) = (&job.source.session.client, Notifications::On, true);
         let is_ours = job.progress.borrow().has_enabled_notifications;
         for probe in
@@ -95,7 +96,9 @@ impl Feed {
             (None, Notifications::Forbidden) => Method::None,
             (None, _) => Method::Notifications,
         };
-        let enabled_on = masters.iter().filter(|_| is_ours).map(|node| node.address.clone()).collect();
+        // A master of the killed run may be a replica now.
+        let nodes = masters.iter().map(|node| &node.address).chain(&addresses[0]);
+        let enabled_on = nodes.filter(|_| is_ours).cloned().collect();
         Ok(Feed { method, notifications, enabled_on: RefCell::new(enabled_on) })
     }
 
@@ -148,6 +151,7 @@ impl Feed {
     pub(super) async fn restore_source(&self, job: &Job<'_>) {
         let (client, addresses) = (&job.source.session.client, self.enabled_on.take());
         let mut is_restored = !addresses.is_empty();
+        client.close_idle();
         for address in &addresses {
             let restore = async {
                 if directive(client, address).await?.as_deref() == Some(ALL_EVENTS) {

@@ -3,6 +3,7 @@
 //! `migrate`.
 
 mod changes;
+mod controls;
 mod copier;
 mod feed;
 mod functions;
@@ -15,25 +16,26 @@ mod scope;
 mod side;
 
 use std::cell::{Cell, RefCell};
-use std::io::{self, IsTerminal};
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use clap::Args;
 use futures_util::future::select;
 
 use super::Arguments;
+use super::keys::is_unavailable;
 use super::throttle::Throttle;
-use crate::admin::{ErrorKind, Result, bail};
+use crate::admin::{Result, bail};
 use crate::cli::output::{Outcome, counted, note};
 use crate::cli::session::Options;
+use controls::{Controls, interruption};
 use feed::Feed;
 use progress::Progress;
 use scope::Scope;
-use side::{Masters, Side};
+use side::{Holding, Masters, Side};
 
 /// How often the copy may start again without completing a scan.
 const RESTARTS_MAX: u32 = 10;
@@ -81,8 +83,11 @@ struct Job<'a> {
     target: Side<'a>,
     progress: RefCell<Progress>,
     throttle: Throttle,
-    /// Has the operator declared that the writers have stopped?
-    should_verify: Arc<AtomicBool>,
+    controls: Controls,
+    /// The target's databases and keys in which large values are being built.
+    temporary_keys: RefCell<BTreeSet<(u16, Vec<u8>)>>,
+    /// The source's masters at the last poll.
+    polled_sources: RefCell<Vec<Holding>>,
     /// A key counts each time that it is written.
     copied_keys: Cell<u64>,
     restarts: Cell<u32>,
@@ -95,7 +100,7 @@ pub(super) async fn run(arguments: &Arguments, options: &Options) -> Result<Outc
     let scope = Arc::new(Scope::new(copy)?);
     let source = Side::new(options, &arguments.source, target, arguments.master_name.as_deref())?;
     let target = Side::new(options, target, &arguments.source, None)?;
-    let masters = Masters::find(&source, &target).await?;
+    let mut masters = Masters::find(&source, &target).await?;
     let job = Job {
         arguments,
         progress: Progress::open(&copy.progress_file, masters.addresses.clone(), &scope)?.into(),
@@ -103,23 +108,30 @@ pub(super) async fn run(arguments: &Arguments, options: &Options) -> Result<Outc
         source,
         target,
         throttle: Throttle::new(copy.rate),
-        should_verify: flag(&[libc::SIGUSR1]),
+        controls: Controls::new(),
+        temporary_keys: RefCell::default(),
+        polled_sources: Holding::of(&masters.source).into(),
         copied_keys: Cell::new(0),
         restarts: Cell::new(0),
     };
-    let feed = Feed::choose(&job, &masters.source).await?;
-    if let Some(dry_run) = options.confirm(&plan::make(&job, &masters, &feed).await?)? {
+    let feed = Feed::choose(&job, &masters).await?;
+    let confirmed = plan::make(&job, &masters, &feed).await.and_then(|plan| options.confirm(&plan));
+    if confirmed.is_err() && !options.dry_run {
+        // An earlier run may have been killed.
+        feed.restore_source(&job).await;
+    }
+    if let Some(dry_run) = confirmed? {
         return Ok(dry_run);
     }
     job.progress.borrow_mut().create()?;
-    if copy.idle.is_none() && io::stdin().is_terminal() {
-        let flag = job.should_verify.clone();
-        tokio::task::spawn_blocking(move || {
-            io::stdin().lines().map_while(io::Result::ok).for_each(|_| flag.store(true, Ordering::Relaxed))
-        });
+    if copy.idle.is_none() {
+        job.controls.read_terminal();
     }
-    let result = select(pin!(interruption()), pin!(job.copy(masters, &feed))).await.factor_first().0;
+    let result = select(pin!(interruption()), pin!(job.copy(&mut masters, &feed))).await.factor_first().0;
     feed.restore_source(&job).await;
+    if let Err(error) = pieces::delete_temporary_keys(&job, &masters.target).await {
+        note(&format!("warning: keys named russet-copy:* remain on the target until the next run: {error}"));
+    }
     let verified = result.map_err(|error| {
         error.with_hint("The copy is incomplete. Keep the clients on the source, and repeat the command to continue.")
     })?;
@@ -135,34 +147,19 @@ pub(super) async fn run(arguments: &Arguments, options: &Options) -> Result<Outc
 
 impl Job<'_> {
     /// Returns the number of verified keys, unless `--no-switch` is given.
-    async fn copy(&self, mut masters: Masters, feed: &Feed) -> Result<Option<u64>> {
+    async fn copy(&self, masters: &mut Masters, feed: &Feed) -> Result<Option<u64>> {
         loop {
-            match copier::run(self, &masters, feed).await {
-                Err(error) if error.kind == ErrorKind::Connection && self.restarts.get() < RESTARTS_MAX => {
+            match copier::run(self, masters, feed).await {
+                Err(error) if is_unavailable(&error) && self.restarts.get() < RESTARTS_MAX => {
                     note(&format!("warning: {error}; reconnecting, and scanning again"));
                 }
                 result => return result,
             }
             tokio::time::sleep(TICK * (1 << self.restarts.replace(self.restarts.get() + 1))).await;
-            masters = masters.find_again(&self.source, &self.target).await?;
+            *masters = masters.find_again(&self.source, &self.target).await?;
+            Holding::require_kept(&self.polled_sources.borrow(), &masters.source)?;
         }
     }
-}
-
-async fn interruption<T>() -> Result<T> {
-    let is_interrupted = flag(&[libc::SIGINT, libc::SIGTERM]);
-    while !is_interrupted.load(Ordering::Relaxed) {
-        tokio::time::sleep(TICK).await;
-    }
-    bail!("interrupted")
-}
-
-fn flag(signals: &[libc::c_int]) -> Arc<AtomicBool> {
-    let flag = Arc::<AtomicBool>::default();
-    for signal in signals {
-        let _ = signal_hook::flag::register(*signal, flag.clone());
-    }
-    flag
 }
 
 fn parse_rate(text: &str) -> std::result::Result<u64, &'static str> {

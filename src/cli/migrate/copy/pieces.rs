@@ -1,8 +1,10 @@
 //! Builds a key from pages under a temporary name in its slot, so that no client sees a part of it.
 
+use super::Job;
 use super::lane::Lane;
 use crate::admin::Result;
 use crate::admin::connection::{Frame, FrameExt};
+use crate::admin::survey::Node;
 use crate::base::slot::Slot;
 use crate::cli::migrate::keys::Database;
 use crate::cli::migrate::stream::{self, field};
@@ -17,6 +19,8 @@ pub(super) async fn copy(lane: &mut Lane<'_>, value: &Value) -> Result<bool> {
     let temporary = &format!("russet-copy:{id:016x}:{{{}}}", Slot::of_key(&value.key).tag()).into_bytes();
     // If the tool is killed, the next run deletes this key like any other that the source lacks.
     lane.claim(temporary);
+    let entry = (lane.target.db, temporary.clone());
+    lane.job.temporary_keys.borrow_mut().insert(entry.clone());
     lane.job.progress.borrow_mut().flush()?;
     lane.target.call("UNLINK", temporary, &[]).await?;
     let mut pages = Pages::new(value, lane.source.page_bytes, value.length);
@@ -35,7 +39,16 @@ pub(super) async fn copy(lane: &mut Lane<'_>, value: &Value) -> Result<bool> {
     } else {
         lane.target.call("UNLINK", temporary, &[]).await?;
     }
+    lane.job.temporary_keys.borrow_mut().remove(&entry);
     Ok(is_complete)
+}
+
+/// Deletes the partial values that an error or an interruption has left.
+pub(super) async fn delete_temporary_keys(job: &Job<'_>, masters: &[Node]) -> Result<()> {
+    for (db, key) in job.temporary_keys.take() {
+        Database::new(&job.target.session, masters, db).call("UNLINK", &key, &[]).await?;
+    }
+    Ok(())
 }
 
 fn push_page(target: &mut Database<'_>, key: &[u8], kind: &[u8], page: &[Frame], field_expiry: &[i64]) {

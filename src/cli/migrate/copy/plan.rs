@@ -93,6 +93,11 @@ async fn check_servers(job: &Job<'_>, Masters { source, target, .. }: &Masters, 
             if version(node) < (major, 0) {
                 obstacles.push(format!("{address} runs Redis {}, but {major}.0 is required", node.product().1));
             }
+            // Its INFO describes one node, so writes and evictions on the others would go unnoticed.
+            let config = optional(side.session.client.fields(address, &["CONFIG", "GET", "cluster-enabled"]).await)?;
+            if node.is_standalone() && config.is_some_and(|config| config.text("cluster-enabled") == "yes") {
+                obstacles.push(format!("{address} is a proxy port; give the node's ordinary port"));
+            }
             for command in commands {
                 if optional(side.has_command(node, command).await)? == Some(false) {
                     obstacles.push(format!("{address} lacks the command {command}"));
@@ -165,6 +170,9 @@ async fn check_target_keys(job: &Job<'_>, masters: &Masters, findings: &mut Find
         findings
             .warnings
             .push(format!("the target keeps {} that the copy has not written", counted(foreign - collisions, "key")));
+    }
+    if foreign > key_count(&masters.source) {
+        findings.warnings.push(format!("the target has more keys than the source. {SWAP_HINT}"));
     }
     if owned.iter().sum::<u64>() / 2 > key_count(&masters.source) && !job.arguments.copy.replace {
         findings.obstacles.push(

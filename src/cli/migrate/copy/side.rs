@@ -11,7 +11,8 @@ use crate::cli::endpoint::Endpoint;
 use crate::cli::migrate::layout::{SWAP_HINT, is_master, is_same};
 use crate::cli::migrate::sentinel::Sentinel;
 use crate::cli::migrate::value::unix_ms;
-use crate::cli::session::{Options, Session};
+use crate::cli::session::{Deadline, Options, Session, unacknowledged_bytes};
+use crate::cluster::slots::SlotSet;
 
 pub(super) struct Side<'a> {
     pub(super) session: Session<'a>,
@@ -26,6 +27,13 @@ pub(super) struct Masters {
     pub(super) addresses: [Vec<Address>; 2],
 }
 
+/// What one master of the source held.
+pub(super) struct Holding {
+    run_id: String,
+    slots: Box<SlotSet>,
+    key_count: u64,
+}
+
 /// A server's clock. The tool's own may be wrong.
 pub(super) struct Clock {
     unix_ms: i64,
@@ -35,25 +43,12 @@ pub(super) struct Clock {
 
 impl Masters {
     pub(super) async fn find(source: &Side<'_>, target: &Side<'_>) -> Result<Masters> {
-        Masters::new(source.find(source.seed).await?, target.find(target.seed).await?)
+        let deadline = &mut Deadline::after(0);
+        Masters::new(source.find(source.seed, deadline).await?, target.find(target.seed, deadline).await?)
     }
 
     pub(super) async fn find_again(&self, source: &Side<'_>, target: &Side<'_>) -> Result<Masters> {
-        let found =
-            Masters::new(source.await_any(&self.addresses[0]).await?, target.await_any(&self.addresses[1]).await?)?;
-        for new in found.source.iter().filter(|new| !self.source.iter().any(|old| is_same(old, new))) {
-            if self
-                .source
-                .iter()
-                .any(|old| old.member.slots == new.member.slots && 2 * new.info.key_count() < old.info.key_count())
-            {
-                bail!(
-                    "{} has lost most of its keys in a restart or failover; continuing would delete them from the target too",
-                    new.address
-                );
-            }
-        }
-        Ok(found)
+        Masters::new(source.await_any(&self.addresses[0]).await?, target.await_any(&self.addresses[1]).await?)
     }
 
     fn new((source, from): (Vec<Node>, Vec<Address>), (target, to): (Vec<Node>, Vec<Address>)) -> Result<Masters> {
@@ -109,15 +104,11 @@ impl<'a> Side<'a> {
 
     /// Waits until the connected replicas have acknowledged all writes.
     pub(super) async fn await_replicas(&self, masters: &[Node]) -> Result<()> {
-        let deadline = self.session.options.deadline();
         for Node { address, mut info, .. } in self.refresh(masters).await? {
-            let goal = info.number("master_repl_offset");
-            let lags = |line: &String| {
-                line.split(',').any(|field| {
-                    field.strip_prefix("offset=").is_some_and(|offset| offset.parse().unwrap_or(0u64) < goal)
-                })
-            };
-            while (0..).map_while(|index| info.0.get(&format!("slave{index}"))).any(lags) {
+            let (goal, mut deadline) = (info.number("master_repl_offset"), self.session.options.deadline());
+            while let missing @ 1.. = unacknowledged_bytes(&info, goal) {
+                deadline.approach(missing);
+                deadline.observe(&info);
                 deadline.pause(&format!("a replica of {address} has not caught up")).await?;
                 info = self.session.client.fields(&address, &["INFO", "replication"]).await?;
             }
@@ -126,17 +117,17 @@ impl<'a> Side<'a> {
     }
 
     async fn await_any(&self, seeds: &[Address]) -> Result<(Vec<Node>, Vec<Address>)> {
-        let (deadline, mut seeds) = (self.session.options.deadline(), seeds.iter().cycle());
+        let (mut deadline, mut seeds) = (self.session.options.deadline(), seeds.iter().cycle());
         loop {
             self.session.client.close_idle();
-            match self.find(seeds.next().unwrap_or(self.seed)).await {
+            match self.find(seeds.next().unwrap_or(self.seed), &mut deadline).await {
                 Err(error) => deadline.retry(error).await?,
                 found => return found,
             }
         }
     }
 
-    async fn find(&self, seed: &Address) -> Result<(Vec<Node>, Vec<Address>)> {
+    async fn find(&self, seed: &Address, deadline: &mut Deadline) -> Result<(Vec<Node>, Vec<Address>)> {
         let (session, mut addresses) = (&self.session, vec![seed.clone()]);
         let mut masters = vec![Node::query_any(&session.client, seed).await?];
         if masters[0].is_sentinel() {
@@ -152,6 +143,7 @@ impl<'a> Side<'a> {
             addresses.extend(survey.reachable().map(|node| node.address.clone()));
             masters = survey.nodes.into_iter().filter(|node| !node.member.slots.is_empty()).collect();
         }
+        deadline.observe_nodes(&masters);
         for node in &masters {
             node.require_reachable()?;
             if !is_master(node) {
@@ -167,6 +159,31 @@ impl<'a> Side<'a> {
             }
         }
         Ok((masters, addresses))
+    }
+}
+
+impl Holding {
+    pub(super) fn of(masters: &[Node]) -> Vec<Holding> {
+        let holding = |Node { info, member, .. }: &Node| Holding {
+            run_id: info.text("run_id").to_owned(),
+            slots: member.slots.clone(),
+            key_count: info.key_count(),
+        };
+        masters.iter().map(holding).collect()
+    }
+
+    /// The target may have the only copy of the keys that a restart or a failover has lost.
+    pub(super) fn require_kept(before: &[Holding], masters: &[Node]) -> Result<()> {
+        for Node { address, info, member, .. } in masters {
+            let mut replaced =
+                before.iter().filter(|old| old.slots == member.slots && old.run_id != info.text("run_id"));
+            if replaced.any(|old| info.key_count() < old.key_count.div_ceil(2)) {
+                bail!(
+                    "{address} has lost most of its keys in a restart or failover; continuing would delete them from the target too"
+                );
+            }
+        }
+        Ok(())
     }
 }
 

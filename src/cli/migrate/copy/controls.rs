@@ -1,0 +1,63 @@
+//! The signals and the key with which the operator interrupts a copy or starts its verification.
+
+use std::io::{self, IsTerminal};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use super::TICK;
+use crate::admin::{Result, bail};
+
+pub(super) struct Controls {
+    has_signal: Arc<AtomicBool>,
+    has_enter: Arc<AtomicBool>,
+}
+
+impl Controls {
+    pub(super) fn new() -> Controls {
+        Controls { has_signal: flag(&[libc::SIGUSR1]), has_enter: Arc::default() }
+    }
+
+    pub(super) fn read_terminal(&self) {
+        // A background job that reads the terminal is suspended.
+        if rustix::termios::tcgetpgrp(io::stdin()) == Ok(rustix::process::getpgrp()) {
+            let has_enter = self.has_enter.clone();
+            tokio::task::spawn_blocking(move || {
+                io::stdin().lines().map_while(io::Result::ok).for_each(|_| has_enter.store(true, Ordering::Relaxed))
+            });
+        }
+    }
+
+    /// A key that was pressed before the prompt is no answer to it.
+    pub(super) fn discard_enter(&self) {
+        self.has_enter.store(false, Ordering::Relaxed);
+    }
+
+    pub(super) fn discard_signal(&self) {
+        self.has_signal.store(false, Ordering::Relaxed);
+    }
+
+    /// Has the operator declared that the writers have stopped?
+    pub(super) fn should_verify(&self) -> bool {
+        self.has_signal.load(Ordering::Relaxed) || self.has_enter.load(Ordering::Relaxed)
+    }
+}
+
+/// Ctrl-Z interrupts too, because the source would buffer its changes for a suspended tool. Without a terminal, as
+/// under nohup, SIGHUP is ignored.
+pub(super) async fn interruption<T>() -> Result<T> {
+    let has_terminal = io::stdin().is_terminal() || io::stdout().is_terminal() || io::stderr().is_terminal();
+    let is_interrupted = flag(&[libc::SIGINT, libc::SIGTERM, libc::SIGQUIT, libc::SIGTSTP]);
+    let is_hung_up = flag(&[libc::SIGHUP]);
+    while !(is_interrupted.load(Ordering::Relaxed) || has_terminal && is_hung_up.load(Ordering::Relaxed)) {
+        tokio::time::sleep(TICK).await;
+    }
+    bail!("interrupted")
+}
+
+fn flag(signals: &[libc::c_int]) -> Arc<AtomicBool> {
+    let flag = Arc::<AtomicBool>::default();
+    for signal in signals {
+        let _ = signal_hook::flag::register(*signal, flag.clone());
+    }
+    flag
+}
