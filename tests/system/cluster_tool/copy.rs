@@ -73,6 +73,7 @@ fn both_feeds_follow_every_kind_of_change() {
             &["SWAPDB 0 1"],
             &[&gap, "DEL a"],
             &["SET e 1"],
+            &["DEL e"],
             &["FLUSHALL", "SET f 1"],
         ] {
             run(&lab, 0, lines);

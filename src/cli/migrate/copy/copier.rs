@@ -1,6 +1,7 @@
 //! Runs the copy for as long as the masters stay the same: scans, copies changed keys again, and verifies. The first
 //! copy, a resumption, the repair of a gap and the verification are all the same scan.
 
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -35,6 +36,8 @@ struct Copier<'a> {
     readers: Readers,
     /// The source's masters at the last poll.
     sources: Vec<Node>,
+    /// The pairs of databases in which the source has had keys.
+    pairs: BTreeMap<u16, u16>,
     /// Both sides' counters of the commands that replace whole databases.
     flushes: Option<Vec<String>>,
     poll_at: Instant,
@@ -58,6 +61,7 @@ pub(super) async fn run(job: &Job<'_>, masters: &Masters, feed: &Feed) -> Result
         lanes: (0..LANES).map(|_| Lane::new(job, masters, &headroom, &clock)).collect(),
         readers: feed.start(job, &masters.source).await?,
         sources: Vec::new(),
+        pairs: BTreeMap::new(),
         flushes: None,
         poll_at: Instant::now(),
         copy_changes_at: Instant::now(),
@@ -191,9 +195,13 @@ impl Copier<'_> {
 
     async fn copy_changes(&mut self) -> Result<()> {
         let (scope, changed) = (&self.job.scope, self.readers.lock().changes.take_keys());
+        if changed.contains_key(&None) {
+            // A change may have created the first key of its database.
+            self.pairs.extend(scope.pairs(&self.job.source.refresh(&self.masters.source).await?));
+        }
         for (db, keys) in changed {
             let known = db.and_then(|db| Some([(db, scope.target_db(db)?)].into()));
-            for pair in known.unwrap_or_else(|| scope.pairs(&self.sources)) {
+            for pair in known.unwrap_or_else(|| self.pairs.clone()) {
                 self.distribute(Task::Copy, pair, keys.iter().cloned().collect()).await?;
             }
         }
@@ -242,6 +250,7 @@ impl Copier<'_> {
         {
             self.readers.lock().changes.writes += 1;
         }
+        self.pairs.extend(job.scope.pairs(&sources));
         job.polled_sources.replace(Holding::of(&sources));
         (self.sources, self.poll_at) = (sources, Instant::now() + POLL_INTERVAL);
         let targets = job.target.refresh(&self.masters.target).await?;
