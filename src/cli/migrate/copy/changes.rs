@@ -22,7 +22,7 @@ pub(super) struct Changes {
     scope: Arc<Scope>,
     /// By the source's database. A resumed replication stream may not have named it yet.
     keys: BTreeMap<Option<u16>, BTreeSet<Bytes>>,
-    bytes: usize,
+    pub(super) bytes: usize,
     /// Why changes may have been missed.
     pub(super) gap: Option<&'static str>,
     /// Grows with the writes of clients, but not with expiry and eviction.

@@ -25,6 +25,8 @@ const LANES: usize = 4;
 /// The pages of SCAN that are distributed over the lanes at once.
 const ROUND_PAGES: usize = 8;
 const BATCH_KEYS_MAX: usize = 1000;
+/// The changed keys that may wait for the end of a scan, so that a key that changes often is copied rarely.
+const DEFERRED_BYTES_MAX: usize = 2 << 20;
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The first scan may have to repair changes that were not reported.
 const VERIFICATION_SCANS_MAX: usize = 3;
@@ -68,7 +70,8 @@ pub(super) async fn run(job: &Job<'_>, masters: &Masters, feed: &Feed) -> Result
     };
     note("Copying...");
     let started = Instant::now();
-    let keys = copier.scan("copying").await?.keys;
+    let keys = copier.scan("copying", DEFERRED_BYTES_MAX).await?.keys;
+    copier.copy_changes().await?;
     note(&format!("Copied {} in {:.1} s.", counted(keys, "key"), started.elapsed().as_secs_f64()));
     job.restarts.set(0);
     if job.arguments.no_switch {
@@ -102,11 +105,11 @@ impl Copier<'_> {
         while !self.job.controls.should_verify() && idle.is_none_or(|seconds| written_at.elapsed().as_secs() < seconds)
         {
             tokio::time::sleep(TICK).await;
-            self.keep_up().await?;
+            self.keep_up(0).await?;
             let gap = self.readers.lock().changes.gap;
             if let Some(cause) = gap {
                 note(&format!("Scanning again, because {cause}..."));
-                self.scan("copying").await?;
+                self.scan("copying", DEFERRED_BYTES_MAX).await?;
             }
             if self.writes() != writes {
                 (writes, written_at) = (self.writes(), Instant::now());
@@ -120,7 +123,7 @@ impl Copier<'_> {
         self.catch_up().await?;
         let (writes, mut difference) = (self.writes(), String::new());
         for _ in 0..VERIFICATION_SCANS_MAX {
-            let scanned = self.scan("verifying").await?;
+            let scanned = self.scan("verifying", 0).await?;
             self.job.target.await_replicas(&self.masters.target).await?;
             self.catch_up().await?;
             if self.writes() != writes || self.readers.lock().changes.gap.is_some() {
@@ -134,7 +137,7 @@ impl Copier<'_> {
     }
 
     /// Makes the target equal to the source in every key that does not change meanwhile. Deletions come first, to free memory.
-    async fn scan(&mut self, label: &'static str) -> Result<Scanned> {
+    async fn scan(&mut self, label: &'static str, deferred_bytes_max: usize) -> Result<Scanned> {
         let (job, masters, mut scanned) = (self.job, self.masters, Scanned::default());
         // From here on, a change is either recorded or a new gap.
         self.readers.lock().changes.gap = None;
@@ -164,7 +167,7 @@ impl Copier<'_> {
                     scanned.difference = difference?.map(|key| describe(from, &key)).or(scanned.difference);
                     round = next?;
                     bar.inc(count);
-                    self.keep_up().await?;
+                    self.keep_up(deferred_bytes_max).await?;
                 }
             }
         }
@@ -174,12 +177,12 @@ impl Copier<'_> {
     }
 
     /// Changed keys get at most half of the time, so that a large key that keeps changing cannot starve a scan.
-    async fn keep_up(&mut self) -> Result<()> {
+    async fn keep_up(&mut self, deferred_bytes_max: usize) -> Result<()> {
         if self.poll_at <= Instant::now() {
             self.poll().await?;
         }
         let started = Instant::now();
-        if self.copy_changes_at <= started {
+        if self.copy_changes_at <= started && self.readers.lock().changes.bytes > deferred_bytes_max {
             self.copy_changes().await?;
             self.copy_changes_at = Instant::now() + started.elapsed().max(TICK);
         }
