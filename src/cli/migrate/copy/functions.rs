@@ -66,15 +66,17 @@ pub(super) async fn differences<'a>(job: &Job<'_>, masters: &'a Masters) -> Resu
 
 async fn libraries(side: &Side<'_>, node: &Node) -> Result<BTreeMap<Bytes, Bytes>> {
     let (client, address) = (&side.session.client, &node.address);
+    let info = client.fields(address, &["INFO", "memory"]).await?;
+    if info.text("number_of_libraries") == "0" {
+        return Ok(BTreeMap::new());
+    }
     match client.call(address, &["FUNCTION", "LIST", "WITHCODE"]).await {
         Ok(reply) => Ok(reply
             .elements()
             .iter()
             .filter_map(|library| field(library, "library_name").zip(field(library, "library_code")))
             .collect()),
-        Err(_) if client.fields(address, &["INFO", "memory"]).await?.number("number_of_libraries") == 0 => {
-            Ok(BTreeMap::new())
-        }
+        Err(_) if info.number("number_of_libraries") == 0 => Ok(BTreeMap::new()),
         Err(error) => Err(error.with_hint(SKIP_HINT)),
     }
 }

@@ -61,8 +61,8 @@ impl<'a> Lane<'a> {
             Task::Copy => (Vec::new(), keys.to_vec()),
             Task::Reconcile => keys.iter().cloned().partition(|key| self.owns(key)),
             Task::Sweep => {
-                let found = keys.iter().zip(self.source.each("EXISTS", keys).await?);
-                (found.filter(|(_, exists)| exists.count() == 0).map(|(key, _)| key.clone()).collect(), Vec::new())
+                let found = keys.iter().zip(self.source.each("TYPE", keys).await?);
+                (found.filter(|(_, kind)| kind.bytes() == b"none").map(|(key, _)| key.clone()).collect(), Vec::new())
             }
         };
         let incomparable = self.retain_differing(&mut suspects).await?;
@@ -121,7 +121,7 @@ impl<'a> Lane<'a> {
             let command = match &value.kind[..] {
                 b"string" => "GET",
                 // The key may have been created since, with any size.
-                b"none" => "EXISTS",
+                b"none" => "TYPE",
                 _ => "DUMP",
             };
             self.source.push(command, &value.key, &[]);

@@ -92,8 +92,11 @@ impl<'a> Side<'a> {
     }
 
     pub(super) async fn clock(&self, node: &Node) -> Result<Clock> {
-        let asked_at = Instant::now();
-        let unix_ms = unix_ms(&self.session.client.call(&node.address, &["TIME"]).await?);
+        let (client, asked_at) = (&self.session.client, Instant::now());
+        let unix_ms = match client.fields(&node.address, &["INFO", "server"]).await?.number("server_time_usec") {
+            0 => unix_ms(&client.call(&node.address, &["TIME"]).await?),
+            microseconds => (microseconds / 1000) as i64,
+        };
         Ok(Clock { unix_ms, read_at: Instant::now(), error_ms: asked_at.elapsed().as_millis() as u64 })
     }
 
