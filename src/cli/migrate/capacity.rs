@@ -2,6 +2,7 @@
 
 use indicatif::HumanBytes;
 
+use super::layout::version;
 use super::{Arguments, Findings};
 use crate::admin::client::Fields;
 use crate::admin::survey::Node;
@@ -48,6 +49,18 @@ pub(super) fn page_bytes(node: &Node) -> u64 {
 /// Would the replication backlog, which a first replica creates and fills, evict more than 1 % of the data?
 pub(super) fn backlog_would_evict(info: &Fields) -> bool {
     info.number("repl_backlog_size").saturating_sub(info.number("repl_backlog_histlen")) > reply_bytes_max(info)
+}
+
+/// Redis and Valkey allocate a latency histogram when a command first runs, and a migration uses about 30 commands.
+pub(super) fn check_source(source: &Node, findings: &mut Findings) {
+    const HISTOGRAM_BYTES: u64 = 800 << 10;
+    if source.product().0 != "Russet" && version(source) >= (7, 0) && reply_bytes_max(&source.info) < HISTOGRAM_BYTES {
+        findings.warnings.push(format!(
+            "{} is full, and needs up to {} for the statistics of new commands, unless it has latency-tracking no",
+            source.address,
+            HumanBytes(HISTOGRAM_BYTES)
+        ));
+    }
 }
 
 /// The percentage of the process's limit that `maxmemory` was set to. CONFIG GET reports only the resulting bytes.

@@ -118,6 +118,7 @@ async fn replicate(arguments: &Arguments, options: &Options) -> Result<Outcome> 
     let migration = Migration { session, arguments, layout };
     let mut changes = Vec::new();
     for shard in &migration.layout.shards {
+        capacity::check_source(&shard.master, &mut findings);
         compatibility::check(&migration, shard, &mut findings).await?;
         changes.extend(settings::plan(&migration, shard, &mut findings).await?);
     }

@@ -218,9 +218,13 @@ fn payloads_that_the_target_cannot_read_are_rebuilt_without_a_feed() {
         &valkey,
         &format!("{DEBUG}user default on nopass ~* +@all -psync -config -acl -replconf -memory"),
     );
-    start(&mut lab, 1..2, &redis, DEBUG);
+    start(&mut lab, 1..3, &redis, DEBUG);
     fill_types(&lab, 0);
     lab.fails("migrate @0 @1 --yes", "--copy");
+    for (maxmemory, is_full) in [("1mb", true), ("0", false)] {
+        run(&lab, 1, &[&format!("CONFIG SET maxmemory {maxmemory}")]);
+        assert_eq!(lab.ok("migrate --copy @1 @2 --dry-run").contains("latency-tracking"), is_full);
+    }
     let copy = Running::start(&lab, "@0 @1");
     copy.await_log("later writes are not copied", 1);
     run(&lab, 0, &["DEL set:1", "LSET list:400 399 changed", "HSET hash:400 9 changed"]);

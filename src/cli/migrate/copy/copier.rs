@@ -16,12 +16,15 @@ use super::{Job, TICK, functions};
 use crate::admin::survey::Node;
 use crate::admin::{Error, Result, bail};
 use crate::base::slot::{SLOTS, Slot};
+use crate::cli::migrate::capacity;
 use crate::cli::migrate::compatibility::has_field_ttls;
 use crate::cli::migrate::keys::{Database, Scan, describe};
 use crate::cli::output::{bar, counted, note};
 
 /// While one lane waits for the source, others write to the target.
-const LANES: usize = 4;
+const LANES_MAX: u64 = 4;
+/// A small, full source gets fewer lanes, because their buffers evict keys.
+const SPARE_BYTES_PER_LANE: u64 = 512 << 10;
 /// The pages of SCAN that are distributed over the lanes at once.
 const ROUND_PAGES: usize = 8;
 const BATCH_KEYS_MAX: usize = 1000;
@@ -57,10 +60,12 @@ struct Scanned {
 pub(super) async fn run(job: &Job<'_>, masters: &Masters, feed: &Feed) -> Result<Option<u64>> {
     let (headroom, clock) =
         (Headroom::new(&job.target.session.client, &masters.target), job.source.clock(&masters.source[0]).await?);
+    let spare_bytes = masters.source.iter().map(|node| capacity::reply_bytes_max(&node.info)).min().unwrap_or(0);
+    let lane_count = (spare_bytes / SPARE_BYTES_PER_LANE).clamp(1, LANES_MAX);
     let mut copier = Copier {
         job,
         masters,
-        lanes: (0..LANES).map(|_| Lane::new(job, masters, &headroom, &clock)).collect(),
+        lanes: (0..lane_count).map(|_| Lane::new(job, masters, &headroom, &clock)).collect(),
         readers: feed.start(job, &masters.source).await?,
         sources: Vec::new(),
         pairs: BTreeMap::new(),
@@ -214,8 +219,8 @@ impl Copier<'_> {
     /// No lane is cancelled when another fails, because it may have claims to release.
     async fn distribute(&mut self, task: Task, (from, to): (u16, u16), keys: Vec<Bytes>) -> Result<Option<Bytes>> {
         let key_bytes = keys.iter().map(Bytes::len).max().unwrap_or(0) + 32;
-        let mut shares = vec![Vec::new(); LANES];
-        keys.into_iter().for_each(|key| shares[Slot::of_key(&key).index() * LANES / SLOTS].push(key));
+        let mut shares = vec![Vec::new(); self.lanes.len()];
+        keys.into_iter().for_each(|key| shares[Slot::of_key(&key).index() * self.lanes.len() / SLOTS].push(key));
         let runs = self.lanes.iter_mut().zip(shares).map(async |(lane, mut keys)| {
             // SCAN may repeat a key, and the second write would ignore that the first has found a foreign key.
             keys.sort_unstable();

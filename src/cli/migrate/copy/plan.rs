@@ -12,7 +12,6 @@ use super::scope::used_databases;
 use super::side::{Masters, key_count};
 use super::{Job, functions};
 use crate::admin::Result;
-use crate::admin::client::Fields;
 use crate::admin::connection::FrameExt;
 use crate::admin::survey::Node;
 use crate::base::slot::SLOTS;
@@ -34,6 +33,7 @@ pub(super) async fn make(job: &Job<'_>, masters: &Masters, feed: &Feed) -> Resul
         &files::inspect(&job.target.session, masters.target.iter().collect()).await?,
     )?;
     check_servers(job, masters, &mut findings).await?;
+    masters.source.iter().for_each(|node| capacity::check_source(node, &mut findings));
     if findings.obstacles.is_empty() {
         let owned = check_target_keys(job, masters, &mut findings).await?;
         check_source_keys(job, masters, &owned, &mut findings).await?;
@@ -204,10 +204,11 @@ async fn check_source_keys(job: &Job<'_>, masters: &Masters, owned: &[u64], find
             is_doubtful |= optional(job.source.has_command(&source[0], command).await)? != Some(false);
         }
     }
-    let modules = optional(job.source.session.client.call(&source[0].address, &["MODULE", "LIST"]).await)?;
-    let is_known = |name: &str| ["lua", "vectorset", "ReJSON", "json", "bf", "search"].contains(&name);
-    is_doubtful |=
-        modules.iter().flat_map(|list| list.elements()).any(|module| !is_known(Fields::parse(module).text("name")));
+    let modules = job.source.session.client.call(&source[0].address, &["INFO", "modules"]).await?.text();
+    let mut names = modules.lines().filter_map(|line| line.strip_prefix("module:name=")?.split(',').next());
+    // Redis 5 lacks this section.
+    is_doubtful |= version(&source[0]) < (6, 0)
+        || names.any(|name| !["lua", "vectorset", "ReJSON", "json", "bf", "search"].contains(&name));
     if !is_doubtful {
         return Ok(());
     }
