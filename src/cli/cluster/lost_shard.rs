@@ -87,9 +87,16 @@ pub(super) async fn forget(session: &Session<'_>, mut nodes: Vec<&Node>, ids: &[
     nodes.sort_by_key(|node| node.address == *seed);
     for node in nodes {
         for id in ids {
-            match session.client.call(&node.address, &["CLUSTER", "FORGET", id]).await {
-                Err(error) if !error.message.contains("Unknown node") => return Err(error),
-                _ => {}
+            let mut deadline = session.options.deadline();
+            while let Err(error) = session.client.call(&node.address, &["CLUSTER", "FORGET", id]).await
+                && !error.message.contains("Unknown node")
+            {
+                // A replica of a removed master may be loading the data of its new one.
+                if !error.message.contains(": LOADING ") {
+                    return Err(error);
+                }
+                deadline.extend();
+                deadline.pause(&error.message).await?;
             }
         }
     }

@@ -77,7 +77,7 @@ pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<
         bail!("{} owns slots again, so no node was removed; repeat the command", node.address);
     }
     for (replica, master) in orphans {
-        session.client.call(&replica.address, &["CLUSTER", "REPLICATE", master.id()]).await?;
+        session.options.deadline().call(session, &replica.address, &["CLUSTER", "REPLICATE", master.id()]).await?;
     }
     detach(session, &survey, &leaving, arguments.seed.address()).await?;
     for node in survey.reachable().filter(|node| arguments.shutdown && !stays(node)) {
