@@ -7,7 +7,7 @@ use crate::resp::CommandError;
 /// The arguments that remain to be parsed.
 pub type Arguments<'a, 'b> = &'a [&'b [u8]];
 
-/// The longest part of an argument that an error repeats.
+/// The maximum length of an argument that an error message quotes.
 const EXCERPT_BYTES_MAX: usize = 128;
 
 /// Is the argument this keyword, in any case?

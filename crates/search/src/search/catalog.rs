@@ -9,9 +9,9 @@ use crate::resp::CommandError;
 
 use super::schema::{Definition, Schema};
 
-/// The most indexes on one server.
+/// The maximum number of indexes on one server.
 pub const INDEXES_MAX: usize = 1024;
-/// The most aliases of one index.
+/// The maximum number of aliases of one index.
 pub const ALIASES_MAX: usize = 1024;
 
 /// A command with its arguments.
@@ -22,7 +22,7 @@ pub type Words = Vec<Vec<u8>>;
 pub struct Catalog {
     /// In a cluster, the number of changes so far. Zero elsewhere.
     pub version: u64,
-    /// In the order of their names, each with its aliases in order.
+    /// Sorted by index name. The aliases of each index are sorted too.
     definitions: Vec<Definition>,
 }
 
@@ -67,7 +67,8 @@ impl Change {
         }
     }
 
-    /// The form that the shards of a Redis 8 cluster propagate. There, the public command is the coordinator's.
+    /// The internal command that the shards of a Redis 8 cluster propagate. In Redis, the public command runs only on
+    /// the coordinator.
     fn shard_command(self) -> &'static [u8] {
         match self {
             Change::Create => b"_FT._CREATEIFNX",
@@ -291,7 +292,7 @@ pub fn rename_for_shard(words: &mut Words) {
     }
 }
 
-/// Are two schemas equal? Most are shared, which is quick to see.
+/// Are two schemas equal? Most share an allocation, so pointers are compared first.
 pub fn is_same(a: &Arc<Schema>, b: &Arc<Schema>) -> bool {
     Arc::ptr_eq(a, b) || a == b
 }

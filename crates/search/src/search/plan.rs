@@ -1,4 +1,4 @@
-//! The commands that read an index behind one interface, so that scheduling and the cluster treat them alike.
+//! One interface for all commands that read an index, so that the scheduler and the cluster treat them alike.
 
 use std::rc::Rc;
 

@@ -11,7 +11,7 @@ use crate::search::query::QueryOptions;
 const CURSOR_DEFAULT: CursorOptions = CursorOptions { count: 1000, max_idle_ms: 300_000 };
 /// Options that RediSearch accepts on FT.AGGREGATE and Russet does not.
 const UNSUPPORTED: &[&str] = &["NOCONTENT", "WITHSCORES", "WITHSORTKEYS", "WITHPAYLOADS", "EXPLAINSCORE"];
-/// No keyword is longer.
+/// The maximum length of a keyword.
 const KEYWORD_BYTES_MAX: usize = 32;
 
 /// The arguments after the query text.

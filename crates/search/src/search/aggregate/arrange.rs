@@ -30,10 +30,10 @@ pub struct SortKey {
     pub is_descending: bool,
 }
 
-/// The first rows in sort order.
+/// Keeps the rows that sort first, up to a capacity.
 #[derive(Default)]
 pub struct Sorter {
-    /// The last row is on top.
+    /// A max-heap: the row that sorts last is on top.
     heap: BinaryHeap<Entry>,
     /// Rows taken from the heap, last first.
     sorted: Vec<Entry>,
@@ -93,7 +93,7 @@ impl Sorter {
         self.heap.pop().inspect(|entry| self.bytes -= entry.size())
     }
 
-    /// Prepares `take_first`.
+    /// Sorts the kept rows for `take_first`.
     pub fn sort(&mut self, budget: &mut Budget) -> Progress {
         while let Some(entry) = self.heap.pop() {
             self.sorted.push(entry);

@@ -180,7 +180,7 @@ impl Sink {
         Ok(())
     }
 
-    /// Stores the current row, which makes `count` rows.
+    /// Stores the current row. `count` is the number of rows including this one.
     fn push_row(&mut self, count: usize, budget: &mut Budget) -> Result<(), CommandError> {
         check_limit(count, self.request.rows_max(), "rows")?;
         self.buffer.clear();

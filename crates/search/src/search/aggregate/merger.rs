@@ -24,7 +24,7 @@ pub struct Merger {
     pipeline: Pipeline,
     /// The step whose rows are passed on once the input is consumed.
     draining: usize,
-    /// The number of rows of the current page that are not written yet, and whether its header is.
+    /// The number of rows of the current page that remain to be written.
     page_rows: usize,
     is_header_written: bool,
     /// The number of rows of a page.
@@ -81,7 +81,7 @@ impl Merger {
         })
     }
 
-    /// Continues the pipeline. Nothing fails once it is done.
+    /// Continues the pipeline. Once it is done, writing the reply cannot fail.
     pub fn step(&mut self, budget: &mut Budget) -> Result<Progress, CommandError> {
         let (request, pipeline) = (&*self.request, &mut self.pipeline);
         let (plan, split, mut row) = (&request.plan, request.plan.split(), Vec::new());

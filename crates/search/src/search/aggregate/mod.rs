@@ -29,24 +29,25 @@ pub use merger::Merger;
 use plan::Plan;
 pub use records::Partial;
 
-/// The most rows of a reply without a cursor, of a sort, and of a GROUPBY; also the most values of a TOLIST.
+/// The maximum number of rows of a reply without a cursor, of a sort, and of a GROUPBY; also the maximum number of
+/// values of a TOLIST.
 pub const ROWS_MAX: usize = 1_000_000;
-/// The most bytes that a result, a sort or a GROUPBY may hold.
+/// The maximum number of bytes that a result, a sort or a GROUPBY may hold.
 pub const BYTES_MAX: usize = 256 << 20;
-/// The most bytes of one row.
+/// The maximum number of bytes of one row.
 pub const ROW_BYTES_MAX: usize = 64 << 20;
-/// The most bytes that functions, comparisons and grouping may read or produce for one row.
+/// The maximum number of bytes that functions, comparisons and grouping may read or produce for one row.
 pub const ROW_WORK_MAX: usize = 16 << 20;
-/// The most steps of a pipeline, and the most GROUPBY steps among them.
+/// The maximum number of steps of a pipeline, and the maximum number of GROUPBY steps among them.
 pub const STEPS_MAX: usize = 256;
 pub const GROUPINGS_MAX: usize = 16;
-/// The most properties of a row, and the most arguments of a step.
+/// The maximum number of properties of a row, and the maximum number of arguments of a step.
 pub const PROPERTIES_MAX: usize = 1024;
-/// The most bytes of all expressions of a request.
+/// The maximum number of bytes of all expressions of a request.
 pub const EXPRESSION_BYTES_MAX: usize = 128 << 10;
 /// The deepest nesting in an expression.
 pub const EXPRESSION_DEPTH_MAX: usize = 64;
-/// The most values of a RANDOM_SAMPLE.
+/// The maximum number of values of a RANDOM_SAMPLE.
 pub const SAMPLE_LEN_MAX: usize = 1000;
 
 /// A parsed FT.AGGREGATE command.
@@ -86,7 +87,7 @@ impl Request {
         self.cursor
     }
 
-    /// The most rows of the result. With a cursor only its bytes are limited.
+    /// The maximum number of rows of the result. With a cursor only its bytes are limited.
     fn rows_max(&self) -> usize {
         if self.cursor.is_some() { usize::MAX } else { ROWS_MAX }
     }

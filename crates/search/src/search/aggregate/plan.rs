@@ -225,7 +225,8 @@ impl Planner<'_> {
         Ok(Some(slot))
     }
 
-    /// Does an implicit load use the index's value of a field, which for text is in lower case?
+    /// Does an implicit load read this field from the index instead of the document? The index stores text in lower
+    /// case.
     fn prefers_stored(&self, field: &Field) -> bool {
         match field.kind {
             FieldKind::Numeric => field.is_sortable || !field.no_index,

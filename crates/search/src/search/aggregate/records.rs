@@ -1,4 +1,4 @@
-//! A bounded queue of encoded rows or groups, and its form between shards.
+//! A bounded queue of encoded rows or groups, and its serialization between shards.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -23,7 +23,7 @@ pub struct Partial {
     pub(super) chunks: Vec<Chunk>,
 }
 
-/// Whole records, each after its length.
+/// Complete records, each prefixed with its length.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Chunk(pub Vec<u8>);
 

@@ -14,10 +14,10 @@ use crate::resp::CommandError;
 use crate::search::Budget;
 use crate::search::arguments::check_limit;
 
-/// COUNT_DISTINCTISH keeps this many of the least hashes. It is exact below that count, and has a standard error of
+/// COUNT_DISTINCTISH keeps this many of the smallest hashes. It is exact below that count, and has a standard error of
 /// 1/64 above.
 const SKETCH_LEN: usize = 4096;
-/// Every shard must hash a value alike.
+/// The seed is fixed, because all shards must compute the same hash for a value.
 const HASH_SEED: u64 = 0;
 /// A state with more bytes of items is sent in several records.
 const RECORD_BYTES: usize = 4096;
@@ -56,7 +56,7 @@ pub struct Reducer {
 pub enum State {
     Numbers(Numbers),
     Items(Box<Items>),
-    /// The least sort key so far, after its length, and the encoded value of that row. Empty at first.
+    /// The smallest sort key so far, prefixed with its length, then the encoded value of that row. Initially empty.
     First(Vec<u8>),
 }
 
@@ -70,14 +70,14 @@ pub struct Numbers {
     rest: f64,
 }
 
-/// A multiset of byte strings: hashes of values, numbers, values, or values after the hash of their row.
+/// A multiset of byte strings: hashes of values, numbers, values, or values prefixed with the hash of their row.
 #[derive(Default)]
 pub struct Items {
     counts: BTreeMap<SmallVec<[u8; 16]>, u64>,
     bytes: usize,
     /// The sum of all counts that were added.
     total: u64,
-    /// While the result is computed: the items that were taken (for QUANTILE, their counts), and the values so far.
+    /// The progress of `finish`: the number of items consumed or, for QUANTILE, the sum of their counts.
     taken: u64,
     values: Vec<Value>,
 }
@@ -138,7 +138,7 @@ impl Reducer {
         }
     }
 
-    /// Adds to a state what `State::take_part` wrote.
+    /// Merges a record that `State::take_part` wrote into a state.
     pub fn merge(&self, state: &mut State, part: &mut Reader<'_>, budget: &mut Budget) -> Result<(), CommandError> {
         match state {
             State::Numbers(numbers) => {
@@ -197,7 +197,7 @@ impl Reducer {
         Ok(!item.is_empty())
     }
 
-    /// The number of least items that a state keeps.
+    /// The maximum number of items in a state. The smallest items are kept.
     fn capacity(&self) -> usize {
         match self.operation {
             Operation::CountDistinctish => SKETCH_LEN,
@@ -299,7 +299,8 @@ impl Items {
         }
     }
 
-    /// Takes the items one by one even where their number suffices, which frees a large map in bounded steps.
+    /// Computes the result. Items are removed one by one even if only their count is needed, so that a large map is
+    /// freed in bounded steps.
     fn finish(&mut self, operation: Operation, budget: &mut Budget) -> Result<Option<Value>, CommandError> {
         let is_list = matches!(operation, Operation::ToList | Operation::RandomSample(_));
         if is_list {

@@ -56,7 +56,7 @@ impl Value {
         Value::Text(bytes.into())
     }
 
-    /// The number that the value is or spells. Empty text is 0.
+    /// The value as a number. Text is parsed, and empty text is 0.
     pub fn as_number(&self) -> Option<f64> {
         match self {
             Value::Number(number) | Value::Formatted(number, _) => Some(*number),
@@ -190,7 +190,7 @@ impl<'a> Reader<'a> {
         Ok(*bytes)
     }
 
-    /// Bytes that `write_sized` wrote.
+    /// Reads the length-prefixed bytes that `write_sized` wrote.
     pub fn sized(&mut self) -> Result<&'a [u8], CommandError> {
         let len = u32::from_le_bytes(self.array()?);
         self.0.split_off(..len as usize).ok_or_else(malformed)
@@ -235,7 +235,7 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// Appends bytes after their length.
+/// Appends bytes, prefixed with their length.
 pub fn write_sized(bytes: &[u8], out: &mut Vec<u8>) {
     out.extend_from_slice(&(bytes.len() as u32).to_le_bytes());
     out.extend_from_slice(bytes);
@@ -246,7 +246,7 @@ pub fn check_row_bytes(bytes: usize) -> Result<(), CommandError> {
     check_limit(bytes, ROW_BYTES_MAX, "bytes in one row")
 }
 
-/// Bytes that compare as the numbers do. Both zeros are equal, and NaN is the greatest number.
+/// An order-preserving encoding of a number. 0.0 and -0.0 are equal, and NaN is the greatest number.
 pub fn ordered_bytes(number: f64) -> [u8; 8] {
     let bits = if number.is_nan() { !SIGN } else { (number + 0.0).to_bits() };
     (if bits & SIGN == 0 { bits | SIGN } else { !bits }).to_be_bytes()

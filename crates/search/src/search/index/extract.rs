@@ -14,9 +14,9 @@ use crate::types::geo::Point;
 use crate::types::hash::HashRef;
 use crate::types::json::{self, Path, Value};
 
-/// A hash of at most so many fields is checked for the time at which its last field expires.
+/// For a hash with at most this many fields, the time at which its last field expires is computed.
 const EXPIRING_FIELDS_MAX: usize = 128;
-/// An error message quotes at most so many bytes of a value.
+/// An error message quotes at most this many bytes of a value.
 const QUOTED_BYTES_MAX: usize = 128;
 
 pub type Text<'a> = Cow<'a, [u8]>;

@@ -32,7 +32,7 @@ pub struct TextIndex {
     words: Dictionary,
     /// Only the stems that differ from their words.
     stems: Dictionary,
-    /// By word.
+    /// The stem of each word, by word id.
     stem_of: Column<TermId>,
     /// By stem: the number of words that refer to it.
     word_counts: Column<u32>,

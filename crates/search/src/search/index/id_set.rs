@@ -38,7 +38,7 @@ impl Bitmap {
         self.0.iter().fold(0, |any, word| any | word) == 0
     }
 
-    /// The least member that is at least `from`, in the block of `from`.
+    /// The smallest member that is at least `from`, in the block of `from`.
     #[inline]
     pub fn next(&self, from: u32) -> Option<u32> {
         let index = from as usize / 64 % BLOCK_WORDS;
@@ -83,7 +83,7 @@ impl IdSet {
         }
     }
 
-    /// The least member that is at least `from`.
+    /// The smallest member that is at least `from`.
     pub fn next(&self, from: u32) -> Option<u32> {
         let mut later = self.blocks.iter().zip(0..).skip((from / BLOCK_IDS) as usize);
         later.find_map(|(block, index)| block.as_ref()?.bitmap.next(from.max(index * BLOCK_IDS)))

@@ -7,10 +7,10 @@ use rapidhash::v3::{RapidSecrets, rapidhash_v3_nano_inline};
 use super::column::{Cell, Column, SmallBytes};
 use super::id_set::IdSet;
 
-/// The id of no string.
+/// An id that is never assigned to a string.
 pub const NO_ID: u32 = 0;
 
-/// A set of strings, each with an id that is stable until its removal. The least free id is assigned first.
+/// A set of strings, each with an id that is stable until its removal. The smallest free id is assigned first.
 pub struct Interner {
     secrets: RapidSecrets,
     slots: Column<Slot>,

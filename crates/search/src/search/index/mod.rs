@@ -155,7 +155,7 @@ impl Index {
         self.add_fields();
     }
 
-    /// Brings the document of a covered key in line with its entry. Unchanged fields cost little.
+    /// Updates the document of a covered key from its entry. Unchanged fields cost little.
     ///
     /// No entry, or one of another type, removes the document. So does a value that cannot be indexed, which also
     /// counts as a failure.

@@ -16,7 +16,7 @@ pub struct NumberIndex {
     order: SortedList<KeyedId>,
 }
 
-/// An integer that orders as the number does. Both zeros have the same key.
+/// An order-preserving integer key for a number. 0.0 and -0.0 have the same key.
 pub fn key_of(number: f64) -> u64 {
     let bits = (number + 0.0).to_bits();
     if bits >> 63 == 0 { bits | 1 << 63 } else { !bits }
@@ -54,7 +54,7 @@ impl NumberIndex {
         self.order.runs_from(|entry| entry.cmp(&from))
     }
 
-    /// Replaces the values of a document. None is NaN.
+    /// Replaces the values of a document. No value may be NaN.
     pub fn set(&mut self, doc: DocId, values: &[f64], budget: &mut Budget) {
         if self.values(doc).iter().map(|old| old.to_bits()).eq(values.iter().map(|new| new.to_bits())) {
             return;

@@ -10,10 +10,10 @@ const CHUNK_ITEMS_MAX: usize = 256;
 /// data.
 #[derive(Clone)]
 pub struct SortedList<T> {
-    /// None is empty.
+    /// No chunk is empty.
     chunks: SmallVec<[Chunk<T>; 1]>,
     len: usize,
-    /// The sum over all chunks, in items.
+    /// The total capacity of all chunks, in items.
     capacity: usize,
 }
 
@@ -67,7 +67,7 @@ impl<T: Copy> SortedList<T> {
                 }
             }
             Some(chunk) if chunk.items.len() < CHUNK_ITEMS_MAX => (self.chunks.len() - 1, chunk.items.len()),
-            // Ascending insertions leave full chunks behind.
+            // Starting a new chunk instead of splitting keeps chunks full under ascending insertions.
             _ => return self.insert_chunk(self.chunks.len(), vec![item]),
         };
         if self.chunks[index].items.len() == CHUNK_ITEMS_MAX {

@@ -1,7 +1,7 @@
 //! The integers of per-document records: seven bits per byte, low bits first, with the high bit set on all but the
 //! last.
 
-/// For a needle of at most so many bytes, a linear-time search is not worth its setup.
+/// For a needle of at most this many bytes, a linear-time search is not worth its setup.
 const SHORT_NEEDLE_BYTES_MAX: usize = 16;
 
 pub fn push(out: &mut Vec<u8>, mut value: usize) {

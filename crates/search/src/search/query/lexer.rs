@@ -85,7 +85,7 @@ pub fn unescape(mut text: &[u8]) -> Vec<u8> {
 }
 
 impl Term<'_> {
-    /// Is it written without asterisks?
+    /// Is the term written without asterisks?
     pub fn is_whole(&self) -> bool {
         !self.has_leading_star && !self.has_trailing_star
     }

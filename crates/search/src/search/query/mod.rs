@@ -20,19 +20,19 @@ use crate::resp::CommandError;
 
 /// The longest query text.
 pub const QUERY_BYTES_MAX: usize = 1 << 20;
-/// The most terms and operators of a query, including the words of its phrases.
+/// The maximum number of terms and operators of a query, including the words of its phrases.
 pub const TOKENS_MAX: usize = 65_536;
-/// The most nested parentheses, negations and field modifiers.
+/// The maximum number of nested parentheses, negations and field modifiers.
 pub const DEPTH_MAX: usize = 256;
-/// The most bytes that parameters add to a query. Each use of a parameter counts.
+/// The maximum number of bytes that parameters add to a query. Each use of a parameter counts.
 pub const SUBSTITUTED_BYTES_MAX: usize = 4 << 20;
-/// The most parameters of a query.
+/// The maximum number of parameters of a query.
 pub const PARAMETERS_MAX: usize = 16_384;
 /// The largest k of a KNN search.
 pub const K_MAX: usize = 1_000_000;
-/// The most distances that a query names.
+/// The maximum number of distances that a query names.
 pub const DISTANCES_MAX: usize = 64;
-/// The most operands of an intersection with SLOP or INORDER.
+/// The maximum number of operands of an intersection with SLOP or INORDER.
 pub const NEAR_OPERANDS_MAX: usize = 256;
 
 /// A parsed query.
@@ -104,7 +104,7 @@ pub enum Node {
 /// SLOP and INORDER. The default restricts nothing.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Proximity {
-    /// The most other words between the operands, in total.
+    /// The maximum number of other words between the operands, in total.
     pub slop: Option<usize>,
     pub is_ordered: bool,
 }

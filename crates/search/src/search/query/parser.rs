@@ -17,7 +17,8 @@ use crate::resp::CommandError;
 use crate::search::arguments::{check_limit, excerpt, is_keyword};
 use crate::search::schema::{Field, FieldId, Schema};
 
-/// The most operands that move up into an enclosing operator of the same kind. Each level of nesting copies them.
+/// The maximum number of operands that are flattened into an enclosing operator of the same kind. The limit exists
+/// because each level of nesting copies them.
 const FLATTENED_MAX: usize = 64;
 
 /// None stands for stop words, which the enclosing expression ignores.
@@ -40,7 +41,7 @@ pub struct Parser<'a> {
 #[derive(Clone, Copy)]
 pub struct TextScope<'a> {
     pub fields: &'a [FieldId],
-    /// Has a field modifier chosen them?
+    /// Were the fields selected by an `@field:` modifier?
     is_explicit: bool,
 }
 
@@ -242,7 +243,7 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// Consumes a term that is no pattern, and returns its value.
+    /// Consumes a term that is not a pattern, and returns its value.
     pub fn value(&mut self) -> Result<Vec<u8>, CommandError> {
         match self.peek() {
             Token::Term(term) if term.is_whole() && term.form != Form::Wildcard => {

@@ -108,7 +108,7 @@ impl Parser<'_> {
         Ok(Node::VectorRange { field, vector, radius, epsilon: None, alias: None })
     }
 
-    /// A number, after `(` if it is excluded. A parameter may contain the parenthesis.
+    /// Parses a bound: a number, prefixed with `(` if the bound is exclusive. A parameter may contain the parenthesis.
     fn bound(&mut self, side: &str) -> Result<Bound<f64>, CommandError> {
         let is_excluded = self.take(b'(');
         let sign = if self.take(b'-') { -1.0 } else { 1.0 };

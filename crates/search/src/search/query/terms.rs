@@ -12,7 +12,7 @@ use crate::search::text::{CLAUSE_END, is_stop_word, lowercase, starts_with_ideog
 
 /// The greatest Levenshtein distance of a fuzzy term.
 const EDITS_MAX: usize = 3;
-/// An ideograph counts as so many terms, because it is compiled into several phrases.
+/// An ideograph counts as this many terms, because it is compiled into several phrases.
 const TERMS_PER_IDEOGRAPH: usize = 8;
 const NEEDS_INDEXEMPTY: &str = "Use `INDEXEMPTY` in field creation in order to index and query for empty strings";
 
@@ -58,7 +58,7 @@ impl Parser<'_> {
         })
     }
 
-    /// Is the next token a word without asterisks that is no stop word?
+    /// Is the next token a word without asterisks, and not a stop word?
     pub fn is_at_bare_word(&self) -> bool {
         matches!(self.peek(), Token::Term(term)
             if term.form == Form::Bare && term.is_whole() && !self.is_ignored(&lowercase(&unescape(term.text))))

@@ -16,7 +16,7 @@ const WRITE_NS: usize = 100;
 pub struct Merger {
     request: Rc<Request>,
     total: u64,
-    /// Has the only shard selected the page already?
+    /// Are the incoming rows already the requested page? A query with a single shard applies LIMIT there.
     is_page: bool,
     incoming: Vec<std::vec::IntoIter<Row>>,
     /// A key may be on two shards while its slot migrates.
@@ -53,7 +53,7 @@ impl Merger {
         })
     }
 
-    /// Continues to merge. Nothing fails once it is done.
+    /// Continues to merge. Once it is done, writing the reply cannot fail.
     pub fn step(&mut self, budget: &mut Budget) -> Result<Progress, CommandError> {
         while !budget.is_spent() {
             budget.spend(if self.is_page { WRITE_NS } else { MERGE_NS });
@@ -180,7 +180,7 @@ impl Merger {
     }
 }
 
-/// Inserts an item, and keeps the least `limit` items.
+/// Inserts an item, and keeps the `limit` smallest items.
 fn insert_bounded<T: Ord>(set: &mut BTreeSet<T>, item: T, limit: usize) {
     set.insert(item);
     if set.len() > limit {

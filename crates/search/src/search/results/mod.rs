@@ -21,11 +21,11 @@ pub use row::Partial;
 
 /// The largest offset and the largest count of LIMIT.
 pub const RESULTS_MAX: usize = 1_000_000;
-/// The most bytes of keys, sort values and fields that one shard holds for a query.
+/// The maximum number of bytes of keys, sort values and fields that one shard holds for a query.
 pub const RESULT_BYTES_MAX: usize = 256 << 20;
-/// The most arguments of RETURN.
+/// The maximum number of arguments of RETURN.
 pub const RETURN_ARGUMENTS_MAX: usize = 4096;
-/// The most keys of INKEYS.
+/// The maximum number of keys of INKEYS.
 pub const INKEYS_MAX: usize = 65_536;
-/// The most FILTER and GEOFILTER options.
+/// The maximum number of FILTER and GEOFILTER options.
 pub const FILTERS_MAX: usize = 1024;

@@ -125,14 +125,14 @@ impl Request {
         self.options.timeout_ms
     }
 
-    /// The number of best matches that contain the page.
+    /// The number of top matches that are needed to fill the requested page.
     pub(super) fn page_end(&self) -> usize {
         let end = if self.count == 0 { 0 } else { self.offset + self.count };
         self.query.knn.as_ref().map_or(end, |knn| end.min(knn.k))
     }
 
-    /// The k of a KNN search whose results are ranked by something other than their nearness. A shard cannot tell which
-    /// of its neighbors reach such a page.
+    /// The k of a KNN search whose results are sorted by something other than distance. A shard cannot determine which
+    /// of its neighbors belong on such a page.
     pub(super) fn reordered_k(&self) -> Option<usize> {
         let is_nearest_first = matches!(self.order, Order::Distance(0)) && !self.is_descending;
         self.query.knn.as_ref().filter(|_| !is_nearest_first && self.count > 0).map(|knn| knn.k)

@@ -1,4 +1,4 @@
-//! The rows of a result, their order, and the form in which they travel between shards.
+//! The rows of a result, their order, and their serialization between shards.
 
 use std::borrow::Cow;
 use std::cmp::Reverse;
@@ -29,8 +29,8 @@ pub(super) struct Row {
     pub content: Content,
 }
 
-/// Orders the matches of a shard without their keys; the least comes first. Only matches on different shards can be
-/// equal, and their keys decide. So the merged order agrees with that of each shard, and pages fit together.
+/// Orders the matches of a shard without reading their keys, best first. Only matches on different shards can tie, and
+/// their keys break the tie. The merged order thus agrees with that of each shard, so pagination is consistent.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) struct Position<'a> {
     pub rank: Rank<'a>,
@@ -47,16 +47,16 @@ pub(super) enum Rank<'a> {
     Number(u64),
     Ascending(Cow<'a, [u8]>),
     Descending(Reverse<Cow<'a, [u8]>>),
-    /// Last in both directions.
+    /// Sorts last in both ascending and descending order.
     Missing,
 }
 
-/// Names and values in one buffer, each after its length in four bytes.
+/// Names and values in one buffer, each prefixed with a four-byte length.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct Content(Vec<u8>);
 
 impl Row {
-    /// Its memory, for the limit on results.
+    /// The memory that counts toward the limit on results.
     pub fn size(&self) -> usize {
         size_of::<Row>() + self.key.len() + self.position.rank.text().len() + self.content.size()
     }
@@ -158,7 +158,7 @@ impl Content {
     }
 }
 
-/// An integer that is ordered like the number. Both zeros have the same.
+/// An order-preserving integer key for a number. 0.0 and -0.0 have the same key.
 #[inline]
 pub(super) fn ordered_bits(number: f64) -> u64 {
     let bits = (number + 0.0).to_bits();

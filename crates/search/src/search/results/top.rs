@@ -15,7 +15,7 @@ use crate::search::Budget;
 use crate::search::arguments::check_limit;
 use crate::search::index::{DocId, Index, Match};
 
-/// The least length at which a batch is pruned.
+/// The minimum length at which a batch is pruned.
 const BATCH_LEN_MIN: usize = 128;
 const OFFER_NS: usize = 4;
 const ADMIT_NS: usize = 20;
@@ -34,7 +34,7 @@ pub struct Top {
 /// The matches of one step that may be among the best.
 pub struct Batch<'a> {
     limit: usize,
-    /// The position that a match must precede.
+    /// A match is a candidate only if it sorts before this position.
     cutoff: Option<Position<'a>>,
     candidates: Vec<Candidate<'a>>,
 }
@@ -96,7 +96,7 @@ impl<'a> Batch<'a> {
         if self.cutoff.as_ref().is_some_and(|cutoff| position >= *cutoff) {
             return;
         }
-        // `absorb` copies at most `limit` candidates, which are paid for here.
+        // `absorb` copies at most `limit` candidates; that work is charged to the budget here.
         let is_copied = self.candidates.len() < self.limit;
         budget.spend(if is_copied { KEEP_NS + position.rank.text().len() / 8 } else { ADMIT_NS });
         let distances = Distances::from_slice(found.distances);

@@ -1,4 +1,4 @@
-//! The arguments of FT.CREATE and FT.ALTER, and their inverse.
+//! Parses the arguments of FT.CREATE and FT.ALTER, and generates them from a schema.
 
 use super::{
     DEFINITION_BYTES_MAX, FIELDS_MAX, Field, KeyType, Language, PREFIXES_MAX, STOP_WORDS_MAX, Schema, TEXT_FIELDS_MAX,
@@ -79,7 +79,7 @@ impl Schema {
         self.text_field_count() > 32
     }
 
-    /// The result of parsing its own arguments, which applies every limit and default.
+    /// Converts the schema to FT.CREATE arguments and parses them again, which applies every limit and default.
     pub(super) fn reparsed(&self) -> Result<Schema, CommandError> {
         parse_create(&self.arguments().iter().map(Vec::as_slice).collect::<Vec<_>>())
     }
@@ -196,7 +196,7 @@ pub(super) mod tests {
     use crate::base::rng::Rng;
     use crate::search::schema::{Algorithm, Element, FieldKind, Metric, VectorSpec};
 
-    /// Random arguments of FT.CREATE, of which a part is valid.
+    /// Random arguments of FT.CREATE, valid only in some cases.
     pub fn random_line(rng: &mut Rng) -> String {
         let options = "ON JSON|ON hash|PREFIX 2 a: b:|PREFIX 0|LANGUAGE German|SCORE 0.25|SCORE 1e-30|SCORE_FIELD s\
             |STOPWORDS 0|STOPWORDS 3 b A a|SKIPINITIALSCAN|NOHL|PREFIX 99|SCORE";

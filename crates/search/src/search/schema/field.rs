@@ -1,4 +1,4 @@
-//! The arguments that define one field, and their inverse.
+//! Parses and generates the arguments that define one field.
 //!
 //! The options of the type come first, then SORTABLE and NOINDEX. The order matters: after SORTABLE, `weight` is the
 //! name of the next field.
@@ -57,7 +57,7 @@ impl Field {
     /// Appends the arguments that define the field.
     pub(super) fn push_arguments(&self, out: &mut Vec<Vec<u8>>) {
         out.push(self.identifier.clone());
-        // AS keeps the previous field from taking this identifier for one of its options.
+        // Without AS, this identifier could be parsed as an option of the previous field.
         if self.name != self.identifier || OPTIONS.iter().any(|option| is_keyword(&self.identifier, option)) {
             out.extend(["AS".into(), self.name.clone()]);
         }

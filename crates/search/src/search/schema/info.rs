@@ -28,7 +28,7 @@ pub struct Summary {
 
 /// A value in the reply.
 enum Item<'a> {
-    /// A simple string, unless the bytes do not fit one.
+    /// A simple string, or a bulk string if a simple string cannot hold the bytes.
     Name(&'a [u8]),
     Bulk(&'a [u8]),
     Count(u64),

@@ -13,17 +13,17 @@ use std::sync::Arc;
 use super::arguments::{excerpt, keyword_of, lookup, unsupported};
 use crate::resp::CommandError;
 
-/// The most fields of an index.
+/// The maximum number of fields of an index.
 pub const FIELDS_MAX: usize = 1024;
-/// The most TEXT fields of an index.
+/// The maximum number of TEXT fields of an index.
 pub const TEXT_FIELDS_MAX: usize = 128;
-/// The most key prefixes of an index.
+/// The maximum number of key prefixes of an index.
 pub const PREFIXES_MAX: usize = 1024;
-/// The most stop words of an index.
+/// The maximum number of stop words of an index.
 pub const STOP_WORDS_MAX: usize = 1024;
-/// The most bytes in the arguments that define an index.
+/// The maximum number of bytes in the arguments that define an index.
 pub const DEFINITION_BYTES_MAX: usize = 1 << 20;
-/// The most components of a vector.
+/// The maximum number of components of a vector.
 pub const DIM_MAX: usize = 32_768;
 /// The largest M of an HNSW field.
 pub const M_MAX: usize = 512;

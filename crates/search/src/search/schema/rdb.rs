@@ -88,7 +88,7 @@ struct Loader<'a> {
     fields: &'a mut dyn FieldReader,
     version: u64,
     buffer: Vec<u8>,
-    /// The first feature without which queries would have other results.
+    /// The first unsupported feature that would change the results of queries.
     blocker: Option<&'static str>,
     /// Features that are ignored.
     ignored: Vec<&'static str>,

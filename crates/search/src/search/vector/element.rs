@@ -7,7 +7,7 @@ use crate::search::schema::Element;
 const FLOAT16_MAX: f32 = 65504.0;
 /// The distance between subnormal FLOAT16 numbers: 2^-24.
 const FLOAT16_STEP: f32 = 1.0 / (1 << 24) as f32;
-/// The least normal FLOAT16 number: 2^-14.
+/// The smallest normal FLOAT16 number: 2^-14.
 const FLOAT16_MIN_NORMAL: f32 = 1.0 / (1 << 14) as f32;
 
 /// The components of a little-endian blob. Bytes after the last whole component are ignored.

@@ -19,11 +19,11 @@ use crate::storage::vectors::{self, Stored, UnnamedSet};
 pub use element::components;
 pub use nearest::Nearest;
 
-/// In place of an element's number: no element.
+/// The sentinel value for an absent element.
 const NONE: u32 = u32::MAX;
-/// In place of a document's first element: the document has vectors, but none with a defined distance.
+/// The sentinel value for the first element of a document that has vectors, but none with a defined distance.
 const UNDEFINED: u32 = u32::MAX - 1;
-/// A scan tests so many documents at once.
+/// A scan tests this many documents at once.
 const WINDOW: usize = 64;
 /// Entries in a page of a `Table`.
 const PAGE_LEN: usize = 256;
@@ -72,7 +72,8 @@ impl VectorIndex {
         VectorIndex { spec, set, first, owner, next, previous, documents: 0, version: 0, rng: Rng::new(seed) }
     }
 
-    /// Replaces the vectors of a document; none removes the document. Unchanged vectors cost only a comparison.
+    /// Replaces the vectors of a document; an empty list removes the document. Unchanged vectors cost only a
+    /// comparison.
     pub fn set(&mut self, doc: u32, vectors: &[Vec<f32>], budget: &mut Budget) {
         let store = |vector: &Vec<f32>| self.set.store(&element::rounded(self.spec.element, vector));
         let stored: SmallVec<[Stored; 1]> = vectors.iter().filter_map(store).collect();
@@ -104,7 +105,7 @@ impl VectorIndex {
         self.version += 1;
     }
 
-    /// Has the document a vector?
+    /// Does the document have a vector?
     pub fn contains(&self, doc: u32) -> bool {
         self.first.get(doc) != NONE
     }
@@ -147,7 +148,7 @@ impl VectorIndex {
         }
     }
 
-    /// Requests the cache lines that a later comparison with the document reads first.
+    /// Prefetches the cache lines that a later comparison with the document reads first.
     #[inline]
     pub fn prefetch(&self, doc: u32) {
         let id = self.first.get(doc);
@@ -166,7 +167,7 @@ impl VectorIndex {
         self.documents
     }
 
-    /// Has the index no documents?
+    /// Is the index empty?
     pub fn is_empty(&self) -> bool {
         self.documents == 0
     }

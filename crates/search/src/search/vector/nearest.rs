@@ -12,11 +12,12 @@ use crate::search::Budget;
 use crate::search::schema::Algorithm;
 use crate::storage::vectors::Filter;
 
-/// The most candidates that a graph search keeps.
+/// The maximum number of candidates that a graph search keeps.
 const GRAPH_EF_MAX: usize = 1024;
 /// An index with at most this many vectors per candidate is scanned, which is exact and no slower.
 const SCANNED_PER_EF: usize = 24;
-/// A graph search is abandoned once it has offered this many elements to the filter, or that share of the index.
+/// A graph search is abandoned once it has passed this many elements to the filter, or 1/`OFFERED_SHARE_MAX` of the
+/// index.
 const OFFERED_MAX: usize = 8192;
 const OFFERED_SHARE_MAX: usize = 2;
 /// A scan keeps this many documents beyond `k`, to replace results that are removed before it completes.
@@ -24,7 +25,7 @@ const SPARES: usize = 8;
 /// The estimated time of a call to the filter, and of an operation on the heap.
 const ACCEPT_NS: usize = 10;
 const HEAP_NS: usize = 60;
-/// The most time that the filter may take in a graph search, which is one step. A slower filter gets a scan.
+/// The time limit of the filter in a graph search, which runs in one step. A slower filter falls back to a scan.
 const GRAPH_FILTER_NS_MAX: usize = 2_000_000;
 
 /// A filter on documents, which accounts for its own work.
@@ -41,7 +42,8 @@ pub struct Nearest {
     results: Vec<(u32, f64)>,
     /// The version of the index when the search began.
     version: u64,
-    /// Has the filter rejected a result of the graph? Until then it is asked only about results, which saves a cache miss per candidate.
+    /// Has the filter rejected a result of the graph? Until then only results are filtered, not all candidates, which
+    /// saves a cache miss per candidate.
     filters_graph: bool,
     /// The numbers of documents that the filter accepted and rejected in the scan.
     accepted: usize,
@@ -53,7 +55,8 @@ enum Phase {
     Graph {
         ef: usize,
     },
-    /// `remaining` has a bit for each document of the window that is still to be compared. None before the rough pass.
+    /// `remaining` has a bit for each document of the window that is still to be compared. None until the window has
+    /// been prefiltered by approximate distance.
     Scan {
         start: u32,
         remaining: Option<u64>,
@@ -204,7 +207,7 @@ impl Nearest {
         self.k.saturating_add(SPARES)
     }
 
-    /// A scan needs no document that is farther than this.
+    /// The distance beyond which a scan can skip a document.
     fn limit(&self) -> f64 {
         let farthest = self.candidates.peek().filter(|_| self.candidates.len() == self.capacity());
         farthest.map_or(f64::INFINITY, |farthest| farthest.distance)

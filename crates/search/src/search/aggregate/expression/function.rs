@@ -22,9 +22,9 @@ pub struct Function {
 }
 
 enum Body {
-    /// Yields NaN if the argument is no number.
+    /// Yields NaN if the argument is not a number.
     Numeric(fn(f64) -> f64),
-    /// A function of a Unix time. Yields null if the argument is no number or negative.
+    /// A function of a Unix time. Yields null if the argument is negative or not a number.
     Calendar(fn(&DateTime) -> i64),
     General(fn(&mut Call<'_>) -> Result<Value, CommandError>),
     /// Evaluates its arguments itself.
@@ -78,7 +78,7 @@ static FUNCTIONS: &[Function] = &[
 ];
 
 impl Function {
-    /// The function with this name, if it takes so many arguments.
+    /// The function with this name, if it accepts this number of arguments.
     pub fn find(name: &[u8], count: usize) -> Result<&'static Function, CommandError> {
         match FUNCTIONS.iter().find(|function| function.name.as_bytes().eq_ignore_ascii_case(name)) {
             Some(function) if function.arity.contains(&count) => Ok(function),
@@ -155,7 +155,7 @@ fn contains(call: &mut Call<'_>) -> Result<Value, CommandError> {
     Ok(Value::Number(count.into()))
 }
 
-/// A negative offset counts from the end, and a negative count leaves out so many bytes at the end.
+/// A negative offset counts from the end, and a negative count omits that many bytes at the end.
 fn substr(call: &mut Call<'_>) -> Result<Value, CommandError> {
     let (text, offset, count) = (call.text(0)?, call.integer(1)?, call.integer(2)?);
     let len = text.len() as i64;

@@ -129,8 +129,8 @@ impl Operator {
     }
 }
 
-/// The order of two values, if they have one. Null is less than all other values. Text that is compared with a number
-/// is converted; the error is the text that spells no number.
+/// The order of two values, if they are comparable. Null is less than all other values. Text that is compared with a
+/// number is parsed; the error holds the text that is not a number.
 fn compare<'a>(left: &'a Value, right: &'a Value) -> Result<Option<Ordering>, &'a [u8]> {
     Ok(match (left, right) {
         (Value::Null, _) | (_, Value::Null) => Some(matches!(right, Value::Null).cmp(&matches!(left, Value::Null))),

@@ -1,4 +1,4 @@
-//! The syntax of expressions. From the weakest binding to the strongest:
+//! The syntax of expressions. From the lowest precedence to the highest:
 //!
 //! ```text
 //! ||    &&    !    == != < <= > >=    + -    * / %    ^    sign
@@ -12,10 +12,10 @@ use crate::search::aggregate::value::Value;
 use crate::search::aggregate::{EXPRESSION_DEPTH_MAX, error};
 use crate::search::arguments::{check_limit, excerpt};
 
-/// The strengths with which operators bind.
+/// Operator precedence levels.
 const COMPARISON: u8 = 3;
 const POWER: u8 = 6;
-/// The binary operators with their strengths. An operator comes before those that are its prefixes.
+/// The binary operators with their precedence. An operator is listed before any operator that is its prefix.
 const OPERATORS: [(&str, Operator, u8); 14] = [
     ("||", Operator::Or, 1),
     ("&&", Operator::And, 2),
@@ -47,7 +47,7 @@ pub fn parse(text: &[u8], resolve: Resolve<'_>) -> Result<Expression, CommandErr
 }
 
 impl<'a> Parser<'a, '_> {
-    /// Parses an expression whose operators bind with at least this strength.
+    /// Parses an expression whose operators have at least this precedence.
     fn expression(&mut self, strength_min: u8) -> Result<Expression, CommandError> {
         check_limit(self.depth + 1, EXPRESSION_DEPTH_MAX, "levels of nesting in an expression")?;
         self.depth += 1;

@@ -106,7 +106,7 @@ geodistance("x","2,3") => Invalid geo string
 geodistance(1,2) => nan
 "#;
 
-/// Conventional syntax that RediSearch 2.10.5 refuses or reads otherwise, and short-circuit evaluation.
+/// Conventional syntax that RediSearch 2.10.5 rejects or parses differently, and short-circuit evaluation.
 const CONVENTIONAL: &str = r#"
 2*3^2 => 18
 2^3^2 => 512

@@ -3,7 +3,7 @@
 pub const MINUTE: i64 = 60;
 pub const HOUR: i64 = 60 * MINUTE;
 pub const DAY: i64 = 24 * HOUR;
-/// The estimated time to format one byte of a pattern. No byte yields as many bytes of text.
+/// The estimated time to format one byte of a pattern. It is also an upper bound of the output bytes per pattern byte.
 pub const PATTERN_BYTE_NS: usize = 32;
 
 /// Times further from 1970 have years that do not fit 32 bits.
@@ -68,7 +68,7 @@ impl DateTime {
         self.unix.div_euclid(DAY) - days_to(self.year, 1)
     }
 
-    /// Appends the time in the form of a pattern. An unknown conversion is copied.
+    /// Appends the time, formatted by a pattern. An unknown conversion is copied.
     pub fn format(&self, mut pattern: &[u8], out: &mut Vec<u8>) {
         while let Some(&first) = pattern.first() {
             let (flag, conversion, len) = match *pattern {
@@ -139,8 +139,8 @@ impl DateTime {
     }
 }
 
-/// The Unix time that the beginning of a text spells. As in RediSearch, a time zone is read but not applied, and absent
-/// fields are those of day 0 of January 1900.
+/// Parses the beginning of a text into a Unix time. As in RediSearch, a time zone is read but not applied, and absent
+/// fields default to day 0 of January 1900.
 pub fn parse(mut text: &[u8], pattern: &[u8]) -> Option<i64> {
     let mut fields = Fields { year: 1900, month: 1, ..Fields::default() };
     fields.read(&mut text, pattern)?;

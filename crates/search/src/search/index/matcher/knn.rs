@@ -1,8 +1,8 @@
 //! KNN queries. The condition applies before the nearest documents are chosen.
 //!
 //! The condition is scanned first. If it has few matches, their distances are computed directly, which is exact. Once
-//! it has so many that a graph search is cheaper, the scan is abandoned, and the graph search tests the documents it
-//! meets.
+//! it has so many that a graph search is cheaper, the scan is abandoned, and the graph search tests the condition on
+//! each document that it visits.
 
 use std::collections::BinaryHeap;
 use std::ops::ControlFlow;
@@ -18,9 +18,9 @@ use crate::search::{Budget, Progress, Scope};
 
 /// An unfiltered graph search compares about this many vectors per candidate that it keeps.
 const COMPARISONS_PER_EF: usize = 32;
-/// The most matches that are collected before their distances are computed, or the graph is chosen.
+/// The maximum number of matches that are collected before their distances are computed, or the graph is chosen.
 const BATCH_DOCS_MAX: usize = 1 << 16;
-/// So many documents are kept beyond `k`, to replace those that are removed before the search completes.
+/// This many documents are kept beyond `k`, to replace those that are removed before the search completes.
 const SPARES: usize = 8;
 const PREFETCH_DISTANCE: usize = 4;
 const HEAP_NS: usize = 60;
@@ -42,7 +42,7 @@ enum Phase {
     Emitting,
 }
 
-/// A search among the matches of the condition.
+/// A brute-force search among the matches of the condition.
 struct Direct {
     probe: Probe,
     /// Matches whose distances remain to be computed.
@@ -52,7 +52,7 @@ struct Direct {
     yields_to_graph: bool,
     is_batch_complete: bool,
     is_scan_complete: bool,
-    /// The keys of the least distances, with the greatest on top.
+    /// A max-heap of the nearest documents so far, by the sort key of their distance.
     nearest: BinaryHeap<(u64, DocId)>,
 }
 
@@ -66,8 +66,8 @@ impl KnnSearch {
                 Phase::Whole(Box::new(Nearest::new(vectors, probe, k, ef_runtime)))
             }
             Some((vectors, probe)) => {
-                // With n of N documents accepted, the graph makes N / n times its usual comparisons, against n
-                // directly.
+                // If n of N documents are accepted, a graph search makes N / n times its usual comparisons, whereas a
+                // brute-force search makes n.
                 let break_even = graph_ef(index, knn)
                     .map(|ef| ef.saturating_mul(COMPARISONS_PER_EF).saturating_mul(vectors.len()).isqrt())
                     .filter(|&count| count < vectors.len() / 2);

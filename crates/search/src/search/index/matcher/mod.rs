@@ -5,7 +5,7 @@
 //! (phrases, distances), and to score them. The position of a query is thus only the next document id.
 //!
 //! The index may change between steps. Bitmaps and term ids stay valid for every document that has not changed since
-//! the query began. A document that has changed is judged by its own records instead, and one that was added is
+//! the query began. A document that has changed is evaluated against its own records instead, and one that was added is
 //! skipped.
 
 mod knn;
@@ -29,12 +29,13 @@ use operator::{Compiler, Operator};
 use score::Scoring;
 use terms::Concordance;
 
-/// The most terms that the patterns of one query expand to. Further patterns are checked document by document.
+/// The maximum number of terms that the patterns of one query expand to. Further patterns are checked document by
+/// document.
 pub const EXPANSIONS_MAX: usize = 65_536;
 /// A window is narrowed until it is expected to hold at most this many postings.
 const WINDOW_POSTINGS_MAX: usize = 8192;
-/// A visit cannot be interrupted, so one that needs spans may cost at most so many estimated nanoseconds, and so many
-/// more for each byte of the document's record.
+/// The work limit for evaluating word positions (spans) in one document, which cannot be interrupted: a fixed number of
+/// estimated nanoseconds, plus an allowance for each byte of the document's record.
 const SPANS_NS_MAX: usize = 50_000_000;
 const SPANS_NS_PER_RECORD_BYTE: usize = 500;
 
@@ -50,7 +51,7 @@ pub struct Match<'a> {
 pub struct Word<'a> {
     pub field: FieldId,
     pub bytes: &'a [u8],
-    /// Does the query ask for this occurrence?
+    /// Does this occurrence match the query?
     pub is_match: bool,
 }
 
@@ -91,7 +92,7 @@ struct Visit<'a> {
     distances: &'a mut [f64],
     cost_ns: usize,
     concordance: Option<Box<Concordance>>,
-    /// Has it exceeded the limit for spans? Its result is then meaningless.
+    /// Has the visit exceeded the work limit for spans? Its result is then meaningless.
     is_aborted: bool,
 }
 

@@ -23,7 +23,7 @@ const WINDOW_NS: usize = 80;
 pub struct Operator {
     kind: Kind,
     weight: f64,
-    /// Its position among its siblings in the query. Intersections reorder their children.
+    /// The operator's position among its siblings in the query text. Intersections reorder their children.
     ordinal: usize,
     /// The candidates of the current window that may match.
     bitmap: Box<Bitmap>,
@@ -36,9 +36,9 @@ pub struct Operator {
 pub struct Plan {
     /// An upper bound of the number of documents in its bitmaps.
     pub estimate: usize,
-    /// The postings that it reads in all.
+    /// The total number of postings that the operator reads.
     pub postings: usize,
-    /// Do its bitmaps hold only matches?
+    /// Are the operator's bitmaps free of false positives?
     pub is_exact: bool,
 }
 
@@ -219,7 +219,7 @@ impl Operator {
         self.plan.map_or(usize::MAX, |plan| plan.estimate)
     }
 
-    /// Must the documents of its bitmap be evaluated one by one, even without scores?
+    /// Must the documents in the operator's bitmap be evaluated one by one, even without scores?
     #[inline]
     pub fn needs_visit(&self) -> bool {
         self.plan.is_none_or(|plan| !plan.is_exact)
@@ -363,7 +363,7 @@ impl Operator {
         Some(self.weight * score?)
     }
 
-    /// The parts of a query whose distances from each other lower the legacy scores, and how many parts count.
+    /// The operands for the proximity penalty of the legacy scorers, and the operand count that the penalty uses.
     pub fn parts(&mut self) -> (&mut [Operator], usize) {
         match &mut self.kind {
             Kind::And(children) => {
@@ -376,7 +376,7 @@ impl Operator {
         }
     }
 
-    /// Appends the positions of the document's words that the operator asks for.
+    /// Appends the positions of the document's words that match the operator.
     pub fn positions(&mut self, visit: &mut Visit<'_>, out: &mut Vec<usize>) {
         match &mut self.kind {
             Kind::And(children) | Kind::Or(children) => children.iter_mut().for_each(|c| c.positions(visit, out)),

@@ -15,9 +15,9 @@ pub enum TermPattern {
     Prefix(Vec<u8>),
     Suffix(Vec<u8>),
     Infix(Box<Finder<'static>>),
-    /// The literal start, and the rest.
+    /// The literal prefix, and the rest of the pattern.
     Wildcard(Vec<u8>, Vec<Symbol>),
-    /// A word, and the most edits.
+    /// A word, and the maximum edit distance.
     Fuzzy(Vec<u8>, usize),
 }
 
@@ -96,7 +96,7 @@ fn parse_wildcard(mut text: &[u8]) -> TermPattern {
     TermPattern::Wildcard(prefix, symbols)
 }
 
-/// On a mismatch, it is enough to let the last `*` take one more character.
+/// On a mismatch, it is enough to backtrack to the last `*` and let it match one more character.
 fn matches_wildcard(mut symbols: &[Symbol], mut text: &[u8]) -> bool {
     let mut retry = None;
     loop {
@@ -113,8 +113,8 @@ fn matches_wildcard(mut symbols: &[Symbol], mut text: &[u8]) -> bool {
     }
 }
 
-/// Do so many insertions, deletions and substitutions of characters make the texts equal? A common prefix needs no
-/// edit, so only the first difference has alternatives.
+/// Is the Levenshtein distance between the texts, in characters, within the limit? A common prefix needs no edit, so
+/// the search branches only at the first difference.
 fn is_within_edits(mut left: &[u8], mut right: &[u8], edits: usize) -> bool {
     loop {
         let (left_rest, right_rest) = (after_character(left), after_character(right));

@@ -17,14 +17,14 @@ use crate::search::index::{DocId, Index};
 use crate::search::schema::FieldId;
 use crate::types::geo::Point;
 
-/// A numeric range is narrow if it holds at most one in so many documents.
+/// A numeric range is narrow if it matches at most 1/N of the documents.
 const NARROW_SHARE: usize = 4;
 const DISTANCE_NS: usize = 40;
 
 pub struct RangeScan {
     field: FieldId,
     condition: Condition,
-    /// The parts of the order that remain to be collected, last part first.
+    /// The ranges of the sorted values that remain to be collected, in descending order.
     spans: Vec<RangeInclusive<KeyedId>>,
     access: Access,
 }

@@ -25,7 +25,7 @@ impl Scoring {
         Scoring { scorer, documents, average_length: index.text.total_length() as f64 / documents }
     }
 
-    /// The inverse document frequency of a term that so many documents contain.
+    /// The inverse document frequency of a term, from the number of documents that contain it.
     pub fn idf(&self, documents: usize) -> f64 {
         let containing = (documents as f64).clamp(1.0, self.documents);
         match self.scorer {
@@ -87,8 +87,8 @@ impl Scoring {
     }
 }
 
-/// The penalty for words that lie far apart: the root of the summed squares of the least distances between successive
-/// parts of the query. Without any distance, it is the number of parts less one.
+/// The proximity penalty: the Euclidean norm of the minimum distances between successive parts of the query. Without
+/// any distance, it is the number of parts minus one.
 fn slop(root: &mut Operator, visit: &mut Visit<'_>) -> f64 {
     let (parts, count) = root.parts();
     let (mut previous, mut squares) = (Vec::new(), 0.0);

@@ -47,11 +47,11 @@ pub enum Selector {
 /// Matches the documents that have any of the selected terms in any of the fields.
 pub struct TermScan {
     source: Source,
-    /// Ascending.
+    /// The searched fields, in ascending order.
     fields: Vec<FieldId>,
     /// The fields' bits in `Posting::fields`.
     field_bits: u8,
-    /// Is one of those bits shared with a field that is not asked for?
+    /// Is one of those bits shared with a field that the query does not search?
     has_shared_bit: bool,
     selector: Selector,
     state: State,
@@ -62,14 +62,15 @@ pub struct TermScan {
     /// The postings of the current window, by document, if scores are needed.
     hits: Vec<Hit>,
     next_hit: usize,
-    /// The ascending ids of the exact terms at a version of the index, for documents that are judged by their records.
+    /// An index version, and the ascending ids of the exact terms at that version. Used for documents that are
+    /// evaluated against their records instead of the bitmaps.
     resolved: Option<(u64, SmallVec<[TermId; 2]>)>,
 }
 
 enum State {
     /// The selection of terms continues at this position among the exact terms, or at this id in the dictionary.
     SelectingAt(usize),
-    /// The selection continues at this term, having tested so many.
+    /// The term at which the selection continues, and the number of terms tested so far.
     SelectingFrom(Vec<u8>, usize),
     Selected,
     /// The pattern has too many terms, or the query too few candidates: each candidate's record is checked instead.
@@ -293,14 +294,15 @@ impl TermScan {
         }
     }
 
-    /// The score if the document matches. With `is_known`, it is in the exact bitmap of the current window.
+    /// The score if the document matches. With `is_known`, the current window's bitmap has already proved the match.
     #[inline]
     pub fn evaluate(&mut self, visit: &mut Visit<'_>, scoring: Option<&Scoring>, is_known: bool) -> Option<f64> {
         let from_hits = scoring.filter(|_| is_known).and_then(|scoring| self.score_hits(visit, scoring));
         from_hits.or_else(|| self.score_posting(visit, scoring).unwrap_or_else(|| self.score_record(visit, scoring)))
     }
 
-    /// Looks a single word up in its postings, which is faster than reading a long text. None if they cannot tell.
+    /// Looks a single word up in its postings, which is faster than reading a long text. None if the postings are
+    /// inconclusive.
     #[inline(never)]
     fn score_posting(&self, visit: &mut Visit<'_>, scoring: Option<&Scoring>) -> Option<Option<f64>> {
         let (Source::Words | Source::Stems, Selector::Exact(terms)) = (self.source, &self.selector) else {
@@ -442,7 +444,7 @@ impl TermScan {
 }
 
 impl Concordance {
-    /// Builds the concordance once the visit has cost as much as that does.
+    /// Builds the concordance once the visit has spent as much time as building it takes.
     #[inline(never)]
     fn build_if_worthwhile(visit: &mut Visit<'_>) {
         let text = &visit.index.text;
@@ -468,7 +470,7 @@ struct Occurrence {
     term: TermId,
     position: usize,
     frequency: u32,
-    /// Is it in an unexpired field that the query asks for?
+    /// Is the occurrence in an unexpired field that the query searches?
     is_in_fields: bool,
 }
 

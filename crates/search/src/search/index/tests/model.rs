@@ -196,7 +196,8 @@ impl Model {
         matching.map(|(key, _)| key.clone()).collect()
     }
 
-    /// Runs a query in small steps, with so many writes after each. Returns the matches and the keys written.
+    /// Runs a query in small steps, with the given number of writes after each. Returns the matches and the keys
+    /// written.
     fn run(&mut self, query: &Query, scorer: Option<Scorer>, writes: usize) -> (Vec<Found>, BTreeSet<Vec<u8>>) {
         let mut matcher = Matcher::new(&self.index, query, scorer, Language::English).unwrap();
         let scope = Scope { now_ms: NOW_MS, read: &|_| None, allows: Some(&is_allowed) };
