@@ -1,5 +1,5 @@
-//! The cluster's part of a turn: its state machine is told the time and the state of this server, and its orders are
-//! carried out.
+//! The cluster's part of a turn: passes the time and this server's state to the cluster's state machine, and executes
+//! its outputs.
 
 use std::path::Path;
 
@@ -18,7 +18,7 @@ impl Node {
     /// Joins the cluster that nodes.conf describes, or starts a new one.
     ///
     /// # Errors
-    /// If the file cannot be read or understood.
+    /// If the file cannot be read or parsed.
     pub fn open_cluster(&mut self) -> Result<(), String> {
         let server = &mut self.server;
         if !server.config.cluster_enabled {
@@ -57,7 +57,7 @@ impl Node {
         if russet_protocols::internal::has_output(cluster) { Some(MonoTime(0)) } else { cluster.poll_timeout() }
     }
 
-    /// Runs the cluster's state machine if its time has come, and carries out its orders.
+    /// Runs the cluster's timers that are due, and executes the state machine's outputs.
     pub(super) fn run_cluster(&mut self) {
         let now = self.server.now;
         let Some(is_retry_due) = self.nodes_conf.as_mut().map(|conf| conf.file.take_retry(now.mono)) else { return };
@@ -71,7 +71,7 @@ impl Node {
         self.apply_cluster_outputs();
     }
 
-    /// The cluster's state machine, after telling it the current state of this server.
+    /// The cluster's state machine, updated with the current state of this server.
     pub(super) fn cluster_of_now(&mut self) -> Option<&mut Cluster> {
         let readiness = readiness(&self.server);
         let is_settled =
@@ -151,7 +151,7 @@ impl Node {
         }
     }
 
-    /// Answers the clients whose changes of the cluster are on the disk.
+    /// Replies to the clients that wait for their cluster changes to be written to nodes.conf.
     fn answer_changes(&mut self) {
         let Some(NodesConf { file, .. }) = &self.nodes_conf else { return };
         let awaiting = &mut self.server.awaiting_nodes_conf;

@@ -1,5 +1,4 @@
-//! What a server does without requests: deleting expired keys, closing idle clients, sampling rates, enforcing memory
-//! limits.
+//! Background work: deleting expired keys, closing idle clients, sampling rates and enforcing memory limits.
 
 use crate::base::time::{MonoTime, Now};
 use crate::dispatch::{backpressure, memory};
@@ -17,18 +16,17 @@ use crate::time_share;
 
 use super::{Node, settle};
 
-/// The most microseconds that deleting expired keys takes in one turn.
+/// The time budget of active expiry in one turn, in microseconds.
 const EXPIRE_SLICE_US: u64 = 500;
 const EXPIRE_SLICE_KEYS: usize = 64;
-/// The owner sleeps for whole milliseconds. If clients are waiting and less than this is left, it should not sleep at
-/// all.
+/// The event loop's timeout has millisecond resolution. If clients wait for a deadline that is closer than this, the
+/// loop polls without sleeping.
 const LEAST_SLEEP_US: u64 = 500;
-/// Microseconds until the next check of memory that clients wait for: discarded values, or a backlog.
+/// The polling interval, in microseconds, while clients wait for lazy freeing or for a backlog to drain.
 const FREED_LOOK_US: u64 = 200;
-/// A snapshot pauses while requests come. After this many microseconds without requests it checks whether it can
-/// continue.
+/// A snapshot yields to requests. After this many microseconds without a request, it checks whether it can continue.
 const HELD_BACK_US: u64 = 1000;
-/// The most clients checked in one run of cron, unless checking each client once a second takes more.
+/// The maximum number of clients checked in one run of cron, unless checking each client once a second takes more.
 const CLIENTS_PER_CRON: usize = 200;
 
 #[derive(Debug, Default)]
@@ -37,8 +35,8 @@ pub(super) struct Cron {
     next_client: ClientId,
 }
 
-/// Microseconds until a key that expires at `at_ms` counts as expired: that millisecond must be over. A client may have
-/// set any `at_ms` up to the largest number.
+/// Microseconds until a key that expires at `at_ms` counts as expired: that millisecond must be over. A client can set
+/// any `at_ms` up to `i64::MAX`.
 fn us_until_due(at_ms: i64, now: Now) -> u64 {
     let due_us = at_ms.saturating_add(1).saturating_mul(1000);
     due_us.saturating_sub(now.unix_us).max(0) as u64
@@ -56,10 +54,10 @@ impl Node {
         1_000_000 / self.server.config.hz.clamp(1, 500) as u64
     }
 
-    /// How long the owner may sleep if no bytes come, in microseconds.
+    /// How long the event loop may sleep if no input arrives, in microseconds.
     pub fn sleep_us(&self, now: MonoTime) -> u64 {
         let server = &self.server;
-        // A client that waited for the disk and was answered since continues in the next turn.
+        // A client that has been unblocked after waiting for the disk resumes in the next turn.
         let has_more =
             server.overload.users.has_runnable() || !server.pending_writes.is_empty() || !server.unblocked.is_empty();
         if has_more || self.is_script_parked() || replica::has_more(server) || server.sliced_replies.runnable() > 0 {

@@ -1,6 +1,6 @@
-//! Clients that close their connection. A close ends a wait that the client or an operator has asked for, as in Redis.
-//! Requests that only this server has delayed still execute, because Redis would have executed them before it saw the
-//! close.
+//! Clients that close their connection. As in Redis, a close cancels a wait that the client or an operator has
+//! requested. Requests that only Russet has delayed still execute, because Redis would have executed them before it saw
+//! the close.
 
 use super::Node;
 use super::request_class::{self, Class};
@@ -16,7 +16,8 @@ use crate::service::slot_migration::import;
 /// A rate-limited user with this many waiting clients is treated as overloaded, or its departed clients would fill
 /// `maxclients`.
 const THROTTLED_CLIENTS_MAX: usize = 128;
-/// A close that follows the last request sooner is no timeout: the client has half-closed, or wants no reply.
+/// A close within this time of the last request does not count as a client timeout: the client has half-closed, or
+/// wants no reply.
 const TIMEOUT_US_MIN: u64 = 5000;
 
 impl Node {
@@ -35,8 +36,8 @@ impl Node {
         false
     }
 
-    /// Notes that the owner has closed a client's socket. A client with delayed requests stays without it, until an
-    /// `Action::Close`.
+    /// Notes that the owner has closed a client's socket. A client with delayed requests remains registered without a
+    /// socket, until an `Action::Close`.
     pub fn detach(&mut self, id: ClientId) {
         let Some(index) = self.server.clients.index_of(id) else { return };
         let is_delayed = self.has_delayed_requests(index);

@@ -1,5 +1,5 @@
-//! Connections between servers: the owner of the sockets says what happens to them, and the part of the server that a link
-//! belongs to hears of it. Links are asked for, used and closed by `Action`s.
+//! Links, the connections between servers. The event loop reports socket events here, and each is routed to the
+//! subsystem that owns the link. Subsystems open, write to and close links through `Action`s.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -20,14 +20,14 @@ use super::Node;
 /// The addresses of a link, without ports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LinkAddresses {
-    /// The other server's.
+    /// The remote address.
     pub peer: IpAddr,
-    /// The one of this machine that the link goes by.
+    /// The local address of the socket.
     pub local: IpAddr,
 }
 
 impl Node {
-    /// A link that was asked for is there.
+    /// Reports that the connection of an `Action::Connect` is established.
     pub fn link_opened(&mut self, link: LinkId, addresses: LinkAddresses) {
         match link.owner {
             LinkOwner::Master => replica::link_opened(&mut self.server, link),
@@ -49,7 +49,7 @@ impl Node {
         }
     }
 
-    /// So many bytes that were to be sent on a link have left.
+    /// Reports that this many bytes of a link's output have been written to its socket.
     pub fn link_sent(&mut self, link: LinkId, bytes: usize) {
         match (link.owner, &mut self.server.cluster) {
             (LinkOwner::Bus, Some(cluster)) => cluster.handle_sent(link, bytes),
@@ -62,7 +62,7 @@ impl Node {
         }
     }
 
-    /// Bytes came on a link.
+    /// Handles bytes received on a link.
     pub fn link_received(&mut self, link: LinkId, bytes: &[u8]) {
         match link.owner {
             LinkOwner::Master => replica::link_received(&mut self.server, link, bytes),
@@ -75,7 +75,7 @@ impl Node {
         }
     }
 
-    /// A link broke, or could not be made. Nothing comes of one that this server closes itself.
+    /// Reports that a link was lost or failed to connect. Not called for a link that this server closes itself.
     pub fn link_closed(&mut self, link: LinkId, end: LinkEnd) {
         match link.owner {
             LinkOwner::Master => replica::link_closed(&mut self.server, link, end),
@@ -119,7 +119,7 @@ impl Node {
         }
     }
 
-    /// Are bytes of this link wanted for now? The others wait in its socket.
+    /// Does the link's subsystem accept input now? If not, the input stays in the socket.
     pub fn takes_from(&self, link: LinkId) -> bool {
         match link.owner {
             LinkOwner::Master => replica::takes_from(&self.server, link),

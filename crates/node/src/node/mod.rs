@@ -1,8 +1,8 @@
-//! One whole server as a value: its owner passes in time, random seed and the machine's services; bytes go in, bytes
-//! come out. The reactor drives it with sockets, tests and the simulator without. Deliberately absent: sockets,
-//! threads, clocks.
+//! A complete server without I/O. Its *owner* (the reactor, a test or the simulator) supplies the time, the random
+//! seed, the `Host` and the clients' input, and sends the output. Deliberately absent: sockets, threads, clocks.
 //!
-//! One turn: `begin_turn`, then `receive` for each connection that has bytes, then the steps of `Turn`.
+//! A *turn* is one iteration of the event loop: `begin_turn`, then `receive` for each connection that has input, then
+//! the steps of `Turn`.
 
 mod cluster;
 mod cron;
@@ -66,15 +66,14 @@ pub struct NewConnection {
     pub laddr: String,
     pub fd: i64,
     pub is_unix: bool,
-    /// Does it come from this machine?
+    /// Is the client on this machine?
     pub is_loopback: bool,
-    /// Is a TLS handshake still to come, before which no error line can be sent? Then `admit` is called after the
-    /// handshake.
+    /// Is a TLS handshake pending? No error can be sent before it completes, so `admit` is then called afterwards.
     pub is_handshaking: bool,
 }
 
 impl NewConnection {
-    /// Does it come from `priority-subnets`?
+    /// Is the client in `priority-subnets`?
     pub fn has_priority(&self, config: &Config) -> bool {
         let subnets = &config.priority_subnets;
         if self.is_unix {
@@ -87,7 +86,7 @@ impl NewConnection {
 
 /// A server.
 pub struct Node {
-    /// Its state.
+    /// The state that commands and subsystems share.
     pub server: Server,
     batch: input::Batch,
     /// The cluster's nodes.conf, in cluster mode.
@@ -120,7 +119,7 @@ impl Node {
             true => (config.cluster_databases, KeyOrder::BySlot),
             false => (config.databases, KeyOrder::ByHash),
         };
-        // Nodes with the same hash-seed understand each other's cursors.
+        // Nodes with the same hash-seed can continue each other's SCAN cursors.
         let hash_seed = match config.hash_seed.first_chunk::<1>() {
             None => seed,
             Some(_) => u64::from_str_radix(&sha::sha1_hex(&config.hash_seed)[..16], 16).unwrap_or(seed),
@@ -307,8 +306,7 @@ impl Node {
         self.commands_before_turn = self.server.stats.total_commands_processed;
     }
 
-    /// Ends the commands' part of a turn: clients that stopped waiting continue, expired keys are deleted, limits are
-    /// enforced.
+    /// Completes the command phase of a turn: resumes unblocked clients, deletes expired keys and enforces limits.
     pub fn end_turn(&mut self) {
         self.end_turn_timed(&mut |_| {});
     }
@@ -403,8 +401,8 @@ impl Node {
         files.into_iter().any(|file| file.is_written(file.ordered()).is_none())
     }
 
-    /// Is a script running so long that turns go on without it? Until it ends, no other command changes data, and its
-    /// own changes are not propagated, written or announced.
+    /// Is a long-running script suspended so that the event loop can run? Until it finishes, no other command changes
+    /// data, and its own changes are not propagated, persisted or notified.
     pub fn is_script_parked(&self) -> bool {
         self.server.scripting.parked.is_some()
     }
@@ -417,7 +415,7 @@ impl Node {
         }
     }
 
-    /// Executes the further requests of clients that stopped waiting.
+    /// Executes the pending requests of clients that have been unblocked.
     fn resume_unblocked(&mut self) {
         // These clients may wake others in turn, so this repeats until no client is left, with a bound per turn.
         for _ in 0..1000 {
@@ -447,13 +445,13 @@ impl Node {
             } else if self.server.replication.is_active {
                 ended("replication");
             }
-            // What was executed is with those who are to get it: slots are walked between two turns.
+            // Slot migrations scan their keys only here, when all executed writes have been propagated.
             export::work(&mut self.server);
         }
     }
 
-    /// Called after the replies that need no sync were sent: waits a short time for the sync that this turn requested,
-    /// if it may be quick.
+    /// Waits briefly for the fsync that this turn requested, if it is likely to be fast. Called after the replies that
+    /// need no fsync were sent.
     pub fn wait_for_quick_sync(&mut self) {
         // While a script is parked, its writes are not in the append-only file yet.
         if !self.server.held.is_empty() && !self.is_script_parked() && !self.server.is_over {
@@ -464,7 +462,7 @@ impl Node {
     /// Begins to load the data files that an earlier process left on the disk.
     pub fn load_at_start(&mut self) {
         if self.server.sentinel.is_some() {
-            // A sentinel has no data, though a server's files may lie in its directory.
+            // A sentinel loads no data, even if its directory contains a server's files.
             return load::open_sync_replication(&mut self.server);
         }
         load::begin_at_start(&mut self.server);
@@ -478,8 +476,8 @@ impl Node {
         let turn_us = self.server.host.mono_us().saturating_sub(self.turn_start_us);
         if self.is_script_parked() {
             // A running snapshot can continue: it shows the instant at which it began, since old values are saved
-            // before the script changes them. No new snapshot may begin, and none may be put in place, because it would
-            // hold half of the script's changes.
+            // before the script changes them. No new snapshot may begin, and none may be installed, because it would
+            // hold only part of the script's changes.
             return snapshot::slice(&mut PersistenceContext::of(&mut self.server), turn_us);
         }
         load::work(&mut self.server);
@@ -512,7 +510,7 @@ impl Node {
         self.server.shutdown_asap = Some(request);
     }
 
-    /// Lets clients continue when a pause is over. Those that something else holds back are paused again.
+    /// Resumes clients when a pause expires. Clients that must wait for another reason are paused again.
     fn end_pause(&mut self) {
         let server = &mut self.server;
         if !server.follow_pause() {
@@ -526,7 +524,7 @@ impl Node {
         self.server.keyspace.garbage.take()
     }
 
-    /// Takes the orders to the owner.
+    /// Takes the pending actions, which the owner must execute.
     pub fn take_actions(&mut self) -> Vec<Action> {
         std::mem::take(&mut self.server.actions)
     }

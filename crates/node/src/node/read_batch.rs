@@ -11,7 +11,7 @@ use crate::resp::Parser;
 use crate::resp::parser::{RequestLimits, Status, parse_complete};
 use crate::server::{ClientId, ClientIndex};
 
-/// The most bytes of one read from a connection. Less than any `proto-max-bulk-len`.
+/// The maximum number of bytes of one read from a connection. Less than any `proto-max-bulk-len`.
 pub const READ_BYTES_MAX: usize = 64 * 1024;
 /// Requests of one read that are parsed ahead. More would not fit in a client's share of a turn.
 const REQUESTS_PER_READ_MAX: usize = 256;
@@ -24,7 +24,7 @@ pub struct ReadBatch {
     pub(super) bytes: Box<[u8]>,
     pub reads: Vec<Read>,
     pub(super) requests: Vec<Request>,
-    /// Where each argument lies in `bytes`.
+    /// The range of each argument in `bytes`.
     pub(super) args: Vec<Range<u32>>,
     /// The number of reads that have been taken for execution.
     taken: usize,
@@ -46,7 +46,7 @@ pub struct Read {
 #[derive(Clone, Debug)]
 pub(super) struct Request {
     pub(super) client_index: ClientIndex,
-    /// The offset after its last byte.
+    /// The offset after the request's last byte.
     pub(super) end: u32,
     pub(super) args: Range<u32>,
     /// The argument that is probably its first key, and the hash of that argument if it exists.
@@ -155,8 +155,8 @@ pub(super) fn widen(range: &Range<u32>) -> Range<usize> {
     range.start as usize..range.end as usize
 }
 
-/// The argument that is the first key of a request whose name begins with E or F, as those that run scripts do. A wrong
-/// guess only wastes a prefetch.
+/// Guesses the index of the first key of a request whose name begins with E or F, such as EVAL or FCALL. A wrong guess
+/// only wastes a prefetch.
 #[cold]
 pub(super) fn first_key(name: &[u8]) -> usize {
     const RUNNERS: [&[u8]; 6] = [b"eval", b"evalsha", b"fcall", b"eval_ro", b"evalsha_ro", b"fcall_ro"];

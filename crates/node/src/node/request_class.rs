@@ -16,7 +16,7 @@ pub(super) enum Class {
     Monitoring,
     /// Has no effect but its reply.
     Read,
-    /// `EVAL_RO` and its kin, which the scheduler orders like writes.
+    /// A read-only script command such as `EVAL_RO`. The scheduler orders these like writes.
     ReadOnlyScript,
     Admin,
     /// May change data or reach other clients.

@@ -20,7 +20,7 @@ const EXECUTING_US: u64 = 250;
 const DRAINING_US: u64 = 20_000;
 /// The queueing delay from which time is shared between users.
 const CONTENTION_US: u64 = 1000;
-/// Estimates of the socket's work, which the execution time omits.
+/// The estimated cost of socket I/O, which the measured execution time omits.
 const SOCKET_US: u64 = 4;
 const SOCKET_BYTES_PER_US: usize = 4096;
 /// Under overload, a client is read until this much of its input waits, so that its writes and its close are seen.
@@ -30,11 +30,12 @@ const UNFORWARDED_BYTES_MAX: usize = 4 << 20;
 /// A handshake command bypasses the queue within the first bytes of a connection, or after the client was idle.
 const HANDSHAKE_BYTES_MAX: u64 = 1024;
 const PROBE_IDLE_US: u64 = 50_000;
-/// The most requests of one read that bypass the queue.
+/// The maximum number of requests of one read that bypass the queue.
 const URGENT_REQUESTS_MAX: usize = 16;
 /// Monitoring and administrative commands bypass the queue for at most this fraction of the time.
 const URGENT_DIVISOR: u64 = 10;
-/// An occasional one may draw on the share of this period, so that pollers do not keep an operator waiting.
+/// An occasional such command may borrow the time share of this period, so that polling clients do not keep an operator
+/// waiting.
 const URGENT_BURST_US: u64 = 500_000;
 
 /// A client with one of these flags needs `reschedule` after its input has been handled.
@@ -52,7 +53,7 @@ pub(super) struct Scheduler {
     /// The client whose queued input is executing.
     pub(super) serving: Option<ClientIndex>,
     unread_since: Option<MonoTime>,
-    /// The start of the previous turn. A close that this turn sees has come later.
+    /// The start of the previous turn: the earliest time of any close that this turn detects.
     pub(super) previous_turn: MonoTime,
     /// When the requests that have bypassed the queue will be within their share of the time.
     urgent_due: MonoTime,
@@ -77,7 +78,7 @@ impl Node {
         time_share::begin_slices(&mut self.server.overload);
     }
 
-    /// Reports since when the owner has known of input that it has not delivered yet.
+    /// Reports when the oldest input that the owner has not delivered yet became readable.
     #[inline]
     pub fn set_unread_since(&mut self, since: Option<MonoTime>) {
         self.scheduler.unread_since = since;
@@ -242,7 +243,8 @@ impl Node {
         let user = if client.flags.has(ClientFlags::PEER) { UserIndex::default() } else { client.user_index };
         let old = client.ticket();
         let new = if client.flags.has(ClientFlags::INPUT_LEFT) {
-            // Long pipelines take turns, unless one may have timed out: its writes must not undo their retries.
+            // Long pipelines are served round-robin, unless the client may have timed out: its old writes must not
+            // execute after its retries.
             let may_be_retried = client.flags.has(ClientFlags::EOF) || users.is_newest_first(user, now);
             let kept = client.queued.get_or_insert_default().executing.filter(|_| may_be_retried);
             let arrival = kept.or(old.map(|ticket| ticket.arrival)).unwrap_or_else(|| users.arrive(now));
@@ -307,7 +309,7 @@ impl Node {
         } else if let Some(read) = client.pop_queued() {
             self.execute_input(index, &read);
         }
-        // The input behind a command that waits belongs in the query buffer.
+        // Input that follows a blocked or paused command moves to the query buffer.
         while let Some(client) = self.server.clients.at(index).filter(|client| client.flags.has(stopped()))
             && let Some(read) = client.pop_queued()
         {
@@ -321,7 +323,8 @@ impl Node {
     #[inline(never)]
     fn sample_delay(&mut self) {
         let Server { overload, config, stats, clients, now, .. } = &mut self.server;
-        // Up to the start of the turn, so that a single slow command or preemption is not taken for a queue.
+        // The delay is measured up to the start of the turn, so that one slow command or preemption is not mistaken for
+        // a queue.
         let since = overload.users.waiting_since().into_iter().chain(self.scheduler.unread_since).min();
         let delay_us = since.map_or(0, |since| self.turn_start_us.saturating_sub(since.0));
         overload.detector.handle_sample(stats, now.mono, delay_us, u64::from(config.overload_target_delay) * 1000);

@@ -1,4 +1,4 @@
-//! A node that is a sentinel: it has no data, other commands, and a machine that wants turns and links of its own.
+//! Sentinel mode: the node has no data, uses the sentinel's command table, and drives the `Sentinel` state machine.
 
 use crate::base::host::ProgramEnd;
 use crate::base::link::LinkId;
@@ -12,10 +12,10 @@ use crate::service::sentinel::{apply_outputs, refuse_script};
 use super::{LinkAddresses, Node};
 
 impl Node {
-    /// Makes this node the sentinel that these lines of its configuration tell of, each without the word `sentinel`.
+    /// Turns this node into a sentinel. `lines` are its configuration lines, each without the leading `sentinel`.
     ///
     /// # Errors
-    /// Which line is wrong, by its place, and why.
+    /// The index of the invalid line, and the reason.
     pub fn open_sentinel(&mut self, lines: &[Vec<Vec<u8>>]) -> Result<(), (usize, String)> {
         let server = &mut self.server;
         let (settings, seed) = (Settings::of(&server.config), server.rng.next_u64());
@@ -30,7 +30,7 @@ impl Node {
         let sentinel = Sentinel::restore(lines, settings, server.now, seed)?;
         log::notice(&format!("Sentinel ID is {}", sentinel.id()));
         server.sentinel = Some(Box::new(sentinel));
-        // There are no keys to touch.
+        // A sentinel has no keys, so it omits CLIENT NO-TOUCH.
         server.commands = CommandTable::without("client|no-touch", commands::of_sentinel());
         server.acl = crate::acl::Acl::new(permission::catalog(&server.commands));
         let password = server.config.requirepass.to_vec();
@@ -38,12 +38,12 @@ impl Node {
         Ok(())
     }
 
-    /// When the sentinel wants a turn.
+    /// The deadline of the sentinel's next timer.
     pub(super) fn sentinel_wakes_at(&self) -> Option<MonoTime> {
         self.server.sentinel.as_ref().map(|sentinel| sentinel.poll_timeout())
     }
 
-    /// Lets the sentinel do what is due, and does what it asks for.
+    /// Reports finished scripts to the sentinel, runs its timers that are due, and executes its outputs.
     pub(super) fn run_sentinel(&mut self) {
         if self.server.sentinel.is_none() {
             return;

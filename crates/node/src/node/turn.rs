@@ -14,9 +14,9 @@ const OTHER: &str = "other";
 pub enum TurnStep {
     /// Write the outputs of `pending_writes`, for each client at most `sendable` bytes.
     Write,
-    /// Carry out the actions that `take_actions` returns.
+    /// Execute the actions that `take_actions` returns.
     Act,
-    /// Only note the time: the part of the turn with this name has ended.
+    /// The phase with this name has ended. The owner only records its duration.
     Ended(&'static str),
 }
 
