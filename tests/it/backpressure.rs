@@ -133,6 +133,32 @@ fn near_the_process_limit_only_a_client_that_has_stopped_reading_is_closed() {
 }
 
 #[test]
+fn socket_buffers_close_only_enough_stalled_clients_and_only_near_the_limit() {
+    let mut node = full_cache(&[("process-memory-limit", "64mb")]);
+    let clients = [3000, 1000, 900].map(|keys| non_reader(&mut node, &format!("MGET{}\r\n", " v".repeat(keys))));
+    node.host.resident_overhead.set(Some(49 * MB - alloc::used_memory()));
+    node.host.socket_bytes.set(8 * MB);
+    wait_with_reader(&mut node, clients[0].1);
+    assert!(clients.iter().all(|&(id, _)| is_paused(&node, id)));
+    node.host.socket_bytes.set(12 * MB);
+    node.advance_ms(101);
+    node.host.socket_bytes.set(8 * MB);
+    assert_eq!((evicted(&mut node), clients.map(|(id, _)| is_open(&node, id))), (0, [true, false, true]));
+}
+
+#[test]
+fn socket_buffers_evict_only_when_the_process_is_about_to_be_killed() {
+    for (socket_mb, evicts) in [(21, false), (23, true)] {
+        let mut node = full_cache(&[("process-memory-limit", "64mb")]);
+        node.host.resident_overhead.set(Some(40 * MB - alloc::used_memory()));
+        node.host.socket_bytes.set(socket_mb * MB);
+        (0..20).for_each(|_| node.advance_ms(101));
+        let keys = evicted(&mut node);
+        assert!(if evicts { (300..700).contains(&keys) } else { keys == 0 }, "{keys}");
+    }
+}
+
+#[test]
 fn at_the_process_limit_a_write_waits_for_its_client_to_read_or_leave() {
     for leaves in [false, true] {
         let mut node = full_cache(&[("process-memory-limit", "64mb"), ("timeout", "1")]);

@@ -45,6 +45,7 @@ pub struct TestHost {
     pub is_woken: Arc<AtomicBool>,
     /// If set, the process's resident memory is what it has allocated and this much.
     pub resident_overhead: Rc<Cell<Option<usize>>>,
+    pub socket_bytes: Rc<Cell<usize>>,
 }
 
 impl TestHost {
@@ -83,6 +84,10 @@ impl Host for TestHost {
 
     fn anonymous_memory(&mut self) -> usize {
         self.resident_overhead.get().map_or(0, |overhead| russet::storage::alloc::used_memory() + overhead)
+    }
+
+    fn socket_memory(&mut self, _limit: usize) -> usize {
+        self.socket_bytes.get()
     }
 
     fn sleep_us(&mut self, us: u64) {

@@ -10,6 +10,11 @@ pub fn resume_output(clients: &mut Clients, index: ClientIndex) {
     clients.resume_output(index);
 }
 
+/// See `Memory::resets`.
+pub fn must_reset(memory: &crate::server::memory::Memory, id: crate::server::ClientId) -> bool {
+    memory.resets.contains(&id)
+}
+
 /// The boundaries of replies from other nodes.
 pub mod frame {
     pub use crate::server::peer::frame::{Malformed, Scanner, elements, text};

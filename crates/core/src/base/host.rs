@@ -74,6 +74,11 @@ pub trait Host {
         self.process_facts().rss
     }
 
+    /// Bytes of the kernel's socket buffers that count toward the process's memory limit, which is `limit` bytes.
+    fn socket_memory(&mut self, _limit: usize) -> usize {
+        0
+    }
+
     /// The number of CPUs that the process can keep busy, within its affinity and its cgroup's quota.
     fn cpu_count(&self) -> usize {
         1

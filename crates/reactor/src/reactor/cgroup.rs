@@ -6,17 +6,32 @@ use std::path::{Path, PathBuf};
 /// Version 1 reports "no limit" as a number near the largest one.
 const UNLIMITED_MIN: u64 = 1 << 62;
 
-/// The lowest limit of the process's cgroup and its visible ancestors. `read` returns the content of a file.
-pub(super) fn memory_limit(read: impl Fn(&Path) -> Option<String>) -> Option<usize> {
-    let (groups, mounts) = (read(Path::new("/proc/self/cgroup"))?, read(Path::new("/proc/self/mountinfo"))?);
-    let mut limits = Vec::new();
-    for mount in mounts.lines().filter_map(Mount::parse) {
-        let Some(directory) = groups.lines().find_map(|line| mount.directory_of(line)) else { continue };
-        let files = directory.ancestors().take_while(|path| path.starts_with(&mount.point));
-        let texts = files.filter_map(|path| read(&path.join(mount.limit_file())));
-        limits.extend(texts.filter_map(|text| text.trim().parse::<u64>().ok()));
+/// The memory limit of the process's cgroup.
+#[derive(Default)]
+pub(super) struct Cgroup {
+    /// The lowest limit of the cgroup and its ancestors.
+    pub(super) limit: Option<usize>,
+    /// The cgroup's `memory.stat`, if socket buffers count toward the limit. Version 1 accounts for them separately.
+    socket_stat: Option<PathBuf>,
+}
+
+impl Cgroup {
+    /// `read` returns the content of a file. None if the process's cgroups cannot be listed.
+    pub(super) fn find(read: impl Fn(&Path) -> Option<String>) -> Option<Cgroup> {
+        let (groups, mounts) = (read(Path::new("/proc/self/cgroup"))?, read(Path::new("/proc/self/mountinfo"))?);
+        let limited = mounts.lines().filter_map(Mount::parse).filter_map(|mount| {
+            let directory = groups.lines().find_map(|line| mount.directory_of(line))?;
+            mount.limited_cgroup(&directory, &read)
+        });
+        Some(limited.min_by_key(|cgroup| cgroup.limit).unwrap_or_default())
     }
-    limits.into_iter().filter(|limit| (1..UNLIMITED_MIN).contains(limit)).min().and_then(|limit| limit.try_into().ok())
+
+    /// The bytes of socket buffers that do not fit between `process_limit` and the cgroup's limit. The cgroup may
+    /// contain other processes, whose sockets must not count toward a limit that is only this process's.
+    pub(super) fn socket_bytes(&self, process_limit: usize, read: impl Fn(&Path) -> Option<String>) -> Option<usize> {
+        let bytes = usize::try_from(statistic(&read(self.socket_stat.as_ref()?)?, "sock")?).ok()?;
+        Some(bytes.saturating_sub(self.limit?.saturating_sub(process_limit)))
+    }
 }
 
 /// A mounted hierarchy that may have the memory controller.
@@ -50,9 +65,31 @@ impl Mount {
         is_meant.then(|| self.point.join(relative))
     }
 
-    fn limit_file(&self) -> &'static str {
-        if self.is_unified { "memory.max" } else { "memory.limit_in_bytes" }
+    /// The cgroup in `directory`, unless it has no limit.
+    fn limited_cgroup(&self, directory: &Path, read: impl Fn(&Path) -> Option<String>) -> Option<Cgroup> {
+        let paths = |name: &'static str| {
+            directory.ancestors().take_while(|path| path.starts_with(&self.point)).map(move |path| path.join(name))
+        };
+        let numbers = |name| paths(name).filter_map(|path| read(&path)?.trim().parse::<u64>().ok());
+        // A cgroup without the memory controller is charged to the nearest ancestor that has it.
+        let (stat, stat_path) = paths("memory.stat").find_map(|path| Some((read(&path)?, path))).unzip();
+        let limits: Vec<u64> = if self.is_unified {
+            // Above `memory.high`, the kernel throttles a process whose memory it cannot reclaim.
+            numbers("memory.max").chain(numbers("memory.high")).collect()
+        } else if let Some(limit) = stat.and_then(|stat| statistic(&stat, "hierarchical_memory_limit")) {
+            // This includes ancestors outside the container, and omits those without `memory.use_hierarchy`.
+            vec![limit]
+        } else {
+            numbers("memory.limit_in_bytes").collect()
+        };
+        let limit = limits.into_iter().filter(|limit| (1..UNLIMITED_MIN).contains(limit)).min()?;
+        Some(Cgroup { limit: Some(limit.try_into().ok()?), socket_stat: stat_path.filter(|_| self.is_unified) })
     }
+}
+
+/// A value in the text of `memory.stat`.
+fn statistic(stat: &str, name: &str) -> Option<u64> {
+    stat.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.parse().ok())
 }
 
 fn has_memory(list: &str) -> bool {
@@ -64,10 +101,57 @@ mod tests {
     use super::*;
 
     const V2: &str = "30 25 0:26 / /sys/fs/cgroup rw,nosuid shared:4 - cgroup2 cgroup2 rw,nsdelegate";
+    const V1: &str = "40 36 0:36 / /sys/fs/cgroup rw - cgroup cgroup rw,memory";
+
+    fn reader(groups: &str, mounts: &str, files: &[(&str, &str)]) -> impl Fn(&Path) -> Option<String> {
+        move |path| {
+            let all = [&[("/proc/self/cgroup", groups), ("/proc/self/mountinfo", mounts)], files].concat();
+            all.iter().find(|(name, _)| Path::new(name) == path).map(|(_, text)| text.to_string())
+        }
+    }
 
     fn limit_of(groups: &str, mounts: &str, files: &[(&str, &str)]) -> Option<usize> {
-        let all = [&[("/proc/self/cgroup", groups), ("/proc/self/mountinfo", mounts)], files].concat();
-        memory_limit(|path| all.iter().find(|(name, _)| Path::new(name) == path).map(|(_, text)| text.to_string()))
+        Cgroup::find(reader(groups, mounts, files))?.limit
+    }
+
+    #[test]
+    fn a_throttling_limit_counts_but_a_reservation_does_not() {
+        for (name, text, limit) in [
+            ("app/memory.high", "4096\n", 4096),
+            ("memory.high", "4096\n", 4096),
+            ("app/memory.high", "max\n", 8192),
+            ("app/memory.low", "4096\n", 8192),
+            ("app/memory.swap.max", "4096\n", 8192),
+        ] {
+            let path = format!("/sys/fs/cgroup/{name}");
+            let files = [("/sys/fs/cgroup/app/memory.max", "8192\n"), (&path, text)];
+            assert_eq!(limit_of("0::/app\n", V2, &files), Some(limit), "{name}");
+        }
+    }
+
+    #[test]
+    fn version_1_reports_which_ancestors_limit_it() {
+        for (effective, limit) in [(4096, Some(4096)), (i64::MAX, None)] {
+            let stat = format!("rss 1\nhierarchical_memory_limit {effective}\n");
+            let files = [("/sys/fs/cgroup/memory.limit_in_bytes", "8192\n"), ("/sys/fs/cgroup/app/memory.stat", &stat)];
+            assert_eq!(limit_of("4:memory:/app\n", V1, &files), limit);
+        }
+    }
+
+    #[test]
+    fn sockets_count_only_toward_a_limit_of_version_2() {
+        for (mounts, max, process_limit, bytes) in [
+            (V2, "8000", 8000, Some(3000)),
+            (V2, "8000", 6000, Some(1000)),
+            (V2, "8000", 4000, Some(0)),
+            (V2, "max", 4000, None),
+            (V1, "8000", 8000, None),
+        ] {
+            let stat = "sock_throttled 7\nsock 3000\nhierarchical_memory_limit 8000\n";
+            let files = [("/sys/fs/cgroup/memory.max", max), ("/sys/fs/cgroup/memory.stat", stat)];
+            let read = reader("4:memory:/\n0::/app\n", mounts, &files);
+            assert_eq!(Cgroup::find(&read).expect("a cgroup").socket_bytes(process_limit, &read), bytes);
+        }
     }
 
     #[test]
@@ -94,7 +178,7 @@ mod tests {
 
     #[test]
     fn missing_or_malformed_files_mean_no_limit() {
-        assert_eq!(memory_limit(|_| None), None);
+        assert!(Cgroup::find(|_| None).is_none());
         assert_eq!(limit_of("garbage", "- cgroup2\n1 - cgroup2 x\n", &[]), None);
     }
 }

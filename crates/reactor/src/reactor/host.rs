@@ -24,6 +24,7 @@ use crate::config::{Config, OomScoreAdj};
 use crate::http::Endpoint;
 use crate::storage::alloc;
 
+use super::cgroup::Cgroup;
 use super::deputy::Deputy;
 use super::disk::RealDisk;
 use super::jobs::{Jobs, LOOK_AGAIN};
@@ -155,6 +156,8 @@ pub struct RealHost {
     /// Programs that run, by their numbers.
     pub(super) programs: Vec<(u64, Child)>,
     pub(super) is_replica: bool,
+    /// As `memory_limit` last read it.
+    pub(super) cgroup: Cgroup,
 }
 
 /// The reply to CONFIG SET if the port cannot be used.
@@ -204,6 +207,7 @@ impl RealHost {
             deputy: Arc::default(),
             programs: Vec::new(),
             is_replica: false,
+            cgroup: Cgroup::default(),
         })
     }
 }
@@ -289,12 +293,18 @@ impl Host for RealHost {
     }
 
     fn memory_limit(&mut self) -> usize {
-        let cgroup = super::cgroup::memory_limit(|path| std::fs::read_to_string(path).ok());
-        cgroup.into_iter().chain([sys::physical_bytes()]).filter(|&limit| limit > 0).min().unwrap_or(0)
+        if let Some(cgroup) = Cgroup::find(|path| fs::read_to_string(path).ok()) {
+            self.cgroup = cgroup;
+        }
+        self.cgroup.limit.into_iter().chain([sys::physical_bytes()]).filter(|&limit| limit > 0).min().unwrap_or(0)
     }
 
     fn anonymous_memory(&mut self) -> usize {
         sys::anonymous_bytes()
+    }
+
+    fn socket_memory(&mut self, limit: usize) -> usize {
+        self.cgroup.socket_bytes(limit, |path| fs::read_to_string(path).ok()).unwrap_or(0)
     }
 
     fn cpu_count(&self) -> usize {

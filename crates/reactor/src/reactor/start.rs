@@ -214,6 +214,7 @@ fn start(
         deputy: deputy.clone(),
         programs: Vec::new(),
         is_replica: false,
+        cgroup: Default::default(),
     });
     let seed = u128::from_le_bytes(seed);
     let mut node = Node::new(config, seed as u64, clock.now(), identity, host);

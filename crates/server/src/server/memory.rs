@@ -51,6 +51,8 @@ pub struct Memory {
     /// Bytes of pushes since their account was last checked.
     pub(crate) pushed_bytes: usize,
     pub(crate) stalled: StalledClients,
+    /// Clients that are closed to free their socket buffers. That takes a reset: a plain close keeps unsent bytes.
+    pub(crate) resets: std::collections::BTreeSet<ClientId>,
     /// The memory of the cluster bus, as cron last measured it.
     pub(crate) bus_bytes: usize,
     /// `Budget::bytes`, as last computed.

@@ -412,7 +412,8 @@ impl MainLoop {
         let Some(mut connection) = slot.and_then(|slot| slot.take_if(|connection| connection.client == id)) else {
             return self.close_remote(index, id);
         };
-        connection.set_reset_on_close(self.node.server.replication.replicas.tracked.contains(&id.0));
+        let must_reset = russet_server::internal::must_reset(&self.node.server.memory, id);
+        connection.set_reset_on_close(must_reset || self.node.server.replication.replicas.tracked.contains(&id.0));
         connection.say_goodbye();
         // Closing the socket deregisters it in any case.
         let _ = self.poll.registry().deregister(connection.socket.source());

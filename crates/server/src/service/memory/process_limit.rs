@@ -9,8 +9,12 @@
 //! still grows above `critical`, the clients that hold most are closed. Lagging replicas, slot migrations and the
 //! snapshot are aborted last.
 //!
+//! The resident memory includes the socket buffers that the kernel charges to the limit.
+//!
 //! Freeing memory need not lower the resident size, because other allocations pin its pages. So the cap follows from the
 //! peaks of the resident memory and of the data, and nothing waits for the resident size to fall.
+
+use std::collections::BTreeSet;
 
 use crate::base::account::Account;
 use crate::base::host::Host;
@@ -20,7 +24,7 @@ use crate::keyspace::Keyspace;
 use crate::server::client::messages::BACKLOG_MIN;
 use crate::server::memory::{Memory, UNLIMITED};
 use crate::server::search::Search;
-use crate::server::{Action, Client, ClientFlags, Clients, Server, Stats};
+use crate::server::{Action, Client, ClientFlags, ClientId, Clients, Server, Stats};
 use crate::service::replication::{ReplicationContext, master};
 use crate::service::slot_migration::export;
 use crate::service::{PersistenceContext, commit, snapshot};
@@ -36,6 +40,8 @@ const LIMIT_READ_US: u64 = 5_000_000;
 const PURGE_US: u64 = 100_000;
 /// Cursors, backlogs and background work that hold less than this are spared.
 const RELEASED_MIN: usize = 2 << 20;
+/// The default maximum of `net.ipv4.tcp_wmem`.
+const SEND_BUFFER_MAX: usize = 4 << 20;
 
 /// Reads the host's limit again, if that is due. Returns whether it has changed.
 pub(super) fn read_limit(memory: &mut Memory, host: &mut dyn Host, now: MonoTime) -> bool {
@@ -66,6 +72,9 @@ pub(super) fn probe(server: &mut Server) {
         }
         return;
     }
+    let sockets = server.host.socket_memory(limit);
+    resident += sockets;
+    server.memory.resets.retain(|&id| server.clients.get(id).is_some());
     let margin = (limit / MARGIN_DIVISOR).clamp(MARGIN_MIN, MARGIN_MAX).min(limit / 2);
     let (high, critical) = (limit - margin, limit - margin / 2);
     let target = high - margin / 2;
@@ -77,10 +86,10 @@ pub(super) fn probe(server: &mut Server) {
     if expected > target && may_purge && alloc::dirty_bytes() >= margin / 8 {
         alloc::purge();
         server.memory.probe.purged_at = server.now.mono;
-        resident = server.host.anonymous_memory();
+        resident = server.host.anonymous_memory() + sockets;
     }
     let allowance = server.working_allowance();
-    purge_beyond_budget(&mut server.memory, &mut server.keyspace, server.now.mono, allowance, resident);
+    purge_beyond_budget(&mut server.memory, &mut server.keyspace, server.now.mono, allowance, resident - sockets);
     let used = alloc::used_memory();
     server.memory.probe.above = used + margin.min(allowance) / 8;
     let copied = if server.propagation.enabled { server.clients.usage().unfinished } else { 0 };
@@ -93,7 +102,11 @@ pub(super) fn probe(server: &mut Server) {
     }
     let excess = close_cursors(&mut server.search, resident - target);
     let Server { clients, actions, stats, memory, .. } = server;
-    let mut excess = close_clients(clients, actions, stats, excess, |client| {
+    // The kernel reports only the total. Most of it belongs to the clients whose send buffers are full.
+    let backlogged = clients.iter().filter(|client| !client.out.is_empty()).count();
+    let send_buffer_bytes = (sockets / backlogged.max(1)).min(SEND_BUFFER_MAX);
+    let mut closer = Closer { actions, stats, resets: &mut memory.resets, send_buffer_bytes };
+    let mut excess = close_clients(&mut closer, clients, excess, |client| {
         client.flags.of(ClientFlags::OUTPUT_PAUSED.or(ClientFlags::WRITE_WAITS)) == ClientFlags::OUTPUT_PAUSED
             && (memory.stalled.contains(client) || client.usage.input > allowance)
     });
@@ -103,7 +116,7 @@ pub(super) fn probe(server: &mut Server) {
         if has_grown {
             // Many small unfinished requests hold as much as one large request.
             let bytes_min = if clients.usage().unfinished > allowance { BACKLOG_MIN } else { RELEASED_MIN };
-            excess = close_clients(clients, actions, stats, excess, |client| held_bytes(client) >= bytes_min);
+            excess = close_clients(&mut closer, clients, excess, |client| held_bytes(client) >= bytes_min);
         }
         if relieved > critical && excess == before {
             abort_backlogs(server);
@@ -117,7 +130,7 @@ pub(super) fn probe(server: &mut Server) {
             false => data + freed_but_resident_bytes().min(excess.saturating_sub(margin)),
         };
         if excess > 0 {
-            set_cap(server, Some(lowered_cap(server, excess, critical.saturating_sub(resident))));
+            set_cap(server, Some(lowered_cap(server, excess, critical.saturating_sub(resident), sockets)));
         }
     }
 }
@@ -150,13 +163,13 @@ fn purge_beyond_budget(memory: &mut Memory, keyspace: &mut Keyspace, now: MonoTi
 }
 
 /// The cap on the data that releases `excess` bytes of the resident memory, which may still grow by `spare` bytes.
-fn lowered_cap(server: &Server, excess: usize, spare: usize) -> usize {
+fn lowered_cap(server: &Server, excess: usize, spare: usize, sockets: usize) -> usize {
     // These drain by themselves, since their budget has shrunk.
     let usage = server.memory_usage();
     let draining = [Account::Snapshots, Account::Aof, Account::SlotMigration, Account::LazyFree];
     let draining: usize = draining.into_iter().map(|account| usage.of(account)).sum();
-    // A paused client's replies no longer grow, so they evict nothing while the process has room.
-    let replies = if spare > 0 { server.clients.paused_usage().replies } else { 0 };
+    // A paused client's replies and full socket buffers no longer grow, so they evict nothing while the process has room.
+    let replies = if spare > 0 { server.clients.paused_usage().replies + sockets } else { 0 };
     let draining = draining + replies + server.replication.excess_bytes(&server.config);
     let cap = (server.memory.resident_data + draining.min(excess + spare / 2)).saturating_sub(excess);
     server.memory.data_cap.unwrap_or(UNLIMITED).min(cap)
@@ -186,11 +199,19 @@ fn held_bytes(client: &Client) -> usize {
     client.usage.input + client.out.len().max(client.out.owned_bytes()) + client.detached_bytes()
 }
 
+/// The state that `close_clients` needs besides the clients.
+struct Closer<'a> {
+    actions: &'a mut Vec<Action>,
+    stats: &'a mut Stats,
+    resets: &'a mut BTreeSet<ClientId>,
+    /// The estimated socket memory of a client with unsent output.
+    send_buffer_bytes: usize,
+}
+
 /// Closes clients of one kind, the largest backlog first. Returns the rest of `excess`.
 fn close_clients(
+    closer: &mut Closer<'_>,
     clients: &mut Clients,
-    actions: &mut Vec<Action>,
-    stats: &mut Stats,
     mut excess: usize,
     is_such: impl Fn(&Client) -> bool,
 ) -> usize {
@@ -205,8 +226,12 @@ fn close_clients(
             "Closing client id={} with a backlog of {bytes} bytes: the process is near its memory limit",
             id.0
         ));
-        clients.close(actions, id, false);
-        stats.evicted_clients += 1;
+        if closer.send_buffer_bytes > 0 && clients.get(id).is_some_and(|client| !client.out.is_empty()) {
+            closer.resets.insert(id);
+            excess = excess.saturating_sub(closer.send_buffer_bytes);
+        }
+        clients.close(closer.actions, id, false);
+        closer.stats.evicted_clients += 1;
         excess = excess.saturating_sub(bytes);
     }
     excess

@@ -82,6 +82,8 @@ pub(super) enum Order {
     /// Hand the connection back. All its output has been written.
     Return,
     Close,
+    /// Close, and discard the bytes that the socket has not sent.
+    Reset,
 }
 
 /// What an I/O thread has done since its last message.

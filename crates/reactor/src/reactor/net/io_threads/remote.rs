@@ -244,7 +244,8 @@ impl MainLoop {
     pub(in crate::reactor::net) fn close_remote(&mut self, index: ClientIndex, client: ClientId) {
         let address = Address { index, client };
         if let Some(thread) = self.forget_remote(address) {
-            self.io.order(thread, address, Order::Close);
+            let must_reset = russet_server::internal::must_reset(&self.node.server.memory, client);
+            self.io.order(thread, address, if must_reset { Order::Reset } else { Order::Close });
             if self.node.awaits_argument(index) {
                 let server = &self.node.server;
                 let bytes = server.clients.get_at(index).map_or(0, |client| client.usage.input);

@@ -207,6 +207,7 @@ impl Worker {
                     let returned = self.remove(address).map(|connection| Report::Returned(Box::new(connection)));
                     self.reports.extend(returned.map(|report| (address, report)));
                 }
+                Order::Reset => self.remove(address).iter_mut().for_each(|removed| removed.set_reset_on_close(true)),
                 Order::Close => self.remove(address).iter_mut().for_each(Connection::say_goodbye),
             }
         }
