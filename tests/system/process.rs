@@ -382,6 +382,28 @@ fn a_save_keeps_to_its_processors_and_stalls_beside_it_tell_their_work() {
 }
 
 #[test]
+fn an_idle_server_returns_unused_memory_without_the_background_thread() {
+    let options = ["--enable-debug-command", "yes", "--jemalloc-bg-thread", "no", "--disable-thp", "yes"];
+    let server = Server::start(env!("CARGO_BIN_EXE_russet"), &options);
+    let mut conn = BufReader::new(server.connect());
+    // Polling INFO would allocate, and so advance the decay.
+    let resident_kb = || {
+        let status = std::fs::read_to_string(format!("/proc/{}/status", server.process.id())).expect("a process");
+        told(&status.replace([' ', '\t'], "").replace("kB", ""), "RssAnon")
+    };
+    assert_eq!(ask(&mut conn, "DEBUG POPULATE 6000 key 10000"), "+OK");
+    assert_eq!(
+        ask(
+            &mut conn,
+            "EVAL \"for i = 0, 5999 do if i % 100 > 0 then redis.call('DEL', 'key:' .. i) end end return 1\" 0"
+        ),
+        ":1"
+    );
+    let before_kb = resident_kb();
+    wait_until("memory is returned", || resident_kb() + 4000 < before_kb);
+}
+
+#[test]
 fn unused_memory_is_given_back_by_a_thread_of_its_own_if_so_configured() {
     let server = ours();
     let mut conn = BufReader::new(server.connect());

@@ -4,7 +4,9 @@ use crate::resp::Reply;
 use crate::storage::dict::Dict;
 use crate::storage::expiry::ExpiryIndex;
 
-pub use crate::storage::arena::{advance_decay, advise_data_arena, keep_unused_pages, use_data_arena};
+pub use crate::storage::arena::{
+    advance_decay, advise_data_arena, decay_idle_arenas, keep_unused_pages, use_data_arena,
+};
 pub use crate::storage::prefetch::prefetch;
 
 /// See `Dict::shrink_to_fit`.

@@ -43,6 +43,18 @@ pub fn advance_decay() {
     unsafe { control::<()>(c"arena.0.decay", null_mut(), null_mut()) };
 }
 
+/// Returns the unused pages of all arenas that are due, unless the allocator's background thread does. Without that
+/// thread, an arena decays only while it is in use.
+pub fn decay_idle_arenas() {
+    let mut has_thread = false;
+    // SAFETY: the first control has the type `bool`, and the second has no value. 4096 is `MALLCTL_ARENAS_ALL`.
+    unsafe {
+        if !(control(c"background_thread", &mut has_thread, null_mut()) && has_thread) {
+            control::<()>(c"arena.4096.decay", null_mut(), null_mut());
+        }
+    }
+}
+
 /// Passes every further mapping of the data's arena to `advise`. False if the allocator refuses.
 pub fn advise_data_arena(advise: fn(usize, usize)) -> bool {
     const NAME: &CStr = c"arena.0.extent_hooks";

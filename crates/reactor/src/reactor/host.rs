@@ -455,7 +455,10 @@ static OOM_SCORE_BEFORE: Mutex<Option<i32>> = Mutex::new(None);
 
 /// Turns the allocator's background thread, which returns unused memory, on or off. A failure is logged.
 pub(super) fn set_background_thread(config: &Config) {
-    if let Err(error) = alloc::set_background_thread(config.jemalloc_bg_thread) {
+    // On macOS the control does not exist, and the event loop returns the memory.
+    if let Err(error) = alloc::set_background_thread(config.jemalloc_bg_thread)
+        && error.kind() != io::ErrorKind::NotFound
+    {
         log::warning(&format!("Unable to set jemalloc-bg-thread: {}", reason(&error)));
     }
 }

@@ -61,6 +61,8 @@ const WRITES_AT_END: u32 = 64;
 const ACCEPT_AGAIN_US: u64 = 50_000;
 /// Turns that take longer than this many microseconds are recorded with their cause.
 const STALL_US: u64 = 1000;
+/// The allocator's decay advances in steps of this many microseconds.
+const DECAY_US: u64 = 50_000;
 
 const SIGNALS: Token = Token(usize::MAX);
 /// Jobs wake the poll with this token.
@@ -177,7 +179,7 @@ impl MainLoop {
     /// clients can be served.
     pub(super) fn run(&mut self, supervisor: &Supervisor, mut huge_pages: super::huge_pages::HugePages) -> u8 {
         let mut events = Events::with_capacity(1024);
-        let mut is_ready = false;
+        let (mut is_ready, mut decay_at) = (false, MonoTime(0));
         loop {
             if let Some(code) = self.exit_code {
                 self.finish_io_threads();
@@ -209,6 +211,10 @@ impl MainLoop {
             let turn_us = self.turn(&events);
             self.deputy.turn(false);
             huge_pages.handle_turn(&self.node.server, turn_us);
+            if now.mono >= decay_at {
+                decay_at = now.mono.plus_us(DECAY_US);
+                russet_core::internal::decay_idle_arenas();
+            }
         }
     }
 
