@@ -92,6 +92,32 @@ fn what_keeps_the_server_from_starting_is_said_once() {
     assert_eq!(log, "");
 }
 
+#[cfg(target_os = "linux")]
+#[test]
+fn an_unwritable_directory_is_reported_if_it_is_needed_and_the_server_still_starts() {
+    let dir = folder("unwritable");
+    let (writable, log) = (dir.display().to_string(), dir.join("log").display().to_string());
+    // Not even root can create a file in /proc.
+    for (options, is_reported) in [
+        (["--dir", "/proc", "--save", "60 1"], true),
+        (["--dir", "/proc", "--replicaof", "127.0.0.1 {port}"], true),
+        (["--dir", "/proc", "--save", ""], false),
+        (["--dir", &writable, "--save", "60 1"], false),
+    ] {
+        std::fs::write(&log, "").expect("an empty log");
+        let server = Server::start(env!("CARGO_BIN_EXE_russet"), &[&options[..], &["--logfile", &log]].concat());
+        assert_eq!(ask(&mut BufReader::new(server.connect()), "PING"), "+PONG");
+        let text = std::fs::read_to_string(&log).expect("the log");
+        assert_eq!(text.contains("is not writable") && text.contains("chown"), is_reported, "{options:?}: {text}");
+    }
+    // The missing TLS certificate makes these servers exit after the check.
+    for directive in ["--appendonly", "--cluster-enabled"] {
+        let (_, log) = refusal(&["--dir", "/proc", "--save", "", "--tls-port", "6380", directive, "yes"]);
+        assert!(log.contains("The directory /proc is not writable"), "{log}");
+    }
+    std::fs::remove_dir_all(dir).expect("the directory is removed");
+}
+
 #[test]
 fn a_server_that_cannot_keep_strangers_out_or_load_a_module_does_not_start() {
     let (said, _) = refusal(&["--user", "alice", "on", "+nosuch"]);

@@ -19,7 +19,7 @@ use crate::base::sha;
 use crate::commands;
 use crate::config::file::{self, ConfigFiles, Entry, LoadError, Loaded, Role, Sources};
 use crate::config::modules::{BuiltInModule, is_time_series};
-use crate::config::{Config, Directive, Text};
+use crate::config::{Config, Directive, ReplDisklessLoad, Text};
 use crate::node::Node;
 use crate::server::apply::warn_of_shutdown_flags;
 use crate::server::{Identity, REDIS_VERSION, permission};
@@ -166,6 +166,7 @@ fn start(
     }
     warn_of_shutdown_flags(&config, &["shutdown-on-sigint", "shutdown-on-sigterm"]);
     check_modules(&load_modules, &module_settings, &skipped)?;
+    warn_of_unwritable_dir(&config);
     crate::storage::alloc::track_other_threads();
     adjust_open_files(&mut config);
     let huge_pages = super::huge_pages::HugePages::start(&config);
@@ -313,6 +314,32 @@ fn warn_of_open_bus(node: &Node) {
              a password. Set cluster-bus-secret and cluster-bus-require-auth, or tls-cluster",
             config.bus_port()
         ));
+    }
+}
+
+/// Like Redis, the server still starts: it can serve reads, and the operator can correct the directory meanwhile.
+fn warn_of_unwritable_dir(config: &Config) {
+    let dir = Path::new(std::ffi::OsStr::from_bytes(&config.dir));
+    let aof_dir = dir.join(std::ffi::OsStr::from_bytes(&config.appenddirname));
+    let nodes_conf = dir.join(std::ffi::OsStr::from_bytes(&config.cluster_config_file));
+    let syncs_to_disk =
+        config.replicaof != Default::default() && config.repl_diskless_load == ReplDisklessLoad::Disabled;
+    let uses = [
+        (!config.save.0.is_empty(), dir, "Saves will fail, which by default blocks writes (MISCONF) and shutdown"),
+        (config.appendonly, if aof_dir.is_dir() { &aof_dir } else { dir }, "The append-only file needs it"),
+        (config.cluster_enabled, nodes_conf.parent().unwrap_or(dir), "The cluster-config-file needs it"),
+        (syncs_to_disk, dir, "A full sync from the master needs it"),
+    ];
+    for (_, dir, effect) in uses.into_iter().filter(|(is_used, ..)| *is_used) {
+        // Only an attempt covers modes, read-only mounts and security modules alike.
+        let probe = dir.join(format!("temp-{}.probe", std::process::id()));
+        if let Err(error) = std::fs::File::create(&probe).and_then(|_| std::fs::remove_file(&probe)) {
+            let (dir, why, user) = (dir.display(), reason(&error), sys::user_id());
+            return log::warning(&format!(
+                "WARNING: The directory {dir} is not writable: {why}. {effect}. Make it writable for user {user} \
+                 (chown -R {user} on the directory or its volume), or set 'dir' to another directory."
+            ));
+        }
     }
 }
 

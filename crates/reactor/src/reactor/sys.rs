@@ -52,6 +52,12 @@ fn raise_nofile(wanted: libc::rlim_t) -> libc::rlim_t {
     if unsafe { libc::setrlimit(libc::RLIMIT_NOFILE, &most) } == 0 { most.rlim_cur } else { limit.rlim_cur }
 }
 
+/// The effective user of the process.
+pub(super) fn user_id() -> u32 {
+    // SAFETY: no arguments, no effects.
+    unsafe { libc::geteuid() }
+}
+
 /// Bytes of a page of memory.
 pub fn page_bytes() -> usize {
     // SAFETY: sysconf takes a number and touches no memory of ours.
