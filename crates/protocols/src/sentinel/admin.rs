@@ -106,7 +106,8 @@ impl Sentinel {
             .filter(|name| is_match(pattern, name.as_bytes(), Case::Ignored))
             .collect();
         for name in &names {
-            let Some(master) = self.masters.get(name) else { continue };
+            let Some(master) = self.masters.get_mut(name) else { continue };
+            master.duplicates.clear();
             let (address, ids) = (master.address.clone(), master.sentinels.keys().cloned().collect::<Vec<_>>());
             ids.iter().for_each(|id| self.forget_sentinel(name, id));
             self.reset_master(name, &address);

@@ -217,6 +217,7 @@ impl Sentinel {
             sdown: None,
             odown: None,
             replicas: Default::default(),
+            duplicates: Default::default(),
             sentinels: Default::default(),
             last_hello: None,
             failover: None,

@@ -448,6 +448,14 @@ impl Sentinel {
         if !self.names.is_same(&old, to) {
             replicas.push((old.clone(), true));
         }
+        if let Some(master) = self.masters.get_mut(name)
+            && master.duplicates.remove(to).is_some()
+            && self.names.is_same(&old, to)
+            && old.host.parse::<std::net::IpAddr>().is_err()
+        {
+            master.duplicates.insert(old.clone(), true);
+            self.distrust(&old);
+        }
         self.reset_master(name, to);
         if let Some(instance) = self.masters.get(name).map(|master| master.instance) {
             self.keep_links(instance, u64::MAX);

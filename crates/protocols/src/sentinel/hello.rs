@@ -126,7 +126,8 @@ impl Sentinel {
         master.config_epoch = hello.config_epoch;
         self.needs_save = true;
         let Some(master) = self.masters.get(&hello.name) else { return };
-        if !self.names.is_same(&master.address, &hello.master) {
+        // A stale DNS record may have made the promoted replica look like the old master.
+        if !self.names.is_same(&master.address, &hello.master) || master.duplicates.contains_key(&hello.master) {
             let old = master.address.clone();
             let text = master.sentinel_text(&hello.id, &self.names);
             self.tell(&hello.name, "+config-update-from", &text);

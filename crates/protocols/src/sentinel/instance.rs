@@ -54,6 +54,8 @@ pub(super) struct Connection {
     pub(super) link: Option<u64>,
     pub(super) is_open: bool,
     opened: MonoTime,
+    /// The IP address that the open connection has reached.
+    pub(super) peer_ip: Option<IpAddr>,
     retry_at: MonoTime,
     /// When the pending connection was started, if it goes to a hostname.
     pub(super) lookup_since: Option<MonoTime>,
@@ -214,15 +216,26 @@ impl Sentinel {
         let is_stuck = is_unanswered && now.since(instance.last_reply) > down_after_us / 2;
         let close_command = is_old(&instance.command) && is_stuck;
         let close_pubsub = is_old(&instance.pubsub) && now.since(instance.last_heard) > 3 * publish_us;
-        let is_server = instance.master.is_some();
+        let master = instance.master.as_ref().and_then(|name| self.masters.get(name));
+        let has_wrong_role =
+            master.is_some_and(|master| (master.instance == key) != (instance.role_reported == Role::Master));
+        if has_wrong_role || close_command || close_pubsub || !instance.is_connected() {
+            let address = instance.address.clone();
+            self.distrust(&address);
+        }
         if close_command {
             self.close_link(key, Channel::Command);
         }
         if close_pubsub {
             self.close_link(key, Channel::Pubsub);
         }
+        self.open_links(key);
+    }
+
+    /// Opens the missing links of an instance.
+    pub(super) fn open_links(&mut self, key: InstanceKey) {
         self.open_link(key, Channel::Command);
-        if is_server {
+        if self.instances.get(&key).is_some_and(|instance| instance.master.is_some()) {
             self.open_link(key, Channel::Pubsub);
         }
     }
@@ -277,8 +290,9 @@ impl Sentinel {
     /// A link that was asked for is open, between these addresses.
     pub fn handle_connected(&mut self, now: Now, link: LinkId, peer_ip: IpAddr, local_ip: IpAddr) {
         self.now = now;
-        if let Some(host) = self.slow_lookups.remove(&link.number) {
-            return self.finish_slow_lookup(link.number, &host, peer_ip);
+        let rechecked = self.take_recheck(link.number).map(|address| address.host);
+        if let Some(host) = self.slow_lookups.remove(&link.number).or(rechecked) {
+            return self.finish_lookup(link.number, &host, peer_ip);
         }
         let host =
             self.links.get(&link.number).and_then(|(key, _)| self.instances.get(key)?.address.host.clone().into());
@@ -295,6 +309,7 @@ impl Sentinel {
         let Credentials { user, pass } = instance.credentials.clone();
         let connection = instance.connection(channel);
         (connection.is_open, connection.opened, connection.lookup_since) = (true, now.mono, None);
+        connection.peer_ip = Some(peer_ip);
         let mut first = Vec::new();
         if !pass.is_empty() {
             first.push(vec![b"AUTH".to_vec(), user.into(), pass]);
@@ -326,6 +341,10 @@ impl Sentinel {
     pub fn handle_closed(&mut self, now: Now, link: LinkId, end: LinkEnd) {
         self.now = now;
         self.slow_lookups.remove(&link.number);
+        if let Some(address) = self.take_recheck(link.number) {
+            // The name remains unconfirmed, however long DNS fails.
+            self.distrust(&address);
+        }
         let Some((key, channel)) = self.links.remove(&link.number) else { return };
         let Some(instance) = self.instances.get_mut(&key) else { return };
         let connection = instance.connection(channel);

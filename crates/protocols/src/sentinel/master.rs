@@ -67,6 +67,9 @@ pub(super) struct Master {
     pub(super) sdown: Option<MonoTime>,
     pub(super) odown: Option<MonoTime>,
     pub(super) replicas: BTreeMap<Address, Replica>,
+    /// Replicas that were dropped for sharing an IP address with another server, each with its `is_demoted`. They
+    /// return if a stale DNS record was the cause.
+    pub(super) duplicates: BTreeMap<Address, bool>,
     /// Keyed by sentinel id.
     pub(super) sentinels: BTreeMap<String, Witness>,
     pub(super) last_hello: Option<MonoTime>,

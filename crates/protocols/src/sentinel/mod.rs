@@ -184,6 +184,7 @@ pub struct Sentinel {
     links: BTreeMap<u64, (InstanceKey, Channel)>,
     /// Connections by hostname that took too long to wait for, with their hostnames.
     slow_lookups: BTreeMap<u64, String>,
+    rechecks: BTreeMap<Address, lookups::Recheck>,
     names: Names,
     scripts: Vec<Script>,
     /// Where this sentinel is to crash in its next failover.
@@ -219,6 +220,7 @@ impl Sentinel {
             instances: BTreeMap::new(),
             links: BTreeMap::new(),
             slow_lookups: BTreeMap::new(),
+            rechecks: BTreeMap::new(),
             names: Names::default(),
             scripts: Vec::new(),
             crashes: Vec::new(),
@@ -266,6 +268,7 @@ impl Sentinel {
             self.watch(&name);
             self.react(&name);
         }
+        self.run_rechecks();
         self.run_scripts();
         self.settle();
     }

@@ -63,6 +63,7 @@ impl Sentinel {
     pub fn learn_name(&mut self, host: &str, ip: IpAddr) {
         self.names.learn(host, ip);
         self.forget_doubles();
+        self.restore_duplicates();
     }
 
     /// Does every server and sentinel have an IP address, either configured or resolved?
@@ -84,6 +85,7 @@ impl Sentinel {
         let replace = |address: &mut Address| address.host = names.ip(&address.host).to_owned();
         for master in self.masters.values_mut() {
             replace(&mut master.address);
+            master.duplicates.clear();
             master.failover.iter_mut().filter_map(|failover| failover.promoted.as_mut()).for_each(replace);
             master.sentinels.values_mut().for_each(|witness| replace(&mut witness.address));
             let replicas = std::mem::take(&mut master.replicas).into_iter();
@@ -95,6 +97,22 @@ impl Sentinel {
                 .collect();
         }
         self.instances.values_mut().for_each(|instance| replace(&mut instance.address));
+    }
+
+    /// Adds the dropped replicas again that no longer share an IP address with another server.
+    fn restore_duplicates(&mut self) {
+        for name in self.names_of_masters() {
+            let duplicates = self.masters.get(&name).map(|master| master.duplicates.clone()).unwrap_or_default();
+            for (address, is_demoted) in duplicates {
+                if self.add_replica(&name, &address)
+                    && let Some(master) = self.masters.get_mut(&name)
+                {
+                    master.duplicates.remove(&address);
+                    master.replicas.entry(address).and_modify(|replica| replica.is_demoted = is_demoted);
+                    self.needs_save = true;
+                }
+            }
+        }
     }
 
     /// Removes replicas that duplicate another replica, or the master, under a second name.
@@ -113,8 +131,13 @@ impl Sentinel {
                 }
             }
             for address in doubles {
-                let replica = self.masters.get_mut(&name).and_then(|master| master.replicas.remove(&address));
-                replica.iter().for_each(|replica| self.release_instance(replica.instance));
+                let Some(master) = self.masters.get_mut(&name) else { break };
+                let Some(replica) = master.replicas.remove(&address) else { continue };
+                if address.host.parse::<IpAddr>().is_err() {
+                    master.duplicates.insert(address.clone(), replica.is_demoted);
+                }
+                self.release_instance(replica.instance);
+                self.distrust(&address);
                 self.needs_save = true;
             }
         }

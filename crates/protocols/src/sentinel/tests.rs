@@ -52,6 +52,9 @@ struct World {
     saves: usize,
     has_full_disk: bool,
     resolver: Resolver,
+    /// Hostnames that lead to a server whatever the port. Server N then has the address 10.0.0.N.
+    records: BTreeMap<&'static str, u8>,
+    lookups: usize,
 }
 
 impl World {
@@ -94,6 +97,8 @@ impl World {
             saves: 0,
             has_full_disk: false,
             resolver: Resolver::Working,
+            records: BTreeMap::new(),
+            lookups: 0,
         }
     }
 
@@ -119,6 +124,12 @@ impl World {
                     if self.resolver == Resolver::Failing {
                         self.sentinels[at].handle_closed(self.now, link, LinkEnd::Lost);
                     }
+                }
+                Output::Connect { link, host, .. } if self.records.contains_key(host.as_str()) => {
+                    let server = self.records[host.as_str()];
+                    self.lookups += 1;
+                    self.links.insert((at, link.number), server.into());
+                    self.sentinels[at].handle_connected(self.now, link, [10, 0, 0, server].into(), LOCAL);
                 }
                 Output::Connect { link, port, .. } if self.is_reached(at, port) => {
                     self.links.insert((at, link.number), port);
@@ -777,6 +788,66 @@ fn a_master_whose_name_stops_resolving_is_reached_at_its_last_address() {
             sentinel.handle_connected(world.now, link_id(lookups[0]), [127, 0, 0, 2].into(), LOCAL);
             assert_eq!(sentinel.master_address(b"named"), Some(Address::new("127.0.0.2", 1)));
         }
+    }
+}
+
+/// The master `a` and its replica `b`. The master does not list the replica, so only the sentinel can remember it.
+fn named_group() -> World {
+    let mut world = World::new(26, 1, 1, 1);
+    let lines = ["resolve-hostnames yes", "monitor mymaster a 6379 2", "known-replica mymaster b 6379"];
+    let lines = lines.map(|line| crate::config::words::split_words(line.as_bytes()).expect("words"));
+    world.sentinels[0] = Sentinel::restore(&lines, Settings::default(), world.now, 1).expect("valid lines");
+    world.servers.get_mut(&2).expect("a server").master = Some(2);
+    world.report(2, "master_host:a master_port:6379");
+    world.records.extend([("a", 1), ("b", 2)]);
+    world
+}
+
+#[test]
+fn links_follow_names_that_led_to_each_others_server() {
+    for (stale, first_corrected) in [([2, 1], ("a", 1)), ([2, 1], ("b", 2)), ([1, 1], ("a", 1)), ([2, 2], ("b", 2))] {
+        let mut world = named_group();
+        world.run(310_000);
+        world.records.extend(["a", "b"].into_iter().zip(stale));
+        [1, 2].into_iter().for_each(|port| world.break_links(port));
+        world.run(30_000);
+        world.records.extend([first_corrected]);
+        world.run(30_000);
+        world.records.extend([("a", 1), ("b", 2)]);
+        world.run(4000);
+        let instances = world.sentinels[0].instances.values();
+        let reached: Vec<_> =
+            instances.map(|one| (one.address.host.as_str(), one.run_id.trim_start_matches('0'))).collect();
+        assert_eq!(reached, [("a", "1"), ("b", "2")], "{stale:?} {first_corrected:?}");
+        assert_eq!((world.count("+sdown"), world.servers[&1].master), (world.count("-sdown"), None));
+    }
+}
+
+#[test]
+fn a_failover_to_a_replica_with_a_stale_record_is_adopted() {
+    let mut world = named_group();
+    world.records.insert("b", 1);
+    world.run(1000);
+    let hello = format!("127.0.0.1,26001,{:040},1,mymaster,b,6379,1", 7);
+    world.ask_sentinel(0, &["PUBLISH", "", &hello]);
+    world.records.insert("b", 2);
+    world.run(4000);
+    let master = &world.sentinels[0].masters["mymaster"];
+    assert_eq!(master.address.host, "b");
+    assert!(master.replicas[&Address::new("a", 6379)].is_demoted);
+}
+
+#[test]
+fn rechecks_of_a_correct_name_or_an_alias_change_nothing_and_stop() {
+    for server_of_b in [2, 1] {
+        let mut world = named_group();
+        world.records.insert("b", server_of_b);
+        world.run(1000);
+        let (links, events) = (world.links.clone(), world.events.len());
+        world.run(310_000);
+        let lookups = world.lookups;
+        world.run(30_000);
+        assert_eq!((world.links, world.events.len(), world.lookups), (links, events, lookups));
     }
 }
 
