@@ -6,7 +6,7 @@ use clap::{Args, Parser};
 use futures_util::future::join_all;
 
 use super::lost_nodes::{self, is_lost};
-use super::{addresses, lock};
+use super::{addresses, is_other_pod, lock};
 use crate::admin::address::Address;
 use crate::admin::survey::Node;
 use crate::admin::{Result, bail};
@@ -135,11 +135,18 @@ impl Joiner<'_> {
         Ok(())
     }
 
-    /// The reachable pods, which include this one.
+    /// The reachable pods, which include this one. Fails while a name leads to the wrong pod.
     async fn query(&self) -> Result<Vec<Node>> {
         let replies = join_all(self.addresses.iter().map(|address| Node::query(&self.session.client, address))).await;
         let mut pods = Vec::new();
         for (reply, address) in replies.into_iter().zip(&self.addresses) {
+            if let Some(name) = reply.as_ref().ok().and_then(|pod| pod.member.hostname.as_ref())
+                && is_other_pod(&self.arguments.pods, address, name)
+            {
+                // Only a new connection resolves the name again.
+                self.session.client.close_idle();
+                bail!("{address} still resolves to the IP address of {name}");
+            }
             if reply.is_ok() || *address == self.arguments.myself {
                 pods.push(reply?);
             }

@@ -1,14 +1,20 @@
 //! `russet pod find-master` and `step-down`. A pod's configuration is read-only, so it asks for its role at each start.
 
+use std::collections::BTreeSet;
+
 use clap::{Args, value_parser};
 use futures_util::future::join_all;
 
-use super::addresses;
+use super::{addresses, is_other_pod};
 use crate::admin::address::Address;
 use crate::admin::client::{Client, Fields};
 use crate::admin::{Result, bail};
 use crate::cli::output::Outcome;
 use crate::cli::session::Session;
+
+/// The commands that return the host name which a pod announces.
+const SERVER_NAME: &[&str] = &["CONFIG", "GET", "replica-announce-ip"];
+const SENTINEL_NAME: &[&str] = &["SENTINEL", "CONFIG", "GET", "announce-ip"];
 
 #[derive(Args)]
 pub(in crate::cli) struct Group {
@@ -57,7 +63,7 @@ async fn current_master(client: &Client, FindArguments { group, bootstrap }: &Fi
     if let Some(host) = newest.filter(|_| views.len() > usize::from(group.sentinel_count / 2)) {
         return Ok(host.to_owned());
     }
-    let servers = ask_all(client, addresses(&group.servers, group.server_count), &["INFO", "replication"]).await;
+    let servers = ask_all(client, &group.servers, group.server_count, SERVER_NAME, &["INFO", "replication"]).await;
     let masters = servers.iter().filter(|(_, info)| info.text("role") == "master");
     if let Some((address, _)) = masters.max_by_key(|(_, info)| info.number("connected_slaves")) {
         return Ok(address.host.clone());
@@ -101,7 +107,7 @@ pub(super) async fn step_down(session: &Session<'_>, group: &Group) -> Result<Ou
 impl Group {
     /// What each reachable sentinel reports about the master.
     async fn views(&self, client: &Client) -> Vec<(Address, Fields)> {
-        ask_all(client, addresses(&self.sentinels, self.sentinel_count), &["SENTINEL", "MASTER", &self.master_name])
+        ask_all(client, &self.sentinels, self.sentinel_count, SENTINEL_NAME, &["SENTINEL", "MASTER", &self.master_name])
             .await
     }
 }
@@ -110,8 +116,25 @@ fn is_failing_over((_, view): &(Address, Fields)) -> bool {
     view.text("flags").contains("failover_in_progress")
 }
 
-/// Omits the pods that fail.
-async fn ask_all(client: &Client, pods: Vec<Address>, command: &[&str]) -> Vec<(Address, Fields)> {
-    let replies = join_all(pods.iter().map(|pod| client.fields(pod, command))).await;
-    pods.into_iter().zip(replies).filter_map(|(pod, reply)| Some((pod, reply.ok()?))).collect()
+/// One reply per pod, under the pod's own name even if a stale DNS record led to it. Omits the pods that fail.
+async fn ask_all(
+    client: &Client,
+    pattern: &Address,
+    count: u16,
+    name_command: &[&str],
+    command: &[&str],
+) -> Vec<(Address, Fields)> {
+    let replies = join_all(addresses(pattern, count).into_iter().map(|mut pod| async move {
+        let reply = client.fields(&pod, command).await.ok()?;
+        // The user may lack the permission for this command.
+        let name = client.fields(&pod, name_command).await.unwrap_or_default().0.into_values().next();
+        if let Some(name) = name.filter(|name| is_other_pod(pattern, &pod, name)) {
+            // Only a new connection resolves the name again.
+            client.close_idle();
+            pod.host = name;
+        }
+        Some((pod, reply))
+    }));
+    let mut seen = BTreeSet::new();
+    replies.await.into_iter().flatten().filter(|(pod, _)| seen.insert(pod.clone())).collect()
 }

@@ -9,5 +9,6 @@ mod inspect;
 mod local;
 mod migrate;
 mod pinned;
+mod pod;
 mod scale;
 mod settings;
