@@ -10,7 +10,7 @@ COPY src src
 COPY benches benches
 COPY tests/sim tests/sim
 COPY scripts/build-pgo scripts/
-RUN program=$(scripts/build-pgo) && strip --strip-debug -o /russet "$program"
+RUN program=$(bash scripts/build-pgo) && strip --strip-debug -o /russet "$program"
 
 FROM debian:bookworm-slim
 # `russet cli` and `russet migrate` verify managed services against the public CAs.
@@ -21,6 +21,9 @@ COPY scripts/cluster /usr/local/bin/russet-cluster
 COPY scripts/servers.sh /usr/local/bin/
 COPY deploy/packaging/container-start deploy/packaging/container-health /usr/local/bin/
 COPY config/russet.conf /etc/russet/russet.conf
+# COPY keeps the modes of the checkout, which depend on its umask.
+RUN cd /usr/local/bin && chmod 755 russet-cluster container-start container-health /etc/russet \
+  && chmod 644 servers.sh /etc/russet/russet.conf
 # Clients come from outside the container.
 RUN sed -i 's/^#protected-mode yes$/protected-mode no/' /etc/russet/russet.conf \
   && ln -s container-start /usr/local/bin/redis-server \

@@ -188,6 +188,20 @@ fn the_helm_chart_is_valid_and_its_job_forms_a_cluster() {
     run_job_and_probe(&all, dir, config.as_str().expect("a file"), secret.as_str().expect("a file"));
 }
 
+/// Argo CD renders the chart with `helm template`.
+#[test]
+fn the_charts_job_is_renamed_only_when_it_changes() {
+    if !has_tool("RUSSET_TEST_HELM") {
+        return;
+    }
+    let name = |values: &str| {
+        let text = stdout_of(&mut helm("template", &format!("autoJoin=false,{values}")));
+        text.lines().find(|line| line.contains("-create-")).expect("the Job's name").to_owned()
+    };
+    assert_ne!(name("image.tag=a"), name("image.tag=b"));
+    assert_eq!(name("image.tag=a"), name("image.tag=a,maxmemory=1gb"));
+}
+
 #[test]
 fn the_charts_proxy_service_reaches_the_configured_port() {
     if !has_tool("RUSSET_TEST_HELM") {

@@ -139,6 +139,20 @@ fn a_container_adds_options_to_its_configuration() {
 }
 
 #[test]
+fn the_image_sets_the_mode_of_every_file_from_the_checkout() {
+    let text = std::fs::read_to_string(format!("{ROOT}/Dockerfile")).expect("the Dockerfile");
+    let stage = text.rsplit("\nFROM ").next().expect("the last stage");
+    let name = |path| Path::file_name(Path::new(path));
+    let set: Vec<_> =
+        stage.lines().filter(|line| line.contains("chmod ")).flat_map(|line| line.split(' ')).map(name).collect();
+    for copy in stage.lines().filter_map(|line| line.strip_prefix("COPY ")).filter(|copy| !copy.starts_with("--from")) {
+        let (sources, target) = copy.rsplit_once(' ').expect("a target");
+        let files = if target.ends_with('/') { sources } else { target };
+        assert!(files.split(' ').all(|file| set.contains(&name(file))), "{copy}");
+    }
+}
+
+#[test]
 fn a_container_is_healthy_while_its_server_answers() {
     let is_healthy = |pid: &str| {
         let status = Command::new(format!("{ROOT}/deploy/packaging/container-health")).arg(pid).status();
