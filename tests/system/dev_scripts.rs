@@ -57,6 +57,18 @@ fn a_malformed_count_fails_the_run() {
     }
 }
 
+/// macOS has bash 3.2.
+#[test]
+fn the_quick_start_scripts_avoid_newer_bash_features() {
+    for name in ["cluster", "sentinel", "servers.sh", "test", "report-skips"] {
+        let text = std::fs::read_to_string(format!("{ROOT}/scripts/{name}")).expect("a script");
+        for feature in ["mapfile", "readarray", "[-1]", "declare -A", "local -n", "wait -n", ",,}", "^^}", "|&", "&>>"]
+        {
+            assert!(!text.contains(feature), "scripts/{name} uses {feature}");
+        }
+    }
+}
+
 /// Runs the current test again under `scripts/report-skips`, with [`EXAMPLE`] set.
 fn rerun(policy: &str, value: &str) -> (bool, String) {
     let mut command = Command::new(format!("{ROOT}/scripts/report-skips"));

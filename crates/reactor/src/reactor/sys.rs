@@ -47,9 +47,28 @@ fn raise_nofile(wanted: libc::rlim_t) -> libc::rlim_t {
     if unsafe { libc::setrlimit(libc::RLIMIT_NOFILE, &raised) } == 0 {
         return wanted;
     }
-    let most = libc::rlimit { rlim_cur: limit.rlim_max.min(wanted), rlim_max: limit.rlim_max };
-    // SAFETY: the pointer is to a live rlimit.
-    if unsafe { libc::setrlimit(libc::RLIMIT_NOFILE, &most) } == 0 { most.rlim_cur } else { limit.rlim_cur }
+    highest_accepted(limit.rlim_cur, limit.rlim_max.min(wanted), |rlim_cur| {
+        // SAFETY: the pointer is to a live rlimit.
+        unsafe { libc::setrlimit(libc::RLIMIT_NOFILE, &libc::rlimit { rlim_cur, ..limit }) == 0 }
+    })
+}
+
+/// Bisects for the highest limit that `set` accepts. macOS reports no hard limit, but refuses a soft limit above
+/// `kern.maxfilesperproc`.
+fn highest_accepted(
+    mut accepted: libc::rlim_t,
+    mut max: libc::rlim_t,
+    mut set: impl FnMut(libc::rlim_t) -> bool,
+) -> libc::rlim_t {
+    while accepted < max {
+        let middle = max - (max - accepted) / 2;
+        if set(middle) {
+            accepted = middle;
+        } else {
+            max = middle - 1;
+        }
+    }
+    accepted
 }
 
 /// The effective user of the process.
@@ -373,4 +392,16 @@ pub(super) fn read_appending(
     // SAFETY: recvmsg fills the parts in order, so it has initialized this much of the spare capacity.
     unsafe { bytes.set_len(bytes.len() + total.min(count)) };
     Ok(total)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_descriptor_limit_rises_as_far_as_the_kernel_allows() {
+        for (allowed, expected) in [(0, 256), (10_240, 10_240), (1 << 20, 50_000)] {
+            assert_eq!(highest_accepted(256, 50_000, |limit| limit <= allowed), expected);
+        }
+    }
 }

@@ -95,7 +95,7 @@ fn pass_if_all(tests: &[(u16, u32, u32, u32)]) -> Vec<Instruction> {
     tests.iter().enumerate().flat_map(compile).chain([PASS]).collect()
 }
 
-#[cfg(all(test, not(russet_portable)))]
+#[cfg(all(test, target_os = "linux", not(russet_portable)))]
 mod tests {
     use std::io::{ErrorKind, Read, Write};
     use std::net::TcpStream;
