@@ -61,7 +61,7 @@ impl Node {
     pub(super) fn run_cluster(&mut self) {
         let now = self.server.now;
         let Some(is_retry_due) = self.nodes_conf.as_mut().map(|conf| conf.file.take_retry(now.mono)) else { return };
-        let Some(cluster) = self.cluster_of_now() else { return };
+        let Some(cluster) = self.refreshed_cluster() else { return };
         if is_retry_due {
             cluster.save_config(now);
         }
@@ -72,7 +72,7 @@ impl Node {
     }
 
     /// The cluster's state machine, updated with the current state of this server.
-    pub(super) fn cluster_of_now(&mut self) -> Option<&mut Cluster> {
+    pub(super) fn refreshed_cluster(&mut self) -> Option<&mut Cluster> {
         let readiness = readiness(&self.server);
         let is_settled =
             self.server.is_all_committed() && !slot_transfer::is_pending(self.server.sync_replication.as_deref());
@@ -121,7 +121,7 @@ impl Node {
             "a master replicates nobody"
         );
         self.resume_writes_if_saved();
-        self.answer_changes();
+        self.reply_to_saved_changes();
         self.acknowledge_if_saved();
     }
 
@@ -152,7 +152,7 @@ impl Node {
     }
 
     /// Replies to the clients that wait for their cluster changes to be written to nodes.conf.
-    fn answer_changes(&mut self) {
+    fn reply_to_saved_changes(&mut self) {
         let Some(NodesConf { file, .. }) = &self.nodes_conf else { return };
         let awaiting = &mut self.server.awaiting_nodes_conf;
         awaiting.iter_mut().for_each(|(number, _)| *number = number.or(Some(file.ordered())));

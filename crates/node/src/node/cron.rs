@@ -21,11 +21,11 @@ const EXPIRE_SLICE_US: u64 = 500;
 const EXPIRE_SLICE_KEYS: usize = 64;
 /// The event loop's timeout has millisecond resolution. If clients wait for a deadline that is closer than this, the
 /// loop polls without sleeping.
-const LEAST_SLEEP_US: u64 = 500;
+const SLEEP_US_MIN: u64 = 500;
 /// The polling interval, in microseconds, while clients wait for lazy freeing or for a backlog to drain.
-const FREED_LOOK_US: u64 = 200;
+const MEMORY_POLL_US: u64 = 200;
 /// A snapshot yields to requests. After this many microseconds without a request, it checks whether it can continue.
-const HELD_BACK_US: u64 = 1000;
+const SNAPSHOT_IDLE_US: u64 = 1000;
 /// The maximum number of clients checked in one run of cron, unless checking each client once a second takes more.
 const CLIENTS_PER_CRON: usize = 200;
 
@@ -112,21 +112,21 @@ impl Node {
             if !snapshot::is_held_back(server) {
                 return 0;
             }
-            wait = wait.min(HELD_BACK_US);
+            wait = wait.min(SNAPSHOT_IDLE_US);
         }
         // Compared with the time at which the turn began, because that time decided whether a sync was due. The sync
         // may have become due since.
         let gathers_until = server.persistence.aof.gathers_until(server.held.len());
         if let Some(until) = gathers_until.filter(|&until| until > server.now.mono) {
             let left = until.since(now);
-            wait = wait.min(if left < LEAST_SLEEP_US { 0 } else { left });
+            wait = wait.min(if left < SLEEP_US_MIN { 0 } else { left });
         }
         if !server.awaiting_freed.is_empty() || server.memory.delays_writers() {
-            wait = wait.min(FREED_LOOK_US);
+            wait = wait.min(MEMORY_POLL_US);
         }
         if server.eviction.left_over > 0 {
             // Another thread may be freeing enough memory already.
-            wait = wait.min(if server.keyspace.garbage.pending() > 0 { FREED_LOOK_US } else { 0 });
+            wait = wait.min(if server.keyspace.garbage.pending() > 0 { MEMORY_POLL_US } else { 0 });
         }
         if let Some(until) = server.pause.until {
             wait = wait.min(until.since(now));
@@ -187,7 +187,7 @@ impl Node {
     }
 
     /// Continues the eviction that commands left unfinished above `maxmemory`.
-    pub(super) fn evict_left_over(&mut self) {
+    pub(super) fn continue_eviction(&mut self) {
         if self.server.eviction.left_over > 0 {
             memory::make_room(&mut self.server);
             settle(&mut self.server);

@@ -91,7 +91,7 @@ impl Node {
     /// Another node has connected to the cluster bus. None if there is no cluster: the connection is closed.
     pub fn accept_link(&mut self, addresses: LinkAddresses) -> Option<LinkId> {
         let now = self.server.now;
-        let link = self.cluster_of_now()?.accept_link(now, addresses.peer, addresses.local);
+        let link = self.refreshed_cluster()?.accept_link(now, addresses.peer, addresses.local);
         self.apply_cluster_outputs();
         Some(link)
     }
@@ -113,7 +113,7 @@ impl Node {
 
     fn with_cluster(&mut self, handle: impl FnOnce(&mut Cluster, Now)) {
         let now = self.server.now;
-        if let Some(cluster) = self.cluster_of_now() {
+        if let Some(cluster) = self.refreshed_cluster() {
             handle(cluster, now);
             self.apply_cluster_outputs();
         }

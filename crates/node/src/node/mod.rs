@@ -352,7 +352,7 @@ impl Node {
         }
         if self.server.keyspace.is_renewing_access() || self.server.eviction.left_over > 0 {
             self.renew_access();
-            self.evict_left_over();
+            self.continue_eviction();
             ended("eviction-cycle");
         }
         if self.server.keyspace.compression.due_at.is_some_and(|at| at <= now) {

@@ -19,12 +19,12 @@ impl Node {
     pub fn open_sentinel(&mut self, lines: &[Vec<Vec<u8>>]) -> Result<(), (usize, String)> {
         let server = &mut self.server;
         let (settings, seed) = (Settings::of(&server.config), server.rng.next_u64());
-        for (place, line) in lines.iter().enumerate() {
+        for (index, line) in lines.iter().enumerate() {
             let words: Vec<_> = line.iter().map(|word| String::from_utf8_lossy(word)).collect();
             if let [option, _, path] = &words[..]
                 && let Some(refusal) = refuse_script(&mut *server.host, option, path)
             {
-                return Err((place, format!("{refusal}.")));
+                return Err((index, format!("{refusal}.")));
             }
         }
         let sentinel = Sentinel::restore(lines, settings, server.now, seed)?;

@@ -21,7 +21,7 @@ const SCANNED_PER_EF: usize = 24;
 const OFFERED_MAX: usize = 8192;
 const OFFERED_SHARE_MAX: usize = 2;
 /// A scan keeps this many documents beyond `k`, to replace results that are removed before it completes.
-const SPARES: usize = 8;
+const EXTRA_CANDIDATES: usize = 8;
 /// The estimated time of a call to the filter, and of an operation on the heap.
 const ACCEPT_NS: usize = 10;
 const HEAP_NS: usize = 60;
@@ -204,7 +204,7 @@ impl Nearest {
 
     /// The number of candidates that a scan keeps.
     fn capacity(&self) -> usize {
-        self.k.saturating_add(SPARES)
+        self.k.saturating_add(EXTRA_CANDIDATES)
     }
 
     /// The distance beyond which a scan can skip a document.

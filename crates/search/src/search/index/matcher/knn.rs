@@ -21,7 +21,7 @@ const COMPARISONS_PER_EF: usize = 32;
 /// The maximum number of matches that are collected before their distances are computed, or the graph is chosen.
 const BATCH_DOCS_MAX: usize = 1 << 16;
 /// This many documents are kept beyond `k`, to replace those that are removed before the search completes.
-const SPARES: usize = 8;
+const EXTRA_CANDIDATES: usize = 8;
 const PREFETCH_DISTANCE: usize = 4;
 const HEAP_NS: usize = 60;
 
@@ -37,13 +37,13 @@ pub struct KnnSearch {
 }
 
 enum Phase {
-    Direct(Box<Direct>),
+    BruteForce(Box<BruteForce>),
     Whole(Box<Nearest>),
     Emitting,
 }
 
 /// A brute-force search among the matches of the condition.
-struct Direct {
+struct BruteForce {
     probe: Probe,
     /// Matches whose distances remain to be computed.
     batch: Vec<DocId>,
@@ -71,7 +71,7 @@ impl KnnSearch {
                 let break_even = graph_ef(index, knn)
                     .map(|ef| ef.saturating_mul(COMPARISONS_PER_EF).saturating_mul(vectors.len()).isqrt())
                     .filter(|&count| count < vectors.len() / 2);
-                Phase::Direct(Box::new(Direct {
+                Phase::BruteForce(Box::new(BruteForce {
                     probe,
                     batch: Vec::new(),
                     batch_len_max: break_even.unwrap_or(256).clamp(1, BATCH_DOCS_MAX),
@@ -105,26 +105,26 @@ impl KnnSearch {
         };
         loop {
             match &mut self.phase {
-                Phase::Direct(direct) if direct.is_batch_complete => {
-                    direct.compare(vectors, self.k.saturating_add(SPARES), budget);
+                Phase::BruteForce(brute_force) if brute_force.is_batch_complete => {
+                    brute_force.compare(vectors, self.k.saturating_add(EXTRA_CANDIDATES), budget);
                 }
-                Phase::Direct(direct) if direct.is_scan_complete => {
+                Phase::BruteForce(brute_force) if brute_force.is_scan_complete => {
                     budget.spend(HEAP_NS);
-                    match direct.nearest.pop() {
+                    match brute_force.nearest.pop() {
                         Some((key, doc)) => self.results.push((doc, number_of(key))),
                         None => self.phase = Phase::Emitting,
                     }
                 }
-                Phase::Direct(direct) => {
+                Phase::BruteForce(brute_force) => {
                     let progress = filter.scan(index, scope, None, budget, |found, _| {
-                        direct.batch.extend(Some(found.doc).filter(|&doc| has_vector(doc)));
-                        direct.is_batch_complete = direct.batch.len() >= direct.batch_len_max;
-                        if direct.is_batch_complete { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+                        brute_force.batch.extend(Some(found.doc).filter(|&doc| has_vector(doc)));
+                        brute_force.is_batch_complete = brute_force.batch.len() >= brute_force.batch_len_max;
+                        if brute_force.is_batch_complete { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
                     });
                     if progress == Progress::Done {
-                        (direct.is_scan_complete, direct.is_batch_complete) = (true, true);
-                    } else if direct.is_batch_complete && direct.yields_to_graph {
-                        let nearest = Nearest::new(vectors, direct.probe.clone(), self.k, self.ef_runtime);
+                        (brute_force.is_scan_complete, brute_force.is_batch_complete) = (true, true);
+                    } else if brute_force.is_batch_complete && brute_force.yields_to_graph {
+                        let nearest = Nearest::new(vectors, brute_force.probe.clone(), self.k, self.ef_runtime);
                         self.phase = Phase::Whole(Box::new(nearest));
                     }
                 }
@@ -166,7 +166,7 @@ fn graph_ef(index: &Index, knn: &Knn) -> Option<usize> {
     Some(knn.ef_runtime.unwrap_or(ef_runtime).max(knn.k))
 }
 
-impl Direct {
+impl BruteForce {
     /// Computes distances until the batch is empty or the budget is spent.
     fn compare(&mut self, vectors: &VectorIndex, k: usize, budget: &mut Budget) {
         let compare_ns = vectors.compare_ns();
