@@ -1,9 +1,9 @@
 //! Threads for the node's jobs, and waking the loop when they have results.
 
 use std::io;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use crate::base::job::{Breathe, Job, Progress, Urgency, Wait, Wake};
 use crate::storage::alloc;
@@ -20,12 +20,19 @@ const SLICE_US: u64 = 100;
 /// The `nice` value of a job of low urgency. It gets a quarter of a processor that one other thread wants too.
 const NICENESS: i32 = 5;
 
+/// A yield that takes this long has given a whole time slice to a thread that does not yield in return.
+const LONG_YIELD_US: u64 = 1000;
+/// Long yields may take a tenth of the time, averaged over this window.
+const YIELD_DIVISOR: u64 = 10;
+const YIELD_WINDOW_US: u64 = 500_000;
+
 /// The state that jobs and the loop share.
 pub(super) struct Jobs {
     /// Wakes the loop's poll.
     waker: Arc<mio::Waker>,
     woken: Arc<(Mutex<Woken>, Condvar)>,
     places: Arc<Places>,
+    yields: Arc<YieldBudget>,
     allows_scheduling_hints: bool,
 }
 
@@ -45,6 +52,40 @@ struct Places {
     job: AtomicUsize,
 }
 
+/// Bounds the time that the loop and its jobs lose by yielding. Beside a busy process, a thread that always yields
+/// would get only microseconds for each of that process's time slices.
+struct YieldBudget {
+    start: Instant,
+    /// No thread yields before this time since `start`.
+    resume_at_us: AtomicU64,
+}
+
+impl YieldBudget {
+    fn new() -> YieldBudget {
+        YieldBudget { start: Instant::now(), resume_at_us: AtomicU64::new(0) }
+    }
+
+    fn yield_now(&self) {
+        let now_us = || self.start.elapsed().as_micros() as u64;
+        let before_us = now_us();
+        if self.allows(before_us) {
+            std::thread::yield_now();
+            self.charge(before_us, now_us() - before_us);
+        }
+    }
+
+    fn allows(&self, now_us: u64) -> bool {
+        now_us >= self.resume_at_us.load(Ordering::Relaxed)
+    }
+
+    fn charge(&self, start_us: u64, lost_us: u64) {
+        if lost_us >= LONG_YIELD_US {
+            self.resume_at_us.fetch_max(start_us.saturating_sub(YIELD_WINDOW_US), Ordering::Relaxed);
+            self.resume_at_us.fetch_add(lost_us.min(YIELD_WINDOW_US) * YIELD_DIVISOR, Ordering::Relaxed);
+        }
+    }
+}
+
 /// Notes the processor of this thread, and tells whether the other thread was seen on the same one. Without yielding,
 /// two busy threads on one processor take turns of several milliseconds.
 fn meet(own: &AtomicUsize, other: &AtomicUsize) -> bool {
@@ -57,7 +98,13 @@ impl Jobs {
     /// Jobs that wake the poll with this waker.
     pub(super) fn new(waker: mio::Waker) -> Jobs {
         let allows_scheduling_hints = sys::allows_scheduling_hints();
-        Jobs { waker: Arc::new(waker), woken: Arc::default(), places: Arc::default(), allows_scheduling_hints }
+        Jobs {
+            waker: Arc::new(waker),
+            woken: Arc::default(),
+            places: Arc::default(),
+            yields: Arc::new(YieldBudget::new()),
+            allows_scheduling_hints,
+        }
     }
 
     /// The waker of the main poll.
@@ -82,18 +129,18 @@ impl Jobs {
     }
 
     pub(super) fn breathe(&self) -> Breathe {
-        let places = self.places.clone();
+        let (places, yields) = (self.places.clone(), self.yields.clone());
         Arc::new(move || {
             meet(&places.job, &places.node);
-            // Always yield, even if the loop is elsewhere: another process may be waiting for this processor, such as a
+            // Yield even if the loop is elsewhere: another process may be waiting for this processor, such as a
             // client that sends its next request only then.
-            std::thread::yield_now();
+            yields.yield_now();
         })
     }
 
     pub(super) fn give_way(&self) {
         if meet(&self.places.node, &self.places.job) {
-            std::thread::yield_now();
+            self.yields.yield_now();
         }
     }
 
@@ -126,5 +173,29 @@ impl Jobs {
         state.waiting = true;
         let waited = condvar.wait_timeout_while(state, at_most, |state| !state.woken);
         *waited.unwrap_or_else(PoisonError::into_inner).0 = Woken::default();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The percentage of time that is lost by a thread that offers to yield after every 100 us of work.
+    fn lost_percent(yield_us: u64) -> u64 {
+        let (budget, mut now_us, mut lost_us) = (YieldBudget::new(), 0, 0);
+        while now_us < 10_000_000 {
+            now_us += 100;
+            if budget.allows(now_us) {
+                budget.charge(now_us, yield_us);
+                (now_us, lost_us) = (now_us + yield_us, lost_us + yield_us);
+            }
+        }
+        100 * lost_us / now_us
+    }
+
+    #[test]
+    fn only_long_yields_are_rationed() {
+        assert_eq!(lost_percent(100), 50);
+        assert!((9..=11).contains(&lost_percent(4000)));
     }
 }
