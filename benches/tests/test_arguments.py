@@ -10,6 +10,7 @@ DOCUMENTED = [
     "backup --binary p --megabytes 9",
     "caching --clients 9 --scale 0.5 --program p --redis r",
     "compression --cases keys,cpu --data json,random --sizes 300,10000 --scale 0.5 --program p",
+    "copy --source q --binary p --megabytes 9 --restricted",
     "defrag --binary p --megabytes 9 --kind hash --load --option hz=9",
     "full-cluster --server a=p --server b=q --megabytes 24 --rate 4000 --seed 2",
     "full-sync --server a=p --keys 9 --readers 2 --tune hz 9 --preload l",
