@@ -69,7 +69,8 @@ fn a_flush_or_shutdown_does_not_wait_for_an_obsolete_snapshot() {
     );
     wait_for(&server, "INFO persistence", "aof_rewrite_in_progress:0\r\naof_rewrite_scheduled:0");
     assert_eq!(ask(&server, "DEBUG LOADAOF\r\nDBSIZE"), "+OK\r\n:1");
-    for commands in ["FLUSHALL ASYNC", "CONFIG SET rdb-key-save-delay 0"] {
+    let incomplete_aof = "CONFIG SET appendonly no\r\nCONFIG SET appendonly yes rdb-key-save-delay 0";
+    for commands in ["FLUSHALL ASYNC", "CONFIG SET rdb-key-save-delay 0", incomplete_aof] {
         server = start();
         let _replica = ours(&["--replicaof", "127.0.0.1", &server.port().to_string()]);
         wait_for(&server, "INFO persistence", "current_save_keys_total:1000");

@@ -318,6 +318,8 @@ fn save_for_the_last_time(server: &mut Server, request: ShutdownRequest) -> bool
     if !abort_rewrite(&mut PersistenceContext::of(server), is_forced) {
         return false;
     }
+    let event = snapshot::abort_full_sync(&mut PersistenceContext::of(server), "the server is shutting down");
+    commit::route(server, event);
     if server.persistence.aof.state != AofState::Off {
         log::notice("Calling fsync() on the AOF file.");
         aof::write_and_sync(server);
@@ -335,8 +337,6 @@ fn save_for_the_last_time(server: &mut Server, request: ShutdownRequest) -> bool
     let wants_save = request.save || (!request.nosave && !server.config.save.0.is_empty());
     let mut has_saved = false;
     if wants_save {
-        let event = snapshot::abort_full_sync(&mut PersistenceContext::of(server), "the server is shutting down");
-        commit::route(server, event);
         log::notice("Saving the final RDB snapshot before exiting.");
         has_saved = snapshot_queue::save_now(server).is_ok();
         if !has_saved {
