@@ -825,3 +825,20 @@ fn a_connection_of_another_node_moves_slots_and_does_nothing_else() {
         ),
     );
 }
+
+#[test]
+fn a_slot_command_waits_only_for_a_trim_of_its_own_slots() {
+    let trimmed = russet::base::slot::Slot::of_key(b"b");
+    for command in ["CLUSTER ADDSLOTS %", "CLUSTER ADDSLOTSRANGE % %", "CLUSTER SETSLOT % STABLE"] {
+        let mut node = TestNode::new(CLUSTER);
+        node.advance_ms(2500);
+        // The pause stops the trim in the background.
+        node.ask("CLIENT PAUSE 10000 WRITE");
+        node.node.server.slot_moves.leftovers.insert(trimmed);
+        node.node.server.slot_moves.has_leftovers = true;
+        for (slot, is_pending) in [("1", true), ("3300", false)] {
+            assert_eq!(node.ask(&command.replace('%', slot)), "OK");
+            assert_eq!(node.node.server.slot_moves.has_leftovers, is_pending, "{command} {slot}");
+        }
+    }
+}

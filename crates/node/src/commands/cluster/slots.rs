@@ -35,7 +35,7 @@ fn addslots(cx: &mut ServerContext<'_>) -> CommandResult {
     let now = cx.now;
     cluster_of(cx)?;
     let slots = slots_in(&cx.argv[2..])?;
-    export::end_leftovers(cx.server);
+    complete_trim(cx, &slots);
     cluster_of(cx)?.add_slots(now, &slots)?;
     done(cx)
 }
@@ -58,7 +58,7 @@ fn addslotsrange(cx: &mut ServerContext<'_>) -> CommandResult {
     let now = cx.now;
     cluster_of(cx)?;
     let slots = slots_in_ranges(cx.argv, "cluster|addslotsrange")?;
-    export::end_leftovers(cx.server);
+    complete_trim(cx, &slots);
     cluster_of(cx)?.add_slots(now, &slots)?;
     done(cx)
 }
@@ -321,8 +321,7 @@ fn setslot(cx: &mut ServerContext<'_>) -> CommandResult {
         setslot::check_no_atomic_migration(cx.server)?;
         setslot::check_not_pinned(cx.server, slot)?;
     }
-    // Keys left over from an earlier export of the slot would be mistaken for imported keys.
-    export::end_leftovers(cx.server);
+    complete_trim(cx, &[slot]);
     let (argv, timeout_ms) = split_timeout(argv)?;
     let cluster = cluster_of(cx)?;
     let unknown = |id: &[u8]| CommandError::err(format!("I don't know about node {}", String::from_utf8_lossy(id)));
@@ -430,4 +429,11 @@ pub(super) fn slots_in_ranges(argv: &[&[u8]], name: &'static str) -> Result<Vec<
         }
     }
     Ok(slots)
+}
+
+/// Deletes the keys left over from an earlier export of these slots, which would be mistaken for imported keys.
+fn complete_trim(cx: &mut ServerContext<'_>, slots: &[Slot]) {
+    if slots.iter().any(|&slot| cx.server.slot_moves.leftovers.has(slot)) {
+        export::end_leftovers(cx.server);
+    }
 }

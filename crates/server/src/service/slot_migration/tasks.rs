@@ -35,7 +35,9 @@ pub fn pull(server: &mut Server, slots: SlotSet, from: NodeKey) -> String {
 
 fn ask_source(server: &mut Server, about: SlotMigration, from: NodeKey) {
     if server.cluster.as_ref().and_then(|cluster| cluster.nodes().get(from)).is_some_and(Node::is_redis_8) {
-        export::end_leftovers(server);
+        if about.slots.iter().any(|slot| server.slot_moves.leftovers.has(slot)) {
+            export::end_leftovers(server);
+        }
         export::follow_flushes(server);
         if !import_redis::begin(&mut MigrationContext::of(server), from, &about.name, about.slots.clone()) {
             export::note_end(
