@@ -46,6 +46,8 @@ pub struct TestHost {
     /// If set, the process's resident memory is what it has allocated and this much.
     pub resident_overhead: Rc<Cell<Option<usize>>>,
     pub socket_bytes: Rc<Cell<usize>>,
+    /// What the next job calls to yield its CPU.
+    pub next_breathe: Rc<RefCell<Option<Breathe>>>,
 }
 
 impl TestHost {
@@ -113,7 +115,7 @@ impl Host for TestHost {
     }
 
     fn breathe(&self) -> Breathe {
-        Arc::new(|| {})
+        self.next_breathe.take().unwrap_or_else(|| Arc::new(|| {}))
     }
 
     fn give_way(&mut self) {}

@@ -1,8 +1,11 @@
 //! SAVE, BGSAVE, LASTSAVE, and what a full disk does to writers.
 
 use std::path::Path;
+use std::sync::Arc;
+use std::sync::mpsc::channel;
 
 use russet::base::disk::read_all;
+use russet::base::job::Wait;
 
 use crate::runner::{TestNode, check, encode, run};
 
@@ -260,6 +263,39 @@ fn a_save_that_is_cancelled_while_its_end_is_written_leaves_no_file() {
     node.host.holds_jobs.set(false);
     node.turn();
     assert!(node.host.disk.clone().names().is_empty(), "{:?}", node.host.disk.clone().names());
+}
+
+#[test]
+fn a_cancelled_save_never_replaces_a_later_file() {
+    for cancel in ["FLUSHALL ASYNC", "BGSAVE CANCEL"] {
+        for steps in 0.. {
+            let mut node = TestNode::new(&[("save", "3600 1")]);
+            // At each yield, the writer blocks until the test drops the guard that it has sent.
+            let (sender, guards) = channel();
+            node.host.next_breathe.replace(Some(Arc::new(move || {
+                let (guard, dropped) = channel::<()>();
+                drop(sender.send(guard));
+                let _ = dropped.recv();
+            })));
+            node.host.holds_jobs.set(true);
+            run(&mut node, "> SET k old\nOK\n> BGSAVE\nBackground saving started");
+            node.turn();
+            let (_, mut job) = node.host.jobs.borrow_mut().pop().expect("the writer");
+            node.host.holds_jobs.set(false);
+            let writer = std::thread::spawn(move || _ = job.run(Wait::Never));
+            let Some(guard) = guards.into_iter().nth(steps) else {
+                assert!(steps > 0);
+                break;
+            };
+            node.ask(cancel);
+            run(&mut node, "> SET k new\nOK\n> SAVE\nOK");
+            let later = saved(&node);
+            drop(guard);
+            writer.join().expect("the writer exits");
+            assert!(saved(&node) == later, "{cancel} after {steps} steps");
+            assert_eq!(node.host.disk.names(), ["dump.rdb"]);
+        }
+    }
 }
 
 #[test]

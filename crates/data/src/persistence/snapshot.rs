@@ -63,6 +63,9 @@ pub trait PieceSink: Send {
         type_ == Type::Json
     }
 
+    /// Creates the output, unless it exists. `finish` reports a failure.
+    fn create(&mut self) {}
+
     /// Completes the output after the last piece. Returns the bytes written.
     ///
     /// # Errors
@@ -309,6 +312,9 @@ impl Job for SnapshotJob {
                     (self.wake)();
                 }
                 Received::Item(Order::Finish) => {
+                    self.drop_unwanted();
+                    // After the next check, only removing the file can abort a save, so the file must exist by then.
+                    self.sink.iter_mut().for_each(|sink| sink.create());
                     self.drop_unwanted();
                     if let Some(mut sink) = self.sink.take() {
                         match sink.finish() {

@@ -160,7 +160,7 @@ pub struct Persistence {
     pub last_copied: usize,
     /// Saves begun so far.
     pub saves_begun: u64,
-    /// The temporary file of the most recently started save.
+    /// The temporary file of the last save, if that is running or was cancelled.
     pub temp_file: Option<PathBuf>,
 }
 

@@ -167,6 +167,7 @@ fn rdb_sink(cx: &mut PersistenceContext<'_>, mut options: RdbOptions, how: Waiti
         Waiting::Yes => PathBuf::from(format!("temp-{process}.rdb")),
         Waiting::No => PathBuf::from(format!("temp-{process}.{number}.rdb")),
     };
+    remove_cancelled_file(cx.persistence, cx.host);
     cx.persistence.temp_file = Some(cx.host.disk().absolute(&temp));
     let incremental = cx.config.rdb_save_incremental_fsync;
     let file = FileSink::new(cx.host.disk(), &temp, &path, incremental, cx.host.breathe());
@@ -279,7 +280,7 @@ pub(super) fn complete_save(cx: &mut PersistenceContext<'_>) -> Result<(), SaveR
         debug_assert!(event.is_none(), "an RDB save concerns no other subsystem");
         let Some(running) = &cx.persistence.running else { return Ok(()) };
         if let Some(end) = running.snapshot.end() {
-            cx.persistence.running = None;
+            (cx.persistence.running, cx.persistence.temp_file) = (None, None);
             give_back_claims(cx.persistence, cx.config);
             return match end {
                 SnapshotEnd::Written(_) => {
@@ -425,6 +426,7 @@ fn finish(cx: &mut PersistenceContext<'_>, end: SnapshotEnd) -> Option<Event> {
     if running.purpose != Purpose::Rdb {
         return Some(Event::SnapshotEnded(Box::new(running), end));
     }
+    cx.persistence.temp_file = None;
     let seconds = cx.now.mono.since(running.started) / 1_000_000;
     cx.persistence.last_bgsave_seconds = seconds as i64;
     cx.persistence.last_copied = running.copied_peak;
@@ -460,12 +462,17 @@ pub fn cancel(persistence: &mut Persistence, keyspace: &mut Keyspace) -> bool {
 /// Like `cancel`, for when the existing RDB file must no longer change, or the dataset is about to be replaced.
 pub(super) fn cancel_for_good(persistence: &mut Persistence, keyspace: &mut Keyspace, host: &dyn Host) -> bool {
     let was_there = cancel(persistence, keyspace);
-    if was_there && let Some(temp) = persistence.temp_file.take() {
-        // The writer thread may still rename the temporary file, or the process may exit before the writer deletes it.
+    remove_cancelled_file(persistence, host);
+    was_there
+}
+
+/// Removes the temporary file of the last save, if that was cancelled. Its writer thread may still rename it over a
+/// later file, or the process may exit before the writer deletes it.
+fn remove_cancelled_file(persistence: &mut Persistence, host: &dyn Host) {
+    if let Some(temp) = persistence.temp_file.take() {
         // The file may also be gone already.
         let _ = host.disk().remove(&temp);
     }
-    was_there
 }
 
 fn note_success(persistence: &mut Persistence, now: Now, dirty: u64) {

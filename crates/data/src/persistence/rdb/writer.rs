@@ -388,6 +388,11 @@ impl PieceSink for RdbWriter {
         self.outcome()
     }
 
+    fn create(&mut self) {
+        self.begin();
+        self.flush();
+    }
+
     fn finish(&mut self) -> io::Result<u64> {
         self.begin();
         self.write_pending(0)?;
