@@ -87,6 +87,17 @@ fn a_waiting_write_ends_the_pause_until_it_has_executed() {
 }
 
 #[test]
+fn replies_before_a_waiting_write_evict_early_only_in_a_tight_container() {
+    for (free_mb, last, evicts) in [(32, "INCR n", true), (32, "GET n", false), (100, "INCR n", false)] {
+        let mut node = full_cache(&[("process-memory-limit", "128mb"), ("working-memory", "32mb")]);
+        node.host.resident_overhead.set(Some((128 - free_mb) * MB - alloc::used_memory()));
+        node.advance_ms(200);
+        let (id, _) = non_reader(&mut node, &format!("{}{last}\r\n", "GET v\r\n".repeat(17_500)));
+        assert_eq!((is_open(&node, id), evicted(&mut node) > 0), (true, evicts), "{free_mb} MB, {last}");
+    }
+}
+
+#[test]
 fn a_huge_reply_evicts_only_if_its_client_cannot_be_paused() {
     let mut node = full_cache(&[]);
     let (_, index) = non_reader(&mut node, &format!("MULTI\r\n{}EXEC\r\n", "GET v\r\n".repeat(10_000)));

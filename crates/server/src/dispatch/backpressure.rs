@@ -20,6 +20,8 @@ pub fn pause_if_backlogged(server: &mut Server, index: ClientIndex) -> bool {
     let must_pause = must_pause(server, index);
     if must_pause {
         server.clients.pause_output(index);
+    } else if server.clients.get_at(index).is_some_and(|client| client.flags.has(ClientFlags::WRITE_WAITS)) {
+        server.memory.has_unbounded_replies = true;
     }
     must_pause
 }

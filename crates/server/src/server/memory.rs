@@ -51,6 +51,11 @@ pub struct Memory {
     /// Bytes of pushes since their account was last checked.
     pub(crate) pushed_bytes: usize,
     pub(crate) stalled: StalledClients,
+    /// Has a waiting write ended a pause, so that no pause bounds the unread replies?
+    pub(crate) has_unbounded_replies: bool,
+    /// The socket buffers that count toward the process's limit, and when to read them again.
+    pub(crate) socket_bytes: usize,
+    pub(crate) socket_read_due: MonoTime,
     /// Clients that are closed to free their socket buffers. That takes a reset: a plain close keeps unsent bytes.
     pub(crate) resets: std::collections::BTreeSet<ClientId>,
     /// The memory of the cluster bus, as cron last measured it.
@@ -242,7 +247,7 @@ impl Server {
     pub(crate) fn displacing_bytes(&self, usage: &Usage) -> usize {
         let allowance = self.working_allowance();
         // Readers are paused at half of the allowance, before they displace anything.
-        let allowance_min = allowance / 8 * 5;
+        let allowance_min = if self.memory.has_unbounded_replies { 0 } else { allowance / 8 * 5 };
         if usage.working <= allowance_min {
             return 0;
         }

@@ -36,6 +36,8 @@ const MARGIN_MIN: usize = 4 << 20;
 const MARGIN_MAX: usize = 512 << 20;
 /// The limit of a container can change while the process runs.
 const LIMIT_READ_US: u64 = 5_000_000;
+/// The shortest interval between two readings of the socket memory, for which the kernel sums all its statistics.
+const SOCKET_READ_US: u64 = 2000;
 /// The shortest interval between two purges below `high`.
 const PURGE_US: u64 = 100_000;
 /// Cursors, backlogs and background work that hold less than this are spared.
@@ -72,8 +74,14 @@ pub(super) fn probe(server: &mut Server) {
         }
         return;
     }
-    let sockets = server.host.socket_memory(limit);
+    if server.now.mono >= server.memory.socket_read_due {
+        server.memory.socket_bytes = server.host.socket_memory(limit);
+        server.memory.socket_read_due = MonoTime(server.now.mono.0 + SOCKET_READ_US);
+    }
+    let sockets = server.memory.socket_bytes;
     resident += sockets;
+    server.memory.has_unbounded_replies &=
+        server.clients.usage().unread >= server.clients.paused_usage().unread + RELEASED_MIN;
     server.memory.resets.retain(|&id| server.clients.get(id).is_some());
     let margin = (limit / MARGIN_DIVISOR).clamp(MARGIN_MIN, MARGIN_MAX).min(limit / 2);
     let (high, critical) = (limit - margin, limit - margin / 2);
@@ -116,7 +124,9 @@ pub(super) fn probe(server: &mut Server) {
         if has_grown {
             // Many small unfinished requests hold as much as one large request.
             let bytes_min = if clients.usage().unfinished > allowance { BACKLOG_MIN } else { RELEASED_MIN };
-            excess = close_clients(&mut closer, clients, excess, |client| held_bytes(client) >= bytes_min);
+            excess = close_clients(&mut closer, clients, excess, |client| {
+                held_bytes(client) + if client.out.is_empty() { 0 } else { send_buffer_bytes } >= bytes_min
+            });
         }
         if relieved > critical && excess == before {
             abort_backlogs(server);
