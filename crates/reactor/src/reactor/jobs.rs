@@ -31,7 +31,7 @@ pub(super) struct Jobs {
     /// Wakes the loop's poll.
     waker: Arc<mio::Waker>,
     woken: Arc<(Mutex<Woken>, Condvar)>,
-    places: Arc<Places>,
+    last_cpus: Arc<LastCpus>,
     yields: Arc<YieldBudget>,
     allows_scheduling_hints: bool,
 }
@@ -47,7 +47,7 @@ struct Woken {
 
 /// The processors on which the loop and the last job that called `breathe` were seen, plus one; zero if unknown.
 #[derive(Default)]
-struct Places {
+struct LastCpus {
     node: AtomicUsize,
     job: AtomicUsize,
 }
@@ -101,7 +101,7 @@ impl Jobs {
         Jobs {
             waker: Arc::new(waker),
             woken: Arc::default(),
-            places: Arc::default(),
+            last_cpus: Arc::default(),
             yields: Arc::new(YieldBudget::new()),
             allows_scheduling_hints,
         }
@@ -129,9 +129,9 @@ impl Jobs {
     }
 
     pub(super) fn breathe(&self) -> Breathe {
-        let (places, yields) = (self.places.clone(), self.yields.clone());
+        let (last_cpus, yields) = (self.last_cpus.clone(), self.yields.clone());
         Arc::new(move || {
-            meet(&places.job, &places.node);
+            meet(&last_cpus.job, &last_cpus.node);
             // Yield even if the loop is elsewhere: another process may be waiting for this processor, such as a
             // client that sends its next request only then.
             yields.yield_now();
@@ -139,14 +139,14 @@ impl Jobs {
     }
 
     pub(super) fn give_way(&self) {
-        if meet(&self.places.node, &self.places.job) {
+        if meet(&self.last_cpus.node, &self.last_cpus.job) {
             self.yields.yield_now();
         }
     }
 
     /// Runs a job on a thread of its own.
     pub(super) fn spawn(&self, name: &'static str, mut job: Box<dyn Job>) -> io::Result<()> {
-        let (wake, places) = (self.wake(), self.places.clone());
+        let (wake, last_cpus) = (self.wake(), self.last_cpus.clone());
         let urgency = if self.allows_scheduling_hints { job.urgency() } else { Urgency::Usual };
         super::threads::spawn(name, move || {
             match urgency {
@@ -158,7 +158,7 @@ impl Jobs {
             affinity::bind_thread(directive, processors);
             while job.run(Wait::Block) != Progress::Done {}
             drop(job);
-            places.job.store(0, Ordering::Relaxed);
+            last_cpus.job.store(0, Ordering::Relaxed);
             alloc::publish_thread();
             wake();
         })?;

@@ -89,7 +89,7 @@ impl Refusal {
 
 /// The use that a request makes of its keys.
 #[derive(Clone, Debug, Default)]
-struct Wish<'a> {
+struct KeyAccess<'a> {
     slot: Option<Slot>,
     /// The slot of the client's database, if that is pinned.
     pinned_slot: Option<Slot>,
@@ -103,9 +103,9 @@ struct Wish<'a> {
     is_migrate: bool,
 }
 
-impl<'a> Wish<'a> {
-    fn new(cx: &RedirectContext<'_>, index: ClientIndex) -> Wish<'a> {
-        Wish { pinned_slot: pinned_slot(cx.keyspace, cx.clients, index), ..Wish::default() }
+impl<'a> KeyAccess<'a> {
+    fn new(cx: &RedirectContext<'_>, index: ClientIndex) -> KeyAccess<'a> {
+        KeyAccess { pinned_slot: pinned_slot(cx.keyspace, cx.clients, index), ..KeyAccess::default() }
     }
 
     fn add_slot(&mut self, slot: Slot) {
@@ -190,24 +190,29 @@ pub(super) fn check(
     if selects_other_slot(cx, index, info, argv) && cx.clients.get_at(index)?.flags.has(ClientFlags::MULTI) {
         return Some(Refusal::PinnedSelect);
     }
-    let mut wish = Wish::new(cx, index);
-    wish.add(info, script::admission_flags(cx.scripting, info, argv), argv);
-    decide(cx, index, &wish, info.flags.has(Flags::ASKING))
+    let mut access = KeyAccess::new(cx, index);
+    access.add(info, script::admission_flags(cx.scripting, info, argv), argv);
+    decide(cx, index, &access, info.flags.has(Flags::ASKING))
 }
 
 fn check_queued(cx: &mut RedirectContext<'_>, index: ClientIndex, queue: &[QueuedCommand]) -> Option<Refusal> {
-    let mut wish = Wish::new(cx, index);
+    let mut access = KeyAccess::new(cx, index);
     for queued in queue {
         let argv: Vec<&[u8]> = queued.argv.iter().map(Vec::as_slice).collect();
         let info = cx.commands.entry(queued.id).info();
-        wish.add(info, script::admission_flags(cx.scripting, info, &argv), &argv);
+        access.add(info, script::admission_flags(cx.scripting, info, &argv), &argv);
     }
-    decide(cx, index, &wish, false)
+    decide(cx, index, &access, false)
 }
 
-fn decide(cx: &mut RedirectContext<'_>, index: ClientIndex, wish: &Wish<'_>, is_asking: bool) -> Option<Refusal> {
-    let slot = wish.slot?;
-    if wish.is_cross_slot {
+fn decide(
+    cx: &mut RedirectContext<'_>,
+    index: ClientIndex,
+    access: &KeyAccess<'_>,
+    is_asking: bool,
+) -> Option<Refusal> {
+    let slot = access.slot?;
+    if access.is_cross_slot {
         return Some(Refusal::CrossSlot);
     }
     let client = cx.clients.get_at(index)?;
@@ -219,34 +224,34 @@ fn decide(cx: &mut RedirectContext<'_>, index: ClientIndex, wish: &Wish<'_>, is_
         let settings = cluster.settings();
         let serves_reads = settings.allow_reads_when_down;
         let is_served =
-            if wish.is_of_channels { settings.allow_pubsubshard_when_down } else { serves_reads && !wish.writes };
+            if access.is_of_channels { settings.allow_pubsubshard_when_down } else { serves_reads && !access.writes };
         if !is_served {
-            return Some(Refusal::Down { serves_reads: serves_reads && !wish.is_of_channels });
+            return Some(Refusal::Down { serves_reads: serves_reads && !access.is_of_channels });
         }
     }
     // The slot of a pinned database is open only if its migration predates the pinning. The database stays empty then.
-    let is_pinned = wish.pinned_slot == Some(slot);
+    let is_pinned = access.pinned_slot == Some(slot);
     let (leaves_to, comes_from) = (cluster.migrating_to(slot), cluster.importing_from(slot).filter(|_| !is_pinned));
     if is_pinned && leaves_to.is_some() {
         return Some(Refusal::TryAgain);
     }
-    if wish.is_migrate && (leaves_to.is_some() || comes_from.is_some()) {
+    if access.is_migrate && (leaves_to.is_some() || comes_from.is_some()) {
         return None;
     }
-    let mut count_missing = || wish.keys.iter().filter(|key| !cx.keyspace.db(db).exists(key)).count();
-    let reads_here = wish.is_of_channels || flags.has(ClientFlags::READONLY) && !wish.writes;
+    let mut count_missing = || access.keys.iter().filter(|key| !cx.keyspace.db(db).exists(key)).count();
+    let reads_here = access.is_of_channels || flags.has(ClientFlags::READONLY) && !access.writes;
     let is_here = owner_key == MYSELF || reads_here && cluster.nodes().myself().master == Some(owner_key);
     if let Some(target) = leaves_to.filter(|_| is_here) {
         return match count_missing() {
-            0 => (wish.writes && cluster.is_in_doubt(slot)).then_some(Refusal::InDoubt),
-            missing if missing < wish.keys.len() => Some(Refusal::TryAgain),
+            0 => (access.writes && cluster.is_in_doubt(slot)).then_some(Refusal::InDoubt),
+            missing if missing < access.keys.len() => Some(Refusal::TryAgain),
             _ => Some(Refusal::Ask(slot, shown_endpoint(cluster, target, client))),
         };
     }
     // A client that was sent to the target may arrive after its demotion.
     let may_import = reads_here || cluster.nodes().myself().is_master();
     if comes_from.is_some() && may_import && (is_asking || flags.has(ClientFlags::ASKING)) {
-        let is_torn = wish.keys.windows(2).any(|pair| pair[0] != pair[1]) && count_missing() > 0;
+        let is_torn = access.keys.windows(2).any(|pair| pair[0] != pair[1]) && count_missing() > 0;
         return is_torn.then_some(Refusal::TryAgain);
     }
     if is_here {
@@ -297,12 +302,12 @@ pub(super) fn check_call(
     if selects_other_slot(cx, index, info, argv) {
         return Err(Refusal::PinnedSelect.error());
     }
-    let mut wish = Wish::new(cx, index);
-    wish.add(info, info.flags, argv);
+    let mut access = KeyAccess::new(cx, index);
+    access.add(info, info.flags, argv);
     let refuse = |text: &'static str| Err(CommandError::err(text));
-    match decide(cx, index, &wish, false) {
-        None if only_slot.is_some_and(|only| wish.slot.is_some_and(|slot| slot != only)) => {}
-        None => return Ok(wish.slot),
+    match decide(cx, index, &access, false) {
+        None if only_slot.is_some_and(|only| access.slot.is_some_and(|slot| slot != only)) => {}
+        None => return Ok(access.slot),
         Some(Refusal::CrossSlot) => {}
         Some(Refusal::Down { serves_reads: true }) => {
             return refuse("Script attempted to execute a write command while the cluster is down and readonly");

@@ -414,7 +414,7 @@ impl MainLoop {
         };
         let must_reset = russet_server::internal::must_reset(&self.node.server.memory, id);
         connection.set_reset_on_close(must_reset || self.node.server.replication.replicas.tracked.contains(&id.0));
-        connection.say_goodbye();
+        connection.send_close_notify();
         // Closing the socket deregisters it in any case.
         let _ = self.poll.registry().deregister(connection.socket.source());
         self.node.detach(id);

@@ -152,7 +152,7 @@ impl Socket {
     }
 
     /// Ends the TLS session before the socket is closed.
-    pub fn say_goodbye(&mut self) {
+    pub fn send_close_notify(&mut self) {
         if let Socket::Tls(stream) = self {
             stream.say_goodbye();
         }
@@ -295,9 +295,9 @@ impl Connection {
     }
 
     /// Closes the TLS session, unless the peer must not see a clean end.
-    pub fn say_goodbye(&mut self) {
+    pub fn send_close_notify(&mut self) {
         if !self.resets_on_close {
-            self.socket.say_goodbye();
+            self.socket.send_close_notify();
         }
     }
 

@@ -479,7 +479,7 @@ impl MainLoop {
             self.deputy.forget(link.id);
             let mut line = link.line.lock();
             self.report_auth_failure(&mut line);
-            line.socket.say_goodbye();
+            line.socket.send_close_notify();
             // Closing the socket deregisters it in any case.
             let _ = self.poll.registry().deregister(line.socket.source());
         }

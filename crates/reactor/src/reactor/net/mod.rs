@@ -443,7 +443,7 @@ impl MainLoop {
                 left -= 1;
             }
             if let Some(Some(connection)) = self.connections.get_mut(index.as_usize()) {
-                connection.say_goodbye();
+                connection.send_close_notify();
             }
         }
         log::warning("Russet is now ready to exit, bye bye...");

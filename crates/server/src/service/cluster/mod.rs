@@ -88,7 +88,7 @@ pub fn handle_event(server: &mut Server, event: &Event) {
         }
         Event::Replicate { .. } => {
             export::demoted(server);
-            import::give_all_up(&mut MigrationContext::of(server), import::FAILED_OVER);
+            import::abort_all(&mut MigrationContext::of(server), import::FAILED_OVER);
             redirect_blocked(server);
         }
         Event::StateChanged { .. } => redirect_blocked(server),

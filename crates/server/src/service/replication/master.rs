@@ -757,7 +757,7 @@ pub fn begin_snapshot(server: &mut Server) {
     server.propagation.forget_selected();
     let dirty = server.keyspace.dirty;
     if !knows_arrivals {
-        import::give_all_up(
+        import::abort_all(
             &mut MigrationContext::of(server),
             "A replica needs all data that cannot be told of slots on their way",
         );

@@ -762,7 +762,7 @@ pub(crate) fn follow_flushes(server: &mut Server) {
     if std::mem::replace(&mut server.slot_moves.flushes_seen, flushes) != flushes {
         let numbers: Vec<u64> = server.slot_moves.exports.keys().copied().collect();
         numbers.into_iter().for_each(|number| give_up(server, number, FLUSHED));
-        import::give_all_up(&mut MigrationContext::of(server), FLUSHED);
+        import::abort_all(&mut MigrationContext::of(server), FLUSHED);
     }
 }
 

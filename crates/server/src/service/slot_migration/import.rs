@@ -619,7 +619,7 @@ pub(crate) fn give_up(cx: &mut MigrationContext<'_>, number: u64, message: &str)
 }
 
 /// Aborts all imports into this master.
-pub(crate) fn give_all_up(cx: &mut MigrationContext<'_>, message: &str) {
+pub(crate) fn abort_all(cx: &mut MigrationContext<'_>, message: &str) {
     let own = cx.slot_moves.imports.iter().filter(|(_, import)| import.client.is_some());
     let numbers: Vec<u64> = own.map(|(number, _)| *number).collect();
     numbers.into_iter().for_each(|number| give_up(cx, number, message));

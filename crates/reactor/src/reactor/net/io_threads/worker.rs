@@ -208,7 +208,7 @@ impl Worker {
                     self.reports.extend(returned.map(|report| (address, report)));
                 }
                 Order::Reset => self.remove(address).iter_mut().for_each(|removed| removed.set_reset_on_close(true)),
-                Order::Close => self.remove(address).iter_mut().for_each(Connection::say_goodbye),
+                Order::Close => self.remove(address).iter_mut().for_each(Connection::send_close_notify),
             }
         }
         if outbound.is_last {
@@ -225,7 +225,7 @@ impl Worker {
     /// Writes what the sockets still take. They stay open until the process exits, as those of the main thread do.
     fn finish(&mut self, outbound: Box<Outbound>) -> ! {
         (0..WRITES_AT_END).for_each(|_| self.write_unsent());
-        self.sockets.iter_mut().flatten().for_each(|owned| owned.connection.say_goodbye());
+        self.sockets.iter_mut().flatten().for_each(|owned| owned.connection.send_close_notify());
         self.send(Message::Outbound(outbound));
         loop {
             std::thread::park();
