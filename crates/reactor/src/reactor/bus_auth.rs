@@ -356,6 +356,7 @@ fn may_start_with(input: &[u8], prefix: &[u8]) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::base::rng::Rng;
     use crate::cluster::wire::{Body, Packet};
 
     fn optional(secrets: &[&str]) -> Policy {
@@ -440,6 +441,42 @@ mod tests {
         responder.handle_received(&wire[0][..hello_prefix().len() + HELLO_PAYLOAD_BYTES]);
         responder.handle_received(&[SIGNATURE, &wire[1][SIGNATURE.len() + NONCE_BYTES..][..TAG_BYTES]].concat());
         assert_eq!(responder.error(), Some(AuthError::WrongSecret));
+    }
+
+    #[test]
+    fn fuzzed_traffic_yields_only_authentic_plaintext_and_bounded_buffers() {
+        let (policy, message) = (required(&["a"]), packet(b"news"));
+        let wires = [policy.clone(), optional(&["a"])].map(|initiator| exchange(initiator, policy.clone(), &message).1);
+        let mut authenticated_count = 0;
+        for seed in 0..2000 {
+            let mut rng = Rng::new(seed);
+            let mut below = |bound: usize| rng.below(bound as u64) as usize;
+            let (wire, from) = (&wires[below(2)], below(2));
+            let mut input = wire[from].clone();
+            for _ in 0..=below(3) {
+                // Most of HELLO is padding, so prefer the end.
+                let reach = [input.len(), input.len().min(200)][below(2)];
+                let start = input.len() - below(reach + 1);
+                let other = &wire[below(2)];
+                let inserted = match below(3) {
+                    0 => (0..below(9)).map(|_| below(256) as u8).collect(),
+                    1 => other[below(other.len())..].to_vec(),
+                    _ => vec![[0, 0xff][below(2)]; 1 << below(18)],
+                };
+                input.splice(start..input.len().min(start + below(9)), inserted);
+            }
+            let mut session = match from {
+                0 => Session::responder(policy.clone(), [2; _]),
+                _ => Session::initiator(policy.clone(), [1; _]),
+            };
+            for chunk in input.chunks(1 + below(input.len() + 1)) {
+                session.handle_received(chunk);
+                assert!(session.partial.len() < 2 + usize::from(u16::MAX), "seed {seed}");
+            }
+            assert!(session.plaintext.is_empty() || session.plaintext == message, "seed {seed}");
+            authenticated_count += usize::from(session.is_authenticated_under(&policy));
+        }
+        assert!(authenticated_count > 0);
     }
 
     #[test]
