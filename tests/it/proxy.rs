@@ -24,6 +24,10 @@ pub struct Proxied {
     db: &'static str,
     /// The highest value of the account of node 0 between two turns.
     peak_bytes: usize,
+    /// The same for the output of its clients.
+    peak_output_bytes: usize,
+    /// Do the masters lack `_PROXY KEYSPACE`, as those of older releases do?
+    lacks_census: bool,
 }
 
 /// From a node to a client connection, or to an inbound bus link, of another node.
@@ -63,7 +67,14 @@ impl Proxied {
             node.links = Some(Vec::new());
             node
         };
-        let mut this = Proxied { nodes: (0..3).map(start).collect(), links: Vec::new(), db, peak_bytes: 0 };
+        let mut this = Proxied {
+            nodes: (0..3).map(start).collect(),
+            links: Vec::new(),
+            db,
+            peak_bytes: 0,
+            peak_output_bytes: 0,
+            lacks_census: false,
+        };
         for step in 1..=4 {
             this.pass_time(1_000_000);
             // Transcripts expect the date of a new node.
@@ -112,6 +123,8 @@ impl Proxied {
         while quiet_rounds < 2 {
             quiet_rounds += 1;
             self.peak_bytes = self.peak_bytes.max(self.nodes[0].node.server.keyspace.ledger().bytes(Account::Proxy));
+            let output_bytes = self.nodes[0].node.server.clients.iter().map(|client| client.out.len()).sum();
+            self.peak_output_bytes = self.peak_output_bytes.max(output_bytes);
             for index in 0..self.nodes.len() {
                 self.nodes[index].turn();
                 for action in self.nodes[index].links.replace(Vec::new()).unwrap() {
@@ -151,7 +164,10 @@ impl Proxied {
                 self.links.push(new);
                 self.nodes[index].node.link_opened(link, LinkAddresses { peer: ip(to), local: ip(index) });
             }
-            Action::Send { link: id, bytes } => {
+            Action::Send { link: id, mut bytes } => {
+                if self.lacks_census && bytes == b"*2\r\n$6\r\n_PROXY\r\n$8\r\nKEYSPACE\r\n" {
+                    bytes = b"*2\r\n$6\r\n_PROXY\r\n$8\r\nOBSOLETE\r\n".to_vec();
+                }
                 self.nodes[index].node.link_sent(id, bytes.len());
                 for link in &self.links {
                     match link.bus {
@@ -511,6 +527,48 @@ fn an_unread_long_reply_waits_on_its_master_and_harms_no_other_client() {
         assert_eq!(cluster.pipeline("INCR c"), "(int) 1", "{ending}");
         assert_eq!(cluster.nodes[0].node.server.proxy.busy_session(index).is_some(), ending == "another request");
     }
+}
+
+#[test]
+fn the_replies_of_a_reset_connection_are_dropped_and_its_writes_execute() {
+    let random = "SRANDMEMBER b -120000";
+    let split = format!("MULTI\r\nGET d\r\n{random}\r\nEXEC");
+    for (request, links) in [("GET c", 1), (random, 1), (&format!("MULTI\r\n{random}\r\nEXEC"), 1), (&split, 3)] {
+        let mut cluster = short_of_memory("0");
+        cluster.pipeline(&format!("SETRANGE c 11999999 x; SADD b {}", "x".repeat(100)));
+        cluster.send("reader", b"");
+        let (id, index) = cluster.nodes[0].stop_reading("reader");
+        cluster.nodes[0].node.receive(index, format!("{request}\r\nINCR {{b}}n\r\n").as_bytes());
+        let has_own_link = cluster.nodes[0].node.server.proxy.link_count() > 1;
+        assert_eq!(has_own_link, request.contains(random), "an endless reply would block the shared link");
+        cluster.nodes[0].node.detach(id);
+        cluster.peak_output_bytes = 0;
+        cluster.settle();
+        assert!(cluster.peak_output_bytes < 1_000_000, "{request}: {}", cluster.peak_output_bytes);
+        assert_eq!(cluster.pipeline("GET {b}n"), "1", "{request}");
+        assert_eq!(cluster.nodes[0].node.server.proxy.link_count(), links, "{request}");
+    }
+}
+
+#[test]
+fn a_long_transaction_returns_null_if_a_watched_key_has_changed() {
+    let mut cluster = Proxied::new(&[], "0");
+    cluster.pipeline("WATCH b; SET b 1");
+    let scripts = format!("EVALSHA {:040} 1 b\r\n", 0).repeat(17_000);
+    cluster.send("a", format!("MULTI\r\n{scripts}PUBLISH n 1\r\nEXEC\r\n").as_bytes());
+    assert!(cluster.nodes[0].read_raw("a").ends_with(b"+QUEUED\r\n*-1\r\n"));
+}
+
+#[test]
+fn info_keyspace_asks_an_older_master_with_info_until_that_is_denied() {
+    let mut cluster = Proxied::new(&[], "0");
+    cluster.lacks_census = true;
+    cluster.nodes[2].ask("ACL SETUSER default -info");
+    cluster.pipeline("MSET a 1 b 2 c 3 d 4");
+    (0..4).for_each(|_| cluster.pass_time(1_000_000));
+    assert!(cluster.pipeline("INFO keyspace").contains("db0:keys=3,"));
+    cluster.nodes[2].ask("ACL SETUSER default +info");
+    assert!(cluster.nodes[2].ask("INFO errorstats").contains("errorstat_NOPERM:count=2"), "once for each other node");
 }
 
 #[test]

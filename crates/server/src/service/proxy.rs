@@ -55,6 +55,9 @@ fn serve(server: &mut Server, index: ClientIndex) {
     if client.flags.has(ClientFlags::CLOSING) {
         return server.proxy.remove_client(index, id);
     }
+    if client.flags.has(ClientFlags::DETACHED) {
+        server.proxy.discard_replies(index);
+    }
     server.proxy.retry(view, &mut server.rng, index);
     let pushes = server.proxy.session(index).map(|session| session.take_messages(client.subscriptions.as_deref()));
     for push in pushes.unwrap_or_default() {

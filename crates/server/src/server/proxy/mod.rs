@@ -244,6 +244,14 @@ impl Proxy {
         }
     }
 
+    /// Drops the replies of a client that has lost its socket. Its requests still execute.
+    #[cold]
+    pub(crate) fn discard_replies(&mut self, index: ClientIndex) {
+        if let Some(link) = self.sessions.at(index).and_then(Session::discard_replies) {
+            self.backend.pool.close(link);
+        }
+    }
+
     #[inline]
     pub fn session(&mut self, index: ClientIndex) -> Option<&mut Session> {
         self.sessions.at(index)

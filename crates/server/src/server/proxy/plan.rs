@@ -35,6 +35,8 @@ pub(super) const UNCOUNTED: &str =
 const SHARED_ELEMENTS_MAX: usize = 1024;
 /// So does a longer request, which would delay the other clients while it is sent.
 const SHARED_BYTES_MAX: usize = 4 << 20;
+/// And a request for more random elements with repetitions. Only closing the link ends its reply early.
+const SHARED_REPETITIONS_MAX: i64 = 100_000;
 
 pub(super) struct Plan {
     pub parts: SmallVec<[Part; 1]>,
@@ -162,6 +164,10 @@ impl Planner<'_> {
                 }
                 parts[index].push_chunked(&argv, &bigs);
                 parts[index].writes |= writes(entry);
+                if has_unbounded_reply(entry, &argv) {
+                    // The lane of the first part makes later requests wait.
+                    (parts[0].lane, parts[index].lane) = (Lane::Exclusive, Lane::Exclusive);
+                }
                 self.note_script(&mut parts[index], entry, &argv);
                 sources.push(index);
             }
@@ -210,7 +216,7 @@ impl Planner<'_> {
             Some(slot) => Part::chunked(slot, argv, self.bigs, writes(entry)),
             None => Part::new(self.default_slot(), argv, writes(entry)).with_condition(Condition::Owner),
         };
-        if is_too_long_to_share(&part) {
+        if is_too_long_to_share(&part) || has_unbounded_reply(entry, argv) {
             part.lane = Lane::Exclusive;
         }
         let find = |word: &[u8], start: usize| (start..argv.len()).rfind(|&at| argv[at].eq_ignore_ascii_case(word));
@@ -389,6 +395,14 @@ fn writes(entry: &CommandEntry) -> bool {
 #[inline]
 fn is_too_long_to_share(part: &Part) -> bool {
     part.long.as_ref().is_some_and(|long| long.request.len() > SHARED_BYTES_MAX)
+}
+
+/// Can the reply be far longer than the data and the request?
+#[inline]
+fn has_unbounded_reply(entry: &CommandEntry, argv: &[&[u8]]) -> bool {
+    matches!(argv, [_, _, [b'-', ..], ..])
+        && matches!(entry.full_name.as_str(), "srandmember" | "hrandfield" | "zrandmember" | "vrandmember")
+        && parse_i64(argv[2]).is_some_and(|count| count < -SHARED_REPETITIONS_MAX)
 }
 
 fn first_slot(nodes: &Nodes) -> Slot {

@@ -9,7 +9,7 @@ use crate::resp::{Output, Reply};
 use crate::server::proxy::chain::Chain;
 use crate::server::proxy::frame::{self, Scanner};
 use crate::server::proxy::merge::UNEXPECTED;
-use crate::server::proxy::part::{Part, State};
+use crate::server::proxy::part::{Lane, Part, State};
 use crate::storage::Shared;
 
 /// The state of the oldest request's reply, once its beginning is in the client's output.
@@ -80,6 +80,16 @@ impl Session {
         }
     }
 
+    /// Mutes all requests. If a reply is being streamed from a link of its own, this ends the reply, and returns the link.
+    pub(in crate::server::proxy) fn discard_replies(&mut self) -> Option<u64> {
+        self.requests.iter_mut().for_each(|request| request.is_muted = true);
+        let first = self.parts.front().filter(|_| self.is_relaying())?;
+        let (State::Sent(link), Lane::Exclusive) = (first.state, first.lane) else { return None };
+        (self.parts[0].state, self.in_flight, self.unsent) = (State::Unsent, self.in_flight - 1, self.unsent + 1);
+        self.complete(0, []);
+        Some(link)
+    }
+
     /// Does the rest of this part's reply wait only for the client to read?
     pub(in crate::server::proxy) fn is_backed_up(&self, number: u64) -> bool {
         number == self.first_part && self.is_relaying() && self.parts[0].chunked_reply_len() >= WINDOW_BYTES_MAX
@@ -113,10 +123,10 @@ impl Session {
             return is_final && first.chunked_reply_len() > if self.done_prefix > 0 { 0 } else { WINDOW_BYTES_MAX };
         }
         let done = || self.parts.range(..self.done_prefix.min(request.part_count));
-        // An error may replace the whole array.
+        // An error, or the null of an aborted transaction, may replace the whole array.
         request.merge.array_len().is_some()
             && done().map(Part::memory_bytes).sum::<usize>() > WINDOW_BYTES_MAX
-            && !done().any(|part| frame::is_error(&part.bytes))
+            && !done().any(|part| frame::is_error(&part.bytes) || frame::is_null(&part.bytes))
     }
 
     /// Merges the next elements whose parts are complete, and frees the parts that have no more.
