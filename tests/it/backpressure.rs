@@ -170,6 +170,19 @@ fn socket_buffers_evict_only_when_the_process_is_about_to_be_killed() {
 }
 
 #[test]
+fn socket_buffers_are_measured_before_the_sent_bytes_could_fill_the_container() {
+    let mut node = full_cache(&[("process-memory-limit", "64mb")]);
+    node.host.resident_overhead.set(Some(40 * MB - alloc::used_memory()));
+    node.advance_ms(101);
+    node.host.socket_bytes.set(23 * MB);
+    for evicts in [false, true] {
+        node.node.server.stats.total_net_output_bytes += 6 * MB as u64;
+        node.turn();
+        assert_eq!(evicted(&mut node) > 0, evicts);
+    }
+}
+
+#[test]
 fn at_the_process_limit_a_write_waits_for_its_client_to_read_or_leave() {
     for leaves in [false, true] {
         let mut node = full_cache(&[("process-memory-limit", "64mb"), ("timeout", "1")]);

@@ -50,6 +50,13 @@ mod linux {
         child > 0 && unsafe { libc::waitpid(child, &mut status, 0) } == child && status == 0
     }
 
+    /// Limits the bytes that a TCP socket queues beyond its peer's window. Has no effect on other descriptors.
+    pub fn limit_unsent(fd: i32, bytes: i32) {
+        let (value, length) = ((&raw const bytes).cast(), size_of_val(&bytes) as libc::socklen_t);
+        // SAFETY: the pointer is to a live integer of that length.
+        unsafe { libc::setsockopt(fd, libc::IPPROTO_TCP, libc::TCP_NOTSENT_LOWAT, value, length) };
+    }
+
     /// Lowers this thread's share of a processor that other threads want too. When the thread becomes ready, it does not
     /// interrupt the thread that is running.
     pub fn lower_priority(niceness: i32) {
@@ -313,6 +320,8 @@ mod portable {
         false
     }
 
+    pub(crate) fn limit_unsent(_fd: i32, _bytes: i32) {}
+
     pub(crate) fn lower_priority(_niceness: i32) {}
 
     pub(crate) fn shorten_slice(_us: u64) {}
@@ -446,7 +455,7 @@ mod tests {
         ($($name:ident)*) => { const _: () = { $(let _ = [$name, portable::$name];)* }; };
     }
     same_types! {
-        MPTCP lower_priority shorten_slice current_cpu bind_thread_to start_sync has_steady_cycles
+        MPTCP limit_unsent lower_priority shorten_slice current_cpu bind_thread_to start_sync has_steady_cycles
         thread_id executable_start is_main_thread is_sent_by_process thread_cpu_seconds resident_bytes anonymous_bytes
         physical_bytes oom_score set_oom_score argument_bounds mark_socket abstract_address
         allows_scheduling_hints CAN_SPLICE SEND_MORE resize_pipe lend_pages splice replace_pages set_low_watermark

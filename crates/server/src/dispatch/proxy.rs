@@ -1,7 +1,7 @@
 //! The gates for clients of the proxy port: a request executes here, is forwarded, or waits for earlier replies.
 
 use super::gates::{self, Verdict};
-use super::{Flow, proxy_link, reject, transaction};
+use super::{Flow, memory, proxy_link, reject, transaction};
 use crate::resp::CommandError;
 use crate::scripting::Sha;
 use crate::server::context::BigArg;
@@ -38,6 +38,10 @@ pub(super) fn check(server: &mut Server, index: ClientIndex, id: CommandId, argv
             // The masters see a transaction only at EXEC, too late for their own limit to protect this node.
             let (bytes, limit) = (client.multi.as_ref().map_or(0, |multi| multi.allocated), server.memory.data_limit);
             if limit == 0 || bytes <= limit.max(server.memory.process_limit / 2) {
+                if limit > 0 && server.scripting.parked.is_none() {
+                    server.clients.recount_output(index);
+                    memory::make_room(server);
+                }
                 return Verdict::Queue;
             }
             server.clients.at(index).into_iter().for_each(|client| client.multi = Some(Box::default()));

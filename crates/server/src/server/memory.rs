@@ -56,6 +56,8 @@ pub struct Memory {
     /// The socket buffers that count toward the process's limit, and when to read them again.
     pub(crate) socket_bytes: usize,
     pub(crate) socket_read_due: MonoTime,
+    /// The value of `total_net_output_bytes` above which they are read before the next run of cron.
+    pub(crate) probe_above_sent: u64,
     /// Clients that are closed to free their socket buffers. That takes a reset: a plain close keeps unsent bytes.
     pub(crate) resets: std::collections::BTreeSet<ClientId>,
     /// The memory of the cluster bus, as cron last measured it.
@@ -247,7 +249,8 @@ impl Server {
     pub(crate) fn displacing_bytes(&self, usage: &Usage) -> usize {
         let allowance = self.working_allowance();
         // Readers are paused at half of the allowance, before they displace anything.
-        let allowance_min = if self.memory.has_unbounded_replies { 0 } else { allowance / 8 * 5 };
+        let is_unbounded = self.memory.has_unbounded_replies || self.clients.usage().unfinished > allowance / 4;
+        let allowance_min = if is_unbounded { 0 } else { allowance / 8 * 5 };
         if usage.working <= allowance_min {
             return 0;
         }

@@ -31,6 +31,8 @@ pub(super) const REMAINDER_MAX: usize = 4096;
 const FEW_SLICES: usize = 4;
 /// With this many clients to write to, replies go before published messages.
 const FAN_OUT_MIN: usize = 32;
+/// The unsent bytes in a paused client's socket. By default the kernel copies 4 MB, and charges them to the container.
+const PAUSED_UNSENT_MAX: i32 = 128 * 1024;
 /// After a failed write, a client with one of these flags is closed without reading the rest of its requests.
 pub(super) const NOT_DRAINED: ClientFlags = ClientFlags::PEER.or(ClientFlags::CLOSING).or(ClientFlags::EOF);
 
@@ -301,6 +303,10 @@ impl MainLoop {
         let server = &mut self.node.server;
         if server.clients.at(index).is_some_and(|client| client.usage.has_output() || !client.out.is_empty()) {
             backpressure::note_output_sent(server, index);
+            if let Some(client) = server.clients.at(index).filter(|client| client.flags.has(ClientFlags::OUTPUT_PAUSED))
+            {
+                crate::reactor::sys::limit_unsent(client.fd as i32, PAUSED_UNSENT_MAX);
+            }
         }
         takes_more
     }

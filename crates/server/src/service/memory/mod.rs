@@ -23,13 +23,19 @@ pub fn is_due(server: &Server) -> bool {
         || !server.slot_moves.exports.is_empty()
         || server.memory.delays_writers()
         || server.keyspace.garbage.retention.has_strings()
-        || alloc::used_memory() > server.memory.probe.above
+        || is_probe_due(server)
+}
+
+#[inline]
+fn is_probe_due(server: &Server) -> bool {
+    alloc::used_memory() > server.memory.probe.above
+        || server.stats.total_net_output_bytes > server.memory.probe_above_sent
 }
 
 /// The work of one turn.
 pub fn regulate(server: &mut Server) {
     server.keyspace.garbage.retention.sweep();
-    if alloc::used_memory() > server.memory.probe.above {
+    if is_probe_due(server) {
         process_limit::probe(server);
     }
     backlog::regulate(server);

@@ -63,7 +63,8 @@ pub(super) fn read_limit(memory: &mut Memory, host: &mut dyn Host, now: MonoTime
 
 /// Compares the resident memory with the limit, and reacts.
 pub(super) fn probe(server: &mut Server) {
-    let limit = server.memory.process_limit;
+    let (limit, sent) = (server.memory.process_limit, server.stats.total_net_output_bytes);
+    let has_sent_much = sent > std::mem::replace(&mut server.memory.probe_above_sent, u64::MAX);
     let mut resident = if limit == 0 { 0 } else { server.host.anonymous_memory() };
     if resident == 0 {
         // A failed read, for example without a free descriptor, changes nothing.
@@ -74,7 +75,7 @@ pub(super) fn probe(server: &mut Server) {
         }
         return;
     }
-    if server.now.mono >= server.memory.socket_read_due {
+    if has_sent_much || server.now.mono >= server.memory.socket_read_due {
         server.memory.socket_bytes = server.host.socket_memory(limit);
         server.memory.socket_read_due = MonoTime(server.now.mono.0 + SOCKET_READ_US);
     }
@@ -100,6 +101,8 @@ pub(super) fn probe(server: &mut Server) {
     purge_beyond_budget(&mut server.memory, &mut server.keyspace, server.now.mono, allowance, resident - sockets);
     let used = alloc::used_memory();
     server.memory.probe.above = used + margin.min(allowance) / 8;
+    // Sending shared values fills socket buffers without any allocation.
+    server.memory.probe_above_sent = sent + (high.saturating_sub(resident).max(margin / 4) / 2) as u64;
     let copied = if server.propagation.enabled { server.clients.usage().unfinished } else { 0 };
     server.memory.allocatable = Some((used + high).saturating_sub(resident + copied));
     if resident <= high {
