@@ -98,6 +98,17 @@ fn replies_before_a_waiting_write_evict_early_only_in_a_tight_container() {
 }
 
 #[test]
+fn nothing_is_evicted_while_writes_are_paused() {
+    let mut node = full_cache(&[]);
+    node.ask("CLIENT PAUSE 1000 WRITE");
+    node.ask("CONFIG SET maxmemory 10mb");
+    node.advance_ms(500);
+    assert_eq!(evicted(&mut node), 0);
+    node.advance_ms(600);
+    assert!(evicted(&mut node) > 0);
+}
+
+#[test]
 fn a_huge_reply_evicts_only_if_its_client_cannot_be_paused() {
     let mut node = full_cache(&[]);
     let (_, index) = non_reader(&mut node, &format!("MULTI\r\n{}EXEC\r\n", "GET v\r\n".repeat(10_000)));

@@ -102,10 +102,13 @@ fn counts_in_advance(server: &Server, bytes: usize) -> bool {
         && (bytes > server.memory.data_limit / 4 || eviction_policy(server).is_none_or(|policy| policy.volatile_only))
 }
 
-/// Is eviction suspended? The master decides for its replicas.
+/// Is eviction suspended? The master decides for its replicas. A pause keeps the replication offset still, unless
+/// the process is near its limit.
 #[inline]
 fn is_spared(server: &Server) -> bool {
-    server.persistence.loading.is_some() || (server.is_replica() && server.config.replica_ignore_maxmemory)
+    server.persistence.loading.is_some()
+        || (server.is_replica() && server.config.replica_ignore_maxmemory)
+        || server.pause.until.is_some_and(|until| server.now.mono < until && server.memory.data_cap.is_none())
 }
 
 /// Are the data certain to be within their limit, without summing the accounts?
