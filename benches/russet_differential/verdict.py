@@ -83,7 +83,9 @@ def _client_harms(russet: ClientCounts, reference: ClientCounts) -> Iterator[str
     if russet.share is not None and reference.share is not None:
         if reference.share >= SHARE_MIN and russet.share < reference.share / 2:
             yield SHARE
-        if russet.rounds_waited > 2 * reference.rounds_waited + 3:
+        # The rounds of a pool that gets more service are shorter.
+        speedup = max(russet.share / max(reference.share, SHARE_MIN), 1)
+        if russet.rounds_waited / speedup > 2 * reference.rounds_waited + 3:
             yield WAIT
 
 
