@@ -302,11 +302,12 @@ impl MainLoop {
         let takes_more = self.write_output(index);
         let server = &mut self.node.server;
         if server.clients.at(index).is_some_and(|client| client.usage.has_output() || !client.out.is_empty()) {
-            backpressure::note_output_sent(server, index);
+            // This write may end the pause, so test it first.
             if let Some(client) = server.clients.at(index).filter(|client| client.flags.has(ClientFlags::OUTPUT_PAUSED))
             {
                 crate::reactor::sys::limit_unsent(client.fd as i32, PAUSED_UNSENT_MAX);
             }
+            backpressure::note_output_sent(server, index);
         }
         takes_more
     }
