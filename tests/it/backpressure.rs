@@ -2,6 +2,7 @@
 
 use russet::base::account::Account;
 use russet::base::rng::Rng;
+use russet::dispatch::memory::{Room, make_room};
 use russet::server::{ClientFlags, ClientId, ClientIndex};
 use russet::storage::alloc;
 
@@ -103,7 +104,7 @@ fn nothing_is_evicted_while_writes_are_paused() {
     node.ask("CLIENT PAUSE 1000 WRITE");
     node.ask("CONFIG SET maxmemory 10mb");
     node.advance_ms(500);
-    assert_eq!(evicted(&mut node), 0);
+    assert_eq!((make_room(&mut node.node.server), evicted(&mut node)), (Room::Coming, 0));
     node.advance_ms(600);
     assert!(evicted(&mut node) > 0);
 }

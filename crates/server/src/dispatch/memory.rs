@@ -102,13 +102,10 @@ fn counts_in_advance(server: &Server, bytes: usize) -> bool {
         && (bytes > server.memory.data_limit / 4 || eviction_policy(server).is_none_or(|policy| policy.volatile_only))
 }
 
-/// Is eviction suspended? The master decides for its replicas. A pause keeps the replication offset still, unless
-/// the process is near its limit.
+/// Is eviction suspended? The master decides for its replicas.
 #[inline]
 fn is_spared(server: &Server) -> bool {
-    server.persistence.loading.is_some()
-        || (server.is_replica() && server.config.replica_ignore_maxmemory)
-        || server.pause.until.is_some_and(|until| server.now.mono < until && server.memory.data_cap.is_none())
+    server.persistence.loading.is_some() || (server.is_replica() && server.config.replica_ignore_maxmemory)
 }
 
 /// Are the data certain to be within their limit, without summing the accounts?
@@ -141,6 +138,12 @@ pub(super) fn evict(server: &mut Server, request_bytes: usize) -> Room {
         server.memory.probe.above = 0;
     }
     let policy = eviction_policy(server);
+    // A pause must not advance the replication offset, unless the process is near its limit. Cron evicts afterwards.
+    let is_paused = server.pause.until.is_some_and(|until| server.now.mono < until);
+    if is_paused && policy.is_some() && server.memory.data_cap.is_none() {
+        note_left_over(&mut server.stats, &mut server.eviction, server.now.mono, 0);
+        return Room::Coming;
+    }
     // A huge request is copied while it executes. If the process lacks room for that, later eviction would be too late.
     let is_urgent = request_bytes > limit / 4
         && server.memory.allocatable.is_some_and(|total| total < alloc::used_memory() + request_bytes);
