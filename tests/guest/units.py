@@ -1,0 +1,74 @@
+"""The Debian package and its systemd units, used as docs/install.md describes."""
+
+import unittest
+from pathlib import Path
+
+from machine import call, field, purge_package, run, unit_property, wait_for, wait_for_field
+
+SERVERS = {"russet": 6379, "russet@second": 6380}
+SENTINEL_PORT = 26379
+PORTS = {**SERVERS, "russet-sentinel": SENTINEL_PORT}
+UNITS = " ".join(PORTS)
+
+
+class Units(unittest.TestCase):
+    def setUp(self) -> None:
+        self.addCleanup(purge_package)
+        run("apt-get install -y ./russet.deb")
+        self.assertEqual(unit_property("russet", "ActiveState"), "inactive")
+        run("printf 'port 6380\\nappendonly yes\\n' >/etc/russet/second.conf; chown russet /etc/russet/second.conf")
+        run(f"systemctl enable --now {UNITS}")
+        for port in SERVERS.values():
+            call(port, "SET", "key", "value")
+            call(port, "CONFIG", "SET", "maxmemory", 100_000_000)
+            call(port, "CONFIG", "REWRITE")
+        call(SENTINEL_PORT, "SENTINEL", "MONITOR", "mymaster", "127.0.0.1", 6379, 1)
+
+    def test_units_run_in_their_sandbox_and_restart(self) -> None:
+        self.assertEqual(run(f"systemd-analyze verify --man=no {UNITS}"), "")
+        for unit, pid in process_ids().items():
+            self.assertEqual(Path(f"/proc/{pid}").owner(), "russet")
+            self.assertRegex(Path(f"/proc/{pid}/status").read_text(), r"NoNewPrivs:\t1\nSeccomp:\t2")
+            self.assertIn(" / ext4 ro,", Path(f"/proc/{pid}/mounts").read_text())
+            run(f"systemctl stop {unit}")
+            self.assertEqual(unit_property(unit, "Result"), "success")
+        run(f"systemctl start {UNITS}")
+        self.assert_state_is_kept()
+
+        killed = process_ids()
+        run(f"systemctl kill --signal KILL {UNITS}")
+        wait_for("the restarts", lambda: not killed.items() & process_ids().items())
+        for port in SERVERS.values():
+            wait_for_field(port, "loading", 0)
+        self.assert_state_is_kept()
+
+    def test_a_replica_starts_while_its_master_is_down(self) -> None:
+        run("systemctl stop russet; echo 'replicaof 127.0.0.1 6379' >>/etc/russet/second.conf")
+        run("timeout 60 systemctl restart russet@second; systemctl start russet")
+        wait_for_field(6380, "master_link_status", "up")
+
+    def test_an_upgrade_restarts_all_but_the_instances(self) -> None:
+        before = process_ids()
+        run("apt-get install -y -o Dpkg::Options::=--force-confold ./upgrade.deb")
+        self.assertEqual([unit for unit, pid in process_ids().items() if pid == before[unit]], ["russet@second"])
+        run("systemctl restart russet@second")
+        self.assert_state_is_kept()
+
+    def test_removal_stops_the_units_and_keeps_the_data(self) -> None:
+        run("apt-get remove -y russet")
+        for unit in PORTS:
+            self.assertEqual(unit_property(unit, "ActiveState"), "inactive")
+            self.assertEqual(unit_property(unit, "LoadState"), "not-found")
+        self.assertEqual(run("find /etc/systemd -name 'russet*'"), "")
+        run(f"apt-get install -y ./russet.deb; systemctl start {UNITS}")
+        self.assert_state_is_kept()
+
+    def assert_state_is_kept(self) -> None:
+        for port in SERVERS.values():
+            self.assertEqual(call(port, "GET", "key"), b"value")
+            self.assertEqual(field(port, "maxmemory"), "100000000")
+        self.assertIn("name=mymaster", field(SENTINEL_PORT, "master0"))
+
+
+def process_ids() -> dict[str, str]:
+    return {unit: field(port, "process_id") for unit, port in PORTS.items()}
