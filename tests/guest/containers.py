@@ -71,7 +71,9 @@ class Containers(unittest.TestCase):
     def test_the_compose_cluster_fails_over_and_restarts(self) -> None:
         # Seven more builds and their health checks would saturate the emulated CPU.
         services = ["cluster", *(f"node-{port}" for port in CLUSTER_PORTS)]
-        overrides = {name: {"image": "russet", "pull_policy": "never", "healthcheck": {"disable": True}} for name in services}
+        overrides = {
+            name: {"image": "russet", "pull_policy": "never", "healthcheck": {"disable": True}} for name in services
+        }
         Path("compose.override.yaml").write_text(json.dumps({"services": overrides}))
         self.addCleanup(run, f"{COMPOSE} down --volumes")
         self.start_cluster()

@@ -51,7 +51,7 @@ def failed_operations(program: str, limit: str) -> list[str]:
     """Runs each operation on a new full cache, and prints the results."""
     print(f"\n{run(f'{program} --version')}, {limit}={LIMIT_BYTES // MB}M")
     failed = []
-    for operation in Cache.save, Cache.add_replica, Cache.stall_pipelines, Cache.stall_mgets, Cache.read_large_mget:
+    for operation in Cache.stall_pipelines, Cache.stall_mgets, Cache.save, Cache.add_replica, Cache.read_large_mget:
         with ExitStack() as cleanup:
             cache = Cache(cleanup, program, limit)
             try:

@@ -25,7 +25,7 @@ class Units(unittest.TestCase):
         call(SENTINEL_PORT, "SENTINEL", "MONITOR", "mymaster", "127.0.0.1", 6379, 1)
 
     def test_units_run_in_their_sandbox_and_restart(self) -> None:
-        self.assertEqual(run(f"systemd-analyze verify --man=no {UNITS}"), "")
+        self.assertEqual(run("systemd-analyze verify --man=no /usr/lib/systemd/system/russet*"), "")
         for unit, pid in process_ids().items():
             self.assertEqual(Path(f"/proc/{pid}").owner(), "russet")
             self.assertRegex(Path(f"/proc/{pid}/status").read_text(), r"NoNewPrivs:\t1\nSeccomp:\t2")
