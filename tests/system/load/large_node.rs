@@ -5,6 +5,7 @@ use std::fs;
 use super::io_threads::{ask, send, wait_for};
 use super::ours;
 use crate::server::Server;
+#[cfg(all(target_os = "linux", not(russet_portable)))]
 use crate::wait::wait_until;
 
 /// Runs of common types between others, in two databases, with and without TTLs.
