@@ -27,13 +27,12 @@ class Memory(unittest.TestCase):
         cls.addClassCleanup(purge_package)
 
     def test_russet_survives_memory_max(self) -> None:
+        # Redis's results are printed for comparison.
+        failed_operations("redis-server", "MemoryMax")
         self.assertEqual(failed_operations("russet", "MemoryMax"), [])
 
     def test_russet_survives_memory_high(self) -> None:
         self.assertEqual(failed_operations("russet", "MemoryHigh"), [])
-
-    def test_redis_for_comparison(self) -> None:
-        failed_operations("redis-server", "MemoryMax")
 
     def test_maxmemory_follows_the_lowest_limit(self) -> None:
         self.addCleanup(run, "systemctl stop russet; systemctl revert russet system.slice")
@@ -58,6 +57,8 @@ def failed_operations(program: str, limit: str) -> list[str]:
                 operation(cache)
                 cache.write()
                 result = cache.summary()
+                if cache.keys_min < 0.95 * cache.keys_full or field(PORT, "evicted_clients") != "0":
+                    failed.append(operation.__name__)
             except (OSError, ReplyError) as error:
                 failed.append(operation.__name__)
                 result = f"{error!r}; systemd reports {[unit_property(unit, 'Result') for unit in cache.units]}"
