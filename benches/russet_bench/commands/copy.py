@@ -13,18 +13,16 @@ import re
 import signal
 import subprocess
 import tempfile
-import threading
 import time
 from argparse import ArgumentParser, Namespace
-from collections.abc import Iterator
-from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, contextmanager
+from contextlib import AbstractContextManager, ExitStack
 from pathlib import Path
 
 from .. import BenchError, cluster, options
 from ..client import HOST, Request, checked, encode
 from ..cluster_tool import address
-from ..launcher import IMMEDIATE_SYNC, Server, connect, free_port, launch, spawn, wait_until
+from ..launcher import IMMEDIATE_SYNC, Server, free_port, launch, spawn, wait_until
+from ..paced_writer import paced_writes
 from ..report import Metric, Report, Sample
 
 EXPIRE_AT = 4_102_444_800_000
@@ -129,23 +127,12 @@ def flush(masters: list[Server]) -> None:
         master.client.fill([("FLUSHALL", "SYNC"), ("WAIT", 1, 60_000)])
 
 
-@contextmanager
-def writing(source: Server, count: int) -> Iterator[None]:
-    def write() -> None:
-        due = time.monotonic()
-        with connect(source.port) as client:
-            while not stop.wait((due := due + 0.02) - time.monotonic()):
-                deleted, *changed = (create(random.randrange(count)) for _ in range(20))
-                client.fill([("DEL", deleted[1]), *changed])
+def writing(source: Server, count: int) -> AbstractContextManager[None]:
+    def batch() -> list[Request]:
+        deleted, *changed = (create(random.randrange(count)) for _ in range(20))
+        return [("DEL", deleted[1]), *changed]
 
-    stop = threading.Event()
-    with ThreadPoolExecutor(1) as executor:
-        writer = executor.submit(write)
-        try:
-            yield
-        finally:
-            stop.set()
-        writer.result()
+    return paced_writes(source, 0.02, batch)
 
 
 def digests(servers: list[Server]) -> dict[bytes, bytes]:

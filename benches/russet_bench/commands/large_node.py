@@ -8,16 +8,15 @@ restart lasts from SIGTERM until the new process serves keys. Nothing is pinned.
 
 import random
 import tempfile
-import threading
 import time
 from argparse import ArgumentParser, Namespace
 from collections.abc import Callable, Iterator
-from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, closing, contextmanager
+from contextlib import AbstractContextManager, ExitStack, closing
 
 from .. import BenchError, cluster, options, probes
-from ..client import HOST
-from ..launcher import IMMEDIATE_SYNC, Program, Server, connect, free_port, launch, wait_until
+from ..client import HOST, Request
+from ..launcher import IMMEDIATE_SYNC, Program, Server, free_port, launch, wait_until
+from ..paced_writer import paced_writes
 from ..report import Metric, Report, Sample, labelled
 from .compare import build, reference_servers
 
@@ -102,23 +101,12 @@ class Node:
         self._server.load(f"-c 4 -P 16 -r {self._names} -n {requests} {command}")
         return (probes.cpu_seconds(self._server) - before) / requests * 1e6
 
-    @contextmanager
-    def _under_writes(self) -> Iterator[None]:
-        def write() -> None:
-            due = time.monotonic()
-            with connect(self._server.port) as client:
-                while not stop.wait((due := due + BATCH_SECONDS) - time.monotonic()):
-                    keys = (b"key:%012d" % random.randrange(self._names) for _ in range(WRITES_PER_BATCH))
-                    client.fill(("SET", key, self._value, "EX", TTL_SECONDS) for key in keys)
+    def _under_writes(self) -> AbstractContextManager[None]:
+        def batch() -> Iterator[Request]:
+            keys = (b"key:%012d" % random.randrange(self._names) for _ in range(WRITES_PER_BATCH))
+            return (("SET", key, self._value, "EX", TTL_SECONDS) for key in keys)
 
-        stop = threading.Event()
-        with ThreadPoolExecutor(1) as executor:
-            writer = executor.submit(write)
-            try:
-                yield
-            finally:
-                stop.set()
-            writer.result()
+        return paced_writes(self._server, BATCH_SECONDS, batch)
 
 
 STEPS: dict[str, Callable[[Node], Sample]] = {
