@@ -324,12 +324,14 @@ test("the topology shows a running migration, and the failover of a killed maste
 });
 
 test("an overloaded node is marked, with its queueing delay", async () => {
-  await page.route("**/api/commands", async (route) => {
+  // Until the navigation, the page still polls the node that the previous test killed.
+  const { url } = await startNode();
+  await page.route(new URL("/api/commands", url).href, async (route) => {
     const [info] = await (await route.fetch()).json();
     const gauges = "overloaded:1\r\noverload_episodes:3\r\nqueue_delay_usec:25000\r\n";
     await route.fulfill({ json: [info.replace(/history_queue_delay.*\r\n/, "") + gauges] });
   });
-  await page.goto((await startNode()).url);
+  await page.goto(url);
   await see("Overloaded: localhost");
   await see("25 ms", "section:has-text('Queueing delay')");
   await follow("Topology");
