@@ -93,6 +93,8 @@ fn configure(sources: &Path, build: &Path) {
     command.arg(format!("--with-version={JEMALLOC_VERSION}")).arg(format!("--with-lg-quantum={LG_QUANTUM}"));
     command.args(["--with-jemalloc-prefix=_rjem_", "--with-private-namespace=_rjem_", "--enable-stats"]);
     command.args(["--disable-cxx", "--enable-doc=no", "--enable-shared=no"]);
+    // By default, every allocation of 16 KiB or more takes an extra page, which `used_memory` does not include.
+    command.arg("--disable-cache-oblivious");
     for (option, name) in [("--host", "TARGET"), ("--build", "HOST")] {
         command.arg(format!("{option}={}", variable(name).to_string_lossy()));
     }

@@ -493,6 +493,14 @@ mod tests {
     }
 
     #[test]
+    fn a_large_allocation_has_no_padding() {
+        let block = vec![1u8; PAGED_FROM];
+        // SAFETY: `block` is allocated.
+        let [run] = unsafe { runs_of(&[block.as_ptr().addr()]) };
+        assert_eq!(run.bytes, block.len());
+    }
+
+    #[test]
     fn the_balance_follows_allocations() {
         let before = thread_balance();
         let block = vec![1u8; 1000];
