@@ -89,7 +89,9 @@ fn a_waiting_write_ends_the_pause_until_it_has_executed() {
 
 #[test]
 fn replies_before_a_waiting_write_evict_early_only_in_a_tight_container() {
-    for (free_mb, last, evicts) in [(32, "INCR n", true), (32, "GET n", false), (100, "INCR n", false)] {
+    for (free_mb, last, evicts) in
+        [(32, "INCR n", true), (70, "INCR n", true), (32, "GET n", false), (100, "INCR n", false)]
+    {
         let mut node = full_cache(&[("process-memory-limit", "128mb"), ("working-memory", "32mb")]);
         node.host.resident_overhead.set(Some((128 - free_mb) * MB - alloc::used_memory()));
         node.advance_ms(200);

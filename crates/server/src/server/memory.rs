@@ -265,7 +265,9 @@ impl Server {
         }
         // In a tight container eviction begins earlier, because it lowers the resident memory only slowly.
         let spare = self.memory.allocatable.map_or(UNLIMITED, |total| total.saturating_sub(usage.data + usage.working));
-        bytes.saturating_sub(allowance.min(spare / 2))
+        // Replies that no pause bounds must leave room for the next large request and its copies.
+        let exempt = if self.memory.has_unbounded_replies { spare.saturating_sub(allowance) } else { spare };
+        bytes.saturating_sub(allowance.min(exempt / 2))
     }
 
     /// Derives the limits from the configuration and the host's limit.
