@@ -216,3 +216,27 @@ fn at_the_process_limit_a_write_waits_for_its_client_to_read_or_leave() {
         assert_eq!((is_open(&node, id), node.ask("GET n").as_str()), (!leaves, "1"));
     }
 }
+
+#[test]
+fn the_reads_of_a_transaction_fail_only_if_their_replies_would_kill_the_process() {
+    for (reads, fails) in [(8000, false), (16_000, true)] {
+        let mut node = full_cache(&[("process-memory-limit", "64mb")]);
+        let (_, index) = non_reader(&mut node, &format!("MULTI\r\n{}INCR n\r\n", "GET v\r\n".repeat(reads)));
+        node.host.resident_overhead.set(Some(54 * MB - alloc::used_memory()));
+        node.advance_ms(200);
+        node.node.receive(index, b"EXEC\r\n");
+        let out = String::from_utf8(node.node.server.clients.at(index).expect("a client").out.to_vec()).unwrap();
+        assert_eq!((out.contains("-OOM"), out.ends_with(":1\r\n"), out.len() < 12 * MB), (fails, true, true));
+    }
+}
+
+#[test]
+fn the_output_limit_applies_within_a_transaction_whose_writes_still_execute() {
+    let mut node = full_cache(&[]);
+    node.ask("CONFIG SET client-output-buffer-limit \"normal 3mb 0 0\"");
+    let output = "EVAL \"redis.call('SET', 'used', redis.call('INFO', 'memory'):match('used_memory:(%d+)'))\" 0";
+    let before = alloc::used_memory();
+    let (id, _) = non_reader(&mut node, &format!("MULTI\r\n{}{output}\r\nEXEC\r\n", "GET v\r\n".repeat(10_000)));
+    assert!(!is_open(&node, id));
+    assert!(node.ask("GET used").parse::<usize>().expect("the write has executed") < before + 3 * MB);
+}

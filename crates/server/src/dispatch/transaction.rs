@@ -8,9 +8,15 @@ pub use crate::server::client::transaction::discard;
 use crate::server::metrics::slot_stats;
 use crate::server::scripting::Remaining;
 use crate::server::{ClientFlags, ClientIndex, CommandId, Server, permission};
+use crate::spec::Flags;
 
 use super::call::{self, Called};
 use super::{deliver, script, write_error};
+
+/// A client's output is compared with the limits when it reaches the first size, and then in steps of the second.
+const CHECKED_OUTPUT_MIN: usize = 2 << 20;
+const CHECKED_OUTPUT_STEP: usize = 256 << 10;
+const REPLIES_TOO_LARGE: &str = "OOM the replies of this transaction exceed the process's memory limit; split it";
 
 /// Runs the commands that MULTI queued, after EXEC's handler has checked that they may run. False if a script among
 /// them is parked; the rest then waits for its end.
@@ -52,7 +58,22 @@ fn run_commands(
     index: ClientIndex,
     queue: &mut std::collections::VecDeque<QueuedCommand>,
 ) -> bool {
+    let (mut checked_above, mut refuses_reads) = (CHECKED_OUTPUT_MIN, false);
     while let Some(queued) = queue.pop_front() {
+        let output_bytes = server.clients.at(index).map_or(0, |client| client.out.len());
+        if output_bytes > checked_above {
+            checked_above = output_bytes + CHECKED_OUTPUT_STEP;
+            messages::check_output_limit(server, index);
+            if let Some(client) = server.clients.at(index).filter(|client| client.is_gone()) {
+                client.flags = client.flags.or(ClientFlags::REPLY_OFF);
+            }
+            refuses_reads = server.memory.is_process_full(&mut *server.host);
+        }
+        // A transaction can neither pause nor evict. Its writes do not depend on its reads, and still execute.
+        if refuses_reads && server.commands.entry(queued.id).info().flags.has(Flags::READONLY) {
+            write_error(server, index, REPLIES_TOO_LARGE);
+            continue;
+        }
         let argv: Vec<&[u8]> = queued.argv.iter().map(Vec::as_slice).collect();
         if let Some(why) = no_longer_permitted(server, index, queued.id, &argv) {
             write_error(server, index, &why);

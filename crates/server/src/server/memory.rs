@@ -7,6 +7,7 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use crate::base::account::Account;
+use crate::base::host::Host;
 use crate::base::time::MonoTime;
 use crate::replication::log;
 use crate::storage::alloc;
@@ -133,6 +134,13 @@ impl Memory {
     /// The bytes that the scan of a snapshot or a slot migration may have in flight.
     pub(crate) fn scan_window(&self) -> usize {
         (self.budget_bytes / 8).clamp(SCAN_WINDOW_MIN, SCAN_WINDOW_MAX)
+    }
+
+    /// Is the kernel about to kill the process? For work that allocates without reaching the end of a turn.
+    pub(crate) fn is_process_full(&self, host: &mut dyn Host) -> bool {
+        let reserve = (self.process_limit / 128).max(1 << 20);
+        self.allocatable.is_some_and(|bytes| alloc::used_memory() > bytes)
+            && host.anonymous_memory() + self.socket_bytes + reserve > self.process_limit
     }
 
     /// Updates `is_gated`.
