@@ -15,6 +15,12 @@ pub fn must_reset(memory: &crate::server::memory::Memory, id: crate::server::Cli
     memory.resets.contains(&id)
 }
 
+/// The `total_net_output_bytes` at which a turn stops writing, because socket buffers could fill the container.
+#[inline]
+pub fn sent_bytes_max(server: &crate::server::Server) -> u64 {
+    server.memory.probe_above_sent.max(server.stats.total_net_output_bytes + (1 << 20))
+}
+
 /// The boundaries of replies from other nodes.
 pub mod frame {
     pub use crate::server::peer::frame::{Malformed, Scanner, elements, text};
