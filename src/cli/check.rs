@@ -1,4 +1,4 @@
-//! `russet check-aof`, also under the name `redis-check-aof`: the tool in a terminal.
+//! `russet check-aof`, also called as `redis-check-aof`: connects the AOF checker to standard input and output.
 
 use std::ffi::OsString;
 use std::io::Write;
@@ -17,7 +17,7 @@ struct Terminal;
 
 impl Console for Terminal {
     fn show(&mut self, text: &str) {
-        // If nobody reads the output, there is nobody to report that to.
+        // A write error is ignored, because it could not be reported either.
         let _ = std::io::stdout().write_all(text.as_bytes());
         let _ = std::io::stdout().flush();
     }

@@ -176,7 +176,7 @@ pub(super) struct Dialer {
     /// Further users and passwords, for a node that denies the login.
     pub(super) fallbacks: Vec<(Vec<u8>, Vec<u8>)>,
     tls: Option<TlsClient>,
-    /// Replaces every address.
+    /// If set, every connection uses this Unix socket, whatever its address.
     pub(super) unix_socket: Option<PathBuf>,
     pub(super) timeout: Duration,
 }

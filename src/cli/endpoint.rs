@@ -20,7 +20,7 @@ pub(super) struct Endpoint {
 }
 
 impl Endpoint {
-    /// For commands that would otherwise seem to be limited to the URL's database.
+    /// Rejects a URL that selects a database, for commands that always cover all databases.
     pub(super) fn require_no_db(&self) -> Result<(), String> {
         match self.db {
             None | Some(0) => Ok(()),

@@ -127,8 +127,8 @@ pub fn main() -> ExitCode {
     start::run(&called, &arguments, role, &format!("{USAGE}{tip}"))
 }
 
-/// Whether a sentinel is to be started, by its name or by `--sentinel`, and the other arguments. What follows `--sentinel` is
-/// the file's name where that comes first, else a line for the file.
+/// Returns the role, which the program's name or `--sentinel` selects, and the remaining arguments. If `--sentinel` is
+/// first, the next argument is the configuration file. Elsewhere, `--sentinel` with values is a directive.
 fn role_of(name: &str, arguments: &[OsString]) -> (Role, Vec<OsString>) {
     let is_flag = |place: usize| {
         let is_alone = arguments.get(place + 1).is_none_or(|next| next.as_bytes().starts_with(b"--"));

@@ -56,7 +56,7 @@ pub(super) fn finish(result: Result<Outcome>, json: bool, failure_code: u8) -> E
 }
 
 pub(super) fn note(text: &str) {
-    // The work continues if nobody reads the progress.
+    // Write errors are ignored, so that a closed standard error does not abort the command.
     let _ = writeln!(io::stderr(), "{}", printable(text));
 }
 
@@ -114,7 +114,7 @@ pub(super) fn wrap(text: &str) -> String {
     wrapped + "\n"
 }
 
-/// `1 key`, `2 keys`.
+/// Formats a count with its noun: `1 key`, `2 keys`.
 pub(super) fn counted(count: impl ToString, noun: &str) -> String {
     let count = count.to_string();
     format!("{count} {noun}{}", if count == "1" { "" } else { "s" })

@@ -146,7 +146,7 @@ pub(super) async fn scan(link: &mut Link, printer: &Printer<'_>, arguments: &Arg
     }
 }
 
-/// The input is not parsed. The echo of a random mark shows that all its replies have arrived.
+/// The input is not parsed. A final ECHO of a random marker shows when all replies have arrived.
 pub(super) async fn pipe(mut link: Link) -> Result<Outcome> {
     let (mut reader, mut writer) = link.take_connection().await?.split();
     let (mark, replies) = (hex(&random_seed()), std::cell::Cell::new(0u64));

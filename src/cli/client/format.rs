@@ -110,7 +110,7 @@ impl Printer<'_> {
         out
     }
 
-    /// What precedes the element that `rest` starts with.
+    /// The separator and numbering to print before the first element of `rest`.
     fn separator(&self, level: &Level, rest: &[Token]) -> String {
         let new_line = |indent| format!("\n{}", " ".repeat(indent));
         match (self.format, level.is_at_value()) {
@@ -136,7 +136,7 @@ impl Printer<'_> {
 
 pub(super) fn write(bytes: &[u8]) -> Result<()> {
     match io::stdout().write_all(bytes).and_then(|()| io::stdout().flush()) {
-        // The reader, such as `head`, has seen enough.
+        // The reader, such as `head`, has closed the pipe.
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => std::process::exit(128 + libc::SIGPIPE),
         result => result.map_err(|error| format!("cannot write the reply: {}", reason(&error)).into()),
     }
@@ -201,7 +201,7 @@ fn escape(text: &[u8]) -> String {
     printable(&String::from_utf8_lossy(text))
 }
 
-/// In the syntax that the prompt reads.
+/// Quotes and escapes a string, so that the prompt can parse it again.
 fn quote(text: &[u8]) -> String {
     let mut quoted = String::from('"');
     for byte in text {

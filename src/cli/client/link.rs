@@ -58,7 +58,7 @@ impl Link {
                 return Err(connection.error_reply(&message));
             }
         }
-        // Commands may block.
+        // There is no reply timeout, because commands may block.
         connection.timeout = Duration::MAX;
         Ok(connection)
     }

@@ -116,7 +116,7 @@ pub(super) struct Arguments {
     /// Run a Lua script; the arguments are KEY... , ARG...
     #[arg(long, value_name = "FILE")]
     eval: Option<PathBuf>,
-    /// There is no such warning, but scripts pass the option.
+    /// Ignored. Scripts pass it to suppress a password warning that only redis-cli prints.
     #[arg(long, hide = true)]
     no_auth_warning: bool,
     /// Print the version
@@ -146,7 +146,7 @@ pub(super) async fn run(arguments: &Arguments) -> Result<Outcome> {
         let (redis, own) = (crate::server::REDIS_VERSION, env!("CARGO_PKG_VERSION"));
         return Ok(Outcome::message(format!("redis-cli {redis} (Russet {own})")));
     }
-    // The server would quote it as an unknown command.
+    // The server would echo the URL, with any password, in its unknown-command error.
     if arguments.eval.is_none() && arguments.command.first().is_some_and(|word| word.to_string_lossy().contains("://"))
     {
         bail!("a URL must be the first argument, or follow -u");

@@ -1,8 +1,8 @@
 //! `russet cluster backup`: fetches a snapshot from each master, as a replica would.
 //!
-//! A snapshot counts for a slot only if the master owned the slot, and had not opened it, both before and after the snapshot
-//! began, in the same process and config epoch. A slot that left and returned would have changed the epoch. Slots that no
-//! snapshot counts for are fetched from their new owners in another round.
+//! A snapshot is valid for a slot only if the master owned the slot, and was not migrating it, both before and after
+//! the snapshot began, in the same process and config epoch. A slot that left and returned would have changed the
+//! epoch. Slots without a valid snapshot are fetched from their new owners in another round.
 
 use std::cmp::Reverse;
 use std::fs::{self, DirBuilder, File};
@@ -68,7 +68,7 @@ pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<
     discard()?;
     let started_at = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
     let files = collect(session, survey, dir).await.map_err(|error| {
-        // This frees a full disk. Files that remain are marked as incomplete.
+        // Deleting the partial backup frees space if the disk is full. Files that remain are marked as incomplete.
         let _ = discard().and_then(|()| fs::remove_file(&partial).at(&partial));
         error.with_hint("No backup was written.")
     })?;
@@ -85,7 +85,7 @@ pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<
     marker.write_all(format!("{manifest:#}\n").as_bytes()).and_then(|()| marker.sync_all()).at(&partial)?;
     fs::rename(&partial, &complete).at(&complete)?;
     sync(dir)?;
-    // The parent need not be readable.
+    // Errors are ignored, because the parent directory may not be readable.
     let _ = sync(&dir.join(".."));
     Ok(Outcome::message(text).with("keys", keys).with("bytes", bytes).with("manifest", manifest))
 }
@@ -105,7 +105,7 @@ fn sync(path: &Path) -> Result<()> {
     File::open(path).and_then(|file| file.sync_all()).at(path)
 }
 
-/// Fetches snapshots until every slot is in one.
+/// Fetches snapshots until they cover every slot.
 async fn collect(session: &Session<'_>, mut survey: Survey, dir: &Path) -> Result<Vec<Entry>> {
     let (mut missing, mut files, mut file_count) = (all_slots(), Vec::new(), 0);
     let (mut deadline, mut reported) = (None, String::new());
@@ -195,7 +195,7 @@ async fn survey_again(session: &Session<'_>, previous: &Survey) -> Result<Survey
     bail!("no node is reachable any more")
 }
 
-/// Downloads a snapshot, and returns those of the wanted slots that it counts for.
+/// Downloads a snapshot, and returns those of the wanted slots for which it is valid.
 async fn fetch(
     session: &Session<'_>,
     before: &Node,
@@ -204,7 +204,8 @@ async fn fetch(
     progress: &ProgressBar,
 ) -> Result<SlotSet> {
     let mut connection = session.transfer_connection(&before.address).await?;
-    // Without its own dialect, a master aborts running slot imports or omits newer types.
+    // Unless the replica accepts the master's own RDB dialect, the master aborts running slot imports or omits newer
+    // types.
     connection.call(&["REPLCONF", "capa", "eof", "capa", "russet", "rdb-only", "1"]).await?;
     if let (("Valkey", version), Some(_)) = (before.product(), before.dialect()) {
         connection.call(&["REPLCONF", "version", version]).await?;

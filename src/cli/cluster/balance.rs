@@ -11,9 +11,9 @@ const EPSILON: f64 = 1e-6;
 /// Which masters give up slots.
 #[derive(Clone, Copy)]
 pub(super) enum Scope {
-    /// All, unless each is within this fraction of its share.
+    /// All masters, unless each is within this fraction of its target share.
     All { threshold: f64 },
-    /// Only those of weight zero.
+    /// Only masters of weight zero.
     Drain,
 }
 

@@ -33,7 +33,7 @@ pub(super) async fn run(session: &Session<'_>, arguments: &Arguments) -> Result<
     status::run(session, &nodes[0].address).await
 }
 
-/// Forms a cluster without asking.
+/// Forms a cluster without asking for confirmation.
 pub(in crate::cli) async fn form(session: &Session<'_>, addresses: &[Address], replicas: u16) -> Result<()> {
     let nodes = join::inspect(session, addresses).await?;
     match Plan::new(session, &nodes, replicas).await? {

@@ -9,7 +9,7 @@ use crate::cli::output::counted;
 
 const EXEMPT_DATABASES: &str = "maxmemory-exempt-databases";
 
-/// A line for the plan for each node that would lose most of its keys to these names and values.
+/// Returns a warning for each node that would evict most of its keys if these directives were set.
 pub(super) async fn warnings(client: &Client, nodes: &[&Node], changes: &[[&str; 2]]) -> Vec<String> {
     let canonical = |name: &str| name.to_lowercase().replace("slave-", "replica-");
     let changes = Fields(changes.iter().map(|[name, value]| (canonical(name), value.to_lowercase())).collect());

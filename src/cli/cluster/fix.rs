@@ -1,5 +1,6 @@
-//! `russet cluster fix`. An open slot is always completed forward, with both marks in place: clients then find each key on
-//! exactly one node throughout. Clearing a mark first would let a write recreate a key that has already moved.
+//! `russet cluster fix`. An interrupted slot migration is always completed, with MIGRATING and IMPORTING set: clients
+//! then find each key on exactly one node throughout. Clearing a mark first would let a write recreate a key that has
+//! already moved.
 
 use clap::Args;
 
@@ -30,7 +31,7 @@ struct Repair<'a> {
     slot: Slot,
     owner: &'a Node,
     target: Option<&'a Node>,
-    /// Nodes whose marks are only cleared.
+    /// Nodes on which only the MIGRATING or IMPORTING state must be cleared.
     stale: Vec<&'a Node>,
 }
 
@@ -173,7 +174,7 @@ impl<'a> Repair<'a> {
     fn plan(survey: &'a Survey, slot: Slot, owner: &'a Node, holders: &[&'a Node]) -> Result<Repair<'a>> {
         let is_other = |node: &&Node| node.id() != owner.id();
         let marked = owner.member.migrating.iter().find(|(open, _)| *open == slot).and_then(|(_, id)| survey.node(id));
-        // The marked target may have failed over.
+        // The target that the MIGRATING state names may have failed over.
         let marked = marked.map(|node| survey.master_of(node).unwrap_or(node)).filter(is_other);
         let target = marked.or(holders.iter().copied().find(is_other));
         if let Some(replaced) = target.filter(|node| marked.is_none() && imports_elsewhere(survey, node, slot, owner)) {

@@ -72,7 +72,7 @@ pub(super) fn describe_replica(replica: &Node, master: &Node) -> String {
     format!("make {} a replica of {}{remark}", replica.address, master.address)
 }
 
-/// Lines for a plan after which `node` may serve the clients of `reference`.
+/// Warnings about settings that differ between `node` and `reference`, whose clients it may take over.
 pub(super) async fn warn_of_differences(session: &Session<'_>, reference: &Node, node: &Node) -> Vec<String> {
     let found = differences(&session.client, reference, node).await;
     let found = found.unwrap_or_else(|error| vec![format!("users and directives were not compared: {error}")]);

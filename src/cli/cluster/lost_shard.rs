@@ -1,4 +1,4 @@
-//! Shards of which no node is left: `russet cluster fix --forget-lost-shards`, and the refusals that name it.
+//! Shards that have lost all their nodes: `russet cluster fix --forget-lost-shards`, and the errors that suggest it.
 
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -82,7 +82,7 @@ pub(super) fn describe(lost: &[Node]) -> Vec<String> {
     lost.iter().map(step).chain(lost.first().map(|_| warning.to_owned())).collect()
 }
 
-/// The seed forgets last, because a repeated command starts from its view.
+/// The seed node gets CLUSTER FORGET last, because a repeated command starts from its view of the cluster.
 pub(super) async fn forget(session: &Session<'_>, mut nodes: Vec<&Node>, ids: &[&str], seed: &Address) -> Result<()> {
     nodes.sort_by_key(|node| node.address == *seed);
     for node in nodes {

@@ -8,7 +8,7 @@ pub(super) struct Location {
 }
 
 impl Location {
-    /// How much two nodes are exposed to the same failure.
+    /// Scores how many failure domains (host, availability zone) two nodes share.
     fn overlap(&self, other: &Location) -> usize {
         100 * usize::from(self.host == other.host) + usize::from(!self.zone.is_empty() && self.zone == other.zone)
     }

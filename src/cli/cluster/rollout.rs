@@ -195,7 +195,7 @@ async fn await_first_aof(connection: &mut Connection) -> Result<()> {
     }
 }
 
-/// The error of ACL SETUSER quotes the rule.
+/// The error reply of ACL SETUSER quotes the rule, which may contain a password.
 fn without_passwords(mut error: Error, words: &[&[u8]]) -> Error {
     for rule in words.iter().filter(|word| matches!(word, [b'>' | b'<', _, ..])) {
         error.message = error.message.replace(&*String::from_utf8_lossy(rule), "***");

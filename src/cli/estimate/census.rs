@@ -20,7 +20,7 @@ use crate::persistence::rdb::build::{BuildLimits, Head};
 use crate::persistence::rdb::decode;
 use crate::reactor::start::random_seed;
 
-/// The sampling rate is chosen to read about this much.
+/// The sampling rate is chosen to read about this many bytes.
 const SAMPLE_BYTES_MAX: u64 = 256 << 20;
 /// The first keys of each class are always read.
 const CLASS_SAMPLES_MIN: u64 = 32;
@@ -32,7 +32,7 @@ const USAGE_SAMPLES: &[u8] = b"200";
 struct Class {
     keys: u64,
     server_bytes: u64,
-    /// A key is read whenever this reaches 1.
+    /// Accumulates the sampling rate; a key is sampled whenever this reaches 1.
     credit: f64,
     sampled_server_bytes: u64,
     sampled: Totals,

@@ -64,7 +64,7 @@ struct Estimate {
     sampled_keys: u64,
     /// The node that was read for each shard.
     shards: BTreeMap<Address, Totals>,
-    /// Sampled keys that count with the server's MEMORY USAGE.
+    /// Sampled keys whose size is taken from the server's MEMORY USAGE.
     unmeasured_keys: u64,
     notes: Vec<String>,
 }

@@ -30,7 +30,7 @@ pub(super) struct Layout {
     pub(super) replicas: u16,
     /// None for a cluster.
     pub(super) sentinel_port: Option<u16>,
-    /// Has a start succeeded? From then on, roles and membership are the operator's.
+    /// Whether a start has succeeded. Later starts leave roles and membership unchanged.
     pub(super) is_formed: bool,
     /// Has `--proxy-port 0` disabled the proxy ports? In the stored configuration, 0 stands for automatic ports.
     #[serde(default)]
@@ -138,7 +138,7 @@ impl Deployment {
         Some(Deployment { dir: path.parent()?.to_owned(), layout: layout.validate().ok()? })
     }
 
-    /// Excludes other commands while the result lives. None if the directory does not exist.
+    /// Locks out other commands until the result is dropped. None if the directory does not exist.
     pub(super) fn lock(&self) -> Result<Option<File>> {
         if !self.dir.exists() {
             return Ok(None);

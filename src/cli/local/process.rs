@@ -1,6 +1,7 @@
-//! Starts, finds and stops node processes. A pid file can be stale or missing, so no signal is sent on its evidence: a node is
-//! the process that runs in the node's directory and has that directory's `output` file as its standard output.
-//! It also inherits a lock on that file, which proves that it runs where its process cannot be inspected.
+//! Starts, finds and stops node processes. A pid file can be stale or missing, so it alone never decides which process
+//! is signaled: a node is the process that runs in the node's directory and has that directory's `output` file as its
+//! standard output. It also inherits a lock on that file, which proves that it runs where its process cannot be
+//! inspected.
 
 use std::fs::{self, File};
 use std::io;
@@ -44,7 +45,7 @@ pub(super) fn spawn(dir: &Path, config: &[u8], baseline: &[u8], role: Role) -> R
     Ok(child)
 }
 
-/// The end of what a node has printed and logged.
+/// The last lines of a node's output and log.
 pub(super) fn last_lines(dir: &Path) -> String {
     let bytes = [LOG, OUTPUT].map(|name| fs::read(dir.join(name)).unwrap_or_default()).concat();
     let text = String::from_utf8_lossy(&bytes);

@@ -119,7 +119,7 @@ struct Launcher<'a> {
     stopped: Vec<u16>,
     /// The HTTP ports of the same nodes.
     http_ports: Vec<u16>,
-    /// Their proxy ports; 0 for none.
+    /// The proxy ports of the same nodes; 0 for none.
     proxy_ports: Vec<u16>,
 }
 

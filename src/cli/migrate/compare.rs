@@ -67,7 +67,7 @@ impl Pair<'_> {
         let open =
             || [self.master, self.target].map(|node| Database::new(self.session, std::slice::from_ref(node), db));
         let (mut sides, mut paused_sides) = (open(), open());
-        // A pause has time for few round trips.
+        // Only a few round trips fit into one pause of the master's writes.
         paused_sides.iter_mut().for_each(|side| side.page_bytes *= 8);
         let mut scan = Scan::default();
         while let Some(keys) = scan.next(&mut sides[0]).await? {

@@ -1,4 +1,4 @@
-//! Finds what cannot move to the targets. It only reads.
+//! Finds features of the source that the targets do not support, without changing any server.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +13,7 @@ use crate::admin::{ErrorKind, Result};
 use crate::cli::output::{bar, counted};
 use crate::cli::session::Session;
 
-/// What TYPE replies, and a command of the servers that can load the type.
+/// Pairs of a type name, as TYPE reports it, and a command whose presence shows that a server can load the type.
 pub(super) const TYPES: [(&str, &str); 15] = [
     ("string", "get"),
     ("list", "llen"),

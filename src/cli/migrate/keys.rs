@@ -38,7 +38,7 @@ pub(super) struct Database<'a> {
 
 #[derive(Default)]
 struct Link {
-    /// With its database and the time of its last use.
+    /// The connection, with its selected database and the time of its last use.
     open: Option<(Connection, u16, Instant)>,
     requests: Vec<u8>,
 }

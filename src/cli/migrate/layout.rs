@@ -23,7 +23,7 @@ pub(super) struct Layout {
 pub(super) struct Shard {
     /// The master when the command started. `member.address` is where its replicas reach it.
     pub(super) master: Node,
-    /// Is that master a target already?
+    /// Whether the shard's master is already one of the targets.
     pub(super) is_switched: bool,
     /// The targets except that master. The first is promoted, unless the shard is switched.
     pub(super) targets: Vec<Node>,

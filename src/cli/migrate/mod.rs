@@ -76,7 +76,7 @@ impl Arguments {
     }
 }
 
-/// What the inspection found before anything was changed.
+/// The findings of the checks that run before anything is changed.
 #[derive(Default)]
 struct Findings {
     /// Any of these prevents the migration.

@@ -74,7 +74,7 @@ impl Sentinel {
         };
         for peer in self.running(session, "SENTINELS").await? {
             let peer = Sentinel { address: address_of(&peer)?, master_name: self.master_name.clone() };
-            // Sentinels that the tool cannot query learn it from the others all the same.
+            // Sentinels that the tool cannot query learn the new master from the other sentinels.
             while peer.master(session).await.is_ok_and(|named| named != adopted) {
                 deadline.pause(&format!("the sentinel {} has not adopted {address}", peer.address)).await?;
             }

@@ -27,12 +27,12 @@ const COPIED: &str = "acl-pubsub-default appendfsync appendonly auto-aof-rewrite
 
 type Words = Vec<Vec<u8>>;
 
-/// What one server lacks.
+/// The users and directives that must be set on one server.
 pub(super) struct Changes<'a> {
     node: &'a Node,
     is_target: bool,
     directives: Vec<(&'static str, Vec<u8>)>,
-    /// Names and rules.
+    /// The name and ACL rules of each user.
     users: Vec<(Vec<u8>, Words)>,
 }
 
@@ -304,7 +304,7 @@ impl Settings {
         self.directives.get(name).map_or(&[], Vec::as_slice)
     }
 
-    /// Do clients need no password?
+    /// Whether clients can connect without a password.
     fn is_open(&self) -> bool {
         self.users
             .get(&b"default"[..])

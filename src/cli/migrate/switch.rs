@@ -15,7 +15,8 @@ use crate::cli::session::{Deadline, Session};
 
 /// How long the old master pauses writes for its successor to catch up.
 const CATCH_UP_MS: &str = "5000";
-/// After that, the old master would try to reach its successor forever, with writes paused.
+/// The time limit for the rest of the failover. Without it, the old master would try to reach its successor forever,
+/// with writes paused.
 const FAILOVER_SECONDS: u32 = 15;
 
 /// Fails if the successor would lose data or refuse writes as a master.

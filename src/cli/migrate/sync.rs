@@ -14,7 +14,7 @@ use crate::cli::cluster::join;
 use crate::cli::output::bar;
 use crate::cli::session::Session;
 
-/// Per target. More mean that the syncs keep failing.
+/// The limit of full syncs per target. Exceeding it means that the syncs keep failing.
 const FULL_SYNCS_MAX: u64 = 4;
 const WATCH_INTERVAL: Duration = Duration::from_millis(200);
 

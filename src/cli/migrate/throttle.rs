@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep_until};
 
-/// How much unused time may be made up for.
+/// The maximum idle time that is credited toward a later burst.
 const BURST: Duration = Duration::from_millis(50);
 
 pub(super) struct Throttle {

@@ -8,7 +8,7 @@ use super::stream;
 use crate::admin::Result;
 use crate::admin::connection::{Frame, FrameExt};
 
-/// Limits the excess when large elements follow small ones.
+/// Limits how far a page exceeds its byte budget when large elements follow small ones.
 const PAGE_ELEMENTS_MAX: u64 = 256;
 /// The protocol's overhead for an element.
 const FRAMING_BYTES: u64 = 16;
@@ -18,7 +18,7 @@ const ELEMENT_BYTES: u64 = 4096;
 /// A key as it was when it was measured.
 pub(super) struct Value {
     pub(super) key: Bytes,
-    /// What TYPE replies.
+    /// The type name, as TYPE reports it.
     pub(super) kind: Bytes,
     /// The bytes of a string, or the number of elements.
     pub(super) length: u64,

@@ -42,7 +42,7 @@ struct Joiner<'a> {
     session: &'a Session<'a>,
     arguments: &'a Arguments,
     addresses: Vec<Address>,
-    /// Is this node a new master that has yet to receive its whole share of the slots?
+    /// Is this node a new master that has yet to receive its full share of the slots?
     is_growing: bool,
 }
 

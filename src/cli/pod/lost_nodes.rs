@@ -13,7 +13,7 @@ use crate::cli::session::Deadline;
 /// How long a replica pursues `CLUSTER FAILOVER`.
 const ELECTION_SECONDS: u32 = 5;
 
-/// A node learns a host name only from its owner, so a recent node may never learn that of a lost one.
+/// A node learns a peer's host name only from that peer, so a new node may never learn the name of a lost one.
 pub(super) fn complete_hostnames(pods: &mut [Node]) {
     let members = pods.iter().flat_map(|pod| &pod.view);
     let names: BTreeMap<String, String> =

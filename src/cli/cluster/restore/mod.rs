@@ -114,7 +114,7 @@ async fn plan(session: &Session<'_>, survey: &Survey, source: &Source, arguments
         let is_replaced = arguments.flush || (is_repeat && !arguments.merge);
         let freed = if is_replaced { master.info.number("used_memory_dataset") } else { 0 };
         let added: u64 = master.member.slots.iter().map(|slot| source.memory_by_slot[slot.index()]).sum();
-        // The newest values are still plain while further ones arrive.
+        // The most recently restored values are not compressed yet, so they need extra memory.
         let compresses = master.compresses_values();
         let plain = if compresses { master.info.number("maxmemory") / 100 + (1 << 20) } else { 0 };
         if !arguments.allow_eviction {
@@ -202,18 +202,19 @@ async fn write(session: &Session<'_>, survey: &Survey, source: &Source, argument
             result => result?,
         }
     }
-    // So must an index that cannot be created. A flush keeps the definitions.
+    // An index that cannot be created must stop the restore early too. A flush keeps the definitions.
     match create_indexes(session, marker_owner(survey)?, source).await {
         Err(error) if arguments.flush && error.message.contains(": OOM") => {}
         result => result?,
     }
     let marker_address = &marker_owner(survey)?.address;
-    // The marker's master is flushed first, so that a partly flushed cluster is marked too.
+    // The master that holds the marker key is flushed first, so that a partly flushed cluster has the marker too.
     let mut flushed: Vec<&Node> = masters().filter(|_| arguments.flush).collect();
     flushed.sort_by_key(|master| master.address != *marker_address);
     for master in flushed {
         session.transfer_connection(&master.address).await?.call(&["FLUSHALL", "SYNC"]).await?;
-        // Not the fingerprint yet: a repeat without --flush must still refuse the remaining keys.
+        // The marker does not hold the fingerprint yet: a rerun without --flush must still refuse a cluster with old
+        // keys.
         client.call(marker_address, &["SET", MARKER, "flushing"]).await?;
         load_libraries(session, master, source).await?;
     }

@@ -45,7 +45,7 @@ pub(super) struct Source {
     pub(super) expired_keys: u64,
     /// The pinned databases of the destination, which may differ from those of the files.
     pub(super) pinned: PinnedDatabases,
-    /// By the slots of the destination.
+    /// Indexed by the keys' slots in the destination cluster.
     pub(super) memory_by_slot: Vec<u64>,
     /// Present if the destination compresses values; `memory_by_slot` then has their compressed size.
     codec: Option<Codec>,

@@ -10,17 +10,17 @@ use crate::base::number::parse_i64;
 use crate::server::table::CommandTable;
 use crate::spec::Flags;
 
-/// Beyond this, the keys are forgotten and the source is scanned again.
+/// Above this limit, the set of changed keys is discarded and the source is scanned again.
 const SET_BYTES_MAX: usize = 16 << 20;
 const ENTRY_BYTES: usize = 64;
-/// Longer words are skipped. If they are keys, the verification finds them.
+/// Longer arguments are skipped. If they are keys, the verification finds them.
 const WORD_BYTES_MAX: usize = 64 << 10;
-/// A command with more is treated as a change of unknown keys.
+/// A larger command is treated as a change of unknown keys.
 const MESSAGE_BYTES_MAX: usize = 16 << 20;
 
 pub(super) struct Changes {
     scope: Arc<Scope>,
-    /// By the source's database. A resumed replication stream may not have named it yet.
+    /// The changed keys by source database. The database is unknown until a resumed replication stream sends SELECT.
     keys: BTreeMap<Option<u16>, BTreeSet<Bytes>>,
     pub(super) bytes: usize,
     /// Why changes may have been missed.

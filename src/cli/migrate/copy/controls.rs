@@ -1,4 +1,4 @@
-//! The signals and the key with which the operator interrupts a copy or starts its verification.
+//! The signals and the Enter key, with which the operator interrupts a copy or starts its verification.
 
 use std::io::{self, IsTerminal};
 use std::sync::Arc;
@@ -27,7 +27,7 @@ impl Controls {
         }
     }
 
-    /// A key that was pressed before the prompt is no answer to it.
+    /// Input that was typed before the prompt is discarded.
     pub(super) fn discard_enter(&self) {
         self.has_enter.store(false, Ordering::Relaxed);
     }

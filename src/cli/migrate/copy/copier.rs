@@ -94,7 +94,7 @@ pub(super) async fn run(job: &Job<'_>, masters: &Masters, feed: &Feed) -> Result
 }
 
 impl Copier<'_> {
-    /// Returns when the writers are said to have stopped.
+    /// Returns when the source's writers are considered stopped.
     async fn follow(&mut self) -> Result<()> {
         let idle = self.job.arguments.copy.idle.map(u64::from);
         self.job.controls.discard_enter();
@@ -144,7 +144,7 @@ impl Copier<'_> {
     /// Makes the target equal to the source in every key that does not change meanwhile. Deletions come first, to free memory.
     async fn scan(&mut self, label: &'static str, deferred_bytes_max: usize) -> Result<Scanned> {
         let (job, masters, mut scanned) = (self.job, self.masters, Scanned::default());
-        // From here on, a change is either recorded or a new gap.
+        // From here on, every change is either recorded or reported as missed, which causes another scan.
         self.readers.lock().changes.gap = None;
         let targets = self.poll().await?;
         functions::copy(job, masters).await?;
@@ -235,7 +235,7 @@ impl Copier<'_> {
         join_all(runs).await.into_iter().try_fold(None, |found, difference| Ok(difference?.or(found)))
     }
 
-    /// Looks for what the feed does not report. Returns the current state of the target's masters.
+    /// Polls for changes that the feed does not report. Returns the current state of the target's masters.
     async fn poll(&mut self) -> Result<Vec<Node>> {
         let (job, mut flushes) = (self.job, Vec::new());
         self.readers.require_connected()?;

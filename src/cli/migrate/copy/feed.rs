@@ -24,7 +24,7 @@ use crate::cli::reply::send;
 use crate::server::table::CommandTable;
 
 const DIRECTIVE: &str = "notify-keyspace-events";
-/// As CONFIG GET prints it.
+/// The value of `notify-keyspace-events` that the copy sets, in the form that CONFIG GET returns.
 const ALL_EVENTS: &str = "AE";
 const SUBSCRIBE: [&str; 2] = ["PSUBSCRIBE", "__key*@*__:*"];
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(200);
@@ -41,11 +41,11 @@ pub(super) enum Method {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Notifications {
     Forbidden,
-    /// They are off, incomplete or unknown, but the operator may enable them.
+    /// Keyspace notifications are off, incomplete or unknown, but the operator may enable them.
     Doubtful,
-    /// Some have arrived, but the directive is unknown.
+    /// Notifications have arrived, but `notify-keyspace-events` cannot be read.
     Observed,
-    /// The tool may enable them.
+    /// The tool may enable keyspace notifications.
     Off,
     On,
 }
@@ -96,7 +96,7 @@ impl Feed {
             (None, Notifications::Forbidden) => Method::None,
             (None, _) => Method::Notifications,
         };
-        // A master of the killed run may be a replica now.
+        // A node that was a master during an earlier, killed run may be a replica now.
         let nodes = masters.iter().map(|node| &node.address).chain(&addresses[0]);
         let enabled_on = nodes.filter(|_| is_ours).cloned().collect();
         Ok(Feed { method, notifications, enabled_on: RefCell::new(enabled_on) })
@@ -209,7 +209,8 @@ async fn probe_notifications(client: &Client, address: &Address) -> Result<Notif
     }
     Ok(match directive(client, address).await?.as_deref() {
         Some(flags) if flags.contains('A') && flags.contains(['K', 'E']) => Notifications::On,
-        // Other values are left alone: the applications that use them would receive events that they do not expect.
+        // Other values of `notify-keyspace-events` are left alone: the applications that use them would receive events
+        // that they do not expect.
         Some("") if optional(client.call(address, &["CONFIG", "SET", DIRECTIVE, ""]).await)?.is_some() => {
             Notifications::Off
         }
@@ -309,7 +310,7 @@ async fn read(mut connection: Connection, method: Method, index: usize, shared: 
         if heartbeat_at <= Instant::now() {
             heartbeat_at = Instant::now() + HEARTBEAT_INTERVAL;
             match method {
-                // The true offset would satisfy WAIT, although the tool stores nothing.
+                // Acknowledging the real offset would satisfy WAIT, although the tool stores nothing.
                 Method::Replication => send(&mut connection, &[b"REPLCONF", b"ACK", b"0"]).await?,
                 _ => send(&mut connection, &[b"PING", barrier.to_string().as_bytes()]).await?,
             }

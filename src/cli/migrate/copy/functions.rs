@@ -1,4 +1,5 @@
-//! Copies function libraries to every master of the target. A foreign library is treated like a foreign key.
+//! Copies function libraries to every master of the target. A library that the target already had is a conflict, like a
+//! key that it already had.
 
 use std::collections::BTreeMap;
 

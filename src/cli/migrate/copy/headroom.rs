@@ -16,7 +16,7 @@ const CREDIT_BYTES_MAX: u64 = 32 << 20;
 pub(super) struct Headroom<'a> {
     client: &'a Client,
     masters: &'a [Node],
-    /// What each master may receive until it is measured again.
+    /// The bytes that each master may receive before its memory is measured again.
     credits: Vec<Cell<u64>>,
 }
 

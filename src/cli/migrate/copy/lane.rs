@@ -17,9 +17,9 @@ use crate::cli::migrate::keys::{Database, describe};
 use crate::cli::migrate::throttle::Throttle;
 use crate::cli::migrate::value::{self, MISSING, Value};
 
-/// What expires within this time may be present on one side only.
+/// A key or field that expires within this time may be present on one side only.
 const EXPIRY_HORIZON_MS: i64 = 3000;
-/// For expiry times that were computed from a TTL.
+/// The tolerance for expiry times that were computed from a TTL.
 const EXPIRY_TOLERANCE_MS: u64 = 250;
 const EXISTS: &str = "BUSYKEY";
 

@@ -88,7 +88,7 @@ struct Job<'a> {
     temporary_keys: RefCell<BTreeSet<(u16, Vec<u8>)>>,
     /// The source's masters at the last poll.
     polled_sources: RefCell<Vec<Holding>>,
-    /// A key counts each time that it is written.
+    /// The number of keys written, including repeated writes of the same key.
     copied_keys: Cell<u64>,
     restarts: Cell<u32>,
 }

@@ -1,4 +1,4 @@
-//! Checks what can be known before the copy, and describes it. It only reads.
+//! Runs the read-only checks before a copy, and builds the plan that is shown to the operator.
 
 use std::collections::BTreeMap;
 
@@ -93,7 +93,7 @@ async fn check_servers(job: &Job<'_>, Masters { source, target, .. }: &Masters, 
             if version(node) < (major, 0) {
                 obstacles.push(format!("{address} runs Redis {}, but {major}.0 is required", node.product().1));
             }
-            // Its INFO describes one node, so writes and evictions on the others would go unnoticed.
+            // A proxy's INFO describes one node, so writes and evictions on the others would go unnoticed.
             let config = optional(side.session.client.fields(address, &["CONFIG", "GET", "cluster-enabled"]).await)?;
             if node.is_standalone() && config.is_some_and(|config| config.text("cluster-enabled") == "yes") {
                 obstacles.push(format!("{address} is a proxy port; give the node's ordinary port"));

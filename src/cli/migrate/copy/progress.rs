@@ -26,12 +26,12 @@ const SIGNATURE: &str = "russet-copy ";
 const VERSION: &str = "1";
 const LINE_BYTES_MAX: u64 = 16 << 20;
 const NAME_BITS: u32 = 50;
-/// What a file system may leave after a power failure.
+/// A record of zeros, which a file system may leave after a power failure.
 const HOLE: u64 = 0;
 const CLAIM: u64 = 1;
 const RELEASE: u64 = 2;
 const COMPLETE: u64 = 3;
-/// Notifications were off on the source, until this copy enabled them; and the reverse.
+/// Record that this copy has enabled keyspace notifications on the source, or has disabled them again.
 const NOTIFICATIONS_ENABLED: u64 = 4;
 const NOTIFICATIONS_RESTORED: u64 = 5;
 
@@ -42,7 +42,7 @@ pub(super) struct Name(u64);
 pub(super) struct Progress {
     path: PathBuf,
     header: Header,
-    /// Locked. None until a new copy has been confirmed.
+    /// The locked progress file. None until a new copy has been confirmed.
     file: Option<File>,
     unwritten: Vec<u8>,
     /// The sorted low 32 bits of the claimed names, indexed by the other bits: about 5 bytes per key.
@@ -128,7 +128,7 @@ impl Progress {
         self.record(CLAIM, name)
     }
 
-    /// Withdraws a new claim, because the name has turned out to be foreign.
+    /// Withdraws a new claim, because the target turned out to have a key or library of that name already.
     pub(super) fn release(&mut self, name: Name) {
         self.record(RELEASE, name);
     }

@@ -27,7 +27,7 @@ pub(super) struct Masters {
     pub(super) addresses: [Vec<Address>; 2],
 }
 
-/// What one master of the source held.
+/// The state of one master of the source when it was last queried.
 pub(super) struct Holding {
     run_id: String,
     slots: Box<SlotSet>,
